@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/pelletier/go-toml/v2"
@@ -90,6 +91,23 @@ func RoleNames() string {
 	return strings.Join(names[:last], ", ") + " or " + names[last]
 }
 
+// The revision is in a comment, because older releases reject unknown keys.
+const (
+	revisionLine = "# revision %d"
+	revisionNote = " (nodes recognize an older copy of this file by this line)\n"
+)
+
+// UsersRevision returns a number that rises whenever [SaveUsers] writes the file, or 0 if the file has none.
+func UsersRevision(path string) (revision int64) {
+	text, _ := ReadText(path) // LoadUsers reports errors
+	for line := range strings.Lines(string(text)) {
+		if _, err := fmt.Sscanf(line, revisionLine, &revision); err == nil {
+			break
+		}
+	}
+	return revision
+}
+
 // SaveUsers writes the file that [LoadUsers] reads. A crash leaves the old one or the new one.
 func SaveUsers(path string, list []access.Account) error {
 	var f userFile
@@ -99,9 +117,10 @@ func SaveUsers(path string, list []access.Account) error {
 		}
 		f.Users = append(f.Users, userOf(l))
 	}
+	revision := max(time.Now().UnixMilli(), UsersRevision(path)+1)
 	text, err := toml.Marshal(f)
 	if err == nil {
-		err = WriteFile(path, text)
+		err = WriteFile(path, append(fmt.Appendf(nil, revisionLine+revisionNote, revision), text...))
 	}
 	if err != nil {
 		return fmt.Errorf("write the users file: %w", err)

@@ -2,12 +2,14 @@ package monitor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"dht/client"
+	"dht/events"
 )
 
 // Progress is the state of a change of the cluster map, as shown by `dht apply`, `dht top` and the web UI.
@@ -60,7 +62,14 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 		is.Total = 0 // not counted yet: a full bar would be wrong
 	}
 	is.Text = is.text(settled)
+	if i := slices.IndexFunc(change.Left, isReadOnly); i >= 0 {
+		is.Text = fmt.Sprintf("waiting for %s, which cannot store keys: %s", change.Left[i].Node, change.Left[i].Unready)
+	}
 	return is, p
+}
+
+func isReadOnly(l client.Leaving) bool {
+	return strings.Contains(l.Unready, events.ErrReadOnly.Error())
 }
 
 // remaining estimates the time left. It returns 0 until the rate is known.

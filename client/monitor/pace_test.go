@@ -36,6 +36,10 @@ func TestPace(t *testing.T) {
 			{0, moving(0, 100), "Counting the keys to move", ""},
 			{2 * time.Second, moving(0, 100), "All keys have moved; deleting the old copies", "████"},
 		},
+		"a disk is full": {
+			{0, client.Moving{Left: []client.Leaving{{Node: "pi", Up: true, Unready: events.ErrReadOnly.Error()}}},
+				"waiting for pi, which cannot store keys: " + events.ErrReadOnly.Error(), ""},
+		},
 		"a node is down": {
 			{0, client.Moving{Left: append(left, client.Leaving{Node: "pi"}), Keys: 5, Total: 5, Bytes: 50},
 				"waiting for pi, which is down, 5 of 5 keys are still to move, 50 B", "░░░░"},

@@ -32,7 +32,7 @@ const VerbInfo = "info"
 // Options configure a [Healer].
 type Options struct {
 	Node  *nodes.Node
-	After time.Duration // heal_after; with 0 the node agrees to no removal, but still rejoins after its own
+	After func() time.Duration // heal_after; with 0 the node agrees to no removal, but still rejoins after its own
 	// Listens reports whether a node is known not to be a leaf.
 	Listens func(name string) bool
 	// Ask requests the info of a node, possibly this one. An older release fails with [events.ErrBadRequest].
@@ -66,13 +66,13 @@ func New(o Options) *Healer {
 
 // Report returns the node's counts and records. It is safe for concurrent use.
 func (h *Healer) Report() events.Healing {
-	r := events.Healing{AfterMS: h.After.Milliseconds()}
+	r := events.Healing{AfterMS: h.After().Milliseconds()}
 	r.Removals = slices.DeleteFunc(h.Removals(), func(r events.Removal) bool { return r.Acknowledged && r.Closed })
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// A node that has sent a message since the last count is up again.
 	for _, name := range h.Node.Members().Silent("", h.downtime.since) {
-		if d := h.downtime.counts[name]; d >= min(h.After, presence.UpFor(0)) && d > 0 {
+		if d := h.downtime.counts[name]; d >= min(h.After(), presence.UpFor(0)) && d > 0 {
 			if r.DownMS == nil {
 				r.DownMS = map[string]int64{}
 			}
@@ -93,9 +93,13 @@ func (h *Healer) Run(ctx context.Context) {
 			continue
 		}
 		h.closeRemovals(m)
-		if h.After > 0 {
+		if h.After() > 0 {
 			h.count(m)
 			h.check(ctx, m)
+		} else {
+			h.mu.Lock()
+			h.downtime.counts = nil // they would be outdated when healing is turned on again
+			h.mu.Unlock()
 		}
 	}
 }
@@ -121,7 +125,7 @@ func (h *Healer) check(ctx context.Context, m *placement.Map) {
 	own, now := h.Report(), h.Node.Clock.Now()
 	down := slices.Sorted(maps.Keys(own.DownMS))
 	if !h.Listens(h.Node.Name) || m.Confined(h.Node.Name) ||
-		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After/10, maxPause) {
+		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After()/10, maxPause) {
 		return
 	}
 	h.checked, h.subject, h.down = now, m.ID(), down

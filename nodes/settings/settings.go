@@ -50,6 +50,7 @@ type Store struct {
 	mu       sync.Mutex // guards what follows
 	entries  Entries
 	imported map[string]User // the users file when it was last read; nil if it never was
+	revision int64           // of that file
 	digest   string          // of entries; "" if it must be computed
 	edited   Entries         // changes that originated here, until they are taken
 	changed  chan struct{}
@@ -193,19 +194,29 @@ func encode(v any) json.RawMessage {
 // Snapshot is the whole state of a store, as it is saved and as commands read it.
 type Snapshot struct {
 	Entries  Entries         `json:"entries"`
-	Imported map[string]User `json:"imported_users"` // see [Store.ImportUsers]; nil if no file was ever read
+	Imported map[string]User `json:"imported_users"`           // see [Store.ImportUsers]; nil if no file was ever read
+	Revision int64           `json:"users_revision,omitempty"` // see [UsersFile]
 }
 
 // Snapshot returns the store's state.
 func (s *Store) Snapshot() Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return Snapshot{maps.Clone(s.entries), maps.Clone(s.imported)}
+	return Snapshot{maps.Clone(s.entries), maps.Clone(s.imported), s.revision}
 }
 
 // Restore returns a store with the state of snapshot.
 func Restore(snapshot Snapshot, now func() time.Time) (*Store, error) {
 	s := New(now)
-	s.imported = maps.Clone(snapshot.Imported)
-	return s, s.Merge(snapshot.Entries)
+	return s, s.Load(snapshot)
+}
+
+// Load merges the entries of a snapshot, and takes over its reading of the users file, if it has one.
+func (s *Store) Load(snapshot Snapshot) error {
+	if snapshot.Imported != nil {
+		s.mu.Lock()
+		s.imported, s.revision = maps.Clone(snapshot.Imported), snapshot.Revision
+		s.mu.Unlock()
+	}
+	return s.Merge(snapshot.Entries)
 }

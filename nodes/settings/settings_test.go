@@ -88,7 +88,7 @@ func TestStore_LaterChangeWinsWithSlowClock(t *testing.T) {
 
 func TestStore_SurvivesIndentedJSON(t *testing.T) {
 	s := storeAt(1)
-	s.ImportUsers(file("admin:admin:0"))
+	importFile(t, s, settings.UsersFile{Accounts: file("admin:admin:0")})
 	s.SetUser(access.Account{User: access.User{Name: "alice", Role: access.Writer, Keys: []string{"<a>/"}}, Hash: "1"})
 	s.RemoveUser("bob")
 	text, err := json.MarshalIndent(s.Snapshot(), "", "  ")
@@ -107,7 +107,9 @@ func TestStore_SurvivesIndentedJSON(t *testing.T) {
 
 func TestImportUsers(t *testing.T) {
 	const both = "admin:admin:0 alice:writer:1"
-	imports := func(s *settings.Store, users string) { s.ImportUsers(file(strings.Fields(users)...)) }
+	imports := func(s *settings.Store, users string) {
+		importFile(t, s, settings.UsersFile{Accounts: file(strings.Fields(users)...)})
+	}
 	for name, test := range map[string]struct {
 		story func(a, b *settings.Store, sync func()) // b's clock is ahead, so its changes win by version
 		want  string
@@ -176,8 +178,8 @@ func TestImportUsers(t *testing.T) {
 
 func TestImportUsers_FirstImportStaysLocal(t *testing.T) {
 	current, stale := storeAt(1), storeAt(2)
-	current.ImportUsers(file("admin:admin:0"))
-	stale.ImportUsers(file("admin:admin:0", "alice:writer:1"))
+	importFile(t, current, settings.UsersFile{Accounts: file("admin:admin:0")})
+	importFile(t, stale, settings.UsersFile{Accounts: file("admin:admin:0", "alice:writer:1")})
 	exchange(t, current, stale)
 	if usersOf(current) != "admin:admin:0" || current.UsersDigest() == stale.UsersDigest() {
 		t.Errorf("current has %q, stale has %q", usersOf(current), usersOf(stale))

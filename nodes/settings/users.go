@@ -2,7 +2,6 @@ package settings
 
 import (
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -55,9 +54,13 @@ func (s *Store) user(name string) (u User, ok bool) {
 }
 
 // Users returns the accounts that may log in, by name.
-func (s *Store) Users() (list []access.Account) {
+func (s *Store) Users() []access.Account {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.users()
+}
+
+func (s *Store) users() (list []access.Account) {
 	names := slices.Collect(maps.Keys(s.imported))
 	for name := range s.entries {
 		if name, isUser := strings.CutPrefix(name, userPrefix); isUser {
@@ -111,36 +114,7 @@ func (s *Store) removeUser(name string) bool {
 	return ok
 }
 
-// ImportUsers applies the contents of the node's users file. What differs from the previous import becomes a change,
-// which spreads. The first import spreads nothing, because the file may be stale: its users count on this node only,
-// and only while there is no entry for them.
-//
-// It returns the names of changed users that it ignored because their credentials are retired.
-func (s *Store) ImportUsers(list []access.Account) (stale []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	file := map[string]User{}
-	for _, a := range list {
-		u := userOf(a)
-		file[a.Name] = u
-		switch {
-		case s.imported == nil || reflect.DeepEqual(s.imported[a.Name], u):
-		case s.retired(a.Name, u) != "":
-			stale = append(stale, a.Name)
-		default:
-			s.setUser(a.Name, u)
-		}
-	}
-	for name, u := range s.imported {
-		// If that removal is known already, the user may have been added again since.
-		if _, kept := file[name]; !kept && s.retired(name, u) != removed {
-			s.removeUser(name)
-			s.put(retiredName(name, u), encode(removed))
-		}
-	}
-	if !reflect.DeepEqual(s.imported, file) {
-		s.imported = file
-		s.notify()
-	}
-	return stale
+// HasAdmin reports whether one of the accounts is an admin.
+func HasAdmin(list []access.Account) bool {
+	return slices.ContainsFunc(list, func(a access.Account) bool { return a.Role == access.Admin })
 }

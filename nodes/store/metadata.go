@@ -42,6 +42,15 @@ func (j *Journal) SavePeerVersions(newest map[string]events.Version, done func(e
 // PeerVersions returns the versions last saved.
 func (j *Journal) PeerVersions() map[string]events.Version { return j.owner.Load().Others }
 
+// SaveSettings persists the cluster's settings, as JSON, for a node without a data directory. done is as in
+// [Journal.Apply].
+func (j *Journal) SaveSettings(text []byte, done func(error)) {
+	j.note(func(w *Ownership) { w.Settings = text }, done)
+}
+
+// Settings returns the settings last saved, or nil.
+func (j *Journal) Settings() []byte { return j.owner.Load().Settings }
+
 // ChangeOrigin durably applies change to the journal's origin. change must not modify the map that it finds there.
 // done is as that of [Journal.Apply].
 func (j *Journal) ChangeOrigin(change func(*events.Origin), done func(error)) {

@@ -36,6 +36,7 @@ type Ownership struct {
 	Others   map[string]events.Version `json:"others,omitempty"` // see [Journal.SavePeerVersions]
 	Origin   events.Origin             `json:"origin,omitzero"`
 	Handover []byte                    `json:"handover,omitempty"` // see [Journal.HandOver]
+	Settings json.RawMessage           `json:"settings,omitempty"` // see [Journal.SaveSettings]
 }
 
 // nextMap is a record without a key.

@@ -66,11 +66,15 @@ func newestMap(status []client.NodeStatus) (newest events.MapID, remembered bool
 	return newest, !slices.ContainsFunc(status, func(n client.NodeStatus) bool { return n.Up && n.Info.Settings == "" })
 }
 
-// differentUsers reports the nodes whose users differ from those of most nodes.
+// differentUsers reports the nodes whose users differ from those of most nodes, or from their own file.
 func differentUsers(status []client.NodeStatus) (list []Finding) {
 	var cards []monitor.Card
 	for _, n := range status {
 		cards = append(cards, monitor.Card{Name: n.Name, Up: n.Up, Users: n.Info.Users})
+		if why := n.Info.UsersFileError; why != "" {
+			list = append(list, Finding{"cluster", Warn, n.Name + " ignores its users file, because " + why,
+				"undo the last change to that file; all users still work"})
+		}
 	}
 	for _, fault := range monitor.UserFaults(cards) {
 		list = append(list, Finding{"cluster", Warn, strings.TrimSuffix(fault, "."),

@@ -8,7 +8,6 @@ import (
 
 	"dht/broker"
 	"dht/client/monitor/web"
-	"dht/configs"
 	"dht/configs/certs"
 	"dht/configs/certs/renewal"
 	"dht/events"
@@ -31,16 +30,11 @@ func (n *Node) openSecurity() (err error) {
 		}
 	}
 	if file := n.config.UsersFile(); file != "" {
-		n.usersFile = &usersFile{path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
+		n.usersFile = &usersFile{node: n.self.Name, path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
 			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) }}
 		n.background = append(n.background, n.usersFile.watch)
-		n.usersFile.modTime.Store(modTime(file))
-		accounts, err := configs.LoadUsers(file)
-		if err != nil {
+		if err := n.usersFile.open(); err != nil {
 			return err
-		}
-		if n.settings.Snapshot().Imported == nil { // syncSettings imports changes, once it knows which are stale
-			n.settings.ImportUsers(accounts)
 		}
 		n.users = access.NewUsers(n.settings.Users())
 		n.users.Hold() // until syncSettings
@@ -79,6 +73,11 @@ func (n *Node) applyUsers() {
 		return
 	}
 	changed := n.users.Replace(n.settings.Users())
+	for _, r := range n.settings.RemovedByFiles() {
+		if changed[r.User] {
+			n.log.Warn("the users file of "+r.Node+" has removed a user", "user", r.User)
+		}
+	}
 	if n.broker != nil && len(changed) > 0 {
 		n.broker.Disconnect(func(user string) bool { return changed[user] })
 	}

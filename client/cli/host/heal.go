@@ -9,6 +9,7 @@ import (
 	"dht/events"
 	"dht/events/quorum"
 	"dht/nodes/heal"
+	"dht/nodes/settings"
 	"dht/nodes/store/disk"
 )
 
@@ -16,19 +17,23 @@ const healTimeout = 5 * time.Second // for each request of the healer, on a fast
 
 // openHealer prepares the node's part in healing. It also runs without heal_after, to rejoin and to report.
 func (n *Node) openHealer() {
-	n.healer = heal.New(heal.Options{Node: n.node, After: n.config.HealAfter, Listens: n.book.listens,
+	n.healer = heal.New(heal.Options{Node: n.node, Listens: n.book.listens,
 		Ask: n.requestInfo, Propose: n.proposeMap, Log: n.log,
+		After:    func() time.Duration { return n.settings.Duration(settings.HealAfter, n.config.HealAfter) },
 		Removals: func() []events.Removal { return heal.Removals(n.settings) },
 		Save:     func(r events.Removal) error { return heal.SaveRemoval(n.settings, r) },
 		Wait:     func(ctx context.Context) error { return sleep(ctx, n.node.UntilHeartbeat()) }})
 	n.verbs.handle(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
 }
 
-// describeCapacity adds the free space and the state of healing to the node's info.
-func (n *Node) describeCapacity(info *events.Info) {
+// describe adds the free space, the state of healing and that of the users file to the node's info.
+func (n *Node) describe(info *events.Info) {
 	if n.stream == nil {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
+	}
+	if n.usersFile != nil {
+		n.usersFile.describe(info)
 	}
 	if n.healer != nil {
 		info.Healing = n.healer.Report()

@@ -68,7 +68,7 @@ func (n *Node) open(ctx context.Context) error {
 	if listener != nil {
 		listening = listener.Addr()
 	}
-	o.Describe, o.Background = n.describeCapacity, n.openScans()
+	o.Describe, o.Background = n.describe, n.openScans()
 	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
 	if n.node, err = nodes.New(o); err != nil {
 		return err
@@ -166,6 +166,9 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 		return err
 	}
 	n.parts = append(n.parts, part{"store", n.store.Close})
+	if err := loadFromJournal(n.store, n.settings, n.usersFile); err != nil {
+		return err
+	}
 	if len(n.o.Maps) == 0 {
 		return nil
 	}

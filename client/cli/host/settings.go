@@ -2,6 +2,8 @@ package host
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"log/slog"
 	"os"
 	"reflect"
@@ -13,6 +15,7 @@ import (
 	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/settings"
+	"dht/nodes/store"
 )
 
 // settingsFile is the state of the file in which a node saves its settings.
@@ -37,8 +40,8 @@ func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store,
 	}
 }
 
-// loadSettings reads the settings from the data directory. A node with a journal in a stream has none, and starts with
-// empty settings.
+// loadSettings reads the settings from the data directory. A node with a journal in a stream has none; see
+// loadFromJournal.
 func (n *Node) loadSettings() (err error) {
 	r := &n.settingsFile
 	dir := n.config.DataFolder(n.self)
@@ -71,10 +74,14 @@ func (n *Node) settleSettings() error {
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
 		Members: n.node.Members().View().Names(), OwnAddress: r.own, Node: n.self.Name, Maps: n.store.Maps()}
-	if n.stream != nil || reflect.DeepEqual(state, r.saved) || !n.directoryInPlace() {
+	if reflect.DeepEqual(state, r.saved) || n.stream == nil && !n.directoryInPlace() {
 		return nil
 	}
-	if err := state.Save(n.config.DataFolder(n.self)); err != nil {
+	if n.stream != nil {
+		if err := saveToJournal(n.store, state.Snapshot); err != nil {
+			return err
+		}
+	} else if err := state.Save(n.config.DataFolder(n.self)); err != nil {
 		return err
 	}
 	r.saved = state
@@ -114,6 +121,7 @@ func (n *Node) syncSettings(ctx context.Context) {
 	if n.users != nil {
 		n.replicator.Fetch(ctx, func() bool { return n.checkPeersMet() == nil })
 		n.usersFile.importChanges()
+		_ = n.settleSettings() // also if the file is ignored
 		n.users.Admit()
 	}
 	n.replicator.Run(ctx)
@@ -123,4 +131,37 @@ func (n *Node) syncSettings(ctx context.Context) {
 func (n *Node) peerNames() []string {
 	return slices.DeleteFunc(slices.Clone(n.node.Members().View().Names()),
 		func(name string) bool { return name == n.self.Name })
+}
+
+// loadFromJournal loads what saveToJournal has saved, if anything. users may be nil.
+func loadFromJournal(j *store.Journal, s *settings.Store, users *usersFile) error {
+	if j.Settings() == nil {
+		return nil
+	}
+	var saved settings.Snapshot
+	if err := json.Unmarshal(j.Settings(), &saved); err != nil {
+		return fmt.Errorf("read the settings in %s: %w", j.Name(), err)
+	}
+	if err := s.Load(saved); err != nil || users == nil {
+		return err
+	}
+	return users.open()
+}
+
+// saveToJournal saves the settings of a node without a data directory. It waits only briefly, because a node must be
+// able to stop while the NATS servers are down.
+func saveToJournal(j *store.Journal, s settings.Snapshot) error {
+	const maxBytes = 512 << 10 // they share a NATS message with the rest of the metadata
+	text, _ := json.Marshal(s) // the values are valid JSON
+	if len(text) > maxBytes {
+		return fmt.Errorf("%w: the settings have %d bytes, and a stream holds %d", events.ErrTooLarge, len(text), maxBytes)
+	}
+	done := make(chan error, 1)
+	j.SaveSettings(text, func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(time.Second):
+		return fmt.Errorf("save the settings: %w from %s", events.ErrUnreachable, j.Name())
+	}
 }

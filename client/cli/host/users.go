@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"reflect"
@@ -11,25 +12,74 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/settings"
 )
 
 // usersFile imports the changes in the users file into the settings.
 type usersFile struct {
+	node      string
 	path      string
 	settings  *settings.Store
 	settle    func() error // puts the settings into effect
 	untilPoll func() time.Duration
 	log       *slog.Logger
 	modTime   atomic.Int64 // of the file when it was last read, in Unix nanoseconds
-	importing sync.Mutex   // orders the imports
+	problem   atomic.Value // a string: why the file is ignored, or ""; unset until the first importChanges
+
+	importing sync.Mutex       // orders the imports, and guards known
+	known     settings.Entries // see [settings.UsersFile]
+}
+
+// open reads the file if the node has never done so. Changes wait for syncSettings, which knows what is outdated.
+func (f *usersFile) open() (err error) {
+	f.modTime.Store(modTime(f.path))
+	saved := f.settings.Snapshot()
+	if f.known = saved.Entries; saved.Imported == nil {
+		_, err = f.read()
+	}
+	return err
+}
+
+// read imports the file, and returns the users whose differences are outdated.
+func (f *usersFile) read() (outdated []string, err error) {
+	f.modTime.Store(modTime(f.path)) // before reading, so that a concurrent change is not missed
+	file := settings.UsersFile{Node: f.node, Known: f.known, Modified: time.Unix(0, f.modTime.Load()),
+		Revision: configs.UsersRevision(f.path)}
+	if file.Accounts, err = configs.LoadUsers(f.path); err != nil {
+		return nil, err
+	}
+	if modTime(f.path) != f.modTime.Load() { // the revision may belong to other contents
+		return f.read()
+	}
+	return f.settings.ImportUsers(file)
+}
+
+// changed reports whether the file was modified since it was read.
+func (f *usersFile) changed() bool {
+	f.importing.Lock()
+	defer f.importing.Unlock()
+	entries := f.settings.Entries()
+	if at := modTime(f.path); at != f.modTime.Load() {
+		return at != 0
+	}
+	if f.problem.Load() == "" {
+		f.known = entries
+	}
+	return false
+}
+
+// describe adds what users files have caused to the node's info.
+func (f *usersFile) describe(info *events.Info) {
+	info.UsersFileError, _ = f.problem.Load().(string)
+	info.RemovedUsers = f.settings.RemovedByFiles()
 }
 
 // watch reloads the users file whenever it changes.
 func (f *usersFile) watch(ctx context.Context) {
 	for sleep(ctx, f.untilPoll()) == nil {
-		if at := modTime(f.path); at != 0 && at != f.modTime.Load() {
+		if f.changed() {
 			f.reload()
 		}
 	}
@@ -48,19 +98,24 @@ func (f *usersFile) reload() {
 	f.log.Info("reloaded the users file", "users", len(after), "changed or removed", len(changed))
 }
 
-// importChanges puts the changes in the users file into effect, and reports whether it could read the file.
+// importChanges puts the changes in the users file into effect, and reports whether the file is valid.
 func (f *usersFile) importChanges() bool {
 	f.importing.Lock()
 	defer f.importing.Unlock()
-	f.modTime.Store(modTime(f.path)) // before reading, so that a concurrent change is not missed
-	accounts, err := configs.LoadUsers(f.path)
+	outdated, err := f.read()
 	if err != nil {
-		f.log.Warn("cannot reload the users; keeping the current ones", "err", err)
+		f.log.Warn("cannot reload the users; keeping the current ones", "file", f.path, "err", err)
+		if !errors.Is(err, settings.ErrNoAdmin) { // it may quote the file, and every user can read the info
+			err = errors.New("it cannot be read (see the node's log)")
+		}
+		f.problem.Store(err.Error())
 		return false
 	}
-	for _, name := range f.settings.ImportUsers(accounts) {
-		f.log.Warn("ignoring a user in the users file, whose credentials were removed or replaced earlier",
-			"user", name, "to set new ones", "dht users add "+name)
+	f.problem.Store("")
+	f.known = f.settings.Entries()
+	for _, name := range outdated {
+		f.log.Warn("ignoring an outdated difference in the users file: the user was added, changed or removed since",
+			"user", name, "instead use", "dht users add or dht users remove")
 	}
 	_ = f.settle() // watchSettings reports and retries a failure to save
 	return true

@@ -137,7 +137,8 @@ func (p *process) overdue() (names []string) {
 func (p *process) startHealer() {
 	m := p.machine
 	p.witness = witness{map[string]time.Duration{}, map[string]time.Duration{}, map[string][]string{}}
-	p.healer = heal.New(heal.Options{Node: p.node, After: m.params.healAfter, Log: slog.New(slog.DiscardHandler),
+	p.healer = heal.New(heal.Options{Node: p.node, Log: slog.New(slog.DiscardHandler),
+		After:   func() time.Duration { return m.params.healAfter },
 		Listens: func(string) bool { return true }, Ask: p.askInfo, Propose: p.proposeMap,
 		Removals: m.disk.listRemovals,
 		Save:     func(r events.Removal) error { m.disk.saveRemovals(r); return nil },

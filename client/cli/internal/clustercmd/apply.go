@@ -30,6 +30,7 @@ type changeOptions struct {
 
 	ifEpoch uint64          // required current epoch; 0 means any
 	file    *configs.Config // the file to apply; nil if the change edits the current map
+	options []option        // those that the file changes
 }
 
 // registerCommon registers the flags that every change of the map may advise.
@@ -96,11 +97,14 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	}
 	defer c.Close()
 	nodes, before, after, err := planChange(ctx, a, c, o, wanted)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	switch o.options = previewOptions(a, o.file, nodes); {
 	case after == nil && o.dryRun:
 		return previewChange(ctx, a, c, o, nodes, before, before)
+	case after == nil && len(o.options) > 0:
+		return commitOptions(ctx, a, c, o, before)
 	case after == nil:
 		a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
 		return watchChange(ctx, a, c)
@@ -119,7 +123,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
 		return err
 	}
-	return commitChange(ctx, a, c, nodes, before, after, o.yes)
+	return commitChange(ctx, a, c, nodes, before, after, o)
 }
 
 // confirmUndo lists the newer changes that an outdated file would revert, and asks for confirmation.
@@ -198,8 +202,8 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 			return nil, nil, nil, err
 		}
 		after, err = nextMap(cluster, before)
-		if after != nil && o.ifEpoch != 0 && before.Epoch() != o.ifEpoch {
-			err = fmt.Errorf("%w (epoch %d): nothing was changed", events.ErrStaleMap, before.Epoch())
+		if after != nil {
+			err = o.checkEpoch(before)
 		}
 		if err != nil || after == nil || !waits || !slices.ContainsFunc(nodes, isChanging) {
 			return nodes, before, after, err
@@ -222,17 +226,41 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 // isChanging reports whether n is still working on the last map change.
 func isChanging(n client.NodeStatus) bool { return n.Up && !(n.Info.Clean && n.Info.ChangeOver()) }
 
-// commitChange asks for confirmation unless sure is set, applies the new map, and waits for the keys to move.
+// confirmChange returns an error unless the user agrees, or has passed --yes.
+func confirmChange(ctx context.Context, a *app.App, o changeOptions) error {
+	if o.yes {
+		return nil
+	}
+	if sure, err := a.Confirm(ctx, "change the cluster? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed", events.ErrRefused))
+	}
+	return nil
+}
+
+// commitOptions is like commitChange for a file that leaves the map m as it is.
+func commitOptions(ctx context.Context, a *app.App, c *client.Client, o changeOptions, m *placement.Map) error {
+	if err := o.checkEpoch(m); err != nil {
+		return err
+	}
+	if err := confirmChange(ctx, a, o); err != nil {
+		return err
+	}
+	return spreadOptions(ctx, a, c, o.file, o.options)
+}
+
+// checkEpoch enforces --if-epoch.
+func (o *changeOptions) checkEpoch(current *placement.Map) error {
+	if o.ifEpoch != 0 && current.Epoch() != o.ifEpoch {
+		return fmt.Errorf("%w (epoch %d): nothing was changed", events.ErrStaleMap, current.Epoch())
+	}
+	return nil
+}
+
+// commitChange asks for confirmation, applies the new map, and waits for the keys to move.
 func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus,
-	before, after *placement.Map, sure bool) error {
-	if !sure {
-		sure, err := a.Confirm(ctx, "change the cluster? [y/N] ")
-		if err != nil {
-			return err
-		}
-		if !sure {
-			return fmt.Errorf("%w: nothing was changed", events.ErrRefused)
-		}
+	before, after *placement.Map, o changeOptions) error {
+	if err := confirmChange(ctx, a, o); err != nil {
+		return err
 	}
 	if err := c.Apply(ctx, after.Cluster()); err != nil {
 		return err
@@ -241,6 +269,9 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 		a.Notef("The removed node may rejoin by itself (%v): run dht acknowledge NODE --no-rejoin.", err)
 	}
 	a.Notef("The cluster is now at epoch %d. Keys are moving while it serves.", after.Epoch())
+	if err := spreadOptions(ctx, a, c, o.file, o.options); err != nil {
+		return app.WithAdvice(err, "only the map has changed: run the command again")
+	}
 	if err := watchChange(ctx, a, c); err != nil {
 		return err
 	}

@@ -229,6 +229,7 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
 	}
 	g.CA, g.ID = i.ca, i.config.ID()
+	useLiveOptions(file, nodes)
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
 }

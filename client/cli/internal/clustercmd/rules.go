@@ -77,7 +77,7 @@ func Rules(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// printLiveConfig prints a cluster file with the current map. Settings outside the map come from the local cluster
+// printLiveConfig prints a cluster file with the current map and options. Other settings come from the local cluster
 // file. Nodes missing from that file get the addresses that they advertise.
 func printLiveConfig(ctx context.Context, a *app.App) error {
 	c, err := a.ClientWithFallback(ctx)
@@ -104,6 +104,7 @@ func printLiveConfig(ctx context.Context, a *app.App) error {
 	for _, n := range known.Nodes {
 		delete(at, n.Name)
 	}
+	useLiveOptions(known, nodes)
 	text, err := known.Under(m.Cluster(), at).Text()
 	if err == nil {
 		_, err = a.Out.Write(text)

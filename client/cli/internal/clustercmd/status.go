@@ -49,6 +49,7 @@ func Status(a *app.App) *cobra.Command {
 			if err := showStatus(a, cards, survival(m, nodes), over); err != nil {
 				return err
 			}
+			showUsersFiles(a, nodes)
 			if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
 				showLeaving(cmd.Context(), a, c, cards)
 			}
@@ -58,6 +59,27 @@ func Status(a *app.App) *cobra.Command {
 	cmd.Flags().DurationVar(&over, "over", 0,
 		"measure rates and latencies over this period, not since each node started")
 	return cmd
+}
+
+// showUsersFiles reports the users files that are ignored, and the users that edits of such files have removed.
+func showUsersFiles(a *app.App, nodes []client.NodeStatus) {
+	if a.Quiet || a.JSON {
+		return
+	}
+	var lines []string
+	for _, n := range nodes {
+		if why := n.Info.UsersFileError; why != "" {
+			lines = append(lines, fmt.Sprintf("%s ignores its users file, because %s.", n.Name, why))
+		}
+		for _, r := range n.Info.RemovedUsers {
+			lines = append(lines, fmt.Sprintf("The user %s was removed by the users file of %s on %s.", r.User, r.Node,
+				r.Time.Local().Format("2006-01-02 15:04")))
+		}
+	}
+	slices.Sort(lines)
+	for _, line := range slices.Compact(lines) {
+		fmt.Fprintln(a.Out, a.Out.Warn(line))
+	}
 }
 
 // showLeaving lists the removed nodes that are not finished yet. They are no longer in the map, so the table omits

@@ -146,7 +146,10 @@ const usersHelp = `Add, list and remove the users of a cluster.
 
 These commands tell the running nodes, which requires an admin's login, and
 edit the users file that the cluster file names. If no node answers, they use
-the file alone: the node that reads it passes the change on to the others.`
+the file alone: the node that reads it passes the change on to the others.
+
+If the nodes refuse the login, nothing changes. To reset a lost password, run
+dht users add admin --file-only on the machine of a running node.`
 
 const usersExample = `  dht users add alice --role writer
   dht users list`

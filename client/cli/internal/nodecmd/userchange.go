@@ -25,14 +25,18 @@ type userEditor struct {
 	offline error            // why the running nodes cannot be used
 }
 
-// editUsers connects to the cluster if possible. The caller must close the editor.
-func editUsers(ctx context.Context, a *app.App) (_ *userEditor, err error) {
+// editUsers connects to the cluster if possible, unless fileOnly is set. The caller must close the editor.
+func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, err error) {
 	e := &userEditor{App: a}
 	if e.config, err = a.LoadConfig(); err != nil {
 		return nil, err
 	}
 	if e.config.Users == "" {
 		e.offline = events.ErrUnreachable
+		return e, nil
+	}
+	if fileOnly {
+		e.offline = errors.New("--file-only is set")
 		return e, nil
 	}
 	if e.cluster, e.offline = a.ClientWithFallback(ctx); e.offline != nil {
@@ -55,8 +59,30 @@ func (e *userEditor) close() {
 	}
 }
 
+// check returns an error if the named user must not be changed. It precedes any write, because a node would spread an
+// edit of its users file. keepsAdmin reports that an admin remains one.
+func (e *userEditor) check(name string, keepsAdmin bool) error {
+	if errors.Is(e.offline, events.ErrRefused) && !errors.Is(e.offline, app.ErrNoSettings) {
+		return app.WithAdvice(e.offline,
+			"nothing was changed; if the admin's password is lost, pass --file-only on the machine of a running node")
+	}
+	users := slices.Clone(e.users)
+	if e.cluster == nil {
+		users, _ = configs.LoadUsers(e.config.UsersFile()) // the edit reports errors
+	}
+	isNamed := func(a access.Account) bool { return a.Name == name }
+	if !keepsAdmin && settings.HasAdmin(users) && !settings.HasAdmin(slices.DeleteFunc(users, isNamed)) {
+		return fmt.Errorf("%w: %s is the last admin; nothing was changed: first run dht users add NAME --role admin",
+			events.ErrRefused, name)
+	}
+	return nil
+}
+
 // add adds or changes a user. password is empty for a user with a NATS key.
 func (e *userEditor) add(ctx context.Context, account access.Account, password string) error {
+	if err := e.check(account.Name, account.Role == "" || account.Role == access.Admin); err != nil {
+		return err
+	}
 	if e.cluster != nil {
 		account = setup.WithDefaults(account, e.users)
 		if err := configs.CheckUser(account); err != nil {
@@ -64,16 +90,20 @@ func (e *userEditor) add(ctx context.Context, account access.Account, password s
 		}
 	}
 	return e.change(ctx, func(s *settings.Store) { s.SetUser(account) }, func(c *configs.Config) error {
-		if err := setup.AddUser(c, account); err != nil || password == "" {
+		err := setup.AddUser(c, account)
+		if password == "" || err != nil && e.cluster == nil { // running nodes take the password without the file
 			return err
 		}
-		return setup.ChangeLogin(c, account.Name, password)
+		return errors.Join(err, setup.ChangeLogin(c, account.Name, password))
 	})
 }
 
 // remove removes a user. A user that is known neither here nor to the node that answered is an error, but is removed
 // all the same: another node's file may have it.
 func (e *userEditor) remove(ctx context.Context, name string) error {
+	if err := e.check(name, false); err != nil {
+		return err
+	}
 	found := slices.ContainsFunc(e.users, func(a access.Account) bool { return a.Name == name })
 	err := e.change(ctx, func(s *settings.Store) { s.RemoveUser(name) }, func(c *configs.Config) error {
 		err := setup.RemoveUser(c, name)
@@ -99,7 +129,7 @@ func (e *userEditor) change(ctx context.Context, apply func(*settings.Store), ed
 	if e.cluster == nil {
 		err := updateFiles(e.App, edit)
 		if err == nil && !errors.Is(e.offline, events.ErrUnreachable) {
-			e.Notef("changed only %s, because the nodes were not told: %s",
+			e.Notef("changed %s, and a node that reads it passes that on; the nodes were not told directly: %s",
 				e.config.UsersFile(), app.UserMessage(e.offline))
 		}
 		return err

@@ -31,27 +31,36 @@ func Users(a *app.App) *cobra.Command {
 		Example: usersListExample,
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return listUsers(cmd.Context(), a) },
-	}, &cobra.Command{
+	}, removeUserCommand(a))
+	return cmd
+}
+
+const fileOnlyUsage = "only edit the users file, which needs no login"
+
+func removeUserCommand(a *app.App) *cobra.Command {
+	fileOnly := false
+	cmd := &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
 		Long:    usersRemoveHelp,
 		Example: usersRemoveExample,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			editor, err := editUsers(cmd.Context(), a)
+			editor, err := editUsers(cmd.Context(), a, fileOnly)
 			if err != nil {
 				return err
 			}
 			defer editor.close()
 			return editor.remove(cmd.Context(), args[0])
 		},
-	})
+	}
+	cmd.Flags().BoolVar(&fileOnly, "file-only", false, fileOnlyUsage)
 	return cmd
 }
 
 func addUserCommand(a *app.App) *cobra.Command {
 	account := access.Account{}
-	ownPassword := false
+	ownPassword, fileOnly := false, false
 	cmd := &cobra.Command{
 		Use:     "add NAME",
 		Short:   "Add a user, or reset a password",
@@ -67,7 +76,7 @@ func addUserCommand(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			editor, err := editUsers(cmd.Context(), a)
+			editor, err := editUsers(cmd.Context(), a, fileOnly)
 			if err != nil {
 				return err
 			}
@@ -83,6 +92,7 @@ func addUserCommand(a *app.App) *cobra.Command {
 		"`ROLE`: "+configs.RoleNames()+" (default reader for a new user)")
 	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil,
 		"restrict the user to keys that begin with `PREFIX`; may be repeated")
+	cmd.Flags().BoolVar(&fileOnly, "file-only", false, fileOnlyUsage)
 	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
 	cmd.Flags().StringVar(&account.Nkey, "nkey", "",
 		"authenticate on the bus with this public NATS `KEY` instead of a password")
@@ -121,7 +131,7 @@ type userJSON struct {
 }
 
 func listUsers(ctx context.Context, a *app.App) error {
-	editor, err := editUsers(ctx, a)
+	editor, err := editUsers(ctx, a, false)
 	if err != nil {
 		return err
 	}

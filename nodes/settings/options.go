@@ -1,0 +1,26 @@
+package settings
+
+import "time"
+
+// Option is a key of the cluster file that applies to all nodes. A node's file gives the first value, and dht apply
+// replaces it everywhere.
+type Option string
+
+// HealAfter is how long a node may be down before the cluster removes it.
+const HealAfter Option = "heal_after"
+
+const optionPrefix = "option/" // followed by an Option; the value is in milliseconds
+
+// Duration returns the value of an option, or initial if it was never set.
+func (s *Store) Duration(o Option, initial time.Duration) time.Duration {
+	var ms int64
+	if !s.Get(optionPrefix+string(o), &ms) {
+		return initial
+	}
+	return time.Duration(ms) * time.Millisecond
+}
+
+// SetDuration sets an option.
+func (s *Store) SetDuration(o Option, d time.Duration) error {
+	return s.Set(optionPrefix+string(o), d.Milliseconds())
+}

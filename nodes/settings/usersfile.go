@@ -1,0 +1,130 @@
+package settings
+
+import (
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes/access"
+)
+
+// UsersFile is one reading of a node's users file.
+type UsersFile struct {
+	Node     string
+	Accounts []access.Account
+	Revision int64     // rises whenever a command writes the file; 0 if the file has none
+	Modified time.Time // zero if unknown
+	// Known holds the entries at a time before the file was changed. The change overrides those, whatever the clocks
+	// say.
+	Known Entries
+}
+
+// ErrNoAdmin is returned for a users file that is more likely damaged than edited.
+var ErrNoAdmin = errors.New("it has no admin")
+
+// ImportUsers applies the contents of the node's users file. What differs from the previous import becomes a change,
+// which spreads. The first import spreads nothing, because the file may be stale: its users count on this node only,
+// and only while there is no entry for them.
+//
+// It ignores outdated differences, and returns the names of those users. A difference is outdated if its credentials
+// are retired, if the user was changed elsewhere after the edit, or if the file is an older revision and the user is
+// not new. After [ErrNoAdmin], nothing has changed.
+func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wasImported := func(a access.Account) bool { _, ok := s.imported[a.Name]; return ok }
+	if len(s.imported) > 0 && !HasAdmin(f.Accounts) && !slices.ContainsFunc(f.Accounts, wasImported) {
+		return nil, ErrNoAdmin // it was emptied, though an admin from another file might remain
+	}
+	draft := New(s.now)
+	draft.entries, draft.imported, draft.revision = maps.Clone(s.entries), s.imported, s.revision
+	outdated = draft.importUsers(f)
+	if HasAdmin(s.users()) && !HasAdmin(draft.users()) {
+		return nil, ErrNoAdmin
+	}
+	if !reflect.DeepEqual(s.imported, draft.imported) || s.revision != f.Revision {
+		s.entries, s.imported, s.revision = draft.entries, draft.imported, f.Revision
+		maps.Copy(s.edited, draft.edited)
+		s.notify()
+	}
+	return outdated, nil
+}
+
+// importUsers applies f to a store that is not shared.
+func (s *Store) importUsers(f UsersFile) (outdated []string) {
+	file, isOlder := map[string]User{}, f.Revision != 0 && f.Revision < s.revision
+	for _, a := range f.Accounts {
+		file[a.Name] = userOf(a)
+	}
+	for name, u := range s.imported {
+		_, kept := file[name]
+		_, exists := s.user(name)
+		switch {
+		case kept, s.retired(name, u) == removed: // the user may have been added again since that removal
+		case !isOlder:
+			s.removeByFile(name, f.Node)
+		case exists:
+			outdated = append(outdated, name)
+			s.keepUser(name)
+		}
+	}
+	// Backdate the edit, so that it also loses to later changes that have not arrived yet.
+	if !f.Modified.IsZero() && f.Modified.Before(s.now()) {
+		s.now = func() time.Time { return f.Modified }
+	}
+	for name, u := range file {
+		current, exists := s.user(name)
+		e, hasEntry := s.entries[userPrefix+name]
+		changedSince := e.Version > s.now().UnixMilli() && e.Version != f.Known[userPrefix+name].Version
+		switch {
+		case s.imported == nil, reflect.DeepEqual(s.imported[name], u), exists && reflect.DeepEqual(current, u):
+		case s.retired(name, u) != "", changedSince, isOlder && (exists || hasEntry):
+			outdated = append(outdated, name)
+			s.keepUser(name)
+		default:
+			s.setUser(name, u)
+		}
+	}
+	s.imported = file
+	slices.Sort(outdated)
+	return outdated
+}
+
+// keepUser preserves a user that only the previous import has, in an entry that loses to every other.
+func (s *Store) keepUser(name string) {
+	if u, exists := s.user(name); exists && s.entries[userPrefix+name].Version == 0 {
+		s.entries[userPrefix+name] = Entry{Version: 1, Value: encode(u)}
+	}
+}
+
+// removalPrefix is followed by a user's name. The value is the node whose file removed the user, and the version is
+// that of the user's tombstone.
+const removalPrefix = "removed-by/"
+
+func (s *Store) removeByFile(name, node string) {
+	if s.removeUser(name) {
+		record := Entry{Version: s.entries[userPrefix+name].Version, Value: encode(node)}
+		s.entries[removalPrefix+name], s.edited[removalPrefix+name] = record, record
+	}
+	s.put(retiredName(name, s.imported[name]), encode(removed))
+}
+
+// RemovedByFiles returns the users that an edit of a users file has removed in the last week, by name.
+func (s *Store) RemovedByFiles() (list []events.RemovedUser) {
+	const reportFor, maxReported = 7 * 24 * time.Hour, 100
+	names := s.Names(removalPrefix)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range names {
+		version := s.entries[name].Version
+		r := events.RemovedUser{User: strings.TrimPrefix(name, removalPrefix), Time: time.UnixMilli(version).UTC()}
+		if s.get(name, &r.Node) && s.entries[userPrefix+r.User].Version == version && s.now().Sub(r.Time) < reportFor {
+			list = append(list, r)
+		}
+	}
+	return list[:min(len(list), maxReported)]
+}

@@ -1,0 +1,85 @@
+package settings_test
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/nodes/settings"
+)
+
+func importFile(t *testing.T, s *settings.Store, f settings.UsersFile) {
+	t.Helper()
+	if _, err := s.ImportUsers(f); err != nil {
+		t.Error(err)
+	}
+}
+
+func revision(n int64, users string) settings.UsersFile {
+	return settings.UsersFile{Node: "pi", Revision: n, Accounts: file(strings.Fields(users)...)}
+}
+
+func TestImportUsers_Damaged(t *testing.T) {
+	for _, tt := range []struct{ elsewhere, file string }{
+		{"bob:reader:2", ""}, {"bob:admin:2", ""}, {"bob:admin:2", "carol:reader:3"},
+		{"bob:reader:2", "alice:writer:1"}, {"bob:reader:2", "admin:writer:0 alice:writer:1"},
+	} {
+		s := storeAt(1)
+		importFile(t, s, revision(1, "admin:admin:0 alice:writer:1"))
+		s.SetUser(file(tt.elsewhere)[0])
+		before := s.Snapshot()
+		_, err := s.ImportUsers(revision(0, tt.file))
+		if !errors.Is(err, settings.ErrNoAdmin) || !reflect.DeepEqual(s.Snapshot(), before) {
+			t.Errorf("%q: users %q, %v", tt, usersOf(s), err)
+		}
+	}
+}
+
+func TestImportUsers_OldCopy(t *testing.T) {
+	const current = "admin:admin:9 bob:reader:2 carol:reader:3 dave:reader:4"
+	s := storeAt(1)
+	importFile(t, s, revision(2, "admin:admin:9 alice:writer:7 bob:reader:2 carol:reader:3"))
+	importFile(t, s, revision(3, current))
+	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1 bob:admin:2"))
+	if got := usersOf(s); got != current {
+		t.Errorf("users = %s", got)
+	}
+	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1")) // later edits count
+	s.SetUser(file("alice:reader:8")[0])
+	if got := s.RemovedByFiles(); len(got) != 1 || got[0].User != "bob" || got[0].Node != "pi" {
+		t.Errorf("removed by files: %v", got)
+	}
+}
+
+// Alice is removed at second 20, and a node reads an edit of her password at second 40.
+func TestImportUsers_OfflineEdit(t *testing.T) {
+	for name, tt := range map[string]struct {
+		edited                  int64
+		fetched, knew, admitted bool
+	}{
+		"before the removal":          {edited: 10, fetched: true},
+		"and the node starts alone":   {edited: 10},
+		"after the removal":           {edited: 30, fetched: true, admitted: true},
+		"after it, with a slow clock": {edited: 10, fetched: true, knew: true, admitted: true},
+	} {
+		a, b := storeAt(20), storeAt(40)
+		importFile(t, a, revision(1, "admin:admin:0 alice:writer:1"))
+		importFile(t, b, revision(1, "admin:admin:0 alice:writer:1"))
+		a.RemoveUser("alice")
+		edit := revision(2, "admin:admin:0 alice:writer:2")
+		edit.Modified = time.Unix(tt.edited, 0)
+		if tt.fetched {
+			exchange(t, a, b)
+		}
+		if tt.knew {
+			edit.Known = b.Entries()
+		}
+		importFile(t, b, edit)
+		exchange(t, a, b)
+		if usersOf(a) != usersOf(b) || strings.Contains(usersOf(a), "alice") != tt.admitted {
+			t.Errorf("%s: a has %q, b has %q", name, usersOf(a), usersOf(b))
+		}
+	}
+}
