@@ -276,9 +276,9 @@ type Moving struct {
 // Leaving is a node that may still hold records that now belong to other nodes.
 type Leaving struct {
 	Node    string
-	Records int    // the records that it still has to copy, by its own estimate
-	Up      bool   // if false, Records is unknown
-	Unready string // why the node serves nothing or only reads, as on a full disk
+	Records int  // the records that it still has to copy, by its own estimate
+	Up      bool // if false, Records is unknown
+	Full    bool // it is a member whose disk has no space for more records
 }
 
 // Moving reports the progress of the latest change of the cluster map. It queries every node, including those that the
@@ -316,7 +316,9 @@ func moveProgress(newest events.Info, infos []events.Info) Moving {
 		}
 		all.add(info)
 		if info.Map != newest.Map || !info.Clean || !info.ChangeOver() {
-			change.Left = append(change.Left, Leaving{name, info.Repair.Left, true, info.Unready})
+			const minFree = 4 << 20 // a few values of the largest size
+			full := info.Rule != "" && info.Disk.Size > 0 && info.Disk.Free < minFree
+			change.Left = append(change.Left, Leaving{name, info.Repair.Left, true, full})
 		}
 	}
 	before := events.Copies(0) // unknown

@@ -9,7 +9,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"dht/client"
-	"dht/events"
 )
 
 // Progress is the state of a change of the cluster map, as shown by `dht apply`, `dht top` and the web UI.
@@ -62,14 +61,11 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 		is.Total = 0 // not counted yet: a full bar would be wrong
 	}
 	is.Text = is.text(settled)
-	if i := slices.IndexFunc(change.Left, isReadOnly); i >= 0 {
-		is.Text = fmt.Sprintf("waiting for %s, which cannot store keys: %s", change.Left[i].Node, change.Left[i].Unready)
+	// Between its attempts, a node reports no keys left.
+	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && is.Keys == 0 {
+		is.Text = fmt.Sprintf("No keys can move to %s, whose disk is full: free some space", change.Left[i].Node)
 	}
 	return is, p
-}
-
-func isReadOnly(l client.Leaving) bool {
-	return strings.Contains(l.Unready, events.ErrReadOnly.Error())
 }
 
 // remaining estimates the time left. It returns 0 until the rate is known.

@@ -37,8 +37,8 @@ func TestPace(t *testing.T) {
 			{2 * time.Second, moving(0, 100), "All keys have moved; deleting the old copies", "████"},
 		},
 		"a disk is full": {
-			{0, client.Moving{Left: []client.Leaving{{Node: "pi", Up: true, Unready: events.ErrReadOnly.Error()}}},
-				"waiting for pi, which cannot store keys: " + events.ErrReadOnly.Error(), ""},
+			{0, client.Moving{Left: []client.Leaving{{Node: "pi", Up: true, Full: true}}},
+				"No keys can move to pi, whose disk is full: free some space", ""},
 		},
 		"a node is down": {
 			{0, client.Moving{Left: append(left, client.Leaving{Node: "pi"}), Keys: 5, Total: 5, Bytes: 50},

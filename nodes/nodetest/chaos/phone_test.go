@@ -28,6 +28,7 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 	pi := join("pi", "--copies 3", "any one node may fail")
 	linux.start(t, "dht status").wait(true).await("no key depends on phone")
 	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
+	linux.start(t, "dht drain pi --yes").wait(false).await("would need phone")
 	pi.stop()
 	for _, command := range []string{"dht get --prefix g", "dht keys", "dht dump"} {
 		linux.start(t, command).wait(true).await("greeting")

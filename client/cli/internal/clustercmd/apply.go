@@ -110,7 +110,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 		return watchChange(ctx, a, c)
 	}
 	if !o.dryRun {
-		if err := checkNewNodesUp(ctx, c, before, after); err != nil {
+		if err := cmp.Or(checkReserves(nodes, before, after), checkNewNodesUp(ctx, c, before, after)); err != nil {
 			return err
 		}
 	}

@@ -3,10 +3,12 @@ package clustercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"dht/client"
+	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
@@ -118,7 +120,22 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	if _, now, statusErr := i.status(ctx); err == nil && statusErr == nil {
 		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, now))
 	}
+	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrConfig) { // it is back all the same
+		i.a.Notef("%s keeps its rule: %s", i.node.Name, app.UserMessage(err))
+		return nil
+	}
 	return err
+}
+
+// checkReserves refuses a change after which a confined node that is down would have to take copies.
+func checkReserves(nodes []client.NodeStatus, before, after *placement.Map) error {
+	for _, name := range after.Voters() {
+		if before.Confined(name) && after.NodeRule(after.Index(name)).Confines() && !statusOf(nodes, name).Up {
+			return fmt.Errorf("%w: copies = %s would need %s, which is down: start it, or add a machine first; "+
+				"nothing was changed", events.ErrRefused, after.Copies(), name)
+		}
+	}
+	return nil
 }
 
 // describeLeaf reports what the absence of the new leaf means.
