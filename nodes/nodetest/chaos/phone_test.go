@@ -39,3 +39,19 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 	phone.stop()
 	linux.start(t, "dht drain phone --yes").await("now at epoch")
 }
+
+// TestJoin_SmallDisk refuses a machine before it becomes a member, and leaves the token valid.
+func TestJoin_SmallDisk(t *testing.T) {
+	needs.Time(t)
+	needs.Programs(t, "unshare", "mount")
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	linux.start(t, "dht put greeting hello").wait(true)
+	invite := linux.start(t, "dht invite pi --copies 2")
+	const onSmallDisk = `unshare -m sh -c 'mkdir dht && mount -t tmpfs -o size=1m small dht && exec "$@"' - `
+	pi.start(t, onSmallDisk+"dht join "+invite.token()).wait(false).await("the keys will not fit on pi")
+	pi.start(t, "dht join "+invite.token())
+	invite.await("pi has joined, at epoch 2")
+}

@@ -17,7 +17,7 @@ func (s *Simulation) change() {
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		p := m.process
 		return p != nil && !p.stopping && s.now >= p.asleep && s.now >= p.resumes &&
-			s.latestMap.Index(m.name) >= 0 && p.node.Map().ID() == s.latestMap.ID()
+			slices.Contains(s.latestMap.Voters(), m.name) && p.node.Map().ID() == s.latestMap.ID()
 	})
 	if i < 0 {
 		return
@@ -92,8 +92,8 @@ func (s *Simulation) accept(c events.Cluster) bool {
 	if err != nil {
 		panic(err)
 	}
-	up := slices.DeleteFunc(s.latestMap.Names(nil), func(name string) bool { return s.machine(name).process == nil })
-	if len(up) <= s.latestMap.Len()/2 {
+	up := slices.DeleteFunc(s.latestMap.Voters(), func(name string) bool { return s.machine(name).process == nil })
+	if len(up) <= len(s.latestMap.Voters())/2 {
 		return false
 	}
 	for _, name := range up {

@@ -98,6 +98,17 @@ func RunOneCopy(seed uint64, trace io.Writer) Result {
 	return s.simulate()
 }
 
+// RunConfined is like [Run] or [RunOneCopy], with changes of the map that confine nodes and release them.
+func RunConfined(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	if s.params = s.drawParams(); s.chance(0.4) {
+		s.oneCopy(&s.params)
+	}
+	s.params.changes = 5
+	s.params.rules = []string{"otherwise", "otherwise", "nothing", "nothing", `prefix "a" only`, "md5 % 2 == 0 only"}
+	return s.simulate()
+}
+
 // RunClocks is like [Run], with one copy or several, but wrong clocks are the only fault. They must block no request.
 func RunClocks(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}

@@ -44,6 +44,9 @@ func TestSimulation(t *testing.T) { simulate(t, sim.Run) }
 // TestSimulation_OneCopy is the same where each key has one owner, and the cluster map changes.
 func TestSimulation_OneCopy(t *testing.T) { simulate(t, sim.RunOneCopy) }
 
+// TestSimulation_Confined has nodes that refills, purges and changes of the map do not wait for.
+func TestSimulation_Confined(t *testing.T) { simulate(t, sim.RunConfined) }
+
 // TestSimulation_EveryMatch is the same where each rule acts alone, and so a key has one, two or more owners.
 func TestSimulation_EveryMatch(t *testing.T) { simulate(t, sim.RunEveryMatch) }
 

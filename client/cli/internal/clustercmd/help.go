@@ -13,7 +13,10 @@ const statusHelp = `Show the state of each node, and any problems.
 Rates and latencies cover the time since each node started, or the period given
 with --over. A wide terminal shows more columns, and --json has all fields.
 
-The exit status is 5 if a node is down or serves no keys.`
+A line below the table says which nodes may fail while all keys stay available.
+
+The exit status is 5 if a node is down or serves no keys, unless its rule is
+"nothing" and it owns none.`
 
 const statusExample = `  dht status
   dht status --over 5s
@@ -118,6 +121,8 @@ The epoch is incremented automatically. If the file's epoch is lower than the
 cluster's, the file may be outdated: the command lists the newer changes that
 it would undo, and asks about them separately. To start from the current
 settings, run dht rules --live.
+
+The file's heal_after is sent to all nodes. A file without it turns healing off.
 
 If the keys will not fit on a node's disk, the command warns and asks again.
 
