@@ -120,6 +120,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	if err := previewChange(ctx, a, c, o, nodes, before, after); err != nil {
 		return err
 	}
+	warnCAKeyLeaves(a, nodes, after)
 	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
 		return err
 	}
