@@ -151,7 +151,8 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) erro
 		verdict = a.Out.Bad("damaged")
 	}
 	keys := app.Plural(r.Keys, "key")
-	if len(r.Damage) > 0 && r.Damage[0].Reason != ownerRebuilt { // a damaged line may hide a newer value of any earlier key
+	// A damaged line may hide a newer value of any earlier key.
+	if len(r.Damage) > 0 && r.Damage[0].Reason != ownerRebuilt {
 		keys += " written after the damage"
 	}
 	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(dir), term.Visible(r.Owner.Node),
