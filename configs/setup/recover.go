@@ -46,7 +46,9 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 	if err != nil {
 		return err
 	}
-	shared := slices.DeleteFunc(certs.AddedNames(old), func(name string) bool { return slices.Contains(self.Hosts(), name) })
+	shared := slices.DeleteFunc(certs.AddedNames(old), func(name string) bool {
+		return slices.Contains(self.Hosts(), name)
+	})
 	if err := AddNames(c, shared); err != nil {
 		return err
 	}

@@ -27,7 +27,8 @@ func TestStanding_NamesACommand(t *testing.T) {
 		{standing{answered: true}, "", ""},
 	} {
 		list := test.s.findings()
-		if got := append(list, Finding{})[0]; len(list) > 1 || got.Level != test.level || !strings.HasSuffix(got.Do, test.do) {
+		got := append(list, Finding{})[0]
+		if len(list) > 1 || got.Level != test.level || !strings.HasSuffix(got.Do, test.do) {
 			t.Errorf("%+v: %v, want %s with %q", test.s, list, test.level, test.do)
 		}
 	}

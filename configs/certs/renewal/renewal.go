@@ -51,7 +51,7 @@ type Renewer struct {
 	Deposited func(keyID string) []byte // a certificate that dht certs has left for a key, or nil
 
 	Members        func() []string                     // including those that may rejoin by themselves
-	Known          func(node string) bool              // reports whether a node is or was a member, as far as this one knows
+	Known          func(node string) bool              // reports whether a node is known to have been a member
 	Signers        func() []string                     // the reachable peers that have the CA key
 	Addrs          func(peer string) []string          // the TCP addresses at which a peer may be
 	CertifiedHosts func(node string) ([]string, error) // the hosts that a node's certificate must list
