@@ -1,3 +1,3 @@
-linux: dht node linux
-mac: dht node mac
-android: dht node android
+linux: exec dht -c "${DHT_CONFIG:-example}" node linux
+mac: exec dht -c "${DHT_CONFIG:-example}" node mac
+android: exec dht -c "${DHT_CONFIG:-example}" node android

@@ -12,6 +12,8 @@ description: |
 contents:
   - {src: "${FOLDER}/dht", dst: /usr/bin/dht, expand: true, file_info: {mode: 0755}}
   - {src: dht@.service, dst: /usr/lib/systemd/system/dht@.service}
+  - {src: dht-backup.service, dst: /usr/lib/systemd/system/dht-backup.service, file_info: {mode: 0644}}
+  - {src: dht-backup.timer, dst: /usr/lib/systemd/system/dht-backup.timer, file_info: {mode: 0644}}
   - {src: man, dst: /usr/share/man/man1, type: tree}
   - {src: completions/bash, dst: /usr/share/bash-completion/completions/dht}
   - {src: completions/fish, dst: /usr/share/fish/vendor_completions.d/dht.fish}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -83,6 +84,10 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 	return selectProcesses(list, names)
 }
 
+// exampleByDefault begins a Procfile command that runs the example rather than the user's default cluster. dht up
+// interprets it without a shell, because it must wait for the same cluster, also on Windows.
+const exampleByDefault = `exec dht -c "${DHT_CONFIG:-example}" `
+
 // loadProcfile reads a Procfile and the .env file beside it, which may select the cluster file.
 func loadProcfile(a *app.App, path string) ([]process, error) {
 	env, err := readEnvironment(filepath.Join(filepath.Dir(path), ".env"))
@@ -95,6 +100,14 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 	}
 	if file := env["DHT_CONFIG"]; file != "" && !a.ConfigGiven() {
 		a.SetConfig(file)
+	}
+	for i, p := range list {
+		if args, ok := strings.CutPrefix(p.command, exampleByDefault); ok {
+			list[i].command = "dht " + args // it gets DHT_CONFIG from this process
+			if !a.ConfigGiven() && !a.IsExample() {
+				a.SetConfig(app.ExampleConfig)
+			}
+		}
 	}
 	_, err = a.LoadConfig() // fail once here instead of in every node
 	return list, err
