@@ -21,6 +21,7 @@ import (
 	"dht/client/cli/internal/keycmd"
 	"dht/client/cli/internal/lockcmd"
 	"dht/client/cli/internal/nodecmd"
+	"dht/client/cli/internal/servicecmd"
 	"dht/client/cli/internal/upcmd"
 	"dht/client/cli/term"
 )
@@ -166,11 +167,11 @@ func commandGroups(a *app.App) []group {
 		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a)}},
 		{cobra.Group{ID: "run", Title: "Running nodes:"}, false, []*cobra.Command{
 			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
-			nodecmd.Fsck(a), nodecmd.Journal(a),
+			servicecmd.Service(a), nodecmd.Fsck(a), nodecmd.Journal(a),
 		}},
 		{cobra.Group{ID: "machines", Title: "Setup:"}, false, []*cobra.Command{
 			nodecmd.Init(a), clustercmd.Invite(a), nodecmd.Join(a), nodecmd.Reconnect(a),
-			nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Revoke(a), nodecmd.Users(a),
+			nodecmd.Doctor(a), nodecmd.Certs(a), nodecmd.Revoke(a), nodecmd.Recover(a), nodecmd.Users(a),
 		}},
 	}
 }

@@ -55,7 +55,8 @@ func (l *LogFlags) Logger(a *App) (*slog.Logger, error) {
 	}
 	format, when := os.Getenv(logVariable), timeOfDay
 	if !a.Err.Live() && format != logToFile && format != logToTerminal {
-		return slog.New(newRepeatLimiter(slog.NewJSONHandler(a.Err, &slog.HandlerOptions{Level: level}), time.Now)), nil
+		handler := slog.NewJSONHandler(a.logOutput(), &slog.HandlerOptions{Level: level})
+		return slog.New(newRepeatLimiter(handler, time.Now)), nil
 	}
 	if !a.Err.Live() && format == logToFile {
 		when = dateAndTime

@@ -25,7 +25,8 @@ const joinHelp = `Join a cluster with the token that dht invite has printed.
 The command makes a private key, gets a certificate, a login and the settings,
 and saves them in dht in your configuration directory. It then runs the node
 until interrupted, as dht node does. The node takes its share of the keys. Start
-it again with dht node, or with the same dht join command.
+it again with dht node, or with the same dht join command. With --service, the
+command runs dht service install once the node has joined, and exits.
 
 On a machine that has been this node before, the new credentials replace the old
 ones, and the data stays. Stop its node first.
@@ -36,6 +37,7 @@ An interrupted join can be repeated. Without TOKEN, or with -, the token is read
 from stdin, where other users of the machine cannot see it.`
 
 const joinExample = `  dht join TOKEN
+  dht join TOKEN --service
   dht join < token.txt`
 
 const brokerHelp = `Run a standalone NATS server, until interrupted.

@@ -148,7 +148,8 @@ func printFirstSteps(a *app.App, c *configs.Config, this setup.Host) {
 	}
 	fmt.Fprintf(a.Out, "Wrote cluster %s to the directory %s. Its one node is %s, at %s.\n\n",
 		c.Name, filepath.Dir(c.File), this.Node, this.Address)
-	fmt.Fprintf(a.Out, "Start it:       %[1]s node\nAdd a machine:  %[1]s invite NAME\n", dht)
+	fmt.Fprintf(a.Out, "Start it:       %[1]s node\nOr at boot too: %[1]s service install\n", dht)
+	fmt.Fprintf(a.Out, "Add a machine:  %s invite NAME\n", dht)
 	printWebUI(a, c)
 }
 

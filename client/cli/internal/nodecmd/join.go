@@ -35,6 +35,7 @@ type joiner struct {
 	log       *slog.Logger
 	rejoining bool // the node has joined before and saved a cluster file
 	invited   bool // the node joins by token
+	joinOnly  bool // the node stops once it is a member
 	keepFile  bool // another process updates the cluster file
 	joined    bool // this process has been a member, and does not request membership again after a removal
 }

@@ -174,7 +174,7 @@ func runNodeOnce(ctx context.Context, opts host.Options, join *joiner, reload <-
 	}
 	switch {
 	case (join.server != "" || join.invited) && !join.joined:
-		if err := join.join(ctx, r, opts); err != nil {
+		if err := join.join(ctx, r, opts); err != nil || join.joinOnly {
 			return errors.Join(err, r.Close())
 		}
 	case !isMember(r.Info().Cluster, opts.Node.Name):

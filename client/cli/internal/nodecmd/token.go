@@ -14,6 +14,7 @@ import (
 
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/servicecmd"
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
@@ -25,6 +26,7 @@ import (
 // Join returns the join command.
 func Join(a *app.App) *cobra.Command {
 	var logs app.LogFlags
+	var asService bool
 	cmd := &cobra.Command{
 		Use:               "join [TOKEN]",
 		Short:             "Join a cluster with a token of dht invite",
@@ -41,6 +43,9 @@ func Join(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if asService && token.Kind == invite.ForUser {
+				return fmt.Errorf("%wthis token sets up a client, which runs no node: omit --service", app.ErrUsage)
+			}
 			e, err := enroll(cmd.Context(), token, log)
 			if err != nil {
 				return err
@@ -51,12 +56,29 @@ func Join(a *app.App) *cobra.Command {
 			if token.Kind == invite.ForUser {
 				return finishClient(cmd.Context(), a, e)
 			}
-			err = runInvited(cmd.Context(), a, e, host.Options{Build: app.BuildVersion(), Logger: log})
-			return app.MarkPermanent(adviseBusyPort(err, token.Name))
+			err = runInvited(cmd.Context(), a, e, host.Options{Build: app.BuildVersion(), Logger: log}, asService)
+			if err != nil || !asService {
+				return app.MarkPermanent(adviseBusyPort(err, token.Name))
+			}
+			return installJoined(cmd.Context(), a, e)
 		},
 	}
+	cmd.Flags().BoolVar(&asService, "service", false, "after joining, run the node as a service instead of here")
 	logs.Register(cmd)
 	return cmd
+}
+
+// installJoined installs the service of a node that has just joined and stopped.
+func installJoined(ctx context.Context, a *app.App, e *enrollment) error {
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
+	}
+	a.SetConfig(setup.File(e.dir))
+	err := servicecmd.Install(ctx, a, e.token.Name)
+	if err != nil {
+		a.Notef("%s has joined, but its service does not work yet. Until it does, run dht node.", e.token.Name)
+	}
+	return err
 }
 
 // maxTokenInput bounds what is read from stdin.
@@ -106,9 +128,13 @@ func finishClient(ctx context.Context, a *app.App, e *enrollment) error {
 // minJoinTimeout leaves a request several round trips on a slow link.
 const minJoinTimeout = 5 * time.Second
 
-// runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant.
-func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options) (err error) {
-	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger}
+// runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant. With
+// joinOnly it returns as soon as the node is a member.
+func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options, joinOnly bool) (err error) {
+	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger, joinOnly: joinOnly}
+	if !joinOnly {
+		opts.Logger.Info("the node stops with this command; to run it in the background and at boot: dht service install")
+	}
 	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
 		a.SetConfig(setup.File(e.dir))
 		if opts.Config, err = a.LoadConfig(); err == nil {
@@ -118,7 +144,7 @@ func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Option
 		join.invited, join.keepFile = true, e.besideCA
 		err = e.prepare(&opts)
 	}
-	if err != nil {
+	if err != nil || joinOnly && !join.invited {
 		return err
 	}
 	reload := make(chan struct{}, 1)

@@ -1,0 +1,46 @@
+package app
+
+import (
+	"io"
+	"os"
+
+	"dht/configs"
+)
+
+// LogFileVariable is the environment variable that names the file to which stderr is appended, so that the process can
+// bound its size. dht service sets it for launchd, which does not rotate logs.
+const LogFileVariable = "DHT_LOG_FILE"
+
+const maxLogSize = 5 << 20
+
+// rotatingLog is a writer whose output ends up in the file at path.
+type rotatingLog struct {
+	io.Writer
+	path string
+}
+
+func (l rotatingLog) Write(p []byte) (int, error) {
+	l.rotate()
+	return l.Writer.Write(p)
+}
+
+// rotate moves the contents of a full log to a second file. It cannot rename the log, which stderr would follow.
+func (l rotatingLog) rotate() {
+	if info, err := os.Stat(l.path); err != nil || info.Size() < maxLogSize {
+		return
+	}
+	if text, err := os.ReadFile(l.path); err == nil {
+		_ = configs.WriteFile(l.path+".1", text) // on a full disk, truncating matters more
+	}
+	_ = os.Truncate(l.path, 0)
+}
+
+// logOutput returns the writer for JSON logs.
+func (a *App) logOutput() io.Writer {
+	l := rotatingLog{a.Err, os.Getenv(LogFileVariable)}
+	if l.path == "" {
+		return a.Err
+	}
+	l.rotate() // a node that keeps failing to start writes only its error
+	return l
+}

@@ -1,0 +1,163 @@
+// Package servicecmd implements dht service, which registers a node with systemd, launchd or Termux.
+//
+// For each service manager, a pure function returns a plan: the files to write and the commands to run.
+package servicecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+)
+
+const serviceHelp = `Run this machine's node in the background, and start it at boot.
+
+This works with systemd, with launchd on macOS, and with Termux on Android. Run
+it as the user who ran dht init or dht join, without sudo.`
+
+const installHelp = `Install this machine's node as a service, and start it.
+
+The service uses this program, cluster file and data directory, wherever they
+are now. It gets DHT_DNS, DHT_INSECURE and the paths of NATS credentials from
+your environment, but no password. Installing again replaces the service.
+
+The command waits until the node has reached a peer. If the node is running in
+a terminal, the service takes over when you stop it there.`
+
+const uninstallHelp = `Stop this machine's node, and remove its service.
+
+The node keeps its data and files, and stays in the cluster map. To take the
+machine out of the cluster, run dht drain first.`
+
+// Service returns the service command.
+func Service(a *app.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "service",
+		Short:   "Run this machine's node at boot",
+		Long:    serviceHelp,
+		Example: "  dht service install\n  dht service uninstall",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	add := func(verb, short, long string, run func(context.Context, *app.App, string, bool) error) {
+		sub := &cobra.Command{Use: verb + " [NAME]", Short: short, Long: long, Args: cobra.MaximumNArgs(1),
+			Example:           fmt.Sprintf("  dht service %s\n  dht service %[1]s pi --print", verb),
+			ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode)}
+		printOnly := sub.Flags().Bool("print", false, "only show the files and commands")
+		sub.RunE = func(cmd *cobra.Command, args []string) error {
+			return run(cmd.Context(), a, cmd.Flags().Arg(0), *printOnly)
+		}
+		cmd.AddCommand(sub)
+	}
+	add("install", "Install and start the service", installHelp, install)
+	add("uninstall", "Stop and remove the service", uninstallHelp, uninstall)
+	return cmd
+}
+
+// Install does what dht service install does for the named node.
+func Install(ctx context.Context, a *app.App, node string) error { return install(ctx, a, node, false) }
+
+func install(ctx context.Context, a *app.App, node string, printOnly bool) error {
+	s, p, err := prepare(ctx, a, node)
+	if err == nil {
+		err = checkProgram(s.program, s.config)
+	}
+	switch {
+	case err != nil:
+		return err
+	case printOnly:
+		return printSteps(a.Out, p.install)
+	}
+	if os.Getenv("NATS_PASSWORD") != "" {
+		a.Notef("NATS_PASSWORD is not passed to the service. For an external NATS server, use NATS_CREDS or NATS_NKEY.")
+	}
+	began := time.Now()
+	if err := runSteps(ctx, p.install); err != nil {
+		return err
+	}
+	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
+		s.node, shellLine(p.log...), shellLine(p.restart...), p.note)
+	state, err := awaitNode(ctx, a, s.node, began)
+	if err != nil {
+		log, _ := runCommand(ctx, p.log)
+		a.Notef("%s", log)
+		return app.WithAdvice(err, "the service stays installed: run "+a.CommandLine("dht doctor"))
+	}
+	a.Notef("%s", state)
+	return nil
+}
+
+func uninstall(ctx context.Context, a *app.App, node string, printOnly bool) error {
+	s, p, err := prepare(ctx, a, node)
+	switch {
+	case err != nil:
+		return err
+	case printOnly:
+		return printSteps(a.Out, p.uninstall)
+	case !exists(p.installed):
+		a.Notef("%s has no service: there is no %s.", s.node, p.installed)
+		return nil
+	}
+	if err := runSteps(ctx, p.uninstall); err != nil {
+		return err
+	}
+	a.Notef("Removed the service of %s. Its data and files remain. If it is to leave the cluster, run dht drain %[1]s.",
+		s.node)
+	return nil
+}
+
+// StartCommand returns the command that starts the service of a node, or "" if none is installed.
+func StartCommand(ctx context.Context, a *app.App, node string) string {
+	if _, p, err := prepare(ctx, a, node); err == nil && exists(p.installed) {
+		return shellLine(p.restart...)
+	}
+	return ""
+}
+
+const (
+	startTimeout = 30 * time.Second
+	pollInterval = 200 * time.Millisecond
+)
+
+// awaitNode waits until the node works, and describes its state.
+func awaitNode(ctx context.Context, a *app.App, node string, began time.Time) (string, error) {
+	for deadline := time.Now().Add(startTimeout); ; {
+		nodes, err := a.NodeStatus(ctx)
+		if errors.Is(err, events.ErrRefused) {
+			return "Could not check the node: " + app.UserMessage(err), nil
+		}
+		state, err := nodeState(nodes, node, time.Since(began))
+		if err == nil || time.Now().After(deadline) {
+			return state, err
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return "", context.Cause(ctx)
+		}
+	}
+}
+
+// nodeState describes a node whose service has the given age, or returns what it still lacks.
+func nodeState(nodes []client.NodeStatus, node string, age time.Duration) (string, error) {
+	i := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Name == node })
+	switch {
+	case i < 0 && len(nodes) > 0:
+		return node + " is not in the cluster map yet.", nil
+	case i < 0 || !nodes[i].Up:
+		return "", fmt.Errorf("%w from %s", events.ErrUnreachable, node)
+	case time.Duration(nodes[i].Info.UptimeMS)*time.Millisecond > age:
+		return node + " is running in another process. The service takes over when that ends.", nil
+	case len(nodes) > 1 && len(app.NodeAddresses(nodes)) == 1:
+		return "", fmt.Errorf("%w from the peers of %s", events.ErrUnreachable, node)
+	}
+	return node + " is running.", nil
+}

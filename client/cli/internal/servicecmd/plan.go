@@ -1,0 +1,120 @@
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"dht/client/cli/internal/app"
+	"dht/events/safefile"
+)
+
+// plan is how one service manager handles a service. The steps that check preconditions come first.
+type plan struct {
+	install, uninstall []step
+	installed          string   // a file that exists while the service is installed
+	log, restart       []string // the system's own commands
+	note               string   // what is left for the user to do
+}
+
+// step is one action of a plan. Its String method returns the equivalent for a shell.
+type step interface {
+	fmt.Stringer
+	run(context.Context) error
+}
+
+func runSteps(ctx context.Context, steps []step) error {
+	for _, s := range steps {
+		if err := s.run(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func printSteps(w io.Writer, steps []step) error {
+	for _, s := range steps {
+		if _, err := fmt.Fprintln(w, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeFile is a step that creates or replaces a file.
+type writeFile struct {
+	path, text string
+	perm       fs.FileMode
+}
+
+func (f writeFile) String() string {
+	return "cat > " + shellLine(f.path) + " <<'EOF'\n" + f.text + "EOF"
+}
+
+func (f writeFile) run(context.Context) error {
+	if err := safefile.MkdirAll(filepath.Dir(f.path)); err != nil {
+		return err
+	}
+	return safefile.Write(f.path, []byte(f.text), f.perm)
+}
+
+// remove is a step that deletes a file or directory.
+type remove string
+
+func (r remove) String() string            { return shellLine("rm", "-r", string(r)) }
+func (r remove) run(context.Context) error { return os.RemoveAll(string(r)) }
+
+// command is a step that runs a program.
+type command struct {
+	args    []string
+	mayFail bool
+	want    string // required in the output
+	advice  string // for a failure
+}
+
+func must(args ...string) command { return command{args: args} }
+func try(args ...string) command  { return command{args: args, mayFail: true} }
+
+func (c command) orElse(advice string) command { c.advice = advice; return c }
+
+func (c command) String() string { return shellLine(c.args...) }
+
+func (c command) run(ctx context.Context) error {
+	out, err := runCommand(ctx, c.args)
+	if c.mayFail || err == nil && strings.Contains(out, c.want) {
+		return nil
+	}
+	if err == nil || out != "" {
+		err = errors.New(cmp.Or(strings.Join(strings.Fields(out), " "), "no output"))
+	}
+	return app.WithAdvice(fmt.Errorf("%s: %w", c, err), cmp.Or(c.advice, "fix that, and run the command again"))
+}
+
+func runCommand(ctx context.Context, args []string) (string, error) {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	// After su, systemctl needs this default to find the user's service manager.
+	cmd.Env = append([]string{fmt.Sprint("XDG_RUNTIME_DIR=/run/user/", os.Geteuid())}, os.Environ()...)
+	out, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+var plainWord = regexp.MustCompile(`^[\w@+=:,./-]+$`)
+
+// shellLine joins words for a POSIX shell.
+func shellLine(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		if quoted[i] = word; !plainWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}

@@ -1,0 +1,178 @@
+package servicecmd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/events"
+	"dht/events/safefile"
+)
+
+// service describes how to run a node. Its paths are absolute, because a service has another environment.
+type service struct {
+	cluster, node   string
+	program, config string
+	data            string   // empty for a journal in JetStream
+	env             []string // as NAME=VALUE
+	user, home      string
+}
+
+func (s service) name() string { return "dht-" + s.cluster + "-" + s.node }
+
+// args returns the node's command line.
+func (s service) args() []string {
+	args := []string{s.program, "-c", s.config, "node", s.node}
+	if s.data != "" {
+		args = append(args, "--data", s.data)
+	}
+	return args
+}
+
+// shellCommand returns the node's command line with its environment.
+func (s service) shellCommand() string {
+	return shellLine(slices.Concat([]string{"env"}, s.env, s.args())...)
+}
+
+// prepare describes the service of the named node, or else of this machine's, and plans it for this system.
+func prepare(ctx context.Context, a *app.App, node string) (s service, p plan, err error) {
+	if s, err = describe(ctx, a, node); err != nil {
+		return s, p, err
+	}
+	_, noSystemd := exec.LookPath("systemctl")
+	isRoot, prefix := os.Geteuid() == 0, os.Getenv("PREFIX")
+	switch owner := ownerOf(s.config); {
+	case isRoot && noSystemd == nil && fitsPackagedUnit(s):
+		return s, systemdPackaged(s), nil
+	case isRoot && owner > 0:
+		return s, p, fmt.Errorf("%w: %s belongs to %s: run the command as that user, without sudo",
+			events.ErrConfig, s.config, userName(owner))
+	case os.Getenv("TERMUX_VERSION") != "" || strings.Contains(prefix, "com.termux"):
+		return s, termux(s, prefix), nil
+	case runtime.GOOS == "darwin":
+		return s, launchd(s), nil
+	case runtime.GOOS == "windows":
+		return s, p, fmt.Errorf(`%w: Windows services are not supported: have Task Scheduler run "%s" at boot`,
+			events.ErrConfig, strings.Join(s.args(), `" "`))
+	case noSystemd != nil:
+		return s, p, fmt.Errorf("%w: found no systemd, launchd or Termux: %s", events.ErrConfig, runAtBoot(s))
+	case isRoot:
+		return s, systemdSystem(s), nil
+	}
+	return s, systemdUser(s), nil
+}
+
+func runAtBoot(s service) string { return "have your system run this at boot: " + s.shellCommand() }
+
+// fitsPackagedUnit reports whether dht@.service is installed, and would use the node's cluster file and data.
+func fitsPackagedUnit(s service) bool {
+	return s.config == configs.MachineFile() && (strings.HasPrefix(s.data, "/var/lib/dht/") || !exists(s.data)) &&
+		(exists("/usr/lib/systemd/system/dht@.service") || exists(systemUnits+"/dht@.service"))
+}
+
+func describe(ctx context.Context, a *app.App, name string) (s service, err error) {
+	if a.IsExample() && name != "" { // a node started with --join has saved its own cluster file
+		if a.ConfigFile, err = configs.FindKept(name, ""); err != nil {
+			return s, err
+		}
+	}
+	switch {
+	case a.IsExample() && os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0:
+		return s, fmt.Errorf("%w: root has no cluster file: run the command without sudo", events.ErrConfig)
+	case a.IsExample():
+		return s, fmt.Errorf("%w: no cluster file: run dht init or dht join first, or pass -c", events.ErrConfig)
+	}
+	c, err := a.LoadConfig()
+	if err != nil {
+		return s, err
+	}
+	if name == "" {
+		local := a.LocalNodes(ctx, c)
+		if len(local) != 1 {
+			return s, fmt.Errorf("%wmissing NAME: name this machine's node", app.ErrUsage)
+		}
+		name = local[0].Name
+	}
+	n, err := c.Node(name)
+	if err != nil {
+		return s, err
+	}
+	s = service{cluster: c.Name, node: name, program: program(), config: abs(c.File), user: userName(os.Geteuid())}
+	if !c.InStream(n) {
+		s.data = abs(c.DataFolder(n))
+	}
+	s.home, err = os.UserHomeDir()
+	s.env = environment(s.home, a.DNS)
+	return s, err
+}
+
+// environment returns the variables that a node needs. They include no secrets, because others can read service files.
+func environment(home, dns string) []string {
+	env := []string{"HOME=" + home}
+	if dns != "" {
+		env = append(env, app.DNSVariable+"="+dns)
+	}
+	if os.Getenv(app.InsecureVariable) != "" {
+		env = append(env, app.InsecureVariable+"=1")
+	}
+	for _, name := range []string{"NATS_CA", "NATS_CREDS", "NATS_NKEY"} {
+		if path := os.Getenv(name); path != "" {
+			env = append(env, name+"="+abs(path))
+		}
+	}
+	return env
+}
+
+// program returns the path by which this program was started. It keeps links, which survive upgrades.
+func program() string {
+	path, err := exec.LookPath(os.Args[0])
+	if err != nil {
+		path, _ = os.Executable()
+	}
+	return abs(path)
+}
+
+// checkProgram refuses a program that will be gone before the cluster file is.
+func checkProgram(program, config string) error {
+	temp := filepath.Clean(os.TempDir()) + string(filepath.Separator)
+	if strings.Contains(program, "go-build") || strings.HasPrefix(program, temp) && !strings.HasPrefix(config, temp) {
+		return fmt.Errorf("%w: %s is a temporary file: install the program first, for example in /usr/local/bin",
+			events.ErrConfig, program)
+	}
+	return nil
+}
+
+func ownerOf(path string) (uid int) {
+	if info, err := os.Stat(path); err == nil {
+		uid, _ = safefile.Owner(info)
+	}
+	return uid
+}
+
+func userName(uid int) string {
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(uid)
+}
+
+func abs(path string) string {
+	if full, err := filepath.Abs(path); err == nil {
+		return full
+	}
+	return path
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}

@@ -1,0 +1,29 @@
+package servicecmd
+
+const termuxNote = `
+To start at boot, the app Termux:Boot must be installed and opened once. Exempt Termux from battery optimization.
+Android 12 and later may still end the process.
+`
+
+// termux plans a runit service for the package termux-services. prefix is Termux's counterpart of /usr.
+func termux(s service, prefix string) plan {
+	dir, logs := prefix+"/var/service/"+s.name(), prefix+"/var/log/sv/"+s.name()
+	boot := s.home + "/.termux/boot/" + s.name()
+	script := func(path, body string) step { return writeFile{path, "#!" + prefix + "/bin/sh\n" + body + "\n", 0o700} }
+	restart := try("sv", "-w", "30", "restart", dir) // fails for a new service, which runit starts within five seconds
+	return plan{
+		install: []step{
+			must("sh", "-c", "command -v sv").orElse("run pkg install termux-services, and restart Termux"),
+			script(dir+"/log/run", shellLine("mkdir", "-p", logs)+"\n"+shellLine("exec", "svlogd", logs)),
+			script(dir+"/finish", `if [ "$1" = 78 ]; then sv down .; else sleep 2; fi`),
+			script(dir+"/run", "exec "+s.shellCommand()+" 2>&1"),
+			script(boot, "termux-wake-lock\n"+shellLine(".", prefix+"/etc/profile.d/start-services.sh")),
+			must("termux-wake-lock"), restart,
+		},
+		uninstall: []step{try("sv", "-w", "30", "down", dir), remove(dir), remove(boot)},
+		installed: dir,
+		log:       []string{"tail", "-n", "20", logs + "/current"},
+		restart:   restart.args,
+		note:      termuxNote,
+	}
+}
