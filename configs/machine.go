@@ -2,6 +2,7 @@ package configs
 
 import (
 	"encoding/json"
+	"errors"
 	"path/filepath"
 	"strings"
 )
@@ -38,24 +39,34 @@ type Machine struct {
 	OwnAddress string `json:"own_address,omitempty"`
 }
 
-func (c *Config) machineFile(node string) string { return c.StateFile("machine-" + node + ".json") }
+// RecordFile returns the path of a node's [Machine] record, or "" where there is no [Config.StateFile].
+func (c *Config) RecordFile(node string) string { return c.StateFile("machine-" + node + ".json") }
 
 // Machine returns the record of a node. It is empty if none can be read.
 func (c *Config) Machine(node string) (m Machine) {
-	text, _ := ReadFile(c.machineFile(node))
+	text, _ := ReadFile(c.RecordFile(node))
 	if json.Unmarshal(text, &m) != nil || m.Cluster != c.Name {
 		return Machine{}
 	}
 	return m
 }
 
-// SaveMachine replaces the record of a node. It does nothing where there is no [Config.StateFile].
-func (c *Config) SaveMachine(node string, m Machine) error {
-	if m.Cluster = c.Name; c.machineFile(node) == "" || m == c.Machine(node) {
+// SaveMachine replaces the record of a node, if it has a [Config.RecordFile]. The directory that dht init has written
+// for the node gets the record too, so that a service that is set up from there does not start empty.
+func (c *Config) SaveMachine(node string, m Machine) (err error) {
+	file := c.RecordFile(node)
+	if file == "" {
 		return nil
 	}
+	m.Cluster = c.Name
 	text, _ := json.Marshal(m) // strings always encode
-	return WriteFile(c.machineFile(node), append(text, '\n'))
+	text = append(text, '\n')
+	for _, path := range []string{file, filepath.Join(filepath.Dir(file), "hosts", node, filepath.Base(file))} {
+		if old, _ := ReadFile(path); string(old) != string(text) && exists(filepath.Dir(path)) {
+			err = errors.Join(err, WriteFile(path, text))
+		}
+	}
+	return err
 }
 
 // HasData reports whether node n has a data directory on this machine that it has used.

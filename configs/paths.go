@@ -22,7 +22,7 @@ func (c *Config) DataFolder(n Node) string {
 	if n.Data != "" {
 		return c.path(n.Data)
 	}
-	dir := filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
+	dir := c.DefaultDataFolder(n)
 	if c.TLS == "" || isUsed(dir) {
 		return dir
 	}
@@ -32,6 +32,11 @@ func (c *Config) DataFolder(n Node) string {
 		}
 	}
 	return dir
+}
+
+// DefaultDataFolder returns the current user's default for the data directory of node n.
+func (c *Config) DefaultDataFolder(n Node) string {
+	return filepath.Join(xdg.DataHome, "dht", c.Name, n.Name)
 }
 
 // TLSFolder returns the certificate directory, or "" without TLS.

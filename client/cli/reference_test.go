@@ -52,6 +52,7 @@ const referenceEnvironment = `
 | ´DHT_DNS´ | The DNS server, like ´--dns´. |
 | ´DHT_INSECURE´ | If not empty, ´dht node´ runs with ´--insecure´. |
 | ´DHT_LOG´ | With the value ´text´, nodes and brokers log text instead of JSON when stderr is not a terminal. |
+| ´DHT_LOG_FILE´ | The file to which stderr is appended. At 5 MiB, a node that logs JSON moves its text to ´FILE.1´. |
 | ´NATS_URL´ | The NATS server to connect to, like ´--server´. |
 | ´NATS_USER´, ´NATS_PASSWORD´ | The login. It overrides the file ´login´ beside the cluster file. |
 | ´NATS_CREDS´ | A file with the credentials of a NATS user. |

@@ -4,13 +4,13 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"reflect"
 
 	"github.com/adrg/xdg"
 
 	"dht/configs"
+	"dht/events/safefile"
 )
 
 // MembersFile is the name of the file in which a machine keeps [Members] apart from any node's settings: for a client,
@@ -83,7 +83,7 @@ func (m Members) Write(c *configs.Config, path string) error {
 func (m Members) Save(c *configs.Config) (err error) {
 	for _, path := range Places(c, c.Nodes...) {
 		if path == userFile(c) {
-			_ = os.MkdirAll(filepath.Dir(path), 0o700) // Write reports the failure
+			_ = safefile.MkdirAll(filepath.Dir(path)) // Write reports the failure
 		}
 		if err = m.Write(c, path); err == nil {
 			return nil

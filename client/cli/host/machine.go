@@ -21,7 +21,8 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 	dir, last := c.DataFolder(self), c.Machine(self.Name).Data
 	if _, err := os.ReadDir(dir); self.Data == "" && dir == last && errors.Is(err, fs.ErrPermission) {
 		return self, fmt.Errorf("%w: %s last ran with its data in %s, which this user cannot read: "+
-			"run it as the same user, or move the data and pass --data", events.ErrWrongFolder, self.Name, dir)
+			"run it as the same user, or give the directory to this one as %s; if the data is lost, delete %s",
+			events.ErrWrongFolder, self.Name, dir, c.DefaultDataFolder(self), c.RecordFile(self.Name))
 	}
 	if last != "" && !c.HasData(self) {
 		log.Warn("this node has run before, but starts with an empty data directory", "was", last, "now", dir)

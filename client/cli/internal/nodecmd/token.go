@@ -43,8 +43,10 @@ func Join(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if asService && token.Kind == invite.ForUser {
-				return fmt.Errorf("%wthis token sets up a client, which runs no node: omit --service", app.ErrUsage)
+			if asService {
+				if err := checkService(cmd.Context(), a, token); err != nil {
+					return err
+				}
 			}
 			e, err := enroll(cmd.Context(), token, log)
 			if err != nil {
@@ -68,6 +70,18 @@ func Join(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// checkService fails before the token is used, because a member without a service would leave its keys unavailable.
+func checkService(ctx context.Context, a *app.App, token invite.Token) error {
+	if token.Kind != invite.ForNode {
+		return fmt.Errorf("%wthis token sets up no node: omit --service", app.ErrUsage)
+	}
+	err := servicecmd.Check(ctx, setup.File(defaultDir()), token.Name)
+	if err != nil {
+		a.Notef("The token was not used. To run the node in this terminal instead, omit --service.")
+	}
+	return err
+}
+
 // installJoined installs the service of a node that has just joined and stopped.
 func installJoined(ctx context.Context, a *app.App, e *enrollment) error {
 	if ctx.Err() != nil {
@@ -76,7 +90,8 @@ func installJoined(ctx context.Context, a *app.App, e *enrollment) error {
 	a.SetConfig(setup.File(e.dir))
 	err := servicecmd.Install(ctx, a, e.token.Name)
 	if err != nil {
-		a.Notef("%s has joined, but its service does not work yet. Until it does, run dht node.", e.token.Name)
+		a.Notef("%s has joined, but its service does not work yet. Until it does, run %s.", e.token.Name,
+			a.CommandLine("dht node"))
 	}
 	return err
 }

@@ -4,6 +4,7 @@
 package servicecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 const serviceHelp = `Run this machine's node in the background, and start it at boot.
@@ -62,25 +64,39 @@ func Service(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// Check checks the preconditions of [Install] for a cluster file that need not exist yet. It may enable lingering.
+func Check(ctx context.Context, config, node string) error {
+	s := newService(config, node, "")
+	p, err := planFor(s)
+	if err := cmp.Or(err, checkProgram(s.program, s.config)); err != nil {
+		return err
+	}
+	return runSteps(ctx, p.check)
+}
+
 // Install does what dht service install does for the named node.
 func Install(ctx context.Context, a *app.App, node string) error { return install(ctx, a, node, false) }
 
 func install(ctx context.Context, a *app.App, node string, printOnly bool) error {
 	s, p, err := prepare(ctx, a, node)
-	if err == nil {
-		err = checkProgram(s.program, s.config)
+	if err == nil && usesPackagedUnit(s) {
+		err = checkPackagedData(s)
 	}
-	switch {
+	steps := slices.Concat(p.check, p.install)
+	switch err := cmp.Or(err, s.unlisted, checkProgram(s.program, s.config)); {
 	case err != nil:
 		return err
 	case printOnly:
-		return printSteps(a.Out, p.install)
+		return printSteps(a.Out, steps)
 	}
 	if os.Getenv("NATS_PASSWORD") != "" {
 		a.Notef("NATS_PASSWORD is not passed to the service. For an external NATS server, use NATS_CREDS or NATS_NKEY.")
 	}
+	if s.data != "" && !s.hasData && !usesPackagedUnit(s) {
+		a.Notef("%s starts with a new data directory, %s.", s.node, s.data)
+	}
 	began := time.Now()
-	if err := runSteps(ctx, p.install); err != nil {
+	if err := runSteps(ctx, steps); err != nil {
 		return err
 	}
 	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
@@ -109,7 +125,7 @@ func uninstall(ctx context.Context, a *app.App, node string, printOnly bool) err
 	if err := runSteps(ctx, p.uninstall); err != nil {
 		return err
 	}
-	a.Notef("Removed the service of %s. Its data and files remain. If it is to leave the cluster, run dht drain %[1]s.",
+	a.Notef("Removed the service of %s. Its data and files remain, and only dht drain %[1]s ends its membership.",
 		s.node)
 	return nil
 }
@@ -122,41 +138,54 @@ func StartCommand(ctx context.Context, a *app.App, node string) string {
 	return ""
 }
 
-const (
-	startTimeout = 30 * time.Second
-	pollInterval = 200 * time.Millisecond
-)
+const startTimeout = 30 * time.Second
 
 // awaitNode waits until the node works, and describes its state.
 func awaitNode(ctx context.Context, a *app.App, node string, began time.Time) (string, error) {
 	for deadline := time.Now().Add(startTimeout); ; {
-		nodes, err := a.NodeStatus(ctx)
+		state, err := probeNode(ctx, a, node, began)
 		if errors.Is(err, events.ErrRefused) {
 			return "Could not check the node: " + app.UserMessage(err), nil
 		}
-		state, err := nodeState(nodes, node, time.Since(began))
 		if err == nil || time.Now().After(deadline) {
 			return state, err
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
-			return "", context.Cause(ctx)
+		if err := pause(ctx); err != nil {
+			return "", err
 		}
 	}
 }
 
+// probeNode is one attempt of [awaitNode].
+func probeNode(ctx context.Context, a *app.App, node string, began time.Time) (string, error) {
+	c, err := a.ClientWithFallback(ctx)
+	if err != nil {
+		return "", app.WithoutAdvice(err)
+	}
+	defer c.Close()
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return "", err
+	}
+	if !slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Name == node }) && c.Answers(ctx, node) {
+		return node + " is running, but is not in the cluster map.", nil
+	}
+	return nodeState(nodes, node, time.Since(began))
+}
+
 // nodeState describes a node whose service has the given age, or returns what it still lacks.
 func nodeState(nodes []client.NodeStatus, node string, age time.Duration) (string, error) {
+	isNeededPeer := func(n client.NodeStatus) bool { // a phone may be away
+		rule, _ := placement.ParseRule(n.Rule)
+		return n.Name != node && !rule.Confines()
+	}
 	i := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Name == node })
 	switch {
-	case i < 0 && len(nodes) > 0:
-		return node + " is not in the cluster map yet.", nil
 	case i < 0 || !nodes[i].Up:
 		return "", fmt.Errorf("%w from %s", events.ErrUnreachable, node)
 	case time.Duration(nodes[i].Info.UptimeMS)*time.Millisecond > age:
 		return node + " is running in another process. The service takes over when that ends.", nil
-	case len(nodes) > 1 && len(app.NodeAddresses(nodes)) == 1:
+	case slices.ContainsFunc(nodes, isNeededPeer) && len(app.NodeAddresses(nodes)) == 1:
 		return "", fmt.Errorf("%w from the peers of %s", events.ErrUnreachable, node)
 	}
 	return node + " is running.", nil

@@ -49,9 +49,10 @@ func launchd(s service) plan {
 	logs, draft := s.home+"/Library/Logs", s.home+"/Library/Caches/"+s.name()+".plist"
 	log, stop := logs+"/"+s.name()+".log", try("sudo", "launchctl", "bootout", target)
 	return plan{
+		check: []step{must("sudo", "true").orElse("run the command as an administrator, at a terminal")},
 		install: []step{must("mkdir", "-p", logs), must("touch", log), writeFile{draft, plist(s, log), 0o600},
 			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path), remove(draft),
-			stop, must("sudo", "launchctl", "bootstrap", "system", path)},
+			stop, must("sudo", "launchctl", "bootstrap", "system", path).retried()},
 		uninstall: []step{stop, must("sudo", "rm", path)},
 		installed: path,
 		log:       []string{"tail", "-n", "20", log},

@@ -12,13 +12,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"time"
 
 	"dht/client/cli/internal/app"
 	"dht/events/safefile"
 )
 
-// plan is how one service manager handles a service. The steps that check preconditions come first.
+// plan is how one service manager handles a service.
 type plan struct {
+	check              []step // the preconditions of install
 	install, uninstall []step
 	installed          string   // a file that exists while the service is installed
 	log, restart       []string // the system's own commands
@@ -56,7 +58,8 @@ type writeFile struct {
 }
 
 func (f writeFile) String() string {
-	return "cat > " + shellLine(f.path) + " <<'EOF'\n" + f.text + "EOF"
+	return fmt.Sprintf("mkdir -p %s\ncat > %s <<'EOF'\n%sEOF\nchmod %o %[2]s",
+		shellLine(filepath.Dir(f.path)), shellLine(f.path), f.text, f.perm)
 }
 
 func (f writeFile) run(context.Context) error {
@@ -76,6 +79,7 @@ func (r remove) run(context.Context) error { return os.RemoveAll(string(r)) }
 type command struct {
 	args    []string
 	mayFail bool
+	retries int
 	want    string // required in the output
 	advice  string // for a failure
 }
@@ -85,10 +89,16 @@ func try(args ...string) command  { return command{args: args, mayFail: true} }
 
 func (c command) orElse(advice string) command { c.advice = advice; return c }
 
+// retried is for a command that fails until the service manager has completed the previous one.
+func (c command) retried() command { c.retries = int(10 * time.Second / pollInterval); return c }
+
 func (c command) String() string { return shellLine(c.args...) }
 
 func (c command) run(ctx context.Context) error {
 	out, err := runCommand(ctx, c.args)
+	for i := 0; err != nil && i < c.retries && pause(ctx) == nil; i++ {
+		out, err = runCommand(ctx, c.args)
+	}
 	if c.mayFail || err == nil && strings.Contains(out, c.want) {
 		return nil
 	}
@@ -96,6 +106,17 @@ func (c command) run(ctx context.Context) error {
 		err = errors.New(cmp.Or(strings.Join(strings.Fields(out), " "), "no output"))
 	}
 	return app.WithAdvice(fmt.Errorf("%s: %w", c, err), cmp.Or(c.advice, "fix that, and run the command again"))
+}
+
+const pollInterval = 200 * time.Millisecond
+
+func pause(ctx context.Context) error {
+	select {
+	case <-time.After(pollInterval):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 func runCommand(ctx context.Context, args []string) (string, error) {

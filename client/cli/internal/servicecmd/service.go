@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -23,8 +24,11 @@ type service struct {
 	cluster, node   string
 	program, config string
 	data            string   // empty for a journal in JetStream
+	hasData         bool     // the node has used that directory
+	dataInFile      bool     // the cluster file names it
 	env             []string // as NAME=VALUE
 	user, home      string
+	unlisted        error // set if the node has left the cluster file, so that its service can only be removed
 }
 
 func (s service) name() string { return "dht-" + s.cluster + "-" + s.node }
@@ -48,34 +52,39 @@ func prepare(ctx context.Context, a *app.App, node string) (s service, p plan, e
 	if s, err = describe(ctx, a, node); err != nil {
 		return s, p, err
 	}
+	p, err = planFor(s)
+	return s, p, err
+}
+
+func planFor(s service) (p plan, err error) {
 	_, noSystemd := exec.LookPath("systemctl")
 	isRoot, prefix := os.Geteuid() == 0, os.Getenv("PREFIX")
 	switch owner := ownerOf(s.config); {
-	case isRoot && noSystemd == nil && fitsPackagedUnit(s):
-		return s, systemdPackaged(s), nil
+	case noSystemd == nil && usesPackagedUnit(s):
+		return systemdPackaged(s), nil
 	case isRoot && owner > 0:
-		return s, p, fmt.Errorf("%w: %s belongs to %s: run the command as that user, without sudo",
+		return p, fmt.Errorf("%w: %s belongs to %s: run the command as that user, without sudo",
 			events.ErrConfig, s.config, userName(owner))
 	case os.Getenv("TERMUX_VERSION") != "" || strings.Contains(prefix, "com.termux"):
-		return s, termux(s, prefix), nil
+		return termux(s, prefix), nil
 	case runtime.GOOS == "darwin":
-		return s, launchd(s), nil
+		return launchd(s), nil
 	case runtime.GOOS == "windows":
-		return s, p, fmt.Errorf(`%w: Windows services are not supported: have Task Scheduler run "%s" at boot`,
+		return p, fmt.Errorf(`%w: Windows services are not supported: have Task Scheduler run "%s" at boot`,
 			events.ErrConfig, strings.Join(s.args(), `" "`))
 	case noSystemd != nil:
-		return s, p, fmt.Errorf("%w: found no systemd, launchd or Termux: %s", events.ErrConfig, runAtBoot(s))
+		return p, fmt.Errorf("%w: found no systemd, launchd or Termux: %s", events.ErrConfig, runAtBoot(s))
 	case isRoot:
-		return s, systemdSystem(s), nil
+		return systemdSystem(s), nil
 	}
-	return s, systemdUser(s), nil
+	return systemdUser(s), nil
 }
 
 func runAtBoot(s service) string { return "have your system run this at boot: " + s.shellCommand() }
 
-// fitsPackagedUnit reports whether dht@.service is installed, and would use the node's cluster file and data.
-func fitsPackagedUnit(s service) bool {
-	return s.config == configs.MachineFile() && (strings.HasPrefix(s.data, "/var/lib/dht/") || !exists(s.data)) &&
+// usesPackagedUnit reports whether dht@.service is installed, and is for the node's cluster file.
+func usesPackagedUnit(s service) bool {
+	return s.config == configs.MachineFile() &&
 		(exists("/usr/lib/systemd/system/dht@.service") || exists(systemUnits+"/dht@.service"))
 }
 
@@ -103,16 +112,31 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 		name = local[0].Name
 	}
 	n, err := c.Node(name)
+	s = newService(c.File, name, a.DNS)
+	s.cluster = c.Name
 	if err != nil {
-		return s, err
+		if p, _ := planFor(s); !exists(p.installed) || strings.ContainsAny(name, `/\`) {
+			return s, err
+		}
+		s.unlisted = err
+	} else if !c.InStream(n) {
+		s.data, s.hasData, s.dataInFile = abs(c.DataFolder(n)), c.HasData(n), n.Data != ""
 	}
-	s = service{cluster: c.Name, node: name, program: program(), config: abs(c.File), user: userName(os.Geteuid())}
-	if !c.InStream(n) {
-		s.data = abs(c.DataFolder(n))
+	return s, nil
+}
+
+func newService(config, node, dns string) service {
+	return service{node: node, program: program(), config: abs(config), user: userName(os.Geteuid()), home: home(),
+		env: environment(home(), dns)}
+}
+
+// home returns the user's home directory, also without HOME, as in a provisioning script.
+func home() string {
+	dir, _ := os.UserHomeDir()
+	if u, err := user.Current(); dir == "" && err == nil {
+		return u.HomeDir
 	}
-	s.home, err = os.UserHomeDir()
-	s.env = environment(s.home, a.DNS)
-	return s, err
+	return dir
 }
 
 // environment returns the variables that a node needs. They include no secrets, because others can read service files.
@@ -141,17 +165,24 @@ func program() string {
 	return abs(path)
 }
 
+// builtByGoRun matches a path in the go command's work directory or cache.
+var builtByGoRun = regexp.MustCompile(`/(go-build\d*|[0-9a-f]{64}-d)/`)
+
 // checkProgram refuses a program that will be gone before the cluster file is.
 func checkProgram(program, config string) error {
 	temp := filepath.Clean(os.TempDir()) + string(filepath.Separator)
-	if strings.Contains(program, "go-build") || strings.HasPrefix(program, temp) && !strings.HasPrefix(config, temp) {
+	if builtByGoRun.MatchString(program) || strings.HasPrefix(program, temp) && !strings.HasPrefix(config, temp) {
 		return fmt.Errorf("%w: %s is a temporary file: install the program first, for example in /usr/local/bin",
 			events.ErrConfig, program)
 	}
 	return nil
 }
 
+// ownerOf returns the owner of a file, or of the directory in which it would be created.
 func ownerOf(path string) (uid int) {
+	for !exists(path) && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+	}
 	if info, err := os.Stat(path); err == nil {
 		uid, _ = safefile.Owner(info)
 	}

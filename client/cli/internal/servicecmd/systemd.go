@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"dht/events"
 )
 
 const systemUnits = "/etc/systemd/system"
@@ -21,7 +23,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 Environment=%s
-ExecStart=%s %s
+ExecStart=%s
 ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 Restart=on-failure
 RestartPreventExitStatus=78
@@ -35,8 +37,12 @@ WantedBy=%s
 `
 
 func unitFile(s service, target string) string {
-	args := strings.ReplaceAll(unitWords(s.args()[1:]...), "$", "$$") // only arguments are expanded
-	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.env...), unitWords(s.program), args, target)
+	args := s.args()
+	if strings.ContainsAny(s.program, `"'\$`) { // systemd refuses or misreads these in the path of a program
+		args = slices.Insert(args, 0, "/usr/bin/env")
+	}
+	line := strings.ReplaceAll(unitWords(args...), "$", "$$")
+	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.env...), line, target)
 }
 
 func unitWords(words ...string) string {
@@ -53,10 +59,11 @@ func unitWords(words ...string) string {
 func systemdUser(s service) plan {
 	p := systemdUnit(s, s.home+"/.config/systemd/user", "default.target", "--user")
 	p.log = []string{"journalctl", "--user-unit", s.name(), "-n", "20"}
-	p.install = slices.Insert[[]step, step](p.install, 1, try("loginctl", "enable-linger", s.user),
+	p.check = append(p.check, try("loginctl", "enable-linger", s.user),
 		command{args: []string{"loginctl", "show-user", s.user, "--property=Linger"}, want: "yes",
 			advice: "the node would stop when you log out: run " +
-				shellLine("sudo", "loginctl", "enable-linger", s.user) + ", and then dht service install"})
+				shellLine("sudo", "loginctl", "enable-linger", s.user) + ", and then this command again"},
+		must("systemctl", "--user", "show", "--property=Version").retried())
 	return p
 }
 
@@ -67,13 +74,25 @@ func systemdUnit(s service, dir, target string, flags ...string) plan {
 	unit := s.name() + ".service"
 	path, restart := dir+"/"+unit, systemctl("restart", unit)
 	return plan{
-		install: []step{must("systemctl", "show", "--property=Version").orElse(runAtBoot(s)),
-			writeFile{path, unitFile(s, target), 0o644}, systemctl("daemon-reload"), systemctl("enable", unit), restart},
+		check: []step{must("systemctl", "show", "--property=Version").orElse(runAtBoot(s))},
+		install: []step{writeFile{path, unitFile(s, target), 0o644},
+			systemctl("daemon-reload"), systemctl("enable", unit), restart},
 		uninstall: []step{systemctl("disable", "--now", unit), remove(path), systemctl("daemon-reload")},
 		installed: path,
 		log:       []string{"journalctl", "-u", s.name(), "-n", "20"},
 		restart:   restart.args,
 	}
+}
+
+// checkPackagedData refuses dht@.service for a node that has its data where that unit would not find it.
+func checkPackagedData(s service) error {
+	dir := "/var/lib/dht/" + s.cluster
+	if s.dataInFile || !s.hasData || exists(dir+"/"+s.node+"/node.json") {
+		return nil
+	}
+	return fmt.Errorf("%w: dht@.service cannot use the data in %s: stop the node, and run: "+
+		"mkdir -p %s && %s && chown -R dht: /var/lib/dht",
+		events.ErrWrongFolder, s.data, dir, shellLine("mv", "-T", s.data, dir+"/"+s.node))
 }
 
 // systemdPackaged plans an instance of dht@.service.

@@ -12,11 +12,11 @@ func termux(s service, prefix string) plan {
 	script := func(path, body string) step { return writeFile{path, "#!" + prefix + "/bin/sh\n" + body + "\n", 0o700} }
 	restart := try("sv", "-w", "30", "restart", dir) // fails for a new service, which runit starts within five seconds
 	return plan{
+		check: []step{must("sh", "-c", "command -v sv").orElse("run pkg install termux-services, and restart Termux")},
 		install: []step{
-			must("sh", "-c", "command -v sv").orElse("run pkg install termux-services, and restart Termux"),
 			script(dir+"/log/run", shellLine("mkdir", "-p", logs)+"\n"+shellLine("exec", "svlogd", logs)),
 			script(dir+"/finish", `if [ "$1" = 78 ]; then sv down .; else sleep 2; fi`),
-			script(dir+"/run", "exec "+s.shellCommand()+" 2>&1"),
+			script(dir+"/run", "umask 077\nexec "+s.shellCommand()+" 2>&1"),
 			script(boot, "termux-wake-lock\n"+shellLine(".", prefix+"/etc/profile.d/start-services.sh")),
 			must("termux-wake-lock"), restart,
 		},

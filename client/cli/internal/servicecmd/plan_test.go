@@ -1,0 +1,127 @@
+//go:build unix
+
+package servicecmd
+
+import (
+	"encoding/xml"
+	"errors"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+const awkward = `Zoë's "50%" $HOME <&> \n`
+
+func serviceIn(home string) service {
+	return service{cluster: "home", node: "pi", program: home + "/dht", config: home + "/cluster.toml",
+		data: home + "/data", env: []string{"HOME=" + home, "DHT_DNS=10.0.0.1"}, user: "zoe", home: home}
+}
+
+func TestPlans(t *testing.T) {
+	s := serviceIn("/home/" + awkward)
+	for name, p := range map[string]plan{"user": systemdUser(s), "root": systemdSystem(serviceIn("/root")),
+		"packaged": systemdPackaged(s), "launchd": launchd(s), "termux": termux(s, "/data/usr")} {
+		var got strings.Builder
+		path := filepath.Join("testdata", name+".golden")
+		err := printSteps(&got, slices.Concat(p.check, p.install, p.uninstall))
+		if *update {
+			err = os.WriteFile(path, []byte(got.String()), 0o644)
+		}
+		if want, _ := os.ReadFile(path); err != nil || got.String() != string(want) {
+			t.Errorf("%s differs (error: %v); -update rewrites it as:\n%s", path, err, &got)
+		}
+	}
+}
+
+func TestUnitFile_Verifies(t *testing.T) {
+	needs.Programs(t, "systemd-analyze")
+	for _, name := range []string{"50% full", awkward} {
+		s, unit := serviceIn(filepath.Join(t.TempDir(), name)), filepath.Join(t.TempDir(), "dht-home-pi.service")
+		if err := runSteps(t.Context(), []step{writeFile{s.program, "#!/bin/sh\n", 0o700},
+			writeFile{unit, unitFile(s, "default.target"), 0o644}}); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil || len(out) > 0 {
+			t.Errorf("%s: %v\n%s", name, err, out)
+		}
+	}
+}
+
+func TestPlist_KeepsArguments(t *testing.T) {
+	s := serviceIn("/Users/" + awkward)
+	var got struct {
+		Args []string `xml:"dict>array>string"`
+	}
+	if err := xml.Unmarshal([]byte(plist(s, s.home+"/log")), &got); err != nil || !slices.Equal(got.Args, s.args()) {
+		t.Errorf("got %q, %v; want %q", got.Args, err, s.args())
+	}
+}
+
+func TestShellLine(t *testing.T) {
+	out, err := runCommand(t.Context(), []string{"sh", "-c", shellLine("printf", "%s|", awkward, "", "~")})
+	if err != nil || out != awkward+"||~|" {
+		t.Errorf("got %q, %v", out, err)
+	}
+}
+
+func TestCommand_Retried(t *testing.T) {
+	failsOnce := must("sh", "-c", `! mkdir "$0"`, filepath.Join(t.TempDir(), "ran"))
+	if err := failsOnce.retried().run(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestCheckProgram(t *testing.T) {
+	t.Setenv("TMPDIR", "/tmp")
+	for path, ok := range map[string]bool{"/usr/bin/dht": true, "/home/zoe/go-builds/dht": true, "/tmp/dht": false,
+		"/var/go-build12/b001/exe/dht": false, "/cache/ab/" + strings.Repeat("ab", 32) + "-d/dht": false} {
+		if err := checkProgram(path, "/etc/dht/cluster.toml"); (err == nil) != ok {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}
+
+func TestCheckPackagedData(t *testing.T) {
+	s := service{cluster: "never-installed", node: "pi", data: "/home/zoe/data"}
+	if err := checkPackagedData(s); err != nil {
+		t.Errorf("a new node: %v", err)
+	}
+	if s.hasData = true; !errors.Is(checkPackagedData(s), events.ErrWrongFolder) {
+		t.Error("a node with data in a home directory would start empty")
+	}
+}
+
+func TestNodeState(t *testing.T) {
+	type nodes = []client.NodeStatus
+	pi := client.NodeStatus{Name: "pi", Up: true}
+	for _, c := range []struct {
+		nodes nodes
+		want  string
+	}{
+		{nil, "from pi"},
+		{nodes{{Name: "pi"}, {Name: "mac", Up: true}}, "from pi"},
+		{nodes{pi, {Name: "mac", Rule: "otherwise"}}, "from the peers of pi"},
+		{nodes{pi, {Name: "mac", Up: true}, {Name: "nas"}}, "pi is running."},
+		{nodes{pi, {Name: "phone", Rule: "nothing"}}, "pi is running."},
+		{nodes{{Name: "pi", Up: true, Info: events.Info{UptimeMS: 2000}}}, "takes over"},
+	} {
+		got, err := nodeState(c.nodes, "pi", time.Second)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}

@@ -1,0 +1,180 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// asUser begins a command that runs without root's rights.
+const asUser = "setpriv --reuid 65534 --regid 65534 --clear-groups "
+
+// withUser gives the machine's home directory to the user of [asUser], with a copy of dht. Stand-ins for systemd's
+// commands log to the file calls, and report lingering once the file linger exists.
+func (m machine) withUser(t *testing.T) machine {
+	t.Helper()
+	needs.Programs(t, "setpriv")
+	m.start(t, `sh -ec 'mkdir bin; cp "$(command -v dht)" bin; cat >bin/systemctl; cp bin/systemctl bin/loginctl
+chmod 755 bin/* .. ../..; chown -R 65534:65534 .' <<'EOF'
+#!/bin/sh
+echo "$*" >>~/calls
+if [ -e ~/linger ]; then echo Linger=yes; else echo Linger=no; fi
+EOF`).wait(true)
+	m.env = []string{"PATH=" + m.folder + "/bin:" + os.Getenv("PATH")}
+	return m
+}
+
+// startUnit waits for the user's unit of a node, and runs its command in an empty environment.
+func (m machine) startUnit(t *testing.T, node string) *process {
+	t.Helper()
+	var unit []byte
+	if !eventually(t, startsWithin, func(context.Context) bool {
+		unit, _ = os.ReadFile(filepath.Join(m.folder, ".config/systemd/user/dht-home-"+node+".service"))
+		return len(unit) > 0
+	}) {
+		t.Fatalf("%s has no unit", node)
+	}
+	return m.start(t, asUser+"env -i -C / "+string(regexp.MustCompile(`ExecStart=(.+)`).FindSubmatch(unit)[1]))
+}
+
+func TestService_InstallAndJoin(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"].withUser(t), machines["pi"].withUser(t)
+	run := func(m machine, command string) *process { return m.start(t, asUser+command) }
+	run(linux, "dht init home linux="+linux.Addr().String()).wait(true)
+	foreground := run(linux, "dht node")
+	foreground.await(readyPattern)
+	run(linux, "dht put greeting hello").wait(true)
+
+	linux.start(t, "dht service install --print").wait(false).await("without sudo")
+	shown := run(linux, "env NATS_PASSWORD=secret NATS_CA=ca.pem dht service install --print").wait(true).output()
+	if strings.Contains(shown, "secret") || !strings.Contains(shown, "NATS_CA="+linux.folder+"/ca.pem") {
+		t.Errorf("wrong environment:\n%s", shown)
+	}
+	run(linux, "dht service install").wait(false).await("sudo loginctl enable-linger")
+	run(linux, "dht service uninstall").wait(true).await("has no service")
+	run(linux, "touch linger").wait(true)
+	run(linux, "dht service install").wait(true).await("takes over")
+	if status := linux.startUnit(t, "linux").wait(false).cmd.ProcessState.ExitCode(); status != 1 {
+		t.Errorf("beside a foreground node, the service exits with %d", status)
+	}
+	foreground.stop()
+	linux.startUnit(t, "linux").await(readyPattern)
+
+	invite := run(linux, "dht invite pi")
+	command := "dht join --service " + invite.token()
+	run(pi, command).wait(false).await("token was not used")
+	run(pi, "touch linger").wait(true)
+	join := run(pi, command)
+	pi.startUnit(t, "pi")
+	join.wait(true).await(`pi is running\.`)
+	invite.wait(true)
+	run(pi, "dht get greeting").wait(true).await("^hello$")
+
+	run(pi, `sed -i "s/'pi'/'other'/" .config/dht/cluster.toml`).wait(true)
+	run(pi, "dht service install pi").wait(false)
+	run(pi, "dht service uninstall pi").wait(true).await("Removed")
+	run(pi, "cat calls").wait(true).await("(?s)enable dht-home-pi.*restart dht-home-pi.*disable --now dht-home-pi")
+	run(pi, "test -e dht/home/pi/node.json -a ! -e .config/systemd/user/dht-home-pi.service").wait(true)
+}
+
+// TestService_OtherUserNeverStartsEmpty hands a node that has run to a service's user, by its directory in hosts.
+func TestService_OtherUserNeverStartsEmpty(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"].withUser(t)
+	m.start(t, "mkdir -m 700 private").wait(true)
+	m.start(t, "dht init home a="+m.Addr().String()).wait(true)
+	node := m.start(t, "env XDG_DATA_HOME=$PWD/private dht node")
+	node.await(readyPattern)
+	m.start(t, "dht put greeting hello").wait(true)
+	node.stop()
+
+	m.start(t, "sh -c 'cp -r home/hosts/a etc && chown -R 65534 etc'").wait(true)
+	m.start(t, asUser+"dht -c etc/cluster.toml node a").wait(false).await("as " + m.folder + "/dht/home/a;")
+	m.start(t, "sh -c 'mv private/dht . && chown -R 65534 dht'").wait(true)
+	m.start(t, asUser+"dht -c etc/cluster.toml node a").await(readyPattern)
+	m.start(t, "dht get greeting").wait(true).await("^hello$")
+}
+
+// TestRoot_KeepsOwners runs the commands that write files as root, on another user's cluster.
+func TestRoot_KeepsOwners(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	m, pi := machines["linux"].withUser(t), machines["pi"].withUser(t)
+	run := func(m machine, commands ...string) {
+		t.Helper()
+		for _, command := range commands {
+			m.start(t, command).wait(true)
+			wrong := m.start(t, `find . -ignore_readdir_race ! -name '*.new' ! -type l \( -uid 0 -o -gid 0 \)`)
+			if out := wrong.wait(true).output(); out != "" {
+				t.Fatalf("after %s, root owns:\n%s", command, out)
+			}
+		}
+	}
+	const shared = " home/users.toml home/login home/cluster.toml home/tls/a.pem dump"
+	run(m, asUser+"dht init home a="+m.Addr().String(), asUser+"touch dump", "chmod 640"+shared, "dht users add early")
+	node := m.start(t, asUser+"dht node")
+	node.await(readyPattern)
+	invite := m.start(t, "dht invite pi --leaf")
+	leaf := pi.start(t, "dht join "+invite.token())
+	invite.wait(true)
+	leaf.await(readyPattern)
+	leaf.stop()
+	run(pi, "dht reconnect "+m.Addr().String())
+	run(m, "dht put recipe soup", "dht put greeting hello", "dht dump -o dump", "dht users add admin",
+		"dht users remove early", "dht certs --name dht.example", "dht revoke pi")
+	node.stop()
+	run(m, "sed -i s/soup/sour/ dht/home/a/00000001.jsonl", "rm dht/home/a/lock", "dht fsck --repair",
+		"cp /dev/null dht/home/a/node.json", "dht fsck --repair", "rm home/tls/ca.key", "dht recover --yes")
+	node = m.start(t, asUser+"dht node")
+	node.await(readyPattern)
+	m.start(t, asUser+"dht get greeting").wait(true).await("^hello$")
+	node.stop()
+	run(m, "dht init home nas="+pi.Addr().String())
+	m.start(t, "stat -c %a"+shared).wait(true).await(`^(640\n)+$`)
+
+	m.start(t, asUser+"dht broker --jetstream streams").await("4222")
+	run(m, asUser+`tee js.toml <<EOF
+name = "js"
+nats = ["nats://127.0.0.1:4222"]
+node = [{name = "a", rule = "otherwise"}]
+EOF`)
+	node = m.start(t, asUser+"dht -c js.toml node a")
+	node.await(readyPattern)
+	run(m, "dht -c js.toml put greeting hello")
+	node.stop()
+	run(m, "dht -c js.toml journal copy a --to jetstream", "rm -r dht/js", "dht -c js.toml journal copy a --to folder")
+}
+
+// TestProcfile_AfterInit checks that the repository's Procfile runs the example for a user with a default cluster.
+func TestProcfile_AfterInit(t *testing.T) {
+	needs.Programs(t, "foreman")
+	t.Parallel()
+	procfile, err := filepath.Abs("../../../Procfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"]
+	m.start(t, "cp '"+procfile+"' .").wait(true)
+	m.start(t, "dht init home").wait(true)
+	for command, ready := range map[string]string{"dht up": `(?s)Ready\..*dht -c example`,
+		"foreman start": "(?s)(" + readyPattern + ".*){3}"} {
+		up := m.start(t, command)
+		up.await(ready)
+		m.start(t, "dht -c example put greeting hello").wait(true).await("stored on android")
+		up.stop()
+	}
+}
