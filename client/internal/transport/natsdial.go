@@ -118,12 +118,11 @@ func isAuthError(err error) bool {
 		errors.Is(err, nats.ErrAuthRevoked)
 }
 
-// findAuthError tries each server and returns an authentication error if there is one. Given several servers, nats.go
-// tries them in turn and returns the last error, so a wrong password could look like a server that is down.
+// findAuthError tries each server and returns an authentication error if there is one. nats.go tries all servers in
+// turn, including those that the first one announces, and returns the last error. So a wrong password could look like a
+// server that is down.
 func findAuthError(servers []string, options []nats.Option) error {
-	if len(servers) == 1 {
-		return nil
-	}
+	options = append(slices.Clip(options), nats.IgnoreDiscoveredServers())
 	errs := make([]error, len(servers))
 	var wg sync.WaitGroup
 	for i, server := range servers {

@@ -1,0 +1,43 @@
+package transport
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// A server announces the old address of a machine that has moved. That must not hide why it has rejected the client.
+func TestDialNATS_WrongPasswordAndStaleAddress(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer l.Close()
+	stale := needs.Addr(t)
+	wg.Go(func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			fmt.Fprintf(conn, "INFO {\"auth_required\":true,\"connect_urls\":[%q]}\r\n", stale)
+			for lines := bufio.NewScanner(conn); lines.Scan(); {
+				if lines.Text() == "PING" {
+					fmt.Fprint(conn, "-ERR 'Authorization Violation'\r\n")
+				}
+			}
+			conn.Close()
+		}
+	})
+	_, err = DialNATS([]string{l.Addr().String()}, []nats.Option{nats.Timeout(time.Minute)}, time.Minute)
+	if !errors.Is(err, events.ErrPermission) {
+		t.Errorf("got %v, want %v", err, events.ErrPermission)
+	}
+}
