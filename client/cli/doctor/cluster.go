@@ -32,7 +32,7 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 		switch {
 		case !n.Up && slices.Contains(here, n.Name):
 		case !n.Up:
-			list = append(list, Finding{check, Warn, n.Name + " does not answer", "start it, or check its log"})
+			list = append(list, noAnswer(n.Name))
 		case n.Info.Map != newest && !n.Info.Unavailable:
 			list = append(list, Finding{check, Warn, fmt.Sprintf("%s uses map %s, others use %s", n.Name, n.Info.Map, newest),
 				"wait until the change has reached every node: dht status"})
@@ -43,8 +43,7 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 		}
 	}
 	if waiting := notInMap(here, status); len(waiting) > 0 {
-		list = append(list, Finding{check, Warn, "the cluster map does not yet include " + strings.Join(waiting, " and "),
-			"start it, and then: dht apply " + c.File})
+		list = append(list, notIncluded(c, waiting...))
 	} else if differences := compareMap(c, newest); len(differences) > 0 && remembered && c.Epoch < newest.Epoch {
 		state = fmt.Sprintf("remember the changes up to epoch %d, which the file lacks", newest.Epoch)
 	} else {
@@ -54,6 +53,15 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and %s", up, len(status), state), ""}}
 	}
 	return list
+}
+
+func noAnswer(node string) Finding {
+	return Finding{"cluster", Warn, node + " does not answer", "start it, or check its log"}
+}
+
+func notIncluded(c *configs.Config, nodes ...string) Finding {
+	return Finding{"cluster", Warn, "the cluster map does not yet include " + strings.Join(nodes, " and "),
+		"start it, and then: dht apply " + c.File}
 }
 
 // newestMap returns the newest map among the nodes that are up, and whether they all remember members and addresses.

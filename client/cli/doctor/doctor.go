@@ -46,18 +46,25 @@ type Machine struct {
 	Within  time.Duration // the timeout for each address
 	Getenv  func(name string) string
 	NoDNS   bool // neither the system nor the user has configured a DNS server
+
+	BeforeStart  bool                     // nodes that are not running are no fault
+	StartCommand func(node string) string // for a node of this machine
 }
 
 // Examine runs all checks. Each check that applies yields at least one finding.
 func (m *Machine) Examine(ctx context.Context) (list []Finding) {
+	s := m.queryStanding(ctx)
 	list = append(list, m.file()...)
 	list = append(list, cluster(m.Config, names(m.Nodes), m.Status, m.Silence)...)
+	if m.inOperation() {
+		list = m.withOutages(list, s)
+	}
 	list = append(list, clocks(m.Status)...)
 	list = append(list, m.names(ctx)...)
 	list = append(list, m.ports(ctx)...)
 	list = append(list, m.peers(ctx)...)
 	list = append(list, m.disks()...)
-	list = m.withCredentials(ctx, list)
+	list = m.withCredentials(list, s)
 	return append(list, System(m.Getenv)...)
 }
 

@@ -23,15 +23,16 @@ import (
 
 // standing is what the nodes report about this machine's credentials. They report it without a login.
 type standing struct {
-	node     string // on this machine; empty for a client or for several
-	invited  bool   // the machine has joined by token
-	hasCAKey bool
-	noLogin  bool // the nodes reject this machine's login
+	node      string // on this machine; empty for a client or for several
+	invited   bool   // the machine has joined by token
+	hasCAKey  bool
+	dialsOnly bool // the machine is a leaf or a client
+	noLogin   bool // the nodes reject this machine's login
 
 	stuck    bool     // node is running with an expired certificate
 	skewed   string   // a node that is out of contact, and whose clock is far from this machine's
 	signer   string   // a running node with the CA key
-	answered bool     // a node with this machine's CA has replied
+	listener string   // a node with this machine's CA that has replied
 	missing  bool     // a node has not
 	revoked  bool     // the key of node
 	expired  []string // other nodes whose certificates have expired
@@ -55,7 +56,8 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	}
 	user, _, _ := configs.LoadLogin(m.Config.LoginFile())
 	s = standing{node: o.Node, invited: strings.HasPrefix(user, "machine-"), hasCAKey: files.HasAuthorityKey(),
-		noLogin: errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
+		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
+		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
 	replies, errs := make([]renewal.Reply, len(nodes)), make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -81,7 +83,10 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 
 // note records the outcome of a query to a peer. ca is this machine's.
 func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
-	s.answered, s.revoked = s.answered || err == nil, s.revoked || reply.Revoked
+	if err == nil {
+		s.listener = cmp.Or(s.listener, peer)
+	}
+	s.revoked = s.revoked || reply.Revoked
 	if reply.Signer {
 		s.signer = peer
 	}
@@ -103,10 +108,16 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	}
 }
 
-const (
-	ifCALost  = "if the machine with the CA key is lost and has no backup, run: dht recover --yes"
-	withToken = "with the token that dht recover prints on the machine with the new CA, "
-)
+const withToken = "with the token that dht recover prints on the machine with the new CA, "
+
+// ifCALost returns advice to make a new CA, which needs a node that listens.
+func (s standing) ifCALost() string {
+	run := "run"
+	if s.dialsOnly {
+		run += " on " + cmp.Or(s.listener, "a machine that is not a leaf")
+	}
+	return "if the machine with the CA key is lost and has no backup, " + run + ": dht recover --yes"
+}
 
 // atCA returns advice to run a command on the machine with the CA key.
 func (s standing) atCA(command string) string {
@@ -123,7 +134,7 @@ func (s standing) renewAdvice(node string) string {
 		advice = "if it is stopped, run: dht node " + node + "; if it is running, " + advice
 	}
 	if s.signer == "" && !s.hasCAKey {
-		return advice + "; " + ifCALost
+		return advice + "; " + s.ifCALost()
 	}
 	return advice + "; if it has left the cluster, " + s.atCA("dht invite "+node)
 }
@@ -154,21 +165,20 @@ func (s standing) findings() (list []Finding) {
 	case s.noLogin && s.invited && s.node != "":
 		list = append(list, Finding{check, Bad, "the login of this machine was removed",
 			"stop its node, then " + s.atCA("dht invite "+s.node)})
-	case s.hasCAKey || s.signer != "" || !s.answered || !s.invited:
+	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
 		// A cluster that was made from files usually keeps its CA key away from the nodes.
 	case s.missing:
-		list = append(list, Finding{check, Bad, "no running node has the CA key", ifCALost})
+		list = append(list, Finding{check, Bad, "no running node has the CA key", s.ifCALost()})
 	default:
 		list = append(list, Finding{check, Warn, "no running node has the CA key, so certificates do not renew themselves",
-			ifCALost})
+			s.ifCALost()})
 	}
 	return list
 }
 
 // withCredentials adds the findings about certificates to list. If the other nodes reject this machine's credentials,
 // it drops the findings that merely follow from that, because their advice would not help.
-func (m *Machine) withCredentials(ctx context.Context, list []Finding) []Finding {
-	s := m.queryStanding(ctx)
+func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 	rejected := s.revoked || len(s.newerCA) > 0 || s.noLogin && s.hasCAKey
 	if rejected || s.stuck || len(s.expired) > 0 && m.Silence != nil {
 		list = slices.DeleteFunc(list, func(f Finding) bool {

@@ -20,11 +20,12 @@ func TestStanding_NamesACommand(t *testing.T) {
 		{standing{newerCA: []string{"mac"}}, Bad, "run: dht recover TOKEN"},
 		{standing{olderCA: []string{"pi", "pi"}, hasCAKey: true}, Bad, "run on pi: dht recover TOKEN"},
 		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover --yes"},
-		{standing{invited: true, answered: true, missing: true}, Bad, "run: dht recover --yes"},
-		{standing{invited: true, answered: true}, Warn, "run: dht recover --yes"},
-		{standing{invited: true, answered: true, missing: true, signer: "linux"}, "", ""},
+		{standing{invited: true, listener: "mac", missing: true}, Bad, "run: dht recover --yes"},
+		{standing{invited: true, listener: "mac"}, Warn, "run: dht recover --yes"},
+		{standing{invited: true, listener: "mac", missing: true, signer: "linux"}, "", ""},
+		{standing{invited: true, listener: "mac", dialsOnly: true}, Warn, "run on mac: dht recover --yes"},
 		{standing{invited: true}, "", ""},
-		{standing{answered: true}, "", ""},
+		{standing{listener: "mac"}, "", ""},
 	} {
 		list := test.s.findings()
 		got := append(list, Finding{})[0]

@@ -1,6 +1,7 @@
 package nodecmd
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"dht/client/cli/doctor"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/servicecmd"
 	"dht/client/cli/term"
 	"dht/configs"
 )
@@ -61,7 +63,8 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 			Do: "fix it, or pass another file with -c"}
 		return append([]doctor.Finding{broken}, doctor.System(os.Getenv)...), nil
 	}
-	m := doctor.Machine{Config: c, Within: a.Timeout, Getenv: os.Getenv, NoDNS: a.NoDNS()}
+	m := doctor.Machine{Config: c, Within: a.Timeout, Getenv: os.Getenv, NoDNS: a.NoDNS(), BeforeStart: len(args) == 1,
+		StartCommand: func(node string) string { return cmp.Or(servicecmd.StartCommand(ctx, a, node), "dht node "+node) }}
 	if len(args) == 1 {
 		n, err := c.Node(args[0])
 		if err != nil {
@@ -79,7 +82,11 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 			m.Within = max(m.Within, dialRoundTrips*n.Heard.Sub(n.Asked))
 		}
 	}
-	return m.Examine(ctx), nil
+	findings := m.Examine(ctx)
+	for i, f := range findings {
+		findings[i].Do = strings.ReplaceAll(f.Do, "run: dht ", "run: "+a.CommandLine("dht "))
+	}
+	return findings, nil
 }
 
 func showFindings(a *app.App, findings []doctor.Finding) error {

@@ -138,7 +138,11 @@ It recognizes this machine's nodes by their addresses, or by the only private
 key in the tls directory. For a leaf without a key, pass its name.
 
 A finding is ok, warn (something may go wrong) or bad (a node cannot start or
-cannot be reached). The exit status is 1 if any finding is bad.`
+cannot be reached). The exit status is 1 if any finding is bad.
+
+Once a cluster with TLS has run, a node that is down is bad too, and the finding
+names the command that brings it back. To check a node before starting it, as in
+a script, pass NODE.`
 
 const doctorExample = `  dht doctor
   dht -c home.toml doctor phone

@@ -1,0 +1,40 @@
+package doctor
+
+import (
+	"testing"
+
+	"dht/client"
+	"dht/events"
+)
+
+func TestOutages(t *testing.T) {
+	c := load(t, 1, hosts)
+	up := func(name, unready string) client.NodeStatus {
+		return client.NodeStatus{Name: name, Up: true, Info: events.Info{Map: events.MapID{Epoch: 2}, Settings: "1",
+			Cluster: events.Cluster{Copies: 1}, Unready: unready}}
+	}
+	linux, mac := up("linux", ""), up("mac", "")
+	const remedies = "if it is stopped, run on pi: dht node pi; " +
+		"if it was reinstalled or revoked, run on linux: dht invite pi; if it is gone for good, run on linux: dht drain pi"
+	for _, test := range []struct {
+		status []client.NodeStatus
+		level  Level
+		do     string
+	}{
+		{[]client.NodeStatus{linux, mac}, OK, ""},
+		{[]client.NodeStatus{linux, {Name: "mac"}}, Bad, "run: start mac"},
+		{[]client.NodeStatus{linux, mac, {Name: "pi"}}, Bad, remedies},
+		{[]client.NodeStatus{linux, mac, {Name: "pi", Rule: "nothing"}}, Warn, remedies},
+		{[]client.NodeStatus{linux}, Warn, "if it should return, stop its node, then run on linux: dht invite mac"},
+		{[]client.NodeStatus{linux, up("mac", "no data. If it is lost for good, run: dht confirm-loss mac")}, Bad,
+			"if it is lost for good, run on linux: dht confirm-loss mac"},
+	} {
+		m := Machine{Config: c, Nodes: c.Nodes[1:2], Status: test.status,
+			StartCommand: func(node string) string { return "start " + node }}
+		got := m.withOutages(cluster(c, []string{"mac"}, test.status, nil),
+			standing{node: "mac", invited: true, signer: "linux"})
+		if len(got) != 1 || got[0].Level != test.level || got[0].Do != test.do {
+			t.Errorf("got %v, want %s with %q", got, test.level, test.do)
+		}
+	}
+}
