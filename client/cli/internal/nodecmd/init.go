@@ -128,7 +128,8 @@ func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) 
 	if len(nodes) != 2 || !a.CanPrompt() {
 		return min(len(nodes), defaultCopies), nil
 	}
-	a.Notef("%s\n%s", twoCopiesRisk, oneCopyRisk)
+	a.Notef("Two copies survive a failed disk, but every key is unavailable while either %s or %s is down or asleep. "+
+		"Three copies on three machines avoid that.\n%s", nodes[0], nodes[1], oneCopyRisk)
 	one, err := a.Confirm(ctx, "keep one copy instead of two? [y/N] ")
 	if one {
 		return 1, err
