@@ -70,6 +70,9 @@ func TestSettings_Users(t *testing.T) {
 	if _, notes := c.at(1, "users", "remove", "alice"); !strings.Contains(notes, "not confirmed by") {
 		t.Errorf("users remove does not name the node that is off: %q", notes)
 	}
+	if _, notes := c.at(1, "users", "remove", "carol"); !strings.Contains(notes, name(4)+" may have one") {
+		t.Errorf("users remove of a name that only the node that is off may know: %q", notes)
+	}
 	awaitLogin("removed", "alice", password, false, 0, 1, 2, 3)
 	if err := os.WriteFile(usersFile(4), stale, 0o600); err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ type userEditor struct {
 	config  *configs.Config
 	cluster *client.Client   // nil if offline is set
 	users   []access.Account // as the running nodes know them
+	digest  string           // of users
 	offline error            // why the running nodes cannot be used
 }
 
@@ -49,7 +50,7 @@ func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, e
 		e.cluster, e.offline = nil, err
 		return e, nil
 	}
-	e.users = store.Users()
+	e.users, e.digest = store.Users(), store.UsersDigest()
 	return e, nil
 }
 
@@ -98,29 +99,49 @@ func (e *userEditor) add(ctx context.Context, account access.Account, password s
 	})
 }
 
-// remove removes a user. A user that is known neither here nor to the node that answered is an error, but is removed
-// all the same: another node's file may have it.
+// remove removes a user. An unknown name is an error, unless a node whose users are not known here may have it.
 func (e *userEditor) remove(ctx context.Context, name string) error {
 	if err := e.check(name, false); err != nil {
 		return err
 	}
-	found := slices.ContainsFunc(e.users, func(a access.Account) bool { return a.Name == name })
+	inFile, _ := configs.LoadUsers(e.config.UsersFile()) // the edit reports errors
+	isNamed := func(a access.Account) bool { return a.Name == name }
+	if e.cluster != nil && !slices.ContainsFunc(slices.Concat(e.users, inFile), isNamed) {
+		return e.removeUnknown(ctx, name)
+	}
 	err := e.change(ctx, func(s *settings.Store) { s.RemoveUser(name) }, func(c *configs.Config) error {
 		err := setup.RemoveUser(c, name)
 		if e.cluster != nil && errors.Is(err, events.ErrNotFound) {
 			return nil
 		}
-		found = found || err == nil
 		return err
 	})
-	switch {
-	case err != nil:
-		return err
-	case !found:
-		return fmt.Errorf("%w: the cluster has no user %q", events.ErrNotFound, name)
-	case errors.Is(e.offline, events.ErrUnreachable):
+	if err == nil && errors.Is(e.offline, events.ErrUnreachable) {
 		e.Notef("no node answers: %s can log in until a node that reads %s is running", name, e.config.UsersFile())
 	}
+	return err
+}
+
+// removeUnknown records the removal of a name if a node is down or has different users, and otherwise fails.
+func (e *userEditor) removeUnknown(ctx context.Context, name string) error {
+	nodes, err := e.cluster.Status(ctx)
+	if err != nil {
+		return err
+	}
+	var others []string
+	for _, n := range nodes {
+		if !n.Up || n.Info.Users != "" && n.Info.Users != e.digest { // v0.2.0 reports none, and ignores removals
+			others = append(others, n.Name)
+		}
+	}
+	if others == nil {
+		return fmt.Errorf("%w: the cluster has no user %q; nothing was changed", events.ErrNotFound, name)
+	}
+	if _, err := e.spread(ctx, func(s *settings.Store) { s.RemoveUser(name) }); err != nil {
+		return err
+	}
+	e.Notef("%s found no user %q, but recorded the removal, because %s may have one; check the name with dht users list",
+		e.Err.Warn("Warning:"), name, strings.Join(others, " or "))
 	return nil
 }
 
