@@ -1,6 +1,7 @@
 package nodecmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -122,12 +123,13 @@ func rebuildOwner(a *app.App, dir string) error {
 		return err
 	}
 	given, _ := os.Stat(dir)
+	epoch := cmp.Or(state.Epoch, remembered.Known(c).Epoch)
 	for _, n := range c.Nodes {
 		if own, err := os.Stat(c.DataFolder(n)); err != nil || !os.SameFile(own, given) {
 			continue
 		}
 		// An older map could have fewer copies, and a newer one could hide that the node was declared lost.
-		if state.Epoch > m.Epoch() || m.Lost(n.Name) > state.Epoch {
+		if epoch > m.Epoch() || m.Lost(n.Name) > state.Epoch {
 			return fmt.Errorf("%w: %s does not have the map of %s: pass a file with the rules and epoch of "+
 				"dht rules --live, or move the directory away", events.ErrConfig, c.File, dir)
 		}

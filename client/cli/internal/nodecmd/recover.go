@@ -107,6 +107,9 @@ func (r *recovery) begin(ctx context.Context) error {
 			events.ErrRefused)
 	}
 	_, keyErr := certs.LoadAuthority(r.config.TLSFolder())
+	if errors.As(keyErr, new(*fs.PathError)) && !errors.Is(keyErr, fs.ErrNotExist) { // unreadable is not lost
+		return app.WithAdvice(keyErr, "nothing was changed; run this as the file's owner, or move the file away")
+	}
 	var err error
 	if keyErr != nil {
 		err = r.replaceCA(ctx, r.nodes[i])
