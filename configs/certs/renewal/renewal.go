@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -126,13 +127,13 @@ func (r *Renewer) renew(ctx context.Context) error {
 		return err
 	}
 	var peersClock time.Time
-	var walls []time.Time
+	walls := map[string]time.Time{}
 	err = errNoSigner
 	for reply := range r.requestRenewals(ctx, request) {
 		if reply.Revoked {
 			return fmt.Errorf("%w: on the machine with the CA key, run dht invite %s", certs.ErrRevoked, r.Name)
 		}
-		walls = append(walls, reply.Wall)
+		walls[reply.from] = reply.Wall
 		if reply.Clock.After(peersClock) {
 			peersClock = reply.Clock
 		}
@@ -143,8 +144,8 @@ func (r *Renewer) renew(ctx context.Context) error {
 			}
 		}
 	}
-	if len(walls) >= r.countListeningPeers() { // all clocks may have been ahead together, or there is no other
-		_ = r.Files.ConfirmTime(walls...)
+	if r.hasListeningPeers(walls) { // all clocks may have been ahead together, or there is no other
+		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
 	}
 	// The request carries this node's clock, and the earlier of both counts.
 	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
@@ -153,13 +154,12 @@ func (r *Renewer) renew(ctx context.Context) error {
 	return err
 }
 
-func (r *Renewer) countListeningPeers() (n int) {
-	for _, name := range r.Members() {
-		if name != r.Name && len(r.Addrs(name)) > 0 {
-			n++
-		}
-	}
-	return n
+// hasListeningPeers reports whether walls has the clock of every peer that listens.
+func (r *Renewer) hasListeningPeers(walls map[string]time.Time) bool {
+	return !slices.ContainsFunc(r.Members(), func(name string) bool {
+		_, replied := walls[name]
+		return !replied && name != r.Name && len(r.Addrs(name)) > 0
+	})
 }
 
 // requestRenewals sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
@@ -202,7 +202,7 @@ func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request
 // requestRenewal returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
 // leaf, and then the renewal service, which an expired certificate can use.
 func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byte) *Reply {
-	var reply Reply
+	reply := Reply{from: peer}
 	timeout := r.Timeout(peer, renewalTimeout)
 	if r.Check() == nil {
 		ctx, cancel := context.WithTimeout(ctx, timeout)

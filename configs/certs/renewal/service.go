@@ -26,6 +26,8 @@ type Reply struct {
 	Revoked     bool      `json:"revoked,omitempty"`     // the key of the request is revoked
 	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
 	Error       string    `json:"error,omitempty"`
+
+	from string // the peer that the request was sent to
 }
 
 // delivery is a message of [Deliver]. It needs no login: the node installs only what the CA has signed for its key.

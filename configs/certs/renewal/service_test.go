@@ -1,6 +1,7 @@
 package renewal
 
 import (
+	"context"
 	"crypto/tls"
 	"os"
 	"path/filepath"
@@ -34,6 +35,26 @@ func TestRenewer_SingleNodeWasAhead(t *testing.T) {
 		if start := a.Files.Certificate().NotBefore; (time.Until(start) - step.start).Abs() > 2*time.Hour {
 			t.Errorf("on %v the certificate starts on %v", a.Now(), start)
 		}
+	}
+}
+
+// TestRenewer_LeafDoesNotStandIn sets the clocks of a and the leaf b back while c, which listens, is down.
+func TestRenewer_LeafDoesNotStandIn(t *testing.T) {
+	a, b := newPair(t, "a", "b", "c")
+	reboot(t, a.Dir, twoYears, a, b)
+	check(t, a.renew(t.Context()))
+	check(t, b.renew(t.Context()))
+	reboot(t, a.Dir, 0, a, b)
+	a.Addrs = func(peer string) []string { return map[string][]string{"c": {"no port"}}[peer] }
+	a.Send = func(_ context.Context, peer, _ string, body []byte) ([]byte, error) {
+		if peer == "c" {
+			return nil, context.DeadlineExceeded
+		}
+		return b.Handle(body)
+	}
+	check(t, a.renew(t.Context()))
+	if !a.Files.Clock().IsZero() {
+		t.Error("a trusts its clock without a reply from c")
 	}
 }
 
