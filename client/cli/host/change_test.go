@@ -13,6 +13,7 @@ import (
 
 	"dht/broker"
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
@@ -133,6 +134,12 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	}
 	close(stop)
 	clients.Wait()
+	needs.Eventually(t, func() error { // a node.json that is rebuilt from earlier maps would wait for linux
+		if saved, err := remembered.Load(filepath.Join(folder, "mac")); len(saved.Maps) != 1 {
+			return fmt.Errorf("the settings of mac have %d maps, want 1: %v", len(saved.Maps), err)
+		}
+		return nil
+	})
 	keys := 0
 	for name, n := range c.nodes {
 		keys += n.Info().Keys

@@ -92,6 +92,7 @@ func (n *Node) settleSettings() error {
 func (n *Node) watchSettings(ctx context.Context) {
 	for failing := false; ; {
 		changed, mapChanged := n.settings.Changed(), n.node.MapChanged()
+		moving := len(n.store.Maps()) > 1
 		err := n.settleSettings()
 		if err != nil && !failing {
 			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
@@ -99,6 +100,8 @@ func (n *Node) watchSettings(ctx context.Context) {
 		var retry <-chan time.Time
 		if failing = err != nil; failing {
 			retry = time.After(events.LeafInterval.Duration())
+		} else if moving { // nothing signals the end of a map change
+			retry = time.After(n.node.UntilHeartbeat())
 		}
 		n.reclaimAddresses(ctx)
 		if edits := n.settings.TakeEdits(); len(edits) > 0 {
