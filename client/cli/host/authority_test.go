@@ -81,6 +81,7 @@ func TestCertificates_SignerWasAhead(t *testing.T) {
 func TestCertificates_HealedNodeRenews(t *testing.T) {
 	ms := newSlowMachines(t)
 	ms.stop("c")
+	ms.waitReady("a", "b", "phone") // the majority needs the phone, whose hub may have been c
 	admin, next := ms.admin(), ms.all["a"].Info().Cluster
 	next.Nodes = slices.Delete(slices.Clone(next.Nodes), 2, 3)
 	next.Epoch, next.Lost = 2, map[string]uint64{"c": 2}
