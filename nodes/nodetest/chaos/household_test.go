@@ -155,7 +155,14 @@ func (h *household) invite(d *device, command string) {
 	}
 	invite := h.ca.start(h.t, command)
 	d.node = d.start(h.t, "dht join "+invite.token())
-	invite.wait(true)
+	select {
+	case <-invite.exited:
+		invite.wait(true)
+	case <-d.node.exited:
+		h.fail(fmt.Errorf("%s$ dht join: %s", d.name, d.node.output()))
+	case <-time.After(startsWithin):
+		h.fail(fmt.Errorf("%s does not finish: %s", command, invite.output()))
+	}
 	d.drained, d.blank, d.lostKey = false, false, false
 }
 

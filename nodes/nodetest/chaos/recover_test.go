@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"dht/nodes/nodetest/hosts"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -82,4 +83,27 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	for _, m := range machines {
 		m.start(t, "dht get greeting").wait(true).await("^hello$")
 	}
+}
+
+// A machine that was stopped during its drain has the only copy of some keys, and keeps them when it is invited again.
+func TestInvite_DuringDrain(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
+	node := pi.start(t, "dht join "+invite.token())
+	invite.wait(true)
+	linux.start(t, `sh -c 'head -c 900000 /dev/urandom > value && dht put pi/key < value'`).wait(true)
+	pi.Set(hosts.Link{Up: 1_000_000}) // the value takes seconds to move
+	linux.start(t, "dht drain pi --yes").await("now at epoch")
+	_ = node.cmd.Process.Kill()
+	node.wait(false)
+	pi.Set(hosts.Link{})
+
+	invite = linux.start(t, "dht invite pi")
+	pi.start(t, "dht join "+invite.token())
+	invite.wait(true)
+	linux.start(t, `sh -c 'dht get pi/key | cmp - value'`).wait(true)
 }

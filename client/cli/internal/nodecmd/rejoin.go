@@ -59,36 +59,30 @@ func (e *enrollment) keepDataDir(g *invite.Grant) error {
 	return err
 }
 
-// checkData refuses a data directory with keys from an earlier membership, or sets it aside if they were declared lost.
-// A node that is still a member keeps its data.
+// checkData sets the data directory aside if it is left over from an earlier membership.
 func (e *enrollment) checkData(g invite.Grant, log *slog.Logger) error {
 	r, self, err := e.cluster(&g)
 	if err != nil {
 		return err
 	}
-	check := r.checkJoin
-	if r.m.Index(self.Name) >= 0 {
-		check = r.checkReturn
-	}
-	givenUp, err := check(self.Name, r.file.DataFolder(self))
-	if errors.Is(err, events.ErrLocked) {
+	report, err := store.Check(r.file.DataFolder(self), store.Options{})
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
+		return nil
+	case errors.Is(err, events.ErrLocked):
 		return app.WithAdvice(err, "stop the node "+self.Name+" on this machine, then run the same command again")
-	}
-	if err != nil || !givenUp {
+	case err != nil, r.needsData(self.Name, report.Owner.Map.Epoch):
 		return err
 	}
 	aside, err := host.SetAside(r.file, self)
 	if err == nil {
-		log.Warn(startsAsNew, "old data kept as", aside)
+		log.Warn("the data directory is from an earlier membership: the node starts as a new node", "old data kept as", aside)
 	}
 	return err
 }
 
-// checkReturn is like [discoveredCluster.checkJoin] for a member that was invited again, whose data may be missing.
-func (r discoveredCluster) checkReturn(name, dir string) (givenUp bool, err error) {
-	report, err := store.Check(dir, store.Options{})
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, events.ErrWrongFolder) {
-		return false, nil
-	}
-	return err == nil && r.m.Lost(name) > report.Owner.Map.Epoch, err
+// needsData reports whether the cluster counts on a node's data directory, whose map has the given epoch. It does for a
+// member, and for a node whose drain is not complete, unless the data was declared lost.
+func (r discoveredCluster) needsData(name string, epoch uint64) bool {
+	return r.m.Lost(name) <= epoch && slices.ContainsFunc(r.maps, func(m events.Cluster) bool { return isMember(m, name) })
 }
