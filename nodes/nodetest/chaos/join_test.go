@@ -153,7 +153,7 @@ func TestManual_Tokens(t *testing.T) {
 			invite = m.start(t, command)
 		case command == "dht join TOKEN":
 			nodes[line[1]] = m.start(t, "dht join "+invite.token())
-			if isLeaf := strings.Contains(invite.wait(true).output(), "becomes a leaf"); isLeaf != (line[1] == "phone") {
+			if isLeaf := strings.Contains(invite.wait(true).output(), "stores no keys"); isLeaf != (line[1] == "phone") {
 				t.Fatalf("%s is a leaf: %v", line[1], isLeaf)
 			}
 		case strings.Contains(command, " get "):

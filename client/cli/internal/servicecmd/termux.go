@@ -10,7 +10,9 @@ func termux(s service, prefix string) plan {
 	dir, logs := prefix+"/var/service/"+s.name(), prefix+"/var/log/sv/"+s.name()
 	boot := s.home + "/.termux/boot/" + s.name()
 	script := func(path, body string) step { return writeFile{path, "#!" + prefix + "/bin/sh\n" + body + "\n", 0o700} }
-	restart := try("sv", "-w", "30", "restart", dir) // fails for a new service, which runit starts within five seconds
+	// Both fail for a new service, which runit starts within five seconds. sv restart may return before a process that
+	// has just started has stopped.
+	stop, start := try("sv", "-w", "30", "down", dir), try("sv", "up", dir)
 	return plan{
 		check: []step{must("sh", "-c", "command -v sv").orElse("run pkg install termux-services, and restart Termux")},
 		install: []step{
@@ -18,12 +20,12 @@ func termux(s service, prefix string) plan {
 			script(dir+"/finish", `if [ "$1" = 78 ]; then sv down .; else sleep 2; fi`),
 			script(dir+"/run", "umask 077\nexec "+s.shellCommand()+" 2>&1"),
 			script(boot, "termux-wake-lock\n"+shellLine(".", prefix+"/etc/profile.d/start-services.sh")),
-			must("termux-wake-lock"), restart,
+			must("termux-wake-lock"), stop, start,
 		},
-		uninstall: []step{try("sv", "-w", "30", "down", dir), remove(dir), remove(boot)},
+		uninstall: []step{stop, remove(dir), remove(boot)},
 		installed: dir,
 		log:       []string{"tail", "-n", "20", logs + "/current"},
-		restart:   restart.args,
+		restart:   []string{"sv", "restart", dir},
 		note:      termuxNote,
 	}
 }
