@@ -167,7 +167,11 @@ const usersListExample = `  dht -c home/cluster.toml users list`
 const usersRemoveHelp = `Remove a user.
 
 Running nodes close the user's connections at once. A node that is off learns
-of the change before it accepts a login, if it can reach another node.`
+of the change before it accepts a login, if it can reach another node.
+
+An unknown name is an error, and changes nothing. While a node is down or has
+different users, the command warns and records the removal instead, because
+that node may have the user.`
 
 const usersRemoveExample = `  dht -c home/cluster.toml users remove alice`
 
