@@ -164,7 +164,7 @@ var libraries = map[string][]string{
 		"dht/client/cli/host/hosttest", "dht/client/embedded", "dht/client/internal/transport"},
 	"github.com/spf13/": {"dht/client/cli", "dht/client/cli/internal/app", "dht/client/cli/internal/benchcmd",
 		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/keycmd", "dht/client/cli/internal/nodecmd",
-		"dht/client/cli/internal/lockcmd", "dht/client/cli/internal/upcmd"},
+		"dht/client/cli/internal/lockcmd", "dht/client/cli/internal/servicecmd", "dht/client/cli/internal/upcmd"},
 	"charm.land/": {"dht/client/cli/internal/clustercmd", "dht/client/cli/term", "dht/client/monitor/top"},
 	"github.com/charmbracelet/": {"dht/client/cli/internal/clustercmd", "dht/client/cli/term",
 		"dht/client/monitor/top"},
