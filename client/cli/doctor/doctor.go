@@ -62,7 +62,7 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	list = append(list, clocks(m.Status)...)
 	list = append(list, m.names(ctx)...)
 	list = append(list, m.ports(ctx)...)
-	list = append(list, m.peers(ctx)...)
+	list = append(list, m.peers(ctx, s.located...)...)
 	list = append(list, m.disks()...)
 	list = m.withCredentials(list, s)
 	return append(list, System(m.Getenv)...)

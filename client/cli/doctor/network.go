@@ -155,8 +155,8 @@ func Members(c *configs.Config, status []client.NodeStatus) remembered.Members {
 	return remembered.Known(c).Observe(infos)
 }
 
-// peers dials the nodes on other machines, and external NATS servers.
-func (m *Machine) peers(ctx context.Context) (list []Finding) {
+// peers dials the nodes on other machines, and external NATS servers. The nodes in located have not moved.
+func (m *Machine) peers(ctx context.Context, located ...string) (list []Finding) {
 	var targets []configs.Node // one for each address
 	var addrs []string
 	for _, server := range m.Config.NATS {
@@ -202,6 +202,9 @@ func (m *Machine) peers(ctx context.Context) (list []Finding) {
 	if len(m.Status) == 1 && len(m.Nodes) == 1 && m.Status[0].Info.Keys == 0 && !Local(ctx, m.Nodes[0].Advertise) {
 		list = append(list, Finding{"peers", Warn, m.Nodes[0].Name + " is at a new address, without keys or peers",
 			"if it was restored from a backup, and another machine is at HOST, run: dht reconnect HOST"})
+	}
+	for _, name := range located {
+		up[name] = true
 	}
 	return append(list, checkIsolation(names(targets), failures, up, len(m.Nodes) > 0 && m.Silence != nil)...)
 }

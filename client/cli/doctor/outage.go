@@ -51,6 +51,9 @@ func (m *Machine) peerDown(n client.NodeStatus, s standing) Finding {
 		f.Level = Bad
 	}
 	f.Do = "if it is stopped, run on " + n.Name + ": dht node " + n.Name
+	if slices.Contains(s.located, n.Name) {
+		f.Do = "it is running, so dht doctor on " + n.Name + " may know why"
+	}
 	if len(m.Config.NATS) == 0 && (s.hasCAKey || s.signer != "") {
 		f.Do += "; if it was reinstalled or revoked, " + s.atCA("dht invite "+n.Name)
 	}

@@ -35,6 +35,7 @@ type standing struct {
 	listener string   // a node with this machine's CA that has replied
 	missing  bool     // a node has not
 	revoked  bool     // the key of node
+	located  []string // nodes that have replied at their known addresses
 	expired  []string // other nodes whose certificates have expired
 	newerCA  []string // nodes with a successor of this machine's CA
 	olderCA  []string // nodes with a predecessor
@@ -87,6 +88,9 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 		s.listener = cmp.Or(s.listener, peer)
 	}
 	s.revoked = s.revoked || reply.Revoked
+	if reply.Node == peer {
+		s.located = append(s.located, peer)
+	}
 	if reply.Signer {
 		s.signer = peer
 	}

@@ -227,7 +227,7 @@ func (r *Renewer) sign(request []byte) Reply { return r.signAt(request, r.Files.
 // signAt answers a renewal request. See [certs.Authority.Renew] for clock.
 func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	authority, err := certs.LoadAuthority(r.Dir)
-	reply := Reply{Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist),
+	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist),
 		Expired: r.Now().After(r.Files.Ends())}
 	switch renewal, invalid := r.Files.VerifyRenewal(request); {
 	case invalid != nil:

@@ -19,6 +19,7 @@ const maxMessageSize = 32 << 10
 
 // Reply answers a request from [certs.Files.RequestRenewal].
 type Reply struct {
+	Node        string    `json:"node,omitempty"`        // that replies; empty from v0.3.0
 	Clock       time.Time `json:"clock,omitzero"`        // see [certs.Files.Clock]
 	Wall        time.Time `json:"wall,omitzero"`         // the machine's clock, even if it seems to be behind
 	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
