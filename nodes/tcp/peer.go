@@ -46,6 +46,7 @@ type peer struct {
 	location atomic.Pointer[Location] // never nil
 	fallback Peer                     // may be nil
 	status   connStatus
+	departed atomic.Bool // the pool has dropped it; see [peer.current]
 
 	buffers sync.Pool // of *[]byte, for encoding requests
 
@@ -75,6 +76,15 @@ func newPeer(pl *Pool, name string) *peer {
 	p.location.Store(pl.locationOf(name))
 	if pl.FallbackPeer != nil {
 		p.fallback = pl.FallbackPeer(name)
+	}
+	return p
+}
+
+// current returns the peer that the pool maintains for this node. Callers may keep p while the node leaves the cluster
+// and joins again, with other addresses or another key.
+func (p *peer) current() *peer {
+	if p.departed.Load() {
+		return p.pool.peer(p.name)
 	}
 	return p
 }
@@ -129,7 +139,7 @@ func notSentError(err error) error {
 
 // Send implements [coordinator.Peer].
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	if p.fallback != nil && !p.hasAddress() {
+	if p = p.current(); p.fallback != nil && !p.hasAddress() {
 		p.fallback.Send(op, reqs, done)
 		return
 	}
@@ -164,7 +174,7 @@ func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done
 }
 
 // Reliable implements [coordinator.Reliable].
-func (p *peer) Reliable() bool { return p.fallback == nil || p.hasAddress() }
+func (p *peer) Reliable() bool { return p.fallback == nil || p.current().hasAddress() }
 
 // estimate returns the measurements of the link to the peer.
 func (p *peer) estimate() *link.Estimate { return p.pool.node.Members().Link(p.name) }

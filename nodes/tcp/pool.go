@@ -272,6 +272,7 @@ func (pl *Pool) removeDeparted() {
 		if !slices.Contains(names, name) {
 			left = append(left, p)
 			delete(pl.peers, name)
+			p.departed.Store(true)
 		}
 	}
 	pl.peersMu.Unlock()
