@@ -176,7 +176,8 @@ func (h *household) checkHelped(d *device, a advice) {
 	h.t.Helper()
 	for began := time.Now(); ; pause(h.t.Context(), checkInterval) {
 		out, _ := h.try(d, "dht doctor --json") // other faults may remain
-		if !slices.ContainsFunc(decodeLines[doctor.Finding](h, out), func(f doctor.Finding) bool { return f.Says == a.fault }) {
+		findings := decodeLines[doctor.Finding](h, out)
+		if !slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.Says == a.fault }) {
 			return
 		}
 		if time.Since(began) > time.Minute {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ var fixedLife = []string{"a add a user", "a back up", "b reinstall", "a remove a
 	"a a year off"}
 
 // TestLifeCycle takes a cluster that was made by tokens through the events of a long life, using only the commands.
-// After each event the cluster must recover, by itself or by the commands that dht doctor prints. DHT_SEEDS=30 adds
+// After each event the cluster must recover, by itself or by the commands that dht doctor prints. DHT_LIVES=30 adds
 // 30 random sequences of ten events.
 func TestLifeCycle(t *testing.T) {
 	needs.Time(t)
@@ -37,7 +38,7 @@ func TestLifeCycle(t *testing.T) {
 			h.apply(event, h.device(name))
 		}
 	})
-	seeds, _ := strconv.Atoi(os.Getenv("DHT_SEEDS"))
+	seeds, _ := strconv.Atoi(os.Getenv("DHT_LIVES"))
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
@@ -103,11 +104,9 @@ var lifeEvents = map[string]lifeEvent{
 		h.checkKeys()
 	}},
 	"back up": {possible: isMember, happen: (*household).backUp},
-	"restore": {
-		// A backup of the machine that has replaced the CA must be newer than that; see household.recoverCA.
-		possible: isMember, happen: func(h *household, d *device) {
-			h.whileOff(func() { h.must(d, `find . -mindepth 1 -delete && cp -a "$HOME.backup/." .`) }, d)
-		}},
+	"restore": {possible: isMember, happen: func(h *household, d *device) {
+		h.whileOff(func() { h.must(d, `find . -mindepth 1 -delete && cp -a "$HOME.backup/." .`) }, d)
+	}},
 
 	"drain": {possible: isSpare, happen: func(h *household, d *device) {
 		h.must(h.ca, "dht drain --yes "+d.name)
@@ -161,8 +160,9 @@ func (h *household) move(devices ...*device) {
 
 // backUp takes a snapshot of a machine's whole disk.
 func (h *household) backUp(d *device) {
-	h.must(d, fmt.Sprintf(`kill -STOP %d; rm -rf "$HOME.backup"; cp -a . "$HOME.backup"; ok=$?; kill -CONT %[1]d; exit $ok`,
-		d.node.cmd.Process.Pid))
+	_ = d.node.cmd.Process.Signal(syscall.SIGSTOP)
+	defer func() { _ = d.node.cmd.Process.Signal(syscall.SIGCONT) }()
+	h.must(d, `rm -rf "$HOME.backup" && cp -a . "$HOME.backup"`)
 }
 
 func (h *household) addUser() {
