@@ -165,14 +165,31 @@ func (b *Broker) InProcess() nats.Option {
 	}
 }
 
-// Close stops the server and waits until it has stopped. It is idempotent.
+// closeWithin limits how long Close waits for connections. The server cannot interrupt a blocked write, as to a peer
+// that has gone to sleep or moved, and such a write takes up to serverWrites to fail.
+const closeWithin = 5 * time.Second
+
+// Close stops the server and waits until it has stopped. Without JetStream, connections that are still blocked after
+// five seconds are left to time out in the background. It is idempotent.
 func (b *Broker) Close() error {
 	b.close.Do(func() {
 		if b.watcher != nil {
 			b.watcher.close()
 		}
-		b.server.Shutdown()
-		b.server.WaitForShutdown()
+		var timeout <-chan time.Time
+		if !b.server.JetStreamEnabled() { // its files must be closed first
+			timeout = time.After(closeWithin)
+		}
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			b.server.Shutdown()
+			b.server.WaitForShutdown()
+		}()
+		select {
+		case <-stopped:
+		case <-timeout:
+		}
 	})
 	return nil
 }

@@ -183,3 +183,28 @@ func TestBroker_Redial(t *testing.T) {
 		}
 	}
 }
+
+func TestClose_BlockedWrite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	b := open(t, broker.Options{Name: "a"})
+	if err := b.TolerateBlockedWrites(); err != nil {
+		t.Fatal(err)
+	}
+	deaf(t, b, "big")
+	nc := connect(t, b, nats.NoReconnect())
+	for range 12 { // more than the socket buffers hold
+		if err := nc.Publish("big", make([]byte, 1<<20)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := nc.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	b.Close()
+	if err := nc.Flush(); err == nil {
+		t.Error("the server still answers")
+	}
+}

@@ -1,8 +1,17 @@
 package broker
 
-import "github.com/nats-io/nats-server/v2/server"
+import (
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+)
 
 // TolerateUnansweredPings raises the ping limit to almost an hour, so that a route is closed only if it is suspect.
 func (b *Broker) TolerateUnansweredPings() error {
 	return b.change(func(o *server.Options) { o.Cluster.MaxPingsOut = 1000 })
+}
+
+// TolerateBlockedWrites raises the write deadline of new clients to an hour.
+func (b *Broker) TolerateBlockedWrites() error {
+	return b.change(func(o *server.Options) { o.WriteDeadline = time.Hour })
 }
