@@ -9,10 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
+	"slices"
 
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/access"
 	"dht/nodes/settings"
 )
 
@@ -58,4 +61,21 @@ func (s State) Save(dir string) error {
 		return fmt.Errorf("save the settings: %w", err)
 	}
 	return nil
+}
+
+// ImportedUsers returns the users file of c as a node on this machine last accepted it, or nil if none has.
+func ImportedUsers(c *configs.Config) (list []access.Account) {
+	for _, n := range c.Nodes {
+		if c.Machine(n.Name).Data == "" { // a directory at its default path may be from another cluster
+			continue
+		}
+		s, _ := Load(c.DataFolder(n)) // the node reports errors
+		for _, name := range slices.Sorted(maps.Keys(s.Imported)) {
+			list = append(list, s.Imported[name].Account(name))
+		}
+		if list != nil {
+			break
+		}
+	}
+	return list
 }

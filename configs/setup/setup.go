@@ -26,6 +26,7 @@ import (
 
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/events/safefile"
 	"dht/nodes/access"
@@ -184,14 +185,15 @@ func saveLogin(c *configs.Config, name, password string) error {
 	return nil
 }
 
-// users loads the cluster's users. A missing file counts as empty.
+// users loads the cluster's users. For a missing or empty file, it returns those that a node last read there: once a
+// command had made the file valid again, the node would otherwise remove them from the cluster.
 func users(c *configs.Config) ([]access.Account, error) {
 	if c.Users == "" {
 		return nil, fmt.Errorf("%w: %s names no users file: write users = %q", events.ErrConfig, c.File, usersFile)
 	}
 	list, err := configs.LoadUsers(c.UsersFile())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(list) == 0 {
+		return remembered.ImportedUsers(c), nil
 	}
 	return list, err
 }

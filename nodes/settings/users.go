@@ -25,6 +25,11 @@ type User struct {
 
 func userOf(a access.Account) User { return User{a.Role, a.Keys, a.Hash, a.Nkey} }
 
+// Account returns the account of u under a name.
+func (u User) Account(name string) access.Account {
+	return access.Account{User: access.User{Name: name, Role: u.Role, Keys: u.Keys}, Hash: u.Hash, Nkey: u.Nkey}
+}
+
 // retirement is why credentials are no longer valid.
 type retirement string
 
@@ -70,8 +75,7 @@ func (s *Store) users() (list []access.Account) {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if u, ok := s.user(name); ok && slices.Contains(access.Roles(), u.Role) {
-			list = append(list,
-				access.Account{User: access.User{Name: name, Role: u.Role, Keys: u.Keys}, Hash: u.Hash, Nkey: u.Nkey})
+			list = append(list, u.Account(name))
 		}
 	}
 	return list
