@@ -87,7 +87,7 @@ func (n *Node) checkSkippedRefill(peer *events.Info, m *placement.Map, earlier [
 		m.Lost(n.Name) > n.Map().Epoch() || compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) != storeMissing {
 		return nil
 	}
-	return &members.ObsoleteError{Maps: clusters(m, earlier), Reason: fmt.Sprintf(
+	return &members.ObsoleteError{Diverged: true, Maps: clusters(m, earlier), Reason: fmt.Sprintf(
 		"the data directory of %s is new, and %s remembers an earlier one", n.Name, peer.Node)}
 }
 

@@ -67,6 +67,9 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 		return nil, errors.Join(err, failed)
 	}
 	opts.Logger.Warn("starting with an empty data directory", "because", err, "old data kept as", kept)
+	if obsolete.Diverged {
+		host.ReportDiverged(opts, kept)
+	}
 	if opts.Maps = obsolete.Maps; !obsolete.GivenUp {
 		opts.Older = kept
 	}

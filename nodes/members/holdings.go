@@ -18,6 +18,8 @@ type ObsoleteError struct {
 	// GivenUp reports that the node was removed while it was down, so that none of its records may return. Otherwise
 	// the store was restored from an older copy, and has forgotten promises.
 	GivenUp bool
+	// Diverged reports that the store was written apart from the cluster, so that no other node has its keys.
+	Diverged bool
 	// Maps are the current map and the earlier ones still in use, or nil if those are unknown.
 	Maps []events.Cluster
 }

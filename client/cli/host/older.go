@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"dht/configs"
@@ -32,6 +33,26 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 		return "", fmt.Errorf("set the data of %s aside: %w", node.Name, err)
 	}
 	return kept, nil
+}
+
+// ReportDiverged logs how to load the keys in kept, if it has any. That is the directory that [SetAside] returned for a
+// store that was written apart from the cluster.
+func ReportDiverged(o Options, kept string) {
+	if report, err := store.Check(kept, store.Options{}); err == nil && report.Keys == 0 {
+		return
+	}
+	quote := func(path string) string {
+		if abs, err := filepath.Abs(path); err == nil {
+			path = abs
+		}
+		return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	}
+	load := "dht load -"
+	if o.Config.File != "" {
+		load += " -c " + quote(o.Config.File)
+	}
+	o.Logger.Error("keys written before this node reconnected are not in the cluster: load them once it is ready, "+
+		"which overwrites keys of the same name", "run", "dht dump --data "+quote(kept)+" | "+load)
 }
 
 // keepOwnAddress carries [remembered.State.OwnAddress] over to a new data directory. Without it, a machine whose

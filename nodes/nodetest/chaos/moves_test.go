@@ -86,8 +86,11 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	node = linux.start(t, "dht node")
 	node.await(readyPattern)
 	linux.start(t, "dht doctor").await("run: dht reconnect HOST")
+	linux.start(t, "dht put early bird").wait(true)
 	linux.start(t, "dht reconnect "+pi.Addr().String()).wait(true)
 	node.await("(?s)fetching the keys.*" + readyPattern)
+	linux.start(t, node.await(`dht dump --data [^"]+`)).wait(true)
+	pi.start(t, "dht get early").wait(true).await("^bird$")
 	linux.start(t, "dht get greeting").wait(true).await("^hello$")
 
 	phone.start(t, "rm -r .config dht").wait(true)

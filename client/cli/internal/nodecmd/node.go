@@ -154,6 +154,9 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 		}
 		opts.Logger.Warn("the data directory is an older copy: fetching the keys from the other nodes instead",
 			"because", err, "kept as", kept)
+		if obsolete.Diverged {
+			host.ReportDiverged(opts, kept)
+		}
 		opts.Older = kept
 	}
 }
