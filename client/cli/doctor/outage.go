@@ -57,9 +57,8 @@ func (m *Machine) peerDown(n client.NodeStatus, s standing) Finding {
 	if len(m.Config.NATS) == 0 && (s.hasCAKey || s.signer != "") {
 		f.Do += "; if it was reinstalled or revoked, " + s.atCA("dht invite "+n.Name)
 	}
-	canShrink := func(o client.NodeStatus) bool { return o.Up && int(o.Info.Cluster.Copies) < len(m.Status) }
-	if len(m.Status) > 2 && slices.ContainsFunc(m.Status, canShrink) {
-		f.Do += "; if it is gone for good, " + s.atCA("dht drain "+n.Name)
+	if drain := monitor.DrainCommand(m.Status, n.Name); drain != "" {
+		f.Do += "; if it is gone for good, " + s.atCA(drain)
 	}
 	return f
 }

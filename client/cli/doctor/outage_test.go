@@ -14,6 +14,8 @@ func TestOutages(t *testing.T) {
 			Cluster: events.Cluster{Copies: 1}, Unready: unready}}
 	}
 	linux, mac := up("linux", ""), up("mac", "")
+	changing := linux
+	changing.Info.Cluster.Copies, changing.Info.Earlier = 2, []events.Cluster{{Copies: 2}}
 	const remedies = "if it is stopped, run on pi: dht node pi; " +
 		"if it was reinstalled or revoked, run on linux: dht invite pi; if it is gone for good, run on linux: dht drain pi"
 	for _, test := range []struct {
@@ -23,7 +25,8 @@ func TestOutages(t *testing.T) {
 	}{
 		{[]client.NodeStatus{linux, mac}, OK, ""},
 		{[]client.NodeStatus{linux, {Name: "mac"}}, Bad, "run: start mac"},
-		{[]client.NodeStatus{linux, mac, {Name: "pi"}}, Bad, remedies},
+		{[]client.NodeStatus{linux, mac, {Name: "pi"}}, Bad, remedies + " --lose-keys"},
+		{[]client.NodeStatus{changing, mac, {Name: "pi"}}, Bad, remedies + " --now"},
 		{[]client.NodeStatus{linux, mac, {Name: "pi", Rule: "nothing"}}, Warn, remedies},
 		{[]client.NodeStatus{linux}, Warn, "if it should return, stop its node, then run on linux: dht invite mac"},
 		{[]client.NodeStatus{linux, up("mac", "no data. If it is lost for good, run: dht confirm-loss mac")}, Bad,

@@ -23,7 +23,7 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 		return node
 	}
 	linux.start(t, "dht put greeting hello").wait(true)
-	join("phone", "--leaf", "phone stores no keys").stop()
+	join("phone", "--leaf", "(?s)v0.3.0 or older cannot use.*dht join.*phone stores no keys").stop()
 	join("mac", "", " and mac may not fail")
 	pi := join("pi", "--copies 3", "any one node may fail")
 	linux.start(t, "dht status").wait(true).await("no key depends on phone")

@@ -107,3 +107,29 @@ func TestInvite_DuringDrain(t *testing.T) {
 	invite.wait(true)
 	linux.start(t, `sh -c 'dht get pi/key | cmp - value'`).wait(true)
 }
+
+// TestJoin_BesideDeadMember follows the advice for a change that waits for a dead member, and for a machine that has
+// the address of one.
+func TestJoin_BesideDeadMember(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "mac", "pi", "nas")
+	linux, nas := machines["linux"], machines["nas"]
+	linux.found(t)
+	linux.inviteMachine(t, machines["mac"], "mac")
+	linux.inviteMachine(t, machines["pi"], "pi").stop()
+	invite := linux.start(t, "dht invite nas")
+	node := nas.start(t, "dht join "+invite.token())
+	drain := invite.await("drain pi.*")
+	linux.start(t, "dht doctor").await(drain)
+	linux.start(t, "dht "+drain+" --yes").wait(true)
+	invite.wait(true)
+
+	node.stop()
+	nas.start(t, "rm -r .config dht").wait(true)
+	invite = linux.start(t, "dht invite box")
+	drain = nas.start(t, "dht join "+invite.token()).wait(false).await("dht drain nas.*")
+	linux.start(t, drain+" --yes").wait(true)
+	nas.start(t, "dht join "+invite.token()).await(readyPattern)
+	invite.wait(true)
+}

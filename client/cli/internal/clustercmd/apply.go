@@ -121,6 +121,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 		return err
 	}
 	warnCAKeyLeaves(a, nodes, after)
+	warnOlderClients(a, before, after.Cluster().Nodes...)
 	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
 		return err
 	}
@@ -327,7 +328,14 @@ const (
 // watchChange shows the progress of a map change until it is complete.
 func watchChange(ctx context.Context, a *app.App, c *client.Client) error {
 	show := a.StatusLine()
+	advised := map[string]bool{}
 	err := pollChange(ctx, c, func(p monitor.Progress) {
+		for _, name := range p.Down {
+			if !advised[name] {
+				show("")
+				advised[name] = adviseOnDown(ctx, a, c, name)
+			}
+		}
 		if a.Err.Live() {
 			show(strings.TrimSpace(p.Bar(barCells) + "  " + p.Text))
 		} else {
@@ -342,6 +350,20 @@ func watchChange(ctx context.Context, a *app.App, c *client.Client) error {
 		a.Notef("Every key is where it belongs.")
 	}
 	return err
+}
+
+// adviseOnDown explains how to complete a change that waits for the named node. It reports whether it could.
+func adviseOnDown(ctx context.Context, a *app.App, c *client.Client, name string) bool {
+	nodes, err := c.Status(ctx)
+	if err != nil || statusOf(nodes, name).Up {
+		return false
+	}
+	remedy := "give its name to another machine with " + a.CommandLine("dht invite "+name) + ", then follow dht doctor."
+	if drain := monitor.DrainCommand(nodes, name); drain != "" {
+		remedy = "run in another terminal: " + a.CommandLine(drain)
+	}
+	a.Notef("The change completes when %s is back. If it is gone for good, %s", name, remedy)
+	return true
 }
 
 func pollChange(ctx context.Context, c *client.Client, show func(monitor.Progress)) error {

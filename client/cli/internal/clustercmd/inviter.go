@@ -17,6 +17,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/monitor"
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/configs/remembered"
@@ -73,6 +74,7 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 	if err := cmp.Or(err, checkRuleSupport(i.o.nodeRule(), nodes)); err != nil {
 		return nil, err
 	}
+	warnOlderClients(i.a, m, events.Member{Name: i.token.Name, Rule: i.o.nodeRule()})
 	voters := slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return m.Confined(n.Name) })
 	if up := len(app.NodeAddresses(voters)); i.token.Kind == invite.ForNode && !i.returning && 2*up <= len(voters) {
 		i.a.Notef("%s Only %d of %d nodes are up. The join will wait for a majority.", i.a.Err.Warn("Warning:"), up,
@@ -226,12 +228,31 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 			g.OldKeys = append(certs.IssuedKeys(i.config.TLSFolder(), i.token.Name), store.Keys(i.token.Name)...)
 		}
 		file.Nodes = slices.DeleteFunc(file.Nodes, func(n configs.Node) bool { return n.Name == i.token.Name })
+		if err := checkAddressFree(i.node, file.Nodes, nodes); err != nil {
+			return g, err
+		}
 		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
 	}
 	g.CA, g.ID = i.ca, i.config.ID()
 	useLiveOptions(file, nodes)
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
+}
+
+// checkAddressFree refuses a new node that has the address of a member that is down.
+func checkAddressFree(n configs.Node, members []configs.Node, nodes []client.NodeStatus) error {
+	for _, old := range members {
+		if n.Leaf || old.Leaf || old.Reached().TCP != n.Reached().TCP || statusOf(nodes, old.Name).Up {
+			continue
+		}
+		advice := "to take its place, get a new token with: dht invite " + old.Name
+		if drain := monitor.DrainCommand(nodes, old.Name); drain != "" {
+			advice += "; or repeat this join after running on the inviting machine: " + drain
+		}
+		return fmt.Errorf("%w: %s is the address of %s, which is down; %s", events.ErrRefused, n.Reached().TCP, old.Name,
+			advice)
+	}
+	return nil
 }
 
 // admit decides how the new node is reached, and signs its key.
@@ -261,7 +282,7 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 			break
 		}
 	}
-	if err := i.chooseRule(r, from+" on port "+strings.Join(g.Closed, " and "), nodes); err != nil {
+	if err := i.chooseRule(r, from+" on port "+strings.Join(g.Closed, " and "), nodes, m); err != nil {
 		return g, err
 	}
 	if err := i.checkSpace(ctx, r.Disk, nodes, m); err != nil {

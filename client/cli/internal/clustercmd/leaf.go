@@ -42,6 +42,20 @@ func checkRuleSupport(rule string, nodes []client.NodeStatus) error {
 		events.ErrRefused, nodes[older].Name, rule)
 }
 
+// warnOlderClients warns if one of members brings the first rule that confines a node into m. Unlike older nodes,
+// older clients cannot be detected.
+func warnOlderClients(a *app.App, m *placement.Map, members ...events.Member) {
+	confines := func(n events.Member) bool {
+		rule, err := placement.ParseRule(n.Rule)
+		return err == nil && rule.Confines()
+	}
+	if at := slices.IndexFunc(members, confines); at >= 0 && !slices.ContainsFunc(m.Cluster().Nodes, confines) {
+		a.Notef("%s With the rule %#q, dht commands and Go programs of v0.3.0 or older cannot use the cluster. "+
+			"Upgrade them first, or give %s the rule `otherwise`.", a.Err.Warn("Warning:"), members[at].Rule,
+			members[at].Name)
+	}
+}
+
 var errAskingAboutLeaf = fmt.Errorf("%w: the nodes cannot dial this machine, and dht invite asks whether to add it as "+
 	"a leaf: answer there", events.ErrBusy)
 
@@ -56,7 +70,7 @@ const (
 )
 
 // chooseRule sets the rule of the new node, once it is known whether that is a leaf. The caller holds mu.
-func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus) error {
+func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
 	nodes = append(slices.Clip(nodes),
 		client.NodeStatus{Name: i.node.Name, Up: true, Info: events.Info{Confines: r.Confines}})
 	if !i.returning { // a member keeps its rule until confineReturned
@@ -72,6 +86,9 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 		i.a.Notef("%s Not all nodes can dial %s at %s, so it becomes a leaf, with the rule %#q. "+
 			"That suits a phone, but a server should open its ports.", i.a.Err.Warn("Warning:"), i.node.Name, from,
 			i.node.Rule)
+		if i.node.Rule != i.o.nodeRule() { // otherwise openRelays has warned
+			warnOlderClients(i.a, m, events.Member{Name: i.node.Name, Rule: i.node.Rule})
+		}
 		if i.leaf = leafAccepted; !i.o.yes && i.a.CanPrompt() {
 			i.leaf = leafPending
 		}
@@ -158,7 +175,7 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 			"as a failed node while it is away.", warning, m.Copies(), name)
 	default:
 		i.a.Notef("%s %s stores a share of all keys, and counts as a failed node while it is away. To avoid that, "+
-			"give it the rule `nothing` with dht apply, once no node runs v0.3.0 or older.", warning, name)
+			"give it the rule `nothing` with dht apply, once no node or client runs v0.3.0 or older.", warning, name)
 	}
 	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
 		return n.Leaf || n.Name == name || m.Confined(n.Name)

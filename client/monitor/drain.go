@@ -1,0 +1,30 @@
+package monitor
+
+import (
+	"slices"
+
+	"dht/client"
+)
+
+// DrainCommand returns the command that removes a member that is down, with the flags that the cluster's state
+// requires. It returns "" if name is not a member, or too few nodes would remain.
+func DrainCommand(nodes []client.NodeStatus, name string) string {
+	at := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name })
+	up := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Up })
+	if at < 0 || up < 0 {
+		return ""
+	}
+	copies := int(nodes[up].Info.Cluster.Copies)
+	hasKeys := !Card{Rule: nodes[at].Rule, Expected: nodes[at].Expected}.StoresNothing()
+	if copies >= len(nodes) || hasKeys && len(nodes) <= 2 { // one of two is no majority
+		return ""
+	}
+	command := "dht drain " + name
+	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return len(n.Info.Earlier) > 0 }) {
+		command += " --now" // the change in progress may be waiting for this node
+	}
+	if hasKeys && copies < 2 {
+		command += " --lose-keys"
+	}
+	return command
+}
