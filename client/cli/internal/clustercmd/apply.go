@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -63,7 +65,7 @@ func Apply(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !a.ConfigGiven() || a.IsExample() {
+			if a.IsExample() || !a.ConfigGiven() && !lacksCA(config) {
 				a.SetConfig(args[0]) // except for new nodes, its addresses are already in use
 			}
 			o.file = config
@@ -81,6 +83,12 @@ func Apply(a *app.App) *cobra.Command {
 	}
 	o.register(cmd)
 	return cmd
+}
+
+// lacksCA reports whether c is apart from the files that a connection needs, like the output of dht rules --live.
+func lacksCA(c *configs.Config) bool {
+	_, err := os.Stat(filepath.Join(c.TLSFolder(), "ca.pem"))
+	return c.TLS != "" && err != nil
 }
 
 // changeMap applies the map that wanted derives from the current one, and shows the progress until the keys have moved.
@@ -265,6 +273,9 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 		return err
 	}
 	if err := c.Apply(ctx, after.Cluster()); err != nil {
+		if advice := majorityAdvice(a, nodes, before); advice != "" && errors.Is(err, events.ErrOwnerOffline) {
+			return app.WithAdvice(err, "a change needs a majority, so "+advice)
+		}
 		return err
 	}
 	if err := overruleHealing(ctx, c, nodes, after); err != nil {
@@ -283,6 +294,16 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 		}
 	}
 	return nil
+}
+
+// majorityAdvice says how to regain the majority that a change of m needs, or returns "" if it is up.
+func majorityAdvice(a *app.App, nodes []client.NodeStatus, m *placement.Map) string {
+	voters := slices.DeleteFunc(m.Names(nil), m.Confined)
+	down := slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return statusOf(nodes, name).Up })
+	if len(down) == 0 || 2*len(down) < len(voters) {
+		return ""
+	}
+	return "start " + app.JoinNames(down) + "; to replace a lost machine, run: " + a.CommandLine("dht invite "+down[0])
 }
 
 // checkNewNodesUp returns an error if a joining node does not respond. Its share of the keys would be unavailable at

@@ -130,7 +130,8 @@ A change waits for the previous one to finish, unless you pass --now. Of two
 simultaneous changes, one is refused. Ctrl-C stops the display, not the change;
 run the same command again to see the progress.
 
-Without -c, the command connects to the addresses in FILE.`
+Without -c, the command connects to the addresses in FILE. If the CA that FILE
+names is missing, it uses your default cluster file.`
 
 const applyExample = `  dht rules --live > new.toml
   dht apply new.toml --dry-run

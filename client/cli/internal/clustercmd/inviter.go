@@ -75,10 +75,8 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 		return nil, err
 	}
 	warnOlderClients(i.a, m, events.Member{Name: i.token.Name, Rule: i.o.nodeRule()})
-	voters := slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return m.Confined(n.Name) })
-	if up := len(app.NodeAddresses(voters)); i.token.Kind == invite.ForNode && !i.returning && 2*up <= len(voters) {
-		i.a.Notef("%s Only %d of %d nodes are up. The join will wait for a majority.", i.a.Err.Warn("Warning:"), up,
-			len(voters))
+	if advice := majorityAdvice(i.a, nodes, m); advice != "" && i.token.Kind == invite.ForNode && !i.returning {
+		i.a.Notef("%s The join will wait for a majority, so %s", i.a.Err.Warn("Warning:"), advice)
 	}
 	var relays []string
 	failure := fmt.Errorf("%w: no running node has a tcp address that another machine could dial", events.ErrConfig)
