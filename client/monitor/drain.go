@@ -23,6 +23,9 @@ func DrainCommand(nodes []client.NodeStatus, name string) string {
 	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return len(n.Info.Earlier) > 0 }) {
 		command += " --now" // the change in progress may be waiting for this node
 	}
+	for _, earlier := range nodes[up].Info.Earlier {
+		copies = min(copies, int(earlier.Copies))
+	}
 	if hasKeys && copies < 2 {
 		command += " --lose-keys"
 	}

@@ -110,8 +110,7 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 	if len(gone) == 0 {
 		return after, nil
 	}
-	holders := slices.DeleteFunc(slices.Clone(gone), before.StoresNothing)
-	if len(holders) >= before.Majority() && !loseKeys {
+	if holders := soleHolders(list, before, gone); holders != nil && !loseKeys {
 		const text = "%w: about %s may exist only on %s (down): restart first, or pass --lose-keys"
 		return nil, fmt.Errorf(text, events.ErrRefused, app.Plural(estimateLostKeys(keys, share), "key"),
 			app.JoinNames(holders))
@@ -125,6 +124,23 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 		next.Lost[name] = next.Epoch
 	}
 	return placement.New(next)
+}
+
+// soleHolders returns those of the named nodes that may have the only copies of some keys, or nil. During a change, the
+// keys may still be where an earlier map with fewer copies has put them.
+func soleHolders(list []client.NodeStatus, current *placement.Map, names []string) []string {
+	inUse := []*placement.Map{current}
+	for _, n := range list {
+		earlier, _ := placement.ParseAll(n.Info.Earlier) // the node has parsed them
+		inUse = append(inUse, earlier...)
+	}
+	for _, m := range inUse {
+		hasNone := func(name string) bool { return m.Index(name) < 0 || m.StoresNothing(name) }
+		if holders := slices.DeleteFunc(slices.Clone(names), hasNone); len(holders) >= m.Majority() {
+			return holders
+		}
+	}
+	return nil
 }
 
 // estimateLostKeys estimates the keys on the nodes that are down, from their share and the key count of the others.

@@ -1,0 +1,29 @@
+package clustercmd
+
+import (
+	"errors"
+	"testing"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+func TestMarkLost_WhileCopiesAreAdded(t *testing.T) {
+	var members []events.Member
+	for _, name := range []string{"a", "b", "c", "dead"} {
+		members = append(members, events.Member{Name: name, Rule: "otherwise"})
+	}
+	maps, err := placement.ParseAll([]events.Cluster{{Name: "x", Epoch: 2, Copies: 3, Nodes: members},
+		{Name: "x", Epoch: 3, Copies: 3, Nodes: members[:3]}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for copies, want := range map[events.Copies]error{1: events.ErrRefused, 3: nil} {
+		info := events.Info{Earlier: []events.Cluster{{Name: "x", Epoch: 1, Copies: copies, Nodes: members}}}
+		nodes := []client.NodeStatus{{Name: "a", Up: true, Info: info}, {Name: "dead"}}
+		if _, err := markLost(nodes, maps[0], maps[1], false); !errors.Is(err, want) {
+			t.Errorf("during a change from %v copies: got %v, want %v", copies, err, want)
+		}
+	}
+}
