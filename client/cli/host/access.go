@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path/filepath"
 	"time"
 
 	"dht/broker"
 	"dht/client/monitor/web"
 	"dht/configs/certs"
 	"dht/configs/certs/renewal"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/access"
 )
@@ -33,7 +35,7 @@ func (n *Node) openSecurity() (err error) {
 		n.usersFile = &usersFile{node: n.self.Name, path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
 			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) }}
 		n.background = append(n.background, n.usersFile.watch)
-		if err := n.usersFile.open(); err != nil {
+		if err := n.usersFile.open(filepath.Join(n.config.DataFolder(n.self), remembered.FileName)); err != nil {
 			return err
 		}
 		n.users = access.NewUsers(n.settings.Users())

@@ -148,7 +148,7 @@ func loadFromJournal(j *store.Journal, s *settings.Store, users *usersFile) erro
 	if err := s.Load(saved); err != nil || users == nil {
 		return err
 	}
-	return users.open()
+	return users.open("")
 }
 
 // saveToJournal saves the settings of a node without a data directory. It waits only briefly, because a node must be

@@ -33,10 +33,14 @@ type usersFile struct {
 }
 
 // open reads the file if the node has never done so. Changes wait for syncSettings, which knows what is outdated.
-func (f *usersFile) open() (err error) {
+// settingsFile is where the settings were saved, or "".
+func (f *usersFile) open(settingsFile string) (err error) {
 	f.modTime.Store(modTime(f.path))
 	saved := f.settings.Snapshot()
-	if f.known = saved.Entries; saved.Imported == nil {
+	if at := modTime(settingsFile); at != 0 && at <= f.modTime.Load() { // otherwise they may be newer than the edit
+		f.known = saved.Entries
+	}
+	if saved.Imported == nil {
 		_, err = f.read()
 	}
 	return err
