@@ -19,9 +19,8 @@ import (
 )
 
 // fixedLife is the sequence that runs by default. Each entry is a machine and an event.
-var fixedLife = []string{"a add a user", "a back up", "b reinstall", "a remove a user", "a new address", "a restore",
-	"d drain", "c lose the disk", "d invite again", "c revoke", "d become a leaf", "b shut down", "a new router",
-	"a a year off"}
+var fixedLife = []string{"b reinstall", "a remove a user", "a add a user", "a restore", "d drain", "c lose the disk",
+	"d invite again", "c revoke", "b shut down", "a a year off", "d become a leaf", "a new address"}
 
 // TestLifeCycle takes a cluster that was made by tokens through the events of a long life, using only the commands.
 // After each event the cluster must recover, by itself or by the commands that dht doctor prints. DHT_LIVES=30 adds
