@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/big"
+	"net"
 	"slices"
 	"strings"
 
@@ -101,7 +102,10 @@ func printLiveConfig(ctx context.Context, a *app.App) error {
 		known = &configs.Config{Name: m.Name(), Prefix: known.Prefix}
 	}
 	at := app.NodeAddresses(nodes)
-	for _, n := range known.Nodes {
+	for i, n := range known.Nodes {
+		if host, _, err := net.SplitHostPort(at[n.Name].TCP); err == nil && n.Advertise != "" { // it may have moved
+			known.Nodes[i].Advertise = host
+		}
 		delete(at, n.Name)
 	}
 	useLiveOptions(known, nodes)
