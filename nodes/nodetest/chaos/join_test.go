@@ -266,7 +266,7 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	node := phone.start(t, "dht join <<EOF\n"+token+"\nEOF")
-	invite.wait(true).await("(?s)Warning: .*becomes a leaf.*v0.3.0.*phone stores only the keys that its rule claims")
+	invite.wait(true).await("(?s)Warning: .*becomes a leaf.*dht invite phone --leaf.*need a leaf to be awake")
 	node.await(readyPattern)
 	other.start(t, "dht join "+token).wait(false).await("the token was used")
 	if files := other.files(t); len(files) > 0 {

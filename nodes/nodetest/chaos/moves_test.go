@@ -51,6 +51,7 @@ func TestMove_WhileRunning(t *testing.T) {
 	laptop.awaitNodesUp(t, 2)
 	linux.changeAddress(t)
 	laptop.awaitNodesUp(t, 2) // its cluster file has only the old address of linux
+	pi.start(t, "dht rules --live").wait(true).await("advertise = ." + linux.Addr().String())
 
 	linux.changeAddress(t)
 	pi.changeAddress(t)
@@ -95,5 +96,7 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 
 	phone.start(t, "rm -r .config dht").wait(true)
 	phone.Set(hosts.Link{DialsOnly: true})
-	linux.inviteMachine(t, phone, "phone").await("(?s)7401, 6222.*" + readyPattern)
+	invite := linux.start(t, "dht invite phone --yes")
+	phone.start(t, "dht join "+invite.token()).await("(?s)7401, 6222.*" + readyPattern)
+	invite.wait(true).await("(?s)becomes a leaf.*v0.3.0.*phone stores no keys")
 }

@@ -298,7 +298,7 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 
 // majorityAdvice says how to regain the majority that a change of m needs, or returns "" if it is up.
 func majorityAdvice(a *app.App, nodes []client.NodeStatus, m *placement.Map) string {
-	voters := slices.DeleteFunc(m.Names(nil), m.Confined)
+	voters := m.Voters()
 	down := slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return statusOf(nodes, name).Up })
 	if len(down) == 0 || 2*len(down) < len(voters) {
 		return ""

@@ -33,6 +33,7 @@ Pass --leaf for a phone, or another machine that is often away. A leaf dials the
 others, and stores only what its --rule claims: by default nothing. It takes
 further copies only while the other nodes are too few. A machine that the nodes
 cannot dial becomes a leaf too; at a terminal, the command asks first.
+Without a terminal or --yes, such a machine takes its share of all keys.
 
 A node's machine also gets the login machine-NAME, a writer, for the commands
 that are run there. With --user, the machine runs no node and gets only a login.

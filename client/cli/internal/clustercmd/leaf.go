@@ -79,7 +79,8 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !i.node.Leaf || i.o.leaf {
 		return err
 	}
-	if !i.returning && checkRuleSupport(leafRule(i.o.rule), nodes) == nil { // otherwise describeLeaf warns
+	// The rule of a leaf locks out older clients, so it needs consent. Without it, describeLeaf warns.
+	if !i.returning && (i.o.yes || i.a.CanPrompt()) && checkRuleSupport(leafRule(i.o.rule), nodes) == nil {
 		i.node.Rule = leafRule(i.o.rule)
 	}
 	if i.leaf == leafUnasked {
@@ -175,7 +176,7 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 			"as a failed node while it is away.", warning, m.Copies(), name)
 	default:
 		i.a.Notef("%s %s stores a share of all keys, and counts as a failed node while it is away. To avoid that, "+
-			"give it the rule `nothing` with dht apply, once no node or client runs v0.3.0 or older.", warning, name)
+			"once no node or client runs v0.3.0 or older, stop it and run: dht invite %[2]s --leaf", warning, name)
 	}
 	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
 		return n.Leaf || n.Name == name || m.Confined(n.Name)
