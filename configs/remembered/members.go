@@ -18,11 +18,11 @@ type Members struct {
 	Nodes map[string]Member `json:"nodes"`
 }
 
-// Member says where a node is reached. The zero value means that only the cluster file knows.
+// Member holds the addresses of a node. The zero value defers to the cluster file.
 type Member struct {
 	settings.Node
-	// Version is that of the node's entry in the settings. An observed change adds one, so that it outranks what was
-	// known before, and the node's next entry outranks it, whatever this machine's clock says.
+	// Version is that of the node's entry in the settings. An observed change adds one, so that it outranks the previous
+	// entry, and the node's next entry outranks it, regardless of this machine's clock.
 	Version int64 `json:"version"`
 	// Via is a host at which this machine has reached the node, although the node does not advertise it.
 	Via string `json:"via,omitempty"`

@@ -29,7 +29,7 @@ type State struct {
 	Members []string `json:"members"` // of that map, and of earlier ones that are still in use
 	// OwnAddress is the address that the cluster file advertises for the node, if this machine has ever had it.
 	OwnAddress string `json:"own_address,omitempty"`
-	// Node and Maps repeat what node.json says, so that dht fsck can rebuild that file.
+	// Node and Maps are copied from node.json, so that dht fsck can rebuild that file.
 	Node string           `json:"node,omitempty"`
 	Maps []events.Cluster `json:"maps,omitempty"`
 }
