@@ -38,6 +38,7 @@ var allowed = map[string][]string{
 	"dht/nodes": {"dht/events", "dht/events/link", "dht/nodes/feed", "dht/nodes/members", "dht/nodes/placement",
 		"dht/nodes/reconcile", "dht/events/cutoff"},
 	"dht/nodes/reconcile":     {"dht/events"},
+	"dht/nodes/history":       {"dht/events"},
 	"dht/nodes/settings":      {"dht/events", "dht/nodes/access"},
 	"dht/configs/remembered":  {"dht/nodes/access", "dht/configs", "dht/events", "dht/nodes/settings"},
 	"dht/nodes/feed":          {"dht/events", "dht/nodes/placement"},

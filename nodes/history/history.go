@@ -1,0 +1,84 @@
+// Package history defines what a node reports about its past: the lines of its journal, with the times at which they
+// were stored. Package replay combines the reports of several nodes. The design is in docs/design/history.md.
+//
+// All times are Unix milliseconds on the expiry clock. Versions only order the records of one key: they can be ahead
+// of that clock or behind it.
+package history
+
+import (
+	"time"
+
+	"dht/events"
+)
+
+const (
+	// FirstMark is the delay from the first write after a pause to the mark that covers it.
+	FirstMark = 100 * time.Millisecond
+
+	// MarkInterval is the time between further marks while the journal changes.
+	MarkInterval = time.Second
+
+	// Precision is how long before a time a write must have been acknowledged to be sure to be part of its state.
+	Precision = 2 * MarkInterval
+
+	// Window is how much history is needed on each side of a time, because nodes write their marks independently.
+	Window = 5 * time.Second
+
+	// MaxInline is the size of the longest value that a scan returns.
+	MaxInline = 512
+)
+
+// Query asks a node for one [Page]. A scan selects lines in journal order: those that the journal held at its last mark
+// up to From, or else at its oldest mark, and then those appended until its first mark after To.
+//
+// The zero Query selects nothing. Like the first page of any scan, it makes the node mark its latest writes.
+type Query struct {
+	From, To int64
+	Keys     [][]byte // if not empty, the keys to select
+	Prefix   []byte   // otherwise, their prefix
+	Intents  bool     // also select the intents of all other keys
+	Cursor   Position // [Page.Next] of the previous page
+
+	// Fetch requests these lines with their values, instead of a scan. The page has as many as fit, and at least one.
+	Fetch []Position
+}
+
+// Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
+type Position struct {
+	Merge   uint64 // the number of merges before the mark at which the scan began
+	Segment uint32
+	Offset  int64
+}
+
+// Page is the reply to a [Query].
+type Page struct {
+	Lines []Line
+	Next  Position // zero after the last page
+
+	// Only the first page has the remaining fields.
+
+	Now   int64    // at least the time of the newest mark; later marks are later
+	Since int64    // the earliest time for which the node can answer; at least [Window] after a merge that it did not keep
+	Maps  []Layout // the layout at the start of the scan, and each later one
+}
+
+// Interval bounds the moment of a change by the marks before and after it. It is about [MarkInterval] long, unless the
+// node crashed, slept or ran an older release in between.
+type Interval struct {
+	Earliest int64 // the change was not acknowledged before this time; 0 if it precedes the scan's first mark
+	Latest   int64 // it was durable at this time
+}
+
+// Line is one record of a journal. A record without a version means that the node dropped the key.
+type Line struct {
+	events.Record // Value is nil in a scan if Size exceeds [MaxInline], except for an intent
+	Interval
+	Size     int // of the value
+	Position Position
+}
+
+// Layout is a change of the cluster maps that a node uses.
+type Layout struct {
+	Interval
+	Maps []events.Cluster // the current map, then the earlier ones whose keys are still moving
+}
