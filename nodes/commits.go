@@ -5,10 +5,8 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/intent"
 )
-
-// IntentCommitted is the value of the first entry in the primary intent of a transaction that has committed.
-const IntentCommitted = "committed"
 
 // releaseWithin is how long a committed transaction may take to replace its intents on a fast network.
 const releaseWithin = time.Second
@@ -28,7 +26,7 @@ func newCommits() *commits {
 // note tracks the intent r, and returns true, if it proves a commit.
 func (c *commits) note(r *events.Record, now time.Time) bool {
 	var head events.Request
-	if _, err := events.NextRequest(r.Value, &head); err != nil || string(head.Value) != IntentCommitted {
+	if _, err := events.NextRequest(r.Value, &head); err != nil || string(head.Value) != intent.Committed {
 		return false
 	}
 	c.mu.Lock()

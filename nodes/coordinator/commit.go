@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"dht/events"
+	"dht/events/intent"
 )
 
 // Change is one key of a transaction.
@@ -57,7 +58,7 @@ func (c *Coordinator) Commit(changes []Change, level events.Level, done func(err
 type transaction struct {
 	rawKeys
 	changes []Change
-	intents []intent // one for each change; the first is the primary's
+	intents []keyIntent // one for each change; the first is the primary's
 	done    func(error)
 }
 
@@ -76,19 +77,19 @@ func (t *transaction) validate(i int, done func(error)) {
 func (t *transaction) plan() error {
 	node := t.coord.Node
 	id := node.Clock.Next()
-	t.intents = make([]intent, len(t.changes))
+	t.intents = make([]keyIntent, len(t.changes))
 	primary := &t.intents[0]
 	for i, c := range t.changes {
-		t.intents[i] = intent{key: c.Write.Key, transaction: id, primary: t.changes[0].Write.Key,
-			undo: restore(&c.Read, id),
-			redo: events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)}}
+		t.intents[i] = keyIntent{key: c.Write.Key, Intent: intent.Intent{Transaction: id, Primary: t.changes[0].Write.Key,
+			Undo: restore(&c.Read, id),
+			Redo: events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)}}}
 		if i == 0 {
 			continue
 		}
 		if err := t.intents[i].checkSize(); err != nil {
 			return err
 		}
-		primary.secondaries = append(primary.secondaries, c.Write.Key)
+		primary.Secondaries = append(primary.Secondaries, c.Write.Key)
 	}
 	return primary.checkSize()
 }
@@ -123,7 +124,7 @@ func (t *transaction) lockSecondaries() {
 // commit decides the transaction by one write, unless another node has aborted it.
 func (t *transaction) commit() {
 	primary := &t.intents[0]
-	primary.committed = true
+	primary.Committed = true
 	t.update(primary.replace(primary.store()), func(v events.Version, err error) {
 		switch {
 		case err == nil:
@@ -186,7 +187,7 @@ func (k rawKeys) update(r events.Request, done func(events.Version, error)) {
 }
 
 // release removes an intent. It is not an error if another node has done so.
-func (k rawKeys) release(in *intent, committed bool, done func(error)) {
+func (k rawKeys) release(in *keyIntent, committed bool, done func(error)) {
 	if in.version.IsZero() {
 		done(nil)
 		return

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/intent"
 )
 
 func TestResolveLocally(t *testing.T) {
@@ -14,9 +15,9 @@ func TestResolveLocally(t *testing.T) {
 		return events.Request{Update: events.UpdateSet, Value: []byte(value), Expires: 5}
 	}
 	record := func(key string, transaction events.Version, committed bool, redo events.Request) events.Record {
-		in := intent{key: []byte(key), primary: []byte("a"), transaction: transaction, committed: committed,
-			undo: set("old"), redo: redo}
-		return events.Record{Key: in.key, Value: in.encode(), Expires: events.IntentExpires}
+		in := intent.Intent{Primary: []byte("a"), Transaction: transaction, Committed: committed,
+			Undo: set("old"), Redo: redo}
+		return events.Record{Key: []byte(key), Value: in.Encode(), Expires: events.IntentExpires}
 	}
 	committed := record("a", this, true, set("x"))
 	for name, tc := range map[string]struct {

@@ -1,0 +1,65 @@
+// Package intent encodes the record that locks a key while a transaction commits; see [events.Record.IsIntent].
+package intent
+
+import "dht/events"
+
+// Intent holds everything that any node needs to finish a transaction.
+type Intent struct {
+	Transaction events.Version
+	Primary     []byte         // the key whose intent decides
+	Undo, Redo  events.Request // replace the intent after an abort, and after the commit
+
+	// Only the primary's intent has these.
+	Committed   bool
+	Secondaries [][]byte // all other keys
+}
+
+// The states of a transaction, as the value of an intent's first entry.
+const (
+	Pending   = "pending"
+	Committed = "committed"
+)
+
+// Encode returns the value that is stored. It is a message of requests: a head, Undo, Redo, and the secondaries.
+func (in *Intent) Encode() []byte {
+	state := Pending
+	if in.Committed {
+		state = Committed
+	}
+	entries := []events.Request{{Key: in.Primary, Version: in.Transaction, Value: []byte(state)}, in.Undo, in.Redo}
+	for _, key := range in.Secondaries {
+		entries = append(entries, events.Request{Key: key})
+	}
+	return events.AppendRequests(nil, entries...)
+}
+
+// Parse decodes a stored value, which the result aliases. It reports false if the value is not an intent.
+func Parse(value []byte) (in Intent, ok bool) {
+	var entries []events.Request
+	for len(value) > 0 {
+		var r events.Request
+		var err error
+		if value, err = events.NextRequest(value, &r); err != nil {
+			return Intent{}, false
+		}
+		entries = append(entries, r)
+	}
+	if len(entries) < 3 {
+		return Intent{}, false
+	}
+	head := &entries[0]
+	in = Intent{Transaction: head.Version, Primary: head.Key, Undo: entries[1], Redo: entries[2],
+		Committed: string(head.Value) == Committed}
+	for _, r := range entries[3:] {
+		in.Secondaries = append(in.Secondaries, r.Key)
+	}
+	return in, true
+}
+
+// Outcome returns the update that replaces the intent. A key that was only read is restored in either case.
+func (in *Intent) Outcome(committed bool) events.Request {
+	if committed && in.Redo.Update != events.UpdateRead {
+		return in.Redo
+	}
+	return in.Undo
+}

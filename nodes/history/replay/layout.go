@@ -1,0 +1,88 @@
+package replay
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/placement"
+)
+
+// layout holds the cluster maps under which records may have been stored at some time, the oldest first.
+type layout []*placement.Map
+
+// mapsAt returns the maps that any node used before t, except those that a node had finished with a while before.
+func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster) {
+	byEpoch, oldest := map[uint64]events.Cluster{}, uint64(0)
+	for _, changes := range layouts {
+		for _, l := range changes {
+			if l.Earliest >= t || len(l.Maps) == 0 {
+				continue
+			}
+			needed := l.Maps[0].Epoch
+			for _, m := range l.Maps {
+				byEpoch[m.Epoch], needed = m, min(needed, m.Epoch)
+			}
+			if l.Latest <= t-precision {
+				oldest = max(oldest, needed)
+			}
+		}
+	}
+	for _, epoch := range slices.Sorted(maps.Keys(byEpoch)) {
+		if epoch >= oldest {
+			used = append(used, byEpoch[epoch])
+		}
+	}
+	return used
+}
+
+var errEveryMatch = fmt.Errorf("%w: with copies = \"every-match\" each owner decides for itself, so a key has no "+
+	"single history; use dht dump and dht load", events.ErrRefused)
+
+// quorums returns the smallest and the largest quorum of some maps. They differ while the number of copies changes.
+func quorums(used []events.Cluster) (smallest, largest int, err error) {
+	for i, m := range used {
+		if m.Copies == events.EveryMatch {
+			return 0, 0, errEveryMatch
+		}
+		q := int(m.Copies)/2 + 1
+		if i == 0 || q < smallest {
+			smallest = q
+		}
+		largest = max(largest, q)
+	}
+	return smallest, largest, nil
+}
+
+// nodes returns the members of all maps.
+func (l layout) nodes() (names []string) {
+	for _, m := range l {
+		names = append(names, m.Names(nil)...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// missingOwners returns the highest number of a key's owners that are missing under any one map.
+func (l layout) missingOwners(key []byte, missing map[string]error) (highest int) {
+	if len(missing) == 0 {
+		return 0
+	}
+	for _, m := range l {
+		n := 0
+		for _, owner := range m.Owners(key, nil) {
+			if missing[m.NodeName(owner)] != nil {
+				n++
+			}
+		}
+		highest = max(highest, n)
+	}
+	return highest
+}
+
+// covers reports whether every possible key with prefix has a majority of owners that are not missing.
+func (l layout) covers(prefix []byte, missing map[string]error) bool {
+	return l[0].Needs(prefix, l[1:]).Tolerates(slices.Collect(maps.Keys(missing)))
+}

@@ -1,0 +1,189 @@
+// Package replay computes past states of a cluster from the histories of its nodes. It does no I/O of its own and reads
+// no clock. docs/design/history.md explains why its rules are safe.
+package replay
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"dht/events"
+	"dht/nodes/history"
+)
+
+// Cluster gives access to the nodes' histories.
+type Cluster struct {
+	Nodes []string // the current members; earlier ones are found in the history
+
+	// Query returns one page of a node's history. It is called concurrently for different nodes.
+	Query func(node string, q history.Query) (history.Page, error)
+}
+
+// version is one record of a key, with the nodes that stored it.
+type version struct {
+	events.Record
+	size    int // of the value, which may not have been fetched
+	holders []holder
+}
+
+// holder says when and where a node first stored a record.
+type holder struct {
+	node string
+	history.Interval
+	position history.Position
+}
+
+// add adds a holder, unless its node is one already.
+func (v *version) add(h holder) {
+	if !slices.ContainsFunc(v.holders, func(other holder) bool { return other.node == h.node }) {
+		v.holders = append(v.holders, h)
+	}
+}
+
+// count returns the number of nodes that may have stored v before t.
+func (v *version) count(t int64) (n int) {
+	for _, h := range v.holders {
+		if h.Earliest < t {
+			n++
+		}
+	}
+	return n
+}
+
+// first returns the holder that is known to have stored v soonest.
+func (v *version) first() holder {
+	return slices.MinFunc(v.holders, func(a, b holder) int { return cmp.Compare(a.Latest, b.Latest) })
+}
+
+// versions holds the records of one key, ordered by ballot.
+type versions []*version
+
+// with adds a line of a node. Copies of a record share their value.
+func (vs versions) with(node string, l *history.Line) versions {
+	i, found := slices.BinarySearchFunc(vs, l.Version, func(v *version, ballot events.Version) int {
+		return v.Version.Compare(ballot)
+	})
+	if !found {
+		vs = slices.Insert(vs, i, new(version))
+	}
+	v := vs[i]
+	v.add(holder{node, l.Interval, l.Position})
+	if !found || v.Deleted && !l.Deleted { // an expired value becomes a tombstone of the same version
+		v.Record, v.size = l.Record, l.Size
+		v.Key, v.Value = bytes.Clone(l.Key), bytes.Clone(l.Value)
+		slices.Reverse(v.holders) // the first holder must have the value
+	}
+	return vs
+}
+
+// without removes the lines of a node.
+func (vs versions) without(node string) versions {
+	return slices.DeleteFunc(vs, func(v *version) bool {
+		v.holders = slices.DeleteFunc(v.holders, func(h holder) bool { return h.node == node })
+		return len(v.holders) == 0
+	})
+}
+
+// scan sends one query to several nodes.
+type scan struct {
+	Cluster
+	query history.Query
+	visit func(node string, p *history.Page) error // called with mu held
+
+	mu      sync.Mutex
+	layouts map[string][]history.Layout // of the nodes that answered completely
+	missing map[string]error            // the other nodes
+}
+
+func (c Cluster) newScan(q history.Query, visit func(node string, p *history.Page) error) *scan {
+	return &scan{Cluster: c, query: q, visit: visit, layouts: map[string][]history.Layout{}, missing: map[string]error{}}
+}
+
+// run reads all pages of those nodes that have not been asked yet, and reports whether there were any.
+func (s *scan) run(nodes []string) bool {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+		_, answered := s.layouts[node]
+		return answered || s.missing[node] != nil
+	})
+	var wg sync.WaitGroup
+	for _, node := range nodes {
+		wg.Go(func() {
+			for q, more := s.query, true; more; {
+				page, err := s.Query(node, q)
+				q.Cursor, more = page.Next, s.receive(node, &page, err)
+			}
+		})
+	}
+	wg.Wait()
+	return len(nodes) > 0
+}
+
+// receive handles the result of a query, and reports whether another page follows.
+func (s *scan) receive(node string, page *history.Page, err error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		err = s.visit(node, page)
+	}
+	if err != nil {
+		s.missing[node] = err
+		delete(s.layouts, node)
+		return false
+	}
+	s.layouts[node] = append(s.layouts[node], page.Maps...)
+	return page.Next != history.Position{}
+}
+
+// causes returns the distinct errors of the missing nodes.
+func causes(missing map[string]error) error {
+	var errs []error
+	for _, node := range slices.Sorted(maps.Keys(missing)) {
+		if !slices.ContainsFunc(errs, func(err error) bool { return err.Error() == missing[node].Error() }) {
+			errs = append(errs, missing[node])
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// maxFetch limits the lines of one request for values.
+const maxFetch = 256
+
+// fetch reads the values that a scan has left out. It asks the first holder of each, which answered the scan soonest.
+func (c Cluster) fetch(vs []*version) error {
+	byNode := map[string][]*version{}
+	for _, v := range vs {
+		if len(v.Value) < v.size {
+			byNode[v.holders[0].node] = append(byNode[v.holders[0].node], v)
+		}
+	}
+	for node, rest := range byNode {
+		for len(rest) > 0 {
+			var q history.Query
+			for _, v := range rest[:min(len(rest), maxFetch)] {
+				q.Fetch = append(q.Fetch, v.holders[0].position)
+			}
+			page, err := c.Query(node, q)
+			if err != nil {
+				return fmt.Errorf("read an earlier value of %q: %w", rest[0].Key, err)
+			}
+			n := min(len(page.Lines), len(rest))
+			if n == 0 || !slices.EqualFunc(rest[:n], page.Lines, (*version).matches) {
+				return fmt.Errorf("%w: the history of %s changed while it was read; try again", events.ErrBusy, node)
+			}
+			for i, l := range page.Lines {
+				rest[i].Value = l.Value
+			}
+			rest = rest[n:]
+		}
+	}
+	return nil
+}
+
+// matches reports whether l is v with its complete value.
+func (v *version) matches(l history.Line) bool {
+	return l.Version == v.Version && bytes.Equal(l.Key, v.Key) && len(l.Value) == v.size
+}

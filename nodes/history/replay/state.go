@@ -1,0 +1,296 @@
+package replay
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/placement"
+)
+
+const (
+	precision = int64(history.Precision / time.Millisecond)
+	window    = int64(history.Window / time.Millisecond)
+)
+
+// Selection is a set of keys: those listed, or else all with the prefix.
+type Selection struct {
+	Keys   [][]byte
+	Prefix []byte
+}
+
+// UncertainError lists the keys whose past value cannot be determined. It matches [events.ErrUnknown].
+type UncertainError struct {
+	Keys  [][]byte
+	Cause error // why nodes could not answer; nil if all did
+}
+
+func (e *UncertainError) Error() string {
+	const maxNamed = 20
+	var names []string
+	for _, key := range e.Keys[:min(len(e.Keys), maxNamed)] {
+		names = append(names, fmt.Sprintf("%q", key))
+	}
+	if len(e.Keys) > maxNamed {
+		names = append(names, fmt.Sprintf("and %d more", len(e.Keys)-maxNamed))
+	}
+	cause := "they were written just before a node crashed or slept, or while keys moved; " +
+		"choose a time that dht history shows for them"
+	if e.Cause != nil {
+		cause = e.Cause.Error()
+	}
+	return fmt.Sprintf("%v: the values of these keys at that time cannot be determined: %s: %s",
+		events.ErrUnknown, strings.Join(names, ", "), cause)
+}
+
+func (e *UncertainError) Unwrap() error { return events.ErrUnknown }
+
+// StateAt yields the records that were live at a time, in key order and with the versions that clients saw. They
+// include every write that was acknowledged [history.Precision] before, no write that began later, and each transaction
+// completely or not at all.
+//
+// An error ends the sequence. If it is an [UncertainError], all other keys have been yielded.
+func (c Cluster) StateAt(at int64, sel Selection) iter.Seq2[events.Record, error] {
+	return func(yield func(events.Record, error) bool) {
+		s := &state{at: at, keys: map[string]*key{}}
+		if err := s.read(c, sel); err != nil {
+			yield(events.Record{}, err)
+			return
+		}
+		live, uncertain := s.decide(sel)
+		for batch := range batches(live) {
+			if err := c.fetch(batch); err != nil {
+				yield(events.Record{}, err)
+				return
+			}
+			for _, v := range batch {
+				if !yield(v.visible(), nil) {
+					return
+				}
+				v.Value = nil
+			}
+		}
+		if len(uncertain) > 0 {
+			yield(events.Record{}, &UncertainError{Keys: uncertain, Cause: causes(s.missing)})
+		}
+	}
+}
+
+// batches splits vs so that only a few megabytes of long values are in memory at a time.
+func batches(vs []*version) iter.Seq[[]*version] {
+	const batchBytes = 4 << 20
+	return func(yield func([]*version) bool) {
+		start, size := 0, 0
+		for i, v := range vs {
+			if size += v.size; size >= batchBytes || i == len(vs)-1 {
+				if !yield(vs[start : i+1]) {
+					return
+				}
+				start, size = i+1, 0
+			}
+		}
+	}
+}
+
+// visible returns the record as clients saw it.
+func (v *version) visible() events.Record {
+	r := v.Record
+	r.Version, r.Written = r.Writing(), events.Version{}
+	return r
+}
+
+// state computes the values of keys at one time.
+//
+// For each key it finds two records. The chosen one is the newest that a quorum is known to have stored, by a write
+// that began before the time. The required one is the newest that may have been acknowledged in time. If that is newer
+// and has another value, the key is uncertain. This one rule covers missing nodes, late marks and merged lines.
+type state struct {
+	at                   int64
+	keys                 map[string]*key
+	layout               layout
+	missing              map[string]error
+	minQuorum, maxQuorum int
+}
+
+// key is what the nodes have reported about one key.
+type key struct {
+	versions  versions
+	chosen    *version // nil if the key had no record
+	locks     []lock   // ordered by ballot
+	passed    int      // number of locks known to precede chosen
+	uncertain bool
+}
+
+// read collects the lines around the time from the nodes that were members then.
+func (s *state) read(c Cluster, sel Selection) (err error) {
+	scan := c.newScan(history.Query{From: s.at - window, To: s.at + window, Keys: sel.Keys, Prefix: sel.Prefix,
+		Intents: true}, s.add)
+	for nodes := c.Nodes; scan.run(nodes); nodes = s.layout.nodes() {
+		used := mapsAt(scan.layouts, s.at)
+		if s.minQuorum, s.maxQuorum, err = quorums(used); err != nil {
+			return err
+		}
+		if s.layout, err = placement.ParseAll(used); err != nil {
+			return fmt.Errorf("read an earlier cluster map: %w", err)
+		}
+	}
+	if s.missing = scan.missing; len(s.layout) == 0 {
+		return noAnswer(s.missing)
+	}
+	members := s.layout.nodes()
+	for _, node := range c.Nodes {
+		if !slices.Contains(members, node) {
+			s.forget(node)
+			delete(s.missing, node)
+		}
+	}
+	for node := range s.missing {
+		s.forget(node)
+	}
+	if len(sel.Keys) == 0 && !s.layout.covers(sel.Prefix, s.missing) {
+		return fmt.Errorf("too few nodes can answer for the keys with prefix %q: %w", sel.Prefix, causes(s.missing))
+	}
+	return nil
+}
+
+// noAnswer explains why no node has reported a cluster map.
+func noAnswer(missing map[string]error) error {
+	if len(missing) == 0 {
+		return fmt.Errorf("%w: no node has a history for that time; choose a later one", events.ErrRefused)
+	}
+	return causes(missing)
+}
+
+// add takes one page of a node.
+func (s *state) add(node string, page *history.Page) error {
+	if page.Since > s.at {
+		return fmt.Errorf("%w: the history of %s begins at %s; choose a later time", events.ErrRefused, node,
+			time.UnixMilli(page.Since).Format("2006-01-02T15:04:05.000Z07:00"))
+	}
+	for i := range page.Lines {
+		switch l := &page.Lines[i]; {
+		case !l.Known():
+			if l.Latest <= s.at-window { // after a recent drop, the new owner's mark may still be due
+				k := s.key(l.Key)
+				k.versions = k.versions.without(node)
+			}
+		case l.Earliest < s.at || l.IsIntent():
+			k := s.key(l.Key)
+			k.versions = k.versions.with(node, l)
+		}
+	}
+	return nil
+}
+
+func (s *state) key(name []byte) *key {
+	k := s.keys[string(name)]
+	if k == nil {
+		k = new(key)
+		s.keys[string(name)] = k
+	}
+	return k
+}
+
+func (s *state) forget(node string) {
+	for _, k := range s.keys {
+		k.versions = k.versions.without(node)
+	}
+}
+
+// decide returns the live records of the selected keys, and the keys that are uncertain.
+func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
+	for _, k := range s.keys {
+		k.chosen = s.choose(k.versions)
+	}
+	transactions := s.completeTransactions()
+	now, due := time.UnixMilli(s.at), s.due()
+	for _, name := range s.selected(sel) {
+		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
+		value := transactions.resolve(k.chosen)
+		if required := newestOf(k.versions, s.minQuorum-missing, due); isNewer(required, k.chosen) {
+			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(required), now)
+		}
+		switch {
+		case k.uncertain || missing >= s.minQuorum:
+			uncertain = append(uncertain, name)
+		case value.Live(now):
+			live = append(live, value)
+		}
+	}
+	return live, uncertain
+}
+
+// selected returns the selected keys in order.
+func (s *state) selected(sel Selection) [][]byte {
+	names := slices.Clone(sel.Keys)
+	for name := range s.keys {
+		if len(sel.Keys) == 0 && strings.HasPrefix(name, string(sel.Prefix)) {
+			names = append(names, []byte(name))
+		}
+	}
+	slices.SortFunc(names, bytes.Compare)
+	return slices.CompactFunc(names, bytes.Equal)
+}
+
+// choose returns the newest record that a quorum has stored, and one node certainly before the time.
+func (s *state) choose(vs versions) *version {
+	for _, v := range slices.Backward(vs) {
+		if v.count(s.at) >= s.maxQuorum && v.first().Latest <= s.at {
+			return v
+		}
+	}
+	return nil
+}
+
+// due returns the time before which an acknowledged write must be part of the state.
+//
+// At one copy, a transaction is whole because one mark covers all its lines. That fails if some of them reach another
+// node before the mark, so then even the latest writes are required.
+func (s *state) due() int64 {
+	if s.minQuorum > 1 || len(s.layout) == 1 {
+		return s.at - precision
+	}
+	for _, k := range s.keys {
+		for _, v := range k.versions {
+			for _, h := range v.holders {
+				moved := k.chosen != nil && !isNewer(v, k.chosen) && (h.Latest > s.at || s.maxQuorum > 1)
+				if moved && v.first().Latest > s.at-precision {
+					return s.at
+				}
+			}
+		}
+	}
+	return s.at - precision
+}
+
+// newestOf returns the newest record such that n nodes may have stored it, or a newer one, before t.
+func newestOf(vs versions, n int, t int64) *version {
+	var nodes []string
+	for _, v := range slices.Backward(vs) {
+		for _, h := range v.holders {
+			if h.Earliest < t && !slices.Contains(nodes, h.node) {
+				nodes = append(nodes, h.node)
+			}
+		}
+		if len(nodes) >= n {
+			return v
+		}
+	}
+	return nil
+}
+
+// isNewer compares ballots. A nil version is older than any other.
+func isNewer(a, b *version) bool { return a != nil && (b == nil || a.Version.Compare(b.Version) > 0) }
+
+// sameValue reports whether a get at time now could not tell the records apart.
+func sameValue(a, b *version, now time.Time) bool {
+	if !a.Live(now) || !b.Live(now) {
+		return a.Live(now) == b.Live(now)
+	}
+	return a.Writing() == b.Writing() && a.Expires == b.Expires
+}

@@ -1,0 +1,132 @@
+package replay
+
+import (
+	"slices"
+
+	"dht/events"
+	"dht/events/intent"
+)
+
+// transaction is what the nodes have reported about one two-phase commit.
+type transaction struct {
+	primary []byte
+	locks   []lock     // one for each key that it reads or writes
+	commits []*version // the primary's intent in its committed state, under any ballot
+	reached bool       // it had committed or aborted by the time
+	applied bool       // its writes are part of the state
+}
+
+// lock is the intent of a transaction on one key, under its highest ballot.
+type lock struct {
+	*transaction
+	key    *key
+	intent *version
+}
+
+// transactions is indexed by ID.
+type transactions map[events.Version]*transaction
+
+// completeTransactions makes each transaction whole. Nodes mark at different moments, so one key may show the result
+// of a transaction whose other keys are still locked, or not even that. Those keys advance to their intents, which may
+// take them past the intents of further transactions.
+func (s *state) completeTransactions() transactions {
+	all := transactions{}
+	var queue []*transaction
+	for _, k := range s.keys {
+		all.collect(k)
+		queue = append(queue, k.pass()...)
+	}
+	for _, t := range all {
+		if slices.ContainsFunc(t.commits, func(v *version) bool { return v.first().Latest <= s.at }) {
+			queue = append(queue, t)
+		}
+	}
+	for ; len(queue) > 0; queue = queue[1:] {
+		t := queue[0]
+		if t.reached {
+			continue
+		}
+		t.reached = true
+		t.applied = slices.ContainsFunc(t.commits, func(v *version) bool { return len(v.holders) >= s.maxQuorum })
+		for _, l := range t.locks {
+			if t.applied && l.isPending() {
+				l.key.chosen = l.intent
+				queue = append(queue, l.key.pass()...)
+			}
+		}
+	}
+	for _, t := range all {
+		if s.isInDoubt(t) {
+			for _, l := range t.locks {
+				l.key.uncertain = l.key.uncertain || !isNewer(l.key.chosen, l.intent)
+			}
+		}
+	}
+	return all
+}
+
+// collect adds the intents of a key.
+func (all transactions) collect(k *key) {
+	for _, v := range slices.Backward(k.versions) {
+		in, ok := v.intent()
+		if !ok {
+			continue
+		}
+		t := all[in.Transaction]
+		if t == nil {
+			t = &transaction{primary: in.Primary}
+			all[in.Transaction] = t
+		}
+		if in.Committed {
+			t.commits = append(t.commits, v)
+		}
+		if len(t.locks) == 0 || t.locks[len(t.locks)-1].key != k {
+			l := lock{t, k, v}
+			t.locks, k.locks = append(t.locks, l), append(k.locks, l)
+		}
+	}
+	slices.Reverse(k.locks)
+}
+
+// pass returns the transactions that precede the chosen record, except those that it has returned before.
+func (k *key) pass() (passed []*transaction) {
+	for ; k.passed < len(k.locks) && isNewer(k.chosen, k.locks[k.passed].intent); k.passed++ {
+		passed = append(passed, k.locks[k.passed].transaction)
+	}
+	return passed
+}
+
+// isPending reports whether the key has yet to reach the intent. An intent from before the scan may instead be left
+// from a deleted key, whose tombstone the other owners have purged.
+func (l lock) isPending() bool {
+	isRecent := func(h holder) bool { return h.Earliest > 0 }
+	return isNewer(l.intent, l.key.chosen) && slices.ContainsFunc(l.intent.holders, isRecent)
+}
+
+// isInDoubt reports whether a transaction that is not applied may have committed in time.
+func (s *state) isInDoubt(t *transaction) bool {
+	mayBeDue := func(v *version) bool { return t.reached || v.count(s.at-precision) > 0 }
+	return !t.applied &&
+		(slices.ContainsFunc(t.commits, mayBeDue) || s.layout.missingOwners(t.primary, s.missing) >= s.minQuorum)
+}
+
+// resolve returns the value that a record stands for: an intent has the new or the old value of its key.
+func (all transactions) resolve(v *version) *version {
+	if v == nil {
+		return new(version)
+	}
+	in, ok := v.intent()
+	if !ok {
+		return v
+	}
+	r := in.Outcome(all[in.Transaction].applied)
+	return &version{size: len(r.Value), Record: events.Record{Key: v.Key, Value: r.Value, Version: v.Version,
+		Written: r.Written, Expires: r.Expires, Deleted: r.Update == events.UpdateDelete}}
+}
+
+func (v *version) intent() (intent.Intent, bool) {
+	if !v.IsIntent() {
+		return intent.Intent{}, false
+	}
+	return intent.Parse(v.Value)
+}
