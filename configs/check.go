@@ -47,6 +47,9 @@ func (c *Config) check() error {
 	if c.HealAfter != 0 && c.HealAfter < minHealAfter {
 		return errHealAfter(c.HealAfter.String())
 	}
+	if _, err := parseHistory(FormatHistory(c.History)); err != nil {
+		return err
+	}
 	if err := c.checkPaths(); err != nil {
 		return err
 	}

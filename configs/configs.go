@@ -46,7 +46,10 @@ type Config struct {
 	RedisView string
 	// HealAfter is how long a node may be down before the cluster removes it; 0 disables removal.
 	HealAfter time.Duration
-	Nodes     []Node
+	// History is how long the nodes keep overwritten and deleted values; 0 keeps none.
+	History     time.Duration
+	HistorySize int64 // bytes of history on each node; 0 is 1 GB
+	Nodes       []Node
 
 	nameLine, epochLine int // in File
 }
@@ -70,22 +73,24 @@ type Node struct {
 
 // file is the TOML schema of a cluster file.
 type file struct {
-	Name     string            `toml:"name"`
-	Epoch    uint64            `toml:"epoch"`
-	Copies   any               `toml:"copies"`
-	HashTags bool              `toml:"hash_tags,omitempty"`
-	Prefix   string            `toml:"prefix,omitempty"`
-	NATS     []string          `toml:"nats,omitempty"`
-	Journal  string            `toml:"journal,omitempty"`
-	Replicas int               `toml:"replicas,omitempty"`
-	Memory   string            `toml:"memory,omitempty"`
-	Lost     map[string]uint64 `toml:"lost,omitempty"`
-	TLS      string            `toml:"tls,omitempty"`
-	Users    string            `toml:"users,omitempty"`
-	Hosts    []string          `toml:"http_hosts,omitempty"`
-	View     string            `toml:"redis_view,omitempty"`
-	Heal     string            `toml:"heal_after,omitempty"`
-	Nodes    []Node            `toml:"node"`
+	Name        string            `toml:"name"`
+	Epoch       uint64            `toml:"epoch"`
+	Copies      any               `toml:"copies"`
+	HashTags    bool              `toml:"hash_tags,omitempty"`
+	Prefix      string            `toml:"prefix,omitempty"`
+	NATS        []string          `toml:"nats,omitempty"`
+	Journal     string            `toml:"journal,omitempty"`
+	Replicas    int               `toml:"replicas,omitempty"`
+	Memory      string            `toml:"memory,omitempty"`
+	Lost        map[string]uint64 `toml:"lost,omitempty"`
+	TLS         string            `toml:"tls,omitempty"`
+	Users       string            `toml:"users,omitempty"`
+	Hosts       []string          `toml:"http_hosts,omitempty"`
+	View        string            `toml:"redis_view,omitempty"`
+	Heal        string            `toml:"heal_after,omitempty"`
+	History     string            `toml:"history,omitempty"`
+	HistorySize string            `toml:"history_size,omitempty"`
+	Nodes       []Node            `toml:"node"`
 }
 
 // Load reads and checks the cluster file at path, or the built-in one when path
@@ -116,8 +121,14 @@ func Parse(name string, saved []byte) (*Config, error) {
 	if c.Copies, err = events.ParseCopies(f.Copies); err != nil {
 		return nil, located(name, text, inKey("copies", err))
 	}
-	if c.Memory, err = parseMemory(f.Memory); err != nil {
+	if c.Memory, err = parseSize("memory", f.Memory); err != nil {
 		return nil, located(name, text, inKey("memory", err))
+	}
+	if c.History, err = parseHistory(f.History); err != nil {
+		return nil, located(name, text, err)
+	}
+	if c.HistorySize, err = parseSize("history_size", f.HistorySize); err != nil {
+		return nil, located(name, text, inKey("history_size", err))
 	}
 	if f.Heal != "" {
 		if c.HealAfter, err = time.ParseDuration(f.Heal); err != nil {

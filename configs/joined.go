@@ -115,6 +115,12 @@ func (c *Config) Text() ([]byte, error) {
 	if c.HealAfter > 0 {
 		f.Heal = c.HealAfter.String()
 	}
+	if c.History > 0 {
+		f.History = FormatHistory(c.History)
+	}
+	if c.HistorySize > 0 {
+		f.HistorySize = strconv.FormatInt(c.HistorySize, 10) + "B"
+	}
 	return toml.Marshal(f)
 }
 

@@ -32,6 +32,7 @@ epoch  = 1
 copies = %[2]d                   # how many nodes store each key
 tls    = "tls"               # certificate directory: see dht certs
 users  = "users.toml"        # users and their roles: see dht users
+history = "7d"               # how far back dht history and dht restore reach
 `
 
 const node = `

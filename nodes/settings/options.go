@@ -9,6 +9,9 @@ type Option string
 // HealAfter is how long a node may be down before the cluster removes it.
 const HealAfter Option = "heal_after"
 
+// History is how long the nodes keep overwritten and deleted values.
+const History Option = "history"
+
 const optionPrefix = "option/" // followed by an Option; the value is in milliseconds
 
 // Duration returns the value of an option, or initial if it was never set.

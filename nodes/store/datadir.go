@@ -13,6 +13,7 @@ import (
 
 	"dht/events"
 	"dht/events/safefile"
+	"dht/nodes/store/archive"
 	"dht/nodes/store/segment"
 )
 
@@ -276,6 +277,9 @@ func Move(dir, to string) (err error) {
 		if err := errors.Join(f.fs.Rename(f.path(name), filepath.Join(to, name)), f.syncOther(to), f.sync()); err != nil {
 			return err
 		}
+	}
+	if err := os.Rename(f.path(archive.DirName), filepath.Join(to, archive.DirName)); !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
 	return nil
 }

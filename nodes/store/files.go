@@ -33,6 +33,8 @@ type files struct {
 	limit  int64  // size at which the active segment is sealed
 	lines  []byte // buffer for encoding a batch
 
+	initialMaps []events.Cluster // for history, while the metadata has none
+
 	full     error     // why values are refused, see [Log.Full]
 	relieved time.Time // when merges were last started for that reason
 }
@@ -43,6 +45,11 @@ func newFiles(dataDir *dataDir, o Options) *files {
 		f.reserve.dataDir = dataDir
 	}
 	f.journal = New(dataDir.dir, f, o)
+	f.journal.archive = newArchive(f)
+	f.reserve.archive = f.journal.archive
+	if o.Map.Name != "" {
+		f.initialMaps = []events.Cluster{o.Map}
+	}
 	f.merger = newMerger(f)
 	return f
 }
@@ -63,7 +70,11 @@ func (f *files) Note(_ context.Context, o Ownership) error {
 	if f.dataDir.readOnly {
 		return f.errReadOnly()
 	}
-	return f.spend(diskBlock, 0, func() error { return f.dataDir.writeOwner(o) })
+	err := f.spend(diskBlock, 0, func() error { return f.dataDir.writeOwner(o) })
+	if err == nil && f.active != nil {
+		f.advance(f.active, o.Maps)
+	}
+	return err
 }
 
 func (f *files) errReadOnly() error {
@@ -83,6 +94,11 @@ func (f *files) Load(context.Context, *Journal) error {
 		f.journal.setErr(err)
 		return nil
 	}
+	return f.prepare(l)
+}
+
+// prepare makes a loaded directory ready for writes.
+func (f *files) prepare(l *loader) error {
 	if len(l.damage) > 0 { // a damaged header may wrongly claim to cover other segments
 		l.merged = nil
 	}
@@ -92,6 +108,10 @@ func (f *files) Load(context.Context, *Journal) error {
 	f.nextID = l.nextID
 	if err := f.recoverTail(l); err != nil {
 		return err
+	}
+	f.advance(f.active, f.journal.Maps())
+	if o := f.journal.options; o.History > 0 {
+		f.journal.KeepHistory(o.History, o.HistorySize)
 	}
 	f.saveEnd()
 	f.full = f.reserve.fill(f.reserveSize(0))
@@ -136,6 +156,9 @@ func (f *files) Append(_ context.Context, batch []Entry) (err error) {
 		err = f.appendDeletes(batch)
 	} else {
 		err = f.appendValues(batch)
+	}
+	if err == nil {
+		f.advance(f.active, f.journal.Maps())
 	}
 	if cap(f.lines) > maxSpareLines {
 		f.lines = nil
@@ -232,6 +255,7 @@ func (f *files) Finish() {
 }
 
 func (f *files) Close() (err error) {
+	f.journal.archive.Close()
 	for _, s := range f.segments {
 		err = errors.Join(err, s.File.Close())
 	}
@@ -284,7 +308,7 @@ func (f *files) rotate() error {
 	if number == 0 {
 		return errNumbers
 	}
-	next, err := f.dataDir.fs.Create(f.dataDir.path(nextName(number)))
+	next, err := f.create(f.dataDir.path(nextName(number)))
 	switch {
 	case classify(err) == classRetry && !f.active.Sealed && f.active.End < segment.MaxSize:
 		return nil
@@ -313,12 +337,20 @@ func (f *files) seal() error {
 	return nil
 }
 
+func (f *files) create(name string) (file File, err error) {
+	err = displacingHistory(f.journal.archive, func() error {
+		file, err = f.dataDir.fs.Create(name)
+		return err
+	})
+	return file, err
+}
+
 // addSegment starts a segment.
 func (f *files) addSegment(number uint32) error {
 	if number == 0 {
 		return errNumbers
 	}
-	file, err := f.dataDir.fs.Create(f.dataDir.path(nextName(number)))
+	file, err := f.create(f.dataDir.path(nextName(number)))
 	if err != nil {
 		return fmt.Errorf("add %s: %w", segment.Name(number), err)
 	}
@@ -337,6 +369,7 @@ func (f *files) begin(number uint32, file File) error {
 	}
 	f.nextID++
 	s := &segment.Segment{ID: f.nextID, Number: number, Through: number, File: file}
+	f.advance(s, f.journal.Maps())
 	f.journal.mu.Lock()
 	defer f.journal.mu.Unlock()
 	f.segments = append(f.segments, s)

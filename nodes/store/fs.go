@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"dht/events/safefile"
+	"dht/nodes/store/disk"
 	"dht/nodes/store/segment"
 )
 
@@ -29,6 +30,10 @@ type FS interface {
 	OpenToRead(name string) (File, error)
 	// Names lists the files of a directory in order.
 	Names(dir string) ([]string, error)
+	// Free returns the free space on the disk of a directory.
+	Free(dir string) (bytes int64, known bool)
+	// Link gives a file a second name. Not every file system can.
+	Link(from, to string) error
 	Rename(from, to string) error
 	Remove(name string) error
 }
@@ -56,6 +61,13 @@ const fileMode = 0o600
 func (osFS) MkdirAll(dir string) error    { return safefile.MkdirAll(dir) }
 func (osFS) Rename(from, to string) error { return rename(from, to) }
 func (osFS) Remove(name string) error     { return os.Remove(name) }
+
+func (osFS) Link(from, to string) error { return os.Link(from, to) }
+
+func (osFS) Free(dir string) (bytes int64, known bool) {
+	u := disk.Measure(dir)
+	return u.Free, u.Size > 0
+}
 
 func (osFS) Create(name string) (File, error) {
 	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -10,7 +10,8 @@ import (
 )
 
 // This file decides which writes may use the space of a full disk. Values are written only while the reserve is
-// complete. Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it.
+// complete. Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it. History
+// is given up before any of this applies.
 
 // errDiskFull is why values are refused after another write had to use the reserve.
 var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
@@ -54,7 +55,7 @@ func (f *files) writeValues(n int, write func() error) error {
 	f.reserve.limit(f.reserveSize(n))
 	err := f.reserve.fill(f.reserveSize(n))
 	if err == nil {
-		err = write()
+		err = displacingHistory(f.journal.archive, write)
 	}
 	if f.full = nil; noSpace(err) {
 		f.full = err
@@ -85,7 +86,7 @@ func (f *files) appendValues(batch []Entry) error {
 // it merges first.
 func (f *files) appendDeletes(batch []Entry) error {
 	if f.full == nil {
-		if err := f.active.Append(f.lines); !noSpace(err) {
+		if err := displacingHistory(f.journal.archive, func() error { return f.active.Append(f.lines) }); !noSpace(err) {
 			return err
 		}
 		f.full = errDiskFull
@@ -195,7 +196,7 @@ func (m *merger) reclaim() bool {
 		return false
 	}
 	run, clean := m.files.bestMergeWhenFull()
-	return len(run) > 0 && m.succeeded(m.merge(run, clean))
+	return len(run) > 0 && m.succeeded(m.merge(run, clean, nil))
 }
 
 // bestMergeWhenFull is like worthMerging, for a full disk.

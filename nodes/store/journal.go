@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/store/archive"
 	"dht/nodes/store/index"
 	"dht/nodes/store/segment"
 )
@@ -28,6 +29,7 @@ type Journal struct {
 	options Options
 	name    string // of the log, for messages
 	log     Log
+	archive *archive.Archive          // nil without a data directory
 	owner   atomic.Pointer[Ownership] // metadata; changed by one goroutine at a time
 	queue   *queue
 	writer  sync.WaitGroup

@@ -70,6 +70,7 @@ func (m *merger) run() {
 			m.reclaimAll()
 			continue
 		case <-tick.C:
+			m.journal.archive.Trim()
 		}
 		ok = m.mergeAll()
 	}
@@ -92,10 +93,10 @@ func (m *merger) mergeNext() (merged, ok bool) {
 		return false, false
 	}
 	run, clean := m.files.worthMerging()
-	if len(run) == 0 {
+	if len(run) == 0 || m.journal.archive.Paused() {
 		return false, true
 	}
-	ok = m.succeeded(m.merge(run, clean))
+	ok = m.succeeded(m.merge(run, clean, run))
 	return ok, ok
 }
 
@@ -188,8 +189,9 @@ func candidateOf(s *segment.Segment, u index.Usage, clean uint32, ripe bool) can
 // frame is the maximum size of a merged segment's header and seal. They are not garbage, since a merge rewrites them.
 const frame = 256
 
-// merge replaces the segments of run by one. It may remove tombstones from segments numbered below clean.
-func (m *merger) merge(run []*segment.Segment, clean uint32) error {
+// merge replaces the segments of run by one. It may remove tombstones from segments numbered below clean. retire is
+// run, or nil to give up history.
+func (m *merger) merge(run []*segment.Segment, clean uint32, retire []*segment.Segment) error {
 	j := m.journal
 	before := m.files.reserve.size.Load()
 	defer func() { // take back what the merge has borrowed
@@ -214,7 +216,10 @@ func (m *merger) merge(run []*segment.Segment, clean uint32) error {
 			return w.abandon()
 		}
 	}
-	if err := w.finish(); err != nil {
+	if err = w.finish(); err == nil {
+		err = j.archive.Retire(retire, func() error { return w.install(run) })
+	}
+	if err != nil {
 		return errors.Join(fmt.Errorf("merge into %s: %w", segment.Name(run[0].Number), err), w.abandon())
 	}
 	m.files.replace(run, w)
@@ -251,11 +256,10 @@ func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 // moveStep bounds how long readers wait while entries move.
 const moveStep = 1024
 
-// replace puts a merged segment in the place of those of run. Entries that
+// replace moves the index entries of run to the merged segment. Entries that
 // changed meanwhile stay as they are.
 func (f *files) replace(run []*segment.Segment, w *mergeWriter) {
 	j := f.journal
-	f.insert(run, w.segment)
 	for _, moves := range w.moves {
 		j.mu.Lock()
 		j.index.MoveAll(moves)

@@ -33,7 +33,7 @@ func (m *merger) create(run []*segment.Segment) (*mergeWriter, error) {
 	newest, active := m.files.newestAndActive()
 	number, through := run[0].Number, run[len(run)-1].Through
 	name := dataDir.path(segment.Name(number)) + tempTail
-	f, err := dataDir.fs.Create(name)
+	f, err := m.files.create(name)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +207,7 @@ func (w *mergeWriter) flush() error {
 	return nil
 }
 
-// finish seals and syncs the segment, and renames it into place.
+// finish seals and syncs the segment.
 func (w *mergeWriter) finish() error {
 	if err := w.flush(); err != nil {
 		return err
@@ -222,14 +222,23 @@ func (w *mergeWriter) finish() error {
 	if err := segment.Durable(s.File.Sync()); err != nil {
 		return err
 	}
-	dataDir := w.files.dataDir
-	if err := w.files.mayMerge(); err != nil {
+	return w.files.mayMerge()
+}
+
+// install puts the finished segment in the place of run.
+func (w *mergeWriter) install(run []*segment.Segment) error {
+	s, dataDir := w.segment, w.files.dataDir
+	if err := w.files.mayMerge(); err != nil { // retiring may have taken long
 		return err
 	}
 	if err := dataDir.fs.Rename(w.name, dataDir.path(segment.Name(s.Number))); err != nil {
 		return err
 	}
-	return dataDir.sync()
+	if err := dataDir.sync(); err != nil {
+		return err
+	}
+	w.files.insert(run, s)
+	return nil
 }
 
 // abandon removes the incomplete output.

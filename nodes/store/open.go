@@ -48,6 +48,13 @@ type Options struct {
 	// exceed the time that a record can be in transit between nodes.
 	KeepDeleted time.Duration
 
+	// History and HistorySize are the initial arguments of [Journal.KeepHistory], except that an age of 0 leaves existing
+	// files alone. History begins after [Journal.MarkFilled].
+	History     time.Duration
+	HistorySize int64
+	// HistoryClock gives the times of history, or the zero time while it is not set yet. The default is Date.
+	HistoryClock func() time.Time
+
 	pages      int  // see [index.New]; only tests set it
 	lookAlways bool // check for moved files before every batch; only tests set it
 }
@@ -59,6 +66,9 @@ func (o Options) WithDefaults() Options {
 	}
 	if o.Date == nil {
 		o.Date = o.Now
+	}
+	if o.HistoryClock == nil {
+		o.HistoryClock = o.Date
 	}
 	if o.FS == nil {
 		o.FS = OS()

@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+
+	"dht/nodes/store/archive"
 )
 
 const (
@@ -26,7 +28,8 @@ func reserveFor(largest int64) int64 {
 // free space: tombstones, merges, and the notes that these need. It gives up space just before each such write, so
 // that another program has little chance to take it. Safe for concurrent use.
 type reserve struct {
-	dataDir *dataDir // nil: there is no reserve
+	dataDir *dataDir         // nil: there is no reserve
+	archive *archive.Archive // gives up its space first
 	size    atomic.Int64
 
 	mu   sync.Mutex // guards file and changes of size
@@ -80,7 +83,7 @@ func (r *reserve) fill(size int64) error {
 	for step := size; err == nil && r.size.Load() < size; {
 		before := r.size.Load()
 		step = min(step, size-before)
-		err = allocate(r.file, before, step)
+		err = displacingHistory(r.archive, func() error { return allocate(r.file, before, step) })
 		if r.measure(); noSpace(err) && step > diskBlock {
 			step, err = step/2, nil
 		} else if r.size.Load() == before {
@@ -108,7 +111,7 @@ func (r *reserve) limit(size int64) {
 // spend calls write, which needs about n bytes. While that fails for lack of space, spend shortens the reserve, down
 // to floor, and calls it again. It reports whether it did.
 func (r *reserve) spend(n, floor int64, write func() error) (spent bool, err error) {
-	if err = write(); !noSpace(err) || r.dataDir == nil {
+	if err = displacingHistory(r.archive, write); !noSpace(err) || r.dataDir == nil {
 		return false, err
 	}
 	r.mu.Lock()

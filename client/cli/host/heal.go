@@ -26,12 +26,15 @@ func (n *Node) openHealer() {
 	n.verbs.handle(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
 }
 
-// describe adds the free space, the state of healing and that of the users file to the node's info.
+// describe adds the free space, the history, the state of healing and that of the users file to the node's info.
 func (n *Node) describe(info *events.Info) {
 	if n.stream == nil {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
 	}
+	age, _ := retention(n.settings, n.config)
+	info.History = n.store.HistoryStatus()
+	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	if n.usersFile != nil {
 		n.usersFile.describe(info)
 	}

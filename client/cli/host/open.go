@@ -147,7 +147,11 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 		Memory: n.config.Memory,
 		Now:    n.o.Now,
 		Date:   nodeOpts.Calendar.Agreed,
+
+		HistorySize:  n.config.HistorySize,
+		HistoryClock: historyClock(nodeOpts.Calendar),
 	}
+	o.History, _ = retention(n.settings, n.config)
 	if nodeOpts.Notify != nil {
 		o.Notify = func(e events.Event) {
 			if e.Type == events.EventExpire {

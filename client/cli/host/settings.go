@@ -23,6 +23,7 @@ type settingsFile struct {
 	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
 	saved  remembered.State // what the file holds
 	own    string           // see [remembered.State.OwnAddress]
+	found  bool             // the file existed at the start
 
 	backedUp string // the digest of the settings at the last attempt to back them up
 	noBackup bool   // that attempt failed
@@ -49,6 +50,7 @@ func (n *Node) loadSettings() (err error) {
 		if r.saved, err = remembered.Load(dir); err != nil {
 			return err
 		}
+		r.found = r.saved.Epoch > 0
 	}
 	if n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now); err != nil {
 		return err
@@ -71,6 +73,9 @@ func (n *Node) settleSettings() error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	n.applyUsers()
+	if age, stated := retention(n.settings, n.config); stated || r.found { // else the peers may yet supply the setting
+		n.store.KeepHistory(age, n.config.HistorySize)
+	}
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
 		Members: n.node.Members().View().Names(), OwnAddress: r.own, Node: n.self.Name, Maps: n.store.Maps()}

@@ -62,6 +62,11 @@ func (l *Line) AppendTo(dst []byte) []byte {
 	if l.Synced != NoMark {
 		dst = strconv.AppendInt(append(dst, `,"synced":`...), l.Synced, 10)
 	}
+	return EndLine(dst, start)
+}
+
+// EndLine closes the JSON object that begins at dst[start] with its checksum and a newline.
+func EndLine(dst []byte, start int) []byte {
 	sum := checksum(dst[start:])
 	dst = append(dst, crcName...)
 	dst = appendHex(dst, sum)

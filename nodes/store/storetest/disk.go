@@ -34,7 +34,7 @@ type Disk struct {
 // Step is one operation that changes a disk.
 type Step struct {
 	N    int    // counted from 1
-	Op   string // create, open, write, truncate, sync, rename, remove, syncdir
+	Op   string // create, open, write, truncate, sync, link, rename, remove, syncdir
 	Name string
 }
 
@@ -294,6 +294,21 @@ func (d *Disk) Rename(from, to string) error {
 	}
 	return d.move(rename{from: from, to: to, inode: d.names[from]})
 }
+
+// Link gives a file a second name. Its size counts twice.
+func (d *Disk) Link(from, to string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.step("link", to); err != nil {
+		return err
+	}
+	d.names[to] = d.names[from]
+	d.pending = append(d.pending, rename{to: to, inode: d.names[to]})
+	return nil
+}
+
+// Free reports the free space as unknown, so that a full disk comes without warning.
+func (d *Disk) Free(string) (bytes int64, known bool) { return 0, false }
 
 // Remove removes a name.
 func (d *Disk) Remove(name string) error {

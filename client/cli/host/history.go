@@ -1,0 +1,27 @@
+package host
+
+import (
+	"time"
+
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/settings"
+)
+
+// retention returns how long a node keeps history, and whether the settings or the cluster file say so.
+func retention(s *settings.Store, c *configs.Config) (age time.Duration, stated bool) {
+	if age = s.Duration(settings.History, -1); age >= 0 {
+		return age, true
+	}
+	return c.History, c.History > 0
+}
+
+// historyClock returns a function that reads c, or returns the zero time before c has begun.
+func historyClock(c *events.Calendar) func() time.Time {
+	return func() time.Time {
+		if c.Begun().IsZero() {
+			return time.Time{}
+		}
+		return c.Now()
+	}
+}

@@ -1,0 +1,250 @@
+// Package archive keeps the history of a journal: the segments that merges have replaced, and marks that record where
+// the journal ended at which time.
+//
+// History is a chain of consecutively numbered generations. Generation G is the file G.marks and, if a merge ended it,
+// the inputs of that merge as G-SEGMENT.jsonl. For a mark of generation g, a segment is its retired file with the
+// smallest G >= g, or else the journal's current file. So a generation depends only on later ones, and the oldest can
+// always be removed.
+//
+// A failure shortens history. It never fails a write or a merge.
+package archive
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/store/segment"
+)
+
+// DirName is the name of the archive in a data directory.
+const DirName = "history"
+
+// Options connect an archive to its journal. All are required.
+type Options struct {
+	Dir      string // the data directory
+	FS       FS
+	Log      *slog.Logger
+	SyncDir  func(dir string) error
+	Owned    func() error              // fails if Dir no longer names the journal's directory
+	Segments func() []*segment.Segment // the current ones, oldest first
+	Now      func() (time.Time, error) // the expiry clock, or why no mark may be written now
+	Free     func() (bytes int64, known bool)
+}
+
+// Archive is the history of one journal. It is safe for concurrent use.
+type Archive struct {
+	o      Options
+	marker marker
+	status atomic.Pointer[events.HistoryStatus]
+
+	scanMu sync.Mutex // held for a page of a query; lock it before mu
+
+	mu          sync.Mutex // guards what follows, and is held while a merge replaces segments
+	age         time.Duration
+	maxBytes    int64
+	generations []generation     // oldest first
+	layouts     []history.Layout // oldest first
+	file        segment.File     // the marks of the last generation, or nil if that has ended
+	number      uint64           // of the latest generation, even if it was removed
+	earliest    int64            // lower bound on the time of the next mark
+	closed      bool
+}
+
+// generation summarizes the files with one number.
+type generation struct {
+	number      uint64
+	first, last mark
+	size        int64            // of the valid marks
+	retired     map[uint32]int64 // sizes by segment number
+}
+
+// bytes estimates the disk space that g takes.
+func (g *generation) bytes() int64 {
+	const block = 4 << 10
+	n := max(g.size, block)
+	for _, size := range g.retired {
+		n += max(size, block)
+	}
+	return n
+}
+
+// since returns the earliest time for which a chain that begins with g can answer.
+func (g *generation) since() int64 {
+	if g.first.Merged {
+		return g.first.Time + history.Window.Milliseconds()
+	}
+	return g.first.Time
+}
+
+// New returns an archive that records nothing until [Archive.Keep] is called. The caller must close it.
+func New(o Options) *Archive {
+	a := &Archive{o: o, marker: marker{wake: make(chan struct{}, 1), stop: make(chan struct{})}}
+	a.status.Store(&events.HistoryStatus{})
+	return a
+}
+
+// Keep sets the limits of history. An age of 0 removes it.
+func (a *Archive) Keep(age time.Duration, maxBytes int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closed {
+		return
+	}
+	wasOff := a.age == 0
+	a.age, a.maxBytes = age, maxBytes
+	if age == 0 {
+		a.warn(a.clear())
+	} else if wasOff {
+		a.load()
+		a.marker.start(a.run)
+	}
+	a.trim()
+}
+
+// Status returns the limits, the size and the reach of history. It does not block.
+func (a *Archive) Status() events.HistoryStatus { return *a.status.Load() }
+
+// Trim applies the limits. Call it periodically, because time passes and disks fill without writes.
+func (a *Archive) Trim() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.trim()
+}
+
+// diskShare limits history to one part in so many of the space that would be free without it.
+const diskShare = 4
+
+func (a *Archive) trim() { a.trimTo(a.maxBytes) }
+
+// trimTo removes the generations that are too old or exceed limit, except for the last, and updates the status.
+func (a *Archive) trimTo(limit int64) {
+	s := events.HistoryStatus{KeepMS: a.age.Milliseconds(), MaxBytes: a.maxBytes}
+	defer a.status.Store(&s)
+	if len(a.generations) == 0 {
+		return
+	}
+	for i := range a.generations {
+		s.Bytes += a.generations[i].bytes()
+	}
+	if free, known := a.o.Free(); known {
+		limit = min(limit, (free+s.Bytes)/diskShare)
+	}
+	oldest := int64(0)
+	if now, err := a.o.Now(); err == nil {
+		oldest = now.Add(-a.age).UnixMilli()
+	}
+	for len(a.generations) > 1 && (s.Bytes > limit || a.generations[1].since() <= oldest) {
+		s.Bytes -= a.generations[0].bytes()
+		a.warn(a.remove(a.generations[0].names()))
+		a.generations = a.generations[1:]
+	}
+	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
+	s.Since = a.generations[0].since()
+}
+
+// layoutsFrom drops the layouts that had been replaced by time t.
+func layoutsFrom(layouts []history.Layout, t int64) []history.Layout {
+	for len(layouts) > 1 && layouts[1].Latest <= t {
+		layouts = layouts[1:]
+	}
+	return layouts
+}
+
+// Shrink removes the older part of history for the sake of a full disk. It returns false if nothing was left.
+func (a *Archive) Shrink() bool {
+	a.scanMu.Lock() // a file that a scan has open would keep its space
+	defer a.scanMu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.generations) > 1 {
+		a.o.Log.Warn("the disk is full: removing the oldest history", "journal", a.o.Dir)
+		a.trimTo(a.Status().Bytes / 2)
+	} else if names, _ := a.o.FS.Names(a.path("")); len(names) == 0 || a.clear() != nil {
+		return false
+	}
+	_ = a.o.SyncDir(a.o.Dir) // some file systems reuse the blocks only after a sync
+	return true
+}
+
+// Clear removes all history. If history is on, it begins anew.
+func (a *Archive) Clear() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.clear()
+}
+
+// Paused reports whether there is history that a merge would destroy, because no mark can be written now.
+func (a *Archive) Paused() bool {
+	_, err := a.o.Now()
+	return err != nil && a.Status().Since != 0
+}
+
+// Retire keeps the inputs of a merge, and then returns the result of replace, which must put the output in their
+// place, both on disk and in [Options.Segments]. Without inputs, history begins anew. Calls must not overlap.
+func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error {
+	keep := len(inputs) > 0 && a.Status().Since != 0
+	var err error
+	for i := 0; keep && err == nil && i < len(inputs); i++ {
+		err = a.stage(inputs[i]) // without the lock, because a copy would delay marks
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if keep && err == nil {
+		err = a.retire(inputs)
+	}
+	if err != nil || !keep && a.age > 0 {
+		a.warn(errors.Join(err, a.clear()))
+	}
+	if err := replace(); err != nil {
+		return err
+	}
+	if a.mark() != nil {
+		a.marker.signal()
+	}
+	return nil
+}
+
+// retire ends the last generation with the staged inputs.
+func (a *Archive) retire(inputs []*segment.Segment) error {
+	if err := a.mark(); err != nil {
+		return err
+	}
+	g := &a.generations[len(a.generations)-1]
+	g.retired = map[uint32]int64{}
+	for _, s := range inputs {
+		if err := a.o.FS.Rename(a.path(stagedName(s.Number)), a.path(retiredName(g.number, s.Number))); err != nil {
+			return err
+		}
+		g.retired[s.Number] = s.Space
+	}
+	return a.endGeneration()
+}
+
+// Close marks the end of the journal, whose segments must still be open.
+func (a *Archive) Close() {
+	a.mu.Lock()
+	if !a.closed {
+		_ = a.mark() // or else the next start does
+		a.warn(a.endGeneration())
+		a.closed = true
+		close(a.marker.stop)
+	}
+	a.mu.Unlock()
+	a.marker.running.Wait()
+}
+
+func (a *Archive) warn(err error) {
+	if err != nil {
+		a.o.Log.Warn("cannot update the history", "journal", a.o.Dir, "err", err)
+	}
+}
+
+func sameMaps(a, b []events.Cluster) bool {
+	return slices.EqualFunc(a, b, func(a, b events.Cluster) bool { return a.Epoch == b.Epoch })
+}

@@ -1,0 +1,236 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"dht/nodes/history"
+	"dht/nodes/store/segment"
+)
+
+// FS is the part of the store's file system that an archive uses.
+type FS interface {
+	MkdirAll(dir string) error
+	Create(name string) (segment.File, error)
+	Open(name string) (segment.File, error)
+	Names(dir string) ([]string, error)
+	Link(from, to string) error
+	Rename(from, to string) error
+	Remove(name string) error
+}
+
+func marksName(g uint64) string             { return fmt.Sprintf("%d.marks", g) }
+func retiredName(g uint64, n uint32) string { return fmt.Sprintf("%d-%s", g, segment.Name(n)) }
+func stagedName(n uint32) string            { return segment.Name(n) + ".new" }
+
+func (a *Archive) path(name string) string { return filepath.Join(a.o.Dir, DirName, name) }
+
+func (g *generation) names() []string {
+	names := []string{marksName(g.number)}
+	for n := range g.retired {
+		names = append(names, retiredName(g.number, n))
+	}
+	return names
+}
+
+// beginGeneration creates a file of marks with its first line.
+func (a *Archive) beginGeneration(first mark, line []byte) error {
+	if err := a.o.Owned(); err != nil {
+		return err
+	}
+	number := a.number + 1
+	if len(a.generations) == 0 {
+		number = max(number+1, uint64(first.Time)) // so that no position or file of an earlier chain fits this one
+		if err := cmp.Or(a.o.FS.MkdirAll(a.path("")), a.o.SyncDir(a.o.Dir)); err != nil {
+			return err
+		}
+	}
+	f, err := a.o.FS.Create(a.path(marksName(number)))
+	if err != nil {
+		return err
+	}
+	if _, err := f.WriteAt(line, 0); err != nil {
+		return errors.Join(err, f.Close(), a.remove([]string{marksName(number)}))
+	}
+	a.file, a.number = f, number
+	a.generations = append(a.generations, generation{number: number, first: first})
+	return nil
+}
+
+// endGeneration makes the last generation durable, if it is open.
+func (a *Archive) endGeneration() error {
+	f := a.file
+	if a.file = nil; f == nil {
+		return nil
+	}
+	return errors.Join(f.Sync(), f.Close(), a.o.SyncDir(a.path("")))
+}
+
+// stage links s into the archive under a temporary name, or copies it if the file system has no links.
+func (a *Archive) stage(s *segment.Segment) error {
+	name := a.path(stagedName(s.Number))
+	if a.o.FS.Link(filepath.Join(a.o.Dir, segment.Name(s.Number)), name) == nil {
+		return nil
+	}
+	f, err := a.o.FS.Create(name)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.NewOffsetWriter(f, 0), io.NewSectionReader(s.File, 0, s.Space))
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// remove needs no sync: load discards whatever a crash leaves of a generation.
+func (a *Archive) remove(names []string) (err error) {
+	if err := a.o.Owned(); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if failed := a.o.FS.Remove(a.path(name)); !errors.Is(failed, os.ErrNotExist) {
+			err = cmp.Or(err, failed)
+		}
+	}
+	return err
+}
+
+// forget resets the state in memory.
+func (a *Archive) forget() {
+	if a.file != nil {
+		_ = a.file.Close() // load checks the contents before they are used again
+	}
+	a.file, a.generations, a.layouts = nil, nil, nil
+}
+
+// clear removes the directory.
+func (a *Archive) clear() error {
+	a.forget()
+	a.trim()
+	names, err := a.o.FS.Names(a.path(""))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return cmp.Or(err, a.remove(append(names, "")))
+}
+
+// load finds the longest chain of generations that leads to the current segments, and removes all other files.
+func (a *Archive) load() {
+	a.forget()
+	names, _ := a.o.FS.Names(a.path("")) // if it is unreadable, so that marks fail too, queries report that
+	retired, unused, number := map[uint64][]uint32{}, map[string]bool{}, uint64(0)
+	for _, name := range names {
+		var g uint64
+		var n uint32
+		if _, _ = fmt.Sscanf(name, "%d-%d", &g, &n); name == retiredName(g, n) {
+			retired[g] = append(retired[g], n)
+		} else if name == marksName(g) {
+			number = max(number, g)
+		}
+		unused[name] = true
+	}
+	sizes := map[uint32]int64{}
+	for _, s := range a.o.Segments() {
+		sizes[s.Number], _ = s.File.Size() // an error shows as a mismatch
+	}
+	for newest := number; unused[marksName(number)]; number-- {
+		g, layouts, err := a.loadGeneration(number, retired[number])
+		if err == nil && g.size == 0 && number == newest { // a crash came before its first mark
+			continue
+		}
+		maps.Copy(sizes, g.retired)
+		if err != nil || len(layouts) == 0 || g.last.Sizes != sumSizes(sizes, g.last.Segment) ||
+			len(a.generations) == 0 && !a.onlyAppendedSince(g.last) {
+			a.o.Log.Warn("removing history that does not match the journal", "file", a.path(marksName(number)), "err", err)
+			break
+		}
+		a.generations, a.layouts = append(a.generations, g), compactLayouts(append(layouts, a.layouts...))
+		a.number = a.generations[0].number
+		for _, name := range g.names() {
+			delete(unused, name)
+		}
+	}
+	slices.Reverse(a.generations)
+	a.warn(a.remove(slices.Sorted(maps.Keys(unused))))
+	if len(a.generations) > 0 { // a killed process has not synced its marks
+		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
+		a.warn(a.endGeneration())
+	}
+}
+
+// onlyAppendedSince reports whether the segment that was active at m, and all later ones, are as they were written.
+func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
+	for _, s := range a.o.Segments() {
+		if s.Through >= m.Segment && s.At > 0 {
+			return false
+		}
+		ok = ok || s.Number == m.Segment && sumTail(s, m.Offset) == m.Tail
+	}
+	return ok
+}
+
+// loadGeneration decodes only the marks that the summary needs.
+func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation, layouts []history.Layout, err error) {
+	g = generation{number: number, retired: map[uint32]int64{}}
+	for _, n := range retired {
+		f, size, err := a.open(a.path(retiredName(number, n)))
+		if err != nil {
+			return g, nil, err
+		}
+		g.retired[n], _ = size, f.Close()
+	}
+	lines, err := a.readMarks(number)
+	for i, line := range lines {
+		if g.size += int64(len(line)); i < len(lines)-1 && !bytes.Contains(line, []byte(`"layout"`)) {
+			continue
+		}
+		if err := json.Unmarshal(line, &g.last); err != nil {
+			return g, nil, err
+		}
+		if g.last.Layout != nil {
+			layouts, g.last.Layout = append(layouts, *g.last.Layout), nil
+		}
+		if i == 0 {
+			g.first = g.last
+		}
+	}
+	return g, layouts, err
+}
+
+// readMarks returns the lines of a file of marks, up to the first that is torn or damaged.
+func (a *Archive) readMarks(number uint64) (lines [][]byte, err error) {
+	f, size, err := a.open(a.path(marksName(number)))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.NewSectionReader(f, 0, size))
+	for line := range bytes.Lines(text) {
+		if _, err := segment.Checked(line[:len(line)-1]); err != nil {
+			break
+		}
+		lines = append(lines, line)
+	}
+	return lines, err
+}
+
+func (a *Archive) open(name string) (f segment.File, size int64, err error) {
+	if f, err = a.o.FS.Open(name); err != nil {
+		return nil, 0, err
+	}
+	if size, err = f.Size(); err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return f, size, nil
+}
+
+// compactLayouts drops the repetitions at the start of each file.
+func compactLayouts(layouts []history.Layout) []history.Layout {
+	return slices.CompactFunc(layouts, func(a, b history.Layout) bool { return sameMaps(a.Maps, b.Maps) })
+}

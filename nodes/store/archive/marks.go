@@ -1,0 +1,233 @@
+package archive
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/store/segment"
+)
+
+// maxMarks is the size of a file of marks at which the next generation begins. A query reads whole files.
+const maxMarks = 128 << 10
+
+var errOff = fmt.Errorf(`%w: history is off: add history = "7d" to the cluster file and run dht apply`,
+	events.ErrRefused)
+
+// place is an offset in a segment.
+type place struct {
+	Segment uint32 `json:"segment"`
+	Offset  int64  `json:"bytes"`
+}
+
+func (p place) before(q place) bool {
+	return p.Segment < q.Segment || p.Segment == q.Segment && p.Offset < q.Offset
+}
+
+// mark states that the journal ended at a place at some time.
+type mark struct {
+	Time int64 `json:"time"`
+	place
+	Sizes  uint32          `json:"sizes"`            // see sumSizes
+	Tail   uint32          `json:"tail"`             // see sumTail
+	Merged bool            `json:"merged,omitempty"` // some segment is the output of a merge
+	Layout *history.Layout `json:"layout,omitempty"` // in the first mark of a file, and after a change
+}
+
+// sumSizes returns a checksum of the numbers and sizes of the segments before the active one.
+func sumSizes(sizes map[uint32]int64, active uint32) (sum uint32) {
+	for n, size := range sizes {
+		if n < active {
+			sum += crc32.ChecksumIEEE(fmt.Append(nil, n, size))
+		}
+	}
+	return sum
+}
+
+// sumTail returns a checksum of the last bytes before end, which include the checksum of a line.
+func sumTail(s *segment.Segment, end int64) uint32 {
+	tail := make([]byte, min(end, 32))
+	n, _ := s.File.ReadAt(tail, end-int64(len(tail))) // a short read gives another checksum
+	return crc32.ChecksumIEEE(tail[:n])
+}
+
+// head is the state of the journal that a mark records.
+type head struct {
+	end  place
+	maps []events.Cluster
+	time time.Time
+}
+
+// marker passes changes from the journal's writer, which must not wait for the archive, to the goroutine that marks.
+type marker struct {
+	wake, stop chan struct{}
+	once       sync.Once
+	running    sync.WaitGroup
+
+	mu      sync.Mutex // guards what follows; lock it last
+	head    head
+	opening *head // the state at the end of a pause, until it is marked
+	busy    bool  // a mark is scheduled
+	changed bool  // since the last scheduled mark
+}
+
+func (m *marker) start(run func()) {
+	m.once.Do(func() { m.running.Go(run) })
+	m.signal()
+}
+
+func (m *marker) signal() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// stayBusy reports whether the journal has changed since the last call. If not, a pause begins.
+func (m *marker) stayBusy() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.busy, m.changed = m.changed, false
+	return m.busy
+}
+
+// Advance records the durable end of the journal and its maps. Call it before a change is acknowledged, and before the
+// segment that it ends can be merged. It does not wait for the disk.
+func (a *Archive) Advance(active uint32, end int64, maps []events.Cluster) {
+	m := &a.marker
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := m.head
+	m.head = head{end: place{active, end}, maps: maps}
+	if a.Status().KeepMS == 0 || old.end == m.head.end && sameMaps(old.maps, maps) {
+		return
+	}
+	if m.changed = true; m.busy {
+		return
+	}
+	if now, err := a.o.Now(); err == nil {
+		m.opening, m.busy = &head{old.end, old.maps, now}, true
+	}
+	m.signal()
+}
+
+// run writes marks while the journal changes, and retries those that fail. Otherwise it sleeps.
+func (a *Archive) run() {
+	var due <-chan time.Time
+	for {
+		select {
+		case <-a.marker.stop:
+			return
+		case <-a.marker.wake:
+			due = time.After(history.FirstMark)
+			a.mu.Lock()
+			_, _ = a.markOpening() // without it, the next interval is merely longer
+			a.mu.Unlock()
+		case <-due:
+			busy := a.marker.stayBusy()
+			due = time.After(history.MarkInterval)
+			a.mu.Lock()
+			if err := a.mark(); !busy && (err == nil || errors.Is(err, errOff)) {
+				due = nil
+			}
+			a.mu.Unlock()
+		}
+	}
+}
+
+// markOpening writes the mark that ends a pause, if there is one, and returns the present state.
+func (a *Archive) markOpening() (h head, err error) {
+	m := &a.marker
+	m.mu.Lock()
+	h, opening := m.head, m.opening
+	h.time, err = a.o.Now()
+	m.opening, m.busy = nil, m.busy && err == nil
+	m.mu.Unlock()
+	switch {
+	case a.closed:
+		return h, events.ErrStopped
+	case a.age == 0:
+		return h, errOff
+	case err != nil:
+		return h, err
+	}
+	if a.file != nil {
+		if _, same := a.file.Named(a.path(marksName(a.number))); !same {
+			a.load()
+		}
+	}
+	if opening != nil {
+		err = a.append(*opening)
+	}
+	return h, err
+}
+
+// mark ensures that the last generation is open, and that its last mark covers the journal.
+func (a *Archive) mark() error {
+	defer a.trim()
+	h, err := a.markOpening()
+	if err != nil || a.file != nil && a.last().place == h.end && sameMaps(a.layouts[len(a.layouts)-1].Maps, h.maps) {
+		return err
+	}
+	return a.append(h)
+}
+
+// last returns the newest mark, or the zero mark.
+func (a *Archive) last() mark {
+	if len(a.generations) == 0 {
+		return mark{}
+	}
+	return a.generations[len(a.generations)-1].last
+}
+
+// newMark describes h. The time is rounded up, so that the mark covers no write that began after it.
+func (a *Archive) newMark(h head) mark {
+	m := mark{Time: max(h.time.UnixMilli()+1, a.earliest, a.last().Time), place: h.end}
+	sizes := map[uint32]int64{}
+	for _, s := range a.o.Segments() {
+		if s.Number < m.Segment {
+			sizes[s.Number], m.Merged = s.Space, m.Merged || s.At > 0
+		} else if s.Number == m.Segment {
+			m.Tail = sumTail(s, m.Offset)
+		}
+	}
+	m.Sizes = sumSizes(sizes, m.Segment)
+	if n := len(a.layouts); n == 0 || !sameMaps(a.layouts[n-1].Maps, h.maps) {
+		m.Layout = &history.Layout{Interval: history.Interval{Earliest: a.last().Time, Latest: m.Time}, Maps: h.maps}
+	} else if a.file == nil {
+		m.Layout = &a.layouts[n-1]
+	}
+	return m
+}
+
+// append writes a mark. After a failure, the next one overwrites what was written.
+func (a *Archive) append(h head) error {
+	if a.file != nil && a.generations[len(a.generations)-1].size >= maxMarks {
+		a.warn(a.endGeneration())
+	}
+	m := a.newMark(h)
+	line, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	line = segment.EndLine(line[:len(line)-1], 0)
+	if a.file == nil {
+		err = a.beginGeneration(m, line)
+	} else {
+		_, err = a.file.WriteAt(line, a.generations[len(a.generations)-1].size)
+	}
+	if err != nil {
+		return fmt.Errorf("write to %s: %w", a.path(""), err)
+	}
+	g := &a.generations[len(a.generations)-1]
+	g.last, g.size = m, g.size+int64(len(line))
+	if m.Layout != nil {
+		a.layouts = compactLayouts(append(a.layouts, *m.Layout))
+	}
+	return nil
+}

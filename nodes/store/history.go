@@ -1,0 +1,92 @@
+package store
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/store/archive"
+	"dht/nodes/store/segment"
+)
+
+const defaultHistorySize = 1e9
+
+var errHistoryNotBegun = fmt.Errorf("%w: history begins when the node has caught up with the others", events.ErrBusy)
+
+// History returns one page of the journal's past. A line counts 128 bytes plus its key and value against maxBytes.
+// Calls run one at a time, for about 250 ms at most.
+func (j *Journal) History(q history.Query, maxBytes int) (history.Page, error) {
+	switch {
+	case j.archive == nil:
+		return history.Page{}, fmt.Errorf("%w: a journal in JetStream keeps no history", events.ErrRefused)
+	case j.corruption != nil:
+		return history.Page{}, j.corruption.why
+	case j.stopped() != nil:
+		return history.Page{}, j.stopped()
+	}
+	return j.archive.Query(q, maxBytes)
+}
+
+// KeepHistory limits history to the given age and size, by default 1 GB. An age of 0 removes it. It has an effect only
+// on a writable data directory.
+func (j *Journal) KeepHistory(age time.Duration, size int64) {
+	if j.archive != nil && j.Err() == nil {
+		j.archive.Keep(age, cmp.Or(size, defaultHistorySize))
+	}
+}
+
+// HistoryStatus returns the limits, the size and the reach of history.
+func (j *Journal) HistoryStatus() (s events.HistoryStatus) {
+	if j.archive != nil {
+		s = j.archive.Status()
+	}
+	s.Supported = true
+	return s
+}
+
+func newArchive(f *files) *archive.Archive {
+	j, d := f.journal, f.dataDir
+	return archive.New(archive.Options{Dir: d.dir, FS: d.fs, Log: j.options.Log, SyncDir: d.syncOther,
+		Owned: d.checkPath, Now: j.markTime,
+		Free: func() (int64, bool) { return d.fs.Free(d.dir) },
+		Segments: func() []*segment.Segment {
+			j.mu.RLock()
+			defer j.mu.RUnlock()
+			return slices.Clone(f.segments)
+		}})
+}
+
+// markTime returns the time for a mark, or why none may be written.
+func (j *Journal) markTime() (time.Time, error) {
+	now := j.options.HistoryClock()
+	if now.IsZero() || j.IsNew() {
+		return now, errHistoryNotBegun
+	}
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	if j.full != nil { // marks would take the space that the reserve gives up
+		return now, fmt.Errorf("%w: a full disk keeps no history", events.ErrReadOnly)
+	}
+	return now, j.err
+}
+
+// advance reports the end of the journal and its maps to the archive.
+func (f *files) advance(s *segment.Segment, maps []events.Cluster) {
+	if len(maps) == 0 {
+		maps = f.initialMaps
+	}
+	f.journal.archive.Advance(s.Number, s.End, maps)
+}
+
+// displacingHistory calls write, and gives up history while that fails for lack of space.
+func displacingHistory(a *archive.Archive, write func() error) error {
+	for retried := false; ; retried = true {
+		// One retry is due in any case, because another goroutine may just have removed the rest.
+		if err := write(); !noSpace(err) || !a.Shrink() && (retried || a.Status().KeepMS == 0) {
+			return err
+		}
+	}
+}
