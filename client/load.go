@@ -35,6 +35,7 @@ type Loaded struct {
 	Keys  int // distinct keys stored
 	Again int // items that replaced an earlier item with the same key
 	Ended int // items skipped because they had already expired
+	Kept  int // items that [Client.LoadMissing] skipped because the key existed
 }
 
 // LoadItems stores items as new writes, many at a time. Items with the same key are stored in order, and expired items
@@ -44,8 +45,18 @@ type Loaded struct {
 // at any other error or when ctx is done, after waiting for the puts in flight. Items already stored remain. The error
 // states how many more may or may not have been stored.
 func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
-	l := loader{client: c, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(),
-		stored: map[uint64]struct{}{}, uncertain: map[uint64]time.Time{}, window: minLoadWindow}
+	return c.load(ctx, items, done, nil)
+}
+
+// LoadMissing is like [Client.LoadItems], but its writes are conditional and never replace another writer's value.
+// A key that was created by an attempt with an unknown outcome counts as kept.
+func (c *Client) LoadMissing(ctx context.Context, items iter.Seq2[Item, error], done func()) (Loaded, error) {
+	return c.load(ctx, items, done, []Option{IfAbsent()})
+}
+
+func (c *Client) load(ctx context.Context, items iter.Seq2[Item, error], done func(), opts []Option) (Loaded, error) {
+	l := loader{client: c, opts: opts, pending: map[string]struct{}{}, done: done, seed: maphash.MakeSeed(),
+		stored: map[uint64]events.Version{}, uncertain: map[uint64]time.Time{}, window: minLoadWindow}
 	var err error
 	l.changed.L = &l.mu
 	for item, readErr := range items {
@@ -72,12 +83,13 @@ func (c *Client) LoadItems(ctx context.Context, items iter.Seq2[Item, error], do
 	if err != nil && l.unknown > 0 {
 		err = fmt.Errorf("%w; %d more may or may not have been stored", err, l.unknown)
 	}
-	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired}, err
+	return Loaded{Keys: len(l.stored), Again: l.put - len(l.stored), Ended: l.expired, Kept: l.kept}, err
 }
 
 // loader stores items as soon as it can. Items that arrive while all workers are busy form the next batch.
 type loader struct {
 	client  *Client
+	opts    []Option // of each put
 	done    func()
 	workers sync.WaitGroup
 	seed    maphash.Seed
@@ -92,8 +104,9 @@ type loader struct {
 	waiting []Item
 	working int
 	put     int
-	stored  map[uint64]struct{} // hashes of the stored keys
-	unknown int                 // number of puts with an unknown outcome
+	kept    int
+	stored  map[uint64]events.Version // by the hash of the key
+	unknown int                       // number of puts with an unknown outcome
 	failed  error
 	// uncertain holds, by the hash of the key, until when an attempt with an unknown outcome may still take effect.
 	uncertain map[uint64]time.Time
@@ -121,6 +134,7 @@ func (l *loader) add(ctx context.Context, item Item) bool {
 		return false
 	}
 	l.pending[string(item.Key)] = struct{}{}
+	item.Version = l.stored[maphash.Bytes(l.seed, item.Key)]
 	l.waiting = append(l.waiting, item)
 	l.bytes += item.requestSize()
 	if l.working < maxLoadWorkers {
@@ -158,7 +172,12 @@ func (l *loader) store(ctx context.Context, items []Item) {
 	pause := max(link.MinHedgeDelay, c.links.ClusterTimeout(0)/16)
 	for attempt := 1; len(items) > 0; attempt, pause = attempt+1, min(2*pause, c.links.ClusterTimeout(DefaultTimeout)) {
 		start := time.Now()
-		results := c.PutMany(ctx, items)
+		results := c.PutMany(ctx, items, l.opts...)
+		for i, item := range items {
+			if r := &results[i]; r.Status == events.StatusUnchanged && r.Before == item.Version { // this load wrote it
+				*r = c.PutMany(ctx, items[i:i+1], IfVersion(item.Version))[0]
+			}
+		}
 		var again []Item
 		size := 0
 		l.mu.Lock()
@@ -171,7 +190,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 			if err != nil && attempt < maxLoadAttempts && l.failed == nil && ctx.Err() == nil && c.isTransient(err) {
 				again = append(again, *item)
 			} else {
-				l.record(item, err)
+				l.record(item, &results[i])
 			}
 		}
 		l.resize(size, start, len(again) > 0)
@@ -226,17 +245,22 @@ func (l *loader) next(ctx context.Context, last []Item) (items []Item) {
 }
 
 // record counts the outcome of one put. l.mu must be held.
-func (l *loader) record(item *Item, err error) {
+func (l *loader) record(item *Item, r *Each) {
 	delete(l.pending, string(item.Key))
 	l.bytes -= item.requestSize()
-	if err == nil {
+	if r.Status == events.StatusUnchanged {
+		l.kept++
+		l.done()
+		return
+	}
+	if r.Err == nil {
 		l.put++
-		l.stored[maphash.Bytes(l.seed, item.Key)] = struct{}{}
+		l.stored[maphash.Bytes(l.seed, item.Key)] = r.Version
 		l.done()
 		return
 	}
 	if l.failed == nil {
-		l.failed = fmt.Errorf("put %q: %w", item.Key, err)
+		l.failed = fmt.Errorf("put %q: %w", item.Key, r.Err)
 	}
 	if _, ok := l.uncertain[maphash.Bytes(l.seed, item.Key)]; ok {
 		l.unknown++

@@ -180,3 +180,38 @@ func numbered(n int, odd []string) iter.Seq2[client.Item, error] {
 		}
 	}
 }
+
+// Of several loads that race to create the same keys, exactly one stores each key.
+func TestClient_LoadMissingIsConditional(t *testing.T) {
+	t.Parallel()
+	const loads, keys = 3, 20
+	c := newCluster(t, example(1, 3))
+	cl := c.client()
+	c.eachUp(cl)
+	var wg sync.WaitGroup
+	var stored atomic.Int64
+	for range loads {
+		wg.Go(func() {
+			loaded, err := cl.LoadMissing(t.Context(), func(yield func(client.Item, error) bool) {
+				for i := range keys {
+					if !yield(client.Item{Key: fmt.Append(nil, i)}, nil) {
+						return
+					}
+				}
+			}, func() {})
+			if err != nil || loaded.Keys+loaded.Kept != keys {
+				t.Errorf("%+v, %v", loaded, err)
+			}
+			stored.Add(int64(loaded.Keys))
+		})
+	}
+	wg.Wait()
+	if stored.Load() > keys { // fewer if an outcome was unknown
+		t.Errorf("%d writes to %d keys", stored.Load(), keys)
+	}
+	for i := range keys {
+		if _, err := cl.Get(t.Context(), fmt.Append(nil, i)); err != nil {
+			t.Error(i, err)
+		}
+	}
+}

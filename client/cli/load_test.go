@@ -38,10 +38,10 @@ func TestLoad_Suggestions(t *testing.T) {
 		"bzip2":         {text: `{"a":"1"}`, compress: "bzip2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
+			dir, noCluster := t.TempDir(), "NATS_URL=nats://"+needs.Addr(t)
 			sh := func(script string) (string, error) {
 				cmd := exec.Command("sh", "-c", script)
-				cmd.Dir, cmd.Env = dir, append(os.Environ(), "GORACE=atexit_sleep_ms=0")
+				cmd.Dir, cmd.Env = dir, append(os.Environ(), "GORACE=atexit_sleep_ms=0", noCluster)
 				out, err := cmd.CombinedOutput()
 				return string(out), err
 			}

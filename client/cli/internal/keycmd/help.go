@@ -111,6 +111,10 @@ const dumpExample = `  dht dump -o backup.jsonl.gz
 
 const loadHelp = `Import keys from a file, overwriting existing values.
 
+KEY arguments or --prefix select keys by their names in the file, and --into
+then prepends its PREFIX. A KEY that is not in the file is an error. With
+--missing, existing keys keep their values, even if they appear during the load.
+
 Unless you pass --format, the file's extension selects the format if the content
 fits it, and otherwise the content does. FILE may be compressed with gzip, and
 - reads stdin.
@@ -132,13 +136,17 @@ under the value of its FIELD. Column names are not case-sensitive.
 
 If a key occurs more than once, the last value wins. Keys that have already
 expired are skipped. An error stops the load and names its line; the keys
-before it stay stored. Use --dry-run, which needs no cluster, to find such
-errors first.
+before it stay stored. Use --dry-run to find such errors first. It lists the
+keys and, if the cluster is reachable, names on stderr those whose value or
+expiry time would change.
 
 A put that times out or finds too few owners is repeated up to five times.`
 
 const loadExample = `  dht load backup.jsonl
   dht load backup.jsonl --prefix user/ --dry-run
+  dht load backup.jsonl config/heating config/wifi
+  dht load backup.jsonl --missing
+  dht load shop.env --into shop/
   dht load app.yaml --flatten
   dht load people.jsonl --key id
   dht load prices.csv --key article --encoding windows-1252

@@ -5,11 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"io"
 	"iter"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +16,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/client/internal/importer"
+	"dht/events"
 	"dht/events/textfile"
 )
 
@@ -25,10 +25,14 @@ type loader struct {
 	read     client.ReadOptions
 	encoding string
 	prefix   string
+	keys     []string // if not empty, the only keys to load
+	into     string
+	missing  bool
 	dryRun   bool
 
-	items    int // in the file
-	skipped  int // items without the prefix
+	items    int         // in the file
+	skipped  int         // items that were not selected
+	effect   *loadEffect // set by a dry run that has reached the cluster
 	warnings []string
 }
 
@@ -36,14 +40,17 @@ type loader struct {
 func Load(a *app.App) *cobra.Command {
 	var l loader
 	cmd := &cobra.Command{
-		Use:               "load FILE",
+		Use:               "load FILE [KEY...]",
 		Short:             "Import a dump, or a JSON, YAML, CSV or .env file",
 		Long:              loadHelp,
 		Example:           loadExample,
-		Args:              cobra.ExactArgs(1),
+		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(app.CompleteFile(append(importer.Formats(), "jsonl", "yml", "gz")...)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l.read.Name = args[0]
+			l.read.Name, l.keys = args[0], args[1:]
+			if len(l.keys) > 0 && l.prefix != "" {
+				return fmt.Errorf("%wgive keys or --prefix, not both", app.ErrUsage)
+			}
 			if err := (*importer.Options)(&l.read).Check(); err != nil {
 				return fmt.Errorf("%w%w", app.ErrUsage, err)
 			}
@@ -71,7 +78,9 @@ func Load(a *app.App) *cobra.Command {
 	f.BoolVar(&l.read.Flatten, "flatten", false, "store nested values under keys such as db/host")
 	f.BoolVar(&l.read.AllowIncomplete, "allow-incomplete", false, "accept a dump that failed part-way")
 	f.StringVar(&l.prefix, "prefix", "", "load only the keys that begin with `PREFIX`")
-	f.BoolVar(&l.dryRun, "dry-run", false, "check the file and list its keys without storing them")
+	f.BoolVar(&l.missing, "missing", false, "load only the keys that do not exist in the cluster")
+	f.StringVar(&l.into, "into", "", "prepend `PREFIX` to each key")
+	f.BoolVar(&l.dryRun, "dry-run", false, "list the keys and what would be overwritten, without storing anything")
 	app.RegisterEncoding(cmd, &l.encoding)
 	return cmd
 }
@@ -88,64 +97,63 @@ func (l *loader) warn(message string) {
 	}
 }
 
-// selected yields the items in the file whose keys have the prefix.
+// selected yields the items in the file that the arguments select, with their keys in the cluster.
 func (l *loader) selected(in io.Reader) iter.Seq2[client.Item, error] {
 	l.read.Warn = l.warn
+	found := map[string]bool{}
+	for _, key := range l.keys {
+		found[key] = false
+	}
 	return func(yield func(client.Item, error) bool) {
 		for item, err := range client.Read(in, l.read) {
 			l.items++
-			if err == nil && !bytes.HasPrefix(item.Key, []byte(l.prefix)) {
+			if _, named := found[string(item.Key)]; named {
+				found[string(item.Key)] = true
+			} else if err == nil && (len(l.keys) > 0 || !bytes.HasPrefix(item.Key, []byte(l.prefix))) {
 				l.skipped++
-			} else if !yield(item, err) {
+				continue
+			}
+			if err == nil && l.into != "" {
+				item.Key = append([]byte(l.into), item.Key...)
+				if err = events.CheckKey(item.Key); err != nil {
+					err = fmt.Errorf("%.64q with --into: %w", item.Key[len(l.into):], err)
+				}
+			}
+			if !yield(item, err) {
 				return
 			}
 		}
-		switch l.items {
-		case 0:
+		switch absent := slices.DeleteFunc(slices.Clone(l.keys), func(key string) bool { return found[key] }); {
+		case len(absent) > 0:
+			yield(client.Item{}, fmt.Errorf("%w in the file: %s; list its keys with dht load FILE --dry-run",
+				events.ErrNotFound, term.Visible(strings.Join(absent, ", "))))
+		case l.items == 0:
 			l.warn("the file has no keys")
-		case l.skipped:
+		case l.items == l.skipped:
 			l.warn(fmt.Sprintf("no key in the file begins with %q", l.prefix))
 		}
 	}
 }
 
 func loadFrom(ctx context.Context, a *app.App, l *loader, in io.Reader) error {
+	a.Bulk = true
 	if l.dryRun {
-		loaded, err := listItems(a, l.selected(in))
+		loaded, err := l.preview(ctx, a, in)
 		return reportLoad(a, l, loaded, err)
 	}
-	a.Bulk = true
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	load := c.LoadItems
+	if l.missing {
+		load = c.LoadMissing
+	}
 	step, end := a.Progress(-1, "load")
-	loaded, err := c.LoadItems(ctx, l.selected(in), step)
+	loaded, err := load(ctx, l.selected(in), step)
 	end()
 	return reportLoad(a, l, loaded, err)
-}
-
-// listItems prints the keys that a load would store, and counts them as it would. It needs no cluster.
-func listItems(a *app.App, items iter.Seq2[client.Item, error]) (loaded client.Loaded, _ error) {
-	seed, seen := maphash.MakeSeed(), map[uint64]bool{}
-	for item, err := range items {
-		switch hash := maphash.Bytes(seed, item.Key); {
-		case err != nil:
-			return loaded, err
-		case item.Expires != 0 && item.Expires <= time.Now().UnixMilli():
-			loaded.Ended++
-		case seen[hash]:
-			loaded.Again++
-		default:
-			seen[hash] = true
-			loaded.Keys++
-			if !a.JSON {
-				fmt.Fprintln(a.Out, term.Legible(item.Key))
-			}
-		}
-	}
-	return loaded, nil
 }
 
 // reportLoad prints the warnings and counts of a load that ended with err.
@@ -159,13 +167,21 @@ func reportLoad(a *app.App, l *loader, loaded client.Loaded, err error) error {
 			Again    int      `json:"again,omitempty"`
 			Ended    int      `json:"ended,omitempty"`
 			Skipped  int      `json:"skipped,omitempty"`
+			Kept     int      `json:"kept,omitempty"`
 			DryRun   bool     `json:"dry_run,omitempty"`
 			Warnings []string `json:"warnings,omitempty"`
-		}{loaded.Keys, loaded.Again, loaded.Ended, l.skipped, l.dryRun, l.warnings}))
+			*loadEffect
+		}{loaded.Keys, loaded.Again, loaded.Ended, l.skipped, loaded.Kept, l.dryRun, l.warnings, l.effect}))
 	}
 	text := "loaded " + app.Plural(loaded.Keys, "key")
 	if l.dryRun {
 		text = "would load " + app.Plural(loaded.Keys, "key")
+	}
+	if e := l.effect; e != nil && !l.missing {
+		text += fmt.Sprintf(": %d new, %d overwritten, %d unchanged", e.New, len(e.Overwrite), e.Unchanged)
+	}
+	if loaded.Kept > 0 {
+		text += "; kept " + app.Plural(loaded.Kept, "existing key")
 	}
 	if loaded.Again > 0 {
 		text += fmt.Sprintf("; %d repeated (the last value wins)", loaded.Again)
@@ -173,7 +189,7 @@ func reportLoad(a *app.App, l *loader, loaded client.Loaded, err error) error {
 	if loaded.Ended > 0 {
 		text += fmt.Sprintf("; %d already expired", loaded.Ended)
 	}
-	if l.skipped > 0 {
+	if l.skipped > 0 && l.prefix != "" {
 		text += fmt.Sprintf("; skipped %d without the prefix", l.skipped)
 	}
 	if err != nil {

@@ -1,0 +1,106 @@
+package keycmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+// compareBatch is how many values a dry run reads at a time.
+const compareBatch = 128
+
+// loadEffect is what a load would change in the cluster.
+type loadEffect struct {
+	New       int      `json:"new"`
+	Unchanged int      `json:"unchanged"`
+	Overwrite []string `json:"overwrite"`
+}
+
+// fingerprint identifies a value and its expiry time, so that a dry run need not keep the values.
+type fingerprint struct {
+	sum     [sha256.Size]byte
+	expires int64
+}
+
+// preview prints the keys that a load would store, and counts them. Without a cluster it only checks the file.
+func (l *loader) preview(ctx context.Context, a *app.App, in io.Reader) (loaded client.Loaded, err error) {
+	var keys [][]byte
+	last := map[string]fingerprint{}
+	for item, readErr := range l.selected(in) {
+		if err = readErr; err != nil {
+			break
+		}
+		if item.Expires != 0 && item.Expires <= time.Now().UnixMilli() {
+			loaded.Ended++
+			continue
+		}
+		if _, seen := last[string(item.Key)]; seen {
+			loaded.Again++
+		} else {
+			keys = append(keys, item.Key)
+		}
+		last[string(item.Key)] = fingerprint{sha256.Sum256(item.Value), item.Expires}
+	}
+	if err == nil {
+		if stored, failed := l.compare(ctx, a, keys, last); failed == nil {
+			keys = stored
+		} else if err = ctx.Err(); err == nil {
+			a.Notef("%s cannot tell which keys exist: %v", a.Err.Warn("warning:"), app.OneLine(failed))
+		}
+	}
+	loaded.Keys, loaded.Kept = len(keys), len(last)-len(keys)
+	if a.JSON {
+		return loaded, err
+	}
+	for _, key := range keys {
+		fmt.Fprintln(a.Out, term.Legible(key))
+	}
+	if l.effect != nil {
+		for _, key := range l.effect.Overwrite {
+			a.Notef("would overwrite %s", key)
+		}
+	}
+	return loaded, err
+}
+
+// compare reads keys from the cluster, sets l.effect, and returns the keys that the load would store.
+func (l *loader) compare(ctx context.Context, a *app.App, keys [][]byte,
+	last map[string]fingerprint) (stored [][]byte, _ error) {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	step, end := a.Progress(len(keys), "compare")
+	defer end()
+	effect := loadEffect{Overwrite: []string{}}
+	for batch := range slices.Chunk(keys, compareBatch) {
+		for i, current := range c.GetMany(ctx, batch) {
+			step()
+			switch {
+			case errors.Is(current.Err, events.ErrNotFound):
+				effect.New++
+			case current.Err != nil:
+				return nil, fmt.Errorf("get %q: %w", batch[i], current.Err)
+			case l.missing:
+				continue
+			case last[string(batch[i])] == fingerprint{sha256.Sum256(current.Value), current.Expires}:
+				effect.Unchanged++
+			default:
+				effect.Overwrite = append(effect.Overwrite, term.Legible(batch[i]))
+			}
+			stored = append(stored, batch[i])
+		}
+	}
+	l.effect = &effect
+	return stored, nil
+}
