@@ -41,11 +41,13 @@ type itemJSON struct {
 
 // MarshalJSON encodes the item as one line of a dump. A key or value that is not valid UTF-8 is written in base64, in
 // the field key64 or value64.
-func (i Item) MarshalJSON() ([]byte, error) {
+func (i Item) MarshalJSON() ([]byte, error) { return json.Marshal(i.toJSON()) }
+
+func (i Item) toJSON() itemJSON {
 	out := itemJSON{Expires: i.Expires, Version: i.Version, Node: i.Node}
 	out.Key, out.Key64 = textOrBytes(i.Key)
 	out.Value, out.Value64 = textOrBytes(i.Value)
-	return json.Marshal(out)
+	return out
 }
 
 func textOrBytes(b []byte) (*string, []byte) {

@@ -156,7 +156,7 @@ func commandGroups(a *app.App) []group {
 	return []group{
 		{cobra.Group{ID: "keys", Title: "Keys:"}, true, []*cobra.Command{
 			keycmd.Put(a), keycmd.Get(a), keycmd.Incr(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
-			keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
+			keycmd.History(a), keycmd.Restore(a), keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
 		}},
 		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
 			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a),

@@ -17,6 +17,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/bus"
 	"dht/nodes/coordinator"
+	"dht/nodes/history"
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
@@ -84,6 +85,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.opened.Store(n.node)
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
+	n.verbs.handle(history.Verb, history.Handler(n.store.History))
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
 	n.openServers(listener, publisher)
 	return nil

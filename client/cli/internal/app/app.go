@@ -7,8 +7,10 @@ import (
 	"context"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
+	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/events"
 )
@@ -48,7 +50,11 @@ func (a *App) CommandLine(command string) string {
 		return command
 	}
 	if a.ConfigFile != os.Getenv("DHT_CONFIG") && a.ConfigGiven() {
-		rest = "-c " + a.ConfigFile + " " + rest
+		file := a.ConfigFile
+		if !shell.IsPlain(filepath.ToSlash(file)) {
+			file = shell.InQuotes(file)
+		}
+		rest = "-c " + file + " " + rest
 	}
 	if self, _ := os.Executable(); strings.Contains(self, "go-build") {
 		return "go run . " + rest

@@ -3,6 +3,7 @@ package app
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -137,4 +138,15 @@ func (g *Flags) RequireBus(cmd *cobra.Command) error {
 		return fmt.Errorf("%w%s needs the bus: omit --tcp", ErrUsage, cmd.Name())
 	}
 	return nil
+}
+
+// ServerFlags returns --server and --tcp as they were given, without passwords.
+func (g *Flags) ServerFlags() (words []string) {
+	for _, server := range g.servers {
+		words = append(words, "-s", regexp.MustCompile(`[^/,]*@`).ReplaceAllString(server, ""))
+	}
+	if g.TCP != "" {
+		words = append(words, "--tcp", g.TCP)
+	}
+	return words
 }

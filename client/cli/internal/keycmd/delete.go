@@ -12,6 +12,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
+	"dht/client/restore"
 	"dht/events"
 )
 
@@ -92,12 +93,14 @@ func writeOptions(a *app.App) (opts []client.Option) {
 func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix string, yes bool) error {
 	var keys []string
 	var failures error
+	undo := restore.Options{Prefix: []byte(prefix)}
 	for k, err := range c.List(ctx, []byte(prefix)) {
 		if err != nil {
 			failures = errors.Join(failures, err)
 			continue
 		}
 		keys = append(keys, string(k.Key))
+		undo.Expiring = undo.Expiring || k.Expires != 0
 	}
 	if len(keys) > 0 && !yes {
 		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
@@ -109,6 +112,10 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 		if !sure {
 			return fmt.Errorf("%w: nothing was deleted", events.ErrRefused)
 		}
+	}
+	if len(keys) > 0 && !a.Quiet && !a.JSON {
+		hint := undoHint(ctx, a, c, undo)
+		defer a.Notef("%s", hint) // also after an interrupt
 	}
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))
 }

@@ -23,7 +23,7 @@ import (
 // Dump returns the dump command.
 func Dump(a *app.App) *cobra.Command {
 	var l keyFilter
-	var dir, output string
+	var dir, output, at string
 	cmd := &cobra.Command{
 		Use:     "dump",
 		Short:   "Export keys and values as JSON lines",
@@ -34,11 +34,19 @@ func Dump(a *app.App) *cobra.Command {
 			if dir != "" && l.node != "" {
 				return fmt.Errorf("%w--data and --node cannot be used together", app.ErrUsage)
 			}
+			if cmd.Flags().Changed("at") {
+				if dir != "" || l.node != "" {
+					return fmt.Errorf("%w--at cannot be used with --data or --node", app.ErrUsage)
+				}
+				if _, err := parseTime(at, time.Now()); err != nil {
+					return err
+				}
+			}
 			dump := func(w io.Writer) error {
 				if dir != "" {
 					return dumpDirectory(cmd.Context(), a, w, dir, []byte(l.prefix))
 				}
-				return dumpCluster(cmd.Context(), a, w, l)
+				return dumpCluster(cmd.Context(), a, w, l, at)
 			}
 			// /dev/stdout links to the file that the shell may be appending to, which must not be replaced.
 			if output != "" && output != "-" && output != "/dev/stdout" {
@@ -52,6 +60,7 @@ func Dump(a *app.App) *cobra.Command {
 		},
 	}
 	l.register(a, cmd)
+	cmd.Flags().StringVar(&at, "at", "", "export the consistent state at `TIME`, such as 5s or 14:30")
 	cmd.Flags().StringVar(&dir, "data", "", "read the data directory `DIR` of a stopped node")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
 	_ = cmd.MarkFlagDirname("data")
@@ -59,21 +68,31 @@ func Dump(a *app.App) *cobra.Command {
 	return cmd
 }
 
-func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter) error {
+func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter, at string) error {
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	var t time.Time
+	if at != "" {
+		if t, err = resolveTime(ctx, a, c, at); err != nil {
+			return err
+		}
+	}
 	step, end := func() {}, func() {}
 	if w != a.Out || !a.Out.Live() { // a dump to a terminal is its own progress display
 		step, end = a.Progress(-1, "dump")
 	}
 	defer end()
+	items := c.Dump(ctx, l.node, []byte(l.prefix))
+	if at != "" { // most of the work precedes the first item
+		items, step = c.DumpAt(ctx, t, client.DumpAtOptions{Prefix: []byte(l.prefix), Progress: step}), func() {}
+	}
 	var failures error
-	for item, err := range c.Dump(ctx, l.node, []byte(l.prefix)) {
+	for item, err := range items {
 		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
-			return err
+			return app.OneLine(err)
 		}
 		if err != nil {
 			failures = errors.Join(failures, err)

@@ -63,7 +63,8 @@ const incrExample = `  dht incr visits
 const deleteHelp = `Delete the given keys, or all keys that begin with a prefix.
 
 Deleting a key that does not exist is not an error. With --prefix the command
-asks for confirmation; in a script, pass --yes.
+asks for confirmation; in a script, pass --yes. If the cluster keeps history,
+it then prints the dht restore command that brings the keys back.
 
 If some keys cannot be deleted, the others still are, and the exit status is
 that of the first failure.`
@@ -71,6 +72,37 @@ that of the first failure.`
 const deleteExample = `  dht delete greeting
   dht delete a b c
   dht delete --prefix user/ --yes`
+
+const historyHelp = `List the earlier values of a key, newest first.
+
+Pass a listed time to dht restore --to to get that value back. Values written
+within a second may share a time, which then selects the newest of them. A value
+is unconfirmed if fewer than a majority of the key's owners show it. Long values
+are shortened, except with --json.
+
+It requires an admin, and history = "7d" or the like in the cluster file.`
+
+const historyExample = `  dht history config/heating
+  dht history config/heating --limit 2 --json`
+
+const restoreHelp = `Set keys back to the values that they had at the time given with --to.
+
+TIME is an age (10m, 2d, '3 hours ago'), a time of today (14:30), or a date and
+time ('2026-03-01 14:30:05'), in the local time zone unless it has an offset.
+A write in the two seconds before TIME may be missing.
+
+The command shows what it would change and asks; in a script, pass --yes. It
+then prints the command that undoes it. Keys created since TIME stay, and keys
+with a TTL are skipped, because they may be locks or revoked sessions.
+
+A restore is not atomic. It leaves a key alone if it changes meanwhile, or if
+its past value cannot be determined. The command then names the key and fails.
+
+It requires an admin, and history = "7d" or the like in the cluster file.`
+
+const restoreExample = `  dht restore config/heating --to 14:30
+  dht restore --prefix config/ --to 10m
+  dht restore --prefix '' --to '2 hours ago' --delete --dry-run`
 
 const keysHelp = `List keys and the nodes that store them.
 
@@ -102,10 +134,15 @@ A dump preserves expiry times. If it fails part-way, its last line says so, and
 dht load reports an error at that line. With -o, FILE is replaced only by a
 complete dump.
 
+A plain dump reads each key at a different moment. With --at it has the state
+at one time, with each transaction complete or absent. That requires history
+and an admin; dht help restore describes TIME.
+
 With --data the command reads the data directory of a stopped node, and needs
 no running cluster.`
 
 const dumpExample = `  dht dump -o backup.jsonl.gz
+  dht dump --at 5s -o backup.jsonl
   dht dump --node linux --prefix user/
   dht dump --data /var/lib/dht/linux`
 

@@ -1,0 +1,229 @@
+package keycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/shell"
+	"dht/client/cli/term"
+	"dht/client/restore"
+	"dht/events"
+)
+
+type restoreFlags struct {
+	restore.Options
+	prefix, to  string
+	dryRun, yes bool
+}
+
+// Restore returns the restore command.
+func Restore(a *app.App) *cobra.Command {
+	var f restoreFlags
+	cmd := &cobra.Command{
+		Use:        "restore KEY… | --prefix TEXT",
+		SuggestFor: []string{"undo", "undelete", "rollback", "revert"},
+		Short:      "Set keys back to an earlier time",
+		Long:       restoreHelp,
+		Example:    restoreExample,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if (len(args) > 0) == cmd.Flags().Changed("prefix") {
+				return errors.New("either keys or a prefix")
+			}
+			return nil
+		},
+		ValidArgsFunction: a.CompleteKey,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if f.to == "" {
+				return fmt.Errorf("%wpass --to with a time, such as --to 10m; to restore a dump, use dht load", app.ErrUsage)
+			}
+			if _, err := parseTime(f.to, time.Now()); err != nil {
+				return err
+			}
+			f.Prefix, a.Bulk = []byte(f.prefix), true
+			for _, key := range args {
+				f.Keys = append(f.Keys, []byte(key))
+			}
+			ctx, stop := app.WithInterrupt(cmd.Context())
+			defer stop()
+			return app.OneLine(f.run(ctx, a))
+		},
+	}
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "restore every key that begins with `TEXT`")
+	cmd.Flags().StringVar(&f.to, "to", "", "the `TIME` to go back to, such as 10m or 14:30")
+	cmd.Flags().BoolVar(&f.Delete, "delete", false, "delete keys that did not exist at that time")
+	cmd.Flags().BoolVar(&f.Expiring, "expiring", false, "include keys that had or have a TTL")
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "list every change, and write nothing")
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// restoreSummary is the last line of the JSON output.
+type restoreSummary struct {
+	To        time.Time `json:"to"`
+	Recreate  int       `json:"recreate"`
+	Change    int       `json:"change"`
+	Delete    int       `json:"delete"`
+	Unchanged int       `json:"unchanged"`
+	Newer     int       `json:"newer"`
+	Expiring  int       `json:"expiring"`
+	Expired   int       `json:"expired"`
+	Restored  int       `json:"restored"`
+	Undo      string    `json:"undo,omitempty"`
+}
+
+func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	to, err := resolveTime(ctx, a, c, f.to)
+	if err != nil {
+		return err
+	}
+	var end func()
+	f.Progress, end = a.Progress(-1, "read history")
+	plan, err := restore.Prepare(ctx, c, to, f.Options)
+	end()
+	if err != nil {
+		return err
+	}
+	defer plan.Close()
+	sum := f.preview(a, plan, to)
+	if !f.dryRun && len(plan.Steps()) > 0 {
+		err = f.apply(ctx, a, plan, &sum)
+	} else if plan.Uncertain != nil {
+		err = plan.Uncertain
+	}
+	if a.JSON {
+		_ = a.PrintJSON(sum) // a.Out remembers the error
+	}
+	return errors.Join(err, a.Out.Err())
+}
+
+func (f *restoreFlags) preview(a *app.App, p *restore.Plan, to time.Time) restoreSummary {
+	const maxShown = 20
+	count := map[restore.Action]int{}
+	for _, s := range p.Steps() {
+		if count[s.Action]++; f.dryRun || a.JSON {
+			printAction(a, s.Action, s.Key)
+		} else if count[s.Action] <= maxShown {
+			a.Notef("%-9s %s", s.Action, term.Legible(s.Key))
+		}
+	}
+	if p.Uncertain != nil {
+		printAction(a, "uncertain", p.Uncertain.Keys...)
+	}
+	sum := restoreSummary{To: to, Recreate: count[restore.Recreate], Change: count[restore.Change],
+		Delete: count[restore.Delete], Unchanged: p.Unchanged, Newer: p.Newer, Expiring: p.Expiring, Expired: p.Expired}
+	if !f.dryRun && max(sum.Recreate, sum.Change, sum.Delete) > maxShown {
+		a.Notef("… and more: --dry-run lists all")
+	}
+	a.Notef("%d to recreate, %d to change, %d to delete, %d unchanged", sum.Recreate, sum.Change, sum.Delete, p.Unchanged)
+	skipped := func(n int, why string) {
+		if n > 0 {
+			a.Notef("skipping %s %s", app.Plural(n, "key"), why)
+		}
+	}
+	skipped(p.Newer, "that did not exist then; see --delete")
+	skipped(p.Expiring, "with a TTL; see --expiring")
+	skipped(p.Expired, "that would have expired by now; dht dump --at shows the values")
+	return sum
+}
+
+// printAction prints one line for each key. Errors are left in a.Out.
+func printAction(a *app.App, action restore.Action, keys ...[]byte) {
+	for _, key := range keys {
+		switch {
+		case !a.JSON:
+			fmt.Fprintf(a.Out, "%-9s %s\n", action, term.Legible(key))
+		case utf8.Valid(key):
+			_ = a.PrintJSON(map[string]any{"action": action, "key": string(key)})
+		default:
+			_ = a.PrintJSON(map[string]any{"action": action, "key64": key})
+		}
+	}
+}
+
+func (f *restoreFlags) apply(ctx context.Context, a *app.App, p *restore.Plan, sum *restoreSummary) error {
+	keys := app.Plural(len(p.Steps()), "key")
+	if !f.yes {
+		if !a.CanPrompt() {
+			return fmt.Errorf("%wcannot prompt before restoring %s: pass --yes", app.ErrUsage, keys)
+		}
+		if sure, err := a.Confirm(ctx, "restore "+keys+"? [y/N] "); err != nil {
+			return err
+		} else if !sure {
+			return fmt.Errorf("%w: nothing was restored", events.ErrRefused)
+		}
+	}
+	step, end := a.Progress(len(p.Steps()), "restore")
+	result, err := p.Apply(ctx, step)
+	end()
+	printAction(a, "conflict", result.Conflicts...)
+	sum.Restored = result.Restored
+	a.Notef("restored %s", app.Plural(result.Restored, "key"))
+	if !result.Undo.IsZero() {
+		undo := f.Options
+		undo.Delete = sum.Recreate > 0
+		sum.Undo = restoreCommand(a, result.Undo, undo)
+		a.Notef("to undo: %s", sum.Undo)
+	}
+	if err != nil && result.Restored < len(p.Steps()) {
+		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommand(a, sum.To, f.Options))
+	}
+	return err
+}
+
+// restoreCommand returns the command line of a restore on the same cluster.
+func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
+	words := append(a.ServerFlags(), "restore")
+	if len(o.Keys) == 0 {
+		words = append(words, "--prefix", string(o.Prefix))
+	}
+	words = append(words, "--to", to.Format(timeLayout))
+	if o.Delete {
+		words = append(words, "--delete")
+	}
+	if o.Expiring {
+		words = append(words, "--expiring")
+	}
+	if slices.ContainsFunc(o.Keys, func(key []byte) bool { return key[0] == '-' }) {
+		words = append(words, "--")
+	}
+	for _, key := range o.Keys {
+		words = append(words, string(key))
+	}
+	for i, word := range words {
+		switch {
+		case !utf8.ValidString(word) || term.Visible(word) != word:
+			words[i] = `$'\x` + strings.ReplaceAll(fmt.Sprintf("% x", word), " ", `\x`) + "'"
+		case !shell.IsPlain(word) || word[0] == '~' || word[0] == '=':
+			words[i] = shell.InQuotes(word)
+		}
+	}
+	return a.CommandLine("dht " + strings.Join(words, " "))
+}
+
+// undoHint says how to undo the writes to the selected keys that follow it.
+func undoHint(ctx context.Context, a *app.App, c *client.Client, o restore.Options) string {
+	now, err := c.Checkpoint(ctx)
+	if err == nil {
+		return "to undo: " + restoreCommand(a, now, o)
+	}
+	if errors.Is(err, events.ErrPermission) {
+		if now, err = awaitMarks(ctx, c); err == nil {
+			return "to undo, an admin can run: " + restoreCommand(a, now, o)
+		}
+	}
+	return "no undo: " + term.Visible(strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
+}

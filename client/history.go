@@ -1,0 +1,173 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"time"
+
+	"dht/client/internal/past"
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/history"
+	"dht/nodes/history/replay"
+)
+
+// ErrNoHistory reports that history is turned off, or that the nodes do not support it.
+const ErrNoHistory = past.ErrOff
+
+// UncertainError lists in its field Keys the keys whose past values cannot be determined.
+type UncertainError = replay.UncertainError
+
+// History is the past of one key.
+type History struct {
+	Revisions []Revision       // newest first
+	More      bool             // the limit has cut off older revisions
+	Since     time.Time        // how far back the nodes' history reaches
+	Missing   map[string]error // the owners that could not answer
+}
+
+// Revision is one write or delete of a key.
+type Revision struct {
+	Item
+	Time        time.Time // by when it was stored, usually within a second of the write
+	Before      bool      // it is older than the history, which begins at Time
+	Deleted     bool
+	Unconfirmed bool // fewer than a majority of the owners show it, so it may never have taken effect
+}
+
+// MarshalJSON encodes the revision like an [Item], with the fields time, before, deleted and unconfirmed.
+func (r Revision) MarshalJSON() ([]byte, error) {
+	item := r.toJSON()
+	if r.Deleted {
+		item.Value = nil
+	}
+	return json.Marshal(struct {
+		Time time.Time `json:"time"`
+		itemJSON
+		Before      bool `json:"before,omitempty"`
+		Deleted     bool `json:"deleted,omitempty"`
+		Unconfirmed bool `json:"unconfirmed,omitempty"`
+	}{r.Time, item, r.Before, r.Deleted, r.Unconfirmed})
+}
+
+// History returns the newest limit revisions of key, or all if limit is 0. Concurrent writes may leave only one
+// revision. Errors include those of [Client.Checkpoint].
+func (c *Client) History(ctx context.Context, key []byte, limit int) (History, error) {
+	if err := events.CheckKey(key); err != nil {
+		return History{}, err
+	}
+	r, _, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return History{}, err
+	}
+	log, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Revisions(key, limit)
+	h := History{More: log.More, Since: time.UnixMilli(log.Since), Missing: log.Missing}
+	for _, v := range log.Revisions {
+		h.Revisions = append(h.Revisions, Revision{Item: itemOf(v.Record), Time: time.UnixMilli(v.Latest),
+			Before: v.Earliest == 0, Deleted: v.Deleted, Unconfirmed: v.Unconfirmed})
+	}
+	return h, withContextErr(ctx, err)
+}
+
+func itemOf(r events.Record) Item {
+	return Item{Key: r.Key, Value: r.Value, Version: r.Writing(), Expires: r.Expires}
+}
+
+// Checkpoint returns the current time on the cluster's clock. The state at that time has every write that was
+// acknowledged before the call, and none that begins after it.
+//
+// The error wraps [ErrNoHistory], or [events.ErrPermission] unless the user is an admin with access to all keys.
+func (c *Client) Checkpoint(ctx context.Context) (time.Time, error) {
+	r, now, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return now, r.Await(ctx, now)
+}
+
+// DumpAtOptions select the keys of [Client.DumpAt]. The zero value selects all.
+type DumpAtOptions struct {
+	Keys     [][]byte // if not empty, only these keys
+	Prefix   []byte   // otherwise, the keys with this prefix
+	Progress func()   // if not nil, it is called for each record read from a node, and never concurrently
+}
+
+// DumpAt yields the keys as they were at a time on the cluster's clock, in byte order. That state has every write
+// acknowledged two seconds earlier, no write begun later, and each transaction completely or not at all.
+//
+// An error ends the iteration. After an *[UncertainError] only the keys that it names are missing. Other errors include
+// those of [Client.Checkpoint].
+func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		r, _, err := c.openHistory(ctx, o.Progress)
+		if err == nil {
+			err = r.Await(ctx, at)
+		}
+		if err != nil {
+			yield(Item{}, err)
+			return
+		}
+		cluster := replay.Cluster{Nodes: r.Members, Query: r.Query}
+		for record, err := range cluster.StateAt(at.UnixMilli(), replay.Selection{Keys: o.Keys, Prefix: o.Prefix}) {
+			if !yield(itemOf(record), withContextErr(ctx, err)) {
+				return
+			}
+		}
+	}
+}
+
+func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, time.Time, error) {
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	r := &past.Reader{MaxMessage: c.transport.MaxMessage(), Progress: progress}
+	infos := map[string]*events.Info{}
+	for _, n := range nodes {
+		if r.Members, infos[n.Name] = append(r.Members, n.Name), nil; n.Up {
+			infos[n.Name] = &n.Info
+		}
+	}
+	r.Info = func(node string) *events.Info {
+		if info, member := infos[node]; member {
+			return info
+		}
+		ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/4) // a former member is rarely still running
+		defer cancel()
+		return c.fetchInfo(ctx, node)
+	}
+	r.Send = func(node string, body []byte) ([]byte, error) {
+		reply, err := c.requestHistory(ctx, node, body)
+		if c.isTransient(err) && c.isUp(node) {
+			return c.requestHistory(ctx, node, body)
+		}
+		return reply, err
+	}
+	now, err := r.Open()
+	return r, now, withContextErr(ctx, err)
+}
+
+// requestHistory differs from [Client.Manage] in that it waits for a long reply on a slow link.
+func (c *Client) requestHistory(ctx context.Context, node string, body []byte) ([]byte, error) {
+	deadline, _ := c.deadline(ctx)
+	ctx, w := c.startWait(ctx, deadline, c.patient)
+	defer w.stop()
+	text := events.AppendRequests(nil, events.Request{Value: events.EncodeVerb(history.Verb, body)})
+	m := Message{Op: events.OpApply, Text: func() []byte { return text }}
+	var answers []events.Answer
+	_, err := w.ask(ctx, node, m, exchange{[]string{node}, len(text)}, func(reply []byte) bool {
+		answers, _ = events.DecodeAnswers(reply) // a refusal may come from a node that forwards
+		return len(answers) > 0
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(answers) == 0 || answers[0].Code == events.ErrUnknown:
+		return nil, fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, node)
+	case answers[0].Code != "":
+		return nil, quorum.Refusal(answers[0])
+	}
+	return answers[0].Value, nil
+}

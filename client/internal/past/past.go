@@ -1,0 +1,157 @@
+// Package past requests pages of history from the nodes of a cluster, on behalf of package replay.
+package past
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/history"
+)
+
+// ErrOff reports that no node that is up keeps history.
+const ErrOff events.Refusal = "no-history"
+
+// Reader queries the nodes for one operation. After [Reader.Open] it is safe for concurrent use on different nodes.
+type Reader struct {
+	Members    []string
+	Info       func(node string) *events.Info // nil if the node is down
+	Send       func(node string, body []byte) ([]byte, error)
+	MaxMessage int
+	Progress   func() // if not nil, it is called for each line, and never concurrently
+
+	mu      sync.Mutex // guards the fields below
+	sources map[string]*source
+	now     int64     // the highest reading of a node's clock
+	epoch   time.Time // the local time at which the slowest clock showed zero, at the latest
+}
+
+type source struct {
+	once   sync.Once
+	err    error // why the node cannot answer
+	window Window
+}
+
+// Open makes all members mark their latest writes, and returns a time that covers these marks. It fails if no member
+// can answer.
+func (r *Reader) Open() (time.Time, error) {
+	r.sources = map[string]*source{}
+	errs := make([]error, len(r.Members))
+	var calls sync.WaitGroup
+	for i, node := range r.Members {
+		calls.Go(func() { errs[i] = r.source(node).err })
+	}
+	calls.Wait()
+	if slices.Contains(errs, nil) {
+		return time.UnixMilli(r.now), nil
+	}
+	for _, cause := range []error{events.ErrPermission, ErrOff} {
+		if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, cause) }); i >= 0 {
+			return time.Time{}, errs[i]
+		}
+	}
+	return time.Time{}, errs[0]
+}
+
+// source returns the state of a node, which it contacts on first use.
+func (r *Reader) source(node string) *source {
+	r.mu.Lock()
+	if r.sources[node] == nil {
+		r.sources[node] = &source{}
+	}
+	s := r.sources[node]
+	r.mu.Unlock()
+	s.once.Do(func() {
+		if s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node)); s.err == nil {
+			_, s.err = r.request(node, s, history.Query{})
+		}
+	})
+	return s
+}
+
+func checkSupport(node string, info *events.Info, member bool) error {
+	switch {
+	case info == nil && !member:
+		return fmt.Errorf("%w: %s has left the cluster", events.ErrOwnerOffline, node)
+	case info == nil:
+		return fmt.Errorf("%w: %s is down", events.ErrOwnerOffline, node)
+	case info.Stream != nil:
+		return fmt.Errorf("%w: %s has its journal in JetStream, which keeps no history", ErrOff, node)
+	case !info.History.Supported:
+		return fmt.Errorf("%w: %s runs a release without history (v0.3.0 or older): upgrade it", ErrOff, node)
+	case info.History.KeepMS == 0:
+		return fmt.Errorf(`%w: history is off: to keep it from now on, put history = "7d" at the top of the `+
+			"cluster file and run dht apply", ErrOff)
+	}
+	return nil
+}
+
+// Await waits until the clocks of all members have passed t, so that no further write can belong to the state at t.
+func (r *Reader) Await(ctx context.Context, t time.Time) error {
+	if now := time.UnixMilli(r.now); t.Sub(now) > history.MarkInterval {
+		return fmt.Errorf("%w: that time is in the future: the cluster's clock shows %s", events.ErrBadRequest,
+			now.Format(time.RFC3339))
+	}
+	const rounding = 2 // milliseconds
+	passed := r.epoch.Add(time.Duration(max(t.UnixMilli(), 0)+rounding) * time.Millisecond)
+	select {
+	case <-time.After(min(time.Until(passed), history.Window)):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Query returns one page of a node's history.
+func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
+	s := r.source(node)
+	if s.err != nil {
+		return history.Page{}, s.err
+	}
+	return r.request(node, s, q)
+}
+
+func (r *Reader) request(node string, s *source, q history.Query) (history.Page, error) {
+	size, start := min(s.window.Bytes(), r.MaxMessage/2), time.Now()
+	q.Fetch = q.Fetch[:min(len(q.Fetch), 1+size/history.MaxInline)] // more would not fit the page
+	reply, err := r.Send(node, history.EncodeQuery(q, size))
+	if errors.Is(err, events.ErrPermission) {
+		err = fmt.Errorf("%w: history requires an admin with access to all keys", events.ErrPermission)
+	}
+	if err != nil {
+		return history.Page{}, err
+	}
+	s.window.Adapt(len(reply), time.Since(start))
+	page, err := history.DecodePage(reply)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.now = max(r.now, page.Now)
+	if epoch := time.Now().Add(-time.Duration(page.Now) * time.Millisecond); page.Now > 0 && epoch.After(r.epoch) {
+		r.epoch = epoch
+	}
+	for i := 0; r.Progress != nil && i < len(page.Lines); i++ {
+		r.Progress()
+	}
+	return page, err
+}
+
+// Window sizes batches so that each crosses the link well within a timeout. The zero Window has the smallest size.
+type Window struct{ bytes int }
+
+// Bytes returns the size of the next batch.
+func (w *Window) Bytes() int { return min(max(w.bytes, link.LongMessage), history.MaxPage) }
+
+// Adapt records how long a batch took.
+func (w *Window) Adapt(bytes int, took time.Duration) {
+	switch {
+	case took < 750*time.Millisecond:
+		w.bytes = max(w.bytes, 2*bytes)
+	case took > 1500*time.Millisecond:
+		w.bytes = w.Bytes() / 2
+	}
+}

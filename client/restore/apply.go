@@ -1,0 +1,124 @@
+package restore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"time"
+
+	"dht/client"
+	"dht/client/internal/past"
+	"dht/events"
+)
+
+// Result is the outcome of [Plan.Apply].
+type Result struct {
+	Restored  int       // steps that were completed
+	Conflicts [][]byte  // keys that were left alone because they have changed since [Prepare]
+	Undo      time.Time // a restore to this time undoes the writes; zero if none was attempted
+}
+
+// Apply writes each key on condition that it has not changed since [Prepare]. It is not atomic, and may be repeated. If
+// done is not nil, it is called after each step.
+//
+// Apply stops if a write keeps failing. Otherwise its error names the keys that it left alone, and wraps
+// [events.ErrConditionFailed] for conflicts and a *[client.UncertainError] for uncertain keys. The result is valid even
+// after an error.
+func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
+	if len(p.steps) > 0 {
+		r.Undo, err = p.client.Checkpoint(ctx)
+	}
+	var values io.Reader = bytes.NewReader(p.buffer.Bytes())
+	if p.file != nil {
+		values = io.MultiReader(io.NewSectionReader(p.file, 0, math.MaxInt64), values)
+	}
+	var window past.Window
+	for steps := p.steps; len(steps) > 0 && err == nil; {
+		for _, failure := range p.writeBatch(ctx, steps, values, &window) {
+			switch {
+			case failure == nil:
+				r.Restored++
+			case errors.Is(failure, events.ErrConditionFailed):
+				r.Conflicts = append(r.Conflicts, steps[0].Key)
+			default:
+				err = cmp.Or(err, fmt.Errorf("%s %q: %w", steps[0].Action, steps[0].Key, failure))
+			}
+			if steps = steps[1:]; done != nil {
+				done()
+			}
+		}
+	}
+	if n := len(r.Conflicts); n > 0 {
+		err = errors.Join(err, fmt.Errorf("%w: %d changed since the preview, including %q", events.ErrConditionFailed,
+			n, r.Conflicts[:min(n, 10)]))
+	}
+	if p.Uncertain != nil {
+		err = errors.Join(err, p.Uncertain)
+	}
+	return r, err
+}
+
+// writeBatch concurrently executes as many steps as fit the window, and returns their outcomes.
+func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, window *past.Window) []error {
+	const maxSteps, overhead = 1024, 128
+	errs := make([]error, min(len(steps), maxSteps))
+	n, size, start := 0, 0, time.Now()
+	var writes sync.WaitGroup
+	for ; n < len(errs) && size < window.Bytes(); n++ {
+		i, value := n, make([]byte, steps[n].size)
+		size += len(steps[i].Key) + len(value) + overhead
+		if _, errs[i] = io.ReadFull(values, value); errs[i] == nil {
+			writes.Go(func() { errs[i] = p.writeWithRetry(ctx, steps[i], value) })
+		}
+	}
+	writes.Wait()
+	window.Adapt(size, time.Since(start))
+	return errs[:n]
+}
+
+// writeWithRetry repeats a write after transient errors, which its condition makes safe.
+func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err error) {
+	for pause := 100 * time.Millisecond; pause < 2*time.Second; pause *= 2 {
+		switch err = p.write(ctx, s, value); events.CodeOf(err) {
+		case events.ErrUnknown, events.ErrOwnerOffline, events.ErrUnreachable, events.ErrBusy, events.ErrLate,
+			events.ErrStaleMap:
+		default:
+			return err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return err
+}
+
+func (p *Plan) write(ctx context.Context, s Step, value []byte) (err error) {
+	switch s.Action {
+	case Recreate:
+		_, err = p.client.Create(ctx, s.Key, value, client.ExpireAt(s.expires))
+	case Change:
+		_, err = p.client.Update(ctx, s.Key, value, s.version, client.ExpireAt(s.expires))
+	case Delete:
+		_, err = p.client.Delete(ctx, s.Key, client.IfVersion(s.version))
+	}
+	if !errors.Is(err, events.ErrConditionFailed) {
+		return err
+	}
+	// An earlier attempt may have succeeded.
+	current, readErr := p.client.Get(ctx, s.Key)
+	absent := errors.Is(readErr, events.ErrNotFound)
+	if readErr != nil && !absent {
+		return readErr
+	}
+	if absent == (s.Action == Delete) && (absent || bytes.Equal(current.Value, value) && current.Expires == s.expires) {
+		return nil
+	}
+	return err
+}
