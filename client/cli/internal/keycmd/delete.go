@@ -114,8 +114,9 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 		}
 	}
 	if len(keys) > 0 && !a.Quiet && !a.JSON {
-		hint := undoHint(ctx, a, c, undo)
-		defer a.Notef("%s", hint) // also after an interrupt
+		if hint := undoHint(ctx, a, c, undo); hint != "" {
+			defer a.Notef("%s", hint) // also after an interrupt
+		}
 	}
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))
 }

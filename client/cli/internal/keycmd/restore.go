@@ -214,7 +214,7 @@ func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
 	return a.CommandLine("dht " + strings.Join(words, " "))
 }
 
-// undoHint says how to undo the writes to the selected keys that follow it.
+// undoHint says how to undo the writes to the selected keys that follow it. It is empty if there is no history.
 func undoHint(ctx context.Context, a *app.App, c *client.Client, o restore.Options) string {
 	now, err := c.Checkpoint(ctx)
 	if err == nil {
@@ -225,5 +225,5 @@ func undoHint(ctx context.Context, a *app.App, c *client.Client, o restore.Optio
 			return "to undo, an admin can run: " + restoreCommand(a, now, o)
 		}
 	}
-	return "no undo: " + term.Visible(strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
+	return ""
 }
