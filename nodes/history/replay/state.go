@@ -106,9 +106,9 @@ func (v *version) visible() events.Record {
 
 // state computes the values of keys at one time.
 //
-// For each key it finds two records. The chosen one is the newest that a quorum is known to have stored, by a write
-// that began before the time. The required one is the newest that may have been acknowledged in time. If that is newer
-// and has another value, the key is uncertain. This one rule covers missing nodes, late marks and merged lines.
+// For each key it chooses the newest record that a quorum is known to have stored, by a write that began before the
+// time. If a newer record with another value may have been acknowledged in time, the key is uncertain. This one rule
+// covers missing nodes, late marks and merged lines.
 type state struct {
 	at                   int64
 	keys                 map[string]*key
@@ -212,8 +212,8 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	for _, name := range s.selected(sel) {
 		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
-		if required := newestOf(k.versions, s.minQuorum-missing, due); isNewer(required, k.chosen) {
-			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(required), now)
+		for _, v := range s.rivals(k, s.minQuorum-missing, due) {
+			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(v), now)
 		}
 		switch {
 		case k.uncertain || missing >= s.minQuorum:
@@ -255,33 +255,35 @@ func (s *state) due() int64 {
 	if s.minQuorum > 1 || len(s.layout) == 1 {
 		return s.at - precision
 	}
+	isUnmarked := func(h holder) bool { return h.Latest > s.at || s.maxQuorum > 1 }
 	for _, k := range s.keys {
 		for _, v := range k.versions {
-			for _, h := range v.holders {
-				moved := k.chosen != nil && !isNewer(v, k.chosen) && (h.Latest > s.at || s.maxQuorum > 1)
-				if moved && v.first().Latest > s.at-precision {
-					return s.at
-				}
+			if !isNewer(v, k.chosen) && v.first().Latest > s.at-precision && slices.ContainsFunc(v.holders, isUnmarked) {
+				return s.at
 			}
 		}
 	}
 	return s.at - precision
 }
 
-// newestOf returns the newest record such that n nodes may have stored it, or a newer one, before t.
-func newestOf(vs versions, n int, t int64) *version {
+// rivals returns the records above the chosen one that may have been current: n nodes may have stored them, or newer
+// ones, before due.
+func (s *state) rivals(k *key, n int, due int64) (rivals []*version) {
 	var nodes []string
-	for _, v := range slices.Backward(vs) {
+	for _, v := range slices.Backward(k.versions) {
 		for _, h := range v.holders {
-			if h.Earliest < t && !slices.Contains(nodes, h.node) {
+			if h.Earliest < due && !slices.Contains(nodes, h.node) {
 				nodes = append(nodes, h.node)
 			}
 		}
-		if len(nodes) >= n {
-			return v
+		if len(nodes) < n || !isNewer(v, k.chosen) {
+			continue
+		}
+		if rivals = append(rivals, v); v.first().Latest <= s.at {
+			break
 		}
 	}
-	return nil
+	return rivals
 }
 
 // isNewer compares ballots. A nil version is older than any other.

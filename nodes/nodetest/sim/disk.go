@@ -22,6 +22,7 @@ type disk struct {
 	origin   events.Origin
 	maps     []events.Cluster
 	next     events.Record
+	journal  journal
 	removals map[string]events.Removal
 	file     events.Cluster // the map in the machine's cluster file
 }
@@ -64,6 +65,8 @@ type store struct {
 	closing bool
 	forgets events.Version // tombstones up to this version may be dropped
 	past    *events.Past   // history of newest
+	marking bool           // a mark is scheduled
+	marked  bool           // nothing has changed since this process's last mark
 }
 
 func newStore(d *disk, p *process) *store {
@@ -81,6 +84,7 @@ type request struct {
 // entry is one item of a batch: a record, a version reservation or an expiry watermark.
 type entry struct {
 	record  events.Record
+	atomic  bool
 	reserve *events.Version
 	ended   time.Time
 }
@@ -136,6 +140,8 @@ func (s *store) complete() {
 // close completes the pending writes. Later reservations complete immediately, because the node blocks on them.
 func (s *store) close() {
 	s.finish()
+	s.mark()
+	s.journal.synced = len(s.journal.marks)
 	s.closing = true
 }
 
@@ -176,7 +182,7 @@ func (s *store) decide(c *events.Change) {
 		next.Value, next.Expires = nil, 0
 	}
 	next.Key, next.Value = bytes.Clone(c.Key), bytes.Clone(next.Value)
-	s.batch = append(s.batch, entry{record: next})
+	s.batch = append(s.batch, entry{record: next, atomic: c.Atomic})
 }
 
 // current returns the record that c applies to, including this batch's writes. A blind change reads no stored value.
@@ -214,6 +220,8 @@ func (s *store) write(n int) {
 			s.ended = slices.MaxFunc([]time.Time{s.ended, e.ended}, time.Time.Compare)
 			continue
 		}
+		s.beforeChange()
+		s.journal.lines = append(s.journal.lines, journalLine{Record: e.record})
 		if !e.record.Known() { // the record is dropped without a tombstone
 			delete(s.records, string(e.record.Key))
 			continue
@@ -226,8 +234,17 @@ func (s *store) write(n int) {
 	s.batch = nil
 }
 
-// crash keeps the synced data and a random prefix of the batch being written.
-func (s *store) crash() { s.write(s.process.machine.IntN(len(s.batch) + 1)) }
+// crash keeps the synced data and a random prefix of the batch being written. It may lose the latest marks.
+func (s *store) crash() {
+	m, j := s.process.machine, &s.journal
+	n := m.IntN(len(s.batch) + 1)
+	if slices.ContainsFunc(s.batch[n:], func(e entry) bool { return e.atomic }) {
+		n = 0
+	}
+	if s.write(n); m.params.history && m.chance(0.3) {
+		j.marks = j.marks[:j.synced]
+	}
+}
 
 func (s *store) Get(key []byte) (events.Record, error) { return s.records[string(key)], nil }
 
@@ -317,6 +334,7 @@ func (s *store) IsNew() bool { return !s.filled }
 func (s *store) Maps() []events.Cluster { return s.maps }
 
 func (s *store) SetMaps(_ events.MapID, maps []events.Cluster) error {
+	s.beforeChange()
 	s.maps = maps
 	return nil
 }

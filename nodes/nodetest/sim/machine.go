@@ -102,6 +102,7 @@ func (p *process) heartbeat() {
 		return
 	}
 	p.store.merge()
+	p.store.mergeJournal()
 	b, removals := p.node.Heartbeat(), p.machine.disk.listRemovals()
 	p.node.Cutoffs.Tick(events.BeatEvery)
 	p.machine.sendClockToClients(b.Clock)

@@ -47,6 +47,9 @@ type params struct {
 
 	healAfter time.Duration // 0 disables healing
 
+	history       bool    // nodes write marks
+	merges, trims float64 // probabilities of a merge in each second, and of trimming the history after it
+
 	transactions float64 // fraction of requests
 	batches      float64 // fraction of requests that are pipelines of gets
 

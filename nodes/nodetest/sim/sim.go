@@ -37,6 +37,8 @@ type Simulation struct {
 	deadlines         map[operationID]int64 // see [Operation.Deadline]
 	cutoffsWrongUntil time.Duration         // see distortCutoffs
 
+	samples []clockSample // see [RunPast]
+
 	removed int      // nodes removed by healing
 	wronged []string // see [Result]
 
@@ -75,7 +77,9 @@ type Result struct {
 	Reordered []string // keys for which a pipeline returned a newer version before an older one
 
 	Removed int      // nodes removed by healing
-	Wronged []string // removals without a majority, and removed nodes that have not rejoined
+	Wronged []string // removals without a majority, removed nodes that have not rejoined, and wrong past states
+
+	PastValues int // number of past values that were checked
 
 	Apiece    bool // owners decided independently under faults, so check with [Outdated]
 	Forgotten int  // tombstones that nodes have dropped

@@ -199,13 +199,28 @@ var healing = []variant{
 		"case !isMajority(nodes-len(silent), nodes):", "case false:", "22"},
 }
 
+// past are the rules for computing a past state.
+var past = []variant{
+	{"one owner's record is a past value", "nodes/history/replay/state.go",
+		"v.count(s.at) >= s.maxQuorum && ", "", "2016"},
+	{"a line counts before its mark", "nodes/history/replay/state.go",
+		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
+	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "2"},
+	{"only the newest rival matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "170"},
+	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "145"},
+	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
+		"t.applied && l.isPending()", "false", "4"},
+	{"a transaction in doubt has aborted", "nodes/history/replay/transaction.go",
+		"if s.isInDoubt(t) {", "if false {", "167"},
+}
+
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
-		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes}
+		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {

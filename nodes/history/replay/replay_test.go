@@ -1,0 +1,146 @@
+package replay_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/history/replay"
+)
+
+// at is the time in question. The tests give all other times relative to it.
+const at = 1_000_000
+
+// journals holds the lines of each node. A node with a nil journal is down.
+type journals map[string][]history.Line
+
+// put returns a line that was marked at the given time, a second after the previous mark. An empty value is a delete.
+func put(key, value string, ballot byte, marked int64) history.Line {
+	return history.Line{Size: len(value), Interval: history.Interval{Earliest: at + marked - 1000, Latest: at + marked},
+		Record: events.Record{Key: []byte(key), Value: []byte(value), Version: events.Version{ballot}, Deleted: value == ""}}
+}
+
+func drop(key string, marked int64) history.Line { return put(key, "", 0, marked) }
+
+func with(l history.Line, change func(*history.Line)) history.Line {
+	change(&l)
+	return l
+}
+
+// cluster serves one line per page. It has one map for each number of copies, the current one first.
+func (j journals) cluster(copies ...events.Copies) replay.Cluster {
+	names, layout := slices.Sorted(maps.Keys(j)), history.Layout{}
+	for i, n := range copies {
+		m := events.Cluster{Name: "test", Epoch: uint64(len(copies) - i), Copies: n}
+		for _, name := range names {
+			m.Nodes = append(m.Nodes, events.Member{Name: name, Rule: "otherwise"})
+		}
+		layout.Maps = append(layout.Maps, m)
+	}
+	return replay.Cluster{Nodes: names, Query: func(node string, q history.Query) (p history.Page, err error) {
+		switch i := q.Cursor.Offset; {
+		case j[node] == nil:
+			return p, fmt.Errorf("%s is down", node)
+		case len(q.Fetch) > 0:
+			p.Lines = append(p.Lines, j[node][q.Fetch[0].Offset-1])
+		case i == 0:
+			p.Since, p.Maps, p.Next.Offset = 1, []history.Layout{layout}, 1
+		case int(i) <= len(j[node]):
+			l := j[node][i-1]
+			if l.Position = q.Cursor; l.Size > history.MaxInline {
+				l.Value = nil
+			}
+			p.Lines, p.Next.Offset = append(p.Lines, l), i+1
+		}
+		return p, nil
+	}}
+}
+
+func describeState(c replay.Cluster) string {
+	var parts []string
+	for r, err := range c.StateAt(at, replay.Selection{}) {
+		var uncertain *replay.UncertainError
+		switch {
+		case errors.As(err, &uncertain):
+			parts = append(parts, fmt.Sprintf("uncertain %s", uncertain.Keys))
+		case err != nil:
+			parts = append(parts, "error")
+		default:
+			parts = append(parts, fmt.Sprintf("%s=%s", r.Key, r.Value))
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+func TestStateAt(t *testing.T) {
+	old, long := put("k", "old", 1, -60_000), strings.Repeat("x", history.MaxInline+1)
+	due, recent := put("k", "new", 2, -3000), put("k", "new", 2, -100)
+	crashed := with(due, func(l *history.Line) { l.Latest = at + 60_000 })
+	expiring := func(t int64) history.Line { return with(old, func(l *history.Line) { l.Expires = at + t }) }
+	one, three, moving := []events.Copies{1}, []events.Copies{3}, []events.Copies{1, 1}
+	for name, tc := range map[string]struct {
+		copies []events.Copies
+		nodes  journals
+		want   string
+	}{
+		"a quorum":                   {three, journals{"a": {old, due}, "b": {old, due}, "c": {old}}, "k=new"},
+		"one owner alone":            {three, journals{"a": {old, due}, "b": {old}, "c": {old}}, "k=old"},
+		"a missing owner decides":    {three, journals{"a": {old, due}, "b": {old}, "c": nil}, "uncertain [k]"},
+		"a recent write is optional": {three, journals{"a": {old, recent}, "b": {old}, "c": nil}, "k=old"},
+		"a missing quorum":           {three, journals{"a": {old}, "b": nil, "c": nil}, "error"},
+		"a purged tombstone":         {three, journals{"a": {old, put("k", "", 2, -9000)}, "b": {}, "c": nil}, ""},
+		"a crash before the mark":    {one, journals{"a": {put("j", "v", 1, -9000), old, crashed}}, "j=v uncertain [k]"},
+		"another owner has the mark": {three, journals{"a": {old, crashed}, "b": {old, due}, "c": {old}}, "k=new"},
+		"a later write":              {one, journals{"a": {old, put("k", "new", 2, 1)}}, "k=old"},
+		"expired by then":            {one, journals{"a": {expiring(0)}}, ""},
+		"expired since":              {one, journals{"a": {expiring(1)}}, "k=old"},
+		"long values": {one, journals{"a": {put("j", long, 1, 0), put("k", long, 2, 0)}},
+			"j=" + long + " k=" + long},
+		"a drop marked before a copy": {moving, journals{"a": {old, drop("k", 0)}, "b": {put("k", "old", 1, 500)}}, "k=old"},
+		"moved, deleted and purged":   {one, journals{"a": {old, drop("k", -50_000)}, "b": {}}, ""},
+		"half of a transaction moves": {moving, journals{"a": {put("j", "v", 2, 100), put("k", "v", 3, 100)},
+			"b": {put("j", "v", 2, 0)}}, "j=v uncertain [k]"},
+		"copies are being added": {[]events.Copies{3, 1}, journals{"a": {old}, "b": {}, "c": {}}, "uncertain [k]"},
+		"every-match":            {[]events.Copies{events.EveryMatch}, journals{"a": {old}}, "error"},
+	} {
+		if got := describeState(tc.nodes.cluster(tc.copies...)); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestRevisions(t *testing.T) {
+	first, deleted := put("k", "first", 1, 0), put("k", "", 5, 9000)
+	locked := with(put("k", "intent", 2, 1000), func(l *history.Line) { l.Expires = events.IntentExpires })
+	copied := with(put("k", "first", 3, 3000), func(l *history.Line) { l.Written = first.Version })
+	c := journals{"a": {first, locked, copied, put("k", "failed", 4, 5000), deleted},
+		"b": {copied, deleted, put("k", "", 6, 9500)}, "c": nil}.cluster(3)
+	want := []string{`9000 "" deleted`, `5000 "failed" unconfirmed`, `2001 "first"`}
+	for limit := range 4 {
+		log, err := c.Revisions([]byte("k"), limit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, r := range log.Revisions {
+			text := fmt.Sprintf("%d %q", r.Latest-at, r.Value)
+			if r.Deleted {
+				text += " deleted"
+			}
+			if r.Unconfirmed {
+				text += " unconfirmed"
+			}
+			got = append(got, text)
+		}
+		n := cmp.Or(limit, len(want))
+		if !slices.Equal(got, want[:n]) || log.More != (n < len(want)) || log.Missing["c"] == nil {
+			t.Errorf("limit %d: got %q, more %v, missing %v", limit, got, log.More, log.Missing)
+		}
+	}
+}

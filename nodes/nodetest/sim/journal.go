@@ -1,0 +1,128 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/history"
+)
+
+// journal simulates the lines and marks on a disk that keeps history.
+type journal struct {
+	lines   []journalLine
+	marks   []mark
+	synced  int     // number of marks that survive a power failure
+	merges  []int64 // the time of each
+	trimmed int     // number of merges whose inputs are gone
+}
+
+type journalLine struct {
+	events.Record
+	removedBy int // number of the merge, from 1; 0 while the line is in a current segment
+}
+
+type mark struct {
+	time        int64
+	end, merges int
+	maps        []events.Cluster
+}
+
+// mark notes where the journal ends now. It reports false if the node cannot mark yet.
+func (s *store) mark() bool {
+	p, j := s.process, &s.journal
+	if !p.machine.params.history || !s.filled || p.expiryClock.Begun().IsZero() {
+		return false
+	}
+	p.machine.sampleClocks()
+	m := mark{time: p.expiryClock.Now().UnixMilli() + 1, end: len(j.lines), merges: len(j.merges), maps: s.maps}
+	if len(j.marks) > 0 {
+		m.time = max(m.time, j.marks[len(j.marks)-1].time)
+	}
+	j.marks, s.marked = append(j.marks, m), true
+	return true
+}
+
+// beforeChange starts marking, if the journal or the maps change after a pause.
+func (s *store) beforeChange() {
+	if !s.marking && s.mark() {
+		s.marking = true
+		s.process.after(history.FirstMark, s.markChanges)
+	}
+	s.marked = false
+}
+
+func (s *store) markChanges() {
+	if s.marking = !s.marked; s.marking {
+		s.mark()
+		s.process.after(history.MarkInterval, s.markChanges)
+	}
+}
+
+// mergeJournal removes the obsolete lines from a random part of the journal, and sometimes trims the history.
+func (s *store) mergeJournal() {
+	sim, j := s.process.machine, &s.journal
+	if !s.marked && !s.marking { // after a start or a refill
+		s.mark()
+	}
+	if !sim.chance(sim.params.merges) || !s.mark() {
+		return
+	}
+	j.merges, j.synced = append(j.merges, j.marks[len(j.marks)-1].time), len(j.marks)
+	from, hidden := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1)), map[string]bool{}
+	for i := len(j.lines) - 1; i >= from; i-- {
+		l := &j.lines[i]
+		_, current := s.records[string(l.Key)]
+		if hidden[string(l.Key)] && l.Known() || from == 0 && (!current || !l.Known()) {
+			l.removedBy = cmp.Or(l.removedBy, len(j.merges))
+		}
+		hidden[string(l.Key)] = true
+	}
+	if s.mark(); sim.chance(sim.params.trims) {
+		j.trimmed += 1 + sim.IntN(len(j.merges)-j.trimmed)
+	}
+}
+
+var errNoHistory = errors.New("no history")
+
+// query answers a scan in one page.
+func (j *journal) query(q history.Query) (page history.Page, err error) {
+	oldest := slices.IndexFunc(j.marks, func(m mark) bool { return m.merges >= j.trimmed })
+	if oldest < 0 {
+		return page, errNoHistory
+	}
+	marks := j.marks[oldest:]
+	if page.Since = marks[0].time; j.trimmed > 0 {
+		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
+	}
+	for len(marks) > 1 && marks[1].time <= q.From {
+		marks = marks[1:]
+	}
+	var previous mark
+	for _, m := range marks {
+		interval := history.Interval{Earliest: previous.time, Latest: m.time}
+		page.Maps = append(page.Maps, history.Layout{Interval: interval, Maps: m.maps})
+		for _, l := range j.lines[previous.end:m.end] {
+			selected := bytes.HasPrefix(l.Key, q.Prefix) || q.Intents && l.IsIntent()
+			if selected && (l.removedBy == 0 || l.removedBy > marks[0].merges) {
+				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})
+			}
+		}
+		if previous = m; m.time > q.To {
+			break
+		}
+	}
+	return page, nil
+}
+
+// logJournal writes the machine's history to the trace.
+func (m *machine) logJournal() {
+	page, _ := m.disk.journal.query(history.Query{To: math.MaxInt64})
+	for _, l := range page.Lines {
+		m.log(m.name, "stored %s between %d and %d ms: %v %q", l.Key, max(0, l.Earliest-startMS), l.Latest-startMS,
+			l.Version, l.Value)
+	}
+}

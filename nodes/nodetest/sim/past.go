@@ -1,0 +1,203 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/history/replay"
+)
+
+// RunPast is like [RunTransactions] or [RunOneCopy] with transactions, on nodes that keep, merge and trim history. At
+// the end it computes many past states, some with a node missing, and checks them against the clients' requests.
+func RunPast(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.params = s.drawParams()
+	p := &s.params
+	if s.chance(0.3) {
+		s.oneCopy(p)
+	}
+	s.withTransactions(p)
+	p.history, p.merges, p.trims = true, pick(s, 0.1, 0.5), pick(s, 0, 0, 0.02)
+	p.requests, p.unknown, p.within = 60, math.MaxInt, faultPeriod
+	p.think = pick(s, 100*time.Millisecond, 500*time.Millisecond, 3*time.Second)
+	p.mix = mix{put: 50, get: 20, delete: 20, create: 10} // each value identifies its write
+	for t := time.Duration(0); t < faultPeriod+quietPeriod; t += 50 * time.Millisecond {
+		s.after(t, s.sampleClocks)
+	}
+	s.simulate()
+	return s.checkPast()
+}
+
+// clockSample is the range of the running nodes' expiry clocks at one step.
+type clockSample struct{ step, slowest, fastest int64 }
+
+func (s *Simulation) sampleClocks() {
+	c := clockSample{step: s.steps, slowest: math.MaxInt64}
+	for _, m := range s.machines {
+		if p := m.process; p != nil && !p.expiryClock.Begun().IsZero() {
+			now := p.expiryClock.Now().UnixMilli()
+			c.slowest, c.fastest = min(c.slowest, now), max(c.fastest, now)
+		}
+	}
+	if c.fastest > 0 {
+		s.samples = append(s.samples, c)
+	}
+}
+
+// checkPast computes and checks the states at random times.
+func (s *Simulation) checkPast() (r Result) {
+	for _, m := range s.machines {
+		m.logJournal()
+	}
+	effects := effectsOf(s.history)
+	for range 100 {
+		at := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))].slowest + s.Int64N(50)
+		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
+		past := pastState{effects: effects, values: s.stateAt(at, pick(s, "", "", key(s.IntN(maxKeys))), missing)}
+		past.due, past.last = s.stepsAround(at)
+		r.PastValues += len(past.values)
+		if fault := past.check(s.history); fault != "" {
+			r.Wronged = append(r.Wronged, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
+				at-startMS, past.due, past.last, missing, fault))
+		}
+	}
+	return r
+}
+
+// stepsAround returns the last step that was [history.Precision] before a time on all expiry clocks, and the first
+// step from which all had passed that time.
+func (s *Simulation) stepsAround(at int64) (due, last int64) {
+	for _, c := range s.samples {
+		if c.fastest >= at-history.Precision.Milliseconds()-1 {
+			break
+		}
+		due = c.step
+	}
+	last = math.MaxInt64
+	for _, c := range slices.Backward(s.samples) {
+		if c.slowest <= at {
+			break
+		}
+		last = c.step
+	}
+	return due, last
+}
+
+// stateAt returns the values that can be determined, of one key or of all.
+func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
+	cluster := replay.Cluster{Nodes: s.latestMap.Names(nil)}
+	cluster.Query = func(node string, q history.Query) (history.Page, error) {
+		if node == missing {
+			return history.Page{}, events.ErrOwnerOffline
+		}
+		return s.machine(node).disk.journal.query(q)
+	}
+	values := map[string]State{}
+	for k := range maxKeys {
+		if only == "" || only == key(k) {
+			values[key(k)] = State{}
+		}
+	}
+	for r, err := range cluster.StateAt(at, replay.Selection{Prefix: []byte(only)}) {
+		var uncertain *replay.UncertainError
+		switch {
+		case errors.As(err, &uncertain):
+			for _, key := range uncertain.Keys {
+				delete(values, string(key))
+			}
+		case err != nil:
+			return nil
+		default:
+			value, _ := strconv.ParseInt(string(r.Value), 10, 64)
+			values[string(r.Key)] = State{true, value}
+		}
+	}
+	return values
+}
+
+// effect is the state in which an operation left one key, or found it.
+type effect struct {
+	*Operation
+	Part
+}
+
+// effectsOf lists the effects of operations by key. Each key begins with one that makes it absent.
+func effectsOf(operations []Operation) map[string][]effect {
+	effects := map[string][]effect{}
+	for k := range maxKeys {
+		effects[key(k)] = []effect{{&Operation{}, Part{Written: true}}}
+	}
+	for i, o := range operations {
+		parts := o.Parts
+		switch {
+		case o.Kind == Get:
+			parts = []Part{{Key: o.Key, After: State{o.Status == events.StatusFound, o.Answer.Value}}}
+		case o.Kind == Delete:
+			parts = []Part{{Key: o.Key, Written: true}}
+		case o.Kind != Transact && o.Status != events.StatusUnchanged:
+			parts = []Part{{Key: o.Key, After: State{true, o.Value}, Written: true}}
+		}
+		for _, part := range parts {
+			effects[part.Key] = append(effects[part.Key], effect{&operations[i], part})
+		}
+	}
+	return effects
+}
+
+// precedes reports whether write e certainly took effect before other.
+func (e effect) precedes(other effect) bool {
+	return !e.Unknown && e.Return < other.Call || e.After.Live && e.After == other.Before
+}
+
+// pastState is a computed state. It must have the writes acknowledged before step due, and none called after last.
+type pastState struct {
+	effects   map[string][]effect
+	values    map[string]State
+	due, last int64
+}
+
+// check describes a wrong value or a partial transaction, if there is one.
+func (p *pastState) check(operations []Operation) string {
+	sources := map[string][]effect{}
+	for k := range maxKeys {
+		if value, known := p.values[key(k)]; known {
+			if sources[key(k)] = p.sources(key(k)); len(sources[key(k)]) == 0 {
+				return fmt.Sprintf("%s has the wrong value %v", key(k), value)
+			}
+		}
+	}
+	for i := range operations {
+		var has, lacks bool
+		for _, part := range operations[i].Parts {
+			if from, write := sources[part.Key], (effect{&operations[i], part}); part.Written && len(from) > 0 {
+				has = has || !slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
+				lacks = lacks || part.After != p.values[part.Key] &&
+					!slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
+			}
+		}
+		if has && lacks {
+			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])
+		}
+	}
+	return ""
+}
+
+// sources returns the writes from which a key can have its value.
+func (p *pastState) sources(key string) (writes []effect) {
+	for _, e := range p.effects[key] {
+		replaces := func(later effect) bool {
+			return !later.Unknown && later.Return < p.due && later.After != e.After && e.precedes(later)
+		}
+		if e.Written && e.After == p.values[key] && e.Call <= p.last && !slices.ContainsFunc(p.effects[key], replaces) {
+			writes = append(writes, e)
+		}
+	}
+	return writes
+}

@@ -1,0 +1,24 @@
+package sim_test
+
+import (
+	"io"
+	"sync/atomic"
+	"testing"
+
+	"dht/nodes/nodetest/sim"
+)
+
+// TestSimulation_Past checks states that are computed from the nodes' histories.
+func TestSimulation_Past(t *testing.T) {
+	var runs, values atomic.Int64
+	simulate(t, func(seed uint64, trace io.Writer) sim.Result {
+		r := sim.RunPast(seed, trace)
+		runs.Add(1)
+		values.Add(int64(r.PastValues))
+		return r
+	})
+	t.Logf("%d past values were checked", values.Load())
+	if runs.Load() >= 20 && values.Load() < 100*runs.Load() { // a run asks for about 230
+		t.Errorf("only %d past values could be determined in %d runs", values.Load(), runs.Load())
+	}
+}
