@@ -26,9 +26,13 @@ func History(a *app.App) *cobra.Command {
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			_, end := a.Progress(-1, "read history")
+			status := func(string) {}
+			if a.Err.Live() {
+				status = a.StatusLine()
+			}
+			status("reading history…")
 			h, err := c.History(cmd.Context(), []byte(args[0]), int(limit))
-			end()
+			status("")
 			if err != nil {
 				return app.OneLine(err)
 			}
