@@ -33,11 +33,16 @@ type NodeStatus struct {
 // by the deadline of ctx. Status does not wait long for a node that all others consider down or have lost their routes
 // to. If no node answers, it returns [events.ErrUnreachable].
 func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
+	return c.status(ctx, reportedDown)
+}
+
+// status is [Client.Status] with a rule for the nodes that get only one round to answer.
+func (c *Client) status(ctx context.Context, down func([]events.Info, string) bool) ([]NodeStatus, error) {
 	m, _ := c.cachedMap()
 	overBus := busOf(c.transport) != nil
 	d := c.newDiscovery()
 	isDown := func(name string) bool {
-		return d.round > 0 && reportedDown(d.infos, name) || unreachableFromAll(d.infos, name, overBus)
+		return d.round > 0 && down(d.infos, name) || unreachableFromAll(d.infos, name, overBus)
 	}
 	enough := func() bool {
 		nodes := d.newest().Cluster.Nodes
@@ -64,7 +69,7 @@ func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) {
 	if _, err := c.Map(ctx); err != nil { // no node confirmed the reported map
 		return nil, err
 	}
-	return c.Status(ctx)
+	return c.status(ctx, down)
 }
 
 // unreachableFromAll reports whether every node in infos has lost its route to the named node.

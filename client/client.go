@@ -44,6 +44,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/sync/singleflight"
 
+	"dht/client/internal/past"
 	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
@@ -101,6 +102,7 @@ type Client struct {
 	noHeartbeats bool
 	router       *router // nil if every request is a broadcast
 	mirrors      *mirrors
+	absences     past.Absences
 
 	ctx         context.Context // canceled by Close
 	cancel      context.CancelFunc

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -25,7 +26,7 @@ type History struct {
 	Revisions []Revision       // newest first
 	More      bool             // the limit has cut off older revisions
 	Since     time.Time        // how far back the nodes' history reaches
-	Missing   map[string]error // the owners that could not answer
+	Missing   map[string]error // the nodes that could not answer
 }
 
 // Revision is one write or delete of a key.
@@ -63,6 +64,11 @@ func (c *Client) History(ctx context.Context, key []byte, limit int) (History, e
 		return History{}, err
 	}
 	log, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Revisions(key, limit)
+	if m, _ := c.cachedMap(); m != nil && len(log.Revisions) == 0 { // a missing owner may have some
+		for _, owner := range m.Owners(key, nil) {
+			err = cmp.Or(err, log.Missing[m.NodeName(owner)])
+		}
+	}
 	h := History{More: log.More, Since: time.UnixMilli(log.Since), Missing: log.Missing}
 	for _, v := range log.Revisions {
 		h.Revisions = append(h.Revisions, Revision{Item: itemOf(v.Record), Time: time.UnixMilli(v.Latest),
@@ -119,13 +125,14 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 }
 
 func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, time.Time, error) {
-	nodes, err := c.Status(ctx)
+	nodes, err := c.status(ctx, func(all []events.Info, node string) bool { return c.absences.Down(node, all, time.Now()) })
 	if err != nil {
 		return nil, time.Time{}, err
 	}
 	r := &past.Reader{MaxMessage: c.transport.MaxMessage(), Progress: progress}
 	infos := map[string]*events.Info{}
 	for _, n := range nodes {
+		c.absences.Note(n.Name, n.Up, time.Now())
 		if r.Members, infos[n.Name] = append(r.Members, n.Name), nil; n.Up {
 			infos[n.Name] = &n.Info
 		}

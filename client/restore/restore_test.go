@@ -230,3 +230,21 @@ func TestCheckpoint_SeparatesAdjacentWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestHistory_OwnerDown(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	r, err := f.c.Put(t.Context(), []byte("k"), nil)
+	f.check(nil, err)
+	to := f.checkpoint()
+	f.Nodes[slices.IndexFunc(f.Nodes, func(n *dhttest.Node) bool { return n.Name == r.Node })].Stop()
+	c := f.Client()
+	if _, err := c.History(t.Context(), r.Key, 0); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("History: %v", err)
+	}
+	for _, err = range c.DumpAt(t.Context(), to, client.DumpAtOptions{}) {
+	}
+	if !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("DumpAt: %v", err)
+	}
+}

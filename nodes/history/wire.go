@@ -2,8 +2,10 @@ package history
 
 import (
 	"bytes"
+	"compress/flate"
 	"encoding/gob"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"dht/events"
@@ -27,7 +29,7 @@ func EncodeQuery(q Query, maxBytes int) []byte {
 }
 
 // Handler returns the handler of [Verb] for a journal. It replies in gob, because the longest value would not fit a
-// message as JSON.
+// message as JSON, and compresses the reply for slow links.
 func Handler(read func(q Query, maxBytes int) (Page, error)) func(body []byte) ([]byte, error) {
 	return func(body []byte) ([]byte, error) {
 		var r request
@@ -39,14 +41,15 @@ func Handler(read func(q Query, maxBytes int) (Page, error)) func(body []byte) (
 			return nil, err
 		}
 		var reply bytes.Buffer
-		err = gob.NewEncoder(&reply).Encode(page)
+		w, _ := flate.NewWriter(&reply, flate.BestSpeed) // the level is valid
+		err = errors.Join(gob.NewEncoder(w).Encode(page), w.Close())
 		return reply.Bytes(), err
 	}
 }
 
 // DecodePage decodes a reply of [Handler]. Empty values become nil.
 func DecodePage(reply []byte) (page Page, err error) {
-	if err := gob.NewDecoder(bytes.NewReader(reply)).Decode(&page); err != nil {
+	if err := gob.NewDecoder(flate.NewReader(bytes.NewReader(reply))).Decode(&page); err != nil {
 		return Page{}, fmt.Errorf("decode a page of history: %w", err)
 	}
 	return page, nil

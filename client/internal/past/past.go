@@ -116,6 +116,9 @@ func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
 	return r.request(node, s, q)
 }
 
+// lineOverhead is what a node counts for a line besides its key and value.
+const lineOverhead = 128
+
 func (r *Reader) request(node string, s *source, q history.Query) (history.Page, error) {
 	size, start := min(s.window.Bytes(), r.MaxMessage/2), time.Now()
 	q.Fetch = q.Fetch[:min(len(q.Fetch), 1+size/history.MaxInline)] // more would not fit the page
@@ -126,8 +129,12 @@ func (r *Reader) request(node string, s *source, q history.Query) (history.Page,
 	if err != nil {
 		return history.Page{}, err
 	}
-	s.window.Adapt(len(reply), time.Since(start))
 	page, err := history.DecodePage(reply)
+	received := 0
+	for i := range page.Lines {
+		received += lineOverhead + len(page.Lines[i].Key) + len(page.Lines[i].Value)
+	}
+	s.window.Adapt(received, time.Since(start))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.now = max(r.now, page.Now)
@@ -154,4 +161,30 @@ func (w *Window) Adapt(bytes int, took time.Duration) {
 	case took > 1500*time.Millisecond:
 		w.bytes = w.Bytes() / 2
 	}
+}
+
+// Absences remembers which nodes did not respond, so that the steps of a restore do not each wait for them. It is safe
+// for concurrent use.
+type Absences struct{ since sync.Map }
+
+// Note records whether a node has responded.
+func (a *Absences) Note(node string, up bool, now time.Time) {
+	if up {
+		a.since.Delete(node)
+	} else if !a.Down(node, nil, now) {
+		a.since.Store(node, now)
+	}
+}
+
+// Down reports whether a node was absent recently, or most of the others count it as down.
+func (a *Absences) Down(node string, others []events.Info, now time.Time) bool {
+	const memory = 10 * time.Second
+	reports := 0
+	for i := range others {
+		if slices.Contains(others[i].Down, node) {
+			reports++
+		}
+	}
+	since, absent := a.since.Load(node)
+	return 2*reports > len(others) || absent && now.Sub(since.(time.Time)) < memory
 }

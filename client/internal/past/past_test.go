@@ -1,0 +1,65 @@
+package past
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/nodetest/needs"
+)
+
+func TestOpen_SendsNothingToNodesWithoutHistory(t *testing.T) {
+	for advice, info := range map[string]*events.Info{
+		"upgrade it": {},
+		"dht apply":  {History: events.HistoryStatus{Supported: true}},
+		"JetStream":  {Stream: &events.Stream{}},
+	} {
+		infos := map[string]*events.Info{"up": info}
+		r := Reader{Members: []string{"down", "up"}, Info: func(node string) *events.Info { return infos[node] }}
+		if _, err := r.Open(); !errors.Is(err, ErrOff) || !strings.Contains(err.Error(), advice) {
+			t.Errorf("Open: %v, want %q", err, advice)
+		}
+	}
+}
+
+func TestQuery_PagesFollowTheLink(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		var size, rate int
+		serve := history.Handler(func(_ history.Query, maxBytes int) (history.Page, error) {
+			size = maxBytes
+			time.Sleep(time.Duration(size) * time.Second / time.Duration(rate))
+			return history.Page{Lines: make([]history.Line, size/lineOverhead)}, nil
+		})
+		r := Reader{MaxMessage: 1 << 20, Send: func(_ string, body []byte) ([]byte, error) { return serve(body) }}
+		var s source
+		for _, rate = range []int{10 << 20, 64 << 10} {
+			for range 6 {
+				if _, err := r.request("a", &s, history.Query{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if size != min(rate, history.MaxPage) {
+				t.Errorf("at %d bytes a second, pages have %d", rate, size)
+			}
+		}
+	})
+}
+
+func TestAbsences(t *testing.T) {
+	var a Absences
+	now, report := time.Now(), events.Info{Down: []string{"x"}}
+	if a.Down("x", []events.Info{report, {}}, now) || !a.Down("x", []events.Info{report, report, {}}, now) {
+		t.Error("want a majority of reports to decide")
+	}
+	a.Note("x", false, now)
+	a.Note("x", false, now.Add(9*time.Second))
+	if !a.Down("x", nil, now) || a.Down("x", nil, now.Add(11*time.Second)) {
+		t.Error("want an absence to count for ten seconds")
+	}
+	if a.Note("x", true, now); a.Down("x", nil, now) {
+		t.Error("a node that has responded is down")
+	}
+}
