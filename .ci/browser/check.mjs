@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
+import { changedElsewhere, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { Screen, launch } from './screen.mjs'
 import { files, images, linkOnPhone, links, neverScript, tree } from './values.mjs'
 
@@ -12,15 +13,17 @@ async function cards(screen) {
   await screen.card('linux', 'MD5 is even')
   await screen.card('mac', '16.7 % expected')
   await screen.card('android', 'all other keys')
+  await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
 }
 
-// firstScreen has what a person comes for, without scrolling: how the nodes are, keys, a box to put one, what happens.
+// firstScreen has what a person comes for, without scrolling: how the nodes are, keys, a large editor, the outcome.
 async function firstScreen(screen) {
   await screen.page.setViewportSize({ width: 1280, height: 800 })
-  for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#tail']) {
+  for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#outcome']) {
     const { y, height } = await screen.page.locator(seen).first().boundingBox()
     assert.ok(y + Math.min(height, 16) <= 800, `${seen} begins at ${y}`)
   }
+  assert.ok((await screen.page.locator('#value').boundingBox()).height >= 240)
   assert.doesNotMatch(await screen.page.textContent('[data-node=mac]'), /Linux/)
   await screen.page.setViewportSize({ width: 1280, height: 900 })
 }
@@ -31,9 +34,9 @@ async function putGetExplain(screen) {
   assert.equal(await screen.page.textContent('#announce'), 'greeting is stored on android') // read aloud
   await screen.card('android', /1 key(?!s)/)
   await screen.shows('#browse-list li', /greeting.*on android/) // without being asked for
-  await screen.shows('#tail li', /put *greeting.*android *stored/)
+  await screen.shows('#tail li', /update *greeting.*android *stored/)
   await screen.ask('get', 'greeting')
-  await screen.shows('#outcome .value', /^hello$/)
+  await screen.edits('hello')
   await screen.shows('#outcome', '5 bytes')
   await screen.ask('explain', 'greeting')
   await screen.shows('#outcome .said', 'greeting belongs to android: no other rule claims it')
@@ -48,13 +51,13 @@ async function forms(screen, cluster) {
   await fetch(`${cluster.pages.mac}v1/keys/%00%FF`, { method: 'PUT', body: raw })
   await screen.page.selectOption('#key-as', 'hex')
   await screen.ask('get', '00 ff')
-  await screen.shows('#outcome .dump', '00 ff fe 41')
+  await screen.shows('#preview .dump', '00 ff fe 41')
   await screen.page.selectOption('#key-as', 'text')
   for (const key of ['..', 'a/b?c#d%', 'grün/😀']) {
     await screen.ask('put', key, `value of ${key}`)
     await screen.shows('#outcome', `${key} is stored on`)
     await screen.ask('get', key)
-    await screen.shows('#outcome .value', `value of ${key}`)
+    await screen.edits(`value of ${key}`)
   }
   await screen.page.fill('#ttl', 'soon')
   await screen.ask('put', 'greeting')
@@ -64,7 +67,6 @@ async function forms(screen, cluster) {
   await screen.shows('#outcome', 'is stored on')
   await screen.ask('get', 'short')
   await screen.shows('#outcome', 'expires')
-  await screen.page.fill('#ttl', '')
 }
 
 // hostile keys and values are text, wherever they stand.
@@ -77,7 +79,7 @@ async function hostile(screen) {
   const owner = names.find(name => said.endsWith(`stored on ${name}`))
   await screen.shows('#tail li', key)
   await screen.ask('get', key)
-  await screen.shows('#outcome .value', value)
+  await screen.edits(value)
   await screen.ask('explain', key)
   await screen.shows('.explanation-key', key)
   await screen.page.click(`[data-node=${owner}] button`)
@@ -90,7 +92,7 @@ async function browse(screen) {
   await screen.page.click('[data-node=android] button')
   await screen.page.locator('#browse-list a', { hasText: /^greeting$/ }).click()
   await screen.shows('#outcome .said', 'greeting is on android')
-  await screen.shows('#outcome .value', /^hello$/)
+  await screen.edits('hello')
   assert.equal(await screen.page.inputValue('#key'), 'greeting')
   assert.equal(await screen.page.inputValue('#value'), 'hello')
   await screen.page.fill('#browse-prefix', 'nothing-begins-so')
@@ -125,7 +127,7 @@ async function boxFollowsKey(screen, cluster) {
   await other(cluster, 'first', 'one')
   await other(cluster, 'second', 'two')
   await screen.ask('get', 'first')
-  await screen.shows('#outcome .value', /^one$/)
+  await screen.edits('one')
   assert.deepEqual(await box(screen), ['first', 'one', ''])
   await screen.page.fill('#key', 'second')
   assert.deepEqual(await box(screen), ['second', '', ''])
@@ -137,14 +139,14 @@ async function boxFollowsKey(screen, cluster) {
   await screen.page.fill('#key', 'second')
   assert.deepEqual(await box(screen), ['second', '', '']) // a put's value, too, was for its key
   await screen.page.press('#key', 'Enter')
-  await screen.shows('#outcome .value', /^two$/)
+  await screen.edits('two')
   assert.deepEqual(await box(screen), ['second', 'two', ''])
   const raw = Uint8Array.from([0, 255])
   await other(cluster, 'binary', raw)
   await screen.ask('get', 'binary')
-  await screen.shows('#outcome .dump', '00 ff')
-  await screen.page.click('#put') // an empty box, over what could not be shown in it
-  await screen.shows('#outcome', 'the current value cannot be edited as text')
+  await screen.shows('#preview .dump', '00 ff')
+  await screen.page.click('#put') // must not store the hidden text area
+  await screen.shows('#outcome', 'binary is stored on')
   assert.deepEqual(new Uint8Array(await (await fetch(`${cluster.pages.mac}v1/keys/binary`)).arrayBuffer()), raw)
 }
 
@@ -154,7 +156,7 @@ const read = async (cluster, key) => (await fetch(`${cluster.pages.mac}v1/keys/$
 async function onlyWhatWasSeen(screen, cluster) {
   await other(cluster, 'shared', 'before')
   await screen.ask('get', 'shared')
-  await screen.shows('#outcome .value', /^before$/)
+  await screen.edits('before')
   await screen.ask('put', 'shared', 'mine')
   await screen.shows('#outcome', 'shared is stored on')
   await screen.ask('put', 'shared', 'mine again') // over its own put
@@ -184,6 +186,12 @@ async function onlyWhatWasSeen(screen, cluster) {
   await screen.ask('put', 'not-there', 'mine')
   await screen.shows('#outcome .said', 'Another client has changed not-there')
   assert.equal(await read(cluster, 'not-there'), 'theirs')
+  await screen.ask('put', 'first', 'unread')
+  await screen.shows('#outcome .said', 'first already exists')
+  await screen.page.click('#put') // only the offered button overwrites
+  await screen.shows('#outcome .said', 'first already exists')
+  assert.equal(await read(cluster, 'first'), 'one')
+  await screen.page.click('#discard')
 }
 
 // timeToLive is shown, and a put that leaves it alone keeps it.
@@ -198,7 +206,7 @@ async function timeToLive(screen, cluster) {
   await screen.shows('#outcome', 'brief is stored on')
   assert.equal(await expires(), at)
   await screen.ask('get', 'brief')
-  await screen.shows('#outcome .value', /^y$/)
+  await screen.edits('y')
   await screen.page.fill('#ttl', '1h')
   await screen.page.click('#put')
   await screen.shows('#outcome', 'brief is stored on')
@@ -210,10 +218,14 @@ async function timeToLive(screen, cluster) {
 async function json(screen, cluster) {
   await other(cluster, 'doc', '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}')
   await screen.ask('get', 'doc')
-  await screen.shows('#outcome', 'JSON, formatted')
-  assert.equal(await screen.page.textContent('#outcome .value'), '{\n  "b": [\n    1,\n    12345678901234567890\n  ],\n  "a": {},\n  "s": "a\\"{,"\n}')
-  assert.equal(await screen.page.inputValue('#value'), '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}') // as it is stored
+  await screen.edits(await read(cluster, 'doc'))
+  await screen.page.click('#format')
+  await screen.edits('{\n  "b": [\n    1,\n    12345678901234567890\n  ],\n  "a": {},\n  "s": "a\\"{,"\n}')
+  await other(cluster, 'doc', 'theirs')
+  await screen.page.click('#put')
+  await screen.shows('.versus', 'JSON')
   assert.deepEqual(await screen.page.locator('.json-name').allTextContents(), ['"b"', '"a"', '"s"'])
+  await screen.page.click('#discard')
 }
 
 async function undo(screen, cluster) {
@@ -235,7 +247,7 @@ async function undo(screen, cluster) {
   await screen.ask('delete', 'never-there')
   await screen.shows('#outcome .said', 'Nothing to delete: never-there does not exist')
   assert.equal(await screen.count('text=Undo'), 0)
-  await screen.shows('#tail li', /delete *never-there/) // or it would come while the next step has paused
+  await screen.shows('#tail li', /update *never-there/) // or it would come while the next step has paused
 }
 
 async function pauseAndFilter(screen) {
@@ -265,7 +277,7 @@ async function nodeDies(screen, cluster) {
   await screen.shows('#outcome', 'is stored on mac')
   await cluster.kill('mac')
   const died = Date.now()
-  await screen.card('mac', /down since/)
+  await screen.card('mac', /down.*127\.0\.0\.1:\d+last seen \d s ago/)
   const took = Date.now() - died
   assert.ok(took < MARKED_WITHIN, `the card said so after ${took} ms`)
   await screen.shows('#nodes-sum', '2 of 3 up')
@@ -277,7 +289,7 @@ async function nodeDies(screen, cluster) {
   await screen.ask('put', key, 'changed')
   const { code } = await (await failed).json()
   await screen.shows('#outcome', code === 'unknown' ? 'The outcome is not known' : 'Nothing was done')
-  await screen.ask('get', keyOf('linux'))
+  await screen.answer('accept', () => screen.ask('get', keyOf('linux')))
   await screen.shows('#outcome', 'Nothing is stored under this key')
   await screen.page.click('[data-node=mac] button')
   await screen.shows('#browse-note', 'mac is down')
@@ -285,7 +297,7 @@ async function nodeDies(screen, cluster) {
   await screen.card('mac', /up/)
   await screen.shows('#nodes-sum', 'all 3 up')
   await screen.ask('get', key)
-  await screen.shows('#outcome .value', /^kept$/)
+  await screen.edits('kept')
 }
 
 async function serverDies(screen, cluster) {
@@ -326,7 +338,8 @@ async function keyboardOnly(screen, cluster) {
   await keyboard.press('Shift+Tab')
   await keyboard.press('Shift+Tab')
   await keyboard.press('Enter')
-  await screen.shows('#outcome .value', /^typed$/)
+  await screen.shows('#outcome', 'by-hand is on')
+  await screen.edits('typed')
 }
 
 async function deletes(screen) {
@@ -372,6 +385,8 @@ async function crowd(screen) {
   await screen.card(node(11).name, 'up')
   const [width] = await screen.size()
   assert.equal(width, screen.page.viewportSize().width)
+  const top = await screen.page.$eval('#browse-scroll', keys => keys.getBoundingClientRect().top + scrollY)
+  assert.ok(top < screen.page.viewportSize().height - 100, `the keys begin at ${top}`)
 }
 
 async function accessible(screen) {
@@ -386,7 +401,7 @@ const browser = await launch()
 try {
   // Less motion: where things stand is measured, and a smooth scroll takes its time.
   const desk = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, files, images, neverScript, tree]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, tree]) {
     console.time(step.name)
     await step(desk, cluster)
     console.timeEnd(step.name)

@@ -26,7 +26,7 @@ export class Cluster {
     cluster.folder = folder
     cluster.pages = {}
     cluster.nodes = {}
-    let text = `name = "three"\nepoch = 1\ncopies = ${copies}\n`
+    let text = `name = "three"\nepoch = 1\nhistory = "1h"\ncopies = ${copies}\n`
     for (const name of names) {
       const http = at()
       cluster.pages[name] = `http://${JSON.parse(http)}/`

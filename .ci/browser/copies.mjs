@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { Cluster, names } from './cluster.mjs'
+import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
 
 const KEY = 'greeting' // which belongs to android first
@@ -16,7 +17,7 @@ export async function copies(browser, binary, folder) {
     await screen.shows('#details td:nth-child(8)', /^[\d.,]+\s[kMGT]i?B$/)
     await screen.ask('put', KEY, 'before')
     await screen.shows('#outcome', /greeting is stored on .* and /)
-    await screen.shows('#tail li', /put *greeting.*android *stored/)
+    await screen.shows('#tail li', /update *greeting.*android *stored/)
     for (const name of names) await screen.card(name, /1 key(?!s)/)
     await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // once, and without being asked for
     await screen.shows('#keys-sum', 'showing 1 key on all nodes')
@@ -28,7 +29,7 @@ export async function copies(browser, binary, folder) {
     await screen.shows('#browse-list li', /greeting.*on android and linux/)
     assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
     await screen.ask('get', KEY)
-    await screen.shows('#outcome .value', /^before$/)
+    await screen.edits('before')
     await screen.ask('put', KEY, 'after')
     await screen.shows('#outcome', /greeting is stored on linux and android/)
     await cluster.up('mac')
@@ -39,6 +40,7 @@ export async function copies(browser, binary, folder) {
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
     await screen.shows('#keys-sum', 'showing 1 key on all nodes')
+    await history(screen, cluster)
     await changes(screen, cluster)
     assert.deepEqual(screen.problems, [])
   } finally {

@@ -10,7 +10,7 @@ const range = (n, f) => Array.from({ length: n }, (_, i) => f(i))
 
 const sample = [
   ['config/backup', '{"at":"03:00","keep_days":14}'],
-  ['config/heating', '{"mode":"auto","target_celsius":20.5}'],
+  ['config/heating', JSON.stringify({ mode: 'auto', target_celsius: 20.5, night: { from: '22:30', to: '06:00', target_celsius: 17 } }, null, 2)],
   ['config/wifi', '{"ssid":"home","channel":36}'],
   ['greeting', 'hello'],
   ...range(900, i => [`sensors/room-${i % 9}/${1000 + i}`, JSON.stringify({ celsius: 18 + (i % 50) / 10 })]),
@@ -82,7 +82,7 @@ async function takeTop(browser) {
 async function takeWebUI(browser, cluster) {
   const screen = await Screen.open(browser, `${cluster.pages.linux}#key=config/heating`, { viewport: { width: 1280, height: 900 } })
   await screen.shows('#browse-list [aria-current=true]', 'heating')
-  await screen.shows('#outcome .value', 'auto')
+  await screen.edits(sample[1][1])
   await screen.shows('#tail li:nth-child(12)', /./)
   await screen.page.screenshot({ path: `${dir}/web-ui.png` })
 }

@@ -24,7 +24,11 @@ export class Screen {
     screen.page = await context.newPage()
     screen.page.setDefaultTimeout(PATIENCE)
     screen.page.on('pageerror', err => screen.problems.push(String(err)))
-    screen.page.on('dialog', dialog => screen.problems.push(`dialog: ${dialog.message()}`))
+    screen.page.on('dialog', dialog => {
+      if (screen.expectsDialog) return
+      screen.problems.push(`dialog: ${dialog.message()}`)
+      dialog.dismiss()
+    })
     screen.page.on('console', message => screen.heard(message))
     screen.page.on('requestfailed', request => screen.failedLoads.push(`${request.url()}: ${request.failure().errorText}`))
     await screen.page.goto(url)
@@ -48,6 +52,20 @@ export class Screen {
       const { problems, failedLoads } = this
       throw new Error(`${selector} does not show ${text}: ${JSON.stringify({ shown, problems, failedLoads })}`, { cause })
     }
+  }
+
+  // edits waits until the editor holds text.
+  async edits(text) {
+    await this.page.locator('#outcome[aria-busy]').waitFor({ state: 'detached' })
+    await this.page.waitForFunction(want => document.querySelector('#value').value === want, text).catch(() => {})
+    assert.equal(await this.page.inputValue('#value'), text)
+  }
+
+  // answer expects that act asks about unsaved changes. choice is accept or dismiss.
+  async answer(choice, act) {
+    this.expectsDialog = true
+    await Promise.all([this.page.waitForEvent('dialog').then(dialog => dialog[choice]()), act()])
+    this.expectsDialog = false
   }
 
   card(name, text) {

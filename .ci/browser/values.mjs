@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 
-const MAX_VALUE = 1040384
+export const MAX_VALUE = 1040384
 const TREE_WITHIN = 3000 // milliseconds to list a level, however many keys are below it
 
-const url = (cluster, key) => `${cluster.pages.linux}v1/keys/${encodeURIComponent(key)}`
-const put = (cluster, key, body) => fetch(url(cluster, key), { method: 'PUT', body })
-const stored = async (cluster, key) => Buffer.from(await (await fetch(url(cluster, key))).arrayBuffer())
+export const url = (cluster, key) => `${cluster.pages.linux}v1/keys/${encodeURIComponent(key)}`
+export const put = (cluster, key, body) => fetch(url(cluster, key), { method: 'PUT', body })
+export const stored = async (cluster, key) => Buffer.from(await (await fetch(url(cluster, key))).arrayBuffer())
 const fragment = screen => new URL(screen.page.url()).hash
 
 export async function tree(screen, cluster) {
@@ -48,24 +48,24 @@ export async function links(screen, cluster) {
   await put(cluster, 'docs/two', 'second')
   await page.goto(cluster.pages.linux)
   await screen.ask('get', 'docs/a b/100%#é')
-  await screen.shows('#outcome .value', /^first$/)
+  await screen.edits('first')
   assert.equal(fragment(screen), '#key=docs/a%20b/100%25%23%c3%a9')
   assert.equal(await page.getAttribute('#key-link', 'href'), fragment(screen))
   await page.click('#browse-list a[href="#key=docs/two"]')
-  await screen.shows('#outcome .value', /^second$/)
+  await screen.edits('second')
   await page.reload()
-  await screen.shows('#outcome .value', /^second$/)
+  await screen.edits('second')
   await screen.shows('#browse-list [aria-current=true]', 'two')
   await screen.accessible()
   await page.goBack()
-  await screen.shows('#outcome .value', /^first$/)
+  await screen.edits('first')
   assert.equal(await page.inputValue('#key'), 'docs/a b/100%#é')
   await page.goBack()
   await screen.shows('#outcome', 'Choose a key')
   await page.goForward()
-  await screen.shows('#outcome .value', /^first$/)
+  await screen.edits('first')
   await page.goto(`${cluster.pages.linux}#key=%00%FF`)
-  await screen.shows('#outcome .dump', '00 ff fe 41')
+  await screen.shows('#preview .dump', '00 ff fe 41')
   await page.goto(`${cluster.pages.linux}#key=%zz%`) // not an escape, so it is taken literally
   await screen.shows('#outcome', 'Nothing is stored under this key')
   assert.equal(await page.inputValue('#key'), '%zz%')
@@ -75,10 +75,10 @@ export async function links(screen, cluster) {
 export async function linkOnPhone(screen, cluster) {
   await screen.page.goto(`${cluster.pages.linux}#key=docs/two`)
   await screen.shows('#browse-list [aria-current=true]', 'two')
-  await screen.page.waitForFunction(() => document.querySelector('#outcome .value')?.getBoundingClientRect().bottom < innerHeight)
+  await screen.page.waitForFunction(() => document.querySelector('#value')?.getBoundingClientRect().bottom < innerHeight)
 }
 
-async function upload(screen, name, buffer) {
+export async function upload(screen, name, buffer) {
   const [chooser] = await Promise.all([screen.page.waitForEvent('filechooser'), screen.page.click('#upload')])
   await chooser.setFiles({ name, mimeType: 'application/octet-stream', buffer })
 }
@@ -93,7 +93,7 @@ export async function files(screen, cluster) {
   await page.click('#put')
   await screen.shows('#outcome', 'files/data.bin is stored on')
   await page.click('#put') // must not store the empty text area
-  await screen.shows('#outcome', 'cannot be edited as text')
+  await screen.shows('#outcome', 'files/data.bin is stored on')
   assert.ok(largest.equals(await stored(cluster, 'files/data.bin')))
   await page.click('#get')
   const [download] = await Promise.all([page.waitForEvent('download'), page.click('#download')])
@@ -105,7 +105,7 @@ export async function files(screen, cluster) {
   await upload(screen, 'film.mp4', Buffer.alloc(MAX_VALUE + 1))
   await screen.shows('#outcome', /film.mp4 is too large.*1,040,385 bytes.*at most 1,040,384 bytes/)
   await upload(screen, 'note.txt', Buffer.from('unwanted'))
-  await page.click('#detach')
+  await page.click('#discard')
   await screen.ask('put', 'files/typed', 'typed')
   await screen.shows('#outcome', 'files/typed is stored on')
   assert.deepEqual([puts.length, String(await stored(cluster, 'files/typed'))], [1, 'typed'])
@@ -120,16 +120,16 @@ export async function images(screen, cluster) {
     }, `image/${format.toLowerCase()}`)
     await put(cluster, format, Buffer.from(data, 'base64'))
     await screen.ask('get', format)
-    await screen.shows('#outcome', `${format} image, 3000 × 200`)
-    const [red, green] = await screen.page.$eval('#outcome canvas', c => [...c.getContext('2d').getImageData(9, 9, 1, 1).data])
+    await screen.shows('#value-kind', `${format} image, 3000 × 200`)
+    const [red, green] = await screen.page.$eval('#preview canvas', c => [...c.getContext('2d').getImageData(9, 9, 1, 1).data])
     assert.ok(red > 240 && green < 16, `${format} is drawn with red ${red}, green ${green}`)
     assert.equal((await screen.size())[0], screen.page.viewportSize().width)
   }
   await screen.accessible()
   await put(cluster, 'broken', (await stored(cluster, 'PNG')).subarray(0, 20))
   await screen.ask('get', 'broken')
-  await screen.shows('#outcome .dump', '89 50 4e 47')
-  await screen.shows('#outcome', 'cannot be decoded')
+  await screen.shows('#preview .dump', '89 50 4e 47')
+  await screen.shows('#value-kind', 'cannot be decoded')
 }
 
 // neverScript: a value that is a document does not run, whether it is previewed, uploaded or opened by its URL.
@@ -144,12 +144,12 @@ export async function neverScript(screen, cluster) {
   for (const [key, value] of Object.entries(values)) {
     await page.fill('#key', '')
     await upload(screen, key, Buffer.from(value))
-    await screen.shows('#outcome .value', value)
+    await screen.edits(value)
     await page.click('#put')
     await screen.shows('#outcome', `${key} is stored on`)
     await page.click('#get')
-    await screen.shows('#outcome .value', value)
-    assert.equal(await screen.count('#outcome :is(svg, img, script, iframe, object, embed)'), 0)
+    await screen.edits(value)
+    assert.equal(await screen.count('.box :is(svg, img, script, iframe, object, embed)'), 0)
     await Promise.all([page.waitForEvent('download'), page.evaluate(to => { location.href = to }, url(cluster, key))])
   }
   assert.deepEqual(screen.problems, [])

@@ -105,6 +105,16 @@ func (p *Nodes) WasHeard(name string) bool {
 	return n != nil && n.heard >= 0
 }
 
+// Silence returns the time since a node's last message, or zero if there was none.
+func (p *Nodes) Silence(name string, now time.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n := p.find(name); n != nil && n.heard >= 0 {
+		return now.Sub(p.begun) - time.Duration(n.heard)
+	}
+	return 0
+}
+
 // Refuses reports whether a node has just refused a connection. It is worth trying anyway: either it has restarted, or
 // it refuses again at once.
 func (p *Nodes) Refuses(name string, now time.Time) bool {

@@ -13,6 +13,11 @@ func (t *Table) Up(name string, now time.Time) bool { return t.presence.Up(name,
 // Down returns the nodes that are not up, in map order.
 func (t *Table) Down(now time.Time) []string { return t.presence.Down(now) }
 
+// Silence returns the time since a node's last message, or zero if there was none.
+func (t *Table) Silence(name string, now time.Time) time.Duration {
+	return t.presence.Silence(name, now)
+}
+
 // Refuses reports whether a node has just refused a connection. It is down, but trying it costs no time, and it may
 // have restarted.
 func (t *Table) Refuses(name string, now time.Time) bool { return t.presence.Refuses(name, now) }

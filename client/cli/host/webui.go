@@ -1,9 +1,11 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
+	"time"
 
 	"dht/client"
 	"dht/client/monitor"
@@ -21,6 +23,10 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	b.AdmitWrite = func() func() error {
 		cutoff := n.node.Cutoffs.UntilPause()
 		return func() error { return n.node.CheckCutoff(cutoff) }
+	}
+	b.Contact = func(name string) (string, time.Duration) {
+		member, _ := n.book.dialable.Load().Node(name) // an unknown node has no address
+		return cmp.Or(member.Reached().TCP, member.Reached().Bus), n.node.Members().Silence(name, n.node.Clock.Now())
 	}
 	if n.conn == nil {
 		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.certificate.clientOptions())

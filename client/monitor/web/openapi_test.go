@@ -146,6 +146,7 @@ func TestOpenAPI_Schemas(t *testing.T) {
 		{"GET", "/v1/status", "200", web.Status{}},
 		{"GET", "/v1/keys", "200", web.Listing{}},
 		{"GET", "/v1/explain/{key}", "200", client.ExplainReport{}},
+		{"GET", "/v1/history/{key}", "200", web.KeyHistory{}},
 		{"PUT", "/v1/keys/{key}", "200", client.WriteReport{}},
 		{"DELETE", "/v1/keys/{key}", "200", client.WriteReport{}},
 		{"GET", "/v1/keys/{key}", "404", web.Failure{}},

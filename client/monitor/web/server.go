@@ -33,6 +33,9 @@ type Backend struct {
 	AdmitWrite func() (check func() error)
 	// Pages maps node names to the URLs of their web UIs, which are offered when this node is down.
 	Pages map[string]string
+	// Contact, if not nil, returns a member's last known address, and the time since its last message. That time is
+	// zero if none has arrived since this node started.
+	Contact func(name string) (address string, silence time.Duration)
 	// Watch calls show with the traffic on the bus until ctx is done. It runs only for viewers, and is nil without a
 	// bus.
 	Watch func(ctx context.Context, show func(monitor.Line) error) error

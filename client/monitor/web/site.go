@@ -75,6 +75,8 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.withKey(key, s.key)(w, r)
 	} else if key, ok := strings.CutPrefix(path, "/v1/explain/"); ok {
 		s.withKey(key, s.explain)(w, r)
+	} else if key, ok := strings.CutPrefix(path, "/v1/history/"); ok {
+		s.withKey(key, s.keyHistory)(w, r)
 	} else {
 		s.mux.ServeHTTP(&jsonErrors{ResponseWriter: w, request: r}, r)
 	}

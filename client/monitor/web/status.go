@@ -1,12 +1,14 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
 	"slices"
 	"time"
 
+	"dht/client"
 	"dht/client/monitor"
 	"dht/events"
 	"dht/nodes/access"
@@ -26,7 +28,14 @@ type Status struct {
 	Faults  []string          `json:"faults,omitempty"` // see [monitor.Faults]
 	Moving  *monitor.Progress `json:"moving,omitempty"` // set during a change of the cluster map
 
-	Pages map[string]string `json:"pages,omitempty"` // URL of each node's web UI
+	Pages    map[string]string  `json:"pages,omitempty"`    // URL of each node's web UI
+	Contacts map[string]Contact `json:"contacts,omitempty"` // by node name
+}
+
+// Contact is where a node is reached, and when the serving node last received a message from it.
+type Contact struct {
+	Address   string `json:"address,omitempty"`
+	SilenceMS int64  `json:"silence_ms,omitempty"` // set for a node that is down, if known
 }
 
 // forUser returns what user may see of s. A user who is limited to a prefix gets no counts of keys or requests.
@@ -68,17 +77,26 @@ type seen struct {
 	pace  monitor.Pace
 }
 
+func (s *site) contact(n client.NodeStatus) Contact {
+	if n.Up || s.Contact == nil {
+		return Contact{Address: cmp.Or(n.Info.Addresses.TCP, n.Info.Addresses.Bus)}
+	}
+	address, silence := s.Contact(n.Name)
+	return Contact{address, silence.Milliseconds()}
+}
+
 // fetchStatus polls all nodes. It returns the status, and the state for the next call.
 func (s *site) fetchStatus(ctx context.Context, before seen) (Status, seen) {
 	info := s.Info()
 	status := Status{Cluster: info.Cluster.Name, Epoch: info.Cluster.Epoch, Copies: info.Cluster.Copies, Map: info.Map,
-		Node: info.Node, Build: info.Build, Pages: map[string]string{}}
+		Node: info.Node, Build: info.Build, Pages: map[string]string{}, Contacts: map[string]Contact{}}
 	maps.Copy(status.Pages, s.Pages)
 	if s.Watch == nil {
 		status.Tail = "the live tail comes over the bus, and this node runs without one"
 	}
 	nodes, err := s.Client.Status(ctx)
 	for _, n := range nodes {
+		status.Contacts[n.Name] = s.contact(n)
 		if at := n.Info.Addresses.HTTP; at != "" { // may be newer than the cluster file
 			status.Pages[n.Name] = s.scheme + "://" + at + "/"
 		}

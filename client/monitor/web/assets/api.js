@@ -1,5 +1,7 @@
 // The JSON API of the node that serves this page.
 
+import { fromBase64, keyOf, sameBytes } from './words.js'
+
 // Failure is an error in the API's words, or that the node was not reached.
 export class Failure extends Error {
   constructor(code, message, status) {
@@ -10,6 +12,8 @@ export class Failure extends Error {
 }
 
 export const MAX_VALUE = 1040384 // bytes
+export const REVISIONS = 20 // listed at first
+export const MAX_REVISIONS = 50
 
 export const escape = bytes => Array.from(bytes, b => (/[\w-]/.test(String.fromCharCode(b)) ? String.fromCharCode(b) : `%${b.toString(16).padStart(2, '0')}`)).join('')
 
@@ -33,20 +37,20 @@ function path(folder, key, parameters = {}) {
   return `${folder}/${folderLike ? '' : escape(key)}${`?${query}`.replace(/\?$/, '')}`
 }
 
-// headers say what must stand for a write to be done: match is an entity tag,
-// none that there is nothing.
-const headers = ({ match, none }) => (match ? { 'If-Match': match } : none ? { 'If-None-Match': '*' } : {})
+// unchanged returns the condition that a key still has the value that get found, or none.
+export const unchanged = found => (found ? { 'If-Match': `"${found.version}"` } : { 'If-None-Match': '*' })
 
 // put stores a value, for as long as life says: {ttl}, a time like 10m, or
 // {expires}, unix milliseconds.
 export async function put(key, value, life, condition) {
   const parameters = Object.fromEntries(Object.entries(life).filter(([, v]) => v))
-  return (await ask(path('keys', key, parameters), { method: 'PUT', body: value, headers: headers(condition) })).json()
+  return (await ask(path('keys', key, parameters), { method: 'PUT', body: value, headers: { ...condition } })).json()
 }
 
+// get returns null if the key does not exist.
 export async function get(key) {
-  const response = await ask(path('keys', key))
-  return {
+  const response = await ask(path('keys', key)).catch(err => (err.code === 'not-found' ? null : Promise.reject(err)))
+  return response && {
     value: new Uint8Array(await response.arrayBuffer()),
     node: response.headers.get('Dht-Node'),
     version: response.headers.get('Dht-Version'),
@@ -54,9 +58,22 @@ export async function get(key) {
   }
 }
 
+// changed reports whether key no longer has the value that get found. It tries a listing first, which transfers no
+// value and adds no line to the live activity.
+export async function changed(key, found) {
+  const { keys } = await list('', key, [], 1)
+  const listed = keys.find(entry => sameBytes(keyOf(entry), key))
+  return listed?.version !== found?.version && (await get(key))?.version !== found?.version
+}
+
+export async function history(key, limit) {
+  const log = await (await ask(path('history', key, { limit }))).json()
+  return { ...log, revisions: log.revisions.map(({ value64 = '', ...r }) => ({ ...r, value: fromBase64(value64) })) }
+}
+
 export const valueURL = key => `v1/${path('keys', key)}`
 
-export const remove = async (key, condition) => (await ask(path('keys', key), { method: 'DELETE', headers: headers(condition) })).json()
+export const remove = async (key, condition) => (await ask(path('keys', key), { method: 'DELETE', headers: { ...condition } })).json()
 export const explain = async key => (await ask(path('explain', key))).json()
 
 export async function list(node, prefix, after, limit) {

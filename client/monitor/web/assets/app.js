@@ -6,13 +6,14 @@ import { cards, details } from './cards.js'
 import { charts } from './charts.js'
 import { byId, el, setText } from './dom.js'
 import { follow } from './feed.js'
-import { keyBox } from './keybox.js'
+import { KeyBox } from './keybox.js'
 import { moving } from './moving.js'
 import { tail } from './tail.js'
 import { inAll, legible, plural, timeOfDay } from './words.js'
 
 const announce = sentence => setText(byId('announce'), sentence)
-const { show, reveal, clear } = keyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
+const box = new KeyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
+const show = key => box.show(key)
 const lines = tail({ show, announce })
 const keys = browse({ show })
 const drawCards = cards(byId('cards'), { browse: keys.open, announce })
@@ -31,8 +32,8 @@ function link(state, word) {
   setText(byId('link-word'), word)
 }
 
-function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error, faults = [], moving: progress, tail: noTail }) {
-  if (!server && linkedKey()) requestAnimationFrame(reveal) // the first cards push the box down
+function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contacts = {}, error, faults = [], moving: progress, tail: noTail }) {
+  if (!server && linkedKey()) requestAnimationFrame(() => box.reveal()) // the first cards push the box down
   server = node
   others = nodes.filter(n => n.name !== node && pages[n.name]).map(n => ({ name: n.name, page: pages[n.name], up: n.up }))
   const up = nodes.filter(n => n.up).length
@@ -52,9 +53,10 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, error,
   lines.without(noTail)
   keys.nodes(nodes)
   drawMoving(progress)
-  drawCards(nodes, Date.now(), copies)
+  drawCards(nodes, { contacts, copies, server })
   drawDetails(nodes)
   drawCharts(nodes, first)
+  if (first || noTail) box.check()
   first = false
 }
 
@@ -88,16 +90,17 @@ const writes = ['put', 'delete', 'update', 'expire']
 
 function line(happened) {
   lines.add(happened)
-  if (writes.includes(happened.op ?? happened.event)) keys.changed()
+  if (!happened.lost && !writes.includes(happened.op ?? happened.event)) return
+  keys.changed()
+  box.check()
 }
 
 // openLink shows the key in the URL. Other fragments, such as that of the skip link, leave the box alone.
 function openLink() {
   const key = linkedKey()
-  if (key) show(key, { focus: false })
-  else if (!location.hash) clear()
+  if (key || !location.hash) box.show(key, { focus: false })
 }
 
 addEventListener('hashchange', openLink)
 openLink()
-follow('v1/events', { status, line, lost: lines.add, live, dead })
+follow('v1/events', { status, line, lost: line, live, dead })

@@ -1,7 +1,7 @@
 // A card for each node: whether it is up, what it keeps and by which rule. Its figures stand in a table.
 
 import { el, setText } from './dom.js'
-import { NONE, bytes, micros, number, percent, plural, rate, ruleInWords, span, system, timeOfDay } from './words.js'
+import { NONE, bytes, micros, number, percent, plural, rate, ruleInWords, span, system } from './words.js'
 
 const FAR_MS = 50 // a shorter round trip is not worth showing
 
@@ -10,14 +10,15 @@ const FAR_MS = 50 // a shorter round trip is not worth showing
 export function cards(list, { browse, announce }) {
   const shown = new Map() // by name
 
-  return function update(nodes, now, copies) {
+  return function update(nodes, { contacts, copies, server }) {
     if (nodes.map(n => n.name).join() !== [...shown.keys()].join()) {
       shown.clear()
       for (const node of nodes) shown.set(node.name, card(node, browse))
       list.replaceChildren(...[...shown.values()].map(c => c.root))
     }
+    const ruled = nodes.some(n => n.rule !== 'otherwise') // or else no rule is worth showing
     for (const node of nodes) {
-      const change = shown.get(node.name).update(node, now, copies)
+      const change = shown.get(node.name).update({ ...node, ...contacts[node.name] }, { copies, server, ruled })
       if (change) announce(change)
     }
   }
@@ -31,37 +32,42 @@ function card({ name }, browse) {
   const noun = el('span')
   const open = el('button', { type: 'button', class: 'key', title: `List the keys of ${name}` }, keys, ' ', noun)
   open.addEventListener('click', () => browse(name))
-  const fill = el('span', { class: 'bar-fill' })
-  const mark = el('span', { class: 'bar-mark' })
-  const note = el('span', { class: 'hint' })
+  const [address, health, note] = ['address', 'health', 'share'].map(part => el('span', { class: `hint ${part}` }))
   const root = el('li', { class: 'panel card', 'data-node': name },
-    el('div', { class: 'card-head' }, el('h3', null, name), state), aloud,
-    el('div', { class: 'bar', 'aria-hidden': true }, fill, mark),
+    el('div', { class: 'card-head' }, el('h3', null, name), state),
+    el('p', { class: 'share-note' }, address, health), aloud,
     el('p', { class: 'share-note' }, open, note))
 
-  let before, since // when the state was seen to change
-  function update(node, now, copies) {
-    const change = before && before.up !== node.up
-    if (change) since = now
-    if (!node.up && before?.keys !== undefined) node = { ...node, keys: before.keys }
-    before = node
+  let wasUp, count // count is the number of keys when the node was last up
+  function update(node, { copies, server, ruled }) {
+    const change = wasUp === !node.up
+    wasUp = node.up
+    if (node.up) count = node.keys
     root.dataset.state = state.dataset.state = !node.up ? 'down' : node.unready ? 'unready' : 'up'
     const up = node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up'
-    setText(word, node.up ? (node.unready ? 'not ready' : up) : since ? `down since ${timeOfDay(since)}` : 'down')
+    setText(word, node.up ? (node.unready ? 'not ready' : up) : 'down')
+    setText(address, node.address ?? 'no address')
+    setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
     setText(aloud, ruleInWords(node.rule))
     aloud.title = node.rule
-    setText(keys, node.up || since ? number(node.keys) : NONE)
-    setText(noun, node.keys === 1 ? 'key' : 'keys')
-    fill.style.setProperty('--part', node.up ? Math.min(1, node.share) : 0)
-    mark.style.setProperty('--part', Math.min(1, node.expected))
-    mark.hidden = node.pinned
-    setText(note, node.up ? shareNote(node) : copies > 2 ? 'other nodes have copies' : 'offline, not lost')
+    aloud.hidden = !ruled
+    open.hidden = count === undefined
+    setText(keys, number(count ?? 0))
+    setText(noun, count === 1 ? 'key' : 'keys')
+    setText(note, node.up ? shareNote(node, ruled) : copies > 2 ? 'other nodes have copies' : 'offline, not lost')
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
   return { root, update }
 }
 
-const shareNote = ({ share, expected, pinned }) => (pinned ? 'pinned by its prefix' : `${percent(share)}, ${percent(expected)} expected`)
+function lastSeen({ silence_ms: silence }, server) {
+  return silence ? `last seen ${span(silence).split(' ', 2).join(' ')} ago` : `not seen since ${server} started`
+}
+
+function shareNote({ share, expected, pinned }, ruled) {
+  if (pinned) return 'pinned by its prefix'
+  return ruled ? `${percent(share)}, ${percent(expected)} expected` : `${percent(share)} of all keys`
+}
 
 const figures = {
   'Reads /s': n => rate(n.reads_per_s),

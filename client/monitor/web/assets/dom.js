@@ -12,6 +12,12 @@ export function el(name, attributes, ...children) {
   return fill(document.createElement(name), attributes, children)
 }
 
+export function button(label, act, className) {
+  const element = el('button', { type: 'button', class: className }, label)
+  element.addEventListener('click', () => act())
+  return element
+}
+
 // keyName is a key in running text.
 export const keyName = key => el('bdi', { class: 'key', title: keyText(key) }, shortKey(key))
 

@@ -1,270 +1,277 @@
-// The key box: put, get, delete, explain. It remembers what it has shown of a
-// key, so that a put changes only what was seen.
+// The key box: reads, writes and the history of one key. Every write is conditional on the version that the user has
+// seen, and nothing replaces unsaved changes without asking.
 
 import { remember } from './address.js'
 import * as api from './api.js'
-import { byId, keyName } from './dom.js'
-import { choices, conflict, failed, got, headline, staged, tooLarge, wrote } from './outcome.js'
+import { button, byId, el, keyName } from './dom.js'
+import { Editor } from './editor.js'
 import { explanation } from './explanation.js'
-import { asText, duration, fromHex, toBytes, toHex } from './words.js'
+import { choices, conflict, failed, got, headline, recorded, staged, tooLarge, wrote } from './outcome.js'
+import { revisions } from './revisions.js'
+import { asText, fromHex, sameBytes, shortKey, toBytes, toHex } from './words.js'
 
 const UNDO_FOR = 10_000 // milliseconds
-const MIN_VISIBLE = 100 // pixels of the outcome
+const CHECK_AFTER = 1000 // milliseconds between two checks for another client's change
+const SLASH = 0x2f
 
-// keyBox returns show, which opens a key, reveal and clear. It calls announce with each result, wrote after a write,
-// and opened with the key of each request.
-export function keyBox({ announce, wrote: changed, opened }) {
-  const form = byId('box')
-  const outcome = byId('outcome')
-  let turn = 0 // of answers, only the last request's is shown
-  let seen // {id, tag, expires, opaque} of the key seen last; no tag: nothing stands
-  let filled = {} // {id, value, ttl}: what the page wrote into the box, of which key
-  let upload // the bytes of a chosen file, which the next put stores instead of the text
-  const welcome = [...outcome.children]
-  const { placeholder } = form.value
+const form = byId('box')
+const outcome = byId('outcome')
 
-  async function run(verb, act, key) {
-    const mine = ++turn
-    outcome.setAttribute('aria-busy', 'true')
+// KeyBox calls on.announce with each result, on.wrote after a write, and on.opened with the key of each request.
+export class KeyBox {
+  #on
+  #editor = new Editor()
+  #welcome = [...outcome.children]
+  #turn = 0 // only the response to the last request is shown
+  #seen // {key, found}: what the editor's contents are based on; found is null if the key did not exist
+  #upload // the name of the file in the editor, until it is stored
+  #checking
+
+  constructor(on) {
+    this.#on = on
+    const acts = {
+      put: event => event?.detail > 1 || this.#run('put', this.#put), // a double click would conflict with itself
+      delete: () => this.#editor.mayDiscard() && this.#run('delete', this.#remove),
+      explain: () => this.#run('explain', async key => explanation(key, await api.explain(key))),
+      history: () => this.#run('history', this.#history),
+      edit: () => this.#showHistory(),
+      upload: () => this.#editor.mayReplaceValue() && form.file.click(),
+      discard: () => this.#reset(this.#known() === undefined ? undefined : this.#seen),
+    }
+    for (const [id, act] of Object.entries(acts)) byId(id).addEventListener('click', act)
+    form.file.addEventListener('change', () => {
+      const [file] = form.file.files
+      if (file) this.#choose(file).catch(err => this.#report(failed('upload', err)))
+      form.file.value = '' // so that the same file can be chosen again
+    })
+    for (const id of ['key', 'key-as']) byId(id).addEventListener('input', () => this.#keyEdited())
+    form.value.addEventListener('input', () => this.check())
+    form.addEventListener('submit', event => {
+      event.preventDefault()
+      this.#reload()
+    })
+    form.addEventListener('keydown', event => {
+      if (event.key !== 'Enter' || !(event.ctrlKey || event.metaKey || event.target === form.ttl)) return
+      event.preventDefault()
+      acts.put()
+    })
+  }
+
+  // show opens a key, or empties the box if key is null.
+  show(key, { focus = true } = {}) {
+    if (!this.#editor.mayDiscard()) return remember(typedKey()) // undoes the browser's Back button
+    writeKey(key ?? new Uint8Array())
+    this.#reset()
+    if (!key) return this.#on.opened(new Uint8Array())
+    this.#run('get', this.#get)
+    if (focus) outcome.focus({ preventScroll: true })
+    this.reveal()
+  }
+
+  // reveal scrolls to the box if it is out of sight, as it is on a phone.
+  reveal() {
+    const { top } = form.getBoundingClientRect()
+    if (top < 0 || top > innerHeight / 2) byId('box-title').scrollIntoView({ block: 'start' })
+  }
+
+  // check soon warns if another client has changed the open key.
+  check() {
+    this.#checking ??= setTimeout(async () => {
+      const [seen, turn] = [this.#seen, this.#turn]
+      const wanted = this.#known() !== undefined && byId('stale').hidden
+      const changed = wanted && await api.changed(seen.key, seen.found).catch(() => false) // the put checks again
+      this.#checking = undefined
+      if (!changed) return
+      if (seen !== this.#seen || turn !== this.#turn || outcome.ariaBusy) return this.check() // perhaps our own write
+      byId('stale').replaceChildren(el('span', null, 'This key has changed since you opened it.'),
+        button('Reload', () => this.#reload()))
+      byId('stale').hidden = false
+    }, CHECK_AFTER)
+  }
+
+  // run calls act with the typed key, a function that reports whether its result is still wanted, and args.
+  async #run(verb, act, ...args) {
+    const turn = ++this.#turn
+    outcome.ariaBusy = true
     let parts
     try {
-      key ??= readKey(form)
+      const key = readKey()
       remember(key)
-      opened(key)
-      parts = await act(key, () => mine === turn)
+      this.#on.opened(key)
+      parts = await act.call(this, key, () => turn === this.#turn, ...args)
     } catch (err) {
       parts = failed(verb, err)
     }
-    if (mine !== turn) return
-    report(parts)
-    if (verb !== 'get' && verb !== 'explain') changed()
+    if (turn !== this.#turn) return
+    this.#report(parts)
+    if (verb !== 'get') outcome.scrollIntoView({ block: 'nearest' })
+    if (['put', 'delete', 'restore'].includes(verb)) this.#on.wrote()
   }
 
-  function report(parts) {
-    outcome.removeAttribute('aria-busy')
-    outcome.replaceChildren(...parts)
-    announce(parts[0].lastChild.textContent)
+  // report replaces the outcome and its buttons, and abandons the request in progress.
+  #report(parts) {
+    this.#turn++
+    outcome.ariaBusy = null
+    outcome.replaceChildren(...parts ?? this.#welcome)
+    if (parts) this.#on.announce(parts[0].lastChild.textContent)
   }
 
-  // attach shows a file in place of the text area. Without arguments it removes the file.
-  function attach(name, bytes) {
-    upload = bytes
-    form.value.hidden = Boolean(bytes)
-    byId('attached').hidden = !bytes
-    byId('attached-name').textContent = name ?? ''
+  // known returns the value that was seen under the typed key: null if there was none, undefined if it was not read.
+  #known() {
+    return this.#seen && sameBytes(this.#seen.key, typedKey()) ? this.#seen.found : undefined
   }
 
-  // choose prepares a file for the next put. Its name completes a key that is empty or ends with a slash.
-  async function choose(file) {
-    const mine = ++turn
-    attach()
-    if (file.size > api.MAX_VALUE) return report(tooLarge(file, api.MAX_VALUE))
-    const bytes = await file.arrayBuffer().then(buffer => new Uint8Array(buffer), err => err)
-    if (mine !== turn) return
-    if (bytes instanceof Error) return report(failed('upload', bytes))
-    if (byId('key-as').value === 'text' && /(^|\/)$/.test(form.key.value)) form.key.value += file.name
-    unfill()
-    attach(file.name, bytes)
-    report(staged(file.name, bytes))
+  #see(seen) {
+    this.#seen = seen
+    this.#upload = undefined
+    byId('stale').hidden = true
+    this.#showHistory()
   }
 
-  // see remembers what stands under a key: null is nothing.
-  function see(key, found) {
-    seen = { id: toHex(key), tag: found && `"${found.version}"`, expires: found?.expires }
+  #open(seen) {
+    this.#see(seen)
+    this.#editor.open(seen?.found)
   }
 
-  // fill writes a value into the box, where it can be changed without loss: a text
-  // area keeps nothing but text, and line breaks of one kind.
-  function fill(key, { value, expires }) {
-    const text = asText(value)
-    attach()
-    form.value.value = text ?? ''
-    seen.opaque = form.value.value !== text
-    if (seen.opaque) form.value.value = ''
-    form.value.placeholder = seen.opaque ? 'not editable as text' : placeholder
-    form.ttl.value = expires ? duration(expires - Date.now()) : ''
-    filled = { id: toHex(key), value: form.value.value, ttl: form.ttl.value }
+  #reset(seen) {
+    this.#open(seen)
+    this.#report()
   }
 
-  // unfill empties the box of another key's value, unless it was changed by hand.
-  function unfill() {
-    if (filled.id === undefined || filled.id === idOf(form)) return
-    for (const name of ['value', 'ttl']) if (form[name].value === filled[name]) form[name].value = ''
-    form.value.placeholder = placeholder
-    filled = {}
+  // keyEdited drops the previous key's value. Unsaved changes stay, to be stored under the new key.
+  #keyEdited() {
+    if (!this.#editor.dirty) return this.#known() === undefined && this.#reset()
+    byId('stale').hidden = true
+    this.#showHistory()
+    this.#report(this.#upload && staged(this.#upload, typedKey(), this.#known()))
   }
 
-  async function get(key, current) {
-    const [value, ttl] = [form.value.value, form.ttl.value]
-    try {
-      const found = await api.get(key)
-      if (current()) {
-        see(key, found)
-        if (form.value.value === value && form.ttl.value === ttl) fill(key, found) // else somebody types
-      }
-      return got(key, found)
-    } catch (err) {
-      if (current() && err.code === 'not-found') {
-        see(key, null)
-        if (filled.id === toHex(key)) fill(key, { value: new Uint8Array() })
-      }
-      throw err
+  // showHistory shows parts in place of the editor. Without parts it shows the editor.
+  #showHistory(parts) {
+    byId('revisions').replaceChildren(...parts ?? [])
+    form.dataset.view = parts ? 'history' : 'value'
+    byId('history').ariaPressed = Boolean(parts)
+    byId('edit').ariaPressed = !parts
+  }
+
+  // choose puts a file into the editor. Unless the user has typed a key for it, it gets its own beside the open one.
+  async #choose(file) {
+    if (file.size > api.MAX_VALUE) return this.#report(tooLarge(file, api.MAX_VALUE))
+    const bytes = new Uint8Array(await file.arrayBuffer())
+    const [typed, open] = [typedKey(), this.#known() && this.#seen]
+    const prefix = typed.subarray(0, typed.lastIndexOf(SLASH) + 1)
+    const named = open || this.#upload || prefix.length === typed.length
+    const stage = key => {
+      const beside = open && !sameBytes(key, open.key)
+      writeKey(key)
+      if (open) this.#open(beside ? undefined : open)
+      this.#editor.value = bytes
+      this.#upload = file.name
+      const instead = beside ? [choices({ [`Use it for ${shortKey(open.key)} instead`]: () => stage(open.key) })] : []
+      this.#report([...staged(file.name, key, this.#known()), ...instead])
+      this.#on.opened(key)
     }
+    stage(named ? Uint8Array.of(...prefix, ...toBytes(file.name)) : typed)
   }
 
-  async function put(key, current, condition = seen?.id === toHex(key) ? (seen.tag ? { match: seen.tag } : { none: true }) : {}) {
-    const known = seen?.id === toHex(key) ? seen : {}
-    const value = upload ?? toBytes(form.value.value)
-    if (known.opaque && !upload && !value.length) throw new api.Failure('bad-request', 'the current value cannot be edited as text: type a new value or upload a file')
-    const ttl = form.ttl.value.trim()
-    const life = known.expires && filled.id === known.id && ttl === filled.ttl ? { expires: known.expires } : { ttl }
+  #reload() {
+    if (this.#editor.mayDiscard()) this.#run('get', this.#get)
+  }
+
+  async #get(key, wanted) {
+    const before = this.#editor.snapshot()
+    const found = await api.get(key)
+    if (wanted() && !this.#editor.changedSince(before)) this.#open({ key, found })
+    return got(key, found)
+  }
+
+  async #put(key, wanted, condition = api.unchanged(this.#known())) {
+    const [{ value, life }, sent] = [this.#editor, this.#editor.snapshot()]
+    const retry = next => () => this.#run('put', this.#put, next)
     try {
       const result = await api.put(key, value, life, condition)
-      if (current()) {
-        see(key, { version: result.version, expires: life.expires })
-        if (value === upload) {
-          attach()
-          form.value.value = ''
-          seen.opaque = true // or a second put would replace the file with the empty text area
-        }
-        filled = { id: toHex(key), value: form.value.value, ttl: form.ttl.value }
+      const { expires } = life.ttl ? await api.get(key).catch(() => null) ?? {} : life
+      if (wanted()) {
+        this.#see({ key, found: { value, expires, version: result.version } })
+        this.#editor.markSaved(sent, expires)
       }
       return wrote('put', key, result)
     } catch (err) {
-      if (err.status === 412) return overtaken(key, value, current)
-      if (err.status !== 409 || !Object.keys(condition).length) throw err
-      return [...failed('put', err), choices({ 'Put unconditionally': () => run('put', (k, now) => put(k, now, {}), key) })]
-    }
-  }
-
-  // overtaken shows a put's value beside what stands instead of what was seen.
-  async function overtaken(key, mine, current) {
-    const theirs = await standing(key)
-    if (current()) see(key, theirs)
-    if (theirs && toHex(theirs.value) === toHex(mine)) return got(key, theirs) // nothing is left to do
-    const acts = { [theirs ? 'Overwrite with mine' : 'Put mine anyway']: () => run('put', put, key) }
-    if (theirs) acts['Keep theirs'] = () => run('get', get, key)
-    return conflict(key, mine, theirs, acts)
-  }
-
-  async function standing(key) {
-    try {
-      return await api.get(key)
-    } catch (err) {
-      if (err.code === 'not-found') return null
-      throw err
-    }
-  }
-
-  // remove deletes exactly what stands now, which can be put back.
-  async function remove(key, current) {
-    const old = await standing(key).catch(err => {
-      if (err.code === 'corrupt') return null
-      throw err
-    })
-    let result, undo = old
-    try {
-      result = await api.remove(key, old ? { match: `"${old.version}"` } : {})
-    } catch (err) {
-      if (err.status === 412) return conflict(key, null, await standing(key), { Delete: () => run('delete', remove, key) })
-      if (err.status !== 409 || !old) throw err
-      undo = null // several owners: it cannot be seen to that nobody wrote meanwhile
-      result = await api.remove(key, {})
-    }
-    if (current()) see(key, null)
-    const parts = wrote('delete', key, result)
-    if (!undo || result.status !== 'deleted') return parts
-    const button = choices({ Undo: () => run('undo', (k, now) => putBack(k, now, old), key) })
-    setTimeout(() => button.remove(), UNDO_FOR)
-    return [...parts, button]
-  }
-
-  // putBack undoes a delete, unless somebody wrote meanwhile.
-  async function putBack(key, current, old) {
-    if (old.expires && old.expires <= Date.now()) return [headline('calm', keyName(key), ' would have expired by now')]
-    try {
-      const result = await api.put(key, old.value, { expires: old.expires }, { none: true })
-      if (current()) {
-        see(key, { version: result.version, expires: old.expires })
-        if (filled.id === toHex(key)) fill(key, old)
-      }
-      return wrote('put', key, result)
-    } catch (err) {
+      if (err.status === 409 && condition) return [...failed('put', err), choices({ 'Put unconditionally': retry(null) })]
       if (err.status !== 412) throw err
-      return conflict(key, old.value, await standing(key), {})
+      const theirs = await api.get(key)
+      const acts = { [theirs ? 'Overwrite with mine' : 'Put mine anyway']: retry(api.unchanged(theirs)) }
+      if (theirs) acts['Keep theirs'] = () => this.#run('get', this.#get)
+      return conflict(key, value, theirs, acts, this.#known() === undefined)
     }
   }
 
-  const acts = {
-    get: () => run('get', get),
-    put: () => run('put', put),
-    delete: () => run('delete', remove),
-    explain: () => run('explain', async key => explanation(key, await api.explain(key))),
-  }
-  for (const name of ['put', 'delete', 'explain']) byId(name).addEventListener('click', acts[name])
-  byId('upload').addEventListener('click', () => form.file.click())
-  form.file.addEventListener('change', () => {
-    const [file] = form.file.files
-    if (file) choose(file)
-    form.file.value = '' // so that the same file can be chosen again
-  })
-  byId('detach').addEventListener('click', () => {
-    attach()
-    outcome.replaceChildren(...welcome)
-    form.value.focus()
-  })
-  form.key.addEventListener('input', unfill)
-  byId('key-as').addEventListener('input', unfill)
-  form.addEventListener('submit', event => {
-    event.preventDefault()
-    acts.get()
-  })
-  form.addEventListener('keydown', event => {
-    if (event.key !== 'Enter' || !(event.ctrlKey || event.metaKey || event.target === form.ttl)) return
-    event.preventDefault()
-    acts.put()
-  })
-
-  // show puts a key into the box, and shows its value.
-  function show(key, { focus = true } = {}) {
-    const text = asText(key)
-    const plain = text !== null && !/[\r\n]/.test(text) // an <input> drops line breaks
-    byId('key-as').value = plain ? 'text' : 'hex'
-    byId('key').value = plain ? text : toHex(key)
-    unfill()
-    attach()
-    acts.get()
-    if (focus) outcome.focus({ preventScroll: true })
-    reveal()
+  // remove deletes exactly the value old, so that it can be put back.
+  async #remove(key, wanted, old = this.#known()) {
+    old ??= await api.get(key).catch(err => {
+      if (err.code !== 'corrupt') throw err
+    })
+    let result
+    try {
+      result = await api.remove(key, old !== undefined && api.unchanged(old))
+    } catch (err) {
+      if (err.status === 412) {
+        const theirs = await api.get(key)
+        return conflict(key, null, theirs, theirs ? { 'Delete anyway': () => this.#run('delete', this.#remove, theirs) } : {})
+      }
+      if (err.status !== 409) throw err
+      old = null // independent owners cannot check a condition
+      result = await api.remove(key)
+    }
+    if (wanted()) this.#open({ key, found: null })
+    const parts = wrote('delete', key, result)
+    if (!old || result.status !== 'deleted') return parts
+    const undo = choices({ Undo: () => this.#restore(old, null) })
+    setTimeout(() => undo.remove(), UNDO_FOR)
+    return [...parts, undo]
   }
 
-  // reveal scrolls to the box if the outcome is out of sight, as it is on a phone.
-  function reveal() {
-    const { top } = outcome.getBoundingClientRect()
-    if (top < 0 || top > innerHeight - MIN_VISIBLE) byId('box-title').scrollIntoView({ block: 'start' })
+  async #history(key, wanted, limit = api.REVISIONS) {
+    const current = await api.get(key) // first, so that a restore cannot replace a version that is not listed
+    const log = await api.history(key, limit)
+    const older = limit < api.MAX_REVISIONS && (() => this.#run('history', this.#history, api.MAX_REVISIONS))
+    if (wanted()) {
+      if (!this.#editor.dirty) this.#open({ key, found: current })
+      this.#showHistory(revisions(log, current, { older, restore: old => this.#restore(old, current) }))
+    }
+    return recorded(key, log)
   }
 
-  function clear() {
-    turn++
-    form.key.value = ''
-    unfill()
-    attach()
-    opened(new Uint8Array())
-    outcome.removeAttribute('aria-busy')
-    outcome.replaceChildren(...welcome)
+  // restore writes an earlier value with its expiry time, provided that the key still has the value current.
+  #restore({ value, expires }, current) {
+    if (!this.#editor.mayDiscard()) return
+    this.#run('restore', async (key, wanted) => {
+      if (expires && expires <= Date.now()) return [headline('calm', keyName(key), ' would have expired by now')]
+      try {
+        const result = await api.put(key, value, { expires }, api.unchanged(current))
+        if (wanted()) this.#open({ key, found: { value, expires, version: result.version } })
+        return wrote('put', key, result)
+      } catch (err) {
+        if (err.status !== 412) throw err
+        const theirs = await api.get(key)
+        return conflict(key, value, theirs, { 'Restore anyway': () => this.#restore({ value, expires }, theirs) })
+      }
+    })
   }
-
-  return { show, reveal, clear }
 }
 
-const bytesOf = form => (byId('key-as').value === 'hex' ? fromHex(form.key.value) : toBytes(form.key.value))
+// typedKey returns the key in the box, which is empty if it is not valid hex.
+const typedKey = () => (byId('key-as').value === 'hex' ? fromHex : toBytes)(form.key.value) ?? new Uint8Array()
 
-// idOf is which key stands in the box, for comparing.
-const idOf = form => toHex(bytesOf(form) ?? [])
+function readKey() {
+  const key = typedKey()
+  if (key.length) return key
+  throw new api.Failure('bad-request', form.key.value ? 'a hex key needs an even number of the digits 0 to 9 and a to f' : 'enter a key')
+}
 
-function readKey(form) {
-  const key = bytesOf(form)
-  if (key === null && form.key.value) throw new api.Failure('bad-request', 'a hex key needs an even number of the digits 0 to 9 and a to f')
-  if (!key?.length) throw new api.Failure('bad-request', 'enter a key')
-  return key
+function writeKey(key) {
+  const text = asText(key)
+  const plain = text !== null && !/[\r\n]/.test(text) // an <input> drops line breaks
+  byId('key-as').value = plain ? 'text' : 'hex'
+  form.key.value = plain ? text : toHex(key)
 }

@@ -2,14 +2,13 @@
 
 import { linkTo } from './address.js'
 import { valueURL } from './api.js'
-import { el, keyName } from './dom.js'
+import { button, el, keyName } from './dom.js'
 import { drawImage, imageFormat } from './image.js'
 import { coloured, pretty } from './json.js'
-import { asText, date, hexDump, inWords, keyText, legible, listed, look, plural, span, whenWritten } from './words.js'
+import { date, hexDump, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
 
 // What a failure means for the person before the page: a headline, and what to do.
 const failures = {
-  'not-found': ['calm', 'Nothing is stored under this key', 'Its owner is up and reports no value.'],
   'owner-offline': ['bad', 'This key is offline', 'Nothing was done. The data is not lost: the key is available again when enough of its owners are back.'],
   unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. It is safe to retry.'],
   unreachable: ['bad', 'No node responds', 'The node that serves the web UI is disconnected from the bus.'],
@@ -29,14 +28,10 @@ export const headline = (tone, ...text) => el('p', { class: 'said' }, el('b', { 
 const about = (...facts) => el('p', { class: 'hint facts' }, facts.filter(Boolean).map(fact => el('span', null, fact)))
 
 // choices are buttons for what can be done next: name to what it does.
-export const choices = acts => el('p', { class: 'choices' }, Object.entries(acts).map(([name, act]) => {
-  const button = el('button', { type: 'button' }, name)
-  button.addEventListener('click', act)
-  return button
-}))
+export const choices = acts => el('p', { class: 'choices' }, Object.entries(acts).map(([name, act]) => button(name, act)))
 
 export function failed(verb, err) {
-  const [tone, title, advice] = failures[err.code] ?? ['bad', `The ${verb} failed`, '']
+  const [tone, title, advice] = failures[err.code] ?? ['bad', verb === 'history' ? 'History is not available' : `The ${verb} failed`, '']
   return [
     headline(tone, title),
     el('p', { class: 'advice' }, advice),
@@ -53,8 +48,8 @@ export function wrote(verb, key, result) {
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
     headline(look(result.status, verb)[0], ...said),
-    el('ul', { class: 'chips' }, result.answers.map(a => answerChip(a, verb, a.reason ?? a.error))),
-    about(result.version && `version ${result.version}`)]
+    el('ul', { class: 'chips' }, result.answers.map(a => answerChip(a, verb, a.reason ?? a.error)),
+      result.version && el('li', { class: 'hint' }, `version ${result.version}`))]
 }
 
 // answerChip says in a few words what a node answered to op; note says more.
@@ -65,13 +60,24 @@ export function answerChip({ node, status, reason, error, detail }, op, note) {
 }
 
 export function got(key, found) {
-  const [body, facts] = value(found)
+  if (!found) {
+    return [headline('calm', 'Nothing is stored under this key'), about('If it was deleted, History lists its earlier values.')]
+  }
+  const facts = describe(found)
   const download = el('a', { id: 'download', href: valueURL(key), download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
   facts.append(el('span', { class: 'actions' }, el('a', { id: 'key-link', href: linkTo(key) }, 'Link'), download))
-  return [headline('good', keyName(key), found.node ? ` is on ${found.node}` : ' was found'), body, facts]
+  return [headline('good', keyName(key), found.node ? ` is on ${found.node}` : ' was found'), facts]
 }
 
-export const staged = (name, bytes) => [headline('calm', el('bdi', { class: 'key' }, legible(name)), ' is not stored yet: press Put'), ...value({ value: bytes })]
+// staged says what Put will do with an uploaded file. current is the value that it would replace, if any.
+export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm', el('bdi', { class: 'key' }, legible(name)),
+  ' is not stored yet. Put ', current ? 'replaces the value of ' : 'creates the key ', keyName(key))]
+
+// recorded says how complete a key's history is.
+export const recorded = (key, { revisions, more, since, silent = [] }) => [
+  headline(silent.length ? 'warn' : 'good', more && 'The last ', plural(revisions.length, 'version'), ' of ', keyName(key)),
+  about(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Without ${s.node}: ${legible(s.error)}`)),
+]
 
 export const tooLarge = ({ name, size }, limit) => [
   headline('warn', el('bdi', { class: 'key' }, legible(name)), ' is too large'),
@@ -94,10 +100,10 @@ function image(bytes, format, label) {
 const dump = (bytes, label) => el('pre', { class: 'value dump', tabindex: 0, 'aria-label': label }, hexDump(bytes))
 
 // preview returns an element that shows bytes, and a caption.
-function preview(bytes, label) {
+export function preview(bytes, label) {
   if (!bytes.length) return [el('p', { class: 'quiet' }, 'The value is empty.')]
-  const text = asText(bytes)
-  if (text !== null && !/[^\P{Cc}\n\t\r]/u.test(text)) {
+  const text = plainText(bytes)
+  if (text !== null) {
     const json = pretty(text)
     const body = el('pre', { class: 'value', tabindex: 0, 'aria-label': label }, json === null ? text : coloured(json))
     return [body, json !== null && (json === text ? 'JSON' : 'JSON, formatted')]
@@ -107,22 +113,25 @@ function preview(bytes, label) {
   return [dump(bytes, label), `binary, ${bytes.length > 256 ? 'the first 256 bytes ' : ''}shown in hex`]
 }
 
-// value is a value as it can be read, and what there is to say of it.
-function value({ value: bytes, version, expires }, label = 'Value') {
-  const [body, caption] = preview(bytes, label)
-  return [body, about(
-    plural(bytes.length, 'byte'),
-    caption,
-    version && whenWritten(version),
-    expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)]
+// value returns a preview of a value, and its description.
+export function value(found, label = 'Value') {
+  const [body, caption] = preview(found.value, label)
+  return [body, describe(found, caption)]
 }
 
+const describe = ({ value: bytes, version, expires }, caption) => about(
+  plural(bytes.length, 'byte'),
+  caption,
+  version && whenWritten(version),
+  expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)
+
 // conflict shows what the person wanted beside what somebody else made of the key
-// meanwhile: theirs is null where that is nothing.
-export function conflict(key, mine, theirs, acts) {
+// meanwhile: theirs is null where that is nothing. unread means that the user had not opened the key.
+export function conflict(key, mine, theirs, acts, unread) {
   const side = (title, parts) => el('div', { role: 'group', 'aria-label': title }, el('h3', null, title), parts)
   return [
-    headline('warn', 'Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it. Nothing was done'),
+    unread ? headline('warn', keyName(key), ' already exists. Nothing was done')
+      : headline('warn', 'Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it. Nothing was done'),
     el('div', { class: 'versus' },
       mine && side('Yours', value({ value: mine }, 'Your value')),
       side('Theirs', theirs ? value(theirs, 'Their value') : [el('p', { class: 'quiet' }, 'Nothing is stored.')])),

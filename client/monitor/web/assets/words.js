@@ -82,6 +82,14 @@ export function asText(bytes) {
   }
 }
 
+// plainText is like asText, but also returns null for control characters other than tabs and line breaks.
+export function plainText(bytes) {
+  const text = asText(bytes)
+  return /[^\P{Cc}\n\t\r]/u.test(text ?? '') ? null : text
+}
+
+export const sameBytes = (a, b) => a.length === b.length && a.every((byte, i) => byte === b[i])
+export const fromBase64 = text => Uint8Array.from(atob(text), c => c.charCodeAt(0))
 export const toBytes = text => new TextEncoder().encode(text)
 export const toHex = (bytes, between = '') => Array.from(bytes, b => b.toString(16).padStart(2, '0')).join(between)
 
@@ -94,7 +102,7 @@ export function fromHex(text) {
 
 // keyOf is the key of what the API answers: key64 stands for key where it is no text.
 export function keyOf({ key, key64 }) {
-  if (key64 !== undefined) return Uint8Array.from(atob(key64), c => c.charCodeAt(0))
+  if (key64 !== undefined) return fromBase64(key64)
   return key === undefined ? null : toBytes(key)
 }
 

@@ -1,0 +1,92 @@
+// The editor of one value and its TTL. Bytes that a text area would alter are previewed instead, and kept as they are.
+
+import { byId } from './dom.js'
+import { pretty } from './json.js'
+import { preview } from './outcome.js'
+import { duration, plainText, toBytes } from './words.js'
+
+export class Editor {
+  #area = byId('value')
+  #ttl = byId('ttl')
+  #bytes // the value, if it is not in the text area
+  #newline
+  #saved // {text, bytes, newline, ttl, expires} when last read or written
+
+  constructor() {
+    this.open()
+    byId('box').addEventListener('input', () => this.#draw())
+    byId('format').addEventListener('click', () => {
+      this.#area.value = pretty(this.#area.value)
+      this.#draw()
+    })
+    byId('as-text').addEventListener('click', () => {
+      this.value = new Uint8Array()
+      this.#area.focus()
+    })
+    addEventListener('beforeunload', event => this.dirty && event.preventDefault())
+  }
+
+  // open replaces the contents with a stored value, or with nothing.
+  open(found) {
+    this.#ttl.value = found?.expires ? duration(found.expires - Date.now()) : ''
+    this.value = found?.value ?? new Uint8Array()
+    this.markSaved(this.snapshot(), found?.expires)
+  }
+
+  get value() {
+    return this.#bytes ?? toBytes(this.#area.value.replaceAll('\n', this.#newline))
+  }
+
+  set value(bytes) {
+    const text = plainText(bytes)
+    const newlines = [...new Set(text?.match(/\r\n?|\n/g))]
+    this.#bytes = text === null || newlines.length > 1 ? bytes : undefined
+    this.#newline = newlines[0] ?? '\n'
+    this.#area.value = this.#bytes ? '' : text
+    const [body, caption] = this.#bytes ? preview(bytes, 'Value') : ['', this.#newline === '\r\n' ? 'CRLF' : '']
+    byId('preview').replaceChildren(body)
+    byId('value-kind').replaceChildren(newlines.length > 1 ? 'mixed line endings, read-only' : caption)
+    this.#draw()
+  }
+
+  // life is the expiry for api.put. A TTL that was not edited keeps its expiry time, unless that has passed.
+  get life() {
+    const { ttl, expires } = this.#saved
+    return expires > Date.now() && this.#ttl.value === ttl ? { expires } : { ttl: this.#ttl.value.trim() }
+  }
+
+  snapshot() {
+    return { text: this.#area.value, bytes: this.#bytes, newline: this.#newline, ttl: this.#ttl.value }
+  }
+
+  changedSince(snapshot) {
+    return Object.entries(this.snapshot()).some(([name, value]) => value !== snapshot?.[name])
+  }
+
+  markSaved(snapshot, expires) {
+    this.#saved = { ...snapshot, expires }
+    this.#draw()
+  }
+
+  get dirty() {
+    return this.changedSince(this.#saved)
+  }
+
+  // mayDiscard reports whether the contents may be replaced. It asks the user about unsaved changes.
+  mayDiscard() {
+    return !this.dirty || confirm('Discard your unsaved changes?')
+  }
+
+  // mayReplaceValue is like mayDiscard, but ignores the TTL.
+  mayReplaceValue() {
+    return !this.changedSince({ ...this.#saved, ttl: this.#ttl.value }) || this.mayDiscard()
+  }
+
+  #draw() {
+    const text = this.#area.value
+    this.#area.hidden = Boolean(this.#bytes)
+    byId('preview').hidden = byId('as-text').hidden = !this.#bytes
+    byId('format').hidden = (pretty(text) ?? text).trim() === text.trim()
+    byId('discard').hidden = byId('unsaved').hidden = !this.dirty
+  }
+}

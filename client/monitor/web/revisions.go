@@ -1,0 +1,88 @@
+package web
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/access"
+)
+
+// maxRevisions keeps the values of one request within half of requestMemory.
+const maxRevisions = 50
+
+// KeyHistory is the JSON form of a [client.History]. Times are in Unix milliseconds.
+type KeyHistory struct {
+	Since     int64      `json:"since"`
+	More      bool       `json:"more"`
+	Silent    []Silent   `json:"silent,omitempty"`
+	Revisions []Revision `json:"revisions"` // must be last; see sendHistory
+}
+
+// Revision is the JSON form of a [client.Revision].
+type Revision struct {
+	Time        int64          `json:"time"`
+	Version     events.Version `json:"version"`
+	Value       []byte         `json:"value64,omitempty"`
+	Expires     int64          `json:"expires,omitempty"`
+	Before      bool           `json:"before,omitempty"`
+	Deleted     bool           `json:"deleted,omitempty"`
+	Unconfirmed bool           `json:"unconfirmed,omitempty"`
+}
+
+// keyHistory responds with the revisions of a key. It checks the role itself, because s.Client has the node's rights.
+func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		wrongMethod(w, "GET, HEAD")
+		return
+	}
+	if err := userOf(r).Require(access.Admin, "history"); err != nil {
+		forbid(w, err)
+		return
+	}
+	values, err := query(r, "key64", "limit")
+	limit, _ := strconv.Atoi(cmp.Or(values.Get("limit"), "20")) // 0 if malformed
+	if limit < 1 || limit > maxRevisions {
+		err = fmt.Errorf("%w: limit must be from 1 to %d", events.ErrBadRequest, maxRevisions)
+	}
+	if err == nil {
+		err = s.work.take(r.Context(), int64(limit)*readCost)
+	}
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	defer s.work.Release(int64(limit) * readCost)
+	if h, err := s.Client.History(r.Context(), key, limit); err != nil {
+		fail(w, err)
+	} else {
+		sendHistory(w, r, h)
+	}
+}
+
+// sendHistory encodes one revision at a time, so that the response needs little memory beyond the values.
+func sendHistory(w http.ResponseWriter, r *http.Request, h client.History) {
+	head := KeyHistory{Since: h.Since.UnixMilli(), More: h.More, Revisions: []Revision{}}
+	for _, node := range slices.Sorted(maps.Keys(h.Missing)) {
+		head.Silent = append(head.Silent, Silent{node, Failure{h.Missing[node].Error(), events.CodeOf(h.Missing[node])}})
+	}
+	const end = "]}"
+	w.Header().Set("Content-Type", "application/json")
+	text, _ := json.Marshal(head) // these types always encode
+	send(w, r, text[:len(text)-len(end)])
+	for i, v := range h.Revisions {
+		if i > 0 {
+			send(w, r, []byte(","))
+		}
+		text, _ = json.Marshal(Revision{v.Time.UnixMilli(), v.Version, v.Value, v.Expires, v.Before, v.Deleted,
+			v.Unconfirmed})
+		send(w, r, text)
+	}
+	send(w, r, []byte(end+"\n"))
+}
