@@ -136,6 +136,7 @@ export class KeyBox {
   #reset(seen) {
     this.#open(seen)
     this.#report()
+    if (seen) this.check()
   }
 
   // keyEdited drops the previous key's value. Unsaved changes stay, to be stored under the new key.
@@ -197,9 +198,13 @@ export class KeyBox {
       }
       return wrote('put', key, result)
     } catch (err) {
-      if (err.status === 409 && condition) return [...failed('put', err), choices({ 'Put unconditionally': retry(null) })]
-      if (err.status !== 412) throw err
-      const theirs = await api.get(key)
+      const theirs = err.status === 412 ? await api.get(key).catch(failure => failure) : err
+      if (theirs instanceof Error) {
+        if (!condition || theirs.status !== 409 && theirs.code !== 'corrupt') throw theirs
+        return [...failed('put', theirs), choices({ 'Put unconditionally': retry(null) })]
+      }
+      const done = theirs && sameBytes(theirs.value, value) && !life.ttl && theirs.expires === (life.expires ?? 0)
+      if (done && !this.#editor.changedSince(sent)) return this.#get(key, wanted) // as after an unknown outcome
       const acts = { [theirs ? 'Overwrite with mine' : 'Put mine anyway']: retry(api.unchanged(theirs)) }
       if (theirs) acts['Keep theirs'] = () => this.#run('get', this.#get)
       return conflict(key, value, theirs, acts, this.#known() === undefined)

@@ -76,7 +76,7 @@ export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm
 // recorded says how complete a key's history is.
 export const recorded = (key, { revisions, more, since, silent = [] }) => [
   headline(silent.length ? 'warn' : 'good', more && 'The last ', plural(revisions.length, 'version'), ' of ', keyName(key)),
-  about(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Without ${s.node}: ${legible(s.error)}`)),
+  about(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : legible(s.error)}`)),
 ]
 
 export const tooLarge = ({ name, size }, limit) => [
