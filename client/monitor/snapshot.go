@@ -43,6 +43,8 @@ type Card struct {
 	Disk    events.Disk    `json:"disk,omitzero"`
 	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
 
+	History events.HistoryStatus `json:"history,omitzero"`
+
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since the node started
 
 	// Rates and latencies cover the time since the previous snapshot, or else since the node started. A request counts
@@ -130,7 +132,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.CAKey, c.DistanceMS = now.CAKey, distanceToMajority(&now)
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	c.Disk, c.Healing = now.Disk, now.Healing
-	c.Healing.Removals = Unacknowledged(now)
+	c.Healing.Removals, c.History = Unacknowledged(now), now.History
 	since := now.UptimeMS
 	if now.ID == before.ID { // the same run of the process
 		since -= before.UptimeMS

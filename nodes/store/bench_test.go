@@ -30,31 +30,59 @@ func BenchmarkPut(b *testing.B) {
 }
 
 func benchmarkPut(b *testing.B, writers int) {
-	j := open(b, b.TempDir(), store.Options{})
+	put := putter(b, store.Options{}, writers)
+	b.ResetTimer()
+	put(0, b.N)
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "puts/s")
+}
+
+// BenchmarkHistory reports the rate of puts with history as a share of the rate without, which must be at least 0.95.
+// The two journals take turns, so that both see the same machine. Use -benchtime 100x or more, to include merges.
+func BenchmarkHistory(b *testing.B) {
+	const turn = 20_000
+	put := [2]func(from, to int){putter(b, store.Options{}, 64), putter(b, store.Options{History: time.Hour}, 64)}
+	var took [2]time.Duration
+	for i := 0; b.Loop(); i++ {
+		for _, side := range []int{i % 2, 1 - i%2} {
+			began := time.Now()
+			put[side](i*turn, (i+1)*turn)
+			took[side] += time.Since(began)
+		}
+	}
+	b.ReportMetric(took[0].Seconds()/took[1].Seconds(), "with/without")
+	b.ReportMetric(float64(b.N*turn)/took[1].Seconds(), "puts/s")
+}
+
+// putter opens a journal, and returns a function that writes a range of keys to it.
+func putter(b *testing.B, o store.Options, writers int) func(from, to int) {
+	j := open(b, b.TempDir(), o)
+	if err := j.MarkFilled(); err != nil {
+		b.Fatal(err)
+	}
 	clock := events.NewClock(time.Now)
 	value := []byte(fmt.Sprintf("%0100d", 7))
 	keys := make([][]byte, benchKeys)
 	for i := range keys {
 		keys[i] = benchKey(i)
 	}
-	b.ResetTimer()
-	var group sync.WaitGroup
-	for w := range writers {
-		group.Go(func() {
-			done := make(chan error, 1)
-			for i := w; i < b.N; i += writers {
-				r := events.Record{Key: keys[i%benchKeys], Value: value, Version: clock.Next()}
-				j.Apply([]events.Change{{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
-					return r, r.Version.Compare(current.Version) > 0
-				}}}, func(err error) { done <- err })
-				if err := <-done; err != nil {
-					b.Error(err)
+	return func(from, to int) {
+		var group sync.WaitGroup
+		for w := range writers {
+			group.Go(func() {
+				done := make(chan error, 1)
+				for i := from + w; i < to; i += writers {
+					r := events.Record{Key: keys[i%benchKeys], Value: value, Version: clock.Next()}
+					j.Apply([]events.Change{{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
+						return r, r.Version.Compare(current.Version) > 0
+					}}}, func(err error) { done <- err })
+					if err := <-done; err != nil {
+						b.Error(err)
+					}
 				}
-			}
-		})
+			})
+		}
+		group.Wait()
 	}
-	group.Wait()
-	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "puts/s")
 }
 
 // BenchmarkSync is what the disk can do: append the lines of as many records as

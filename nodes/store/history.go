@@ -27,7 +27,17 @@ func (j *Journal) History(q history.Query, maxBytes int) (history.Page, error) {
 	case j.stopped() != nil:
 		return history.Page{}, j.stopped()
 	}
-	return j.archive.Query(q, maxBytes)
+	page, err := j.archive.Query(q, maxBytes)
+	page.Since = j.afterRestore(page.Since)
+	return page, err
+}
+
+// afterRestore limits the reach of an older copy of a data directory, whose marks show its lost writes as a pause.
+func (j *Journal) afterRestore(since int64) int64 {
+	if at := j.Origin().RestoredAt; since != 0 && !at.IsZero() {
+		return max(since, at.Time().UnixMilli())
+	}
+	return since
 }
 
 // KeepHistory limits history to the given age and size, by default 1 GB. An age of 0 removes it. It has an effect only
@@ -43,7 +53,7 @@ func (j *Journal) HistoryStatus() (s events.HistoryStatus) {
 	if j.archive != nil {
 		s = j.archive.Status()
 	}
-	s.Supported = true
+	s.Supported, s.Since = true, j.afterRestore(s.Since)
 	return s
 }
 

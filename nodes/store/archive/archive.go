@@ -104,7 +104,7 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 		a.load()
 		a.marker.start(a.run)
 	}
-	a.trim()
+	_ = a.mark() // the goroutine retries
 }
 
 // Status returns the limits, the size and the reach of history. It does not block.
@@ -140,6 +140,9 @@ func (a *Archive) trimTo(limit int64) {
 		oldest = now.Add(-a.age).UnixMilli()
 	}
 	for len(a.generations) > 1 && (s.Bytes > limit || a.generations[1].since() <= oldest) {
+		if len(a.generations) == 2 && a.file != nil { // or a power loss could leave no mark at all
+			a.warn(errors.Join(a.file.Sync(), a.o.SyncDir(a.path(""))))
+		}
 		s.Bytes -= a.generations[0].bytes()
 		a.warn(a.remove(a.generations[0].names()))
 		a.generations = a.generations[1:]
@@ -179,10 +182,14 @@ func (a *Archive) Clear() error {
 	return a.clear()
 }
 
-// Paused reports whether there is history that a merge would destroy, because no mark can be written now.
+// Paused reports whether there is history that a merge would destroy, because no mark can be written now. It returns
+// false once the journal has grown so much that merges must go on.
 func (a *Archive) Paused() bool {
-	_, err := a.o.Now()
-	return err != nil && a.Status().Since != 0
+	const maxUnmarked = 16 // segments
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	h, err := a.markOpening()
+	return err != nil && len(a.generations) > 0 && h.end.Segment < a.last().Segment+maxUnmarked
 }
 
 // Retire keeps the inputs of a merge, and then returns the result of replace, which must put the output in their

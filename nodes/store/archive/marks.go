@@ -69,11 +69,11 @@ type marker struct {
 	once       sync.Once
 	running    sync.WaitGroup
 
-	mu      sync.Mutex // guards what follows; lock it last
+	mu      sync.Mutex // guards what follows; lock it after [Archive.mu]
 	head    head
 	opening *head // the state at the end of a pause, until it is marked
 	busy    bool  // a mark is scheduled
-	changed bool  // since the last scheduled mark
+	changed bool  // since the last mark
 }
 
 func (m *marker) start(run func()) {
@@ -88,11 +88,11 @@ func (m *marker) signal() {
 	}
 }
 
-// stayBusy reports whether the journal has changed since the last call. If not, a pause begins.
+// stayBusy reports whether the journal has changed since the last mark. If not, a pause begins.
 func (m *marker) stayBusy() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.busy, m.changed = m.changed, false
+	m.busy = m.changed
 	return m.busy
 }
 
@@ -170,6 +170,9 @@ func (a *Archive) markOpening() (h head, err error) {
 // mark ensures that the last generation is open, and that its last mark covers the journal.
 func (a *Archive) mark() error {
 	defer a.trim()
+	a.marker.mu.Lock()
+	a.marker.changed = false
+	a.marker.mu.Unlock()
 	h, err := a.markOpening()
 	if err != nil || a.file != nil && a.last().place == h.end && sameMaps(a.layouts[len(a.layouts)-1].Maps, h.maps) {
 		return err

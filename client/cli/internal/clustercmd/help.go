@@ -122,7 +122,8 @@ cluster's, the file may be outdated: the command lists the newer changes that
 it would undo, and asks about them separately. To start from the current
 settings, run dht rules --live.
 
-The file's heal_after is sent to all nodes. A file without it turns healing off.
+The file's heal_after and history are sent to all nodes. A file without
+heal_after turns healing off, and one without history deletes the history.
 
 If the keys will not fit on a node's disk, the command warns and asks again.
 

@@ -17,29 +17,52 @@ import (
 type option struct {
 	key      settings.Option
 	field    func(*configs.Config) *time.Duration
-	reported func(*events.Info) int64 // the value that a node uses, in milliseconds
+	reported func(*events.Info) (ms int64, supported bool) // the value that a node uses
+	warning  string                                        // shown before it is turned off
 }
 
 var options = []option{{
 	key:      settings.HealAfter,
 	field:    func(c *configs.Config) *time.Duration { return &c.HealAfter },
-	reported: func(i *events.Info) int64 { return i.Healing.AfterMS },
+	reported: func(i *events.Info) (int64, bool) { return i.Healing.AfterMS, true },
+}, {
+	key:      settings.History,
+	field:    func(c *configs.Config) *time.Duration { return &c.History },
+	reported: func(i *events.Info) (int64, bool) { return i.History.KeepMS, i.History.Supported },
+	warning:  "This deletes the history on all nodes.",
 }}
+
+func (o option) text(d time.Duration) string {
+	if d == 0 || o.key == settings.History {
+		return configs.FormatHistory(d)
+	}
+	return d.String()
+}
 
 // differing returns the running nodes that do not use the value in file, and the value of one of them.
 func (o option) differing(file *configs.Config, nodes []client.NodeStatus) (names []string, other time.Duration) {
 	for _, n := range nodes {
-		if ms := o.reported(&n.Info); n.Up && ms != o.field(file).Milliseconds() {
+		if ms, supported := o.reported(&n.Info); n.Up && supported && ms != o.field(file).Milliseconds() {
 			names, other = append(names, n.Name), time.Duration(ms)*time.Millisecond
 		}
 	}
 	return names, other
 }
 
+// unsupported returns the running nodes whose release does not know the option.
+func (o option) unsupported(nodes []client.NodeStatus) (names []string) {
+	for _, n := range nodes {
+		if _, supported := o.reported(&n.Info); n.Up && !supported {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
 // useLiveOptions gives c the value of each option that most running nodes use.
 func useLiveOptions(c *configs.Config, nodes []client.NodeStatus) {
 	for _, o := range options {
-		if names, other := o.differing(c, nodes); 2*len(names) > len(app.NodeAddresses(nodes)) {
+		if names, other := o.differing(c, nodes); 2*len(names) > len(app.NodeAddresses(nodes))-len(o.unsupported(nodes)) {
 			*o.field(c) = other
 		}
 	}
@@ -50,16 +73,16 @@ func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus)
 	if file == nil {
 		return nil
 	}
-	text := func(d time.Duration) string {
-		if d == 0 {
-			return "off"
-		}
-		return d.String()
-	}
 	for _, o := range options {
 		if names, other := o.differing(file, nodes); len(names) > 0 {
 			changed = append(changed, o)
-			a.Notef("%s = %s", o.key, transition(text(other), text(*o.field(file))))
+			a.Notef("%s = %s", o.key, transition(o.text(other), o.text(*o.field(file))))
+			if *o.field(file) == 0 && o.warning != "" {
+				a.Notef("%s To prevent that, write %s = %q in the file.", o.warning, o.key, o.text(other))
+			}
+		}
+		if older := o.unsupported(nodes); len(older) > 0 && *o.field(file) != 0 {
+			a.Notef("%s has no effect on %s before an upgrade.", o.key, app.JoinNames(older))
 		}
 	}
 	return changed

@@ -195,6 +195,9 @@ func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Dur
 	if free := freeSpace(cards); free != "" {
 		fmt.Fprintln(a.Out, a.Out.Dim("Free disk space: "+free+"."))
 	}
+	for _, reach := range historyReach(cards) {
+		fmt.Fprintln(a.Out, a.Out.Dim(reach))
+	}
 	fmt.Fprintln(a.Out, a.Out.Dim("Shares in parentheses are those expected from the rules."))
 	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
 	for _, card := range cards {
@@ -220,4 +223,26 @@ func freeSpace(cards []monitor.Card) string {
 		}
 	}
 	return strings.Join(list, ", ")
+}
+
+// historyReach describes how far back each running node's history reaches.
+func historyReach(cards []monitor.Card) (list []string) {
+	var possible, on bool
+	for _, c := range cards {
+		h := c.History
+		possible, on = possible || h.Supported && c.Stream == nil, on || h.KeepMS > 0
+		if h.Since > 0 {
+			since := time.UnixMilli(h.Since + 999).Format(time.DateTime) // rounded up, so that it is within reach
+			list = append(list, fmt.Sprintf("History on %s: since %s, %.1f MB.", c.Name, since, float64(h.Bytes)/1e6))
+		} else if c.Up {
+			list = append(list, "History on "+c.Name+": none.")
+		}
+	}
+	switch {
+	case !possible:
+		return nil
+	case !on:
+		return []string{`History is off: add history = "7d" to the cluster file and run dht apply FILE.`}
+	}
+	return list
 }

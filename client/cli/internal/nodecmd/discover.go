@@ -105,6 +105,9 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 		}
 	}
 	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), app.NodeAddresses(nodes))
+	for _, n := range nodes {
+		r.file.History = max(r.file.History, time.Duration(n.Info.History.KeepMS)*time.Millisecond)
+	}
 	if len(r.file.Servers()) == 0 {
 		r.file.NATS = []string{j.server}
 	} else if conn.TLSRequired() || conn.AuthRequired() { // without its own files this node would be unprotected

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,20 +19,22 @@ import (
 )
 
 type fsckJSON struct {
-	Folder   string         `json:"folder"`
-	Cluster  string         `json:"cluster"`
-	Node     string         `json:"node"`
-	Segments int            `json:"segments"`
-	Bytes    int64          `json:"bytes"`
-	Keys     int            `json:"keys"`
-	Torn     int64          `json:"torn"`
-	Damage   []store.Damage `json:"damage"`
-	Repaired bool           `json:"repaired"`
+	Folder    string         `json:"folder"`
+	Cluster   string         `json:"cluster"`
+	Node      string         `json:"node"`
+	Segments  int            `json:"segments"`
+	Bytes     int64          `json:"bytes"`
+	Keys      int            `json:"keys"`
+	Torn      int64          `json:"torn"`
+	Damage    []store.Damage `json:"damage"`
+	Repaired  bool           `json:"repaired"`
+	Erased    bool           `json:"erased,omitempty"`
+	Remaining []string       `json:"remaining,omitempty"` // see notErased
 }
 
 // Fsck returns the fsck command.
 func Fsck(a *app.App) *cobra.Command {
-	var repair bool
+	var repair, erase bool
 	cmd := &cobra.Command{
 		Use:               "fsck [DIR]",
 		Short:             "Check and repair the data of stopped nodes",
@@ -43,10 +47,11 @@ func Fsck(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return fsck(a, dirs, repair)
+			return fsck(a, dirs, repair, erase)
 		},
 	}
 	cmd.Flags().BoolVar(&repair, "repair", false, "move damaged records aside and report what was lost")
+	cmd.Flags().BoolVar(&erase, "erase", false, "remove deleted, overwritten and expired values, and the history")
 	return cmd
 }
 
@@ -76,7 +81,7 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-func fsck(a *app.App, dirs []string, repair bool) error {
+func fsck(a *app.App, dirs []string, repair, erase bool) error {
 	damaged := 0
 	var failures error
 	for _, dir := range dirs {
@@ -91,9 +96,13 @@ func fsck(a *app.App, dirs []string, repair bool) error {
 				report.Damage = append(report.Damage, store.Damage{File: "node.json", Line: 1, Reason: ownerRebuilt})
 			}
 		}
+		if err == nil && erase {
+			report.Torn = 0
+			report.Segments, report.Bytes, err = store.Erase(dir, store.Options{ReserveSpace: true})
+		}
 		if err == nil {
 			damaged += len(report.Damage)
-			err = printFsckReport(a, dir, report, repair)
+			err = printFsckReport(a, dir, report, repair, erase)
 		}
 		failures = errors.Join(failures, err)
 	}
@@ -139,11 +148,34 @@ func rebuildOwner(a *app.App, dir string) error {
 		"pass its cluster file with -c", events.ErrConfig, dir, c.File)
 }
 
-func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) error {
+// notErased lists what was set aside from the journal in dir: damaged lines, and older data directories.
+func notErased(dir string) (paths []string) {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	add := func(parent, prefix, suffix string) {
+		entries, _ := os.ReadDir(parent)
+		for _, e := range entries {
+			if strings.HasPrefix(e.Name(), prefix) && strings.HasSuffix(e.Name(), suffix) {
+				paths = append(paths, filepath.Join(parent, e.Name()))
+			}
+		}
+	}
+	add(dir, "", ".bad")
+	add(dir, "older-", "")
+	add(filepath.Dir(dir), filepath.Base(dir)+".older-", "")
+	return paths
+}
+
+func printFsckReport(a *app.App, dir string, r store.Report, repaired, erased bool) error {
+	var remaining []string
+	if erased {
+		remaining = notErased(dir)
+	}
 	if a.JSON {
 		r.Damage = append([]store.Damage{}, r.Damage...) // an empty list, not null
 		return a.PrintJSON(fsckJSON{dir, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
-			repaired && len(r.Damage) > 0})
+			repaired && len(r.Damage) > 0, erased, remaining})
 	}
 	verdict := a.Out.Good("sound")
 	switch {
@@ -161,6 +193,12 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired bool) erro
 		term.Visible(r.Owner.Cluster), keys, app.Plural(r.Segments, "segment"))
 	for _, d := range r.Damage {
 		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))
+	}
+	if erased {
+		fmt.Fprintln(a.Out, "  erased the history, and all deleted, overwritten and expired values")
+	}
+	for _, path := range remaining {
+		fmt.Fprintf(a.Out, "  %s may still hold such values: delete it if you do not need it\n", term.Visible(path))
 	}
 	if r.Torn > 0 {
 		fmt.Fprintf(a.Out, "  %s of unacknowledged writes, cut off by a crash: the next start discards them\n",

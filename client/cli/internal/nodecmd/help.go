@@ -57,10 +57,15 @@ status is 1 if there is any.
 
 A node reports keys that the damage may affect as corrupt, never as not found.
 --repair moves the damaged records aside, and reports what may have been lost.
-It also rebuilds an empty or damaged node.json, and keeps the records.`
+It also rebuilds an empty or damaged node.json, and keeps the records.
+
+Deleted, overwritten and expired values stay on disk until a merge, and then in
+the history. --erase removes them and the whole history, and names the files
+that may still hold some. Run it on every node. It cannot be undone.`
 
 const fsckExample = `  dht fsck
-  dht fsck /var/lib/dht/linux --repair`
+  dht fsck /var/lib/dht/linux --repair
+  dht fsck --erase`
 
 const journalHelp = `Move a node's data between its data directory and a JetStream stream.
 
