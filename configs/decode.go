@@ -54,7 +54,12 @@ func at(text []byte, line, column int) rune {
 }
 
 func unknownKey(name string, line int, key string) error {
-	return fmt.Errorf("%s:%d: %w: unknown key %q", name, line, events.ErrConfig, key)
+	hint := ""
+	switch key {
+	case "node.history", "node.history_size", "node.heal_after": // these are often appended to an existing file
+		hint = ": move it above the first [[node]]"
+	}
+	return fmt.Errorf("%s:%d: %w: unknown key %q%s", name, line, events.ErrConfig, key, hint)
 }
 
 // oneByte matches the TOML library's rendering of a multi-byte rune as its first byte.

@@ -2,6 +2,7 @@ package configs_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,9 @@ func TestHistory(t *testing.T) {
 		if err != nil || c.History != want || c.HistorySize != 2e6 {
 			t.Errorf("%s: got %+v, %v", text, c, err)
 		}
+	}
+	if _, err := configs.Parse("x.toml", []byte(rest+"\nhistory = '7d'")); !strings.Contains(fmt.Sprint(err), "move it") {
+		t.Errorf("at the end of the file: %v", err)
 	}
 	for _, line := range []string{`history = "7"`, `history = "-1h"`, `history = "1ms"`, `history_size = "1kB"`} {
 		_, err := configs.Parse("x.toml", []byte(line+rest))

@@ -273,8 +273,8 @@ func Move(dir, to string) (err error) {
 	for _, n := range segments {
 		names = append(names, segment.Name(n))
 	}
-	for _, name := range names {
-		if err := errors.Join(f.fs.Rename(f.path(name), filepath.Join(to, name)), f.syncOther(to), f.sync()); err != nil {
+	for _, name := range names { // on Windows, [FS.Rename] works only within a directory
+		if err := errors.Join(os.Rename(f.path(name), filepath.Join(to, name)), f.syncOther(to), f.sync()); err != nil {
 			return err
 		}
 	}

@@ -446,6 +446,17 @@ func TestHistory_DamageIsAnError(t *testing.T) {
 	})
 }
 
+func TestHistory_MovesWithTheJournal(t *testing.T) {
+	dir, o := t.TempDir(), store.Options{History: time.Hour}
+	j, to := open(t, dir, o), filepath.Join(dir, "older")
+	if err := errors.Join(j.MarkFilled(), j.Close(), store.Move(dir, to)); err != nil {
+		t.Fatal(err)
+	}
+	if marks, _ := filepath.Glob(filepath.Join(to, "history", "*.marks")); len(marks) != 1 {
+		t.Errorf("moved marks: %v", marks)
+	}
+}
+
 func TestErase(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{Sealed: 1024, History: time.Hour})
