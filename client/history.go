@@ -26,7 +26,7 @@ type History struct {
 	Revisions []Revision       // newest first
 	More      bool             // the limit has cut off older revisions
 	Since     time.Time        // how far back the nodes' history reaches
-	Missing   map[string]error // the nodes that could not answer
+	Missing   map[string]error // the key's past and present owners that could not answer
 }
 
 // Revision is one write or delete of a key.
@@ -59,7 +59,7 @@ func (c *Client) History(ctx context.Context, key []byte, limit int) (History, e
 	if err := events.CheckKey(key); err != nil {
 		return History{}, err
 	}
-	r, _, err := c.openHistory(ctx, nil)
+	r, err := c.openHistory(ctx, nil)
 	if err != nil {
 		return History{}, err
 	}
@@ -82,15 +82,16 @@ func itemOf(r events.Record) Item {
 }
 
 // Checkpoint returns the current time on the cluster's clock. The state at that time has every write that was
-// acknowledged before the call, and none that begins after it.
+// acknowledged before the call, and none that begins after it. If history has only just begun, or keys have just moved,
+// it waits for up to five seconds.
 //
 // The error wraps [ErrNoHistory], or [events.ErrPermission] unless the user is an admin with access to all keys.
 func (c *Client) Checkpoint(ctx context.Context) (time.Time, error) {
-	r, now, err := c.openHistory(ctx, nil)
+	r, err := c.openHistory(ctx, nil)
 	if err != nil {
 		return time.Time{}, err
 	}
-	return now, r.Await(ctx, now)
+	return r.Checkpoint(ctx)
 }
 
 // DumpAtOptions select the keys of [Client.DumpAt]. The zero value selects all.
@@ -107,7 +108,7 @@ type DumpAtOptions struct {
 // those of [Client.Checkpoint].
 func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		r, _, err := c.openHistory(ctx, o.Progress)
+		r, err := c.openHistory(ctx, o.Progress)
 		if err == nil {
 			err = r.Await(ctx, at)
 		}
@@ -124,10 +125,10 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 	}
 }
 
-func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, time.Time, error) {
+func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, error) {
 	nodes, err := c.status(ctx, func(all []events.Info, node string) bool { return c.absences.Down(node, all, time.Now()) })
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, err
 	}
 	r := &past.Reader{MaxMessage: c.transport.MaxMessage(), Progress: progress}
 	infos := map[string]*events.Info{}
@@ -143,7 +144,8 @@ func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader
 		}
 		ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/4) // a former member is rarely still running
 		defer cancel()
-		return c.fetchInfo(ctx, node)
+		info, _ := c.queryInfo(ctx, node, nil) // a brief one omits the history
+		return info
 	}
 	r.Send = func(node string, body []byte) ([]byte, error) {
 		reply, err := c.requestHistory(ctx, node, body)
@@ -152,8 +154,7 @@ func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader
 		}
 		return reply, err
 	}
-	now, err := r.Open()
-	return r, now, withContextErr(ctx, err)
+	return r, withContextErr(ctx, r.Open())
 }
 
 // requestHistory differs from [Client.Manage] in that it waits for a long reply on a slow link.

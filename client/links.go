@@ -38,11 +38,15 @@ func (c *Client) remeasure(node string, maxAge time.Duration) {
 
 // requestInfo sends one request for a node's info, and measures the link by it. The info is nil if ctx ends first.
 // It lacks the map and the statistics if the node has the client's map.
-func (c *Client) requestInfo(ctx context.Context, node string) (got *events.Info, err error) {
+func (c *Client) requestInfo(ctx context.Context, node string) (*events.Info, error) {
 	var query []byte
 	if m, _ := c.cachedMap(); m != nil {
 		query = fmt.Appendf(nil, `{"x-map":%q,"x-brief":true}`, m.ID())
 	}
+	return c.queryInfo(ctx, node, query)
+}
+
+func (c *Client) queryInfo(ctx context.Context, node string, query []byte) (got *events.Info, err error) {
 	sent := time.Now()
 	_, err = c.transport.Ask(ctx, node, infoRequest(query), func(reply []byte) bool {
 		if info, err := events.DecodeInfo(reply); err == nil && info.Node == node {

@@ -28,6 +28,7 @@ type Reader struct {
 	mu      sync.Mutex // guards the fields below
 	sources map[string]*source
 	now     int64     // the highest reading of a node's clock
+	settled int64     // the highest result of settledAt
 	epoch   time.Time // the local time at which the slowest clock showed zero, at the latest
 }
 
@@ -37,9 +38,8 @@ type source struct {
 	window Window
 }
 
-// Open makes all members mark their latest writes, and returns a time that covers these marks. It fails if no member
-// can answer.
-func (r *Reader) Open() (time.Time, error) {
+// Open makes all members mark their latest writes. It fails if no member can answer.
+func (r *Reader) Open() error {
 	r.sources = map[string]*source{}
 	errs := make([]error, len(r.Members))
 	var calls sync.WaitGroup
@@ -48,14 +48,14 @@ func (r *Reader) Open() (time.Time, error) {
 	}
 	calls.Wait()
 	if slices.Contains(errs, nil) {
-		return time.UnixMilli(r.now), nil
+		return nil
 	}
 	for _, cause := range []error{events.ErrPermission, ErrOff} {
 		if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, cause) }); i >= 0 {
-			return time.Time{}, errs[i]
+			return errs[i]
 		}
 	}
-	return time.Time{}, errs[0]
+	return errs[0]
 }
 
 // source returns the state of a node, which it contacts on first use.
@@ -91,6 +91,25 @@ func checkSupport(node string, info *events.Info, member bool) error {
 	return nil
 }
 
+// Checkpoint waits for the first time from now on whose state the members can determine, and returns it.
+func (r *Reader) Checkpoint(ctx context.Context) (time.Time, error) {
+	r.now = max(r.now, r.settled)
+	return time.UnixMilli(r.now), r.Await(ctx, time.UnixMilli(r.now))
+}
+
+// settledAt returns the time at which a node's history has begun, and no longer depends on its previous layout. It
+// returns 0 if that is too far off to wait for.
+func settledAt(p *history.Page) int64 {
+	t := p.Since
+	if n := len(p.Maps); n > 0 && p.Maps[n-1].Earliest > 0 {
+		t = max(t, p.Maps[n-1].Latest+history.Precision.Milliseconds())
+	}
+	if t > p.Now+history.Window.Milliseconds() {
+		return 0
+	}
+	return t
+}
+
 // Await waits until the clocks of all members have passed t, so that no further write can belong to the state at t.
 func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	if now := time.UnixMilli(r.now); t.Sub(now) > history.MarkInterval {
@@ -100,7 +119,7 @@ func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	const rounding = 2 // milliseconds
 	passed := r.epoch.Add(time.Duration(max(t.UnixMilli(), 0)+rounding) * time.Millisecond)
 	select {
-	case <-time.After(min(time.Until(passed), history.Window)):
+	case <-time.After(min(time.Until(passed), history.Window+history.MarkInterval)):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -137,7 +156,7 @@ func (r *Reader) request(node string, s *source, q history.Query) (history.Page,
 	s.window.Adapt(received, time.Since(start))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.now = max(r.now, page.Now)
+	r.now, r.settled = max(r.now, page.Now), max(r.settled, settledAt(&page))
 	if epoch := time.Now().Add(-time.Duration(page.Now) * time.Millisecond); page.Now > 0 && epoch.After(r.epoch) {
 		r.epoch = epoch
 	}

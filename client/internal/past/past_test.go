@@ -19,7 +19,7 @@ func TestOpen_SendsNothingToNodesWithoutHistory(t *testing.T) {
 	} {
 		infos := map[string]*events.Info{"up": info}
 		r := Reader{Members: []string{"down", "up"}, Info: func(node string) *events.Info { return infos[node] }}
-		if _, err := r.Open(); !errors.Is(err, ErrOff) || !strings.Contains(err.Error(), advice) {
+		if err := r.Open(); !errors.Is(err, ErrOff) || !strings.Contains(err.Error(), advice) {
 			t.Errorf("Open: %v, want %q", err, advice)
 		}
 	}
@@ -61,5 +61,35 @@ func TestAbsences(t *testing.T) {
 	}
 	if a.Note("x", true, now); a.Down("x", nil, now) {
 		t.Error("a node that has responded is down")
+	}
+}
+
+func TestCheckpoint_WaitsForHistory(t *testing.T) {
+	const now = 1_000_000
+	moved := []history.Layout{{Interval: history.Interval{Earliest: now - 600, Latest: now - 500}}}
+	for name, tc := range map[string]struct {
+		page history.Page
+		wait int64
+	}{
+		"a new cluster":   {history.Page{Since: now, Maps: []history.Layout{{Interval: history.Interval{Latest: now}}}}, 0},
+		"just turned on":  {history.Page{Since: now + 5000}, 5000},
+		"keys just moved": {history.Page{Since: 1, Maps: moved}, 1500},
+		"too far off":     {history.Page{Since: 2 * now}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			needs.VirtualTime(t, func(t *testing.T) {
+				tc.page.Now = now
+				serve := history.Handler(func(history.Query, int) (history.Page, error) { return tc.page, nil })
+				r := Reader{Send: func(_ string, body []byte) ([]byte, error) { return serve(body) }}
+				if _, err := r.request("a", &source{}, history.Query{}); err != nil {
+					t.Fatal(err)
+				}
+				start := time.Now()
+				at, err := r.Checkpoint(t.Context())
+				if waited := time.Since(start).Milliseconds(); err != nil || at.UnixMilli() != now+tc.wait || waited <= tc.wait {
+					t.Errorf("got %+d ms after %d ms, %v; want %+d", at.UnixMilli()-now, waited, err, tc.wait)
+				}
+			})
+		})
 	}
 }

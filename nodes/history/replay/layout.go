@@ -38,6 +38,20 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 	return used
 }
 
+// everOwners returns the nodes that own key under any of the layouts.
+func everOwners(layouts map[string][]history.Layout, key []byte) (names []string) {
+	for _, l := range slices.Concat(slices.Collect(maps.Values(layouts))...) {
+		used, _ := placement.ParseAll(l.Maps) // the node has parsed them too
+		for _, m := range used {
+			for _, owner := range m.Owners(key, nil) {
+				names = append(names, m.NodeName(owner))
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 var errEveryMatch = fmt.Errorf("%w: with copies = \"every-match\" each owner decides for itself, so a key has no "+
 	"single history; use dht dump and dht load", events.ErrRefused)
 

@@ -144,3 +144,26 @@ func TestRevisions(t *testing.T) {
 		}
 	}
 }
+
+func TestRevisions_MissingListsOwners(t *testing.T) {
+	c := journals{"a": {}, "b": {put("k", "v", 1, 0)}, "c": nil}.cluster(3)
+	c.Nodes = []string{"a", "leaf"} // b and c have left, and leaf is down
+	log, err := c.Revisions([]byte("k"), 0)
+	if err != nil || len(log.Revisions) != 1 || len(log.Missing) != 1 || log.Missing["c"] == nil {
+		t.Errorf("got %+v, %v; want the revision of b, and only c missing", log, err)
+	}
+}
+
+func TestRevisions_BeforeHistoryBegins(t *testing.T) {
+	c := journals{"a": {put("k", "old", 1, -4000), put("k", "new", 2, -2000)}}.cluster(1)
+	query := c.Query
+	c.Query = func(node string, q history.Query) (history.Page, error) {
+		p, err := query(node, q)
+		p.Since = at
+		return p, err
+	}
+	log, err := c.Revisions([]byte("k"), 0)
+	if err != nil || log.Revisions[0].Latest != at || log.Revisions[1].Latest != at-4000 {
+		t.Errorf("got %+v, %v; want only the newer value at the start of the history", log, err)
+	}
+}

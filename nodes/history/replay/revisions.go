@@ -2,6 +2,7 @@ package replay
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -15,7 +16,7 @@ type Log struct {
 	Revisions []Revision       // the newest first
 	More      bool             // older revisions were left out
 	Since     int64            // the start of the longest history of a node
-	Missing   map[string]error // the nodes that could not answer
+	Missing   map[string]error // the key's past and present owners that could not answer
 }
 
 // Revision is a value that a key had, or its deletion. The state at Latest has it, or a newer one with the same time.
@@ -28,10 +29,10 @@ type Revision struct {
 
 // Revisions returns the newest revisions of a key, or all of them if limit is 0.
 func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
-	log, lines := Log{}, map[string][]history.Line{}
+	log, lines, since := Log{}, map[string][]history.Line{}, map[string]int64{}
 	scan := c.newScan(history.Query{To: math.MaxInt64, Keys: [][]byte{name}}, func(node string, p *history.Page) error {
 		if p.Since > 0 {
-			log.Since = min(p.Since, cmp.Or(log.Since, p.Since))
+			log.Since, since[node] = min(p.Since, cmp.Or(log.Since, p.Since)), p.Since
 		}
 		lines[node] = appendChanges(lines[node], p.Lines)
 		if excess := len(lines[node]) - limit - 1; limit > 0 && excess > 0 {
@@ -42,6 +43,9 @@ func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
 	if scan.run(c.Nodes); len(scan.layouts) == 0 {
 		return Log{}, noAnswer(scan.missing)
 	}
+	owners := everOwners(scan.layouts, name)
+	scan.run(owners) // some may have left the cluster
+	maps.DeleteFunc(scan.missing, func(node string, _ error) bool { return !slices.Contains(owners, node) })
 	var vs versions
 	for node := range scan.layouts {
 		for i := range lines[node] {
@@ -60,7 +64,11 @@ func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
 		if err != nil {
 			return Log{}, err
 		}
-		log.Revisions = append(log.Revisions, v.revision(quorum))
+		r := v.revision(quorum, since)
+		if n := len(log.Revisions); n > 0 && r.Latest >= log.Revisions[n-1].Latest {
+			r = v.revision(quorum, nil) // a time that is refused is better than one that selects another value
+		}
+		log.Revisions = append(log.Revisions, r)
 	}
 	log.Missing = scan.missing
 	return log, nil
@@ -106,15 +114,17 @@ func repeats(previous, next *events.Record, t int64) bool {
 // isTombstone reports whether r records a delete. One that has moved at one copy is a value that expired in 1970.
 func isTombstone(r *events.Record) bool { return !r.Live(time.UnixMilli(1)) }
 
-// revision returns v with the first time at which [state.choose] selects it.
-func (v *version) revision(quorum int) Revision {
+// revision returns v with the first time at which [state.choose] selects it, given when the history of each node
+// begins.
+func (v *version) revision(quorum int, since map[string]int64) Revision {
 	r := Revision{Record: v.visible(), Interval: v.first().Interval, Unconfirmed: len(v.holders) < quorum}
 	if isTombstone(&r.Record) {
 		r.Record = events.Record{Key: r.Key, Version: r.Version, Deleted: true}
 	}
-	if !r.Unconfirmed && quorum > 1 {
-		slices.SortFunc(v.holders, func(a, b holder) int { return cmp.Compare(a.Earliest, b.Earliest) })
-		r.Latest = max(r.Latest, v.holders[quorum-1].Earliest+1)
+	if !r.Unconfirmed && quorum > 0 {
+		counts := func(h holder) int64 { return max(h.Earliest+1, since[h.node]) }
+		slices.SortFunc(v.holders, func(a, b holder) int { return cmp.Compare(counts(a), counts(b)) })
+		r.Latest = max(r.Latest, counts(v.holders[quorum-1]))
 	}
 	return r
 }

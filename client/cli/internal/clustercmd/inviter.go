@@ -54,6 +54,7 @@ type inviter struct {
 	certificate []byte
 	leaf        leafQuestion
 	members     []configs.Node // the other nodes at that time
+	history     time.Duration  // their retention
 }
 
 // expired consults both clocks: the monotonic one may stop while the machine sleeps, and the wall clock can be set.
@@ -191,6 +192,9 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 			if i.token.Kind != invite.ForNode {
 				return nil
 			}
+			if i.history > 0 && s.Duration(settings.History, -1) < 0 {
+				_ = s.SetDuration(settings.History, i.history) // a number always encodes
+			}
 			g.Users = s.Users()
 			return s.ReplaceKeys(i.token.Name, g.OldKeys, certs.PublicKeyID(r.Key))
 		})
@@ -233,6 +237,7 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 	}
 	g.CA, g.ID = i.ca, i.config.ID()
 	useLiveOptions(file, nodes)
+	i.history, file.History = file.History, 0 // it travels in the settings, because v0.3.0 refuses the key
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
 }

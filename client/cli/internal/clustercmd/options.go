@@ -104,6 +104,9 @@ func spreadOptions(ctx context.Context, a *app.App, c *client.Client, file *conf
 	}
 	nodes, _ := c.Status(ctx) // only for the report
 	for _, o := range changed {
+		if o.key == settings.History && file.History > 0 {
+			_, _ = c.Checkpoint(ctx) // waits until history has begun
+		}
 		a.Notef("Changed %s.", o.key)
 		names, _ := o.differing(file, nodes)
 		missed = append(missed, names...)

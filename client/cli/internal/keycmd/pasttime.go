@@ -43,11 +43,15 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 
 // resolveTime interprets text on the cluster's clock, and tells the user the result.
 func resolveTime(ctx context.Context, a *app.App, c *client.Client, text string) (time.Time, error) {
+	start := time.Now()
 	now, err := c.Checkpoint(ctx)
 	if err != nil {
 		return time.Time{}, err
 	}
 	t, err := parseTime(text, now)
+	if t.Before(now) { // an age must not shrink by the wait for the checkpoint
+		t, err = parseTime(text, now.Add(-time.Since(start).Truncate(history.FirstMark)))
+	}
 	if err == nil && !t.After(now) {
 		a.Notef("as of %s, %v ago", t.Format(timeLayout), now.Sub(t).Round(time.Second))
 	}
