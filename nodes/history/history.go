@@ -45,7 +45,7 @@ type Query struct {
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
 type Position struct {
-	Merge   uint64 // the number of merges before the mark at which the scan began
+	Merge   uint64 // the generation in which the scan began; each merge ends one
 	Segment uint32
 	Offset  int64
 }
