@@ -1,7 +1,7 @@
 package restore_test
 
 import (
-	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
@@ -189,7 +189,9 @@ func TestRestore_ExtremeKeysAndValues(t *testing.T) {
 	defer tcp.Close()
 	want := map[string]string{"empty": "", "\x00\n": "\xff\n"}
 	for i := range byte(5) { // more than a plan keeps in memory
-		want[strings.Repeat("\xff", events.MaxKey-1)+string('0'+i)] = string(bytes.Repeat([]byte{0xf0 + i}, events.MaxValue))
+		value := make([]byte, events.MaxValue)
+		f.check(rand.Read(value))
+		want[strings.Repeat("\xff", events.MaxKey-1)+string('0'+i)] = string(value)
 	}
 	want[strings.Repeat("\xff", events.MaxKey)] = "last"
 	for key, value := range want {

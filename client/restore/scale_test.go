@@ -25,7 +25,7 @@ import (
 )
 
 var (
-	keyCount  = flag.Int("keys", 1000, "number of keys to delete and restore")
+	keyCount  = flag.Int("keys", 1000, "number of keys to delete and restore; measure with -parallel 1")
 	dumpCount = flag.Int("dumps", 10, "number of dumps beside transfers")
 )
 
@@ -49,21 +49,26 @@ func (f *fixture) lose(n int) (want map[string]string, to time.Time) {
 	return want, to
 }
 
-// mergeAway writes garbage until no journal has a value that lose has stored.
-func (f *fixture) mergeAway() {
-	remains := func() bool {
-		files, _ := filepath.Glob(filepath.Join(f.config.Nodes[0].Data, "..", "*", "*.jsonl"))
-		return len(files) == 0 || slices.ContainsFunc(files, func(name string) bool {
-			text, err := os.ReadFile(name)
-			return err != nil || bytes.Contains(text, []byte("precious"))
-		})
-	}
+// mergeAway writes garbage until the journals have lost most values that lose has stored. Segments that hold little
+// garbage are not merged, so some remain.
+func (f *fixture) mergeAway(copies int) {
+	left := 0
 	needs.Until(f, "the values are merged away", func() bool {
 		for i := range 16 {
 			f.put(fmt.Sprint("garbage/", i), strings.Repeat("x", 256<<10))
 		}
-		return !remains()
+		left = 0
+		files, _ := filepath.Glob(filepath.Join(f.config.Nodes[0].Data, "..", "*", "*.jsonl"))
+		for _, name := range files {
+			text, err := os.ReadFile(name)
+			if err != nil { // merged meanwhile
+				return false
+			}
+			left += bytes.Count(text, []byte("precious"))
+		}
+		return len(files) > 0 && left < copies/4
 	})
+	f.Logf("%d of %d copies remain in the journals", left, copies)
 }
 
 func (f *fixture) changeRules() {
@@ -92,9 +97,10 @@ func TestRestore_AfterMerges(t *testing.T) {
 		{"new rules", 1, (*fixture).changeRules},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
 			f := start(t, test.copies)
 			want, to := f.lose(*keyCount)
-			f.mergeAway()
+			f.mergeAway(len(want) * test.copies)
 			test.then(f)
 			begin, cpu := time.Now(), needs.CPUTime()
 			f.restore(to, restore.Options{Prefix: []byte("k/")})

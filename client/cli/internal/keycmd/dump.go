@@ -92,7 +92,7 @@ func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter, at s
 	var failures error
 	for item, err := range items {
 		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
-			return app.OneLine(err)
+			return err
 		}
 		if err != nil {
 			failures = errors.Join(failures, err)

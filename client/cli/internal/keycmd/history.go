@@ -34,7 +34,7 @@ func History(a *app.App) *cobra.Command {
 			h, err := c.History(cmd.Context(), []byte(args[0]), int(limit))
 			status("")
 			if err != nil {
-				return app.OneLine(err)
+				return err
 			}
 			return printHistory(a, h)
 		}),
