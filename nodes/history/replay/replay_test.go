@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"dht/events"
+	"dht/events/intent"
 	"dht/nodes/history"
 	"dht/nodes/history/replay"
 )
@@ -111,6 +113,36 @@ func TestStateAt(t *testing.T) {
 	} {
 		if got := describeState(tc.nodes.cluster(tc.copies...)); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestStateAt_CommitOnItsWay(t *testing.T) {
+	lock := func(ballot byte, committed bool) history.Line {
+		in := intent.Intent{Transaction: events.LastAt(time.UnixMilli(at)), Primary: []byte("k"), Committed: committed,
+			Undo: events.Request{Value: []byte("old")}, Redo: events.Request{Value: []byte("new")}}
+		return with(put("k", string(in.Encode()), ballot, 0), func(l *history.Line) { l.Expires = events.IntentExpires })
+	}
+	pending := lock(1, false)
+	if got := describeState(journals{"a": {pending, lock(2, true)}, "b": {pending}, "c": {}}.cluster(3)); got != "k=old" {
+		t.Errorf("got %q, want k=old", got)
+	}
+}
+
+func TestStateAt_FetchesFromAnotherHolder(t *testing.T) {
+	l := put("k", strings.Repeat("x", history.MaxInline+1), 1, 0)
+	for failures, want := range map[int]string{2: "k=" + string(l.Value), 3: "error"} {
+		c := journals{"a": {l}, "b": {l}, "c": {l}}.cluster(3)
+		query := c.Query
+		c.Query = func(node string, q history.Query) (history.Page, error) {
+			if len(q.Fetch) > 0 && failures > 0 {
+				failures--
+				return history.Page{}, events.ErrOwnerOffline
+			}
+			return query(node, q)
+		}
+		if got := describeState(c); got != want {
+			t.Errorf("got %.20q, want %.20q", got, want)
 		}
 	}
 }

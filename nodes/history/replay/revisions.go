@@ -47,7 +47,7 @@ func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
 	scan.run(owners) // some may have left the cluster
 	maps.DeleteFunc(scan.missing, func(node string, _ error) bool { return !slices.Contains(owners, node) })
 	var vs versions
-	for node := range scan.layouts {
+	for _, node := range scan.finished {
 		for i := range lines[node] {
 			vs = vs.with(node, &lines[node][i])
 		}

@@ -5,7 +5,6 @@ package replay
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -97,6 +96,8 @@ type scan struct {
 	mu      sync.Mutex
 	layouts map[string][]history.Layout // of the nodes that answered completely
 	missing map[string]error            // the other nodes
+
+	finished []string // the nodes of layouts, the fastest first
 }
 
 func (c Cluster) newScan(q history.Query, visit func(node string, p *history.Page) error) *scan {
@@ -135,10 +136,14 @@ func (s *scan) receive(node string, page *history.Page, err error) bool {
 		return false
 	}
 	s.layouts[node] = append(s.layouts[node], page.Maps...)
-	return page.Next != history.Position{}
+	more := page.Next != history.Position{}
+	if !more {
+		s.finished = append(s.finished, node)
+	}
+	return more
 }
 
-// causes returns the distinct errors of the missing nodes.
+// causes returns the distinct errors of the missing nodes, on one line.
 func causes(missing map[string]error) error {
 	var errs []error
 	for _, node := range slices.Sorted(maps.Keys(missing)) {
@@ -146,17 +151,30 @@ func causes(missing map[string]error) error {
 			errs = append(errs, missing[node])
 		}
 	}
-	return errors.Join(errs...)
+	var all error
+	for _, err := range errs {
+		if all != nil {
+			err = fmt.Errorf("%w; %w", all, err)
+		}
+		all = err
+	}
+	return all
 }
 
 // maxFetch limits the lines of one request for values.
 const maxFetch = 256
 
-// fetch reads the values that a scan has left out. It asks the first holder of each, which answered the scan soonest.
-func (c Cluster) fetch(vs []*version) error {
+// fetch reads the values that a scan has left out. It asks the first holder of each, which answered the scan soonest,
+// and the next one if that fails.
+func (c Cluster) fetch(vs []*version, failed ...string) error {
 	byNode := map[string][]*version{}
 	for _, v := range vs {
 		if len(v.Value) < v.size {
+			i := slices.IndexFunc(v.holders, func(h holder) bool { return !slices.Contains(failed, h.node) })
+			if i < 0 {
+				return events.ErrOwnerOffline
+			}
+			v.holders[0], v.holders[i] = v.holders[i], v.holders[0]
 			byNode[v.holders[0].node] = append(byNode[v.holders[0].node], v)
 		}
 	}
@@ -168,6 +186,9 @@ func (c Cluster) fetch(vs []*version) error {
 			}
 			page, err := c.Query(node, q)
 			if err != nil {
+				if c.fetch(rest, append(failed, node)...) == nil {
+					break
+				}
 				return fmt.Errorf("read an earlier value of %q: %w", rest[0].Key, err)
 			}
 			n := min(len(page.Lines), len(rest))

@@ -36,8 +36,10 @@ func (s *state) completeTransactions() transactions {
 		all.collect(k)
 		queue = append(queue, k.pass()...)
 	}
+	// A commit that is still on its way to a quorum is left out, like any other recent write.
+	isChosen := func(v *version) bool { return v.first().Latest <= s.at && len(v.holders) >= s.maxQuorum }
 	for _, t := range all {
-		if slices.ContainsFunc(t.commits, func(v *version) bool { return v.first().Latest <= s.at }) {
+		if slices.ContainsFunc(t.commits, isChosen) {
 			queue = append(queue, t)
 		}
 	}
