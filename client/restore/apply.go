@@ -65,7 +65,7 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 
 // writeBatch concurrently executes as many steps as fit the window, and returns their outcomes.
 func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, window *past.Window) []error {
-	const maxSteps, overhead = 1024, 128
+	const maxSteps, overhead = 256, 128
 	errs := make([]error, min(len(steps), maxSteps))
 	n, size, start := 0, 0, time.Now()
 	var writes sync.WaitGroup
