@@ -126,7 +126,9 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 }
 
 func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, error) {
-	nodes, err := c.status(ctx, func(all []events.Info, node string) bool { return c.absences.Down(node, all, time.Now()) })
+	nodes, err := c.status(ctx, func(all []events.Info, node string) bool {
+		return c.absences.Down(node, all, time.Now())
+	})
 	if err != nil {
 		return nil, err
 	}

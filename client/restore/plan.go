@@ -1,5 +1,5 @@
-// Package restore sets keys back to the values that they had at an earlier time. [Prepare] computes the changes from the
-// cluster's history, and [Plan.Apply] writes them. Both require an admin with access to all keys.
+// Package restore sets keys back to the values that they had at an earlier time. [Prepare] computes the changes from
+// the cluster's history, and [Plan.Apply] writes them. Both require an admin with access to all keys.
 package restore
 
 import (

@@ -86,7 +86,7 @@ func checkSupport(node string, info *events.Info, member bool) error {
 		return fmt.Errorf("%w: %s runs a release without history (v0.3.0 or older): upgrade it", ErrOff, node)
 	case info.History.KeepMS == 0:
 		return fmt.Errorf(`%w: history is off: to keep it from now on, put history = "7d" at the top of the `+
-			"cluster file and run dht apply", ErrOff)
+			"cluster file and run dht apply with that file", ErrOff)
 	}
 	return nil
 }

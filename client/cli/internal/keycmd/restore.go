@@ -29,14 +29,14 @@ type restoreFlags struct {
 func Restore(a *app.App) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:        "restore KEY… | --prefix TEXT",
+		Use:        "restore [KEY…] --to TIME",
 		SuggestFor: []string{"undo", "undelete", "rollback", "revert"},
 		Short:      "Set keys back to an earlier time",
 		Long:       restoreHelp,
 		Example:    restoreExample,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if (len(args) > 0) == cmd.Flags().Changed("prefix") {
-				return errors.New("either keys or a prefix")
+				return errors.New("either keys or --prefix")
 			}
 			return nil
 		},
