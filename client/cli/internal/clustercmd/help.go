@@ -143,7 +143,8 @@ const drainHelp = `Move a node's keys to the other nodes, and remove it from the
 
 The cluster keeps serving. Keep the node running until the command says that it
 may be stopped. Then remove it from the cluster file too, or the next dht apply
-would add it again.
+would add it again. The keys' history stays on the node, and can be read only
+while it runs.
 
 A node that is down can be removed as well. If it may hold the only copy of
 some keys, you must pass --lose-keys.`
