@@ -29,6 +29,7 @@ type Answer struct {
 	Before Version // update, delete: the previous value's version, or zero; for a delete, also a tombstone's
 	To     string  // left: the node that coordinates
 	Next   bool    // accept: the request's Next is promised, too
+	Ticket int64   // prepare, accept: in the first answer of a node that takes offers; see [Request.Ticket]
 
 	Reason string   // not-stored: why this node is not an owner; refused: the [Refusal], if any
 	Owners []string // not-stored: the owners; from a coordinator: the owners that have stored the write so far
@@ -123,6 +124,7 @@ func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h.versionNamed("before", a.Before)
 	h.text("to", a.To)
 	h.flag("next", a.Next)
+	h.integer("ticket", a.Ticket)
 	h.versionNamed("ballot", a.Ballot)
 	return h.end(a.Value, last)
 }
@@ -250,6 +252,8 @@ func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 		err = s.word(&a.To)
 	case "next":
 		a.Next, err = s.Boolean()
+	case "ticket":
+		a.Ticket, err = s.Integer()
 	case "ballot":
 		a.Ballot, err = s.version()
 	default:

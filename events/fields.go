@@ -55,12 +55,13 @@ const (
 	fieldInline
 	fieldCutoff
 	fieldOtherCutoffs
+	fieldTicket
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
-	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs"}
+	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs", "ticket"}
 
 // fields is a bit set of field values.
 type fields uint64
@@ -135,6 +136,8 @@ func votingField(name []byte) field {
 		return fieldWritten
 	case "scan":
 		return fieldScan
+	case "ticket":
+		return fieldTicket
 	case "x-left": // older releases ignore fields that begin with x-
 		return fieldLeft
 	case "x-ttl":
@@ -340,6 +343,8 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.Before, err = s.version()
 	case fieldSince:
 		r.Since, err = s.version()
+	case fieldTicket:
+		r.Ticket, err = s.natural()
 	case fieldKeep:
 		r.Keep, err = s.Boolean()
 	case fieldOld:
@@ -385,6 +390,9 @@ func (in *requestReader) check(op Op) error {
 	invalid := in.seen &^ validFields(op, in.r.Update)
 	if op == OpUpdate && in.r.Raw {
 		invalid &^= 1 << fieldWritten
+	}
+	if op == OpAccept && (in.r.If == IfAbsent || in.r.If == IfVersion) { // an offer
+		invalid &^= 1<<fieldIf | 1<<fieldBefore | 1<<fieldTicket | 1<<fieldCutoff
 	}
 	switch {
 	case invalid != 0 && in.r.Update != "" && op == OpUpdate:

@@ -21,6 +21,7 @@ func (n *Node) Fence(v events.Version) (done bool) {
 
 // fenceForPeer handles the fence that a refilling node has requested, and reports whether it is in effect.
 func (n *Node) fenceForPeer(v events.Version) bool {
+	n.ticket.revoke()
 	if n.Refilling() { // it votes on nothing, and must accept old records
 		return true
 	}

@@ -183,6 +183,7 @@ type Node struct {
 	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
 	repair              repairState
 	openVotes           openVotes
+	ticket              ticket
 	purgeDelay          purgeDelay
 }
 
@@ -228,6 +229,7 @@ func New(o Options) (*Node, error) {
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
 	n.promises, n.intents.since = newPromises(o.Store), map[string]time.Time{}
 	n.commits = newCommits()
+	n.ticket.start(n.id)
 	if err := n.initOrigin(); err != nil {
 		return nil, err
 	}

@@ -36,18 +36,26 @@ func (v *openVotes) end(changes []events.Change) {
 	}
 }
 
-// prepareAtOnce decides the prepares of b and reports true, if they need no values and no other vote is in their way.
+// maxValueAtOnce is the size of the largest value that a prepare reads outside the store's queue. In the queue it would
+// wait for the sync of the offer that follows it.
+const maxValueAtOnce = 4 << 10
+
+// prepareAtOnce decides the prepares of b and reports true, if they need no long values and no vote is in their way.
 func (b *batch) prepareAtOnce() (done bool) {
 	v, keys := &b.node.openVotes, make([][]byte, len(b.changes))
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for i, c := range b.changes {
-		if keys[i] = c.Key; !c.Blind || *v.count(c.Key) > 0 {
+		if keys[i] = c.Key; *v.count(c.Key) > 0 {
 			return false
 		}
 	}
 	records, done := make([]events.Record, len(keys)), true
-	b.node.Store.GetAll(keys, func(int, int) bool { return false }, func(i int, r events.Record, err error) {
+	wantValue := func(i, size int) bool {
+		done = done && (b.changes[i].Blind || size <= maxValueAtOnce)
+		return done && !b.changes[i].Blind
+	}
+	b.node.Store.GetAll(keys, wantValue, func(i int, r events.Record, err error) {
 		records[i], done = r, done && err == nil
 	})
 	for i := 0; done && i < len(records); i++ {

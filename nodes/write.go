@@ -199,6 +199,7 @@ func (b *batch) finish(err error) {
 }
 
 func (b *batch) answer() {
+	b.issueTicket()
 	b.node.observe(b.op, b.reqs, b.answers, b.start)
 	b.reply(b.answers)
 	b.free()

@@ -56,6 +56,9 @@ func (r *proposal) resend() {
 	case r.sends > 0 && short && !r.write.Attempted():
 		r.fail(r.timeoutError())
 		return
+	case r.sends > 0 && r.offer.omitsOwner():
+		r.prepare()
+		return
 	case r.sends >= maxSends && (short || r.isStuck()):
 		r.retry()
 		return
@@ -63,7 +66,7 @@ func (r *proposal) resend() {
 	r.sends++
 	a, nodes := r.message, r.write.Missing()
 	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
-		nodes = r.minimalQuorum(nodes)
+		nodes = r.offer.prepareAt(nodes)
 	}
 	wait := r.hedgeDelay(nodes) // that is all that owners get which seem to be down
 	if !short {
@@ -71,7 +74,8 @@ func (r *proposal) resend() {
 		wait = max(minResendDelay, min(2*wait, c.defaultTimeout(c.Node.Clock.Now())/2))
 	}
 	r.transmit(slices.DeleteFunc(nodes, func(name string) bool {
-		return r.isInFlight(name) || a.localLast && name == r.register.proposer.Node.Name
+		return r.isInFlight(name) || a.localLast && name == r.register.proposer.Node.Name ||
+			r.offer.isUnconfirmed() && !r.offer.goesTo(name)
 	}))
 	r.after(wait, (*proposal).resend)
 }
@@ -84,6 +88,9 @@ func (r *proposal) transmit(nodes []string) {
 	}
 	r.unsent = transmission{r.message, nodes}
 }
+
+// wasSent reports whether the named owner has been sent the message of the current phase.
+func (r *proposal) wasSent(name string) bool { return slices.Contains(r.sentTo, name) }
 
 // isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept
 // in transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
@@ -110,8 +117,7 @@ func (r *proposal) hedgeDelay(names []string) (longest time.Duration) {
 
 // isInFlight reports whether the message of this phase is still on its way to an owner that has not answered.
 func (r *proposal) isInFlight(name string) bool {
-	return slices.Contains(r.sentTo, name) &&
-		!r.register.proposer.router.node(name).mayHaveLost(kindOf(r.message.op, &r.message.r))
+	return r.wasSent(name) && !r.register.proposer.router.node(name).mayHaveLost(kindOf(r.message.op, &r.message.r))
 }
 
 // isTransferring reports whether the phase is waiting for an owner that is up and whose link carries long messages.
@@ -303,7 +309,7 @@ func (a *phaseMessage) receive(node string, answer *events.Answer, err error) {
 	if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
 		a.proposal.register.proposer.Missed(a.r.Key)
 	}
-	a.proposal.handleAnswer(a, answer)
+	a.proposal.handleAnswer(a, answer, err)
 }
 
 // hedge sends a prepare to the remaining owners if one of the minimal quorum is slow.
@@ -311,15 +317,15 @@ func (a *phaseMessage) hedge() {
 	r, g := a.proposal, a.proposal.register
 	g.mu.Lock()
 	isPresent := g.current == r && !r.done && r.sends == 1 && a == r.message
-	isLeftOut := func(name string) bool { return !slices.Contains(r.sentTo, name) }
-	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) {
+	isLeftOut := func(name string) bool { return !r.wasSent(name) }
+	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) || !r.done && r.offer.omitsOwner() {
 		r.resend()
 	}
 	g.unlockAndRun()
 }
 
-// handleAnswer processes an owner's answer to a phase.
-func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
+// handleAnswer processes an owner's answer to a phase. err is the reason if the owner has not answered.
+func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 	g := r.register
 	g.mu.Lock()
 	if g.current == r && !r.done {
@@ -329,20 +335,25 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 		if readOnly {
 			r.mayStore--
 		}
-		if to.op == events.OpAccept && a.Status == events.StatusSuperseded {
+		if to.op == events.OpAccept && a.Status == events.StatusSuperseded || to.isOffer() && missedStore(a, err) {
 			r.countRejection(a.Node)
 		}
 		switch verdict := r.verdict(); {
+		case r.offer.isUnconfirmed():
+			r.offer.handleAnswer(to, a)
 		case readOnly && r.mayStore == 0:
 			r.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
 		case isMapKey(g.key) && a.Status == events.StatusStaleMap:
 			r.fail(fmt.Errorf("%w: %s already uses another map", events.ErrStaleMap, a.Node))
 		case verdict != before:
 			r.advance(verdict)
-		case verdict == quorum.Open && r.sends == 1 && to.phase == quorum.Preparing && r.write.Refused():
+		case verdict == quorum.Open && r.sends == 1 && to == r.message && to.phase == quorum.Preparing &&
+			r.write.Refused():
 			r.resend() // the other owners' promises are needed after all
+		case verdict == quorum.Open && r.offer.isPlanned() && a.Node == g.proposer.Node.Name && !r.write.Refused():
+			r.offer.send()
 		case verdict == quorum.Open && to == r.message && to.localLast && a.Status == events.StatusStored:
-			if self := g.proposer.Node.Name; slices.Contains(r.owners, self) && !slices.Contains(r.sentTo, self) {
+			if self := g.proposer.Node.Name; slices.Contains(r.owners, self) && !r.wasSent(self) {
 				r.transmit([]string{self})
 			}
 		}
@@ -350,14 +361,19 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer) {
 	g.unlockAndRun()
 }
 
-// countRejection records that a node has rejected an accept. Once all are rejected, the requests have had no effect,
-// and may be evaluated again or go to another coordinator.
+// countRejection records that a node has rejected an accept.
 func (r *proposal) countRejection(name string) {
-	if !r.register.proposer.router.node(name).isReliable() { // it may have stored a duplicate
-		return
+	if r.register.proposer.router.node(name).isReliable() { // otherwise it may have stored a duplicate
+		r.rejected++
+		r.withdrawIfRejected()
 	}
-	if r.rejected++; r.rejected == r.mayStore {
+}
+
+// withdrawIfRejected forgets the attempts once all accepts are rejected. The requests have then had no effect, and may
+// be evaluated again or go to another coordinator.
+func (r *proposal) withdrawIfRejected() {
+	if r.rejected == r.mayStore {
 		r.write.Withdraw()
-		r.attempts = nil
+		r.attempts, r.rejected, r.mayStore = nil, 0, 0
 	}
 }

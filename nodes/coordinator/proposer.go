@@ -29,6 +29,11 @@ type ProposerOptions struct {
 	Manage func(verb string, body []byte) ([]byte, error)
 
 	Timeout time.Duration // of a write without a deadline, on a fast network; 0 means 2 s
+	// HotFor is how long after a write the next one of that key uses a prepared ballot, and makes no offer. It is short
+	// because the ballot serves as the time of the write. 0 means 3 s, and a negative value means never.
+	HotFor time.Duration
+	// BusyFrom is the number of requests in flight from which processor time matters more than latency; 0 means 8.
+	BusyFrom int
 	// After schedules f like [time.AfterFunc], which is the default.
 	After func(d time.Duration, f func()) (stop func() bool)
 	// Random returns a number in [0, n), for the backoff between competing proposers. The default is math/rand/v2.
@@ -43,7 +48,7 @@ type ProposerOptions struct {
 //
 //   - A key has at most one proposal at a time. Requests that wait meanwhile are combined into the next one, in order.
 //   - A write is acknowledged only after a quorum has accepted it.
-//   - A write is evaluated only for a ballot that a quorum has promised before the write's cutoff. A write that begins
+//   - A write is stored only under a ballot that a quorum has promised before the write's cutoff. A write that begins
 //     after the cutoff therefore needs a higher ballot.
 //   - A read returns only a record that a quorum holds, and writes it back if necessary.
 //   - A write with an ID is executed at most once, however often it is sent.
@@ -53,6 +58,7 @@ type Proposer struct {
 	applying atomic.Bool // a map change is being proposed
 	router   *router
 	untimed  untimed
+	load     load
 	engine   *Coordinator // resolves intents, whoever owns their keys
 
 	mu        sync.Mutex // guards what follows
@@ -275,6 +281,7 @@ func (c *Proposer) register(q *request) (*register, error) {
 		return nil, fmt.Errorf("%w: %s has %d writes under way", events.ErrBusy, c.Node.Name, c.waiting)
 	}
 	c.waiting++
+	c.load.add(c.waiting >= c.BusyFrom)
 	c.bytes += len(q.r.Value)
 	g := c.registers[string(q.r.Key)]
 	if g == nil {
@@ -285,8 +292,9 @@ func (c *Proposer) register(q *request) (*register, error) {
 	return g, nil
 }
 
-// release stops counting answered requests, and evicts the least recently used registers.
-func (c *Proposer) release(g *register, requests []*request) {
+// release stops counting answered requests, and evicts the least recently used registers. keep reports whether g
+// holds anything that a later request can use.
+func (c *Proposer) release(g *register, requests []*request, keep bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, q := range requests {
@@ -294,7 +302,11 @@ func (c *Proposer) release(g *register, requests []*request) {
 		c.bytes -= len(q.r.Value)
 	}
 	g.users -= len(requests)
-	if g.users > 0 {
+	if g.keep = g.keep || keep; g.users > 0 {
+		return
+	}
+	if !g.keep {
+		delete(c.registers, string(g.key))
 		return
 	}
 	if !g.idle {
@@ -345,6 +357,7 @@ func (o ProposerOptions) withDefaults() ProposerOptions {
 	if o.Timeout <= 0 {
 		o.Timeout = writeTimeout
 	}
+	o.HotFor, o.BusyFrom = cmp.Or(o.HotFor, hotFor), cmp.Or(o.BusyFrom, busyFrom)
 	if o.After == nil {
 		o.After = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 	}
@@ -392,6 +405,7 @@ type register struct {
 	key      []byte
 
 	users int  // requests; guarded by proposer.mu
+	keep  bool // it stays when it has no users; guarded by proposer.mu
 	idle  bool // it is in Proposer.idle; guarded by proposer.mu
 
 	mu       sync.Mutex // guards what follows, and the current proposal
@@ -412,12 +426,9 @@ type preparedBallot struct {
 	mapID      events.MapID
 }
 
-// isFresh reports whether the ballot is recent enough to serve as the time of a write.
-func (l *preparedBallot) isFresh(now time.Time) bool { return now.Sub(l.since) < preparedFor }
-
 const (
 	maxCombined      = 256
-	preparedFor      = 3 * time.Second
+	hotFor           = 3 * time.Second
 	maxPreparedValue = 1 << 10 // bytes
 )
 
@@ -444,9 +455,10 @@ func (g *register) unlockAndRun() {
 	}
 	last, first := ended.takeUnsent(), g.current.takeUnsent()
 	failed := g.current != nil && g.current.done // it failed at once
+	keep := !g.prepared.ballot.IsZero() || g.origin != origin{} || g.blocker != blocker{}
 	g.mu.Unlock()
 	if ended != nil {
-		g.proposer.release(g, ended.requests)
+		g.proposer.release(g, ended.requests, keep)
 		for i, q := range ended.requests {
 			q.reply(ended.current.answers[i])
 		}

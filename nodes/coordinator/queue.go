@@ -217,12 +217,18 @@ func (q *queue) transmit(m *message) {
 	if q.kind == kindGet && len(b.reqs) > 1 { // omitted values are fetched separately
 		b.reqs[0].Limit = budgetUnit
 	}
+	if q.kind == kindAccept {
+		n.addressOffers(b.reqs)
+	}
 	sent := n.router.clock.Now()
 	stop := q.startTimer(m, sent, 1)
 	done := func(answers []events.Answer, err error) {
 		stop()
 		q.finish(m)
 		n.recordAnswer(q.kind, sent, err)
+		if op.Peer() && n.name != n.router.self {
+			n.recordVotes(q.kind, sent, answers, err)
+		}
 		n.router.cork.during(func() { q.deliver(m, answers, err) })
 		clear(b.reqs)
 		clear(b.answers)

@@ -100,6 +100,8 @@ type node struct {
 
 	health     atomic.Int32 // a peerHealth
 	lastAnswer atomic.Int64 // nanoseconds since router.start
+	ticket     atomic.Int64 // from its last reply to votes; 0 if it takes no offers, or has failed to reply
+	acceptTime average      // of its replies to accepts, which wait for its disk
 
 	mu        sync.Mutex    // guards what follows
 	probes    []func(error) // callbacks that wait for the result of a probe

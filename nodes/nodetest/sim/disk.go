@@ -168,7 +168,7 @@ func (s *store) commit() {
 	}
 	took := time.Duration(0)
 	if len(s.batch) > 0 {
-		took = s.process.machine.about(s.process.machine.params.sync)
+		took = s.process.machine.about(s.process.machine.params.sync) + s.process.machine.slowSync
 	}
 	s.after(took, func() { s.synced(requests) })
 }

@@ -19,7 +19,8 @@ type machine struct {
 	name     string
 	disk     *disk
 	sysClock *sysClock
-	process  *process // nil while the node is down
+	process  *process      // nil while the node is down
+	slowSync time.Duration // added to each sync of its disk
 
 	absent    time.Duration // the node cannot start before this time
 	suspended time.Duration // when it last fell asleep or was paused
@@ -76,7 +77,7 @@ func (m *machine) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	p.repairs, p.cancelRepair = newRoutine(func() { _ = r.Run(ctx) }), cancel
 	p.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: p.after, Random: m.Int64N,
-		Peer: p.peer, Missed: r.Disagree})
+		Peer: p.peer, Missed: r.Disagree, HotFor: m.params.offers.hotFor, BusyFrom: m.params.offers.busyFrom})
 	p.gateway = newGateway(p)
 	p.after(p.resumes-m.now, func() {
 		var wait time.Duration

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/coordinator"
 )
 
@@ -110,6 +111,10 @@ func (p peer) Reliable() bool {
 // Send implements [coordinator.Peer].
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	from := p.process.machine
+	isLegacy := from.params.offers.legacy == from.name || from.params.offers.legacy == p.to.name
+	if isLegacy && op == events.OpAccept && nodes.IsOffer(&reqs[0]) {
+		panic("an offer was sent without a ticket")
+	}
 	waits := true
 	end := func(answers []events.Answer, err error) {
 		if waits {
@@ -124,6 +129,9 @@ func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 		p.process.do(func() {
 			if answers, err := events.AnswersOf(p.to.name, op, message, len(reqs)); err == nil {
 				stop()
+				if isLegacy {
+					answers[0].Ticket = 0
+				}
 				end(answers, nil)
 			}
 		})

@@ -46,6 +46,7 @@ type params struct {
 	faultless      bool          // no faults, only changes of the map
 
 	healAfter time.Duration // 0 disables healing
+	offers    offerParams
 
 	history       bool    // nodes write marks
 	merges, trims float64 // probabilities of a merge in each second, and of trimming the history after it
@@ -89,6 +90,7 @@ func (s *Simulation) drawParams() (p params) {
 	p.changes = pick(s, 0, 0, 1, 3)
 	p.steps, p.legacy = pick(s, 0, time.Second, 5*time.Second, 20*time.Second), pick(s, 0, 0, 0.5)
 	p.clientJumpsOnly, p.expiring = s.chance(0.2), pick(s, 0, 0, 3, 6)
+	p.offers = offerParamsOf(s.seed)
 	return p
 }
 

@@ -87,6 +87,9 @@ func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
 // TestSimulation_Stalls is the same where messages are delayed by up to a minute.
 func TestSimulation_Stalls(t *testing.T) { simulate(t, sim.RunStalls) }
 
+// TestSimulation_Offers is the same where coordinators often make offers on outdated records.
+func TestSimulation_Offers(t *testing.T) { simulate(t, sim.RunOffers) }
+
 // TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 

@@ -26,7 +26,7 @@ var update = flag.Bool("update", false, "rewrite the traces in testdata")
 func TestTraces(t *testing.T) {
 	for name, scenario := range map[string]func(*tracer){
 		"1-put": tracePut, "2-repeated-put": traceRepeatedPut, "3-competing-coordinators": traceCompetition,
-		"4-read-writes-back": traceWriteBack, "5-coordinator-dies": traceTransaction,
+		"4-read-writes-back": traceWriteBack, "5-coordinator-dies": traceTransaction, "6-offer": traceOffer,
 	} {
 		t.Run(name, func(t *testing.T) {
 			tr := newTracer(t)
@@ -46,9 +46,19 @@ func TestTraces(t *testing.T) {
 }
 
 func tracePut(t *tracer) {
-	t.note("A put takes two phases. n1 coordinates, and is itself one of the three owners; its own votes are local.")
+	t.note("A node's first put takes two phases. n1 coordinates, and is one of the three owners; its votes are local.")
 	t.note("Prepare needs one more promise for a quorum. Accept goes to all, and the first answer completes the quorum.")
 	t.put("c1", "n1", "hello", "put-1")
+	t.settle()
+}
+
+func traceOffer(t *tracer) {
+	t.quietly(func() { t.put("c1", "n1", "one", "put-1") })
+	t.run(t.now + 4*time.Second)
+	t.note("The key has not been written for some seconds, so n1 has no prepared ballot.")
+	t.note("With its own promise it sends an offer, which an owner stores unless it holds a newer record than n1.")
+	t.note("n1 stores the record itself once the first answer has confirmed that.")
+	t.put("c1", "n1", "two", "put-2")
 	t.settle()
 }
 
@@ -156,7 +166,7 @@ func (t *tracer) settle() { t.run(t.now + 100*time.Millisecond) }
 // quietly leaves the messages of f out of the trace.
 func (t *tracer) quietly(f func()) {
 	f()
-	t.settle()
+	t.run(t.now + 20*time.Millisecond)
 	t.lines = nil
 	clear(t.versions)
 }
@@ -224,6 +234,9 @@ func (t *tracer) crash(name string) {
 
 func (t *tracer) describeRequest(op events.Op, r *events.Request) string {
 	words := []string{string(op), string(r.Key)}
+	if op == events.OpAccept && nodes.IsOffer(r) {
+		words[0] = "offer"
+	}
 	if op == events.OpUpdate {
 		words = append(words, string(r.Update))
 	}

@@ -31,7 +31,8 @@ var variants = []variant{
 		"n.promises.promise(r.Key, r.Version)", "_ = promised", "723"},
 	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
 		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
-	{"a prepare overtakes an accept", "nodes/openvotes.go", "|| *v.count(c.Key) > 0", "", "206"},
+	{"a prepare overtakes an accept", "nodes/openvotes.go", "*v.count(c.Key) > 0", "false", "206"},
+	{"an offer is made where a quorum is three", "nodes/coordinator/offer.go", "r.need != 2", "r.need < 2", "1"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
@@ -183,6 +184,24 @@ var freezes = []variant{
 	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", "420"},
 }
 
+// offers are rules for writes in one round trip.
+var offers = []variant{
+	{"an offer replaces a newer record", "nodes/offer.go", " && OfferCovers(r, current)", "", "1"},
+	{"an offer is stored locally at once", "nodes/coordinator/offer.go", "r.send(events.OpAccept, q)",
+		"r.send(events.OpAccept, q)\n q.Key, q.If = r.register.key, \"\"\n" +
+			"c.Node.Do(events.OpAccept, []events.Request{q}, func([]events.Answer) {})", "1"},
+	{"an offer is confirmed by any promise", "nodes/coordinator/offer.go",
+		"OfferCovers(q, &record)", "OfferCovers(q, &events.Record{Key: record.Key})", "1"},
+	{"an offer is confirmed by a refusal", "nodes/coordinator/offer.go",
+		"a.Status == events.StatusStored", "a.Status != events.StatusSilent", "1"},
+	{"an offer is confirmed by a failed prepare", "nodes/coordinator/offer.go",
+		"return promised &&", "return (promised || true) &&", "1"},
+	{"an offer is made without a promise", "nodes/coordinator/phase.go",
+		"case verdict != before:", "case r.offer.isPlanned() && r.write.Refused():\n r.offer.send()\n case verdict != before:", "1"},
+	{"an offer is not an attempt", "nodes/coordinator/offer.go", "beginAccept(b, true)", "beginAccept(b, false)", "1"},
+	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "1"},
+}
+
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
 var scenarios = []variant{
 	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
@@ -190,6 +209,14 @@ var scenarios = []variant{
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
 	{"an earlier owner ignores its promises", "nodes/vote.go", "case r.Version.Compare(promised) < 0:", "case false:", ""},
 	{"an earlier owner does not report its promises", "nodes/info.go", "n.promisedDuringChange()", "events.Version{}", ""},
+	{"an offer outlasts a fence", "nodes/fence.go", "n.ticket.revoke()", "", ""},
+	{"an offer outlasts a restart", "nodes/offer.go", "&randomBits", "&randomBits&0", ""},
+	{"an offer gets a ticket that no fence revokes", "nodes/offer.go", "&& !n.promises.isEmpty()", "", ""},
+	{"an offer is stored after its cutoff", "nodes/offer.go", "&& n.Cutoffs.Allows(r.Cutoff)", "", ""},
+	{"an offer is confirmed after its cutoff", "nodes/coordinator/offer.go", "&& node.Cutoffs.Allows(q.Cutoff)", "", ""},
+	{"an offer extends a cutoff", "nodes/coordinator/offer.go", "Limit(first,", "Limit(0,", ""},
+	{"an offer revives an expired value", "nodes/offer.go", "!record.Deleted", "true", ""},
+	{"an offer replaces a damaged record", "nodes/offer.go", "&& !current.Corrupt", "", ""},
 }
 
 // healing are rules for removing a node that stays down.
@@ -220,7 +247,7 @@ func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
-		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past}
+		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_Offers": offers}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {

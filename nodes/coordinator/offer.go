@@ -1,0 +1,202 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/cutoff"
+	"dht/events/link"
+	"dht/nodes"
+)
+
+// offer lets the first round of a proposal take one round trip, where two owners are a quorum. With only the local
+// node's promise, the proposer evaluates the requests on the local record and offers the result to the other owners;
+// see [nodes.IsOffer]. It is guarded by the register's mutex.
+//
+// It maintains these invariants:
+//
+//   - An offer is confirmed only by another owner that had no newer record, and that has stored the offer or promised
+//     its ballot before the cutoff. The phase then continues as an ordinary accept phase.
+//   - Until then no owner gets a plain accept, not even the local node. A record that was computed from an outdated one
+//     would later win over the chosen one.
+//   - An offer counts as an attempt once it is sent. If it fails, an ordinary round with a new ballot follows.
+type offer struct {
+	proposal  *proposal
+	to        []string // the recipients, while the offer is planned or unconfirmed
+	buf       [2]string
+	lean      bool // it saves processor time by requesting no other promise, for this ballot or the next
+	wroteLast bool // the last write of the key was this proposer's
+}
+
+// plan chooses the recipients at the start of a round. There are none if the round cannot use an offer.
+func (o *offer) plan(r *proposal) {
+	o.proposal, o.to, o.lean = r, nil, false
+	c := r.register.proposer
+	if r.message != nil || r.need != 2 || r.moved || isMapKey(r.register.key) || !slices.Contains(r.owners, c.Node.Name) {
+		return
+	}
+	now, far := c.Node.Clock.Now(), r.isQuorumFar()
+	o.to = o.buf[:0]
+	for _, name := range r.owners {
+		if n := c.router.node(name); n.takesOffers() && c.isUp(name, kindPrepare, now) && (far || n.answersPromptly()) {
+			o.to = append(o.to, name)
+		}
+	}
+	// Without another promise the local node syncs after the other two, so the write waits for the slower of those.
+	if len(o.to) == 2 && !far && c.load.isBusy() {
+		a, b := c.router.node(o.to[0]), c.router.node(o.to[1])
+		o.lean = a.keepsUpWith(b) && b.keepsUpWith(a)
+	}
+}
+
+// replacesPrepared reports whether r should make an offer although it has a prepared ballot. If the other owners have
+// not answered lately, the link may have become slow unnoticed, and they may have taken the key over. A plain accept
+// would then be stored only locally, and its outcome would be unknown.
+func (o *offer) replacesPrepared(r *proposal) bool {
+	router := r.register.proposer.router
+	answers := func(name string) bool { return name != router.self && router.node(name).isResponsive() }
+	if len(r.owners) > r.need && !slices.ContainsFunc(r.owners, answers) && !r.isQuorumFar() {
+		o.plan(r)
+		o.wroteLast = len(o.to) > 0
+	}
+	return o.wroteLast
+}
+
+func (a *phaseMessage) isOffer() bool { return nodes.IsOffer(&a.r) }
+
+func (o *offer) isPlanned() bool { return len(o.to) > 0 && o.proposal.message.op == events.OpPrepare }
+
+func (o *offer) isUnconfirmed() bool { return len(o.to) > 0 && o.proposal.message.isOffer() }
+
+func (o *offer) goesTo(name string) bool { return slices.Contains(o.to, name) }
+
+// prepareAt returns those of owners that are sent the prepare at first. An offer needs only the local node's promise.
+// Another one confirms it early, so that the local node syncs at the same time as the others.
+func (o *offer) prepareAt(owners []string) []string {
+	self := o.proposal.register.proposer.Node.Name
+	if o.lean {
+		return append(owners[:0], self)
+	}
+	owners = o.proposal.minimalQuorum(owners)
+	if o.isPlanned() { // the local node comes last, or the offer would overtake the prepare
+		owners = append(slices.DeleteFunc(owners, func(name string) bool { return name == self }), self)
+	}
+	return owners
+}
+
+// send makes the offer once the local node has promised, or else lets the prepare phase continue.
+func (o *offer) send() {
+	r := o.proposal
+	c, b := r.register.proposer, r.write.Ballot()
+	base, _ := r.write.Base()
+	// Another proposer may be writing a hot key. Losing a prepare to it is harmless, but losing an offer may leave the
+	// outcome unknown. A long value would be sent twice if the offer failed.
+	isHot := !o.wroteLast && base.Known() && b.Time().Sub(base.Version.Time()) < c.HotFor
+	if isHot || r.needsTime() || r.isExpired(&base) || !r.evaluate(base, b) ||
+		len(r.current.record.Value) >= link.LongMessage {
+		if o.to = nil; o.lean {
+			r.transmit(slices.DeleteFunc(r.minimalQuorum(slices.Clone(r.owners)), r.wasSent))
+		}
+		return
+	}
+	if !o.lean || r.current.record.IsIntent() { // an intent is soon replaced
+		r.next = c.Node.Clock.Next()
+	}
+	q := r.beginAccept(b, true)
+	q.If, q.Before, q.Cutoff = events.IfVersion, base.Version, o.cutoff()
+	if base.Deleted || !base.Known() {
+		q.If = events.IfAbsent
+	}
+	r.send(events.OpAccept, q)
+}
+
+// cutoff returns when the first request becomes late or the proposal times out, on the local clock.
+func (o *offer) cutoff() events.Instant {
+	r := o.proposal
+	node, first := r.register.proposer.Node, events.Instant(0)
+	for _, q := range r.requests {
+		first = cutoff.Earlier(first, q.r.Cutoff)
+	}
+	return node.Cutoffs.Limit(first, min(r.deadline.Sub(node.Clock.Now()), link.MaxWait))
+}
+
+// handleAnswer processes an answer to the unconfirmed offer, or to the prepare of its ballot.
+func (o *offer) handleAnswer(to *phaseMessage, a *events.Answer) {
+	r := o.proposal
+	switch {
+	case to != r.message:
+		if !r.message.localLast && o.isConfirmedBy(a) {
+			o.confirm()
+		}
+	case a.Status == events.StatusStored:
+		o.confirm()
+	case slices.ContainsFunc(r.write.Missing(), o.goesTo): // if that owner refuses too, the attempt is withdrawn
+		r.after(r.hedgeDelay(o.to), (*proposal).prepare)
+	default:
+		r.withdrawIfRejected()
+		r.prepare()
+	}
+}
+
+// isConfirmedBy reports whether an answer to the prepare confirms the offer.
+func (o *offer) isConfirmedBy(a *events.Answer) bool {
+	node, q, record := o.proposal.register.proposer.Node, &o.proposal.message.r, a.Record()
+	promised := a.Status == events.StatusFound || a.Status == events.StatusDeleted || a.Status == events.StatusAbsent
+	return promised && a.Node != node.Name && nodes.OfferCovers(q, &record) && node.Cutoffs.Allows(q.Cutoff)
+}
+
+// confirm continues with an ordinary accept phase, in which the answers to the offer count.
+func (o *offer) confirm() {
+	r := o.proposal
+	plain := *r.message
+	plain.r.If, plain.r.Before, plain.r.Cutoff, plain.localLast = "", events.Version{}, 0, false
+	r.message, o.to = &plain, nil
+	r.transmit(slices.DeleteFunc(r.write.Missing(), r.wasSent))
+	if r.write.Refused() { // cancel the round that handleAnswer has scheduled
+		r.after(minResendDelay, (*proposal).resend)
+	}
+}
+
+// omitsOwner reports whether the offer is unconfirmed, and another owner is up that was not sent it. If the answer is
+// late, an ordinary round may then be faster.
+func (o *offer) omitsOwner() bool {
+	return o.isUnconfirmed() && slices.ContainsFunc(o.proposal.owners, func(name string) bool {
+		node := o.proposal.register.proposer.Node
+		return name != node.Name && !o.goesTo(name) && node.Members().Up(name, node.Clock.Now())
+	})
+}
+
+// missedStore reports whether an offer has certainly not reached the owner's store. A prepare would have failed in the
+// same way, without making the outcome unknown.
+func missedStore(a *events.Answer, err error) bool {
+	if none, ok := errors.AsType[*NoAnswer](err); ok {
+		return !none.Sent
+	}
+	return a.Code == events.ErrStaleMap || a.Code == events.ErrBusy || a.Code == events.ErrBadRequest
+}
+
+// takesOffers reports whether the node has issued a ticket, which releases up to 0.3.0 do not, and reported its clock.
+func (n *node) takesOffers() bool { return n.ticket.Load() != 0 && n.link().Clock.Known() }
+
+// addressOffers adds the node's ticket to the offers among accepts, and translates their cutoffs for its clock.
+func (n *node) addressOffers(accepts []events.Request) {
+	for i := range accepts {
+		if r := &accepts[i]; nodes.IsOffer(r) {
+			r.Ticket, r.Cutoff = n.ticket.Load(), n.link().Clock.Translate(r.Cutoff)
+		}
+	}
+}
+
+// recordVotes notes the ticket and the duration of another node's reply to prepares or accepts.
+func (n *node) recordVotes(k kind, sent time.Time, answers []events.Answer, err error) {
+	if err != nil {
+		n.ticket.Store(0)
+		return
+	}
+	n.ticket.Store(answers[0].Ticket)
+	if k == kindAccept {
+		n.acceptTime.add(n.router.clock.Now().Sub(sent))
+	}
+}

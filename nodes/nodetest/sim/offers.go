@@ -1,0 +1,37 @@
+package sim
+
+import (
+	"io"
+	"time"
+)
+
+// offerParams decide how often proposers make offers. With the defaults they rarely do, because the few keys of a run
+// are hot.
+type offerParams struct {
+	hotFor   time.Duration // see [coordinator.ProposerOptions]
+	busyFrom int
+	legacy   string // a node that issues no tickets and receives none, like release 0.3.0
+}
+
+// offerParamsOf makes offers frequent for half of the seeds. The lowest bit of a seed selects far parties.
+func offerParamsOf(seed uint64) offerParams {
+	return offerParams{
+		hotFor:   []time.Duration{0, -1, 0, -1, 0, 20 * time.Millisecond}[seed/2%6],
+		busyFrom: int(seed / 12 % 2),
+		legacy:   []string{"n2", "", "", "", ""}[seed%5],
+	}
+}
+
+// RunOffers is like [Run], but coordinators change often, and make offers although they have missed the last write.
+func RunOffers(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.params = s.drawParams()
+	p := &s.params
+	p.copies, p.maxCopies, p.offers.hotFor, p.expiring, p.absence = 3, 3, -1, 0, 0
+	p.wrong, p.loss, p.late = 0.5, pick(s, 0, 0, 0.02), pick(s, 0, 0.01)
+	p.delay, p.sync = pick(s, 200*time.Microsecond, 2*time.Millisecond), pick(s, time.Millisecond, 5*time.Millisecond)
+	p.keys, p.requests, p.unknown, p.think = 3, 100, 4, pick(s, 10*time.Millisecond, 100*time.Millisecond)
+	p.within, p.faultEvery = 100*p.think, pick(s, 0, 500*time.Millisecond, 2*time.Second)
+	p.mix = pick(s, mixes[0], mix{add: 70, get: 30})
+	return s.simulate()
+}
