@@ -179,13 +179,13 @@ func (n *snapshot) afterExpiryIsDurable(then func()) {
 	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) { then() }) // reads must work on a full disk
 }
 
-// reportsExpiry reports whether any answer reveals an expiry that the watermark has to cover.
+// reportsExpiry reports whether any answer reveals an expiry that the watermark does not cover yet.
 func (n *snapshot) reportsExpiry(answers []events.Answer) bool {
 	if n.replicated() {
 		return false
 	}
 	for i := range answers {
-		if answers[i].HasEnded() {
+		if a := &answers[i]; a.HasEnded() && a.Expires > n.Store.ExpiryWatermark().UnixMilli() {
 			return true
 		}
 	}

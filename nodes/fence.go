@@ -10,7 +10,7 @@ import (
 // message, however late, changes what its store holds up to v. Fence reports false if it first has to extend the
 // durable reservation; the caller then tries again later.
 func (n *Node) Fence(v events.Version) (done bool) {
-	if n.promises.reservation().Compare(v) < 0 {
+	if n.promises.bound().Compare(v) < 0 {
 		n.promises.reserveUpTo(v, func(error) {})
 		return false
 	}

@@ -24,6 +24,9 @@ func (n *Node) UntilHeartbeat() time.Duration {
 func (n *Node) Heartbeat() events.Beat {
 	s, now := n.current.Load(), n.Clock.Now()
 	n.syncClock(now)
+	if s.replicated() {
+		n.promises.renew(now)
+	}
 	n.savePeers(now)
 	n.purgeIfClean()
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.reportsClean(),

@@ -227,7 +227,7 @@ func New(o Options) (*Node, error) {
 		_ = o.Clock.Admit(time.Time{}, v)
 	}
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
-	n.promises, n.intents.since = newPromises(o.Store), map[string]time.Time{}
+	n.promises, n.intents.since = newPromises(o.Store, o.Clock, n.leadLimit), map[string]time.Time{}
 	n.commits = newCommits()
 	n.ticket.start(n.id)
 	if err := n.initOrigin(); err != nil {

@@ -9,44 +9,30 @@ import (
 )
 
 // promises holds the acceptor's promises: for each key, the ballot below which it accepts nothing. They are kept in
-// memory. Only an upper bound, the reservation, is durable, and it is written a little ahead. After a crash the
-// reservation counts as promised for every key, and a proposer with a lower ballot retries with a higher one. Promising
-// too much is always safe, so keys with the same hash share a promise.
+// memory. Only an upper bound, the [reservation], is durable. After a crash it counts as promised for every key, and a
+// proposer with a lower ballot retries with a higher one. Promising too much is always safe, so keys with the same hash
+// share a promise.
 type promises struct {
-	store Store
+	reservation
 
-	mu        sync.Mutex                // guards what follows
-	floor     events.Version            // promised for every key
-	keys      map[uint64]events.Version // promises above the floor, by the hash of their key
-	newest    events.Version            // of all promises
-	reserved  events.Version            // the durable reservation
-	reserving events.Version            // the reservation that is being written, or zero
-	waiting   []reservationWaiter
-	sinceMap  *mapPromises // nil unless this process has adopted a map
+	mu       sync.Mutex                // guards what follows
+	floor    events.Version            // promised for every key
+	keys     map[uint64]events.Version // promises above the floor, by the hash of their key
+	newest   events.Version            // of all promises
+	sinceMap *mapPromises              // nil unless this process has adopted a map
 }
 
-// reservationWaiter is a callback that waits for the reservation to reach a version.
-type reservationWaiter struct {
-	until events.Version
-	then  func(error)
-}
+// maxPromises limits the memory for promises. Beyond it the floor rises above all of them, and proposers with older
+// ballots retry.
+const maxPromises = 65_536
 
-const (
-	// maxPromises limits the memory for promises. Beyond it the floor rises above all of them, and proposers with older
-	// ballots retry.
-	maxPromises = 65_536
-	// reserveAhead is how far the reservation is moved beyond the ballot that needs it.
-	reserveAhead = 500 * time.Millisecond
-	// renewWithin is how close a ballot must come to the reservation to move it. Each move holds up the store's writes.
-	renewWithin = reserveAhead / 10
-)
-
-func newPromises(s Store) *promises {
+func newPromises(s Store, clock *events.Clock, leadLimit func() time.Duration) *promises {
 	floor := s.Reserved()
 	if s.IsNew() { // it has promised nothing, and must accept old records while it refills
 		floor = events.Version{}
 	}
-	return &promises{store: s, floor: floor, newest: floor, reserved: floor, keys: map[uint64]events.Version{}}
+	return &promises{floor: floor, newest: floor, keys: map[uint64]events.Version{}, reservation: reservation{
+		store: s, clock: clock, started: clock.Now(), limit: leadLimit, reserved: floor, written: s.Newest()}}
 }
 
 // promiseHash returns the index of key in promises.keys.
@@ -95,51 +81,5 @@ func (p *promises) raise(v events.Version) {
 	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
 	if p.sinceMap != nil {
 		p.sinceMap.floor = later(p.sinceMap.floor, v)
-	}
-}
-
-// reservation returns the durable reservation.
-func (p *promises) reservation() events.Version {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.reserved
-}
-
-// reserveUpTo calls then once the reservation covers v, which is usually at once.
-func (p *promises) reserveUpTo(v events.Version, then func(error)) {
-	p.mu.Lock()
-	covered := v.Compare(p.reserved) <= 0
-	if !covered {
-		p.waiting = append(p.waiting, reservationWaiter{v, then})
-	}
-	move := p.reserving.IsZero() && v.Time().Add(renewWithin).After(p.reserved.Time())
-	if move {
-		p.reserving = events.LastAt(v.Time().Add(reserveAhead))
-	}
-	to := p.reserving
-	p.mu.Unlock()
-	if move {
-		p.store.Reserve(to, func(err error) { p.reservationDone(to, err) })
-	}
-	if covered {
-		then(nil)
-	}
-}
-
-// reservationDone records that the reservation has reached to, and resumes the waiters.
-func (p *promises) reservationDone(to events.Version, err error) {
-	p.mu.Lock()
-	waiting := p.waiting
-	p.waiting, p.reserving = nil, events.Version{}
-	if err == nil {
-		p.reserved = later(p.reserved, to)
-	}
-	p.mu.Unlock()
-	for _, w := range waiting {
-		if err != nil || w.until.Compare(to) <= 0 {
-			w.then(err)
-		} else {
-			p.reserveUpTo(w.until, w.then)
-		}
 	}
 }

@@ -214,7 +214,9 @@ func (b *batch) read(i int, r *events.Request) {
 		}
 		now := b.node.Clock.Now()
 		*a = b.node.answerRecord(&current, err, r, verdict, now, b.node.Calendar.At(now))
-		b.sawExpiry = b.sawExpiry || a.HasEnded()
+		if a.HasEnded() {
+			b.expired = max(b.expired, a.Expires)
+		}
 		switch size := len(current.Value); {
 		case a.Status != events.StatusFound:
 		case r.Head || r.Limit > 0 && size > r.Limit:

@@ -70,9 +70,16 @@ func (n *Node) PurgedUpTo() (v events.Version) {
 
 // ClockWatermark returns a version that all of the node's future versions exceed, also after a crash.
 func (n *Node) ClockWatermark() events.Version {
+	// A purge only needs the watermark to pass the cluster's records, so an idle node reserves nothing.
+	newest := n.Store.Newest()
+	for _, v := range n.members.Remembered() {
+		newest = later(newest, v)
+	}
 	now := n.Clock.Next()
-	n.promises.reserveUpTo(now, func(error) {}) // advance the reservation for the next call
-	if mark := n.promises.reservation(); mark.Compare(now) < 0 {
+	if newest.Compare(n.promises.bound()) > 0 {
+		n.promises.reserveUpTo(now, func(error) {}) // for the next call
+	}
+	if mark := n.promises.bound(); mark.Compare(now) < 0 {
 		return mark
 	}
 	return now

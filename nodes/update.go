@@ -174,7 +174,9 @@ func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *
 			return false
 		}
 	}
-	b.sawExpiry = b.sawExpiry || current.HasEnded(now)
+	if current.HasEnded(now) {
+		b.expired = max(b.expired, current.Expires)
+	}
 	if err := describeUpdate(a, r, current, now); err != nil {
 		*a = b.refuse(a.Owner, err)
 		return false

@@ -30,19 +30,19 @@ func (n *snapshot) write(op events.Op, reqs []events.Request, buf []events.Answe
 
 // batch is one message of writes or votes on its way through the store. Instances are pooled.
 type batch struct {
-	node      *snapshot
-	op        events.Op
-	reqs      []events.Request
-	start     time.Time
-	bounded   bool // counted in Node.inFlight
-	voting    bool // counted in Node.openVotes
-	sawExpiry bool // an answer depends on an expired value
-	answers   []events.Answer
-	changes   []events.Change
-	written   []written // for the events that finish sends
-	entries   []int     // the entry of each change
-	reply     func([]events.Answer)
-	done      func(error) // finish, bound once
+	node    *snapshot
+	op      events.Op
+	reqs    []events.Request
+	start   time.Time
+	bounded bool  // counted in Node.inFlight
+	voting  bool  // counted in Node.openVotes
+	expired int64 // the latest expiry time on which an answer depends, or 0
+	answers []events.Answer
+	changes []events.Change
+	written []written // for the events that finish sends
+	entries []int     // the entry of each change
+	reply   func([]events.Answer)
+	done    func(error) // finish, bound once
 }
 
 // maxSpare is the size of the largest message whose buffers are pooled.
@@ -148,7 +148,9 @@ func (b *batch) findForDelete(a *events.Answer, key []byte, current *events.Reco
 		a.Before = current.Version
 	}
 	date := b.node.ExpiryNow()
-	b.sawExpiry = b.sawExpiry || current.HasEnded(date)
+	if current.HasEnded(date) {
+		b.expired = max(b.expired, current.Expires)
+	}
 	return current.Live(date)
 }
 
@@ -191,7 +193,7 @@ func (b *batch) finish(err error) {
 		return
 	}
 	b.announce()
-	if b.sawExpiry {
+	if b.expired != 0 && b.expired > b.node.Store.ExpiryWatermark().UnixMilli() {
 		b.node.afterExpiryIsDurable(b.answer)
 		return
 	}

@@ -307,7 +307,7 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	if n := j.nodes[from].MisplacedRecords(); n < 10 {
 		t.Fatalf("only %d records of %s belong elsewhere", n, from)
 	}
-	promised := events.LastAt(time.Now().Add(time.Second))
+	promised := events.LastAt(j.nodes[lacks].Clock.Next().Time().Add(time.Second))
 	j.vote(lacks, events.OpPrepare, events.Request{Key: []byte(key), Version: promised})
 	r := repair.New(repair.Options{Node: j.nodes[from],
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {

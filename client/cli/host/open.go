@@ -126,14 +126,15 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 	}
 }
 
-// resumeWrites preserves the outcomes of recent writes across a clean restart. It skips a journal in a stream, because
-// a node must be able to stop while the NATS servers are down.
+// resumeWrites preserves the outcomes of recent writes and the clock across a clean restart. It skips a journal in a
+// stream, because a node must be able to stop while the NATS servers are down.
 func (n *Node) resumeWrites() {
 	if n.stream != nil {
 		return
 	}
 	n.proposer.Resume(n.store.TakeOver())
 	n.parts = append(n.parts, part{"recent writes", func() error {
+		n.node.ReleaseReservation()
 		if handover := n.proposer.Handover(); handover != nil {
 			_ = n.store.HandOver(handover) // on a full disk the next run starts as after a crash
 		}

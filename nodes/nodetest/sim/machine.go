@@ -197,6 +197,7 @@ func (m *machine) stop() {
 	m.log(m.name, "stops")
 	p.stopping = true
 	p.after(m.about(m.params.delay), func() {
+		p.node.ReleaseReservation()
 		p.store.close()
 		m.end()
 		m.after(m.about(m.params.down), m.start)
