@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,6 +59,26 @@ func (n *Node) PurgeTombstones(v events.Version) {
 		n.purgedUpTo.Store(&v)
 		n.Store.Forget(v)
 	})
+}
+
+// Footprint returns the bytes that live records and tombstones take on disk, or zeros if the store has no disk.
+func (n *Node) Footprint() (live, tombstones int64) {
+	if s, ok := n.Store.(interface{ Footprint() (int64, int64) }); ok {
+		return s.Footprint()
+	}
+	return 0, 0
+}
+
+// PurgeWaitsFor returns the nodes that are down and may hold older records of deleted keys.
+func (n *Node) PurgeWaitsFor() (absent []string) {
+	v, now := n.members.View(), n.Clock.Now()
+	for _, name := range v.Names() {
+		shares := v.Replicated() && v.Map.Index(name) >= 0 && !v.Map.SharesNothing(name)
+		if name != n.Name && (shares || slices.Contains(v.Unclean, name)) && !n.members.Up(name, now) {
+			absent = append(absent, name)
+		}
+	}
+	return absent
 }
 
 // PurgedUpTo returns the version up to which tombstones may have been purged.

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"dht/events"
 )
 
@@ -34,7 +36,7 @@ func Faults(cards []Card) (list []string) {
 		}
 	}
 	list = append(append(list, expiringCertificates(cards, time.Now())...), wrongClocks(cards)...)
-	list = slices.Concat(list, healingFaults(cards), lowDisks(cards))
+	list = slices.Concat(list, healingFaults(cards), lowDisks(cards), blockedPurge(cards))
 	list = append(list, brokenLinks(cards, down)...)
 	list = append(list, streamFaults(cards)...)
 	for _, c := range cards {
@@ -51,6 +53,26 @@ func Faults(cards []Card) (list []string) {
 	list = append(list, outliers(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
 	list = append(list, UserFaults(cards)...)
 	return append(list, outliers(cards, "a different build", release)...)
+}
+
+// blockedPurge reports the nodes whose absence keeps others from purging tombstones.
+func blockedPurge(cards []Card) []string {
+	var absent []string
+	var largest int64
+	for _, c := range cards {
+		for _, name := range c.PurgeWaitsFor {
+			if !slices.ContainsFunc(cards, func(c Card) bool { return c.Name == name && c.Up }) {
+				absent, largest = append(absent, name), max(largest, c.TombstoneBytes)
+			}
+		}
+	}
+	if len(absent) == 0 {
+		return nil
+	}
+	slices.Sort(absent)
+	return []string{fmt.Sprintf("The purge of deleted and expired keys (up to %s on a node) waits for %s to start. "+
+		"If a node is gone for good, use dht replace, or dht drain if enough nodes remain.",
+		humanize.Bytes(uint64(largest)), names(slices.Compact(absent)))}
 }
 
 // UserFaults reports the nodes whose users differ from those of most nodes.

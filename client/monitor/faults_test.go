@@ -46,6 +46,13 @@ func TestFaults(t *testing.T) {
 			down(mac)
 			linux.Links = link("mac", events.PathRoute, events.LinkDown)
 		}, []string{"mac is down: keys stored only there are unavailable."}},
+		{"an absent node holds up the purge", func(linux, mac, android *monitor.Card) {
+			down(mac)
+			linux.Copies, linux.TombstoneBytes, linux.PurgeWaitsFor = 3, 9_700_000, []string{"mac"}
+			android.TombstoneBytes, android.PurgeWaitsFor = 100, []string{"linux", "mac"} // linux has just returned
+		}, []string{"mac is down: other nodes have copies of all its keys.",
+			"The purge of deleted and expired keys (up to 9.7 MB on a node) waits for mac to start. " +
+				"If a node is gone for good, use dht replace, or dht drain if enough nodes remain."}},
 		{"two nodes are down", func(linux, mac, _ *monitor.Card) { down(linux, mac) },
 			[]string{"linux and mac are down: keys stored only there are unavailable."}},
 		{"a route, as both its ends report", func(linux, mac, _ *monitor.Card) {

@@ -43,6 +43,9 @@ type Card struct {
 	Disk    events.Disk    `json:"disk,omitzero"`
 	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
 
+	TombstoneBytes int64    `json:"tombstone_bytes,omitempty"` // disk space of deleted and expired keys
+	PurgeWaitsFor  []string `json:"purge_waits_for,omitempty"` // absent nodes that keep it from purging those
+
 	History events.HistoryStatus `json:"history,omitzero"`
 
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since the node started
@@ -127,7 +130,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Keys, c.Misplaced, c.Bytes = now.Keys, now.Misplaced, now.Bytes
 	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream, c.CertificateEnds =
 		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
-	c.Users = now.Users
+	c.Users, c.TombstoneBytes, c.PurgeWaitsFor = now.Users, now.TombstoneBytes, now.PurgeWaitsFor
 	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
 	c.CAKey, c.DistanceMS = now.CAKey, distanceToMajority(&now)
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests

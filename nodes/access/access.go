@@ -170,6 +170,7 @@ func (u *User) Redact(op events.Op, answer []byte) []byte {
 		return answer
 	}
 	info.Keys, info.Misplaced, info.Bytes, info.Load, info.Repair = 0, 0, 0, events.Load{}, events.Repair{}
+	info.TombstoneBytes, info.PurgeWaitsFor = 0, nil
 	answer, _ = events.EncodeInfo(info) // it was decoded from the same format
 	return answer
 }

@@ -44,6 +44,24 @@ func (r *Repair) forget() {
 	}
 }
 
+// manyTombstones is the size in bytes from which tombstones may be worth extra comparisons.
+const manyTombstones = 1 << 20
+
+// comparisonIsDue reports whether to repeat a comparison of that age. A purge takes up to four in a row, so they follow
+// each other closely while tombstones are a third of the store and can be purged.
+func (r *Repair) comparisonIsDue(age time.Duration) bool {
+	if age > r.every() {
+		return true
+	}
+	if age < time.Duration(len(r.nodes))*everyPerNode/2 { // the other nodes get their turns
+		return false
+	}
+	n := r.Node
+	live, tombstones := n.Footprint()
+	return tombstones >= max(manyTombstones, live/2) && n.PurgedUpTo().Compare(n.Store.Newest()) < 0 &&
+		len(n.PurgeWaitsFor()) == 0 && !n.Members().View().WithoutIntents // that release reports no watermark
+}
+
 // forgotten notes that one of the two nodes may have purged tombstones up to v.
 func (o *other) forgotten(v events.Version) { o.gone = later(o.gone, v) }
 

@@ -45,7 +45,7 @@ type Options struct {
 	Recovered func(what string)
 
 	// Every is the time between two comparisons with one node. The default is 15 minutes, or 2 minutes for each other
-	// node if that is longer.
+	// node if that is longer. It is shorter while many tombstones wait to be purged.
 	Every time.Duration
 
 	// Older, if set, calls each with the records of an outdated data directory that the node has set aside.
@@ -251,7 +251,7 @@ func (r *Repair) with(ctx context.Context, o *other) bool {
 	}
 	now := r.Node.Clock.Now()
 	spaced := r.Every > 0 || now.Sub(r.periodic) >= everyPerNode/2 // so that they do not all happen at once
-	if !o.needsComparison() && now.Sub(o.compared) > r.every() && spaced {
+	if !o.needsComparison() && spaced && r.comparisonIsDue(now.Sub(o.compared)) {
 		o.due, r.periodic = true, now
 	}
 	if o.needsComparison() {

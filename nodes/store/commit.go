@@ -21,10 +21,22 @@ type committer struct {
 	logging  rate.Sometimes // limits log messages about that
 	lookup   lookup
 	reserved bool // index memory is reserved for the batch
+
+	appended time.Time // when the last batch was written
+	trimAt   time.Time // see trimDelay
 }
 
-// idleAfter is the idle time after which the log is trimmed for external readers, and new keys are sorted.
+// idleAfter is the idle time after which new keys are sorted, and a full log is probed.
 const idleAfter = time.Second
+
+// trimDelay returns how long after a write the log is trimmed for external readers. Trimming takes a sync and makes the
+// next one slower, so it waits longer than the pause before that write, unless writes are rare.
+func trimDelay(pause time.Duration) time.Duration {
+	if pause > 90*time.Second {
+		pause = 0
+	}
+	return max(pause, idleAfter) * 3 / 2
+}
 
 // write is the journal's writing goroutine.
 func (j *Journal) write() {
@@ -35,7 +47,11 @@ func (j *Journal) write() {
 		select {
 		case <-j.queue.wake:
 		case <-idle.C:
-			j.committer.rest()
+			if wait := time.Until(j.committer.trimAt); wait > 0 && !j.committer.full {
+				idle.Reset(wait)
+			} else {
+				j.committer.rest()
+			}
 			j.sortAtRest()
 			if j.committer.full {
 				idle.Reset(idleAfter)
@@ -70,6 +86,8 @@ func (c *committer) commit(requests []request) {
 		}
 		if err == nil && len(c.batch.entries) > 0 {
 			err = c.handleError(c.journal.log.Append(c.journal.ctx, c.batch.entries))
+			now := time.Now()
+			c.appended, c.trimAt = now, now.Add(trimDelay(now.Sub(c.appended)))
 		}
 		if n == 0 { // nothing can be written
 			n = len(requests)

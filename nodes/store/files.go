@@ -30,8 +30,8 @@ type files struct {
 	path   string    // of the active segment
 	looked time.Time // when path was last verified
 	nextID uint32
-	limit  int64  // size at which the active segment is sealed
-	lines  []byte // buffer for encoding a batch
+	limit  atomic.Int64 // size at which the active segment is sealed
+	lines  []byte       // buffer for encoding a batch
 
 	initialMaps []events.Cluster // for history, while the metadata has none
 
@@ -141,7 +141,7 @@ func (f *files) Begin(context.Context) error {
 	if f.journal.Err() == nil {
 		f.checkFiles()
 	}
-	if f.journal.Err() != nil || f.active.End < f.limit && !f.active.Sealed {
+	if f.journal.Err() != nil || f.active.End < f.limit.Load() && !f.active.Sealed {
 		return nil
 	}
 	return f.rotate()
@@ -381,7 +381,8 @@ func (f *files) begin(number uint32, file File) error {
 // use makes s the active segment.
 func (f *files) use(s *segment.Segment) {
 	f.path = f.dataDir.path(segment.Name(s.Number))
-	f.active, f.limit = s, rotateAt(f.journal.index.Usage().Live, f.journal.options.Sealed)
-	s.FillUpTo(f.limit / 4)
+	f.active = s
+	f.limit.Store(rotateAt(f.journal.index.Usage().Live, f.journal.options.Sealed))
+	s.FillUpTo(f.limit.Load() / 4)
 	f.measureSealed()
 }

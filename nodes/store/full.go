@@ -123,7 +123,7 @@ func (f *files) appendAbove(floor int64, batch []Entry) error {
 func (f *files) withoutBlanks(write func() error) func() error {
 	return func() error {
 		f.active.FillUpTo(0)
-		defer f.active.FillUpTo(f.limit / 4)
+		defer f.active.FillUpTo(f.limit.Load() / 4)
 		return write()
 	}
 }

@@ -307,6 +307,12 @@ func (j *Journal) Usage() index.Usage {
 	return j.index.Usage()
 }
 
+// Footprint returns the bytes that live records and tombstones take in the log. An expired record is a tombstone.
+func (j *Journal) Footprint() (live, tombstones int64) {
+	u := j.Usage()
+	return u.Live, u.Dead
+}
+
 // Purged records that the log's files in [from, to) were removed.
 func (j *Journal) Purged(from, to uint32) {
 	j.mu.Lock()

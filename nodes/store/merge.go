@@ -71,8 +71,18 @@ func (m *merger) run() {
 			continue
 		case <-tick.C:
 			m.journal.archive.Trim()
+			m.files.shrinkActive()
 		}
 		ok = m.mergeAll()
+	}
+}
+
+// shrinkActive lowers the size limit of the active segment once most of the data is gone. Only sealed segments are
+// merged, so an idle journal would otherwise keep the garbage of that segment forever.
+func (f *files) shrinkActive() {
+	old, limit := f.limit.Load(), rotateAt(f.journal.Usage().Live, f.journal.options.Sealed)
+	if limit <= old/2 && f.limit.CompareAndSwap(old, limit) {
+		f.journal.Apply(nil, func(error) {}) // makes the writer check the limit
 	}
 }
 

@@ -48,7 +48,7 @@ func (s *Status) forUser(user *access.User) *Status {
 	for i := range redacted.Nodes {
 		c := &redacted.Nodes[i]
 		c.Keys, c.Misplaced, c.Bytes, c.Share, c.Repair = 0, 0, 0, 0, events.Repair{}
-		c.Disk = events.Disk{}
+		c.Disk, c.TombstoneBytes, c.PurgeWaitsFor = events.Disk{}, 0, nil
 		c.Requests, c.Reads, c.Writes, c.P50US, c.P99US = nil, 0, 0, 0, 0
 	}
 	redacted.Faults = monitor.Faults(redacted.Nodes)

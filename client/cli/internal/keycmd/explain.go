@@ -184,11 +184,14 @@ func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
 	return app.Plural(len(a.Value), "byte") + ", " + written
 }
 
-// writtenAt describes when v was written. Versions never decrease, so after a clock was once ahead they can lie far in
-// the future; their time is then reported as unknown.
+// writtenAt describes when v was written. Versions run up to two minutes ahead after a crash, and any distance after a
+// clock was ahead. A time in the future is not reported.
 func writtenAt(v events.Version, now time.Time) string {
-	if v.Time().Sub(now) > time.Minute {
+	switch ahead := v.Time().Sub(now); {
+	case ahead > 2*time.Minute:
 		return "written at an unknown time, as a clock was wrong"
+	case ahead > 5*time.Second:
+		return "written recently"
 	}
 	return "written " + v.Time().Format("2006-01-02 15:04:05.000")
 }
