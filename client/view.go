@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"sync"
-	"time"
 
 	"dht/events"
 	"dht/nodes/feed"
@@ -37,6 +37,7 @@ type view struct {
 	missing    map[string]bool // keys whose changes arrived without their values
 	round      uint32          // of the latest comparison
 	comparing  bool
+	backoff    feed.Backoff
 	stale      bool          // a loss has occurred since the latest comparison began
 	incomplete bool          // the feed is missing changes now
 	state      viewState     // as last announced
@@ -160,7 +161,7 @@ func (v *view) notify() {
 func (v *view) lose(l feed.Loss) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.incomplete = l.Ongoing
+	v.incomplete, v.backoff.Others = l.Ongoing, l.Others
 	v.fallBehind(errors.New(l.Why))
 }
 
@@ -191,15 +192,9 @@ func (v *view) announce(state viewState) {
 	v.queue.mark(marker)
 }
 
-// Pauses between comparisons that fail.
-const (
-	minComparePause = 100 * time.Millisecond
-	maxComparePause = 2 * time.Second
-)
-
 // run compares and fetches until ctx is done, or until an error that retrying cannot fix.
 func (v *view) run(ctx context.Context) error {
-	for pause := minComparePause; ; {
+	for {
 		keys, compare, err := v.nextWork()
 		switch {
 		case err != nil:
@@ -212,27 +207,31 @@ func (v *view) run(ctx context.Context) error {
 		if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrWrongCluster) {
 			return err
 		}
-		var retry <-chan time.Time
-		work := v.work
-		if v.finishWork(compare, err) {
-			retry, work, pause = time.After(pause), nil, min(2*pause, maxComparePause)
-		} else {
-			pause = minComparePause
+		if !v.finishWork(compare, err) {
+			select {
+			case <-v.work:
+			case <-ctx.Done():
+			}
 		}
-		select {
-		case <-work:
-		case <-retry:
-		case <-ctx.Done():
+		if !v.awaitTurn(ctx) {
 			return nil
 		}
 	}
+}
+
+// awaitTurn pauses before a comparison. It returns false if ctx is done.
+func (v *view) awaitTurn(ctx context.Context) bool {
+	v.mu.RLock()
+	stale, pause := v.stale, v.backoff.Pause(len(v.entries), rand.Float64())
+	v.mu.RUnlock()
+	return ctx.Err() == nil && (!stale || sleep(ctx, pause))
 }
 
 // nextWork begins a comparison if one is needed, and otherwise returns the keys whose values are missing.
 func (v *view) nextWork() (keys []events.KeyInfo, compare bool, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if compare = v.stale; compare {
+	if compare = v.stale && (!v.incomplete || v.round == 0 || !v.backoff.Crowded()); compare {
 		v.round++
 	}
 	for key := range maps.Keys(v.missing) {
@@ -254,11 +253,13 @@ func (v *view) finishWork(compared bool, err error) (retry bool) {
 	case v.incomplete:
 	case err != nil:
 		v.stale, v.why = true, err
+		v.backoff.Failures++
 		v.announce(behind)
 		return true
 	case v.stale:
 		signal(v.work)
 	case compared:
+		v.backoff = feed.Backoff{}
 		v.announce(current)
 	}
 	return false

@@ -81,8 +81,8 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // Any other error ends it: [events.ErrPermission] if the user has lost the right to watch, or
 // [events.ErrUnreachable] if the client is closed.
 //
-// WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrPermission] or
-// the error of ctx.
+// WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrPermission],
+// [events.ErrBusy] if the cluster has 1,024 watches and mirrors already, or the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
 	o.Prefix, o.Values = bytes.Clone(o.Prefix), max(0, min(o.Values, events.MaxValue))
 	q := newWatchQueue(c.clock)

@@ -39,6 +39,8 @@ type Vote struct {
 	Ballot events.Version `json:"ballot,omitzero"`
 	Owners int            `json:"owners,omitempty"` // how many nodes vote on the key; 0 if this one decides alone
 	Sent   bool           `json:"value,omitempty"`  // the value is part of the message
+
+	encoded []byte // the JSON of the fields above, if a Source has cached it
 }
 
 // Kind says why an owner stored a record.
@@ -63,6 +65,7 @@ type Message struct {
 	Elapsed  int64               `json:"elapsed_ms"`
 	Interval events.BeatInterval `json:"beat_interval,omitempty"` // between markers
 	Epoch    uint64              `json:"epoch"`                   // of the node's cluster map
+	Streams  int                 `json:"streams,omitempty"`       // how many the node has
 	Votes    []Vote              `json:"votes,omitempty"`
 	// Code ends the stream: the node is stopping, has too many subscribers, or refuses the user.
 	Code  events.Code `json:"code,omitempty"`
@@ -70,8 +73,28 @@ type Message struct {
 }
 
 // Encode returns the message as a line of JSON, followed by the values of its votes.
-func (m *Message) Encode() []byte {
-	data, _ := json.Marshal(m) // these fields always encode
+func (m *Message) Encode() []byte { return m.appendTo(nil) }
+
+func (v *Vote) encode() []byte {
+	if v.encoded != nil {
+		return v.encoded
+	}
+	text, _ := json.Marshal(v) // these fields always encode
+	return text
+}
+
+func (m *Message) appendTo(data []byte) []byte {
+	head := *m
+	head.Votes = nil
+	text, _ := json.Marshal(&head) // these fields always encode
+	data = append(data, text...)
+	if len(m.Votes) > 0 {
+		data = append(data[:len(data)-1], votesField...)
+		for i := range m.Votes {
+			data = append(append(data, m.Votes[i].encode()...), ',')
+		}
+		data = append(data[:len(data)-1], "]}"...)
+	}
 	data = append(data, '\n')
 	for i := range m.Votes {
 		if m.Votes[i].Sent {
@@ -87,7 +110,11 @@ func Decode(data []byte) (m Message, err error) {
 	if !found {
 		values = []byte{} // an empty value that was sent is not nil
 	}
-	if err := json.Unmarshal(head, &m); err != nil {
+	m, ok := parseWrites(head)
+	if !ok {
+		err = json.Unmarshal(head, &m)
+	}
+	if err != nil {
 		return Message{}, fmt.Errorf("%w: decode feed message: %v", events.ErrBadRequest, err)
 	}
 	if m.Node == "" || m.Stream.IsZero() {

@@ -32,6 +32,8 @@ type Loss struct {
 	Why     string
 	// Ongoing says that further changes may be missed, until there is a Loss for which it is false.
 	Ongoing bool
+	// Others is the number of other subscribers, which may have had the same loss; see [Backoff].
+	Others int
 }
 
 const (
@@ -48,6 +50,7 @@ const (
 	maxLag = time.Second
 
 	probeInterval = 500 * time.Millisecond
+	probeSpacing  = 2 * time.Millisecond // per subscriber, so that probes do not swamp a node that is late
 	maxNodes      = 4096
 	never         = time.Duration(math.MinInt64 / 2)
 )
@@ -58,11 +61,13 @@ const (
 // The feed is complete while every key with the prefix has a majority of owners whose streams are intact, so a sleeping
 // machine that owns none of them, or one of three copies, holds nobody back.
 type Follower struct {
-	handler Handler
-	learner learner
-	nodes   map[string]*node
-	m       *placement.Map // nil until SetMap
-	started bool
+	handler  Handler
+	learner  learner
+	nodes    map[string]*node
+	m        *placement.Map // nil until SetMap
+	started  bool
+	unbroken bool // since the learner was reset, each message has continued its stream
+	others   int  // subscribers, according to the latest message
 
 	prefix  []byte
 	earlier []*placement.Map // under which some node may still write; nil if they are unknown
@@ -108,7 +113,7 @@ func NewFollower(h Handler, prefix []byte) *Follower {
 
 // Start begins the period for which losses are reported. It reports one at once if the feed is not complete.
 func (f *Follower) Start() {
-	f.started = true
+	f.started, f.unbroken = true, true
 	for _, n := range f.nodes {
 		n.hadGap = !n.intact
 	}
@@ -169,10 +174,20 @@ func (f *Follower) whyIncomplete() string {
 
 // report passes on a loss. The learner starts over, because after a restore the nodes may have older versions.
 func (f *Follower) report(changes int64, why string) {
-	if f.started {
-		f.learner.reset()
-		f.handler.Behind(Loss{Changes: changes, Why: why, Ongoing: !f.Complete()})
+	f.unbroken = false
+	f.reportGap(changes, why)
+}
+
+// reportGap is like report, but keeps the open votes if the streams were only late, since the other votes will follow.
+func (f *Follower) reportGap(changes int64, why string) {
+	if !f.started {
+		return
 	}
+	if !f.unbroken {
+		f.learner.reset()
+		f.unbroken = f.Complete()
+	}
+	f.handler.Behind(Loss{Changes: changes, Why: why, Ongoing: !f.Complete(), Others: f.others})
 }
 
 // NeedsMap returns the epoch of a map that the follower needs, at least, and whether it needs one.
@@ -258,7 +273,11 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 		f.nodes[m.Node] = n
 	}
 	f.noteEpoch(m.Epoch, now)
+	if n.intact && m.Code == "" && m.Streams > 0 { // a node that is starting or stopping has only some of them
+		f.others = min(m.Streams, MaxStreams) - 1
+	}
 	missed, why := n.gapBefore(m)
+	f.unbroken = f.unbroken && why == "" && m.Streams > 0 && m.Stream == n.stream
 	from := n.asOf
 	if !m.Stream.IsZero() {
 		n.stream = m.Stream
@@ -322,7 +341,7 @@ func (f *Follower) resume(m *Message, n *node, now time.Duration) {
 		n.resumed = now
 	}
 	if n.member && !wasComplete {
-		f.report(0, m.Node+" was out of reach")
+		f.reportGap(0, m.Node+" was out of reach")
 	}
 }
 
@@ -342,7 +361,7 @@ func (f *Follower) gap(n *node, from, now time.Duration, missed int64, why strin
 		if f.m.Copies() != 1 {
 			missed = 0 // votes are not changes
 		}
-		f.report(missed, why)
+		f.reportGap(missed, why)
 	}
 }
 
@@ -392,8 +411,9 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 		if now >= n.deadline() {
 			f.interrupt(name, now, "cannot reach "+name)
 		}
-		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4+n.lag
-		if (late || !n.intact) && now-n.probed >= probeInterval+n.lag {
+		slack := max(n.lag, time.Duration(f.others)*probeSpacing)
+		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4+slack
+		if (late || !n.intact) && now-n.probed >= probeInterval+slack {
 			n.probed, probe = now, append(probe, name)
 		}
 	}
@@ -401,7 +421,7 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 		f.mapOverdue = true
 		f.report(0, f.whyIncomplete())
 	}
-	if f.learner.overdue(now) {
+	if f.Complete() && f.learner.overdue(now) {
 		f.report(0, "the outcome of a write cannot be determined")
 	}
 	return probe
@@ -409,7 +429,12 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 
 // Undecided returns the keys whose writes lack a quorum of votes. The caller reads them at level quorum, and passes the
 // results to [Follower.Resolve].
-func (f *Follower) Undecided(now time.Duration) [][]byte { return f.learner.due(now) }
+//
+// A write is not returned before enough streams have passed the time of its first vote. Until then the other votes may
+// just be delayed by load, to which the reads of all subscribers would add.
+func (f *Follower) Undecided(now time.Duration) [][]byte {
+	return f.learner.due(now, min(now-readAfter, f.CompleteUntil()-silence))
+}
 
 // Resolve takes the results of reading the keys of [Follower.Undecided].
 func (f *Follower) Resolve(keys [][]byte, states []State) {

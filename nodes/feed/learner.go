@@ -196,10 +196,10 @@ func (l *learner) overdue(now time.Duration) bool {
 	return false
 }
 
-// due returns the keys that should be read now.
-func (l *learner) due(now time.Duration) (keys [][]byte) {
+// due returns the keys that should be read now, because they have a write that was open at cutoff.
+func (l *learner) due(now, cutoff time.Duration) (keys [][]byte) {
 	for key, k := range l.pending {
-		waiting := func(c *candidate) bool { return c.isNew && now-c.since >= readAfter }
+		waiting := func(c *candidate) bool { return c.isNew && c.since <= cutoff }
 		if (k.readAt == 0 || now-k.readAt >= readInterval) && slices.ContainsFunc(k.candidates, waiting) {
 			k.readAt = now
 			keys = append(keys, []byte(key))

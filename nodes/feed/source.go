@@ -14,12 +14,19 @@ import (
 
 // Limits of a node's [Source].
 const (
-	MaxStreams      = 1024
-	maxQueuedVotes  = 65_536   // for all streams together, counted once per stream
-	maxQueuedBytes  = 64 << 20 // of their keys and values
+	MaxStreams     = 1024
+	maxQueuedVotes = 65_536   // for all streams together, which share them
+	maxQueuedBytes = 64 << 20 // of their keys and values, and of the streams' pointers to them
+	pointerBytes   = 8
+	// A stream is quiet while it has less than quietBytes to send. It then loses no vote to the limits above, and does
+	// not wait for busy streams.
+	quietBytes      = 8 << 10
 	maxMessageBytes = 128 << 10
 	voteOverhead    = 256 // at least the encoded size of a vote without key and value, and of a message without votes
 )
+
+// ClosingLease is the lease that a subscriber requests when it closes. Such a stream gives up its place to a new one.
+const ClosingLease = time.Second
 
 // Request opens or renews a stream. Requests whose reply subjects differ only in the last token belong to one stream,
 // and its messages go to the latest of those subjects.
@@ -43,6 +50,11 @@ type Source struct {
 
 	open atomic.Int32 // len(streams), for the fast path of Add
 
+	// These fields are used only by Flush.
+	round []delivery // to the busy streams that are waiting for their turn
+	batch []Vote
+	buf   []byte
+
 	mu           sync.Mutex // guards the fields below
 	streams      []*stream
 	votes, bytes int // queued
@@ -54,11 +66,33 @@ type stream struct {
 	inbox     string // Reply without its last token
 	id        events.Version
 	requested time.Time // when the latest request arrived
-	markerDue bool      // that request has not been answered
-	queue     []*Vote
+	markerDue bool      // that request has not been answered, or a marker was postponed
+	queue     []*sharedVote
+	bytes     int    // about the size of queue in messages
+	waiting   bool   // it has a delivery in Source.round; used only by Flush
 	dropped   uint64 // votes after those in queue that did not fit
 	refusal   error  // if set, the stream ends with the next flush
 	seq       uint64 // used only by Flush
+}
+
+// sharedVote is a vote in the queues of several streams. It is encoded once for all of them.
+type sharedVote struct {
+	Vote
+	withValue, withoutValue []byte
+}
+
+// forMessage returns the vote with its encoding.
+func (s *sharedVote) forMessage(sendValue bool) Vote {
+	v, cached := s.Vote, &s.withoutValue
+	if v.Sent = sendValue; sendValue {
+		cached = &s.withValue
+	}
+	if *cached == nil {
+		escaping := v // so that v needs no allocation
+		*cached = escaping.encode()
+	}
+	v.encoded = *cached
+	return v
 }
 
 // Subscribe handles a request. The next flush answers it.
@@ -68,19 +102,34 @@ func (s *Source) Subscribe(r Request, now time.Time) {
 	defer s.mu.Unlock()
 	i := slices.IndexFunc(s.streams, func(st *stream) bool { return st.inbox == inbox })
 	if i < 0 {
+		if len(s.streams) >= MaxStreams {
+			s.streams = slices.DeleteFunc(s.streams, func(st *stream) bool { return st.Lease <= ClosingLease })
+		}
 		if len(s.streams) >= 2*MaxStreams { // even the refusals are queued up
 			return
 		}
 		i = len(s.streams)
-		s.streams = append(s.streams, &stream{inbox: inbox, id: s.NewID()})
-		s.open.Add(1)
-		if i >= MaxStreams {
-			s.streams[i].refusal = fmt.Errorf("%w: %s has %d subscribers already", events.ErrBusy, s.Node, MaxStreams)
-		}
+		s.streams = append(s.streams, &stream{inbox: inbox, id: s.NewID(), refusal: s.admit()})
+		s.open.Store(int32(len(s.streams)))
 	}
 	r.Prefix = bytes.Clone(r.Prefix)
 	s.streams[i].Request, s.streams[i].requested, s.streams[i].markerDue = r, now, true
 	s.Wake()
+}
+
+// admit returns an error unless there is a place for another stream. mu must be held.
+func (s *Source) admit() error {
+	places := MaxStreams
+	for _, st := range s.streams {
+		if st.refusal == nil {
+			places--
+		}
+	}
+	if places > 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has reached the limit of %d watches and mirrors: close some, or share one with a "+
+		"shorter prefix", events.ErrBusy, s.Node, MaxStreams)
 }
 
 // Open reports whether there is any stream.
@@ -93,27 +142,29 @@ func (s *Source) Add(v *Vote) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var queued *Vote
+	var queued *sharedVote
+	full := s.votes >= maxQueuedVotes || s.bytes >= maxQueuedBytes
 	for _, st := range s.streams {
 		switch {
 		case !bytes.HasPrefix(v.Key, st.Prefix):
 			continue
-		case s.votes >= maxQueuedVotes || s.bytes >= maxQueuedBytes:
+		case full && st.bytes >= quietBytes:
 			st.dropped++
 			continue
 		case queued == nil:
-			clone := *v
-			clone.Key, clone.Value = bytes.Clone(v.Key), nil
-			queued = &clone
+			queued = &sharedVote{Vote: *v}
+			queued.Key, queued.Value = bytes.Clone(v.Key), nil
+			s.votes++
 			s.bytes += len(v.Key)
 			s.Wake()
 		}
-		if queued.Value == nil && st.wantsValue(v) {
+		if queued.Value == nil && st.wantsValue(v) && (!full || len(v.Value) < quietBytes) {
 			queued.Value = append([]byte{}, v.Value...)
 			s.bytes += len(v.Value)
 		}
 		st.queue = append(st.queue, queued)
-		s.votes++
+		st.bytes += voteOverhead + len(v.Key) + min(len(queued.Value), st.Values)
+		s.bytes += pointerBytes
 	}
 }
 
@@ -129,26 +180,41 @@ type Flush struct {
 	Markers    bool   // send a progress marker on every stream that has nothing else to send
 	Stopping   bool   // end all streams
 	MaxPayload int
-	Listening  func(subject string) bool // reports false if a subject certainly has no subscriber
-	Publish    func(subject string, data []byte)
+	MaxBytes   int                               // after which busy streams wait for the next call; 0 means no limit
+	Listening  func(subject string) bool         // reports false if a subject certainly has no subscriber
+	Publish    func(subject string, data []byte) // must not keep data
 }
 
-// Flush sends the queued votes, and drops the streams that have ended.
-func (s *Source) Flush(f Flush) {
+// Flush sends the queued votes, and drops the streams that have ended. It reports whether it must be called again,
+// because busy streams may have more to send.
+func (s *Source) Flush(f Flush) (more bool) {
+	resumed := len(s.round) > 0
 	for _, d := range s.takeDue(&f) {
-		allowed, err := d.Authorize()
-		switch {
-		case err != nil:
-			d.queue = nil
-		case d.refusal != nil:
-			err = d.refusal
-		case f.Stopping:
-			err = fmt.Errorf("%w: %s is shutting down", events.ErrStopped, s.Node)
-		}
-		s.send(&f, &d, allowed, err)
-		if err != nil {
-			s.remove(d.stream)
-		}
+		s.deliver(&f, &d)
+	}
+	n := 0
+	for sent := 0; n < len(s.round) && (sent < f.MaxBytes || f.MaxBytes == 0 || f.Stopping); n++ {
+		s.deliver(&f, &s.round[n])
+		sent += s.round[n].bytes
+	}
+	s.round = slices.Delete(s.round, 0, n)
+	return resumed || len(s.round) > 0
+}
+
+func (s *Source) deliver(f *Flush, d *delivery) {
+	d.stream.waiting = false
+	allowed, err := d.Authorize()
+	switch {
+	case err != nil:
+		d.queue = nil
+	case d.refusal != nil:
+		err = d.refusal
+	case f.Stopping:
+		err = fmt.Errorf("%w: %s is shutting down", events.ErrStopped, s.Node)
+	}
+	s.send(f, d, allowed, err)
+	if err != nil {
+		s.remove(d.stream)
 	}
 }
 
@@ -157,13 +223,15 @@ type delivery struct {
 	Request
 	stream  *stream
 	elapsed time.Duration
-	queue   []*Vote
+	queue   []*sharedVote
+	bytes   int
+	epoch   uint64
 	dropped uint64
 	refusal error
 }
 
-// takeDue empties the queues. Everything that was added before f.Now is then either taken or already sent, which is
-// what a marker promises.
+// takeDue empties the queues of the quiet streams, and begins a round of the busy ones unless one is under way. Each
+// delivery completes its stream up to f.Now, which is what a marker promises.
 func (s *Source) takeDue(f *Flush) (due []delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,13 +241,25 @@ func (s *Source) takeDue(f *Flush) (due []delivery) {
 		})
 		s.open.Store(int32(len(s.streams)))
 	}
+	newRound := len(s.round) == 0
 	for _, st := range s.streams {
-		if f.Markers || f.Stopping || st.markerDue || len(st.queue) > 0 || st.dropped > 0 {
-			due = append(due, delivery{st.Request, st, max(0, f.Now.Sub(st.requested)), st.queue, st.dropped, st.refusal})
-			st.queue, st.dropped, st.markerDue = nil, 0, false
+		busy := st.bytes >= quietBytes
+		wanted := f.Markers || f.Stopping || st.markerDue || len(st.queue) > 0
+		if !wanted || st.waiting || busy && !newRound && !f.Stopping {
+			st.markerDue = wanted
+			continue
+		}
+		d := delivery{st.Request, st, max(0, f.Now.Sub(st.requested)), st.queue, st.bytes, f.Epoch, st.dropped, st.refusal}
+		st.queue, st.bytes, st.dropped, st.markerDue, st.waiting = nil, 0, 0, false, busy
+		if busy {
+			s.round = append(s.round, d)
+		} else {
+			due = append(due, d)
 		}
 	}
-	s.votes, s.bytes = 0, 0
+	if newRound {
+		s.votes, s.bytes = 0, 0
+	}
 	return due
 }
 
@@ -193,20 +273,24 @@ func (s *Source) remove(st *stream) {
 // send publishes a delivery in as many messages as it needs, at least one. The last one ends the stream if end is set.
 func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end error) {
 	st := d.stream
-	m := Message{Node: s.Node, Stream: st.id, Elapsed: d.elapsed.Milliseconds(), Interval: s.Interval, Epoch: f.Epoch}
+	m := Message{Node: s.Node, Stream: st.id, Elapsed: d.elapsed.Milliseconds(), Interval: s.Interval, Epoch: d.epoch,
+		Streams: int(s.open.Load()), Votes: s.batch}
 	size := voteOverhead
 	publish := func() {
 		m.Seq = st.seq
-		f.Publish(d.Reply, m.Encode())
+		s.buf = m.appendTo(s.buf[:0])
+		f.Publish(d.Reply, s.buf)
 		st.seq += uint64(len(m.Votes))
-		m.Votes, size = m.Votes[:0], voteOverhead
+		clear(m.Votes)
+		m.Votes, s.batch, size = m.Votes[:0], m.Votes[:0], voteOverhead
 	}
 	for _, queued := range d.queue {
 		if !allowed(queued.Key) {
 			continue
 		}
-		v, need := *queued, voteOverhead+2*len(queued.Key)
-		v.Sent = v.Value != nil && d.wantsValue(&v) && voteOverhead+need+len(v.Value) <= f.MaxPayload
+		need := voteOverhead + 2*len(queued.Key)
+		fits := voteOverhead+need+len(queued.Value) <= f.MaxPayload
+		v := queued.forMessage(queued.Value != nil && d.wantsValue(&queued.Vote) && fits)
 		if v.Sent {
 			need += len(v.Value)
 		}

@@ -49,7 +49,7 @@ func (s *source) flush(markers bool) map[string][]feed.Message {
 	s.Flush(feed.Flush{Now: s.now, Markers: markers, MaxPayload: maxPayload,
 		Listening: func(subject string) bool { return !strings.HasPrefix(subject, "gone") },
 		Publish: func(subject string, data []byte) {
-			m, err := feed.Decode(data)
+			m, err := feed.Decode(bytes.Clone(data))
 			if err != nil || len(data) > maxPayload {
 				s.t.Fatalf("a message of %d bytes: %v", len(data), err)
 			}

@@ -17,6 +17,7 @@ import (
 type fallback struct {
 	s          *Subscription
 	nodes      map[string]*oldNode
+	messages   chan *nats.Msg // nil until there is such a node
 	reconnects uint64
 }
 
@@ -43,13 +44,16 @@ func (f *fallback) add(name string, epoch uint64) {
 	if f.nodes[name] != nil || name == "" || len(f.nodes) >= maxOldNodes {
 		return
 	}
+	if f.messages == nil {
+		f.messages = make(chan *nats.Msg, maxMessages)
+	}
 	n := &oldNode{last: feed.Message{Node: name, Epoch: epoch}, heardAt: s.clock.Elapsed()}
 	var err error
-	if n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), s.messages); err != nil {
+	if n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), f.messages); err != nil {
 		return
 	}
 	// Last, because only the last refusal is known. All types, because any event may report losses.
-	if n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), s.messages); err != nil {
+	if n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), f.messages); err != nil {
 		_ = n.beats.Unsubscribe()
 		return
 	}

@@ -45,8 +45,11 @@ const (
 	renewInterval = 20 * time.Second
 	tickInterval  = 250 * time.Millisecond
 	// startGrace is how long Subscribe waits for the remaining nodes once it has enough of them.
-	startGrace  = 100 * time.Millisecond
-	maxMessages = 16_384 // received and not yet processed; further ones are dropped, which shows as a gap
+	startGrace = 100 * time.Millisecond
+	// busyGrace is how long it waits for a place at a node that has none, because a watch may just be closing.
+	busyGrace   = 750 * time.Millisecond
+	maxMessages = 16_384    // received and not yet processed; further ones are dropped, which shows as a gap
+	maxBytes    = 128 << 20 // of those messages
 )
 
 // Subscription follows the feed until it is closed or fails. Its methods are safe for concurrent use.
@@ -71,26 +74,29 @@ type Subscription struct {
 	ops      []events.Op // that may carry the request; the first one is in use
 	renewed  time.Duration
 	fallback fallback
+	busy     error // the last refusal of a node that has too many streams
 }
 
 // Subscribe returns when the nodes that are up have begun their streams. If some have not, the handler gets an ongoing
-// loss. The error is [events.ErrRefused], [events.ErrUnreachable] or that of ctx, which limits only this call.
+// loss. The error is [events.ErrRefused], [events.ErrUnreachable], [events.ErrBusy] beyond [feed.MaxStreams], or that
+// of ctx, which limits only this call.
 func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
 	if o.Timeout <= 0 {
 		o.Timeout = 2 * time.Second
 	}
 	s := &Subscription{o: o, clock: uptime.New(), inbox: events.NewInbox(o.Conn.Opts.InboxPrefix) + ".",
 		started: make(chan struct{}), follower: feed.NewFollower(o.Handler, o.Prefix),
-		messages: make(chan *nats.Msg, maxMessages), results: make(chan func(), 2), ops: []events.Op{events.OpKeys}}
+		messages: make(chan *nats.Msg, 16), results: make(chan func(), 2), ops: []events.Op{events.OpKeys}}
 	if o.Values == 0 { // the role monitor may watch keys, but not list them
 		s.ops = append(s.ops, events.OpWatch)
 	}
 	s.fallback = fallback{s: s, nodes: map[string]*oldNode{}}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	var err error
-	if s.sub, err = o.Conn.ChanSubscribe(s.inbox+"*", s.messages); err != nil {
+	if s.sub, err = o.Conn.Subscribe(s.inbox+"*", s.enqueue); err != nil {
 		return nil, fmt.Errorf("%w: subscribe to changes: %v", events.ErrUnreachable, err)
 	}
-	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	_ = s.sub.SetPendingLimits(maxMessages, maxBytes) // fails only if the connection is closed
 	s.running.Go(s.run)
 	select {
 	case <-s.started:
@@ -102,6 +108,14 @@ func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
 	}
 	s.Close()
 	return nil, err
+}
+
+// enqueue passes a message to run. The backlog stays in the NATS client, whose queue takes no memory while it is empty.
+func (s *Subscription) enqueue(m *nats.Msg) {
+	select {
+	case s.messages <- m:
+	case <-s.ctx.Done():
+	}
 }
 
 // Done is closed when the subscription has ended.
@@ -134,6 +148,8 @@ func (s *Subscription) run() {
 		select {
 		case m := <-s.messages:
 			s.receive(m)
+		case m := <-s.fallback.messages:
+			s.fallback.receive(m)
 		case apply := <-s.results:
 			apply()
 		case <-ticker.C:
@@ -148,8 +164,14 @@ func (s *Subscription) run() {
 		now := s.clock.Elapsed()
 		if s.follower.Complete() {
 			deadline = min(deadline, now+startGrace)
+		} else if s.busy != nil && s.follower.Map() != nil {
+			deadline = min(deadline, now+busyGrace)
 		}
 		if now >= deadline || s.follower.Map() != nil && !s.awaitsNodes(now) {
+			if s.busy != nil && !s.follower.Complete() {
+				s.cancel(s.busy)
+				return
+			}
 			starting = false
 			s.follower.Start()
 			ticker.Reset(tickInterval)
@@ -165,7 +187,7 @@ func (s *Subscription) awaitsNodes(now time.Duration) bool {
 }
 
 func (s *Subscription) unsubscribe() {
-	s.request("", 1) // an outside server cannot tell the nodes that nobody listens
+	s.request("", uint8(feed.ClosingLease.Seconds())) // an outside server cannot tell the nodes that nobody listens
 	s.fallback.close()
 	_ = s.sub.Unsubscribe() // fails only if the connection is closed
 }
@@ -217,12 +239,7 @@ func (s *Subscription) checkPermissions() {
 }
 
 func (s *Subscription) receive(m *nats.Msg) {
-	token, isReply := strings.CutPrefix(m.Subject, s.inbox)
-	if !isReply {
-		s.fallback.receive(m)
-		return
-	}
-	sentAt, _ := strconv.ParseInt(token, 10, 64)
+	sentAt, _ := strconv.ParseInt(strings.TrimPrefix(m.Subject, s.inbox), 10, 64)
 	message, err := feed.Decode(m.Data)
 	switch {
 	case err != nil:
@@ -230,6 +247,9 @@ func (s *Subscription) receive(m *nats.Msg) {
 	case message.Code == events.ErrRefused:
 		s.cancel(fmt.Errorf("%w%s", events.ErrPermission, strings.TrimPrefix(message.Error, events.ErrRefused.Error())))
 	default:
+		if message.Code == events.ErrBusy {
+			s.busy = fmt.Errorf("%w%s", events.ErrBusy, strings.TrimPrefix(message.Error, events.ErrBusy.Error()))
+		}
 		s.fallback.remove(message.Node)
 		s.follower.Receive(&message, time.Duration(sentAt+message.Elapsed)*time.Millisecond, s.clock.Elapsed())
 		if epoch, needed := s.follower.NeedsMap(); needed && epoch == message.Epoch {

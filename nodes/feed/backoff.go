@@ -1,0 +1,36 @@
+package feed
+
+import "time"
+
+const (
+	minRetryPause = 100 * time.Millisecond
+	maxRetryPause = 2 * time.Second
+
+	// A comparison is assumed to keep the nodes busy for compareTime, and keyTime for each key.
+	compareTime = 5 * time.Millisecond
+	keyTime     = 10 * time.Microsecond
+	fewOthers   = 16 // so many may compare at once
+	maxSpread   = 30 * time.Second
+)
+
+// Backoff decides how long a subscriber waits before it compares its keys with the cluster. Subscribers tend to fall
+// behind together, and if all compared at once, their requests would time out and delay writes.
+type Backoff struct {
+	Others   int // from the latest [Loss]
+	Failures int // comparisons that have failed since the subscriber was current
+}
+
+// Crowded reports whether there are too many subscribers for a comparison that would have to be repeated, because the
+// feed is still incomplete.
+func (b Backoff) Crowded() bool { return b.Others > fewOthers }
+
+// Pause returns the time to wait for a subscriber with so many keys. random is between 0 and 1.
+func (b Backoff) Pause(keys int, random float64) time.Duration {
+	spread := time.Duration(max(0, b.Others-fewOthers)) * (compareTime + time.Duration(keys)*keyTime)
+	doublings := min(b.Failures, 6)
+	pause := time.Duration(random * float64(min(spread<<doublings, maxSpread)))
+	if b.Failures > 0 {
+		pause += min(minRetryPause<<(doublings-1), maxRetryPause)
+	}
+	return pause
+}

@@ -1,0 +1,77 @@
+package feed
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"strconv"
+
+	"dht/events"
+)
+
+// votesField begins the last field of an encoded message.
+const votesField = `,"votes":[`
+
+// parseWrites is a fast path for the JSON of a message whose votes are all writes, in the form that a [Source] gives
+// them. Every subscriber decodes every owner's votes, so that is most of the feed's cost. ok is false for other input.
+func parseWrites(text []byte) (m Message, ok bool) {
+	head, rest, _ := bytes.Cut(text, []byte(votesField))
+	p := parser{rest: rest}
+	votes := make([]Vote, 0, min(bytes.Count(rest, []byte("{")), maxMessageBytes/voteOverhead))
+	for more := true; more; more = !p.failed && p.skip(",") {
+		votes = append(votes, p.vote())
+	}
+	if p.failed || string(p.rest) != "]}" || json.Unmarshal(append(bytes.Clone(head), '}'), &m) != nil {
+		return Message{}, false
+	}
+	m.Votes = votes
+	return m, true
+}
+
+// parser reads fields in a fixed order. Its methods return zero for a field that is absent.
+type parser struct {
+	rest   []byte
+	failed bool
+}
+
+func (p *parser) vote() (v Vote) {
+	p.check(p.skip(`{`) && v.ID.UnmarshalText(p.text(`"id":"`)) == nil && !v.ID.IsZero())
+	v.Type = events.EventPut
+	if !p.skip(`,"type":"put"`) {
+		v.Type = events.EventDelete
+		p.check(p.skip(`,"type":"delete"`))
+	}
+	var err error
+	v.Key, err = base64.StdEncoding.AppendDecode(nil, p.text(`,"key64":"`))
+	p.check(err == nil && v.Key != nil && v.Version.UnmarshalText(p.text(`,"version":"`)) == nil)
+	v.Expires, v.Bytes, v.Touch = p.number(`,"expires":`), p.number(`,"bytes":`), p.skip(`,"touch":true`)
+	p.check(v.Ballot.UnmarshalText(p.text(`,"ballot":"`)) == nil)
+	v.Owners, v.Sent = int(p.number(`,"owners":`)), p.skip(`,"value":true`)
+	p.check(p.skip("}"))
+	return v
+}
+
+func (p *parser) check(ok bool) { p.failed = p.failed || !ok }
+
+func (p *parser) skip(prefix string) (found bool) {
+	p.rest, found = bytes.CutPrefix(p.rest, []byte(prefix))
+	return found
+}
+
+func (p *parser) text(field string) (text []byte) {
+	if p.skip(field) {
+		text, p.rest, _ = bytes.Cut(p.rest, []byte(`"`))
+	}
+	return text
+}
+
+func (p *parser) number(field string) int64 {
+	if !p.skip(field) {
+		return 0
+	}
+	end := max(0, bytes.IndexAny(p.rest, ",}"))
+	n, err := strconv.ParseInt(string(p.rest[:end]), 10, 64)
+	p.check(err == nil)
+	p.rest = p.rest[end:]
+	return n
+}
