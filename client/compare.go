@@ -14,8 +14,9 @@ import (
 
 // A batch of keys to fetch has at most so many keys, and about so many bytes of values.
 const (
-	fetchKeys  = 1024
-	fetchBytes = 8 << 20
+	fetchKeys        = 1024
+	crowdedFetchKeys = 16 // while many other subscribers may be fetching too
+	fetchBytes       = 8 << 20
 )
 
 // differences are the keys of one page whose versions differ from the view's.
@@ -105,9 +106,15 @@ func (v *view) unconfirmed() (keys []events.KeyInfo) {
 
 // fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
 func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
+	limit := fetchKeys
+	v.mu.RLock()
+	if v.backoff.Crowded() {
+		limit = crowdedFetchKeys
+	}
+	v.mu.RUnlock()
 	for len(keys) > 0 && ctx.Err() == nil {
 		var reqs []events.Request
-		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
+		for size := int64(0); len(keys) > 0 && len(reqs) < limit && size < fetchBytes; keys = keys[1:] {
 			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
 			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
 			if !head {

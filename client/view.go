@@ -219,12 +219,20 @@ func (v *view) run(ctx context.Context) error {
 	}
 }
 
-// awaitTurn pauses before a comparison. It returns false if ctx is done.
+// awaitTurn pauses before a comparison, and again if losses continue. It returns false if ctx is done.
 func (v *view) awaitTurn(ctx context.Context) bool {
-	v.mu.RLock()
-	stale, pause := v.stale, v.backoff.Pause(len(v.entries), rand.Float64())
-	v.mu.RUnlock()
-	return ctx.Err() == nil && (!stale || sleep(ctx, pause))
+	const maxPauses = 4
+	var last error
+	for range maxPauses {
+		v.mu.RLock()
+		stale, why, backoff, keys := v.stale, v.why, v.backoff, len(v.entries)
+		v.mu.RUnlock()
+		if !stale || errors.Is(why, last) || !sleep(ctx, backoff.Pause(keys, rand.Float64())) || !backoff.Crowded() {
+			break
+		}
+		last = why
+	}
+	return ctx.Err() == nil
 }
 
 // nextWork begins a comparison if one is needed, and otherwise returns the keys whose values are missing.

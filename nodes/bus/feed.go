@@ -55,10 +55,10 @@ func (s *Server) authorizeFeed(name string, values bool) (allowed func(key []byt
 	return user.Owns, err
 }
 
-// After each burst of a backlog, the feed pauses for as long as that took, which leaves the bus to requests.
+// A backlog of the feed is sent in bursts with pauses, which leave the bus to requests.
 const (
-	feedBurst    = 1 << 20 // bytes
-	maxFeedPause = 50 * time.Millisecond
+	feedBurst = 1 << 20 // bytes
+	feedPause = time.Millisecond
 )
 
 // runFeed sends the streams until Close. Markers leave together with the heartbeats, so that they cost an idle machine
@@ -67,7 +67,7 @@ func (s *Server) runFeed() {
 	p := s.publisher
 	flush := feed.Flush{Listening: func(subject string) bool { return s.Interest == nil || s.Interest(subject) },
 		Publish: func(subject string, data []byte) { _ = p.conn.Publish(subject, data) }} // a failure shows as a gap
-	flush.MaxBytes = feedBurst
+	flush.Burst = feedBurst
 	var marker <-chan time.Time // nil while there is no stream
 	for !flush.Stopping {
 		flush.Markers = false
@@ -81,7 +81,7 @@ func (s *Server) runFeed() {
 		flush.Now, flush.Epoch, flush.MaxPayload = time.Now(), s.node.Map().Epoch(), int(p.conn.MaxPayload())
 		// While the node is in doubt, another process may be writing, and a marker would claim too much.
 		if !s.InDoubt() && p.feed.Flush(flush) {
-			time.Sleep(min(time.Since(flush.Now), maxFeedPause))
+			time.Sleep(feedPause)
 			signal(p.feedWake)
 		}
 		if marker == nil && p.feed.Open() {

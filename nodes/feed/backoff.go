@@ -10,8 +10,15 @@ const (
 	compareTime = 5 * time.Millisecond
 	keyTime     = 10 * time.Microsecond
 	fewOthers   = 16 // so many may compare at once
+	manyOthers  = 100
 	maxSpread   = 30 * time.Second
 )
+
+// patience is how much longer a subscriber among so many others waits before it probes, reads or compares. A node that
+// is late is probably busy with their streams.
+func patience(others int) time.Duration {
+	return time.Duration(max(0, others-fewOthers)) * 2 * time.Millisecond
+}
 
 // Backoff decides how long a subscriber waits before it compares its keys with the cluster. Subscribers tend to fall
 // behind together, and if all compared at once, their requests would time out and delay writes.
@@ -20,15 +27,15 @@ type Backoff struct {
 	Failures int // comparisons that have failed since the subscriber was current
 }
 
-// Crowded reports whether there are too many subscribers for a comparison that would have to be repeated, because the
-// feed is still incomplete.
-func (b Backoff) Crowded() bool { return b.Others > fewOthers }
+// Crowded reports whether there are so many subscribers that each should read few keys at a time, and put off its
+// comparison while losses continue.
+func (b Backoff) Crowded() bool { return b.Others > manyOthers }
 
 // Pause returns the time to wait for a subscriber with so many keys. random is between 0 and 1.
 func (b Backoff) Pause(keys int, random float64) time.Duration {
 	spread := time.Duration(max(0, b.Others-fewOthers)) * (compareTime + time.Duration(keys)*keyTime)
 	doublings := min(b.Failures, 6)
-	pause := time.Duration(random * float64(min(spread<<doublings, maxSpread)))
+	pause := patience(b.Others) + time.Duration(random*float64(min(spread<<doublings, maxSpread)))
 	if b.Failures > 0 {
 		pause += min(minRetryPause<<(doublings-1), maxRetryPause)
 	}

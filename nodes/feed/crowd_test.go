@@ -56,7 +56,7 @@ func TestSource_BusyStreamsTakeTurns(t *testing.T) {
 	} {
 		s.put(step.key, step.value)
 		got := ""
-		if s.Flush(feed.Flush{Now: s.now, Markers: true, MaxPayload: maxPayload, MaxBytes: 1,
+		if s.Flush(feed.Flush{Now: s.now, Markers: true, MaxPayload: maxPayload, Burst: 1,
 			Listening: func(string) bool { return true },
 			Publish: func(subject string, data []byte) {
 				m, _ := feed.Decode(data)
@@ -69,6 +69,33 @@ func TestSource_BusyStreamsTakeTurns(t *testing.T) {
 		}
 		s.now = s.now.Add(time.Second)
 	}
+}
+
+func TestSource_WaitsForAcknowledgments(t *testing.T) {
+	s := newSource(t)
+	for i := range 30 {
+		s.subscribe(fmt.Sprint(i, ".1"), "", events.MaxValue)
+	}
+	s.put("k", strings.Repeat("v", 10_000))
+	wantBursts := func(when string, want int) {
+		t.Helper()
+		got := 0
+		for range 30 {
+			s.Flush(feed.Flush{Now: s.now, MaxPayload: maxPayload, Burst: 10_000, Publish: func(_ string, data []byte) {
+				if m, _ := feed.Decode(data); m.Ack {
+					got++
+				}
+			}})
+		}
+		if got != want {
+			t.Errorf("%s it sends %d bursts, want %d", when, got, want)
+		}
+	}
+	wantBursts("at first", 4)
+	s.subscribe("0.2", "", events.MaxValue)
+	wantBursts("after an acknowledgment", 1)
+	s.now = s.now.Add(time.Second)
+	wantBursts("when the subscribers have stalled", 20)
 }
 
 func TestFollower_WaitsForLateVotes(t *testing.T) {
@@ -102,9 +129,9 @@ func TestBackoff_Pause(t *testing.T) {
 		{Others: 16}:                 0,
 		{Failures: 1}:                100 * time.Millisecond,
 		{Failures: 99}:               2 * time.Second,
-		{Others: 1016}:               4 * time.Second,
-		{Others: 1016, Failures: 1}:  8100 * time.Millisecond,
-		{Others: 1016, Failures: 99}: 17 * time.Second,
+		{Others: 1016}:               6 * time.Second,
+		{Others: 1016, Failures: 1}:  10_100 * time.Millisecond,
+		{Others: 1016, Failures: 99}: 19 * time.Second,
 	} {
 		if got := backoff.Pause(300, 0.5); got != want {
 			t.Errorf("%+v pauses for %v, want %v", backoff, got, want)

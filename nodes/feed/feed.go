@@ -66,6 +66,7 @@ type Message struct {
 	Interval events.BeatInterval `json:"beat_interval,omitempty"` // between markers
 	Epoch    uint64              `json:"epoch"`                   // of the node's cluster map
 	Streams  int                 `json:"streams,omitempty"`       // how many the node has
+	Ack      bool                `json:"ack,omitempty"`           // asks the subscriber to renew its request now
 	Votes    []Vote              `json:"votes,omitempty"`
 	// Code ends the stream: the node is stopping, has too many subscribers, or refuses the user.
 	Code  events.Code `json:"code,omitempty"`

@@ -50,7 +50,6 @@ const (
 	maxLag = time.Second
 
 	probeInterval = 500 * time.Millisecond
-	probeSpacing  = 2 * time.Millisecond // per subscriber, so that probes do not swamp a node that is late
 	maxNodes      = 4096
 	never         = time.Duration(math.MinInt64 / 2)
 )
@@ -411,7 +410,7 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 		if now >= n.deadline() {
 			f.interrupt(name, now, "cannot reach "+name)
 		}
-		slack := max(n.lag, time.Duration(f.others)*probeSpacing)
+		slack := max(n.lag, patience(f.others))
 		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4+slack
 		if (late || !n.intact) && now-n.probed >= probeInterval+slack {
 			n.probed, probe = now, append(probe, name)
@@ -433,7 +432,7 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 // A write is not returned before enough streams have passed the time of its first vote. Until then the other votes may
 // just be delayed by load, to which the reads of all subscribers would add.
 func (f *Follower) Undecided(now time.Duration) [][]byte {
-	return f.learner.due(now, min(now-readAfter, f.CompleteUntil()-silence))
+	return f.learner.due(now, min(now-readAfter, f.CompleteUntil()-silence-patience(f.others)))
 }
 
 // Resolve takes the results of reading the keys of [Follower.Undecided].

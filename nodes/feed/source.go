@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,6 +24,14 @@ const (
 	quietBytes      = 8 << 10
 	maxMessageBytes = 128 << 10
 	voteOverhead    = 256 // at least the encoded size of a vote without key and value, and of a message without votes
+)
+
+// Flow control. After each burst of [Flush.Burst] bytes, the source asks the last recipient to renew its request, and
+// it waits while window such acknowledgments are outstanding. Each one that is overdue widens the window by as much
+// again, so that subscribers that have stalled, or are too old to acknowledge, delay the others only briefly.
+const (
+	window     = 4
+	ackTimeout = 750 * time.Millisecond
 )
 
 // ClosingLease is the lease that a subscriber requests when it closes. Such a stream gives up its place to a new one.
@@ -52,6 +61,7 @@ type Source struct {
 
 	// These fields are used only by Flush.
 	round []delivery // to the busy streams that are waiting for their turn
+	burst int        // bytes sent since the last request for an acknowledgment
 	batch []Vote
 	buf   []byte
 
@@ -66,6 +76,7 @@ type stream struct {
 	inbox     string // Reply without its last token
 	id        events.Version
 	requested time.Time // when the latest request arrived
+	ackAsked  time.Time // zero unless an acknowledgment is outstanding
 	markerDue bool      // that request has not been answered, or a marker was postponed
 	queue     []*sharedVote
 	bytes     int    // about the size of queue in messages
@@ -114,6 +125,7 @@ func (s *Source) Subscribe(r Request, now time.Time) {
 	}
 	r.Prefix = bytes.Clone(r.Prefix)
 	s.streams[i].Request, s.streams[i].requested, s.streams[i].markerDue = r, now, true
+	s.streams[i].ackAsked = time.Time{}
 	s.Wake()
 }
 
@@ -180,25 +192,56 @@ type Flush struct {
 	Markers    bool   // send a progress marker on every stream that has nothing else to send
 	Stopping   bool   // end all streams
 	MaxPayload int
-	MaxBytes   int                               // after which busy streams wait for the next call; 0 means no limit
+	Burst      int                               // bytes after which busy streams wait for the next call; 0 means no limit
 	Listening  func(subject string) bool         // reports false if a subject certainly has no subscriber
 	Publish    func(subject string, data []byte) // must not keep data
 }
 
 // Flush sends the queued votes, and drops the streams that have ended. It reports whether it must be called again,
-// because busy streams may have more to send.
+// because there may be more to send.
 func (s *Source) Flush(f Flush) (more bool) {
+	if !f.Markers && !f.Stopping && s.congested(f.Now) {
+		return true
+	}
 	resumed := len(s.round) > 0
 	for _, d := range s.takeDue(&f) {
 		s.deliver(&f, &d)
 	}
 	n := 0
-	for sent := 0; n < len(s.round) && (sent < f.MaxBytes || f.MaxBytes == 0 || f.Stopping); n++ {
+	for sent := 0; n < len(s.round) && (sent < f.Burst || f.Burst == 0 || f.Stopping); n++ {
 		s.deliver(&f, &s.round[n])
 		sent += s.round[n].bytes
 	}
 	s.round = slices.Delete(s.round, 0, n)
 	return resumed || len(s.round) > 0
+}
+
+// congested reports whether the window is full.
+func (s *Source) congested(now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	free := window
+	for _, st := range s.streams {
+		switch {
+		case st.ackAsked.IsZero():
+		case now.Sub(st.ackAsked) < ackTimeout:
+			free--
+		default:
+			free += window
+		}
+	}
+	return free <= 0
+}
+
+// needsAck counts a delivery, and reports whether it ends a burst.
+func (s *Source) needsAck(f *Flush, d *delivery) bool {
+	if s.burst += d.bytes; s.burst < f.Burst || f.Burst == 0 {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.burst, d.stream.ackAsked = 0, cmp.Or(d.stream.ackAsked, f.Now)
+	return true
 }
 
 func (s *Source) deliver(f *Flush, d *delivery) {
@@ -303,6 +346,7 @@ func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end 
 		publish()
 	}
 	st.seq += d.dropped
+	m.Ack = s.needsAck(f, d)
 	if end != nil {
 		m.Code, m.Error = events.CodeOf(end), end.Error()
 	}

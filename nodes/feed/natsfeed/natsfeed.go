@@ -252,6 +252,9 @@ func (s *Subscription) receive(m *nats.Msg) {
 		}
 		s.fallback.remove(message.Node)
 		s.follower.Receive(&message, time.Duration(sentAt+message.Elapsed)*time.Millisecond, s.clock.Elapsed())
+		if message.Ack {
+			s.request(message.Node, lease)
+		}
 		if epoch, needed := s.follower.NeedsMap(); needed && epoch == message.Epoch {
 			s.fetchMap()
 		}
