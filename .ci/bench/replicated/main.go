@@ -1,86 +1,130 @@
-// Command replicated measures puts of new keys on running stores with three copies each, and compares the first with
-// the others. The script ../peers starts them.
+// Command replicated measures running stores in interleaved rounds, and compares each with dht at the same number of
+// copies. The script ../peers starts them.
 //
-//	replicated [-rounds N] STORE[-VARIANT]=ADDRESS...
+//	replicated [flags] STORE/COPIES=ADDRESS...
 package main
 
 import (
 	"bytes"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
-	"strings"
+	"slices"
 	"time"
 
-	"github.com/nats-io/nats.go"
-	etcd "go.etcd.io/etcd/client/v3"
-
-	"dht/client"
 	"dht/client/bench"
 )
 
-type putFunc func(ctx context.Context, key, value []byte) error
-
-type store struct {
-	name   string
-	put    putFunc
-	rounds []bench.Measured
-}
+var (
+	rounds   = flag.Int("rounds", 5, "number of rounds")
+	duration = flag.Duration("duration", 1500*time.Millisecond, "length of each measurement")
+	callers  = flag.Int("callers", 64, "number of concurrent callers")
+	size     = flag.Int("bytes", 100, "size of each value")
+	keys     = flag.Int("keys", 2000, "number of keys for gets; 0 measures only puts")
+	svg      = flag.String("svg", "", "write the chart to this file")
+)
 
 func main() {
-	rounds := flag.Int("rounds", 5, "number of rounds")
 	flag.Parse()
-	var stores []*store
-	for _, arg := range flag.Args() {
-		name, addr, _ := strings.Cut(arg, "=")
-		put, err := connect(context.Background(), name, addr)
-		if err != nil {
-			log.Fatalf("connect to %s: %v", name, err)
-		}
-		stores = append(stores, &store{name: name, put: put})
-	}
-	load, value := bench.Load{Callers: 64, Duration: 2 * time.Second}, bytes.Repeat([]byte("x"), 100)
-	for round := range *rounds {
-		for _, s := range stores {
-			s.rounds = append(s.rounds, load.Run(context.Background(), func(ctx context.Context, i int) error {
-				return s.put(ctx, fmt.Appendf(nil, "bench/%d/%d", round, i), value)
-			}, nil))
-		}
-	}
-	for _, s := range stores {
-		sum := bench.Summarize(s.rounds)
-		ratio, _ := bench.Ratio(stores[0].rounds, s.rounds)
-		fmt.Printf("%-14s %6.0f puts/s  p50 %v  %d errors  dht / this: %.2f\n", s.name, sum.PerSecond,
-			sum.P50.Round(100*time.Microsecond), sum.Failed, ratio)
+	if err := run(context.Background()); err != nil {
+		log.Fatal(err)
 	}
 }
 
-// connect returns the put function of a store. The connection lasts until the program exits.
-func connect(ctx context.Context, name, addr string) (putFunc, error) {
-	switch kind, _, _ := strings.Cut(name, "-"); kind {
-	case "dht":
-		cluster, err := client.Connect(client.Options{Servers: []string{"nats://" + addr}})
-		return bench.Cluster{Client: cluster}.Put, err
-	case "jetstream":
-		conn, err := nats.Connect("nats://" + addr)
-		if err != nil {
-			return nil, err
-		}
-		for tries := 50; ; tries-- { // the third server may not have joined yet
-			bucket, err := bench.NewJetStream(ctx, conn, 3, 10*time.Second)
-			if err == nil || tries == 0 {
-				return bucket.Put, err
-			}
-			time.Sleep(200 * time.Millisecond)
-		}
-	case "etcd":
-		kv, err := etcd.NewFromURLs(strings.Split(addr, ","))
-		return func(ctx context.Context, key, value []byte) error {
-			_, err := kv.Put(ctx, string(key), string(value))
-			return err
-		}, err
+func run(ctx context.Context) error {
+	var stores []*store
+	ops, existing := []bench.Op{bench.Put}, bench.NewKeys(*keys, *size)
+	if *keys > 0 {
+		ops = append(ops, bench.Get)
 	}
-	return nil, errors.New("unknown store: use dht, jetstream or etcd")
+	for _, arg := range flag.Args() {
+		s, err := open(ctx, arg)
+		if err == nil {
+			err = existing.Fill(ctx, s, func() {})
+		}
+		if err != nil {
+			return fmt.Errorf("prepare %s: %w", arg, err)
+		}
+		stores = append(stores, s)
+	}
+	measure(ctx, slices.Clone(stores), ops, existing)
+	panels := summarize(stores, ops)
+	if err := printPanels(panels); err != nil || *svg == "" {
+		return err
+	}
+	return writeChart(*svg, panels)
+}
+
+// measure reverses the order of stores after each round, so that none always meets the same one's background work.
+func measure(ctx context.Context, stores []*store, ops []bench.Op, existing *bench.Keys) {
+	load, value := bench.Load{Callers: *callers, Duration: *duration}, bytes.Repeat([]byte("x"), *size)
+	for round := range *rounds {
+		for _, op := range ops {
+			for _, s := range stores {
+				do := func(ctx context.Context, i int) error {
+					return s.Put(ctx, fmt.Appendf(nil, "bench/%d/%d", round, i), value)
+				}
+				if op == bench.Get {
+					do = existing.Do(s, op)
+				}
+				s.rounds[op] = append(s.rounds[op], load.Run(ctx, do, nil))
+			}
+		}
+		slices.Reverse(stores)
+	}
+}
+
+// panel holds the results of one operation at one number of copies.
+type panel struct {
+	Title string
+	Op    bench.Op
+	Rows  []row
+}
+
+type row struct {
+	bench.Summary
+	Name, Label string
+	Caveat      string
+	Ratio       float64 // of the rate of the panel's first store, which is dht, to this one
+}
+
+func summarize(stores []*store, ops []bench.Op) (panels []panel) {
+	titles := map[bench.Op]string{bench.Put: "puts of new keys", bench.Get: "gets"}
+	for _, copies := range []int{3, 1} {
+		group := slices.DeleteFunc(slices.Clone(stores), func(s *store) bool { return s.copies != copies })
+		if len(group) == 0 {
+			continue
+		}
+		for _, op := range ops {
+			p := panel{Title: map[int]string{1: "One copy: ", 3: "Three copies: "}[copies] + titles[op], Op: op}
+			for _, s := range group {
+				ratio, _ := bench.Ratio(group[0].rounds[op], s.rounds[op])
+				p.Rows = append(p.Rows, row{bench.Summarize(s.rounds[op]), s.name, labels[s.name], s.caveat(op), ratio})
+			}
+			panels = append(panels, p)
+		}
+	}
+	return panels
+}
+
+func conditions() string {
+	return fmt.Sprintf("%d callers, values of %d bytes, median of %d rounds", *callers, *size, *rounds)
+}
+
+// printPanels returns an error if any request has failed, because the comparison is then not fair.
+func printPanels(panels []panel) (err error) {
+	fmt.Printf("%s.\nUnless noted, a majority of copies syncs each put before the reply, and gets are linearizable.\n",
+		conditions())
+	for _, p := range panels {
+		fmt.Printf("\n%s\n", p.Title)
+		for _, r := range p.Rows {
+			fmt.Printf("%-14s %6.0f %ss/s  p50 %4.1fms  %d errors  dht / this: %5.2f  %s\n", r.Name, r.PerSecond, p.Op,
+				r.P50.Seconds()*1000, r.Failed, r.Ratio, r.Caveat)
+			if r.First != nil {
+				err = fmt.Errorf("a %s of %s failed: %w", p.Op, r.Name, r.First)
+			}
+		}
+	}
+	return err
 }

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	etcd "go.etcd.io/etcd/client/v3"
+
+	"dht/client"
+	"dht/client/bench"
+)
+
+const timeout = 10 * time.Second
+
+var labels = map[string]string{"dht": "dht", "jetstream-sync": "JetStream KV, syncing",
+	"jetstream": "JetStream KV, default", "etcd": "etcd", "redis": "Redis, syncing"}
+
+type store struct {
+	bench.Store
+	name   string
+	copies int
+	rounds map[bench.Op][]bench.Measured
+}
+
+// caveat says how an operation, as ../peers configures the store, guarantees less than that of dht.
+func (s *store) caveat(op bench.Op) string {
+	switch {
+	case op == bench.Put && s.name == "jetstream":
+		return "replies before syncing"
+	case s.copies == 1:
+	case op == bench.Put && s.name == "redis":
+		return "replies before replicating"
+	case op == bench.Get && s.name == "redis":
+		return "may be stale after failover"
+	case op == bench.Get && strings.HasPrefix(s.name, "jetstream"): // any replica answers a bucket's gets
+		return "may be stale"
+	}
+	return ""
+}
+
+// open connects to the store that an argument names. The connection lasts until the program exits.
+func open(ctx context.Context, arg string) (s *store, err error) {
+	what, addr, _ := strings.Cut(arg, "=")
+	name, copies, _ := strings.Cut(what, "/")
+	s = &store{name: name, rounds: map[bench.Op][]bench.Measured{}}
+	if s.copies, _ = strconv.Atoi(copies); s.copies != 1 && s.copies != 3 {
+		return nil, errors.New("use 1 or 3 copies, as in dht/3=127.0.0.1:4222")
+	}
+	switch name {
+	case "dht":
+		var c bench.Cluster
+		c.Client, err = client.Connect(client.Options{Servers: []string{"nats://" + addr}})
+		s.Store = c
+	case "jetstream", "jetstream-sync":
+		s.Store, err = openBucket(ctx, addr, s.copies)
+	case "etcd":
+		var e etcdStore
+		e.kv, err = etcd.NewFromURLs(strings.Split(addr, ","))
+		s.Store = e
+	case "redis":
+		s.Store, err = bench.NewRedis(ctx, addr, timeout)
+	default:
+		err = errors.New("unknown store: use dht, jetstream, jetstream-sync, etcd or redis")
+	}
+	return s, err
+}
+
+func openBucket(ctx context.Context, addr string, replicas int) (bench.Store, error) {
+	conn, err := nats.Connect("nats://" + addr)
+	if err != nil {
+		return nil, err
+	}
+	for tries := 50; ; tries-- { // the third server may not have joined yet
+		bucket, err := bench.NewJetStream(ctx, conn, replicas, timeout)
+		if err == nil || tries == 0 {
+			return bucket, err
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+type etcdStore struct{ kv *etcd.Client }
+
+func (e etcdStore) Put(ctx context.Context, key, value []byte) error {
+	_, err := e.kv.Put(ctx, string(key), string(value))
+	return err
+}
+
+func (e etcdStore) Get(ctx context.Context, key []byte) ([]byte, error) {
+	r, err := e.kv.Get(ctx, string(key))
+	if err != nil || len(r.Kvs) == 0 {
+		return nil, err
+	}
+	return r.Kvs[0].Value, nil
+}
+
+func (e etcdStore) Delete(ctx context.Context, key []byte) error {
+	_, err := e.kv.Delete(ctx, string(key))
+	return err
+}
