@@ -14,9 +14,8 @@ import (
 
 // A batch of keys to fetch has at most so many keys, and about so many bytes of values.
 const (
-	fetchKeys        = 1024
-	crowdedFetchKeys = 16 // while many other subscribers may be fetching too
-	fetchBytes       = 8 << 20
+	fetchKeys  = 1024
+	fetchBytes = 8 << 20
 )
 
 // differences are the keys of one page whose versions differ from the view's.
@@ -30,6 +29,7 @@ type differences struct {
 func (v *view) compare(ctx context.Context) error {
 	v.mu.RLock()
 	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed
+	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()
 	v.mu.RUnlock()
 	pages := make(chan differences, 2)
 	var listErrs []error
@@ -37,10 +37,17 @@ func (v *view) compare(ctx context.Context) error {
 	listing.Go(func() {
 		defer close(pages)
 		configure := func(l *lister) { l.inline = inline; l.skipFarNodes() }
-		listErrs = v.client.listPages(ctx, v.o.Prefix, configure, func(l *lister, keys []placement.Listed) bool {
-			pages <- v.differences(l, keys)
-			return true
-		})
+		for again := true; again; inline, mayRelist = true, false {
+			again = false
+			listErrs = v.client.listPages(ctx, v.o.Prefix, configure, func(l *lister, keys []placement.Listed) bool {
+				d := v.differences(l, keys)
+				// If many subscribers lack many keys, listing again with values costs far less than reading each.
+				if again = mayRelist && len(d.unknown) > len(keys)/8; !again {
+					pages <- d
+				}
+				return !again
+			})
+		}
 	})
 	var failure error
 	for page := range pages {
@@ -106,15 +113,9 @@ func (v *view) unconfirmed() (keys []events.KeyInfo) {
 
 // fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
 func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
-	limit := fetchKeys
-	v.mu.RLock()
-	if v.backoff.Crowded() {
-		limit = crowdedFetchKeys
-	}
-	v.mu.RUnlock()
 	for len(keys) > 0 && ctx.Err() == nil {
 		var reqs []events.Request
-		for size := int64(0); len(keys) > 0 && len(reqs) < limit && size < fetchBytes; keys = keys[1:] {
+		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
 			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
 			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
 			if !head {

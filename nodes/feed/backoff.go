@@ -27,7 +27,7 @@ type Backoff struct {
 	Failures int // comparisons that have failed since the subscriber was current
 }
 
-// Crowded reports whether there are so many subscribers that each should read few keys at a time, and put off its
+// Crowded reports whether there are so many subscribers that each should avoid reading single keys, and put off its
 // comparison while losses continue.
 func (b Backoff) Crowded() bool { return b.Others > manyOthers }
 

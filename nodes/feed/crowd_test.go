@@ -96,6 +96,9 @@ func TestSource_WaitsForAcknowledgments(t *testing.T) {
 	wantBursts("after an acknowledgment", 1)
 	s.now = s.now.Add(time.Second)
 	wantBursts("when the subscribers have stalled", 20)
+	s.now = s.now.Add(time.Second)
+	s.subscribe("1.2", "", events.MaxValue)
+	wantBursts("when they are only slow", 4)
 }
 
 func TestFollower_WaitsForLateVotes(t *testing.T) {

@@ -28,9 +28,11 @@ const (
 
 // Flow control. After each burst of [Flush.Burst] bytes, the source asks the last recipient to renew its request, and
 // it waits while window such acknowledgments are outstanding. Each one that is overdue widens the window by as much
-// again, so that subscribers that have stalled, or are too old to acknowledge, delay the others only briefly.
+// again, so that subscribers that have stalled, or are too old to acknowledge, delay the others only briefly. That
+// is suspended for slowFor after a late acknowledgment, which shows that subscribers are reading, but slowly.
 const (
 	window     = 4
+	slowFor    = 3 * time.Second
 	ackTimeout = 750 * time.Millisecond
 )
 
@@ -67,7 +69,8 @@ type Source struct {
 
 	mu           sync.Mutex // guards the fields below
 	streams      []*stream
-	votes, bytes int // queued
+	votes, bytes int       // queued
+	lateAck      time.Time // when the last overdue acknowledgment arrived
 }
 
 // stream is the state of one subscriber.
@@ -125,6 +128,9 @@ func (s *Source) Subscribe(r Request, now time.Time) {
 	}
 	r.Prefix = bytes.Clone(r.Prefix)
 	s.streams[i].Request, s.streams[i].requested, s.streams[i].markerDue = r, now, true
+	if asked := s.streams[i].ackAsked; !asked.IsZero() && now.Sub(asked) >= ackTimeout {
+		s.lateAck = now
+	}
 	s.streams[i].ackAsked = time.Time{}
 	s.Wake()
 }
@@ -226,7 +232,7 @@ func (s *Source) congested(now time.Time) bool {
 		case st.ackAsked.IsZero():
 		case now.Sub(st.ackAsked) < ackTimeout:
 			free--
-		default:
+		case now.Sub(s.lateAck) > slowFor:
 			free += window
 		}
 	}
