@@ -68,7 +68,8 @@ func (p *pausing) do(op events.Op, r events.Request) events.Answer {
 // write accepts a record, and reports whether that has waited for the reservation.
 func (p *pausing) write() (waited bool) {
 	before := p.notes
-	if a := p.do(events.OpAccept, events.Request{}); a.Status != events.StatusStored || a.Version.Compare(p.Reserved()) > 0 {
+	a := p.do(events.OpAccept, events.Request{})
+	if a.Status != events.StatusStored || a.Version.Compare(p.Reserved()) > 0 {
 		p.t.Fatalf("with %s reserved: %+v", p.Reserved(), a)
 	}
 	return p.notes > before
