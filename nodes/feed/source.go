@@ -198,7 +198,7 @@ type Flush struct {
 	Markers    bool   // send a progress marker on every stream that has nothing else to send
 	Stopping   bool   // end all streams
 	MaxPayload int
-	Burst      int                               // bytes after which busy streams wait for the next call; 0 means no limit
+	Burst      int                               // bytes for busy streams per call; 0 means no limit
 	Listening  func(subject string) bool         // reports false if a subject certainly has no subscriber
 	Publish    func(subject string, data []byte) // must not keep data
 }
