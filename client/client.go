@@ -28,8 +28,9 @@
 //
 // # Compatibility
 //
-// The exported API of the packages client, events, configs, broker and nodes/placement stays compatible with the last
-// release. See docs/guides/go.md for how to add the module to a program, and for examples.
+// The exported API of the packages client, client/embedded, client/dhttest, client/cli/host, events, configs, broker
+// and nodes/placement stays compatible with every release. See docs/guides/go.md for how to add the module to a
+// program, and for examples.
 package client
 
 import (

@@ -67,7 +67,7 @@ const bashExample = `  source <(dht completion bash)
 
 const versionHelp = `Print the version of this program, its Go version and its platform.
 
-A release prints its number, such as v0.2.0. A build from an untagged commit
+A release prints its number, such as v1.2.3. A build from an untagged commit
 prints a Go pseudo-version, which sorts after the previous release and ends in
 the time and hash of the commit. A build without version control information,
 such as that of go run, prints (devel) and the release that it follows.

@@ -18,7 +18,7 @@ import (
 	"dht/client/cli/term"
 )
 
-var updateReference = flag.Bool("update", false, "rewrite docs/reference/commands.md")
+var updateReference = flag.Bool("update", false, "rewrite the generated pages")
 
 const regenerate = "go test ./client/cli -run TestCommandReference -update"
 
@@ -105,7 +105,7 @@ func writeCommand(w io.Writer, cmd *cobra.Command) {
 	usage := cmd.Parent().CommandPath() + " " + cmd.Use
 	if cmd.HasSubCommands() {
 		usage += " COMMAND"
-	} else if flags.HasAvailableFlags() {
+	} else if flags.HasAvailableFlags() && !cmd.DisableFlagsInUseLine {
 		usage += " [flags]"
 	}
 	fmt.Fprintf(w, "\n## %s\n\n```text\n%s\n```\n", cmd.CommandPath(), usage)
@@ -118,7 +118,7 @@ func writeCommand(w io.Writer, cmd *cobra.Command) {
 }
 
 // literal matches what prose shows as code: flags, paths, escapes and settings.
-var literal = regexp.MustCompile(`\B--?[a-z][a-z-]*|[~\w]*/[\w./]*\w|\\x1b|''|\b[A-Z]+_[A-Z]+\b|nats = \[…\]`)
+var literal = regexp.MustCompile(`\B--?[a-z][a-z-]*|[~.\w]*/[\w./]*\w|\\x1b|''|\b[A-Z]+_[A-Z]+\b|nats = \[…\]`)
 
 func markdown(text string) string { return literal.ReplaceAllString(text, "`$0`") }
 

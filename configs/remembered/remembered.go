@@ -2,6 +2,24 @@
 // that no machine needs a new file when members or addresses change.
 //
 // A node saves its [State] in its data directory. Commands and dialers get members and addresses from [Known].
+//
+// # Addresses
+//
+// Each node publishes its addresses. If its machine has had the advertised IP address and loses it, the node publishes
+// another within five seconds: one in the same network, or else that of the default route or of the best interface. It
+// returns to the configured address when the machine has that again, and requests a certificate that names the new one.
+//
+// Commands, dht doctor, tokens and a node's dialers all use [Members], which lays two sources over the cluster file:
+// the settings, and members.json. For each node the higher version wins. A command that observes a new address gives it
+// the known version plus one, so no clock is involved. The address in the cluster file is dialed last. Nodes that have
+// left or become leaves are not dialed.
+//
+// TCP follows a new address at its next dial, a route at the next heartbeat without one, and a leaf when it has no hub.
+// After a move, routes that miss one ping are closed, because a dead route blocks its successor. A command tries its
+// own machine's node first, and updates its list when a server's greeting names an unknown server.
+//
+// A node restored from old files may know none of the current members. With TLS, users and embedded servers, it adopts
+// their map if that was voted for. If the map has several copies, the node restarts and refills.
 package remembered
 
 import (

@@ -4,6 +4,10 @@
 // sender can express a time of its own in the receiver's clock; see [Remote]. A write carries such a time, its cutoff,
 // and the receiver refuses it unless it gets its place in the order of writes before then. See
 // docs/design/deadlines.md.
+//
+// A sender without a usable reading pays one more round trip, for the refusal. That happens after a restart of the node
+// that it has not noticed, and about twice an hour to a client without heartbeats. A new client needs none, because
+// each info also has the clocks of the other nodes.
 package cutoff
 
 import (

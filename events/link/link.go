@@ -1,7 +1,3 @@
-// Package link estimates the network path to one peer, and derives timeouts from the estimate.
-//
-// A process keeps one [Estimate] for each peer. Everything that waits for that peer uses it, so that no fixed time
-// assumes a fast link. The package has no clock and no network: the caller reports each exchange with its times.
 package link
 
 import (

@@ -7,6 +7,14 @@
 //
 // This view can be wrong. It only decides which node to try first and which to wait for, never which node owns a key.
 // The package has no clock and no network: the caller reports each message with its time.
+//
+// A verdict lasts until the next heartbeat. A forged shutdown notice works once per run of a node, and news in a
+// heartbeat is confirmed with the node itself. A process that was paused or cut off treats all nodes as up.
+//
+// A client suspects its NATS server when a request is late, or when heartbeats stop together: those of all nodes or,
+// with several copies, of most. On a fast link it changes servers 1.75 s after the last message, or after 3.25 s if the
+// server still answers pings. It leaves only once a server has accepted a new connection. Meanwhile, requests over TCP
+// go on with the last map.
 package presence
 
 import (

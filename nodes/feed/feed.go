@@ -1,12 +1,3 @@
-// Package feed is the change feed: it tells a subscriber about every change of the keys with a prefix, or that it may
-// have missed one. Watches, mirrors, keyspace notifications and client tracking are all built on it.
-//
-// Each node's [Source] sends each subscriber a numbered stream of its votes, the records that it has stored, with
-// progress markers in between. The subscriber's [Follower] detects gaps and silence in those streams, and acts as a
-// Paxos learner: a vote becomes a change when a quorum of the key's owners has cast it.
-//
-// The package has no sockets, goroutines or clocks; package natsfeed connects it to the bus. docs/design/events.md
-// explains the protocol.
 package feed
 
 import (

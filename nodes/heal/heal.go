@@ -9,6 +9,16 @@
 //  3. Once a majority has that record, a node checks everything again and proposes the map.
 //
 // The record comes first so that no removal goes unreported. It has no effect until the map confirms it.
+//
+// Time for which a node slept or was cut off from a majority does not count. Counts are not saved, so a restart can
+// only delay a removal.
+//
+// At three or more copies every acknowledged write is on another node too, so giving one node up loses nothing. That is
+// why no second node may be down, and why the previous change must be complete.
+//
+// A removed node that returns starts with an empty directory, because the others may have deleted tombstones since. If
+// a majority has its record, it proposes the map with its old rule. It first waits until the removal is complete: as a
+// member again, it would count as an earlier owner that has nothing to hand over.
 package heal
 
 import (

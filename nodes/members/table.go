@@ -1,8 +1,3 @@
-// Package members tracks what a node knows about the other nodes of its cluster: the time and path of each one's last
-// message, which map it uses, whether it holds misplaced records, and which newer maps were announced.
-//
-// It has no clock, goroutine or socket. The caller reports each message with its time, and packages nodes and bus act
-// on the result. Liveness steers requests, but never changes which node owns a key.
 package members
 
 import (

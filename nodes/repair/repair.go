@@ -1,16 +1,3 @@
-// Package repair copies every record to its owners, and drops it from other nodes.
-//
-// One loop does all the work, with one request in flight. For each other node it compares summaries of the records that
-// both own, finds the keys that differ (see package reconcile), and copies the newer records in both directions. After
-// a start, an absence or a change of the map it first fetches what it lacks, and the other nodes hold back meanwhile. A
-// record is copied unchanged, including its version, and the owner treats it like an accept from a coordinator, so
-// repair needs no Paxos promise and breaks none.
-//
-// A tombstone is dropped when all owners hold it or something newer, and anything older would be rejected. Age alone
-// never makes that safe.
-//
-// The package has no sockets, goroutines or clock, and stores nothing: the caller supplies the means to send requests
-// and to wait. See docs/design/repair.md.
 package repair
 
 import (

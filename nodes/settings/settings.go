@@ -1,9 +1,3 @@
-// Package settings holds what every node of a cluster should know besides the cluster map: users, addresses and the
-// like.
-//
-// Settings are a small map from names to JSON values. Each name has a version, and the newest version wins, so any node
-// can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has merged
-// the other, in whatever order. The package does no I/O; package host saves and exchanges stores.
 package settings
 
 import (

@@ -1,5 +1,18 @@
 // Package renewal keeps the certificates of a running node current: it renews the node's own, signs those of its peers
 // if it has the CA key, and enforces revocations.
+//
+// If the tls directory is read-only, a renewed certificate is saved in the data directory, and the newer of the two is
+// used. An expired certificate is accepted only for a renewal request, on the TCP port of the node with the CA key.
+//
+// # Wrong clocks
+//
+// A machine whose clock is behind, such as a Raspberry Pi in 1970, verifies certificates as of a time that it knows to
+// have passed: when its own certificate was issued, or the last time that its node stored. It also accepts certificates
+// that were issued later.
+//
+// A certificate is dated by the earlier of the two machines' clocks, and never expires before the one it replaces. One
+// that starts in the future is signed again once the node's clock agrees with a peer's. If all clocks were ahead, all
+// listening nodes must be up and agree.
 package renewal
 
 import (

@@ -26,12 +26,12 @@ type machine struct {
 	env    []string // in addition to its home directory
 }
 
-// TestManual_Machines follows docs/guides/machines.md with machines that have nothing but dht: what it says brings up a
+// TestManual_Machines follows docs/guides/files.md with machines that have nothing but dht: what it says brings up a
 // cluster over all of them.
 func TestManual_Machines(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	lines := manualCommands(t, "Add machines with files", 13)
+	lines := manualCommands(t, "files.md", "Add machines with files", 13)
 	root, machines := addMachines(t, "linux", "mac", "pi", "nas", "phone")
 	copying := fakeCopy(t, root, machines)
 	addresses := strings.NewReplacer("10.0.0.5", machines["linux"].Addr().String(),
@@ -51,10 +51,10 @@ func TestManual_Machines(t *testing.T) {
 	}
 }
 
-// manualCommands returns the lines "MACHINE$ COMMAND" of one section of the guide, as submatches.
-func manualCommands(t *testing.T, section string, want int) [][]string {
+// manualCommands returns the lines "MACHINE$ COMMAND" of one section of a guide, as submatches.
+func manualCommands(t *testing.T, guide, section string, want int) [][]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/guides/machines.md")
+	page, err := os.ReadFile("../../../docs/guides/" + guide)
 	if err != nil {
 		t.Fatal(err)
 	}

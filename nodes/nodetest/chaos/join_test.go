@@ -140,7 +140,7 @@ func (m machine) files(t *testing.T) map[string]string {
 func TestManual_Tokens(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	lines := manualCommands(t, "Add machines with tokens", 13)
+	lines := manualCommands(t, "machines.md", "Add machines with tokens", 13)
 	_, machines := addMachines(t, "linux", "mac", "pi", "phone", "laptop")
 	machines["phone"].Set(hosts.Link{DialsOnly: true})
 	var invite *process

@@ -1,4 +1,18 @@
 // Package needs gives tests what they need of the machine: other programs, time, speed, and free ports.
+//
+// # Virtual time
+//
+// Under testing/synctest the clock advances only when every goroutine is blocked, so a test can assert a duration on a
+// busy machine.
+//
+//   - Nodes in memory and net.Pipe need only synctest.Test.
+//   - NATS needs [VirtualTime], a server with DontListen, and nats.InProcessServer; see
+//     client/cli/host/hosttest/timing_test.go. JetStream also needs ats.Register outside the bubble.
+//   - A computation is limited by a count of steps, or by [CPUTime].
+//   - Sockets and broker.Open need real time. To show that a timeout is not awaited, set it to an hour.
+//
+// nats.go pools timers globally, so nothing else in the process may use NATS during [VirtualTime]. That excludes
+// parallel tests, and package client, whose tests run beside a cluster.
 package needs
 
 import (

@@ -9,6 +9,15 @@
 // An optional fourth string names another node, to which the request is forwarded.
 //
 // A [Conn] is the sending side, for both clients and nodes. The package opens no socket.
+//
+// # Protocol
+//
+// A hello has cluster, node (empty for a client), to, map, run, tcp (the sender's address), and asked, a nonce that the
+// reply echoes. If both sides set "numbered":true, the connection switches to numbered requests, which nodes and the Go
+// client use. A request is then the array NUMBER OP MESSAGE [NODE], and its reply, in any order, NUMBER ANSWER. Numbers
+// start at 1. The receiver coordinates a client's request, and executes a node's request alone. Between nodes OP may
+// also be a peer operation, beat, script, which fetches a Lua script by its SHA-1, or execute, which runs a transaction
+// of a far Redis client.
 package mux
 
 import (

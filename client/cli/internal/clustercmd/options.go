@@ -112,7 +112,7 @@ func spreadOptions(ctx context.Context, a *app.App, c *client.Client, file *conf
 		missed = append(missed, names...)
 	}
 	if slices.Sort(missed); len(missed) > 0 {
-		a.Notef("Not yet used by %s: a node gets the change when it is back; one of v0.3.0 or older reads its own file.",
+		a.Notef("Not yet used by %s: a node gets the change when it is back, or once it is upgraded.",
 			app.JoinNames(slices.Compact(missed)))
 	}
 	return nil

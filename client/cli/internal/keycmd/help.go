@@ -144,7 +144,7 @@ no running cluster.`
 const dumpExample = `  dht dump -o backup.jsonl.gz
   dht dump --at 5s -o backup.jsonl
   dht dump --node linux --prefix user/
-  dht dump --data /var/lib/dht/linux`
+  dht dump --data /var/lib/dht/home/linux`
 
 const loadHelp = `Import keys from a file, overwriting existing values.
 

@@ -2,6 +2,15 @@
 //
 // The command and its descendants must be dead before the key can expire. Because the holder may itself be killed or
 // stopped, a second process, the guard, enforces the same deadlines.
+//
+// The lock is renewed after 20 % of its TTL. All times count from when the last acknowledged renewal was sent, and
+// include sleep.
+//
+//   - Linux finds every descendant. macOS and FreeBSD miss one that leaves the process group and loses its parent
+//     between two renewals. So does Linux if dht lock is killed and the process has also cleared its environment.
+//   - The command gets the terminal when it first reads from it. Ctrl-Z does not suspend it.
+//   - On Windows the command and its descendants are killed at 70 %, or when dht lock exits. There is no helper
+//     process.
 package lockcmd
 
 import (

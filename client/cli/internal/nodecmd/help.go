@@ -64,7 +64,7 @@ the history. --erase removes them and the whole history, and names the files
 that may still hold some. Run it on every node. It cannot be undone.`
 
 const fsckExample = `  dht fsck
-  dht fsck /var/lib/dht/linux --repair
+  dht fsck /var/lib/dht/home/linux --repair
   dht fsck --erase`
 
 const journalHelp = `Move a node's data between its data directory and a JetStream stream.

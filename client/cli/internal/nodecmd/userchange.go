@@ -169,8 +169,8 @@ func (e *userEditor) change(ctx context.Context, apply func(*settings.Store), ed
 		e.Notef("the nodes have the change, but the files here do not: %s", app.UserMessage(fileErr))
 	}
 	if len(missed) > 0 {
-		e.Notef("not confirmed by %s: a node gets the change when it is back; one of v0.2.0 or older needs a copy of %s",
-			strings.Join(missed, ", "), e.config.UsersFile())
+		e.Notef("not confirmed by %s: a node gets the change when it is back, or once it is upgraded",
+			strings.Join(missed, ", "))
 	}
 	return nil
 }

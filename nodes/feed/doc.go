@@ -1,0 +1,31 @@
+// Package feed is the change feed: it tells a subscriber about every change of the keys with a prefix, or that it may
+// have missed one. Watches, mirrors, keyspace notifications and client tracking are all built on it.
+//
+// Each node's [Source] sends each subscriber a numbered stream of its votes, the records that it has stored, with
+// progress markers in between. The subscriber's [Follower] detects gaps and silence in those streams, and acts as a
+// Paxos learner: a vote becomes a change when a quorum of the key's owners has cast it.
+//
+// The package has no sockets, goroutines or clocks; package natsfeed connects it to the bus. docs/design/events.md
+// explains the protocol.
+//
+// # Copies, moves and expiry
+//
+// A vote says whether a client wrote the record or it was only copied. A copy is not a change, unless the subscriber
+// has seen the write's first vote, or so many owners lacked the record that it cannot have had a quorum. If a gap in
+// some stream may hide the first vote, the subscriber reports a possible loss. The tombstone that records an expiry is
+// not a delete. While keys move at one copy, the new owner reports every delete, because the value may still be on the
+// old one. A value that expires while its key moves may have been replaced on another node, so the subscriber reads the
+// key before it reports that.
+//
+// A transaction's keys change one at a time. If its node fails after the commit, the owners of its primary key begin to
+// complete it within 2 s, or later on slow links, without waiting for a request.
+//
+// A node announces the values that expired while it was down two seconds after it starts, when subscribers have found
+// it again.
+//
+// # Older nodes
+//
+// Nodes of release 0.2.0 send no streams. The subscriber takes their plain events for votes, and reports a possible
+// loss whenever a heartbeat is missing. A record that is copied to such a node may then be reported as a change. The
+// same fallback serves users whom an outside NATS server allows to subscribe to events, but not to list keys.
+package feed

@@ -1,0 +1,53 @@
+// Package settings holds what every node of a cluster should know besides the cluster map: users, addresses and the
+// like.
+//
+// Settings are a small map from names to JSON values. Each name has a version, and the newest version wins, so any node
+// can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has merged
+// the other, in whatever order. The package does no I/O; package host saves and exchanges stores.
+//
+// # Merging
+//
+// A version is the time of the change, or one more than the previous version if the clock is behind.
+//
+// A node sends its own changes to all members at once. Every heartbeat carries a digest of the settings, and a node
+// that hears a different one exchanges all entries with the sender. A starting node also compares digests first. All
+// this uses the apply operation, which only admins and nodes may send.
+//
+// A node saves the settings in settings.json. One with a JetStream journal saves them in its stream, with the journal's
+// metadata.
+//
+// A node beside the CA key also copies them to settings/NAME in the cluster's directory, and merges that copy when it
+// starts, so a backup of that directory restores users and revocations. dht invite and dht revoke save a copy there
+// too.
+//
+// # Users
+//
+// A node's users are those of its users file, overlaid by the settings. It remembers the file as it last read it, and
+// turns the difference into changes. The first reading spreads nothing, because a machine's file may be years old. If
+// the files differed then, the nodes differ, and dht status says so.
+//
+// Versions alone would let a stale file win, since it is read late. Removing a user or replacing a password therefore
+// also records a digest of the old credentials, and no node admits those again, whatever its file says. Only dht users
+// add on a running cluster lifts that, which matters for a NATS key.
+//
+// Some files need care:
+//
+//   - A file that is malformed or emptied, or would leave no admin, is ignored. The node keeps the users that it
+//     remembers, and a command that edits the file restores them first.
+//   - A user that the file no longer has is removed everywhere, and dht status reports that for a week.
+//   - Any other edit is dated by the file's modification time, so it loses to a later change on another machine.
+//   - A file with a lower "# revision" than at the last reading is an old copy, and can only add unknown names.
+//
+// A starting node holds logins until it has exchanged settings with a node that has caught up itself, or with every
+// node that it can reach, for at most ten seconds. Then it reads its file. A request on the bus is lost if its receiver
+// has not subscribed yet, so during its first two seconds a node waits for that subscription before it sends.
+//
+// # Options
+//
+// A node uses the heal_after of its cluster file until dht apply changes that value. From then on it is a setting, and
+// overrides the file on every node. Applying a file without the key turns healing off.
+//
+// The same holds for history. dht invite also makes it a setting, and leaves it out of the new machine's file, which
+// 0.3.0 could not read otherwise. A node that starts without settings.json does not delete its history merely because
+// the file lacks the key, since the other nodes may still supply the value.
+package settings
