@@ -152,6 +152,7 @@ func (b *Batch) dispatch(i int) {
 	q.req.Map, q.req.To = by.m.ID(), "" // an earlier attempt may have named a coordinator
 	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, buf[:0])
 	copies, remote := by.m.Copies() > 1, len(owners) > 1 || owners[0] != by.self
+	first := owners[0]
 	if copies { // a write must not overtake reads at other owners
 		owners = b.coord.preferred(by.m, owners, kindOf(op, &r))
 		remote = op != events.OpGet || owners[0] != by.self
@@ -166,7 +167,7 @@ func (b *Batch) dispatch(i int) {
 		owners = b.pickCoordinator(i, owners)
 		fallthrough
 	case copies:
-		b.dispatchReplicated(q, op, r, owners)
+		b.dispatchReplicated(q, op, r, owners, first)
 		return
 	}
 	q.first, q.n = len(b.slots), len(owners)
@@ -467,7 +468,7 @@ func (b *Batch) useRoster(r *roster) {
 
 // dispatchReplicated routes an item whose key has several copies. A write goes to its coordinator, and so does a read
 // that is ordered after a write. A get goes to a quorum of owners, the local node first.
-func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int) {
+func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int, first int) {
 	q.n, q.need, q.first = 1, 0, len(b.slots)
 	if op == events.OpGet {
 		q.need = quorum.Needed(r.Level, len(owners))
@@ -476,13 +477,13 @@ func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request,
 			copy(owners[1:], owners[:i])
 			owners[0] = b.roster.self
 		}
-		r.Alone = q.n == 1
+		r.Alone = q.n == 1 || !slices.Contains(owners[:q.n], first) && b.coord.countsGets(b.roster.names[first])
 	} else {
 		r.To = b.roster.names[owners[0]]
 		q.req.To = r.To
 	}
 	for i, node := range owners[:q.n] {
-		r.Head = r.Head || i > 0 // one copy of the value is enough
+		r.Head, r.Alone = r.Head || i > 0, r.Alone && i == 0 // one copy of the value is enough
 		at := b.enqueue(node, op, &r)
 		at.group.required = at.group.required || q.need == len(owners)
 		b.slots = append(b.slots, at)

@@ -91,32 +91,39 @@ func (p *pending) start() {
 		if len(owners) > 1 {
 			p.request.Key = bytes.Clone(p.request.Key) // a send may outlive the reply
 		}
-		p.sendToOwners(p.owners)
+		p.sendToOwners(p.owners, false)
 	case p.op == events.OpGet:
 		p.need = quorum.Needed(p.request.Level, len(owners))
+		first := p.m.NodeName(owners[0])
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindGet))
 		if i := slices.Index(p.owners, c.Node.Name); i > 0 { // the local node costs no round trip
 			copy(p.owners[1:i+1], p.owners[:i])
 			p.owners[0] = c.Node.Name
 		}
-		p.sendToOwners(p.owners[:p.need])
+		asked := p.owners[:p.need]
+		p.sendToOwners(asked, p.need == 1 || !slices.Contains(asked, first) && c.countsGets(first))
 	default:
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindWrite))
 		p.coordinate(0)
 	}
 }
 
-// sendToOwners sends the request to some owners at once.
-func (p *pending) sendToOwners(owners []string) {
+// sendToOwners sends the request to some owners at once. For alone, see [events.Request.Alone].
+func (p *pending) sendToOwners(owners []string, alone bool) {
 	p.answers, p.missing, p.decided = make([]nodeAnswer, 0, len(owners)), len(owners), false
 	for i, name := range owners {
 		r := p.request
 		if p.need == 0 {
 			r.Owner = int32(i + 1)
 		}
-		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, p.need == 1 // one copy of the value is enough
+		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, alone && i == 0 // one copy of the value is enough
 		p.send(name, p.op, &r, p.handleAnswer)
 	}
+}
+
+// countsGets reports whether the other owners of a key leave it to its first owner to count gets.
+func (c *Coordinator) countsGets(first string) bool {
+	return c.Node.Members().Up(first, c.Node.Clock.Now())
 }
 
 // coordinate sends a write to the first reachable owner from index i on. Once it was sent, no other owner is tried.

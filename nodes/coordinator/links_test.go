@@ -145,6 +145,29 @@ func TestLinks_NearDoesNotWaitForFar(t *testing.T) {
 	})
 }
 
+// A get that passes over the key's first owner still counts once in the cluster's statistics.
+func TestLinks_GetBesideFarOwnerCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, 150*time.Millisecond, 0, true)
+		w.warmUp(t)
+		counted := func() (n int64) {
+			for _, c := range w.byName {
+				load := c.Node.Info().Load
+				n += load.Took[events.OpGet].Count() - load.Beside
+			}
+			return n
+		}
+		before := counted()
+		w.want(t, "linux", events.OpGet, put("a-unwritten", ""), "absent")
+		batch := w.byName["linux"].NewBatch(func() {}, func() {})
+		batch.Submit(events.OpGet, put("a-unwritten", ""))
+		batch.Wait()
+		if got := counted() - before; got != 2 {
+			t.Errorf("two gets count as %d", got)
+		}
+	})
+}
+
 // Gets that a node has lost, as by a restart, do not hold up later ones once it responds again.
 func TestLinks_LostGetsDoNotBlockTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
