@@ -1,6 +1,3 @@
-// Package chaos is for tests: it runs a cluster of real node processes, kills, stops and
-// cuts them off from each other while clients write and read over every path, and has the
-// judge of package sim look at what they were answered.
-//
-// All of it stands in its tests. It is imported by nobody.
+// Package chaos tests clusters of real processes under faults. It kills, pauses and partitions nodes while clients use
+// every protocol, and checks their replies with package sim. It consists only of tests.
 package chaos

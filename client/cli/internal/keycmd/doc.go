@@ -1,3 +1,2 @@
-// Package keycmd implements the commands that read and write keys: put, get, delete, keys, explain, dump, load, scatter
-// and demo.
+// Package keycmd implements the commands that read and write keys.
 package keycmd
