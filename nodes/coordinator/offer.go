@@ -159,6 +159,13 @@ func (o *offer) confirm() {
 	}
 }
 
+// needsPlainAccept reports whether an owner has refused the offer, which is confirmed by now, although it knows no
+// higher ballot. That happens after its restart, which changes its ticket.
+func (o *offer) needsPlainAccept(to *phaseMessage, a *events.Answer) bool {
+	return to.isOffer() && a.Status == events.StatusSuperseded && a.Version.Compare(to.ballot) <= 0 &&
+		!o.isUnconfirmed() && o.proposal.message.ballot == to.ballot
+}
+
 // omitsOwner reports whether the offer is unconfirmed, and another owner is up that was not sent it. If the answer is
 // late, an ordinary round may then be faster.
 func (o *offer) omitsOwner() bool {

@@ -330,7 +330,11 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 	g.mu.Lock()
 	if g.current == r && !r.done {
 		before := r.verdict()
-		r.write.Add(to.phase, to.ballot, a)
+		if r.offer.needsPlainAccept(to, a) {
+			r.transmit([]string{a.Node})
+		} else {
+			r.write.Add(to.phase, to.ballot, a)
+		}
 		readOnly := to.op == events.OpAccept && a.Status == events.StatusReadOnly
 		if readOnly {
 			r.mayStore--

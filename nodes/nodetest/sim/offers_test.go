@@ -44,8 +44,8 @@ func (s *scenario) wantEverywhere(t *testing.T, want string) {
 	}
 }
 
-// n1, whose clock is ahead, makes an offer that is delayed until n1 has lost its disk and refilled it. Another node then
-// adds 10 without n2. The offer must not replace that write, whether or not n2 has restarted since the fence.
+// n1, whose clock is ahead, makes an offer that is delayed until n1 has lost its disk and refilled it. Another node
+// then adds 10 without n2. The offer must not replace that write, whether or not n2 has restarted since the fence.
 func TestScenario_OfferFromLostDisk(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		s := newCounter(t)
@@ -112,9 +112,7 @@ func TestScenario_LateOffer(t *testing.T) {
 func TestScenario_OutdatedOffer(t *testing.T) {
 	for _, frozen := range []time.Duration{0, 3 * time.Second} {
 		s := newCounter(t)
-		missed := s.machine("n1").disk.records[string(s.key)]
-		missed.Value, missed.Version = []byte("110"), s.machine("n1").process.clock.Next()
-		s.plant(missed, "n2", "n3")
+		s.plant(s.newRecord("110"), "n2", "n3")
 		s.machine("n3").suspend(frozen)
 		s.after(200*time.Millisecond, func() {
 			if got := s.stored("n1"); got != "111" {
@@ -125,6 +123,56 @@ func TestScenario_OutdatedOffer(t *testing.T) {
 			t.Errorf("add 1: %+v", a)
 		}
 	}
+}
+
+// At five copies, two owners that have both missed a write are not a quorum.
+func TestScenario_NoOfferAtFiveCopies(t *testing.T) {
+	s := newScenario(t, 5, 5)
+	s.add("n1", "100")
+	s.plant(s.newRecord("110"), "n3", "n4", "n5")
+	s.add("n1", "1")
+	s.wantEverywhere(t, "111")
+}
+
+// n1 has missed a write, and its prepare fails at n2, whose copy is damaged.
+func TestScenario_OfferAfterFailedPrepare(t *testing.T) {
+	s := newCounter(t)
+	missed := s.newRecord("110")
+	s.plant(missed, "n3")
+	missed.Corrupt = true
+	s.plant(missed, "n2")
+	s.add("n1", "1")
+	s.wantEverywhere(t, "111")
+}
+
+// n1 refuses its own prepare, because it holds a newer record that n2 has missed.
+func TestScenario_NoOfferWithoutOwnPromise(t *testing.T) {
+	s := newCounter(t)
+	s.key = s.other
+	ahead := s.newRecord("10")
+	ahead.Version = events.LastAt(s.trueTime().Add(time.Minute))
+	s.plant(ahead, "n1", "n3")
+	s.add("n1", "1")
+	s.wantEverywhere(t, "11")
+}
+
+// A ticket from before n2's restart does not make a write wait for n3, which is frozen.
+func TestScenario_OfferWithOldTicket(t *testing.T) {
+	s := newCounter(t)
+	s.machine("n2").crash()
+	s.machine("n2").start()
+	s.run(s.now + 5*time.Minute) // beyond its reservation
+	s.machine("n3").suspend(3 * time.Second)
+	s.after(40*time.Millisecond, func() {
+		if got := s.stored("n2"); got != "101" {
+			t.Errorf("n2 holds %s after 40 ms", got)
+		}
+	})
+	s.add("n1", "1")
+}
+
+func (s *scenario) newRecord(value string) events.Record {
+	return events.Record{Key: s.key, Value: []byte(value), Version: s.machine("n1").process.clock.Next()}
 }
 
 // plant puts a record on the disks of nodes, without any message.

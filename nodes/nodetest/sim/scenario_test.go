@@ -31,7 +31,7 @@ func newScenario(t *testing.T, nodes, copies int) *scenario {
 		}
 	})
 	find := func(letter byte) (key []byte) {
-		for len(key) == 0 || !slices.Equal(s.latestMap.Owners(key, nil), []int{0, 1, 2}[:copies]) {
+		for len(key) == 0 || !slices.Equal(s.latestMap.Owners(key, nil), []int{0, 1, 2, 3, 4}[:copies]) {
 			key = append(key, letter)
 		}
 		return key

@@ -32,7 +32,6 @@ var variants = []variant{
 	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
 		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
 	{"a prepare overtakes an accept", "nodes/openvotes.go", "*v.count(c.Key) > 0", "false", "206"},
-	{"an offer is made where a quorum is three", "nodes/coordinator/offer.go", "r.need != 2", "r.need < 2", "1"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
 	{"a second round forgets the attempts of the first", "events/quorum/write.go",
@@ -186,20 +185,16 @@ var freezes = []variant{
 
 // offers are rules for writes in one round trip.
 var offers = []variant{
-	{"an offer replaces a newer record", "nodes/offer.go", " && OfferCovers(r, current)", "", "1"},
+	{"an offer replaces a newer record", "nodes/offer.go", " && OfferCovers(r, current)", "", "3"},
 	{"an offer is stored locally at once", "nodes/coordinator/offer.go", "r.send(events.OpAccept, q)",
 		"r.send(events.OpAccept, q)\n q.Key, q.If = r.register.key, \"\"\n" +
-			"c.Node.Do(events.OpAccept, []events.Request{q}, func([]events.Answer) {})", "1"},
+			"c.Node.Do(events.OpAccept, []events.Request{q}, func([]events.Answer) {})", "3"},
 	{"an offer is confirmed by any promise", "nodes/coordinator/offer.go",
-		"OfferCovers(q, &record)", "OfferCovers(q, &events.Record{Key: record.Key})", "1"},
+		"OfferCovers(q, &record)", "OfferCovers(q, &events.Record{Key: record.Key})", "14"},
 	{"an offer is confirmed by a refusal", "nodes/coordinator/offer.go",
-		"a.Status == events.StatusStored", "a.Status != events.StatusSilent", "1"},
-	{"an offer is confirmed by a failed prepare", "nodes/coordinator/offer.go",
-		"return promised &&", "return (promised || true) &&", "1"},
-	{"an offer is made without a promise", "nodes/coordinator/phase.go",
-		"case verdict != before:", "case r.offer.isPlanned() && r.write.Refused():\n r.offer.send()\n case verdict != before:", "1"},
-	{"an offer is not an attempt", "nodes/coordinator/offer.go", "beginAccept(b, true)", "beginAccept(b, false)", "1"},
-	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "1"},
+		"a.Status == events.StatusStored", "a.Status != events.StatusSilent", "3"},
+	{"an offer is not an attempt", "nodes/coordinator/offer.go", "beginAccept(b, true)", "beginAccept(b, false)", "3"},
+	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "42"},
 }
 
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
@@ -209,6 +204,11 @@ var scenarios = []variant{
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
 	{"an earlier owner ignores its promises", "nodes/vote.go", "case r.Version.Compare(promised) < 0:", "case false:", ""},
 	{"an earlier owner does not report its promises", "nodes/info.go", "n.promisedDuringChange()", "events.Version{}", ""},
+	{"an offer is made where a quorum is three", "nodes/coordinator/offer.go", "r.need != 2", "r.need < 2", ""},
+	{"an offer is confirmed by a failed prepare", "nodes/coordinator/offer.go",
+		"return promised &&", "return (promised || true) &&", ""},
+	{"an offer is made without a promise", "nodes/coordinator/phase.go", "case verdict != before:",
+		"case r.offer.isPlanned() && r.write.Refused():\n r.offer.send()\n case verdict != before:", ""},
 	{"an offer outlasts a fence", "nodes/fence.go", "n.ticket.revoke()", "", ""},
 	{"an offer outlasts a restart", "nodes/offer.go", "&randomBits", "&randomBits&0", ""},
 	{"an offer gets a ticket that no fence revokes", "nodes/offer.go", "&& !n.promises.isEmpty()", "", ""},
