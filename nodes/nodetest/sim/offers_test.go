@@ -163,12 +163,14 @@ func TestScenario_OfferWithOldTicket(t *testing.T) {
 	s.machine("n2").start()
 	s.run(s.now + 5*time.Minute) // beyond its reservation
 	s.machine("n3").suspend(3 * time.Second)
-	s.after(40*time.Millisecond, func() {
-		if got := s.stored("n2"); got != "101" {
-			t.Errorf("n2 holds %s after 40 ms", got)
+	begun := s.now
+	s.network.tap = func(l link, _ events.Op, _, _ []byte) {
+		if took := s.now - begun; l.to == "c1" && took > 40*time.Millisecond {
+			t.Errorf("the write took %v", took)
 		}
-	})
+	}
 	s.add("n1", "1")
+	s.wantEverywhere(t, "101")
 }
 
 func (s *scenario) newRecord(value string) events.Record {
@@ -202,8 +204,8 @@ func TestScenario_OfferMeetsSameVersion(t *testing.T) {
 	}
 }
 
-// putNewKeys lets 48 callers put new keys for a second, on disks whose syncs take the given milliseconds. It
-// returns the number of puts, and that of prepares between nodes.
+// putNewKeys lets 48 callers put new keys for half a second. Syncs take about one millisecond more than given.
+// It returns the number of puts, and that of prepares between nodes.
 func putNewKeys(t *testing.T, busyFrom int, syncs [3]time.Duration) (puts, prepares int) {
 	s := newScenario(t, 3, 3)
 	s.params.offers.busyFrom, s.params.delay = busyFrom, 100*time.Microsecond
@@ -232,7 +234,7 @@ func putNewKeys(t *testing.T, busyFrom int, syncs [3]time.Duration) (puts, prepa
 	for i := range 48 {
 		put(s.machines[i%3])
 	}
-	s.run(s.now + time.Second)
+	s.run(s.now + 500*time.Millisecond)
 	return puts, prepares
 }
 

@@ -24,7 +24,7 @@ const maxSeeds = "5000"
 
 var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
-		"if r.write.Agreed() {", "if true {", "12"},
+		"if r.write.Agreed() {", "if true {", "19"},
 	{"an owner stores less than it has promised", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "533"},
 	{"an owner promises nothing", "nodes/vote.go",
@@ -41,7 +41,7 @@ var variants = []variant{
 	{"what stands above an attempt is taken for older", "events/quorum/write.go",
 		"return w.newest, Overtaken", "return w.newest, Untouched", "112"},
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
-		"known := o.find(id)", `known := o.find("")`, "20"},
+		"known := o.find(id)", `known := o.find("")`, "3"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
 		"case again && ", "case false && ", "172"},
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
@@ -49,21 +49,21 @@ var variants = []variant{
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
 			"if op.Writes() && len(r.ID) > 0 {", "65"},
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
-		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "11"},
+		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "29"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
-		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "12"},
+		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "46"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
-		"case r.blind() && !r.current.record.Deleted:", "case false:", "29"},
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "59"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
-		"current.Writing() == r.Before", "current.Version == r.Before", "29"},
+		"current.Writing() == r.Before", "current.Version == r.Before", "35"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
-		"t.countMatching(a) < t.q.Need", "t.countMatching(a) < 1", "12"},
+		"t.countMatching(a) < t.q.Need", "t.countMatching(a) < 1", "9"},
 	{"a write is acknowledged before it is durable", "nodes/nodetest/sim/disk.go",
 		"s.after(took, func() { s.synced(requests) })",
 		"for _, r := range requests {\n r.done(nil)\n}\n s.after(took, func() { s.synced(nil) })", "18"},
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"fenced, others := false, anew{}",
-		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "10"},
+		"fenced, others := false, anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "43"},
 	{"nodes do not compare what they hold", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
@@ -71,7 +71,7 @@ var variants = []variant{
 	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
 		"return r.settleLater(ctx, record.Key)", "return nil", "9"},
 	{"a tombstone goes when it is old", "nodes/repair/repair.go",
-		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "202"},
+		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "30"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
 		"case v.Over():", "case true:", "99"},
 	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
@@ -98,7 +98,7 @@ var clocks = []variant{
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
 	{"time is measured by the wall clock", "events/version.go",
-		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "14"},
+		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
 	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
 	{"values end by the wall clock", "events/calendar.go",
 		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
@@ -107,7 +107,7 @@ var clocks = []variant{
 // sleeping are rules for the expiry clock of a machine that sleeps, is paused or restarts.
 var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
-		"slept := max(a.slept, c.slept())", "slept := a.slept", "1"},
+		"slept := max(a.slept, c.slept())", "slept := a.slept", "6"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
@@ -121,7 +121,7 @@ var ages = []variant{
 	{"a tombstone's age is that by the wall clock", "nodes/repair/purge.go",
 		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
-		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "9"},
+		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "29"},
 }
 
 // single are rules for keys that have one copy.
@@ -144,14 +144,14 @@ var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "21"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "3"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
 		"if err != nil && committed {", "if false {", "102"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "288"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "656"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "99"},
+	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "54"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -176,7 +176,7 @@ var freezes = []variant{
 	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "48"},
 	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0 * remote.Translate(limit),", "25"},
 	{"a pipeline forwards no cutoff", "nodes/coordinator/forward.go", "Cutoff = c.remote", "Cutoff = 0", "5"},
-	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "46"},
+	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "33"},
 	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
 		"running + time.Duration(c.sleep.Load())", "running", "4"},
 	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "5"},
@@ -190,11 +190,11 @@ var offers = []variant{
 		"r.send(events.OpAccept, q)\n q.Key, q.If = r.register.key, \"\"\n" +
 			"c.Node.Do(events.OpAccept, []events.Request{q}, func([]events.Answer) {})", "3"},
 	{"an offer is confirmed by any promise", "nodes/coordinator/offer.go",
-		"OfferCovers(q, &record)", "OfferCovers(q, &events.Record{Key: record.Key})", "14"},
+		"OfferCovers(q, &record)", "OfferCovers(q, &events.Record{Key: record.Key})", "1"},
 	{"an offer is confirmed by a refusal", "nodes/coordinator/offer.go",
 		"a.Status == events.StatusStored", "a.Status != events.StatusSilent", "3"},
 	{"an offer is not an attempt", "nodes/coordinator/offer.go", "beginAccept(b, true)", "beginAccept(b, false)", "3"},
-	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "42"},
+	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "2"},
 }
 
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
@@ -209,6 +209,7 @@ var scenarios = []variant{
 		"return promised &&", "return (promised || true) &&", ""},
 	{"an offer is made without a promise", "nodes/coordinator/phase.go", "case verdict != before:",
 		"case r.offer.isPlanned() && r.write.Refused():\n r.offer.send()\n case verdict != before:", ""},
+	{"an offer's refusal is final", "nodes/coordinator/phase.go", "r.offer.needsPlainAccept(to, a)", "false", ""},
 	{"an offer outlasts a fence", "nodes/fence.go", "n.ticket.revoke()", "", ""},
 	{"an offer outlasts a restart", "nodes/offer.go", "&randomBits", "&randomBits&0", ""},
 	{"an offer gets a ticket that no fence revokes", "nodes/offer.go", "&& !n.promises.isEmpty()", "", ""},
@@ -221,9 +222,9 @@ var scenarios = []variant{
 
 // healing are rules for removing a node that stays down.
 var healing = []variant{
-	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, voters)", "agree == 0", "1"},
+	{"a minority removes a node", "nodes/heal/decide.go", "!isMajority(agree, voters)", "agree == 0", "10"},
 	{"time without a majority counts as downtime", "nodes/heal/downtime.go",
-		"case !isMajority(nodes-len(silent), nodes):", "case false:", "22"},
+		"case !isMajority(nodes-len(silent), nodes):", "case false:", "9"},
 }
 
 // past are the rules for computing a past state.
@@ -232,11 +233,11 @@ var past = []variant{
 		"v.count(s.at) >= s.maxQuorum && ", "", "2016"},
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
-	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "2"},
+	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "30"},
 	{"only the newest rival matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "170"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "145"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
-		"t.applied && l.isPending()", "false", "4"},
+		"t.applied && l.isPending()", "false", "51"},
 	{"a transaction in doubt has aborted", "nodes/history/replay/transaction.go",
 		"if s.isInDoubt(t) {", "if false {", "167"},
 }
