@@ -41,5 +41,9 @@ func (a *average) get() time.Duration { return time.Duration(a.nanos.Load()) }
 // it then costs a busy proposer less than a prepare.
 func (n *node) keepsUpWith(other *node) bool {
 	const maxDiskTime = 5 * time.Millisecond
-	return n.acceptTime.get() <= min(n.link().RoundTrip()+maxDiskTime, other.acceptTime.get()*3/2)
+	return n.acceptTime.get() <= n.link().RoundTrip()+maxDiskTime && n.isNearlyAsFastAs(other)
+}
+
+func (n *node) isNearlyAsFastAs(other *node) bool {
+	return n.acceptTime.get() <= other.acceptTime.get()*3/2
 }

@@ -47,7 +47,7 @@ func (o *offer) plan(r *proposal) {
 	// Without another promise the local node syncs after the other two, so the write waits for the slower of those.
 	if len(o.to) == 2 && !far && c.load.isBusy() {
 		a, b := c.router.node(o.to[0]), c.router.node(o.to[1])
-		o.lean = a.keepsUpWith(b) && b.keepsUpWith(a)
+		o.lean = a.keepsUpWith(b) && b.keepsUpWith(a) && c.router.node(c.Node.Name).isNearlyAsFastAs(a)
 	}
 }
 
@@ -185,7 +185,9 @@ func missedStore(a *events.Answer, err error) bool {
 }
 
 // takesOffers reports whether the node has issued a ticket, which releases up to 0.3.0 do not, and reported its clock.
-func (n *node) takesOffers() bool { return n.ticket.Load() != 0 && n.link().Clock.Known() }
+func (n *node) takesOffers() bool {
+	return n.name != n.router.self && n.ticket.Load() != 0 && n.link().Clock.Known()
+}
 
 // addressOffers adds the node's ticket to the offers among accepts, and translates their cutoffs for its clock.
 func (n *node) addressOffers(accepts []events.Request) {
@@ -196,7 +198,7 @@ func (n *node) addressOffers(accepts []events.Request) {
 	}
 }
 
-// recordVotes notes the ticket and the duration of another node's reply to prepares or accepts.
+// recordVotes notes the ticket and the duration of the node's reply to prepares or accepts.
 func (n *node) recordVotes(k kind, sent time.Time, answers []events.Answer, err error) {
 	if err != nil {
 		n.ticket.Store(0)

@@ -226,7 +226,7 @@ func (q *queue) transmit(m *message) {
 		stop()
 		q.finish(m)
 		n.recordAnswer(q.kind, sent, err)
-		if op.Peer() && n.name != n.router.self {
+		if op.Peer() {
 			n.recordVotes(q.kind, sent, answers, err)
 		}
 		n.router.cork.during(func() { q.deliver(m, answers, err) })

@@ -161,11 +161,12 @@ func TestScenario_OfferWithOldTicket(t *testing.T) {
 	s := newCounter(t)
 	s.machine("n2").crash()
 	s.machine("n2").start()
-	s.run(s.now + 5*time.Minute) // beyond its reservation
+	s.run(s.now + 5*time.Minute)                     // beyond its reservation
+	s.machine("n2").slowSync = 10 * time.Millisecond // so that n1 promises first
 	s.machine("n3").suspend(3 * time.Second)
 	begun := s.now
 	s.network.tap = func(l link, _ events.Op, _, _ []byte) {
-		if took := s.now - begun; l.to == "c1" && took > 40*time.Millisecond {
+		if took := s.now - begun; l.to == "c1" && took > 100*time.Millisecond {
 			t.Errorf("the write took %v", took)
 		}
 	}
