@@ -44,6 +44,8 @@ func (n *node) keepsUpWith(other *node) bool {
 	return n.acceptTime.get() <= n.link().RoundTrip()+maxDiskTime && n.isNearlyAsFastAs(other)
 }
 
+// isNearlyAsFastAs reports false until the node has answered an accept, which a slow one does last.
 func (n *node) isNearlyAsFastAs(other *node) bool {
-	return n.acceptTime.get() <= other.acceptTime.get()*3/2
+	took := n.acceptTime.get()
+	return took > 0 && took <= other.acceptTime.get()*3/2
 }

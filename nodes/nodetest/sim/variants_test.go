@@ -109,11 +109,11 @@ var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
 		"slept := max(a.slept, c.slept())", "slept := a.slept", "6"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
-		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "108"},
+		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "149"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
 		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "250"},
 	{"that a value has ended is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "37"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "24"},
 }
 
 // ages are rules for what "a while ago" means then.
@@ -134,9 +134,9 @@ var single = []variant{
 
 // folders are rules for a data folder that was put back from a copy, and so counts as lost.
 var folders = []variant{
-	{"an older folder votes", "nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "2"},
+	{"an older folder votes", "nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
-		"range partners {\n\t\tlast, failed", "range partners[:1] {\n\t\tlast, failed", "97"},
+		"range partners {\n\t\tlast, failed", "range partners[:1] {\n\t\tlast, failed", "10"},
 }
 
 // transactions are rules by which several keys change in one step.
@@ -146,7 +146,7 @@ var transactions = []variant{
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
 		"forEach(len(changes), t.validate, done)", "done(nil)", "3"},
 	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "102"},
+		"if err != nil && committed {", "if false {", "64"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "288"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
