@@ -34,7 +34,8 @@ type offer struct {
 func (o *offer) plan(r *proposal) {
 	o.proposal, o.to, o.lean = r, nil, false
 	c := r.register.proposer
-	if r.message != nil || r.need != 2 || r.moved || isMapKey(r.register.key) || !slices.Contains(r.owners, c.Node.Name) {
+	if r.message != nil || r.need != 2 || r.moved || isMapKey(r.register.key) ||
+		!slices.Contains(r.owners, c.Node.Name) {
 		return
 	}
 	now, far := c.Node.Clock.Now(), r.isQuorumFar()

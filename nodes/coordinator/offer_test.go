@@ -63,7 +63,8 @@ func (p refusing) Send(op events.Op, reqs []events.Request, done func([]events.A
 
 // An offer that has reached no store leaves no doubt about the outcome.
 func TestOffer_RefusedIsNotUnknown(t *testing.T) {
-	for _, code := range []events.Code{"", events.ErrStaleMap, events.ErrBusy, events.ErrBadRequest, events.ErrReadOnly} {
+	codes := []events.Code{"", events.ErrStaleMap, events.ErrBusy, events.ErrBadRequest, events.ErrReadOnly}
+	for _, code := range codes {
 		synctest.Test(t, func(t *testing.T) {
 			r, refusal := newReplicas(t, 3), new(events.Code)
 			r.rounds["linux"].Peer = func(name string) coordinator.Peer {
