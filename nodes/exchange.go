@@ -48,6 +48,10 @@ func (n *Node) ServesClients() bool {
 // declines to be sent records, because they would arrive several times.
 func (n *Node) SetCaughtUp(m events.MapID) { n.repair.caughtUp.Store(&m) }
 
+// SetLearning makes the node decline comparisons while it verifies and stores chosen values. Otherwise the other owners
+// could delete such a value and purge its tombstone in between, and the value would return.
+func (n *Node) SetLearning(on bool) { n.repair.learning.Store(on) }
+
 func (n *snapshot) isCatchingUp() bool {
 	m := n.repair.caughtUp.Load()
 	return n.replicated() && m != nil && (*m != n.Map.ID() || n.Refilling())
@@ -81,7 +85,7 @@ func (n *snapshot) serveExchange(outer *events.Request, reply func([]events.Answ
 		x.put()
 	case q.Kind != reconcile.Summarize && q.Kind != reconcile.List:
 		x.fail(fmt.Errorf("%w: no repair request of kind %d", events.ErrBadRequest, q.Kind))
-	case !n.Background(x.scan):
+	case n.repair.learning.Load(), !n.Background(x.scan):
 		x.send(&reconcile.Reply{Declined: true})
 	}
 }

@@ -117,6 +117,7 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 type repairState struct {
 	left, done, bytes atomic.Int64                 // see [events.Repair]
 	caughtUp          atomic.Pointer[events.MapID] // see [Node.SetCaughtUp]; nil if no repair runs
+	learning          atomic.Bool                  // see [Node.SetLearning]
 	busyUntil         atomic.Int64                 // see [Node.ServesClients]; in nanoseconds since the start
 }
 

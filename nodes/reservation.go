@@ -10,9 +10,9 @@ import (
 // reservation is the durable upper bound on a node's promises. A vote beyond it waits for the disk, so it is kept ahead
 // of the clock by a lead.
 //
-// The lead has a price after a crash: versions continue from the bound, and each missed record below it is repaired by
-// a round of Paxos instead of a copy. The lead therefore follows the pauses between writes. It is short on a busy node,
-// which would miss many records, and long on a quiet one.
+// The lead has a price after a crash: versions continue from the bound, and each missed tombstone or expiring value
+// below it is repaired by a round of Paxos. The lead therefore follows the pauses between writes. It is short on a busy
+// node, which would miss many records, and long on a quiet one.
 type reservation struct {
 	store   Store
 	clock   *events.Clock

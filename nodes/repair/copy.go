@@ -145,6 +145,9 @@ func (r *Repair) store(ctx context.Context, to *other, records []reconcile.Entry
 		if err != nil {
 			return done, err
 		}
+		if to == r.self && len(states) >= settleBatch/2 { // a few records are settled quickly
+			r.learn(ctx, records[:len(states)], states)
+		}
 		moved := 0
 		for i := range states {
 			size := len(records[i].Key) + len(records[i].Value)
