@@ -171,7 +171,7 @@ var stalls = []variant{
 // freezes are rules for writes that have timed out.
 var freezes = []variant{
 	{"a proposer checks the cutoff only on arrival", "nodes/coordinator/proposal.go",
-		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "311"},
+		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "1118"},
 	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "5"},
 	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "48"},
 	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit),", "0 * remote.Translate(limit),", "25"},
