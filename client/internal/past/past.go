@@ -36,6 +36,11 @@ type source struct {
 	once   sync.Once
 	err    error // why the node cannot answer
 	window Window
+
+	// From the first query:
+	first history.Page
+	epoch time.Time     // the local time at which the node's clock showed zero, at the latest
+	took  time.Duration // the error of epoch
 }
 
 // Open makes all members mark their latest writes. It fails if no member can answer.
@@ -48,6 +53,7 @@ func (r *Reader) Open() error {
 	}
 	calls.Wait()
 	if slices.Contains(errs, nil) {
+		r.compareClocks()
 		return nil
 	}
 	for _, cause := range []error{events.ErrPermission, ErrOff} {
@@ -56,6 +62,23 @@ func (r *Reader) Open() error {
 		}
 	}
 	return errs[0]
+}
+
+// compareClocks sets the reader's clock from the members that have answered. It excludes those that disagree with the
+// median, because they would answer for another moment.
+func (r *Reader) compareClocks() {
+	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(node string) bool { return r.sources[node].err != nil })
+	slices.SortFunc(nodes, func(a, b string) int { return r.sources[a].epoch.Compare(r.sources[b].epoch) })
+	median := r.sources[nodes[len(nodes)/2]]
+	for _, node := range nodes {
+		s := r.sources[node]
+		if off := s.epoch.Sub(median.epoch).Abs(); off > history.Precision+max(s.took, median.took) {
+			s.err = fmt.Errorf("%w: the expiry clock of %s is off by %v: correct its wall clock and restart it",
+				events.ErrRefused, node, off.Round(time.Second))
+			continue
+		}
+		r.now, r.settled, r.epoch = max(r.now, s.first.Now), max(r.settled, settledAt(&s.first)), s.epoch
+	}
 }
 
 // source returns the state of a node, which it contacts on first use.
@@ -68,7 +91,9 @@ func (r *Reader) source(node string) *source {
 	r.mu.Unlock()
 	s.once.Do(func() {
 		if s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node)); s.err == nil {
-			_, s.err = r.request(node, s, history.Query{})
+			start := time.Now()
+			s.first, s.err = r.request(node, s, history.Query{})
+			s.epoch, s.took = time.Now().Add(-time.Duration(s.first.Now)*time.Millisecond), time.Since(start)
 		}
 	})
 	return s
@@ -156,10 +181,6 @@ func (r *Reader) request(node string, s *source, q history.Query) (history.Page,
 	s.window.Adapt(received, time.Since(start))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.now, r.settled = max(r.now, page.Now), max(r.settled, settledAt(&page))
-	if epoch := time.Now().Add(-time.Duration(page.Now) * time.Millisecond); page.Now > 0 && epoch.After(r.epoch) {
-		r.epoch = epoch
-	}
 	for i := 0; r.Progress != nil && i < len(page.Lines); i++ {
 		r.Progress()
 	}

@@ -2,6 +2,8 @@ package past
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -79,11 +81,7 @@ func TestCheckpoint_WaitsForHistory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			needs.VirtualTime(t, func(t *testing.T) {
 				tc.page.Now = now
-				serve := history.Handler(func(history.Query, int) (history.Page, error) { return tc.page, nil })
-				r := Reader{Send: func(_ string, body []byte) ([]byte, error) { return serve(body) }}
-				if _, err := r.request("a", &source{}, history.Query{}); err != nil {
-					t.Fatal(err)
-				}
+				r := open(t, map[string]history.Page{"a": tc.page})
 				start := time.Now()
 				at, err := r.Checkpoint(t.Context())
 				if waited := time.Since(start).Milliseconds(); err != nil || at.UnixMilli() != now+tc.wait || waited <= tc.wait {
@@ -92,4 +90,33 @@ func TestCheckpoint_WaitsForHistory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// open returns a reader of nodes that always answer with the same page.
+func open(t *testing.T, pages map[string]history.Page) *Reader {
+	t.Helper()
+	r := &Reader{Members: slices.Collect(maps.Keys(pages)),
+		Info: func(string) *events.Info {
+			return &events.Info{History: events.HistoryStatus{Supported: true, KeepMS: 1}}
+		},
+		Send: func(node string, body []byte) ([]byte, error) {
+			return history.Handler(func(history.Query, int) (history.Page, error) { return pages[node], nil })(body)
+		}}
+	if err := r.Open(); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestOpen_ExcludesNodeWithAnotherTime(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		const now = 1_000_000
+		r := open(t, map[string]history.Page{"a": {Now: now}, "b": {Now: now + 100}, "ahead": {Now: now + 3_600_100}})
+		if at, err := r.Checkpoint(t.Context()); err != nil || at.UnixMilli() != now+100 {
+			t.Errorf("the checkpoint is at %+d ms, %v", at.UnixMilli()-now, err)
+		}
+		if _, err := r.Query("ahead", history.Query{}); err == nil || !strings.Contains(err.Error(), "off by 1h") {
+			t.Errorf("Query: %v", err)
+		}
+	})
 }

@@ -62,6 +62,9 @@ func (s *Simulation) checkPast() (r Result) {
 		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
 		past := pastState{effects: effects, values: s.stateAt(at, pick(s, "", "", key(s.IntN(maxKeys))), missing)}
 		past.due, past.last = s.stepsAround(at)
+		past.clocksDiffer = slices.ContainsFunc(s.samples, func(c clockSample) bool {
+			return past.due <= c.step && c.step <= past.last && c.fastest-c.slowest > history.Precision.Milliseconds()
+		})
 		r.PastValues += len(past.values)
 		if fault := past.check(s.history); fault != "" {
 			r.Wronged = append(r.Wronged, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
@@ -161,6 +164,9 @@ type pastState struct {
 	effects   map[string][]effect
 	values    map[string]State
 	due, last int64
+
+	// clocksDiffer means that the nodes disagreed by seconds about when that time was, so transactions need not be whole.
+	clocksDiffer bool
 }
 
 // check describes a wrong value or a partial transaction, if there is one.
@@ -182,7 +188,7 @@ func (p *pastState) check(operations []Operation) string {
 					!slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
 			}
 		}
-		if has && lacks {
+		if has && lacks && !p.clocksDiffer {
 			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])
 		}
 	}
