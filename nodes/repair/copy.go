@@ -145,7 +145,7 @@ func (r *Repair) store(ctx context.Context, to *other, records []reconcile.Entry
 		if err != nil {
 			return done, err
 		}
-		if to == r.self && len(states) >= settleBatch/2 { // a few records are settled quickly
+		if to == r.self {
 			r.learn(ctx, records[:len(states)], states)
 		}
 		moved := 0

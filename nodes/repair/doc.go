@@ -33,7 +33,7 @@
 // An owner rejects a copy that is older than a ballot it has promised. Such a key is read from all its owners, which
 // writes it back under a new ballot. That costs about as much as a client's write. For a key that a node has just
 // gained, only its promises under the current map count, so moved records are accepted unless the node restarts during
-// the move. In a large batch, a value without a TTL needs no round if all other owners hold it and are a quorum.
+// the move. A value without a TTL needs no round if all other owners hold it and are a quorum.
 //
 // A node of release 0.2.0 answers a request for a summary without a value. It then gets digests of 512 keys and records
 // as JSON.

@@ -183,6 +183,46 @@ func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
 	}
 }
 
+// An owner that confirms the next ballot of an accept refuses a lower one afterwards.
+func TestScenario_NextBallotIsPromised(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	ballot := func(minutes time.Duration) events.Version {
+		return events.LastAt(s.trueTime().Add(minutes * time.Minute))
+	}
+	if a := s.do("n2", events.OpAccept, events.Request{Version: ballot(1), Next: ballot(3)}); !a.Next {
+		t.Fatalf("got %+v", a)
+	}
+	if a := s.do("n2", events.OpPrepare, events.Request{Version: ballot(2)}); a.Status != events.StatusSuperseded {
+		t.Errorf("n2 answers a lower ballot with %s", a.Status)
+	}
+}
+
+// The only owner of a key is removed from the map, but cannot hand the key over. Gets must still consult it.
+func TestScenario_EarlierOwnerIsNotClean(t *testing.T) {
+	s := newScenario(t, 4, 1)
+	s.add("n1", "1")
+	s.isolate("n1")
+	s.removeFirstNode()
+	n1 := s.machine("n1").process
+	n1.handleError(n1.node.AdoptMap(s.latestMap, []*placement.Map{}))
+	if s.run(s.now + 10*time.Second); s.stored("n1") != "1" || n1.node.Clean() {
+		t.Errorf("n1 holds %q, and is clean: %v", s.stored("n1"), n1.node.Clean())
+	}
+}
+
+// A record that only one owner has stored was never the key's value.
+func TestScenario_UnchosenRecordIsNoPastValue(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	s.params.history = true
+	s.add("n1", "100")
+	s.isolate("n1")
+	s.do("n1", events.OpAccept, events.Request{Version: events.LastAt(s.trueTime()), Value: []byte("7")})
+	past := s.stateAt(s.trueTime().UnixMilli(), "", "")[string(s.key)]
+	if s.stored("n1") != "7" || past.Value != 100 {
+		t.Errorf("n1 holds %q, and the past value is %v", s.stored("n1"), past)
+	}
+}
+
 // transact runs a transaction on a node, with a cutoff half a second away.
 func (s *scenario) transact(node string, t *txn.Txn) error {
 	l, err := s.machine(node).process, errEnded

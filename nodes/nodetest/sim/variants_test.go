@@ -29,8 +29,6 @@ var variants = []variant{
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "150"},
 	{"an owner promises nothing", "nodes/vote.go",
 		"n.promises.promise(r.Key, r.Version)", "_ = promised", "150"},
-	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
-		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", "1101"},
 	{"a prepare overtakes an accept", "nodes/openvotes.go", "*v.count(c.Key) > 0", "false", "150"},
 	{"half of the owners are enough", "events/quorum/write.go",
 		"return owners/2 + 1", "return max(1, owners/2)", "2"},
@@ -43,7 +41,7 @@ var variants = []variant{
 	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
 		"known := o.find(id)", `known := o.find("")`, "3"},
 	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
-		"case again && ", "case false && ", "172"},
+		"case again && ", "case false && ", "86"},
 	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
@@ -51,7 +49,7 @@ var variants = []variant{
 	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "29"},
 	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
-		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "46"},
+		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "52"},
 	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
 		"case r.blind() && !r.current.record.Deleted:", "case false:", "59"},
 	{"whoever brings a record to others counts as its writer", "nodes/update.go",
@@ -74,8 +72,6 @@ var variants = []variant{
 		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "30"},
 	{"a change of the map asks only the new owners", "nodes/members/change.go",
 		"case v.Over():", "case true:", "679"},
-	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
-		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", "393"},
 	{"who follows a map forgets the ones before", "nodes/mapchange.go",
 		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "658"},
 }
@@ -180,7 +176,6 @@ var freezes = []variant{
 	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
 		"running + time.Duration(c.sleep.Load())", "running", "4"},
 	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "5"},
-	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", "420"},
 }
 
 // offers are rules for writes in one round trip.
@@ -199,6 +194,13 @@ var offers = []variant{
 
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
 var scenarios = []variant{
+	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
+		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", ""},
+	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
+		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", ""},
+	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", ""},
+	{"one owner's record is a past value", "nodes/history/replay/state.go",
+		"v.count(s.at) >= s.maxQuorum && ", "", ""},
 	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
 	{"a late transaction locks its keys", "nodes/coordinator/commit.go", "t.changes[i].Write.Cutoff", "0", ""},
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
@@ -229,17 +231,15 @@ var healing = []variant{
 
 // past are the rules for computing a past state.
 var past = []variant{
-	{"one owner's record is a past value", "nodes/history/replay/state.go",
-		"v.count(s.at) >= s.maxQuorum && ", "", "2016"},
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
 	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "30"},
-	{"only the newest rival matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "498"},
+	{"only the newest rival matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
-		"t.applied && l.isPending()", "false", "51"},
+		"t.applied && l.isPending()", "false", "30"},
 	{"a transaction in doubt has aborted", "nodes/history/replay/transaction.go",
-		"if s.isInDoubt(t) {", "if false {", "274"},
+		"if s.isInDoubt(t) {", "if false {", "296"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
