@@ -33,6 +33,7 @@ type anchor struct {
 	date  time.Time     // the expiry clock
 	slept time.Duration // sleep that date includes
 	lead  time.Duration // of the latest other node; see Bounds
+	lag   time.Duration // of the slower nodes; see Ahead
 	slew  time.Duration // -1, 0 or 1: runs slow, true or fast
 }
 
@@ -118,7 +119,7 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 
 // step sets the clock ahead. The mutex is held.
 func (c *Calendar) step(a *anchor, by time.Duration) {
-	a.date, a.lead = a.date.Add(by), max(0, a.lead-by)
+	a.date, a.lead, a.lag = a.date.Add(by), max(0, a.lead-by), a.lag+by
 	if by > minStep {
 		c.steps = append(c.recentSteps(a.at), step{a.at, by})
 	}
@@ -201,6 +202,15 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 			a.lead = 0
 		}
 	})
+}
+
+// Ahead returns how far this clock may be ahead of those of other nodes. A step adds to it at once, and
+// [Calendar.BoundAhead] corrects it.
+func (c *Calendar) Ahead() time.Duration { return c.anchor.Load().lag }
+
+// BoundAhead limits the result of [Calendar.Ahead] to a range that was measured against other nodes.
+func (c *Calendar) BoundAhead(atLeast, atMost time.Duration) {
+	c.update(func(a *anchor) { a.lag = max(atLeast, min(a.lag, atMost)) })
 }
 
 // Hear corrects the clock from the nodes' wall clocks, including this machine's. nodes is the size of the cluster. The

@@ -120,6 +120,20 @@ func reachedByHalf(dates []time.Time, n int) time.Time {
 	return dates[len(dates)-half]
 }
 
+// aheadOf returns how far an expiry clock that shows date is ahead of the other nodes once they have caught up with
+// each other, and how far it is ahead of the slowest now.
+func aheadOf(peers []members.PeerClocks, date time.Time, nodes int) (lasting, current time.Duration) {
+	leads := []time.Duration{0}
+	for _, p := range peers {
+		if !p.Date.IsZero() {
+			lead := date.Sub(p.Date) - p.Delay
+			leads, current = append(leads, max(0, lead-p.Slept)), max(current, lead)
+		}
+	}
+	slices.Sort(leads)
+	return leads[min((nodes+1)/2, len(leads))-1], current
+}
+
 // syncClock corrects the expiry clock by the clocks of the other nodes.
 func (n *Node) syncClock(now time.Time) {
 	date, nodes := n.Calendar.At(now), n.Map().Len()
@@ -130,6 +144,7 @@ func (n *Node) syncClock(now time.Time) {
 		walls = append(walls, p.Wall)
 	}
 	n.Calendar.Hear(walls, nodes)
+	n.Calendar.BoundAhead(aheadOf(peers, n.Calendar.At(now), nodes))
 	if n.jumped(now) { // the store's timer for the next expiry does not know
 		n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {})
 	}

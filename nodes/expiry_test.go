@@ -96,6 +96,30 @@ func TestExpiry_AfterAPause(t *testing.T) {
 	}
 }
 
+func TestExpiry_AheadOfOtherNodes(t *testing.T) {
+	c := cluster(1, 1)
+	linux, mac, android := newBench(t, "linux", c), newBench(t, "mac", c), newBench(t, "android", c)
+	want := func(when string, ahead time.Duration) {
+		t.Helper()
+		linux.hear(mac)
+		linux.hear(android)
+		if linux.Heartbeat(); linux.Calendar.Ahead().Round(time.Second) != ahead {
+			t.Errorf("%s: ahead by %v, want %v", when, linux.Calendar.Ahead(), ahead)
+		}
+	}
+	linux.now = linux.now.Add(time.Hour)
+	want("alone", time.Hour)
+	mac.now = linux.now
+	want("while one node is behind", time.Hour)
+	android.now = linux.now
+	want("when all agree", 0)
+
+	android.now = android.now.Add(-time.Hour)
+	android.start("android", c)
+	android.StartExpiryClock()
+	want("when one starts behind, and is about to catch up", 0)
+}
+
 // With several copies, one wrong wall clock must not expire the values of the whole cluster.
 func TestExpiry_StartsAlone(t *testing.T) {
 	c := cluster(1, 3)

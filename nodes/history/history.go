@@ -29,7 +29,7 @@ const (
 )
 
 // Query asks a node for one [Page]. A scan selects lines in journal order: those that the journal held at its last mark
-// up to From, or else at its oldest mark, and then those appended until its first mark after To.
+// up to From, or else at its oldest mark, and then those appended until all further marks are after To.
 //
 // The zero Query selects nothing. Like the first page of any scan, it makes the node mark its latest writes.
 type Query struct {
@@ -63,10 +63,39 @@ type Page struct {
 }
 
 // Interval bounds the moment of a change by the marks before and after it. It is about [MarkInterval] long, unless the
-// node crashed, slept or ran an older release in between.
+// node crashed, slept or ran an older release in between, or its clock was ahead of other nodes.
 type Interval struct {
 	Earliest int64 // the change was not acknowledged before this time; 0 if it precedes the scan's first mark
 	Latest   int64 // it was durable at this time
+}
+
+// Stamp is the time of a mark. It covers the clocks of slower nodes too, or else a node whose clock is ahead would seem
+// idle at a time at which it took part in their transactions.
+type Stamp struct {
+	Time  int64 `json:"time"`            // on the node's own clock; it never decreases
+	Ahead int64 `json:"ahead,omitempty"` // how much less other clocks may have shown
+}
+
+// Earliest returns the time on the slowest clock.
+func (s Stamp) Earliest() int64 { return s.Time - s.Ahead }
+
+// Next returns the stamp after s, for a clock that shows now and is ahead of others. The time is rounded up, so that
+// the mark covers no write that began after it. Earliest decreases only if the node has met clocks that are far behind.
+func (s Stamp) Next(now time.Time, ahead time.Duration) Stamp {
+	next := Stamp{Time: max(now.UnixMilli()+1, s.Time)}
+	earliest := max(1, now.Add(-ahead).UnixMilli())
+	if s.Earliest()-earliest <= Precision.Milliseconds() {
+		earliest = max(earliest, s.Earliest())
+	}
+	if next.Time-earliest > MarkInterval.Milliseconds() {
+		next.Ahead = next.Time - earliest
+	}
+	return next
+}
+
+// Until returns the interval of the changes between two consecutive marks.
+func (s Stamp) Until(next Stamp) Interval {
+	return Interval{Earliest: min(s.Earliest(), next.Earliest()), Latest: next.Time}
 }
 
 // Line is one record of a journal. A record without a version means that the node dropped the key.

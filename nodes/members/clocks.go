@@ -66,6 +66,8 @@ type PeerClocks struct {
 	Date time.Time // its expiry clock; zero if that has not begun
 	// Delay is by how much the times may be too early: the round trip to the node.
 	Delay time.Duration
+	// Slept is how long this machine may have slept since Date was reported. Date does not include that time.
+	Slept time.Duration
 	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
 	// far ahead now, this node has probably been paused.
 	Witness bool
@@ -84,6 +86,7 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at
 			}
+			c.Slept = max(0, now.Round(0).Sub(m.date.at)-now.Sub(m.date.at))
 			recent := 2 * presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
 			c.Witness = now.Sub(m.date.agreed) < recent && t.presence.Up(name, now)
 		}

@@ -60,7 +60,7 @@ func (j *Journal) HistoryStatus() (s events.HistoryStatus) {
 func newArchive(f *files) *archive.Archive {
 	j, d := f.journal, f.dataDir
 	return archive.New(archive.Options{Dir: d.dir, FS: d.fs, Log: j.options.Log, SyncDir: d.syncOther,
-		Owned: d.checkPath, Now: j.markTime,
+		Owned: d.checkPath, Now: j.markTime, Ahead: j.options.HistoryAhead,
 		Free: func() (int64, bool) { return d.fs.Free(d.dir) },
 		Segments: func() []*segment.Segment {
 			j.mu.RLock()

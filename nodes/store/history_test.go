@@ -303,6 +303,32 @@ func TestHistory_MarksAreTrimmedWithoutMerges(t *testing.T) {
 	})
 }
 
+func TestHistory_ClockAheadOfOtherNodes(t *testing.T) {
+	withTimeline(t, 1, func(l *timeline) {
+		var ahead atomic.Int64
+		l.options.HistoryAhead = func() time.Duration { return time.Duration(ahead.Load()) }
+		l.restart(l.disk)
+		at := time.Now().Add(30 * time.Second)
+		for i := range 9 {
+			l.pass(time.Minute)
+			if ahead.Store(0); i == 6 {
+				ahead.Store(int64(time.Since(at) + time.Second))
+			}
+			l.must(l.apply(events.Record{Key: fmt.Append(nil, i), Version: l.clock.Next()}))
+		}
+		l.restart(l.disk)
+		lines := l.scan(history.Query{From: at.UnixMilli(), To: at.UnixMilli()}, func() {})
+		if len(lines) != 7 {
+			l.Fatalf("got %d lines, want those up to the one that slower nodes stored before that time", len(lines))
+		}
+		for i, line := range lines {
+			if line.Earliest < at.UnixMilli() != (i == 6) || line.Latest <= l.writes[i].at {
+				l.Errorf("line %d has the interval %v, around %d", i, line.Interval, at.UnixMilli())
+			}
+		}
+	})
+}
+
 func TestHistory_IdleWritesNothing(t *testing.T) {
 	withTimeline(t, 1, func(l *timeline) {
 		l.writeUntilMerges(2)

@@ -54,6 +54,8 @@ type Options struct {
 	HistorySize int64
 	// HistoryClock gives the times of history, or the zero time while it is not set yet. The default is Date.
 	HistoryClock func() time.Time
+	// HistoryAhead returns how far that clock may be ahead of other nodes. The default returns 0.
+	HistoryAhead func() time.Duration
 
 	pages      int  // see [index.New]; only tests set it
 	lookAlways bool // check for moved files before every batch; only tests set it
@@ -69,6 +71,9 @@ func (o Options) WithDefaults() Options {
 	}
 	if o.HistoryClock == nil {
 		o.HistoryClock = o.Date
+	}
+	if o.HistoryAhead == nil {
+		o.HistoryAhead = func() time.Duration { return 0 }
 	}
 	if o.FS == nil {
 		o.FS = OS()

@@ -153,6 +153,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 
 		HistorySize:  n.config.HistorySize,
 		HistoryClock: historyClock(nodeOpts.Calendar),
+		HistoryAhead: nodeOpts.Calendar.Ahead,
 	}
 	o.History, _ = retention(n.settings, n.config)
 	if nodeOpts.Notify != nil {

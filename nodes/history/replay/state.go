@@ -212,7 +212,7 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	for _, name := range s.selected(sel) {
 		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
-		for _, v := range s.rivals(k, s.minQuorum-missing, due) {
+		for _, v := range s.candidates(k, s.minQuorum-missing, due) {
 			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(v), now)
 		}
 		switch {
@@ -266,9 +266,9 @@ func (s *state) due() int64 {
 	return s.at - precision
 }
 
-// rivals returns the records above the chosen one that may have been current: n nodes may have stored them, or newer
+// candidates returns the records above the chosen one that may have been current: n nodes may have stored them, or newer
 // ones, before due.
-func (s *state) rivals(k *key, n int, due int64) (rivals []*version) {
+func (s *state) candidates(k *key, n int, due int64) (candidates []*version) {
 	var nodes []string
 	for _, v := range slices.Backward(k.versions) {
 		for _, h := range v.holders {
@@ -279,11 +279,11 @@ func (s *state) rivals(k *key, n int, due int64) (rivals []*version) {
 		if len(nodes) < n || !isNewer(v, k.chosen) {
 			continue
 		}
-		if rivals = append(rivals, v); v.first().Latest <= s.at {
+		if candidates = append(candidates, v); v.first().Latest <= s.at {
 			break
 		}
 	}
-	return rivals
+	return candidates
 }
 
 // isNewer compares ballots. A nil version is older than any other.

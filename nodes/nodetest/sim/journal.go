@@ -26,7 +26,7 @@ type journalLine struct {
 }
 
 type mark struct {
-	time        int64
+	history.Stamp
 	end, merges int
 	maps        []events.Cluster
 }
@@ -38,10 +38,11 @@ func (s *store) mark() bool {
 		return false
 	}
 	p.machine.sampleClocks()
-	m := mark{time: p.expiryClock.Now().UnixMilli() + 1, end: len(j.lines), merges: len(j.merges), maps: s.maps}
+	var last mark
 	if len(j.marks) > 0 {
-		m.time = max(m.time, j.marks[len(j.marks)-1].time)
+		last = j.marks[len(j.marks)-1]
 	}
+	m := mark{last.Next(p.expiryClock.Now(), p.expiryClock.Ahead()), len(j.lines), len(j.merges), s.maps}
 	j.marks, s.marked = append(j.marks, m), true
 	return true
 }
@@ -71,7 +72,7 @@ func (s *store) mergeJournal() {
 	if !sim.chance(sim.params.merges) || !s.mark() {
 		return
 	}
-	j.merges, j.synced = append(j.merges, j.marks[len(j.marks)-1].time), len(j.marks)
+	j.merges, j.synced = append(j.merges, j.marks[len(j.marks)-1].Time), len(j.marks)
 	from, hidden := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1)), map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
 		l := &j.lines[i]
@@ -95,15 +96,18 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		return page, errNoHistory
 	}
 	marks := j.marks[oldest:]
-	if page.Since = marks[0].time; j.trimmed > 0 {
+	if page.Since = marks[0].Time; j.trimmed > 0 {
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
-	for len(marks) > 1 && marks[1].time <= q.From {
+	for len(marks) > 1 && marks[1].Time <= q.From {
 		marks = marks[1:]
+	}
+	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
+		marks = marks[:n-1]
 	}
 	var previous mark
 	for _, m := range marks {
-		interval := history.Interval{Earliest: previous.time, Latest: m.time}
+		interval := previous.Until(m.Stamp)
 		page.Maps = append(page.Maps, history.Layout{Interval: interval, Maps: m.maps})
 		for _, l := range j.lines[previous.end:m.end] {
 			selected := bytes.HasPrefix(l.Key, q.Prefix) || q.Intents && l.IsIntent()
@@ -111,9 +115,7 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})
 			}
 		}
-		if previous = m; m.time > q.To {
-			break
-		}
+		previous = m
 	}
 	return page, nil
 }

@@ -17,6 +17,37 @@ import (
 // RunPast is like [RunTransactions] or [RunOneCopy] with transactions, on nodes that keep, merge and trim history. At
 // the end it computes many past states, some with a node missing, and checks them against the clients' requests.
 func RunPast(seed uint64, trace io.Writer) Result {
+	s := newPast(seed, trace)
+	s.simulate()
+	return s.checkPast()
+}
+
+// RunPastClocks is like [RunPast] with expiry clocks that often disagree by seconds or hours.
+func RunPastClocks(seed uint64, trace io.Writer) Result {
+	s := newPast(seed, trace)
+	s.params.think = faultPeriod / time.Duration(s.params.requests)
+	for range 1 + s.IntN(4) {
+		s.after(s.upTo(faultPeriod), s.splitClocks)
+	}
+	s.simulate()
+	return s.checkPast()
+}
+
+// splitClocks pauses some machines together, or makes them count a sleep that did not happen.
+func (s *Simulation) splitClocks() {
+	pause, excess := pick(s, 0, min(s.upTo(15*time.Second), faultPeriod-s.now)), s.upTo(pick(s, time.Minute, day))
+	for _, i := range s.Perm(len(s.machines))[:1+s.IntN(len(s.machines)-1)] {
+		switch m := s.machines[i]; {
+		case m.process == nil || !m.process.serves || s.now < m.wakes:
+		case pause > 0:
+			m.pause(pause)
+		default:
+			m.oversleep(excess)
+		}
+	}
+}
+
+func newPast(seed uint64, trace io.Writer) *Simulation {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	p := &s.params
@@ -31,8 +62,7 @@ func RunPast(seed uint64, trace io.Writer) Result {
 	for t := time.Duration(0); t < faultPeriod+quietPeriod; t += 50 * time.Millisecond {
 		s.after(t, s.sampleClocks)
 	}
-	s.simulate()
-	return s.checkPast()
+	return s
 }
 
 // clockSample is the range of the running nodes' expiry clocks at one step.
@@ -57,14 +87,12 @@ func (s *Simulation) checkPast() (r Result) {
 		m.logJournal()
 	}
 	effects := effectsOf(s.history)
-	for range 100 {
-		at := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))].slowest + s.Int64N(50)
+	for i := range 100 {
+		clocks := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))]
+		at := []int64{clocks.slowest, clocks.fastest}[i%2] + s.Int64N(50)
 		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
 		past := pastState{effects: effects, values: s.stateAt(at, pick(s, "", "", key(s.IntN(maxKeys))), missing)}
 		past.due, past.last = s.stepsAround(at)
-		past.clocksDiffer = slices.ContainsFunc(s.samples, func(c clockSample) bool {
-			return past.due <= c.step && c.step <= past.last && c.fastest-c.slowest > history.Precision.Milliseconds()
-		})
 		r.PastValues += len(past.values)
 		if fault := past.check(s.history); fault != "" {
 			r.Wronged = append(r.Wronged, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
@@ -164,9 +192,6 @@ type pastState struct {
 	effects   map[string][]effect
 	values    map[string]State
 	due, last int64
-
-	// clocksDiffer means that the nodes disagreed by seconds about when that time was, so transactions need not be whole.
-	clocksDiffer bool
 }
 
 // check describes a wrong value or a partial transaction, if there is one.
@@ -188,7 +213,7 @@ func (p *pastState) check(operations []Operation) string {
 					!slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
 			}
 		}
-		if has && lacks && !p.clocksDiffer {
+		if has && lacks {
 			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])
 		}
 	}

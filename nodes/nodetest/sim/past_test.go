@@ -9,10 +9,14 @@ import (
 )
 
 // TestSimulation_Past checks states that are computed from the nodes' histories.
-func TestSimulation_Past(t *testing.T) {
+func TestSimulation_Past(t *testing.T) { simulatePast(t, sim.RunPast) }
+
+func TestSimulation_PastClocks(t *testing.T) { simulatePast(t, sim.RunPastClocks) }
+
+func simulatePast(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	var runs, values atomic.Int64
 	simulate(t, func(seed uint64, trace io.Writer) sim.Result {
-		r := sim.RunPast(seed, trace)
+		r := run(seed, trace)
 		runs.Add(1)
 		values.Add(int64(r.PastValues))
 		return r

@@ -59,12 +59,16 @@ func (m *machine) sleep(d time.Duration) {
 	m.suspend(d)
 	m.sysClock.slept += d
 	if m.params.steps > 0 && m.chance(0.3) {
-		excess := m.upTo(time.Minute)
-		m.sysClock.overslept += excess
-		m.sysClock.setOff(m.sysClock.off + excess)
-		m.misled = true
-		m.distortCutoffs()
+		m.oversleep(m.upTo(time.Minute))
 	}
+}
+
+// oversleep sets the wall clock ahead in a way that the node counts as sleep.
+func (m *machine) oversleep(excess time.Duration) {
+	m.sysClock.overslept += excess
+	m.sysClock.setOff(m.sysClock.off + excess)
+	m.misled = true
+	m.distortCutoffs()
 }
 
 // pause stops a virtual machine with all its clocks. Its wall clock is corrected later. The node can notice the pause

@@ -234,7 +234,7 @@ var past = []variant{
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
 	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "30"},
-	{"only the newest rival matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "2013"},
+	{"only the newest candidate matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
 		"t.applied && l.isPending()", "false", "30"},

@@ -34,6 +34,7 @@ type Options struct {
 	Owned    func() error              // fails if Dir no longer names the journal's directory
 	Segments func() []*segment.Segment // the current ones, oldest first
 	Now      func() (time.Time, error) // the expiry clock, or why no mark may be written now
+	Ahead    func() time.Duration      // see [events.Calendar.Ahead]
 	Free     func() (bytes int64, known bool)
 }
 
@@ -50,7 +51,7 @@ type Archive struct {
 	maxBytes    int64
 	generations []generation     // oldest first
 	layouts     []history.Layout // oldest first
-	file        segment.File     // the marks of the last generation, or nil if that has ended
+	file        segment.File     // the marks of the last generation, or nil if that is complete
 	number      uint64           // of the latest generation, even if it was removed
 	earliest    int64            // lower bound on the time of the next mark
 	closed      bool

@@ -31,7 +31,7 @@ func (p place) before(q place) bool {
 
 // mark states that the journal ended at a place at some time.
 type mark struct {
-	Time int64 `json:"time"`
+	history.Stamp
 	place
 	Sizes  uint32          `json:"sizes"`            // see sumSizes
 	Tail   uint32          `json:"tail"`             // see sumTail
@@ -58,9 +58,10 @@ func sumTail(s *segment.Segment, end int64) uint32 {
 
 // head is the state of the journal that a mark records.
 type head struct {
-	end  place
-	maps []events.Cluster
-	time time.Time
+	end   place
+	maps  []events.Cluster
+	time  time.Time
+	ahead time.Duration
 }
 
 // marker passes changes from the journal's writer, which must not wait for the archive, to the goroutine that marks.
@@ -111,7 +112,7 @@ func (a *Archive) Advance(active uint32, end int64, maps []events.Cluster) {
 		return
 	}
 	if now, err := a.o.Now(); err == nil {
-		m.opening, m.busy = &head{old.end, old.maps, now}, true
+		m.opening, m.busy = &head{old.end, old.maps, now, a.o.Ahead()}, true
 	}
 	m.signal()
 }
@@ -146,6 +147,7 @@ func (a *Archive) markOpening() (h head, err error) {
 	m.mu.Lock()
 	h, opening := m.head, m.opening
 	h.time, err = a.o.Now()
+	h.ahead = a.o.Ahead()
 	m.opening, m.busy = nil, m.busy && err == nil
 	m.mu.Unlock()
 	switch {
@@ -188,9 +190,9 @@ func (a *Archive) last() mark {
 	return a.generations[len(a.generations)-1].last
 }
 
-// newMark describes h. The time is rounded up, so that the mark covers no write that began after it.
-func (a *Archive) newMark(h head) mark {
-	m := mark{Time: max(h.time.UnixMilli()+1, a.earliest, a.last().Time), place: h.end}
+// newMark describes h.
+func (a *Archive) newMark(h head, stamp history.Stamp) mark {
+	m := mark{Stamp: stamp, place: h.end}
 	sizes := map[uint32]int64{}
 	for _, s := range a.o.Segments() {
 		if s.Number < m.Segment {
@@ -201,7 +203,7 @@ func (a *Archive) newMark(h head) mark {
 	}
 	m.Sizes = sumSizes(sizes, m.Segment)
 	if n := len(a.layouts); n == 0 || !sameMaps(a.layouts[n-1].Maps, h.maps) {
-		m.Layout = &history.Layout{Interval: history.Interval{Earliest: a.last().Time, Latest: m.Time}, Maps: h.maps}
+		m.Layout = &history.Layout{Interval: a.last().Until(stamp), Maps: h.maps}
 	} else if a.file == nil {
 		m.Layout = &a.layouts[n-1]
 	}
@@ -210,10 +212,13 @@ func (a *Archive) newMark(h head) mark {
 
 // append writes a mark. After a failure, the next one overwrites what was written.
 func (a *Archive) append(h head) error {
-	if a.file != nil && a.generations[len(a.generations)-1].size >= maxMarks {
+	stamp := a.last().Next(h.time, h.ahead)
+	stamp.Time = max(stamp.Time, a.earliest)
+	unordered := stamp.Earliest() < a.last().Earliest() // a scan searches each generation by this time
+	if a.file != nil && (unordered || a.generations[len(a.generations)-1].size >= maxMarks) {
 		a.warn(a.endGeneration())
 	}
-	m := a.newMark(h)
+	m := a.newMark(h, stamp)
 	line, err := json.Marshal(m)
 	if err != nil {
 		return err

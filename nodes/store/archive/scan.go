@@ -135,6 +135,16 @@ func (s *scan) search(all []generation, past func(mark) bool) (before, found mar
 	return s.marks[j-1], s.marks[j], nil
 }
 
+// markAfter returns the mark from which all are after t on every clock, or else the last one.
+func (s *scan) markAfter(t int64) (mark, error) {
+	i := len(s.generations) - 1
+	for i > 0 && s.generations[i].first.Earliest() > t {
+		i--
+	}
+	_, found, err := s.search(s.generations[i:], func(m mark) bool { return m.Earliest() > t })
+	return found, err
+}
+
 func errDamaged(name string, why error) error {
 	return fmt.Errorf("%w: the history in %s is damaged: %v", events.ErrCorrupt, name, why)
 }
@@ -148,7 +158,7 @@ func (s *scan) run() (err error) {
 	if s.start, _, err = s.search(s.generations[:1], func(m mark) bool { return m.Time > q.From }); err != nil {
 		return err
 	}
-	if _, s.end, err = s.search(s.generations, func(m mark) bool { return m.Time > max(q.From, q.To) }); err != nil {
+	if s.end, err = s.markAfter(max(q.From, q.To)); err != nil {
 		return err
 	}
 	s.covered, s.interval = s.start.place, history.Interval{Latest: s.start.Time}
@@ -209,7 +219,7 @@ func (s *scan) readSegment(from place) (next place, err error) {
 			if err != nil {
 				return err
 			}
-			s.covered, s.interval = found.place, history.Interval{Earliest: before.Time, Latest: found.Time}
+			s.covered, s.interval = found.place, before.Until(found.Stamp)
 		}
 		return s.add(&l, at)
 	})
