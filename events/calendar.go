@@ -111,6 +111,7 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 	defer c.mu.Unlock()
 	a, now := *c.anchor.Load(), c.now()
 	slept := max(a.slept, c.slept())
+	a.lag += slept - a.slept
 	a.at, a.date, a.slept = now, a.dateAt(now).Add(slept-a.slept), slept
 	change(&a)
 	c.anchor.Store(&a)
@@ -204,7 +205,7 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 	})
 }
 
-// Ahead returns how far this clock may be ahead of those of other nodes. A step adds to it at once, and
+// Ahead returns how far this clock may be ahead of those of other nodes. A step or sleep adds to it at once, and
 // [Calendar.BoundAhead] corrects it.
 func (c *Calendar) Ahead() time.Duration { return c.anchor.Load().lag }
 

@@ -126,12 +126,11 @@ func aheadOf(peers []members.PeerClocks, date time.Time, nodes int) (lasting, cu
 	leads := []time.Duration{0}
 	for _, p := range peers {
 		if !p.Date.IsZero() {
-			lead := date.Sub(p.Date) - p.Delay
-			leads, current = append(leads, max(0, lead-p.Slept)), max(current, lead)
+			leads = append(leads, max(0, date.Sub(p.Date)+p.Late))
 		}
 	}
 	slices.Sort(leads)
-	return leads[min((nodes+1)/2, len(leads))-1], current
+	return leads[min((nodes+1)/2, len(leads))-1], leads[len(leads)-1]
 }
 
 // syncClock corrects the expiry clock by the clocks of the other nodes.
@@ -157,10 +156,14 @@ func (n *Node) jumped(now time.Time) bool {
 	return offset-n.dateOffset.Swap(offset) > time.Second.Milliseconds() && !n.Calendar.Begun().IsZero()
 }
 
-// handlePeerDate follows the other nodes at once if one reports a date, in unix milliseconds, that is ahead.
+// handlePeerDate follows the other nodes at once if one reports a date, in unix milliseconds, that is ahead. It also
+// notices at once when this node's clock begins or ceases to be ahead.
 func (n *Node) handlePeerDate(date int64, now time.Time) {
-	if date > n.Calendar.At(now).UnixMilli()+1 {
+	switch own := n.Calendar.At(now); {
+	case date > own.UnixMilli()+1:
 		n.syncClock(now)
+	case date != 0 && max(own.Sub(time.UnixMilli(date)), n.Calendar.Ahead()) > time.Second:
+		n.Calendar.BoundAhead(aheadOf(n.members.Clocks(now, own), own, n.Map().Len()))
 	}
 }
 

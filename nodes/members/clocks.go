@@ -33,7 +33,8 @@ func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(
 type expiryClock struct {
 	reading
 	run    events.Version
-	agreed time.Time // arrival of the last report that agreed with this node's clock
+	late   time.Duration // see [PeerClocks]
+	agreed time.Time     // arrival of the last report that agreed with this node's clock
 }
 
 // observe records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
@@ -46,9 +47,9 @@ func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 		return
 	}
 	known := c.atLeast(now)
-	if c.set(date, now); known.After(c.reportedAt) {
-		c.reportedAt = known
-	}
+	c.set(date, now)
+	c.late = max(0, known.Sub(c.reportedAt))
+	c.reportedAt = c.reportedAt.Add(c.late)
 }
 
 // atLeast returns a date that the clock has reached by now.
@@ -66,8 +67,8 @@ type PeerClocks struct {
 	Date time.Time // its expiry clock; zero if that has not begun
 	// Delay is by how much the times may be too early: the round trip to the node.
 	Delay time.Duration
-	// Slept is how long this machine may have slept since Date was reported. Date does not include that time.
-	Slept time.Duration
+	// Late is how much less than Date its last report implies: that was delayed, or the node has been paused.
+	Late time.Duration
 	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
 	// far ahead now, this node has probably been paused.
 	Witness bool
@@ -86,7 +87,7 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at
 			}
-			c.Slept = max(0, now.Round(0).Sub(m.date.at)-now.Sub(m.date.at))
+			c.Late = m.date.late
 			recent := 2 * presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
 			c.Witness = now.Sub(m.date.agreed) < recent && t.presence.Up(name, now)
 		}

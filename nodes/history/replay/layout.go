@@ -79,6 +79,13 @@ func (l layout) nodes() (names []string) {
 	return slices.Compact(names)
 }
 
+// owns reports whether node owns key under any map.
+func (l layout) owns(node string, key []byte) bool {
+	return slices.ContainsFunc(l, func(m *placement.Map) bool {
+		return slices.ContainsFunc(m.Owners(key, nil), func(owner int) bool { return m.NodeName(owner) == node })
+	})
+}
+
 // missingOwners returns the highest number of a key's owners that are missing under any one map.
 func (l layout) missingOwners(key []byte, missing map[string]error) (highest int) {
 	if len(missing) == 0 {

@@ -123,6 +123,7 @@ type key struct {
 	chosen    *version // nil if the key had no record
 	locks     []lock   // ordered by ballot
 	passed    int      // number of locks known to precede chosen
+	dropping  []string // nodes that may have dropped the key shortly before the time
 	uncertain bool
 }
 
@@ -175,9 +176,10 @@ func (s *state) add(node string, page *history.Page) error {
 	for i := range page.Lines {
 		switch l := &page.Lines[i]; {
 		case !l.Known():
-			if l.Latest <= s.at-window { // after a recent drop, the new owner's mark may still be due
-				k := s.key(l.Key)
+			if k := s.key(l.Key); l.Latest <= s.at-window {
 				k.versions = k.versions.without(node)
+			} else if l.Earliest < s.at { // the new owner's mark may still be due
+				k.dropping = append(k.dropping, node)
 			}
 		case l.Earliest < s.at || l.IsIntent():
 			k := s.key(l.Key)
@@ -205,6 +207,7 @@ func (s *state) forget(node string) {
 // decide returns the live records of the selected keys, and the keys that are uncertain.
 func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	for _, k := range s.keys {
+		s.applyDrops(k)
 		k.chosen = s.choose(k.versions)
 	}
 	transactions := s.completeTransactions()
@@ -223,6 +226,16 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		}
 	}
 	return live, uncertain
+}
+
+// applyDrops removes the lines of nodes that were dropping the key, if the move is known to have been complete. The new
+// owners may have deleted the key since, and purged its tombstone.
+func (s *state) applyDrops(k *key) {
+	for _, node := range k.dropping {
+		if len(k.versions) > 0 && !s.layout.owns(node, k.versions[0].Key) {
+			k.versions = k.versions.without(node)
+		}
+	}
 }
 
 // selected returns the selected keys in order.

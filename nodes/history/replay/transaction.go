@@ -52,6 +52,7 @@ func (s *state) completeTransactions() transactions {
 		t.applied = slices.ContainsFunc(t.commits, func(v *version) bool { return len(v.holders) >= s.maxQuorum })
 		for _, l := range t.locks {
 			if t.applied && l.isPending() {
+				l.key.uncertain = l.key.uncertain || s.mayBePurged(l)
 				l.key.chosen = l.intent
 				queue = append(queue, l.key.pass()...)
 			}
@@ -103,6 +104,11 @@ func (k *key) pass() (passed []*transaction) {
 func (l lock) isPending() bool {
 	isRecent := func(h holder) bool { return h.Earliest > 0 }
 	return isNewer(l.intent, l.key.chosen) && slices.ContainsFunc(l.intent.holders, isRecent)
+}
+
+// mayBePurged reports whether a pending lock may be left from a deleted key after all, because its mark came late.
+func (s *state) mayBePurged(l lock) bool {
+	return l.key.chosen == nil && l.intent.count(s.at-window) == len(l.intent.holders)
 }
 
 // isInDoubt reports whether a transaction that is not applied may have committed in time.

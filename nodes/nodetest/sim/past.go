@@ -25,7 +25,11 @@ func RunPast(seed uint64, trace io.Writer) Result {
 // RunPastClocks is like [RunPast] with expiry clocks that often disagree by seconds or hours.
 func RunPastClocks(seed uint64, trace io.Writer) Result {
 	s := newPast(seed, trace)
-	s.params.think = faultPeriod / time.Duration(s.params.requests)
+	p := &s.params
+	p.think = faultPeriod / time.Duration(p.requests)
+	if p.copies > 1 { // many transactions, on keys with different owners
+		p.nodes, p.copies, p.faultEvery, p.absence = 5, pick(s, 2, 3), pick(s, 0, p.faultEvery), 0
+	}
 	for range 1 + s.IntN(4) {
 		s.after(s.upTo(faultPeriod), s.splitClocks)
 	}

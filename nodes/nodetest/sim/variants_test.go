@@ -242,13 +242,22 @@ var past = []variant{
 		"if s.isInDoubt(t) {", "if false {", "296"},
 }
 
+// pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
+var pastClocks = []variant{
+	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "3"},
+	{"a paused node's clock keeps running", "nodes/expiry.go", "+p.Late", "", "638"},
+	{"an intent with a late mark is recent", "nodes/history/replay/transaction.go", " || s.mayBePurged(l)", "", "1060"},
+	{"a drop with a late mark is recent", "nodes/history/replay/state.go", "s.applyDrops(k)", "", "736"},
+}
+
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
-		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_Offers": offers}
+		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
+		"_Offers": offers}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {
