@@ -125,12 +125,16 @@ func reachedByHalf(dates []time.Time, n int) time.Time {
 func aheadOf(peers []members.PeerClocks, date time.Time, nodes int) (lasting, current time.Duration) {
 	leads := []time.Duration{0}
 	for _, p := range peers {
-		if !p.Date.IsZero() {
-			leads = append(leads, max(0, date.Sub(p.Date)+p.Late))
+		if p.Date.IsZero() {
+			continue
+		}
+		lead := max(0, date.Sub(p.Date)+p.Late)
+		if current = max(current, lead); !p.Overdue { // it may have been paused
+			leads = append(leads, lead)
 		}
 	}
 	slices.Sort(leads)
-	return leads[min((nodes+1)/2, len(leads))-1], leads[len(leads)-1]
+	return leads[min((nodes+1)/2, len(leads))-1], current
 }
 
 // syncClock corrects the expiry clock by the clocks of the other nodes.

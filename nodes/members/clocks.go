@@ -69,6 +69,8 @@ type PeerClocks struct {
 	Delay time.Duration
 	// Late is how much less than Date its last report implies: that was delayed, or the node has been paused.
 	Late time.Duration
+	// Overdue reports that its heartbeats have stopped arriving.
+	Overdue bool
 	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
 	// far ahead now, this node has probably been paused.
 	Witness bool
@@ -87,9 +89,9 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at
 			}
-			c.Late = m.date.late
-			recent := 2 * presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
-			c.Witness = now.Sub(m.date.agreed) < recent && t.presence.Up(name, now)
+			upFor := presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
+			c.Late, c.Overdue = m.date.late, now.Sub(m.date.at) > upFor
+			c.Witness = now.Sub(m.date.agreed) < 2*upFor && t.presence.Up(name, now)
 		}
 		all = append(all, c)
 	}

@@ -39,7 +39,7 @@ func (e *UncertainError) Error() string {
 	if len(e.Keys) > maxNamed {
 		names = append(names, fmt.Sprintf("and %d more", len(e.Keys)-maxNamed))
 	}
-	cause := "they were written just before a node crashed or slept, or while keys moved; " +
+	cause := "they were written as a node crashed or slept, or while keys moved or clocks disagreed; " +
 		"choose a time that dht history shows for them"
 	if e.Cause != nil {
 		cause = e.Cause.Error()
@@ -123,7 +123,7 @@ type key struct {
 	chosen    *version // nil if the key had no record
 	locks     []lock   // ordered by ballot
 	passed    int      // number of locks known to precede chosen
-	dropping  []string // nodes that may have dropped the key shortly before the time
+	dropping  []string // nodes whose drop of the key may or may not be recent
 	uncertain bool
 }
 
@@ -175,10 +175,10 @@ func (s *state) add(node string, page *history.Page) error {
 	}
 	for i := range page.Lines {
 		switch l := &page.Lines[i]; {
-		case !l.Known():
+		case !l.Known(): // after a recent drop, the new owner's mark may still be due
 			if k := s.key(l.Key); l.Latest <= s.at-window {
 				k.versions = k.versions.without(node)
-			} else if l.Earliest < s.at { // the new owner's mark may still be due
+			} else if l.Earliest < s.at-window {
 				k.dropping = append(k.dropping, node)
 			}
 		case l.Earliest < s.at || l.IsIntent():
