@@ -118,6 +118,9 @@ func TestExpiry_AheadOfOtherNodes(t *testing.T) {
 	android.start("android", c)
 	android.StartExpiryClock()
 	want("when one starts behind, and is about to catch up", 0)
+
+	linux.now = linux.now.Add(time.Minute)
+	want("after the others were paused", time.Minute)
 }
 
 // With several copies, one wrong wall clock must not expire the values of the whole cluster.

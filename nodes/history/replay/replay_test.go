@@ -108,8 +108,9 @@ func TestStateAt(t *testing.T) {
 		"moved, deleted and purged":   {one, journals{"a": {old, drop("k", -50_000)}, "b": {}}, ""},
 		"half of a transaction moves": {moving, journals{"a": {put("j", "v", 2, 100), put("k", "v", 3, 100)},
 			"b": {put("j", "v", 2, 0)}}, "j=v uncertain [k]"},
-		"copies are being added": {[]events.Copies{3, 1}, journals{"a": {old}, "b": {}, "c": {}}, "uncertain [k]"},
-		"every-match":            {[]events.Copies{events.EveryMatch}, journals{"a": {old}}, "error"},
+		"a lost disk during a move": {[]events.Copies{3, 3}, journals{"a": {old}, "b": {}, "c": {}}, "uncertain [k]"},
+		"copies are being added":    {[]events.Copies{3, 1}, journals{"a": {old}, "b": {}, "c": {}}, "uncertain [k]"},
+		"every-match":               {[]events.Copies{events.EveryMatch}, journals{"a": {old}}, "error"},
 	} {
 		if got := describeState(tc.nodes.cluster(tc.copies...)); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
@@ -117,15 +118,32 @@ func TestStateAt(t *testing.T) {
 	}
 }
 
+// lock returns the intent of a transaction that changes k from old to new.
+func lock(ballot byte, committed bool) history.Line {
+	in := intent.Intent{Transaction: events.LastAt(time.UnixMilli(at)), Primary: []byte("k"), Committed: committed,
+		Undo: events.Request{Value: []byte("old")}, Redo: events.Request{Value: []byte("new")}}
+	return with(put("k", string(in.Encode()), ballot, 0), func(l *history.Line) { l.Expires = events.IntentExpires })
+}
+
 func TestStateAt_CommitOnItsWay(t *testing.T) {
-	lock := func(ballot byte, committed bool) history.Line {
-		in := intent.Intent{Transaction: events.LastAt(time.UnixMilli(at)), Primary: []byte("k"), Committed: committed,
-			Undo: events.Request{Value: []byte("old")}, Redo: events.Request{Value: []byte("new")}}
-		return with(put("k", string(in.Encode()), ballot, 0), func(l *history.Line) { l.Expires = events.IntentExpires })
-	}
 	pending := lock(1, false)
 	if got := describeState(journals{"a": {pending, lock(2, true)}, "b": {pending}, "c": {}}.cluster(3)); got != "k=old" {
 		t.Errorf("got %q, want k=old", got)
+	}
+}
+
+// A line with a late mark may be so old that the key has been deleted since, and its tombstone purged.
+func TestStateAt_LateMarks(t *testing.T) {
+	late := func(l *history.Line) { l.Earliest = 1 }
+	commit, secondary := lock(2, true), with(lock(1, false), late)
+	secondary.Key = []byte("j")
+	c := journals{"a": {commit}, "b": {commit}, "c": {secondary}}.cluster(3)
+	if got, want := describeState(c), "k=new uncertain [j]"; got != want {
+		t.Errorf("an intent: got %q, want %q", got, want)
+	}
+	dropped := []history.Line{put("k", "old", 1, -60_000), with(drop("k", 0), late)}
+	if got := describeState(journals{"a": dropped, "b": {}}.cluster(1)); got != "" {
+		t.Errorf("a drop: got %q, want nothing", got)
 	}
 }
 

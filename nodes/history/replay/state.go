@@ -211,11 +211,14 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		k.chosen = s.choose(k.versions)
 	}
 	transactions := s.completeTransactions()
-	now, due := time.UnixMilli(s.at), s.due()
+	now, due, holders := time.UnixMilli(s.at), s.due(), s.minQuorum
+	if len(s.layout) > 1 { // an owner that has lost its disk is not refilled under the earlier maps
+		holders = 1
+	}
 	for _, name := range s.selected(sel) {
 		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
-		for _, v := range s.candidates(k, s.minQuorum-missing, due) {
+		for _, v := range s.candidates(k, holders-missing, due) {
 			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(v), now)
 		}
 		switch {

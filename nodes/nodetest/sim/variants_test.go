@@ -94,7 +94,8 @@ var clocks = []variant{
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
 	{"time is measured by the wall clock", "events/version.go",
-		"return c.wall().Add(time.Duration(c.offset.Load()))", "return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
+		"return c.wall().Add(time.Duration(c.offset.Load()))",
+		"return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
 	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
 	{"values end by the wall clock", "events/calendar.go",
 		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
@@ -233,7 +234,7 @@ var healing = []variant{
 var past = []variant{
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
-	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "s.minQuorum-missing", "s.minQuorum", "30"},
+	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders-missing", "holders", "30"},
 	{"only the newest candidate matters", "nodes/history/replay/state.go", "v); v.first().Latest <= s.at", "v); true", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
@@ -245,9 +246,6 @@ var past = []variant{
 // pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
 var pastClocks = []variant{
 	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "3"},
-	{"a paused node's clock keeps running", "nodes/expiry.go", "+p.Late", "", "638"},
-	{"an intent with a late mark is recent", "nodes/history/replay/transaction.go", " || s.mayBePurged(l)", "", "1060"},
-	{"a drop with a late mark is recent", "nodes/history/replay/state.go", "s.applyDrops(k)", "", "736"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
