@@ -199,6 +199,7 @@ func NextAnswer(msg []byte, a *Answer) (rest []byte, err error) {
 	return rest, err
 }
 
+// field decodes one field. It is one long switch so that the decoder dispatches only once.
 func (a *Answer) field(s *scanner, body *body, name []byte) (err error) {
 	if s.null(name) {
 		return nil

@@ -9,12 +9,12 @@ const (
 	// A comparison is assumed to keep the nodes busy for compareTime, and keyTime for each key.
 	compareTime = 5 * time.Millisecond
 	keyTime     = 10 * time.Microsecond
-	fewOthers   = 16 // so many may compare at once
+	fewOthers   = 16 // subscribers that may compare at once
 	manyOthers  = 100
 	maxSpread   = 30 * time.Second
 )
 
-// patience is how much longer a subscriber among so many others waits before it probes, reads or compares. A node that
+// patience is how much longer a subscriber among others waits before it probes, reads or compares. A node that
 // is late is probably busy with their streams.
 func patience(others int) time.Duration {
 	return time.Duration(max(0, others-fewOthers)) * 2 * time.Millisecond
@@ -27,11 +27,11 @@ type Backoff struct {
 	Failures int // comparisons that have failed since the subscriber was current
 }
 
-// Crowded reports whether there are so many subscribers that each should avoid reading single keys, and put off its
+// Crowded reports whether subscribers are numerous. Each should then avoid reading single keys, and put off its
 // comparison while losses continue.
 func (b Backoff) Crowded() bool { return b.Others > manyOthers }
 
-// Pause returns the time to wait for a subscriber with so many keys. random is between 0 and 1.
+// Pause returns the time to wait for a subscriber with that number of keys. random is between 0 and 1.
 func (b Backoff) Pause(keys int, random float64) time.Duration {
 	spread := time.Duration(max(0, b.Others-fewOthers)) * (compareTime + time.Duration(keys)*keyTime)
 	doublings := min(b.Failures, 6)

@@ -10,8 +10,8 @@
 //
 // # Copies, moves and expiry
 //
-// A vote says whether a client wrote the record or it was only copied. A copy is not a change, unless the subscriber
-// has seen the write's first vote, or so many owners lacked the record that it cannot have had a quorum. If a gap in
+// A vote shows whether a client wrote the record or it was only copied. A copy is not a change, unless the subscriber
+// has seen the write's first vote, or too many owners lacked the record for it to have had a quorum. If a gap in
 // some stream may hide the first vote, the subscriber reports a possible loss. The tombstone that records an expiry is
 // not a delete. While keys move at one copy, the new owner reports every delete, because the value may still be on the
 // old one. A value that expires while its key moves may have been replaced on another node, so the subscriber reads the
@@ -27,5 +27,5 @@
 //
 // Nodes of release 0.2.0 send no streams. The subscriber takes their plain events for votes, and reports a possible
 // loss whenever a heartbeat is missing. A record that is copied to such a node may then be reported as a change. The
-// same fallback serves users whom an outside NATS server allows to subscribe to events, but not to list keys.
+// same fallback serves users of an outside NATS server that may subscribe to events, but not list keys.
 package feed

@@ -26,7 +26,7 @@ const (
 	voteOverhead    = 256 // at least the encoded size of a vote without key and value, and of a message without votes
 )
 
-// Flow control. After each burst of [Flush.Burst] bytes, the source asks the last recipient to renew its request, and
+// Flow control. After each burst of [Flush.Burst] bytes, the source has the last recipient renew its request, and
 // it waits while window such acknowledgments are outstanding. Each one that is overdue widens the window by as much
 // again, so that subscribers that have stalled, or are too old to acknowledge, delay the others only briefly. That
 // is suspended for slowFor after a late acknowledgment, which shows that subscribers are reading, but slowly.
@@ -267,7 +267,7 @@ func (s *Source) deliver(f *Flush, d *delivery) {
 	}
 }
 
-// delivery is what one flush sends on one stream.
+// delivery holds the votes that one flush sends on one stream.
 type delivery struct {
 	Request
 	stream  *stream
@@ -280,7 +280,7 @@ type delivery struct {
 }
 
 // takeDue empties the queues of the quiet streams, and begins a round of the busy ones unless one is under way. Each
-// delivery completes its stream up to f.Now, which is what a marker promises.
+// delivery completes its stream up to f.Now, as a marker promises.
 func (s *Source) takeDue(f *Flush) (due []delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -48,7 +48,7 @@
 // comparison yields to the other nodes' work every 10 s.
 //
 // A value of 32 KiB or more is not sent while its coordinator may still be delivering it. The coordinator knows when
-// its message has ended. Other nodes leave a new value alone for as long as it takes at 20 KiB/s.
+// that is complete. Other nodes leave a new value alone for as long as it takes at 20 KiB/s.
 //
 // # Failures
 //

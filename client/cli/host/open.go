@@ -74,6 +74,13 @@ func (n *Node) open(ctx context.Context) error {
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}
+	n.attachNode(&o)
+	n.openServers(listener, publisher)
+	return nil
+}
+
+// attachNode connects the new node to the parts that were opened before it.
+func (n *Node) attachNode(o *nodes.Options) {
 	if n.peers != nil {
 		n.peers.Links = n.node.Members()
 	}
@@ -87,8 +94,6 @@ func (n *Node) open(ctx context.Context) error {
 	n.verbs.handle(verbHeard, n.handleHeard)
 	n.verbs.handle(history.Verb, history.Handler(n.store.History))
 	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
-	n.openServers(listener, publisher)
-	return nil
 }
 
 // nodeOptions returns the options of the node that do not depend on its store or its listeners.
