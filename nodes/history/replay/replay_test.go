@@ -142,7 +142,7 @@ func TestStateAt_LateMarks(t *testing.T) {
 		t.Errorf("an intent: got %q, want %q", got, want)
 	}
 	dropped := []history.Line{put("k", "old", 1, -60_000), with(drop("k", 0), late)}
-	if got := describeState(journals{"a": dropped, "b": {}}.cluster(1)); got != "" {
+	if got := describeState(journals{"a": {}, "b": dropped}.cluster(1)); got != "" { // a owns k
 		t.Errorf("a drop: got %q, want nothing", got)
 	}
 }
