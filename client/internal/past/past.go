@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -41,6 +42,7 @@ type source struct {
 	first history.Page
 	epoch time.Time     // the local time at which the node's clock showed zero, at the latest
 	took  time.Duration // the error of epoch
+	ahead int64         // of the other nodes, in milliseconds
 }
 
 // Open makes all members mark their latest writes. It fails if no member can answer.
@@ -64,20 +66,23 @@ func (r *Reader) Open() error {
 	return errs[0]
 }
 
-// compareClocks sets the reader's clock from the members that have answered. It excludes those that disagree with the
-// median, because they would answer for another moment.
+// compareClocks sets the reader's clock from the members that have answered. It excludes those that are behind the
+// median, which catch up at the next heartbeats. A clock that is ahead stays so.
 func (r *Reader) compareClocks() {
 	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(node string) bool { return r.sources[node].err != nil })
 	slices.SortFunc(nodes, func(a, b string) int { return r.sources[a].epoch.Compare(r.sources[b].epoch) })
 	median := r.sources[nodes[len(nodes)/2]]
 	for _, node := range nodes {
 		s := r.sources[node]
-		if off := s.epoch.Sub(median.epoch).Abs(); off > history.Precision+max(s.took, median.took) {
-			s.err = fmt.Errorf("%w: the expiry clock of %s is off by %v: correct its wall clock and restart it",
-				events.ErrRefused, node, off.Round(time.Second))
-			continue
+		switch lead := median.epoch.Sub(s.epoch); {
+		case lead.Abs() <= history.Precision+max(s.took, median.took):
+			r.now, r.settled, r.epoch = max(r.now, s.first.Now), max(r.settled, settledAt(&s.first)), s.epoch
+		case lead > 0:
+			s.ahead = lead.Milliseconds()
+		default:
+			s.err = fmt.Errorf("%w: the expiry clock of %s is %v behind: try again when it has reached the other nodes",
+				events.ErrRefused, node, -lead.Round(time.Second))
 		}
-		r.now, r.settled, r.epoch = max(r.now, s.first.Now), max(r.settled, settledAt(&s.first)), s.epoch
 	}
 }
 
@@ -157,7 +162,22 @@ func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
 	if s.err != nil {
 		return history.Page{}, s.err
 	}
-	return r.request(node, s, q)
+	q.To += min(s.ahead, math.MaxInt64-max(q.To, 0))
+	page, err := r.request(node, s, q)
+	for i := range page.Lines {
+		s.widen(&page.Lines[i].Interval)
+	}
+	for i := range page.Maps {
+		s.widen(&page.Maps[i].Interval)
+	}
+	return page, err
+}
+
+// widen makes an interval cover the other nodes' time. The node does that itself only once it has met them.
+func (s *source) widen(in *history.Interval) {
+	if in.Earliest > 0 && in.Latest-in.Earliest < s.ahead-history.Precision.Milliseconds() {
+		in.Earliest = max(1, in.Earliest-s.ahead)
+	}
 }
 
 // lineOverhead is what a node counts for a line besides its key and value.

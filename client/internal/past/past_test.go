@@ -108,15 +108,22 @@ func open(t *testing.T, pages map[string]history.Page) *Reader {
 	return r
 }
 
-func TestOpen_ExcludesNodeWithAnotherTime(t *testing.T) {
+func TestOpen_NodesWithAnotherTime(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
-		const now = 1_000_000
-		r := open(t, map[string]history.Page{"a": {Now: now}, "b": {Now: now + 100}, "ahead": {Now: now + 3_600_100}})
+		const now, hour = 10_000_000, 3_600_000
+		alone := history.Line{Interval: history.Interval{Earliest: now + hour - 100, Latest: now + hour}}
+		wide := history.Line{Interval: history.Interval{Earliest: now - 100, Latest: now + hour}}
+		r := open(t, map[string]history.Page{"a": {Now: now}, "b": {Now: now + 100}, "behind": {Now: now - hour},
+			"ahead": {Now: now + hour, Lines: []history.Line{alone, wide}}})
 		if at, err := r.Checkpoint(t.Context()); err != nil || at.UnixMilli() != now+100 {
 			t.Errorf("the checkpoint is at %+d ms, %v", at.UnixMilli()-now, err)
 		}
-		if _, err := r.Query("ahead", history.Query{}); err == nil || !strings.Contains(err.Error(), "off by 1h") {
-			t.Errorf("Query: %v", err)
+		if _, err := r.Query("behind", history.Query{}); err == nil || !strings.Contains(err.Error(), "1h0m0s behind") {
+			t.Errorf("the node that is behind: %v", err)
+		}
+		p, err := r.Query("ahead", history.Query{To: now})
+		if err != nil || p.Lines[0].Interval != wide.Interval || p.Lines[1].Interval != wide.Interval {
+			t.Errorf("the node that is ahead: %+v, %v; want two lines in %v", p.Lines, err, wide.Interval)
 		}
 	})
 }
