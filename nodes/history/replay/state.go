@@ -282,8 +282,8 @@ func (s *state) due() int64 {
 	return s.at - precision
 }
 
-// candidates returns the records above the chosen one that may have been current: n nodes may have stored them, or newer
-// ones, before due.
+// candidates returns the records above the chosen one that may have been current: n nodes may have stored them, or
+// newer ones, before due.
 func (s *state) candidates(k *key, n int, due int64) (candidates []*version) {
 	var nodes []string
 	for _, v := range slices.Backward(k.versions) {
