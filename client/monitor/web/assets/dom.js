@@ -5,6 +5,7 @@ import { keyText, shortKey } from './words.js'
 
 const SVG = 'http://www.w3.org/2000/svg'
 
+/** @type {(id: string) => any} The page determines the element's type. */
 export const byId = id => document.getElementById(id)
 
 // el makes <name class=…> with children; null, false and '' are left out.

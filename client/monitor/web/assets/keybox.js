@@ -76,7 +76,8 @@ export class KeyBox {
 
   // check soon warns if another client has changed the open key.
   check() {
-    this.#checking ??= setTimeout(async () => {
+    if (this.#checking) return
+    this.#checking = setTimeout(async () => {
       const [seen, turn] = [this.#seen, this.#turn]
       const wanted = this.#known() !== undefined && byId('stale').hidden
       const changed = wanted && await api.changed(seen.key, seen.found).catch(() => false) // the put checks again
@@ -200,7 +201,8 @@ export class KeyBox {
     } catch (err) {
       const theirs = err.status === 412 ? await api.get(key).catch(failure => failure) : err
       if (theirs instanceof Error) {
-        if (!condition || theirs.status !== 409 && theirs.code !== 'corrupt') throw theirs
+        const uncheckable = theirs instanceof api.Failure && (theirs.status === 409 || theirs.code === 'corrupt')
+        if (!condition || !uncheckable) throw theirs
         return [...failed('put', theirs), choices({ 'Put unconditionally': retry(null) })]
       }
       const done = theirs && sameBytes(theirs.value, value) && !life.ttl && theirs.expires === (life.expires ?? 0)

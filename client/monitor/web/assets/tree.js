@@ -19,7 +19,10 @@ export class Level {
   #moreRow
 
   constructor(tree, list, prefix, depth = 0) {
-    Object.assign(this, { tree, list, prefix, depth })
+    this.tree = tree
+    this.list = list
+    this.prefix = prefix
+    this.depth = depth
     const button = el('button', { type: 'button', class: 'key', tabindex: -1 }, 'Show more')
     button.addEventListener('click', () => this.load(true))
     this.#moreRow = el('li', { class: 'more' }, this.#indented(el('div', { class: 'row' }, button)))

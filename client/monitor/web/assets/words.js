@@ -30,6 +30,7 @@ export function micros(us) {
 
 export function span(ms) {
   const s = Math.max(0, Math.round(ms / 1000))
+  /** @type {[number, string][]} */
   const parts = [[Math.floor(s / 86400), 'd'], [Math.floor(s / 3600) % 24, 'h'], [Math.floor(s / 60) % 60, 'min'], [s % 60, 's']]
   const first = parts.findIndex(([n]) => n > 0)
   return first < 0 ? '0 s' : parts.slice(first, first + 2).map(([n, unit]) => `${n} ${unit}`).join(' ')
