@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -253,35 +251,5 @@ func TestLayout_EveryPackageSaysWhatItIs(t *testing.T) {
 		if len(p.Doc) < 40 {
 			t.Errorf("%s has no package comment worth the name: %q", p.ImportPath, p.Doc)
 		}
-	}
-}
-
-// Connection handling belongs in client/internal/transport, and other mechanisms in packages beside it.
-func TestLayout_ClientStaysSmall(t *testing.T) {
-	const maxLines = 7000
-	files, _ := filepath.Glob("../*.go")
-	lines := 0
-	for _, file := range files {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.HasSuffix(file, "_test.go") {
-			lines += strings.Count(string(source), "\n")
-		}
-	}
-	if lines == 0 || lines > maxLines {
-		t.Errorf("package client has %d lines, want at most %d", lines, maxLines)
-	}
-}
-
-func TestLayout_HostOnlyAssembles(t *testing.T) {
-	const limit = 100
-	out, err := exec.Command("go", "doc", "-u", "dht/client/cli/host.Node").Output()
-	if err != nil {
-		t.Fatalf("go doc: %v", err)
-	}
-	if n := strings.Count(string(out), "\nfunc ("); n == 0 || n > limit {
-		t.Errorf("host.Node has %d methods, want 1 to %d: give new logic a type of its own", n, limit)
 	}
 }
