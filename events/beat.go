@@ -59,6 +59,9 @@ type Beat struct {
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
 
 	Settings string `json:"settings,omitempty"` // a digest of its replicated settings
+
+	// SyncMS is how long the completed syncs of its disk have recently taken. It is 0 up to release 0.4.0.
+	SyncMS int64 `json:"sync_ms,omitempty"`
 }
 
 // Message returns the encoded heartbeat.

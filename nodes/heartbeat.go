@@ -30,7 +30,7 @@ func (n *Node) Heartbeat() events.Beat {
 	n.savePeers(now)
 	n.purgeIfClean()
 	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.reportsClean(),
-		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID,
+		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID, SyncMS: n.SyncTime().Milliseconds(),
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
 		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Clock: n.Cutoffs.Now(), Settings: digest(n.Settings),
 		Remote: n.members.UpdateRemote() && n.BeatInterval.Duration() == events.BeatEvery}

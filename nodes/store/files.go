@@ -130,7 +130,8 @@ func (f *files) recoverTail(l *loader) error {
 	if f.active == nil || l.cut { // appending would conceal the truncation
 		return f.addSegment(l.next())
 	}
-	if err := f.active.Mend(); err != nil || !f.active.Sealed {
+	// This sync is measured, so that the first write already knows how slow the disk is.
+	if err := f.journal.timer.measure(1, f.active.Mend); err != nil || !f.active.Sealed {
 		return err
 	}
 	return f.addSegment(l.next())

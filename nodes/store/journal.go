@@ -29,6 +29,7 @@ type Journal struct {
 	options Options
 	name    string // of the log, for messages
 	log     Log
+	timer   diskTimer
 	archive *archive.Archive          // nil without a data directory
 	owner   atomic.Pointer[Ownership] // metadata; changed by one goroutine at a time
 	queue   *queue

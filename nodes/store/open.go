@@ -137,8 +137,9 @@ func acquireDir(dir string, o Options) (*dataDir, error) {
 // New returns a journal over l. name is used in messages. Call [Journal.Open] before using it.
 func New(name string, l Log, o Options) *Journal {
 	o = o.WithDefaults()
-	j := &Journal{options: o, name: name, log: l, queue: newQueue(), failed: make(chan struct{}),
+	j := &Journal{options: o, name: name, queue: newQueue(), failed: make(chan struct{}),
 		index: index.New(o.Memory, o.pages), past: events.NewPast(o.KeepDeleted)}
+	j.log = timedLog{l, &j.timer}
 	j.forgotten.Store(&events.Version{})
 	j.ctx, j.cancel = context.WithCancel(context.Background())
 	j.end = sync.OnceFunc(func() { close(j.failed) })

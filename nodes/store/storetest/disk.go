@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"dht/events"
 	"dht/nodes/store"
@@ -29,6 +31,7 @@ type Disk struct {
 	capacity int64 // of all files together, 0: unlimited
 	fault    func(Step) error
 	steps    int
+	syncTime atomic.Int64
 }
 
 // Step is one operation that changes a disk.
@@ -61,6 +64,11 @@ func (d *Disk) SetFault(f func(Step) error) {
 	defer d.mu.Unlock()
 	d.fault = f
 }
+
+// SetSyncTime makes every later sync take t.
+func (d *Disk) SetSyncTime(t time.Duration) { d.syncTime.Store(int64(t)) }
+
+func (d *Disk) awaitSync() { time.Sleep(time.Duration(d.syncTime.Load())) }
 
 // SetRoom sets the free space to n bytes, or to unlimited if n is negative.
 func (d *Disk) SetRoom(n int64) {
@@ -340,6 +348,7 @@ type dir struct {
 
 // Sync makes the names in it durable.
 func (d dir) Sync() error {
+	d.disk.awaitSync()
 	d.disk.mu.Lock()
 	defer d.disk.mu.Unlock()
 	if err := d.disk.step("syncdir", d.name); err != nil {
