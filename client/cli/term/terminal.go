@@ -21,7 +21,8 @@ import (
 // Terminal is an output that may be interactive.
 type Terminal struct {
 	out     io.Writer
-	live    bool // a terminal: it may be animated
+	writer  io.Writer // out, or a writer that leads to it
+	live    bool      // a terminal: it may be animated
 	profile colorprofile.Profile
 	failed  error // the first write error
 }
@@ -40,7 +41,7 @@ func (t *Terminal) Err() error { return t.failed }
 
 // Write remembers the first failure, see [Terminal.Err].
 func (t *Terminal) Write(b []byte) (int, error) {
-	n, err := t.out.Write(b)
+	n, err := t.writer.Write(b)
 	if err != nil && t.failed == nil {
 		t.failed = fmt.Errorf("print: %w", err)
 	}
@@ -50,7 +51,12 @@ func (t *Terminal) Write(b []byte) (int, error) {
 // New returns an output for w. It uses colours only if w is a terminal and NO_COLOR is not set.
 func New(w io.Writer) *Terminal {
 	file, ok := w.(*os.File)
-	return &Terminal{out: w, live: ok && xterm.IsTerminal(int(file.Fd())), profile: profileOf(w)}
+	return &Terminal{out: w, writer: w, live: ok && xterm.IsTerminal(int(file.Fd())), profile: profileOf(w)}
+}
+
+// WithWriter returns an output that formats like t, but writes to w, which should forward to t.
+func (t *Terminal) WithWriter(w io.Writer) *Terminal {
+	return &Terminal{out: t.out, writer: w, live: t.live, profile: t.profile}
 }
 
 // profileOf returns the colours that w supports. Any value of NO_COLOR disables them.

@@ -26,6 +26,8 @@ type App struct {
 	Started  bool          // the command line was parsed and validated
 	answers  *bufio.Reader // reads replies to prompts; nil before the first prompt
 	Flags
+
+	stderrQueue *logQueue // nil unless QueueStderr was called
 }
 
 // WithInterrupt returns a context that is canceled with the cause [events.ErrInterrupted] when ctx is done. It is for

@@ -47,22 +47,31 @@ func (l *LogFlags) Register(cmd *cobra.Command) {
 }
 
 // Logger returns a logger that writes text to a terminal and JSON otherwise. Logs may contain the keys of damaged
-// records, but never values or secrets.
+// records, but never values or secrets. It never blocks; see [App.QueueStderr].
 func (l *LogFlags) Logger(a *App) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, fmt.Errorf("%w--log-level %s: use debug, info, warn or error", ErrUsage, l.level)
 	}
-	format, when := os.Getenv(logVariable), timeOfDay
+	newHandler := a.logFormat(level)
+	a.QueueStderr(func(w io.Writer, n int) {
+		slog.New(newHandler(w)).Error("log lines were dropped, because stderr was blocked or closed", "dropped", n)
+	})
+	return slog.New(newRepeatLimiter(newHandler(a.Err), time.Now)), nil
+}
+
+// logFormat returns a constructor of handlers in the format that suits stderr.
+func (a *App) logFormat(level slog.Level) func(io.Writer) slog.Handler {
+	format := os.Getenv(logVariable)
 	if !a.Err.Live() && format != logToFile && format != logToTerminal {
-		handler := slog.NewJSONHandler(a.logOutput(), &slog.HandlerOptions{Level: level})
-		return slog.New(newRepeatLimiter(handler, time.Now)), nil
+		return func(w io.Writer) slog.Handler { return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}) }
 	}
+	when := timeOfDay
 	if !a.Err.Live() && format == logToFile {
 		when = dateAndTime
 	}
 	noColour := !a.Err.Live() || os.Getenv("NO_COLOR") != ""
-	return slog.New(newRepeatLimiter(textLogger(a.Err, level, noColour, when).Handler(), time.Now)), nil
+	return func(w io.Writer) slog.Handler { return textLogger(w, level, noColour, when).Handler() }
 }
 
 func textLogger(w io.Writer, level slog.Level, noColour bool, when string) *slog.Logger {

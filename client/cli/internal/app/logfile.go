@@ -35,7 +35,7 @@ func (l rotatingLog) rotate() {
 	_ = os.Truncate(l.path, 0)
 }
 
-// logOutput returns the writer for JSON logs.
+// logOutput returns the writer for logs.
 func (a *App) logOutput() io.Writer {
 	l := rotatingLog{a.Err, os.Getenv(LogFileVariable)}
 	if l.path == "" {

@@ -7,11 +7,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"dht/client/cli/term"
 )
 
 func TestLogger_RotatesItsFile(t *testing.T) {
+	catchBrokenPipe() // signals cannot be set up in a bubble
+	synctest.Test(t, testRotation)
+}
+
+func testRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	t.Setenv(LogFileVariable, path)
 	t.Setenv(logVariable, "")
@@ -20,12 +26,15 @@ func TestLogger_RotatesItsFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stderr.Close()
-	log, err := (&LogFlags{level: "info"}).Logger(&App{Err: term.New(stderr)})
+	a := &App{Err: term.New(stderr)}
+	log, err := (&LogFlags{level: "info"}).Logger(a)
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer a.FlushStderr()
 	for _, msg := range []string{strings.Repeat("a", maxLogSize), "second", strings.Repeat("b", maxLogSize), "last"} {
 		log.Info(msg)
+		synctest.Wait() // each line would fill the queue
 	}
 	for file, want := range map[string]struct {
 		msg   string

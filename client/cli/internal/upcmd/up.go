@@ -57,6 +57,7 @@ func Up(a *app.App) *cobra.Command {
 			if os.Getpid() == 1 { // PID 1 must reap orphans
 				return runAsInit()
 			}
+			a.QueueStderr(reportDroppedLines)
 			return runAll(cmd.Context(), a, list, events.Copies(copies))
 		},
 	}
@@ -65,6 +66,10 @@ func Up(a *app.App) *cobra.Command {
 		"run the example cluster with `N` copies of each key: 1 (the default), 2 or 3")
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "pass --insecure to each node")
 	return cmd
+}
+
+func reportDroppedLines(w io.Writer, n int) {
+	fmt.Fprintf(w, "dht: dropped %s, because stderr was blocked or closed\n", app.Plural(n, "line"))
 }
 
 func listProcesses(ctx context.Context, a *app.App, procfile string, names []string) (list []process, err error) {
