@@ -35,7 +35,7 @@ type Config struct {
 	// Journal is the default storage of the nodes: a data directory, or [InJetStream].
 	Journal  string
 	Replicas int               // of each stream; 0 is 1
-	Memory   int64             // bytes that keys and values may take in a node's memory; 0 is no bound
+	Memory   int64             // bytes that keys and values may take in a node's memory; 0: a quarter of it
 	Lost     map[string]uint64 // see [events.Cluster]
 	TLS      string            // certificate directory, relative to File; empty disables TLS
 	Users    string            // users file, relative to File; empty disables access control

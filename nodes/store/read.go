@@ -29,7 +29,7 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 			continue
 		case errors.Is(err, events.ErrCorrupt):
 			j.options.Notify(events.Event{Type: events.EventCorrupt, Key: key, Detail: err.Error()})
-		case err == nil && j.options.Memory > 0:
+		case err == nil && j.options.Memory > 0 && len(r.Value) <= index.MaxCachedValue:
 			j.cache(&r, hash, at)
 		}
 		return r, err

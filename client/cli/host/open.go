@@ -152,7 +152,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 		Owner:  store.Owner{Cluster: n.config.Name, Node: n.self.Name, Map: m.ID()},
 		Map:    m.Cluster(),
 		Log:    n.log,
-		Memory: n.config.Memory,
+		Memory: cacheLimit(n.config.Memory),
 		Now:    n.o.Now,
 		Date:   nodeOpts.Calendar.Agreed,
 

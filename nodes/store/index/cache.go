@@ -14,9 +14,9 @@ type cache struct {
 	entries []Ref // that have a value in memory, or had one
 }
 
-// maxInMemory is the longest value that is kept in memory: a longer one is read from its segment, which costs little
+// MaxCachedValue is the longest value that is kept in memory: a longer one is read from its segment, which costs little
 // compared with sending it.
-const maxInMemory = 4 << 10
+const MaxCachedValue = 4 << 10
 
 // setValue replaces the value of the entry at r.
 func (x *Index) setValue(r Ref, e entry, value []byte) {
@@ -43,7 +43,7 @@ func (x *Index) CacheValue(r *events.Record, hash uint64, at segment.Place) {
 
 // admit caches the value of e, evicting others if necessary.
 func (x *Index) admit(r Ref, e entry, value []byte) {
-	if len(value) == 0 || len(value) > maxInMemory {
+	if len(value) == 0 || len(value) > MaxCachedValue {
 		return
 	}
 	if limit := x.cache.limit; limit > 0 {
