@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"time"
 
 	"dht/events"
 	"dht/nodes/placement"
@@ -44,10 +43,7 @@ func (c *Config) check() error {
 		return inKey("redis_view",
 			fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView))
 	}
-	if c.HealAfter != 0 && c.HealAfter < minHealAfter {
-		return errHealAfter(c.HealAfter.String())
-	}
-	if _, err := parseHistory(FormatHistory(c.History)); err != nil {
+	if err := c.checkDurations(); err != nil {
 		return err
 	}
 	if err := c.checkPaths(); err != nil {
@@ -62,12 +58,17 @@ func (c *Config) check() error {
 	return c.checkAddresses()
 }
 
-// minHealAfter is how long it takes to notice that a node is down.
-const minHealAfter = 3 * time.Second
-
-func errHealAfter(text string) error {
-	return inKey("heal_after", fmt.Errorf("%w: heal_after = %q: write a duration of at least %v, such as \"24h\"",
-		events.ErrConfig, text, minHealAfter))
+// checkDurations checks that each duration could be read from a file.
+func (c Config) checkDurations() error {
+	for _, key := range c.keys(new(file)) {
+		if duration, ok := key.value.(durationBinding); ok {
+			duration.encode()
+			if err := duration.decode(key.name); err != nil {
+				return inKey(key.name, err)
+			}
+		}
+	}
+	return nil
 }
 
 // wrongInMap returns the setting for which [placement.Parse] has refused the map.

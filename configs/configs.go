@@ -47,7 +47,9 @@ type Config struct {
 	// HealAfter is how long a node may be down before the cluster removes it; 0 disables removal.
 	HealAfter time.Duration
 	// History is how long the nodes keep overwritten and deleted values; 0 keeps none.
-	History     time.Duration
+	History time.Duration
+	// HistoryOff, if History is 0, deletes the existing history. It is set by history = "off", not by an absent key.
+	HistoryOff  bool
 	HistorySize int64 // bytes of history on each node; 0 is 1 GB
 	Nodes       []Node
 
@@ -71,7 +73,7 @@ type Node struct {
 	Journal string `toml:"journal,omitempty"` // see [Config.Journal]
 }
 
-// file is the TOML schema of a cluster file.
+// file is the TOML schema of a cluster file. Each field has a row in [Config.keys].
 type file struct {
 	Name        string            `toml:"name"`
 	Epoch       uint64            `toml:"epoch"`
@@ -115,24 +117,10 @@ func Parse(name string, saved []byte) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Config{File: name, Name: f.Name, Epoch: f.Epoch, Prefix: f.Prefix, NATS: f.NATS, Journal: f.Journal,
-		Replicas: f.Replicas, Lost: f.Lost, TLS: f.TLS, Users: f.Users, HTTPHosts: f.Hosts, RedisView: f.View, Nodes: f.Nodes,
-		HashTags: f.HashTags, nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
-	if c.Copies, err = events.ParseCopies(f.Copies); err != nil {
-		return nil, located(name, text, inKey("copies", err))
-	}
-	if c.Memory, err = parseSize("memory", f.Memory); err != nil {
-		return nil, located(name, text, inKey("memory", err))
-	}
-	if c.History, err = parseHistory(f.History); err != nil {
-		return nil, located(name, text, err)
-	}
-	if c.HistorySize, err = parseSize("history_size", f.HistorySize); err != nil {
-		return nil, located(name, text, inKey("history_size", err))
-	}
-	if f.Heal != "" {
-		if c.HealAfter, err = time.ParseDuration(f.Heal); err != nil {
-			return nil, located(name, text, errHealAfter(f.Heal))
+	c := &Config{File: name, nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
+	for _, key := range c.keys(&f) {
+		if err := key.value.decode(key.name); err != nil {
+			return nil, located(name, text, inKey(key.name, err))
 		}
 	}
 	if err := c.check(); err != nil {

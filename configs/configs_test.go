@@ -105,7 +105,7 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nepoch = 1\nredis_view = \"all\"" + node:                                                            `redis_view = "all": write "cluster" or "node"`,
 		"name = \"x\"\nepoch = 1" + node + node:                                                                           `two nodes are named "a"`,
 
-		"name = \"x\"\nheal_after = \"1d\"" + node:  `heal_after = "1d": write a duration of at least 3s`,
+		"name = \"x\"\nheal_after = \"1y\"" + node:  `heal_after = "1y": write a duration of at least 3s`,
 		"name = \"x\"\nheal_after = \"-1h\"" + node: `write a duration of at least 3s`,
 
 		file + "advertise = \"10.0.0.5:1\"":       `advertise = "10.0.0.5:1" is not a host that others can dial`,

@@ -55,8 +55,8 @@ func at(text []byte, line, column int) rune {
 
 func unknownKey(name string, line int, key string) error {
 	hint := ""
-	switch key {
-	case "node.history", "node.history_size", "node.heal_after": // these are often appended to an existing file
+	inner, inNode := strings.CutPrefix(key, "node.")
+	if _, found := findKey(inner); found && inNode { // it was appended to an existing file
 		hint = ": move it above the first [[node]]"
 	}
 	return fmt.Errorf("%s:%d: %w: unknown key %q%s", name, line, events.ErrConfig, key, hint)
@@ -82,17 +82,12 @@ func describeError(e *toml.DecodeError, letter rune) string {
 		return oneByte.ReplaceAllString(text, strconv.QuoteRune(letter))
 	}
 	key := strings.Join(e.Key(), ".")
+	if known, _ := findKey(key); known.hint != "" {
+		return key + " is " + known.hint
+	}
 	switch key {
-	case "epoch":
-		return "epoch is a whole number, at least 1"
-	case "nats":
-		return `nats is a list of strings, ["nats://host:4222"]`
-	case "http_hosts":
-		return `http_hosts is a list of names, ["dht.example"]`
 	case "user.keys":
 		return `keys is a list of strings, ["alice/"]`
-	case "hash_tags":
-		return "hash_tags is true or false"
 	case "node.leaf":
 		return "leaf is true or false"
 	case "node":

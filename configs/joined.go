@@ -103,23 +103,9 @@ func (c *Config) Save() error {
 
 // Text encodes c as TOML.
 func (c *Config) Text() ([]byte, error) {
-	f := file{Name: c.Name, Epoch: c.Epoch, Copies: int(c.Copies), Prefix: c.Prefix, NATS: c.NATS,
-		Journal: c.Journal, Replicas: c.Replicas, Lost: c.Lost, TLS: c.TLS, Users: c.Users, Hosts: c.HTTPHosts, View: c.RedisView,
-		HashTags: c.HashTags, Nodes: c.Nodes}
-	if c.Copies == events.EveryMatch {
-		f.Copies = c.Copies.String()
-	}
-	if c.Memory > 0 {
-		f.Memory = strconv.FormatInt(c.Memory, 10) + "B"
-	}
-	if c.HealAfter > 0 {
-		f.Heal = c.HealAfter.String()
-	}
-	if c.History > 0 {
-		f.History = FormatHistory(c.History)
-	}
-	if c.HistorySize > 0 {
-		f.HistorySize = strconv.FormatInt(c.HistorySize, 10) + "B"
+	var f file
+	for _, key := range c.keys(&f) {
+		key.value.encode()
 	}
 	return toml.Marshal(f)
 }

@@ -47,7 +47,7 @@
 // A node uses the heal_after of its cluster file until dht apply changes that value. From then on it is a setting, and
 // overrides the file on every node. Applying a file without the key turns healing off.
 //
-// The same holds for history. dht invite also makes it a setting, and leaves it out of the new machine's file, which
-// 0.3.0 could not read otherwise. A node that starts without settings.json does not delete its history merely because
-// the file lacks the key, since the other nodes may still supply the value.
+// History and history_size work alike, except that a file without the key changes nothing: only history = "off" deletes
+// the history. dht invite also makes history a setting, and leaves it out of the new machine's file, which 0.3.0 could
+// not read otherwise.
 package settings

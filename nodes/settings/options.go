@@ -12,7 +12,24 @@ const HealAfter Option = "heal_after"
 // History is how long the nodes keep overwritten and deleted values.
 const History Option = "history"
 
-const optionPrefix = "option/" // followed by an Option; the value is in milliseconds
+// HistorySize limits the bytes of history on each node. Release 0.4.0 stores it, but uses the value in its own file.
+const HistorySize Option = "history_size"
+
+const optionPrefix = "option/" // followed by an Option; the value is in milliseconds or bytes
+
+// Number returns the value of an option in milliseconds or bytes, or initial if it was never set.
+func (s *Store) Number(o Option, initial int64) int64 {
+	var value int64
+	if !s.Get(optionPrefix+string(o), &value) {
+		return initial
+	}
+	return value
+}
+
+// SetNumber sets an option, in milliseconds or bytes.
+func (s *Store) SetNumber(o Option, value int64) error {
+	return s.Set(optionPrefix+string(o), value)
+}
 
 // Duration returns the value of an option, or initial if it was never set.
 func (s *Store) Duration(o Option, initial time.Duration) time.Duration {
@@ -25,5 +42,5 @@ func (s *Store) Duration(o Option, initial time.Duration) time.Duration {
 
 // SetDuration sets an option.
 func (s *Store) SetDuration(o Option, d time.Duration) error {
-	return s.Set(optionPrefix+string(o), d.Milliseconds())
+	return s.SetNumber(o, d.Milliseconds())
 }

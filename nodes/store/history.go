@@ -12,8 +12,6 @@ import (
 	"dht/nodes/store/segment"
 )
 
-const defaultHistorySize = 1e9
-
 var errHistoryNotBegun = fmt.Errorf("%w: history begins when the node has caught up with the others", events.ErrBusy)
 
 // History returns one page of the journal's past. A line counts 128 bytes plus its key and value against maxBytes.
@@ -44,7 +42,7 @@ func (j *Journal) afterRestore(since int64) int64 {
 // on a writable data directory.
 func (j *Journal) KeepHistory(age time.Duration, size int64) {
 	if j.archive != nil && j.Err() == nil {
-		j.archive.Keep(age, cmp.Or(size, defaultHistorySize))
+		j.archive.Keep(age, cmp.Or(size, events.DefaultHistorySize))
 	}
 }
 

@@ -35,6 +35,8 @@ func (n *Node) describe(info *events.Info) {
 	age, _ := retention(n.settings, n.config)
 	info.History = n.store.HistoryStatus()
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
+	info.History.MaxBytes = historySize(n.settings, n.config)
+	info.StartSettings = startSettings(n.config, n.self)
 	if n.usersFile != nil {
 		n.usersFile.describe(info)
 	}

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"time"
 
 	"dht/configs"
@@ -13,7 +14,12 @@ func retention(s *settings.Store, c *configs.Config) (age time.Duration, stated 
 	if age = s.Duration(settings.History, -1); age >= 0 {
 		return age, true
 	}
-	return c.History, c.History > 0
+	return c.History, c.History > 0 || c.HistoryOff
+}
+
+// historySize returns how many bytes of history a node keeps.
+func historySize(s *settings.Store, c *configs.Config) int64 {
+	return s.Number(settings.HistorySize, cmp.Or(c.HistorySize, events.DefaultHistorySize))
 }
 
 // historyClock returns a function that reads c, or returns the zero time before c has begun.

@@ -156,7 +156,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 		Now:    n.o.Now,
 		Date:   nodeOpts.Calendar.Agreed,
 
-		HistorySize:  n.config.HistorySize,
+		HistorySize:  historySize(n.settings, n.config),
 		HistoryClock: historyClock(nodeOpts.Calendar),
 		HistoryAhead: nodeOpts.Calendar.Ahead,
 	}

@@ -23,7 +23,6 @@ type settingsFile struct {
 	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
 	saved  remembered.State // what the file holds
 	own    string           // see [remembered.State.OwnAddress]
-	found  bool             // the file existed at the start
 
 	backedUp string // the digest of the settings at the last attempt to back them up
 	noBackup bool   // that attempt failed
@@ -50,7 +49,6 @@ func (n *Node) loadSettings() (err error) {
 		if r.saved, err = remembered.Load(dir); err != nil {
 			return err
 		}
-		r.found = r.saved.Epoch > 0
 	}
 	if n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now); err != nil {
 		return err
@@ -73,8 +71,8 @@ func (n *Node) settleSettings() error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	n.applyUsers()
-	if age, stated := retention(n.settings, n.config); stated || r.found { // else the peers may yet supply the setting
-		n.store.KeepHistory(age, n.config.HistorySize)
+	if age, stated := retention(n.settings, n.config); stated { // an absent setting deletes nothing
+		n.store.KeepHistory(age, historySize(n.settings, n.config))
 	}
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
@@ -172,4 +170,12 @@ func saveToJournal(j *store.Journal, s settings.Snapshot) error {
 	case <-time.After(time.Second):
 		return fmt.Errorf("save the settings: %w from %s", events.ErrUnreachable, j.Name())
 	}
+}
+
+// startSettings returns the value of [events.Info.StartSettings].
+func startSettings(c *configs.Config, self configs.Node) map[string]uint32 {
+	if inFile, err := c.Node(self.Name); err == nil {
+		self.Data = inFile.Data // as it was written, not the resolved path
+	}
+	return c.StartSettings(self)
 }

@@ -32,7 +32,7 @@ type changeOptions struct {
 
 	ifEpoch uint64          // required current epoch; 0 means any
 	file    *configs.Config // the file to apply; nil if the change edits the current map
-	options []option        // those that the file changes
+	options optionChanges   // what the file changes besides the map
 }
 
 // registerCommon registers the flags that every change of the map may advise.
@@ -108,13 +108,19 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	if err != nil {
 		return err
 	}
-	switch o.options = previewOptions(a, o.file, nodes); {
+	o.options = previewOptions(a, o.file, nodes)
+	switch {
 	case after == nil && o.dryRun:
 		return previewChange(ctx, a, c, o, nodes, before, before)
-	case after == nil && len(o.options) > 0:
+	case after == nil && len(o.options.changed) > 0:
 		return commitOptions(ctx, a, c, o, before)
 	case after == nil:
-		a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
+		o.options.saveKept(ctx, a, c)
+		if o.options.restart {
+			a.Notef("There is nothing else to change, at epoch %d.", before.Epoch())
+		} else {
+			a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
+		}
 		return watchChange(ctx, a, c)
 	}
 	if !o.dryRun {
@@ -255,7 +261,7 @@ func commitOptions(ctx context.Context, a *app.App, c *client.Client, o changeOp
 	if err := confirmChange(ctx, a, o); err != nil {
 		return err
 	}
-	return spreadOptions(ctx, a, c, o.file, o.options)
+	return o.options.spread(ctx, a, c)
 }
 
 // checkEpoch enforces --if-epoch.
@@ -282,7 +288,7 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 		a.Notef("The removed node may rejoin by itself (%v): run dht acknowledge NODE --no-rejoin.", err)
 	}
 	a.Notef("The cluster is now at epoch %d. Keys are moving while it serves.", after.Epoch())
-	if err := spreadOptions(ctx, a, c, o.file, o.options); err != nil {
+	if err := o.options.spread(ctx, a, c); err != nil {
 		return app.WithAdvice(err, "only the map has changed: run the command again")
 	}
 	if err := watchChange(ctx, a, c); err != nil {

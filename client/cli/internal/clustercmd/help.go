@@ -122,8 +122,10 @@ cluster's, the file may be outdated: the command lists the newer changes that
 it would undo, and asks about them separately. To start from the current
 settings, run dht rules --live.
 
-The file's heal_after and history are sent to all nodes. A file without
-heal_after turns healing off, and one without history deletes the history.
+The file's heal_after, history and history_size are sent to all nodes. A file
+without heal_after turns healing off. One without history or history_size keeps
+the current value: only history = "off" deletes the history. Other settings,
+such as memory, need a restart, and the command names those that differ.
 
 If the keys will not fit on a node's disk, the command warns and asks again.
 

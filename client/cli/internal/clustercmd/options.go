@@ -3,115 +3,193 @@ package clustercmd
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"slices"
-	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
-	"dht/events"
 	"dht/nodes/settings"
 )
 
-// option is a key of the cluster file that dht apply spreads with the settings, not with the map. Zero means off.
-type option struct {
-	key      settings.Option
-	field    func(*configs.Config) *time.Duration
-	reported func(*events.Info) (ms int64, supported bool) // the value that a node uses
-	warning  string                                        // shown before it is turned off
+// optionUse describes the values that the running nodes use for an option.
+type optionUse struct {
+	nodes       map[int64][]string // by value
+	unsupported []string           // the nodes whose release does not know the option
 }
 
-var options = []option{{
-	key:      settings.HealAfter,
-	field:    func(c *configs.Config) *time.Duration { return &c.HealAfter },
-	reported: func(i *events.Info) (int64, bool) { return i.Healing.AfterMS, true },
-}, {
-	key:      settings.History,
-	field:    func(c *configs.Config) *time.Duration { return &c.History },
-	reported: func(i *events.Info) (int64, bool) { return i.History.KeepMS, i.History.Supported },
-	warning:  "This deletes the history on all nodes.",
-}}
-
-func (o option) text(d time.Duration) string {
-	if d == 0 || o.key == settings.History {
-		return configs.FormatHistory(d)
-	}
-	return d.String()
-}
-
-// differing returns the running nodes that do not use the value in file, and the value of one of them.
-func (o option) differing(file *configs.Config, nodes []client.NodeStatus) (names []string, other time.Duration) {
+func useOf(o configs.Option, nodes []client.NodeStatus) optionUse {
+	use := optionUse{nodes: map[int64][]string{}}
 	for _, n := range nodes {
-		if ms, supported := o.reported(&n.Info); n.Up && supported && ms != o.field(file).Milliseconds() {
-			names, other = append(names, n.Name), time.Duration(ms)*time.Millisecond
+		if !n.Up {
+			continue
+		}
+		if value, supported := o.Reported(&n.Info); supported {
+			use.nodes[value] = append(use.nodes[value], n.Name)
+		} else {
+			use.unsupported = append(use.unsupported, n.Name)
 		}
 	}
-	return names, other
+	return use
 }
 
-// unsupported returns the running nodes whose release does not know the option.
-func (o option) unsupported(nodes []client.NodeStatus) (names []string) {
-	for _, n := range nodes {
-		if _, supported := o.reported(&n.Info); n.Up && !supported {
-			names = append(names, n.Name)
+// otherThan returns the nodes that do not use the given value, and the highest of their values.
+func (u optionUse) otherThan(given int64) (names []string, highest int64) {
+	for value, users := range u.nodes {
+		if value != given {
+			names = append(names, users...)
+			highest = max(highest, value)
 		}
 	}
-	return names
+	return names, highest
 }
 
-// useLiveOptions gives c the value of each option that most running nodes use.
+// useLiveOptions gives c the value of each option that most running nodes use. For the limits of history it chooses
+// the highest, so that applying c deletes nothing.
 func useLiveOptions(c *configs.Config, nodes []client.NodeStatus) {
-	for _, o := range options {
-		if names, other := o.differing(c, nodes); 2*len(names) > len(app.NodeAddresses(nodes))-len(o.unsupported(nodes)) {
-			*o.field(c) = other
+	for _, o := range c.Options() {
+		use := useOf(o, nodes)
+		value, _ := o.Value()
+		others, highest := use.otherThan(value)
+		switch {
+		case o.Retains && len(use.nodes) > 0:
+			o.Set(slices.Max(slices.Collect(maps.Keys(use.nodes))))
+		case len(others) > len(use.nodes[value]):
+			o.Set(highest)
 		}
 	}
 }
 
-// previewOptions shows and returns the options that file would change. file may be nil.
-func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus) (changed []option) {
+// optionChanges is the effect of a cluster file on the settings outside the cluster map.
+type optionChanges struct {
+	changed []configs.Option
+	kept    map[settings.Option]int64 // values that all nodes use, and that the file omits
+	restart bool                      // the file also differs in settings that need a restart
+}
+
+// previewOptions shows and returns the effect of file, which may be nil.
+func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus) optionChanges {
+	changes := optionChanges{kept: map[settings.Option]int64{}}
 	if file == nil {
-		return nil
+		return changes
 	}
-	for _, o := range options {
-		if names, other := o.differing(file, nodes); len(names) > 0 {
-			changed = append(changed, o)
-			a.Notef("%s = %s", o.key, transition(o.text(other), o.text(*o.field(file))))
-			if *o.field(file) == 0 && o.warning != "" {
-				a.Notef("%s To prevent that, write %s = %q in the file.", o.warning, o.key, o.text(other))
+	live := new(configs.Config)
+	useLiveOptions(live, nodes)
+	for i, o := range file.Options() {
+		use := useOf(o, nodes)
+		_, stated := o.Value()
+		current, isSet := live.Options()[i].Value()
+		switch {
+		case stated:
+			if previewOption(a, o, use) {
+				changes.changed = append(changes.changed, o)
+			}
+		case isSet:
+			a.Notef("The file has no %s setting, so the cluster has kept %[1]s = %q.", o.Key, o.Format(current))
+			if len(use.nodes) == 1 {
+				changes.kept[settings.Option(o.Key)] = current
 			}
 		}
-		if older := o.unsupported(nodes); len(older) > 0 && *o.field(file) != 0 {
-			a.Notef("%s has no effect on %s before an upgrade.", o.key, app.JoinNames(older))
-		}
 	}
-	return changed
+	restarts := restartsFor(file, nodes)
+	for _, key := range slices.Sorted(maps.Keys(restarts)) {
+		a.Notef("%s needs a restart: to change it on %s, edit the cluster file there and restart the node.", key,
+			app.JoinNames(restarts[key]))
+	}
+	changes.restart = len(restarts) > 0
+	return changes
 }
 
-// spreadOptions sends the values in file of the changed options to all nodes.
-func spreadOptions(ctx context.Context, a *app.App, c *client.Client, file *configs.Config, changed []option) error {
-	if len(changed) == 0 {
-		return nil
+// previewOption shows how the value of o differs from those in use, and reports whether it does.
+func previewOption(a *app.App, o configs.Option, use optionUse) bool {
+	value, _ := o.Value()
+	if len(use.unsupported) > 0 && value != 0 {
+		a.Notef("%s has no effect on %s before an upgrade.", o.Key, app.JoinNames(use.unsupported))
 	}
-	missed, err := app.SpreadSettings(ctx, c, func(s *settings.Store) (err error) {
-		for _, o := range changed {
-			err = cmp.Or(err, s.SetDuration(o.key, *o.field(file)))
+	others, current := use.otherThan(value)
+	if len(others) == 0 {
+		return false
+	}
+	a.Notef("%s = %s", o.Key, transition(o.Format(current), o.Format(value)))
+	if o.Retains && value < current {
+		what := "the history"
+		if value > 0 {
+			what = "any history beyond the new limit"
+		}
+		a.Notef("This deletes %s on all nodes. To prevent that, write %s = %q in the file.", what, o.Key,
+			o.Format(current))
+	}
+	return true
+}
+
+// restartsFor returns, by key, the running nodes that were started with another value than that in file.
+func restartsFor(file *configs.Config, nodes []client.NodeStatus) map[string][]string {
+	restarts := map[string][]string{}
+	for _, n := range file.Nodes {
+		running := statusOf(nodes, n.Name).Info.StartSettings
+		if running == nil {
+			continue
+		}
+		for key, sum := range file.StartSettings(n) {
+			if running[key] != sum {
+				restarts[key] = append(restarts[key], n.Name)
+			}
+		}
+	}
+	return restarts
+}
+
+// saveKept stores the kept values in the cluster's settings. So far they may be only in the nodes' own files, which the
+// user may replace with the applied one.
+func (oc optionChanges) saveKept(ctx context.Context, a *app.App, c *client.Client) {
+	if len(oc.kept) == 0 {
+		return
+	}
+	err := app.ChangeSettings(ctx, c, func(s *settings.Store) (err error) {
+		for key, value := range oc.kept {
+			if s.Number(key, -1) < 0 {
+				err = cmp.Or(err, s.SetNumber(key, value))
+			}
 		}
 		return err
+	})
+	if err != nil {
+		a.Notef("Leave the history settings in the nodes' own files, because they could not be saved in the cluster: %s",
+			app.UserMessage(err))
+	}
+}
+
+// spread sends the options to all nodes.
+func (oc optionChanges) spread(ctx context.Context, a *app.App, c *client.Client) error {
+	oc.saveKept(ctx, a, c)
+	if len(oc.changed) == 0 {
+		return nil
+	}
+	missed, err := app.SpreadSettings(ctx, c, func(s *settings.Store) error {
+		for _, o := range oc.changed {
+			value, _ := o.Value()
+			if err := s.SetNumber(settings.Option(o.Key), value); err != nil {
+				return fmt.Errorf("set %s: %w", o.Key, err)
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return err
 	}
 	nodes, _ := c.Status(ctx) // only for the report
-	for _, o := range changed {
-		if o.key == settings.History && file.History > 0 {
+	for _, o := range oc.changed {
+		value, _ := o.Value()
+		if settings.Option(o.Key) == settings.History && value > 0 {
 			_, _ = c.Checkpoint(ctx) // waits until history has begun
 		}
-		a.Notef("Changed %s.", o.key)
-		names, _ := o.differing(file, nodes)
-		missed = append(missed, names...)
+		a.Notef("Changed %s.", o.Key)
+		others, _ := useOf(o, nodes).otherThan(value)
+		missed = append(missed, others...)
 	}
-	if slices.Sort(missed); len(missed) > 0 {
+	if len(missed) > 0 {
+		slices.Sort(missed)
 		a.Notef("Not yet used by %s: a node gets the change when it is back, or once it is upgraded.",
 			app.JoinNames(slices.Compact(missed)))
 	}

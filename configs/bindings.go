@@ -1,0 +1,155 @@
+package configs
+
+import (
+	"fmt"
+	"time"
+
+	"dht/events"
+)
+
+// binding converts one setting between a field of a [Config] and the corresponding field of a [file].
+type binding interface {
+	decode(key string) error // sets the field of the Config
+	encode()                 // sets the field of the file
+}
+
+// numberBinding is the binding of an [Option].
+type numberBinding interface {
+	get() (value int64, stated bool)
+	set(value int64)
+	format(value int64) string
+}
+
+// plainBinding binds two fields of the same type.
+type plainBinding[T any] struct{ field, saved *T }
+
+func bind[T any](field, saved *T) binding { return plainBinding[T]{field, saved} }
+
+func (b plainBinding[T]) decode(string) error {
+	*b.field = *b.saved
+	return nil
+}
+
+func (b plainBinding[T]) encode() { *b.saved = *b.field }
+
+// copiesBinding binds a number or "every-match".
+type copiesBinding struct {
+	field *events.Copies
+	saved *any
+}
+
+func (b copiesBinding) decode(string) (err error) {
+	*b.field, err = events.ParseCopies(*b.saved)
+	return err
+}
+
+func (b copiesBinding) encode() {
+	*b.saved = int64(*b.field)
+	if *b.field == events.EveryMatch {
+		*b.saved = b.field.String()
+	}
+}
+
+// sizeBinding binds a number of bytes, which is 0 if the key is absent.
+type sizeBinding struct {
+	field *int64
+	text  *string
+}
+
+func (b sizeBinding) decode(key string) (err error) {
+	*b.field, err = parseSize(key, *b.text)
+	return err
+}
+
+func (b sizeBinding) encode() {
+	if size, stated := b.get(); stated {
+		*b.text = b.format(size)
+	}
+}
+
+func (b sizeBinding) get() (size int64, stated bool) { return *b.field, *b.field > 0 }
+
+func (b sizeBinding) set(size int64) { *b.field = size }
+
+// format uses the largest unit in which the size is exact.
+func (sizeBinding) format(size int64) string {
+	for _, unit := range []struct {
+		name  string
+		bytes int64
+	}{{"GiB", 1 << 30}, {"GB", 1e9}, {"MiB", 1 << 20}, {"MB", 1e6}} {
+		if size%unit.bytes == 0 {
+			return fmt.Sprint(size/unit.bytes, unit.name)
+		}
+	}
+	return fmt.Sprint(size, "B")
+}
+
+// durationBinding binds a duration such as "7d", or "off".
+type durationBinding struct {
+	field     *time.Duration
+	text      *string
+	min       time.Duration
+	off       *bool // distinguishes "off" from an absent key; nil if they mean the same
+	hoursOnly bool  // do not encode days
+}
+
+func (b durationBinding) decode(key string) (err error) {
+	if *b.text == "" {
+		return nil
+	}
+	var d time.Duration
+	if *b.text != "off" {
+		d, err = events.ParseDuration(*b.text)
+	}
+	tooShort := d != 0 && d < b.min
+	if err != nil || tooShort {
+		return fmt.Errorf(`%w: %s = %q: write a duration of at least %v, such as "24h" or "7d", or "off"`,
+			events.ErrConfig, key, *b.text, b.min)
+	}
+	*b.field = d
+	if b.off != nil {
+		*b.off = d == 0
+	}
+	return nil
+}
+
+func (b durationBinding) encode() {
+	turnedOff := b.off != nil && *b.off
+	if *b.field != 0 || turnedOff {
+		*b.text = b.formatDuration(*b.field)
+	}
+}
+
+func (b durationBinding) get() (ms int64, stated bool) {
+	return b.field.Milliseconds(), *b.field != 0 || b.off == nil || *b.off
+}
+
+func (b durationBinding) set(ms int64) {
+	*b.field = time.Duration(ms) * time.Millisecond
+	if b.off != nil {
+		*b.off = false
+	}
+}
+
+func (b durationBinding) format(ms int64) string {
+	return b.formatDuration(time.Duration(ms) * time.Millisecond)
+}
+
+func (b durationBinding) formatDuration(d time.Duration) string {
+	if b.hoursOnly && d != 0 {
+		return d.String()
+	}
+	return FormatHistory(d)
+}
+
+// FormatHistory returns a value of [Config.History] as it is written in a cluster file.
+func FormatHistory(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d == 0:
+		return "off"
+	case d%day == 0:
+		return fmt.Sprintf("%dd", d/day)
+	}
+	return d.String()
+}
