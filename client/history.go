@@ -125,6 +125,25 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 	}
 }
 
+// Writes is the result of [Client.WritesSince]. Its method Has reports whether a key is among them.
+type Writes = replay.Writes
+
+// WritesSince finds the selected keys that were written or deleted after a time on the cluster's clock. Unless that
+// time is from [Client.Checkpoint], writes of the two seconds before it may count too. Errors include those of
+// Checkpoint.
+func (c *Client) WritesSince(ctx context.Context, since time.Time, o DumpAtOptions) (*Writes, error) {
+	r, err := c.openHistory(ctx, o.Progress)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.Await(ctx, since); err != nil {
+		return nil, err
+	}
+	cluster := replay.Cluster{Nodes: r.Members, Query: r.Query}
+	writes, err := cluster.WritesSince(since.UnixMilli(), replay.Selection{Keys: o.Keys, Prefix: o.Prefix})
+	return writes, withContextErr(ctx, err)
+}
+
 func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader, error) {
 	nodes, err := c.status(ctx, func(all []events.Info, node string) bool {
 		return c.absences.Down(node, all, time.Now())

@@ -20,7 +20,8 @@ import (
 type Result struct {
 	Restored  int       // steps that were completed
 	Conflicts [][]byte  // keys that were left alone because they have changed since [Prepare]
-	Undo      time.Time // a restore to this time undoes the writes; zero if none was attempted
+	Undo      time.Time // before the first write, or zero if none was attempted; see [Plan.UndoOptions]
+	End       time.Time // after the last write; zero if Undo is
 }
 
 // Apply writes each key on condition that it has not changed since [Prepare]. It is not atomic, and may be repeated. If
@@ -28,18 +29,24 @@ type Result struct {
 //
 // Apply stops if a write keeps failing. Otherwise its error names the keys that it left alone, and wraps
 // [events.ErrConditionFailed] for conflicts and a *[client.UncertainError] for uncertain keys. The result is valid even
-// after an error.
+// after an error. If ctx is canceled, Apply takes up to four seconds to finish the writes in flight and note the time.
 func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 	if len(p.steps) > 0 {
 		r.Undo, err = p.client.Checkpoint(ctx)
 	}
+	start := time.Now()
+	writeCtx, cancel := past.WithGrace(ctx)
+	defer cancel()
 	var values io.Reader = bytes.NewReader(p.buffer.Bytes())
 	if p.file != nil {
 		values = io.MultiReader(io.NewSectionReader(p.file, 0, math.MaxInt64), values)
 	}
 	var window past.Window
 	for steps := p.steps; len(steps) > 0 && err == nil; {
-		for _, failure := range p.writeBatch(ctx, steps, values, &window) {
+		if err = context.Cause(ctx); err != nil {
+			break
+		}
+		for _, failure := range p.writeBatch(writeCtx, steps, values, &window) {
 			switch {
 			case failure == nil:
 				r.Restored++
@@ -52,6 +59,9 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 				done()
 			}
 		}
+	}
+	if !r.Undo.IsZero() {
+		r.End = past.End(ctx, p.client.Checkpoint, r.Undo.Add(time.Since(start)))
 	}
 	if n := len(r.Conflicts); n > 0 {
 		err = errors.Join(err, fmt.Errorf("%w: %d changed since the preview, including %q", events.ErrConditionFailed,

@@ -24,6 +24,16 @@ type Options struct {
 	Delete   bool     // delete the keys that did not exist at the time
 	Expiring bool     // include keys that had or have a TTL, with their original expiry times
 	Progress func()   // if not nil, Prepare calls it for each record that it reads, and never concurrently
+
+	// The remaining fields, if they are not zero, spare keys. See [Plan.UndoOptions] and [Plan.ResumeOptions].
+
+	UnchangedSince time.Time // spare the keys that were written or deleted after this time
+	RestoredTo     time.Time // spare the keys that are not as a restore to this time would leave them
+	Only           []Action  // spare the keys that need another action; listing [Delete] implies the option Delete
+}
+
+func (o Options) selection() client.DumpAtOptions {
+	return client.DumpAtOptions{Keys: o.Keys, Prefix: o.Prefix, Progress: o.Progress}
 }
 
 // Action is what a restore does to one key.
@@ -54,8 +64,16 @@ type Plan struct {
 	Expiring  int // keys that are skipped without [Options.Expiring]
 	Expired   int // keys that are skipped because their past value has expired since
 
+	// Spared lists the keys that are skipped because of [Options.UnchangedSince], [Options.RestoredTo] or [Options.Only].
+	Spared [][]byte
+
 	// Uncertain, if not nil, names the keys that are skipped because their past values cannot be determined.
 	Uncertain *client.UncertainError
+
+	options  Options
+	to       time.Time
+	prepared time.Time // before the current values were read
+	guard    guard
 
 	client *client.Client
 	steps  []Step
@@ -81,16 +99,21 @@ func Prepare(ctx context.Context, c *client.Client, to time.Time, o Options) (*P
 	if err != nil {
 		return nil, fmt.Errorf("read the current values: %w", err)
 	}
-	p := &Plan{client: c}
-	for item, err := range c.DumpAt(ctx, to, client.DumpAtOptions{Keys: o.Keys, Prefix: o.Prefix, Progress: o.Progress}) {
-		if errors.As(err, &p.Uncertain) {
-			for _, key := range p.Uncertain.Keys {
+	p := &Plan{client: c, options: o, to: to, prepared: now}
+	if p.guard, err = readGuard(ctx, c, o); err != nil {
+		return nil, err
+	}
+	for item, err := range c.DumpAt(ctx, to, o.selection()) {
+		var uncertain *client.UncertainError
+		if errors.As(err, &uncertain) {
+			for _, key := range uncertain.Keys {
+				p.addUncertain(key, uncertain.Cause)
 				delete(present, string(key))
 			}
 			break
 		}
 		if err == nil {
-			err = p.compare(item, present[string(item.Key)], o.Expiring, now)
+			err = p.compare(item, present[string(item.Key)])
 		}
 		if err != nil {
 			p.Close()
@@ -100,12 +123,12 @@ func Prepare(ctx context.Context, c *client.Client, to time.Time, o Options) (*P
 	}
 	for _, key := range slices.Sorted(maps.Keys(present)) {
 		switch current := present[key]; {
-		case !o.Delete:
+		case !o.Delete && !slices.Contains(o.Only, Delete):
 			p.Newer++
 		case current.expires != 0 && !o.Expiring:
 			p.Expiring++
 		default:
-			p.steps = append(p.steps, Step{Key: []byte(key), Action: Delete, version: current.version})
+			p.add(Step{Key: []byte(key), Action: Delete, version: current.version}, current)
 		}
 	}
 	return p, nil
@@ -136,25 +159,48 @@ func readPresent(ctx context.Context, c *client.Client, o Options) (map[string]s
 }
 
 // compare plans for a key that existed in the past.
-func (p *Plan) compare(past client.Item, current state, expiring bool, now time.Time) error {
+func (p *Plan) compare(past client.Item, current state) error {
 	switch {
 	case past.Expires == current.expires && sha256.Sum256(past.Value) == current.sum:
 		p.Unchanged++
-	case past.Expires != 0 && past.Expires <= now.UnixMilli():
+	case past.Expires != 0 && past.Expires <= p.prepared.UnixMilli():
 		p.Expired++
-	case (past.Expires != 0 || current.expires != 0) && !expiring:
+	case (past.Expires != 0 || current.expires != 0) && !p.options.Expiring:
 		p.Expiring++
 	default:
 		s := Step{Key: past.Key, Action: Change, version: current.version, expires: past.Expires, size: len(past.Value)}
 		if current.version.IsZero() {
 			s.Action = Recreate
 		}
-		p.steps = append(p.steps, s)
+		if !p.add(s, current) {
+			return nil
+		}
 		if err := p.save(past.Value); err != nil {
 			return fmt.Errorf("save the past values: %w; set TMPDIR to a directory with enough space", err)
 		}
 	}
 	return nil
+}
+
+// add adds a step unless its key must be left alone, and reports whether it did.
+func (p *Plan) add(s Step, current state) bool {
+	switch spared, err := p.guard.spares(s, current); {
+	case err != nil:
+		p.addUncertain(s.Key, err)
+	case spared:
+		p.Spared = append(p.Spared, s.Key)
+	default:
+		p.steps = append(p.steps, s)
+		return true
+	}
+	return false
+}
+
+func (p *Plan) addUncertain(key []byte, cause error) {
+	if p.Uncertain == nil {
+		p.Uncertain = &client.UncertainError{Cause: cause}
+	}
+	p.Uncertain.Keys = append(p.Uncertain.Keys, key)
 }
 
 func (p *Plan) save(value []byte) (err error) {

@@ -12,6 +12,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
+	"dht/client/internal/past"
 	"dht/client/restore"
 	"dht/events"
 )
@@ -114,9 +115,8 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 		}
 	}
 	if len(keys) > 0 && !a.Quiet && !a.JSON {
-		if hint := undoHint(ctx, a, c, undo); hint != "" {
-			defer a.Notef("%s", hint) // also after an interrupt
-		}
+		finish := beginUndoable(ctx, a, c, undo)
+		defer finish() // also after an interrupt
 	}
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))
 }
@@ -143,12 +143,17 @@ func (d deleteStats) String() string {
 
 // deleteKeys deletes keys concurrently, shows the results in order, and prints a summary.
 func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string, show func(client.Result)) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	writeCtx, cancel := past.WithGrace(ctx)
+	defer cancel()
 	var sum deleteStats
 	for chunk := range slices.Chunk(keys, maxConcurrentDeletes) {
 		results, errs := make([]client.Result, len(chunk)), make([]error, len(chunk))
 		var wait sync.WaitGroup
 		for i, key := range chunk {
-			wait.Go(func() { results[i], errs[i] = c.Delete(ctx, []byte(key), writeOptions(a)...) })
+			wait.Go(func() { results[i], errs[i] = c.Delete(writeCtx, []byte(key), writeOptions(a)...) })
 		}
 		wait.Wait()
 		for i, r := range results {

@@ -95,6 +95,10 @@ The command shows what it would change and asks; in a script, pass --yes. It
 then prints the command that undoes it. Keys created since TIME stay, and keys
 with a TTL are skipped, because they may be locks or revoked sessions.
 
+The printed command spares what others have written. --unchanged-since skips
+keys that were written later, and --restored-to and --only skip those that
+others changed while the restore ran.
+
 A restore is not atomic. It leaves a key alone if it changes meanwhile, or if
 its past value cannot be determined. The command then names the key and fails.
 

@@ -15,6 +15,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/shell"
 	"dht/client/cli/term"
+	"dht/client/internal/past"
 	"dht/client/restore"
 	"dht/events"
 )
@@ -23,6 +24,9 @@ type restoreFlags struct {
 	restore.Options
 	prefix, to  string
 	dryRun, yes bool
+
+	unchangedSince, restoredTo string
+	only                       []string
 }
 
 // Restore returns the restore command.
@@ -48,6 +52,9 @@ func Restore(a *app.App) *cobra.Command {
 			if _, err := parseTime(f.to, time.Now()); err != nil {
 				return err
 			}
+			if err := f.checkGuards(cmd); err != nil {
+				return err
+			}
 			f.Prefix, a.Bulk = []byte(f.prefix), true
 			for _, key := range args {
 				f.Keys = append(f.Keys, []byte(key))
@@ -63,7 +70,49 @@ func Restore(a *app.App) *cobra.Command {
 	cmd.Flags().BoolVar(&f.Expiring, "expiring", false, "include keys that had or have a TTL")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "list every change, and write nothing")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().StringVar(&f.unchangedSince, "unchanged-since", "", "spare keys that were written or deleted after `TIME`")
+	cmd.Flags().StringVar(&f.restoredTo, "restored-to", "", "spare keys that differ from their state at `TIME`")
+	cmd.Flags().StringSliceVar(&f.only, "only", nil, "take only these `ACTIONS`: recreate, change, delete")
 	return cmd
+}
+
+// checkGuards validates the flags that spare keys, and sets f.Only. An empty value must not turn a guard off.
+func (f *restoreFlags) checkGuards(cmd *cobra.Command) error {
+	for _, name := range []string{"unchanged-since", "restored-to"} {
+		flag := cmd.Flags().Lookup(name)
+		if _, err := parseTime(flag.Value.String(), time.Now()); flag.Changed && err != nil {
+			return fmt.Errorf("--%s: %w", name, err)
+		}
+	}
+	errOnly := fmt.Errorf("%w--only %q: list one or more of recreate, change and delete", app.ErrUsage,
+		strings.Join(f.only, ","))
+	if cmd.Flags().Changed("only") && len(f.only) == 0 {
+		return errOnly
+	}
+	for _, name := range f.only {
+		switch action := restore.Action(name); action {
+		case restore.Recreate, restore.Change, restore.Delete:
+			f.Only = append(f.Only, action)
+		default:
+			return errOnly
+		}
+	}
+	return nil
+}
+
+// resolveGuards interprets the times of the flags that spare keys on the cluster's clock.
+func (f *restoreFlags) resolveGuards(ctx context.Context, c *client.Client) error {
+	if f.unchangedSince == "" && f.restoredTo == "" {
+		return nil
+	}
+	now, err := c.Checkpoint(ctx)
+	if err != nil {
+		return err
+	}
+	// After checkGuards only an absent flag fails to parse, which leaves the time zero.
+	f.UnchangedSince, _ = parseTime(f.unchangedSince, now)
+	f.RestoredTo, _ = parseTime(f.restoredTo, now)
+	return nil
 }
 
 // restoreSummary is the last line of the JSON output.
@@ -76,6 +125,7 @@ type restoreSummary struct {
 	Newer     int       `json:"newer"`
 	Expiring  int       `json:"expiring"`
 	Expired   int       `json:"expired"`
+	Spared    int       `json:"spared,omitempty"`
 	Restored  int       `json:"restored"`
 	Undo      string    `json:"undo,omitempty"`
 }
@@ -90,10 +140,17 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 	if err != nil {
 		return err
 	}
+	if err := f.resolveGuards(ctx, c); err != nil {
+		return err
+	}
 	var end func()
 	f.Progress, end = a.Progress(-1, "read history")
 	plan, err := restore.Prepare(ctx, c, to, f.Options)
 	end()
+	if errors.Is(err, restore.ErrRestoredTo) && ctx.Err() == nil {
+		return fmt.Errorf("%w; without --restored-to, the command also reverts what others wrote during that restore: "+
+			"try it with --dry-run", err)
+	}
 	if err != nil {
 		return err
 	}
@@ -120,11 +177,15 @@ func (f *restoreFlags) preview(a *app.App, p *restore.Plan, to time.Time) restor
 			a.Notef("%-9s %s", s.Action, term.Legible(s.Key))
 		}
 	}
+	for _, key := range p.Spared[:min(len(p.Spared), maxShown)] {
+		a.Notef("%-9s %s", "spare", term.Legible(key))
+	}
 	if p.Uncertain != nil {
 		printAction(a, "uncertain", p.Uncertain.Keys...)
 	}
 	sum := restoreSummary{To: to, Recreate: count[restore.Recreate], Change: count[restore.Change],
-		Delete: count[restore.Delete], Unchanged: p.Unchanged, Newer: p.Newer, Expiring: p.Expiring, Expired: p.Expired}
+		Delete: count[restore.Delete], Unchanged: p.Unchanged, Newer: p.Newer, Expiring: p.Expiring, Expired: p.Expired,
+		Spared: len(p.Spared)}
 	if !f.dryRun && max(sum.Recreate, sum.Change, sum.Delete) > maxShown {
 		a.Notef("… and more: --dry-run lists all")
 	}
@@ -134,6 +195,7 @@ func (f *restoreFlags) preview(a *app.App, p *restore.Plan, to time.Time) restor
 			a.Notef("skipping %s %s", app.Plural(n, "key"), why)
 		}
 	}
+	skipped(sum.Spared, "with other changes; see --unchanged-since, --restored-to and --only")
 	skipped(p.Newer, "that did not exist then; see --delete")
 	skipped(p.Expiring, "with a TTL; see --expiring")
 	skipped(p.Expired, "that would have expired by now; dht dump --at shows the values")
@@ -173,13 +235,11 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, p *restore.Plan, s
 	sum.Restored = result.Restored
 	a.Notef("restored %s", app.Plural(result.Restored, "key"))
 	if !result.Undo.IsZero() {
-		undo := f.Options
-		undo.Delete = sum.Recreate > 0
-		sum.Undo = restoreCommand(a, result.Undo, undo)
+		sum.Undo = restoreCommand(a, result.Undo, p.UndoOptions(result))
 		a.Notef("to undo: %s", sum.Undo)
 	}
-	if err != nil && result.Restored < len(p.Steps()) {
-		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommand(a, sum.To, f.Options))
+	if err != nil && result.Restored+len(result.Conflicts) < len(p.Steps()) {
+		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommand(a, sum.To, p.ResumeOptions()))
 	}
 	return err
 }
@@ -191,6 +251,15 @@ func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
 		words = append(words, "--prefix", string(o.Prefix))
 	}
 	words = append(words, "--to", to.Format(timeLayout))
+	if !o.UnchangedSince.IsZero() {
+		words = append(words, "--unchanged-since", o.UnchangedSince.Format(timeLayout))
+	}
+	if !o.RestoredTo.IsZero() {
+		words = append(words, "--restored-to", o.RestoredTo.Format(timeLayout))
+	}
+	for _, action := range o.Only {
+		words = append(words, "--only", string(action))
+	}
 	if o.Delete {
 		words = append(words, "--delete")
 	}
@@ -214,16 +283,24 @@ func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
 	return a.CommandLine("dht " + strings.Join(words, " "))
 }
 
-// undoHint says how to undo the writes to the selected keys that follow it. It is empty if there is no history.
-func undoHint(ctx context.Context, a *app.App, c *client.Client, o restore.Options) string {
-	now, err := c.Checkpoint(ctx)
-	if err == nil {
-		return "to undo: " + restoreCommand(a, now, o)
-	}
+// beginUndoable notes the time before the selected keys are deleted. Call finish afterwards, to print the command that
+// recreates them. It prints nothing if there is no history.
+func beginUndoable(ctx context.Context, a *app.App, c *client.Client, o restore.Options) (finish func()) {
+	intro := "to undo"
+	checkpoint := c.Checkpoint
+	before, err := checkpoint(ctx)
 	if errors.Is(err, events.ErrPermission) {
-		if now, err = awaitMarks(ctx, c); err == nil {
-			return "to undo, an admin can run: " + restoreCommand(a, now, o)
-		}
+		intro = "to undo, an admin can run"
+		checkpoint = func(ctx context.Context) (time.Time, error) { return awaitMarks(ctx, c) }
+		before, err = checkpoint(ctx)
 	}
-	return ""
+	if err != nil {
+		return func() {}
+	}
+	start := time.Now()
+	return func() {
+		o.Only = []restore.Action{restore.Recreate}
+		o.UnchangedSince = past.End(ctx, checkpoint, before.Add(time.Since(start)))
+		a.Notef("%s: %s", intro, restoreCommand(a, before, o))
+	}
 }

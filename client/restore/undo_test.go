@@ -1,0 +1,85 @@
+package restore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+
+	"dht/client/restore"
+)
+
+func TestUndo_SparesOtherWrites(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []int{1, 3} {
+		t.Run(fmt.Sprint(copies), func(t *testing.T) {
+			t.Parallel()
+			testUndoSparesOtherWrites(start(t, copies))
+		})
+	}
+}
+
+func testUndoSparesOtherWrites(f *fixture) {
+	for _, key := range []string{"recreated", "changed", "conflict", "same value", "during", "after", "removed"} {
+		f.put(key, "old")
+	}
+	to := f.checkpoint()
+	f.delete("recreated")
+	for _, key := range []string{"changed", "conflict", "same value", "deleted", "deleted twice", "removed"} {
+		f.put(key, "new")
+	}
+	p := f.prepare(to, restore.Options{Delete: true})
+	f.put("conflict", "first")
+	r, err := p.Apply(f.Context(), sync.OnceFunc(func() {
+		for _, key := range []string{"conflict", "during", "created during"} {
+			f.put(key, "theirs")
+		}
+	}))
+	if len(r.Conflicts) != 1 {
+		f.Fatalf("Apply = %+v, %v", r, err)
+	}
+	for _, key := range []string{"after", "created after", "deleted twice"} {
+		f.put(key, "theirs")
+	}
+	f.put("same value", "old")
+	f.delete("deleted twice")
+	f.delete("removed")
+
+	want := f.dump("")
+	delete(want, "recreated")
+	want["changed"] = "new"
+	want["deleted"] = "new"
+	f.restore(r.Undo, p.UndoOptions(r))
+	f.expect("", want)
+}
+
+func TestResume_SparesOtherWrites(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	long := string(make([]byte, 200_000)) // fills a batch
+	for _, key := range []string{"a", "b", "c", "conflict"} {
+		f.put(key, long)
+	}
+	to := f.checkpoint()
+	for key := range f.dump("") {
+		f.delete(key)
+	}
+	p := f.prepare(to, restore.Options{Delete: true})
+	f.put("conflict", "theirs")
+	ctx, interrupt := context.WithCancel(t.Context())
+	r, err := p.Apply(ctx, interrupt)
+	if !errors.Is(err, context.Canceled) || r.Restored != 1 {
+		t.Fatalf("Apply = %+v, %v", r, err)
+	}
+	f.put("b", "theirs")
+	f.put("created", "theirs")
+
+	f.restore(to, p.ResumeOptions())
+	want := map[string]string{"a": long, "b": "theirs", "c": long, "conflict": "theirs", "created": "theirs"}
+	f.expect("", want)
+
+	f.restore(r.Undo, p.UndoOptions(r))
+	delete(want, "a")
+	f.expect("", want)
+}

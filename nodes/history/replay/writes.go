@@ -1,0 +1,88 @@
+package replay
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/placement"
+)
+
+// Writes tells which keys were written or deleted after some time.
+type Writes struct {
+	since   int64
+	keys    map[string]*keyWrites
+	layout  layout // the maps at that time and now
+	quorum  int
+	missing map[string]error
+}
+
+// keyWrites holds the newest records of one key, without their keys and values.
+type keyWrites struct {
+	before    events.Record // marked by the time
+	value     events.Record // marked later
+	tombstone events.Record // marked later
+}
+
+// WritesSince reads the history of the selected keys from a time until now.
+func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
+	w := &Writes{since: since, keys: map[string]*keyWrites{}}
+	scan := c.newScan(history.Query{From: since - window, To: math.MaxInt64, Keys: sel.Keys, Prefix: sel.Prefix}, w.add)
+	scan.run(c.Nodes)
+	if len(scan.layouts) == 0 {
+		return nil, noAnswer(scan.missing)
+	}
+	used := slices.Concat(mapsAt(scan.layouts, since), mapsAt(scan.layouts, math.MaxInt64))
+	var err error
+	if w.quorum, _, err = quorums(used); err != nil {
+		return nil, err
+	}
+	if w.layout, err = placement.ParseAll(used); err != nil {
+		return nil, err
+	}
+	scan.run(w.layout.nodes()) // some may have left the cluster
+	w.missing = scan.missing
+	return w, nil
+}
+
+func (w *Writes) add(_ string, page *history.Page) error {
+	for _, line := range page.Lines {
+		if !line.Known() || line.IsIntent() {
+			continue
+		}
+		key := w.keys[string(line.Key)]
+		if key == nil {
+			key = new(keyWrites)
+			w.keys[string(line.Key)] = key
+		}
+		newest := &key.value
+		if line.Latest <= w.since {
+			newest = &key.before
+		} else if isTombstone(&line.Record) {
+			newest = &key.tombstone
+		}
+		if line.Version.Compare(newest.Version) > 0 {
+			*newest = line.Record
+			newest.Key, newest.Value = nil, nil
+		}
+	}
+	return nil
+}
+
+// Has reports whether a key may have been written or deleted after the time, even if it has the same value again.
+// Copying a record to another node is not a write. Has fails if too few of the key's owners have answered.
+func (w *Writes) Has(name []byte) (bool, error) {
+	if len(w.missing) > 0 && w.layout.missingOwners(name, w.missing) >= w.quorum {
+		return false, fmt.Errorf("look for later writes of %.64q: %w", name, causes(w.missing))
+	}
+	key := w.keys[string(name)]
+	if key == nil {
+		return false, nil
+	}
+	isWrite := func(r *events.Record) bool {
+		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.since)
+	}
+	return isWrite(&key.value) || isWrite(&key.tombstone), nil
+}
