@@ -15,7 +15,7 @@ type ReadOptions struct {
 	// Flatten makes an item of each value in nested objects and arrays, with a key such as db/host or servers/0.
 	// With Key, these keys begin with the object's key.
 	Flatten bool
-	// AllowIncomplete accepts a dump that ends with an [IncompleteDump].
+	// AllowIncomplete accepts a dump that ends with an [IncompleteDump], or in the middle of a line.
 	AllowIncomplete bool
 	// Warn, if set, is called for each part of the input that is skipped.
 	Warn func(message string)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"dht/client"
 	"dht/client/cli"
 	"dht/events"
 	"dht/nodes/store"
@@ -55,5 +56,49 @@ func forget(t *testing.T, dir, key string) {
 	j.Apply([]events.Change{{Key: []byte(key), Decide: drop}}, func(err error) { done <- err })
 	if err := errors.Join(<-done, j.Close()); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// snapshots records the whole output after each write, which is what a kill at that moment would leave.
+type snapshots []string
+
+func (s *snapshots) Write(p []byte) (int, error) {
+	*s = append(*s, (*s)[len(*s)-1]+string(p))
+	return len(p), nil
+}
+
+func TestDump_Killed(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(repository(t, "nodes/store/testdata/folders/3f4739c/stopped"))); err != nil {
+		t.Fatal(err)
+	}
+	outputs := snapshots{""}
+	if status := cli.Run(t.Context(), []string{"dump", "--data", dir}, nil, &outputs, t.Output()); status != 0 {
+		t.Fatalf("exit status %d", status)
+	}
+	read := func(text string, o client.ReadOptions) (keys int, _ error) {
+		for _, err := range client.Read(strings.NewReader(text), o) {
+			if err != nil {
+				return keys, err
+			}
+			keys++
+		}
+		return keys, nil
+	}
+	last := len(outputs) - 1
+	for _, text := range []string{outputs[last], strings.TrimSpace(outputs[last])} {
+		if keys, err := read(text, client.ReadOptions{}); keys != 16 || err != nil {
+			t.Errorf("the complete dump has %d keys: %v", keys, err)
+		}
+	}
+	for _, text := range outputs[1:last] {
+		if _, err := read(text, client.ReadOptions{}); err == nil || !strings.Contains(err.Error(), "--allow-incomplete") {
+			t.Errorf("got %v for:\n%s", err, text)
+		}
+		warned := false
+		keys, err := read(text, client.ReadOptions{AllowIncomplete: true, Warn: func(string) { warned = true }})
+		if keys != strings.Count(text, "\n") || err != nil || !warned {
+			t.Errorf("got %d keys, %v, warned %v for:\n%s", keys, err, warned, text)
+		}
 	}
 }

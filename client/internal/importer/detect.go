@@ -65,7 +65,8 @@ func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 		r = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(text), r), readAhead)
 	}
 	if first := firstNonSpace(r); o.Format == formatJSON || first == 0 || o.Format == "" && isBracket(first) {
-		return &jsonStream{in: r, line: 1, parse: o.parser(format == formatJSON), streamEtcd: o.Key == ""}, 0, nil
+		parse := o.parser(format == formatJSON)
+		return &jsonStream{in: r, options: o, line: 1, parse: parse, streamEtcd: o.Key == ""}, 0, nil
 	}
 	return detect(r, format, o)
 }

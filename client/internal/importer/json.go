@@ -22,6 +22,7 @@ const maxObject = 16 << 20
 // parsing them. The objects may be the elements of an array.
 type jsonStream struct {
 	in        *bufio.Reader
+	options   *Options
 	parse     parser
 	line      int        // the current line of in
 	startLine int        // the line on which the last object began
@@ -58,6 +59,8 @@ func (o *jsonStream) next() ([]Item, error) {
 	case errors.Is(err, errLongObject) && o.streamEtcd && beginsEtcdExport(raw):
 		o.etcd = newEtcdExport(io.MultiReader(bytes.NewReader(raw), o.in))
 		return o.nextOfEtcd()
+	case errors.Is(err, errCutOff) && o.array == notInArray && beginsDumpLine(raw):
+		return nil, o.endOfKilledDump()
 	case err != nil:
 		return nil, err
 	}
@@ -72,10 +75,27 @@ func (o *jsonStream) nextOfEtcd() ([]Item, error) {
 	return items, err
 }
 
+var errCutOff = errors.New("the file ends within the object that begins here")
+
+// endOfKilledDump returns the error that ends a dump whose last line is cut off.
+func (o *jsonStream) endOfKilledDump() error {
+	if !o.options.AllowIncomplete {
+		return fmt.Errorf("%w, so the dump is incomplete; --allow-incomplete accepts it", errCutOff)
+	}
+	o.options.warn("the dump is incomplete (line %d is cut off)", o.lineNumber())
+	return io.EOF
+}
+
+// beginsDumpLine reports whether raw may be the beginning of a line of a dump.
+func beginsDumpLine(raw []byte) bool {
+	const start = `{"key`
+	return strings.HasPrefix(start, string(raw[:min(len(raw), len(start))])) && !bytes.Contains(raw, []byte("\n"))
+}
+
 var errLongObject = fmt.Errorf("an object is at most %d MiB long: write one object per key", maxObject>>20)
 
 // readObject returns the next object, or io.EOF at the end. Errors do not name the line, which is o.startLine. With
-// errLongObject it also returns what it has read.
+// errLongObject and errCutOff it also returns what it has read.
 func (o *jsonStream) readObject() ([]byte, error) {
 	if err := o.seekObject(); err != nil {
 		return nil, err
@@ -84,7 +104,7 @@ func (o *jsonStream) readObject() ([]byte, error) {
 	for in := (braceScanner{}); ; {
 		chunk, err := o.buffered()
 		if errors.Is(err, io.EOF) {
-			return nil, errors.New("the file ends within the object that begins here")
+			return raw, errCutOff
 		} else if err != nil {
 			return nil, err
 		}

@@ -50,13 +50,12 @@ func Dump(a *app.App) *cobra.Command {
 			}
 			// /dev/stdout links to the file that the shell may be appending to, which must not be replaced.
 			if output != "" && output != "-" && output != "/dev/stdout" {
-				return replaceFile(output, dump)
+				return replaceFile(output, func(w io.Writer) error { return writeDump(w, dump) }) // it may be a pipe
 			}
-			err := dump(a.Out)
-			if err != nil && !a.Out.Live() {
-				_ = a.PrintJSON(client.IncompleteDump{Incomplete: true, Error: app.UserMessage(err)})
+			if a.Out.Live() {
+				return dump(a.Out)
 			}
-			return err
+			return writeDump(a.Out, dump)
 		},
 	}
 	l.register(a, cmd)
@@ -66,6 +65,19 @@ func Dump(a *app.App) *cobra.Command {
 	_ = cmd.MarkFlagDirname("data")
 	_ = cmd.MarkFlagFilename("output", "jsonl", "gz")
 	return cmd
+}
+
+// writeDump calls dump so that dht load recognizes output that is incomplete, whether it fails or is killed.
+func writeDump(out io.Writer, dump func(io.Writer) error) error {
+	w := &dumpWriter{out: out}
+	err := dump(w)
+	if err != nil {
+		_ = term.WriteJSON(w, client.IncompleteDump{Incomplete: true, Error: app.UserMessage(err)})
+	}
+	if flushErr := w.flush(); err == nil && flushErr != nil {
+		return fmt.Errorf("write the dump: %w", flushErr)
+	}
+	return err
 }
 
 func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter, at string) error {
@@ -81,7 +93,7 @@ func dumpCluster(ctx context.Context, a *app.App, w io.Writer, l keyFilter, at s
 		}
 	}
 	step, end := func() {}, func() {}
-	if w != a.Out || !a.Out.Live() { // a dump to a terminal is its own progress display
+	if w != a.Out { // a dump to a terminal is its own progress display
 		step, end = a.Progress(-1, "dump")
 	}
 	defer end()
