@@ -189,6 +189,49 @@ func TestTerminal_ApplyAsks(t *testing.T) {
 	}
 }
 
+func TestTerminal_DrainAsksAboutRule(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	text := strings.NewReplacer("sha1 % 3 == 0", "nothing", "copies = 1", "copies = 2").Replace(c.dht("rules", "--live"))
+	file := filepath.Join(c.folder, "nothing.toml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.dht("apply", file, "--yes")
+	s := c.at("NO_COLOR=1", "drain", "linux")
+	s.expect("mac will store a copy of all keys although its rule is `nothing`")
+	s.expect("copy all keys to mac? [y/N]")
+	s.types("\r")
+	s.ends(4)
+	if got := c.dht("rules", "--live"); !strings.Contains(got, "epoch = 2\n") {
+		t.Errorf("the cluster has changed: %s", got)
+	}
+}
+
+func TestTerminal_EraseAsks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	for answer, status := range map[string]int{"\r": 4, "y\r": 0} {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(repository(t, "nodes/store/testdata/cluster/8b0147d"))); err != nil {
+			t.Fatal(err)
+		}
+		s := c.at("NO_COLOR=1", "fsck", "--erase", dir)
+		s.expect("erase them? [y/N]")
+		s.types(answer)
+		s.ends(status)
+		if _, err := os.Stat(filepath.Join(dir, "history")); os.IsNotExist(err) != (status == 0) {
+			t.Errorf("the history after the answer %q: %v", answer, err)
+		}
+	}
+}
+
 // For two machines neither number of copies is a safe default.
 func TestTerminal_InitAsks(t *testing.T) {
 	if testing.Short() {

@@ -184,8 +184,8 @@ func describeChange(c events.MapChange, m *placement.Map) string {
 	return "copies became " + m.Copies().String()
 }
 
-// previewChange shows what a change would move, based on what the nodes store now. If that will not fit, it asks
-// for confirmation.
+// previewChange shows what a change would move, based on what the nodes store now. If that will not fit, or goes
+// against a rule, it asks for confirmation.
 func previewChange(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
 	before, after *placement.Map) error {
 	change := placement.Compare(before, after)
@@ -196,6 +196,9 @@ func previewChange(ctx context.Context, a *app.App, c *client.Client, o changeOp
 		}
 	}
 	if err := showChange(a, before, after, change, now); err != nil {
+		return err
+	}
+	if err := confirmOverruled(ctx, a, o, before, after); err != nil {
 		return err
 	}
 	return confirmSpace(ctx, a, o, now.shortages(change))

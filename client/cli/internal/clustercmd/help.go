@@ -148,6 +148,9 @@ may be stopped. Then remove it from the cluster file too, or the next dht apply
 would add it again. The keys' history stays on the node, and can be read only
 while it runs.
 
+If too few nodes remain for the number of copies, a node whose rule is "nothing"
+or ends in "only" gets all keys. The command warns and asks about that first.
+
 A node that is down can be removed as well. If it may hold the only copy of
 some keys, you must pass --lose-keys.`
 

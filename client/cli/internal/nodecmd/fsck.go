@@ -2,6 +2,7 @@ package nodecmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -34,7 +35,7 @@ type fsckJSON struct {
 
 // Fsck returns the fsck command.
 func Fsck(a *app.App) *cobra.Command {
-	var repair, erase bool
+	var repair, erase, yes bool
 	cmd := &cobra.Command{
 		Use:               "fsck [DIR]",
 		Short:             "Check and repair the data of stopped nodes",
@@ -42,17 +43,38 @@ func Fsck(a *app.App) *cobra.Command {
 		Example:           fsckExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			dirs, err := dataDirs(a, args)
 			if err != nil {
 				return err
+			}
+			if erase && !yes {
+				if err := confirmErase(cmd.Context(), a, dirs); err != nil {
+					return err
+				}
 			}
 			return fsck(a, dirs, repair, erase)
 		},
 	}
 	cmd.Flags().BoolVar(&repair, "repair", false, "move damaged records aside and report what was lost")
 	cmd.Flags().BoolVar(&erase, "erase", false, "remove deleted, overwritten and expired values, and the history")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
+}
+
+// confirmErase asks a user at a terminal, also with --quiet or --json. Scripts need no --yes, as in release 0.4.0.
+func confirmErase(ctx context.Context, a *app.App, dirs []string) error {
+	if !a.StdinIsTerminal() || !a.Err.Live() {
+		return nil
+	}
+	ctx, stop := app.WithInterrupt(ctx)
+	defer stop()
+	fmt.Fprintf(a.Err, "This removes the history and all deleted, overwritten and expired values from %s. "+
+		"It cannot be undone.\n", term.Visible(strings.Join(dirs, ", ")))
+	if sure, err := a.Confirm(ctx, "erase them? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was erased", events.ErrRefused))
+	}
+	return nil
 }
 
 // dataDirs returns the directory named in args, or else the existing data directories of the cluster file.

@@ -61,7 +61,8 @@ It also rebuilds an empty or damaged node.json, and keeps the records.
 
 Deleted, overwritten and expired values stay on disk until a merge, and then in
 the history. --erase removes them and the whole history, and names the files
-that may still hold some. Run it on every node. It cannot be undone.`
+that may still hold some. Run it on every node. It cannot be undone, so at a
+terminal it asks first.`
 
 const fsckExample = `  dht fsck
   dht fsck /var/lib/dht/home/linux --repair

@@ -1,0 +1,39 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// isOverruled reports whether the named node stores keys that its rule declines, because the others are too few.
+func isOverruled(m *placement.Map, name string) bool {
+	i := m.Index(name)
+	return i >= 0 && m.NodeRule(i).Confines() && !m.Confined(name)
+}
+
+// confirmOverruled warns of a change that copies all keys to a node against its rule, and asks for confirmation.
+func confirmOverruled(ctx context.Context, a *app.App, o changeOptions, before, after *placement.Map) error {
+	var names []string
+	for i, name := range after.Names(nil) {
+		if !isOverruled(after, name) || isOverruled(before, name) {
+			continue
+		}
+		names = append(names, name)
+		fmt.Fprintf(a.Err, "%s %s will store a copy of all keys although its rule is %#q, because too few other nodes "+
+			"remain for copies = %s.\n", a.Err.Warn("Warning:"), name, after.NodeRule(i), after.Copies())
+	}
+	agreed := o.yes && !o.offered
+	if len(names) == 0 || agreed || o.dryRun {
+		return nil
+	}
+	if sure, err := a.Confirm(ctx, "copy all keys to "+app.JoinNames(names)+"? [y/N] "); err != nil || !sure {
+		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; first add a node, or apply a file with fewer copies",
+			events.ErrRefused))
+	}
+	return nil
+}
