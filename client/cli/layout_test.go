@@ -145,7 +145,7 @@ var allowed = map[string][]string{
 		"dht/client/monitor", "dht/client/monitor/top", "dht/configs", "dht/events", "dht/nodes/placement",
 		"dht/client/cli/internal/proc", "dht/configs/certs",
 		"dht/configs/setup", "dht/nodes/access", "dht/nodes/invite", "dht/nodes/settings"},
-	"dht/client/cli/internal/keycmd": {"dht/client/internal/importer",
+	"dht/client/cli/internal/keycmd": {"dht/client/internal/importer", "dht/client/internal/past",
 		"dht/client/cli/shell", "dht/client/restore", "dht/nodes/history",
 		"dht/client", "dht/client/cli/host", "dht/client/cli/internal/app",
 		"dht/client/cli/term", "dht/configs", "dht/events", "dht/events/textfile", "dht/nodes/coordinator",

@@ -71,3 +71,18 @@ func TestLoad_ReleasedFormat(t *testing.T) {
 		t.Errorf("mac is at %+v, with the keys %v", mac, store.Keys("mac"))
 	}
 }
+
+// TestLoad_ReleasedHistory reads the settings of a joined node of release 0.4.0, whose cluster file lacks the history.
+func TestLoad_ReleasedHistory(t *testing.T) {
+	state, err := remembered.Load("../../nodes/store/testdata/cluster/8b0147d")
+	if err != nil || state.Node != "b" || len(state.Maps) != 1 {
+		t.Fatalf("Load returned %+v, %v", state, err)
+	}
+	store, err := settings.Restore(state.Snapshot, time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := store.Duration(settings.History, 0); got != 7*24*time.Hour {
+		t.Errorf("history is %v", got)
+	}
+}

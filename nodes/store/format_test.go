@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/history"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 	"dht/nodes/store/storetest"
@@ -81,6 +82,46 @@ func TestFormat_ClusterNode(t *testing.T) {
 	t.Run("joined by token", func(t *testing.T) {
 		testClusterNode(t, "0a1b54d", true, map[string]func(events.Record) bool{})
 	})
+	t.Run("with history", func(t *testing.T) {
+		testClusterNode(t, "8b0147d", false, map[string]func(events.Record) bool{})
+	})
+}
+
+// TestFormat_History reads the history of a killed node of release 0.4.0. It has set a counter every ten seconds, and
+// merged its journal twice.
+func TestFormat_History(t *testing.T) {
+	const start, step, writes = int64(1790000000000), 10_000, 30
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "history", "8b0147d"))); err != nil {
+		t.Fatal(err)
+	}
+	now := time.UnixMilli(start).Add(10 * time.Minute)
+	for range 2 { // the second time this version has written it
+		j := open(t, dir, store.Options{History: time.Hour, HistoryClock: func() time.Time { return now }})
+		var lines []history.Line
+		for q := (history.Query{To: now.UnixMilli()}); ; {
+			page, err := j.History(q, history.MaxPage)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines = append(lines, page.Lines...)
+			if page.Next == (history.Position{}) {
+				break
+			}
+			q.Cursor = page.Next
+		}
+		if len(lines) != writes {
+			t.Fatalf("got %d lines, want %d", len(lines), writes)
+		}
+		for i, line := range lines {
+			if string(line.Value) != fmt.Sprint(i) || (line.Latest-start)/step != int64(i+1) {
+				t.Errorf("line %d is %q at %d", i, line.Value, line.Latest)
+			}
+		}
+		if err := j.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // testClusterNode checks the given records, and those that all the directories have.
@@ -187,14 +228,14 @@ func copyRunning(t *testing.T, to, from string) {
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	for _, release := range []string{"3f4739c", "6bc8116", "0a1b54d"} {
+	for _, release := range []string{"3f4739c", "6bc8116", "0a1b54d", "8b0147d"} {
 		t.Run(release, func(t *testing.T) { testBackAndForth(t, release) })
 	}
 }
 
 func testBackAndForth(t *testing.T, released string) {
 	source := t.TempDir()
-	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes/store | tar -x -C \"$0\"", source)
+	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes | tar -x -C \"$0\"", source)
 	if out, err := unpack.CombinedOutput(); err != nil {
 		t.Skipf("the released program is not in the history: %s", out)
 	}

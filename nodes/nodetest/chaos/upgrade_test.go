@@ -25,6 +25,7 @@ var releases = []string{
 	"3f4739cd4cb0b3d097ac59adb701f2d6dca5afd4", // 0.1.0
 	"6bc81163d5dee05dc98a5a8bd142a345d9edc881", // 0.2.0
 	"0a1b54df774661815dcade3642c39fb96da1cfc3", // 0.3.0
+	"8b0147d4c726873c91c2f5a635369693e81e60d7", // 0.4.0
 }
 
 // TestRollingUpgrade replaces each released program by this one, on one node after the other in a random order, while

@@ -37,10 +37,16 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens a stream that release 0.3.0 has written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 and 0.4.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
+	for release, settings := range map[string]string{"0a1b54d": "", "8b0147d": `{"entries":[]}`} {
+		t.Run(release, func(t *testing.T) { testReleasedFormat(t, release, settings) })
+	}
+}
+
+func testReleasedFormat(t *testing.T, release, settings string) {
 	o := options(t)
-	restoreStream(t, o.Conn, "testdata/0a1b54d.jsonl")
+	restoreStream(t, o.Conn, "testdata/"+release+".jsonl")
 	for range 2 { // the second time this version has written to it
 		j, h := open(t, o)
 		for key, want := range map[string]events.Record{
@@ -55,6 +61,9 @@ func TestOpen_ReleasedFormat(t *testing.T) {
 			}
 		}
 		h.WantUnknown("forgotten")
+		if got := string(j.Settings()); got != settings {
+			t.Errorf("the settings are %q, want %q", got, settings)
+		}
 		if err := j.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,7 @@ import (
 // The Go toolchain derives a version from Git tags. These constants stand in for the tag of the latest release when a
 // checkout has no tags.
 const (
-	lastRelease = "v0.3.0"
+	lastRelease = "v0.4.0"
 	// pseudoPrefix begins the pseudo-version that Go gives to a commit after lastRelease.
 	pseudoPrefix = "v0.3.1-0."
 )
