@@ -96,7 +96,8 @@ func (c *Client) isBeyond(node string, near []string) bool {
 	return c.links.IsFar(node, reference)
 }
 
-// rankOwners returns the owners of a key in the order in which to try them. Those that are down come last.
+// rankOwners returns the owners of a key in the order in which to try them. Impaired owners come after the others,
+// and those that are down last.
 //
 // For a write it is the order in which the nodes choose the coordinator: map order, with remote owners behind the
 // others. Since that flag may be stale, an owner that is far beyond a quorum counts as remote too. For a read the
@@ -114,6 +115,8 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 		c.remeasure(node, transport.RemeasureAfter)
 		switch {
 		case !c.isUp(node):
+			rank[node] = 4
+		case c.links.IsImpaired(node):
 			rank[node] = 3
 		case c.isBeyond(node, near):
 			rank[node] = 2

@@ -53,8 +53,10 @@ type Beat struct {
 	Unavailable bool `json:"unavailable,omitempty"`
 
 	// Remote reports that the node is far from a majority, so that other owners should coordinate writes. A leaf is
-	// always remote, and its heartbeats omit the field.
+	// always remote, and its heartbeats omit the field. An impaired node sets it too, for older releases.
 	Remote bool `json:"remote,omitempty"`
+	// Health is the node's verdict if it is impaired, and otherwise empty.
+	Health Health `json:"health,omitempty"`
 
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]
 

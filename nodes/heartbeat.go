@@ -29,11 +29,17 @@ func (n *Node) Heartbeat() events.Beat {
 	}
 	n.savePeers(now)
 	n.purgeIfClean()
-	return events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.reportsClean(),
+	beat := events.Beat{Node: n.Name, Run: n.id, Map: s.Map.ID(), BeatInterval: n.BeatInterval, Clean: s.reportsClean(),
 		Newest: n.Store.Newest(), Origin: n.Store.Origin().ID, SyncMS: n.SyncTime().Milliseconds(),
 		Filling: s.abstention() != nil, Unavailable: s.unavailable() != nil,
 		Time: now.UnixMilli(), Date: n.reportedExpiryTime(), Clock: n.Cutoffs.Now(), Settings: digest(n.Settings),
 		Remote: n.members.UpdateRemote() && n.BeatInterval.Duration() == events.BeatEvery}
+	if health := s.verdict(now); health.Impaired() {
+		beat.Health = health
+		beat.Remote = true
+	}
+	n.members.SetHealth(beat.Health)
+	return beat
 }
 
 // HandleHeartbeat processes a heartbeat. It reports whether the sender's [events.Info] should be requested; see

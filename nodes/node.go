@@ -111,6 +111,9 @@ type Options struct {
 	Background func(task func()) bool
 	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].
 	Health func() error
+	// CheckStore and CheckCredentials, if set, return why the store refuses writes, and why other nodes reject this
+	// one. They decide its [events.Health], and must not block.
+	CheckStore, CheckCredentials func() error
 	// Describe, if set, adds to [events.Info] what only the host knows.
 	Describe func(*events.Info)
 	// Links, if set, lists the connections to other nodes, for [events.Info].
@@ -199,6 +202,12 @@ func (o *Options) setDefaults() {
 	}
 	if o.Health == nil {
 		o.Health = func() error { return nil }
+	}
+	if o.CheckStore == nil {
+		o.CheckStore = func() error { return nil }
+	}
+	if o.CheckCredentials == nil {
+		o.CheckCredentials = func() error { return nil }
 	}
 	if o.CAKey == nil {
 		o.CAKey = func() string { return "" }

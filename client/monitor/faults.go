@@ -35,6 +35,7 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("%s serves, but %s.", c.Name, c.Warning))
 		}
 	}
+	list = append(list, PartitionFaults(cards)...)
 	list = append(append(list, expiringCertificates(cards, time.Now())...), wrongClocks(cards)...)
 	list = slices.Concat(list, healingFaults(cards), lowDisks(cards), blockedPurge(cards))
 	list = append(list, brokenLinks(cards, down)...)
@@ -133,6 +134,8 @@ func describeOutage(cards []Card, down []string) string {
 	case len(down) > spare:
 		return fmt.Sprintf("%s %s down: keys with %d of their %d copies there are unavailable.",
 			names(down), is, spare+1, copies)
+	case slices.ContainsFunc(cards, func(c Card) bool { return c.Health.Impaired() && !c.StoresNothing() }):
+		return fmt.Sprintf("%s %s down, and not all other nodes work: some keys may be unavailable.", names(down), is)
 	}
 	return fmt.Sprintf("%s %s down: other nodes have copies of all %s keys.", names(down), is, its)
 }
@@ -193,7 +196,12 @@ func outliers(cards []Card, what string, of func(Card) string) (list []string) {
 var commit = regexp.MustCompile(`-([0-9a-f]{12})(?:\+|$)`)
 
 // releases maps commits to the numbers of the releases that report only their commit.
-var releases = map[string]string{"3f4739cd4cb0": "v0.1.0", "6bc81163d5de": "v0.2.0", "0a1b54df7746": "v0.3.0"}
+var releases = map[string]string{
+	"3f4739cd4cb0": "v0.1.0",
+	"6bc81163d5de": "v0.2.0",
+	"0a1b54df7746": "v0.3.0",
+	"8b0147d4c726": "v0.4.0",
+}
 
 // release identifies the source of a node's build, regardless of compiler and platform: by release number, commit or
 // version. It is empty if the build reports none.

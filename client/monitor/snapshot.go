@@ -29,6 +29,10 @@ type Card struct {
 	Links     []events.Link  `json:"links,omitempty"`
 	Stream    *events.Stream `json:"stream,omitempty"` // nil if the journal is in the data directory
 
+	Health events.Health `json:"health,omitempty"`
+	Down   []string      `json:"down,omitempty"`    // the nodes that it does not reach
+	SyncMS int64         `json:"sync_ms,omitempty"` // see [events.Beat.SyncMS]
+
 	Users string `json:"users,omitempty"` // a digest of the users that it admits
 
 	ServesNothing bool   `json:"serves_nothing,omitempty"` // running, but counted as down; see Unready
@@ -136,6 +140,9 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
 	c.Disk, c.Healing = now.Disk, now.Healing
 	c.Healing.Removals, c.History = Unacknowledged(now), now.History
+	c.Health = now.Health
+	c.Down = now.Down
+	c.SyncMS = now.SyncMS
 	since := now.UptimeMS
 	if now.ID == before.ID { // the same run of the process
 		since -= before.UptimeMS

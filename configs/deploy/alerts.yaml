@@ -33,6 +33,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes: its disk is full"
           description: Free space on the disk of its data directory. The node then resumes writing automatically.
+      - alert: DhtUnhealthy
+        expr: dht_healthy{health!="not-serving"} == 0 unless on (job, instance) dht_ready{reason="readonly"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but cannot complete writes: {{ $labels.health }}"
+          description: "`dht status` shows the cause. Stop no other node until it is fixed."
       - alert: DhtDiskLow
         expr: dht_disk_free_bytes < 5e9 and dht_disk_free_bytes < dht_disk_size_bytes / 10
         for: 10m

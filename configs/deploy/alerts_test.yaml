@@ -10,6 +10,7 @@ tests:
       - {series: 'up{job="dht", instance="north"}', values: "1x120"}
       - {series: 'dht_start_time_seconds{job="dht", instance="north"}', values: "100x120"}
       - {series: 'dht_ready{job="dht", instance="north", reason=""}', values: "1x120"}
+      - {series: 'dht_healthy{job="dht", instance="north", health="ok"}', values: "1x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "0x120"}
       - {series: 'dht_disk_free_bytes{job="dht", instance="north"}', values: "900000000x120"}
       - {series: 'dht_disk_size_bytes{job="dht", instance="north"}', values: "2000000000x120"}
@@ -40,6 +41,8 @@ tests:
       - {series: 'dht_start_time_seconds{job="dht", instance="north"}', values: "100+60x120"}
       - {series: 'dht_ready{job="dht", instance="north", reason="readonly"}', values: "0x120"}
       - {series: 'dht_ready{job="dht", instance="east", reason="busy"}', values: "0x120"}
+      - {series: 'dht_healthy{job="dht", instance="north", health="bad-disk"}', values: "0x120"}
+      - {series: 'dht_healthy{job="dht", instance="east", health="bad-disk"}', values: "0x120"}
       - {series: 'dht_damaged_places{job="dht", instance="north"}', values: "1x120"}
       - {series: 'dht_disk_free_bytes{job="dht", instance="north"}', values: "900000000x120"}
       - {series: 'dht_disk_size_bytes{job="dht", instance="north"}', values: "20000000000x120"}
@@ -66,6 +69,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DhtRestarts"}', value: 1}
           - {labels: '{alertname="DhtReadOnly"}', value: 1}
+          - {labels: '{alertname="DhtUnhealthy"}', value: 1}
           - {labels: '{alertname="DhtDiskLow"}', value: 1}
           - {labels: '{alertname="DhtHealed"}', value: 1}
           - {labels: '{alertname="DhtNotReady"}', value: 1}

@@ -11,17 +11,21 @@ import (
 
 // Survival says in one line which further nodes may fail, besides those in down, while every key can still be read
 // and written. It returns "" if some keys are unavailable already.
-func Survival(m *placement.Map, down []string) string {
+func Survival(m *placement.Map, down []string) string { return PartitionedSurvival(m, down, nil) }
+
+// PartitionedSurvival is like [Survival] if some links are cut. unreachable lists, for a running node, the running
+// nodes that it cannot reach. Every key must stay available through every remaining node.
+func PartitionedSurvival(m *placement.Map, down []string, unreachable map[string][]string) string {
 	needs := m.Needs(nil, []*placement.Map{})
 	down = slices.DeleteFunc(slices.Clone(down), func(name string) bool { return !needs.Includes(name) })
-	if !needs.Tolerates(down) {
+	if !tolerates(needs, down, unreachable) {
 		return ""
 	}
 	var needed, idle []string
 	for _, name := range m.Names(nil) {
 		if !needs.Includes(name) {
 			idle = append(idle, name)
-		} else if !slices.Contains(down, name) && !needs.Tolerates(append(down, name)) {
+		} else if !slices.Contains(down, name) && !tolerates(needs, append(down, name), unreachable) {
 			needed = append(needed, name)
 		}
 	}
@@ -35,10 +39,13 @@ func Survival(m *placement.Map, down []string) string {
 	if len(down) > 0 {
 		text += " and " + listNames(down) + " out of service"
 	}
+	if len(unreachable) > 0 {
+		text += " and broken links"
+	}
 	switch spare := placement.Spare(m.Copies()) - len(down); {
 	case len(needed) > 0:
 		text += ", " + listNames(needed) + " may not fail"
-	case spare > 1:
+	case spare > 1 && len(unreachable) == 0:
 		text += fmt.Sprintf(", any %d nodes may fail", spare)
 	default:
 		text += ", any one node may fail"
@@ -47,6 +54,18 @@ func Survival(m *placement.Map, down []string) string {
 		text += "; no key depends on " + listNames(idle)
 	}
 	return text + "."
+}
+
+// tolerates reports whether each node that is not down reaches enough owners of every key.
+func tolerates(needs placement.Needs, down []string, unreachable map[string][]string) bool {
+	for node, peers := range unreachable {
+		missing := slices.Concat(down, peers)
+		slices.Sort(missing)
+		if !slices.Contains(down, node) && !needs.Tolerates(slices.Compact(missing)) {
+			return false
+		}
+	}
+	return needs.Tolerates(down)
 }
 
 // listNames joins at least one name for a sentence, and abbreviates a long list.

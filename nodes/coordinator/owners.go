@@ -52,18 +52,21 @@ func (c *Coordinator) isPassedOver(m *placement.Map, key []byte, owner string) b
 }
 
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come
-// first, which the local node is not while it refills. On a fast network they keep the order of the map.
+// first, which the local node is not while it refills, and the impaired ones last among them. On a fast network they
+// otherwise keep the order of the map.
 func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
-	up, now, members := 0, c.Node.Clock.Now(), c.Node.Members()
-	for i, owner := range owners {
-		if name := m.NodeName(owner); !c.Proposer.isUp(name, k, now) || name == c.Node.Name && c.Node.Refilling() {
-			continue
-		}
-		copy(owners[up+1:i+1], owners[up:i])
-		owners[up] = owner
-		up++
+	now := c.Node.Clock.Now()
+	members := c.Node.Members()
+	up := moveToFront(owners, func(owner int) bool {
+		name := m.NodeName(owner)
+		refilling := name == c.Node.Name && c.Node.Refilling()
+		return !refilling && c.Proposer.isUp(name, k, now)
+	})
+	view := members.View()
+	if len(view.Impaired) > 0 {
+		up = moveToFront(owners[:up], func(owner int) bool { return !slices.Contains(view.Impaired, m.NodeName(owner)) })
 	}
-	remote := members.View().Remote
+	remote := view.Remote
 	if members.AllNear(now) && (k == kindGet || len(remote) == 0) {
 		return owners
 	}
@@ -86,6 +89,18 @@ func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 		owners[i] = candidates[i].index
 	}
 	return owners
+}
+
+// moveToFront moves the owners that match ahead of the others, and returns their number. Both groups keep their order.
+func moveToFront(owners []int, matches func(owner int) bool) (moved int) {
+	for i, owner := range owners {
+		if matches(owner) {
+			copy(owners[moved+1:i+1], owners[moved:i])
+			owners[moved] = owner
+			moved++
+		}
+	}
+	return moved
 }
 
 // link returns the measurements of the link to a node. The local node has none, and so counts as nearest.

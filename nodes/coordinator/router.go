@@ -161,6 +161,9 @@ func (n *node) isTransferring() bool { return n.link().InFlight() > 0 }
 // answersPromptly reports whether the node's latest answers were all quick. Unlike the distance, that changes with the
 // first late one.
 func (n *node) answersPromptly() bool {
+	if slices.Contains(n.router.members.View().Impaired, n.name) {
+		return false
+	}
 	if n.name == n.router.self {
 		return true
 	}

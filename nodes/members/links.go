@@ -1,7 +1,6 @@
 package members
 
 import (
-	"slices"
 	"time"
 
 	"dht/events"
@@ -73,26 +72,11 @@ func (t *Table) IsRemote() bool {
 	return t.self.BeatInterval.Duration() > events.BeatEvery || m.Len()-far <= m.Len()/2
 }
 
-// setRemote records what a node has reported as its [Table.IsRemote]. The caller holds mu.
-func (t *Table) setRemote(name string, remote bool) {
-	if slices.Contains(t.next.Remote, name) == remote {
-		return
-	}
-	others := slices.DeleteFunc(slices.Clone(t.next.Remote), func(other string) bool {
-		return other == name || other != t.self.Name && !t.knows(other)
-	})
-	if remote {
-		others = append(others, name)
-	}
-	t.next.Remote = others
-	t.publish()
-}
-
 // UpdateRemote returns [Table.IsRemote] for a heartbeat, and adopts it as the other nodes will.
 func (t *Table) UpdateRemote() bool {
 	remote := t.IsRemote()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setRemote(t.self.Name, remote)
+	t.setListed(&t.next.Remote, t.self.Name, remote)
 	return remote
 }

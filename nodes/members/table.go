@@ -69,6 +69,7 @@ type member struct {
 	addresses    events.Addresses
 	clock        reading // its wall clock
 	date         expiryClock
+	health       events.Health
 	hasCAKey     bool
 	lastBeat     time.Time // when its last heartbeat arrived on the bus
 }
@@ -88,6 +89,8 @@ type View struct {
 	self   string
 	// Remote are the nodes, this one included, that have reported being far from a majority; see [Table.IsRemote].
 	Remote []string
+	// Impaired are the nodes, this one included, that should not coordinate writes; see [events.Health.Impaired].
+	Impaired []string
 	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.
 	WithoutIntents bool
 	// Newer is the map that has superseded this node's, or nil.
@@ -187,14 +190,17 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
-		Unavailable: info.Unavailable, Remote: info.Remote}, now)
+		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health}, now)
 	t.publish()
 }
 
 // observeState counts a node as up unless it reports that it does not serve. The caller holds mu.
 func (t *Table) observeState(m *member, b events.Beat, now time.Time) {
 	m.filling = b.Filling && !b.Unavailable
-	t.setRemote(b.Node, b.Remote || b.BeatInterval.Duration() > events.BeatEvery) // a leaf omits the flag
+	m.health = b.Health
+	isLeaf := b.BeatInterval.Duration() > events.BeatEvery
+	t.setListed(&t.next.Remote, b.Node, b.Remote || isLeaf) // a leaf omits the flag
+	t.setListed(&t.next.Impaired, b.Node, b.Health.Impaired())
 	switch {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)

@@ -42,6 +42,7 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 			list = append(list, Finding{check, Warn, n.Name + " serves, but " + n.Info.Warning, ""})
 		}
 	}
+	list = append(list, partitions(status)...)
 	if waiting := notInMap(here, status); len(waiting) > 0 {
 		list = append(list, notIncluded(c, waiting...))
 	} else if differences := compareMap(c, newest); len(differences) > 0 && remembered && c.Epoch < newest.Epoch {
@@ -51,6 +52,15 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 	}
 	if list = append(list, differentUsers(status)...); list == nil {
 		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and %s", up, len(status), state), ""}}
+	}
+	return list
+}
+
+// partitions reports the running nodes that cannot reach each other.
+func partitions(status []client.NodeStatus) (list []Finding) {
+	for _, fault := range monitor.PartitionFaults(monitor.Snapshot{}.Next(status).Cards) {
+		list = append(list, Finding{"cluster", Bad, strings.TrimSuffix(fault, "."),
+			"check the network and the firewalls between them; dht doctor on each names the blocked ports"})
 	}
 	return list
 }

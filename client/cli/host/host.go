@@ -206,7 +206,7 @@ func (n *Node) checkMember() error {
 }
 
 func (n *Node) partsReady() error {
-	if err := n.store.Ready(); err != nil {
+	if err := n.node.CheckDisk(); err != nil {
 		return err
 	}
 	if err := n.certificate.check(); err != nil {

@@ -71,6 +71,8 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	o.Describe, o.Background = n.describe, n.openScans()
 	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
+	o.CheckStore = n.store.Ready
+	o.CheckCredentials = n.certificate.check
 	if n.node, err = nodes.New(o); err != nil {
 		return err
 	}

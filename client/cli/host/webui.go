@@ -20,6 +20,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 		return nil
 	}
 	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: webURLs(n.config)}
+	b.CheckQuorum = func() error { return n.node.Members().CheckQuorum(n.node.Clock.Now()) }
 	b.AdmitWrite = func() func() error {
 		cutoff := n.node.Cutoffs.UntilPause()
 		return func() error { return n.node.CheckCutoff(cutoff) }

@@ -33,6 +33,7 @@ type peer struct {
 	measured bool
 	reported bool      // another node has reported it as far
 	remote   bool      // see [events.Beat.Remote]
+	impaired bool      // see [events.Health.Impaired]; implies remote
 	outcomes bool      // see [events.Info.Outcomes]
 	heard    time.Time // its last heartbeat, info or reply to a ping
 	checked  time.Time // when it was last measured or pinged
@@ -122,6 +123,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	defer l.mu.Unlock()
 	reporter := l.peer(info.Node)
 	reporter.remote, reporter.outcomes = info.Remote, info.Outcomes
+	reporter.impaired = info.Health.Impaired()
 	for _, far := range info.Far {
 		if !slices.ContainsFunc(info.Cluster.Nodes, func(n events.Member) bool { return n.Name == far.Node }) {
 			continue
@@ -146,6 +148,7 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 		return l.Server.Distance()
 	}
 	p.heard = time.Now()
+	p.impaired = b.Health.Impaired()
 	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
 	if remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery; remote != p.remote {
 		p.remote = remote
@@ -222,6 +225,13 @@ func (l *Links) IsRemote(node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.peer(node).remote
+}
+
+// IsImpaired reports whether a node has reported that it cannot complete writes.
+func (l *Links) IsImpaired(node string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.peer(node).impaired
 }
 
 // IsFar reports whether node is known to be clearly farther away than reference.

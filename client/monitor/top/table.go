@@ -74,10 +74,13 @@ func columns(cards []monitor.Card) []column {
 }
 
 func state(c monitor.Card) string {
-	if c.Up && !c.ServesNothing {
-		return "up"
+	switch {
+	case !c.Up, c.ServesNothing:
+		return "down"
+	case c.Health.Faulty():
+		return "faulty"
 	}
-	return "down"
+	return "up"
 }
 
 func free(c monitor.Card) string {
@@ -112,8 +115,11 @@ func broken(c monitor.Card) (n int) {
 }
 
 func paintState(c monitor.Card, text string) string {
-	if c.Up {
+	switch {
+	case c.Works():
 		return green(text)
+	case c.StoresNothing():
+		return text
 	}
 	return red(text)
 }

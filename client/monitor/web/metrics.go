@@ -41,6 +41,9 @@ var (
 		"Connections to other nodes and to NATS servers, by path and state.", "path", "state")
 	descReady = describe("ready",
 		"1 if the node is ready for requests; otherwise 0, with the error code as the reason.", "reason")
+	descHealthy = describe("healthy",
+		"1 if the node's disk, credentials and links let it complete writes; otherwise 0.", "health")
+	descSync   = describe("disk_sync_seconds", "The longest of the last few completed syncs of the journal.")
 	descDamage = describe("damaged_places", "Damaged regions found in the data directory at startup.")
 	descEnd    = describe("certificate_end_seconds",
 		"Unix time at which the node's certificate expires; +Inf if it has none.")
@@ -76,7 +79,7 @@ func newRegistry(node Backend) (*prometheus.Registry, error) {
 func (m metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descRequests, descDuration, descKeys, descMisplaced,
 		descUnrepaired, descRepaired, descCopied, descBytes, descFree, descSize, descHealed, descPeers,
-		descReady, descDamage, descEnd, descClock, descMap, descRule, descBuild, descStart} {
+		descReady, descHealthy, descSync, descDamage, descEnd, descClock, descMap, descRule, descBuild, descStart} {
 		out <- d
 	}
 }
@@ -104,6 +107,12 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	} else {
 		gauge(descReady, 0, string(events.CodeOf(err)))
 	}
+	if info.Health == events.HealthOK {
+		gauge(descHealthy, 1, string(info.Health))
+	} else {
+		gauge(descHealthy, 0, string(info.Health))
+	}
+	gauge(descSync, float64(info.SyncMS)/1000)
 	gauge(descDamage, float64(m.node.Damage))
 	if end := info.CertificateEnds; end.IsZero() {
 		gauge(descEnd, math.Inf(1))

@@ -29,6 +29,8 @@ type Backend struct {
 	Ready  func() error       // returns an error if requests should not be sent here
 	Damage int                // number of damaged regions in the data directory, for metrics
 	NATS   http.Handler       // /varz, /connz and /routez of the embedded server, or nil
+	// CheckQuorum returns an error while the node does not reach a majority of the voting nodes.
+	CheckQuorum func() error
 	// AdmitWrite, if not nil, is called when a write arrives. The returned check fails once it is too late to send it.
 	AdmitWrite func() (check func() error)
 	// Pages maps node names to the URLs of their web UIs, which are offered when this node is down.
@@ -167,6 +169,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch site := s.site.Load(); {
 	case r.URL.Path == "/healthz":
 		health(w, "ok", nil)
+	case r.URL.Path == "/readyz" && r.URL.Query().Has("quorum"):
+		health(w, "ready", site.readyWithQuorum())
 	case r.URL.Path == "/readyz":
 		health(w, "ready", site.ready())
 	case site == nil:

@@ -58,6 +58,13 @@ func (s *site) ready() error {
 	return s.Ready()
 }
 
+func (s *site) readyWithQuorum() error {
+	if err := s.ready(); err != nil {
+		return err
+	}
+	return s.CheckQuorum()
+}
+
 // ServeHTTP routes the paths that contain a key itself, because [http.ServeMux] would clean keys such as "a//b".
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.EscapedPath()

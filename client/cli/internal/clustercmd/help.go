@@ -14,9 +14,11 @@ Rates and latencies cover the time since each node started, or the period given
 with --over. A wide terminal shows more columns, and --json has all fields.
 
 A line below the table says which nodes may fail while all keys stay available.
+It allows for broken links, and for nodes that are "faulty": they run, but their
+disk or certificate keeps them from storing writes.
 
-The exit status is 5 if a node is down or serves no keys, unless its rule is
-"nothing" and it owns none.`
+The exit status is 5 if a node is down, faulty or without a quorum, unless its
+rule is "nothing" and it owns no keys.`
 
 const statusExample = `  dht status
   dht status --over 5s

@@ -116,9 +116,10 @@ func describeLeaving(list []client.Leaving) string {
 	return strings.Join(parts, ", ")
 }
 
-// availabilityError returns an error if a node is down or serves no keys, so that scripts can check the exit status.
+// availabilityError returns an error if a node that stores keys does not work, so that scripts can check the exit
+// status.
 func availabilityError(cards []monitor.Card) error {
-	var down, idle []string
+	var down, idle, impaired []string
 	for _, c := range cards {
 		switch {
 		case c.StoresNothing():
@@ -126,6 +127,8 @@ func availabilityError(cards []monitor.Card) error {
 			down = append(down, c.Name)
 		case c.ServesNothing:
 			idle = append(idle, c.Name)
+		case c.Health.Impaired():
+			impaired = append(impaired, c.Name)
 		}
 	}
 	switch {
@@ -133,6 +136,8 @@ func availabilityError(cards []monitor.Card) error {
 		return fmt.Errorf("%w from %s", events.ErrUnreachable, strings.Join(down, ", "))
 	case len(idle) > 0:
 		return fmt.Errorf("%w: no keys are served by %s", events.ErrOwnerOffline, strings.Join(idle, ", "))
+	case len(impaired) > 0:
+		return fmt.Errorf("%w: %s cannot complete writes", events.ErrOwnerOffline, strings.Join(impaired, ", "))
 	}
 	return nil
 }
@@ -158,12 +163,13 @@ func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
 // survival describes which nodes may fail now. It returns "" if some keys are unavailable.
 func survival(m *placement.Map, nodes []client.NodeStatus) string {
 	var down []string
-	for _, n := range nodes {
-		if !n.Up || n.Info.Filling {
-			down = append(down, n.Name)
+	cards := monitor.Snapshot{}.Next(nodes).Cards
+	for _, c := range cards {
+		if !c.Works() {
+			down = append(down, c.Name)
 		}
 	}
-	text := setup.Survival(m, down)
+	text := setup.PartitionedSurvival(m, down, monitor.Unreachable(cards))
 	if text != "" && slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return len(n.Info.Earlier) > 0 }) {
 		text += " That holds once the keys have moved."
 	}

@@ -2,7 +2,7 @@
 
 import { linkedKey } from './address.js'
 import { browse } from './browse.js'
-import { cards, details } from './cards.js'
+import { cards, details, isFaulty, storesNothing } from './cards.js'
 import { charts } from './charts.js'
 import { byId, el, setText } from './dom.js'
 import { follow } from './feed.js'
@@ -37,8 +37,10 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contac
   server = node
   others = nodes.filter(n => n.name !== node && pages[n.name]).map(n => ({ name: n.name, page: pages[n.name], up: n.up }))
   const up = nodes.filter(n => n.up).length
-  const down = nodes.filter(n => !n.up).map(n => n.name)
+  const down = nodes.filter(n => !n.up && !storesNothing(n)).map(n => n.name)
+  const faulty = nodes.filter(isFaulty).map(n => n.name)
   if (down.length) link('down', down.length === 1 ? `${down[0]} is down` : `${plural(down.length, 'node')} down`)
+  else if (faulty.length) link('down', faulty.length === 1 ? `${faulty[0]} is faulty` : `${plural(faulty.length, 'node')} faulty`)
   else if (faults.length) link('unready', plural(faults.length, 'warning'))
   else link('up', 'healthy · live')
   byId('faults').hidden = !faults.length
@@ -47,7 +49,7 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contac
   setText(byId('facts'), `epoch ${epoch}${copies === 1 ? '' : ` · ${inAll(copies)}`} · served by ${node}`)
   setText(byId('build'), build ?? '')
   setText(byId('nodes-sum'), up === nodes.length ? `all ${up} up` : error ?? `${up} of ${nodes.length} up`)
-  document.title = up === nodes.length ? `${cluster} · dht` : `▼ ${plural(down.length, 'node')} down · ${cluster} · dht`
+  document.title = down.length === 0 ? `${cluster} · dht` : `▼ ${plural(down.length, 'node')} down · ${cluster} · dht`
   const names = nodes.map(n => n.name)
   lines.nodes(names)
   lines.without(noTail)

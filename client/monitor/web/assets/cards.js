@@ -43,9 +43,9 @@ function card({ name }, browse) {
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
-    root.dataset.state = state.dataset.state = !node.up ? 'down' : node.unready ? 'unready' : 'up'
-    const up = node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up'
-    setText(word, node.up ? (node.unready ? 'not ready' : up) : 'down')
+    const verdict = verdictOf(node)
+    root.dataset.state = state.dataset.state = verdict.state
+    setText(word, verdict.word)
     setText(address, node.address ?? 'no address')
     setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
     setText(aloud, ruleInWords(node.rule))
@@ -54,10 +54,33 @@ function card({ name }, browse) {
     open.hidden = count === undefined
     setText(keys, number(count ?? 0))
     setText(noun, count === 1 ? 'key' : 'keys')
-    setText(note, node.up ? shareNote(node, ruled) : copies > 2 ? 'other nodes have copies' : 'offline, not lost')
+    setText(note, node.up ? shareNote(node, ruled) : absenceNote(node, copies))
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
   return { root, update }
+}
+
+// storesNothing reports whether the node owns no keys, so that its absence is not a fault.
+export const storesNothing = node => node.rule === 'nothing' && !node.expected
+
+const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' }
+
+// isFaulty reports whether the node runs, but cannot store writes.
+export const isFaulty = node => Object.hasOwn(FAULTS, node.health)
+
+// verdictOf returns the style and the text of a node's badge.
+function verdictOf(node) {
+  if (!node.up && storesNothing(node)) return { state: 'away', word: 'away' }
+  if (!node.up) return { state: 'down', word: 'down' }
+  if (isFaulty(node)) return { state: 'unready', word: FAULTS[node.health] }
+  if (node.unready) return { state: 'unready', word: 'not ready' }
+  if (node.health === 'no-quorum') return { state: 'unready', word: 'no quorum' }
+  return { state: 'up', word: node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up' }
+}
+
+function absenceNote(node, copies) {
+  if (storesNothing(node)) return 'no key depends on it'
+  return copies > 2 ? 'other nodes have copies' : 'offline, not lost'
 }
 
 function lastSeen({ silence_ms: silence }, server) {

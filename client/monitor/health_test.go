@@ -1,0 +1,42 @@
+package monitor_test
+
+import (
+	"slices"
+	"testing"
+
+	"dht/client/monitor"
+	"dht/events"
+)
+
+func TestCard_Works(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		card monitor.Card
+		want bool
+	}{
+		{"healthy", monitor.Card{Up: true, Health: events.HealthOK}, true},
+		{"down", monitor.Card{}, false},
+		{"hung disk", monitor.Card{Up: true, Health: events.HealthBadDisk}, false},
+		{"revoked", monitor.Card{Up: true, Health: events.HealthBadCredentials}, false},
+		{"older release", monitor.Card{Up: true}, true},
+		{"older release with a full disk", monitor.Card{Up: true, Unready: "node is read-only"}, false},
+	} {
+		if got := tt.card.Works(); got != tt.want {
+			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestPartitionFaults_ConcernOnlyWorkingOwners(t *testing.T) {
+	got := monitor.PartitionFaults([]monitor.Card{
+		{Name: "a", Up: true, Health: events.HealthNoQuorum, Down: []string{"b", "off", "phone", "starting"}},
+		{Name: "b", Up: true, Health: events.HealthOK, Down: []string{"a", "off"}},
+		{Name: "off"},
+		{Name: "phone", Up: true, Rule: "nothing", Down: []string{"a"}},
+		{Name: "starting", Up: true, Health: events.HealthOK, Unready: "it has just started"},
+	})
+	want := []string{"a is cut off from b, and so has no quorum.", "b is cut off from a."}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
