@@ -68,6 +68,7 @@ func (c Card) StoresNothing() bool { return c.Rule == "nothing" && c.Expected ==
 // Sum holds the totals of a cluster.
 type Sum struct {
 	Nodes, Up       int
+	Failed          int // nodes that should store keys, but do not work
 	Keys, Misplaced int // counting each copy
 	Bytes           int64
 	Reads, Writes   float64 // per second
@@ -122,6 +123,9 @@ func (s Snapshot) Sum() Sum {
 	for _, c := range s.Cards {
 		if c.Up {
 			sum.Up++
+		}
+		if !c.Works() && !c.StoresNothing() {
+			sum.Failed++
 		}
 		sum.Keys, sum.Misplaced, sum.Bytes = sum.Keys+c.Keys, sum.Misplaced+c.Misplaced, sum.Bytes+c.Bytes
 		sum.Reads, sum.Writes = sum.Reads+c.Reads, sum.Writes+c.Writes

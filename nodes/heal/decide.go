@@ -87,6 +87,8 @@ func (s survey) settled() error {
 			return fmt.Errorf("%s has not finished the last change of the map", i.Node)
 		case i.Filling:
 			return fmt.Errorf("%s does not have its data", i.Node)
+		case i.Health.Faulty():
+			return fmt.Errorf("%s cannot store writes", i.Node)
 		}
 	}
 	return nil

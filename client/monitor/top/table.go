@@ -115,11 +115,8 @@ func broken(c monitor.Card) (n int) {
 }
 
 func paintState(c monitor.Card, text string) string {
-	switch {
-	case c.Works():
+	if c.Works() {
 		return green(text)
-	case c.StoresNothing():
-		return text
 	}
 	return red(text)
 }
@@ -265,6 +262,8 @@ func (t table) row(c monitor.Card, note string, selected bool) string {
 		return t.cells(c, true)
 	case selected:
 		return bar().Foreground(lipgloss.Red).Render(pad(t.downRow(c, note), t.width()))
+	case c.StoresNothing():
+		return dim(strings.TrimRight(t.downRow(c, note), " "))
 	}
 	return red(strings.TrimRight(t.downRow(c, note), " "))
 }

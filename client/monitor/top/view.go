@@ -69,7 +69,7 @@ func (m Model) title() string {
 		return bold("dht top")
 	}
 	up := fmt.Sprintf("%d of %d nodes up", m.sum.Up, m.sum.Nodes)
-	if m.sum.Up < m.sum.Nodes {
+	if m.sum.Failed > 0 {
 		up = red(up)
 	}
 	name, clock := bold(m.cluster.Name), dim("  "+m.now.Format(time.TimeOnly))
@@ -138,7 +138,7 @@ func (m Model) health() string {
 		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
 	}
 	text := fit(faults[0], m.width-len(more)) + more
-	if m.sum.Up < m.sum.Nodes {
+	if m.sum.Failed > 0 {
 		return red(text)
 	}
 	return yellow(text)

@@ -20,7 +20,8 @@ import (
 
 // fixedLife is the sequence that runs by default. Each entry is a machine and an event.
 var fixedLife = []string{"b reinstall", "a remove a user", "a add a user", "a restore", "d drain", "c lose the disk",
-	"d invite again", "c revoke", "b shut down", "a a year off", "d become a leaf", "a new address"}
+	"d invite again", "c revoke", "b shut down", "a a year off", "d become a leaf", "a new address",
+	"b hang the disk", "a cut a link", "c cut all links"}
 
 // TestLifeCycle takes a cluster that was made by tokens through the events of a long life, using only the commands.
 // After each event the cluster must recover, by itself or by the commands that dht doctor prints. DHT_LIVES=30 adds
@@ -92,6 +93,10 @@ var lifeEvents = map[string]lifeEvent{
 	"new router": {possible: always, needsPerson: true, happen: func(h *household, _ *device) {
 		h.move(append(h.members(), h.laptop)...)
 	}},
+
+	"hang the disk": {possible: isListening, happen: (*household).hangDisk},
+	"cut a link":    {possible: isListening, happen: (*household).cutLink},
+	"cut all links": {possible: isListening, happen: (*household).isolate},
 
 	"lose the disk": {possible: isMember, happen: func(h *household, d *device) {
 		h.whileOff(func() { h.must(d, "rm -r dht") }, d)
