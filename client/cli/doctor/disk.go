@@ -42,7 +42,7 @@ func (m *Machine) disks() (list []Finding) {
 				"run: dht fsck --repair " + dir})
 			continue
 		}
-		d, err := measure(dir)
+		d, err := unlessHung(func() (disk, error) { return measure(dir) })
 		list = append(list, checkDisk(n.Name, dir, d, err))
 	}
 	return list
@@ -54,6 +54,31 @@ const (
 	noSpace   = 64 << 20
 	slowSync  = 50 * time.Millisecond
 )
+
+// measureTimeout is how long all syncs of a measurement may take.
+const measureTimeout = 20 * time.Second
+
+var errHung = errors.New("the disk hangs")
+
+// unlessHung returns the result of measure, or errHung after measureTimeout. A blocked sync cannot be interrupted, so
+// its goroutine is then left to end with the process.
+func unlessHung(measure func() (disk, error)) (disk, error) {
+	type result struct {
+		disk disk
+		err  error
+	}
+	done := make(chan result, 1)
+	go func() {
+		d, err := measure()
+		done <- result{d, err}
+	}()
+	select {
+	case r := <-done:
+		return r.disk, r.err
+	case <-time.After(measureTimeout):
+		return disk{}, errHung
+	}
+}
 
 // measure times writes to a data directory, or to its nearest existing parent. It creates no directory.
 func measure(dir string) (d disk, err error) {
@@ -93,6 +118,9 @@ func measure(dir string) (d disk, err error) {
 func checkDisk(name, dir string, d disk, err error) Finding {
 	const check = "disk"
 	switch {
+	case errors.Is(err, errHung):
+		says := fmt.Sprintf("the disk of %s has not completed %d small writes in %v", name, syncTries, measureTimeout)
+		return Finding{check, Bad, says, "check the disk and the system log"}
 	case errors.Is(err, syscall.ENOSPC):
 		return Finding{check, Bad, "the disk of " + name + " is full", "free some space, or set data to another directory"}
 	case err != nil:

@@ -55,17 +55,12 @@ func (h *household) cutLink(d *device) {
 	h.checkSurvival(status, h.listening(nil))
 }
 
-// onOwnBus returns a dht command that connects to the NATS server of d.
-func onOwnBus(d *device, args string) string {
-	return fmt.Sprintf("dht --server nats://%s:4222 %s", d.Addr(), args)
-}
-
 // awaitStatus waits until the output of dht status on d matches pattern, and returns it.
 func (h *household) awaitStatus(d *device, pattern string) (status string) {
 	h.t.Helper()
 	want := regexp.MustCompile(pattern)
 	if !needs.Poll(startsWithin, func() bool {
-		status, _ = h.try(d, onOwnBus(d, "status"))
+		status, _ = h.try(d, "dht status")
 		return want.MatchString(status)
 	}) {
 		h.fail(fmt.Errorf("status on %s does not report %q", d.name, pattern))
@@ -102,7 +97,7 @@ func (h *household) checkSurvival(status string, candidates []*device) {
 func (h *household) checkWritable(d *device) {
 	h.t.Helper()
 	for i := range 8 {
-		h.must(d, onOwnBus(d, fmt.Sprintf("put probe/%d value", i)))
+		h.must(d, fmt.Sprintf("dht put probe/%d value", i))
 	}
 }
 
