@@ -86,6 +86,7 @@ func pendingOf(readers map[uint64]reader) (all int64) {
 // watcher enforces the total limit on pending output, and detects unresponsive routes.
 type watcher struct {
 	broker    *Broker
+	sweeper   *sweeper
 	log       *slog.Logger
 	pollEvery time.Duration // while little is pending
 	collected chan struct{} // holds a token when garbage was collected
@@ -107,6 +108,8 @@ func watch(b *Broker, pollEvery time.Duration, alive func(string) bool) *watcher
 	ctx, stop := context.WithCancel(context.Background())
 	w := &watcher{broker: b, log: b.log.log, pollEvery: cmp.Or(pollEvery, time.Second), collected: make(chan struct{}, 1),
 		logging: rate.Sometimes{Interval: time.Minute}, stop: stop, alive: alive}
+	w.sweeper = &sweeper{broker: b, begun: make(chan struct{}, 1)}
+	w.wait.Go(func() { w.sweeper.run(ctx, w.pollEvery) })
 	w.watchGC(ctx)
 	w.wait.Go(func() { w.run(ctx) })
 	return w

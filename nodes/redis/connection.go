@@ -15,6 +15,7 @@ import (
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/redis/command"
+	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
 )
 
@@ -76,19 +77,10 @@ func (s *session) handshakeTLS() error {
 		state := s.tls.ConnectionState()
 		if s.user = access.ByCertificate(state); s.user != nil {
 			s.certificate.Store(state.PeerCertificates[0])
-			if verify := s.server.TLS.VerifyPeerCertificate; verify != nil {
-				return verify(rawChain(state), nil) // again: a Disconnect during the handshake has missed this session
-			}
+			return tcp.VerifyAgain(s.server.TLS, state)
 		}
 	}
 	return err
-}
-
-func rawChain(state tls.ConnectionState) (chain [][]byte) {
-	for _, c := range state.PeerCertificates {
-		chain = append(chain, c.Raw)
-	}
-	return chain
 }
 
 // service returns the entry of [Options.Services] that the client has requested, or nil.

@@ -398,7 +398,7 @@ func (p *peer) startTLS(ctx context.Context, l *lane, conn net.Conn) (net.Conn, 
 		return nil, fmt.Errorf("%w: its certificate is not that of %s", events.ErrConfig, p.name)
 	}
 	l.certified.Store(&certifiedConn{conn, tlsConn.ConnectionState().PeerCertificates[0]})
-	return tlsConn, nil
+	return tlsConn, VerifyAgain(p.pool.Dial, tlsConn.ConnectionState())
 }
 
 // handshake verifies the peer's identity and negotiates numbered requests. Each request checks for itself that both
