@@ -47,6 +47,7 @@ import (
 
 	"dht/client/internal/past"
 	"dht/client/internal/transport"
+	"dht/configs/certs"
 	"dht/events"
 	"dht/events/link"
 	"dht/events/presence"
@@ -104,6 +105,7 @@ type Client struct {
 	router       *router // nil if every request is a broadcast
 	mirrors      *mirrors
 	absences     past.Absences
+	revoked      *certs.Denylist // the keys that nodes have reported as revoked
 
 	ctx         context.Context // canceled by Close
 	cancel      context.CancelFunc
@@ -126,6 +128,7 @@ func New(t Transport, o Options) *Client {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.links, c.patient = newLinks(t), o.Timeout <= 0
 	c.pendingPool.New, c.mirrors = c.makePending, &mirrors{}
+	c.revoked = new(certs.Denylist)
 	c.route, c.noHeartbeats, c.unshared = o.Route, o.NoBeats, o.Unshared
 	if o.Route != RouteBroadcast {
 		c.router = newRouter(c)
@@ -170,6 +173,7 @@ func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
 		Met: c.onCluster, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
 	shared.clock, shared.presence, shared.mirrors, shared.links = c.clock, c.presence, c.mirrors, c.links
+	shared.revoked = c.revoked
 	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
 	}

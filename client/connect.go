@@ -9,12 +9,15 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/client/internal/transport"
+	"dht/configs/certs"
 	"dht/events"
 )
 
 // Connect connects to a cluster through NATS. It returns [events.ErrUnreachable] if no server can be reached, and
 // [events.ErrRefused] if the login is rejected. It does not contact the nodes; the first request does.
 func Connect(o Options) (*Client, error) {
+	revoked := new(certs.Denylist)
+	o.TLS = revoked.Guard(o.TLS)
 	conn, err := o.Conn, error(nil)
 	if conn == nil {
 		if conn, err = Dial(o); err != nil {
@@ -29,6 +32,7 @@ func Connect(o Options) (*Client, error) {
 		return nil, err
 	}
 	c := New(&busTransport{t}, o)
+	c.revoked = revoked
 	if o.Conn == nil && o.Route == RouteAuto {
 		host, _, _ := net.SplitHostPort(conn.ConnectedAddr())
 		dialer := o.dialer()
@@ -47,11 +51,15 @@ func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
+	revoked := new(certs.Denylist)
+	o.TLS = revoked.Guard(o.TLS)
 	t, err := transport.DialTCP(ctx, addr, o.Cluster, o.dialer(), o.Timeout)
 	if err != nil {
 		return nil, withContextErr(ctx, err)
 	}
-	return New(&tcpTransport{t}, o), nil
+	c := New(&tcpTransport{t}, o)
+	c.revoked = revoked
+	return c, nil
 }
 
 func (o Options) dialer() transport.NodeDialer {

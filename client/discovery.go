@@ -60,6 +60,7 @@ func (d *discovery) handleReply(reply []byte, sent time.Time, answered map[strin
 func (d *discovery) record(info events.Info, m *placement.Map, sent time.Time) {
 	now := time.Now()
 	d.client.links.ObserveInfo(&info, sent)
+	d.client.revoked.Add(info.Superseded.Keys...)
 	d.roundTrips[info.Node] = [2]time.Time{sent, now}
 	d.maps[info.Map] = m
 	offset := time.UnixMilli(info.Time).Sub(d.client.clock.Now())

@@ -51,6 +51,7 @@ func (c *Client) queryInfo(ctx context.Context, node string, query []byte) (got 
 	_, err = c.transport.Ask(ctx, node, infoRequest(query), func(reply []byte) bool {
 		if info, err := events.DecodeInfo(reply); err == nil && info.Node == node {
 			c.links.ObserveInfo(&info, sent)
+			c.revoked.Add(info.Superseded.Keys...)
 			got = &info
 		}
 		return got != nil

@@ -57,6 +57,9 @@ func (n *Node) InfoFor(q InfoQuery) events.Info {
 	}
 	info := s.briefInfo()
 	info.Unaware = n.members.Overlooks(q.From, q.Run)
+	if q.From == "" { // a client, which has no settings
+		info.Superseded = n.Superseded()
+	}
 	info.Remembers, info.Origins = n.members.HoldingOf(q.From)
 	if !n.members.Up(q.From, n.Clock.Now()) {
 		info.Down = []string{q.From}

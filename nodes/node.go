@@ -129,9 +129,12 @@ type Options struct {
 	Users func() string
 	// CertificateExpiry, if set, is reported in [events.Info].
 	CertificateExpiry func() time.Time
-	CAKey             func() string       // likewise
-	Addresses         events.Addresses    // where other nodes reach this one
-	BeatInterval      events.BeatInterval // between heartbeats
+	CAKey             func() string // likewise
+
+	Superseded func() events.Superseded // see [events.Info]
+
+	Addresses    events.Addresses    // where other nodes reach this one
+	BeatInterval events.BeatInterval // between heartbeats
 
 	Authenticated bool // no client can pose as a node
 }
@@ -208,6 +211,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.CheckCredentials == nil {
 		o.CheckCredentials = func() error { return nil }
+	}
+	if o.Superseded == nil {
+		o.Superseded = func() events.Superseded { return events.Superseded{} }
 	}
 	if o.CAKey == nil {
 		o.CAKey = func() string { return "" }

@@ -87,6 +87,7 @@ func OpenWith(o Options) (*Files, error) {
 	if err := f.read(); err != nil {
 		return nil, err
 	}
+	f.loadRevocation()
 	return f, nil
 }
 

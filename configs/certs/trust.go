@@ -56,6 +56,16 @@ func sameCA(a, b *x509.Certificate) bool {
 	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && bytes.Equal(a.RawSubject, b.RawSubject)
 }
 
+// ShareCA reports whether two PEM files have a CA in common, even if its certificate was renewed in between.
+func ShareCA(a, b []byte) bool {
+	for _, root := range decode(a) {
+		if slices.ContainsFunc(decode(b), func(other *x509.Certificate) bool { return sameCA(root, other) }) {
+			return true
+		}
+	}
+	return false
+}
+
 // renews reports whether c is a later certificate for the CA of root, signed with that CA's key.
 func renews(c, root *x509.Certificate) bool {
 	return c.IsCA && sameCA(c, root) && c.NotAfter.After(root.NotAfter) && !c.NotBefore.After(root.NotBefore) &&

@@ -34,7 +34,11 @@ func Known(c *configs.Config) Members {
 			newest = s
 		}
 	}
-	return Published(newest.Epoch, newest.Members, newest.Entries).Merge(Read(c, Places(c, c.Nodes...)...))
+	known := Published(newest.Epoch, newest.Members, newest.Entries).Merge(Read(c, Places(c, c.Nodes...)...))
+	if backup, err := Load(backupDir(c, Commands)); err == nil && c.TLS != "" { // what dht revoke has done here
+		known.Superseded = known.Superseded.Union(backup.Entries.Superseded())
+	}
+	return known
 }
 
 // Places returns the paths that a [MembersFile] may have, in order of preference: in the configuration directory and,

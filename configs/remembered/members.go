@@ -16,6 +16,8 @@ import (
 type Members struct {
 	Epoch uint64            `json:"epoch"` // of the newest map that Nodes reflects
 	Nodes map[string]Member `json:"nodes"`
+	// Superseded only grows, so that an outdated node cannot lead this machine back to a replaced one.
+	Superseded events.Superseded `json:"superseded,omitzero"`
 }
 
 // Member holds the addresses of a node. The zero value defers to the cluster file.
@@ -30,7 +32,7 @@ type Member struct {
 
 // Published returns the named members of a map, at the addresses in the settings.
 func Published(epoch uint64, names []string, entries settings.Entries) Members {
-	m := Members{epoch, map[string]Member{}}
+	m := Members{epoch, map[string]Member{}, entries.Superseded()}
 	for _, name := range names {
 		var member Member
 		if e := entries[settings.NodePrefix+name]; json.Unmarshal(e.Value, &member.Node) == nil {
@@ -42,7 +44,7 @@ func Published(epoch uint64, names []string, entries settings.Entries) Members {
 }
 
 func (m Members) clone() Members {
-	clone := Members{m.Epoch, map[string]Member{}}
+	clone := Members{m.Epoch, map[string]Member{}, m.Superseded}
 	maps.Copy(clone.Nodes, m.Nodes)
 	return clone
 }
@@ -64,6 +66,7 @@ func (m Members) Merge(other Members) Members {
 		m.Nodes[name] = ours
 	}
 	m.Epoch = max(m.Epoch, other.Epoch)
+	m.Superseded = m.Superseded.Union(other.Superseded)
 	return m
 }
 
@@ -72,13 +75,14 @@ func (m Members) Observe(infos []events.Info) Members {
 	m = m.clone()
 	for _, info := range infos {
 		if known := m; info.Map.Epoch >= m.Epoch {
-			m = Members{info.Map.Epoch, map[string]Member{}}
+			m = Members{info.Map.Epoch, map[string]Member{}, m.Superseded}
 			for _, n := range info.Cluster.Nodes {
 				m.Nodes[n.Name] = known.Nodes[n.Name]
 			}
 		}
 	}
 	for _, info := range infos {
+		m.Superseded = m.Superseded.Union(info.Superseded)
 		old, listed := m.Nodes[info.Node]
 		at := info.Addresses
 		now := settings.Node{TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP, Hub: cmp.Or(at.Hub, old.Hub)}
@@ -142,7 +146,7 @@ func (m Member) over(n configs.Node) configs.Node {
 }
 
 // Candidates is like [Members.Current], but lists a node once for each host that is worth dialing, the most likely one
-// first. That includes the host in c, which may have been corrected by hand.
+// first. That includes the host in c, which may have been corrected by hand, unless a replaced machine had it.
 func (m Members) Candidates(c *configs.Config) *configs.Config {
 	all := *c
 	all.Nodes = nil
@@ -152,7 +156,9 @@ func (m Members) Candidates(c *configs.Config) *configs.Config {
 			all.Nodes = append(all.Nodes, via)
 		}
 		all.Nodes = append(all.Nodes, n)
-		if configured, err := c.Node(n.Name); err == nil && configured != n && !n.Leaf {
+		configured, err := c.Node(n.Name)
+		replaced := m.Superseded.HasAddress(n.Name, configured.Reached().TCP)
+		if err == nil && configured != n && !n.Leaf && !replaced {
 			all.Nodes = append(all.Nodes, configured)
 		}
 	}

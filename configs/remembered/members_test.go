@@ -33,7 +33,9 @@ func TestMembers_Precedence(t *testing.T) {
 	at := func(host string) settings.Node { return settings.Node{Advertise: host, Bus: host + ":4222"} }
 	old := published(100, at("old"))
 	seen := old.Observe([]events.Info{{Node: "a", Addresses: events.Addresses{TCP: "seen:7401", Bus: "seen:4222"}}})
+	replaced := remembered.Members{Superseded: events.Superseded{Addresses: []string{"a/198.51.100.1:7401"}}}
 	for want, m := range map[string]remembered.Members{
+		"seen":         old.Merge(replaced).Merge(seen),
 		"seen file":    old.Merge(seen),
 		"next file":    published(101, at("next")).Merge(seen.ReachedAt("a", "vpn")),
 		"vpn old file": old.Merge(old.ReachedAt("a", "vpn")),

@@ -12,7 +12,7 @@
 // Commands, dht doctor, tokens and a node's dialers all use [Members], which lays two sources over the cluster file:
 // the settings, and members.json. For each node the higher version wins. A command that observes a new address gives it
 // the known version plus one, so no clock is involved. The address in the cluster file is dialed last. Nodes that have
-// left or become leaves are not dialed.
+// left or become leaves are not dialed, nor is the old address of a replaced machine. Commands reject revoked keys.
 //
 // TCP follows a new address at its next dial, a route at the next heartbeat without one, and a leaf when it has no hub.
 // After a move, routes that miss one ping are closed, because a dead route blocks its successor. A command tries its

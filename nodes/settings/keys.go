@@ -1,6 +1,11 @@
 package settings
 
-import "strings"
+import (
+	"slices"
+	"strings"
+
+	"dht/events"
+)
 
 // Verbs with which dht certs renews the certificate of a running node.
 const (
@@ -9,9 +14,10 @@ const (
 )
 
 const (
-	keyPrefix     = "key/"         // key/NODE/ID: a node has presented this public key
-	revokedPrefix = "revoked/"     // revoked/ID: the name of the node whose key is denied
-	depositPrefix = "certificate/" // certificate/ID: a renewed certificate for the key, in PEM
+	keyPrefix        = "key/"         // key/NODE/ID: a node has presented this public key
+	revokedPrefix    = "revoked/"     // revoked/ID: the name of the node whose key is denied
+	supersededPrefix = "superseded/"  // superseded/NODE/ADDR: the TCP address of a machine that was replaced
+	depositPrefix    = "certificate/" // certificate/ID: a renewed certificate for the key, in PEM
 )
 
 // AddKey records the ID of a public key that a node has presented, unless it is known. Every node that sees the key
@@ -44,15 +50,37 @@ func (s *Store) KeyOwner(id string) string {
 // RevokeKey denies a public key of a node.
 func (s *Store) RevokeKey(node, id string) error { return s.Set(revokedPrefix+id, node) }
 
-// ReplaceKeys records the current public key of a node, and denies the other ones in old.
-func (s *Store) ReplaceKeys(node string, old []string, current string) (err error) {
-	s.AddKey(node, current, false)
-	for _, id := range old {
-		if id != current && err == nil {
-			err = s.RevokeKey(node, id)
+// SupersedeAddress marks the TCP address that a node has published as that of a replaced machine, unless its successor
+// has the same one.
+func (s *Store) SupersedeAddress(node, successor string) {
+	var old Node
+	if s.Get(NodePrefix+node, &old) && old.TCP != "" && old.TCP != successor {
+		_ = s.Set(supersededPrefix+node+"/"+old.TCP, true) // a boolean always encodes
+	}
+}
+
+// Superseded returns the revoked keys, and the addresses of replaced machines.
+func (s *Store) Superseded() events.Superseded {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.entries.Superseded()
+}
+
+// Superseded is like [Store.Superseded].
+func (entries Entries) Superseded() (s events.Superseded) {
+	for name, e := range entries {
+		if e.Value == nil {
+			continue
+		}
+		if id, ok := strings.CutPrefix(name, revokedPrefix); ok {
+			s.Keys = append(s.Keys, id)
+		} else if addr, ok := strings.CutPrefix(name, supersededPrefix); ok {
+			s.Addresses = append(s.Addresses, addr)
 		}
 	}
-	return err
+	slices.Sort(s.Keys)
+	slices.Sort(s.Addresses)
+	return s
 }
 
 // RevokedKeys returns the IDs of the denied keys.

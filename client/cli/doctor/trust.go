@@ -34,6 +34,7 @@ type standing struct {
 	signer   string   // a running node with the CA key
 	listener string   // a node with this machine's CA that has replied
 	missing  bool     // a node has not
+	online   bool     // another node has replied, or its machine has refused the connection
 	revoked  bool     // the key of node
 	located  []string // nodes that have replied at their known addresses
 	expired  []string // other nodes whose certificates have expired
@@ -59,6 +60,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	s = standing{node: o.Node, invited: strings.HasPrefix(user, "machine-"), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
+	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
 	replies, errs := make([]renewal.Reply, len(nodes)), make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -74,6 +76,9 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 			s.skewed = n.Name
 		}
 	}
+	if !slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Name != s.node && !n.Leaf }) {
+		s.online = true // there is no node to reach
+	}
 	for _, n := range m.Status {
 		if s.missing = s.missing || !n.Up && n.Name != s.node; n.Up && n.Info.CAKey == events.CAKeyPresent {
 			s.signer = n.Name
@@ -86,6 +91,10 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
 	if err == nil {
 		s.listener = cmp.Or(s.listener, peer)
+	}
+	reached := err == nil || strings.Contains(err.Error(), "refused") // the error number depends on the system
+	if reached && peer != s.node {
+		s.online = true
 	}
 	s.revoked = s.revoked || reply.Revoked
 	if reply.Node == peer {
@@ -114,13 +123,18 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 
 const withToken = "with the token that dht recover prints on the machine with the new CA, "
 
-// ifCALost returns advice to make a new CA, which needs a node that listens.
+// ifCALost returns advice to make a new CA, which needs a node that listens. A machine that reaches no other
+// cannot tell a lost CA key from its own outage.
 func (s standing) ifCALost() string {
+	if !s.online {
+		return "check this machine's network, and start the other machines; " +
+			"only if they are lost for good, see dht help recover"
+	}
 	run := "run"
 	if s.dialsOnly {
 		run += " on " + cmp.Or(s.listener, "a machine that is not a leaf")
 	}
-	return "if the machine with the CA key is lost and has no backup, " + run + ": dht recover --yes"
+	return "if the machine with the CA key is lost and has no backup, " + run + ": dht recover"
 }
 
 // atCA returns advice to run a command on the machine with the CA key.
@@ -154,25 +168,29 @@ func (s standing) findings() (list []Finding) {
 		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired", s.atCA("dht certs")})
 	}
 	switch {
+	case len(s.newerCA) > 0 && s.hasCAKey:
+		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
+			"if the CA was replaced on purpose, " + withToken + "run: dht recover TOKEN; " +
+				"if it was a mistake, stop that node, then run: dht invite " + s.newerCA[0]}}
 	case len(s.newerCA) > 0:
 		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
 			withToken + "run: dht recover TOKEN"}}
 	case s.revoked:
 		return []Finding{{check, Bad, "the key of " + s.node + " was revoked",
-			"stop its node, then " + s.atCA("dht invite "+s.node)}}
+			"unless another machine has replaced this one, " + s.atCA("dht invite "+s.node)}}
 	case s.skewed != "":
 		return []Finding{{check, Bad, "the clocks of " + s.skewed + " and this machine differ by more than a month, " +
 			"so certificates may seem to have expired", monitor.SetClock}}
 	case s.noLogin && s.hasCAKey:
 		list = append(list, Finding{check, Bad, "this machine has the CA key, but not the admin's password",
-			"run: dht recover --yes"})
+			"run: dht recover"})
 	case s.noLogin && s.invited && s.node != "":
 		list = append(list, Finding{check, Bad, "the login of this machine was removed",
 			"stop its node, then " + s.atCA("dht invite "+s.node)})
 	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
 		// A cluster that was made from files usually keeps its CA key away from the nodes.
 	case s.missing:
-		list = append(list, Finding{check, Bad, "no running node has the CA key", s.ifCALost()})
+		list = append(list, Finding{check, Bad, "the CA key may be on a node that cannot be reached", s.ifCALost()})
 	default:
 		list = append(list, Finding{check, Warn, "no running node has the CA key, so certificates do not renew themselves",
 			s.ifCALost()})

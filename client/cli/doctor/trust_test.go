@@ -19,13 +19,15 @@ func TestStanding_NamesACommand(t *testing.T) {
 		{standing{expired: []string{"pi"}, skewed: "pi"}, Bad, monitor.SetClock},
 		{standing{newerCA: []string{"mac"}}, Bad, "run: dht recover TOKEN"},
 		{standing{olderCA: []string{"pi", "pi"}, hasCAKey: true}, Bad, "run on pi: dht recover TOKEN"},
-		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover --yes"},
-		{standing{invited: true, listener: "mac", missing: true}, Bad, "run: dht recover --yes"},
-		{standing{invited: true, listener: "mac"}, Warn, "run: dht recover --yes"},
-		{standing{invited: true, listener: "mac", missing: true, signer: "linux"}, "", ""},
-		{standing{invited: true, listener: "mac", dialsOnly: true}, Warn, "run on mac: dht recover --yes"},
+		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover"},
+		{standing{invited: true, online: true, listener: "mac", missing: true}, Bad, "run: dht recover"},
+		{standing{invited: true, online: true, listener: "mac"}, Warn, "run: dht recover"},
+		{standing{invited: true, online: true, listener: "mac", missing: true, signer: "linux"}, "", ""},
+		{standing{invited: true, online: true, listener: "mac", dialsOnly: true}, Warn, "run on mac: dht recover"},
+		{standing{invited: true, node: "pi", listener: "pi", missing: true}, Bad, "see dht help recover"},
+		{standing{newerCA: []string{"mac"}, hasCAKey: true}, Bad, "run: dht invite mac"},
 		{standing{invited: true}, "", ""},
-		{standing{listener: "mac"}, "", ""},
+		{standing{online: true, listener: "mac"}, "", ""},
 	} {
 		list := test.s.findings()
 		got := append(list, Finding{})[0]

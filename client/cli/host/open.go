@@ -42,6 +42,9 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
 	}
+	if err := n.checkRevoked(ctx); err != nil {
+		return err
+	}
 	if err := n.checkDuplicate(ctx); err != nil {
 		return err
 	}
@@ -107,6 +110,7 @@ func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
 	o.Authenticated = n.config.Secured() && len(n.config.NATS) == 0
 	if n.certs != nil {
 		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.certificate.caKey
+		o.Superseded = n.settings.Superseded
 	}
 	return o
 }

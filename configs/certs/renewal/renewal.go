@@ -241,7 +241,7 @@ func (r *Renewer) sign(request []byte) Reply { return r.signAt(request, r.Files.
 func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	authority, err := certs.LoadAuthority(r.Dir)
 	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist),
-		Expired: r.Now().After(r.Files.Ends())}
+		Expired: r.Now().After(r.Files.Ends()), NotMember: !slices.Contains(r.Members(), r.Name)}
 	switch renewal, invalid := r.Files.VerifyRenewal(request); {
 	case invalid != nil:
 		err, reply.Revoked = invalid, errors.Is(invalid, certs.ErrRevoked)

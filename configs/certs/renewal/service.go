@@ -3,6 +3,7 @@ package renewal
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"io"
@@ -24,6 +25,7 @@ type Reply struct {
 	Wall        time.Time `json:"wall,omitzero"`         // the machine's clock, even if it seems to be behind
 	Signer      bool      `json:"signer,omitempty"`      // the node has the CA key
 	Expired     bool      `json:"expired,omitempty"`     // its own certificate has expired
+	NotMember   bool      `json:"not_member,omitempty"`  // it is not in its own cluster map
 	Revoked     bool      `json:"revoked,omitempty"`     // the key of the request is revoked
 	Certificate []byte    `json:"certificate,omitempty"` // in PEM; empty if the current one is good
 	Error       string    `json:"error,omitempty"`
@@ -105,18 +107,26 @@ func Query(ctx context.Context, files *certs.Files, addr string, timeout time.Du
 
 func call(ctx context.Context, files *certs.Files, addr string, timeout time.Duration, message []byte,
 	reply any) error {
+	_, err := exchange(ctx, files, addr, timeout, message, reply)
+	return err
+}
+
+// exchange sends a message and decodes the reply. It returns the node's certificate, which may have expired.
+func exchange(ctx context.Context, files *certs.Files, addr string, timeout time.Duration, message []byte,
+	reply any) (*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: files.RenewalClient()}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	// The line break makes an older node reject the message as a Redis command.
 	if _, err := conn.Write(slices.Concat(message, []byte("\r\n"))); err != nil {
-		return err
+		return nil, err
 	}
-	return json.NewDecoder(io.LimitReader(conn, maxMessageSize)).Decode(reply)
+	certificate := conn.(*tls.Conn).ConnectionState().PeerCertificates[0]
+	return certificate, json.NewDecoder(io.LimitReader(conn, maxMessageSize)).Decode(reply)
 }

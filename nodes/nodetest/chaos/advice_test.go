@@ -116,15 +116,15 @@ func (h *household) consult(d *device) (list []advice) {
 // holds evaluates the condition of a piece of advice about d, as the owner would.
 func (h *household) holds(condition string, d *device) bool {
 	switch condition {
-	case "":
+	case "", "if the CA was replaced on purpose":
 		return true
 	case "if it is stopped":
-		return !d.isRunning() && !d.lostKey
+		return !d.isRunning() && !d.lostKey && !d.node.wasRevoked()
 	case "if it is running":
 		return d.isRunning()
 	case "if it was reinstalled or revoked":
 		return d.lostKey
-	case "if it should return", "if it has left the cluster", "if it is gone for good":
+	case "if it should return", "if it has left the cluster", "if it is gone for good", "if it was a mistake":
 		return false
 	case "if such a node is running at a new address HOST", "if it was restored from a backup":
 		return h.moved && !slices.ContainsFunc(h.members(), func(d *device) bool { return d.lostKey || !d.isRunning() })
@@ -144,7 +144,7 @@ func (h *household) follow(a advice) {
 		a.on.node = a.on.start(h.t, a.command)
 	case words[1] == "invite" && a.on == h.ca:
 		h.invite(h.device(words[2]), a.command)
-	case a.command == "dht recover --yes":
+	case a.command == "dht recover":
 		h.recoverCA(a.on)
 	default:
 		peer := h.listening(a.on)[0] // prefer one that the finding names

@@ -23,6 +23,7 @@ type household struct {
 	began   time.Time
 	nodes   []*device
 	laptop  *device // the client
+	spare   machine // is not in the cluster
 	ca      *device // has the CA key and the admin's login
 	caToken string  // of the last dht recover
 	moved   bool    // some address has changed
@@ -61,7 +62,7 @@ func (d *device) powerOff() {
 
 func newHousehold(t *testing.T, program string) *household {
 	names := []string{"a", "b", "c", "d", "laptop"}
-	root, machines := addMachines(t, names...)
+	root, machines := addMachines(t, append(names, "spare")...)
 	h := &household{t: t, began: time.Now(), clock: filepath.Join(root, "clock"), keys: map[string]string{}}
 	setClock(t, h.clock, 0)
 	var all []*device
@@ -71,6 +72,7 @@ func newHousehold(t *testing.T, program string) *household {
 		all = append(all, d)
 	}
 	h.nodes, h.ca, h.laptop = all[:4], all[0], all[4]
+	h.spare = machines["spare"]
 	h.must(h.ca, "dht init home a="+h.ca.Addr().String())
 	h.ca.node = h.ca.start(t, "dht node")
 	h.ca.node.await(readyPattern)

@@ -21,7 +21,7 @@ import (
 // fixedLife is the sequence that runs by default. Each entry is a machine and an event.
 var fixedLife = []string{"b reinstall", "a remove a user", "a add a user", "a restore", "d drain", "c lose the disk",
 	"d invite again", "c revoke", "b shut down", "a a year off", "d become a leaf", "a new address",
-	"b hang the disk", "a cut a link", "c cut all links"}
+	"b hang the disk", "a cut a link", "c cut all links", "c a replaced machine boots"}
 
 // TestLifeCycle takes a cluster that was made by tokens through the events of a long life, using only the commands.
 // After each event the cluster must recover, by itself or by the commands that dht doctor prints. DHT_LIVES=30 adds
@@ -124,6 +124,7 @@ var lifeEvents = map[string]lifeEvent{
 		d.Set(hosts.Link{DialsOnly: true})
 		h.invite(d, "dht invite --leaf "+d.name)
 	}},
+	"a replaced machine boots": {possible: isReplaceable, happen: (*household).bootReplaced},
 	"revoke": {needsPerson: true,
 		possible: func(h *household, d *device) bool { return isMember(h, d) && lacksCA(h, d) },
 		happen: func(h *household, d *device) {

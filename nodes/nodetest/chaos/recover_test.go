@@ -71,7 +71,7 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	}
 	first.stop()
 
-	mac.start(t, "dht doctor").wait(false).await("run: dht recover --yes")
+	mac.start(t, "dht doctor").wait(false).await(`(?m)run: dht recover$`)
 	token := mac.start(t, "dht recover --yes").wait(true).token()
 	pi.start(t, "dht doctor").wait(false).await("run: dht recover TOKEN")
 	pi.start(t, "dht recover "+token).wait(true)

@@ -10,6 +10,7 @@ import (
 	"dht/client"
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/remembered"
 	"dht/events"
 )
 
@@ -28,7 +29,9 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 		for _, n := range c.Nodes {
 			files.LoadTime(c.DataFolder(n))
 		}
-		o.TLS = files.Client()
+		var revoked certs.Denylist
+		revoked.Add(remembered.Known(c).Superseded.Keys...)
+		o.TLS = revoked.Guard(files.Client())
 		switch {
 		case len(c.NATS) > 0: // o.TLS remains for direct connections to nodes
 			o.NATS = append(o.NATS, nats.Secure(files.External()))

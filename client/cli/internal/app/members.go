@@ -72,3 +72,16 @@ func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Opti
 	}
 	return conn, nil
 }
+
+// RememberRevocations saves the members if the nodes report a revoked key that this machine does not know of. A
+// server's greeting shows only new addresses.
+func (g *Flags) RememberRevocations(status []client.NodeStatus) {
+	c, err := g.loadClientConfig()
+	if err != nil || c.TLS == "" {
+		return
+	}
+	members := doctor.Members(c, status)
+	if len(members.Superseded.Keys) > len(remembered.Known(c).Superseded.Keys) {
+		_ = members.Save(c) // the command works without it, and the next one tries again
+	}
+}

@@ -39,7 +39,7 @@ A node's machine also gets the login machine-NAME, a writer, for the commands
 that are run there. With --user, the machine runs no node and gets only a login.
 
 If NAME is a member that is down, as after its machine was reinstalled, it keeps
-its place and gets new credentials. The old ones are revoked when the token is
+its place and gets new credentials. Its old key is revoked when the token is
 used. It keeps the data that it still has, and copies the rest from other nodes.
 
 The new node is added to your cluster file, if that is writable. Once three

@@ -19,14 +19,12 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/monitor"
 	"dht/configs"
-	"dht/configs/certs"
 	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
-	"dht/nodes/settings"
 )
 
 const (
@@ -52,6 +50,7 @@ type inviter struct {
 	holder      *invite.Request // the request that used the token; nil while it is unused
 	node        configs.Node    // as last granted
 	certificate []byte
+	revoked     bool // the earlier credentials of the name were revoked
 	leaf        leafQuestion
 	members     []configs.Node // the other nodes at that time
 	history     time.Duration  // their retention
@@ -187,17 +186,7 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 	}
 	if g, err = i.prepareGrant(ctx, r, from); err == nil {
 		i.holder = &r // from here on, a failure may leave the login behind
-		err = app.ChangeSettings(ctx, i.client, func(s *settings.Store) error {
-			s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
-			if i.token.Kind != invite.ForNode {
-				return nil
-			}
-			if i.history > 0 && s.Duration(settings.History, -1) < 0 {
-				_ = s.SetDuration(settings.History, i.history) // a number always encodes
-			}
-			g.Users = s.Users()
-			return s.ReplaceKeys(i.token.Name, g.OldKeys, certs.PublicKeyID(r.Key))
-		})
+		err = i.register(ctx, r, &g)
 	}
 	if err != nil && !errors.Is(err, errAskingAboutLeaf) {
 		i.a.Notef("Could not answer the machine at %s, which may try again: %s", from, app.UserMessage(err))
@@ -227,7 +216,7 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 			return g, err
 		}
 		if !statusOf(nodes, i.token.Name).Up { // a drained node may still be handing over its keys
-			g.OldKeys = append(certs.IssuedKeys(i.config.TLSFolder(), i.token.Name), store.Keys(i.token.Name)...)
+			g.OldKeys = app.NodeKeys(i.config, store, i.token.Name)
 		}
 		file.Nodes = slices.DeleteFunc(file.Nodes, func(n configs.Node) bool { return n.Name == i.token.Name })
 		if err := checkAddressFree(i.node, file.Nodes, nodes); err != nil {

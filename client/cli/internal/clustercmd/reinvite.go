@@ -56,7 +56,7 @@ func (i *inviter) confirmReturn(ctx context.Context) error {
 		return nil
 	}
 	i.a.Notef("%s is a member, and is down. The machine that uses the token takes its place, "+
-		"and the old key and login of %[1]s are then revoked.", i.token.Name)
+		"and the old key of %[1]s is then revoked.", i.token.Name)
 	if i.o.yes || !i.a.CanPrompt() {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (i *inviter) confirmReturn(ctx context.Context) error {
 // finishReturn records the new addresses of a member of m, and waits until it serves or needs help.
 func (i *inviter) finishReturn(ctx context.Context, m *placement.Map) error {
 	name := i.token.Name
-	i.a.Notef("%s is back with a new key, and its old one is revoked.", name)
+	i.a.Notef("%s is back with a new key.", name)
 	i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, m))
 	for {
 		if nodes, err := i.client.Status(ctx); err == nil {

@@ -42,6 +42,7 @@ func Status(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			a.RememberRevocations(nodes)
 			m, err := c.Map(cmd.Context())
 			if err != nil {
 				return err

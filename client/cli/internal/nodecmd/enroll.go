@@ -198,6 +198,9 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 		if err := e.checkData(g, log); err != nil {
 			return err
 		}
+		if err := e.forgetForeignSettings(g); err != nil {
+			return err
+		}
 	}
 	earlier, _ := filepath.Glob(filepath.Join(e.dir, "join-*.json"))
 	earlier = append(earlier, filepath.Join(e.dir, remembered.MembersFile))

@@ -3,12 +3,15 @@ package nodecmd
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -143,7 +146,7 @@ func (r *recovery) lacksAdmin(ctx context.Context) bool {
 // replaceAdmin asks for confirmation of an action, and sets a new password, which the node reads from its users file.
 func (r *recovery) replaceAdmin(ctx context.Context, action string) error {
 	if !r.yes && !r.CanPrompt() {
-		return fmt.Errorf("%wthis would %s: pass --yes", app.ErrUsage, action)
+		return fmt.Errorf("%wthis would %s: run it at a terminal to confirm, or pass --yes", app.ErrUsage, action)
 	} else if !r.yes {
 		if yes, err := r.Confirm(ctx, action+"? [y/N] "); !yes {
 			return cmp.Or(err, fmt.Errorf("%w: nothing was changed", events.ErrRefused))
@@ -167,6 +170,7 @@ func (r *recovery) replaceCA(ctx context.Context, self configs.Node) error {
 				events.ErrRefused, n.Name)
 		}
 	}
+	r.warnUnreachable(nodes, self)
 	if err := r.replaceAdmin(ctx, "replace the CA and the admin's password of "+r.config.Name); err != nil {
 		return err
 	}
@@ -178,6 +182,21 @@ func (r *recovery) replaceCA(ctx context.Context, self configs.Node) error {
 	}
 	r.Notef("Created a new CA. %s", backupAdvice(r.config))
 	return nil
+}
+
+// warnUnreachable names the members that may have the CA key, although they have not answered.
+func (r *recovery) warnUnreachable(status []client.NodeStatus, self configs.Node) {
+	running := app.NodeAddresses(status)
+	var names []string
+	for _, n := range remembered.Known(r.config).Current(r.config).Nodes {
+		if _, up := running[n.Name]; !up && n.Name != self.Name {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) > 0 {
+		r.Notef("%s This machine cannot reach %s. If the machine with the CA key is only off or out of reach, do not "+
+			"continue: a new CA cuts this machine off from the others.", r.Err.Warn("Warning:"), strings.Join(names, ", "))
+	}
 }
 
 // signLocalNodes signs the keys of this machine's nodes that have a certificate of another CA. It returns the CA's own.
@@ -243,6 +262,10 @@ func (r *recovery) follow(ctx context.Context, token invite.Token) error {
 			return fmt.Errorf("%w: the token is not for %s: pass its cluster file with -c", events.ErrWrongCluster,
 				r.config.Name)
 		}
+		if r.madeLaterCA(token.FindCA(g.CA)) {
+			return fmt.Errorf("%w: this machine has made a later CA, and would spread its admin's password: "+
+				"stop its node, and run dht invite %s on %s instead", events.ErrRefused, r.nodes[0].Name, token.Name)
+		}
 		for _, n := range r.nodes {
 			old, err := setup.NodeCertificate(r.config, n.Name)
 			if err == nil {
@@ -271,6 +294,16 @@ func (r *recovery) follow(ctx context.Context, token invite.Token) error {
 	r.Notef("This machine now trusts the new CA of %s.", r.config.Name)
 	r.awaitNodes(ctx)
 	return nil
+}
+
+// madeLaterCA reports whether dht recover has made another CA for this machine's nodes after ca was made.
+func (r *recovery) madeLaterCA(ca *x509.Certificate) bool {
+	_, err := os.Stat(setup.RecoveryFile(r.config))
+	if err != nil || len(r.nodes) == 0 || !doctor.HasKey(r.config, "ca") {
+		return false
+	}
+	own := certs.Read(filepath.Join(r.config.TLSFolder(), "ca.pem"))
+	return own != nil && certs.KeyID(own) != certs.KeyID(ca) && !own.NotAfter.Before(ca.NotAfter)
 }
 
 // replaceOldAdminLogin gives a machine that dht init has set up with the old admin's password a login of its own.

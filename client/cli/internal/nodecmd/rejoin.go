@@ -11,6 +11,8 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/certs"
+	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/invite"
@@ -79,6 +81,19 @@ func (e *enrollment) checkData(g invite.Grant, log *slog.Logger) error {
 		log.Warn("the data directory is from an earlier membership: the node starts as a new node", "old data kept as", aside)
 	}
 	return err
+}
+
+// forgetForeignSettings sets the machine's users and other settings aside, unless it already trusts the token's CA.
+// Changes that were made under another CA, such as the admin's password of dht recover, are not the cluster's.
+func (e *enrollment) forgetForeignSettings(g invite.Grant) error {
+	if ca, _, _ := setup.Identity(e.dir); certs.ShareCA(ca, g.CA) {
+		return nil
+	}
+	r, self, err := e.cluster(&g)
+	if err != nil {
+		return err
+	}
+	return remembered.Forget(r.file, self, g.ID)
 }
 
 // needsData reports whether the cluster counts on a node's data directory, whose map has the given epoch. It does for a

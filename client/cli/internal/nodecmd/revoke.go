@@ -4,16 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
-	"dht/configs/certs"
 	"dht/events"
-	"dht/nodes/invite"
 	"dht/nodes/settings"
 )
 
@@ -22,7 +19,7 @@ const revokeHelp = `Deny the key of a machine that was lost or stolen.
 Every running node closes its connections with that machine and refuses new
 ones. A node that is off learns of it from its peers when it starts. The login
 that dht join gave the machine is removed. This cannot be undone, but the name
-can be invited again with a new key.
+can be invited again with a new key. Until then its node exits with status 78.
 
 The node stays in the cluster map, and counts as down until you invite it again
 or remove it. Draining or replacing a node does not revoke its key.`
@@ -58,26 +55,24 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 	if err != nil {
 		return err
 	}
-	keys := certs.IssuedKeys(config.TLSFolder(), name) // the machine may never have connected
-	hadLogin := false
+	r := app.Revocation{Node: name}
 	change := func(store *settings.Store) error {
-		if keys = append(keys, store.Keys(name)...); len(keys) == 0 {
+		r.Keys = app.NodeKeys(config, store, name)
+		if len(r.Keys) == 0 {
 			return fmt.Errorf("%wno key of a node %q is known: dht status lists the nodes", app.ErrUsage, name)
 		}
-		hadLogin = store.RemoveUser(invite.Token{Name: name}.Login())
-		for _, id := range keys {
-			if err := store.RevokeKey(name, id); err != nil {
-				return err
-			}
-		}
-		return nil
+		return r.Apply(store)
 	}
 	missed, err := app.SpreadSettings(ctx, c, change, name)
 	if err != nil {
 		return err
 	}
 	a.BackUpSettings(ctx, c, config, name)
-	reportRevocation(a, name, nodes, missed, hadLogin)
+	r.Report(a, nodes, missed)
+	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name }) {
+		a.Notef("%s is still in the cluster map: replace or remove it.", name)
+		a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
+	}
 	return nil
 }
 
@@ -95,33 +90,4 @@ func connectAvoiding(ctx context.Context, a *app.App, config *configs.Config, na
 		}
 	}
 	return a.ClientWithFallback(ctx)
-}
-
-// reportRevocation says where the revocation is not in effect, and what is left to do.
-func reportRevocation(a *app.App, name string, nodes []client.NodeStatus, missed []string, hadLogin bool) {
-	a.Notef("Revoked the key of %s.", name)
-	var older, later []string
-	for _, n := range nodes {
-		switch {
-		case n.Name == name:
-			a.Notef("It is still in the cluster map: replace or remove it.")
-			a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
-			if n.Info.CAKey == events.CAKeyPresent {
-				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA with dht recover.")
-			}
-		case n.Up && n.Info.CAKey == "":
-			older = append(older, n.Name)
-		case slices.Contains(missed, n.Name):
-			later = append(later, n.Name)
-		}
-	}
-	if len(later) > 0 {
-		a.Notef("Not confirmed by %s: a node learns of it when it next reaches a peer.", strings.Join(later, ", "))
-	}
-	if len(older) > 0 {
-		a.Notef("Still accepted by %s: upgrade nodes of v0.2.0 and older.", strings.Join(older, ", "))
-	}
-	if !hadLogin {
-		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
-	}
 }

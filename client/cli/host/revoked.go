@@ -1,0 +1,39 @@
+package host
+
+import (
+	"context"
+
+	"dht/configs/certs/renewal"
+)
+
+// checkRevoked returns an error if the node's key was revoked, and otherwise arranges for the node to fail when that
+// happens. It must run before the node listens: clients cannot tell a replaced machine from its successor.
+func (n *Node) checkRevoked(ctx context.Context) error {
+	if n.certs == nil {
+		return nil
+	}
+	standing := &renewal.Standing{Name: n.self.Name, Files: n.certs, Peers: n.book.listeningPeers, Logger: n.log}
+	inContact := func(peer string) bool {
+		if n.self.Leaf && n.broker != nil { // it receives heartbeats too rarely
+			return n.isOnBus(peer)
+		}
+		return n.node.Members().Up(peer, n.node.Clock.Now())
+	}
+	n.background = append(n.background, func(ctx context.Context) {
+		if err := standing.Watch(ctx, inContact, n.node.UntilHeartbeat); err != nil {
+			n.fail(err)
+		}
+	})
+	return standing.Check(ctx)
+}
+
+// listeningPeers returns the TCP addresses of the other members that have any, by name.
+func (b *addressBook) listeningPeers() map[string][]string {
+	peers := map[string][]string{}
+	for name, location := range b.locations() {
+		if name != b.self.Name && len(location.Addrs) > 0 {
+			peers[name] = location.Addrs
+		}
+	}
+	return peers
+}

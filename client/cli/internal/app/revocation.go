@@ -1,0 +1,70 @@
+package app
+
+import (
+	"slices"
+	"strings"
+
+	"dht/client"
+	"dht/configs"
+	"dht/configs/certs"
+	"dht/events"
+	"dht/nodes/invite"
+	"dht/nodes/settings"
+)
+
+// NodeKeys returns the IDs of all keys that a node has had, even if its machine has never connected.
+func NodeKeys(c *configs.Config, store *settings.Store, node string) []string {
+	return append(certs.IssuedKeys(c.TLSFolder(), node), store.Keys(node)...)
+}
+
+// Revocation withdraws the credentials of a node's machine, for dht revoke and for dht invite of a known name.
+type Revocation struct {
+	Node string
+	Keys []string // see [NodeKeys]
+
+	removedLogin bool
+}
+
+func (r *Revocation) login() string { return invite.Token{Name: r.Node}.Login() }
+
+// Apply denies the keys, and removes the login that dht join gave the machine, if there is one.
+func (r *Revocation) Apply(store *settings.Store) error {
+	r.removedLogin = store.RemoveUser(r.login())
+	for _, id := range r.Keys {
+		if err := store.RevokeKey(r.Node, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Report prints what was revoked, where that is not in effect, and what is left to do. nodes is the status before the
+// revocation, and missed the result of [SpreadSettings].
+func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) {
+	a.Notef("Revoked the key of %s.", r.Node)
+	if r.removedLogin {
+		a.Notef("That machine can no longer log in as %s.", r.login())
+	} else {
+		a.Notef("That machine had no login of its own, so the passwords on it stay valid.")
+		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
+	}
+	var older, later []string
+	for _, n := range nodes {
+		switch {
+		case n.Name == r.Node:
+			if n.Info.CAKey == events.CAKeyPresent {
+				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA with dht recover.")
+			}
+		case n.Up && n.Info.CAKey == "":
+			older = append(older, n.Name)
+		case !n.Up || slices.Contains(missed, n.Name):
+			later = append(later, n.Name)
+		}
+	}
+	if len(later) > 0 {
+		a.Notef("Not confirmed by %s: a node learns of it when it next reaches a peer.", strings.Join(later, ", "))
+	}
+	if len(older) > 0 {
+		a.Notef("Still accepted by %s: upgrade nodes of v0.2.0 and older.", strings.Join(older, ", "))
+	}
+}

@@ -1,0 +1,48 @@
+package clustercmd
+
+import (
+	"context"
+	"slices"
+
+	"dht/client/cli/internal/app"
+	"dht/configs/certs"
+	"dht/nodes/access"
+	"dht/nodes/invite"
+	"dht/nodes/settings"
+)
+
+// register makes the cluster accept the credentials in r, and revokes those of the machine that had the name before.
+// For a node, it adds the users to g. i.mu must be held.
+func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Grant) error {
+	nodes, err := i.client.Status(ctx)
+	if err != nil {
+		return err
+	}
+	key := certs.PublicKeyID(r.Key)
+	isNewKey := func(id string) bool { return id == key }
+	old := app.Revocation{Node: i.token.Name, Keys: slices.DeleteFunc(slices.Clone(g.OldKeys), isNewKey)}
+	revokes := len(old.Keys) > 0 && !i.revoked
+	missed, err := app.SpreadSettings(ctx, i.client, func(s *settings.Store) error {
+		if revokes {
+			if err := old.Apply(s); err != nil {
+				return err
+			}
+			s.SupersedeAddress(i.token.Name, i.node.Reached().TCP)
+		}
+		s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
+		if i.token.Kind != invite.ForNode {
+			return nil
+		}
+		if i.history > 0 && s.Duration(settings.History, -1) < 0 {
+			_ = s.SetDuration(settings.History, i.history) // a number always encodes
+		}
+		s.AddKey(i.token.Name, key, false)
+		g.Users = s.Users()
+		return nil
+	})
+	if err == nil && revokes {
+		i.revoked = true
+		old.Report(i.a, nodes, missed)
+	}
+	return err
+}

@@ -1,0 +1,136 @@
+package renewal
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"dht/configs/certs"
+	"dht/events"
+)
+
+const (
+	// startTimeout limits how long unresponsive peers delay a start. It allows for three round trips of almost 1 s.
+	startTimeout = 3 * time.Second
+	// watchTimeout is the limit for a running node, which loses nothing by waiting.
+	watchTimeout = 10 * time.Second
+	// secondOpinion is how long the others have to reply after one member has accepted the key. That one may have been
+	// off during the revocation.
+	secondOpinion = 250 * time.Millisecond
+	// maxQueried bounds the peers of one round, so that the start of a large cluster does not cost n² handshakes.
+	maxQueried = 8
+	// A node that is in contact with some peers queries the others at every so many heartbeats. Its own peers may have
+	// been replaced too.
+	rareQueries = 10
+)
+
+// Standing finds out whether a node's own key was revoked. The peers of such a node reject its handshakes without a
+// reason, so it queries their renewal service. All fields are required.
+//
+// Only the reply of a member with a valid certificate counts. Silence, an expired certificate and another CA do not.
+type Standing struct {
+	Name   string // of the node
+	Files  *certs.Files
+	Peers  func() map[string][]string // the TCP addresses of the other members that listen, by name
+	Logger *slog.Logger
+}
+
+// Check queries the peers before the node serves. If the key was revoked, it records that, and returns an error that
+// matches [certs.ErrRevoked] and [events.ErrConfig]. Once recorded, that needs no peer.
+func (s *Standing) Check(ctx context.Context) error { return s.check(ctx, s.Peers(), startTimeout) }
+
+// Watch repeats the check with the peers that are out of contact, until the key is revoked or ctx is done.
+func (s *Standing) Watch(ctx context.Context, inContact func(peer string) bool,
+	untilHeartbeat func() time.Duration) error {
+	for heartbeat := 1; ; heartbeat++ {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(untilHeartbeat()):
+		}
+		peers := s.Peers()
+		total := len(peers)
+		maps.DeleteFunc(peers, func(name string, _ []string) bool { return inContact(name) })
+		isolated := len(peers) == total
+		if !isolated && heartbeat%rareQueries != 0 {
+			peers = nil
+		}
+		if err := s.check(ctx, peers, watchTimeout); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *Standing) check(ctx context.Context, peers map[string][]string, timeout time.Duration) error {
+	if !s.Files.Revoked(s.Files.Certificate()) && !s.reportedRevoked(ctx, peers, timeout) {
+		return nil
+	}
+	if err := s.Files.RecordRevocation(); err != nil {
+		s.Logger.Warn("cannot record that this node's key was revoked: do not start it again", "err", err)
+	}
+	return fmt.Errorf("%w: this machine can no longer run %s, because %w: if it should return, run dht invite %[2]s "+
+		"on the machine with the CA key", events.ErrConfig, s.Name, certs.ErrRevoked)
+}
+
+// reportedRevoked queries peers concurrently, and reports whether a member has replied that the key is revoked.
+func (s *Standing) reportedRevoked(ctx context.Context, peers map[string][]string, timeout time.Duration) bool {
+	addrs := sampleAddrs(peers)
+	if len(addrs) == 0 {
+		return false
+	}
+	request, err := s.Files.RequestRenewal(nil)
+	if err != nil { // the service does not support this type of key
+		return false
+	}
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies := make(chan *Reply, len(addrs))
+	for _, addr := range addrs {
+		queries.Go(func() { replies <- s.queryMember(ctx, addr, timeout, request) })
+	}
+	var enough <-chan time.Time
+	for range addrs {
+		select {
+		case <-enough:
+			return false
+		case reply := <-replies:
+			switch {
+			case reply == nil:
+			case reply.Revoked:
+				return true
+			case enough == nil:
+				enough = time.After(secondOpinion)
+			}
+		}
+	}
+	return false
+}
+
+// sampleAddrs returns the addresses of at most maxQueried random peers.
+func sampleAddrs(peers map[string][]string) []string {
+	addrs := slices.Collect(maps.Values(peers))
+	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	return slices.Concat(addrs[:min(len(addrs), maxQueried)]...)
+}
+
+// queryMember returns the reply of the node at addr, or nil unless that is a member with a valid certificate.
+func (s *Standing) queryMember(ctx context.Context, addr string, timeout time.Duration, request []byte) *Reply {
+	var reply Reply
+	certificate, err := exchange(ctx, s.Files, addr, timeout, request, &reply)
+	if err != nil {
+		return nil
+	}
+	_, listed := s.Peers()[certificate.Subject.CommonName]
+	expired := reply.Expired || s.Files.Now().After(certificate.NotAfter)
+	if !listed || reply.NotMember || expired {
+		return nil
+	}
+	return &reply
+}

@@ -1,0 +1,134 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
+)
+
+// wasRevoked reports whether a node, which must have exited, did so because its key is revoked.
+func (p *process) wasRevoked() bool {
+	return p.cmd.ProcessState.ExitCode() == 78 && strings.Contains(p.output(), "the key was revoked")
+}
+
+// checkRefusesToStart starts the node of a replaced machine, which must exit without becoming ready.
+func (m machine) checkRefusesToStart(t *testing.T) {
+	t.Helper()
+	p := m.start(t, "dht node").wait(false)
+	if !p.wasRevoked() || regexp.MustCompile(readyPattern).MatchString(p.output()) {
+		t.Fatalf("the node of a replaced machine: %v\n%s", p.cmd.ProcessState, p.output())
+	}
+}
+
+func isReplaceable(h *household, d *device) bool { return isMember(h, d) && lacksCA(h, d) && !d.leaf }
+
+// bootReplaced gives the place of d to the spare machine, and then boots the old one, which becomes the spare.
+func (h *household) bootReplaced(d *device) {
+	d.powerOff()
+	h.spare.env = d.env
+	d.machine, h.spare = h.spare, d.machine
+	h.must(d, "find . -mindepth 1 -delete")
+	h.invite(d, "dht invite "+d.name)
+	h.backUp(d)
+	h.spare.checkRefusesToStart(h.t)
+}
+
+// A replaced machine that cannot reach its peers keeps running, but gets no writes. It exits once it reaches one.
+func TestReplaced_BootsOutOfReach(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "old", "new", "laptop")
+	linux, old, laptop := machines["linux"], machines["old"], machines["laptop"]
+	linux.found(t)
+	node, _ := linux.admit(t, old, "pi")
+	linux.admit(t, laptop, "--user alice --role writer")
+	node.stop()
+	node, invite := linux.admit(t, machines["new"], "pi")
+	invite.await("Revoked the key of pi.\nThat machine can no longer log in as machine-pi")
+	laptop.awaitNodesUp(t, 2)
+
+	linux.Set(hosts.Link{Side: 1})
+	old.Set(hosts.Link{Side: 2})
+	stale := old.start(t, "dht node")
+	stale.await(readyPattern)
+	for i := range 10 {
+		laptop.start(t, fmt.Sprintf("dht put k%d v", i)).wait(true)
+		linux.start(t, fmt.Sprintf("dht get k%d", i)).wait(true)
+	}
+	laptop.start(t, "dht -c .config/dht/cluster.toml put k v --tcp "+old.Addr().String()+":7401").
+		wait(false).await("revoked")
+
+	old.Set(hosts.Link{})
+	if !stale.wait(false).wasRevoked() {
+		t.Fatalf("after reaching a peer: %v", stale.cmd.ProcessState)
+	}
+	old.Set(hosts.Link{Loss: 1})
+	old.checkRefusesToStart(t)
+	old.Set(hosts.Link{})
+	node.stop()
+	linux.admit(t, old, "pi")
+}
+
+func TestRecover_ByMistakeBringsNoUsers(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	node, _ := linux.admit(t, pi, "pi --copies 2")
+	linux.start(t, "dht put greeting hello").wait(true)
+	users := linux.start(t, "dht users list").wait(true).output()
+
+	pi.Set(hosts.Link{Loss: 1})
+	if advice := pi.start(t, "dht doctor").wait(false).output(); strings.Contains(advice, "dht recover") {
+		t.Errorf("an offline machine is advised to replace the CA:\n%s", advice)
+	}
+	pi.start(t, "dht recover --yes").wait(true).await("This machine cannot reach")
+	pi.start(t, "dht users add stranger").wait(true)
+	pi.Set(hosts.Link{})
+	linux.start(t, "dht doctor").wait(false).await("mistake.*dht invite pi")
+	node.stop()
+
+	linux.admit(t, pi, "pi")
+	pi.start(t, "dht get greeting").wait(true).await("^hello$")
+	for _, m := range machines {
+		list := "dht -c home/cluster.toml users list --tcp " + m.Addr().String() + ":7401"
+		if got := linux.start(t, list).wait(true).output(); got != users {
+			t.Errorf("the users are\n%s\nwant\n%s", got, users)
+		}
+	}
+}
+
+func TestRecover_OnTwoMachines(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.found(t)
+	node, _ := linux.admit(t, pi, "pi")
+	node.stop()
+	linux.start(t, "rm home/tls/ca.key").wait(true)
+	token := linux.start(t, "dht recover --yes").wait(true).token()
+	pi.start(t, "dht recover --yes").wait(true)
+	pi.start(t, "dht recover "+token).wait(false).await("run dht invite pi on")
+	linux.admit(t, pi, "pi")
+	linux.start(t, "dht users list").wait(true)
+}
+
+// The machine of a cluster that was made from files has the admin's login, which an invitation cannot revoke.
+func TestInvite_ReportsLoginThatStays(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "old", "new")
+	linux := machines["linux"]
+	linux.start(t, fmt.Sprintf("dht init home linux=%s pi=%s --copies 1", linux.Addr(), machines["old"].Addr())).wait(true)
+	linux.start(t, "dht node linux").await(readyPattern)
+	_, invite := linux.admit(t, machines["new"], "pi")
+	invite.await("stay valid.\n.*dht users add admin")
+}
