@@ -11,7 +11,7 @@ import (
 const (
 	lastRelease = "v0.4.0"
 	// pseudoPrefix begins the pseudo-version that Go gives to a commit after lastRelease.
-	pseudoPrefix = "v0.3.1-0."
+	pseudoPrefix = "v0.4.1-0."
 )
 
 // Build describes this binary. It is the JSON output of dht version.
