@@ -87,7 +87,7 @@ func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus)
 			}
 		case isSet:
 			a.Notef("The file has no %s setting, so the cluster has kept %[1]s = %q.", o.Key, o.Format(current))
-			if len(use.nodes) == 1 {
+			if len(use.nodes[current])+len(use.unsupported) == len(nodes) { // a node that is down may keep more
 				changes.kept[settings.Option(o.Key)] = current
 			}
 		}
