@@ -129,7 +129,7 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
 	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 { // retries are no progress
-		return end
+		return end.Add(c.links.DiskTime(nodes...))
 	}
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))

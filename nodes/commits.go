@@ -57,7 +57,7 @@ func (n *Node) FinishCommits(ctx context.Context, resolve func(keys ...[]byte)) 
 		}
 		begun := n.Clock.Now()
 		select {
-		case <-time.After(n.members.Timeout(2*releaseWithin, begun) / 2):
+		case <-time.After(n.members.WriteTimeout(2*releaseWithin, begun) / 2):
 		case <-ctx.Done():
 			return
 		}

@@ -34,8 +34,9 @@ func (n *Node) CheckCutoff(t events.Instant) error {
 		return fmt.Errorf("%w: %s was paused while the write waited; nothing was done, send it again",
 			events.ErrLate, n.Name)
 	}
-	return fmt.Errorf("%w: the write timed out before %s could execute it; nothing was done, send it again",
+	err := fmt.Errorf("%w: the write timed out before %s could execute it; nothing was done, send it again",
 		events.ErrLate, n.Name)
+	return n.NameSlowDisk(err, n.Name)
 }
 
 // DetectPauses lets the node notice that its process was stopped or its machine has slept, until ctx is done.

@@ -1,6 +1,12 @@
 package nodes
 
-import "time"
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/events/link"
+)
 
 // timedStore is a [Store] that measures its disk.
 type timedStore interface {
@@ -23,4 +29,19 @@ func (n *Node) DiskWait() time.Duration {
 		return s.DiskWait()
 	}
 	return 0
+}
+
+// NameSlowDisk adds to the error of a timeout which of the named nodes has a slow or stalled disk, if any.
+func (n *Node) NameSlowDisk(err error, names ...string) error {
+	wait := n.DiskWait()
+	stalled := wait > max(time.Second, 3*n.SyncTime())
+	if stalled && slices.Contains(names, n.Name) {
+		return fmt.Errorf("%w (the disk of %s has not responded for %v)", err, n.Name, wait.Round(time.Second))
+	}
+	return link.NameSlowDisk(err, names, func(name string) time.Duration {
+		if name == n.Name {
+			return n.SyncTime()
+		}
+		return n.members.Link(name).SyncTime()
+	})
 }

@@ -48,6 +48,7 @@ func (n *Node) HandleHeartbeat(b events.Beat, path events.LinkPath) (probe bool)
 	now := n.Clock.Now()
 	probe = n.members.Beat(b, path, now)
 	n.members.Link(b.Node).Clock.Observe(b.Clock, n.Cutoffs.Now())
+	n.members.Link(b.Node).ObserveSync(b.SyncMS)
 	n.handlePeerDate(b.Date, now)
 	if n.PeerSettings != nil && b.Settings != "" {
 		n.PeerSettings(b.Node, b.Settings)

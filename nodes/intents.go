@@ -50,7 +50,7 @@ func (in *intents) removeUpTo(t time.Time) (keys [][]byte) {
 func (n *Node) StaleIntents() (stale [][]byte) {
 	limit := n.Clock.Now()
 	if n.current.Load().replicated() { // otherwise every intent is left from an earlier map
-		limit = limit.Add(-2 * n.members.Timeout(staleAfter/2, limit))
+		limit = limit.Add(-2 * n.members.WriteTimeout(staleAfter/2, limit))
 	}
 	for keys := range slices.Chunk(n.intents.removeUpTo(limit), scanPage) {
 		n.Store.GetAll(keys, func(int, int) bool { return false }, func(i int, r events.Record, _ error) {

@@ -242,7 +242,7 @@ func New(o Options) (*Node, error) {
 		_ = o.Clock.Admit(time.Time{}, v)
 	}
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
-	n.promises, n.intents.since = newPromises(o.Store, o.Clock, n.leadLimit), map[string]time.Time{}
+	n.promises, n.intents.since = newPromises(o.Store, o.Clock, n.adjustLead), map[string]time.Time{}
 	n.commits = newCommits()
 	n.ticket.start(n.id)
 	if err := n.initOrigin(); err != nil {
@@ -256,7 +256,7 @@ func New(o Options) (*Node, error) {
 	}
 	self := members.Self{Name: o.Name, Run: n.id, Started: n.started, Leased: o.Stream != nil, BeatInterval: o.BeatInterval,
 		Missing: n.missing.Load, Remembered: o.Store.PeerVersions(), Origins: o.Store.Origin().Peers,
-		Authenticated: o.Authenticated}
+		Authenticated: o.Authenticated, SyncTime: n.SyncTime}
 	if !n.Refilling() && o.Stream == nil {
 		self.Newest = o.Store.Newest
 	}

@@ -7,11 +7,12 @@ const pingKey = "ping"
 // Ping returns a get that checks whether a node responds. Nodes of every release answer it at once.
 func Ping() events.Request { return events.Request{Key: []byte(pingKey), Head: true, Brief: true} }
 
-func isPing(r *events.Request) bool { return r.Head && r.Brief && string(r.Key) == pingKey }
+// IsPing reports whether r is a [Ping].
+func IsPing(r *events.Request) bool { return r.Head && r.Brief && string(r.Key) == pingKey }
 
 func hasPing(gets []events.Request) bool {
 	for i := range gets {
-		if isPing(&gets[i]) {
+		if IsPing(&gets[i]) {
 			return true
 		}
 	}
@@ -21,7 +22,7 @@ func hasPing(gets []events.Request) bool {
 // withoutPings returns the gets that are not pings, and their answers.
 func withoutPings(gets []events.Request, answers []events.Answer) (left []events.Request, theirs []events.Answer) {
 	for i := range gets {
-		if !isPing(&gets[i]) {
+		if !IsPing(&gets[i]) {
 			left, theirs = append(left, gets[i]), append(theirs, answers[i])
 		}
 	}

@@ -26,13 +26,13 @@ type promises struct {
 // ballots retry.
 const maxPromises = 65_536
 
-func newPromises(s Store, clock *events.Clock, leadLimit func() time.Duration) *promises {
+func newPromises(s Store, clock *events.Clock, adjustLead func(time.Duration) time.Duration) *promises {
 	floor := s.Reserved()
 	if s.IsNew() { // it has promised nothing, and must accept old records while it refills
 		floor = events.Version{}
 	}
 	return &promises{floor: floor, newest: floor, keys: map[uint64]events.Version{}, reservation: reservation{
-		store: s, clock: clock, started: clock.Now(), limit: leadLimit, reserved: floor, written: s.Newest()}}
+		store: s, clock: clock, started: clock.Now(), adjust: adjustLead, reserved: floor, written: s.Newest()}}
 }
 
 // promiseHash returns the index of key in promises.keys.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 )
 
 // reservation is the durable upper bound on a node's promises. A vote beyond it waits for the disk, so it is kept ahead
@@ -17,7 +18,7 @@ type reservation struct {
 	store   Store
 	clock   *events.Clock
 	started time.Time
-	limit   func() time.Duration // returns the longest lead allowed
+	adjust  func(lead time.Duration) time.Duration // see [Node.adjustLead]
 
 	mu        sync.Mutex     // guards what follows
 	reserved  events.Version // the durable bound
@@ -40,6 +41,12 @@ const (
 	leadPauses = 4 // the lead, as a multiple of the last pause
 )
 
+// adjustLead lengthens a lead on a slow disk, which would otherwise do little but renew the reservation, and applies
+// the limit.
+func (n *Node) adjustLead(lead time.Duration) time.Duration {
+	return min(max(lead, 2*link.DiskTime(n.SyncTime())), n.leadLimit())
+}
+
 // leadLimit returns the longest lead that the node's reservation may have.
 func (n *Node) leadLimit() time.Duration {
 	switch {
@@ -61,7 +68,7 @@ func (r *reservation) boundFor(v events.Version, lead time.Duration) events.Vers
 	now := r.clock.Now()
 	ahead := max(0, v.Time().Sub(now))
 	margin := min(events.MaxAhead, now.Sub(r.started)/4)
-	return events.LastAt(v.Time().Add(max(0, margin, min(lead, r.limit())-ahead)))
+	return events.LastAt(v.Time().Add(max(0, margin, r.adjust(lead)-ahead)))
 }
 
 // bound returns the durable bound.
@@ -99,7 +106,7 @@ func (r *reservation) renew(now time.Time) {
 	if !idle {
 		r.written, r.writtenAt = newest, now
 	}
-	due := !idle && r.reserved.Time().Sub(now) < lead*2/3
+	due := !idle && r.reserved.Time().Sub(now) < max(lead, r.adjust(lead))*2/3
 	r.mu.Unlock()
 	if due {
 		r.extend(r.boundFor(newest, lead))

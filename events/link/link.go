@@ -44,6 +44,7 @@ type Estimate struct {
 	steady              atomic.Int64 // the last distance on which those periods agreed
 	inFlight            atomic.Int64 // bytes
 	rate                atomic.Int64 // of the latest long message, in bytes a second; 0 if there was none
+	syncMS              atomic.Int64 // as the peer reports it
 
 	mu       sync.Mutex // guards what follows
 	samples  int

@@ -38,15 +38,15 @@ type Peers struct {
 type Links interface {
 	Link(name string) *link.Estimate
 	Up(name string, now time.Time) bool
-	Timeout(base time.Duration, now time.Time) time.Duration
+	WriteTimeout(base time.Duration, now time.Time) time.Duration
 }
 
 // fastLinks assumes that all peers are near and up.
 type fastLinks struct{ estimate link.Estimate }
 
-func (l *fastLinks) Link(string) *link.Estimate                          { return &l.estimate }
-func (*fastLinks) Up(string, time.Time) bool                             { return true }
-func (*fastLinks) Timeout(base time.Duration, _ time.Time) time.Duration { return base }
+func (l *fastLinks) Link(string) *link.Estimate                               { return &l.estimate }
+func (*fastLinks) Up(string, time.Time) bool                                  { return true }
+func (*fastLinks) WriteTimeout(base time.Duration, _ time.Time) time.Duration { return base }
 
 // NewPeers returns peers whose requests time out after timeout on a fast link, or after 2 s if that is zero. The caller
 // closes conn after closing the peers.
@@ -286,9 +286,9 @@ func (m *message) timeout() time.Duration {
 	case m.wait.HasDeadlines:
 		return m.wait.Longest
 	case m.wait.Coordinated: // the local node's links stand in for the coordinator's
-		return max(m.wait.Longest, p.Links.Timeout(p.timeout, p.clock.Now()))
+		return max(m.wait.Longest, p.Links.WriteTimeout(p.timeout, p.clock.Now()))
 	}
-	return max(m.wait.Longest, p.Links.Link(m.peer.name).Timeout(p.timeout))
+	return max(m.wait.Longest, p.Links.Link(m.peer.name).WriteTimeout(p.timeout))
 }
 
 // extension returns how much longer to wait after a timeout. A peer that is up gets the time that the long messages in

@@ -110,9 +110,9 @@ func New(o Options) *Coordinator {
 	return &Coordinator{Options: o, budget: newBudget()}
 }
 
-// DefaultTimeout returns how long a request without a deadline is retried. It follows the slowest link.
+// DefaultTimeout returns how long a request without a deadline is retried. It follows the slowest link and disk.
 func (c *Coordinator) DefaultTimeout() time.Duration {
-	return c.Node.Members().Timeout(c.Timeout, c.Node.Clock.Now())
+	return c.Node.Members().WriteTimeout(c.Timeout, c.Node.Clock.Now())
 }
 
 func (o Options) await(event <-chan struct{}, atMost time.Duration) {

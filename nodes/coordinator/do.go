@@ -42,7 +42,7 @@ func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Dur
 	now, within := c.Node.Clock.Now(), min(within, link.MaxWait)
 	r.Left = within.Milliseconds()
 	if within <= 0 {
-		within = c.Node.Members().Timeout(c.Timeout, now)
+		within = c.Node.Members().WriteTimeout(c.Timeout, now)
 	}
 	return &pending{coord: c, op: op, request: r, begun: now, deadline: now.Add(within), reply: reply}
 }
@@ -299,7 +299,11 @@ func (p *pending) addToTally(s *nodeAnswer) {
 		if p.request.Update == events.UpdateRead {
 			op = events.OpGet
 		}
-		p.operation.Tally().NoAnswer(s.node, NoAnswerError(s.node, op, s.err))
+		err := NoAnswerError(s.node, op, s.err)
+		if op.Writes() && isOverdue(s.err) {
+			err = p.coord.Node.NameSlowDisk(err, s.node)
+		}
+		p.operation.Tally().NoAnswer(s.node, err)
 		return
 	}
 	p.operation.Tally().Add(s.answer)

@@ -67,9 +67,9 @@ func (n *node) validity(reqs []events.Request, waited time.Duration) time.Durati
 	for i := range reqs {
 		bytes += len(reqs[i].Key) + len(reqs[i].Value)
 	}
-	timeout := n.link().Timeout(r.timeout)
+	timeout := n.link().WriteTimeout(r.timeout)
 	if reqs[0].To != "" { // it needs promises from other nodes
-		timeout = r.members.Timeout(timeout, r.clock.Now())
+		timeout = r.members.WriteTimeout(timeout, r.clock.Now())
 	}
 	return n.link().Validity(timeout, bytes, waited)
 }

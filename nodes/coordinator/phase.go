@@ -183,8 +183,8 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 	return asked
 }
 
-// extend adapts the default timeouts of the proposal's requests, and of those that wait for it. The link may have
-// turned out slower than it seemed, and a transfer counts as progress.
+// extend adapts the default timeouts of the proposal's requests, and of those that wait for it. A link or disk may
+// have turned out slower than it seemed, and a transfer counts as progress.
 func (r *proposal) extend() {
 	c, transferring := r.register.proposer, r.isTransferring()
 	now := c.Node.Clock.Now()

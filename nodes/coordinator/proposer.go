@@ -231,7 +231,7 @@ func endOf(begun time.Time, timeout time.Duration) time.Time {
 
 // defaultTimeout returns the timeout of a request without a deadline.
 func (c *Proposer) defaultTimeout(now time.Time) time.Duration {
-	return c.Node.Members().Timeout(c.Timeout, now)
+	return c.Node.Members().WriteTimeout(c.Timeout, now)
 }
 
 // newRequest returns a request that has just arrived.
@@ -534,7 +534,7 @@ func (g *register) pause(v events.Version, now time.Time) {
 	if b.version != v {
 		b.version, b.since = v, now
 	}
-	if now.Sub(b.since) >= g.proposer.Node.Members().Timeout(2*resolveAfter, now)/2 {
+	if now.Sub(b.since) >= g.proposer.Node.Members().WriteTimeout(2*resolveAfter, now)/2 {
 		b.since = now
 		g.proposer.After(0, func() { g.proposer.Resolve(g.key) })
 	}

@@ -293,6 +293,9 @@ func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() 
 			q.startTimer(m, now, times)
 		case !q.kind.isQuick(): // a write waits for a disk, so check the node with a ping
 			n.ping()
+		case n.mayAwaitSlowDisk(q.kind): // ask other owners too, but let it keep coordinating its keys
+			n.markUnresponsive(slow)
+			n.ping()
 		case times == 1:
 			n.markUnresponsive(slow)
 			q.startTimer(m, now, 2)

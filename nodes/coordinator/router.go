@@ -121,6 +121,12 @@ func (n *node) link() *link.Estimate { return n.router.members.Link(n.name) }
 // hedgeDelay returns how long to wait for the node before trying others.
 func (n *node) hedgeDelay() time.Duration { return n.link().HedgeDelay() }
 
+// mayAwaitSlowDisk reports whether the node's disk can delay a quick request. A prepare waits for the reservation, and
+// for accepts of its key. Its delay then says nothing about the link or the process.
+func (n *node) mayAwaitSlowDisk(k kind) bool {
+	return k == kindPrepare && n.link().SyncTime() >= link.SlowSync
+}
+
 // recordAnswer notes that a message was answered or has failed. Either way the node may be tried again.
 func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 	n.health.Store(int32(healthy))
@@ -128,7 +134,10 @@ func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 		now := n.router.clock.Now()
 		n.lastAnswer.Store(int64(now.Sub(n.router.start)))
 		// Until the link is measured, a prompt write will do. Otherwise the first sample could be a pause.
-		if l := n.link(); k.isQuick() || l.RoundTrip() == 0 && now.Sub(sent) < l.HedgeDelay() {
+		l := n.link()
+		first := l.RoundTrip() == 0 && now.Sub(sent) < l.HedgeDelay()
+		quick := k.isQuick() && !n.mayAwaitSlowDisk(k)
+		if first || quick {
 			l.Observe(sent, now)
 		}
 	}

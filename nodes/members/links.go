@@ -25,10 +25,11 @@ func (t *Table) Link(name string) *link.Estimate {
 	return e.(*link.Estimate)
 }
 
-// linkSummary describes the worst links to the nodes that were up at some time.
+// linkSummary describes the worst links and disks of the nodes that were up at some time.
 type linkSummary struct {
 	at                time.Time
 	timeout, distance time.Duration
+	syncTime          time.Duration // this node counts too
 }
 
 // summarizeLinks returns a recent summary. It is cheap enough for every request.
@@ -38,9 +39,13 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 		return s
 	}
 	s := &linkSummary{at: now}
+	if t.self.SyncTime != nil {
+		s.syncTime = t.self.SyncTime()
+	}
 	t.links.Range(func(name, e any) bool {
 		if e := e.(*link.Estimate); t.Up(name.(string), now) {
 			s.timeout, s.distance = max(s.timeout, e.Timeout(0)), max(s.distance, e.Distance())
+			s.syncTime = max(s.syncTime, e.SyncTime())
 		}
 		return true
 	})
@@ -51,6 +56,12 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 // Timeout returns the timeout for work that may involve any node that is up. It is base if all links are fast.
 func (t *Table) Timeout(base time.Duration, now time.Time) time.Duration {
 	return max(base, t.summarizeLinks(now).timeout)
+}
+
+// WriteTimeout is like [Table.Timeout] for work that may also wait for the disks of those nodes.
+func (t *Table) WriteTimeout(base time.Duration, now time.Time) time.Duration {
+	s := t.summarizeLinks(now)
+	return max(base, min(s.timeout+link.DiskTime(s.syncTime), link.MaxWait))
 }
 
 // MaxDistance returns the distance of the farthest node that is up.

@@ -26,6 +26,8 @@ type Self struct {
 	Newest func() events.Version
 	// Missing reports whether the node knows that its store is the wrong one. It may be nil.
 	Missing func() bool
+	// SyncTime returns the recent sync time of the node's disk. It may be nil.
+	SyncTime func() time.Duration
 	// Remembered and Origins are the results of the methods of those names in the previous process.
 	Remembered, Origins map[string]events.Version
 }

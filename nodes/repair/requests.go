@@ -56,7 +56,7 @@ func firstFailure(answers []events.Answer) error {
 // keys first, or is too old to announce a long reply.
 func (r *Repair) timeout(o *other, replyBytes int) int64 {
 	estimate := r.Node.Members().Link(o.name)
-	d := estimate.Timeout(scanTimeout) + link.TransferTime(estimate.InFlight()+replyBytes)
+	d := estimate.WriteTimeout(scanTimeout) + link.TransferTime(estimate.InFlight()+replyBytes)
 	return min(d, link.MaxWait).Milliseconds()
 }
 

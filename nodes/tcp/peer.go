@@ -150,6 +150,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 		r.Until = time.Now().Add(w.Longest)
 	} else {
 		r.Timeout, r.Patient = max(w.Longest, p.pool.Timeout), w.Coordinated
+		r.OnDisk = !nodes.IsPing(&reqs[0])
 	}
 	p.sendRequest(r, op.Writes() && !reqs[0].Unordered, func(text []byte, err error) {
 		if err != nil {
@@ -168,6 +169,9 @@ func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done
 	if p.fallback != nil && !p.hasAddress() {
 		p.fallback.Forward(op, message, timeout, done)
 		return
+	}
+	if node := p.pool.node; timeout == 0 && op.Writes() { // the peer may coordinate it, and wait for other disks
+		timeout = node.Members().WriteTimeout(p.pool.Timeout, node.Clock.Now())
 	}
 	r := mux.Request{Op: op, Message: message, Timeout: max(timeout, p.pool.Timeout)}
 	p.sendRequest(r, true, func(text []byte, err error) { done(bytes.Clone(text), toNoAnswer(err)) })

@@ -69,7 +69,7 @@ func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluste
 	if member == n.self.Name {
 		answers = append(answers, n.proposer.Apply(events.AppendRequests(nil, reqs...)))
 	} else {
-		ctx, cancel := context.WithTimeout(ctx, n.node.Members().Timeout(healTimeout, n.node.Clock.Now()))
+		ctx, cancel := context.WithTimeout(ctx, n.node.Members().WriteTimeout(healTimeout, n.node.Clock.Now()))
 		defer cancel()
 		if answers, err = n.request(ctx, member, events.OpApply, reqs); err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/access"
 	"dht/nodes/bus/inbox"
 	"dht/nodes/placement"
@@ -189,9 +190,6 @@ func (t *Bus) confirmSubjects(own bool) {
 	t.userSubjects.Store(own)
 }
 
-// maxResendDelay is how long after its first transmission a write may be resent. Nodes do not remember it for longer.
-const maxResendDelay = 10 * time.Second
-
 func (t *Bus) request(ctx context.Context, to string, m Message, take func([]byte) bool, trial bool) (
 	sent int, err error) {
 	subject := t.ActiveSubjects().Broadcast(m.Op)
@@ -242,7 +240,7 @@ func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error,
 			}
 		}
 		again, err := t.awaitReplies(ctx, done, next)
-		if again && sent > 0 && m.Op.Writes() && time.Since(first) > maxResendDelay {
+		if again && sent > 0 && m.Op.Writes() && time.Since(first) > link.MaxResendDelay {
 			again, err = t.awaitReplies(ctx, done, resend{})
 		}
 		switch {

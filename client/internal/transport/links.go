@@ -19,7 +19,7 @@ type Links struct {
 	Clock   *cutoff.Clock  // the client's own
 	Server  *link.Estimate // the NATS server, or the entry node of [TCP]
 	uneven  atomic.Bool
-	slowest atomic.Int64 // the longest timeout that a node's link calls for
+	slowest atomic.Int64 // the longest timeout that a node's link and disk call for
 
 	ignoreCutoffs atomic.Bool // some node has described itself as one of release 0.3.0 or earlier
 
@@ -98,7 +98,7 @@ func (l *Links) summarize() {
 	uneven, slowest := false, time.Duration(0)
 	for _, p := range l.peers {
 		uneven = uneven || p.remote || link.IsFar(p.estimate.Distance(), 0)
-		slowest = max(slowest, p.estimate.Timeout(0))
+		slowest = max(slowest, p.estimate.WriteTimeout(0))
 	}
 	l.uneven.Store(uneven)
 	l.slowest.Store(int64(slowest))
@@ -122,6 +122,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reporter := l.peer(info.Node)
+	reporter.estimate.ObserveSync(info.SyncMS)
 	reporter.remote, reporter.outcomes = info.Remote, info.Outcomes
 	reporter.impaired = info.Health.Impaired()
 	for _, far := range info.Far {
@@ -150,7 +151,10 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	p.heard = time.Now()
 	p.impaired = b.Health.Impaired()
 	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
-	if remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery; remote != p.remote {
+	diskTime := link.DiskTime(p.estimate.SyncTime())
+	p.estimate.ObserveSync(b.SyncMS)
+	remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery
+	if remote != p.remote || diskTime != link.DiskTime(p.estimate.SyncTime()) {
 		p.remote = remote
 		l.summarize()
 	}
@@ -180,7 +184,15 @@ func (l *Links) Timeout(base time.Duration, nodes ...string) time.Duration {
 	return l.longest(nodes, func(e *link.Estimate) time.Duration { return e.Timeout(base) })
 }
 
-// ClusterTimeout is like Timeout for work that may involve any node.
+// SyncTime returns the sync time that a node has last reported.
+func (l *Links) SyncTime(node string) time.Duration { return l.Of(node).SyncTime() }
+
+// DiskTime returns the time to allow for the slowest disk of nodes. It is 0 if all are fast.
+func (l *Links) DiskTime(nodes ...string) time.Duration {
+	return link.DiskTime(l.longest(nodes, (*link.Estimate).SyncTime))
+}
+
+// ClusterTimeout is like Timeout for work that may involve any node and its disk.
 func (l *Links) ClusterTimeout(base time.Duration) time.Duration {
 	return max(l.Server.Timeout(base), time.Duration(l.slowest.Load()))
 }

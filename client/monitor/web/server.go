@@ -20,6 +20,7 @@ import (
 	"dht/client"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/link"
 )
 
 // Backend connects a [Server] to its node and cluster.
@@ -91,7 +92,7 @@ func Listen(addr string, o Options) (*Server, error) {
 		ConnState:         s.conns.stateChanged,
 		ReadHeaderTimeout: readTimeout / 3,
 		ReadTimeout:       readTimeout,
-		WriteTimeout:      writeTimeout,
+		WriteTimeout:      link.MaxWait + writeTimeout, // it includes the wait for slow disks
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          log.New(httpErrors{o.Logger.With("part", "http")}, "", 0),

@@ -96,9 +96,9 @@ func (p peer) timeout(reqs []events.Request) time.Duration {
 	case p.process.machine.params.stall > 0: // as if queued behind a large message
 		return p.process.machine.params.stall
 	case w.Coordinated:
-		return members.Timeout(peerTimeout, p.process.clock.Now())
+		return members.WriteTimeout(peerTimeout, p.process.clock.Now())
 	default:
-		return members.Link(p.to.name).Timeout(peerTimeout)
+		return members.Link(p.to.name).WriteTimeout(peerTimeout)
 	}
 }
 

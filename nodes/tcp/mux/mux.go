@@ -136,6 +136,8 @@ type Request struct {
 	// Patient is set if the node limits the time of the request itself. Timeout then counts only while the node does
 	// not answer pings.
 	Patient bool
+	// OnDisk says that the reply may wait for the node's disk, so that Timeout also follows its sync time.
+	OnDisk bool
 	// Batched is set if the sender has already combined what it could, so the request need not wait for others.
 	Batched bool
 }

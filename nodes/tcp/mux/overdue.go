@@ -22,7 +22,8 @@ type waiting struct {
 	sent    time.Time     // zero if the request does not time out here
 	timeout time.Duration // from sent
 	mode    waitMode
-	size    int // of the request
+	onDisk  bool // see [Request.OnDisk]
+	size    int  // of the request
 }
 
 // waitMode selects what extends the timeout of a request; see [Request].
@@ -39,7 +40,7 @@ func newWaiting(r *Request, to Receiver) waiting {
 	case r.Timeout > 0 && r.Patient:
 		return waiting{to: to, sent: time.Now(), timeout: r.Timeout, mode: whileAlive}
 	case r.Timeout > 0:
-		return waiting{to: to, sent: time.Now(), timeout: r.Timeout, mode: whileProgress}
+		return waiting{to: to, sent: time.Now(), timeout: r.Timeout, mode: whileProgress, onDisk: r.OnDisk}
 	case !r.Until.IsZero():
 		now := time.Now()
 		return waiting{to: to, sent: now, timeout: r.Until.Sub(now), mode: untilDeadline}
@@ -59,6 +60,9 @@ func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Tim
 		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
 	}
 	timeout, limit := e.Timeout(w.timeout), w.sent.Add(max(link.MaxWait, w.timeout))
+	if w.onDisk {
+		timeout = e.WriteTimeout(w.timeout)
+	}
 	since := later(w.sent, a.transferred)
 	if w.mode == whileProgress {
 		return earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
