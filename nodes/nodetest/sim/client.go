@@ -259,7 +259,7 @@ func isRefused(a *events.Answer) bool {
 
 // harmless lists the errors that guarantee that a request had no effect.
 var harmless = []events.Code{events.ErrOwnerOffline, events.ErrBusy, events.ErrRefused, events.ErrLate,
-	events.ErrStaleMap, events.ErrSuperseded, events.ErrClockAhead, events.ErrUnreachable}
+	events.ErrStaleMap, events.ErrSuperseded, events.ErrClockAhead, events.ErrUnreachable, events.ErrReadOnly}
 
 // note adds an operation to the history, unless it certainly had no effect.
 func (c *client) note(o *Operation, a *events.Answer) {

@@ -67,6 +67,9 @@ type store struct {
 	past    *events.Past   // history of newest
 	marking bool           // a mark is scheduled
 	marked  bool           // nothing has changed since this process's last mark
+
+	syncBegun time.Duration // of the batch
+	lastSync  time.Duration // how long the last successful one took
 }
 
 func newStore(d *disk, p *process) *store {
@@ -168,7 +171,9 @@ func (s *store) commit() {
 	}
 	took := time.Duration(0)
 	if len(s.batch) > 0 {
-		took = s.process.machine.about(s.process.machine.params.sync) + s.process.machine.slowSync
+		m := s.process.machine
+		s.syncBegun = m.now
+		took = m.about(m.params.sync) + m.slowSync + m.faults.delay(m.now)
 	}
 	s.after(took, func() { s.synced(requests) })
 }
@@ -200,9 +205,19 @@ func (s *store) current(c *events.Change) events.Record {
 }
 
 func (s *store) synced(requests []request) {
-	s.write(len(s.batch))
+	var err error
+	switch m := s.process.machine; {
+	case len(s.batch) == 0:
+	case m.now < m.faults.failsUntil:
+		m.log(m.name, "fails to write %d entries", len(s.batch))
+		s.batch = nil
+		err = errDiskWrite
+	default:
+		s.lastSync = m.now - s.syncBegun
+		s.write(len(s.batch))
+	}
 	for _, r := range requests {
-		r.done(nil)
+		r.done(err)
 	}
 	if len(s.waiting) > 0 && s.next == nil {
 		s.commit()

@@ -21,6 +21,7 @@ type machine struct {
 	sysClock *sysClock
 	process  *process      // nil while the node is down
 	slowSync time.Duration // added to each sync of its disk
+	faults   diskFaults
 
 	absent    time.Duration // the node cannot start before this time
 	suspended time.Duration // when it last fell asleep or was paused

@@ -45,6 +45,8 @@ type params struct {
 	oneWriterUntil time.Duration // if not 0, a key has one writer at a time until then, and none afterwards
 	faultless      bool          // no faults, only changes of the map
 
+	diskFaultEvery time.Duration // mean time between faults of disks; 0 for none
+
 	healAfter time.Duration // 0 disables healing
 	offers    offerParams
 

@@ -77,7 +77,7 @@ type Result struct {
 	Reordered []string // keys for which a pipeline returned a newer version before an older one
 
 	Removed int      // nodes removed by healing
-	Wronged []string // removals without a majority, removed nodes that have not rejoined, and wrong past states
+	Wronged []string // broken invariants of healing, of past states and of votes
 
 	PastValues int // number of past values that were checked
 
@@ -188,7 +188,7 @@ func (s *Simulation) simulate() Result {
 func (s *Simulation) isHealthy() bool {
 	w := &s.params
 	if w.loss+w.late+w.wrong+w.transactions > 0 || w.delay > 2*time.Millisecond || w.stall > 0 || s.hasFarParties() ||
-		len(s.network.cuts) > 0 || s.now < s.healthyFrom {
+		len(s.network.cuts) > 0 || s.now < s.healthyFrom || s.hasDiskFaults() {
 		return false
 	}
 	return !slices.ContainsFunc(s.machines, func(m *machine) bool {

@@ -87,6 +87,9 @@ func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
 // TestSimulation_Stalls is the same where messages are delayed by up to a minute.
 func TestSimulation_Stalls(t *testing.T) { simulate(t, sim.RunStalls) }
 
+// TestSimulation_Disks is the same where disks fail writes, stall and are slow.
+func TestSimulation_Disks(t *testing.T) { simulate(t, sim.RunDisks) }
+
 // TestSimulation_Offers is the same where coordinators often make offers on outdated records.
 func TestSimulation_Offers(t *testing.T) { simulate(t, sim.RunOffers) }
 

@@ -179,6 +179,12 @@ var freezes = []variant{
 	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "5"},
 }
 
+// disks are rules for writes that the disk fails.
+var disks = []variant{
+	{"a failed reservation counts as durable", "nodes/reservation.go", "err == nil && !r.released", "!r.released", "1"},
+	{"a failed reservation lets its votes pass", "nodes/reservation.go", "w.then(err)", "w.then(nil)", "1"},
+}
+
 // offers are rules for writes in one round trip.
 var offers = []variant{
 	{"an offer replaces a newer record", "nodes/offer.go", " && OfferCovers(r, current)", "", "3"},
@@ -256,7 +262,7 @@ func TestVariants(t *testing.T) {
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
-		"_Offers": offers}
+		"_Offers": offers, "_Disks": disks}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {
