@@ -147,7 +147,7 @@ func (c *Client) newOperation(ctx context.Context, m *placement.Map, op events.O
 	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers,
 		Broadcast: true, Late: lateAfter(begun)}
 	if m.Copies() > 1 {
-		question = c.replicatedQuestion(ctx, m, question, &r)
+		question = c.replicatedQuestion(ctx, m, question, &r, o.coordinator)
 	}
 	return quorum.Begin(question, r)
 }
@@ -343,8 +343,11 @@ func Level(l events.Level) Option { return func(o *options) { o.level = l } }
 // replicatedQuestion adapts q to keys with several copies. A write names a coordinator, whose answer is the outcome. A
 // get needs matching answers from enough owners.
 func (c *Client) replicatedQuestion(ctx context.Context, m *placement.Map, q quorum.Question,
-	r *events.Request) quorum.Question {
+	r *events.Request, coordinator string) quorum.Question {
 	up := c.rankOwners(m, q.Owners, true)
+	if slices.Contains(up, coordinator) {
+		up = []string{coordinator}
+	}
 	if q.Op.Writes() {
 		first := max(0, slices.IndexFunc(up, func(name string) bool { return c.confirmUp(ctx, name) }))
 		r.To, r.Quiet = up[first], !q.All && busOf(c.transport) != nil // over TCP each message has one reply

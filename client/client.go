@@ -192,16 +192,18 @@ type options struct {
 	expires      int64
 	ttl          time.Duration
 	allAnswers   bool
-	clock        *events.Clock // clock for this request's timestamps; nil means the client's
-	partial      bool          // an owner may have applied an earlier attempt
-	ownersProbed bool          // owners believed down answered a probe, so they get the full timeout
-	deadline     time.Time     // the request ends then at the latest
-	explicit     bool          // the caller has set the deadline
-	mapErr       error         // why the map could not be fetched for this request
-	wait         *wait         // of the current broadcast
-	early        *earlyGet     // a broadcast that was sent before the map was known
-	valid        validity      // of a write
-	longValueAt  string        // the first node to report that the value is too long for a broadcast
+	clock        *events.Clock  // clock for this request's timestamps; nil means the client's
+	partial      bool           // an owner may have applied an earlier attempt
+	ownersProbed bool           // owners believed down answered a probe, so they get the full timeout
+	deadline     time.Time      // the request ends then at the latest
+	explicit     bool           // the caller has set the deadline
+	mapErr       error          // why the map could not be fetched for this request
+	wait         *wait          // of the current broadcast
+	m            *placement.Map // of the latest attempt; nil before the first
+	early        *earlyGet      // a broadcast that was sent before the map was known
+	valid        validity       // of a write
+	longValueAt  string         // the first node to report that the value is too long for a broadcast
+	coordinator  string         // if set, the node that gets the write; see [Client.nextCoordinator]
 
 	level     events.Level
 	condition events.Condition
@@ -252,6 +254,7 @@ func withDeadline(ctx context.Context, deadline time.Time) (context.Context, con
 
 // fillRequest sets the fields of r that the library controls.
 func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
+	o.m = m
 	r.Map, r.Level, r.Left = m.ID(), o.level, c.timeLeft(o, len(r.Value), now)
 	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
 		return

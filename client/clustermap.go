@@ -309,12 +309,19 @@ func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
 		return c.isUp(name)
 	}
+	c.probe(ctx, name)
+	return c.presence.WasHeard(name)
+}
+
+// probe reports whether a node responds promptly.
+func (c *Client) probe(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*c.links.HedgeDelay(name))
 	defer cancel()
-	if info, _ := c.requestInfo(ctx, name); info != nil {
+	info, _ := c.requestInfo(ctx, name)
+	if info != nil {
 		c.handleInfo(info, time.Now())
 	}
-	return c.presence.WasHeard(name)
+	return info != nil
 }
 
 // suspect marks nodes as down that have not answered and have also missed a heartbeat. The next write then names

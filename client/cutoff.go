@@ -9,6 +9,7 @@ import (
 	"dht/events"
 	"dht/events/cutoff"
 	"dht/events/link"
+	"dht/nodes/placement"
 )
 
 // validity tracks how long the attempts of one write may still be executed; see package cutoff.
@@ -51,4 +52,13 @@ func (c *Client) outlastAttempts(ctx context.Context, v *validity, err error) {
 	case <-ctx.Done():
 	case <-c.ctx.Done():
 	}
+}
+
+// nameSlowDisk adds to the error of a write that has timed out at the client which owner has a slow disk, if any. A
+// node does that for its own errors.
+func (c *Client) nameSlowDisk(last Each, m *placement.Map) error {
+	if m == nil || last.Node != "" || !errors.Is(last.Err, events.ErrUnknown) {
+		return last.Err
+	}
+	return link.NameSlowDisk(last.Err, m.Names(m.Owners(last.Key, nil)), c.links.SyncTime)
 }

@@ -26,6 +26,7 @@ type pending struct {
 	clock    *cutoff.Remote // of the node that the write was sent to
 	m        *placement.Map
 	deadline time.Time
+	only     string // if set, no other node gets the request
 	entry    []byte // the request as it was last sent
 
 	tried       []string // the node of each attempt
@@ -72,6 +73,7 @@ func (c *Client) makePending() any {
 func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, o *options) *pending {
 	q, _ := c.pendingPool.Get().(*pending)
 	q.op, q.request, q.m, q.deadline, q.valid = op, *r, m, o.deadline, o.valid
+	q.only = o.coordinator
 	return q
 }
 

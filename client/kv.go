@@ -57,25 +57,38 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 
 // needsRecovery reports whether a direct attempt that has returned err is not the end of its request.
 func needsRecovery(err error) bool {
-	return err != nil &&
-		(errors.Is(err, errNoDirectRoute) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrUnknown))
+	return errors.Is(err, errNoDirectRoute) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrUnknown) ||
+		errors.Is(err, events.ErrOwnerOffline)
 }
 
 // recoverFrom completes a request whose first direct attempt has failed.
 func (c *Client) recoverFrom(ctx context.Context, op events.Op, r events.Request, o *options,
 	last Each) (Result, error) {
 	for errors.Is(last.Err, events.ErrLate) && time.Now().Before(o.deadline) && o.valid.mayResend() {
-		last.Err = errNoDirectRoute
-		if q := c.startDirect(ctx, op, r, o); q != nil {
-			last.Result, last.Err = q.finish(ctx, o)
-		}
+		last = c.resendDirect(ctx, op, r, o)
 	}
 	if errors.Is(last.Err, errNoDirectRoute) {
 		o.valid.outlast = true
 		last.Result, last.Err = c.doBroadcast(ctx, op, r, o)
 	}
+	if op.Writes() && o.coordinator == "" {
+		o.coordinator = c.nextCoordinator(ctx, last, o)
+		if o.coordinator != "" {
+			return c.recoverFrom(ctx, op, r, o, c.resendDirect(ctx, op, r, o))
+		}
+	}
 	c.outlastAttempts(ctx, &o.valid, last.Err)
-	return last.Result, last.Err
+	return last.Result, c.nameSlowDisk(last, o.m)
+}
+
+// resendDirect sends a request that has had no effect to one node, and waits for the outcome.
+func (c *Client) resendDirect(ctx context.Context, op events.Op, r events.Request, o *options) Each {
+	q := c.startDirect(ctx, op, r, o)
+	if q == nil {
+		return Each{Err: errNoDirectRoute}
+	}
+	result, err := q.finish(ctx, o)
+	return Each{result, err}
 }
 
 // startDirect sends r to one node, which will complete it. If that is not possible, it sends nothing and returns nil.

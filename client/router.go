@@ -88,7 +88,8 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 				number = owners[i]
 			}
 			name := m.NodeName(number)
-			if !r.isUsable(name, now) || slices.Contains(q.tried, name) {
+			excluded := q.only != "" && name != q.only
+			if excluded || !r.isUsable(name, now) || slices.Contains(q.tried, name) {
 				continue
 			}
 			to := r.route(name)

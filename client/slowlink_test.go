@@ -33,6 +33,7 @@ type distant struct {
 	old      bool                              // the nodes report neither that nor far nodes
 	frozen   string                            // the node that answers nothing
 	work     time.Duration                     // until a node answers a request for a key
+	syncTime time.Duration                     // that the nodes report
 	refuse   func(*events.Request) events.Code // may be nil
 	alsoAsk  []string                          // the earlier owners that an owner names
 	infos    int                               // broadcast requests for info
@@ -127,7 +128,7 @@ func (d *distant) replies(to string, op events.Op, text []byte) (list []delayedR
 
 func (d *distant) info(name string) []byte {
 	info := events.Info{Node: name, Map: d.m.ID(), Cluster: d.m.Cluster(), Time: time.Now().UnixMilli(), Outcomes: true,
-		Remote: name == d.remote && !d.old}
+		Remote: name == d.remote && !d.old, SyncMS: d.syncTime.Milliseconds()}
 	for other, trip := range d.trips {
 		if distance := (trip - d.trips[name]).Abs(); !d.old && (distance > 0 || other == d.remote) && other != name {
 			info.Far = append(info.Far, events.FarNode{Node: other, DistanceMS: distance.Milliseconds(),

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/members"
 	"dht/nodes/placement"
 )
@@ -163,7 +164,9 @@ func (n *Node) savePeers(now time.Time) {
 	}
 	newest, origins := n.members.Remembered(), n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
-	if !changed && (now.Sub(n.peersSavedAt) < savePeersEvery || maps.Equal(newest, n.Store.PeerVersions())) {
+	interval := max(savePeersEvery, link.DiskTime(n.SyncTime())) // leave a slow disk time for the writes of clients
+	due := now.Sub(n.peersSavedAt) >= interval && !maps.Equal(newest, n.Store.PeerVersions())
+	if !changed && !due {
 		n.savingPeers.Store(false)
 		return
 	}

@@ -26,20 +26,21 @@ type Batch struct {
 	flushEarlier func()
 	giveUp       func()
 
-	roster       *roster // the nodes of the map in use; nil until the first request
-	changing     bool    // a map change is in progress
-	items        []batchItem
-	slots        []slot
-	open         []*group // unsent groups, by node index
-	used         []*group // sent or open
-	spare        []*group
-	outstanding  atomic.Int32  // unanswered groups, plus one outside Wait
-	wake         chan struct{} // signaled when outstanding reaches zero; the signal may be stale
-	failed       atomic.Bool   // some group has failed
-	cutoffs      []sharedCutoff
-	missedCutoff atomic.Bool   // some group has; see resendLate
-	waited       time.Duration // by such groups during the current Wait
-	timeouts     []nodeTimeout // nodes that are skipped until RetryUnresponsive
+	roster         *roster // the nodes of the map in use; nil until the first request
+	changing       bool    // a map change is in progress
+	items          []batchItem
+	slots          []slot
+	open           []*group // unsent groups, by node index
+	used           []*group // sent or open
+	spare          []*group
+	outstanding    atomic.Int32  // unanswered groups, plus one outside Wait
+	wake           chan struct{} // signaled when outstanding reaches zero; the signal may be stale
+	failed         atomic.Bool   // some group has failed
+	cutoffs        []sharedCutoff
+	missedCutoff   atomic.Bool   // some group has; see resendLate
+	waited         time.Duration // by such groups during the current Wait
+	timeouts       []nodeTimeout // nodes that are skipped until RetryUnresponsive
+	redirectFailed bool          // a second coordinator has failed too, so none is tried until then
 
 	expectedBytes int  // size of the values that ordered reads may return
 	heldUnits     int  // of the value budget
@@ -69,7 +70,8 @@ type batchItem struct {
 	owned bool // it was routed to the key's owners
 	late  bool // it was sent again, after later items
 
-	decision *decision // set until it is read
+	coordinator string    // for the next dispatch only; see [Batch.redirect]
+	decision    *decision // set until it is read
 }
 
 // slot locates one node's answer to an item.
@@ -511,6 +513,12 @@ func (b *Batch) agreed(q *batchItem) *events.Answer {
 // pickCoordinator moves the coordinator for item i to the front of owners. That is the node which got an earlier write
 // of the key in this batch and may still be running it, or else the first responsive owner.
 func (b *Batch) pickCoordinator(i int, owners []int) []int {
+	if name := b.items[i].coordinator; name != "" {
+		b.items[i].coordinator = ""
+		if at := slices.Index(owners, b.roster.index(name)); at >= 0 {
+			return owners[at:]
+		}
+	}
 	hash := maphash.Bytes(hashSeed, b.items[i].req.Key)
 	for _, t := range b.keys {
 		if t.hash != hash || !t.write || t.item >= i {

@@ -60,7 +60,7 @@ type pending struct {
 	m          *placement.Map
 	owners     []string // of the key; at several copies in the order in which they are tried
 	need       int      // answers that must agree; 0 means that all count
-	redirected bool     // it was sent to a second coordinator
+	redirects  []string // the coordinators to try after the first has failed; nil until then
 	mapRetries int      // after refusals for a stale map
 
 	mu        sync.Mutex        // guards what follows
@@ -82,6 +82,9 @@ type nodeAnswer struct {
 func (p *pending) start() {
 	c := p.coord
 	var buf [8]int
+	if p.redirects != nil && p.m.ID() != c.Node.Map().ID() {
+		p.redirects = nil
+	}
 	p.m = c.Node.Map()
 	owners := p.m.Owners(p.request.Key, buf[:0])
 	p.request.Map, p.request.To, p.need = p.m.ID(), "", 0
@@ -280,6 +283,8 @@ func (p *pending) decide() {
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
 		Need: p.need, Late: func() bool { return quorum.IsLate(p.begun, c.Node.Clock.Now()) }}
 	switch {
+	case p.need > 0 && p.redirects != nil:
+		q.Coordinators = p.redirects
 	case p.need > 0:
 		q.Coordinators = c.coordinators(p.m, p.request.Key)
 	case p.request.To != "":
@@ -375,22 +380,6 @@ func (p *pending) complete(o quorum.Outcome) {
 	p.reply(a, err)
 }
 
-// redirect gives a request without a deadline to a second coordinator, if the first has failed because it is far.
-// It reports whether it did. A batch redirects its writes itself, to keep their order.
-func (p *pending) redirect(err error) bool {
-	isGet, asked := p.need > 0, p.operation.Ask().Request
-	if p.redirected || p.request.Left > 0 || p.noRetry && !isGet || !p.coord.hasBetterCoordinator(asked, err) {
-		return false
-	}
-	p.redirected = true
-	if isGet {
-		p.decide()
-	} else {
-		p.start()
-	}
-	return true
-}
-
 // retry restarts a request that was refused without effect during a map change. It reports false if time has run out.
 func (p *pending) retry() bool {
 	c := p.coord
@@ -414,6 +403,7 @@ type localRequest struct {
 	coord     *Coordinator
 	op        events.Op
 	within    time.Duration
+	begun     time.Time // set if within is
 	reply     func(events.Answer, error)
 	request   [1]events.Request
 	answerBuf [1]events.Answer
@@ -442,6 +432,9 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		h.onAnswer = h.complete
 	}
 	h.op, h.within, h.reply, h.request[0] = op, within, reply, *r
+	if within > 0 {
+		h.begun = c.Node.Clock.Now()
+	}
 	q := &h.request[0]
 	if q.Map, q.To, q.Owner = m.ID(), "", 1; replicated {
 		q.To, q.Owner, q.Left = c.Node.Name, 0, min(within, link.MaxWait).Milliseconds()
@@ -454,6 +447,7 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 // like a remote one.
 func (h *localRequest) complete(answers []events.Answer) {
 	c, op, r, within, reply, a := h.coord, h.op, h.request[0], h.within, h.reply, answers[0]
+	begun := h.begun
 	*h = localRequest{coord: c, onAnswer: h.onAnswer}
 	c.spare.Put(h)
 	if isFinal(&a) {
@@ -461,6 +455,9 @@ func (h *localRequest) complete(answers []events.Answer) {
 		return
 	}
 	p := c.newPending(op, r, within, reply)
+	if within > 0 {
+		p.deadline = begun.Add(min(within, link.MaxWait))
+	}
 	p.m, p.owners, p.missing = c.Node.Map(), []string{c.Node.Name}, 1
 	p.request.Map, p.request.Owner = r.Map, 0
 	p.handleAnswer(nodeAnswer{node: c.Node.Name, answer: a})

@@ -22,8 +22,11 @@ func (b *Batch) Outcome(i int) (events.Answer, error) {
 	}
 	late := q.late || b.firstOutcome(q) == nil
 	a, err := b.outcomeByAnyMap(i)
-	if err != nil && (b.resolveLeftoverIntent(i, err) || b.canChangeCoordinator(i, err)) {
+	if err != nil && b.resolveLeftoverIntent(i, err) {
 		a, err = b.resubmit(i)
+	}
+	if err != nil {
+		a, err = b.redirect(i, a, err)
 	}
 	if err != nil || !b.items[i].isGet() {
 		return a, err
@@ -353,13 +356,6 @@ func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
 	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
 }
 
-// canChangeCoordinator reports whether item i should go to another coordinator, and can without being reordered.
-func (b *Batch) canChangeCoordinator(i int, err error) bool {
-	q := &b.items[i]
-	return q.owned && len(q.req.Other) == 0 && b.coord.hasBetterCoordinator(&q.req, err) &&
-		!b.followedBy(i, func(*batchItem) bool { return true })
-}
-
 // wasLocked reports whether every node refused an item because of an intent.
 func (b *Batch) wasLocked(q *batchItem) bool {
 	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
@@ -499,4 +495,7 @@ func (b *Batch) timedOut(g *group) bool {
 }
 
 // RetryUnresponsive makes the batch wait again for nodes that have timed out.
-func (b *Batch) RetryUnresponsive() { b.timeouts = b.timeouts[:0] }
+func (b *Batch) RetryUnresponsive() {
+	b.timeouts = b.timeouts[:0]
+	b.redirectFailed = false
+}

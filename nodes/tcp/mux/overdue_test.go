@@ -31,6 +31,17 @@ func TestConn_TimeoutFollowsTheLink(t *testing.T) {
 	})
 }
 
+func TestConn_TimeoutFollowsTheDiskOnlyIfTheRequestWaitsForIt(t *testing.T) {
+	for onDisk, want := range map[bool]time.Duration{false: timeout, true: 16 * time.Second} {
+		connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+			begun := time.Now()
+			_, to := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, OnDisk: onDisk})
+			c.Link.ObserveSync(1000)
+			wantOverdue(t, to, begun, want, want)
+		})
+	}
+}
+
 // A long request extends its own timeout and those of the requests beside it, but only until it is answered.
 func TestConn_LongRequest(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {

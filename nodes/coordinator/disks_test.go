@@ -1,0 +1,74 @@
+package coordinator_test
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+// slowStore delays each write, and reports that as its sync time.
+type slowStore struct {
+	nodes.Store
+	syncTime time.Duration
+}
+
+func (s slowStore) SyncTime() time.Duration { return s.syncTime }
+func (slowStore) DiskWait() time.Duration   { return 0 }
+
+func (s slowStore) Apply(changes []events.Change, done func(error)) {
+	time.AfterFunc(s.syncTime, func() { s.Store.Apply(changes, done) })
+}
+
+// withSlowDisks returns a cluster in which every quorum has a slow disk, but linux does not.
+func withSlowDisks(t *testing.T) *wan {
+	w := newWAN(t, time.Millisecond, 0, true)
+	for _, name := range []string{"mac", "android"} {
+		w.Nodes[name].Store = slowStore{w.Nodes[name].Store, 3 * time.Second}
+	}
+	synctest.Wait()
+	time.Sleep(2 * events.BeatEvery)
+	return w
+}
+
+func (w *wan) putWithin(at, key string, within time.Duration) error {
+	done := make(chan error, 1)
+	w.byName[at].Do(events.OpPut, put(key, "v"), within, func(_ events.Answer, err error) { done <- err })
+	return <-done
+}
+
+func TestSlowDisks_WritesWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withSlowDisks(t)
+		var writers sync.WaitGroup
+		for at := range w.Nodes {
+			writers.Go(func() {
+				for _, key := range []string{"l", "m", "a", "a"} {
+					if err := w.putWithin(at, key, 0); err != nil {
+						t.Errorf("put %s at %s: %v", key, at, err)
+					}
+				}
+			})
+		}
+		writers.Wait()
+	})
+}
+
+func TestSlowDisks_DeadlineStaysAndErrorNamesTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withSlowDisks(t)
+		begun := time.Now()
+		err := w.putWithin("linux", "l", time.Second)
+		if !errors.Is(err, events.ErrUnknown) || !strings.Contains(err.Error(), "is slow: a sync takes 3s") {
+			t.Errorf("got %v", err)
+		}
+		if took := time.Since(begun); took > time.Second {
+			t.Errorf("it took %v", took)
+		}
+	})
+}

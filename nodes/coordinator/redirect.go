@@ -1,0 +1,88 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+
+	"dht/events"
+)
+
+// A coordinator that reaches too few owners reports that nothing was done. The fault may be in its own links, so the
+// request goes to the next owner. That happens once, so that a real outage is still reported soon.
+
+// nextCoordinators returns the owners that may complete r after it has failed with err, the best first. There are none
+// unless it has had no effect.
+func (c *Coordinator) nextCoordinators(r *events.Request, err error) []string {
+	m, now := c.Node.Map(), c.Node.Clock.Now()
+	_, unanswered := errors.AsType[*NoAnswer](err)
+	refused := events.CodeOf(err) == events.ErrOwnerOffline && !unanswered && r.To != "" && r.Map == m.ID()
+	if !refused && !c.hasBetterCoordinator(r, err) {
+		return nil
+	}
+	return slices.DeleteFunc(c.coordinators(m, r.Key), func(name string) bool {
+		return name == r.To || !c.Proposer.isUp(name, kindWrite, now)
+	})
+}
+
+// redirect gives a request that has failed with err to the next coordinator, and reports whether it did. A batch
+// redirects its writes itself, to keep their order.
+func (p *pending) redirect(err error) bool {
+	isGet := p.need > 0
+	batchedWrite := p.noRetry && !isGet
+	if err == nil || p.redirects != nil || batchedWrite || !p.hasTimeToRedirect() {
+		return false
+	}
+	asked := p.operation.Ask().Request
+	next := p.coord.nextCoordinators(asked, err)
+	if len(next) == 0 {
+		return false
+	}
+	// The last owner gets a write even if it does not respond, so that is the one that just has.
+	p.redirects = append(next, asked.To)
+	if isGet {
+		p.decide()
+		return true
+	}
+	p.owners = p.redirects
+	p.coordinate(0)
+	return true
+}
+
+// hasTimeToRedirect reports whether half of an explicit timeout is left. With less, a second attempt might only turn a
+// certain failure into an unknown outcome.
+func (p *pending) hasTimeToRedirect() bool {
+	return p.request.Left == 0 || p.deadline.Sub(p.coord.Node.Clock.Now()) > timeLeft(&p.request)/2
+}
+
+// redirect gives item i, which has failed with a and err, to the next coordinator if that does not reorder it. It
+// returns the item's outcome.
+func (b *Batch) redirect(i int, a events.Answer, err error) (events.Answer, error) {
+	q := &b.items[i]
+	if !q.owned || b.redirectFailed {
+		return a, err
+	}
+	next := b.coord.nextCoordinators(&q.req, err)
+	if len(next) == 0 || b.mayBeOvertaken(i) {
+		return a, err
+	}
+	for _, name := range next {
+		if b.isResponsive(b.coord.Proposer.router.node(name)) {
+			q.coordinator = name
+			a, err = b.resubmit(i)
+			break
+		}
+	}
+	b.redirectFailed = errors.Is(err, events.ErrOwnerOffline) || errors.Is(err, events.ErrUnknown)
+	return a, err
+}
+
+// mayBeOvertaken reports whether a later item for a key of item i may have been executed.
+func (b *Batch) mayBeOvertaken(i int) bool {
+	if len(b.items[i].req.Other) > 0 {
+		return i+1 < len(b.items)
+	}
+	return b.followedBy(i, func(later *batchItem) bool {
+		a, err := b.slots[later.first].answer()
+		return later.req.To == "" || err != nil || a.Code != events.ErrOwnerOffline
+	})
+}
