@@ -15,6 +15,7 @@
 //
 // By default a request fails when it makes no progress: after [DefaultTimeout] on a fast link, and after about twenty
 // round trips on a slow one. It goes on while data is in transit or the node is working on it, for a minute at most.
+// A write also gets time for the syncs of slow disks.
 // [Options.Timeout] replaces that by a fixed deadline. A context's deadline applies in either case. A write that has
 // timed out cannot replace one that begins afterwards, even if it reaches its node much later. That does not hold yet
 // when a write is canceled or its connection breaks, but only once its timeout has passed as well.
