@@ -1,9 +1,13 @@
 package host_test
 
 import (
+	"crypto/tls"
 	"errors"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
 	"dht/configs/certs"
@@ -38,5 +42,32 @@ func TestRevoke_StopsTheNode(t *testing.T) {
 	leaf.Node, err = host.Open(t.Context(), host.Options{Config: leaf.config, Node: leaf.self})
 	if !errors.Is(err, certs.ErrRevoked) {
 		t.Errorf("opening a revoked leaf: %v", err)
+	}
+}
+
+func TestRevoke_ConnectedClientLearnsTheKey(t *testing.T) {
+	ms := newSlowMachines(t)
+	var reconnects *tls.Config
+	o := ms.options("a", "a")
+	o.NATS = append(o.NATS, func(o *nats.Options) error {
+		reconnects = o.TLSConfig
+		return nil
+	})
+	c, err := client.Connect(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	err = app.ChangeSettings(t.Context(), c, func(s *settings.Store) error { return s.RevokeKey("c", s.Keys("c")[0]) })
+	if err == nil {
+		_, err = c.Status(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]error{"b": nil, "c": certs.ErrRevoked} {
+		if _, err := ask(ms.all[name].TCPAddr(), reconnects, "GET", "k"); !errors.Is(err, want) {
+			t.Errorf("connecting to %s: %v, want %v", name, err, want)
+		}
 	}
 }
