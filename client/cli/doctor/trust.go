@@ -114,11 +114,13 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	}
 	switch chain := rejected.UnverifiedCertificates; {
 	case chain[0].Subject.CommonName != peer || chain[0].Issuer.CommonName != ca.Subject.CommonName:
+		return
 	case len(chain) > 1 && chain[1].NotAfter.After(ca.NotAfter):
 		s.newerCA = append(s.newerCA, peer)
 	default:
 		s.olderCA = append(s.olderCA, peer)
 	}
+	s.located = append(s.located, peer) // it has not moved, so dht reconnect would not help
 }
 
 const withToken = "with the token that dht recover prints on the machine with the new CA, "
