@@ -36,6 +36,7 @@ type dataDir struct {
 	dir      string
 	lock     Handle
 	readOnly bool
+	timer    *diskTimer
 
 	lockPath string
 	opened   Dir // kept open, so that sync needs no new descriptor and reaches the locked directory
@@ -56,7 +57,7 @@ func lockDir(fs FS, dir string, readOnly bool) (*dataDir, error) {
 		return nil, errors.Join(fmt.Errorf("open data directory %s: %w", dir, err), lock.Close())
 	}
 	return &dataDir{fs: fs, dir: dir, lock: lock, readOnly: readOnly, lockPath: filepath.Join(dir, lockName),
-		opened: opened}, nil
+		opened: opened, timer: &diskTimer{}}, nil
 }
 
 // open opens a file in the directory, for writing unless that is read-only.
@@ -232,7 +233,8 @@ func (f *dataDir) replaceFile(name string, content []byte) error {
 	}
 	_, err = temp.WriteAt(content, 0)
 	if err == nil {
-		err = segment.Durable(temp.Sync())
+		// Measured by itself, so that timeouts adapt one sync earlier when the disk becomes slow.
+		err = segment.Durable(f.timer.measure(1, temp.Sync))
 	}
 	if err = errors.Join(err, temp.Close()); err != nil {
 		return err

@@ -45,6 +45,7 @@ func newFiles(dataDir *dataDir, o Options) *files {
 		f.reserve.dataDir = dataDir
 	}
 	f.journal = New(dataDir.dir, f, o)
+	dataDir.timer = &f.journal.timer
 	f.journal.archive = newArchive(f)
 	f.reserve.archive = f.journal.archive
 	if o.Map.Name != "" {

@@ -30,6 +30,8 @@ func TestJournal_MeasuresItsDisk(t *testing.T) {
 		j.Reserve(events.LastAt(time.Now()), func(err error) { done <- err })
 		time.Sleep(20 * time.Second)
 		want("during a write of the metadata", time.Second, 20*time.Second)
+		time.Sleep(time.Minute)
+		want("after its first sync", time.Minute, 80*time.Second)
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}

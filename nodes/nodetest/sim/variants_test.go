@@ -181,8 +181,8 @@ var freezes = []variant{
 
 // disks are rules for writes that the disk fails.
 var disks = []variant{
-	{"a failed reservation counts as durable", "nodes/reservation.go", "err == nil && !r.released", "!r.released", "1"},
-	{"a failed reservation lets its votes pass", "nodes/reservation.go", "w.then(err)", "w.then(nil)", "1"},
+	{"a failed reservation counts as durable", "nodes/reservation.go", "err == nil && !r.released", "!r.released", "3"},
+	{"a failed reservation lets its votes pass", "nodes/reservation.go", "w.then(err)", "w.then(nil)", "3"},
 }
 
 // offers are rules for writes in one round trip.
