@@ -10,6 +10,7 @@ import (
 
 	"dht/events"
 	"dht/nodes"
+	"dht/nodes/nodetest"
 )
 
 // slowStore delays each write, and reports that as its sync time.
@@ -27,11 +28,11 @@ func (s slowStore) Apply(changes []events.Change, done func(error)) {
 
 // withSlowDisks returns a cluster in which every quorum has a slow disk, but linux does not.
 func withSlowDisks(t *testing.T) *wan {
-	w := newWAN(t, time.Millisecond, 0, true)
+	cluster := nodetest.NewCluster(t, nodetest.Three(1, 3))
 	for _, name := range []string{"mac", "android"} {
-		w.Nodes[name].Store = slowStore{w.Nodes[name].Store, 3 * time.Second}
+		cluster.Nodes[name].Store = slowStore{cluster.Nodes[name].Store, 3 * time.Second}
 	}
-	synctest.Wait()
+	w := newWANOf(t, cluster, time.Millisecond, 0, true)
 	time.Sleep(2 * events.BeatEvery)
 	return w
 }

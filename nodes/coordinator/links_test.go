@@ -38,8 +38,12 @@ type wanRequest struct {
 }
 
 func newWAN(t *testing.T, roundTrip time.Duration, rate int, reliable bool) *wan {
+	return newWANOf(t, nodetest.NewCluster(t, nodetest.Three(1, 3)), roundTrip, rate, reliable)
+}
+
+func newWANOf(t *testing.T, cluster *nodetest.Cluster, roundTrip time.Duration, rate int, reliable bool) *wan {
 	w := &wan{roundTrip: roundTrip, rate: rate, reliable: reliable}
-	w.Cluster, w.byName = nodetest.NewCluster(t, nodetest.Three(1, 3)), map[string]*coordinator.Coordinator{}
+	w.Cluster, w.byName = cluster, map[string]*coordinator.Coordinator{}
 	w.Patience = 2 * time.Second
 	for from, node := range w.Nodes {
 		peer := func(to string) coordinator.Peer { return wanPeer{w, from, to} }
