@@ -34,7 +34,7 @@ func (n *snapshot) verdict(now time.Time) events.Health {
 	return events.HealthOK
 }
 
-// CheckDisk returns an error if the node's disk hangs, is full or has failed. It never blocks on the disk.
+// CheckDisk returns an error if the node's disk hangs, is full or has failed. It does not wait for writes in progress.
 func (n *Node) CheckDisk() error {
 	if wait := n.DiskWait(); isHung(wait, n.SyncTime()) {
 		return fmt.Errorf("%w: its disk has not completed a write for %v: check the disk and the system log",

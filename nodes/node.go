@@ -112,7 +112,7 @@ type Options struct {
 	// Health, if set, returns why the node cannot serve or can only read, for [events.Info].
 	Health func() error
 	// CheckStore and CheckCredentials, if set, return why the store refuses writes, and why other nodes reject this
-	// one. They decide its [events.Health], and must not block.
+	// one. They decide its [events.Health], and must be quick.
 	CheckStore, CheckCredentials func() error
 	// Describe, if set, adds to [events.Info] what only the host knows.
 	Describe func(*events.Info)

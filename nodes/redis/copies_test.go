@@ -128,7 +128,8 @@ func TestCopies_Level(t *testing.T) {
 	v.want("DHT LEVEL ALL", "+OK\r\n")
 	v.want("SET l1 v", "+OK\r\n")
 	s.Stop("mac")
-	if got := v.ask("SET l2 v"); !strings.HasPrefix(got, "-OWNEROFFLINE linux reports: too few of linux, android, mac ") {
+	const fromSecondOwner = "-OWNEROFFLINE android reports: too few of linux, android, mac "
+	if got := v.ask("SET l2 v"); !strings.HasPrefix(got, fromSecondOwner) {
 		t.Errorf("with one owner down it is answered %q", got)
 	}
 	if got := v.ask("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE ") {
