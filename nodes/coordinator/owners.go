@@ -16,19 +16,24 @@ func (c *Coordinator) coordinators(m *placement.Map, key []byte) []string {
 	return m.Names(c.preferred(m, m.Owners(key, nil), kindCoordinated))
 }
 
-// FarCoordinator returns the node that should run a transaction on keys: the coordinator of the smallest key. It
-// returns "" if any key has a near coordinator, or if that node does not respond. It may block for a round trip.
-func (c *Coordinator) FarCoordinator(keys [][]byte) string {
+// Executor returns the node that should run a transaction on keys: the coordinator of the smallest key. It returns ""
+// if that is the local node, does not respond, or is far while another key's is near. It may block for a round trip.
+func (c *Coordinator) Executor(keys [][]byte) string {
 	m := c.Node.Map()
-	of := func(key []byte) string { return m.NodeName(c.preferred(m, m.Owners(key, nil), kindWrite)[0]) }
-	isNear := func(key []byte) bool { return !link.IsFar(c.Proposer.link(of(key)).SteadyDistance(), 0) }
-	if len(keys) == 0 || m.Copies() == events.EveryMatch || slices.ContainsFunc(keys, isNear) {
+	if len(keys) == 0 || m.Copies() == events.EveryMatch {
 		return ""
 	}
-	name, probed := of(slices.MinFunc(keys, bytes.Compare)), make(chan error, 1)
+	of := func(key []byte) string { return m.NodeName(c.preferred(m, m.Owners(key, nil), kindWrite)[0]) }
+	first := slices.MinFunc(keys, bytes.Compare)
+	name := of(first)
 	if name == c.Node.Name || c.isDown(name) {
 		return ""
 	}
+	isNear := func(key []byte) bool { return !link.IsFar(c.Proposer.link(of(key)).SteadyDistance(), 0) }
+	if !isNear(first) && slices.ContainsFunc(keys, isNear) {
+		return ""
+	}
+	probed := make(chan error, 1)
 	c.Proposer.router.node(name).probe(func(err error) { probed <- err })
 	if <-probed != nil {
 		return ""

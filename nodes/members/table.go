@@ -67,6 +67,7 @@ type member struct {
 	confirmed    bool                     // it has reported that it counts this process as up
 	hashTags     bool                     // it supports them
 	confines     bool                     // see [events.Info.Confines]
+	redis        int                      // see [events.RedisRevision]
 	beatInterval events.BeatInterval
 	addresses    events.Addresses
 	clock        reading // its wall clock
@@ -189,6 +190,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	t.observeHolding(info.Node, info.Newest, info.Origin, info.Filling)
 	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
 	m.confines = info.Confines
+	m.redis = info.RedisRevision
 	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
 	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
@@ -278,6 +280,16 @@ func (t *Table) IsLegacy(name string) bool {
 	defer t.mu.Unlock()
 	m := t.members[name]
 	return m != nil && len(m.answered) > 0 && !m.hashTags // every later release announces them
+}
+
+// RedisRevision returns the [events.RedisRevision] that a node has announced, or 0.
+func (t *Table) RedisRevision(name string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m := t.members[name]; m != nil {
+		return m.redis
+	}
+	return 0
 }
 
 // IsRefilling reports whether a node has last reported that its store is new, so that it answers no requests.

@@ -12,6 +12,7 @@ import (
 
 	"dht/nodes/access"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 	"dht/nodes/tcp/resp"
 )
 
@@ -181,6 +182,7 @@ type snapshot struct {
 	user        string
 	command     *handler
 	protocol    int
+	database    database.Number
 	monitoring  bool
 	peer        bool // the other end is a node
 	in, inFree  int  // used and free bytes of the input buffer
@@ -252,7 +254,7 @@ func (s *Server) clients() []*session {
 func (s *session) updateSnapshot() {
 	in, free := s.in.Room()
 	now := snapshot{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
-		in: in, inFree: free, out: len(s.out.Buf), outCap: cap(s.out.Buf)}
+		in: in, inFree: free, out: len(s.out.Buf), outCap: cap(s.out.Buf), database: s.database}
 	if s.user != nil {
 		now.user = s.user.Name
 	}
@@ -275,11 +277,11 @@ func (s *session) describe() string {
 	if snap.command != nil {
 		name = strings.ToLower(snap.command.name)
 	}
-	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=0 sub=0 psub=0 ssub=0 multi=-1"+
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=%d sub=0 psub=0 ssub=0 multi=-1"+
 		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
 		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
-		seconds(now.Sub(s.active)), flags,
+		seconds(now.Sub(s.active)), flags, snap.database,
 		snap.in, snap.inFree, snap.outCap, snap.outCap, snap.out, snap.in+snap.inFree+snap.outCap, name,
 		cmp.Or(snap.user, "default"), max(snap.protocol, 2), s.library, s.libVersion)
 }

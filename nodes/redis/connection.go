@@ -156,6 +156,8 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 		return errNoAuth
 	case s.user == nil:
 		return nil
+	case c.name == "FLUSHDB" && s.nextDatabase() != 0:
+		return noPermission(s.user.MayUse(events.OpDelete, s.nextDatabase().Prefix()))
 	case c.role != "":
 		return noPermission(s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " ")))
 	case c.keys == command.NoKeys: // listings and pub/sub commands check their own arguments
@@ -348,27 +350,6 @@ func replyAuth(s *session, c *call) error {
 	}
 	return err
 }
-
-// beginSelect accepts only database 0. After a SELECT of another of Redis's 16 databases, keyspace commands are refused
-// until 0 is selected, so that a client that ignores the error cannot modify the wrong data.
-func beginSelect(s *session, c *call) error {
-	n, err := command.ParseInt(c.Args[1])
-	if err != nil {
-		return err
-	}
-	if n >= 0 && n < 16 {
-		s.database = n
-	}
-	if n != 0 {
-		return command.ErrDatabase
-	}
-	return nil
-}
-
-const (
-	errOtherDatabase command.Error = "ERR not executed: this connection selected a database that does not exist; " +
-		"there is only database 0"
-)
 
 func replyQuit(s *session, _ *call) error {
 	s.out.Simple("OK")

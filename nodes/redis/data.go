@@ -74,12 +74,20 @@ func (s commandHost) FlushIfFull() error {
 
 func (s commandHost) Disconnected() bool { return s.disconnected }
 
-// Atomically runs do in a transaction on keys, or in the current transaction if there is one.
 func (s commandHost) Atomically(c *command.Call, keys [][]byte, do func() error) error {
+	cmd, err := s.server.lookup(c.Args)
+	if err != nil {
+		return err
+	}
+	return s.atomically(newCall(cmd, c.Args, nil), keys, do)
+}
+
+// atomically runs do, which is all of c, in a transaction on keys, or in the current transaction if there is one.
+func (s *session) atomically(c call, keys [][]byte, do func() error) error {
 	if s.env.View() != nil {
 		return do()
 	}
-	return s.delegateOr(delegation{Commands: [][][]byte{c.Args}}, func() error {
+	return s.delegateOr(delegable{calls: []call{c}}, func() error {
 		var t txn.Txn
 		t.Add(keys...)
 		reply, err := s.transact(&t, do)
@@ -100,10 +108,13 @@ func (s commandHost) ReserveLarge() (release func(), ok bool) {
 func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
 	t.Tenant = s.tenant()
 	t.Do = func(view *txn.View) (err error) {
+		if s.delegation != nil {
+			s.delegation.messageBytes = 0
+		}
 		s.env.Keyspace = view
 		reply, err = s.capture(s.out.Empty(), do)
 		s.env.Keyspace = s.batch
-		if s.delegation != nil && s.delegation.publishes {
+		if s.delegation != nil && s.delegation.handedBack {
 			return errNotDelegable
 		}
 		return err
@@ -125,15 +136,14 @@ func (s *session) tenant() string {
 
 // execute runs one command outside the pipeline, for EXEC or a script.
 func (s *session) execute(c *call) error {
-	if s.database != 0 && c.cmd.keyspace { // the script ran SELECT
-		return errOtherDatabase
-	}
 	s.env.Keyspace.Reset()
 	if view := s.env.View(); view != nil {
 		view.BeginCommand()
 	}
-	if s.tracker != nil && c.isRead() {
-		s.tracker.confirmReads(c)
+	if s.onRead != nil && c.isRead() {
+		for _, key := range c.keys() {
+			s.onRead(key)
+		}
 	}
 	if c.cmd.begin != nil {
 		if err := c.cmd.begin(s, c); err != nil {

@@ -2,176 +2,168 @@ package redis
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/command"
 	"dht/nodes/tcp/mux"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/txn"
 )
 
-// delegation is a transaction that one node executes for a client of another: the message of [tcp.OpExecute].
-//
-// A transaction commits only if its keys have not changed since it read them. Over a slow link it would lose to every
-// nearer writer, and its intents would block them for several round trips. The node that coordinates the keys runs it
-// instead, which costs the client one round trip.
-type delegation struct {
-	Tenant   string         `json:"tenant,omitempty"` // see [txn.Txn]
-	Level    events.Level   `json:"level,omitempty"`
-	Proto    int            `json:"proto,omitempty"`
-	Exec     bool           `json:"exec,omitempty"`   // the commands were queued by MULTI; otherwise there is one
-	Cutoff   events.Instant `json:"cutoff,omitempty"` // see [events.Request.Cutoff]
-	Commands [][][]byte     `json:"commands"`
-
-	// publishes is set when a script calls PUBLISH, which fails the transaction. Messages are counted and ordered by the
-	// client's own node, so that has to execute it.
-	publishes bool
+// delegable is a transaction that another node may execute; see [delegation].
+type delegable struct {
+	calls   []call
+	exec    bool // the calls were queued by MULTI; otherwise there is one
+	watches []txn.Watch
 }
 
-// delegateOr has a far coordinator execute d, or else calls local. An error of local must mean that nothing was done,
-// unless it wraps [events.ErrUnknown].
-func (s *session) delegateOr(d delegation, local func() error) error {
-	if done, err := s.delegate(d); done {
+// keys returns the keys that t reads, writes or watches.
+func (t delegable) keys() (keys [][]byte) {
+	for i := range t.calls {
+		keys = append(keys, t.calls[i].keys()...)
+	}
+	for _, w := range t.watches {
+		keys = append(keys, w.Key)
+	}
+	return keys
+}
+
+func (t delegable) writes() bool {
+	return slices.ContainsFunc(t.calls, func(c call) bool { return c.cmd.write })
+}
+
+// delegateOr has the coordinator of t's keys execute it, or else calls local. An error of local must mean that nothing
+// was done, unless it wraps [events.ErrUnknown].
+func (s *session) delegateOr(t delegable, local func() error) error {
+	if done, err := s.delegate(t); done {
 		return err
 	}
 	err := local()
-	if errors.Is(err, coordinator.ErrConflict) { // the attempts may have shown that the link is slow
-		if done, err := s.delegate(d); done {
+	if errors.Is(err, coordinator.ErrConflict) { // another node may have become the coordinator meanwhile
+		if done, err := s.delegate(t); done {
 			return err
 		}
 	}
 	return err
 }
 
-// delegate sends d to the coordinator of its keys, and writes the reply. It reports false, and has had no effect, if
-// that node is near or has not executed d.
-func (s *session) delegate(d delegation) (done bool, err error) {
-	server := s.server
-	if s.delegation != nil || s.tracker != nil || server.node.Members().AllNear(server.node.Clock.Now()) {
-		return false, nil
-	}
-	calls, err := server.delegableCalls(d.Commands)
-	if err != nil {
-		return false, nil
-	}
-	var keys [][]byte
-	var writes, hasScript bool
-	for i := range calls {
-		c := &calls[i]
-		keys, writes, hasScript = append(keys, c.keys()...), writes || c.cmd.write, hasScript || c.isScript()
-	}
-	if hasScript && !server.txns.CanCommit(keys) {
-		return false, nil // one part might commit before a script of another turns out to publish
-	}
-	target := server.coordinator.FarCoordinator(keys)
+// delegate sends t to the coordinator of its keys, and writes the reply. It reports false, and has had no effect, if
+// that is this node or has not executed t.
+func (s *session) delegate(t delegable) (done bool, err error) {
+	target := s.executorOf(t)
 	if target == "" {
 		return false, nil
 	}
-	reply, err := s.sendDelegation(target, d.Exec, calls)
-	var lost *mux.Error
-	switch {
-	case errors.As(err, &lost) && lost.Sent && writes:
+	reply, err := s.sendDelegation(target, t)
+	if lost, ok := errors.AsType[*mux.Error](err); ok && lost.Sent && t.writes() {
+		s.applyEffects(possibleEffects(t.keys()))
 		return true, fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w",
 			events.ErrUnknown, target, err)
-	case err != nil, bytes.HasPrefix(reply, []byte("-"+events.ErrLate.RESPWord()+" ")):
+	}
+	if err != nil {
 		return false, nil
-	case bytes.HasPrefix(reply, []byte("-")):
-		return true, command.Error(bytes.TrimSuffix(reply[1:], []byte("\r\n")))
+	}
+	effects, reply, err := cutEffects(reply)
+	if err != nil {
+		return true, fmt.Errorf("%w: the reply of %s is invalid: %w", events.ErrUnknown, target, err)
+	}
+	s.applyEffects(effects)
+	if text, failed := bytes.CutPrefix(reply, []byte("-")); failed {
+		return true, command.Error(bytes.TrimSuffix(text, []byte("\r\n")))
 	}
 	s.out.Buf = append(s.out.Buf, reply...)
 	return true, nil
 }
 
-// sendDelegation has target execute calls. It reports a timeout only when that can no longer happen.
-func (s *session) sendDelegation(target string, exec bool, calls []call) (reply []byte, err error) {
-	c, clock, peer := s.server.coordinator, s.server.node.Cutoffs, s.server.node.Members().Link(target)
-	size := 0
-	for i := range calls {
-		size += int(queuedSize(calls[i].Args))
+// executorOf returns the other node that should execute t, or "".
+func (s *session) executorOf(t delegable) string {
+	needsThisNode := func(c call) bool { return c.err != nil || !c.cmd.isTransactional() }
+	if s.delegation != nil || slices.ContainsFunc(t.calls, needsThisNode) {
+		return ""
 	}
-	limit := clock.Limit(s.batch.Cutoff, peer.Validity(c.DefaultTimeout(), size, 0))
-	reply, err = s.server.pool.Execute(target, s.encodeDelegation(exec, calls, peer.Clock.Translate(limit)))
+	keys := t.keys()
+	mayPublish := func(c call) bool { return c.isScript() || c.cmd.name == "PUBLISH" }
+	if slices.ContainsFunc(t.calls, mayPublish) && !s.server.txns.CanCommit(keys) {
+		return "" // one part might commit before another is handed back
+	}
+	target := s.server.coordinator.Executor(keys)
+	if target == "" || s.server.node.Members().RedisRevision(target) < events.RedisRevision() {
+		return ""
+	}
+	return target
+}
+
+// sendDelegation has target execute t. It reports a timeout only when that can no longer happen.
+func (s *session) sendDelegation(target string, t delegable) (reply []byte, err error) {
+	d, size := s.newDelegation(t)
+	if size > maxTransactionBytes {
+		return nil, errNotDelegable
+	}
+	clock := s.server.node.Cutoffs
+	peer := s.server.node.Members().Link(target)
+	limit := clock.Limit(s.batch.Cutoff, peer.Validity(s.server.coordinator.DefaultTimeout(), int(size), 0))
+	d.Cutoff = peer.Clock.Translate(limit)
+	message, err := json.Marshal(d)
+	if err != nil {
+		return nil, err
+	}
+	reply, err = s.server.pool.Execute(target, message)
 	if left := clock.Until(limit); left > 0 && errors.Is(err, mux.ErrOverdue) {
-		c.Await(nil, left)
+		s.server.coordinator.Await(nil, left)
 	}
 	return reply, err
 }
 
-// delegableCalls looks up commands. It fails unless all of them have the same effect on any node.
-func (s *Server) delegableCalls(commands [][][]byte) (calls []call, err error) {
-	size := int64(0)
-	for _, args := range commands {
-		if len(args) == 0 {
-			return nil, errNotDelegable
-		}
-		cmd, err := s.lookup(args)
-		if err != nil || !cmd.isTransactional() || cmd.name == "SELECT" || cmd.name == "PUBLISH" {
-			return nil, errNotDelegable
-		}
-		calls, size = append(calls, newCall(cmd, args, nil)), size+queuedSize(args)
-	}
-	if size > maxTransactionBytes {
-		return nil, errNotDelegable
-	}
-	return calls, nil
-}
-
-var errNotDelegable = fmt.Errorf("%w: these commands run only on the client's own node", events.ErrBadRequest)
-
-// encodeDelegation returns the message for calls. EVALSHA becomes EVAL, because the receiver may lack the script and be
-// unable to fetch it from this node.
-func (s *session) encodeDelegation(exec bool, calls []call, cutoff events.Instant) []byte {
-	d := delegation{Tenant: s.tenant(), Level: s.env.Level, Proto: s.out.Proto, Exec: exec, Cutoff: cutoff}
-	for i := range calls {
-		c := &calls[i]
+// newDelegation returns the message for t without its cutoff, and the size of its commands. EVALSHA becomes EVAL,
+// because the receiver may lack the script and be unable to fetch it from this node.
+func (s *session) newDelegation(t delegable) (d delegation, size int64) {
+	d = delegation{Revision: events.RedisRevision(), User: s.user, Tenant: s.tenant(), Level: s.env.Level,
+		Proto: s.out.Proto, Exec: t.exec, Watches: t.watches, Tracking: s.tracker != nil}
+	publishes := false
+	for _, c := range t.calls {
+		publishes = publishes || c.cmd.name == "PUBLISH"
 		if c.isScript() {
-			if code, err := scriptOf(s, c); err == nil {
-				c.Args = append([][]byte{[]byte(strings.Replace(c.cmd.name, "SHA", "", 1)), code.Text}, c.Args[2:]...)
+			if code, err := scriptOf(s, &c); err == nil {
+				name := strings.Replace(c.cmd.name, "SHA", "", 1)
+				c.Args = append([][]byte{[]byte(name), code.Text}, c.Args[2:]...)
+				publishes = publishes || mentionsPublish(code.Text)
 			}
 		}
 		d.Commands = append(d.Commands, c.Args)
+		d.Databases = append(d.Databases, c.db)
+		size += queuedSize(c.Args)
 	}
-	message, _ := json.Marshal(d) // cannot fail
-	return message
+	if publishes && s.server.Channels != nil {
+		d.Audience = s.server.hub.Audience()
+	}
+	return d, size
 }
 
-// executeDelegation serves [tcp.OpExecute] on the session of a peer, and returns the reply for the peer's client. An
-// error means that nothing was executed. It is safe for concurrent use.
-func (s *session) executeDelegation(message []byte) ([]byte, error) {
-	var d delegation
-	if err := json.Unmarshal(message, &d); err != nil {
-		return nil, fmt.Errorf("%w: invalid transaction: %v", events.ErrBadRequest, err)
+// mentionsPublish guesses whether a script publishes. One that does so unexpectedly is handed back.
+func mentionsPublish(script []byte) bool {
+	return bytes.Contains(script, []byte("publish")) || bytes.Contains(script, []byte("PUBLISH"))
+}
+
+// applyEffects does on the client's node what another node could not. It precedes the reply.
+func (s *session) applyEffects(e effects) {
+	for _, m := range e.Messages {
+		_, _ = s.server.hub.Publish(m.Channel, m.Text) // the transaction has committed, so nothing can fail it
 	}
-	calls, err := s.server.delegableCalls(d.Commands)
-	if err != nil || !d.Exec && len(calls) != 1 {
-		return nil, errNotDelegable
+	if s.tracker == nil {
+		return
 	}
-	for i := range calls {
-		s.monitorCall(&calls[i])
+	for _, use := range e.Uses {
+		if use.Read {
+			s.tracker.confirmRead(use.Key)
+		}
+		if use.Written && s.env.OnWrite != nil {
+			s.noteWrite(use.Key)
+		}
 	}
-	delegate := &session{server: s.server, out: resp.Writer{Proto: d.Proto}, delegation: &d, capturing: true}
-	delegate.initEnv()
-	defer delegate.batch.Reset()
-	delegate.env.Level, delegate.batch.Cutoff = d.Level, cmp.Or(d.Cutoff, s.server.node.Cutoffs.UntilPause())
-	if d.Exec {
-		err = executeAll(delegate, calls, nil)
-	} else {
-		err = delegate.execute(&calls[0])
-	}
-	switch {
-	case errors.Is(err, errNotDelegable):
-		return nil, errNotDelegable
-	case delegate.disconnected:
-		err = fmt.Errorf("%w: %s has no memory for the reply", events.ErrUnknown, s.server.node.Name)
-		fallthrough
-	case err != nil:
-		delegate.out.Buf = nil
-		delegate.out.Error(command.ErrorText(err))
-	}
-	return delegate.out.Buf, nil
+	s.invalidateWritten()
 }

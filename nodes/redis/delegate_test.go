@@ -73,7 +73,7 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 		{"error", []string{"INCRBYFLOAT m inf"}, "-ERR increment would produce NaN or Infinity\r\n", true},
 		{"two far owners", []string{"MULTI", "INCR x", "INCR m", "EXEC"}, "*2\r\n:1\r\n:1\r\n", true},
 		{"one local owner", []string{"MULTI", "INCR m", "INCR l", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
-		{"watch", []string{"WATCH m", "MULTI", "INCR m", "EXEC"}, "*1\r\n:1\r\n", false},
+		{"watch", []string{"WATCH m", "MULTI", "INCR m", "EXEC"}, "*1\r\n:1\r\n", true},
 		{"listing", []string{"MULTI", "INCR m", "DBSIZE", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 	}
 }
 
-// The other node starts the script, and discards its writes when it publishes.
+// The reply to PUBLISH counts the subscribers of the client's node, wherever the script runs.
 func TestDelegate_PublishesOnTheClientsNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))

@@ -13,9 +13,10 @@
 // REFUSED and the like correspond to [events.Code].
 //
 // An invalid command changes nothing. An unknown option is a syntax error, and if one of several keys is refused, none
-// is changed. Commands that depend on a refused one are refused too: after a SELECT of a database other than 0,
-// keyspace commands fail until 0 is selected. An oversized value is skipped and refused, and the connection stays open.
+// is changed. An oversized value is skipped and refused, and the connection stays open.
 // TestServer_AnswersAsRedis compares a node with the replies of Redis 7.0 that are recorded in testdata.
+//
+// Databases 1 to 15 are key prefixes; see package database. A command gets its full keys as soon as it is parsed.
 //
 // MONITOR shows the commands that clients send to the connected node, as in Redis, and the requests that other nodes
 // forward to it, one line per entry, such as "DHT" "put" "KEY" "VALUE". Arguments are truncated to 1,024 bytes and
@@ -25,8 +26,8 @@
 //
 // EXEC runs the queued commands on copies of the records and writes them back if no key has changed; otherwise it
 // retries. The commit is atomic for all keys with the same owners and, with several copies, for any 256 keys. Other
-// transactions are split into several commits. A script (see package lua) is always atomic. A node that is far from
-// the coordinators of a transaction's keys has one of them execute it.
+// transactions are split into several commits. A script (see package lua) is always atomic. A transaction runs on
+// the node that coordinates its smallest key.
 //
 // # Forwarding
 //

@@ -40,7 +40,6 @@ const errSkipped command.Error = "ERR not executed: another part of the transact
 // executeAll executes and replies to the commands of a transaction. If it returns an error, none was executed.
 func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	e := &execution{session: s, watched: watched}
-	database := selectDatabases(s, calls)
 	counts := e.spread(calls)
 	err := e.run(e.resolveKnown(), true)
 	s.invalidateWritten()
@@ -50,31 +49,14 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	case e.err != nil && (!e.executed || e.changed):
 		return e.err
 	case e.changed:
-		s.out.NullArray()
-		return nil
+		return errWatchedKeyChanged
 	}
-	s.database = database
 	s.out.Array(len(calls))
 	for i, rest := 0, e.results; i < len(calls); i, rest = i+1, rest[counts[i]:] {
 		txn.RunHooks(rest[0].messages)
 		writeMerged(&s.out, &calls[i], rest[:counts[i]])
 	}
 	return nil
-}
-
-// selectDatabases evaluates the SELECTs of a transaction in advance, because parts are retried and reordered. It sets
-// the errors of the calls and returns the database selected at the end.
-func selectDatabases(s *session, calls []call) int64 {
-	defer func(before int64) { s.database = before }(s.database)
-	for i := range calls {
-		switch c := &calls[i]; {
-		case c.cmd.name == "SELECT":
-			c.err = beginSelect(s, c)
-		case s.database != 0 && c.cmd.keyspace:
-			c.err = errOtherDatabase
-		}
-	}
-	return s.database
 }
 
 // resolveKnown records the results that are already known, and returns the indices of the other calls.

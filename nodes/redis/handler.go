@@ -26,7 +26,7 @@ type handler struct {
 	reply   func(*session, *call) error // writes the reply, or returns an error
 
 	quiet    bool // MONITOR does not show it verbatim
-	keyspace bool // refused after MONITOR, or SELECT of another database
+	keyspace bool // refused after MONITOR
 	inMulti  bool // executed immediately, even inside MULTI
 	preAuth  bool // allowed before authentication
 
@@ -72,10 +72,14 @@ func commands() map[string]*handler {
 }
 
 // admit looks up a command and checks that the session may run it now.
-func (s *session) admit(args [][]byte) (*handler, error) {
+func (s *session) admit(args [][]byte) (call, error) {
 	cmd, err := s.server.lookup(args)
+	c := newCall(cmd, args, nil)
+	if err == nil {
+		c = resolveCall(cmd, args, s.nextDatabase())
+	}
 	if err == nil || !s.authenticated.Load() {
-		err = s.authorize(cmd, args)
+		err = s.authorize(cmd, c.Args)
 	}
 	switch {
 	case s.in.Oversize() > 0:
@@ -84,8 +88,6 @@ func (s *session) admit(args [][]byte) (*handler, error) {
 		err = subscribeModeError(cmd.name)
 	case err == nil && s.monitor != nil && cmd.keyspace:
 		err = errMonitors
-	case err == nil && s.database != 0 && cmd.keyspace:
-		err = errOtherDatabase
 	}
 	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
 		s.transaction.aborted = true
@@ -97,7 +99,7 @@ func (s *session) admit(args [][]byte) (*handler, error) {
 	default:
 		cmd.counts.calls.Add(1)
 	}
-	return cmd, err
+	return c, err
 }
 
 // oversizeError returns the error for an argument that the reader skipped.
@@ -263,7 +265,7 @@ func connectionCommands() []handler {
 			since: "6.2.0",
 			help:  "\nReset the connection."},
 		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, since: "1.0.0",
-			help: "index\nSelect a database: there is only 0."},
+			help: "index\nSelect a database: 0 has all keys, and 1 to 15 those with the prefix redis-dbN/."},
 	}
 }
 
@@ -300,7 +302,7 @@ func databaseCommands() []handler {
 		{name: "FLUSHALL", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
 			help: "[ASYNC|SYNC]\nDelete all keys, if the node runs with --allow-flush."},
 		{name: "FLUSHDB", arity: -1, barrier: true, reply: replyFlush, write: true, role: access.Admin, since: "1.0.0",
-			help: "[ASYNC|SYNC]\nDelete all keys, if the node runs with --allow-flush."},
+			help: "[ASYNC|SYNC]\nDelete the keys of the database. In database 0, the node must run with --allow-flush."},
 	}
 }
 

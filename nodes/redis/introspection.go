@@ -169,7 +169,7 @@ func replyNoConfig(_ *session, c *call) error {
 func replyConfigGet(s *session, c *call) error {
 	patterns := c.Args[2:]
 	settings := map[string]string{
-		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "1",
+		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "16",
 		"maxmemory": "0", "maxclients": strconv.Itoa(s.server.MaxConns), "timeout": "0",
 		pubsub.NotifySetting: s.server.hub.NotifyFlags(),
 		"port":               port(s.server.Addr().String()),

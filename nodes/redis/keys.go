@@ -31,10 +31,10 @@ func eachPage(s *session, r events.Request, do func(keys [][]byte) error) error 
 func replyKeys(s *session, c *call) error {
 	pattern := c.Args[1]
 	var found [][]byte
-	err := eachPage(s, events.Request{Prefix: glob.Prefix(pattern)}, func(keys [][]byte) error {
-		for _, key := range keys {
-			if glob.Match(pattern, key) {
-				found = append(found, key)
+	err := eachPage(s, events.Request{Prefix: c.db.Key(glob.Prefix(pattern))}, func(keys [][]byte) error {
+		for _, name := range c.db.Names(keys) {
+			if glob.Match(pattern, name) {
+				found = append(found, name)
 			}
 		}
 		return nil
@@ -67,7 +67,7 @@ func replyScan(s *session, c *call) error {
 	}
 	var p page
 	if !o.none {
-		p, err = listPage(s, events.Request{Prefix: glob.Prefix(o.pattern), Scan: o.from, Limit: o.count})
+		p, err = listPage(s, events.Request{Prefix: c.db.Key(glob.Prefix(o.pattern)), Scan: o.from, Limit: o.count})
 	}
 	if err != nil {
 		return err
@@ -78,7 +78,8 @@ func replyScan(s *session, c *call) error {
 	} else {
 		s.out.Text("0")
 	}
-	writeKeys(&s.out, slices.DeleteFunc(p.keys, func(key []byte) bool { return !glob.Match(o.pattern, key) }))
+	names := slices.DeleteFunc(c.db.Names(p.keys), func(name []byte) bool { return !glob.Match(o.pattern, name) })
+	writeKeys(&s.out, names)
 	return nil
 }
 
@@ -134,21 +135,23 @@ func parseCursor(text string) (uint64, error) {
 	return n, err
 }
 
-// replySize counts the keys of the cluster, each once.
-func replySize(s *session, _ *call) error {
-	err := noPermission(s.user.MayCount())
-	if err != nil {
-		return err
+// replySize counts the keys of the database, each once.
+func replySize(s *session, c *call) error {
+	prefix := c.db.Prefix()
+	if !s.user.Owns(prefix) || s.user.May(events.OpKeys) != nil {
+		return noPermission(s.user.MayCount())
 	}
-	n, certain := countAll(s)
-	n = max(0, n+s.rewind.surplus)
-	if !certain {
-		n = 0
-		err = eachPage(s, events.Request{}, func(keys [][]byte) error {
-			n += int64(len(keys))
+	if c.db == 0 {
+		if n, certain := countAll(s); certain {
+			s.out.Int(max(0, n+s.rewind.surplus))
 			return nil
-		})
+		}
 	}
+	var n int64
+	err := eachPage(s, events.Request{Prefix: prefix}, func(keys [][]byte) error {
+		n += int64(len(keys))
+		return nil
+	})
 	if err == nil {
 		s.out.Int(n)
 	}
@@ -178,15 +181,15 @@ func countAll(s *session) (n int64, certain bool) {
 }
 
 // replyRandomKey returns the first key after a random scan position.
-func replyRandomKey(s *session, _ *call) error {
+func replyRandomKey(s *session, c *call) error {
 	for _, from := range []uint32{1 + rand.Uint32N(math.MaxUint32), 1} {
-		for r := (events.Request{Scan: from, Limit: 1}); ; {
+		for r := (events.Request{Prefix: c.db.Prefix(), Scan: from, Limit: 1}); ; {
 			p, err := listPage(s, r)
 			switch {
 			case err != nil:
 				return err
 			case len(p.keys) > 0:
-				s.out.Bulk(p.keys[rand.IntN(len(p.keys))])
+				s.out.Bulk(c.db.Name(p.keys[rand.IntN(len(p.keys))]))
 				return nil
 			}
 			r = p.next
@@ -199,12 +202,16 @@ func replyRandomKey(s *session, _ *call) error {
 	return nil
 }
 
-// replyFlush deletes all keys, if the server allows it. In the node view it deletes the keys that this node owns.
+// replyFlush deletes the keys of a database, or all keys if the server allows it. In the node view it deletes only
+// those that this node owns.
 func replyFlush(s *session, c *call) error {
 	if args := c.Args[1:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
 		return command.ErrSyntax
 	}
-	if !s.server.AllowFlush {
+	listing := events.Request{Scan: 1}
+	if c.cmd.name == "FLUSHDB" && c.db != 0 {
+		listing = events.Request{Prefix: c.db.Prefix()}
+	} else if !s.server.AllowFlush {
 		of := "of the cluster"
 		if s.ownView {
 			of = "of this node"
@@ -212,7 +219,7 @@ func replyFlush(s *session, c *call) error {
 		return command.Error("REFUSED " + c.cmd.name + " would delete every key " + of +
 			": start this node with --allow-flush if that is what you want")
 	}
-	err := eachPage(s, events.Request{Scan: 1}, func(keys [][]byte) error { return flushKeys(s, keys) })
+	err := eachPage(s, listing, func(keys [][]byte) error { return flushKeys(s, keys) })
 	if err == nil {
 		s.out.Simple("OK")
 	}

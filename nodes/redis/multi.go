@@ -2,19 +2,22 @@ package redis
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 	"dht/nodes/txn"
 )
 
 // transaction holds the commands queued between MULTI and EXEC.
 type transaction struct {
-	calls   []call
-	size    int64 // bytes of their arguments
-	aborted bool  // a command was refused, so EXEC will fail
+	calls    []call
+	size     int64           // bytes of their arguments
+	database database.Number // after the queued SELECTs
+	aborted  bool            // a command was refused, so EXEC will fail
 }
 
 const (
@@ -34,13 +37,16 @@ const (
 	errTransactionTooLong command.Error = "ERR the transaction is too long"
 )
 
+// errWatchedKeyChanged ends a transaction without effect, also on another node. The client gets a null reply instead.
+const errWatchedKeyChanged command.Error = "EXECABORT a watched key has changed"
+
 // queue adds a command to the open transaction.
-func (s *session) queue(cmd *handler, args [][]byte) error {
-	t, size := s.transaction, queuedSize(args)
+func (s *session) queue(c call) error {
+	t, size := s.transaction, queuedSize(c.Args)
 	switch {
-	case !cmd.allowedInMulti():
+	case !c.cmd.allowedInMulti():
 		t.aborted = true
-		return command.Error("ERR " + cmd.name + " is not possible in a transaction")
+		return command.Error("ERR " + c.cmd.name + " is not possible in a transaction")
 	case t.size+size > maxTransactionBytes || s.server.queuedBytes.Add(size) > maxQueuedBytes:
 		if t.size+size <= maxTransactionBytes {
 			s.server.queuedBytes.Add(-size)
@@ -48,11 +54,15 @@ func (s *session) queue(cmd *handler, args [][]byte) error {
 		t.aborted = true
 		return errTransactionTooLong
 	}
-	kept := make([][]byte, len(args))
-	for i, arg := range args {
-		kept[i] = bytes.Clone(arg)
+	c.Args = slices.Clone(c.Args)
+	for i, arg := range c.Args {
+		c.Args[i] = bytes.Clone(arg)
 	}
-	t.calls, t.size = append(t.calls, newCall(cmd, kept, nil)), t.size+size
+	if c.cmd.name == "SELECT" { // evaluated in advance, because the parts of a transaction are retried and reordered
+		c.err = s.selectDatabase(&c, &t.database)
+	}
+	t.calls = append(t.calls, c)
+	t.size += size
 	return nil
 }
 
@@ -94,7 +104,7 @@ func replyMulti(s *session, c *call) error {
 	if s.transaction != nil {
 		return errNested
 	}
-	s.transaction = &transaction{}
+	s.transaction = &transaction{database: s.database}
 	return replyOK(s, c)
 }
 
@@ -119,15 +129,19 @@ func replyExec(s *session, c *call) error {
 	if t.aborted {
 		return errExecAbort
 	}
-	d := delegation{Exec: true, Commands: make([][][]byte, len(t.calls))}
 	for i := range t.calls {
 		s.monitorCall(&t.calls[i])
-		d.Commands[i] = t.calls[i].Args
 	}
-	if len(watched) > 0 {
-		return executeAll(s, t.calls, watched)
+	err := s.delegateOr(delegable{calls: t.calls, exec: true, watches: watched},
+		func() error { return executeAll(s, t.calls, watched) })
+	switch {
+	case errors.Is(err, errWatchedKeyChanged):
+		s.out.NullArray()
+		return nil
+	case err == nil:
+		s.database = t.database
 	}
-	return s.delegateOr(d, func() error { return executeAll(s, t.calls, nil) })
+	return err
 }
 
 func replyOK(s *session, _ *call) error {

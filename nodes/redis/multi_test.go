@@ -108,8 +108,8 @@ func TestMulti_Replies(t *testing.T) {
 	for _, one := range [][2]string{{"SET l1 x EX 100", "+OK"}, {"INCR l1", "-ERR value is not an integer or out of range"},
 		{"APPEND l1 yz", ":3"}, {"GETRANGE l1 1 1", "$1\r\ny"}, {"SETRANGE l1 0 a", ":3"}, {"TTL l1", ":100"},
 		{"SETBIT l1 0 0", ":0"}, {"GET l1", "$3\r\nayz"}, {"MGET l1", "*1\r\n$3\r\nayz"}, {"DEL l1", ":1"}, {"EXISTS l1", ":0"},
-		{"INCRBYFLOAT l1 1.5", "$3\r\n1.5"}, {"PING", "+PONG"}, {"SELECT 1", "-ERR DB index is out of range"},
-		{"GET l1", "-ERR not executed: this connection selected a database that does not exist; there is only database 0"}} {
+		{"INCRBYFLOAT l1 1.5", "$3\r\n1.5"}, {"PING", "+PONG"}, {"SELECT 1", "+OK"},
+		{"GET l1", "$-1"}} {
 		v.want(one[0], "+QUEUED\r\n")
 		want.WriteString(one[1] + "\r\n")
 	}
@@ -174,12 +174,12 @@ func setMany(t *testing.T, v *rawClient) {
 func TestSelect_AnotherDatabase(t *testing.T) {
 	needs.Programs(t, "redis-cli")
 	s := cluster(t)
-	const refused = "-ERR not executed: this connection selected a database that does not exist; there is only database 0\r\n"
+	const absent = "$-1\r\n"
 	v := connect(t, s.addr("mac"))
 	v.want("SET l1 v", "+OK\r\n")
 	v.send("SELECT 1\r\nSET l1 w\r\nDEL l1\r\nFLUSHDB\r\nGET l1\r\nPING\r\nSELECT x\r\nGET l1\r\nSELECT 0\r\nGET l1\r\n")
-	for _, want := range []string{"-ERR DB index is out of range\r\n", refused, refused, refused, refused, "+PONG\r\n",
-		"-ERR value is not an integer or out of range\r\n", refused, "+OK\r\n", "$1\r\nv\r\n"} {
+	for _, want := range []string{"+OK\r\n", "+OK\r\n", ":1\r\n", "+OK\r\n", absent, "+PONG\r\n",
+		"-ERR value is not an integer or out of range\r\n", absent, "+OK\r\n", "$1\r\nv\r\n"} {
 		if got := v.reply(); got != want {
 			t.Errorf("answered %q, want %q", got, want)
 		}
@@ -187,12 +187,13 @@ func TestSelect_AnotherDatabase(t *testing.T) {
 	v.want("SELECT 16", "-ERR DB index is out of range\r\n") // no client means this one: as in Redis nothing changes
 	v.want("GET l1", "$1\r\nv\r\n")
 	v.ask("SELECT 15")
-	v.want("GET l1", refused)
+	v.want("GET l1", absent)
 	v.want("RESET", "+RESET\r\n")
 	v.want("GET l1", "$1\r\nv\r\n")
-	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "not executed") {
+	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "OK") {
 		t.Errorf("redis-cli -n 1 prints %q", got)
 	}
+	v.want("MGET l1 redis-db1/l1", "*2\r\n$1\r\nv\r\n$1\r\nw\r\n")
 }
 
 // A command with several keys changes none when one of them is refused.

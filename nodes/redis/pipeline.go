@@ -2,14 +2,16 @@ package redis
 
 import (
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 )
 
 // call is one command of a client.
 type call struct {
 	command.Call
-	cmd       *handler   // nil if it was refused
-	err       error      // sent instead of a reply
-	forwarded *forwarded // for DHT NODE and DHT apply
+	cmd       *handler        // nil if it was refused
+	db        database.Number // in which it was sent; the keys in Args have its prefix
+	err       error           // sent instead of a reply
+	forwarded *forwarded      // for DHT NODE and DHT apply
 }
 
 func newCall(cmd *handler, args [][]byte, err error) call {
@@ -23,7 +25,8 @@ const maxCalls = 2048 // per batch
 
 // begin starts one command. finish waits for its requests and writes the reply.
 func (s *session) begin(args [][]byte) {
-	cmd, err := s.admit(args)
+	next, err := s.admit(args)
+	cmd := next.cmd
 	if err != nil && isHTTP(args[0]) {
 		s.server.warnings.browser.log(s.server.Logger,
 			"disconnected a client that sent HTTP: a web page may be trying to send commands", "client",
@@ -32,7 +35,7 @@ func (s *session) begin(args [][]byte) {
 		return
 	}
 	if err == nil && s.transaction != nil && !cmd.inMulti {
-		if err = s.queue(cmd, args); err == nil {
+		if err = s.queue(next); err == nil {
 			cmd = queuedHandler()
 		}
 	} else if err == nil && len(args) > command.MaxArgs {
@@ -50,7 +53,9 @@ func (s *session) begin(args [][]byte) {
 	if err != nil {
 		cmd = nil
 	}
-	s.calls = append(s.calls, newCall(cmd, args, err))
+	next.cmd = cmd
+	next.err = err
+	s.calls = append(s.calls, next)
 	c := &s.calls[len(s.calls)-1]
 	c.First = s.batch.Len()
 	if err == nil && s.tracker != nil {

@@ -66,14 +66,10 @@ func pubSubCommands() []handler {
 }
 
 func beginPublish(s *session, c *call) error {
-	if s.delegation != nil {
-		s.delegation.publishes = true
-		return errNotDelegable
-	}
 	if err := s.user.MayUse(events.OpPut, pubsub.Scope(c.Args[1], false)); err != nil {
 		return noPermission(err)
 	}
-	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
+	if s.delegation == nil && s.server.Channels == nil && s.server.node.Map().Len() > 1 {
 		return errNoBus
 	}
 	return nil
@@ -82,22 +78,29 @@ func beginPublish(s *session, c *call) error {
 var errNoBus = command.Error("ERR pub/sub needs the NATS bus, and this node runs without it")
 
 func replyPublish(s *session, c *call) error {
-	channel, text := c.Args[1], c.Args[2]
-	if view := s.env.View(); view != nil {
-		// The transaction has committed, so nothing can fail it.
-		send := func() { _, _ = s.server.hub.Publish(channel, text) }
-		if err := view.OnCommit(txn.Hook{Size: len(channel) + len(text) + 128, Run: send}); err != nil {
-			return err
-		}
-		s.out.Int(s.server.hub.Receivers(channel))
-		return nil
-	}
-	n, err := s.server.hub.Publish(channel, text)
+	receivers, err := s.publish(c.Args[1], c.Args[2])
 	if err == nil {
-		s.out.Int(n)
+		s.out.Int(receivers)
 	}
 	return err
 }
+
+// publish sends a message. In a transaction it does so after the commit.
+func (s *session) publish(channel, text []byte) (receivers int64, err error) {
+	hub := s.server.hub
+	view := s.env.View()
+	switch {
+	case view == nil:
+		return hub.Publish(channel, text)
+	case s.delegation != nil:
+		return s.delegation.publish(view, channel, text)
+	}
+	send := func() { _, _ = hub.Publish(channel, text) } // the transaction has committed, so nothing can fail it
+	return hub.Receivers(channel), view.OnCommit(txn.Hook{Size: messageSize(channel, text), Run: send})
+}
+
+// messageSize estimates the memory of a message that waits for a commit.
+func messageSize(channel, text []byte) int { return len(channel) + len(text) + 128 }
 
 func replySubscribe(s *session, c *call) error {
 	patterns := c.cmd.name[0] == 'P'

@@ -9,6 +9,7 @@ import (
 
 	"dht/nodes/access"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 	"dht/nodes/redis/lua"
 	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
@@ -71,17 +72,17 @@ func replyEval(s *session, c *call) error {
 	if !s.server.txns.CanCommit(keys) {
 		return s.server.splitError(errCrossSlot)
 	}
-	return s.env.Host.Atomically(&c.Call, keys, func() error {
-		r := lua.Run{Keys: keys, Args: args, ReadOnly: !c.cmd.write, Call: s.callFromScript, Out: &s.out}
+	return s.atomically(*c, keys, func() error {
+		caller := &scriptCaller{session: s, db: c.db}
+		r := lua.Run{Keys: c.db.Names(keys), Args: args, ReadOnly: !c.cmd.write, Call: caller.call, Out: &s.out}
 		return runScript(s, code, &r)
 	})
 }
 
 // runScript runs a script in the current transaction. If the script is aborted, its writes are rolled back.
 func runScript(s *session, code *lua.Script, r *lua.Run) error {
-	database, undo := s.database, s.env.View().Savepoint()
+	undo := s.env.View().Savepoint()
 	err := s.server.scripts.machines.Do(code, r)
-	s.database = database
 	if err != nil {
 		undo()
 		return fmt.Errorf("%w; nothing was done", err)
@@ -89,10 +90,16 @@ func runScript(s *session, code *lua.Script, r *lua.Run) error {
 	return nil
 }
 
-// callFromScript executes a command for a script and writes the reply to out.
-func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool) {
+// scriptCaller executes the commands of one run of a script.
+type scriptCaller struct {
+	session *session
+	db      database.Number // a SELECT lasts until the script ends
+}
+
+// call executes a command and writes the reply to out.
+func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) {
 	begun := len(out.Buf)
-	reply, err := s.capture(*out, func() error { return doForScript(s, args, readOnly) })
+	reply, err := sc.session.capture(*out, func() error { return sc.execute(args, readOnly) })
 	out.Buf = reply
 	if err != nil {
 		out.Buf = out.Buf[:begun]
@@ -100,7 +107,8 @@ func (s *session) callFromScript(out *resp.Writer, args [][]byte, readOnly bool)
 	}
 }
 
-func doForScript(s *session, args [][]byte, readOnly bool) error {
+func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
+	s := sc.session
 	cmd, err := s.server.lookup(args)
 	switch {
 	case cmd == nil:
@@ -111,8 +119,11 @@ func doForScript(s *session, args [][]byte, readOnly bool) error {
 		return command.Error("ERR This Redis command is not allowed from script")
 	case readOnly && cmd.write:
 		return command.Error("ERR Write commands are not allowed from read-only scripts.")
+	case cmd.name == "SELECT":
+		return sc.selectDatabase(args[1])
 	}
-	err = cmd.keys.Each(args, func(key []byte) error {
+	c := resolveCall(cmd, args, sc.db)
+	err = cmd.keys.Each(c.Args, func(key []byte) error {
 		if !s.env.View().Declared(key) {
 			return errUndeclared
 		}
@@ -121,8 +132,17 @@ func doForScript(s *session, args [][]byte, readOnly bool) error {
 	if err != nil {
 		return err
 	}
-	c := newCall(cmd, args, nil)
 	return s.execute(&c)
+}
+
+func (sc *scriptCaller) selectDatabase(arg []byte) error {
+	db, err := command.ParseDatabase(arg)
+	if err != nil {
+		return err
+	}
+	sc.db = db
+	sc.session.out.Simple("OK")
+	return nil
 }
 
 // scriptOf returns the script of an EVAL or EVALSHA call.

@@ -13,6 +13,7 @@ import (
 
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
@@ -39,23 +40,24 @@ type session struct {
 	client
 	authentication
 	batch        *coordinator.Batch
-	env          command.Env   // for data commands; its keyspace is batch, except during a transaction
-	calls        []call        // begun and not yet reset
-	replied      int           // number of calls whose reply has been written
-	scratch      []byte        // reusable buffer for encoding messages
-	monitor      *monitor      // nil unless the client sent MONITOR
-	subscriber   *subscriber   // nil until the client subscribes or enables tracking
-	tracker      *tracker      // nil unless CLIENT TRACKING is on
-	hasFeed      bool          // a subscriber feed also writes to the connection
-	writeMu      sync.Mutex    // if hasFeed: held while processing commands, and by the feed's writes
-	lastCmd      *handler      // the most recent command
-	batches      int           // number of batches completed
-	quit         bool          // serve no further commands
-	disconnected bool          // replies can no longer be sent
-	peer         bool          // the other end is a node of this cluster
-	handshakeErr error         // why DHT HELLO was rejected
-	requests     *tcp.Requests // nil unless requests are numbered
-	partial      bool          // a command is partly received and has a read deadline
+	env          command.Env      // for data commands; its keyspace is batch, except during a transaction
+	calls        []call           // begun and not yet reset
+	replied      int              // number of calls whose reply has been written
+	scratch      []byte           // reusable buffer for encoding messages
+	monitor      *monitor         // nil unless the client sent MONITOR
+	subscriber   *subscriber      // nil until the client subscribes or enables tracking
+	tracker      *tracker         // nil unless CLIENT TRACKING is on
+	onRead       func(key []byte) // if set, it is called with each key that a command of a transaction reads
+	hasFeed      bool             // a subscriber feed also writes to the connection
+	writeMu      sync.Mutex       // if hasFeed: held while processing commands, and by the feed's writes
+	lastCmd      *handler         // the most recent command
+	batches      int              // number of batches completed
+	quit         bool             // serve no further commands
+	disconnected bool             // replies can no longer be sent
+	peer         bool             // the other end is a node of this cluster
+	handshakeErr error            // why DHT HELLO was rejected
+	requests     *tcp.Requests    // nil unless requests are numbered
+	partial      bool             // a command is partly received and has a read deadline
 	idleAt       time.Time
 	holdsInput   bool // holds a reservation of memoryLimits.input
 	holdsHuge    bool // holds a slot of memoryLimits.huge
@@ -63,13 +65,13 @@ type session struct {
 	transaction     *transaction // nil outside MULTI
 	delegation      *delegation  // set if the session has no connection, and only executes this
 	watched         []txn.Watch
-	renewAt         time.Time // see [session.renewWatches]
-	rewind          rewind    // for a listing within a transaction
-	capturing       bool      // replies are collected instead of sent
-	captureOverflow bool      // a captured reply was dropped because of its size
-	database        int64     // the selected database; only 0 exists
-	ownView         bool      // listings cover only this node
-	mute            mute      // set by CLIENT REPLY
+	renewAt         time.Time       // see [session.renewWatches]
+	rewind          rewind          // for a listing within a transaction
+	capturing       bool            // replies are collected instead of sent
+	captureOverflow bool            // a captured reply was dropped because of its size
+	database        database.Number // the selected one
+	ownView         bool            // listings cover only this node
+	mute            mute            // set by CLIENT REPLY
 
 	mu            sync.Mutex // guards client, the deadlines and draining
 	draining      bool

@@ -6,7 +6,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/redis/command"
-	"dht/nodes/redis/pubsub"
+	"dht/nodes/redis/database"
 	"dht/nodes/tcp/resp"
 )
 
@@ -77,6 +77,7 @@ func (c *call) isScript() bool { return c.cmd.keys == command.CountedKeys }
 // track records the keys that a command is about to read, if the client caches them.
 func (s *session) track(c *call) {
 	t := s.tracker
+	s.noteFullKeys(c)
 	switch {
 	case t.broadcast || !t.cachesNext():
 	case c.cmd.name == "EXEC" && s.transaction != nil:
@@ -96,6 +97,46 @@ func (s *session) track(c *call) {
 	}
 }
 
+// noteFullKeys notes if c uses a key of another database by its full name, under which the client may cache it.
+func (s *session) noteFullKeys(c *call) {
+	if c.cmd.name == "EXEC" && s.transaction != nil {
+		for i := range s.transaction.calls {
+			s.noteFullKeys(&s.transaction.calls[i])
+		}
+	}
+	if c.db == 0 && slices.ContainsFunc(c.keys(), func(key []byte) bool { return database.Of(key) != 0 }) {
+		s.subscriber.UseFullKeys()
+	}
+}
+
+// trackDatabase extends tracking, if it is on, to a database that the client selects.
+func (s *session) trackDatabase(db database.Number) error {
+	if s.tracker == nil {
+		return nil
+	}
+	return s.startTracking(db, s.tracker.prefixes)
+}
+
+// startTracking tracks the client's reads in a database, and the names there that have one of the prefixes.
+func (s *session) startTracking(db database.Number, prefixes []string) error {
+	var keyPrefixes []string
+	for _, prefix := range prefixes {
+		key := db.Key([]byte(prefix))
+		if err := s.user.MayUse(events.OpGet, key); err != nil {
+			return noPermission(err)
+		}
+		keyPrefixes = append(keyPrefixes, string(key))
+	}
+	if s.subscriber == nil {
+		s.subscriber = newSubscriber(s)
+	}
+	if err := s.subscriber.Track(keyPrefixes); err != nil {
+		return err
+	}
+	s.subscriber.UseDatabase(db)
+	return nil
+}
+
 // declareReads tracks the keys that c may read in a transaction.
 func (s *session) declareReads(c *call) {
 	t := s.tracker
@@ -113,12 +154,10 @@ func (s *session) declareReads(c *call) {
 	}
 }
 
-// confirmReads records that a command of a transaction reads its keys.
-func (t *tracker) confirmReads(c *call) {
-	for _, key := range c.keys() {
-		if d, ok := t.declared[string(key)]; ok {
-			t.declared[string(key)] = declaredKey{wasTracked: d.wasTracked, read: true}
-		}
+// confirmRead records that a command of a transaction reads key.
+func (t *tracker) confirmRead(key []byte) {
+	if d, ok := t.declared[string(key)]; ok {
+		t.declared[string(key)] = declaredKey{wasTracked: d.wasTracked, read: true}
 	}
 }
 
@@ -137,6 +176,12 @@ func (s *session) endTransactionReads() {
 
 // onWrite invalidates a key that the client has written, if it may be in the client's cache.
 func (s *session) onWrite(key []byte) {
+	s.noteWrite(key)
+	s.invalidateWritten()
+}
+
+// noteWrite is like onWrite, but only queues the invalidation.
+func (s *session) noteWrite(key []byte) {
 	t := s.tracker
 	d, declared := t.declared[string(key)]
 	if d.read {
@@ -144,7 +189,6 @@ func (s *session) onWrite(key []byte) {
 	}
 	if d.wasTracked || !declared && s.subscriber.Caches(key) {
 		t.written = append(t.written, string(key))
-		s.invalidateWritten()
 	}
 }
 
@@ -171,14 +215,16 @@ func (s *session) writeInvalidations(keys []string) {
 	}
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		s.out.Buf = pubsub.AppendInvalidation(s.out.Buf, []byte(key))
+		s.out.Buf = s.subscriber.AppendInvalidation(s.out.Buf, []byte(key))
 	}
 }
 
 func (s *session) untrack() {
 	if s.tracker != nil {
 		s.subscriber.Untrack()
-		s.tracker, s.env.OnWrite = nil, nil
+		s.tracker = nil
+		s.onRead = nil
+		s.env.OnWrite = nil
 	}
 }
 
@@ -211,18 +257,17 @@ func replyTracking(s *session, c *call) error {
 	case s.tracker != nil && s.tracker.broadcast != o.broadcast:
 		return errTracking
 	}
-	for _, prefix := range o.prefixes {
-		if err := s.user.MayUse(events.OpGet, []byte(prefix)); err != nil {
-			return noPermission(err)
-		}
+	if s.tracker != nil {
+		o.prefixes = append(o.prefixes, s.tracker.prefixes...)
 	}
-	if s.subscriber == nil {
-		s.subscriber = newSubscriber(s)
-	}
-	if err := s.subscriber.Track(o.prefixes); err != nil {
+	slices.Sort(o.prefixes)
+	o.prefixes = slices.Compact(o.prefixes)
+	if err := s.startTracking(c.db, o.prefixes); err != nil {
 		return err
 	}
-	s.tracker, s.env.OnWrite = &tracker{trackingOptions: o}, s.onWrite
+	s.tracker = &tracker{trackingOptions: o}
+	s.onRead = s.tracker.confirmRead
+	s.env.OnWrite = s.onWrite
 	if o.noLoop {
 		s.env.OnWrite = nil
 	}
@@ -294,7 +339,7 @@ func redirectID(s *session) int64 {
 func replyTrackingInfo(s *session, _ *call) error {
 	flags, prefixes := []string{"off"}, []string(nil)
 	if t := s.tracker; t != nil {
-		flags, prefixes = t.flags(), s.subscriber.Prefixes()
+		flags, prefixes = t.flags(), t.prefixes
 	}
 	s.out.Map(3)
 	s.out.Text("flags")

@@ -10,12 +10,13 @@ import (
 )
 
 // Watch is the state of a key that a later transaction requires to be unchanged, see [Txn.Watches].
+// It is valid on any node.
 type Watch struct {
-	Key     []byte
-	found   bool
-	version events.Version // of its value or tombstone; zero if it had neither
-	since   time.Time      // when it was last known to be unchanged
-	mapID   events.MapID
+	Key     []byte         `json:"key"`
+	Found   bool           `json:"found,omitempty"`
+	Version events.Version `json:"version,omitzero"` // of its value or tombstone; zero if it had neither
+	Since   time.Time      `json:"since"`            // when it was last known to be unchanged, on the expiry clock
+	Map     events.MapID   `json:"map"`
 }
 
 // tombstoneLifetime is less than the minute for which a store keeps every tombstone.
@@ -25,9 +26,9 @@ const tombstoneLifetime = 50 * time.Second
 func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, key []byte) (Watch, error) {
 	defer batch.Reset()
 	batch.Reset()
-	w := Watch{Key: bytes.Clone(key), since: m.node.ExpiryNow(), mapID: m.node.Map().ID()}
+	w := Watch{Key: bytes.Clone(key), Since: m.node.ExpiryNow(), Map: m.node.Map().ID()}
 	a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: key})
-	w.found, w.version = a.Status == events.StatusFound, a.Version
+	w.Found, w.Version = a.Status == events.StatusFound, a.Version
 	return w, err
 }
 
@@ -37,7 +38,7 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 	defer batch.Reset()
 	for i := range watches {
 		w, now := &watches[i], m.node.ExpiryNow()
-		if w.found {
+		if w.Found {
 			continue
 		}
 		batch.Reset()
@@ -46,7 +47,7 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 			return // the transaction fails unless a later renewal succeeds in time
 		}
 		if changed, err := m.hasChanged(batch, w, &entry{read: a}); err == nil && !changed {
-			w.version, w.since = a.Version, now
+			w.Version, w.Since = a.Version, now
 		}
 	}
 }
@@ -55,13 +56,13 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool, error) {
 	now := &e.read
 	switch found := now.Status == events.StatusFound; {
-	case found != w.found:
+	case found != w.Found:
 		return true, nil
 	case found:
-		return now.Version != w.version, nil
-	case now.Version == w.version && !w.version.IsZero():
+		return now.Version != w.Version, nil
+	case now.Version == w.Version && !w.Version.IsZero():
 		return false, nil
-	case m.node.ExpiryNow().Sub(w.since) > tombstoneLifetime || m.node.Map().ID() != w.mapID:
+	case m.node.ExpiryNow().Sub(w.Since) > tombstoneLifetime || m.node.Map().ID() != w.Map:
 		return true, nil // a write in between may have left no trace
 	case now.Version.IsZero():
 		return false, nil
@@ -75,5 +76,5 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	if err != nil || a.Status == events.StatusFound {
 		return true, err
 	}
-	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.version, events.Unwritten())) > 0, nil
+	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.Version, events.Unwritten())) > 0, nil
 }

@@ -6,10 +6,12 @@ package command
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
 	"dht/events"
+	"dht/nodes/redis/database"
 )
 
 // Command is a data command. It runs in two phases, so that the commands of a pipeline can share round trips: Begin
@@ -79,22 +81,41 @@ func (k KeySpec) Span() (first, last, step int) {
 	return 0, 0, 0
 }
 
-// Each calls f with each key in args, which begin with the name, until f returns an error.
-func (k KeySpec) Each(args [][]byte, f func(key []byte) error) error {
-	first, last, step := k.Span()
+// spanIn is like Span for the given arguments, so that last is an index of args. It is below first without keys.
+func (k KeySpec) spanIn(args [][]byte) (first, last, step int) {
 	if k == CountedKeys && len(args) > 2 {
 		keys, _, _ := CutKeys(args[2:])
-		first, last, step = 3, 2+len(keys), 1
+		return 3, 2 + len(keys), 1
+	}
+	first, last, step = k.Span()
+	if step == 0 {
+		return 1, 0, 1
 	}
 	if last < 0 {
 		last += len(args)
 	}
-	for i := first; step > 0 && i <= min(last, len(args)-1); i += step {
+	return first, min(last, len(args)-1), step
+}
+
+// Each calls f with each key in args, which begin with the name, until f returns an error.
+func (k KeySpec) Each(args [][]byte, f func(key []byte) error) error {
+	first, last, step := k.spanIn(args)
+	for i := first; i <= last; i += step {
 		if err := f(args[i]); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// Map returns a copy of args in which each key is replaced by the result of f.
+func (k KeySpec) Map(args [][]byte, f func(key []byte) []byte) [][]byte {
+	mapped := slices.Clone(args)
+	first, last, step := k.spanIn(args)
+	for i := first; i <= last; i += step {
+		mapped[i] = f(args[i])
+	}
+	return mapped
 }
 
 // List returns the keys in args.
@@ -155,4 +176,16 @@ func ParseInt(arg []byte) (int64, error) {
 		return 0, ErrNotInteger
 	}
 	return n, nil
+}
+
+// ParseDatabase parses the number of a database.
+func ParseDatabase(arg []byte) (database.Number, error) {
+	if _, err := ParseInt(arg); err != nil {
+		return 0, err
+	}
+	db, ok := database.Parse(arg)
+	if !ok {
+		return 0, ErrDatabase
+	}
+	return db, nil
 }

@@ -89,8 +89,8 @@ func replyCopy(env *Env, c *Call) error {
 			replace = true
 		case word == "DB" && i+1 < len(c.Args):
 			i++
-			if n, err := ParseInt(c.Args[i]); err != nil || n != 0 {
-				return cmp.Or[error](err, ErrDatabase)
+			if _, err := ParseDatabase(c.Args[i]); err != nil { // the destination key already has its prefix
+				return err
 			}
 		default:
 			return ErrSyntax

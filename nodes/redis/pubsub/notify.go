@@ -8,6 +8,7 @@ import (
 	"dht/events"
 	"dht/nodes/feed"
 	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
 	"dht/nodes/redis/glob"
 )
 
@@ -15,12 +16,25 @@ import (
 // the reason. Patterns do not match it.
 const BehindChannel = "__dht__:behind"
 
-// Channel names of keyspace notifications. Each change is published on two channels.
+// Channel names of keyspace notifications, such as __keyspace@0__:KEY. A change is published on two channels for each
+// database that has the key.
 const (
-	notifyPrefix = "__key"
-	keyChannel   = "space@0__:" // followed by the key; the message is the event
-	eventChannel = "event@0__:" // followed by the event; the message is the key
+	notifyPrefix  = "__key"
+	keyChannel    = notifyPrefix + "space@" // ends with the key; the message is the event
+	eventChannel  = notifyPrefix + "event@" // ends with the event; the message is the key
+	afterDatabase = "__:"
 )
+
+// cutChannel returns the database and the end of a channel's name, if that is of the given kind.
+func cutChannel(name []byte, kind string) (db database.Number, end []byte, ok bool) {
+	rest, isKind := bytes.CutPrefix(name, []byte(kind))
+	number, end, complete := bytes.Cut(rest, []byte(afterDatabase))
+	if !isKind || !complete {
+		return 0, nil, false
+	}
+	db, ok = database.Parse(number)
+	return db, end, ok
+}
 
 // NotifySetting is the setting that selects notifications.
 const NotifySetting = "notify-keyspace-events"
@@ -47,13 +61,16 @@ func eventOf(c *feed.Change) (name, class string) {
 }
 
 // Scope returns the key or key prefix that a user needs access to for a channel or pattern. That is the name itself,
-// except for notifications: a keyspace channel needs its key, and the others need all keys.
+// except for notifications: a keyspace channel needs its key, and an event channel its whole database.
 func Scope(name []byte, pattern bool) []byte {
 	if pattern {
 		name = glob.Prefix(name)
 	}
-	if key, ok := bytes.CutPrefix(name, []byte(notifyPrefix+keyChannel)); ok {
-		return key
+	if db, end, ok := cutChannel(name, keyChannel); ok {
+		return db.Key(end)
+	}
+	if db, _, ok := cutChannel(name, eventChannel); ok {
+		return db.Prefix()
 	}
 	if bytes.HasPrefix(name, []byte(notifyPrefix)) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
 		return nil
@@ -122,11 +139,20 @@ func (h *Hub) notify(c feed.Change) {
 	if !strings.Contains(flags, class) {
 		return
 	}
+	h.notifyIn(0, c.Key, event, flags)
+	if db := database.Of(c.Key); db != 0 {
+		h.notifyIn(db, db.Name(c.Key), event, flags)
+	}
+}
+
+// notifyIn sends the notifications of one database that flags select.
+func (h *Hub) notifyIn(db database.Number, name []byte, event, flags string) {
+	infix := db.String() + afterDatabase
 	if strings.Contains(flags, "K") {
-		h.sendNotification(append([]byte(notifyPrefix+keyChannel), c.Key...), []byte(event))
+		h.sendNotification(append([]byte(keyChannel+infix), name...), []byte(event))
 	}
 	if strings.Contains(flags, "E") {
-		h.sendNotification([]byte(notifyPrefix+eventChannel+event), c.Key)
+		h.sendNotification([]byte(eventChannel+infix+event), name)
 	}
 }
 

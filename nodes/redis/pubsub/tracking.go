@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"dht/nodes/redis/database"
 	"dht/nodes/tcp/resp"
 )
 
@@ -12,6 +13,10 @@ import (
 type tracker struct {
 	push     func([]byte)
 	prefixes []string // sorted; all keys with these prefixes are tracked
+
+	// Invalidations name keys as the client does.
+	selected [database.Count]bool
+	fullKeys bool // it has used a key of another database from database 0
 
 	// The invalidations since [Subscriber.Flushing]. The client has not received them, so it still has the values.
 	unsent    map[string]bool
@@ -60,6 +65,20 @@ func (sub *Subscriber) Prefixes() []string {
 		return nil
 	}
 	return sub.tracker.prefixes
+}
+
+// UseDatabase records that a tracking subscriber has selected db, and knows its keys without their prefix.
+func (sub *Subscriber) UseDatabase(db database.Number) {
+	sub.hub.tracking.mu.Lock()
+	defer sub.hub.tracking.mu.Unlock()
+	sub.tracker.selected[db] = true
+}
+
+// UseFullKeys records that a tracking subscriber knows such keys with their prefix too.
+func (sub *Subscriber) UseFullKeys() {
+	sub.hub.tracking.mu.Lock()
+	defer sub.hub.tracking.mu.Unlock()
+	sub.tracker.fullKeys = true
 }
 
 // Untrack stops the invalidations.
@@ -205,14 +224,33 @@ func (tr *tracker) invalidate(key []byte) {
 	default:
 		tr.unsent[string(key)] = true
 	}
-	tr.push(AppendInvalidation(nil, key))
+	tr.push(tr.appendInvalidations(nil, key))
 }
 
 // maxUnsent limits [tracker.unsent]. Beyond it, every key counts as cached.
 const maxUnsent = 64
 
-// AppendInvalidation appends the RESP3 message that invalidates key, or all keys if key is nil.
-func AppendInvalidation(dst, key []byte) []byte {
+// AppendInvalidation appends what invalidates key for a tracking subscriber.
+func (sub *Subscriber) AppendInvalidation(dst, key []byte) []byte {
+	sub.hub.tracking.mu.Lock()
+	defer sub.hub.tracking.mu.Unlock()
+	return sub.tracker.appendInvalidations(dst, key)
+}
+
+// appendInvalidations appends a message for each name under which the client may have cached key.
+func (tr *tracker) appendInvalidations(dst, key []byte) []byte {
+	db := database.Of(key)
+	if db == 0 || !tr.selected[db] {
+		return appendInvalidation(dst, key)
+	}
+	if tr.fullKeys {
+		dst = appendInvalidation(dst, key)
+	}
+	return appendInvalidation(dst, db.Name(key))
+}
+
+// appendInvalidation appends the RESP3 message that invalidates key, or all keys if key is nil.
+func appendInvalidation(dst, key []byte) []byte {
 	w := resp.Writer{Buf: dst, Proto: 3}
 	w.Push(2)
 	w.Text("invalidate")

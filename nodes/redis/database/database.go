@@ -1,0 +1,73 @@
+// Package database maps the numbered databases of Redis to key prefixes.
+//
+// Database 0 is the whole store. Database N is the keys that begin with "redis-dbN/". In this package, a name is what a
+// client of a database sends, and a key is what the cluster stores.
+package database
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+)
+
+// Count is the number of databases, as in Redis by default.
+const Count = 16
+
+const commonPrefix = "redis-db"
+
+// Number identifies a database. It is below [Count].
+type Number uint8
+
+// Parse parses a number as [Number.String] formats it.
+func Parse(text []byte) (n Number, ok bool) {
+	value, err := strconv.ParseUint(string(text), 10, 8)
+	n = Number(value)
+	if err != nil || n >= Count || n.String() != string(text) {
+		return 0, false
+	}
+	return n, true
+}
+
+func (n Number) String() string { return strconv.Itoa(int(n)) }
+
+// Prefix returns what all keys of the database begin with.
+func (n Number) Prefix() []byte {
+	if n == 0 {
+		return nil
+	}
+	return []byte(commonPrefix + n.String() + "/")
+}
+
+// Key returns the key for a name in the database.
+func (n Number) Key(name []byte) []byte {
+	if n == 0 {
+		return name
+	}
+	return slices.Concat(n.Prefix(), name)
+}
+
+// Name is the inverse of [Number.Key].
+func (n Number) Name(key []byte) []byte { return bytes.TrimPrefix(key, n.Prefix()) }
+
+// Names returns the names of keys.
+func (n Number) Names(keys [][]byte) [][]byte {
+	names := make([][]byte, len(keys))
+	for i, key := range keys {
+		names[i] = n.Name(key)
+	}
+	return names
+}
+
+// Of returns the database whose prefix key has, or 0 if there is none.
+func Of(key []byte) Number {
+	rest, found := bytes.CutPrefix(key, []byte(commonPrefix))
+	if !found {
+		return 0
+	}
+	digits, _, found := bytes.Cut(rest, []byte("/"))
+	if !found {
+		return 0
+	}
+	n, _ := Parse(digits)
+	return n
+}

@@ -1,0 +1,202 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
+	"dht/nodes/redis/pubsub"
+	"dht/nodes/tcp/resp"
+	"dht/nodes/txn"
+)
+
+// delegation is a transaction that one node executes for a client of another: the message of [tcp.OpExecute].
+//
+// A transaction commits only if its keys have not changed since it read them. On any other node it would keep losing to
+// those on the keys' coordinator. So all of them run there, where they commit in groups instead of racing. That costs
+// the client one round trip.
+type delegation struct {
+	Tenant   string         `json:"tenant,omitempty"` // see [txn.Txn]
+	Level    events.Level   `json:"level,omitempty"`
+	Proto    int            `json:"proto,omitempty"`
+	Exec     bool           `json:"exec,omitempty"`   // the commands were queued by MULTI; otherwise there is one
+	Cutoff   events.Instant `json:"cutoff,omitempty"` // see [events.Request.Cutoff]
+	Commands [][][]byte     `json:"commands"`         // with full keys, which the sender has authorized
+
+	// Revision is the sender's [events.RedisRevision]. Release 0.4.0 sends none of the fields from here on, and expects
+	// a reply without [effects].
+	Revision  int               `json:"revision,omitempty"`
+	Databases []database.Number `json:"databases,omitempty"` // by command
+	User      *access.User      `json:"user,omitempty"`      // for the channels on which it may publish
+	Watches   []txn.Watch       `json:"watches,omitempty"`
+	Tracking  bool              `json:"tracking,omitempty"` // the sender needs [effects.Uses]
+	Audience  *pubsub.Audience  `json:"audience,omitempty"` // of the client's node; without it nothing is published
+
+	effects      effects
+	uses         map[string]keyUse // the last entry of effects.Uses for each key
+	messageBytes int               // published by the current attempt
+	handedBack   bool              // the attempt must not commit, because only the client's node can execute it
+}
+
+// effects is what a delegated transaction leaves to the client's node, which orders the client's messages and
+// invalidates its cache. It precedes the reply, as a simple string of JSON.
+type effects struct {
+	Messages []publication `json:"messages,omitempty"`
+	Uses     []keyUse      `json:"uses,omitempty"` // in order
+}
+
+type publication struct {
+	Channel []byte `json:"channel"`
+	Text    []byte `json:"text"`
+}
+
+// keyUse records that a key was read, written, or read and then written.
+type keyUse struct {
+	Key     []byte `json:"key"`
+	Read    bool   `json:"read,omitempty"`
+	Written bool   `json:"written,omitempty"`
+}
+
+// possibleEffects returns the effects to assume if the outcome of a transaction on keys is unknown.
+func possibleEffects(keys [][]byte) (e effects) {
+	for _, key := range keys {
+		e.Uses = append(e.Uses, keyUse{Key: key, Written: true})
+	}
+	return e
+}
+
+func (e effects) prependTo(reply []byte) []byte {
+	text, _ := json.Marshal(e) // cannot fail
+	return slices.Concat([]byte("+"), text, []byte("\r\n"), reply)
+}
+
+// cutEffects is the inverse of [effects.prependTo].
+func cutEffects(message []byte) (e effects, reply []byte, err error) {
+	line, reply, _ := bytes.Cut(message, []byte("\r\n"))
+	err = json.Unmarshal(bytes.TrimPrefix(line, []byte("+")), &e)
+	return e, reply, err
+}
+
+var errNotDelegable = fmt.Errorf("%w: these commands run only on the client's own node", events.ErrBadRequest)
+
+// maxDelegatedMessageBytes limits the messages that travel back to the client's node.
+const maxDelegatedMessageBytes = 1 << 20
+
+// publish adds a message to the effects once view commits, and returns the reply to PUBLISH.
+func (d *delegation) publish(view *txn.View, channel, text []byte) (receivers int64, err error) {
+	size := messageSize(channel, text)
+	d.messageBytes += size
+	if d.Audience == nil || d.messageBytes > maxDelegatedMessageBytes {
+		d.handedBack = true
+		return 0, errNotDelegable
+	}
+	add := func() { d.effects.Messages = append(d.effects.Messages, publication{channel, text}) }
+	return d.Audience.Receivers(channel), view.OnCommit(txn.Hook{Size: size, Run: add})
+}
+
+func (d *delegation) noteRead(key []byte) {
+	if !d.uses[string(key)].Read {
+		d.addUse(keyUse{Key: key, Read: true})
+	}
+}
+
+func (d *delegation) noteWrite(key []byte) {
+	if last := d.uses[string(key)]; !last.Written {
+		d.addUse(keyUse{Key: key, Read: last.Read, Written: true})
+	}
+}
+
+func (d *delegation) addUse(use keyUse) {
+	use.Key = bytes.Clone(use.Key)
+	d.uses[string(use.Key)] = use
+	d.effects.Uses = append(d.effects.Uses, use)
+}
+
+// calls looks up the commands of d. It fails unless all of them have the same effect on any node.
+func (d *delegation) calls(s *Server) (calls []call, err error) {
+	if !d.Exec && len(d.Commands) != 1 {
+		return nil, errNotDelegable
+	}
+	for i, args := range d.Commands {
+		if len(args) == 0 {
+			return nil, errNotDelegable
+		}
+		cmd, err := s.lookup(args)
+		if err != nil || !cmd.isTransactional() {
+			return nil, errNotDelegable
+		}
+		c := newCall(cmd, args, nil)
+		if i < len(d.Databases) {
+			c.db = d.Databases[i]
+		}
+		calls = append(calls, c)
+	}
+	return calls, nil
+}
+
+// executeDelegation serves [tcp.OpExecute] on the session of a peer, and returns the reply for the peer's client. An
+// error means that nothing was executed. It is safe for concurrent use.
+func (s *session) executeDelegation(message []byte) ([]byte, error) {
+	var d delegation
+	if err := json.Unmarshal(message, &d); err != nil {
+		return nil, fmt.Errorf("%w: invalid transaction: %v", events.ErrBadRequest, err)
+	}
+	calls, err := d.calls(s.server)
+	if err != nil {
+		return nil, err
+	}
+	for i := range calls {
+		s.monitorCall(&calls[i])
+	}
+	delegate := d.newSession(s.server)
+	defer delegate.batch.Reset()
+	if d.Exec {
+		err = executeAll(delegate, calls, d.Watches)
+	} else {
+		err = delegate.execute(&calls[0])
+	}
+	if delegate.disconnected {
+		err = fmt.Errorf("%w: %s has no memory for the reply", events.ErrUnknown, s.server.node.Name)
+	}
+	if maySucceedElsewhere(err) {
+		return nil, err
+	}
+	if err != nil {
+		delegate.out.Buf = nil
+		delegate.out.Error(command.ErrorText(err))
+	}
+	if d.Revision == 0 {
+		return delegate.out.Buf, nil
+	}
+	return d.effects.prependTo(delegate.out.Buf), nil
+}
+
+// maySucceedElsewhere reports whether a transaction has failed without effect, for a reason that may be this node's.
+func maySucceedElsewhere(err error) bool {
+	if errors.Is(err, events.ErrUnknown) {
+		return false
+	}
+	return errors.Is(err, errNotDelegable) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrOwnerOffline)
+}
+
+// newSession returns a session without a connection that stands in for the client's.
+func (d *delegation) newSession(server *Server) *session {
+	s := &session{server: server, out: resp.Writer{Proto: d.Proto}, delegation: d, capturing: true}
+	s.user = d.User
+	s.initEnv()
+	s.env.Level = d.Level
+	s.batch.Cutoff = cmp.Or(d.Cutoff, server.node.Cutoffs.UntilPause())
+	if d.Tracking {
+		d.uses = map[string]keyUse{}
+		s.onRead = d.noteRead
+		s.env.OnWrite = d.noteWrite
+	}
+	return s
+}
