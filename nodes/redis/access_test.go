@@ -15,11 +15,15 @@ import (
 
 // withAlice starts three nodes. linux has the users admin and alice, who may use keys that begin with "a/alice/" or "_".
 func withAlice(t *testing.T) (login func(user string) *rawClient) {
+	return withUser(t, access.User{Name: "alice", Role: access.Writer, Keys: []string{"a/alice/", "_"}})
+}
+
+// withUser is like withAlice, with other permissions for her.
+func withUser(t *testing.T, alice access.User) (login func(user string) *rawClient) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	if err != nil {
 		t.Fatal(err)
 	}
-	alice := access.User{Name: "alice", Role: access.Writer, Keys: []string{"a/alice/", "_"}}
 	users := access.NewUsers(append(logins(string(hash), access.Admin), access.Account{User: alice, Hash: string(hash)}))
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}

@@ -5,21 +5,24 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/access"
 )
 
-// transcript sends each command, and expects the reply after it. A space in a reply stands for a line break, except in
+// expect sends each command, and expects the reply after it. A space in a reply stands for a line break, except in
 // an error, of which only the beginning is compared.
-func (v *rawClient) transcript(t *testing.T, steps ...string) {
+func (v *rawClient) expect(t *testing.T, steps ...string) {
 	t.Helper()
 	for i := 0; i < len(steps); i += 2 {
 		command, want := steps[i], steps[i+1]
-		got := strings.Join(strings.Fields(v.ask(command)), " ")
+		got := oneLine(v.ask(command))
 		sameError := strings.HasPrefix(want, "-") && strings.HasPrefix(got, want)
 		if got != want && !sameError {
 			t.Errorf("%s: got %q, want %q", command, got, want)
 		}
 	}
 }
+
+func oneLine(reply string) string { return strings.Join(strings.Fields(reply), " ") }
 
 // throughEachNode runs test on a new cluster for each node, so that its transactions are delegated and not.
 func throughEachNode(t *testing.T, test func(*testing.T, *rawClient)) {
@@ -32,7 +35,7 @@ func throughEachNode(t *testing.T, test func(*testing.T, *rawClient)) {
 func TestDatabases_AreKeyPrefixes(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		connect(t, clusterOf(t, copies).addr("mac")).transcript(t,
+		connect(t, clusterOf(t, copies).addr("mac")).expect(t,
 			"MSET k zero redis-db10/k ten", "+OK",
 			"SELECT 1", "+OK",
 			"GET k", "$-1",
@@ -57,7 +60,7 @@ func TestDatabases_AreKeyPrefixes(t *testing.T) {
 
 func TestDatabases_InMulti(t *testing.T) {
 	throughEachNode(t, func(t *testing.T, v *rawClient) {
-		v.transcript(t,
+		v.expect(t,
 			"MULTI", "+OK",
 			"SELECT 1", "+QUEUED",
 			"INCR k", "+QUEUED",
@@ -92,7 +95,7 @@ func TestDatabases_InMulti(t *testing.T) {
 func TestDatabases_InScripts(t *testing.T) {
 	const incrIn2 = `EVAL "redis.call('select', 2) return redis.call('incr', 'k')" 1 `
 	throughEachNode(t, func(t *testing.T, v *rawClient) {
-		v.transcript(t,
+		v.expect(t,
 			incrIn2+"redis-db2/k", ":1",
 			"GET redis-db2/k", "$1 1",
 			"SELECT 1", "+OK",
@@ -109,6 +112,74 @@ func TestDelegate_ScriptErrorIsNotRetried(t *testing.T) {
 		for _, code := range []events.Code{events.ErrLate, events.ErrOwnerOffline} {
 			v.ask(`EVAL "redis.call('incr', KEYS[1]) return {err = ARGV[1] .. ' text'}" 1 k ` + code.RESPWord())
 		}
-		v.transcript(t, "GET k", "$1 2")
+		v.expect(t, "GET k", "$1 2")
 	})
+}
+
+func TestDatabases_Notifications(t *testing.T) {
+	t.Parallel()
+	s := talking(t, 1)
+	subscriber := connect(t, s.addr("linux"))
+	subscriber.ask("PSUBSCRIBE __key*")
+	connect(t, s.addr("mac")).expect(t, "SELECT 3", "+OK", "SET k v", "+OK")
+	for _, want := range []string{
+		"__keyspace@0__:redis-db3/k $3 set", "__keyevent@0__:set $11 redis-db3/k",
+		"__keyspace@3__:k $3 set", "__keyevent@3__:set $1 k",
+	} {
+		if got := oneLine(subscriber.reply()); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestDatabases_Tracking(t *testing.T) {
+	t.Parallel()
+	for commands, names := range map[string][]string{
+		"SELECT 1|CLIENT TRACKING ON|GET k":                 {"k"},
+		"CLIENT TRACKING ON|MULTI|SELECT 1|GET k|EXEC":      {"k"},
+		"CLIENT TRACKING ON BCAST PREFIX k|SELECT 1":        {"k"},
+		"CLIENT TRACKING ON|GET redis-db1/k":                {"redis-db1/k"},
+		"CLIENT TRACKING ON|GET redis-db1/k|SELECT 1|GET k": {"redis-db1/k", "k"},
+	} {
+		s := talking(t, 1)
+		reader := connect(t, s.addr("linux"))
+		for command := range strings.SplitSeq("HELLO 3|"+commands, "|") {
+			reader.ask(command)
+		}
+		connect(t, s.addr("mac")).expect(t, "SET redis-db1/k v", "+OK")
+		for _, name := range names {
+			if got := oneLine(reader.reply()); !strings.HasSuffix(got, " "+name) {
+				t.Errorf("after %s: got %q, want an invalidation of %s", commands, got, name)
+			}
+		}
+	}
+}
+
+func TestDatabases_PermissionsApplyToFullKeys(t *testing.T) {
+	t.Parallel()
+	login := withUser(t, access.User{Name: "alice", Role: access.Writer, Keys: []string{"redis-db1/", "redis-db2/own/"}})
+	login("alice").expect(t,
+		"SET k v", "-NOPERM",
+		"SELECT 1", "+OK",
+		"SET k v", "+OK",
+		"COPY k k DB 0", "-NOPERM",
+		`EVAL "redis.call('select', 0) return redis.call('get', KEYS[1])" 1 k`, "-ERR Script attempted",
+		`EVAL "return redis.call('publish', 'news', 'x')" 1 k`, "-NOPERM",
+		"DBSIZE", ":1",
+		"FLUSHALL", "-NOPERM",
+		"FLUSHDB", "+OK",
+		"MULTI", "+OK",
+		"SELECT 0", "+QUEUED",
+		"GET k", "-NOPERM",
+		"FLUSHDB", "-NOPERM",
+		"EXEC", "-EXECABORT",
+		"SELECT 2", "+OK",
+		"SET own/k v", "+OK",
+		"KEYS *", "*1 $5 own/k",
+		"DBSIZE", "-NOPERM",
+		"FLUSHDB", "-NOPERM",
+		"SUBSCRIBE __keyevent@2__:set", "-NOPERM",
+		"PSUBSCRIBE __keyevent@1*", "-NOPERM",
+		"SUBSCRIBE __keyevent@1__:set", "*3 $9 subscribe $18 __keyevent@1__:set :1",
+	)
 }

@@ -74,6 +74,7 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 		{"two far owners", []string{"MULTI", "INCR x", "INCR m", "EXEC"}, "*2\r\n:1\r\n:1\r\n", true},
 		{"one local owner", []string{"MULTI", "INCR m", "INCR l", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
 		{"watch", []string{"WATCH m", "MULTI", "INCR m", "EXEC"}, "*1\r\n:1\r\n", true},
+		{"select", []string{"MULTI", "SELECT 0", "INCR m", "EXEC"}, "*2\r\n+OK\r\n:1\r\n", true},
 		{"listing", []string{"MULTI", "INCR m", "DBSIZE", "EXEC"}, "*2\r\n:1\r\n:1\r\n", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -85,11 +86,7 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 				v.ask(command)
 			}
 			v.want(c.commands[last], c.want)
-			connect(t, s.addr("mac")).ask("ECHO end")
-			delegated := false
-			for line := monitor.reply(); !strings.Contains(line, `"ECHO"`); line = monitor.reply() {
-				delegated = delegated || !strings.Contains(line, `] "DHT" `)
-			}
+			delegated := sawClientCommand(t, monitor, s.addr("mac"))
 			if delegated != c.delegated {
 				t.Errorf("the owner has received the client's commands: %v, want %v", delegated, c.delegated)
 			}
@@ -133,4 +130,31 @@ func TestDelegate_LostReply(t *testing.T) {
 			t.Errorf("%s: %q, want %q", tt.command, got, tt.want)
 		}
 	}
+}
+
+func TestDelegate_OnlyToNodesThatAnnounceSupport(t *testing.T) {
+	t.Parallel()
+	s := cluster(t)
+	v := connect(t, s.addr("linux"))
+	v.want("GET m", "$-1\r\n") // the nodes meet
+	monitor := connect(t, s.addr("mac"))
+	monitor.want("MONITOR", "+OK\r\n")
+	for _, revision := range []int{0, events.RedisRevision()} {
+		info := s.cluster.Nodes["mac"].Info()
+		info.RedisRevision = revision
+		s.cluster.Nodes["linux"].Members().Hear(info, events.PathTCP, s.cluster.Now())
+		v.want("EVAL 'return 1' 1 m", ":1\r\n")
+		if delegated := sawClientCommand(t, monitor, s.addr("mac")); delegated != (revision > 0) {
+			t.Errorf("at revision %d, delegated is %v", revision, delegated)
+		}
+	}
+}
+
+// sawClientCommand reports whether the monitor of the node at addr has shown anything but requests of other nodes.
+func sawClientCommand(t *testing.T, monitor *rawClient, addr string) (saw bool) {
+	connect(t, addr).ask("ECHO end")
+	for line := monitor.reply(); !strings.Contains(line, `"ECHO"`); line = monitor.reply() {
+		saw = saw || !strings.Contains(line, `] "DHT" `)
+	}
+	return saw
 }
