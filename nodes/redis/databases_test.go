@@ -180,6 +180,6 @@ func TestDatabases_PermissionsApplyToFullKeys(t *testing.T) {
 		"FLUSHDB", "-NOPERM",
 		"SUBSCRIBE __keyevent@2__:set", "-NOPERM",
 		"PSUBSCRIBE __keyevent@1*", "-NOPERM",
-		"SUBSCRIBE __keyevent@1__:set", "*3 $9 subscribe $18 __keyevent@1__:set :1",
+		"SUBSCRIBE __keyevent@1__:set", ">3 $9 subscribe $18 __keyevent@1__:set :1",
 	)
 }
