@@ -100,9 +100,9 @@ func (c *Client) isBeyond(node string, near []string) bool {
 // rankOwners returns the owners of a key in the order in which to try them. Impaired owners come after the others,
 // and those that are down last.
 //
-// For a write it is the order in which the nodes choose the coordinator: map order, with remote owners behind the
-// others. Since that flag may be stale, an owner that is far beyond a quorum counts as remote too. For a read the
-// nearest owners come first.
+// For a write it follows the order in which the nodes choose the coordinator. A new client has not received their
+// heartbeats yet, so it also passes over an owner that is far beyond a quorum. For a read the nearest owners come
+// first.
 func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []string {
 	if !c.links.Uneven() {
 		return c.upFirst(owners)
@@ -110,6 +110,10 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 	near := c.quorumOf(m, owners)
 	if !write && len(near) > 0 {
 		near = near[:1]
+	}
+	var objections map[string]int
+	if write && len(near) > 0 {
+		objections = link.Objections(c.nearest(owners), len(near), c.links.Announced)
 	}
 	rank := make(map[string]int, len(owners))
 	for _, node := range owners {
@@ -119,7 +123,7 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 			rank[node] = 4
 		case c.links.IsImpaired(node):
 			rank[node] = 3
-		case c.isBeyond(node, near):
+		case objections[node] > 0, c.isBeyond(node, near):
 			rank[node] = 2
 		case c.links.IsRemote(node):
 			rank[node] = 1

@@ -55,6 +55,8 @@ type Beat struct {
 	// Remote reports that the node is far from a majority, so that other owners should coordinate writes. A leaf is
 	// always remote, and its heartbeats omit the field. An impaired node sets it too, for older releases.
 	Remote bool `json:"remote,omitempty"`
+	// Far holds the node's distances, by which all nodes choose the same coordinators. It is nil if all peers are near.
+	Far *Distances `json:"far,omitempty"`
 	// Health is the node's verdict if it is impaired, and otherwise empty.
 	Health Health `json:"health,omitempty"`
 

@@ -38,6 +38,7 @@ func (n *Node) Heartbeat() events.Beat {
 		beat.Health = health
 		beat.Remote = true
 	}
+	beat.Far = n.members.UpdateDistances()
 	n.members.SetHealth(beat.Health)
 	return beat
 }

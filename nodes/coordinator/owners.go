@@ -8,6 +8,7 @@ import (
 	"dht/events"
 	"dht/events/link"
 	"dht/events/quorum"
+	"dht/nodes/members"
 	"dht/nodes/placement"
 )
 
@@ -41,19 +42,17 @@ func (c *Coordinator) Executor(keys [][]byte) string {
 	return name
 }
 
-// hasBetterCoordinator reports whether r has failed without effect at a coordinator that is passed over by now.
-func (c *Coordinator) hasBetterCoordinator(r *events.Request, err error) bool {
-	m := c.Node.Map()
-	return events.CodeOf(err) == events.ErrOwnerOffline && r.To != "" && r.Map == m.ID() &&
-		c.isPassedOver(m, r.Key, r.To)
-}
-
-// isPassedOver reports whether an owner has turned out to be remote or far, unlike the key's preferred coordinator. It
-// would lose every round to that one.
+// isPassedOver reports whether the nodes' announcements rank an owner below the key's preferred coordinator. It would
+// lose every round to that one.
 func (c *Coordinator) isPassedOver(m *placement.Map, key []byte, owner string) bool {
-	remote, best := c.Node.Members().View().Remote, c.coordinators(m, key)[0]
-	isFar := link.IsFar(c.Proposer.link(owner).SteadyDistance(), c.Proposer.link(best).SteadyDistance())
-	return (slices.Contains(remote, owner) || isFar) && !slices.Contains(remote, best)
+	view := c.Node.Members().View()
+	owners := c.coordinators(m, key)
+	best := owners[0]
+	objections := link.Objections(owners, quorum.Needed(events.LevelQuorum, len(owners)), view.Distance)
+	if objections[owner] != objections[best] {
+		return objections[owner] > objections[best]
+	}
+	return slices.Contains(view.Remote, owner) && !slices.Contains(view.Remote, best)
 }
 
 // preferred sorts the owners of a key into the order in which they get a request of kind k. Those that are up come
@@ -71,27 +70,14 @@ func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 	if len(view.Impaired) > 0 {
 		up = moveToFront(owners[:up], func(owner int) bool { return !slices.Contains(view.Impaired, m.NodeName(owner)) })
 	}
-	remote := view.Remote
-	if members.AllNear(now) && (k == kindGet || len(remote) == 0) {
-		return owners
-	}
-	candidates := make([]candidate, up)
-	for i, owner := range owners[:up] {
-		name := m.NodeName(owner)
-		candidates[i] = candidate{index: owner, remote: slices.Contains(remote, name)}
-		if l := c.Proposer.link(name); k == kindGet {
-			candidates[i].distance = l.Distance()
-		} else {
-			candidates[i].distance = l.SteadyDistance()
+	switch {
+	case up < 2:
+	case k == kindGet && !members.AllNear(now):
+		for i, name := range c.Proposer.nearestFirst(m.Names(owners[:up]), now) {
+			owners[i] = m.Index(name)
 		}
-	}
-	if k == kindGet {
-		sortByDistance(candidates)
-	} else {
-		sortForCoordination(candidates, quorum.Needed(events.LevelQuorum, len(owners)))
-	}
-	for i := range candidates {
-		owners[i] = candidates[i].index
+	case k != kindGet && !view.OneSite():
+		sortForCoordination(m, view, owners[:up], quorum.Needed(events.LevelQuorum, len(owners)))
 	}
 	return owners
 }
@@ -115,7 +101,6 @@ func (c *Proposer) link(name string) *link.Estimate { return c.Node.Members().Li
 type candidate struct {
 	index    int // in the caller's list of nodes
 	distance time.Duration
-	remote   bool // it reports that it is far from a majority
 }
 
 // sortByDistance moves each candidate ahead of those that are clearly farther away. Small differences change nothing,
@@ -128,30 +113,13 @@ func sortByDistance(list []candidate) {
 	}
 }
 
-// sortForCoordination sorts candidates by how well they would coordinate a write that needs so many of them.
-//
-// Proposers of one key slow each other down, so all nodes should choose the same. The order of the map therefore
-// decides, with two exceptions. An owner is passed over if a quorum is clearly nearer. And a remote owner comes after
-// the others, which lets the far node itself reach the same choice as the near ones.
-func sortForCoordination(list []candidate, need int) {
-	if len(list) < need {
-		return
-	}
-	distances := make([]time.Duration, len(list))
-	for i := range list {
-		distances[i] = list[i].distance
-	}
-	slices.Sort(distances)
-	rank := func(c candidate) int {
-		switch {
-		case link.IsFar(c.distance, distances[need-1]):
-			return 2
-		case c.remote:
-			return 1
-		}
-		return 0
-	}
-	slices.SortStableFunc(list, func(a, b candidate) int { return rank(a) - rank(b) })
+// sortForCoordination sorts owners by how well they would coordinate a write that needs so many of them. It uses only
+// what the nodes have announced, so that all reach the same order: by [link.Objections], then with remote owners last,
+// and otherwise as in the map.
+func sortForCoordination(m *placement.Map, view *members.View, owners []int, need int) {
+	moveToFront(owners, func(owner int) bool { return !slices.Contains(view.Remote, m.NodeName(owner)) })
+	objections := link.Objections(m.Names(owners), need, view.Distance)
+	slices.SortStableFunc(owners, func(a, b int) int { return objections[m.NodeName(a)] - objections[m.NodeName(b)] })
 }
 
 // nearestFirst returns the named nodes in the order of [sortByDistance].

@@ -16,7 +16,7 @@ func (c *Coordinator) nextCoordinators(r *events.Request, err error) []string {
 	m, now := c.Node.Map(), c.Node.Clock.Now()
 	_, unanswered := errors.AsType[*NoAnswer](err)
 	refused := events.CodeOf(err) == events.ErrOwnerOffline && !unanswered && r.To != "" && r.Map == m.ID()
-	if !refused && !c.hasBetterCoordinator(r, err) {
+	if !refused {
 		return nil
 	}
 	return slices.DeleteFunc(c.coordinators(m, r.Key), func(name string) bool {

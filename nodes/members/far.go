@@ -1,7 +1,9 @@
 package members
 
 import (
+	"maps"
 	"slices"
+	"time"
 
 	"dht/events"
 	"dht/events/link"
@@ -21,3 +23,42 @@ func (t *Table) Far() (list []events.FarNode) {
 	}
 	return list
 }
+
+// UpdateDistances returns [events.Beat.Far] for a heartbeat, and adopts it as the other nodes will. Nodes that store
+// nothing are left out, because they coordinate nothing.
+func (t *Table) UpdateDistances() *events.Distances {
+	m := t.View().Map
+	distances := events.Distances{}
+	for _, far := range t.Far() {
+		if far.DistanceMS > 0 && !m.StoresNothing(far.Node) && !m.StoresNothing(t.self.Name) {
+			distances[far.Node] = far.DistanceMS
+		}
+	}
+	var announced *events.Distances
+	if len(distances) > 0 {
+		announced = &distances
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setDistances(t.self.Name, announced)
+	return announced
+}
+
+// setDistances records what a node has announced. The caller holds mu.
+func (t *Table) setDistances(name string, announced *events.Distances) {
+	if announced == nil && t.next.distances[name] == nil {
+		return
+	}
+	all := map[string]*events.Distances{}
+	maps.Copy(all, t.next.distances)
+	all[name] = announced
+	maps.DeleteFunc(all, func(name string, d *events.Distances) bool { return d == nil || t.next.Map.Index(name) < 0 })
+	t.next.distances = all
+	t.publish()
+}
+
+// Distance returns the round trip between two nodes as the first has announced it, or 0 if they are near.
+func (v *View) Distance(from, to string) time.Duration { return v.distances[from].To(to) }
+
+// OneSite reports whether no node has announced that it is remote, or far from another.
+func (v *View) OneSite() bool { return len(v.Remote) == 0 && len(v.distances) == 0 }

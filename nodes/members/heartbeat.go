@@ -58,6 +58,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		m.date.observe(b.Run, b.Date, now)
 	}
 	t.observeState(m, b, now)
+	t.setDistances(b.Node, b.Far)
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
 }
 

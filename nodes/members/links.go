@@ -70,17 +70,17 @@ func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLin
 // AllNear reports whether no node that is up is far from this one.
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 
-// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, or so many nodes
-// are far from it that the rest is no majority.
+// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, or the voting
+// nodes near it are no majority.
 func (t *Table) IsRemote() bool {
-	m, far := t.View().Map, 0
-	t.links.Range(func(name, e any) bool {
-		if link.IsFar(e.(*link.Estimate).SteadyDistance(), 0) && m.Index(name.(string)) >= 0 {
-			far++
+	voters := t.View().Map.Voters()
+	near := 0
+	for _, name := range voters {
+		if !link.IsFar(t.measured(name).SteadyDistance(), 0) {
+			near++
 		}
-		return true
-	})
-	return t.self.BeatInterval.Duration() > events.BeatEvery || m.Len()-far <= m.Len()/2
+	}
+	return t.self.BeatInterval.Duration() > events.BeatEvery || near <= len(voters)/2
 }
 
 // UpdateRemote returns [Table.IsRemote] for a heartbeat, and adopts it as the other nodes will.

@@ -91,7 +91,8 @@ type View struct {
 	clean  bool // this node holds no such records
 	self   string
 	// Remote are the nodes, this one included, that have reported being far from a majority; see [Table.IsRemote].
-	Remote []string
+	Remote    []string
+	distances map[string]*events.Distances // by the node that has announced them
 	// Impaired are the nodes, this one included, that should not coordinate writes; see [events.Health.Impaired].
 	Impaired []string
 	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.

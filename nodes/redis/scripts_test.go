@@ -47,7 +47,7 @@ func TestScripts_Refused(t *testing.T) {
 		`EVAL "redis.call('set',KEYS[1],2) local t={} t[1]=t return t" 1 l1`: "-ERR the script was stopped: its reply",
 		`EVAL "redis.call('set',KEYS[1],2) return ('x'):rep(2^30)" 1 l1`:     "-ERR the script was stopped: it took more than",
 		`EVAL "return redis.call('set',KEYS[1],('x'):rep(2^20))" 1 l1`:       "-TOOLARGE ",
-		`EVAL "return redis.call('select',16)" 0`:                             "-ERR DB index is out of range",
+		`EVAL "return redis.call('select',16)" 0`:                            "-ERR DB index is out of range",
 	} {
 		if got := v.ask(text); !strings.HasPrefix(got, want) {
 			t.Errorf("%s is answered %q", text, got)

@@ -31,13 +31,14 @@ type Links struct {
 type peer struct {
 	estimate link.Estimate
 	measured bool
-	reported bool      // another node has reported it as far
-	remote   bool      // see [events.Beat.Remote]
-	impaired bool      // see [events.Health.Impaired]; implies remote
-	outcomes bool      // see [events.Info.Outcomes]
-	heard    time.Time // its last heartbeat, info or reply to a ping
-	checked  time.Time // when it was last measured or pinged
-	pinging  bool      // a request for its info is in flight
+	reported bool              // another node has reported it as far
+	remote   bool              // see [events.Beat.Remote]
+	impaired bool              // see [events.Health.Impaired]; implies remote
+	far      *events.Distances // see [events.Beat.Far]
+	outcomes bool              // see [events.Info.Outcomes]
+	heard    time.Time         // its last heartbeat, info or reply to a ping
+	checked  time.Time         // when it was last measured or pinged
+	pinging  bool              // a request for its info is in flight
 }
 
 const (
@@ -149,6 +150,7 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 		return l.Server.Distance()
 	}
 	p.heard = time.Now()
+	p.far = b.Far
 	p.impaired = b.Health.Impaired()
 	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
 	diskTime := link.DiskTime(p.estimate.SyncTime())
@@ -237,6 +239,13 @@ func (l *Links) IsRemote(node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.peer(node).remote
+}
+
+// Announced returns the round trip between two nodes according to the last heartbeat of the first, or 0.
+func (l *Links) Announced(from, to string) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.peer(from).far.To(to)
 }
 
 // IsImpaired reports whether a node has reported that it cannot complete writes.
