@@ -183,16 +183,17 @@ func (s *session) newInput() io.Reader {
 	if s.server.TLS == nil {
 		return s.conn
 	}
-	s.wire = &wire{s.conn, &s.outbox, maxHandshake}
+	s.wire = &wire{Conn: s.conn, outbox: &s.outbox, handshakeLeft: maxHandshake}
 	s.tls = tls.Server(s.wire, s.server.TLS)
-	return s.tls
+	return tlsReader{s.tls, s.wire}
 }
 
 // wire is the connection below TLS.
 type wire struct {
 	net.Conn
 	outbox        *outbox
-	handshakeLeft int // remaining byte budget of the handshake; negative after it
+	handshakeLeft int  // remaining byte budget of the handshake; negative after it
+	paused        bool // reads fail at once; see [tlsReader]
 }
 
 // Write goes through the outbox, because a write timeout would permanently break the TLS connection.
@@ -205,6 +206,9 @@ func (w *wire) Write(b []byte) (int, error) {
 
 // Read limits the size of the handshake. Otherwise TLS would buffer 64 KiB for an unauthenticated client.
 func (w *wire) Read(b []byte) (int, error) {
+	if w.paused {
+		return 0, errWouldBlock
+	}
 	if w.handshakeLeft < 0 {
 		return w.Conn.Read(b)
 	}
