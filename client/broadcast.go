@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/quorum"
 	"dht/nodes/placement"
@@ -111,12 +112,14 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 		o.ownersProbed = true
 	}
 	operation := c.newOperation(ctx, m, op, r, owners, o)
+	var near []string
+	if c.links.Uneven() && (!o.allAnswers || o.skipFar) {
+		near = c.quorumOf(m, owners)
+	}
 	for step, more := 0, true; more; step++ {
 		var err error
 		b := c.newBroadcast(operation.Ask(), operation.Tally(), o)
-		if !o.allAnswers && c.links.Uneven() {
-			b.near = c.quorumOf(m, owners)
-		}
+		b.near = near
 		sent, err = c.sendBroadcast(ctx, b, o)
 		if b.longValueAt != "" {
 			o.longValueAt, err = b.longValueAt, errLongValue
@@ -130,7 +133,22 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	if ask := operation.Ask(); ask.Request.To != "" {
 		c.suspect(ask.Nodes, outcome.Answers)
 	}
+	if o.skipFar && outcome.Err == nil {
+		c.explainSkipped(outcome.Answers, near)
+	}
 	return outcome, sent
+}
+
+// explainSkipped gives a reason to the missing answers of far nodes. It keeps their distances current, so that a node
+// that has come closer is awaited again.
+func (c *Client) explainSkipped(answers []events.Answer, near []string) {
+	for i := range answers {
+		a := &answers[i]
+		c.remeasure(a.Node, transport.RemeasureAfter)
+		if a.Status == events.StatusSilent && c.isUp(a.Node) && c.isBeyond(a.Node, near) {
+			a.Reason = "far away, not awaited"
+		}
+	}
 }
 
 // newOperation fills in r and starts the quorum operation for it.

@@ -193,6 +193,7 @@ type options struct {
 	expires      int64
 	ttl          time.Duration
 	allAnswers   bool
+	skipFar      bool           // see [NearAnswers]
 	clock        *events.Clock  // clock for this request's timestamps; nil means the client's
 	partial      bool           // an owner may have applied an earlier attempt
 	ownersProbed bool           // owners believed down answered a probe, so they get the full timeout
@@ -221,6 +222,15 @@ func ExpireAt(t int64) Option { return func(o *options) { o.expires = t } }
 // is known. The extra wait is at most a quarter of the timeout. A node whose answer is lost is reported as
 // [events.StatusSilent].
 func AllAnswers() Option { return func(o *options) { o.allAnswers = true } }
+
+// NearAnswers is like [AllAnswers], but once the outcome is certain it does not wait for nodes that are much farther
+// away than the owners that it needed. They are reported as [events.StatusSilent], with a reason.
+func NearAnswers() Option {
+	return func(o *options) {
+		o.allAnswers = true
+		o.skipFar = true
+	}
+}
 
 // optionsOf applies opts to the client's defaults.
 func (c *Client) optionsOf(opts []Option) options {

@@ -131,8 +131,7 @@ func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 	default:
 		s.answerWrite(w, r, key, wants, int64(len(body.value)), func(condition ...client.Option) (client.Result, error) {
-			return s.Client.Put(r.Context(), key, body.value,
-				slices.Concat(condition, opts, []client.Option{client.AllAnswers()})...)
+			return s.Client.Put(r.Context(), key, body.value, slices.Concat(condition, opts, answerOptions(r))...)
 		})
 	}
 }
@@ -174,8 +173,29 @@ func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
 		return
 	}
 	s.answerWrite(w, r, key, wants, 0, func(condition ...client.Option) (client.Result, error) {
-		return s.Client.Delete(r.Context(), key, slices.Concat(condition, opts, []client.Option{client.AllAnswers()})...)
+		return s.Client.Delete(r.Context(), key, slices.Concat(condition, opts, answerOptions(r))...)
 	})
+}
+
+// answerOptions returns the options that collect the nodes' answers to a write, if the response lists them. Otherwise
+// the write goes straight to an owner.
+func answerOptions(r *http.Request) []client.Option {
+	if prefersMinimal(r) {
+		return nil
+	}
+	return []client.Option{client.NearAnswers()}
+}
+
+// prefersMinimal reports whether the request has the preference return=minimal of RFC 7240.
+func prefersMinimal(r *http.Request) bool {
+	for preference := range strings.SplitSeq(strings.Join(r.Header.Values("Prefer"), ","), ",") {
+		preference, _, _ = strings.Cut(preference, ";")
+		name, value, _ := strings.Cut(preference, "=")
+		if strings.EqualFold(strings.TrimSpace(name), "return") {
+			return strings.Trim(value, ` "`) == "minimal"
+		}
+	}
+	return false
 }
 
 // answerWrite executes a put or delete, and responds with the result.
@@ -201,6 +221,11 @@ func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	default:
 		if result.Status == events.StatusStored {
 			w.Header().Set("ETag", tagOf(result.Version))
+		}
+		if prefersMinimal(r) {
+			w.Header().Set("Preference-Applied", "return=minimal")
+			w.WriteHeader(http.StatusNoContent)
+			return
 		}
 		reply(w, http.StatusOK, result.Report())
 	}

@@ -334,3 +334,24 @@ func TestKeys_WebUIKnowsTheLimit(t *testing.T) {
 		t.Errorf("api.js lacks %q", want)
 	}
 }
+
+func TestKeys_PreferMinimal(t *testing.T) {
+	t.Parallel()
+	p := newCluster(t).page()
+	for _, step := range []struct {
+		method  string
+		headers []string
+		want    int
+	}{
+		{"PUT", []string{"Prefer", "return=minimal"}, http.StatusNoContent},
+		{"GET", nil, http.StatusOK},
+		{"PUT", []string{"Prefer", "return=minimal", "If-None-Match", "*"}, http.StatusPreconditionFailed},
+		{"PUT", []string{"Prefer", "return=representation"}, http.StatusOK},
+		{"DELETE", []string{"Prefer", `wait=5, Return="minimal"; x=y`}, http.StatusNoContent},
+		{"GET", nil, http.StatusNotFound},
+	} {
+		if g := p.ask(step.method, "/v1/keys/lamp", nil, step.headers...); g.status != step.want {
+			t.Errorf("%s with %q: %d %s, want %d", step.method, step.headers, g.status, g.body, step.want)
+		}
+	}
+}

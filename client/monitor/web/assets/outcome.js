@@ -48,8 +48,16 @@ export function wrote(verb, key, result) {
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
     headline(look(result.status, verb)[0], ...said),
-    el('ul', { class: 'chips' }, result.answers.map(a => answerChip(a, verb, a.reason ?? a.error)),
+    el('ul', { class: 'chips' }, result.answers.map(a => writeChip(a, verb)),
       result.version && el('li', { class: 'hint' }, `version ${result.version}`))]
+}
+
+// writeChip is the answerChip for a write. A silent node with a reason was too far away to wait for, and has not failed.
+function writeChip(answer, verb) {
+  if (answer.status === 'silent' && answer.reason) {
+    return el('li', { class: 'chip calm' }, el('b', null, answer.node), el('span', null, answer.reason))
+  }
+  return answerChip(answer, verb, answer.reason ?? answer.error)
 }
 
 // answerChip says in a few words what a node answered to op; note says more.
