@@ -4,6 +4,7 @@ package chaos_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -38,6 +39,7 @@ func TestFarClient(t *testing.T) {
 	c.machines[1].Set(hosts.Link{Delay: time.Second})
 	t.Run("nearest server", func(t *testing.T) { dialsNearServer(t, c) })
 	t.Run("web UI", func(t *testing.T) { showsNearNodesUp(t, c) })
+	t.Run("HTTP put", func(t *testing.T) { putSkipsFarNode(t, c) })
 }
 
 // addClient adds a machine without a node.
@@ -151,5 +153,26 @@ func showsNearNodesUp(t *testing.T, c *cluster) {
 		if !n.Up && n.Name != name(1) {
 			t.Errorf("%s is shown as down, though only %s is slow", n.Name, name(1))
 		}
+	}
+}
+
+// putSkipsFarNode checks that once the distance of a node is known, a put lists it without waiting for it.
+func putSkipsFarNode(t *testing.T, c *cluster) {
+	var report client.WriteReport
+	if !eventually(t, startsWithin, func(context.Context) bool {
+		r, err := c.credentials.request(t.Context(), http.MethodPut, c.addr(page, 0, 0), "/v1/keys/"+rand.Text(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := (&http.Client{Transport: c.credentials.site.Transport}).Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer answer.Body.Close()
+		report = client.WriteReport{}
+		err = json.NewDecoder(answer.Body).Decode(&report)
+		return err == nil && len(report.Answers) == nodes && strings.Contains(report.Answers[1].Reason, "not awaited")
+	}) {
+		t.Errorf("the last put returned %+v", report)
 	}
 }
