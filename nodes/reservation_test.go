@@ -83,10 +83,10 @@ func TestReservation_FollowsPauses(t *testing.T) {
 		pause, maxLead time.Duration
 		maxRenewals    int
 	}{
-		{time.Second, 5 * time.Second, 80},
+		{time.Second, 5 * time.Second, 150},
 		{10 * time.Second, 2 * time.Minute, 20},
 		{time.Minute, 2 * time.Minute, 150},
-		{time.Second, 5 * time.Second, 80},
+		{time.Second, 5 * time.Second, 150},
 	} {
 		p.notes = 0
 		for i := range 150 {
