@@ -67,7 +67,7 @@ var allowed = map[string][]string{
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
 	"dht/nodes/coordinator": {"dht/events/cutoff", "dht/events/intent", "dht/events/link", "dht/nodes/members",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
-	"dht/nodes/redis": {"dht/nodes/redis/database",
+	"dht/nodes/redis": {"dht/events/link", "dht/nodes/redis/database",
 		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
 		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/redis/command", "dht/nodes/redis/lua", "dht/nodes/tcp",
 		"dht/nodes/redis/glob", "dht/nodes/redis/pubsub", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp", "dht/nodes/txn"},

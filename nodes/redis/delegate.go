@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"dht/events"
+	"dht/events/link"
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/command"
 	"dht/nodes/tcp/mux"
@@ -108,6 +109,9 @@ func (s *session) sendDelegation(target string, t delegable) (reply []byte, err 
 	peer := s.server.node.Members().Link(target)
 	limit := clock.Limit(s.batch.Cutoff, peer.Validity(s.server.coordinator.DefaultTimeout(), int(size), 0))
 	d.Cutoff = peer.Clock.Translate(limit)
+	if !link.IsFar(peer.SteadyDistance(), 0) { // near clients must not wait for the turn of a far one
+		d.Losses = s.losses
+	}
 	message, err := json.Marshal(d)
 	if err != nil {
 		return nil, err

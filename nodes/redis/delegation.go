@@ -36,6 +36,7 @@ type delegation struct {
 	Databases []database.Number `json:"databases,omitempty"` // by command
 	User      *access.User      `json:"user,omitempty"`      // for the channels on which it may publish
 	Watches   []txn.Watch       `json:"watches,omitempty"`
+	Losses    int               `json:"losses,omitempty"`   // see [turns]
 	Tracking  bool              `json:"tracking,omitempty"` // the sender needs [effects.Uses]
 	Audience  *pubsub.Audience  `json:"audience,omitempty"` // of the client's node; without it nothing is published
 
@@ -158,7 +159,7 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	delegate := d.newSession(s.server)
 	defer delegate.batch.Reset()
 	if d.Exec {
-		err = executeAll(delegate, calls, d.Watches)
+		err = executeInTurn(delegate, calls, d.Watches)
 	} else {
 		err = delegate.execute(&calls[0])
 	}
@@ -190,6 +191,7 @@ func maySucceedElsewhere(err error) bool {
 func (d *delegation) newSession(server *Server) *session {
 	s := &session{server: server, out: resp.Writer{Proto: d.Proto}, delegation: d, capturing: true}
 	s.user = d.User
+	s.losses = d.Losses
 	s.initEnv()
 	s.env.Level = d.Level
 	s.batch.Cutoff = cmp.Or(d.Cutoff, server.node.Cutoffs.UntilPause())

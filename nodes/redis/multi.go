@@ -133,12 +133,14 @@ func replyExec(s *session, c *call) error {
 		s.monitorCall(&t.calls[i])
 	}
 	err := s.delegateOr(delegable{calls: t.calls, exec: true, watches: watched},
-		func() error { return executeAll(s, t.calls, watched) })
+		func() error { return executeInTurn(s, t.calls, watched) })
 	switch {
 	case errors.Is(err, errWatchedKeyChanged):
+		s.losses++
 		s.out.NullArray()
 		return nil
 	case err == nil:
+		s.losses = 0
 		s.database = t.database
 	}
 	return err

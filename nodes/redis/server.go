@@ -76,6 +76,7 @@ type Server struct {
 	pool        *tcp.Pool
 	coordinator *coordinator.Coordinator
 	txns        *txn.Manager
+	turns       turns
 	ctx         context.Context // the pool's: canceled when Close stops waiting
 	timeout     time.Duration   // the pool's: how long a peer may take to answer
 

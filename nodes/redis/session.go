@@ -65,6 +65,7 @@ type session struct {
 	transaction     *transaction // nil outside MULTI
 	delegation      *delegation  // set if the session has no connection, and only executes this
 	watched         []txn.Watch
+	losses          int             // EXECs in a row that a watched key has aborted; see [turns]
 	renewAt         time.Time       // see [session.renewWatches]
 	rewind          rewind          // for a listing within a transaction
 	capturing       bool            // replies are collected instead of sent
