@@ -36,14 +36,15 @@ func (n *snapshot) verdict(now time.Time) events.Health {
 
 // CheckDisk returns an error if the node's disk hangs, is full or has failed. It does not wait for writes in progress.
 func (n *Node) CheckDisk() error {
-	if wait := n.DiskWait(); isHung(wait, n.SyncTime()) {
+	if n.DiskHangs() {
 		return fmt.Errorf("%w: its disk has not completed a write for %v: check the disk and the system log",
-			events.ErrBusy, wait.Truncate(time.Second))
+			events.ErrBusy, n.DiskWait().Truncate(time.Second))
 	}
 	return n.CheckStore()
 }
 
-func isHung(wait, syncTime time.Duration) bool {
-	limit := max(hungAfter, hungAfterSyncs*syncTime)
-	return wait > min(limit, maxHungAfter)
+// DiskHangs reports whether a write has been waiting for the disk much longer than usual.
+func (n *Node) DiskHangs() bool {
+	limit := max(hungAfter, hungAfterSyncs*n.SyncTime())
+	return n.DiskWait() > min(limit, maxHungAfter)
 }

@@ -36,6 +36,9 @@ func Faults(cards []Card) (list []string) {
 		}
 	}
 	list = append(list, PartitionFaults(cards)...)
+	if len(holders) == 0 { // otherwise the outage explains it
+		list = append(list, quorumFaults(cards)...)
+	}
 	list = append(append(list, expiringCertificates(cards, time.Now())...), wrongClocks(cards)...)
 	list = slices.Concat(list, healingFaults(cards), lowDisks(cards), blockedPurge(cards))
 	list = append(list, brokenLinks(cards, down)...)
@@ -72,7 +75,7 @@ func blockedPurge(cards []Card) []string {
 	}
 	slices.Sort(absent)
 	return []string{fmt.Sprintf("The purge of deleted and expired keys (up to %s on a node) waits for %s to start. "+
-		"If a node is gone for good, use dht replace, or dht drain if enough nodes remain.",
+		"If a node is gone for good, give its place to a new machine with dht invite, or remove it with dht drain.",
 		humanize.Bytes(uint64(largest)), names(slices.Compact(absent)))}
 }
 

@@ -52,7 +52,7 @@ func TestFaults(t *testing.T) {
 			android.TombstoneBytes, android.PurgeWaitsFor = 100, []string{"linux", "mac"} // linux has just returned
 		}, []string{"mac is down: other nodes have copies of all its keys.",
 			"The purge of deleted and expired keys (up to 9.7 MB on a node) waits for mac to start. " +
-				"If a node is gone for good, use dht replace, or dht drain if enough nodes remain."}},
+				"If a node is gone for good, give its place to a new machine with dht invite, or remove it with dht drain."}},
 		{"two nodes are down", func(linux, mac, _ *monitor.Card) { down(linux, mac) },
 			[]string{"linux and mac are down: keys stored only there are unavailable."}},
 		{"a route, as both its ends report", func(linux, mac, _ *monitor.Card) {

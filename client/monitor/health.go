@@ -39,11 +39,17 @@ func PartitionFaults(cards []Card) (list []string) {
 		if len(peers) == 0 {
 			continue
 		}
-		text := fmt.Sprintf("%s is cut off from %s", c.Name, names(peers))
-		if c.Health == events.HealthNoQuorum {
-			text += ", and so has no quorum"
+		list = append(list, fmt.Sprintf("%s is cut off from %s.", c.Name, names(peers)))
+	}
+	return list
+}
+
+// quorumFaults reports the nodes that store keys, but lack a quorum.
+func quorumFaults(cards []Card) (list []string) {
+	for _, c := range cards {
+		if c.Health == events.HealthNoQuorum && !c.StoresNothing() {
+			list = append(list, c.Name+" has no quorum: it reaches too few nodes that can store writes.")
 		}
-		list = append(list, text+".")
 	}
 	return list
 }

@@ -35,7 +35,18 @@ func TestPartitionFaults_ConcernOnlyWorkingOwners(t *testing.T) {
 		{Name: "phone", Up: true, Rule: "nothing", Down: []string{"a"}},
 		{Name: "starting", Up: true, Health: events.HealthOK, Unready: "it has just started"},
 	})
-	want := []string{"a is cut off from b, and so has no quorum.", "b is cut off from a."}
+	want := []string{"a is cut off from b.", "b is cut off from a."}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestFaults_NameTheNodeWithoutQuorum(t *testing.T) {
+	got := monitor.Faults([]monitor.Card{
+		{Name: "a", Up: true, Health: events.HealthNoQuorum},
+		{Name: "b", Up: true, Health: events.HealthBadDisk, Unready: "its disk hangs"},
+	})
+	want := []string{"b is not ready: its disk hangs.", "a has no quorum: it reaches too few nodes that can store writes."}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -191,6 +191,8 @@ func (s standing) findings() (list []Finding) {
 			"stop its node, then " + s.atCA("dht invite "+s.node)})
 	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
 		// A cluster that was made from files usually keeps its CA key away from the nodes.
+	case s.missing && !s.online:
+		list = append(list, Finding{"peers", Bad, "this machine reaches no other", s.ifCALost()})
 	case s.missing:
 		list = append(list, Finding{check, Bad, "the CA key may be on a node that cannot be reached", s.ifCALost()})
 	default:

@@ -73,8 +73,8 @@ func (s *Standing) check(ctx context.Context, peers map[string][]string, timeout
 	if err := s.Files.RecordRevocation(); err != nil {
 		s.Logger.Warn("cannot record that this node's key was revoked: do not start it again", "err", err)
 	}
-	return fmt.Errorf("%w: this machine can no longer run %s, because %w: if it should return, run dht invite %[2]s "+
-		"on the machine with the CA key", events.ErrConfig, s.Name, certs.ErrRevoked)
+	return fmt.Errorf("%w: this machine can no longer run %s, because %w: unless another machine has replaced it, "+
+		"run dht invite %[2]s on the machine with the CA key", events.ErrConfig, s.Name, certs.ErrRevoked)
 }
 
 // reportedRevoked queries peers concurrently, and reports whether a member has replied that the key is revoked.

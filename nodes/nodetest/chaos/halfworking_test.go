@@ -32,6 +32,7 @@ func (h *household) hangDisk(d *device) {
 	if out, err := h.try(observer, "dht doctor"); err == nil || !strings.Contains(out, "its disk") {
 		h.fail(fmt.Errorf("doctor does not report the disk of %s: %s", d.name, out))
 	}
+	d.node.await("the disk hangs")
 	if got := h.readiness(d, "/readyz"); got != "503" {
 		h.fail(fmt.Errorf("/readyz of %s is %s while its disk hangs", d.name, got))
 	}

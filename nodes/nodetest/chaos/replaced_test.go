@@ -50,7 +50,7 @@ func TestReplaced_BootsOutOfReach(t *testing.T) {
 	linux.admit(t, laptop, "--user alice --role writer")
 	node.stop()
 	node, invite := linux.admit(t, machines["new"], "pi")
-	invite.await("Revoked the key of pi.\nThat machine can no longer log in as machine-pi")
+	invite.await("Revoked the key of pi.\nIts earlier password for the login machine-pi is no longer valid")
 	laptop.awaitNodesUp(t, 2)
 
 	linux.Set(hosts.Link{Side: 1})

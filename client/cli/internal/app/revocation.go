@@ -43,7 +43,7 @@ func (r *Revocation) Apply(store *settings.Store) error {
 func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) {
 	a.Notef("Revoked the key of %s.", r.Node)
 	if r.removedLogin {
-		a.Notef("That machine can no longer log in as %s.", r.login())
+		a.Notef("Its earlier password for the login %s is no longer valid.", r.login())
 	} else {
 		a.Notef("That machine had no login of its own, so the passwords on it stay valid.")
 		a.Notef("If the admin's password was on that machine, change it: dht users add admin")

@@ -195,7 +195,7 @@ func (f *restoreFlags) preview(a *app.App, p *restore.Plan, to time.Time) restor
 			a.Notef("skipping %s %s", app.Plural(n, "key"), why)
 		}
 	}
-	skipped(sum.Spared, "with other changes; see --unchanged-since, --restored-to and --only")
+	skipped(sum.Spared, "that something else has changed, as --unchanged-since, --restored-to or --only asks")
 	skipped(p.Newer, "that did not exist then; see --delete")
 	skipped(p.Expiring, "with a TTL; see --expiring")
 	skipped(p.Expired, "that would have expired by now; dht dump --at shows the values")
