@@ -37,6 +37,7 @@ type Machine struct {
 	Data    string `json:"data,omitempty"` // the data directory of the node's last run
 	// OwnAddress is the address that the cluster file advertises for the node, if the machine has ever had it.
 	OwnAddress string `json:"own_address,omitempty"`
+	Redis      string `json:"redis,omitempty"` // the --redis address of the node's last run
 }
 
 // RecordFile returns the path of a node's [Machine] record, or "" where there is no [Config.StateFile].

@@ -165,7 +165,7 @@ func commandGroups(a *app.App) []group {
 			clustercmd.Balance(a), clustercmd.Acknowledge(a),
 			benchcmd.Bench(a),
 		}},
-		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a)}},
+		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a), keycmd.Run(a)}},
 		{cobra.Group{ID: "run", Title: "Running nodes:"}, false, []*cobra.Command{
 			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
 			servicecmd.Service(a), nodecmd.Fsck(a), nodecmd.Journal(a),

@@ -28,6 +28,8 @@ func flagError(words []string) func(*cobra.Command, error) error {
 			return fmt.Errorf("%s needs a value: %s", longName(missing.GetFlag()), valueHint(missing.GetFlag()))
 		case errors.As(err, &invalid) && invalid.GetValue() == "":
 			return emptyFlagError(invalid.GetFlag())
+		case errors.As(err, &invalid) && invalid.GetFlag().Value.Type() == "address":
+			return fmt.Errorf("%s %s: %w", longName(invalid.GetFlag()), invalid.GetValue(), invalid.Unwrap())
 		case errors.As(err, &invalid):
 			return fmt.Errorf("%s %s: %s", longName(invalid.GetFlag()), invalid.GetValue(), valueHint(invalid.GetFlag()))
 		case errors.As(err, &syntax):

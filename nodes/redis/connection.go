@@ -49,7 +49,7 @@ func userLimits() resp.Limits {
 // identify performs the TLS handshake, if any, and authenticates the client if it needs no password.
 func (s *session) identify() error {
 	s.authDeadline = time.Now().Add(s.server.ClientTimeout / 3)
-	if s.server.TLS != nil {
+	if s.tls != nil {
 		if err := s.handshakeTLS(); err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (s *session) handshakeTLS() error {
 	if plain := (tls.RecordHeaderError{}); errors.As(err, &plain) && plain.Conn != nil {
 		_ = plain.Conn.SetWriteDeadline(time.Now().Add(time.Second))
 		_, _ = plain.Conn.Write([]byte("-ERR this node speaks TLS only: redis-cli --tls --cacert ca.pem, " +
-			"or dht -c with its cluster file\r\n"))
+			"or dht -c with its cluster file; dht node --redis ADDR opens a local port without TLS\r\n"))
 	}
 	if err == nil {
 		s.wire.handshakeLeft = -1
@@ -180,11 +180,11 @@ func noPermission(err error) error {
 
 // newInput returns the reader for commands. With TLS, the first read must follow [session.handshakeTLS].
 func (s *session) newInput() io.Reader {
-	if s.server.TLS == nil {
+	if s.policy.tlsConfig == nil {
 		return s.conn
 	}
 	s.wire = &wire{Conn: s.conn, outbox: &s.outbox, handshakeLeft: maxHandshake}
-	s.tls = tls.Server(s.wire, s.server.TLS)
+	s.tls = tls.Server(s.wire, s.policy.tlsConfig)
 	return tlsReader{s.tls, s.wire}
 }
 

@@ -26,6 +26,9 @@ func nodeCommands() []handler {
 // PEER OP MESSAGE, which only other nodes may send.
 func beginNode(s *session, c *call) error {
 	args := c.Args[1:]
+	if s.policy.clientsOnly && isForNodes(args[0]) {
+		return clientsOnlyError()
+	}
 	if resp.Is(args[0], "HELLO") {
 		return beginHello(s, c, args[1:])
 	}
@@ -62,6 +65,15 @@ func beginNode(s *session, c *call) error {
 		return beginLocal(s, c, args[2:], clientOps())
 	}
 	return beginForward(s, c, name, args[2:])
+}
+
+// isForNodes reports whether only members and joining machines send a subcommand of DHT.
+func isForNodes(word []byte) bool {
+	return resp.Is(word, "JOIN") || resp.Is(word, "PEER") || resp.Is(word, string(tcp.OpBeat))
+}
+
+func clientsOnlyError() error {
+	return fmt.Errorf("%w: this port is only for clients: use the node's tcp address", events.ErrRefused)
 }
 
 // clientOps returns the operations that are not restricted to peers.
@@ -286,9 +298,13 @@ func beginHello(s *session, c *call, args [][]byte) error {
 	if err := json.Unmarshal(args[0], &theirs); err != nil {
 		return fmt.Errorf("%w: invalid hello: %v", events.ErrBadRequest, err)
 	}
+	isClient := theirs.Node == "" && theirs.Numbered
+	if s.policy.clientsOnly && !isClient {
+		return clientsOnlyError()
+	}
 	mine := s.server.pool.Hello(theirs.Node, theirs.Asked)
 	s.handshakeErr = mine.Admits(theirs)
-	if isClient := theirs.Node == "" && theirs.Numbered; !isClient {
+	if !isClient {
 		s.handshakeErr = cmp.Or(s.handshakeErr, verifyPeer(s, theirs.Node))
 		s.peer = s.handshakeErr == nil && theirs.Run != mine.Run
 	}

@@ -38,6 +38,10 @@ type Options struct {
 	// within a third of ClientTimeout. The server closes the connection afterwards.
 	Services map[string]func(net.Conn)
 
+	// Local is a further listener, for programs on this machine. It has no TLS, and refuses joins and other nodes. The
+	// server closes it.
+	Local net.Listener
+
 	MaxConns      int           // concurrent connections; 0: 10,000
 	ClientTimeout time.Duration // how long a client may take to send one command, or to read its replies
 
@@ -61,7 +65,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Server serves Redis clients and other nodes on one listener. It is safe for concurrent use.
+// Server serves Redis clients and other nodes. It is safe for concurrent use.
 //
 // Invariants:
 //
@@ -123,13 +127,22 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
 // Serve starts serving in the background until Close is called. It returns immediately.
 func (s *Server) Serve() {
-	s.background.Go(s.accept)
+	s.background.Go(func() { s.accept(s.listener, listenerPolicy{tlsConfig: s.TLS}) })
+	if s.Local != nil {
+		s.background.Go(func() { s.accept(s.Local, listenerPolicy{clientsOnly: true}) })
+	}
 	s.pool.Start()
 }
 
-func (s *Server) accept() {
+// listenerPolicy is what differs between the connections of the server's listeners.
+type listenerPolicy struct {
+	tlsConfig   *tls.Config // nil: plain text
+	clientsOnly bool
+}
+
+func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
 	for pause := time.Millisecond; ; {
-		conn, err := s.listener.Accept()
+		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -146,12 +159,12 @@ func (s *Server) accept() {
 		}
 		pause = time.Millisecond
 		s.stats.accepted.Add(1)
-		s.start(conn)
+		s.start(conn, policy)
 	}
 }
 
 // start serves a connection on its own goroutine, or rejects it.
-func (s *Server) start(conn net.Conn) {
+func (s *Server) start(conn net.Conn, policy listenerPolicy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.sessions) >= s.MaxConns {
@@ -159,17 +172,17 @@ func (s *Server) start(conn net.Conn) {
 	}
 	switch {
 	case s.draining:
-		s.reject(conn, "-"+events.ErrStopped.RESPWord()+" this node is closing\r\n")
+		policy.reject(conn, "-"+events.ErrStopped.RESPWord()+" this node is closing\r\n")
 		return
 	case len(s.sessions) >= s.MaxConns:
 		s.warnings.full.log(s.Logger,
 			"rejected a client: the connection limit is reached", "clients",
 			len(s.sessions))
-		s.reject(conn, "-ERR max number of clients reached\r\n")
+		policy.reject(conn, "-ERR max number of clients reached\r\n")
 		return
 	}
 	s.lastID++
-	session := newSession(s, tcp.Tune(conn), s.lastID)
+	session := newSession(s, tcp.Tune(conn), s.lastID, policy)
 	s.sessions[session] = struct{}{}
 	s.sessionsDone.Go(func() {
 		if err := session.identify(); err != nil {
@@ -200,8 +213,8 @@ func (s *Server) Disconnect(denied func(*x509.Certificate) bool) {
 }
 
 // reject sends an error reply and closes conn. With TLS it sends nothing, to avoid waiting for a handshake.
-func (s *Server) reject(conn net.Conn, reply string) {
-	if s.TLS == nil {
+func (p listenerPolicy) reject(conn net.Conn, reply string) {
+	if p.tlsConfig == nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
 		_, _ = conn.Write([]byte(reply))
 	}
@@ -217,6 +230,9 @@ func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		close(s.stopping)
 		_ = s.listener.Close()
+		if s.Local != nil {
+			_ = s.Local.Close()
+		}
 		s.stopSessions(func(session *session) { session.drain(time.Now().Add(drainTimeout)) })
 		served := make(chan struct{})
 		go func() {

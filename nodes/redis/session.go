@@ -31,6 +31,7 @@ import (
 type session struct {
 	server *Server
 	conn   net.Conn
+	policy listenerPolicy
 	tls    *tls.Conn // wraps wire; nil without TLS
 	wire   *wire     // wraps conn
 	id     int64
@@ -88,9 +89,10 @@ const (
 	maxRetainedBuffer = 256 << 10
 )
 
-func newSession(s *Server, conn net.Conn, id int64) *session {
+func newSession(s *Server, conn net.Conn, id int64, policy listenerPolicy) *session {
 	now := time.Now()
 	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}, ownView: s.OwnView}
+	session.policy = policy
 	session.in = resp.NewReader(session.newInput(), userLimits())
 	session.initEnv()
 	session.outbox.init(session)

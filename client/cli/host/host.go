@@ -50,6 +50,7 @@ type Options struct {
 	Older      string           // the directory that [SetAside] returned, if any
 	Build      string           // the build that the node reports
 	TCP        net.Listener     // a listener on the node's tcp address; nil: Open creates one
+	Redis      string           // a loopback address or Unix socket for Redis clients without TLS; "": none
 	NATS       []nats.Option    // credentials for external NATS servers
 	Logger     *slog.Logger     // nil: discard
 
@@ -85,6 +86,7 @@ type Node struct {
 	bus          *bus.Server    // nil without a bus
 	pool         *tcp.Pool      // nil without a tcp address
 	redis        *redis.Server  // nil without a tcp address
+	localRedis   net.Listener   // nil without Options.Redis
 	intro        *members.Introduction
 	web          *web.Server // nil without an http address
 	store        *store.Journal
@@ -154,7 +156,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 		return nil, err
 	default:
 	}
-	recordMachine(n.config, n.self, n.settingsFile.own, n.log)
+	recordMachine(n.config, n.self, configs.Machine{OwnAddress: n.settingsFile.own, Redis: o.Redis}, n.log)
 	n.watch()
 	return n, nil
 }
@@ -169,6 +171,9 @@ func (o Options) check() error {
 			events.ErrConfig, n.Name, exposed[0].Addr, exposed[0].Key)
 	case o.NoBus && n.TCP == "":
 		return fmt.Errorf("%w: node %s has no tcp address in %s, and --no-bus leaves it no other way to be reached",
+			events.ErrConfig, n.Name, c.File)
+	case o.Redis != "" && n.TCP == "":
+		return fmt.Errorf("%w: node %s has no tcp address in %s, which --redis requires: give it one",
 			events.ErrConfig, n.Name, c.File)
 	case c.InStream(n) && o.NoBus:
 		return fmt.Errorf("%w: node %s keeps its journal in a stream on the bus: leave out --no-bus",

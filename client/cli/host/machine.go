@@ -34,8 +34,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 }
 
 // recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.
-func recordMachine(c *configs.Config, self configs.Node, ownAddress string, log *slog.Logger) {
-	m := configs.Machine{OwnAddress: ownAddress}
+func recordMachine(c *configs.Config, self configs.Node, m configs.Machine, log *slog.Logger) {
 	if !c.InStream(self) {
 		m.Data, _ = filepath.Abs(c.DataFolder(self))
 		if err := remembered.SaveIdentity(c, m.Data); err != nil {

@@ -319,13 +319,8 @@ func (n *Node) listen() (net.Listener, error) {
 			return nil, fmt.Errorf("node %s: listen for Redis clients: %w", n.self.Name, err)
 		}
 	}
-	n.parts = append(n.parts, part{"tcp address", func() error {
-		if err := listener.Close(); !errors.Is(err, net.ErrClosed) { // the Redis server may have closed it
-			return err
-		}
-		return nil
-	}})
-	return listener, nil
+	n.parts = append(n.parts, listenerPart("tcp address", listener))
+	return listener, n.listenLocal()
 }
 
 func (n *Node) poolOptions() tcp.Options {

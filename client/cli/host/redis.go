@@ -1,6 +1,8 @@
 package host
 
 import (
+	"errors"
+	"fmt"
 	"net"
 	"time"
 
@@ -9,11 +11,37 @@ import (
 	"dht/events"
 	"dht/nodes/bus"
 	"dht/nodes/redis"
+	"dht/nodes/redis/local"
 )
+
+// listenLocal binds [Options.Redis], if it is set.
+func (n *Node) listenLocal() error {
+	if n.o.Redis == "" {
+		return nil
+	}
+	listener, err := local.Listen(n.o.Redis)
+	if err != nil {
+		// Wrapping err would add the advice to run dht doctor, which checks only the ports in the cluster file.
+		return fmt.Errorf("node %s: %v; fix that, or choose another address for --redis", n.self.Name, err)
+	}
+	n.localRedis = listener
+	n.parts = append(n.parts, listenerPart("local Redis address", listener))
+	return nil
+}
+
+// listenerPart returns the part for a listener that the Redis server may close first.
+func listenerPart(name string, listener net.Listener) part {
+	return part{name, func() error {
+		if err := listener.Close(); !errors.Is(err, net.ErrClosed) {
+			return err
+		}
+		return nil
+	}}
+}
 
 func (n *Node) redisOptions() redis.Options {
 	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
-		Users: n.users, Join: n.openRelay()}
+		Users: n.users, Join: n.openRelay(), Local: n.localRedis}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()
 		o.Services = map[string]func(net.Conn){certs.RenewalService: n.renewer.Serve}

@@ -159,8 +159,9 @@ func syntaxOf(lines []string) syntax {
 
 func lineSyntax(line string) syntax {
 	line = strings.TrimSpace(line)
+	namesSeparator := strings.HasPrefix(line, "sep=") && !strings.HasPrefix(line, "sep='") // Excel's line above a table
 	switch {
-	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !strings.HasPrefix(line, "sep="),
+	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !namesSeparator,
 		regexp.MustCompile(`^(set -(a|o allexport)|(export|declare -x) \w+)$`).MatchString(line): // a shell script
 		return envSyntax
 	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t=]+)\s*:)([\s\x{a0}]|$)`).MatchString(line):

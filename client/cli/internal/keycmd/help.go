@@ -143,10 +143,17 @@ at one time, with each transaction complete or absent. That requires history
 and an admin; dht help restore describes TIME.
 
 With --data the command reads the data directory of a stopped node, and needs
-no running cluster.`
+no running cluster.
+
+The formats env and json export a program's configuration, for dht load --into.
+They omit the prefix and expiry times, and write nothing if a key may be
+missing. env is quoted for a shell, and refuses the same variables as dht run.
+json is an object of strings, or an array of entries if dht load would misread
+that, as with binary data or a name such as "key".`
 
 const dumpExample = `  dht dump -o backup.jsonl.gz
   dht dump --at 5s -o backup.jsonl
+  dht dump --prefix blog/ --format env -o .env
   dht dump --node linux --prefix user/
   dht dump --data /var/lib/dht/home/linux`
 

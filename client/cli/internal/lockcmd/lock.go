@@ -17,7 +17,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"time"
@@ -75,7 +74,7 @@ func Lock(a *app.App) *cobra.Command {
 
 func runLocked(ctx context.Context, a *app.App, key []byte, ttl, wait time.Duration, argv []string) error {
 	if _, err := exec.LookPath(argv[0]); err != nil { // fail before waiting for the lock
-		return startError{argv[0], err}
+		return app.StartError(argv[0], err)
 	}
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -107,34 +106,6 @@ func runLocked(ctx context.Context, a *app.App, key []byte, ttl, wait time.Durat
 		return app.Reported(app.ExitError(status))
 	}
 	return err
-}
-
-// startError reports that the command could not be started. Its exit status is the one that a shell would return.
-type startError struct {
-	name string
-	err  error
-}
-
-func (e startError) notFound() bool {
-	return errors.Is(e.err, exec.ErrNotFound) || errors.Is(e.err, fs.ErrNotExist)
-}
-
-func (e startError) Error() string {
-	if e.notFound() {
-		return e.name + ": command not found"
-	}
-	cause := e.err
-	for errors.Unwrap(cause) != nil { // the wrappers repeat the name
-		cause = errors.Unwrap(cause)
-	}
-	return fmt.Sprintf("cannot run %s: %v", e.name, cause)
-}
-
-func (e startError) Unwrap() []error {
-	if e.notFound() {
-		return []error{app.ErrUsage, app.ExitError(127)}
-	}
-	return []error{app.ErrUsage, app.ExitError(126)}
 }
 
 const lockHelp = `Run a command while holding a lock, so that only one runs at a time.

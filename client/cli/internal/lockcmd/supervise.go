@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/proc"
 	"dht/client/internal/lease"
 	"dht/events"
@@ -59,7 +60,7 @@ func (s *supervisor) run(ctx context.Context, cmd *exec.Cmd) (status int, err er
 	token := "DHT_LOCK_TOKEN=" + s.lock.Token().String()
 	cmd.Env = append(cmd.Env, token)
 	if s.job, err = proc.StartJob(cmd, token); err != nil {
-		return 0, startError{cmd.Args[0], err}
+		return 0, app.StartError(cmd.Args[0], err)
 	}
 	defer s.job.Close()
 	status, err = s.wait(signals)

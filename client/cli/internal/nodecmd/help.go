@@ -12,11 +12,15 @@ With --join, no cluster file is needed. The node fetches the cluster map from
 the running nodes, adds itself to it, and saves a cluster file in its data
 directory. Use the same command to start it again.
 
+With --redis, programs on this machine can use the cluster without TLS. Logins
+and roles still apply. A Unix socket has mode 0660.
+
 On SIGHUP the node reloads its certificate and users. Logs are text on a
 terminal, and JSON otherwise. The exit status is 78 if the configuration must
 be fixed before a restart can succeed.`
 
 const nodeExample = `  dht node linux
+  dht node --redis 127.0.0.1:6379
   dht -c home.toml node phone
   dht node pi --join 192.168.1.5:4222`
 
@@ -185,6 +189,9 @@ const usersAddHelp = `Add a user, or reset the password of an existing one.
 
 The new password is printed once. An existing user keeps its role unless you
 pass --role, and its key prefixes unless you pass --role or --keys.
+
+At a terminal, the URL for Redis clients is printed on stderr. A program that
+sends only a password logs in as the user named default.
 
   reader    get, list and watch keys
   writer    also put and delete keys

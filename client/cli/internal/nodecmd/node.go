@@ -81,6 +81,7 @@ func Node(a *app.App) *cobra.Command {
 }
 
 func registerHostFlags(cmd *cobra.Command, opts *host.Options) {
+	app.RegisterRedis(cmd, &opts.Redis)
 	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "serve over TCP only, without NATS")
 	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",
@@ -189,12 +190,15 @@ func runNodeOnce(ctx context.Context, opts host.Options, join *joiner, reload <-
 	return runUntilDone(ctx, opts, r, reload)
 }
 
-// nodeLogger returns a logger with the node's name, current rule, data location and web UI address.
+// nodeLogger returns a logger with the node's name, current rule, data location and addresses.
 func nodeLogger(opts host.Options, r *host.Node) *slog.Logger {
 	log := opts.Logger.With("node", opts.Node.Name, "rule", cmp.Or(r.Info().Rule, "none"),
 		"data", r.Journal())
 	if page := r.PageURL(); page != "" {
 		log = log.With("page", page)
+	}
+	if opts.Redis != "" {
+		log = log.With("redis", opts.Redis)
 	}
 	return log
 }

@@ -20,6 +20,7 @@ import (
 	"dht/events"
 	"dht/events/textfile"
 	"dht/nodes/invite"
+	"dht/nodes/redis/local"
 	"dht/nodes/store"
 )
 
@@ -27,6 +28,7 @@ import (
 func Join(a *app.App) *cobra.Command {
 	var logs app.LogFlags
 	var asService bool
+	var redis string
 	cmd := &cobra.Command{
 		Use:               "join [TOKEN]",
 		Short:             "Join a cluster with a token of dht invite",
@@ -43,8 +45,11 @@ func Join(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := checkRedis(token, redis); err != nil {
+				return err
+			}
 			if asService {
-				if err := checkService(cmd.Context(), a, token); err != nil {
+				if err := checkService(cmd.Context(), a, token, redis); err != nil {
 					return err
 				}
 			}
@@ -58,24 +63,42 @@ func Join(a *app.App) *cobra.Command {
 			if token.Kind == invite.ForUser {
 				return finishClient(cmd.Context(), a, e)
 			}
-			err = runInvited(cmd.Context(), a, e, host.Options{Build: app.BuildVersion(), Logger: log}, asService)
+			opts := host.Options{Build: app.BuildVersion(), Logger: log, Redis: redis}
+			err = runInvited(cmd.Context(), a, e, opts, asService)
 			if err != nil || !asService {
 				return app.MarkPermanent(adviseBusyPort(err, token.Name))
 			}
-			return installJoined(cmd.Context(), a, e)
+			return installJoined(cmd.Context(), a, e, redis)
 		},
 	}
 	cmd.Flags().BoolVar(&asService, "service", false, "after joining, run the node as a service instead of here")
+	app.RegisterRedis(cmd, &redis)
 	logs.Register(cmd)
 	return cmd
 }
 
+// checkRedis fails before the token is used if the node could not listen on addr, the value of --redis.
+func checkRedis(token invite.Token, addr string) error {
+	if addr == "" {
+		return nil
+	}
+	if token.Kind == invite.ForUser {
+		return fmt.Errorf("%wthis token sets up no node: omit --redis, or get a token from dht invite NAME --leaf",
+			app.ErrUsage)
+	}
+	listener, err := local.Listen(addr)
+	if err != nil {
+		return app.WithAdvice(err, "the token was not used: fix that, or choose another address for --redis")
+	}
+	return listener.Close()
+}
+
 // checkService fails before the token is used, because a member without a service would leave its keys unavailable.
-func checkService(ctx context.Context, a *app.App, token invite.Token) error {
+func checkService(ctx context.Context, a *app.App, token invite.Token, redis string) error {
 	if token.Kind != invite.ForNode {
 		return fmt.Errorf("%wthis token sets up no node: omit --service", app.ErrUsage)
 	}
-	err := servicecmd.Check(ctx, setup.File(defaultDir()), token.Name)
+	err := servicecmd.Check(ctx, setup.File(defaultDir()), token.Name, redis)
 	if err != nil {
 		a.Notef("The token was not used. To run the node in this terminal instead, omit --service.")
 	}
@@ -83,12 +106,12 @@ func checkService(ctx context.Context, a *app.App, token invite.Token) error {
 }
 
 // installJoined installs the service of a node that has just joined and stopped.
-func installJoined(ctx context.Context, a *app.App, e *enrollment) error {
+func installJoined(ctx context.Context, a *app.App, e *enrollment, redis string) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
 	}
 	a.SetConfig(setup.File(e.dir))
-	err := servicecmd.Install(ctx, a, e.token.Name)
+	err := servicecmd.Install(ctx, a, e.token.Name, redis)
 	if err != nil {
 		a.Notef("%s has joined, but its service does not work yet. Until it does, run %s.", e.token.Name,
 			a.CommandLine("dht node"))
@@ -148,7 +171,8 @@ const minJoinTimeout = 5 * time.Second
 func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options, joinOnly bool) (err error) {
 	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger, joinOnly: joinOnly}
 	if !joinOnly {
-		opts.Logger.Info("the node stops with this command; to run it in the background and at boot: dht service install")
+		opts.Logger.Info("the node stops with this command; to run it in the background and at boot: " +
+			servicecmd.InstallCommand(opts.Redis))
 	}
 	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
 		a.SetConfig(setup.File(e.dir))

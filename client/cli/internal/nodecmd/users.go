@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -81,11 +82,16 @@ func addUserCommand(a *app.App) *cobra.Command {
 				return err
 			}
 			defer editor.close()
-			err = editor.add(cmd.Context(), account, password)
-			if err == nil && password != "" && !ownPassword {
+			if err := editor.add(cmd.Context(), account, password); err != nil || password == "" {
+				return err
+			}
+			if ownPassword {
+				password = "PASSWORD" // the user has kept it off the screen
+			} else {
 				fmt.Fprintln(a.Out, password)
 			}
-			return err
+			printRedisURL(cmd.Context(), a, editor.config, url.UserPassword(account.Name, password))
+			return nil
 		},
 	}
 	cmd.Flags().StringVar((*string)(&account.Role), "role", "",

@@ -39,6 +39,13 @@ const uninstallHelp = `Stop this machine's node, and remove its service.
 The node keeps its data and files, and stays in the cluster map. To take the
 machine out of the cluster, run dht drain first.`
 
+// options are the arguments and flags of a subcommand.
+type options struct {
+	node      string // empty for this machine's node
+	redis     string
+	printOnly bool
+}
+
 // Service returns the service command.
 func Service(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
@@ -49,24 +56,29 @@ func Service(a *app.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	add := func(verb, short, long string, run func(context.Context, *app.App, string, bool) error) {
+	var o options
+	add := func(verb, short, long string, run func(context.Context, *app.App, options) error) *cobra.Command {
 		sub := &cobra.Command{Use: verb + " [NAME]", Short: short, Long: long, Args: cobra.MaximumNArgs(1),
 			Example:           fmt.Sprintf("  dht service %s\n  dht service %[1]s pi --print", verb),
 			ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode)}
-		printOnly := sub.Flags().Bool("print", false, "only show the files and commands")
+		sub.Flags().BoolVar(&o.printOnly, "print", false, "only show the files and commands")
 		sub.RunE = func(cmd *cobra.Command, args []string) error {
-			return run(cmd.Context(), a, cmd.Flags().Arg(0), *printOnly)
+			o.node = cmd.Flags().Arg(0)
+			return run(cmd.Context(), a, o)
 		}
 		cmd.AddCommand(sub)
+		return sub
 	}
-	add("install", "Install and start the service", installHelp, install)
+	installCmd := add("install", "Install and start the service", installHelp, install)
+	app.RegisterRedis(installCmd, &o.redis)
 	add("uninstall", "Stop and remove the service", uninstallHelp, uninstall)
 	return cmd
 }
 
 // Check checks the preconditions of [Install] for a cluster file that need not exist yet. It may enable lingering.
-func Check(ctx context.Context, config, node string) error {
+func Check(ctx context.Context, config, node, redis string) error {
 	s := newService(config, node, "")
+	s.redis = redis
 	p, err := planFor(s)
 	if err := cmp.Or(err, checkProgram(s.program, s.config)); err != nil {
 		return err
@@ -75,10 +87,20 @@ func Check(ctx context.Context, config, node string) error {
 }
 
 // Install does what dht service install does for the named node.
-func Install(ctx context.Context, a *app.App, node string) error { return install(ctx, a, node, false) }
+func Install(ctx context.Context, a *app.App, node, redis string) error {
+	return install(ctx, a, options{node: node, redis: redis})
+}
 
-func install(ctx context.Context, a *app.App, node string, printOnly bool) error {
-	s, p, err := prepare(ctx, a, node)
+// InstallCommand returns the command that installs a service with the given value of --redis, which may be empty.
+func InstallCommand(redis string) string {
+	if redis == "" {
+		return "dht service install"
+	}
+	return "dht service install --redis " + shellLine(redis)
+}
+
+func install(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepare(ctx, a, o)
 	if err == nil && usesPackagedUnit(s) {
 		err = checkPackagedData(s)
 	}
@@ -86,7 +108,7 @@ func install(ctx context.Context, a *app.App, node string, printOnly bool) error
 	switch err := cmp.Or(err, s.unlisted, checkProgram(s.program, s.config)); {
 	case err != nil:
 		return err
-	case printOnly:
+	case o.printOnly:
 		return printSteps(a.Out, steps)
 	}
 	if os.Getenv("NATS_PASSWORD") != "" {
@@ -94,6 +116,10 @@ func install(ctx context.Context, a *app.App, node string, printOnly bool) error
 	}
 	if s.data != "" && !s.hasData && !usesPackagedUnit(s) {
 		a.Notef("%s starts with a new data directory, %s.", s.node, s.data)
+	}
+	if s.redis == "" && s.lastRedis != "" {
+		a.Notef("%s last ran with --redis, but the service will not. To keep that address, run: %s",
+			s.node, a.CommandLine(InstallCommand(s.lastRedis)))
 	}
 	began := time.Now()
 	if err := runSteps(ctx, steps); err != nil {
@@ -111,12 +137,12 @@ func install(ctx context.Context, a *app.App, node string, printOnly bool) error
 	return nil
 }
 
-func uninstall(ctx context.Context, a *app.App, node string, printOnly bool) error {
-	s, p, err := prepare(ctx, a, node)
+func uninstall(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepare(ctx, a, o)
 	switch {
 	case err != nil:
 		return err
-	case printOnly:
+	case o.printOnly:
 		return printSteps(a.Out, p.uninstall)
 	case !exists(p.installed):
 		a.Notef("%s has no service: there is no %s.", s.node, p.installed)
@@ -132,7 +158,7 @@ func uninstall(ctx context.Context, a *app.App, node string, printOnly bool) err
 
 // StartCommand returns the command that starts the service of a node, or "" if none is installed.
 func StartCommand(ctx context.Context, a *app.App, node string) string {
-	if _, p, err := prepare(ctx, a, node); err == nil && exists(p.installed) {
+	if _, p, err := prepare(ctx, a, options{node: node}); err == nil && exists(p.installed) {
 		return shellLine(p.restart...)
 	}
 	return ""

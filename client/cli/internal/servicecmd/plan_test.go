@@ -6,6 +6,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,6 +41,26 @@ func TestPlans(t *testing.T) {
 		}
 		if want, _ := os.ReadFile(path); err != nil || got.String() != string(want) {
 			t.Errorf("%s differs (error: %v); -update rewrites it as:\n%s", path, err, &got)
+		}
+	}
+}
+
+func TestPlans_Redis(t *testing.T) {
+	s := serviceIn("/root")
+	s.redis = "/run/dht/redis.sock"
+	for _, p := range []plan{systemdUser(s), systemdSystem(s), systemdPackaged(s), launchd(s), termux(s, "/data/usr")} {
+		if got := fmt.Sprint(p.install); !strings.Contains(got, "--redis") || !strings.Contains(got, s.redis) {
+			t.Errorf("no --redis in %s", got)
+		}
+	}
+	if checkPackagedSocket(s.redis) != nil || checkPackagedSocket("/tmp/redis.sock") == nil {
+		t.Error("the packaged unit must accept sockets only in its runtime directory")
+	}
+	s.redis = ""
+	s.hasDropIn = true
+	for _, steps := range [][]step{systemdPackaged(s).install, systemdPackaged(s).uninstall} {
+		if !slices.Contains(steps, step(remove(dropInPath(s.node)))) {
+			t.Errorf("the earlier --redis outlasts %s", steps)
 		}
 	}
 }

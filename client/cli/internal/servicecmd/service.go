@@ -27,6 +27,9 @@ type service struct {
 	hasData         bool     // the node has used that directory
 	dataInFile      bool     // the cluster file names it
 	env             []string // as NAME=VALUE
+	redis           string   // the value of --redis, if any
+	lastRedis       string   // that of the node's last run
+	hasDropIn       bool     // an earlier installation has added --redis to dht@.service
 	user, home      string
 	unlisted        error // set if the node has left the cluster file, so that its service can only be removed
 }
@@ -39,6 +42,9 @@ func (s service) args() []string {
 	if s.data != "" {
 		args = append(args, "--data", s.data)
 	}
+	if s.redis != "" {
+		args = append(args, "--redis", s.redis)
+	}
 	return args
 }
 
@@ -48,10 +54,11 @@ func (s service) shellCommand() string {
 }
 
 // prepare describes the service of the named node, or else of this machine's, and plans it for this system.
-func prepare(ctx context.Context, a *app.App, node string) (s service, p plan, err error) {
-	if s, err = describe(ctx, a, node); err != nil {
+func prepare(ctx context.Context, a *app.App, o options) (s service, p plan, err error) {
+	if s, err = describe(ctx, a, o.node); err != nil {
 		return s, p, err
 	}
+	s.redis = o.redis
 	p, err = planFor(s)
 	return s, p, err
 }
@@ -61,7 +68,7 @@ func planFor(s service) (p plan, err error) {
 	isRoot, prefix := os.Geteuid() == 0, os.Getenv("PREFIX")
 	switch owner := ownerOf(s.config); {
 	case noSystemd == nil && usesPackagedUnit(s):
-		return systemdPackaged(s), nil
+		return systemdPackaged(s), checkPackagedSocket(s.redis)
 	case isRoot && owner > 0:
 		return p, fmt.Errorf("%w: %s belongs to %s: run the command as that user, without sudo",
 			events.ErrConfig, s.config, userName(owner))
@@ -114,6 +121,8 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 	n, err := c.Node(name)
 	s = newService(c.File, name, a.DNS)
 	s.cluster = c.Name
+	s.lastRedis = c.Machine(name).Redis
+	s.hasDropIn = exists(dropInPath(name))
 	if err != nil {
 		if p, _ := planFor(s); !exists(p.installed) || strings.ContainsAny(name, `/\`) {
 			return s, err

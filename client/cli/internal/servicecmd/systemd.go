@@ -2,6 +2,7 @@ package servicecmd
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,9 +42,11 @@ func unitFile(s service, target string) string {
 	if strings.ContainsAny(s.program, `"'\$`) { // systemd refuses or misreads these in the path of a program
 		args = slices.Insert(args, 0, "/usr/bin/env")
 	}
-	line := strings.ReplaceAll(unitWords(args...), "$", "$$")
-	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.env...), line, target)
+	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.env...), commandWords(args...), target)
 }
+
+// commandWords is like unitWords for a command line, in which systemd also expands variables.
+func commandWords(words ...string) string { return strings.ReplaceAll(unitWords(words...), "$", "$$") }
 
 func unitWords(words ...string) string {
 	quoted := make([]string, len(words))
@@ -72,13 +75,14 @@ func systemdSystem(s service) plan { return systemdUnit(s, systemUnits, "multi-u
 func systemdUnit(s service, dir, target string, flags ...string) plan {
 	systemctl := func(args ...string) command { return must(slices.Concat([]string{"systemctl"}, flags, args)...) }
 	unit := s.name() + ".service"
-	path, restart := dir+"/"+unit, systemctl("restart", unit)
+	file := dir + "/" + unit
+	restart := systemctl("restart", unit)
 	return plan{
 		check: []step{must("systemctl", "show", "--property=Version").orElse(runAtBoot(s))},
-		install: []step{writeFile{path, unitFile(s, target), 0o644},
+		install: []step{writeFile{file, unitFile(s, target), 0o644},
 			systemctl("daemon-reload"), systemctl("enable", unit), restart},
-		uninstall: []step{systemctl("disable", "--now", unit), remove(path), systemctl("daemon-reload")},
-		installed: path,
+		uninstall: []step{systemctl("disable", "--now", unit), remove(file), systemctl("daemon-reload")},
+		installed: file,
 		log:       []string{"journalctl", "-u", s.name(), "-n", "20"},
 		restart:   restart.args,
 	}
@@ -95,13 +99,48 @@ func checkPackagedData(s service) error {
 		events.ErrWrongFolder, s.data, dir, shellLine("mv", "-T", s.data, dir+"/"+s.node))
 }
 
+// packagedSocketDir is the RuntimeDirectory of dropInTemplate.
+const packagedSocketDir = "/run/dht"
+
+// dropInTemplate adds --redis to dht@.service. systemd finds the program in /usr/local/bin or /usr/bin. The directory
+// is preserved for the containers that have mounted it.
+const dropInTemplate = `# Written by dht service install.
+
+[Service]
+ExecStart=
+ExecStart=dht node %%i --redis %s
+RuntimeDirectory=dht
+RuntimeDirectoryPreserve=yes
+`
+
+func dropInPath(node string) string { return systemUnits + "/dht@" + node + ".service.d/redis.conf" }
+
+// checkPackagedSocket refuses a socket outside the sandbox of dht@.service.
+func checkPackagedSocket(redis string) error {
+	if !path.IsAbs(redis) || path.Dir(redis) == packagedSocketDir {
+		return nil
+	}
+	return fmt.Errorf("%w: dht@.service cannot create %s: use --redis %s/redis.sock",
+		events.ErrConfig, redis, packagedSocketDir)
+}
+
 // systemdPackaged plans an instance of dht@.service.
 func systemdPackaged(s service) plan {
 	unit := "dht@" + s.node + ".service"
 	restart := must("systemctl", "restart", unit)
+	reload := must("systemctl", "daemon-reload")
+	var removeDropIn []step
+	if s.hasDropIn {
+		removeDropIn = []step{remove(dropInPath(s.node)), reload}
+	}
+	configure := removeDropIn
+	if s.redis != "" {
+		text := fmt.Sprintf(dropInTemplate, commandWords(s.redis))
+		configure = []step{writeFile{dropInPath(s.node), text, 0o644}, reload}
+	}
 	return plan{
-		install:   []step{must("systemctl", "enable", unit), restart},
-		uninstall: []step{must("systemctl", "disable", "--now", unit)},
+		install:   slices.Concat(configure, []step{must("systemctl", "enable", unit), restart}),
+		uninstall: slices.Concat([]step{must("systemctl", "disable", "--now", unit)}, removeDropIn),
 		installed: systemUnits + "/multi-user.target.wants/" + unit,
 		log:       []string{"journalctl", "-u", unit, "-n", "20"},
 		restart:   restart.args,

@@ -1,0 +1,132 @@
+//go:build unix
+
+package cli_test
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"dht/client/cli/host"
+	"dht/client/cli/host/hosttest"
+	"dht/configs"
+	clustersetup "dht/configs/setup"
+	"dht/nodes/nodetest/needs"
+)
+
+// startSecured starts nodes with TLS and users, each with a copy of every key. redis is the --redis of the first.
+func startSecured(t *testing.T, redis string, names ...string) (*workplace, *configs.Config, *hosttest.Fixture) {
+	t.Helper()
+	var hosts []clustersetup.Host
+	for _, name := range names {
+		hosts = append(hosts, clustersetup.Host{Node: name, Address: "127.0.0.1"})
+	}
+	text := clustersetup.ClusterFile("home", len(names), hosts)
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, func([]byte) []byte { return []byte(needs.Addr(t)) })
+	w := newWorkplace(t)
+	config, err := clustersetup.Create(filepath.Join(w.folder, "home"), text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.env = append(w.env, "DHT_CONFIG="+config.File)
+	var options []host.Options
+	for _, n := range config.Nodes {
+		n.Data = t.TempDir()
+		options = append(options, host.Options{Config: config, Node: n})
+	}
+	options[0].Redis = redis
+	nodes := hosttest.New(t)
+	nodes.Start(options...)
+	nodes.AwaitFilled()
+	return w, config, nodes
+}
+
+// awaitReply repeats a command until the output of redis-cli contains want.
+func awaitReply(t *testing.T, url, want string, command ...string) {
+	t.Helper()
+	needs.Eventually(t, func() error {
+		out, _ := exec.Command("redis-cli", append([]string{"-u", url}, command...)...).CombinedOutput()
+		if !strings.Contains(string(out), want) {
+			return fmt.Errorf("%v: got %q, want %q", command, out, want)
+		}
+		return nil
+	})
+}
+
+func TestTerminal_RedisURL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	needs.Programs(t, "redis-cli")
+	t.Parallel()
+	addr := needs.Addr(t)
+	w, _, _ := startSecured(t, addr, "linux")
+	shown := w.shows("NO_COLOR=1", "users", "add", "app", "--role", "writer")
+	url := regexp.MustCompile(`redis://\S+`).FindString(shown)
+	if !strings.HasSuffix(url, addr) {
+		t.Fatalf("no URL with %s in %q", addr, shown)
+	}
+	awaitReply(t, url, "OK", "SET", "a", "1")
+}
+
+func TestDeploy_HAProxy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	needs.Programs(t, "haproxy", "redis-cli")
+	t.Parallel()
+	w, config, nodes := startSecured(t, "", "linux", "mac", "pi")
+	password := strings.TrimSpace(w.dht("users", "add", "app", "--role", "writer", "-q"))
+	addr, logFile := startHAProxy(t, config)
+	url := "redis://app:" + password + "@" + addr
+	awaitReply(t, url, "OK", "SET", "session", "alice")
+
+	nodes.Stop("linux")
+	awaitReply(t, url, "alice", "GET", "session")
+
+	earlier := len(contents(t, logFile))
+	nodes.Stop("mac")
+	needs.Until(t, "HAProxy keeps a node that has no quorum", func() bool {
+		return strings.Contains(contents(t, logFile)[earlier:], "dht/pi is DOWN")
+	})
+}
+
+// startHAProxy runs the example, changing only its addresses and the path of the CA.
+func startHAProxy(t *testing.T, config *configs.Config) (addr, logFile string) {
+	t.Helper()
+	addr = needs.Addr(t)
+	changes := map[string]string{
+		"127.0.0.1:6379":          addr,
+		"/etc/haproxy/dht-ca.pem": filepath.Join(config.TLSFolder(), "ca.pem"),
+	}
+	for i, n := range config.Nodes {
+		_, port, _ := net.SplitHostPort(n.HTTP)
+		changes[fmt.Sprintf("10.0.0.%d:7401 port 8401", 5+i)] = n.TCP + " port " + port
+	}
+	text := contents(t, repository(t, "configs/deploy/haproxy.cfg"))
+	for from, to := range changes {
+		if !strings.Contains(text, from) {
+			t.Fatalf("the example lacks %q", from)
+		}
+		text = strings.ReplaceAll(text, from, to)
+	}
+	file := filepath.Join(t.TempDir(), "haproxy.cfg")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	needs.PrintLogFiles(t)
+	log := needs.LogFile(t, "haproxy")
+	defer log.Close()
+	cmd := exec.CommandContext(t.Context(), "haproxy", "-f", file)
+	cmd.Stderr = log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() })
+	return addr, log.Name()
+}

@@ -1,0 +1,132 @@
+package keycmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/environ"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+// The values of dht dump --format.
+const (
+	formatLines = "jsonl"
+	formatEnv   = "env"
+	formatJSON  = "json"
+)
+
+// maxConfiguration bounds the keys and values of a configuration, which is held in memory.
+const maxConfiguration = 16 << 20
+
+// configuration is the settings of one program: the keys below a prefix, and their values.
+type configuration struct {
+	prefix  string
+	allowed []string      // variables that may be set although they load code
+	items   []client.Item // their keys lack the prefix
+	size    int
+}
+
+func registerAllow(cmd *cobra.Command, allowed *[]string) {
+	cmd.Flags().StringSliceVar(allowed, "allow", nil, "accept the variables `NAMES` although they can load code")
+}
+
+// add adds an item whose key begins with the prefix.
+func (c *configuration) add(item client.Item) error {
+	name := item.Key[len(c.prefix):]
+	if len(name) == 0 {
+		return fmt.Errorf("%wthe key %q has no name after the prefix: shorten --prefix, or rename the key",
+			app.ErrUsage, item.Key)
+	}
+	c.size += len(item.Key) + len(item.Value)
+	if c.size > maxConfiguration {
+		return fmt.Errorf("%w: the keys and values exceed %d MiB: select fewer with --prefix",
+			events.ErrTooLarge, maxConfiguration>>20)
+	}
+	c.items = append(c.items, client.Item{Key: bytes.Clone(name), Value: bytes.Clone(item.Value)})
+	return nil
+}
+
+// checkVariables returns an error unless every item may be an environment variable.
+func (c *configuration) checkVariables() error {
+	for _, item := range c.items {
+		if err := environ.Check(string(item.Key), string(item.Value), c.allowed); err != nil {
+			return fmt.Errorf("%wkey %q: %w", app.ErrUsage, c.prefix+string(item.Key), err)
+		}
+	}
+	return nil
+}
+
+// encode returns a file in formatEnv or formatJSON, sorted by name.
+func (c *configuration) encode(format string) ([]byte, error) {
+	slices.SortFunc(c.items, func(a, b client.Item) int { return bytes.Compare(a.Key, b.Key) })
+	if format == formatEnv {
+		return c.encodeEnv()
+	}
+	return c.encodeJSON()
+}
+
+func (c *configuration) encodeEnv() ([]byte, error) {
+	if err := c.checkVariables(); err != nil {
+		return nil, err
+	}
+	var text []byte
+	for _, item := range c.items {
+		if !utf8.Valid(item.Value) {
+			return nil, fmt.Errorf("%wthe value of %q is not UTF-8 text: use --format json",
+				app.ErrUsage, c.prefix+string(item.Key))
+		}
+		text = append(text, environ.Assignment(string(item.Key), string(item.Value))...)
+	}
+	if bytes.ContainsRune(text, '\r') { // dht load takes the style of line endings from the first line
+		text = append([]byte("# The carriage returns in this file are part of the values.\n"), text...)
+	}
+	if !c.readsBack(text) {
+		return nil, fmt.Errorf("%wdht load could not read these values from a .env file: use --format json", app.ErrUsage)
+	}
+	return text, nil
+}
+
+// encodeJSON returns an object of strings. It falls back to an array of entries for binary data, and for names such as
+// "key", with which dht load would take the object for one entry.
+func (c *configuration) encodeJSON() ([]byte, error) {
+	object := make(map[string]string, len(c.items))
+	for _, item := range c.items {
+		object[string(item.Key)] = string(item.Value)
+	}
+	text, err := indentedJSON(object)
+	if err != nil || c.readsBack(text) {
+		return text, err
+	}
+	return indentedJSON(c.items)
+}
+
+func indentedJSON(v any) ([]byte, error) {
+	var line, indented bytes.Buffer
+	if err := term.WriteJSON(&line, v); err != nil {
+		return nil, err
+	}
+	err := json.Indent(&indented, line.Bytes(), "", "  ")
+	return indented.Bytes(), err
+}
+
+// readsBack reports whether dht load reads exactly the items from text, even without a file name to show its format.
+func (c *configuration) readsBack(text []byte) bool {
+	var read []client.Item
+	for item, err := range client.Read(bytes.NewReader(text), client.ReadOptions{}) {
+		if err != nil {
+			return false
+		}
+		read = append(read, item)
+	}
+	return slices.EqualFunc(read, c.items, func(a, b client.Item) bool {
+		return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+	})
+}

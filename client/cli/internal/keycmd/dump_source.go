@@ -1,0 +1,158 @@
+package keycmd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/store"
+)
+
+// dumpSource selects the items to read.
+type dumpSource struct {
+	keyFilter
+	dir          string // a data directory to read instead of the cluster
+	at           string // a time in the past
+	showProgress bool
+}
+
+func (s dumpSource) check() error {
+	switch {
+	case s.dir != "" && s.node != "":
+		return fmt.Errorf("%w--data and --node cannot be used together", app.ErrUsage)
+	case s.at == "":
+		return nil
+	case s.dir != "" || s.node != "":
+		return fmt.Errorf("%w--at cannot be used with --data or --node", app.ErrUsage)
+	}
+	_, err := parseTime(s.at, time.Now())
+	return err
+}
+
+// each calls emit for every item, until that fails. It returns an error if an item may be missing.
+func (s dumpSource) each(ctx context.Context, a *app.App, emit func(client.Item) error) error {
+	if s.dir != "" {
+		return dumpDirectory(ctx, a, s.dir, []byte(s.prefix), emit)
+	}
+	return dumpCluster(ctx, a, s, emit)
+}
+
+func dumpCluster(ctx context.Context, a *app.App, s dumpSource, emit func(client.Item) error) error {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var t time.Time
+	if s.at != "" {
+		if t, err = resolveTime(ctx, a, c, s.at); err != nil {
+			return err
+		}
+	}
+	step, end := func() {}, func() {}
+	if s.showProgress {
+		step, end = a.Progress(-1, "dump")
+	}
+	defer end()
+	items := c.Dump(ctx, s.node, []byte(s.prefix))
+	if s.at != "" { // most of the work precedes the first item
+		items, step = c.DumpAt(ctx, t, client.DumpAtOptions{Prefix: []byte(s.prefix), Progress: step}), func() {}
+	}
+	var failures error
+	for item, err := range items {
+		if errors.Is(err, events.ErrRefused) { // every other node would refuse too
+			return err
+		}
+		if err != nil {
+			failures = errors.Join(failures, err)
+			continue
+		}
+		if err := emit(item); err != nil {
+			return err
+		}
+		step()
+	}
+	if ctx.Err() != nil {
+		return events.ErrInterrupted
+	}
+	return app.OneLine(failures)
+}
+
+// dumpDirectory dumps a data directory without its node. Keys that a transaction has locked come last.
+func dumpDirectory(ctx context.Context, a *app.App, dir string, prefix []byte, emit func(client.Item) error) error {
+	report, err := store.Check(dir, store.Options{})
+	if err != nil {
+		return err
+	}
+	write := func(r events.Record) error {
+		return emit(client.Item{Key: r.Key, Value: r.Value, Version: r.Version, Expires: r.Expires,
+			Node: report.Owner.Node})
+	}
+	var intents []events.Record
+	err = store.Dump(dir, store.Options{}, func(r events.Record) error {
+		switch {
+		case ctx.Err() != nil:
+			return events.ErrInterrupted
+		case !bytes.HasPrefix(r.Key, prefix):
+			return nil
+		case r.IsIntent():
+			intents = append(intents, r)
+			return nil
+		}
+		return write(r)
+	})
+	if len(intents) == 0 || err != nil && !errors.Is(err, events.ErrCorrupt) {
+		return err
+	}
+	resolved, unresolved := resolveIntents(dir, intents)
+	for _, r := range resolved {
+		if !r.Live(time.Now()) {
+			continue
+		}
+		if err := write(r); err != nil {
+			return err
+		}
+	}
+	if len(resolved) > 0 {
+		a.Notef("resolved %s of unfinished transactions from this directory alone", app.Plural(len(resolved), "key"))
+	}
+	return app.OneLine(errors.Join(err, unresolved))
+}
+
+// resolveIntents resolves the intents whose primary key is in dir. The error names the others.
+func resolveIntents(dir string, intents []events.Record) (resolved []events.Record, _ error) {
+	primaries := map[string]events.Record{}
+	for _, r := range intents {
+		primaries[string(coordinator.PrimaryOf(r))] = events.Record{}
+	}
+	// After an error some primaries stay unknown, which is reported below.
+	_ = store.Dump(dir, store.Options{}, func(r events.Record) error {
+		if _, wanted := primaries[string(r.Key)]; wanted {
+			primaries[string(r.Key)] = r
+		}
+		return nil
+	})
+	var locked []string
+	for _, r := range intents {
+		primary := primaries[string(coordinator.PrimaryOf(r))]
+		if value, ok := coordinator.ResolveLocally(r, primary); ok && primary.Known() {
+			resolved = append(resolved, value)
+		} else {
+			locked = append(locked, strconv.Quote(string(r.Key)))
+		}
+	}
+	if len(locked) == 0 {
+		return resolved, nil
+	}
+	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not "+
+		"record: %s; start the node and dump the running cluster",
+		events.ErrBusy, app.Plural(len(locked), "key"), strings.Join(locked, ", "))
+}

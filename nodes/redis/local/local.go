@@ -1,0 +1,81 @@
+// Package local listens on addresses that only this machine can reach: loopback addresses and Unix sockets.
+package local
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// Addr is a loopback address with a port, or the absolute path of a Unix socket. A *Addr is also a flag value.
+type Addr string
+
+// maxSocketPath is the longest path of a socket that every supported system accepts.
+const maxSocketPath = 103
+
+// Parse parses HOST:PORT, or a path that may be relative and may begin with "unix:".
+func Parse(text string) (Addr, error) {
+	path, hasScheme := strings.CutPrefix(text, "unix:")
+	if hasScheme && path != "" {
+		return parsePath(strings.TrimPrefix(path, "//"))
+	}
+	isPath := strings.ContainsAny(text, `/\`) || strings.HasSuffix(text, ".sock")
+	if isPath && !strings.Contains(text, "://") {
+		return parsePath(text)
+	}
+	host, port, err := net.SplitHostPort(text)
+	if err != nil {
+		return "", errors.New("use a loopback address such as 127.0.0.1:6379, or the path of a Unix socket")
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return "", errors.New("the port must be a number from 1 to 65535")
+	}
+	if host == "localhost" { // a resolver could return any address
+		host = "127.0.0.1"
+	}
+	if ip, err := netip.ParseAddr(host); err != nil || !ip.IsLoopback() {
+		return "", fmt.Errorf("this port has no TLS: use a loopback address such as 127.0.0.1:%s, or a Unix socket", port)
+	}
+	return Addr(net.JoinHostPort(host, port)), nil
+}
+
+func parsePath(path string) (Addr, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	if len(path) > maxSocketPath {
+		return "", fmt.Errorf("the full path of a socket is at most %d bytes long: choose a shorter one", maxSocketPath)
+	}
+	return Addr(path), nil
+}
+
+// IsSocket reports whether a is the path of a Unix socket.
+func (a Addr) IsSocket() bool { return filepath.IsAbs(string(a)) }
+
+func (a Addr) String() string { return string(a) }
+
+// Set parses the value of a flag.
+func (a *Addr) Set(text string) (err error) {
+	*a, err = Parse(text)
+	return err
+}
+
+// Type returns the name of the flag's type.
+func (*Addr) Type() string { return "address" }
+
+// Listen listens on an address that [Parse] accepts. A socket has mode 0660, and closing the listener removes it.
+func Listen(text string) (net.Listener, error) {
+	addr, err := Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	if addr.IsSocket() {
+		return listenSocket(addr.String())
+	}
+	return net.Listen("tcp", addr.String())
+}
