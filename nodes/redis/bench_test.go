@@ -132,11 +132,12 @@ func rate(b *testing.B, addr string, args ...string) float64 {
 	return rate
 }
 
-func startRedis(b *testing.B, fsync string) (addr string) {
+func startRedis(b testing.TB, fsync string) (addr string) {
 	b.Helper()
 	addr = needs.Addr(b)
 	_, port, _ := net.SplitHostPort(addr)
-	cmd := exec.Command("redis-server", "--port", port, "--save", "", "--appendonly", "yes", "--appendfsync", fsync, "--dir", b.TempDir())
+	cmd := exec.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "",
+		"--appendonly", "yes", "--appendfsync", fsync, "--dir", b.TempDir())
 	if err := cmd.Start(); err != nil {
 		b.Fatalf("start redis-server: %v", err)
 	}

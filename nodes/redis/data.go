@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -114,12 +115,18 @@ func (s *session) transact(t *txn.Txn, do func() error) (reply []byte, err error
 		s.env.Keyspace = view
 		reply, err = s.capture(s.out.Empty(), do)
 		s.env.Keyspace = s.batch
+		s.env.Codec = command.Codec{}
 		if s.delegation != nil && s.delegation.handedBack {
 			return errNotDelegable
 		}
 		return err
 	}
 	err = s.server.txns.Run(s.batch, s.env.Level, t)
+	if full, ok := errors.AsType[*command.FullError](err); ok { // some libraries hide the error
+		s.server.warnings.fullCollection.log(s.server.Logger,
+			"refused a write to a full hash, set or sorted set: remove elements, or delete the key",
+			"key", string(full.Key))
+	}
 	return reply, err
 }
 

@@ -213,7 +213,10 @@ func (e *execution) spread(calls []call) (counts []int) {
 
 // isSpreadable reports whether the command handles each of its keys independently.
 func (c *call) isSpreadable() bool {
-	return c.err == nil && (c.cmd.keys == command.AllKeys || c.cmd.name == "MSET")
+	if c.err != nil || c.cmd.barrier { // a barrier such as SUNION combines its keys
+		return false
+	}
+	return c.cmd.keys == command.AllKeys || c.cmd.name == "MSET"
 }
 
 // pieces returns the command once for each of its keys, or once with an error if any key or value is invalid.

@@ -62,6 +62,9 @@ func commands() map[string]*handler {
 	add("server", true, databaseCommands(), nodeCommands())
 	add("string", true, dataHandlers(command.Strings()))
 	add("bitmap", true, dataHandlers(command.Bitmaps()))
+	add("hash", true, dataHandlers(command.Hashes()))
+	add("set", true, dataHandlers(command.Sets()))
+	add("sorted-set", true, dataHandlers(command.SortedSets()))
 	add("generic", true, dataHandlers(command.Generic(), command.Expiry()), listingCommands(), []handler{
 		container("OBJECT", "2.2.3", dataHandlers(command.Object())...),
 		container("MEMORY", "4.0.0", dataHandlers(command.Memory())...),
@@ -235,8 +238,9 @@ func (s *session) recordTiming(begun time.Time) {
 	}
 }
 
-// otherTypes are the commands of Redis that create values other than strings.
-const otherTypes = "GEOADD HINCRBY HINCRBYFLOAT HMSET HSET HSETNX LPUSH PFADD RPUSH SADD XADD XGROUP ZADD ZINCRBY"
+// otherTypes are the unsupported commands of Redis that create values or wait for them.
+const otherTypes = "BLMOVE BLPOP BRPOP BRPOPLPUSH BZPOPMAX BZPOPMIN GEOADD LPUSH PFADD RPUSH SDIFFSTORE SINTERSTORE " +
+	"SUNIONSTORE XADD XGROUP ZDIFFSTORE ZINTERSTORE ZRANGESTORE ZUNIONSTORE"
 
 // warnOfOtherType logs a command for an unsupported data type, because some libraries hide the error. Other unknown
 // commands are not logged: they may contain arbitrary user input.
@@ -245,7 +249,7 @@ func (s *Server) warnOfOtherType(name string) {
 		return
 	}
 	s.warnings.otherType.log(s.Logger,
-		"refused a command for lists, hashes, sets or streams: dht stores only strings",
+		"refused an unsupported Redis command: the program that sent it may not work with dht",
 		"command", name)
 }
 

@@ -135,7 +135,7 @@ func writeCommandInfo(out *resp.Writer, c *handler) {
 	out.Int(int64(last))
 	out.Int(int64(step))
 	out.Set(1)
-	out.Simple("@" + c.group)
+	out.Simple("@" + strings.ReplaceAll(c.group, "-", ""))
 	out.Array(0)
 	out.Array(0)
 	writeCommands(out, c.subs)

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 
 	"dht/events"
+	"dht/nodes/redis/collection"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/glob"
 	"dht/nodes/tcp/resp"
@@ -52,22 +52,29 @@ func writeKeys(out *resp.Writer, keys [][]byte) {
 	}
 }
 
-// scanOptions holds the arguments of SCAN.
-type scanOptions struct {
-	from    uint32 // [events.ScanPlace]
-	pattern []byte
-	count   int
-	none    bool // TYPE matches no key
-}
+// maxScanCount limits the keys of one page of SCAN.
+const maxScanCount = 1000
 
 func replyScan(s *session, c *call) error {
-	o, err := parseScan(c.Args)
+	cursor, err := command.ParseCursor(c.Args[1])
 	if err != nil {
 		return err
 	}
+	o, err := command.ParseScanOptions(c.Args[2:])
+	if err != nil {
+		return err
+	}
+	r := events.Request{Prefix: c.db.Key(glob.Prefix(o.Pattern)), Scan: 1, Limit: int(min(o.Count, maxScanCount))}
+	// A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
+	if cursor <= math.MaxUint32 {
+		r.Scan = max(1, uint32(cursor))
+	}
 	var p page
-	if !o.none {
-		p, err = listPage(s, events.Request{Prefix: c.db.Key(glob.Prefix(o.pattern)), Scan: o.from, Limit: o.count})
+	if !o.HasKind || o.Kind.Valid() {
+		p, err = listPage(s, r)
+	}
+	if err == nil && o.HasKind {
+		p.keys, err = keysOfKind(s, p.keys, o.Kind)
 	}
 	if err != nil {
 		return err
@@ -78,61 +85,35 @@ func replyScan(s *session, c *call) error {
 	} else {
 		s.out.Text("0")
 	}
-	names := slices.DeleteFunc(c.db.Names(p.keys), func(name []byte) bool { return !glob.Match(o.pattern, name) })
+	names := slices.DeleteFunc(c.db.Names(p.keys), func(name []byte) bool { return !glob.Match(o.Pattern, name) })
 	writeKeys(&s.out, names)
 	return nil
 }
 
-func parseScan(args [][]byte) (o scanOptions, err error) {
-	o = scanOptions{pattern: []byte("*"), count: 10}
-	cursor, err := parseCursor(string(args[1]))
-	if err != nil {
-		return o, command.Error("ERR invalid cursor")
-	}
-	o.from = 1
-	// A larger cursor comes from an earlier version. Restart, because SCAN may repeat keys but not miss any.
-	if cursor <= math.MaxUint32 {
-		o.from = max(1, uint32(cursor))
-	}
-	for i := 2; i < len(args); i += 2 {
-		if i+1 == len(args) {
-			return o, command.ErrSyntax
+// keysOfKind reads the values of keys, and returns the keys that have the given type.
+func keysOfKind(s *session, keys [][]byte, kind collection.Kind) (found [][]byte, err error) {
+	const valuesAtOnce = 32
+	defer s.batch.Reset()
+	for chunk := range slices.Chunk(keys, valuesAtOnce) {
+		s.batch.Reset()
+		for _, key := range chunk {
+			s.env.Submit(events.OpGet, events.Request{Key: key})
 		}
-		switch value := args[i+1]; strings.ToUpper(string(args[i])) {
-		case "MATCH":
-			o.pattern = value
-		case "COUNT":
-			n, err := command.ParseInt(value)
+		s.batch.Wait()
+		for i, key := range chunk {
+			a, err := s.env.Outcome(i)
 			if err != nil {
-				return o, err
+				return nil, err
 			}
-			if n < 1 {
-				return o, command.ErrSyntax
+			// A key that a later command of the same MULTI has deleted counts as a string.
+			exists := a.Status == events.StatusFound || s.rewind.existed[string(key)]
+			if exists && collection.KindOf(a.Value) == kind {
+				found = append(found, key)
 			}
-			o.count = int(min(n, 1000))
-		case "TYPE":
-			o.none = !strings.EqualFold(string(value), "string")
-		default:
-			return o, command.ErrSyntax
+			s.batch.ReleaseValues(i, i+1)
 		}
 	}
-	return o, nil
-}
-
-// parseCursor parses a number like C's strtoul, which Redis uses: a sign is allowed, and "" is 0.
-func parseCursor(text string) (uint64, error) {
-	if text == "" {
-		return 0, nil
-	}
-	digits := strings.TrimLeft(text, "+-")
-	if len(text)-len(digits) > 1 {
-		return 0, strconv.ErrSyntax
-	}
-	n, err := strconv.ParseUint(digits, 10, 64)
-	if text[0] == '-' {
-		n = -n
-	}
-	return n, err
+	return found, nil
 }
 
 // replySize counts the keys of the database, each once.

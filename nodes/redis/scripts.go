@@ -96,8 +96,11 @@ type scriptCaller struct {
 	db      database.Number // a SELECT lasts until the script ends
 }
 
-// call executes a command and writes the reply to out.
-func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) {
+// call executes a command and writes the reply to out. It returns the steps that collections have cost.
+func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) (steps int) {
+	const bytesPerStep = 32
+	codec := &sc.session.env.Codec
+	before := codec.Bytes
 	begun := len(out.Buf)
 	reply, err := sc.session.capture(*out, func() error { return sc.execute(args, readOnly) })
 	out.Buf = reply
@@ -105,6 +108,7 @@ func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) {
 		out.Buf = out.Buf[:begun]
 		out.Error(command.ErrorText(err))
 	}
+	return (codec.Bytes - before) / bytesPerStep
 }
 
 func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {

@@ -91,7 +91,7 @@ type Server struct {
 	monitors    monitors
 	hub         *pubsub.Hub
 	queuedBytes atomic.Int64 // total size of all feeds and queued MULTI commands
-	warnings    struct{ refused, full, browser, otherType *warning }
+	warnings    struct{ refused, full, browser, otherType, fullCollection *warning }
 
 	stopping     chan struct{}
 	background   sync.WaitGroup // for accept and the feeds
@@ -119,6 +119,7 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 	s.hub = pubsub.NewHub(o.Channels)
 	w := &s.warnings
 	w.refused, w.full, w.browser, w.otherType = newWarning(), newWarning(), newWarning(), newWarning()
+	w.fullCollection = newWarning()
 	return s
 }
 

@@ -9,15 +9,15 @@ import (
 )
 
 func TestServer_WarnsOfOtherTypes(t *testing.T) {
-	for _, command := range []string{"sadd tags a", `EVAL "redis.pcall('sadd',KEYS[1],'a')" 1 tags`} {
+	for _, command := range []string{"lpush tags a", `EVAL "redis.pcall('lpush',KEYS[1],'a')" 1 tags`} {
 		var log logbook
 		o := redistest.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		v := connect(t, serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), o).addr("mac"))
 		for _, sent := range []string{"SECRET", command, command} {
 			v.ask(sent)
 		}
-		if named, secret := log.count("command=SADD"), log.count("SECRET"); named != 1 || secret != 0 {
-			t.Errorf("after %s the log names SADD %d times, and another word %d times", command, named, secret)
+		if named, secret := log.count("command=LPUSH"), log.count("SECRET"); named != 1 || secret != 0 {
+			t.Errorf("after %s the log names LPUSH %d times, and another word %d times", command, named, secret)
 		}
 	}
 }

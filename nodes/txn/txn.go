@@ -177,7 +177,8 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 		}
 		e.watched = true
 	}
-	t.err = t.Do(v)
+	err := t.Do(v)
+	t.err = cmp.Or(v.aborted, err)
 	t.hooks, t.writes = v.hooks, v.writes
 	if t.err == nil && t.writes {
 		t.err = m.node.CheckCutoff(t.batch.Cutoff)

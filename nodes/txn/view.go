@@ -22,7 +22,8 @@ type View struct {
 	memory  *footprint
 	entries map[string]*entry
 	hooks   []Hook
-	writes  bool // a request has changed an entry
+	writes  bool  // a request has changed an entry
+	aborted error // see Abort
 
 	answers   []events.Answer
 	errs      []error
@@ -55,7 +56,7 @@ func (e *entry) fork(now time.Time) *entry {
 
 // Submit executes a request. Requests are numbered from 0, see [View.Outcome].
 func (v *View) Submit(op events.Op, r events.Request) {
-	err := cmp.Or(v.memory.err, coordinator.ValidateRequest(&r))
+	err := cmp.Or(v.Err(), coordinator.ValidateRequest(&r))
 	var a events.Answer
 	switch e := v.entries[string(r.Key)]; {
 	case err != nil:
@@ -141,8 +142,12 @@ func (v *View) Declared(key []byte) bool { return v.entries[string(key)] != nil 
 // Exists reports whether a declared key has a value.
 func (v *View) Exists(key []byte) bool { return v.entries[string(key)].record.Live(v.now) }
 
-// Err returns the memory limit that the attempt has exceeded, if any. Such an attempt cannot commit.
-func (v *View) Err() error { return v.memory.err }
+// Abort fails all later requests and the transaction with err, whatever [Txn.Do] returns. The other transactions of
+// its group are not affected.
+func (v *View) Abort(err error) { v.aborted = err }
+
+// Err returns why the attempt cannot commit, if it has exceeded a memory limit or was aborted.
+func (v *View) Err() error { return cmp.Or(v.memory.err, v.aborted) }
 
 // Savepoint returns a function that undoes all later writes and hooks.
 func (v *View) Savepoint() (rollback func()) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"dht/events"
+	"dht/nodes/redis/collection"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
 )
@@ -112,7 +113,12 @@ const maxEmbedded = 44
 
 func replyEncoding(env *Env, c *Call) error {
 	return env.replyFound(c, func(a events.Answer) error {
+		kind := env.kindOf(a.Value)
 		switch _, err := ParseInt(a.Value); {
+		case kind == collection.Set:
+			env.Out.Text("hashtable")
+		case kind != collection.String:
+			env.Out.Text("listpack")
 		case err == nil:
 			env.Out.Text("int")
 		case len(a.Value) <= maxEmbedded:

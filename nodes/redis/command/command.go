@@ -1,4 +1,4 @@
-// Package command implements the Redis commands that read and write keys: strings, bitmaps and expiry.
+// Package command implements the Redis commands that read and write keys: strings, bitmaps, collections and expiry.
 //
 // A command sees an [Env]: a [Keyspace] and a reply writer. It knows neither the connection nor MULTI, so the same code
 // runs in a pipeline, in a transaction and in a script. Package redis parses, authorizes and schedules the calls.

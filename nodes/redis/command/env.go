@@ -52,6 +52,7 @@ type Env struct {
 	Out      *resp.Writer
 	Host     Host
 	Level    events.Level // of all requests; empty: the default
+	Codec    Codec        // the host resets it after each attempt of a transaction
 
 	Node *nodes.Node  // for its clocks
 	Txns *txn.Manager // to find out which keys can change together

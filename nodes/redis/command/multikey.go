@@ -10,10 +10,9 @@ import (
 	"dht/events"
 )
 
-// atomicIfPossible wraps a command that writes one key depending on another. It runs the command in a transaction if
+// atomicIfPossible wraps a command whose result depends on several keys. It runs the command in a transaction if
 // the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients
 // may see intermediate states.
-
 func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	return func(env *Env, c *Call) error {
 		keys := c.Command.Keys.List(c.Args)

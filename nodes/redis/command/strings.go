@@ -113,7 +113,7 @@ func replyType(env *Env, c *Call) error {
 	case err != nil:
 		return err
 	case a.Status == events.StatusFound:
-		env.Out.Simple("string")
+		env.Out.Simple(string(env.kindOf(a.Value)))
 	default:
 		env.Out.Simple("none")
 	}

@@ -71,8 +71,8 @@ func Generic() []Command {
 			Help:  "key newkey\nRename a key, unless the new key exists."},
 		{Name: "TOUCH", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "3.2.1",
 			Help: "key [key ...]\nCount which of the keys exist."},
-		{Name: "TYPE", Arity: 2, Begin: beginHead, Reply: replyType, Keys: OneKey, Since: "1.0.0",
-			Help: "key\nReturn the type of a key: string or none."},
+		{Name: "TYPE", Arity: 2, Begin: beginGet, Reply: replyType, Keys: OneKey, Since: "1.0.0",
+			Help: "key\nReturn the type of a key: string, hash, set, zset or none."},
 		{Name: "UNLINK", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "4.0.0",
 			Help: "key [key ...]\nDelete keys."},
 	}
@@ -130,7 +130,7 @@ func Bitmaps() []Command {
 func Object() []Command {
 	return []Command{
 		{Name: "ENCODING", Arity: 3, Begin: beginGetSubKey, Reply: replyEncoding, Keys: SubKey, Since: "2.2.3",
-			Help: "key\nReturn the encoding that Redis would use: int, embstr or raw."},
+			Help: "key\nReturn a Redis encoding that fits the value: int, embstr, raw, listpack or hashtable."},
 		{Name: "FREQ", Arity: 3, Begin: beginHeadSubKey, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
 			Help: "key\nNot supported: access frequency is not tracked."},
 		{Name: "IDLETIME", Arity: 3, Begin: beginHeadSubKey, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",

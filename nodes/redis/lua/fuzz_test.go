@@ -32,7 +32,10 @@ func FuzzDo(f *testing.F) {
 			return
 		}
 		r := Run{Keys: [][]byte{[]byte("key")}, Args: [][]byte{[]byte("b"), []byte("a")}, Out: &resp.Writer{},
-			Call: func(out *resp.Writer, _ [][]byte, _ bool) { out.Text("value") }}
+			Call: func(out *resp.Writer, _ [][]byte, _ bool) int {
+				out.Text("value")
+				return 0
+			}}
 		err = all.Do(code, &r)
 		if err != nil && !errors.Is(err, ErrStopped) {
 			t.Fatal(err)

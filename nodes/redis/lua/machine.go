@@ -14,8 +14,9 @@ import (
 type Run struct {
 	Keys, Args [][]byte
 	ReadOnly   bool // forbids writes, regardless of the shebang
-	// Call executes a command and appends its reply to out. It may retain args.
-	Call func(out *resp.Writer, args [][]byte, readOnly bool)
+	// Call executes a command and appends its reply to out. It may retain args. It returns the number of steps to
+	// charge beyond those of an ordinary command.
+	Call func(out *resp.Writer, args [][]byte, readOnly bool) (steps int)
 	Out  *resp.Writer // receives the script's result, or the error that ended it
 }
 

@@ -138,7 +138,8 @@ func (m *machine) command(l *glua.LState) glua.LValue {
 	}
 	m.budget.chargeSteps(l, 100)
 	out := resp.Writer{Buf: m.replyBuf[:0], Proto: m.proto}
-	m.run.Call(&out, args, m.run.ReadOnly)
+	steps := m.run.Call(&out, args, m.run.ReadOnly)
+	m.budget.chargeSteps(l, steps)
 	m.budget.chargeBytes(l, len(out.Buf))
 	m.replyBuf = out.Buf
 	if cap(m.replyBuf) > 1<<16 {

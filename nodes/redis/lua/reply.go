@@ -146,11 +146,7 @@ func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, limit, depth int)
 		return nil
 	}
 	if f, ok := t.RawGetString("double").(glua.LNumber); ok {
-		if text := appendNumber(nil, float64(f), 17); out.Proto == 3 {
-			out.Buf = append(append(append(out.Buf, ','), text...), "\r\n"...)
-		} else {
-			out.Bulk(text)
-		}
+		out.Double(float64(f))
 		return nil
 	}
 	if digits, ok := t.RawGetString("big_number").(glua.LString); ok {

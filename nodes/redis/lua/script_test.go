@@ -19,7 +19,10 @@ func run(t *testing.T, all *Machines, text string, args ...string) (string, erro
 	if err != nil {
 		return err.Error(), nil
 	}
-	r := Run{Out: &resp.Writer{}, Call: func(out *resp.Writer, _ [][]byte, _ bool) { out.Simple("OK") }}
+	r := Run{Out: &resp.Writer{}, Call: func(out *resp.Writer, _ [][]byte, _ bool) int {
+		out.Simple("OK")
+		return 0
+	}}
 	for _, arg := range args {
 		r.Args = append(r.Args, []byte(arg))
 	}
@@ -247,12 +250,13 @@ func BenchmarkDo(b *testing.B) {
 		b.Fatal(err)
 	}
 	r := Run{Keys: [][]byte{[]byte("key")}, Args: [][]byte{[]byte("token")}, Out: &resp.Writer{},
-		Call: func(out *resp.Writer, args [][]byte, _ bool) {
+		Call: func(out *resp.Writer, args [][]byte, _ bool) int {
 			if args[0][0] == 'g' {
 				out.Text("token")
 			} else {
 				out.Int(1)
 			}
+			return 0
 		}}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"math"
 	"strconv"
 )
 
@@ -94,6 +95,32 @@ func (w *Writer) Set(n int) {
 		return
 	}
 	w.number('*', int64(n))
+}
+
+// Double writes a floating-point number, which is a bulk string in RESP2.
+func (w *Writer) Double(f float64) {
+	if w.Proto != 3 {
+		w.Text(FormatDouble(f))
+		return
+	}
+	w.Buf = append(w.Buf, ","+FormatDouble(f)+"\r\n"...)
+}
+
+// FormatDouble formats f with 17 significant digits, as Redis 7.0 does.
+func FormatDouble(f float64) string {
+	var word string
+	switch {
+	case math.IsInf(f, 0):
+		word = "inf"
+	case math.IsNaN(f):
+		word = "nan"
+	default:
+		return strconv.FormatFloat(f, 'g', 17, 64)
+	}
+	if math.Signbit(f) {
+		return "-" + word
+	}
+	return word
 }
 
 // Verbatim writes preformatted text, which is a bulk string in RESP2.

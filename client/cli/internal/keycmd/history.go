@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/nodes/redis/collection"
 )
 
 // History returns the history command.
@@ -68,7 +69,11 @@ func printHistory(a *app.App, h client.History) error {
 }
 
 func describeRevision(r client.Revision) string {
-	text := term.Legible(r.Value)
+	value := r.Value
+	if c, ok := collection.Decode(value); ok {
+		value = []byte(c.String())
+	}
+	text := term.Legible(value)
 	if short := fmt.Sprintf("%.60s", text); short != text {
 		text = fmt.Sprintf("%s… (%d bytes)", short, len(r.Value))
 	}

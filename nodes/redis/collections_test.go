@@ -1,0 +1,168 @@
+package redis_test
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/collection"
+	"dht/nodes/redis/redistest"
+	"dht/nodes/tcp/resp"
+)
+
+// askArgs sends a command that may be too long to send inline, and returns its reply.
+func (v *rawClient) askArgs(args ...string) string {
+	v.Helper()
+	var out resp.Writer
+	out.Array(len(args))
+	for _, arg := range args {
+		out.Text(arg)
+	}
+	v.send(string(out.Buf))
+	return v.reply()
+}
+
+// fillHash creates a hash of exactly the maximum size, with the one field "a".
+func (v *rawClient) fillHash(key string) {
+	v.Helper()
+	value := strings.Repeat("x", collection.MaxSize-len(`{"$dht":"hash","value":{"a":""}}`))
+	if got := v.askArgs("HSET", key, "a", value); got != ":1\r\n" {
+		v.Fatalf("filling %s: %q", key, got)
+	}
+}
+
+const fullReply = "-TOOLARGE a hash, set or sorted set is at most 256 KiB long: " +
+	"remove elements, or spread them over several keys; nothing was done\r\n"
+
+func TestCollections_AreOrdinaryValues(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	v.want("SADD set a b", ":2\r\n")
+	v.want("GET set", "$32\r\n"+`{"$dht":"set","value":["a","b"]}`+"\r\n")
+	v.want(`SET zset '{"$dht": "zset", "value": {"b": "2", "a": "1"}}'`, "+OK\r\n")
+	v.want("ZRANK zset b", ":1\r\n")
+	v.want("OBJECT ENCODING zset", "$8\r\nlistpack\r\n")
+	v.want("HSET hash a 1", ":1\r\n")
+	v.want("COPY hash string", ":1\r\n")
+	v.ask("APPEND string x")
+	for _, kind := range []string{"string", "hash", "set", "zset"} {
+		v.want("TYPE "+kind, "+"+kind+"\r\n")
+		v.want("SCAN 0 COUNT 100 TYPE "+kind, fmt.Sprintf("*2\r\n$1\r\n0\r\n*1\r\n$%d\r\n%s\r\n", len(kind), kind))
+	}
+}
+
+func TestCollections_OverflowAbortsTransaction(t *testing.T) {
+	var log logbook
+	o := redistest.Options{Timeout: 20 * time.Second, Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	// With two copies these keys have different owners, and a transaction that is merely too large would be split.
+	all := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 2)), o)
+	connect(t, all.addr("mac")).fillHash("large")
+	for name := range all.byName {
+		v := connect(t, all.addr(name))
+		v.ask("SADD members a")
+		v.want("HSET large b 1", fullReply)
+		v.ask("MULTI")
+		v.ask("SREM members a")
+		v.ask("HSET large b 1")
+		v.want("EXEC", fullReply)
+		v.want(`EVAL "redis.call('srem',KEYS[1],'a') redis.pcall('hset',KEYS[2],'b',1)" 2 members large`, fullReply)
+		v.want("SCARD members", ":1\r\n")
+		v.want("HLEN large", ":1\r\n")
+	}
+	if log.count("key=large") == 0 {
+		t.Error("the log does not name the full key")
+	}
+}
+
+func TestCollections_OverflowSparesOtherClients(t *testing.T) {
+	const clients, rounds = 6, 10
+	all := clusterOf(t, 3)
+	v := connect(t, all.addr("mac"))
+	tooLong := fmt.Sprintf(`EVAL "redis.call('hset',KEYS[1],'n',string.rep('x',%d))" 1 hash`, collection.MaxSize)
+	var counters []*rawClient
+	for i := range clients {
+		counters = append(counters, connect(t, all.addr([]string{"linux", "mac", "android"}[i%3])))
+		counters[i].send(strings.Repeat("HINCRBY hash n 1\r\n"+tooLong+"\r\n", rounds))
+	}
+	for _, counter := range counters {
+		for range rounds {
+			if sum, refusal := counter.reply(), counter.reply(); sum[0] != ':' || refusal != fullReply {
+				t.Fatalf("the replies are %q and %q", sum, refusal)
+			}
+		}
+	}
+	v.want("HINCRBY hash n 0", fmt.Sprintf(":%d\r\n", clients*rounds))
+}
+
+func TestCollections_OversizedOnlyShrinks(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	v.askArgs("SET", "large", `{"$dht":"set","value":["a","`+strings.Repeat("x", collection.MaxSize)+`"]}`)
+	v.want("SADD little b", ":1\r\n")
+	v.want("SMOVE little large b", fullReply)
+	v.want("SMOVE large little a", ":1\r\n")
+	v.want("SCARD little", ":2\r\n")
+}
+
+func TestCollections_BoundWorkAndReplies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	v := clientOfNewCluster(t, 1)
+	v.fillHash("large")
+	repeated := "HMGET large" + strings.Repeat(" a", 70)
+	if got := v.ask(repeated); len(got) < 69*collection.MaxSize {
+		t.Errorf("HMGET is answered %.80q", got)
+	}
+	v.ask("MULTI")
+	v.ask(repeated)
+	for _, step := range [][2]string{
+		{"EXEC", "-TOOLARGE the replies"},
+		{"HRANDFIELD large -9223372036854775808", "-ERR value is out of range"},
+		{"HSCAN large 0 MATCH " + strings.Repeat("x", 2000), "-ERR the pattern is longer"},
+	} {
+		if got := v.ask(step[0]); !strings.HasPrefix(got, step[1]) {
+			t.Errorf("%.40s is answered %.80q, want %q", step[0], got, step[1])
+		}
+	}
+	v.askArgs("HSET", "large", "a", strings.Repeat("x", collection.MaxSize/2))
+	got := v.ask(`EVAL "for i=1,3000 do redis.call('hset',KEYS[1],'n',i) end" 1 large`)
+	if !strings.Contains(got, "the script was stopped") {
+		t.Errorf("a script that rewrites a large hash 3,000 times is answered %q", got)
+	}
+	v.want("HLEN large", ":1\r\n")
+}
+
+func TestSets_AcrossOwners(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	v.ask("SADD l a b")
+	v.ask("SADD m b c")
+	v.want("SDIFF l"+strings.Repeat(" m", 1100), "*1\r\n$1\r\na\r\n")
+	v.ask("MULTI")
+	v.ask("SINTER l m")
+	v.want("EXEC", "*1\r\n*1\r\n$1\r\nb\r\n")
+	if got := v.ask("SMOVE l m a"); !strings.HasPrefix(got, "-CROSSSLOT") {
+		t.Errorf("SMOVE is answered %q", got)
+	}
+	v.want("SCARD l", ":2\r\n")
+}
+
+func TestSets_RandomMembers(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	v.ask("SADD set a b c d")
+	distinct := func(reply string) string {
+		return strings.Join(slices.Compact(slices.Sorted(slices.Values(bulks(reply)))), "")
+	}
+	if got := v.ask("SRANDMEMBER set -200"); len(bulks(got)) != 200 || distinct(got) != "abcd" {
+		t.Errorf("200 members with repeats: %q", got)
+	}
+	if got := v.ask("SRANDMEMBER set 3"); len(distinct(got)) != 3 {
+		t.Errorf("3 distinct members: %q", got)
+	}
+	if got := v.ask("SPOP set 3") + v.ask("SPOP set"); distinct(got) != "abcd" {
+		t.Errorf("all members: %q", got)
+	}
+	v.want("EXISTS set", ":0\r\n")
+}
