@@ -2,7 +2,9 @@ package command
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"strconv"
 
 	"dht/nodes/redis/collection"
 	"dht/nodes/redis/glob"
@@ -145,10 +147,18 @@ func scanElements(all *collection.Collection, args [][]byte) (matches [][]byte, 
 		case collection.Hash:
 			matches = append(matches, e.Value)
 		case collection.SortedSet:
-			matches = append(matches, []byte(resp.FormatDouble(e.Score)))
+			matches = append(matches, scannedScore(e.Score))
 		}
 	}
 	return matches, nil
+}
+
+// scannedScore formats a score for ZSCAN, in which Redis prints large integers without an exponent.
+func scannedScore(score float64) []byte {
+	if score == math.Trunc(score) && math.Abs(score) <= 1<<62 {
+		return strconv.AppendInt(nil, int64(score), 10)
+	}
+	return []byte(resp.FormatDouble(score))
 }
 
 // parsePopCount parses the optional count of SPOP, ZPOPMIN and ZPOPMAX.
