@@ -7,10 +7,13 @@ import { writeFileSync } from 'node:fs'
 import net from 'node:net'
 import Redis from 'ioredis'
 import { createClient } from 'redis'
+import { bottleneck } from './bottleneck.mjs'
 import { scripts } from './scripts.mjs'
 
 const folder = process.argv[2]
 const rules = { linux: 'md5 % 2 == 0', mac: 'sha1 % 3 == 0', android: 'otherwise' }
+
+const chosenPorts = new Set()
 
 async function freePort() {
   const server = net.createServer().listen(0, '127.0.0.1')
@@ -18,6 +21,8 @@ async function freePort() {
   const { port } = server.address()
   server.close()
   await once(server, 'close')
+  if (chosenPorts.has(port)) return freePort()
+  chosenPorts.add(port)
   return port
 }
 
@@ -100,6 +105,42 @@ async function ownerOffline(cluster) {
   await client.quit()
 }
 
+// withThreeCopies calls check with the ports of a cluster that has three copies and a bus.
+async function withThreeCopies(check) {
+  let text = 'name = "copies"\nepoch = 1\ncopies = 3\n'
+  const members = []
+  for (const [name, rule] of Object.entries(rules)) {
+    text += `[[node]]\nname = "${name}"\nrule = "${rule}"\ndata = "copies-${name}"\n`
+    const member = { name }
+    for (const listener of ['tcp', 'bus', 'route', 'http']) {
+      member[listener] = await freePort()
+      text += `${listener} = "127.0.0.1:${member[listener]}"\n`
+    }
+    members.push(member)
+  }
+  const file = `${folder}/copies.toml`
+  writeFileSync(file, text)
+  const stdio = ['ignore', 'ignore', 'inherit']
+  const nodes = members.map(({ name }) => spawn(`${folder}/dht`, ['-c', file, 'node', name], { stdio }))
+  const exits = nodes.map(node => once(node, 'exit'))
+  try {
+    for (const { http } of members) await quorum(http)
+    await check(members.map(member => member.tcp))
+  } finally {
+    for (const node of nodes) node.kill()
+    await Promise.all(exits)
+  }
+}
+
+async function quorum(port) {
+  const deadline = Date.now() + 60_000
+  while (!await fetch(`http://127.0.0.1:${port}/readyz?quorum`).then(response => response.ok, () => false)) {
+    assert.ok(Date.now() < deadline, `the node at port ${port} has no quorum`)
+    await new Promise(done => setTimeout(done, 50))
+  }
+}
+
+await withThreeCopies(bottleneck)
 const cluster = await start()
 try {
   for (const [name, port] of Object.entries(cluster.ports)) {

@@ -136,8 +136,10 @@ try:
     lock(list(ports.values()))
     frameworks.django(list(ports.values()))
     frameworks.laravel(list(ports.values()))
+    frameworks.laravel_throttle(list(ports.values()))
+    frameworks.symfony_lock(list(ports.values()))
     owner_offline(ports, nodes)
-    print(f"redis-py {redis.__version__}, Django and Laravel: all three nodes answer as they should")
+    print(f"redis-py {redis.__version__}, Django, Laravel and Symfony: all three nodes answer as they should")
 finally:
     for node in nodes.values():
         node.terminate()

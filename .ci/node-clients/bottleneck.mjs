@@ -1,0 +1,30 @@
+// Bottleneck keeps its state in hashes and sorted sets, and wakes its clients by pub/sub.
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import Bottleneck from 'bottleneck'
+
+const jobsPerClient = 10
+const maxConcurrent = 2
+
+// bottleneck checks that the clients of all nodes share one limit. The cluster needs several copies and a bus.
+export async function bottleneck(ports) {
+  const limiters = ports.map(port => new Bottleneck({
+    id: 'api', maxConcurrent, datastore: 'ioredis', clientOptions: { host: '127.0.0.1', port },
+  }))
+  const errors = []
+  for (const limiter of limiters) limiter.on('error', error => errors.push(error))
+  await Promise.all(limiters.map(limiter => limiter.ready()))
+
+  let running = 0
+  async function job() {
+    running++
+    assert.ok(running <= maxConcurrent, `${running} jobs run at once`)
+    await sleep(20)
+    running--
+  }
+  await Promise.all(limiters.flatMap(limiter => Array.from({ length: jobsPerClient }, () => limiter.schedule(job))))
+
+  assert.equal(await limiters[0].done(), jobsPerClient * limiters.length)
+  assert.deepEqual(errors, [])
+  await Promise.all(limiters.map(limiter => limiter.disconnect()))
+}
