@@ -27,7 +27,8 @@ func startSecured(t *testing.T, redis string, names ...string) (*workplace, *con
 		hosts = append(hosts, clustersetup.Host{Node: name, Address: "127.0.0.1"})
 	}
 	text := clustersetup.ClusterFile("home", len(names), hosts)
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, func([]byte) []byte { return []byte(needs.Addr(t)) })
+	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
 	w := newWorkplace(t)
 	config, err := clustersetup.Create(filepath.Join(w.folder, "home"), text)
 	if err != nil {

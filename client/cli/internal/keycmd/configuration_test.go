@@ -11,7 +11,8 @@ import (
 )
 
 var awkwardValues = []string{"", " a ", "'", "''", `'\''`, `"`, `\`, `a\nb`, "$(echo no) `echo no` $HOME !!", "a #b",
-	"a\r\nb\r", "\n\nB=c\n", "'\r\n'", "\x1b[1m\t\ufeff“é”", `{"a":"it's"}`, "a,key,value,b", "x\nkey,value\na,b\n", ";"}
+	"a\r\nb\r", "\n\nB=c\n", "'\r\n'", "\x1b[1m\t\ufeff“é”", `{"a":"it's"}`,
+	"a,key,value,b", "x\nkey,value\na,b\n", ";"}
 
 func configurationOf(t *testing.T, pairs ...string) *configuration {
 	t.Helper()
