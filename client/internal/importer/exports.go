@@ -54,7 +54,8 @@ func (p *itemParser) redisDump(key string, raw []byte) ([]Item, error) {
 		return nil, fmt.Errorf("%q is from database %s, but earlier keys are from %s: export one database at a time",
 			in.Key, in.DB, p.redisDB)
 	case in.Type != "string":
-		return nil, fmt.Errorf("%q is a Redis %s, and dht stores strings only: remove the other types from the file",
+		return nil, fmt.Errorf("%q is a Redis %s, but only strings can be loaded: "+
+			"remove the other types from the file",
 			in.Key, in.Type)
 	case in.TTL > float64(math.MaxInt64/time.Second):
 		return nil, fmt.Errorf("the ttl of %q is too large", in.Key)
