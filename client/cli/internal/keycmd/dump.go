@@ -28,7 +28,7 @@ func Dump(a *app.App) *cobra.Command {
 	formats := []string{formatLines, formatEnv, formatJSON}
 	cmd := &cobra.Command{
 		Use:     "dump",
-		Short:   "Export keys and values as JSON lines, JSON or a .env file",
+		Short:   "Export keys and values as JSON or a .env file",
 		Long:    dumpHelp,
 		Example: dumpExample,
 		Args:    cobra.NoArgs,
