@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"dht/configs"
+	"dht/events/safefile"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -122,7 +123,7 @@ func (d *deployment) mount(c container) (inside *strings.Replacer) {
 	inside = strings.NewReplacer(pairs...)
 	for at, text := range c.files {
 		at, text = inside.Replace(at), inside.Replace(d.reached(c.host, text))
-		err = errors.Join(err, os.MkdirAll(filepath.Dir(at), 0o700), os.WriteFile(at, []byte(text), 0o600))
+		err = errors.Join(err, os.MkdirAll(filepath.Dir(at), 0o700), safefile.Write(at, []byte(text), 0o600))
 	}
 	if err != nil {
 		d.t.Fatal(err)
@@ -140,7 +141,7 @@ func (d *deployment) readdress() error {
 		if err != nil {
 			return err
 		}
-		return os.WriteFile(path, []byte(d.reached("", string(text))), 0o600)
+		return safefile.Write(path, []byte(d.reached("", string(text))), 0o600)
 	})
 }
 
