@@ -153,12 +153,8 @@ func (n *Node) acceptStore() error {
 	return n.changeOrigin(func(o *events.Origin) { o.ID = events.Version{} })
 }
 
-// How often the node saves the other nodes' newest versions, if they have changed. Each time wears the disk as much as
-// three writes. With several copies it matters less, because repair restores what an outdated node lacks.
-const (
-	savePeersEvery           = 10 * time.Second
-	savePeersEveryWithCopies = time.Minute
-)
+// savePeersEvery is how often the node writes down the other nodes' newest versions, if they have changed.
+const savePeersEvery = 10 * time.Second
 
 // savePeers writes down what the other nodes hold, for when this node is the only one that knows. That a node holds
 // anything at all, or has left, is written at once. A full disk does not keep the node from serving.
@@ -169,9 +165,6 @@ func (n *Node) savePeers(now time.Time) {
 	newest, origins := n.members.Remembered(), n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
 	interval := max(savePeersEvery, link.DiskTime(n.SyncTime())) // leave a slow disk time for the writes of clients
-	if n.current.Load().replicated() {
-		interval = savePeersEveryWithCopies
-	}
 	due := now.Sub(n.peersSavedAt) >= interval && !maps.Equal(newest, n.Store.PeerVersions())
 	if !changed && !due {
 		n.savingPeers.Store(false)

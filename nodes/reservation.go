@@ -39,8 +39,6 @@ const (
 	minLead    = 5 * time.Second
 	maxLead    = 2 * time.Minute
 	leadPauses = 4 // the lead, as a multiple of the last pause
-	// A node that needs more than quietLead reserves maxLead at once. A renewal wears the disk as much as three writes.
-	quietLead = 20 * time.Second
 )
 
 // adjustLead lengthens a lead on a slow disk, which would otherwise do little but renew the reservation, and applies
@@ -110,9 +108,6 @@ func (r *reservation) renew(now time.Time) {
 	}
 	due := !idle && r.reserved.Time().Sub(now) < max(lead, r.adjust(lead))*2/3
 	r.mu.Unlock()
-	if lead > quietLead {
-		lead = maxLead
-	}
 	if due {
 		r.extend(r.boundFor(newest, lead))
 	}

@@ -79,24 +79,14 @@ func (p *pausing) lead() time.Duration { return p.Reserved().Time().Sub(p.now) }
 
 func TestReservation_FollowsPauses(t *testing.T) {
 	p := newPausing(t, 3)
-	for _, tt := range []struct {
-		pause, maxLead time.Duration
-		maxRenewals    int
-	}{
-		{time.Second, 5 * time.Second, 150},
-		{10 * time.Second, 2 * time.Minute, 20},
-		{time.Minute, 2 * time.Minute, 150},
-		{time.Second, 5 * time.Second, 150},
-	} {
-		p.notes = 0
+	for _, pause := range []time.Duration{time.Second, 10 * time.Second, time.Minute, time.Second} {
 		for i := range 150 {
-			p.pause(tt.pause)
-			if p.write() && i > 0 {
-				t.Fatalf("write %d after a pause of %v has waited", i, tt.pause)
+			if p.pause(pause); p.write() && i > 0 {
+				t.Fatalf("write %d after a pause of %v has waited", i, pause)
 			}
 		}
-		if p.lead() > tt.maxLead || p.notes > tt.maxRenewals {
-			t.Errorf("with pauses of %v the lead is %v, after %d renewals", tt.pause, p.lead(), p.notes)
+		if p.lead() > min(5*pause, 2*time.Minute) {
+			t.Errorf("with pauses of %v the lead is %v", pause, p.lead())
 		}
 	}
 }

@@ -38,6 +38,8 @@ type dataDir struct {
 	readOnly bool
 	timer    *diskTimer
 
+	ownerSynced bool // the last write of the metadata by this process succeeded
+
 	lockPath string
 	opened   Dir // kept open, so that sync needs no new descriptor and reaches the locked directory
 }
@@ -162,17 +164,6 @@ func (f *dataDir) syncOther(dir string) error {
 		return err
 	}
 	return errors.Join(segment.Durable(d.Sync()), d.Close())
-}
-
-func (f *dataDir) writeOwner(w Ownership) error {
-	b, err := json.Marshal(w)
-	if err == nil {
-		err = f.replaceFile(f.path(ownerName), append(b, '\n'))
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", f.path(ownerName), err)
-	}
-	return nil
 }
 
 // segments returns the sorted segment numbers.

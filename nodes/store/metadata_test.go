@@ -3,6 +3,7 @@ package store_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -66,11 +67,38 @@ func TestNotes_OldFolder(t *testing.T) {
 // TestNotes_Crash lets the power go at each step of a note, in both ways: the one before
 // stands or the new one, and that for certain once it was acknowledged.
 func TestNotes_Crash(t *testing.T) {
+	for _, way := range metadataWrites {
+		t.Run(way.name, way.testCrash)
+	}
+}
+
+// metadataWrite is one of the ways in which node.json changes.
+type metadataWrite struct {
+	name    string
+	inPlace bool
+	steps   []string
+}
+
+var metadataWrites = []metadataWrite{
+	{"replace", false, []string{"create", "write", "sync", "rename", "syncdir"}},
+	{"in place", true, []string{"write", "sync"}},
+}
+
+// prepare makes the next reservation use this way. A file whose length changes is replaced.
+func (way metadataWrite) prepare(m *model) {
+	if !way.inPlace {
+		name := filepath.Join("data", "node.json")
+		m.disk.SetContent(name, append(m.disk.Content(name), '\n'))
+	}
+}
+
+func (way metadataWrite) testCrash(t *testing.T) {
 	old, next := 0, 0
 	for k, done := 0, false; !done; k++ {
 		for seed := range uint64(30) {
 			m := newModel(t, seed)
 			m.note()
+			way.prepare(m)
 			last := m.disk.Steps() + k
 			m.disk.SetFault(func(s storetest.Step) error {
 				if s.N > last {
@@ -90,7 +118,7 @@ func TestNotes_Crash(t *testing.T) {
 				next++
 			}
 		}
-		if done && k < 5 {
+		if done && k < len(way.steps) {
 			t.Fatalf("a note took %d steps", k)
 		}
 	}
@@ -102,11 +130,18 @@ func TestNotes_Crash(t *testing.T) {
 // TestNotes_Fate fails each kind of step of a note, with every error that matters: what
 // stood before still stands, and unless the journal stopped the next note is taken.
 func TestNotes_Fate(t *testing.T) {
-	for _, op := range []string{"create", "write", "sync", "rename", "syncdir"} {
+	for _, way := range metadataWrites {
+		t.Run(way.name, way.testErrors)
+	}
+}
+
+func (way metadataWrite) testErrors(t *testing.T) {
+	for _, op := range way.steps {
 		for _, errno := range errnos {
 			m := newModel(t, 1)
 			before := m.Clock.Next()
 			must(m.Reserve(before))
+			way.prepare(m)
 			f := &failing{op: op, k: 1, errno: errno}
 			m.disk.SetFault(f.step)
 			want := events.ErrReadOnly
@@ -185,4 +220,38 @@ func TestSetMaps_Kept(t *testing.T) {
 		return got, false
 	})
 	must(j.Close())
+}
+
+// A change that spans sectors could be torn, so only the versions of a few peers are written in place.
+func TestPeerVersions_WrittenInPlaceWithinOneSector(t *testing.T) {
+	for peers, wantReplaced := range map[int]bool{4: false, 40: true} {
+		m := newModel(t, 1)
+		versions := map[string]events.Version{}
+		save := func() {
+			versions = map[string]events.Version{}
+			for i := range peers {
+				versions[fmt.Sprint("peer", i)] = m.Clock.Next()
+			}
+			done := make(chan error)
+			m.journal.SavePeerVersions(versions, func(err error) { done <- err })
+			must(<-done)
+		}
+		save()
+		replaced := false
+		m.disk.SetFault(func(s storetest.Step) error {
+			if s.Op == "rename" {
+				replaced = true
+			}
+			return nil
+		})
+		save()
+		if replaced != wantReplaced {
+			t.Errorf("%d peers: file replaced = %v, want %v", peers, replaced, wantReplaced)
+		}
+		m.crash()
+		m.open()
+		if got := m.journal.PeerVersions(); !reflect.DeepEqual(got, versions) {
+			t.Errorf("%d peers: after a crash the versions are %v, want %v", peers, got, versions)
+		}
+	}
 }

@@ -24,6 +24,9 @@ type Owner struct {
 // Ownership is the metadata of a log. A data directory stores it in node.json.
 type Ownership struct {
 	Owner
+	// Others changes often. It comes early so that it fits in the first sector; see [dataDir.writeOwner].
+	Others map[string]events.Version `json:"others,omitempty"` // see [Journal.SavePeerVersions]
+
 	Earlier []events.MapID   `json:"earlier,omitempty"` // previous maps
 	Maps    []events.Cluster `json:"maps,omitempty"`    // see [Journal.Maps]
 	Next    *nextMap         `json:"next,omitempty"`    // see [Journal.UpdatePendingMap]
@@ -33,10 +36,9 @@ type Ownership struct {
 	New      bool           `json:"new,omitempty"`     // see [Journal.IsNew]
 	Ended    int64          `json:"ended,omitempty"`   // unix milliseconds, see [Journal.AdvanceExpiryWatermark]
 
-	Others   map[string]events.Version `json:"others,omitempty"` // see [Journal.SavePeerVersions]
-	Origin   events.Origin             `json:"origin,omitzero"`
-	Handover []byte                    `json:"handover,omitempty"` // see [Journal.HandOver]
-	Settings json.RawMessage           `json:"settings,omitempty"` // see [Journal.SaveSettings]
+	Origin   events.Origin   `json:"origin,omitzero"`
+	Handover []byte          `json:"handover,omitempty"` // see [Journal.HandOver]
+	Settings json.RawMessage `json:"settings,omitempty"` // see [Journal.SaveSettings]
 }
 
 // nextMap is a record without a key.

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// sector is the smallest unit that a disk writes atomically.
-const sector = 512
+// Sector is the smallest unit that a disk writes atomically.
+const Sector = 512
 
 // padding are the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
 const padding = "\x00" + string(blank)
@@ -24,7 +24,7 @@ func Holed(raw []byte, off int64) bool {
 		for end < len(raw) && (raw[end] == 0 || raw[end] == blank) {
 			end++
 		}
-		if (start == 0 || (off+int64(start))%sector == 0) && (off+int64(end))%sector == 0 {
+		if (start == 0 || (off+int64(start))%Sector == 0) && (off+int64(end))%Sector == 0 {
 			return true
 		}
 		i = end
