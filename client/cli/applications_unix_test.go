@@ -73,6 +73,14 @@ func TestTerminal_RedisURL(t *testing.T) {
 		t.Fatalf("no URL with %s in %q", addr, shown)
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
+
+	shown = w.shows("NO_COLOR=1", "users", "add", "cache", "--role", "writer", "--keys", "redis-db2/", "--keys", "news")
+	url = regexp.MustCompile(`redis://\S+`).FindString(shown)
+	if !strings.HasSuffix(url, addr+"/2") {
+		t.Fatalf("no URL of database 2 in %q", shown)
+	}
+	awaitReply(t, url, "OK", "SET", "a", "1")
+	awaitReply(t, url, "0", "PUBLISH", "news", "hello")
 }
 
 func TestDeploy_HAProxy(t *testing.T) {

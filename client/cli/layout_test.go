@@ -164,7 +164,7 @@ var allowed = map[string][]string{
 		"dht/nodes/placement", "dht/nodes/store"},
 	"dht/client/cli/internal/lockcmd": {"dht/client", "dht/client/cli/internal/app", "dht/client/cli/internal/proc",
 		"dht/client/cli/term", "dht/client/internal/lease", "dht/events", "dht/events/uptime"},
-	"dht/client/cli/internal/nodecmd": {"dht/nodes/redis/local",
+	"dht/client/cli/internal/nodecmd": {"dht/nodes/redis/local", "dht/nodes/redis/database",
 		"dht/configs/certs/renewal",
 		"dht/client/cli/internal/servicecmd",
 		"dht/broker", "dht/client", "dht/client/cli/doctor", "dht/client/cli/host",

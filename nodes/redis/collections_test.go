@@ -135,6 +135,20 @@ func TestCollections_BoundWorkAndReplies(t *testing.T) {
 	v.want("HLEN large", ":1\r\n")
 }
 
+func TestSets_CombinedSizeIsLimited(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	member := strings.Repeat("x", 256<<10-len(`{"$dht":"set","value":[""]}`))
+	v.askArgs("SADD", "large", member)
+	v.want("SADD little a", ":1\r\n")
+	atLimit := strings.Repeat(" large", 64)
+	if got := v.ask("SUNION" + atLimit); !strings.Contains(got, member) {
+		t.Errorf("SUNION of exactly 16 MiB: got %.80q", got)
+	}
+	for _, name := range []string{"SUNION", "SINTER", "SDIFF"} {
+		v.expect(t, name+atLimit+" little", "-TOOLARGE the sets of one command have at most 16 MiB")
+	}
+}
+
 func TestSets_AcrossOwners(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
 	v.ask("SADD l a b")

@@ -156,8 +156,8 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 		return errNoAuth
 	case s.user == nil:
 		return nil
-	case c.name == "FLUSHDB" && s.nextDatabase() != 0:
-		return noPermission(s.user.MayUse(events.OpDelete, s.nextDatabase().Prefix()))
+	case c.name == "FLUSHDB" || c.name == "FLUSHALL":
+		return s.authorizeFlush(c)
 	case c.role != "":
 		return noPermission(s.user.Require(c.role, strings.ReplaceAll(c.name, "|", " ")))
 	case c.keys == command.NoKeys: // listings and pub/sub commands check their own arguments
@@ -167,15 +167,7 @@ func (s *session) authorize(c *handler, args [][]byte) error {
 	if c.write {
 		op = events.OpPut
 	}
-	return noPermission(c.keys.Each(args, func(key []byte) error { return s.user.MayUse(op, key) }))
-}
-
-// noPermission converts a permission error to the NOPERM error that Redis clients recognize. It returns nil for nil.
-func noPermission(err error) error {
-	if err == nil {
-		return nil
-	}
-	return command.Error("NOPERM " + strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
+	return s.noKeyPermission(op, c.keys.Each(args, func(key []byte) error { return s.user.MayUse(op, key) }))
 }
 
 // newInput returns the reader for commands. With TLS, the first read must follow [session.handshakeTLS].

@@ -183,3 +183,34 @@ func TestDatabases_PermissionsApplyToFullKeys(t *testing.T) {
 		"SUBSCRIBE __keyevent@1__:set", ">3 $9 subscribe $18 __keyevent@1__:set :1",
 	)
 }
+
+func TestDatabases_RefusalsGiveAdvice(t *testing.T) {
+	t.Parallel()
+	alice := withUser(t, access.User{Name: "alice", Role: access.Writer, Keys: []string{"redis-db2/"}})("alice")
+	const (
+		selectAdvice  = "send SELECT 2 first, or end the Redis URL with /2"
+		channelAdvice = `the channel "news": begin its name with "redis-db2/"`
+	)
+	for _, step := range []struct{ command, want string }{
+		{"GET k", selectAdvice},
+		{"DBSIZE", selectAdvice},
+		{"KEYS k*", selectAdvice},
+		{"FLUSHDB", selectAdvice},
+		{"FLUSHDB", "--allow-flush"},
+		{"FLUSHALL", "--allow-flush"},
+		{"SELECT 1", "+OK"},
+		{"SET k v", selectAdvice},
+		{"SELECT 2", "+OK"},
+		{"COPY k k DB 0", "not \"k\"\r\n"}, // SELECT would not help
+		{"PUBLISH news x", channelAdvice},
+		{"SUBSCRIBE news", channelAdvice},
+		{"PUBSUB NUMSUB news", channelAdvice},
+		{"PUBLISH redis-db2/news x", ":0"},
+		{"SUBSCRIBE __keyevent@0__:set", `begins with "__keyspace@0__:redis-db2/"`},
+		{"PSUBSCRIBE __keyspace@0__:redis-db2/*", "psubscribe"},
+	} {
+		if got := alice.ask(step.command); !strings.Contains(got, step.want) {
+			t.Errorf("%s: got %q, want %q in it", step.command, got, step.want)
+		}
+	}
+}

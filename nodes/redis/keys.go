@@ -120,7 +120,7 @@ func keysOfKind(s *session, keys [][]byte, kind collection.Kind) (found [][]byte
 func replySize(s *session, c *call) error {
 	prefix := c.db.Prefix()
 	if !s.user.Owns(prefix) || s.user.May(events.OpKeys) != nil {
-		return noPermission(s.user.MayCount())
+		return s.noKeyPermission(events.OpKeys, s.user.MayCount())
 	}
 	if c.db == 0 {
 		if n, certain := countAll(s); certain {

@@ -29,7 +29,7 @@ type page struct {
 func listPage(s *session, r events.Request) (page, error) {
 	prefix, err := s.user.MayList(r.Prefix)
 	if err != nil {
-		return page{}, noPermission(err)
+		return page{}, s.noKeyPermission(events.OpKeys, err)
 	}
 	r.Prefix = prefix
 	l := newListing(s, r)

@@ -66,8 +66,8 @@ func pubSubCommands() []handler {
 }
 
 func beginPublish(s *session, c *call) error {
-	if err := s.user.MayUse(events.OpPut, pubsub.Scope(c.Args[1], false)); err != nil {
-		return noPermission(err)
+	if err := s.authorizeChannel(events.OpPut, c.Args[1], false); err != nil {
+		return err
 	}
 	if s.delegation == nil && s.server.Channels == nil && s.server.node.Map().Len() > 1 {
 		return errNoBus
@@ -108,8 +108,8 @@ func replySubscribe(s *session, c *call) error {
 		if !patterns && string(name) == pubsub.BehindChannel { // it names no keys
 			continue
 		}
-		if err := s.user.MayUse(events.OpGet, pubsub.Scope(name, patterns)); err != nil {
-			return noPermission(err)
+		if err := s.authorizeChannel(events.OpGet, name, patterns); err != nil {
+			return err
 		}
 	}
 	if s.server.Channels == nil && s.server.node.Map().Len() > 1 {
@@ -209,8 +209,8 @@ func replyPatterns(s *session, _ *call) error {
 
 func replySubscribers(s *session, c *call) error {
 	for _, name := range c.Args[2:] {
-		if scope := pubsub.Scope(name, false); !s.user.Owns(scope) {
-			return noPermission(s.user.MayUse(events.OpGet, scope))
+		if !s.user.Owns(pubsub.Scope(name, false)) {
+			return s.authorizeChannel(events.OpGet, name, false)
 		}
 	}
 	s.out.Array(2 * len(c.Args[2:]))

@@ -235,7 +235,8 @@ func TestFormat_BackAndForth(t *testing.T) {
 
 func testBackAndForth(t *testing.T, released string) {
 	source := t.TempDir()
-	unpack := exec.Command("sh", "-c", "git -C ../.. archive "+released+" go.mod go.sum events nodes | tar -x -C \"$0\"", source)
+	script := "git -C ../.. archive " + released + ` go.mod go.sum events nodes | tar -x -C "$0"`
+	unpack := exec.Command("sh", "-c", script, source)
 	if out, err := unpack.CombinedOutput(); err != nil {
 		t.Skipf("the released program is not in the history: %s", out)
 	}

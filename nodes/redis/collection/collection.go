@@ -1,4 +1,4 @@
-// Package collection stores a Redis hash, set or sorted set as one JSON value:
+// Package collection stores a Redis hash, set or sorted set as one JSON value. For example:
 //
 //	{"$dht":"hash","value":{"name":"Ada","pic":"base64:/wA="}}
 //	{"$dht":"set","value":["a","b"]}

@@ -71,3 +71,13 @@ func Of(key []byte) Number {
 	n, _ := Parse(digits)
 	return n
 }
+
+// First returns the first database other than 0 that contains one of the key prefixes, or 0 if there is none.
+func First(prefixes []string) Number {
+	for _, prefix := range prefixes {
+		if n := Of([]byte(prefix)); n != 0 {
+			return n
+		}
+	}
+	return 0
+}

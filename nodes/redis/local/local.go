@@ -59,10 +59,17 @@ func (a Addr) IsSocket() bool { return filepath.IsAbs(string(a)) }
 
 func (a Addr) String() string { return string(a) }
 
-// Set parses the value of a flag.
-func (a *Addr) Set(text string) (err error) {
-	*a, err = Parse(text)
-	return err
+// Set parses the value of a flag. It refuses to replace another address.
+func (a *Addr) Set(text string) error {
+	addr, err := Parse(text)
+	if err != nil {
+		return err
+	}
+	if *a != "" && *a != addr {
+		return fmt.Errorf("a node has only one local Redis address: choose either %s or %s", *a, addr)
+	}
+	*a = addr
+	return nil
 }
 
 // Type returns the name of the flag's type.

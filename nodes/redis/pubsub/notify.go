@@ -60,6 +60,9 @@ func eventOf(c *feed.Change) (name, class string) {
 	return "persist", "g"
 }
 
+// IsNotification reports whether a channel's name is reserved for notifications.
+func IsNotification(name []byte) bool { return bytes.HasPrefix(name, []byte(notifyPrefix)) }
+
 // Scope returns the key or key prefix that a user needs access to for a channel or pattern. That is the name itself,
 // except for notifications: a keyspace channel needs its key, and an event channel its whole database.
 func Scope(name []byte, pattern bool) []byte {
@@ -72,7 +75,7 @@ func Scope(name []byte, pattern bool) []byte {
 	if db, _, ok := cutChannel(name, eventChannel); ok {
 		return db.Prefix()
 	}
-	if bytes.HasPrefix(name, []byte(notifyPrefix)) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
+	if IsNotification(name) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
 		return nil
 	}
 	return name

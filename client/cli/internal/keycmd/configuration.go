@@ -57,6 +57,10 @@ func (c *configuration) add(item client.Item) error {
 // checkVariables returns an error unless every item may be an environment variable.
 func (c *configuration) checkVariables() error {
 	for _, item := range c.items {
+		if bytes.HasPrefix(item.Key, []byte("/")) {
+			return fmt.Errorf("%wkey %q: %q is not a variable name: use --prefix %q",
+				app.ErrUsage, c.prefix+string(item.Key), item.Key, c.prefix+"/")
+		}
 		if err := environ.Check(string(item.Key), string(item.Value), c.allowed); err != nil {
 			return fmt.Errorf("%wkey %q: %w", app.ErrUsage, c.prefix+string(item.Key), err)
 		}

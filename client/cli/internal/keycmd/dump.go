@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -44,6 +45,9 @@ func Dump(a *app.App) *cobra.Command {
 			case a.JSON && d.format == formatEnv:
 				return fmt.Errorf("%w--json and --format env cannot be used together", app.ErrUsage)
 			case d.format == formatLines:
+				if isEnvFile(d.output) && !cmd.Flags().Changed("format") {
+					a.Notef("Writing JSON lines to %s. For NAME=VALUE lines, add --format env.", d.output)
+				}
 				return d.writeLines(cmd.Context(), a)
 			}
 			return d.writeConfiguration(cmd.Context(), a)
@@ -59,6 +63,11 @@ func Dump(a *app.App) *cobra.Command {
 	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 	registerAllow(cmd, &d.allowed)
 	return cmd
+}
+
+// isEnvFile reports whether path has a name such as .env, blog.env or .env.local.
+func isEnvFile(path string) bool {
+	return filepath.Ext(path) == ".env" || strings.HasPrefix(filepath.Base(path), ".env.")
 }
 
 func (d *dumper) writesFile() bool {

@@ -8,18 +8,20 @@ import (
 
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/nodes/access"
+	"dht/nodes/redis/database"
 	"dht/nodes/redis/local"
 )
 
 // printRedisURL shows how a program logs in, preferably at the --redis address of this machine's node. It prints only
 // to a terminal, to keep the password out of logs.
-func printRedisURL(ctx context.Context, a *app.App, c *configs.Config, login *url.Userinfo) {
+func printRedisURL(ctx context.Context, a *app.App, c *configs.Config, login redisLogin) {
 	if !a.Err.Live() {
 		return
 	}
 	for _, n := range c.Nodes {
 		if addr := c.Machine(n.Name).Redis; addr != "" {
-			a.Notef("Redis URL on this machine: %s", localURL(local.Addr(addr), login))
+			a.Notef("Redis URL on this machine: %s", login.localURL(local.Addr(addr)))
 			return
 		}
 	}
@@ -29,20 +31,42 @@ func printRedisURL(ctx context.Context, a *app.App, c *configs.Config, login *ur
 			continue
 		}
 		if c.TLS == "" {
-			a.Notef("Redis URL: %s", &url.URL{Scheme: "redis", User: login, Host: addr})
+			a.Notef("Redis URL: %s", login.tcpURL("redis", addr))
 			return
 		}
 		a.Notef("Redis URL, with the CA in %s:\n  %s", filepath.Join(c.TLSFolder(), "ca.pem"),
-			&url.URL{Scheme: "rediss", User: login, Host: addr})
+			login.tcpURL("rediss", addr))
 		break
 	}
 	const usual = "127.0.0.1:6379"
-	a.Notef("Without TLS, on a machine whose node runs with --redis %s:\n  %s", usual, localURL(usual, login))
+	a.Notef("Without TLS, on a machine whose node runs with --redis %s:\n  %s", usual, login.localURL(usual))
 }
 
-func localURL(addr local.Addr, login *url.Userinfo) *url.URL {
-	if addr.IsSocket() {
-		return &url.URL{Scheme: "unix", User: login, Path: filepath.ToSlash(addr.String())}
+// redisLogin is the part of a Redis URL that depends on the user.
+type redisLogin struct {
+	user *url.Userinfo
+	db   database.Number
+}
+
+func newRedisLogin(user access.User, password string) redisLogin {
+	return redisLogin{user: url.UserPassword(user.Name, password), db: database.First(user.Keys)}
+}
+
+func (l redisLogin) tcpURL(scheme, addr string) *url.URL {
+	u := &url.URL{Scheme: scheme, User: l.user, Host: addr}
+	if l.db != 0 {
+		u.Path = "/" + l.db.String()
 	}
-	return &url.URL{Scheme: "redis", User: login, Host: addr.String()}
+	return u
+}
+
+func (l redisLogin) localURL(addr local.Addr) *url.URL {
+	if !addr.IsSocket() {
+		return l.tcpURL("redis", addr.String())
+	}
+	u := &url.URL{Scheme: "unix", User: l.user, Path: filepath.ToSlash(addr.String())}
+	if l.db != 0 {
+		u.RawQuery = "db=" + l.db.String()
+	}
+	return u
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -90,7 +89,7 @@ func addUserCommand(a *app.App) *cobra.Command {
 			} else {
 				fmt.Fprintln(a.Out, password)
 			}
-			printRedisURL(cmd.Context(), a, editor.config, url.UserPassword(account.Name, password))
+			printRedisURL(cmd.Context(), a, editor.config, newRedisLogin(account.User, password))
 			return nil
 		},
 	}

@@ -1,0 +1,64 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/events"
+	"dht/nodes/redis/command"
+	"dht/nodes/redis/database"
+	"dht/nodes/redis/pubsub"
+)
+
+// noPermission converts a permission error to the NOPERM error that Redis clients recognize. It returns nil for nil.
+func noPermission(err error) error {
+	if err == nil {
+		return nil
+	}
+	return command.Error("NOPERM " + strings.TrimPrefix(err.Error(), events.ErrRefused.Error()+": "))
+}
+
+// noKeyPermission is like noPermission, and suggests the user's database to a client that has selected another.
+func (s *session) noKeyPermission(op events.Op, err error) error {
+	if err == nil || s.user.May(op) != nil { // the role is the same in every database
+		return noPermission(err)
+	}
+	own := database.First(s.user.Keys)
+	selected := s.nextDatabase()
+	inSelected := func(prefix string) bool { return selected != 0 && database.Of([]byte(prefix)) == selected }
+	if own == 0 || slices.ContainsFunc(s.user.Keys, inSelected) {
+		return noPermission(err)
+	}
+	return noPermission(fmt.Errorf("%w; send SELECT %s first, or end the Redis URL with /%s", err, own, own))
+}
+
+// authorizeFlush returns nil if the user may run c, which is FLUSHDB or FLUSHALL.
+func (s *session) authorizeFlush(c *handler) error {
+	if db := s.nextDatabase(); c.name == "FLUSHDB" && db != 0 {
+		return s.noKeyPermission(events.OpDelete, s.user.MayUse(events.OpDelete, db.Prefix()))
+	}
+	if err := s.user.Require(c.role, c.name); err != nil {
+		return s.noKeyPermission(events.OpDelete, fmt.Errorf("%w. It would delete every key, so the node must also "+
+			"run with --allow-flush. To clear a cache, use FLUSHDB in a database from 1 to 15", err))
+	}
+	return nil
+}
+
+// authorizeChannel returns nil if the user may publish ([events.OpPut]) or subscribe ([events.OpGet]) to a channel or
+// pattern.
+func (s *session) authorizeChannel(op events.Op, name []byte, pattern bool) error {
+	if err := s.user.May(op); err != nil {
+		return noPermission(err)
+	}
+	if s.user.Owns(pubsub.Scope(name, pattern)) {
+		return nil
+	}
+	own := s.user.Keys[0]
+	advice := fmt.Sprintf("begin its name with %q, or allow it with another --keys in dht users add", own)
+	if pubsub.IsNotification(name) {
+		advice = fmt.Sprintf("it reports other keys, so use one that begins with %q", "__keyspace@0__:"+own)
+	}
+	return noPermission(fmt.Errorf("%w: %s may not use the channel %.64q: %s",
+		events.ErrPermission, s.user.Name, name, advice))
+}
