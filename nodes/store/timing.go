@@ -13,55 +13,38 @@ func (j *Journal) SyncTime() time.Duration { return j.timer.syncTime() }
 
 // DiskWait returns how long the journal's unfinished disk operation has been running, or 0 if there is none. Merges
 // do not count, because writes do not wait for them. It never blocks on the disk.
-func (j *Journal) DiskWait() time.Duration { return j.timer.wait() }
+func (j *Journal) DiskWait() time.Duration { return j.timer.watch.elapsed() }
 
 // diskTimer measures the operations that change a log. They may nest, but do not otherwise overlap.
+//
+// Pauses of the process do not count. Timeouts throughout the cluster are a multiple of the sync time, so a short pause
+// during a sync would otherwise make writes wait for up to a minute.
 type diskTimer struct {
-	mu      sync.Mutex // never held during an operation
-	running int
-	since   time.Time        // when the outermost operation started
-	recent  [8]time.Duration // a ring of sync times
-	next    int              // the oldest entry of recent
+	watch stopwatch
+
+	mu     sync.Mutex       // guards what follows; never held during an operation
+	recent [8]time.Duration // a ring of sync times
+	next   int              // the oldest entry of recent
 }
 
 // measure runs an operation that takes the given number of syncs, which is 0 if it varies.
 func (t *diskTimer) measure(syncs int, operation func() error) error {
-	started := t.start()
+	started := t.watch.start()
 	err := operation()
+	took := t.watch.stop() - started
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.running--
 	if err == nil && syncs > 0 {
-		t.recent[t.next] = time.Since(started) / time.Duration(syncs)
+		t.recent[t.next] = took / time.Duration(syncs)
 		t.next = (t.next + 1) % len(t.recent)
 	}
 	return err
-}
-
-func (t *diskTimer) start() time.Time {
-	now := time.Now() // the journal's clock may be frozen
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.running == 0 {
-		t.since = now
-	}
-	t.running++
-	return now
 }
 
 func (t *diskTimer) syncTime() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Max(t.recent[:])
-}
-
-func (t *diskTimer) wait() time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.running == 0 {
-		return 0
-	}
-	return time.Since(t.since)
 }
 
 // timedLog is a [Log] whose changes are measured.
