@@ -41,6 +41,16 @@ type Query struct {
 
 	// Fetch requests these lines with their values, instead of a scan. The page has as many as fit, and at least one.
 	Fetch []Position
+
+	// Backward asks for the newest lines first, from the end of the journal to the start of history. To must not be 0,
+	// but is otherwise ignored, like From. Release 0.4.0 ignores this field and those below; see [Page.Backward].
+	Backward bool `json:",omitempty"`
+
+	// Baseline continues a backward scan through the journal as it was at Cursor, instead of through all of history.
+	// These lines have no intervals. They include the record that each key had there.
+	Baseline bool `json:",omitempty"`
+
+	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
 }
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
@@ -54,6 +64,10 @@ type Position struct {
 type Page struct {
 	Lines []Line
 	Next  Position // zero after the last page
+
+	Backward bool     // the node has understood [Query.Backward]
+	Reached  Interval // of the oldest line that a backward scan has read; Earliest is 0 at the start of history
+	Scanned  int64    // bytes that a backward scan has read for this page
 
 	// Only the first page has the remaining fields.
 
@@ -104,6 +118,7 @@ type Line struct {
 	Interval
 	Size     int // of the value
 	Position Position
+	Omitted  int64 // bytes of the keys and values of the lines that a [Summary] has replaced with this one
 }
 
 // Layout is a change of the cluster maps that a node uses.

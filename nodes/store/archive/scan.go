@@ -55,6 +55,8 @@ func (a *Archive) Query(q history.Query, maxBytes int) (_ history.Page, err erro
 	}
 	if len(q.Fetch) > 0 {
 		err = s.fetch()
+	} else if q.Backward {
+		err = s.runBackward()
 	} else if err = s.begin(); err == nil {
 		err = s.run()
 	}

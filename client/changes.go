@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"dht/nodes/history/replay"
+)
+
+// RecentOptions select the changes of [Client.RecentChanges].
+type RecentOptions struct {
+	Prefix   []byte
+	Since    time.Time // how far back to look; if it is zero, each node reads a bounded amount
+	Limit    int       // the number of bursts; 0 is no limit
+	Expiring bool      // include keys that had or have a TTL
+}
+
+// RecentChanges is the result of [Client.RecentChanges].
+type RecentChanges struct {
+	Bursts    []Burst          // newest first, by End
+	More      bool             // the limit has cut off older bursts
+	Since     time.Time        // how far back the search went
+	Bounded   bool             // it stopped short of both the start of history and [RecentOptions.Since]
+	Missing   map[string]error // the nodes that could not answer
+	Truncated map[string]error // the nodes whose older history was trimmed meanwhile, damaged or unavailable
+}
+
+// BurstAction is what a [Burst] did to its keys.
+type BurstAction string
+
+// The actions of a [Burst].
+const (
+	BurstCreated BurstAction = "created"
+	BurstChanged BurstAction = "changed" // on nodes with much data, this may include new keys
+	BurstDeleted BurstAction = "deleted"
+)
+
+// Burst is a group of changes with one action, to related keys and without a pause. To undo it, restore to RestoreTo
+// with [dht/client/restore.BurstOptions].
+type Burst struct {
+	Action BurstAction
+	Count  int      // of distinct keys
+	Prefix []byte   // of all keys, and possibly empty; the key itself if Count is 1
+	Keys   [][]byte // all keys in order, or nil if there are more than five
+	Bytes  int64    // of the keys and values written, for one copy
+
+	RestoreTo time.Time // its start: the state at this time has none of the changes
+	End       time.Time // by when all changes were stored
+
+	Expiring bool // the keys had or have a TTL
+	Steady   bool // it looks like the routine work of a program, such as a counter, and may include pauses
+	Partial  bool // it may have begun before [RecentChanges.Since], and then RestoreTo undoes only a part
+}
+
+// RecentChanges lists the latest writes and deletes, which may include some that failed. Repair, moves and expiry are
+// not changes. Errors include those of [Client.Checkpoint].
+func (c *Client) RecentChanges(ctx context.Context, o RecentOptions) (RecentChanges, error) {
+	r, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return RecentChanges{}, err
+	}
+	options := replay.RecentOptions{Prefix: o.Prefix, Limit: o.Limit, Expiring: o.Expiring}
+	if !o.Since.IsZero() {
+		options.Since = max(o.Since.UnixMilli(), 1)
+		if err := r.Await(ctx, o.Since); err != nil {
+			return RecentChanges{}, err
+		}
+	}
+	found, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Recent(options)
+	if err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		return RecentChanges{}, withContextErr(ctx, err)
+	}
+	list := RecentChanges{
+		More:      found.More,
+		Since:     time.UnixMilli(found.Since),
+		Bounded:   found.Bounded,
+		Missing:   found.Missing,
+		Truncated: found.Truncated,
+	}
+	for _, b := range found.Bursts {
+		list.Bursts = append(list.Bursts, burstOf(b))
+	}
+	return list, nil
+}
+
+func burstOf(b replay.Burst) Burst {
+	burst := Burst{
+		Action:    BurstAction(b.Action),
+		Count:     b.Count,
+		Prefix:    []byte(b.Prefix),
+		Bytes:     b.Bytes,
+		RestoreTo: time.UnixMilli(b.RestoreTo),
+		End:       time.UnixMilli(b.Latest),
+		Expiring:  b.Expiring,
+		Steady:    b.Steady,
+		Partial:   b.Partial,
+	}
+	for _, key := range b.Keys {
+		burst.Keys = append(burst.Keys, []byte(key))
+	}
+	return burst
+}

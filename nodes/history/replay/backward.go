@@ -1,0 +1,168 @@
+package replay
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	"dht/events"
+	"dht/nodes/history"
+)
+
+// tail reads the history of one node from its end.
+type tail struct {
+	node    string
+	cluster Cluster
+	first   history.Page // without lines
+	lines   []history.Line
+	cursor  history.Position
+	reached history.Interval // of the oldest line that the node has read
+	scanned int64
+	done    bool  // nothing more can be read
+	err     error // why lines are missing at the old end
+}
+
+// atStart reports whether only the lines from before the node's history are left.
+func (t *tail) atStart() bool { return t.reached.Earliest == 0 }
+
+// readPage appends the next page to t.lines, which are the newest first.
+func (t *tail) readPage(q history.Query) {
+	q.Backward = true
+	q.To = math.MaxInt64
+	q.Cursor = t.cursor
+	page, err := t.cluster.Query(t.node, q)
+	if err != nil {
+		t.err = err
+		t.done = true
+		return
+	}
+	if q.Baseline {
+		for i := range page.Lines {
+			page.Lines[i].Interval = history.Interval{Latest: t.reached.Latest}
+		}
+	} else {
+		t.reached = page.Reached
+	}
+	t.lines = append(t.lines, page.Lines...)
+	t.scanned += page.Scanned
+	t.cursor = page.Next
+	t.done = page.Next == history.Position{}
+}
+
+// readForward reads everything from q.From on, for a node that cannot scan backward. collect adds each page to the
+// lines so far, which are the oldest first. After trimming or damage it tries again with the newer half.
+func (t *tail) readForward(q history.Query, collect func(lines, page []history.Line) []history.Line) {
+	q.To = math.MaxInt64
+	t.done = true
+	var lines []history.Line
+	for {
+		page, err := t.cluster.Query(t.node, q)
+		lines = collect(lines, page.Lines)
+		q.Cursor = page.Next
+		if len(page.Maps) > 0 {
+			t.first.Maps = page.Maps
+		}
+		if err != nil {
+			t.err = err
+			recoverable := errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrCorrupt)
+			if !recoverable || q.From >= t.first.Now {
+				return
+			}
+			q.From = (max(q.From, t.first.Since) + t.first.Now + 1) / 2
+			lines = nil
+		} else if q.Cursor == (history.Position{}) {
+			break
+		}
+	}
+	slices.Reverse(lines)
+	t.lines = lines
+	t.reached = history.Interval{Latest: t.first.Since}
+	if q.From > t.first.Since {
+		t.reached = history.Interval{Earliest: q.From, Latest: q.From}
+	}
+}
+
+// tails reads the histories of several nodes from their ends.
+type tails struct {
+	cluster Cluster
+	all     []*tail          // the fastest first
+	missing map[string]error // the nodes that could not answer at all
+}
+
+// openTails contacts the members. It fails if none answers.
+func (c Cluster) openTails() (*tails, error) {
+	ts := &tails{cluster: c, missing: map[string]error{}}
+	ts.open(c.Nodes)
+	if len(ts.all) == 0 {
+		return nil, noAnswer(ts.missing)
+	}
+	return ts, nil
+}
+
+// open contacts those of the nodes that are new.
+func (ts *tails) open(nodes []string) {
+	answered := ts.layouts()
+	failed := maps.Clone(ts.missing)
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, node := range nodes {
+		if _, ok := answered[node]; ok || failed[node] != nil {
+			continue
+		}
+		calls.Go(func() {
+			page, err := ts.cluster.Query(node, history.Query{Backward: true})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				ts.missing[node] = err
+				return
+			}
+			now := history.Interval{Earliest: page.Now, Latest: page.Now}
+			ts.all = append(ts.all, &tail{node: node, cluster: ts.cluster, first: page, reached: now})
+		})
+	}
+	calls.Wait()
+}
+
+// step calls read concurrently for the unfinished nodes that are wanted, and reports whether there were any.
+func (ts *tails) step(wanted func(*tail) bool, read func(*tail)) bool {
+	selected := slices.DeleteFunc(slices.Clone(ts.all), func(t *tail) bool { return t.done || !wanted(t) })
+	var calls sync.WaitGroup
+	for _, t := range selected {
+		calls.Go(func() { read(t) })
+	}
+	calls.Wait()
+	return len(selected) > 0
+}
+
+func isForwardOnly(t *tail) bool { return !t.first.Backward }
+
+func (ts *tails) layouts() map[string][]history.Layout {
+	layouts := map[string][]history.Layout{}
+	for _, t := range ts.all {
+		layouts[t.node] = t.first.Maps
+	}
+	return layouts
+}
+
+// since returns the start of the longest history.
+func (ts *tails) since() (since int64) {
+	for _, t := range ts.all {
+		since = min(t.first.Since, cmp.Or(since, t.first.Since))
+	}
+	return since
+}
+
+// truncated returns why the histories of some nodes could not be read to the end.
+func (ts *tails) truncated() map[string]error {
+	errs := map[string]error{}
+	for _, t := range ts.all {
+		if t.err != nil {
+			errs[t.node] = t.err
+		}
+	}
+	return errs
+}

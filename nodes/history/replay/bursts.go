@@ -1,0 +1,241 @@
+package replay
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"dht/nodes/history"
+)
+
+const (
+	second     = int64(time.Second / time.Millisecond)
+	separators = "/:" // end the folders of a key
+
+	maxNamedKeys = 5
+	steadyPause  = 300 * second // the longest pause between the writes of a key that is rewritten periodically
+)
+
+// Burst is a group of changes with one action, to related keys and without a pause.
+type Burst struct {
+	history.Interval // from before the first change to after the last
+
+	Action    Action
+	Count     int      // of distinct keys
+	Prefix    string   // of all keys; the key itself if there is only one
+	Keys      []string // all keys in order, or nil if there are many
+	Bytes     int64    // of the keys and values written
+	RestoreTo int64    // a time whose state has none of the changes
+	Expiring  bool     // the keys had or have a TTL
+	Steady    bool     // it looks like the routine work of a program
+	Partial   bool     // it may have begun before the lines that were read
+}
+
+// maxPause returns the longest pause within a burst. It is shorter for writes, where combining two hides a value.
+func (a Action) maxPause() int64 {
+	if a == Deleted {
+		return 2 * second
+	}
+	return second
+}
+
+// groupChanges returns the bursts that some changes form, the newest first. It sets the routine work of programs
+// apart, which would otherwise absorb a mistake or push it off the list.
+func groupChanges(changes []*change) (bursts []Burst) {
+	type class struct {
+		action   Action
+		expiring bool
+	}
+	sortByTime(changes)
+	for class, similar := range groupBy(changes, func(c *change) class { return class{c.action, c.expiring} }) {
+		var occasional [][]*change
+		for _, related := range groupBy(similar, func(c *change) string { return folder(c.key, 0) }) {
+			busy, others := splitBusyKeys(related)
+			steady, rest := splitSteadyFolders(others, class.action.maxPause())
+			occasional = append(occasional, rest...)
+			for _, run := range slices.Concat(steady, splitAtPauses(busy, steadyPause)) {
+				b := newBurst(run)
+				b.Steady = true
+				bursts = append(bursts, b)
+			}
+		}
+		for _, run := range joinSimultaneous(occasional) {
+			bursts = append(bursts, newBurst(run))
+		}
+	}
+	slices.SortFunc(bursts, func(a, b Burst) int {
+		return cmp.Or(cmp.Compare(b.Latest, a.Latest), cmp.Compare(b.Earliest, a.Earliest),
+			cmp.Compare(a.Prefix, b.Prefix), cmp.Compare(b.Action, a.Action))
+	})
+	return bursts
+}
+
+func sortByTime(changes []*change) {
+	slices.SortFunc(changes, func(a, b *change) int { return cmp.Compare(a.Earliest, b.Earliest) })
+}
+
+// groupBy preserves the order within each group.
+func groupBy[K comparable](changes []*change, key func(*change) K) map[K][]*change {
+	groups := map[K][]*change{}
+	for _, c := range changes {
+		k := key(c)
+		groups[k] = append(groups[k], c)
+	}
+	return groups
+}
+
+// folder returns key up to and including the first separator after its first n bytes, or else just those bytes.
+func folder(key string, n int) string {
+	return key[:n+strings.IndexAny(key[n:], separators)+1]
+}
+
+// span returns the interval that covers some changes, which are sorted by time.
+func span(changes []*change) history.Interval {
+	all := changes[0].Interval
+	for _, c := range changes {
+		all.Latest = max(all.Latest, c.Latest)
+	}
+	return all
+}
+
+// splitAtPauses splits changes that are sorted by time into runs.
+func splitAtPauses(changes []*change, maxPause int64) (runs [][]*change) {
+	start := 0
+	end := int64(0)
+	for i, c := range changes {
+		end = max(end, min(c.Latest, c.Earliest+precision)) // after a crash, the interval includes the outage
+		if i+1 == len(changes) || changes[i+1].Earliest > end+maxPause {
+			runs = append(runs, changes[start:i+1:i+1])
+			start = i + 1
+		}
+	}
+	return runs
+}
+
+// splitBusyKeys separates the changes of keys that are rewritten constantly, like a counter, or periodically, like the
+// reading of a sensor.
+func splitBusyKeys(changes []*change) (busy, others []*change) {
+	const minConstant, minPeriodic = 4, 10 // changes
+	for _, ofKey := range groupBy(changes, func(c *change) string { return c.key }) {
+		for _, period := range splitAtPauses(ofKey, steadyPause) {
+			runs := splitAtPauses(period, second)
+			for _, run := range runs {
+				if len(runs) >= minPeriodic || len(run) >= minConstant {
+					busy = append(busy, run...)
+				} else {
+					others = append(others, run...)
+				}
+			}
+		}
+	}
+	sortByTime(busy)
+	sortByTime(others)
+	return busy, others
+}
+
+// splitSteadyFolders splits changes into runs, and separates from each the subfolders that change slowly throughout,
+// like a queue of jobs.
+func splitSteadyFolders(changes []*change, maxPause int64) (steady, others [][]*change) {
+	const (
+		minDuration = 4 * second
+		maxRate     = 1000 // changes per second; bulk operations are faster
+	)
+	for _, run := range splitAtPauses(changes, maxPause) {
+		whole := span(run)
+		depth := strings.LastIndexAny(commonPrefix(run), separators) + 1
+		var slow, rest []*change
+		for _, part := range groupBy(run, func(c *change) string { return folder(c.key, depth) }) {
+			duration := part[len(part)-1].Earliest - part[0].Earliest
+			throughout := duration >= max(minDuration, (whole.Latest-whole.Earliest)/2)
+			if throughout && int64(len(part))*second < maxRate*duration {
+				slow = append(slow, part...)
+			} else {
+				rest = append(rest, part...)
+			}
+		}
+		if len(slow) > 0 {
+			sortByTime(slow)
+			steady = append(steady, slow)
+		}
+		sortByTime(rest)
+		others = append(others, splitAtPauses(rest, maxPause)...)
+	}
+	return steady, others
+}
+
+// joinSimultaneous joins runs if many of them overlap, as when all keys are deleted.
+func joinSimultaneous(runs [][]*change) (joined [][]*change) {
+	const minRuns = 5
+	slices.SortFunc(runs, func(a, b []*change) int { return cmp.Compare(a[0].Earliest, b[0].Earliest) })
+	for len(runs) > 0 {
+		end := span(runs[0]).Latest
+		n := 1
+		for ; n < len(runs) && runs[n][0].Earliest <= end; n++ {
+			end = max(end, span(runs[n]).Latest)
+		}
+		if n >= minRuns {
+			joined = append(joined, slices.Concat(runs[:n]...))
+		} else {
+			joined = append(joined, runs[:n]...)
+		}
+		runs = runs[n:]
+	}
+	return joined
+}
+
+// commonPrefix returns the longest prefix of all keys that splits no character.
+func commonPrefix(changes []*change) string {
+	first := changes[0].key
+	n := len(first)
+	for _, c := range changes {
+		for !strings.HasPrefix(c.key, first[:n]) {
+			n--
+		}
+	}
+	for 0 < n && n < len(first) && !utf8.RuneStart(first[n]) {
+		n--
+	}
+	return first[:n]
+}
+
+func newBurst(run []*change) Burst {
+	b := Burst{
+		Interval:  span(run),
+		Action:    run[0].action,
+		Expiring:  run[0].expiring,
+		Prefix:    commonPrefix(run),
+		RestoreTo: restoreTime(run),
+	}
+	keys := map[string]bool{}
+	for _, c := range run {
+		keys[c.key] = true
+		b.Bytes += c.bytes
+	}
+	b.Count = len(keys)
+	if b.Count <= maxNamedKeys {
+		b.Keys = slices.Sorted(maps.Keys(keys))
+	}
+	if i := strings.LastIndexAny(b.Prefix, separators); i >= 0 && b.Count > 1 {
+		b.Prefix = b.Prefix[:i+1]
+	}
+	return b
+}
+
+// restoreTime returns a time whose state has none of the changes, and as many of the previous values as possible.
+func restoreTime(run []*change) int64 {
+	until := int64(math.MaxInt64)
+	for _, c := range run {
+		until = min(until, c.undoUntil)
+	}
+	from := until - history.FirstMark.Milliseconds()
+	for _, c := range run {
+		if c.undoFrom < until {
+			from = max(from, c.undoFrom)
+		}
+	}
+	return (from + until) / 2
+}

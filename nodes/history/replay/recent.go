@@ -1,0 +1,218 @@
+package replay
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"dht/nodes/history"
+)
+
+// The effort of [Cluster.Recent] is counted for each node, in multiples of scanBytes and scanLines.
+const (
+	scanBytes = 32 << 20 // read by the node
+	scanLines = 20_000   // sent to the client
+
+	maxDeleteEffort = 16        // spent to find the start of a delete
+	maxLines        = 2_000_000 // held for all nodes together
+
+	// forwardReach is how far back a node that cannot scan backward is read by default.
+	forwardReach = int64(time.Hour / time.Millisecond)
+)
+
+// RecentOptions select the changes of [Cluster.Recent].
+type RecentOptions struct {
+	Prefix   []byte
+	Since    int64 // 0 reads a bounded amount
+	Limit    int   // 0 is none
+	Expiring bool  // include keys with a TTL
+}
+
+// Recent is a list of changes.
+type Recent struct {
+	Bursts    []Burst // the newest first
+	More      bool    // the limit has cut off older ones
+	Since     int64   // how far back the nodes were read
+	Bounded   bool    // Since is later than both the start of history and the requested time
+	Missing   map[string]error
+	Truncated map[string]error
+}
+
+// recentScan holds the lines that [Cluster.Recent] has read.
+type recentScan struct {
+	*tails
+	options RecentOptions
+	query   history.Query
+}
+
+// Recent lists the latest changes of all keys with a prefix.
+func (c Cluster) Recent(o RecentOptions) (Recent, error) {
+	ts, err := c.openTails()
+	if err != nil {
+		return Recent{}, err
+	}
+	if _, _, err := quorums(mapsAt(ts.layouts(), math.MaxInt64)); err != nil {
+		return Recent{}, err
+	}
+	ts.open(membersSince(ts.layouts(), o.Since)) // some may have left the cluster
+	s := recentScan{ts, o, history.Query{Prefix: o.Prefix, Summary: &history.Summary{Expiring: o.Expiring}}}
+	ts.step(isForwardOnly, s.readForward)
+	for _, t := range ts.all {
+		s.noteChanged(t.lines)
+	}
+	for effort := int64(1); ; effort *= 4 {
+		s.readChanges(effort)
+		list := s.list(effort)
+		if !slices.ContainsFunc(ts.all, s.canContinue) || s.suffices(list, effort) {
+			return list, nil
+		}
+	}
+}
+
+// suffices reports whether a list is good enough, although there is more to read.
+func (s *recentScan) suffices(list Recent, effort int64) bool {
+	if s.options.Since != 0 {
+		return list.More && !slices.ContainsFunc(list.Bursts, func(b Burst) bool { return b.Partial && !b.Steady })
+	}
+	isPartialDelete := func(b Burst) bool { return b.Partial && !b.Steady && b.Action == Deleted }
+	return effort >= maxDeleteEffort || !slices.ContainsFunc(list.Bursts, isPartialDelete)
+}
+
+// readForward reads a node that can neither scan backward nor summarize.
+func (s *recentScan) readForward(t *tail) {
+	q := history.Query{Prefix: s.options.Prefix, From: t.first.Now - forwardReach}
+	if s.options.Since != 0 {
+		q.From = s.options.Since - window
+	}
+	last := map[string]int{} // the index of each key's newest line
+	t.readForward(q, func(lines, page []history.Line) []history.Line {
+		if len(lines) == 0 {
+			clear(last)
+		}
+		for _, l := range page {
+			l.Value = nil
+			if i, ok := last[string(l.Key)]; ok && supersedes(&l, &lines[i]) {
+				l.Omitted = bytesOf(&lines[i])
+				lines[i] = l
+			} else if l.Known() {
+				last[string(l.Key)] = len(lines)
+				lines = append(lines, l)
+			}
+		}
+		return lines
+	})
+}
+
+// supersedes reports whether a list of changes can do without the previous line of the same key.
+func supersedes(next, previous *history.Line) bool {
+	return next.Known() && next.Interval == previous.Interval && next.Deleted == previous.Deleted &&
+		next.IsIntent() == previous.IsIntent() && (next.Expires == 0) == (previous.Expires == 0)
+}
+
+func (s *recentScan) noteChanged(lines []history.Line) {
+	for i := range lines {
+		if lines[i].Earliest > 0 {
+			s.query.Summary.Changed.Add(lines[i].Key)
+		}
+	}
+}
+
+// canContinue reports whether a node has more changes in the requested period, and there is memory for them.
+func (s *recentScan) canContinue(t *tail) bool {
+	return !t.done && !t.atStart() && t.reached.Latest >= s.options.Since-window && len(t.lines) < maxLines/len(s.all)
+}
+
+// readChanges continues the scan of each node until it has spent the effort.
+func (s *recentScan) readChanges(effort int64) {
+	wanted := func(t *tail) bool {
+		return s.canContinue(t) && t.scanned < effort*scanBytes && int64(len(t.lines)) < effort*scanLines
+	}
+	noted := make([]int, len(s.all))
+	for s.step(wanted, func(t *tail) { t.readPage(s.query) }) {
+		for i, t := range s.all {
+			s.noteChanged(t.lines[noted[i]:])
+			noted[i] = len(t.lines)
+		}
+	}
+}
+
+// withBaselines returns a copy of the scans that also has the records which the oldest changes have replaced.
+func (s *recentScan) withBaselines(effort int64) *tails {
+	extended := new(tails)
+	for _, t := range s.all {
+		fork := *t
+		fork.lines = slices.Clip(t.lines)
+		fork.scanned = 0
+		extended.all = append(extended.all, &fork)
+	}
+	q := s.query
+	q.Baseline = true
+	wanted := func(t *tail) bool { return len(q.Summary.Changed) > 0 && t.scanned < effort*scanBytes }
+	for extended.step(wanted, func(t *tail) { t.readPage(q) }) {
+	}
+	return extended
+}
+
+// horizon returns the interval back to which all nodes have been read, or zero if that is all of history. A node that
+// has failed counts only if all have.
+func (s *recentScan) horizon() (h history.Interval) {
+	anyIntact := len(s.truncated()) < len(s.all)
+	for _, t := range s.all {
+		ignored := t.err != nil && anyIntact
+		if !ignored && !t.atStart() {
+			h.Earliest = max(h.Earliest, t.reached.Earliest)
+			h.Latest = max(h.Latest, t.reached.Latest)
+		}
+	}
+	return h
+}
+
+// list groups the changes that have been read so far.
+func (s *recentScan) list(effort int64) Recent {
+	o := s.options
+	read := s.withBaselines(effort)
+	horizon := s.horizon()
+	list := Recent{
+		Since:     max(horizon.Earliest, o.Since, s.since()),
+		Bounded:   horizon.Earliest > o.Since,
+		Missing:   maps.Clone(s.missing),
+		Truncated: read.truncated(),
+	}
+	members := membersSince(s.layouts(), list.Since)
+	maps.DeleteFunc(list.Missing, func(node string, _ error) bool { return !slices.Contains(members, node) })
+
+	changes := slices.DeleteFunc(findChanges(read), func(c *change) bool {
+		unwanted := c.expiring && !o.Expiring
+		return unwanted || c.Latest <= horizon.Earliest
+	})
+	for _, b := range groupChanges(changes) {
+		b.Partial = b.Earliest < horizon.Latest+b.Action.maxPause()
+		if b.Latest >= o.Since {
+			list.Bursts = append(list.Bursts, b)
+		}
+	}
+	if o.Limit > 0 && len(list.Bursts) > o.Limit {
+		list.Bursts = list.Bursts[:o.Limit]
+		list.More = true
+	}
+	return list
+}
+
+// membersSince returns the nodes of all maps that were in use at time t or later.
+func membersSince(layouts map[string][]history.Layout, t int64) []string {
+	names := map[string]bool{}
+	for _, changes := range layouts {
+		for i, l := range changes {
+			if i+1 < len(changes) && changes[i+1].Latest < t {
+				continue
+			}
+			for _, m := range l.Maps {
+				for _, member := range m.Nodes {
+					names[member.Name] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
