@@ -167,6 +167,7 @@ func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
 	for i := range page.Lines {
 		s.widen(&page.Lines[i].Interval)
 	}
+	s.widen(&page.Reached)
 	for i := range page.Maps {
 		s.widen(&page.Maps[i].Interval)
 	}
