@@ -37,12 +37,17 @@ func (n *Node) beginClock() {
 	for i := range peers {
 		peers[i].Delay += n.Calendar.Slept() // a report may be older by any sleep, which its round trip has missed
 	}
-	date := startingDate(peers, now.Round(0), n.Store.ExpiryWatermark().Add(-WatermarkLead))
+	floor := n.Store.ExpiryWatermark().Add(-WatermarkLead)
+	if n.wall.floor.After(floor) {
+		floor = n.wall.floor
+	}
+	date := startingDate(peers, now.Round(0), floor)
 	if len(peers) == 0 && n.current.Load().replicated() {
 		n.Calendar.Estimate(date)
 		return
 	}
 	n.Calendar.BeginAt(date)
+	n.wall.sample(n)
 	n.provisional.Store(false)
 	n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {}) // values may have expired while the node was down
 	n.syncClock(now)
@@ -148,6 +153,7 @@ func (n *Node) syncClock(now time.Time) {
 	}
 	n.Calendar.Hear(walls, nodes)
 	n.Calendar.BoundAhead(aheadOf(peers, n.Calendar.At(now), nodes))
+	n.wall.sample(n)
 	if n.jumped(now) { // the store's timer for the next expiry does not know
 		n.Store.AdvanceExpiryWatermark(n.ExpiryNow(), func(error) {})
 	}

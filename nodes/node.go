@@ -17,6 +17,7 @@ import (
 	"dht/events"
 	"dht/events/cutoff"
 	"dht/nodes/feed"
+	"dht/nodes/history/timeline"
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/reconcile"
@@ -99,6 +100,8 @@ type Options struct {
 	Calendar *events.Calendar
 	Cutoffs  *cutoff.Clock // decides whether a write is late; the default runs on the machine's clock
 	Build    string        // shown in [events.Info]
+	// ClockLog, if set, receives the clock readings by which history is translated to wall time.
+	ClockLog timeline.Log
 	// Notify, if set, receives each durable change before the reply, and each fault. It fills in the node, and the
 	// event's ID if that is zero. It is called from any goroutine, and must not block or retain the event's slices.
 	Notify func(events.Event)
@@ -184,9 +187,10 @@ type Node struct {
 	savingPeers         atomic.Bool                    // held while savePeers runs, and until its write is done
 	peersSavedAt        time.Time                      // guarded by savingPeers
 	fastHeartbeatsUntil atomic.Int64                   // in nanoseconds since started
-	provisional         atomic.Bool                    // the expiry clock is an estimate; see StartExpiryClock
-	dateOffset          atomic.Int64                   // see jumped
-	lastExpired         time.Time                      // the latest expiry that the previous process may have reported
+	wall                wallTracker
+	provisional         atomic.Bool  // the expiry clock is an estimate; see StartExpiryClock
+	dateOffset          atomic.Int64 // see jumped
+	lastExpired         time.Time    // the latest expiry that the previous process may have reported
 	repair              repairState
 	openVotes           openVotes
 	ticket              ticket
@@ -244,6 +248,7 @@ func New(o Options) (*Node, error) {
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
 	n.promises, n.intents.since = newPromises(o.Store, o.Clock, n.adjustLead), map[string]time.Time{}
 	n.commits = newCommits()
+	n.wall.init(o.ClockLog)
 	n.ticket.start(n.id)
 	if err := n.initOrigin(); err != nil {
 		return nil, err

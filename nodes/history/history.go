@@ -1,8 +1,8 @@
 // Package history defines what a node reports about its past: the lines of its journal, with the times at which they
 // were stored. Package replay combines the reports of several nodes. The design is in docs/design/history.md.
 //
-// All times are Unix milliseconds on the expiry clock. Versions only order the records of one key: they can be ahead
-// of that clock or behind it.
+// All times are Unix milliseconds on the expiry clock, until package timeline translates them. Versions only order the
+// records of one key: they can be ahead of that clock or behind it.
 package history
 
 import (
@@ -74,6 +74,8 @@ type Page struct {
 	Now   int64    // at least the time of the newest mark; later marks are later
 	Since int64    // the earliest time for which the node can answer; at least [Window] after a merge that it did not keep
 	Maps  []Layout // the layout at the start of the scan, and each later one
+
+	Clock []ClockReading // only in reply to the zero query
 }
 
 // Interval bounds the moment of a change by the marks before and after it. It is about [MarkInterval] long, unless the

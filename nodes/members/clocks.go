@@ -69,6 +69,8 @@ type PeerClocks struct {
 	Delay time.Duration
 	// Late is how much less than Date its last report implies: that was delayed, or the node has been paused.
 	Late time.Duration
+	// Age is the time since the last report of Wall arrived.
+	Age time.Duration
 	// Overdue reports that its heartbeats have stopped arriving.
 	Overdue bool
 	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
@@ -84,7 +86,8 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		if !m.clock.counts(now) {
 			continue
 		}
-		c := PeerClocks{Wall: m.clock.reportedAt.Add(now.Sub(m.clock.at)), Delay: t.measured(name).RoundTrip()}
+		age := now.Sub(m.clock.at)
+		c := PeerClocks{Wall: m.clock.reportedAt.Add(age), Age: age, Delay: t.measured(name).RoundTrip()}
 		if m.date.counts(now) {
 			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at

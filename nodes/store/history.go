@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/history"
+	"dht/nodes/history/timeline"
 	"dht/nodes/store/archive"
 	"dht/nodes/store/segment"
 )
@@ -27,7 +28,18 @@ func (j *Journal) History(q history.Query, maxBytes int) (history.Page, error) {
 	}
 	page, err := j.archive.Query(q, maxBytes)
 	page.Since = j.afterRestore(page.Since)
+	if q.To == 0 && len(q.Fetch) == 0 {
+		page.Clock = j.archive.ClockReadings()
+	}
 	return page, err
+}
+
+// ClockLog returns where the node records its clock readings, or nil if the journal cannot keep history.
+func (j *Journal) ClockLog() timeline.Log {
+	if j.archive == nil {
+		return nil
+	}
+	return j.archive
 }
 
 // afterRestore limits the reach of an older copy of a data directory, whose marks show its lost writes as a pause.

@@ -185,6 +185,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 		return err
 	}
 	n.parts = append(n.parts, part{"store", n.store.Close})
+	nodeOpts.ClockLog = n.store.ClockLog()
 	if err := loadFromJournal(n.store, n.settings, n.usersFile); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"dht/events"
 	"dht/events/link"
 	"dht/nodes/history"
+	"dht/nodes/history/timeline"
 )
 
 // ErrOff reports that no node that is up keeps history.
@@ -28,6 +29,7 @@ type Reader struct {
 
 	mu      sync.Mutex // guards the fields below
 	sources map[string]*source
+	median  *source   // the member with the median clock
 	now     int64     // the highest reading of a node's clock
 	settled int64     // the highest result of settledAt
 	epoch   time.Time // the local time at which the slowest clock showed zero, at the latest
@@ -39,10 +41,11 @@ type source struct {
 	window Window
 
 	// From the first query:
-	first history.Page
-	epoch time.Time     // the local time at which the node's clock showed zero, at the latest
-	took  time.Duration // the error of epoch
-	ahead int64         // of the other nodes, in milliseconds
+	timeline timeline.Timeline
+	first    history.Page
+	epoch    time.Time     // the local time at which the node's clock showed zero, at the latest
+	took     time.Duration // the error of epoch
+	ahead    int64         // of the other nodes, in milliseconds
 }
 
 // Open makes all members mark their latest writes. It fails if no member can answer.
@@ -72,6 +75,7 @@ func (r *Reader) compareClocks() {
 	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(node string) bool { return r.sources[node].err != nil })
 	slices.SortFunc(nodes, func(a, b string) int { return r.sources[a].epoch.Compare(r.sources[b].epoch) })
 	median := r.sources[nodes[len(nodes)/2]]
+	r.median = median
 	for _, node := range nodes {
 		s := r.sources[node]
 		switch lead := median.epoch.Sub(s.epoch); {
@@ -80,7 +84,7 @@ func (r *Reader) compareClocks() {
 		case lead > 0:
 			s.ahead = lead.Milliseconds()
 		default:
-			s.err = fmt.Errorf("%w: the expiry clock of %s is %v behind: try again when it has reached the other nodes",
+			s.err = fmt.Errorf("%w: the clock of %s is %v behind: try again when it has reached the other nodes",
 				events.ErrRefused, node, -lead.Round(time.Second))
 		}
 	}
@@ -98,6 +102,8 @@ func (r *Reader) source(node string) *source {
 		if s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node)); s.err == nil {
 			start := time.Now()
 			s.first, s.err = r.request(node, s, history.Query{})
+			s.timeline = timeline.New(s.first.Clock, s.first.Now)
+			s.timeline.Translate(&s.first)
 			s.epoch, s.took = time.Now().Add(-time.Duration(s.first.Now)*time.Millisecond), time.Since(start)
 		}
 	})
@@ -156,14 +162,18 @@ func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	}
 }
 
-// Query returns one page of a node's history.
+// Expiry returns what the expiry clock showed at a time.
+func (r *Reader) Expiry(t int64) int64 { return r.median.timeline.Expiry(t) }
+
+// Query returns one page of a node's history. Its times and those of q are wall times.
 func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
 	s := r.source(node)
 	if s.err != nil {
 		return history.Page{}, s.err
 	}
 	q.To += min(s.ahead, math.MaxInt64-max(q.To, 0))
-	page, err := r.request(node, s, q)
+	page, err := r.request(node, s, s.timeline.Query(q))
+	s.timeline.Translate(&page)
 	for i := range page.Lines {
 		s.widen(&page.Lines[i].Interval)
 	}

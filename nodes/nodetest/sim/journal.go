@@ -29,6 +29,7 @@ type mark struct {
 	history.Stamp
 	end, merges int
 	maps        []events.Cluster
+	readings    []history.ClockReading
 }
 
 // mark notes where the journal ends now. It reports false if the node cannot mark yet.
@@ -42,7 +43,8 @@ func (s *store) mark() bool {
 	if len(j.marks) > 0 {
 		last = j.marks[len(j.marks)-1]
 	}
-	m := mark{last.Next(p.expiryClock.Now(), p.expiryClock.Ahead()), len(j.lines), len(j.merges), s.maps}
+	m := mark{last.Next(p.expiryClock.Now(), p.expiryClock.Ahead()), len(j.lines), len(j.merges), s.maps, s.readings}
+	s.readings = nil
 	j.marks, s.marked = append(j.marks, m), true
 	return true
 }

@@ -67,7 +67,7 @@ func (m *machine) start() {
 	m.process = p
 	current, earlier := m.disk.storedMaps()
 	node, err := nodes.New(nodes.Options{Map: current, Earlier: earlier, Name: m.name, Store: p.store, Clock: p.clock,
-		Calendar: p.expiryClock, Cutoffs: m.sysClock.newCutoffClock(), Describe: p.describe})
+		Calendar: p.expiryClock, Cutoffs: m.sysClock.newCutoffClock(), Describe: p.describe, ClockLog: p.store})
 	if err != nil {
 		panic(err) // the map is wrong
 	}

@@ -73,6 +73,11 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 type clockSample struct{ step, slowest, fastest int64 }
 
 func (s *Simulation) sampleClocks() {
+	if s.byTrueTime {
+		now := s.trueTime().UnixMilli()
+		s.samples = append(s.samples, clockSample{s.steps, now - wallTolerance, now + wallTolerance})
+		return
+	}
 	c := clockSample{step: s.steps, slowest: math.MaxInt64}
 	for _, m := range s.machines {
 		if p := m.process; p != nil && !p.expiryClock.Begun().IsZero() {
@@ -131,6 +136,9 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 	cluster.Query = func(node string, q history.Query) (history.Page, error) {
 		if node == missing {
 			return history.Page{}, events.ErrOwnerOffline
+		}
+		if s.byTrueTime {
+			return s.machine(node).queryByWallTime(q)
 		}
 		return s.machine(node).disk.journal.query(q)
 	}

@@ -13,6 +13,8 @@ func TestSimulation_Past(t *testing.T) { simulatePast(t, sim.RunPast) }
 
 func TestSimulation_PastClocks(t *testing.T) { simulatePast(t, sim.RunPastClocks) }
 
+func TestSimulation_PastTrueTime(t *testing.T) { simulatePast(t, sim.RunPastTrueTime) }
+
 func simulatePast(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 	var runs, values atomic.Int64
 	simulate(t, func(seed uint64, trace io.Writer) sim.Result {

@@ -37,7 +37,8 @@ type Simulation struct {
 	deadlines         map[operationID]int64 // see [Operation.Deadline]
 	cutoffsWrongUntil time.Duration         // see distortCutoffs
 
-	samples []clockSample // see [RunPast]
+	samples    []clockSample // see [RunPast]
+	byTrueTime bool          // see [RunPastTrueTime]
 
 	removed int      // nodes removed by healing
 	wronged []string // see [Result]

@@ -42,6 +42,7 @@ type Options struct {
 type Archive struct {
 	o      Options
 	marker marker
+	clock  clockLog
 	status atomic.Pointer[events.HistoryStatus]
 
 	scanMu sync.Mutex // held for a page of a query; lock it before mu
@@ -63,6 +64,8 @@ type generation struct {
 	first, last mark
 	size        int64            // of the valid marks
 	retired     map[uint32]int64 // sizes by segment number
+
+	readings []history.ClockReading // only while it is being loaded
 }
 
 // bytes estimates the disk space that g takes.
@@ -149,6 +152,7 @@ func (a *Archive) trimTo(limit int64) {
 		a.generations = a.generations[1:]
 	}
 	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
+	a.clock.trim(a.generations[0].first.Time)
 	s.Since = a.generations[0].since()
 }
 

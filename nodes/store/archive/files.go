@@ -150,6 +150,8 @@ func (a *Archive) load() {
 			a.o.Log.Warn("removing history that does not match the journal", "file", a.path(marksName(number)), "err", err)
 			break
 		}
+		a.clock.prepend(g.readings)
+		g.readings = nil
 		a.generations, a.layouts = append(a.generations, g), compactLayouts(append(layouts, a.layouts...))
 		a.number = a.generations[0].number
 		for _, name := range g.names() {
@@ -187,12 +189,16 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 	}
 	lines, err := a.readMarks(number)
 	for i, line := range lines {
-		if g.size += int64(len(line)); i < len(lines)-1 && !bytes.Contains(line, []byte(`"layout"`)) {
+		g.size += int64(len(line))
+		needed := i == len(lines)-1 || bytes.Contains(line, []byte(`"layout"`)) || bytes.Contains(line, []byte(`"clock"`))
+		if !needed {
 			continue
 		}
+		g.last = mark{}
 		if err := json.Unmarshal(line, &g.last); err != nil {
 			return g, nil, err
 		}
+		g.readings = append(g.readings, g.last.Clock...)
 		if g.last.Layout != nil {
 			layouts, g.last.Layout = append(layouts, *g.last.Layout), nil
 		}

@@ -37,6 +37,8 @@ type mark struct {
 	Tail   uint32          `json:"tail"`             // see sumTail
 	Merged bool            `json:"merged,omitempty"` // some segment is the output of a merge
 	Layout *history.Layout `json:"layout,omitempty"` // in the first mark of a file, and after a change
+
+	Clock []history.ClockReading `json:"clock,omitempty"` // see clockLog
 }
 
 // sumSizes returns a checksum of the numbers and sizes of the segments before the active one.
@@ -176,8 +178,13 @@ func (a *Archive) mark() error {
 	a.marker.changed = false
 	a.marker.mu.Unlock()
 	h, err := a.markOpening()
-	if err != nil || a.file != nil && a.last().place == h.end && sameMaps(a.layouts[len(a.layouts)-1].Maps, h.maps) {
+	if err != nil {
 		return err
+	}
+	jumped := a.clock.markDue()
+	covered := a.file != nil && a.last().place == h.end && sameMaps(a.layouts[len(a.layouts)-1].Maps, h.maps)
+	if covered && !jumped {
+		return nil
 	}
 	return a.append(h)
 }
@@ -192,7 +199,7 @@ func (a *Archive) last() mark {
 
 // newMark describes h.
 func (a *Archive) newMark(h head, stamp history.Stamp) mark {
-	m := mark{Stamp: stamp, place: h.end}
+	m := mark{Stamp: stamp, place: h.end, Clock: a.clock.forMark(stamp.Time, a.file == nil)}
 	sizes := map[uint32]int64{}
 	for _, s := range a.o.Segments() {
 		if s.Number < m.Segment {
@@ -237,5 +244,9 @@ func (a *Archive) append(h head) error {
 	if m.Layout != nil {
 		a.layouts = compactLayouts(append(a.layouts, *m.Layout))
 	}
+	if a.clock.markDue() { // a power cut must not undo the correction of earlier marks
+		a.warn(a.file.Sync())
+	}
+	a.clock.saved(m.Clock)
 	return nil
 }

@@ -1,0 +1,200 @@
+package timeline
+
+import (
+	"math"
+	"slices"
+
+	"dht/nodes/history"
+)
+
+// run is a period whose length the node has measured itself, usually the life of one process. The wall clocks may have
+// jumped during it. Each of their shifts is a hypothesis about which time was right, and dates the whole run.
+type run struct {
+	periods []period
+	current bool
+
+	// The run overlaps another, so none of its shifts may be right.
+	mayBeEarlier, mayBeLater bool
+}
+
+// period is the time from one reading to the next.
+type period struct {
+	history.ClockReading
+	end     int64 // on the expiry clock
+	refuted bool  // the wall clocks are known to have been wrong
+}
+
+// correction returns what must be added to the expiry clock during p, if the wall clocks were right at a shift.
+func (p period) correction(shift int64) int64 { return shift - p.Shift - p.Offset }
+
+func (r *run) last() period { return r.periods[len(r.periods)-1] }
+
+func (r *run) start(shift int64) int64 { return r.periods[0].Time + r.periods[0].correction(shift) }
+
+func (r *run) end(shift int64) int64 { return r.last().end + r.last().correction(shift) }
+
+// runsOf groups readings, of which the last is valid until now.
+func runsOf(readings []history.ClockReading, now int64) (runs []*run) {
+	var process []period
+	for i, reading := range readings {
+		p := period{ClockReading: reading, end: now}
+		isLast := i == len(readings)-1
+		if !isLast {
+			p.end = readings[i+1].Time - readings[i+1].Skipped
+		}
+		p.end = max(p.end, p.Time)
+		process = append(process, p)
+		cancelExcursion(process)
+		if isLast || readings[i+1].Run != reading.Run {
+			runs = append(runs, splitAtPauses(process)...)
+			process = nil
+		}
+	}
+	runs[len(runs)-1].current = true
+	return runs
+}
+
+// cancelExcursion handles wall clocks that have returned to an earlier shift in the last period: they were wrong in
+// between.
+func cancelExcursion(periods []period) {
+	last := &periods[len(periods)-1]
+	for i := len(periods) - 2; i >= 0; i-- {
+		if !periods[i].refuted && abs(periods[i].Shift-last.Shift) <= tolerance {
+			last.Shift = periods[i].Shift
+			for j := i + 1; j < len(periods)-1; j++ {
+				periods[j].refuted = true
+			}
+			return
+		}
+	}
+}
+
+// splitAtPauses begins a new run where clocks that had long been steady jumped forward. The machine was paused then.
+func splitAtPauses(periods []period) (runs []*run) {
+	r := new(run)
+	shift := periods[0].Shift
+	for _, p := range periods {
+		if !p.refuted {
+			if p.Shift > shift && p.Uptime >= trustedAfter {
+				runs = append(runs, r)
+				r = new(run)
+			}
+			shift = p.Shift
+		}
+		r.periods = append(r.periods, p)
+	}
+	return append(runs, r)
+}
+
+// shifts returns the shifts that are not refuted, from period i on.
+func (r *run) shifts(i int) (shifts []int64) {
+	for _, p := range r.periods[i:] {
+		if !p.refuted {
+			shifts = append(shifts, p.Shift)
+		}
+	}
+	return shifts
+}
+
+// finalShift returns the last shift that is not refuted.
+func (r *run) finalShift() (shift int64, ok bool) {
+	shifts := r.shifts(0)
+	if len(shifts) == 0 {
+		return 0, false
+	}
+	return shifts[len(shifts)-1], true
+}
+
+// trusted reports whether the last shift counts as right: the user can check it, or it has lasted for a long time.
+func (r *run) trusted() bool {
+	last := r.last()
+	first := slices.IndexFunc(r.periods, func(p period) bool { return p.Shift == last.Shift })
+	lasted := last.Uptime + last.end - last.Time - r.periods[first].Uptime
+	return r.current || (!last.refuted && lasted >= trustedAfter)
+}
+
+// refuteAhead refutes the shifts by which an earlier run would have ended after the current one began.
+func refuteAhead(runs []*run) {
+	current := runs[len(runs)-1]
+	began := current.start(current.last().Shift)
+	for _, r := range runs[:len(runs)-1] {
+		for i, p := range r.periods {
+			if r.end(p.Shift) > began+tolerance {
+				r.periods[i].refuted = true
+			}
+		}
+	}
+}
+
+// refuteBehind refutes the periods that seem to begin before an earlier run had ended, if the clocks were set forward
+// afterwards. This is a boot without a clock.
+func refuteBehind(runs []*run) {
+	ended := int64(math.MinInt64)
+	for _, r := range runs {
+		final, ok := r.finalShift()
+		if !ok {
+			continue
+		}
+		for i, p := range r.periods {
+			if p.Shift < final && p.Time-p.Offset+tolerance < ended {
+				r.periods[i].refuted = true
+			}
+		}
+		ended = max(ended, r.end(final))
+	}
+}
+
+// doubtOverlaps marks runs that still overlap. Unless just one of the two is trusted, either may be wrong.
+func doubtOverlaps(runs []*run) {
+	type dated struct {
+		*run
+		end int64
+	}
+	var earlier []dated
+	for _, r := range runs {
+		final, ok := r.finalShift()
+		if !ok || r.current {
+			continue
+		}
+		for _, before := range earlier {
+			if before.end <= r.start(final)+tolerance {
+				continue
+			}
+			if !before.trusted() || r.trusted() {
+				before.mayBeEarlier = true
+			}
+			if !r.trusted() || before.trusted() {
+				r.mayBeLater = true
+			}
+		}
+		earlier = append(earlier, dated{r, r.end(final)})
+	}
+}
+
+// span returns the range of true times for period i.
+func (r *run) span(i int) span {
+	p := r.periods[i]
+	s := span{from: p.Time, to: p.end, low: -unbounded, high: unbounded}
+	all := r.shifts(0)
+	if len(all) == 0 {
+		return s
+	}
+	// A jump forward is a correction or the end of a pause. Both leave the later periods right.
+	later := r.shifts(i)
+	if len(later) == 0 {
+		later = all
+	}
+	lowest := slices.Min(later)
+	// A jump back is a correction, unless the machine has overestimated a sleep.
+	highest := slices.Max(all)
+	if last := r.last(); r.trusted() {
+		highest = min(slices.Max(later), last.Shift+last.Slept-p.Slept)
+	}
+	if !r.mayBeEarlier {
+		s.low = p.correction(lowest)
+	}
+	if !r.mayBeLater {
+		s.high = p.correction(highest)
+	}
+	return s
+}

@@ -1,0 +1,145 @@
+// Package timeline translates the times in a node's history to the time on the user's watch.
+//
+// Marks use the expiry clock, which never goes back. It is behind after a boot without a clock, and stays ahead once
+// the wall clocks have been ahead. A [Tracker] records how the two relate. A [Timeline] assumes that most wall clocks
+// are right now, and works back from there. Where the readings allow several times, it widens the intervals of the
+// lines, so that package replay reports their keys as uncertain. See docs/design/history.md.
+package timeline
+
+import (
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"dht/nodes/history"
+)
+
+// These durations are in milliseconds.
+const (
+	// tolerance is how far clocks may differ and still count as equal. The expiry clock may lag by a second.
+	tolerance = 1500
+	// maxDrift is the error of a recorded offset that causes a new reading.
+	maxDrift = 500
+	// trustedAfter is how long wall clocks can be wrong without being corrected.
+	trustedAfter = int64(24 * time.Hour / time.Millisecond)
+	// unbounded exceeds every time, and sums of a few do not overflow.
+	unbounded = 1 << 50
+)
+
+// Timeline maps one node's expiry clock to wall time. Both are in Unix milliseconds. The zero Timeline changes nothing.
+type Timeline struct{ spans []span }
+
+// span is a range of the expiry clock without a step.
+type span struct {
+	from, to       int64 // on the expiry clock
+	low, high      int64 // bounds on what must be added to it
+	floor, ceiling int64 // bounds on the result, which follow from the other spans
+}
+
+// New returns the timeline of a node whose expiry clock shows now.
+func New(readings []history.ClockReading, now int64) Timeline {
+	if len(readings) == 0 {
+		return Timeline{}
+	}
+	runs := runsOf(readings, now)
+	refuteAhead(runs)
+	refuteBehind(runs)
+	doubtOverlaps(runs)
+
+	var spans []span
+	for _, r := range runs {
+		for i := range r.periods {
+			spans = append(spans, r.span(i))
+		}
+	}
+	spans[len(spans)-1].to = unbounded
+	// Release 0.4.0 took no readings. If the expiry clock was ahead afterwards, it is unknown since when.
+	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].high)}
+	return Timeline{ordered(slices.Insert(spans, 0, before))}
+}
+
+// ordered sets the floors and ceilings so that wall time never decreases.
+func ordered(spans []span) []span {
+	ceiling := int64(math.MaxInt64)
+	for i := len(spans) - 1; i >= 0; i-- {
+		spans[i].ceiling = ceiling
+		ceiling = spans[i].latest(spans[i].from)
+	}
+	floor := int64(1)
+	for i := range spans {
+		spans[i].floor = floor
+		floor = spans[i].earliest(spans[i].to)
+	}
+	return spans
+}
+
+func (s span) earliest(expiry int64) int64 {
+	return max(s.floor, min(min(expiry, s.to)+s.low, s.ceiling))
+}
+
+func (s span) latest(expiry int64) int64 { return max(1, min(expiry+s.high, s.ceiling)) }
+
+func (t Timeline) spanAt(expiry int64) span {
+	if len(t.spans) == 0 {
+		return span{to: unbounded, ceiling: unbounded}
+	}
+	next := sort.Search(len(t.spans), func(i int) bool { return t.spans[i].from > expiry })
+	return t.spans[max(next-1, 0)]
+}
+
+// earliest returns the earliest wall time at which the expiry clock can have shown a time. It keeps 0.
+func (t Timeline) earliest(expiry int64) int64 {
+	if expiry == 0 {
+		return 0
+	}
+	return t.spanAt(expiry).earliest(expiry)
+}
+
+// latest is like earliest for the latest wall time.
+func (t Timeline) latest(expiry int64) int64 {
+	if expiry == 0 {
+		return 0
+	}
+	return t.spanAt(expiry).latest(expiry)
+}
+
+// Expiry returns the time that the expiry clock had certainly reached at a wall time.
+func (t Timeline) Expiry(wall int64) int64 { return invert(t.latest, wall) }
+
+// invert returns the highest time that f maps to at most wall. It keeps the values that stand for "no limit".
+func invert(f func(int64) int64, wall int64) int64 {
+	if wall <= 0 || wall >= unbounded {
+		return wall
+	}
+	var found int64
+	for bit := int64(unbounded / 2); bit > 0; bit /= 2 {
+		if f(found+bit) <= wall {
+			found += bit
+		}
+	}
+	return max(found, 1)
+}
+
+// Query translates a query in wall time to one that covers at least the same lines.
+func (t Timeline) Query(q history.Query) history.Query {
+	q.From = t.Expiry(q.From)
+	q.To = invert(t.earliest, q.To)
+	return q
+}
+
+// Translate changes the times of a page to wall time, except for the expiry times of its records.
+func (t Timeline) Translate(p *history.Page) {
+	p.Now = t.latest(p.Now)
+	p.Since = t.latest(p.Since)
+	for i := range p.Lines {
+		p.Lines[i].Interval = t.interval(p.Lines[i].Interval)
+	}
+	for i := range p.Maps {
+		p.Maps[i].Interval = t.interval(p.Maps[i].Interval)
+	}
+}
+
+func (t Timeline) interval(in history.Interval) history.Interval {
+	return history.Interval{Earliest: t.earliest(in.Earliest), Latest: t.latest(in.Latest)}
+}

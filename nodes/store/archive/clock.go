@@ -1,0 +1,118 @@
+package archive
+
+import (
+	"slices"
+	"sync"
+
+	"dht/nodes/history"
+)
+
+// maxReadings limits the clock readings in memory. A drifting clock causes about a hundred a day.
+const maxReadings = 2048
+
+// clockLog holds the clock readings that history needs. Each is saved with the next mark, and the first mark of a file
+// repeats the one that is valid then. It is safe for concurrent use.
+type clockLog struct {
+	mu       sync.Mutex
+	readings []history.ClockReading // oldest first
+	unsaved  int                    // how many of the last ones are in no mark
+	jumped   bool                   // one of those changes the times of earlier marks
+}
+
+// NoteClock records a reading. If the wall clocks have jumped, it causes a mark. It does not wait for the disk.
+func (a *Archive) NoteClock(r history.ClockReading) {
+	if a.clock.add(r) {
+		a.marker.signal()
+	}
+}
+
+// LastMark returns the time of the newest mark, or 0.
+func (a *Archive) LastMark() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.last().Time
+}
+
+// ClockReadings returns the readings that cover the history, the oldest first.
+func (a *Archive) ClockReadings() []history.ClockReading {
+	a.clock.mu.Lock()
+	defer a.clock.mu.Unlock()
+	return slices.Clone(a.clock.readings)
+}
+
+// add appends a reading, and reports whether a mark is due.
+func (c *clockLog) add(r history.ClockReading) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := len(c.readings); n > 0 && c.readings[n-1].Run == r.Run && c.readings[n-1].Shift != r.Shift {
+		c.jumped = true
+	}
+	c.readings = append(c.readings, r)
+	c.unsaved++
+	c.drop(len(c.readings) - maxReadings)
+	return c.jumped
+}
+
+// drop removes the oldest n readings. The caller holds mu.
+func (c *clockLog) drop(n int) {
+	c.readings = c.readings[max(n, 0):]
+	c.unsaved = min(c.unsaved, len(c.readings))
+}
+
+// prepend adds those loaded readings that precede the known ones.
+func (c *clockLog) prepend(loaded []history.ClockReading) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.readings) > 0 {
+		oldest := c.readings[0].Time
+		loaded = slices.DeleteFunc(loaded, func(r history.ClockReading) bool { return r.Time >= oldest })
+	}
+	c.readings = append(loaded, c.readings...)
+	c.drop(len(c.readings) - maxReadings)
+}
+
+// trim removes the readings that had been replaced by time t.
+func (c *clockLog) trim(t int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.readings) > 1 && c.readings[1].Time <= t {
+		c.drop(1)
+	}
+}
+
+// markDue reports whether a reading must be saved even if the journal has not changed.
+func (c *clockLog) markDue() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.jumped
+}
+
+// forMark returns the readings for a mark at time t.
+func (c *clockLog) forMark(t int64, firstOfFile bool) (readings []history.ClockReading) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	start := len(c.readings) - c.unsaved
+	if firstOfFile {
+		start = max(start-1, 0)
+	}
+	for _, r := range c.readings[start:] {
+		if r.Time <= t {
+			readings = append(readings, r)
+		}
+	}
+	return readings
+}
+
+// saved records that a mark holds these readings.
+func (c *clockLog) saved(readings []history.ClockReading) {
+	if len(readings) == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	newest := slices.Index(c.readings, readings[len(readings)-1])
+	c.unsaved = min(c.unsaved, len(c.readings)-1-newest)
+	if c.unsaved == 0 {
+		c.jumped = false
+	}
+}
