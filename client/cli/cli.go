@@ -23,12 +23,14 @@ import (
 	"dht/client/cli/internal/nodecmd"
 	"dht/client/cli/internal/servicecmd"
 	"dht/client/cli/internal/upcmd"
+	"dht/client/cli/internal/usertime"
 	"dht/client/cli/term"
 )
 
 // Main runs the program with the process's arguments and returns its exit status. The first interrupt cancels the
 // command; a second one kills the process.
 func Main() int {
+	usertime.SetLocal()
 	if os.Getenv("GOGC") == "" {
 		tuneGC(gcCycle{})
 	}

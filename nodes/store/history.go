@@ -59,11 +59,16 @@ func (j *Journal) KeepHistory(age time.Duration, size int64) {
 }
 
 // HistoryStatus returns the limits, the size and the reach of history.
-func (j *Journal) HistoryStatus() (s events.HistoryStatus) {
-	if j.archive != nil {
-		s = j.archive.Status()
+func (j *Journal) HistoryStatus() events.HistoryStatus {
+	if j.archive == nil {
+		return events.HistoryStatus{Supported: true}
 	}
-	s.Supported, s.Since = true, j.afterRestore(s.Since)
+	s := j.archive.Status()
+	s.Supported = true
+	s.Since = j.afterRestore(s.Since)
+	then, now := j.archive.ClockOffsets(s.Since)
+	s.Since -= then
+	s.OffsetMS = now
 	return s
 }
 

@@ -164,11 +164,30 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 	case len(offs) > 1 && here.Abs() > clockOff:
 		return []Finding{{check, Warn,
 			fmt.Sprintf("this machine's clock is %s those of most nodes", monitor.Ahead(here)), monitor.SetClock}}
+	case list == nil && expiryOffset(status).Abs() > maxExpiryOffset:
+		return []Finding{{check, Warn,
+			fmt.Sprintf("the expiry clock is %s the wall clocks, because those were once wrong",
+				monitor.Ahead(expiryOffset(status))),
+			"use TTLs rather than absolute expiry times, which are off by that much; history corrects for it"}}
 	case list == nil:
 		text := fmt.Sprintf("the nodes' clocks differ by less than %v from this machine's", clockOff)
 		return []Finding{{check, OK, text, ""}}
 	}
 	return list
+}
+
+// maxExpiryOffset is how far the expiry clock may differ from the wall clocks without a warning.
+const maxExpiryOffset = 2 * time.Second
+
+// expiryOffset returns the largest difference between a node's expiry clock and its wall clock.
+func expiryOffset(status []client.NodeStatus) (largest time.Duration) {
+	for _, n := range status {
+		offset := time.Duration(n.Info.Date-n.Info.Time) * time.Millisecond
+		if n.Up && n.Info.Date != 0 && offset.Abs() > largest.Abs() {
+			largest = offset
+		}
+	}
+	return largest
 }
 
 // ahead returns the smallest offset that explains the time that a node reported. The node may have read its clock at

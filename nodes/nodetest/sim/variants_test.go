@@ -255,6 +255,12 @@ var pastClocks = []variant{
 	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "3"},
 }
 
+var trueTime = []variant{
+	{"marks are not translated to wall time", "nodes/history/timeline/timeline.go", "len(readings) == 0", "true", "1"},
+	{"a correction does not apply to earlier marks", "nodes/history/timeline/run.go",
+		"shift - p.Shift - p.Offset", "-p.Offset", "1"},
+}
+
 // TestVariants shows that each rule matters, and that the simulation would find it out:
 // without any one of them some history is illegal, or owners differ in the end.
 func TestVariants(t *testing.T) {
@@ -262,7 +268,7 @@ func TestVariants(t *testing.T) {
 	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
 		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
-		"_Offers": offers, "_Disks": disks}
+		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {

@@ -55,6 +55,7 @@ type Archive struct {
 	file        segment.File     // the marks of the last generation, or nil if that is complete
 	number      uint64           // of the latest generation, even if it was removed
 	earliest    int64            // lower bound on the time of the next mark
+	truncatedAt int64            // the limit that last removed a generation before its time
 	closed      bool
 }
 
@@ -121,9 +122,6 @@ func (a *Archive) Trim() {
 	a.trim()
 }
 
-// diskShare limits history to one part in so many of the space that would be free without it.
-const diskShare = 4
-
 func (a *Archive) trim() { a.trimTo(a.maxBytes) }
 
 // trimTo removes the generations that are too old or exceed limit, except for the last, and updates the status.
@@ -137,7 +135,7 @@ func (a *Archive) trimTo(limit int64) {
 		s.Bytes += a.generations[i].bytes()
 	}
 	if free, known := a.o.Free(); known {
-		limit = min(limit, (free+s.Bytes)/diskShare)
+		limit = min(limit, s.DiskLimit(free))
 	}
 	oldest := int64(0)
 	if now, err := a.o.Now(); err == nil {
@@ -147,6 +145,9 @@ func (a *Archive) trimTo(limit int64) {
 		if len(a.generations) == 2 && a.file != nil { // or a power loss could leave no mark at all
 			a.warn(errors.Join(a.file.Sync(), a.o.SyncDir(a.path(""))))
 		}
+		if a.generations[1].since() > oldest {
+			a.truncatedAt = limit
+		}
 		s.Bytes -= a.generations[0].bytes()
 		a.warn(a.remove(a.generations[0].names()))
 		a.generations = a.generations[1:]
@@ -154,6 +155,9 @@ func (a *Archive) trimTo(limit int64) {
 	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
 	a.clock.trim(a.generations[0].first.Time)
 	s.Since = a.generations[0].since()
+	// A restart forgets truncatedAt, and a much higher limit outdates it.
+	full := s.Bytes > limit/10*9 || a.truncatedAt > limit/3*2
+	s.Truncated = full && s.Since > oldest
 }
 
 // layoutsFrom drops the layouts that had been replaced by time t.

@@ -116,3 +116,16 @@ func (c *clockLog) saved(readings []history.ClockReading) {
 		c.jumped = false
 	}
 }
+
+// ClockOffsets returns how far the expiry clock was ahead of the wall clocks at time t, and how far it is now.
+func (a *Archive) ClockOffsets(t int64) (then, now int64) {
+	a.clock.mu.Lock()
+	defer a.clock.mu.Unlock()
+	for _, r := range a.clock.readings {
+		if r.Time <= t {
+			then = r.Offset
+		}
+		now = r.Offset
+	}
+	return then, now
+}

@@ -4,41 +4,37 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"regexp"
-	"strings"
 	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/usertime"
+	"dht/client/monitor"
 	"dht/events"
 	"dht/nodes/history"
 )
 
-// timeLayout prints a time as one word that [parseTime] reads back exactly.
-const timeLayout = "2006-01-02T15:04:05.000Z07:00"
+const timeLayout = usertime.Layout
 
-var longUnit = regexp.MustCompile(`(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?| |ago$`)
-
-// parseTime parses an age, a date with an optional time, or a time of today. The default zone is that of now.
+// parseTime is like [usertime.Parse], and returns a usage error.
 func parseTime(text string, now time.Time) (time.Time, error) {
-	if text == "now" {
-		return now, nil
+	t, err := usertime.Parse(text, now)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("%w%w", app.ErrUsage, err)
 	}
-	if age, err := events.ParseDuration(longUnit.ReplaceAllString(text, "$1$2$3$4$5")); err == nil && age >= 0 {
-		return now.Add(-age), nil
+	return t, nil
+}
+
+// checkClocksAgree refuses the time t, which the user wrote as text, if it may be meant by either of two clocks. ahead
+// is how far the nodes' clocks are ahead of this machine's. Ages and the times that commands print are never ambiguous.
+func checkClocksAgree(text string, t time.Time, ahead time.Duration) error {
+	_, isAge := usertime.Age(text)
+	if isAge || text == t.Format(timeLayout) || ahead.Abs() <= history.Window {
+		return nil
 	}
-	for _, full := range []string{strings.Replace(text, " ", "T", 1), now.Format("2006-01-02T") + text} {
-		full = strings.Replace(strings.ReplaceAll(full, " ", ""), "UTC", "Z", 1)
-		for _, clock := range []string{"", "T15:04", "T15:04:05"} {
-			for _, zone := range []string{"", "Z07:00", "Z0700"} {
-				if t, err := time.ParseInLocation(time.DateOnly+clock+zone, full, now.Location()); err == nil {
-					return t, nil
-				}
-			}
-		}
-	}
-	return time.Time{}, fmt.Errorf("%w%q is not a time: write an age such as 10m or '2 hours ago', or a time such as "+
-		"14:30 or '%s'", app.ErrUsage, text, now.Format(time.DateTime))
+	return fmt.Errorf("%w: %q is ambiguous, because the nodes' clocks are %s this machine's: set the wrong clocks, "+
+		"or write an age such as 10m; if the nodes are right, you can also write %s",
+		events.ErrRefused, text, monitor.Ahead(ahead), t.Format(timeLayout))
 }
 
 // resolveTime interprets text on the cluster's clock, and tells the user the result.
@@ -51,6 +47,11 @@ func resolveTime(ctx context.Context, a *app.App, c *client.Client, text string)
 	t, err := parseTime(text, now)
 	if t.Before(now) { // an age must not shrink by the wait for the checkpoint
 		t, err = parseTime(text, now.Add(-time.Since(start).Truncate(history.FirstMark)))
+	}
+	if err == nil {
+		// The nodes have read their clocks at some moment since start.
+		ahead := max(time.Until(now), min(now.Sub(start), 0))
+		err = checkClocksAgree(text, t, ahead)
 	}
 	if err == nil && !t.After(now) {
 		a.Notef("as of %s, %v ago", t.Format(timeLayout), now.Sub(t).Round(time.Second))
@@ -68,7 +69,7 @@ func awaitMarks(ctx context.Context, c *client.Client) (time.Time, error) {
 	slowest := int64(math.MaxInt64)
 	for _, n := range nodes {
 		if n.Info.Date > 0 {
-			slowest = min(slowest, n.Info.Date)
+			slowest = min(slowest, n.Info.Date-n.Info.History.OffsetMS)
 		}
 	}
 	return time.UnixMilli(slowest - 1), err

@@ -36,3 +36,22 @@ func TestRestoreCommand_Quotes(t *testing.T) {
 		t.Errorf("got %s\nwant dht%s", got, want)
 	}
 }
+
+func TestCheckClocksAgree(t *testing.T) {
+	at := time.Date(2026, 3, 1, 14, 30, 0, 0, time.UTC)
+	for _, tt := range []struct {
+		text    string
+		ahead   time.Duration
+		refused bool
+	}{
+		{"14:30", time.Second, false},
+		{"14:30", time.Hour, true},
+		{"2026-03-01T14:30:00Z", -time.Minute, true},
+		{"10m", time.Hour, false},
+		{at.Format(timeLayout), time.Hour, false},
+	} {
+		if err := checkClocksAgree(tt.text, at, tt.ahead); (err != nil) != tt.refused {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
