@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/client/monitor"
 	"dht/configs"
 )
 
@@ -47,6 +48,8 @@ type Machine struct {
 	Getenv  func(name string) string
 	NoDNS   bool // neither the system nor the user has configured a DNS server
 
+	ShortHistory *monitor.ShortHistory // nil if history reaches far enough
+
 	BeforeStart  bool                     // nodes that are not running are no fault
 	StartCommand func(node string) string // for a node of this machine
 }
@@ -64,6 +67,9 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	list = append(list, m.ports(ctx)...)
 	list = append(list, m.peers(ctx, s.located...)...)
 	list = append(list, m.disks()...)
+	if short := m.ShortHistory; short != nil {
+		list = append(list, Finding{"history", Warn, short.Problem(), short.Advice()})
+	}
 	list = m.withCredentials(list, s)
 	return append(list, System(m.Getenv)...)
 }

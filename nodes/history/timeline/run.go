@@ -171,6 +171,18 @@ func doubtOverlaps(runs []*run) {
 	}
 }
 
+// doubtOldest marks the oldest runs if their wall clocks may have been behind all along. They have no earlier run to
+// overlap with, so only their offsets show that.
+func doubtOldest(runs []*run) {
+	expected := max(0, runs[len(runs)-1].last().Offset)
+	for _, r := range runs {
+		if r.trusted() || r.last().Offset <= expected+tolerance {
+			return
+		}
+		r.mayBeLater = true
+	}
+}
+
 // span returns the range of true times for period i.
 func (r *run) span(i int) span {
 	p := r.periods[i]

@@ -46,6 +46,7 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	refuteAhead(runs)
 	refuteBehind(runs)
 	doubtOverlaps(runs)
+	doubtOldest(runs)
 
 	var spans []span
 	for _, r := range runs {
@@ -132,6 +133,7 @@ func (t Timeline) Query(q history.Query) history.Query {
 func (t Timeline) Translate(p *history.Page) {
 	p.Now = t.latest(p.Now)
 	p.Since = t.latest(p.Since)
+	p.Reached = t.interval(p.Reached)
 	for i := range p.Lines {
 		p.Lines[i].Interval = t.interval(p.Lines[i].Interval)
 	}

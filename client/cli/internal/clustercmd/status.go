@@ -51,6 +51,7 @@ func Status(a *app.App) *cobra.Command {
 				return err
 			}
 			showUsersFiles(a, nodes)
+			showShortHistory(cmd.Context(), a, c, nodes)
 			if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
 				showLeaving(cmd.Context(), a, c, cards)
 			}
@@ -81,6 +82,17 @@ func showUsersFiles(a *app.App, nodes []client.NodeStatus) {
 	for _, line := range slices.Compact(lines) {
 		fmt.Fprintln(a.Out, a.Out.Warn(line))
 	}
+}
+
+// showShortHistory warns if its size cuts history far below its setting.
+func showShortHistory(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus) {
+	short := monitor.ShortestHistory(nodes)
+	if short == nil || a.Quiet || a.JSON {
+		return
+	}
+	short.FindBusiest(ctx, c)
+	fmt.Fprintln(a.Out, a.Out.Warn("Warning: "+short.Problem()+"."))
+	fmt.Fprintln(a.Out, "To keep more, "+short.Advice()+".")
 }
 
 // showLeaving lists the removed nodes that are not finished yet. They are no longer in the map, so the table omits

@@ -93,6 +93,7 @@ func writeOptions(a *app.App) (opts []client.Option) {
 // returns an error.
 func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix string, yes bool) error {
 	var keys []string
+	var values []replaced
 	var failures error
 	undo := restore.Options{Prefix: []byte(prefix)}
 	for k, err := range c.List(ctx, []byte(prefix)) {
@@ -101,7 +102,12 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 			continue
 		}
 		keys = append(keys, string(k.Key))
+		values = append(values, replaced{k.Key, k.Bytes})
 		undo.Expiring = undo.Expiring || k.Expires != 0
+	}
+	var intro string
+	if len(keys) > 0 && !a.Quiet {
+		intro = warnOfShortUndo(ctx, a, c, values)
 	}
 	if len(keys) > 0 && !yes {
 		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
@@ -115,7 +121,7 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 		}
 	}
 	if len(keys) > 0 && !a.Quiet && !a.JSON {
-		finish := beginUndoable(ctx, a, c, undo)
+		finish := beginUndoable(ctx, a, c, intro, undo)
 		defer finish() // also after an interrupt
 	}
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))

@@ -285,12 +285,11 @@ func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
 
 // beginUndoable notes the time before the selected keys are deleted. Call finish afterwards, to print the command that
 // recreates them. It prints nothing if there is no history.
-func beginUndoable(ctx context.Context, a *app.App, c *client.Client, o restore.Options) (finish func()) {
-	intro := "to undo"
+func beginUndoable(ctx context.Context, a *app.App, c *client.Client, intro string, o restore.Options) (finish func()) {
 	checkpoint := c.Checkpoint
 	before, err := checkpoint(ctx)
 	if errors.Is(err, events.ErrPermission) {
-		intro = "to undo, an admin can run"
+		intro += ", an admin can run"
 		checkpoint = func(ctx context.Context) (time.Time, error) { return awaitMarks(ctx, c) }
 		before, err = checkpoint(ctx)
 	}

@@ -9,10 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"dht/client"
 	"dht/client/cli/doctor"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/servicecmd"
 	"dht/client/cli/term"
+	"dht/client/monitor"
 	"dht/configs"
 )
 
@@ -82,6 +84,7 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 			m.Within = max(m.Within, dialRoundTrips*n.Heard.Sub(n.Asked))
 		}
 	}
+	m.ShortHistory = shortHistory(ctx, a, m.Status)
 	findings := m.Examine(ctx)
 	for i, f := range findings {
 		findings[i].Do = strings.ReplaceAll(f.Do, "run: dht ", "run: "+a.CommandLine("dht "))
@@ -109,4 +112,17 @@ func showFindings(a *app.App, findings []doctor.Finding) error {
 	}
 	a.Out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
 	return nil
+}
+
+// shortHistory returns the history that its size has cut the most, or nil.
+func shortHistory(ctx context.Context, a *app.App, nodes []client.NodeStatus) *monitor.ShortHistory {
+	short := monitor.ShortestHistory(nodes)
+	if short == nil {
+		return nil
+	}
+	if c, err := a.Client(ctx); err == nil {
+		defer c.Close()
+		short.FindBusiest(ctx, c)
+	}
+	return short
 }

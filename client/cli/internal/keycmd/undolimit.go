@@ -1,0 +1,66 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/monitor"
+	"dht/nodes/placement"
+	"dht/nodes/store/disk"
+)
+
+// replaced is a current value that a command is about to overwrite or delete.
+type replaced struct {
+	key   []byte
+	bytes int64
+}
+
+// warnOfShortUndo warns if history will not keep the replaced values for as long as its setting says. It returns the
+// words that introduce the command that undoes the change.
+func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values []replaced) (intro string) {
+	const promise = "to undo"
+	m, err := c.Map(ctx)
+	if err != nil {
+		return promise
+	}
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return promise
+	}
+	if warning := historyOverflow(m, nodes, values); warning != "" {
+		a.Notef("warning: %s", warning)
+		return "to try an undo before history drops the values"
+	}
+	if short := monitor.ShortestHistory(nodes); short != nil {
+		a.Notef("warning: %s", short.Problem())
+		return "to undo within about " + monitor.Roughly(short.Reach)
+	}
+	return promise
+}
+
+// mergeFactor estimates how many bytes merges move into history for each byte that they remove from the journal.
+const mergeFactor = 5
+
+// historyOverflow returns a warning if the values may not fit the history of one of their owners.
+func historyOverflow(m *placement.Map, nodes []client.NodeStatus, values []replaced) string {
+	removed := map[string]int64{}
+	for _, v := range values {
+		for _, owner := range m.Owners(v.key, nil) {
+			removed[m.NodeName(owner)] += disk.Needed(1, int64(len(v.key))+v.bytes)
+		}
+	}
+	for _, n := range nodes {
+		needed := min(mergeFactor*removed[n.Name], disk.Needed(2*n.Info.Keys, n.Info.Bytes)) // with their tombstones
+		limit := monitor.LimitOf(&n.Info)
+		if n.Up && n.Info.History.Since != 0 && needed > limit.Bytes {
+			return fmt.Sprintf("this may be impossible to undo: it needs up to %s of history on %s, which is limited "+
+				"to %v. To be safe, first save the keys with dht dump -o FILE, or %s",
+				humanize.Bytes(uint64(needed)), n.Name, limit, limit.Advice(n.Name))
+		}
+	}
+	return ""
+}
