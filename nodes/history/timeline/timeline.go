@@ -56,21 +56,31 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	}
 	spans[len(spans)-1].to = unbounded
 	// Release 0.4.0 took no readings. If the expiry clock was ahead afterwards, it is unknown since when.
-	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].high)}
+	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].low)}
 	return Timeline{ordered(slices.Insert(spans, 0, before))}
 }
 
-// ordered sets the floors and ceilings so that wall time never decreases.
+// ordered sets the floors and ceilings so that wall time never decreases. A span without a bound of its own must
+// fit between its neighbours.
 func ordered(spans []span) []span {
 	ceiling := int64(math.MaxInt64)
 	for i := len(spans) - 1; i >= 0; i-- {
-		spans[i].ceiling = ceiling
-		ceiling = spans[i].latest(spans[i].from)
+		s := &spans[i]
+		s.ceiling = ceiling
+		if s.high == unbounded {
+			s.high = ceiling - s.to
+			s.low = min(s.low, s.high)
+		}
+		ceiling = s.latest(s.from)
 	}
 	floor := int64(1)
 	for i := range spans {
-		spans[i].floor = floor
-		floor = spans[i].earliest(spans[i].to)
+		s := &spans[i]
+		s.floor = floor
+		if s.low == -unbounded {
+			s.low = min(floor-s.from, s.high)
+		}
+		floor = s.earliest(s.to)
 	}
 	return spans
 }

@@ -69,7 +69,7 @@ func TestTimeline(t *testing.T) {
 				{Time: 30 * hour, Offset: 10 * hour, Run: 2},
 				{Time: 40 * hour, Skipped: 8 * hour, Run: 3},
 			},
-			marks: []mark{{minute, minute, minute}, {31 * hour, 30 * hour, 40 * hour}},
+			marks: []mark{{minute, minute, minute}, {31 * hour, 30 * hour, 39 * hour}},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
