@@ -24,9 +24,10 @@ type UncertainError = replay.UncertainError
 // History is the past of one key.
 type History struct {
 	Revisions []Revision       // newest first
-	More      bool             // the limit has cut off older revisions
+	More      bool             // the limit has cut off older revisions, or the search of a long history
 	Since     time.Time        // how far back the nodes' history reaches
 	Missing   map[string]error // the key's past and present owners that could not answer
+	Truncated map[string]error // those whose older history was trimmed meanwhile, damaged or unavailable
 }
 
 // Revision is one write or delete of a key.
@@ -66,15 +67,15 @@ func (c *Client) History(ctx context.Context, key []byte, limit int) (History, e
 	log, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Revisions(key, limit)
 	if m, _ := c.cachedMap(); m != nil && len(log.Revisions) == 0 { // a missing owner may have some
 		for _, owner := range m.Owners(key, nil) {
-			err = cmp.Or(err, log.Missing[m.NodeName(owner)])
+			err = cmp.Or(err, log.Missing[m.NodeName(owner)], log.Truncated[m.NodeName(owner)])
 		}
 	}
-	h := History{More: log.More, Since: time.UnixMilli(log.Since), Missing: log.Missing}
+	h := History{More: log.More, Since: time.UnixMilli(log.Since), Missing: log.Missing, Truncated: log.Truncated}
 	for _, v := range log.Revisions {
 		h.Revisions = append(h.Revisions, Revision{Item: itemOf(v.Record), Time: time.UnixMilli(v.Latest),
 			Before: v.Earliest == 0, Deleted: v.Deleted, Unconfirmed: v.Unconfirmed})
 	}
-	return h, withContextErr(ctx, err)
+	return h, withContextErr(ctx, cmp.Or(err, ctx.Err()))
 }
 
 func itemOf(r events.Record) Item {

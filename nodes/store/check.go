@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 
 	"dht/events"
+	"dht/nodes/store/archive"
 	"dht/nodes/store/segment"
 )
 
@@ -29,6 +31,8 @@ type Damage struct {
 	Reason string `json:"reason"`
 	// Key is the key that the line appears to have. It may itself be damaged.
 	Key []byte `json:"key,omitempty"`
+	// History is set if the file holds only earlier values or their times.
+	History bool `json:"history,omitempty"`
 }
 
 func (d Damage) String() string {
@@ -51,6 +55,30 @@ func Check(dir string, o Options) (r Report, err error) {
 		return r, fmt.Errorf("check %s: %w", dir, err)
 	}
 	return r, nil
+}
+
+// CheckHistory returns the first damage in each file of the history in dir, which must not be in use. With repair, it
+// removes those files and all older history, which depends on them.
+func CheckHistory(dir string, o Options, repair bool) (found []Damage, err error) {
+	o = o.WithDefaults()
+	dataDir, err := lockDir(o.FS, dir, !repair)
+	if err != nil {
+		return nil, err
+	}
+	damage, err := archive.Check(o.FS, dir)
+	for _, d := range damage {
+		found = append(found, Damage{
+			File: path.Join(archive.DirName, d.File), Line: d.Line, Offset: d.Offset, Bytes: d.Bytes,
+			Reason: d.Err.Error(), History: true,
+		})
+	}
+	if err == nil && repair && len(damage) > 0 {
+		err = archive.Discard(o.FS, dir, damage)
+	}
+	if err := errors.Join(err, dataDir.release()); err != nil {
+		return nil, fmt.Errorf("check the history in %s: %w", dir, err)
+	}
+	return found, nil
 }
 
 // Dump calls each for every live record in dir, in key order. dir must not be in use. If it is damaged, Dump yields

@@ -69,6 +69,7 @@ func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 // sendHistory encodes one revision at a time, so that the response needs little memory beyond the values.
 func sendHistory(w http.ResponseWriter, r *http.Request, h client.History) {
 	head := KeyHistory{Since: h.Since.UnixMilli(), More: h.More, Revisions: []Revision{}}
+	maps.Copy(h.Missing, h.Truncated)
 	for _, node := range slices.Sorted(maps.Keys(h.Missing)) {
 		head.Silent = append(head.Silent, Silent{node, Failure{h.Missing[node].Error(), events.CodeOf(h.Missing[node])}})
 	}

@@ -3,7 +3,6 @@ package replay
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -14,9 +13,10 @@ import (
 // Log is the history of one key.
 type Log struct {
 	Revisions []Revision       // the newest first
-	More      bool             // older revisions were left out
+	More      bool             // the limit has ended the search, and there may be older revisions
 	Since     int64            // the start of the longest history of a node
 	Missing   map[string]error // the key's past and present owners that could not answer
+	Truncated map[string]error // those whose older history could not be read
 }
 
 // Revision is a value that a key had, or its deletion. The state at Latest has it, or a newer one with the same time.
@@ -29,38 +29,28 @@ type Revision struct {
 
 // Revisions returns the newest revisions of a key, or all of them if limit is 0.
 func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
-	log, lines, since := Log{}, map[string][]history.Line{}, map[string]int64{}
-	scan := c.newScan(history.Query{To: math.MaxInt64, Keys: [][]byte{name}}, func(node string, p *history.Page) error {
-		if p.Since > 0 {
-			log.Since, since[node] = min(p.Since, cmp.Or(log.Since, p.Since)), p.Since
-		}
-		lines[node] = appendChanges(lines[node], p.Lines)
-		if excess := len(lines[node]) - limit - 1; limit > 0 && excess > 0 {
-			lines[node] = slices.Delete(lines[node], 0, excess)
-		}
-		return nil
-	})
-	if scan.run(c.Nodes); len(scan.layouts) == 0 {
-		return Log{}, noAnswer(scan.missing)
+	ts, err := c.openTails()
+	if err != nil {
+		return Log{}, err
 	}
-	owners := everOwners(scan.layouts, name)
-	scan.run(owners) // some may have left the cluster
-	maps.DeleteFunc(scan.missing, func(node string, _ error) bool { return !slices.Contains(owners, node) })
-	var vs versions
-	for _, node := range scan.finished {
-		for i := range lines[node] {
-			vs = vs.with(node, &lines[node][i])
-		}
+	vs := readKey(ts, name, limit)
+	log := Log{Since: ts.since(), Missing: ts.missing, Truncated: ts.truncated()}
+	since := map[string]int64{}
+	for _, t := range ts.all {
+		since[t.node] = t.first.Since
+		log.More = log.More || !t.done
 	}
-	vs = foldCopies(vs)
-	if log.More = limit > 0 && len(vs) > limit; log.More {
+	if limit > 0 && len(vs) > limit {
 		vs = vs[len(vs)-limit:]
+		log.More = true
 	}
-	if err := c.fetch(vs); err != nil {
+	layouts := ts.layouts()
+	vs, err = c.fetchNewest(vs, log.Truncated)
+	if err != nil {
 		return Log{}, err
 	}
 	for _, v := range slices.Backward(vs) {
-		quorum, _, err := quorums(mapsAt(scan.layouts, v.first().Latest))
+		quorum, _, err := quorums(mapsAt(layouts, v.first().Latest))
 		if err != nil {
 			return Log{}, err
 		}
@@ -70,8 +60,103 @@ func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
 		}
 		log.Revisions = append(log.Revisions, r)
 	}
-	log.Missing = scan.missing
 	return log, nil
+}
+
+// fetchNewest reads the long values of vs, the newest first. If one has been trimmed since the scan, it notes that in
+// truncated and returns the newer ones.
+func (c Cluster) fetchNewest(vs versions, truncated map[string]error) (versions, error) {
+	newestFirst := slices.Clone(vs)
+	slices.Reverse(newestFirst)
+	if c.fetch(newestFirst) == nil {
+		return vs, nil
+	}
+	for i, v := range slices.Backward(vs) {
+		err := c.fetch(versions{v})
+		if err == nil {
+			continue
+		}
+		if i == len(vs)-1 {
+			return nil, err
+		}
+		truncated[v.holders[0].node] = err
+		return vs[i+1:], nil
+	}
+	return vs, nil
+}
+
+// readKey reads the histories of a key's past and present owners until it has the newest limit revisions, and returns
+// all that it has found.
+func readKey(ts *tails, name []byte, limit int) versions {
+	q := history.Query{Keys: [][]byte{name}}
+	readForward := func(t *tail) {
+		t.readForward(q, func(lines, page []history.Line) []history.Line {
+			lines = appendChanges(lines, page)
+			if excess := len(lines) - limit - 1; limit > 0 && excess > 0 {
+				lines = slices.Delete(lines, 0, excess)
+			}
+			return lines
+		})
+	}
+	readBackward := func(t *tail) {
+		next := q
+		next.Baseline = t.atStart()
+		t.readPage(next)
+	}
+	ts.step(isForwardOnly, readForward) // only a scan tells the earlier layouts of these nodes
+	owners := everOwners(ts.layouts(), name)
+	ts.open(owners) // some may have left the cluster
+	ts.step(isForwardOnly, readForward)
+	maps.DeleteFunc(ts.missing, func(node string, _ error) bool { return !slices.Contains(owners, node) })
+	for _, t := range ts.all {
+		if !slices.Contains(owners, t.node) {
+			t.done = true
+			t.err = nil
+		}
+	}
+	var found versions
+	wanted := func(t *tail) bool { return limit <= 0 || len(found) < limit || !t.hasPassed(found[len(found)-limit]) }
+	for ts.step(wanted, readBackward) {
+		if limit > 0 {
+			found = revisionsOf(ts)
+		}
+	}
+	return revisionsOf(ts)
+}
+
+// revisionsOf combines the lines that have been read of one key.
+func revisionsOf(ts *tails) (vs versions) {
+	for _, t := range ts.all {
+		lines := slices.Clone(t.lines)
+		slices.Reverse(lines)
+		lines = appendChanges(nil, lines)
+		for i := range lines {
+			vs = vs.with(t.node, &lines[i])
+		}
+	}
+	return foldCopies(vs)
+}
+
+// hasPassed reports whether the unread part of a node's history is older than the write of v. The lines found so far
+// may be mere copies of that write.
+func (t *tail) hasPassed(v *version) bool {
+	const minScan = 1 << 20 // a shorter history is read completely, so that [Log.More] is exact
+	if t.scanned < minScan {
+		return false
+	}
+	first := v.first()
+	written := v.Writing().Time().UnixMilli()
+	// A tombstone with an old version may record that the value of that version has expired.
+	mayBeExpiry := isTombstone(&v.Record) && written < first.Earliest-precision
+	for _, l := range slices.Backward(t.lines) {
+		order := l.Version.Compare(v.Writing())
+		isOriginal := order == 0 && !mayBeExpiry
+		if l.Known() && (order < 0 || isOriginal) {
+			return true
+		}
+	}
+	versionIsAhead := written > first.Latest+window
+	return !versionIsAhead && t.reached.Latest < min(written, first.Earliest)-precision
 }
 
 // appendChanges appends those lines of a node that changed the value. Of the lines from before its history began, it

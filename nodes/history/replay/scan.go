@@ -96,8 +96,6 @@ type scan struct {
 	mu      sync.Mutex
 	layouts map[string][]history.Layout // of the nodes that answered completely
 	missing map[string]error            // the other nodes
-
-	finished []string // the nodes of layouts, the fastest first
 }
 
 func (c Cluster) newScan(q history.Query, visit func(node string, p *history.Page) error) *scan {
@@ -136,11 +134,7 @@ func (s *scan) receive(node string, page *history.Page, err error) bool {
 		return false
 	}
 	s.layouts[node] = append(s.layouts[node], page.Maps...)
-	more := page.Next != history.Position{}
-	if !more {
-		s.finished = append(s.finished, node)
-	}
-	return more
+	return page.Next != history.Position{}
 }
 
 // causes returns the distinct errors of the missing nodes, on one line.

@@ -53,6 +53,9 @@ func (s *scan) runBackward() error {
 		s.generations = s.archive.snapshot()
 	}
 	err := b.run()
+	if !s.query.Baseline && s.page.Scanned > 0 {
+		b.cursor = b.original(place{b.cursor.Segment, b.cursor.Offset})
+	}
 	s.page.Next = b.cursor
 	s.page.Reached = s.interval
 	if s.page.Scanned > 0 || s.query.Cursor == (history.Position{}) {
@@ -68,11 +71,11 @@ func (a *Archive) snapshot() []generation {
 	return slices.Clone(a.generations)
 }
 
-// original returns the position of p in the file to which it was appended. It names the latest possible generation,
-// which is the last to be trimmed.
+// original returns the position of p in the file to which it was appended. It names the generation of that time,
+// because older ones are trimmed sooner, and newer ones may lack a part of the baseline.
 func (b *backwardScan) original(p place) history.Position {
 	all := b.generations
-	after := sort.Search(len(all), func(i int) bool { return all[i].first.Segment > p.Segment })
+	after := sort.Search(len(all), func(i int) bool { return !all[i].first.before(p) })
 	return history.Position{Merge: all[max(after-1, 0)].number, Segment: p.Segment, Offset: p.Offset}
 }
 

@@ -21,6 +21,7 @@ type FS interface {
 	MkdirAll(dir string) error
 	Create(name string) (segment.File, error)
 	Open(name string) (segment.File, error)
+	OpenToRead(name string) (segment.File, error)
 	Names(dir string) ([]string, error)
 	Link(from, to string) error
 	Rename(from, to string) error

@@ -73,7 +73,13 @@ const deleteExample = `  dht delete greeting
   dht delete a b c
   dht delete --prefix user/ --yes`
 
-const historyHelp = `List the earlier values of a key, newest first.
+const historyHelp = `List recent changes, or the earlier values of a key, newest first.
+
+Without KEY, it lists the last 20 changes, each with the time to restore to. A
+burst of changes to related keys is one entry, and keys with a TTL are left out.
+Without --since, it reads a bounded amount, and says how far back it looked.
+
+With KEY, it lists the values of that key, or with --diff what each one changed.
 
 Pass a listed time to dht restore --to to get that value back. Values written
 within a second may share a time, which then selects the newest of them. A value
@@ -82,7 +88,9 @@ are shortened, except with --json.
 
 It requires an admin, and history = "7d" or the like in the cluster file.`
 
-const historyExample = `  dht history config/heating
+const historyExample = `  dht history
+  dht history --prefix notes/ --since 2d
+  dht history config/heating --diff
   dht history config/heating --limit 2 --json`
 
 const restoreHelp = `Set keys back to the values that they had at the time given with --to.

@@ -1,6 +1,9 @@
 package keycmd
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,44 +18,134 @@ import (
 	"dht/nodes/redis/collection"
 )
 
+const (
+	defaultRevisions = 100
+	defaultChanges   = 20
+	maxRevisionDiff  = 200 // lines
+)
+
+type historyFlags struct {
+	limit    uint16
+	diff     bool
+	prefix   string
+	since    string
+	expiring bool
+}
+
 // History returns the history command.
 func History(a *app.App) *cobra.Command {
-	var limit uint16
+	var f historyFlags
 	cmd := &cobra.Command{
-		Use:               "history KEY",
-		SuggestFor:        []string{"versions", "revisions"},
-		Short:             "List the earlier values of a key",
+		Use:               "history [KEY]",
+		SuggestFor:        []string{"versions", "revisions", "changes", "recent"},
+		Short:             "List recent changes, or the earlier values of a key",
 		Long:              historyHelp,
 		Example:           historyExample,
-		Args:              cobra.ExactArgs(1),
+		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			return f.check(cmd, len(args) > 0, a.JSON)
+		},
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			status := func(string) {}
-			if a.Err.Live() {
-				status = a.StatusLine()
+			if len(args) > 0 {
+				return f.listRevisions(cmd.Context(), a, c, []byte(args[0]))
 			}
-			status("reading history…")
-			h, err := c.History(cmd.Context(), []byte(args[0]), int(limit))
-			status("")
-			if err != nil {
-				return err
+			if !cmd.Flags().Changed("limit") {
+				f.limit = defaultChanges
 			}
-			return printHistory(a, h)
+			return f.listChanges(cmd.Context(), a, c)
 		}),
 	}
-	cmd.Flags().Uint16VarP(&limit, "limit", "n", 100, "list the newest `N` values; 0 lists all")
+	cmd.Flags().Uint16VarP(&f.limit, "limit", "n", defaultRevisions, "list the newest `N` entries; 0 lists all")
+	cmd.Flags().BoolVar(&f.diff, "diff", false, "show how each value of KEY differs from the one before")
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "list the changes of keys that begin with `TEXT`")
+	cmd.Flags().StringVar(&f.since, "since", "", "look for changes back to `TIME`, such as 2d or 14:30")
+	cmd.Flags().BoolVar(&f.expiring, "expiring", false, "include changes of keys that had or have a TTL")
 	return cmd
 }
 
-func printHistory(a *app.App, h client.History) error {
-	for _, node := range slices.Sorted(maps.Keys(h.Missing)) {
-		a.Notef("without the history of %s: %s", term.Visible(node), term.Visible(h.Missing[node].Error()))
+func (f *historyFlags) check(cmd *cobra.Command, hasKey, asJSON bool) error {
+	for _, name := range []string{"prefix", "since", "expiring"} {
+		if hasKey && cmd.Flags().Changed(name) {
+			return fmt.Errorf("%w--%s applies to the list of changes: leave out either it or the key", app.ErrUsage, name)
+		}
 	}
+	switch {
+	case f.diff && !hasKey:
+		return fmt.Errorf("%w--diff compares the values of one key: run dht history KEY --diff", app.ErrUsage)
+	case f.diff && asJSON:
+		return fmt.Errorf("%w--json prints whole values: leave out either it or --diff", app.ErrUsage)
+	case cmd.Flags().Changed("since"):
+		_, err := parseTime(f.since, time.Now())
+		return err
+	}
+	return nil
+}
+
+// showReading shows a status line at a terminal, until done is called.
+func showReading(a *app.App) (done func()) {
+	if !a.Err.Live() {
+		return func() {}
+	}
+	status := a.StatusLine()
+	status("reading history…")
+	return func() { status("") }
+}
+
+// noteIncomplete prints why a listing may lack entries. Unlike other notes, it does so with --json too.
+func noteIncomplete(a *app.App, text string) {
+	if !a.Quiet {
+		fmt.Fprintln(a.Err, term.Visible(text))
+	}
+}
+
+func noteHistoryGaps(a *app.App, missing, truncated map[string]error) {
+	for _, node := range slices.Sorted(maps.Keys(missing)) {
+		noteIncomplete(a, fmt.Sprintf("without the history of %s: %v", node, missing[node]))
+	}
+	for _, node := range slices.Sorted(maps.Keys(truncated)) {
+		text := fmt.Sprintf("without the older history of %s: %v", node, truncated[node])
+		if errors.Is(truncated[node], events.ErrCorrupt) {
+			text += "; stop that node and run dht fsck"
+		}
+		noteIncomplete(a, text)
+	}
+}
+
+func (f *historyFlags) listRevisions(ctx context.Context, a *app.App, c *client.Client, key []byte) error {
+	limit := int(f.limit)
+	if f.diff && limit > 0 {
+		limit++ // to compare the last one with
+	}
+	done := showReading(a)
+	h, err := c.History(ctx, key, limit)
+	done()
+	if err != nil {
+		return err
+	}
+	defer noteHistoryGaps(a, h.Missing, h.Truncated)
 	if len(h.Revisions) == 0 {
-		return fmt.Errorf("%w: the key has had no value since %s", events.ErrNotFound, h.Since.Format(timeLayout))
+		return fmt.Errorf("%w: the key has had no value since %s; for the keys that begin with it, use --prefix",
+			events.ErrNotFound, h.Since.Format(timeLayout))
 	}
+	shown := len(h.Revisions)
+	if f.limit > 0 {
+		shown = min(shown, int(f.limit))
+	}
+	if f.diff {
+		printRevisionDiffs(a, h.Revisions, shown)
+	} else if err := printRevisions(a, h.Revisions); err != nil {
+		return err
+	}
+	if h.More || shown < len(h.Revisions) {
+		a.Notef("there may be older values: --limit 0 lists all")
+	}
+	return a.Out.Err()
+}
+
+func printRevisions(a *app.App, revisions []client.Revision) error {
 	var rows [][]string
-	for _, r := range h.Revisions {
+	for _, r := range revisions {
 		if !a.JSON {
 			rows = append(rows, []string{r.Time.Format(timeLayout), r.Version.String(), describeRevision(r)})
 		} else if err := a.PrintJSON(r); err != nil {
@@ -62,10 +155,33 @@ func printHistory(a *app.App, h client.History) error {
 	if !a.JSON {
 		a.Out.Table([]string{"TIME", "VERSION", "VALUE"}, rows)
 	}
-	if h.More {
-		a.Notef("there are older values: --limit 0 lists all")
+	return nil
+}
+
+// printRevisionDiffs compares each of the first n revisions with its predecessor.
+func printRevisionDiffs(a *app.App, revisions []client.Revision, n int) {
+	for i, r := range revisions[:n] {
+		if i > 0 {
+			fmt.Fprintln(a.Out)
+		}
+		notes := revisionNotes(r)
+		var before []byte
+		if i+1 < len(revisions) {
+			before = revisions[i+1].Value
+		}
+		switch {
+		case r.Deleted:
+			notes = " (deleted)" + notes
+		case len(r.Value) == 0:
+			notes = " (empty)" + notes
+		case bytes.Equal(before, r.Value):
+			notes = " (same value)" + notes
+		}
+		fmt.Fprintf(a.Out, "%s  %s%s\n", r.Time.Format(timeLayout), r.Version, notes)
+		for _, line := range diffValues(before, r.Value, maxRevisionDiff) {
+			fmt.Fprintln(a.Out, line)
+		}
 	}
-	return a.Out.Err()
 }
 
 func describeRevision(r client.Revision) string {
@@ -80,6 +196,10 @@ func describeRevision(r client.Revision) string {
 	if r.Deleted {
 		text = "(deleted)"
 	}
+	return text + revisionNotes(r)
+}
+
+func revisionNotes(r client.Revision) (text string) {
 	if r.Expires != 0 {
 		text += " (until " + time.UnixMilli(r.Expires).Format(time.RFC3339) + ")"
 	}

@@ -123,6 +123,11 @@ func fsck(a *app.App, dirs []string, repair, erase bool) error {
 			report.Segments, report.Bytes, err = store.Erase(dir, store.Options{ReserveSpace: true})
 		}
 		if err == nil {
+			var inHistory []store.Damage
+			inHistory, err = store.CheckHistory(dir, store.Options{}, repair)
+			report.Damage = append(report.Damage, inHistory...)
+		}
+		if err == nil {
 			damaged += len(report.Damage)
 			err = printFsckReport(a, dir, report, repair, erase)
 		}
@@ -208,13 +213,20 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired, erased bo
 	}
 	keys := app.Plural(r.Keys, "key")
 	// A damaged line may hide a newer value of any earlier key.
-	if len(r.Damage) > 0 && r.Damage[0].Reason != ownerRebuilt {
+	if len(r.Damage) > 0 && r.Damage[0].Reason != ownerRebuilt && !r.Damage[0].History {
 		keys += " written after the damage"
 	}
 	fmt.Fprintf(a.Out, "%s  %s: node %s of %s, %s in %s\n", verdict, term.Visible(dir), term.Visible(r.Owner.Node),
 		term.Visible(r.Owner.Cluster), keys, app.Plural(r.Segments, "segment"))
 	for _, d := range r.Damage {
 		fmt.Fprintf(a.Out, "  %s\n", term.Visible(d.String()))
+	}
+	if n := len(r.Damage); n > 0 && r.Damage[n-1].History {
+		outcome := "--repair removes"
+		if repaired {
+			outcome = "removed"
+		}
+		fmt.Fprintf(a.Out, "  %s the damaged history and all that is older; no current value depends on it\n", outcome)
 	}
 	if erased {
 		fmt.Fprintln(a.Out, "  erased the history, and all deleted, overwritten and expired values")

@@ -1,0 +1,172 @@
+package keycmd
+
+import (
+	"context"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/client/restore"
+)
+
+// burstJSON is one line of dht history --json without a key. It has a key if the count is 1, and otherwise a prefix.
+type burstJSON struct {
+	Time      time.Time          `json:"time"`
+	Action    client.BurstAction `json:"action"`
+	Count     int                `json:"count"`
+	Key       string             `json:"key,omitempty"`
+	Key64     []byte             `json:"key64,omitempty"`
+	Prefix    *string            `json:"prefix,omitempty"`
+	Prefix64  []byte             `json:"prefix64,omitempty"`
+	Bytes     int64              `json:"bytes"`
+	Expiring  bool               `json:"expiring,omitempty"`
+	Steady    bool               `json:"steady,omitempty"`
+	Partial   bool               `json:"partial,omitempty"`
+	RestoreTo time.Time          `json:"restore_to"`
+	Undo      string             `json:"undo"`
+}
+
+func newBurstJSON(b client.Burst, undo string) burstJSON {
+	j := burstJSON{
+		Time: b.End, Action: b.Action, Count: b.Count, Bytes: b.Bytes,
+		Expiring: b.Expiring, Steady: b.Steady, Partial: b.Partial,
+		RestoreTo: b.RestoreTo, Undo: undo,
+	}
+	text := string(b.Prefix)
+	switch isText := utf8.ValidString(text); {
+	case b.Count == 1 && isText:
+		j.Key = text
+	case b.Count == 1:
+		j.Key64 = b.Prefix
+	case isText:
+		j.Prefix = &text
+	default:
+		j.Prefix64 = b.Prefix
+	}
+	return j
+}
+
+func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Client) error {
+	o := client.RecentOptions{Prefix: []byte(f.prefix), Limit: int(f.limit), Expiring: f.expiring}
+	if f.since != "" {
+		now, err := c.Checkpoint(ctx)
+		if err != nil {
+			return err
+		}
+		o.Since, err = parseTime(f.since, now)
+		if err != nil {
+			return err
+		}
+	}
+	done := showReading(a)
+	list, err := c.RecentChanges(ctx, o)
+	done()
+	if err != nil {
+		return err
+	}
+	if err := printBursts(a, list.Bursts); err != nil {
+		return err
+	}
+	f.noteReach(a, list, o.Since)
+	noteHistoryGaps(a, list.Missing, list.Truncated)
+	if b, ok := likelyMistake(list.Bursts); ok {
+		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
+	}
+	return a.Out.Err()
+}
+
+func undoCommand(a *app.App, b client.Burst) string {
+	return restoreCommand(a, b.RestoreTo, restore.BurstOptions(b))
+}
+
+func printBursts(a *app.App, bursts []client.Burst) error {
+	var rows [][]string
+	now := time.Now()
+	for _, b := range bursts {
+		if !a.JSON {
+			row := []string{formatRecent(b.End, now), string(b.Action), describeBurst(b), b.RestoreTo.Format(timeLayout)}
+			rows = append(rows, row)
+		} else if err := a.PrintJSON(newBurstJSON(b, undoCommand(a, b))); err != nil {
+			return err
+		}
+	}
+	if len(rows) > 0 {
+		a.Out.Table([]string{"TIME", "CHANGE", "KEYS", "RESTORE TO"}, rows)
+	}
+	return nil
+}
+
+// formatRecent leaves out the date of today.
+func formatRecent(t, now time.Time) string {
+	if t.Format(time.DateOnly) == now.Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}
+
+func describeBurst(b client.Burst) string {
+	text := humanize.Comma(int64(b.Count)) + " keys"
+	switch {
+	case b.Count == 1:
+		text = term.Legible(b.Prefix)
+	case len(b.Prefix) > 0:
+		text += " under " + term.Legible(b.Prefix)
+	case len(b.Keys) > 0:
+		var names []string
+		for _, key := range b.Keys {
+			names = append(names, term.Legible(key))
+		}
+		text = app.JoinNames(names)
+	}
+	if b.Expiring {
+		text += " (TTL)"
+	}
+	if b.Steady {
+		text += " (steadily)"
+	}
+	if b.Partial {
+		text += " (may have begun earlier)"
+	}
+	return text
+}
+
+// noteReach says how far back the search went, and how to see more.
+func (f *historyFlags) noteReach(a *app.App, list client.RecentChanges, requested time.Time) {
+	if len(list.Bursts) == 0 && f.expiring {
+		a.Notef("no changes")
+	} else if len(list.Bursts) == 0 {
+		a.Notef("no changes of keys without a TTL: --expiring lists the others")
+	}
+	reach := "looked back to " + list.Since.Format(time.DateTime)
+	switch {
+	case list.More:
+		a.Notef("%s, and found more changes: --limit 0 lists all", reach)
+	case len(list.Truncated) > 0, list.Since.UnixMilli() == requested.UnixMilli():
+		a.Notef("%s", reach)
+	case !list.Bounded:
+		a.Notef("%s, where history begins", reach)
+	case f.since == "":
+		noteIncomplete(a, reach+": pass --since with an earlier time to look further")
+	default:
+		noteIncomplete(a, reach+" only, because there are too many changes: narrow the search with --prefix")
+	}
+}
+
+// likelyMistake chooses the entry whose undo is printed: the newest delete of several keys, or else the newest entry
+// that has replaced a value and is not routine.
+func likelyMistake(bursts []client.Burst) (client.Burst, bool) {
+	for _, matches := range []func(client.Burst) bool{
+		func(b client.Burst) bool { return b.Action == client.BurstDeleted && b.Count > 1 && !b.Steady },
+		func(b client.Burst) bool { return b.Action != client.BurstCreated && !b.Steady },
+	} {
+		if i := slices.IndexFunc(bursts, matches); i >= 0 {
+			return bursts[i], true
+		}
+	}
+	return client.Burst{}, false
+}

@@ -1,0 +1,151 @@
+package replay_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/history"
+	"dht/nodes/history/replay"
+)
+
+// existing returns the line of a key that is older than the history.
+func existing(key string) history.Line {
+	return with(put(key, "old", 1, -60_000), func(l *history.Line) { l.Earliest = 0 })
+}
+
+func withTTL(l history.Line, expires int64) history.Line {
+	l.Expires = at + expires
+	return l
+}
+
+func deleteAll(marked int64, keys ...string) (lines []history.Line) {
+	for _, key := range keys {
+		lines = append(lines, existing(key), put(key, "", 2, marked))
+	}
+	return lines
+}
+
+func describeRecent(t *testing.T, c replay.Cluster) string {
+	t.Helper()
+	list, err := c.Recent(replay.RecentOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var parts []string
+	for _, b := range list.Bursts {
+		parts = append(parts, fmt.Sprintf("%s %d %s", b.Action, b.Count, b.Prefix))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func TestRecent_TellsChangesFromCopies(t *testing.T) {
+	old := existing("k")
+	write := put("k", "new", 2, 0)
+	proposedAgain := with(put("k", "old", 3, 0), func(l *history.Line) { l.Written = old.Version })
+	for name, tc := range map[string]struct {
+		nodes journals
+		want  string
+	}{
+		"a write":            {journals{"a": {old, write}, "b": {old, write}, "c": nil}, "changed 1 k"},
+		"a new key":          {journals{"a": {write}}, "created 1 k"},
+		"repair":             {journals{"a": {old}, "b": {put("k", "old", 1, 0)}}, ""},
+		"a move":             {journals{"a": {old, drop("k", 0)}, "b": {put("k", "old", 1, 0)}}, ""},
+		"an abort":           {journals{"a": {old, lock(2, false), proposedAgain}}, ""},
+		"expiry":             {journals{"a": {withTTL(old, -5000), put("k", "", 2, 0)}}, ""},
+		"a released lock":    {journals{"a": {withTTL(write, 9000), put("k", "", 3, 1000)}}, ""},
+		"a needless delete":  {journals{"a": {put("k", "", 2, 0)}}, ""},
+		"a TTL set on a key": {journals{"a": {old, withTTL(write, 9000)}}, ""},
+	} {
+		if got := describeRecent(t, tc.nodes.cluster(3)); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestRecent_KeysOfDepartedNodeAreNotNew(t *testing.T) {
+	writtenAt := func(key string, ms int64) history.Line {
+		return with(put(key, "v", 1, 0), func(l *history.Line) { l.Version = events.LastAt(time.UnixMilli(at + ms)) })
+	}
+	c := journals{"a": {writtenAt("moved", -3000), writtenAt("new", -500)}, "b": nil}.cluster(1, 1)
+	query := c.Query
+	c.Query = func(node string, q history.Query) (history.Page, error) {
+		p, err := query(node, q)
+		for i := range p.Maps {
+			p.Maps[i].Interval = history.Interval{Earliest: at - 2000, Latest: at - 1000}
+		}
+		return p, err
+	}
+	if got, want := describeRecent(t, c), "created 1 new"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestRecent_Groups(t *testing.T) {
+	counter := []history.Line{existing("app/count")}
+	sensor := []history.Line{existing("sensor")}
+	var queue []history.Line
+	for i := range int64(20) {
+		counter = append(counter, put("app/count", "n", byte(i+2), i*1000))
+		sensor = append(sensor, put("sensor", "n", byte(i+2), i*30_000))
+		queue = append(queue, deleteAll(i*1000, fmt.Sprint("app/jobs/", i))...)
+	}
+	notes := deleteAll(5000, "app/notes/a1", "app/notes/a2")
+	setting := []history.Line{existing("app/mode"), put("app/mode", "v", 2, 5000)}
+	for want, lines := range map[string][]history.Line{
+		"changed 1 app/count, changed 1 app/mode":     slices.Concat(counter, setting),
+		"changed 1 sensor, deleted 2 app/notes/":      slices.Concat(sensor, notes),
+		"deleted 20 app/jobs/, deleted 2 app/notes/":  slices.Concat(queue, notes),
+		"deleted 1 app/notes/b, deleted 2 app/notes/": slices.Concat(notes, deleteAll(15_000, "app/notes/b")),
+		"deleted 2 app/notes/, deleted 1 other":       slices.Concat(notes, deleteAll(5000, "other")),
+		"deleted 5 ":                                  deleteAll(0, "a/1", "b/1", "c:1", "d/1", "e"),
+		"deleted 2 x":                                 deleteAll(0, "xä", "xö"),
+	} {
+		if got := describeRecent(t, journals{"a": lines}.cluster(1)); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestRecent_RestoreTimePrecedesTheBurst(t *testing.T) {
+	crashed := with(put("k", "", 2, 60_000), func(l *history.Line) { l.Earliest = at })
+	for name, nodes := range map[string]journals{
+		"a crash before the mark": {"a": {existing("j"), existing("k"), crashed}},
+		"a transaction":           {"a": {existing("j"), existing("k"), lock(2, true), put("k", "new", 3, 1000)}},
+		"marks at other moments":  {"a": deleteAll(0, "j"), "b": {put("k", "old", 1, -10), put("k", "", 2, 990)}},
+	} {
+		c := nodes.cluster(1)
+		list, err := c.Recent(replay.RecentOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		for r, err := range c.StateAt(list.Bursts[0].RestoreTo, replay.Selection{}) {
+			got += fmt.Sprintf("%s=%s %v;", r.Key, r.Value, err)
+		}
+		if want := "j=old <nil>;k=old <nil>;"; got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+// A node of release 0.4.0 reads forward, and so meets the oldest history just as it is trimmed.
+func TestRevisions_ForwardSkipsTrimmedHistory(t *testing.T) {
+	c := journals{"a": {put("k", "v", 1, 0)}}.cluster(1)
+	query := c.Query
+	c.Query = func(node string, q history.Query) (history.Page, error) {
+		if q.To != 0 && q.From < at*3/4 {
+			return history.Page{}, events.ErrRefused
+		}
+		p, err := query(node, q)
+		p.Now = at
+		return p, err
+	}
+	log, err := c.Revisions([]byte("k"), 0)
+	if err != nil || len(log.Revisions) != 1 || log.Truncated["a"] == nil {
+		t.Errorf("got %+v, %v; want one revision and a notice", log, err)
+	}
+}

@@ -1,0 +1,110 @@
+package archive
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"dht/nodes/store/segment"
+)
+
+// Damage is the first unreadable line of a file.
+type Damage struct {
+	File   string
+	Line   int // counted from 1
+	Offset int64
+	Bytes  int64 // 0 where something is missing
+	Err    error
+}
+
+// generationOf returns the generation of a file of marks or a retired segment, and false for any other name.
+func generationOf(name string) (g uint64, ok bool) {
+	var n uint32
+	_, _ = fmt.Sscanf(name, "%d-%d", &g, &n) // the comparison below validates the result
+	return g, name == marksName(g) || name == retiredName(g, n)
+}
+
+// Check verifies the archive of a data directory that is not in use.
+func Check(fs FS, dataDir string) (damage []Damage, err error) {
+	dir := filepath.Join(dataDir, DirName)
+	names, err := fs.Names(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		g, ok := generationOf(name)
+		if !ok {
+			continue
+		}
+		f, err := fs.OpenToRead(filepath.Join(dir, name))
+		if err != nil {
+			return nil, err
+		}
+		d := checkFile(f, name == marksName(g))
+		_ = f.Close() // it was only read
+		if d.Err != nil {
+			d.File = name
+			damage = append(damage, d)
+		}
+	}
+	return damage, nil
+}
+
+// checkFile reads a file up to its first damage. Err is nil if there is none.
+func checkFile(f segment.File, isMarks bool) Damage {
+	d := Damage{Line: 1}
+	size, err := f.Size()
+	if err != nil {
+		d.Err = err
+		return d
+	}
+	complete := isMarks // a crash may cut off the last mark
+	var line segment.Line
+	d.Err = segment.ScanLines(f, 0, size, func(off int64, raw []byte, ended bool) (err error) {
+		switch {
+		case !ended:
+			return nil
+		case isMarks:
+			_, err = segment.Checked(raw)
+		default:
+			err = segment.Parse(raw, &line)
+		}
+		if err != nil {
+			d.Bytes = int64(len(raw))
+			return err
+		}
+		if line.Kind == segment.KindSeal && line.Sealed == off {
+			complete = true
+			return segment.ErrStop
+		}
+		d.Line++
+		d.Offset = off + int64(len(raw)) + 1
+		return nil
+	})
+	if d.Err == nil && !complete {
+		d.Err = segment.ErrNoEnd
+	}
+	return d
+}
+
+// Discard removes the generations with damage, and all older ones.
+func Discard(fs FS, dataDir string, damage []Damage) error {
+	var newest uint64
+	for _, d := range damage {
+		g, _ := generationOf(d.File)
+		newest = max(newest, g)
+	}
+	dir := filepath.Join(dataDir, DirName)
+	names, err := fs.Names(dir)
+	for _, name := range names {
+		if g, ok := generationOf(name); ok && g <= newest {
+			err = errors.Join(err, fs.Remove(filepath.Join(dir, name)))
+		}
+	}
+	return err
+}
