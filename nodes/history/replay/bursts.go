@@ -137,29 +137,23 @@ func splitBusyKeys(changes []*change) (busy, others []*change) {
 	return busy, others
 }
 
-// splitSteadyFolders splits changes into runs, and separates from each the subfolders that change slowly throughout,
+// splitSteadyFolders splits changes into runs, and separates from each the subfolders that change throughout,
 // like a queue of jobs.
 func splitSteadyFolders(changes []*change, maxPause int64) (steady, others [][]*change) {
-	const (
-		minDuration = 4 * second
-		maxRate     = 1000 // changes per second; bulk operations are faster
-	)
 	for _, run := range splitAtPauses(changes, maxPause) {
 		whole := span(run)
 		depth := strings.LastIndexAny(commonPrefix(run), separators) + 1
-		var slow, rest []*change
+		var routine, rest []*change
 		for _, part := range groupBy(run, func(c *change) string { return folder(c.key, depth) }) {
-			duration := part[len(part)-1].Earliest - part[0].Earliest
-			throughout := duration >= max(minDuration, (whole.Latest-whole.Earliest)/2)
-			if throughout && int64(len(part))*second < maxRate*duration {
-				slow = append(slow, part...)
+			if isRoutine(part, whole) {
+				routine = append(routine, part...)
 			} else {
 				rest = append(rest, part...)
 			}
 		}
-		if len(slow) > 0 {
-			sortByTime(slow)
-			steady = append(steady, slow)
+		if len(routine) > 0 {
+			sortByTime(routine)
+			steady = append(steady, routine)
 		}
 		sortByTime(rest)
 		others = append(others, splitAtPauses(rest, maxPause)...)
@@ -167,9 +161,30 @@ func splitSteadyFolders(changes []*change, maxPause int64) (steady, others [][]*
 	return steady, others
 }
 
+// isRoutine reports whether some changes go on for most of a period, and do not look like one bulk operation.
+func isRoutine(changes []*change, period history.Interval) bool {
+	const (
+		minDuration = 4 * second
+		minBulkRate = 100 // writes per second
+	)
+	first := changes[0]
+	duration := changes[len(changes)-1].Earliest - first.Earliest
+	if duration < max(minDuration, (period.Latest-period.Earliest)/2) {
+		return false
+	}
+	fresh := 0 // a bulk operation, however slow, replaces values that existed when it began
+	for _, c := range changes {
+		if c.replaced >= first.Latest {
+			fresh++
+		}
+	}
+	trickles := first.action != Deleted && int64(len(changes))*second < minBulkRate*duration
+	return trickles || 4*fresh > len(changes)
+}
+
 // joinSimultaneous joins runs if many of them overlap, as when all keys are deleted.
 func joinSimultaneous(runs [][]*change) (joined [][]*change) {
-	const minRuns = 5
+	const minDeletes, minWrites = 5, 20 // runs
 	slices.SortFunc(runs, func(a, b []*change) int { return cmp.Compare(a[0].Earliest, b[0].Earliest) })
 	for len(runs) > 0 {
 		end := span(runs[0]).Latest
@@ -177,7 +192,8 @@ func joinSimultaneous(runs [][]*change) (joined [][]*change) {
 		for ; n < len(runs) && runs[n][0].Earliest <= end; n++ {
 			end = max(end, span(runs[n]).Latest)
 		}
-		if n >= minRuns {
+		manyDeletes := n >= minDeletes && runs[0][0].action == Deleted
+		if manyDeletes || n >= minWrites {
 			joined = append(joined, slices.Concat(runs[:n]...))
 		} else {
 			joined = append(joined, runs[:n]...)

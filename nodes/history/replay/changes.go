@@ -27,6 +27,7 @@ type change struct {
 	action   Action
 	expiring bool  // the new or the previous value has a TTL
 	bytes    int64 // of keys and values
+	replaced int64 // the previous record was written after this time
 
 	// The state at any time in [undoFrom, undoUntil) has the previous value.
 	undoFrom, undoUntil int64
@@ -126,6 +127,7 @@ func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
 	if previous != nil {
 		existed = previous.Live(time.UnixMilli(l.Earliest))
 		c.expiring = existed && previous.Expires != 0
+		c.replaced = previous.Earliest
 		c.undoFrom = max(c.undoFrom, previous.Latest)
 	}
 	if isTombstone(&l.Record) {

@@ -87,22 +87,26 @@ func TestRecent_KeysOfDepartedNodeAreNotNew(t *testing.T) {
 func TestRecent_Groups(t *testing.T) {
 	counter := []history.Line{existing("app/count")}
 	sensor := []history.Line{existing("sensor")}
-	var queue []history.Line
+	var queue, slow []history.Line
 	for i := range int64(20) {
 		counter = append(counter, put("app/count", "n", byte(i+2), i*1000))
 		sensor = append(sensor, put("sensor", "n", byte(i+2), i*30_000))
-		queue = append(queue, deleteAll(i*1000, fmt.Sprint("app/jobs/", i))...)
+		job := fmt.Sprint("app/jobs/", i)
+		queue = append(queue, put(job, "v", 1, i*1000-1000), put(job, "", 2, i*1000))
+		slow = append(slow, deleteAll(i*1000, job)...)
 	}
 	notes := deleteAll(5000, "app/notes/a1", "app/notes/a2")
 	setting := []history.Line{existing("app/mode"), put("app/mode", "v", 2, 5000)}
 	for want, lines := range map[string][]history.Line{
 		"changed 1 app/count, changed 1 app/mode":     slices.Concat(counter, setting),
 		"changed 1 sensor, deleted 2 app/notes/":      slices.Concat(sensor, notes),
-		"deleted 20 app/jobs/, deleted 2 app/notes/":  slices.Concat(queue, notes),
+		"deleted 22 app/":                             slices.Concat(slow, notes),
 		"deleted 1 app/notes/b, deleted 2 app/notes/": slices.Concat(notes, deleteAll(15_000, "app/notes/b")),
 		"deleted 2 app/notes/, deleted 1 other":       slices.Concat(notes, deleteAll(5000, "other")),
 		"deleted 5 ":                                  deleteAll(0, "a/1", "b/1", "c:1", "d/1", "e"),
 		"deleted 2 x":                                 deleteAll(0, "xä", "xö"),
+
+		"deleted 20 app/jobs/, created 20 app/jobs/, deleted 2 app/notes/": slices.Concat(queue, notes),
 	} {
 		if got := describeRecent(t, journals{"a": lines}.cluster(1)); got != want {
 			t.Errorf("got %q, want %q", got, want)

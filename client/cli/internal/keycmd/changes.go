@@ -2,7 +2,6 @@ package keycmd
 
 import (
 	"context"
-	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -74,7 +73,7 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 	}
 	f.noteReach(a, list, o.Since)
 	noteHistoryGaps(a, list.Missing, list.Truncated)
-	if b, ok := likelyMistake(list.Bursts); ok {
+	for _, b := range likelyMistakes(list.Bursts) {
 		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
 	}
 	return a.Out.Err()
@@ -157,16 +156,18 @@ func (f *historyFlags) noteReach(a *app.App, list client.RecentChanges, requeste
 	}
 }
 
-// likelyMistake chooses the entry whose undo is printed: the newest delete of several keys, or else the newest entry
-// that has replaced a value and is not routine.
-func likelyMistake(bursts []client.Burst) (client.Burst, bool) {
-	for _, matches := range []func(client.Burst) bool{
-		func(b client.Burst) bool { return b.Action == client.BurstDeleted && b.Count > 1 && !b.Steady },
-		func(b client.Burst) bool { return b.Action != client.BurstCreated && !b.Steady },
-	} {
-		if i := slices.IndexFunc(bursts, matches); i >= 0 {
-			return bursts[i], true
+// likelyMistakes chooses the entries whose undo is printed: the newest delete of several keys, and the newest entry
+// that has replaced a value, if that is another one.
+func likelyMistakes(bursts []client.Burst) []client.Burst {
+	var newest []client.Burst
+	for _, b := range bursts {
+		switch {
+		case b.Steady, b.Action == client.BurstCreated:
+		case b.Action == client.BurstDeleted && b.Count > 1:
+			return append([]client.Burst{b}, newest...)
+		case newest == nil:
+			newest = []client.Burst{b}
 		}
 	}
-	return client.Burst{}, false
+	return newest
 }
