@@ -38,7 +38,7 @@ func History(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "history [KEY]",
 		SuggestFor:        []string{"versions", "revisions", "changes", "recent"},
-		Short:             "List recent changes, or the earlier values of a key",
+		Short:             "List recent changes, or a key's earlier values",
 		Long:              historyHelp,
 		Example:           historyExample,
 		Args:              cobra.MaximumNArgs(1),
