@@ -12,7 +12,7 @@ import (
 // The effort of [Cluster.Recent] is counted for each node, in multiples of scanBytes and scanLines.
 const (
 	scanBytes = 32 << 20 // read by the node
-	scanLines = 50_000   // sent to the client
+	scanLines = 30_000   // sent to the client
 
 	maxDeleteEffort = 16        // spent to find the start of a delete
 	maxLines        = 2_000_000 // held for all nodes together
