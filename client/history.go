@@ -21,6 +21,10 @@ const ErrNoHistory = past.ErrOff
 // UncertainError lists in its field Keys the keys whose past values cannot be determined.
 type UncertainError = replay.UncertainError
 
+// GapError reports that a past state may lack keys that cannot be named, because too few of their owners have answered.
+// Its method Hides reports whether a key may be one of them.
+type GapError = replay.GapError
+
 // History is the past of one key.
 type History struct {
 	Revisions []Revision       // newest first
@@ -100,13 +104,18 @@ type DumpAtOptions struct {
 	Keys     [][]byte // if not empty, only these keys
 	Prefix   []byte   // otherwise, the keys with this prefix
 	Progress func()   // if not nil, it is called for each record read from a node, and never concurrently
+
+	// Unconfirmed accepts values that too few nodes show because other owners cannot answer. Such a value may come from
+	// a write that failed. If a *[GapError] follows, it may also be outdated.
+	Unconfirmed bool
 }
 
 // DumpAt yields the keys as they were at a time on the cluster's clock, in byte order. That state has every write
-// acknowledged two seconds earlier, no write begun later, and each transaction completely or not at all.
+// acknowledged two seconds earlier, no write begun later, and each transaction completely or not at all. The
+// exception is a write at [events.LevelOne], which counts only once a majority of the owners have it.
 //
-// An error ends the iteration. After an *[UncertainError] only the keys that it names are missing. Other errors include
-// those of [Client.Checkpoint].
+// An error ends the iteration. After an *[UncertainError] only the keys that it names are missing. After a
+// *[GapError] others may be too. Other errors include those of [Client.Checkpoint].
 func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		r, err := c.openHistory(ctx, o.Progress)
@@ -118,7 +127,8 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 			return
 		}
 		cluster := replay.Cluster{Nodes: r.Members, Query: r.Query}
-		for record, err := range cluster.StateAt(at.UnixMilli(), replay.Selection{Keys: o.Keys, Prefix: o.Prefix}) {
+		selection := replay.Selection{Keys: o.Keys, Prefix: o.Prefix, Unconfirmed: o.Unconfirmed}
+		for record, err := range cluster.StateAt(at.UnixMilli(), selection) {
 			if !yield(itemOf(record), withContextErr(ctx, err)) {
 				return
 			}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"sync"
 	"time"
 
@@ -28,7 +27,7 @@ type Result struct {
 // done is not nil, it is called after each step.
 //
 // Apply stops if a write keeps failing. Otherwise its error names the keys that it left alone, and wraps
-// [events.ErrConditionFailed] for conflicts and a *[client.UncertainError] for uncertain keys. The result is valid even
+// [events.ErrConditionFailed] for conflicts and [Plan.Err] for keys that the plan lacks. The result is valid even
 // after an error. If ctx is canceled, Apply takes up to four seconds to finish the writes in flight and note the time.
 func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 	if len(p.steps) > 0 {
@@ -37,10 +36,7 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 	start := time.Now()
 	writeCtx, cancel := past.WithGrace(ctx)
 	defer cancel()
-	var values io.Reader = bytes.NewReader(p.buffer.Bytes())
-	if p.file != nil {
-		values = io.MultiReader(io.NewSectionReader(p.file, 0, math.MaxInt64), values)
-	}
+	values := p.savedValues()
 	var window past.Window
 	for steps := p.steps; len(steps) > 0 && err == nil; {
 		if err = context.Cause(ctx); err != nil {
@@ -67,10 +63,7 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 		err = errors.Join(err, fmt.Errorf("%w: %d changed since the preview, including %q", events.ErrConditionFailed,
 			n, r.Conflicts[:min(n, 10)]))
 	}
-	if p.Uncertain != nil {
-		err = errors.Join(err, p.Uncertain)
-	}
-	return r, err
+	return r, errors.Join(err, p.Err())
 }
 
 // writeBatch concurrently executes as many steps as fit the window, and returns their outcomes.

@@ -8,7 +8,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -25,15 +28,20 @@ type Options struct {
 	Expiring bool     // include keys that had or have a TTL, with their original expiry times
 	Progress func()   // if not nil, Prepare calls it for each record that it reads, and never concurrently
 
+	// Unconfirmed accepts past values that too few nodes can confirm. See [client.DumpAtOptions].
+	Unconfirmed bool
+
 	// The remaining fields, if they are not zero, spare keys. See [Plan.UndoOptions] and [Plan.ResumeOptions].
 
 	UnchangedSince time.Time // spare the keys that were written or deleted after this time
 	RestoredTo     time.Time // spare the keys that are not as a restore to this time would leave them
 	Only           []Action  // spare the keys that need another action; listing [Delete] implies the option Delete
+
+	RestoredVersion events.Version // like RestoredTo, for a revision of the only key
 }
 
 func (o Options) selection() client.DumpAtOptions {
-	return client.DumpAtOptions{Keys: o.Keys, Prefix: o.Prefix, Progress: o.Progress}
+	return client.DumpAtOptions{Keys: o.Keys, Prefix: o.Prefix, Progress: o.Progress, Unconfirmed: o.Unconfirmed}
 }
 
 // Action is what a restore does to one key.
@@ -64,14 +72,28 @@ type Plan struct {
 	Expiring  int // keys that are skipped without [Options.Expiring]
 	Expired   int // keys that are skipped because their past value has expired since
 
+	// Examples holds the first few keys of the counts with the same names.
+	Examples struct{ Newer, Expiring, Expired [][]byte }
+
+	// Absent lists those of [Options.Keys] that existed neither then nor now.
+	Absent [][]byte
+
 	// Spared lists the keys that are skipped because of [Options.UnchangedSince], [Options.RestoredTo] or [Options.Only].
 	Spared [][]byte
 
 	// Uncertain, if not nil, names the keys that are skipped because their past values cannot be determined.
 	Uncertain *client.UncertainError
 
+	// Gap, if not nil, reports that further keys may have existed. None of them is deleted.
+	Gap *client.GapError
+
+	// Unavailable lists the keys that are skipped because their current owners are down.
+	Unavailable [][]byte
+
 	options  Options
 	to       time.Time
+	version  events.Version // replaces to for a revision
+	present  *present
 	prepared time.Time // before the current values were read
 	guard    guard
 
@@ -81,16 +103,34 @@ type Plan struct {
 	buffer bytes.Buffer // those of the rest
 }
 
-// state describes a value without holding it. It is zero for a key that does not exist.
-type state struct {
-	version events.Version
-	expires int64
-	sum     [sha256.Size]byte
+// Prepare plans a restore to a time on the cluster's clock, and changes nothing. The plan leaves out the keys for which
+// too few nodes answer; see [Plan.Err]. Other errors are those of [client.Client.DumpAt] and [client.Client.Dump]. The
+// caller must close the plan.
+func Prepare(ctx context.Context, c *client.Client, to time.Time, o Options) (*Plan, error) {
+	p, err := newPlan(ctx, c, o)
+	if err != nil {
+		return nil, err
+	}
+	p.to = to
+	return p.complete(c.DumpAt(ctx, to, o.selection()))
 }
 
-// Prepare plans a restore to a time on the cluster's clock, and changes nothing. Errors are those of
-// [client.Client.DumpAt] and [client.Client.Dump]. The caller must close the plan.
-func Prepare(ctx context.Context, c *client.Client, to time.Time, o Options) (*Plan, error) {
+// PrepareRevision is like [Prepare] for one revision from [client.Client.History], which may be unconfirmed or a
+// deletion. It ignores the options Keys, Prefix and Delete. With Expiring, a value that has expired returns without a
+// TTL.
+func PrepareRevision(ctx context.Context, c *client.Client, r client.Revision, o Options) (*Plan, error) {
+	o.Keys = [][]byte{r.Key}
+	o.Delete = r.Deleted
+	p, err := newPlan(ctx, c, o)
+	if err != nil {
+		return nil, err
+	}
+	p.version = r.Version
+	return p.complete(revisionItems(r, p.prepared, o))
+}
+
+// newPlan returns a plan that knows the present, but has no steps yet.
+func newPlan(ctx context.Context, c *client.Client, o Options) (*Plan, error) {
 	now, err := c.Checkpoint(ctx)
 	if err != nil {
 		return nil, err
@@ -99,74 +139,86 @@ func Prepare(ctx context.Context, c *client.Client, to time.Time, o Options) (*P
 	if err != nil {
 		return nil, fmt.Errorf("read the current values: %w", err)
 	}
-	p := &Plan{client: c, options: o, to: to, prepared: now}
-	if p.guard, err = readGuard(ctx, c, o); err != nil {
+	guard, err := readGuard(ctx, c, o, now)
+	if err != nil {
 		return nil, err
 	}
-	for item, err := range c.DumpAt(ctx, to, o.selection()) {
-		var uncertain *client.UncertainError
-		if errors.As(err, &uncertain) {
-			for _, key := range uncertain.Keys {
-				p.addUncertain(key, uncertain.Cause)
-				delete(present, string(key))
-			}
-			break
+	return &Plan{client: c, options: o, prepared: now, present: present, guard: guard}, nil
+}
+
+// complete adds the steps that lead to a past state, and returns p.
+func (p *Plan) complete(past iter.Seq2[client.Item, error]) (*Plan, error) {
+	rest := p.present.values // the keys that have not been found in the past
+	p.present.values = nil
+	for _, key := range p.options.Keys {
+		if _, exists := rest[string(key)]; !exists {
+			rest[string(key)] = state{}
 		}
-		if err == nil {
-			err = p.compare(item, present[string(item.Key)])
-		}
-		if err != nil {
-			p.Close()
-			return nil, err
-		}
-		delete(present, string(item.Key))
 	}
-	for _, key := range slices.Sorted(maps.Keys(present)) {
-		switch current := present[key]; {
-		case !o.Delete && !slices.Contains(o.Only, Delete):
-			p.Newer++
-		case current.expires != 0 && !o.Expiring:
-			p.Expiring++
-		default:
-			p.add(Step{Key: []byte(key), Action: Delete, version: current.version}, current)
+	unknown, err := readPast(past, func(item client.Item) error {
+		current := rest[string(item.Key)]
+		delete(rest, string(item.Key))
+		return p.compare(item, current)
+	})
+	if err != nil {
+		p.Close()
+		return nil, err
+	}
+	p.Gap = unknown.gap
+	for _, key := range unknown.Keys {
+		p.addUncertain(key, unknown.Cause)
+		p.Uncertain.Unconfirmed = unknown.Unconfirmed
+		delete(rest, string(key))
+	}
+	for _, key := range slices.Sorted(maps.Keys(rest)) {
+		if unknown.hides([]byte(key)) {
+			p.addUncertain([]byte(key), unknown.Cause)
+		} else {
+			p.compareAbsent([]byte(key), rest[key])
 		}
 	}
 	return p, nil
 }
 
-func readPresent(ctx context.Context, c *client.Client, o Options) (map[string]state, error) {
-	present := map[string]state{}
-	if len(o.Keys) > 0 {
-		for i, r := range c.GetMany(ctx, o.Keys) {
-			if r.Err == nil {
-				present[string(o.Keys[i])] = state{r.Version, r.Expires, sha256.Sum256(r.Value)}
-			} else if !errors.Is(r.Err, events.ErrNotFound) {
-				return nil, fmt.Errorf("%.64q: %w", o.Keys[i], r.Err)
-			}
-		}
-		return present, nil
+// compareAbsent plans for a key that did not exist in the past.
+func (p *Plan) compareAbsent(key []byte, current state) {
+	switch {
+	case p.present.isUnavailable(key):
+		p.Unavailable = append(p.Unavailable, key)
+	case current.version.IsZero():
+		p.Absent = append(p.Absent, key)
+	case !p.options.Delete && !slices.Contains(p.options.Only, Delete):
+		p.Newer++
+		p.Examples.Newer = addExample(p.Examples.Newer, key)
+	case current.expires != 0 && !p.options.Expiring:
+		p.Expiring++
+		p.Examples.Expiring = addExample(p.Examples.Expiring, key)
+	default:
+		p.add(Step{Key: key, Action: Delete, version: current.version}, current)
 	}
-	for item, err := range c.Dump(ctx, "", o.Prefix) {
-		if err != nil {
-			return nil, err
-		}
-		present[string(item.Key)] = state{item.Version, item.Expires, sha256.Sum256(item.Value)}
-		if o.Progress != nil {
-			o.Progress()
-		}
+}
+
+func addExample(keys [][]byte, key []byte) [][]byte {
+	const maxExamples = 5
+	if len(keys) == maxExamples {
+		return keys
 	}
-	return present, nil
+	return append(keys, key)
 }
 
 // compare plans for a key that existed in the past.
 func (p *Plan) compare(past client.Item, current state) error {
 	switch {
+	case p.present.isUnavailable(past.Key):
+		p.Unavailable = append(p.Unavailable, past.Key)
 	case past.Expires == current.expires && sha256.Sum256(past.Value) == current.sum:
 		p.Unchanged++
 	case past.Expires != 0 && past.Expires <= p.prepared.UnixMilli():
 		p.Expired++
+		p.Examples.Expired = addExample(p.Examples.Expired, past.Key)
 	case (past.Expires != 0 || current.expires != 0) && !p.options.Expiring:
 		p.Expiring++
+		p.Examples.Expiring = addExample(p.Examples.Expiring, past.Key)
 	default:
 		s := Step{Key: past.Key, Action: Change, version: current.version, expires: past.Expires, size: len(past.Value)}
 		if current.version.IsZero() {
@@ -220,6 +272,62 @@ func (p *Plan) save(value []byte) (err error) {
 
 // Steps returns the planned writes in key order, followed by the deletes. The caller must not modify them.
 func (p *Plan) Steps() []Step { return p.steps }
+
+// Values returns the current value of the key of step i, and the one that the step writes. Either is empty if there is
+// none.
+func (p *Plan) Values(ctx context.Context, i int) (current, restored []byte, err error) {
+	values := p.savedValues()
+	for _, s := range p.steps[:i+1] {
+		restored = make([]byte, s.size)
+		if _, err := io.ReadFull(values, restored); err != nil {
+			return nil, nil, fmt.Errorf("read the saved values: %w", err)
+		}
+	}
+	r, err := p.client.Get(ctx, p.steps[i].Key)
+	if errors.Is(err, events.ErrNotFound) {
+		return nil, restored, nil
+	}
+	return r.Value, restored, err
+}
+
+// savedValues returns the values of all steps, one after the other.
+func (p *Plan) savedValues() io.Reader {
+	buffered := bytes.NewReader(p.buffer.Bytes())
+	if p.file == nil {
+		return buffered
+	}
+	return io.MultiReader(io.NewSectionReader(p.file, 0, math.MaxInt64), buffered)
+}
+
+// Err returns nil if the plan covers all selected keys. Otherwise the error matches [Plan.Uncertain] and [Plan.Gap],
+// or says why keys are unavailable.
+func (p *Plan) Err() error {
+	var errs []error
+	switch {
+	case p.Gap != nil && p.Uncertain != nil:
+		errs = append(errs, partialError{p.Gap, p.Uncertain})
+	case p.Gap != nil:
+		errs = append(errs, p.Gap)
+	case p.Uncertain != nil:
+		errs = append(errs, p.Uncertain)
+	}
+	if p.present != nil && p.present.err != nil {
+		errs = append(errs, fmt.Errorf("read the current values: %w", p.present.err))
+	}
+	return errors.Join(errs...)
+}
+
+// partialError combines a gap with the uncertain keys, and states their common cause once.
+type partialError struct {
+	gap       *client.GapError
+	uncertain *client.UncertainError
+}
+
+func (e partialError) Error() string {
+	return fmt.Sprintf("%d left alone as uncertain, and %v", len(e.uncertain.Keys), e.gap)
+}
+
+func (e partialError) Unwrap() []error { return []error{e.gap, e.uncertain} }
 
 // Close releases the past values. It is idempotent.
 func (p *Plan) Close() {

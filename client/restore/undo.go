@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"dht/client"
+	"dht/events"
 )
 
 // UndoOptions returns the options with which a restore to r.Undo reverts the writes of p, and spares all other keys and
@@ -18,6 +20,7 @@ func (p *Plan) UndoOptions(r Result) Options {
 	o.Delete = false
 	o.UnchangedSince = r.End
 	o.RestoredTo = p.to
+	o.RestoredVersion = p.version
 	o.Only = nil
 	inverse := map[Action]Action{Recreate: Delete, Change: Change, Delete: Recreate}
 	for _, s := range p.steps {
@@ -41,15 +44,14 @@ func (p *Plan) ResumeOptions() Options {
 
 // guard holds what is needed to enforce [Options.UnchangedSince], [Options.RestoredTo] and [Options.Only].
 type guard struct {
-	only      []Action
-	writes    *client.Writes   // nil without UnchangedSince
-	restored  map[string]state // the values at RestoredTo; nil without it
-	uncertain map[string]bool  // the keys that restored may lack
-	cause     error            // of that
+	only     []Action
+	writes   *client.Writes   // nil without UnchangedSince
+	restored map[string]state // the values at RestoredTo; nil without it
+	unknown  unknown          // what restored lacks
 }
 
 // readGuard must follow the read of the current values, so that any write that it misses causes a conflict.
-func readGuard(ctx context.Context, c *client.Client, o Options) (g guard, err error) {
+func readGuard(ctx context.Context, c *client.Client, o Options, now time.Time) (g guard, err error) {
 	g.only = o.Only
 	if !o.UnchangedSince.IsZero() {
 		if g.writes, err = c.WritesSince(ctx, o.UnchangedSince, o.selection()); err != nil {
@@ -57,8 +59,13 @@ func readGuard(ctx context.Context, c *client.Client, o Options) (g guard, err e
 		}
 	}
 	if !o.RestoredTo.IsZero() {
-		if err := g.readRestored(ctx, c, o); err != nil {
+		if err := g.readRestored(c.DumpAt(ctx, o.RestoredTo, o.selection())); err != nil {
 			return g, fmt.Errorf("%w at %s: %w", ErrRestoredTo, o.RestoredTo.Format(time.RFC3339), err)
+		}
+	}
+	if !o.RestoredVersion.IsZero() {
+		if err := g.readRestoredVersion(ctx, c, o, now); err != nil {
+			return g, fmt.Errorf("%w: %w", ErrRestoredTo, err)
 		}
 	}
 	return g, nil
@@ -67,24 +74,24 @@ func readGuard(ctx context.Context, c *client.Client, o Options) (g guard, err e
 // ErrRestoredTo reports that the state at [Options.RestoredTo] is unavailable.
 var ErrRestoredTo = errors.New("cannot read the values")
 
-func (g *guard) readRestored(ctx context.Context, c *client.Client, o Options) error {
+func (g *guard) readRestored(items iter.Seq2[client.Item, error]) (err error) {
 	g.restored = map[string]state{}
-	g.uncertain = map[string]bool{}
-	for item, err := range c.DumpAt(ctx, o.RestoredTo, o.selection()) {
-		var uncertain *client.UncertainError
-		switch {
-		case errors.As(err, &uncertain):
-			g.cause = uncertain.Cause
-			for _, key := range uncertain.Keys {
-				g.uncertain[string(key)] = true
-			}
-		case err != nil:
-			return err
-		default:
-			g.restored[string(item.Key)] = state{expires: item.Expires, sum: sha256.Sum256(item.Value)}
-		}
+	g.unknown, err = readPast(items, func(item client.Item) error {
+		g.restored[string(item.Key)] = state{expires: item.Expires, sum: sha256.Sum256(item.Value)}
+		return nil
+	})
+	return err
+}
+
+func (g *guard) readRestoredVersion(ctx context.Context, c *client.Client, o Options, now time.Time) error {
+	if len(o.Keys) != 1 {
+		return fmt.Errorf("%w: a version requires exactly one key", events.ErrBadRequest)
 	}
-	return nil
+	r, err := c.Revision(ctx, o.Keys[0], o.RestoredVersion)
+	if err != nil {
+		return err
+	}
+	return g.readRestored(revisionItems(r, now, o))
 }
 
 // spares reports whether a step must be skipped. It fails if that cannot be determined.
@@ -97,12 +104,12 @@ func (g *guard) spares(s Step, current state) (bool, error) {
 			return written, err
 		}
 	}
-	if g.uncertain[string(s.Key)] {
-		return false, errors.Join(ErrRestoredTo, g.cause)
-	}
 	if g.restored == nil {
 		return false, nil
 	}
-	restored := g.restored[string(s.Key)]
+	restored, found := g.restored[string(s.Key)]
+	if !found && g.unknown.hides(s.Key) {
+		return false, errors.Join(ErrRestoredTo, g.unknown.Cause)
+	}
 	return restored.sum != current.sum || restored.expires != current.expires, nil
 }

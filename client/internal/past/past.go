@@ -19,6 +19,9 @@ import (
 // ErrOff reports that no node that is up keeps history.
 const ErrOff events.Refusal = "no-history"
 
+// ErrNotAdmin reports that the user may not read history.
+var ErrNotAdmin = fmt.Errorf("%w: history requires an admin with access to all keys", events.ErrPermission)
+
 // Reader queries the nodes for one operation. After [Reader.Open] it is safe for concurrent use on different nodes.
 type Reader struct {
 	Members    []string
@@ -199,7 +202,7 @@ func (r *Reader) request(node string, s *source, q history.Query) (history.Page,
 	q.Fetch = q.Fetch[:min(len(q.Fetch), 1+size/history.MaxInline)] // more would not fit the page
 	reply, err := r.Send(node, history.EncodeQuery(q, size))
 	if errors.Is(err, events.ErrPermission) {
-		err = fmt.Errorf("%w: history requires an admin with access to all keys", events.ErrPermission)
+		err = ErrNotAdmin
 	}
 	if err != nil {
 		return history.Page{}, err

@@ -22,42 +22,20 @@ const (
 type Selection struct {
 	Keys   [][]byte
 	Prefix []byte
-}
 
-// UncertainError lists the keys whose past value cannot be determined. It matches [events.ErrUnknown].
-type UncertainError struct {
-	Keys  [][]byte
-	Cause error // why nodes could not answer; nil if all did
+	// Unconfirmed makes [Cluster.StateAt] assume that the owners that cannot answer have stored what the others have.
+	Unconfirmed bool
 }
-
-func (e *UncertainError) Error() string {
-	const maxNamed = 20
-	var names []string
-	for _, key := range e.Keys[:min(len(e.Keys), maxNamed)] {
-		names = append(names, fmt.Sprintf("%q", key))
-	}
-	if len(e.Keys) > maxNamed {
-		names = append(names, fmt.Sprintf("and %d more", len(e.Keys)-maxNamed))
-	}
-	cause := "they were written as a node crashed or slept, or while keys moved or clocks disagreed; " +
-		"choose a time that dht history shows for them"
-	if e.Cause != nil {
-		cause = e.Cause.Error()
-	}
-	return fmt.Sprintf("%v: the values of these keys at that time cannot be determined: %s: %s",
-		events.ErrUnknown, strings.Join(names, ", "), cause)
-}
-
-func (e *UncertainError) Unwrap() error { return events.ErrUnknown }
 
 // StateAt yields the records that were live at a time, in key order and with the versions that clients saw. They
 // include every write that was acknowledged [history.Precision] before, no write that began later, and each transaction
 // completely or not at all.
 //
-// An error ends the sequence. If it is an [UncertainError], all other keys have been yielded.
+// An error ends the sequence. If it is an [UncertainError], all other keys have been yielded. If it is a
+// [GapError], all known keys have.
 func (c Cluster) StateAt(at int64, sel Selection) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		s := &state{at: at, keys: map[string]*key{}}
+		s := &state{at: at, keys: map[string]*key{}, owners: owners{unconfirmed: sel.Unconfirmed}}
 		if err := s.read(c, sel); err != nil {
 			yield(events.Record{}, err)
 			return
@@ -75,8 +53,8 @@ func (c Cluster) StateAt(at int64, sel Selection) iter.Seq2[events.Record, error
 				v.Value = nil
 			}
 		}
-		if len(uncertain) > 0 {
-			yield(events.Record{}, &UncertainError{Keys: uncertain, Cause: causes(s.missing)})
+		if err := s.incomplete(sel, uncertain); err != nil {
+			yield(events.Record{}, err)
 		}
 	}
 }
@@ -110,11 +88,9 @@ func (v *version) visible() events.Record {
 // time. If a newer record with another value may have been acknowledged in time, the key is uncertain. This one rule
 // covers missing nodes, late marks and merged lines.
 type state struct {
-	at                   int64
-	keys                 map[string]*key
-	layout               layout
-	missing              map[string]error
-	minQuorum, maxQuorum int
+	owners
+	at   int64
+	keys map[string]*key
 }
 
 // key is what the nodes have reported about one key.
@@ -153,25 +129,35 @@ func (s *state) read(c Cluster, sel Selection) (err error) {
 	for node := range s.missing {
 		s.forget(node)
 	}
-	if len(sel.Keys) == 0 && !s.layout.covers(sel.Prefix, s.missing) {
-		return fmt.Errorf("too few nodes can answer for the keys with prefix %q: %w", sel.Prefix, causes(s.missing))
+	return nil
+}
+
+// incomplete returns the error that describes what the state lacks, or nil.
+func (s *state) incomplete(sel Selection, keys [][]byte) error {
+	uncertain := UncertainError{Keys: keys, Cause: causes(s.missing)}
+	uncertain.Unconfirmed = !s.unconfirmed && slices.ContainsFunc(keys, s.hasUnconfirmed)
+	// Any quorum includes a node that has answered, so every acknowledged write has been seen.
+	sawAll := s.unconfirmed && len(s.missing) < s.minQuorum
+	if len(sel.Keys) == 0 && !sawAll && !s.layout.covers(sel.Prefix, s.missing) {
+		owners := s.owners // a copy, so that the error does not keep the records in memory
+		return &GapError{Prefix: sel.Prefix, Uncertain: uncertain, unanswered: owners.unanswered}
+	}
+	if len(keys) > 0 {
+		return &uncertain
 	}
 	return nil
 }
 
-// noAnswer explains why no node has reported a cluster map.
-func noAnswer(missing map[string]error) error {
-	if len(missing) == 0 {
-		return fmt.Errorf("%w: no node has a history for that time; choose a later one", events.ErrRefused)
-	}
-	return causes(missing)
+// hasUnconfirmed reports whether a key has a record that its missing owners might confirm.
+func (s *state) hasUnconfirmed(name []byte) bool {
+	isMarked := func(v *version) bool { return v.first().Latest <= s.at }
+	return s.layout.missingOwners(name, s.missing) > 0 && slices.ContainsFunc(s.key(name).versions, isMarked)
 }
 
 // add takes one page of a node.
 func (s *state) add(node string, page *history.Page) error {
 	if page.Since > s.at {
-		return fmt.Errorf("%w: the history of %s begins at %s; choose a later time", events.ErrRefused, node,
-			time.UnixMilli(page.Since).Format("2006-01-02T15:04:05.000Z07:00"))
+		return tooEarlyError{node, page.Since}
 	}
 	for i := range page.Lines {
 		switch l := &page.Lines[i]; {
@@ -221,8 +207,11 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		for _, v := range s.candidates(k, holders-missing, due) {
 			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(v), now)
 		}
+		// Without a quorum, the caller may accept a value, but nothing shows that a key was absent.
+		accepted := s.unconfirmed && value.Live(now)
+		mayLackWrites := missing >= s.minQuorum && !accepted
 		switch {
-		case k.uncertain || missing >= s.minQuorum:
+		case k.uncertain || mayLackWrites:
 			uncertain = append(uncertain, name)
 		case value.Live(now):
 			live = append(live, value)
@@ -256,7 +245,7 @@ func (s *state) selected(sel Selection) [][]byte {
 // choose returns the newest record that a quorum has stored, and one node certainly before the time.
 func (s *state) choose(vs versions) *version {
 	for _, v := range slices.Backward(vs) {
-		if v.count(s.at) >= s.maxQuorum && v.first().Latest <= s.at {
+		if v.count(s.at) >= s.quorum(v.Key) && v.first().Latest <= s.at {
 			return v
 		}
 	}

@@ -37,7 +37,7 @@ func (s *state) completeTransactions() transactions {
 		queue = append(queue, k.pass()...)
 	}
 	// A commit that is still on its way to a quorum is left out, like any other recent write.
-	isChosen := func(v *version) bool { return v.first().Latest <= s.at && len(v.holders) >= s.maxQuorum }
+	isChosen := func(v *version) bool { return v.first().Latest <= s.at && len(v.holders) >= s.quorum(v.Key) }
 	for _, t := range all {
 		if slices.ContainsFunc(t.commits, isChosen) {
 			queue = append(queue, t)
@@ -49,7 +49,7 @@ func (s *state) completeTransactions() transactions {
 			continue
 		}
 		t.reached = true
-		t.applied = slices.ContainsFunc(t.commits, func(v *version) bool { return len(v.holders) >= s.maxQuorum })
+		t.applied = slices.ContainsFunc(t.commits, func(v *version) bool { return len(v.holders) >= s.quorum(v.Key) })
 		for _, l := range t.locks {
 			if t.applied && l.isPending() {
 				l.key.uncertain = l.key.uncertain || s.mayBePurged(l)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -150,7 +151,10 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 	}
 	for r, err := range cluster.StateAt(at, replay.Selection{Prefix: []byte(only)}) {
 		var uncertain *replay.UncertainError
+		var gap *replay.GapError
 		switch {
+		case errors.As(err, &gap):
+			maps.DeleteFunc(values, func(key string, s State) bool { return !s.Live && gap.Hides([]byte(key)) })
 		case errors.As(err, &uncertain):
 			for _, key := range uncertain.Keys {
 				delete(values, string(key))

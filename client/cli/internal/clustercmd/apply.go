@@ -135,6 +135,7 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 		return err
 	}
 	warnCAKeyLeaves(a, nodes, after)
+	warnHistoryLeaves(a, nodes, after)
 	warnOlderClients(a, before, after.Cluster().Nodes...)
 	if err := confirmUndo(ctx, a, o, before, after); err != nil || o.dryRun {
 		return err

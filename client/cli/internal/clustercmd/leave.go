@@ -190,3 +190,13 @@ func warnCAKeyLeaves(a *app.App, nodes []client.NodeStatus, after *placement.Map
 			a.Err.Warn("Warning:"), leaving)
 	}
 }
+
+// warnHistoryLeaves warns about each node with history that after lacks.
+func warnHistoryLeaves(a *app.App, nodes []client.NodeStatus, after *placement.Map) {
+	for _, n := range nodes {
+		if n.Info.History.KeepMS > 0 && after.Index(n.Name) < 0 {
+			a.Notef("History does not move with the keys: it leaves with %s. Once that node stops, dht restore may be "+
+				"unable to bring back earlier values of its keys.", n.Name)
+		}
+	}
+}

@@ -54,7 +54,8 @@ func Dump(a *app.App) *cobra.Command {
 		},
 	}
 	d.source.register(a, cmd)
-	cmd.Flags().StringVar(&d.source.at, "at", "", "export the consistent state at `TIME`, such as 5s or 14:30")
+	registerPast(cmd, &d.source.at, &d.source.unconfirmed, "at",
+		"export the consistent state at `TIME`, such as 5s or 14:30")
 	cmd.Flags().StringVar(&d.source.dir, "data", "", "read the data directory `DIR` of a stopped node")
 	cmd.Flags().StringVarP(&d.output, "output", "o", "", "write to `FILE` atomically; compressed if its name ends in .gz")
 	_ = cmd.MarkFlagDirname("data")

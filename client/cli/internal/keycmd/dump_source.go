@@ -21,6 +21,7 @@ type dumpSource struct {
 	keyFilter
 	dir          string // a data directory to read instead of the cluster
 	at           string // a time in the past
+	unconfirmed  bool
 	showProgress bool
 }
 
@@ -28,12 +29,14 @@ func (s dumpSource) check() error {
 	switch {
 	case s.dir != "" && s.node != "":
 		return fmt.Errorf("%w--data and --node cannot be used together", app.ErrUsage)
+	case s.at == "" && s.unconfirmed:
+		return errUnconfirmedAlone
 	case s.at == "":
 		return nil
 	case s.dir != "" || s.node != "":
 		return fmt.Errorf("%w--at cannot be used with --data or --node", app.ErrUsage)
 	}
-	_, err := parseTime(s.at, time.Now())
+	_, err := checkPast(s.at, 0)
 	return err
 }
 
@@ -42,7 +45,7 @@ func (s dumpSource) each(ctx context.Context, a *app.App, emit func(client.Item)
 	if s.dir != "" {
 		return dumpDirectory(ctx, a, s.dir, []byte(s.prefix), emit)
 	}
-	return dumpCluster(ctx, a, s, emit)
+	return advisePast(dumpCluster(ctx, a, s, emit))
 }
 
 func dumpCluster(ctx context.Context, a *app.App, s dumpSource, emit func(client.Item) error) error {
@@ -64,7 +67,8 @@ func dumpCluster(ctx context.Context, a *app.App, s dumpSource, emit func(client
 	defer end()
 	items := c.Dump(ctx, s.node, []byte(s.prefix))
 	if s.at != "" { // most of the work precedes the first item
-		items, step = c.DumpAt(ctx, t, client.DumpAtOptions{Prefix: []byte(s.prefix), Progress: step}), func() {}
+		items = c.DumpAt(ctx, t, client.DumpAtOptions{Prefix: []byte(s.prefix), Progress: step, Unconfirmed: s.unconfirmed})
+		step = func() {}
 	}
 	var failures error
 	for item, err := range items {

@@ -29,6 +29,7 @@ type getJSON struct {
 // Get returns the get command.
 func Get(a *app.App) *cobra.Command {
 	var prefix string
+	var past pastGetter
 	cmd := &cobra.Command{
 		Use:        "get KEY | --prefix TEXT",
 		SuggestFor: []string{"cat", "read"},
@@ -43,13 +44,21 @@ func Get(a *app.App) *cobra.Command {
 		},
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := past.check(len(args)); err != nil {
+				return err
+			}
 			a.Bulk = len(args) == 0
 			c, err := a.Client(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			if len(args) == 0 {
+			switch {
+			case past.at != "" && len(args) == 0:
+				return past.getPrefix(cmd.Context(), a, c, prefix)
+			case past.at != "":
+				return past.getKey(cmd.Context(), a, c, []byte(args[0]))
+			case len(args) == 0:
 				return getPrefix(cmd.Context(), a, c, prefix)
 			}
 			result, err := c.Get(cmd.Context(), []byte(args[0]))
@@ -60,6 +69,7 @@ func Get(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "print every key that begins with `TEXT`, with its value")
+	registerPast(cmd, &past.at, &past.unconfirmed, "at", "print the value at `TIME` (10m, 14:30), or of a version")
 	_ = cmd.RegisterFlagCompletionFunc("prefix", a.CompleteKey)
 	return cmd
 }

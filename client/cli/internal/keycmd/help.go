@@ -38,11 +38,15 @@ With --prefix, each line has a key, a tab and the value, in the order of the
 keys. A key or value that has unprintable characters, or begins with a double
 quote, is quoted as in Go; use --json to process such values. The lines are not
 a snapshot of one moment. If some keys are unavailable, the command prints the
-others and the exit status is 5. It is 0 if no key matches.`
+others and the exit status is 5. It is 0 if no key matches.
+
+--at (or --to) reads the past: it takes a TIME as dht restore does, or a version
+from dht history KEY. That requires history and an admin.`
 
 const getExample = `  dht get greeting
   dht get config/app > app.json
   dht get session --json
+  dht get config/heating --at 14:30
   dht get --prefix config/`
 
 const incrHelp = `Add STEP, or 1, to a counter atomically, and print the result.
@@ -99,6 +103,9 @@ TIME is an age (10m, 2d, '3 hours ago'), a time of today (14:30), or a date and
 time ('2026-03-01 14:30:05'), in the local time zone unless it has an offset.
 A write in the two seconds before TIME may be missing.
 
+For one key, --to also takes any version that dht history KEY lists. --at is
+another name for --to.
+
 The command shows what it would change and asks; in a script, pass --yes. It
 then prints the command that undoes it. Keys created since TIME stay, and keys
 with a TTL are skipped, because they may be locks or revoked sessions.
@@ -109,6 +116,10 @@ others changed while the restore ran.
 
 A restore is not atomic. It leaves a key alone if it changes meanwhile, or if
 its past value cannot be determined. The command then names the key and fails.
+
+If nodes or their history are gone, it restores what the others can confirm, and
+then fails. --unconfirmed also accepts values that too few nodes have. They may
+come from failed writes, or be outdated if most of a key's owners are gone.
 
 It requires an admin, and history = "7d" or the like in the cluster file.`
 
@@ -148,7 +159,8 @@ complete dump.
 
 A plain dump reads each key at a different moment. With --at it has the state
 at one time, with each transaction complete or absent. That requires history
-and an admin; dht help restore describes TIME.
+and an admin; dht help restore describes TIME. A write with --level one is
+missing from that state if it had not reached a majority of the key's owners.
 
 With --data the command reads the data directory of a stopped node, and needs
 no running cluster.

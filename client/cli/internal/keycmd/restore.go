@@ -23,6 +23,7 @@ import (
 type restoreFlags struct {
 	restore.Options
 	prefix, to  string
+	version     events.Version // if to is one
 	dryRun, yes bool
 
 	unchangedSince, restoredTo string
@@ -46,26 +47,21 @@ func Restore(a *app.App) *cobra.Command {
 		},
 		ValidArgsFunction: a.CompleteKey,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if f.to == "" {
-				return fmt.Errorf("%wpass --to with a time, such as --to 10m; to restore a dump, use dht load", app.ErrUsage)
-			}
-			if _, err := parseTime(f.to, time.Now()); err != nil {
-				return err
-			}
-			if err := f.checkGuards(cmd); err != nil {
-				return err
-			}
-			f.Prefix, a.Bulk = []byte(f.prefix), true
+			f.Prefix = []byte(f.prefix)
 			for _, key := range args {
 				f.Keys = append(f.Keys, []byte(key))
 			}
+			if err := f.check(cmd); err != nil {
+				return err
+			}
+			a.Bulk = true
 			ctx, stop := app.WithInterrupt(cmd.Context())
 			defer stop()
 			return app.OneLine(f.run(ctx, a))
 		},
 	}
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "restore every key that begins with `TEXT`")
-	cmd.Flags().StringVar(&f.to, "to", "", "the `TIME` to go back to, such as 10m or 14:30")
+	registerPast(cmd, &f.to, &f.Unconfirmed, "to", "go back to `TIME` (10m, 14:30), or to a version")
 	cmd.Flags().BoolVar(&f.Delete, "delete", false, "delete keys that did not exist at that time")
 	cmd.Flags().BoolVar(&f.Expiring, "expiring", false, "include keys that had or have a TTL")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "list every change, and write nothing")
@@ -76,12 +72,25 @@ func Restore(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// checkGuards validates the flags that spare keys, and sets f.Only. An empty value must not turn a guard off.
-func (f *restoreFlags) checkGuards(cmd *cobra.Command) error {
-	for _, name := range []string{"unchanged-since", "restored-to"} {
-		flag := cmd.Flags().Lookup(name)
-		if _, err := parseTime(flag.Value.String(), time.Now()); flag.Changed && err != nil {
-			return fmt.Errorf("--%s: %w", name, err)
+// check validates the flags, and parses those that do not depend on the cluster's clock.
+func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
+	if f.to == "" {
+		return fmt.Errorf("%wpass --to with a time, such as --to 10m; to restore a dump, use dht load", app.ErrUsage)
+	}
+	f.version, err = checkPast(f.to, len(f.Keys))
+	if err != nil {
+		return err
+	}
+	// An empty value must not turn a guard off.
+	if cmd.Flags().Changed("unchanged-since") {
+		if _, err := parseTime(f.unchangedSince, time.Now()); err != nil {
+			return fmt.Errorf("--unchanged-since: %w", err)
+		}
+	}
+	if cmd.Flags().Changed("restored-to") {
+		f.RestoredVersion, err = checkPast(f.restoredTo, len(f.Keys))
+		if err != nil {
+			return fmt.Errorf("--restored-to: %w", err)
 		}
 	}
 	errOnly := fmt.Errorf("%w--only %q: list one or more of recreate, change and delete", app.ErrUsage,
@@ -109,7 +118,7 @@ func (f *restoreFlags) resolveGuards(ctx context.Context, c *client.Client) erro
 	if err != nil {
 		return err
 	}
-	// After checkGuards only an absent flag fails to parse, which leaves the time zero.
+	// After check, only an absent flag or a version fails to parse, which leaves the time zero.
 	f.UnchangedSince, _ = parseTime(f.unchangedSince, now)
 	f.RestoredTo, _ = parseTime(f.restoredTo, now)
 	return nil
@@ -128,6 +137,7 @@ type restoreSummary struct {
 	Spared    int       `json:"spared,omitempty"`
 	Restored  int       `json:"restored"`
 	Undo      string    `json:"undo,omitempty"`
+	Notes     []string  `json:"notes,omitempty"`
 }
 
 func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
@@ -136,17 +146,10 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 		return err
 	}
 	defer c.Close()
-	to, err := resolveTime(ctx, a, c, f.to)
-	if err != nil {
-		return err
-	}
 	if err := f.resolveGuards(ctx, c); err != nil {
 		return err
 	}
-	var end func()
-	f.Progress, end = a.Progress(-1, "read history")
-	plan, err := restore.Prepare(ctx, c, to, f.Options)
-	end()
+	plan, to, err := f.prepare(ctx, a, c)
 	if errors.Is(err, restore.ErrRestoredTo) && ctx.Err() == nil {
 		return fmt.Errorf("%w; without --restored-to, the command also reverts what others wrote during that restore: "+
 			"try it with --dry-run", err)
@@ -155,11 +158,12 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 		return err
 	}
 	defer plan.Close()
-	sum := f.preview(a, plan, to)
+	preview := restorePreview{App: a, flags: f, client: c, plan: plan, to: to}
+	sum := preview.print(ctx)
 	if !f.dryRun && len(plan.Steps()) > 0 {
 		err = f.apply(ctx, a, plan, &sum)
-	} else if plan.Uncertain != nil {
-		err = plan.Uncertain
+	} else {
+		err = advisePast(app.OneLine(plan.Err()))
 	}
 	if a.JSON {
 		_ = a.PrintJSON(sum) // a.Out remembers the error
@@ -167,39 +171,29 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 	return errors.Join(err, a.Out.Err())
 }
 
-func (f *restoreFlags) preview(a *app.App, p *restore.Plan, to time.Time) restoreSummary {
-	const maxShown = 20
-	count := map[restore.Action]int{}
-	for _, s := range p.Steps() {
-		if count[s.Action]++; f.dryRun || a.JSON {
-			printAction(a, s.Action, s.Key)
-		} else if count[s.Action] <= maxShown {
-			a.Notef("%-9s %s", s.Action, term.Legible(s.Key))
+// prepare returns the plan, and the time that it goes back to.
+func (f *restoreFlags) prepare(ctx context.Context, a *app.App, c *client.Client) (*restore.Plan, time.Time, error) {
+	if !f.version.IsZero() {
+		r, err := c.Revision(ctx, f.Keys[0], f.version)
+		if err != nil {
+			return nil, time.Time{}, err
 		}
-	}
-	for _, key := range p.Spared[:min(len(p.Spared), maxShown)] {
-		a.Notef("%-9s %s", "spare", term.Legible(key))
-	}
-	if p.Uncertain != nil {
-		printAction(a, "uncertain", p.Uncertain.Keys...)
-	}
-	sum := restoreSummary{To: to, Recreate: count[restore.Recreate], Change: count[restore.Change],
-		Delete: count[restore.Delete], Unchanged: p.Unchanged, Newer: p.Newer, Expiring: p.Expiring, Expired: p.Expired,
-		Spared: len(p.Spared)}
-	if !f.dryRun && max(sum.Recreate, sum.Change, sum.Delete) > maxShown {
-		a.Notef("… and more: --dry-run lists all")
-	}
-	a.Notef("%d to recreate, %d to change, %d to delete, %d unchanged", sum.Recreate, sum.Change, sum.Delete, p.Unchanged)
-	skipped := func(n int, why string) {
-		if n > 0 {
-			a.Notef("skipping %s %s", app.Plural(n, "key"), why)
+		noteRevision(a, r)
+		if f.Expiring && r.Expires != 0 && r.Expires <= time.Now().UnixMilli() {
+			a.Notef("This value has expired, so it returns without a TTL.")
 		}
+		plan, err := restore.PrepareRevision(ctx, c, r, f.Options)
+		return plan, r.Time, err
 	}
-	skipped(sum.Spared, "that something else has changed, as --unchanged-since, --restored-to or --only asks")
-	skipped(p.Newer, "that did not exist then; see --delete")
-	skipped(p.Expiring, "with a TTL; see --expiring")
-	skipped(p.Expired, "that would have expired by now; dht dump --at shows the values")
-	return sum
+	to, err := resolveTime(ctx, a, c, f.to)
+	if err != nil {
+		return nil, to, err
+	}
+	step, end := a.Progress(-1, "read history")
+	defer end()
+	f.Progress = step
+	plan, err := restore.Prepare(ctx, c, to, f.Options)
+	return plan, to, err
 }
 
 // printAction prints one line for each key. Errors are left in a.Out.
@@ -239,23 +233,38 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, p *restore.Plan, s
 		a.Notef("to undo: %s", sum.Undo)
 	}
 	if err != nil && result.Restored+len(result.Conflicts) < len(p.Steps()) {
-		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommand(a, sum.To, p.ResumeOptions()))
+		target := sum.To.Format(timeLayout)
+		if !f.version.IsZero() {
+			target = f.version.String()
+		}
+		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommandTo(a, target, p.ResumeOptions()))
 	}
-	return err
+	return advisePast(app.OneLine(err))
 }
 
 // restoreCommand returns the command line of a restore on the same cluster.
 func restoreCommand(a *app.App, to time.Time, o restore.Options) string {
+	return restoreCommandTo(a, to.Format(timeLayout), o)
+}
+
+// restoreCommandTo is like [restoreCommand] for a formatted time or version.
+func restoreCommandTo(a *app.App, target string, o restore.Options) string {
 	words := append(a.ServerFlags(), "restore")
 	if len(o.Keys) == 0 {
 		words = append(words, "--prefix", string(o.Prefix))
 	}
-	words = append(words, "--to", to.Format(timeLayout))
+	words = append(words, "--to", target)
 	if !o.UnchangedSince.IsZero() {
 		words = append(words, "--unchanged-since", o.UnchangedSince.Format(timeLayout))
 	}
 	if !o.RestoredTo.IsZero() {
 		words = append(words, "--restored-to", o.RestoredTo.Format(timeLayout))
+	}
+	if !o.RestoredVersion.IsZero() {
+		words = append(words, "--restored-to", o.RestoredVersion.String())
+	}
+	if o.Unconfirmed {
+		words = append(words, "--unconfirmed")
 	}
 	for _, action := range o.Only {
 		words = append(words, "--only", string(action))

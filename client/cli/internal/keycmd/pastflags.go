@@ -1,0 +1,73 @@
+package keycmd
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+)
+
+// registerPast adds the flag name, which is "at" or "to" and may be spelled either way, and --unconfirmed.
+func registerPast(cmd *cobra.Command, when *string, unconfirmed *bool, name, usage string) {
+	cmd.Flags().StringVar(when, name, "", usage)
+	cmd.Flags().BoolVar(unconfirmed, "unconfirmed", false, "accept past values that too few nodes can confirm")
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, given string) pflag.NormalizedName {
+		if given == "at" || given == "to" {
+			given = name
+		}
+		return pflag.NormalizedName(given)
+	})
+}
+
+var errUnconfirmedAlone = fmt.Errorf("%w--unconfirmed requires --at", app.ErrUsage)
+
+var versionStart = regexp.MustCompile(`^[[:xdigit:]]{8}-`)
+
+// checkPast validates a time or a version for a number of keys, which is 0 for a prefix. It returns the zero version
+// for a time.
+func checkPast(text string, keys int) (events.Version, error) {
+	if !versionStart.MatchString(text) {
+		_, err := parseTime(text, time.Now())
+		return events.Version{}, err
+	}
+	version, err := events.ParseVersion([]byte(text))
+	if err != nil {
+		return version, fmt.Errorf("%w%q is not a version: copy all 36 characters from dht history KEY", app.ErrUsage, text)
+	}
+	if keys != 1 {
+		return version, fmt.Errorf("%wa version belongs to a single key; for several keys, give a time", app.ErrUsage)
+	}
+	return version, nil
+}
+
+// advisePast adds the next step to an error about nodes whose history is unavailable.
+func advisePast(err error) error {
+	uncertain, _ := errors.AsType[*client.UncertainError](err)
+	if gap, ok := errors.AsType[*client.GapError](err); ok {
+		uncertain = &gap.Uncertain
+	}
+	switch {
+	case uncertain == nil || uncertain.Cause == nil:
+		return err
+	case uncertain.Unconfirmed:
+		return app.WithAdvice(err, "to accept the values that the other nodes have, add --unconfirmed")
+	case errors.Is(uncertain.Cause, events.ErrOwnerOffline):
+		return app.WithAdvice(err, "start the missing nodes and try again, or take the rest from a dump")
+	}
+	return app.WithAdvice(err, "dht history KEY lists the versions that remain; others can only come from a dump")
+}
+
+// noteRevision tells the user which revision a version has selected.
+func noteRevision(a *app.App, r client.Revision) {
+	a.Notef("version of %s", r.Time.Format(timeLayout))
+	if r.Unconfirmed {
+		a.Notef("This version is unconfirmed: its write may have failed.")
+	}
+}

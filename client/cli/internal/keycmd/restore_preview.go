@@ -1,0 +1,170 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/client/restore"
+)
+
+// Limits of the preview of a restore.
+const (
+	maxPreviewKeys  = 20 // named for each action
+	maxPreviewDiffs = 5  // a restore of more keys shows no values
+	maxPreviewLines = 30 // of one diff
+)
+
+// restorePreview describes a plan to the user.
+type restorePreview struct {
+	*app.App
+	flags  *restoreFlags
+	client *client.Client
+	plan   *restore.Plan
+	to     time.Time
+}
+
+func (v *restorePreview) print(ctx context.Context) restoreSummary {
+	p := v.plan
+	count := v.printSteps(ctx)
+	for _, key := range p.Spared[:min(len(p.Spared), maxPreviewKeys)] {
+		v.Notef("%-9s %s", "spare", term.Legible(key))
+	}
+	if p.Uncertain != nil {
+		printAction(v.App, "uncertain", p.Uncertain.Keys...)
+	}
+	printAction(v.App, "offline", p.Unavailable...)
+	sum := restoreSummary{To: v.to, Recreate: count[restore.Recreate], Change: count[restore.Change],
+		Delete: count[restore.Delete], Unchanged: p.Unchanged, Newer: p.Newer, Expiring: p.Expiring, Expired: p.Expired,
+		Spared: len(p.Spared), Notes: v.explain(ctx)}
+	if !v.flags.dryRun && max(sum.Recreate, sum.Change, sum.Delete) > maxPreviewKeys {
+		v.Notef("… and more: --dry-run lists all")
+	}
+	if len(p.Steps())+p.Unchanged > 0 {
+		v.Notef("%d to recreate, %d to change, %d to delete, %d unchanged", sum.Recreate, sum.Change, sum.Delete, p.Unchanged)
+	}
+	for _, note := range sum.Notes {
+		v.Notef("%s", note)
+	}
+	return sum
+}
+
+func (v *restorePreview) printSteps(ctx context.Context) map[restore.Action]int {
+	count := map[restore.Action]int{}
+	for i, s := range v.plan.Steps() {
+		count[s.Action]++
+		if v.flags.dryRun || v.JSON {
+			printAction(v.App, s.Action, s.Key)
+		} else if count[s.Action] <= maxPreviewKeys {
+			v.Notef("%-9s %s", s.Action, term.Legible(s.Key))
+		}
+		if v.showsValues() {
+			v.printDiff(ctx, i)
+		}
+	}
+	return count
+}
+
+func (v *restorePreview) showsValues() bool {
+	if v.JSON || v.Quiet || len(v.plan.Steps()) > maxPreviewDiffs {
+		return false
+	}
+	// Values may be secret, so keep them out of the log of a script.
+	return v.flags.dryRun || !v.flags.yes || v.Err.Live()
+}
+
+func (v *restorePreview) printDiff(ctx context.Context, step int) {
+	current, restored, err := v.plan.Values(ctx, step)
+	if err != nil {
+		v.Notef("  cannot show the difference: %s", term.Visible(err.Error()))
+		return
+	}
+	lines := diffValues(current, restored, maxPreviewLines)
+	if len(lines) == 0 && v.plan.Steps()[step].Action == restore.Change {
+		v.Notef("  only the expiry time differs")
+	}
+	for _, line := range lines {
+		v.Notef("  %s", line)
+	}
+}
+
+// explain returns the reasons why the plan does less than the user may expect.
+func (v *restorePreview) explain(ctx context.Context) []string {
+	p := v.plan
+	notes := v.explainSkipped()
+	for i, key := range p.Absent[:min(len(p.Absent), maxPreviewKeys)] {
+		const maxScans = 3
+		if i < maxScans && v.isPrefix(ctx, key) {
+			command := restoreCommand(v.App, v.to, restore.Options{Prefix: key})
+			notes = append(notes, fmt.Sprintf("%q is a prefix, not a key. To restore the keys under it: %s", key, command))
+			continue
+		}
+		notes = append(notes, fmt.Sprintf("The key %q did not exist at that time, and does not exist now. "+
+			"Check its spelling and the time with dht history, or pass --prefix if it is a prefix.", key))
+	}
+	switch {
+	case len(p.Steps()) > 0 && p.Gap != nil:
+		notes = append(notes, "This restore is partial: too few nodes can answer for that time.")
+	case len(p.Steps()) > 0 || len(notes) > 0 || p.Err() != nil:
+	case p.Unchanged > 0:
+		notes = append(notes, "Nothing differs from that time. To find an earlier one, run dht history.")
+	default:
+		notes = append(notes, fmt.Sprintf("No key began with %q at that time, and none does now. "+
+			"Check the spelling and the time with dht history.", v.flags.Prefix))
+	}
+	if len(p.Steps()) > 0 && v.flags.Unconfirmed {
+		risk := "Unconfirmed values may come from writes that failed"
+		if p.Gap != nil {
+			risk += ", or be older than that time"
+		}
+		notes = append(notes, risk+".")
+	}
+	return notes
+}
+
+func (v *restorePreview) explainSkipped() (notes []string) {
+	p := v.plan
+	skipped := func(n int, why string, examples [][]byte, advice string) {
+		if n > 0 {
+			notes = append(notes, fmt.Sprintf("skipping %s %s%s%s", app.Plural(n, "key"), why, nameSome(examples, n), advice))
+		}
+	}
+	expired := "; dht get --at shows the values"
+	if !v.flags.version.IsZero() {
+		expired = "; --expiring restores the value without a TTL"
+	}
+	skipped(len(p.Spared), "that something else has changed", nil, ", as --unchanged-since, --restored-to or --only asks")
+	skipped(p.Newer, "that did not exist then", p.Examples.Newer, "; --delete removes such keys")
+	skipped(p.Expiring, "with a TTL", p.Examples.Expiring, "; such keys may be locks or sessions, so they need --expiring")
+	skipped(p.Expired, "that would have expired by now", p.Examples.Expired, expired)
+	return notes
+}
+
+// nameSome lists some of total keys in parentheses.
+func nameSome(keys [][]byte, total int) string {
+	if len(keys) == 0 {
+		return ""
+	}
+	var names []string
+	for _, key := range keys {
+		names = append(names, term.Legible(key))
+	}
+	if total > len(keys) {
+		names = append(names, "…")
+	}
+	return " (" + strings.Join(names, ", ") + ")"
+}
+
+// isPrefix reports whether any key is known to have begun with text at the time.
+func (v *restorePreview) isPrefix(ctx context.Context, text []byte) bool {
+	for _, err := range v.client.DumpAt(ctx, v.to, client.DumpAtOptions{Prefix: text, Unconfirmed: true}) {
+		if err == nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,155 @@
+package restore
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// state describes a value without holding it. It is zero for a key that does not exist.
+type state struct {
+	version events.Version
+	expires int64
+	sum     [sha256.Size]byte
+}
+
+// present holds the current state of the selected keys.
+type present struct {
+	values map[string]state
+	err    error // why some keys could not be read
+
+	failed  map[string]bool // those keys, if they were selected by name
+	cluster *placement.Map  // otherwise the map,
+	down    map[string]bool // and its nodes that are down
+}
+
+// readPresent reads the keys whose owners are available.
+func readPresent(ctx context.Context, c *client.Client, o Options) (*present, error) {
+	p := &present{values: map[string]state{}, failed: map[string]bool{}, down: map[string]bool{}}
+	if len(o.Keys) > 0 {
+		return p, p.readKeys(ctx, c, o.Keys)
+	}
+	for item, err := range c.Dump(ctx, "", o.Prefix) {
+		switch {
+		case err == nil:
+			p.values[string(item.Key)] = state{item.Version, item.Expires, sha256.Sum256(item.Value)}
+		case !errors.Is(err, events.ErrOwnerOffline):
+			return nil, err
+		case p.err == nil:
+			p.err = err
+		}
+		if o.Progress != nil {
+			o.Progress()
+		}
+	}
+	if p.err != nil {
+		return p, p.findOutage(ctx, c)
+	}
+	return p, nil
+}
+
+func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte) error {
+	for i, r := range c.GetMany(ctx, keys) {
+		switch {
+		case r.Err == nil:
+			p.values[string(keys[i])] = state{r.Version, r.Expires, sha256.Sum256(r.Value)}
+		case !errors.Is(r.Err, events.ErrNotFound):
+			p.err = fmt.Errorf("%.64q: %w", keys[i], r.Err)
+			p.failed[string(keys[i])] = true
+			if !errors.Is(r.Err, events.ErrOwnerOffline) || len(p.failed) == len(keys) {
+				return p.err
+			}
+		}
+	}
+	return nil
+}
+
+// findOutage finds the nodes that have caused p.err. It returns that error if there are none.
+func (p *present) findOutage(ctx context.Context, c *client.Client) error {
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		if !n.Up || n.Info.Unavailable {
+			p.down[n.Name] = true
+		}
+	}
+	if len(p.down) == 0 {
+		return p.err
+	}
+	p.cluster, err = c.Map(ctx)
+	return err
+}
+
+// isUnavailable reports whether too few owners of a key are up. A wrong "no" is safe, because writes are conditional.
+func (p *present) isUnavailable(key []byte) bool {
+	if p.cluster == nil {
+		return p.failed[string(key)]
+	}
+	up := 0
+	for _, owner := range p.cluster.Owners(key, nil) {
+		if !p.down[p.cluster.NodeName(owner)] {
+			up++
+		}
+	}
+	return up < p.cluster.Majority()
+}
+
+// revisionItems yields the state that restoring r leads to at time now.
+func revisionItems(r client.Revision, now time.Time, o Options) iter.Seq2[client.Item, error] {
+	if o.Expiring && r.Expires <= now.UnixMilli() {
+		r.Expires = 0
+	}
+	return func(yield func(client.Item, error) bool) {
+		if !r.Deleted {
+			yield(r.Item, nil)
+		}
+	}
+}
+
+// unknown describes what a past state lacks.
+type unknown struct {
+	client.UncertainError
+	named map[string]bool // the same keys
+	gap   *client.GapError
+}
+
+// readPast calls visit for each known item of a past state.
+func readPast(items iter.Seq2[client.Item, error], visit func(client.Item) error) (unknown, error) {
+	u := unknown{named: map[string]bool{}}
+	for item, err := range items {
+		var uncertain *client.UncertainError
+		switch {
+		case errors.As(err, &u.gap):
+			u.UncertainError = u.gap.Uncertain
+		case errors.As(err, &uncertain):
+			u.UncertainError = *uncertain
+		case err != nil:
+			return u, err
+		default:
+			if err := visit(item); err != nil {
+				return u, err
+			}
+		}
+	}
+	for _, key := range u.Keys {
+		u.named[string(key)] = true
+	}
+	return u, nil
+}
+
+// hides reports whether a key that the past state lacks may have existed.
+func (u *unknown) hides(key []byte) bool {
+	if u.gap != nil {
+		return u.gap.Hides(key)
+	}
+	return u.named[string(key)]
+}
