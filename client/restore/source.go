@@ -10,7 +10,6 @@ import (
 
 	"dht/client"
 	"dht/events"
-	"dht/nodes/placement"
 )
 
 // state describes a value without holding it. It is zero for a key that does not exist.
@@ -25,14 +24,13 @@ type present struct {
 	values map[string]state
 	err    error // why some keys could not be read
 
-	failed  map[string]bool // those keys, if they were selected by name
-	cluster *placement.Map  // otherwise the map,
-	down    map[string]bool // and its nodes that are down
+	// isUnavailable reports whether a key is among them. A wrong "no" is safe, because writes are conditional.
+	isUnavailable func(key []byte) bool
 }
 
 // readPresent reads the keys whose owners are available.
 func readPresent(ctx context.Context, c *client.Client, o Options) (*present, error) {
-	p := &present{values: map[string]state{}, failed: map[string]bool{}, down: map[string]bool{}}
+	p := &present{values: map[string]state{}, isUnavailable: func([]byte) bool { return false }}
 	if len(o.Keys) > 0 {
 		return p, p.readKeys(ctx, c, o.Keys)
 	}
@@ -56,14 +54,16 @@ func readPresent(ctx context.Context, c *client.Client, o Options) (*present, er
 }
 
 func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte) error {
+	failed := map[string]bool{}
+	p.isUnavailable = func(key []byte) bool { return failed[string(key)] }
 	for i, r := range c.GetMany(ctx, keys) {
 		switch {
 		case r.Err == nil:
 			p.values[string(keys[i])] = state{r.Version, r.Expires, sha256.Sum256(r.Value)}
 		case !errors.Is(r.Err, events.ErrNotFound):
 			p.err = fmt.Errorf("%.64q: %w", keys[i], r.Err)
-			p.failed[string(keys[i])] = true
-			if !errors.Is(r.Err, events.ErrOwnerOffline) || len(p.failed) == len(keys) {
+			failed[string(keys[i])] = true
+			if !errors.Is(r.Err, events.ErrOwnerOffline) || len(failed) == len(keys) {
 				return p.err
 			}
 		}
@@ -77,30 +77,29 @@ func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
+	down := map[string]bool{}
 	for _, n := range nodes {
 		if !n.Up || n.Info.Unavailable {
-			p.down[n.Name] = true
+			down[n.Name] = true
 		}
 	}
-	if len(p.down) == 0 {
+	if len(down) == 0 {
 		return p.err
 	}
-	p.cluster, err = c.Map(ctx)
-	return err
-}
-
-// isUnavailable reports whether too few owners of a key are up. A wrong "no" is safe, because writes are conditional.
-func (p *present) isUnavailable(key []byte) bool {
-	if p.cluster == nil {
-		return p.failed[string(key)]
+	m, err := c.Map(ctx)
+	if err != nil {
+		return err
 	}
-	up := 0
-	for _, owner := range p.cluster.Owners(key, nil) {
-		if !p.down[p.cluster.NodeName(owner)] {
-			up++
+	p.isUnavailable = func(key []byte) bool {
+		up := 0
+		for _, owner := range m.Owners(key, nil) {
+			if !down[m.NodeName(owner)] {
+				up++
+			}
 		}
+		return up < m.Majority()
 	}
-	return up < p.cluster.Majority()
+	return nil
 }
 
 // revisionItems yields the state that restoring r leads to at time now.

@@ -210,8 +210,10 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		// Without a quorum, the caller may accept a value, but nothing shows that a key was absent.
 		accepted := s.unconfirmed && value.Live(now)
 		mayLackWrites := missing >= s.minQuorum && !accepted
+		// Even a recent record is not optional if it could never reach a quorum of the nodes that answer.
+		unconfirmable := k.chosen == nil && s.unanswered(name) && s.hasUnconfirmed(name)
 		switch {
-		case k.uncertain || mayLackWrites:
+		case k.uncertain || mayLackWrites || unconfirmable:
 			uncertain = append(uncertain, name)
 		case value.Live(now):
 			live = append(live, value)
