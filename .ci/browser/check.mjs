@@ -4,15 +4,15 @@ import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
 import { changedElsewhere, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { Screen, launch } from './screen.mjs'
-import { files, images, linkOnPhone, links, neverScript, tree } from './values.mjs'
+import { collections, files, images, linkOnPhone, links, neverScript, search, tree } from './values.mjs'
 
 const MARKED_WITHIN = 3000 // milliseconds from a death to the card that says so
 
 async function cards(screen) {
   for (const name of names) await screen.card(name, 'up')
   await screen.card('linux', 'MD5 is even')
-  await screen.card('mac', '16.7 % expected')
-  await screen.card('android', 'all other keys')
+  await screen.card('mac', 'Holds keys whose SHA-1 is divisible by 3')
+  await screen.card('android', 'Holds keys that no other node claims')
   await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
 }
 
@@ -97,7 +97,7 @@ async function browse(screen) {
   assert.equal(await screen.page.inputValue('#value'), 'hello')
   await screen.page.fill('#browse-prefix', 'nothing-begins-so')
   await screen.page.press('#browse-prefix', 'Enter')
-  await screen.shows('#browse-note', 'No keys with this prefix on android')
+  await screen.shows('#browse-note', 'No keys on android contain this text')
 }
 
 // browseAll: the keys of all nodes in one list, with how many there are.
@@ -111,7 +111,7 @@ async function browseAll(screen) {
     const total = counts.reduce((sum, n) => sum + n, 0)
     const sum = document.querySelector('#keys-sum').textContent
     const rows = document.querySelectorAll('#browse-list .leaf').length
-    return total > 0 && sum === `showing ${total} of ${total} keys on all nodes` && { total, rows }
+    return total > 0 && rows >= total && sum === `${total} keys in all` && { total, rows }
   })).jsonValue()
   assert.equal(rows, total)
   await screen.shows('#browse-list li', /greeting.*on android/)
@@ -401,7 +401,7 @@ const browser = await launch()
 try {
   // Less motion: where things stand is measured, and a smooth scroll takes its time.
   const desk = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, tree]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search]) {
     console.time(step.name)
     await step(desk, cluster)
     console.timeEnd(step.name)

@@ -54,14 +54,19 @@ export class Cluster {
     let text = readFileSync(file, 'utf8')
     for (const [before, after] of Object.entries(words)) text = text.replace(before, after)
     writeFileSync(`${this.folder}/next.toml`, text)
-    await promisify(execFile)(this.binary, ['-c', file, 'apply', `${this.folder}/next.toml`, '--yes'])
+    await this.run('apply', `${this.folder}/next.toml`, '--yes')
   }
 
   // load stores [key, value] pairs of text.
   async load(pairs) {
     const file = `${this.folder}/load.jsonl`
     writeFileSync(file, pairs.map(([key, value]) => `${JSON.stringify({ key, value })}\n`).join(''))
-    await promisify(execFile)(this.binary, ['-c', `${this.folder}/three.toml`, 'load', file])
+    await this.run('load', file)
+  }
+
+  // run executes a dht command.
+  run(...args) {
+    return promisify(execFile)(this.binary, ['-c', `${this.folder}/three.toml`, ...args])
   }
 
   stop() {

@@ -4,6 +4,7 @@ import { mkdirSync } from 'node:fs'
 import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
+import { limitedUser, restoreFolder, undoPrefix } from './undo.mjs'
 
 const KEY = 'greeting' // which belongs to android first
 
@@ -18,9 +19,9 @@ export async function copies(browser, binary, folder) {
     await screen.ask('put', KEY, 'before')
     await screen.shows('#outcome', /greeting is stored on .* and /)
     await screen.shows('#tail li', /update *greeting.*android *stored/)
-    for (const name of names) await screen.card(name, /1 key(?!s)/)
+    for (const name of names) await screen.card(name, /Holds a copy of every key1 key$/)
     await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // once, and without being asked for
-    await screen.shows('#keys-sum', 'showing 1 key on all nodes')
+    await screen.shows('#keys-sum', '1 key in all')
     await cluster.kill('mac')
     await screen.card('mac', 'other nodes have copies')
     await screen.shows('#link', 'mac is down')
@@ -30,6 +31,7 @@ export async function copies(browser, binary, folder) {
     assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
     await screen.ask('get', KEY)
     await screen.edits('before')
+    await screen.shows('#outcome', 'greeting was found. The cluster keeps 3 copies of each key')
     await screen.ask('put', KEY, 'after')
     await screen.shows('#outcome', /greeting is stored on linux and android/)
     await cluster.up('mac')
@@ -39,9 +41,12 @@ export async function copies(browser, binary, folder) {
     await screen.shows('.stop.owner', /mac/) // it may have the older version still, or the new one already
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
-    await screen.shows('#keys-sum', 'showing 1 key on all nodes')
+    await screen.shows('#keys-sum', '1 key in all')
     await history(screen, cluster)
+    await undoPrefix(screen, cluster)
+    await restoreFolder(screen, cluster)
     await changes(screen, cluster)
+    await limitedUser(screen, cluster)
     assert.deepEqual(screen.problems, [])
   } finally {
     cluster.stop()

@@ -42,6 +42,54 @@ export async function tree(screen, cluster) {
   assert.equal((await names('.subtree')).length, 11)
 }
 
+// search runs after tree, so it has to pass 100,000 keys.
+export async function search(screen, cluster) {
+  const { page } = screen
+  for (const key of ['a/Needle/1', 'needles/1', 'z/a-needle']) await put(cluster, key, 'x')
+  await page.fill('#browse-prefix', 'needle')
+  await page.locator('#browse-matches a', { hasText: 'z/a-needle' }).waitFor({ timeout: 60_000 })
+  await screen.shows('#keys-sum', /^found 1 folder and 2 keys$/)
+  assert.deepEqual(await page.locator('#browse-scroll bdi').allTextContents(), ['needles/', 'a/Needle/1', 'z/a-needle'])
+  await page.click('#browse-matches a')
+  await screen.shows('#outcome .said', 'a/Needle/1 is on')
+  await page.fill('#browse-prefix', '/0/')
+  await screen.shows('#keys-sum', 'found 100 keys so far')
+  await page.click('#browse-matches .more button')
+  await screen.shows('#keys-sum', 'found 200 keys so far')
+  await page.route(/contains=/, route => route.fulfill({ status: 503, json: { code: 'busy', error: 'busy' } }), { times: 1 })
+  await page.fill('#browse-prefix', 'eedle')
+  await screen.shows('#keys-sum', 'the search did not finish')
+  await page.fill('#browse-prefix', '')
+  await screen.shows('#keys-sum', /^100,0\d\d keys in all$/)
+}
+
+export async function collections(screen, cluster) {
+  const { page } = screen
+  const cells = () => page.locator('#preview td:visible').allTextContents()
+  for (const [type, elements, want] of [
+    ['hash', '{"a":1}', []], // not a collection
+    ['hash', '{"name":"<b>Ada</b>", "7":"old", "7":"new"}', ['name', '<b>Ada</b>', '7', 'new']],
+    ['zset', '{"c":"inf","b":"10","a":"9"}', ['a', '9', 'b', '10', 'c', 'inf']],
+    ['set', '["b","a"]', ['b', 'a']],
+  ]) {
+    const text = `{"$dht":"${type}","value":${elements}}`
+    await put(cluster, 'collection', text)
+    await screen.ask('get', 'collection')
+    await screen.edits(text)
+    assert.deepEqual(await cells(), want)
+  }
+  await screen.shows('#collection-kind', 'set, 2 members')
+  await screen.accessible()
+  const edited = '{"$dht":"set","value":["c"]}'
+  await page.click('#as-json')
+  await page.fill('#value', edited)
+  await page.click('#as-table')
+  assert.deepEqual(await cells(), ['c'])
+  await page.click('#put')
+  await screen.shows('#outcome', 'collection is stored on')
+  assert.equal(String(await stored(cluster, 'collection')), edited)
+}
+
 export async function links(screen, cluster) {
   const { page } = screen
   await put(cluster, 'docs/a b/100%#é', 'first')

@@ -119,7 +119,7 @@ var allowed = map[string][]string{
 	"dht/client/monitor":       {"dht/events", "dht/client"},
 	"dht/client/monitor/top":   {"dht/events", "dht/client", "dht/client/monitor"},
 	"dht/client/monitor/web": {"dht/events/link",
-		"dht/events", "dht/client", "dht/client/monitor", "dht/nodes/access"},
+		"dht/events", "dht/client", "dht/client/monitor", "dht/client/restore", "dht/nodes/access"},
 	"dht/client/cli/host": {"dht/nodes/redis/local",
 		"dht/configs/certs/renewal", "dht/events/link",
 		"dht/nodes/heal", "dht/nodes/store/disk",

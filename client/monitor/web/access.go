@@ -75,10 +75,10 @@ func opOf(method string) events.Op {
 	return events.OpGet
 }
 
-// forMonitors restricts next to users whose role includes [access.Monitor].
-func forMonitors(what string, next http.Handler) http.Handler {
+// requireRole restricts next to users who have role and access to all keys.
+func requireRole(role access.Role, what string, next http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := userOf(r).Require(access.Monitor, what); err != nil {
+		if err := userOf(r).Require(role, what); err != nil {
 			forbid(w, err)
 			return
 		}

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -19,6 +20,9 @@ type Listing struct {
 
 	// Prefixes replace the keys that contain the delimiter after the requested prefix. Each ends with the delimiter.
 	Prefixes []client.KeyText `json:"prefixes,omitempty"`
+
+	// Next is the last key that a search has examined, if more follow. Pass it as after.
+	Next *client.KeyText `json:"next,omitempty"`
 }
 
 // Silent reports why a node's keys are missing.
@@ -33,7 +37,7 @@ const (
 )
 
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "node", "prefix", "after", "limit", "delimiter")
+	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "contains")
 	if err != nil {
 		fail(w, err)
 		return
@@ -55,20 +59,38 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 	defer s.work.Release(listingCost)
 	listing := client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
-	var page client.Page
-	var subtrees [][]byte
-	if delimiter := values.Get("delimiter"); delimiter == "" {
-		page, err = s.Client.Page(r.Context(), listing)
-	} else { // levels count from the requested prefix, not from the one that the user is limited to
-		t := tree{prefix: []byte(values.Get("prefix")), delimiter: []byte(delimiter), fetch: s.Client.Page}
-		page, subtrees, err = t.page(r.Context(), listing)
-	}
+	page, err := s.listPage(r.Context(), listing, values)
 	if err != nil {
 		fail(w, err)
 		return
 	}
 	connectionOf(r).markProgress() // from here on, the server waits for the client
-	reply(w, http.StatusOK, newListing(page, subtrees))
+	reply(w, http.StatusOK, page)
+}
+
+// listPage returns a page of a search, of a tree or of a plain listing, depending on the parameters.
+func (s *site) listPage(ctx context.Context, l client.Listing, values url.Values) (Listing, error) {
+	text := values.Get("contains")
+	delimiter := values.Get("delimiter")
+	switch {
+	case text != "" && delimiter != "":
+		return Listing{}, fmt.Errorf("%w: pass either contains or delimiter", events.ErrBadRequest)
+	case text != "":
+		page, next, err := search{text: []byte(text), budget: searchBudget, fetch: s.Client.Page}.page(ctx, l)
+		out := newListing(page, nil)
+		if page.More {
+			key := client.TextOf(next)
+			out.Next = &key
+		}
+		return out, err
+	case delimiter != "":
+		// Levels count from the requested prefix, not from the one that the user is limited to.
+		t := tree{prefix: []byte(values.Get("prefix")), delimiter: []byte(delimiter), fetch: s.Client.Page}
+		page, subtrees, err := t.page(ctx, l)
+		return newListing(page, subtrees), err
+	}
+	page, err := s.Client.Page(ctx, l)
+	return newListing(page, nil), err
 }
 
 func newListing(page client.Page, subtrees [][]byte) Listing {

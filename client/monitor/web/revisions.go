@@ -66,13 +66,18 @@ func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 	}
 }
 
+// silentNodes returns the errors of some nodes in the order of their names.
+func silentNodes(errs map[string]error) (nodes []Silent) {
+	for _, node := range slices.Sorted(maps.Keys(errs)) {
+		nodes = append(nodes, Silent{node, Failure{errs[node].Error(), events.CodeOf(errs[node])}})
+	}
+	return nodes
+}
+
 // sendHistory encodes one revision at a time, so that the response needs little memory beyond the values.
 func sendHistory(w http.ResponseWriter, r *http.Request, h client.History) {
 	head := KeyHistory{Since: h.Since.UnixMilli(), More: h.More, Revisions: []Revision{}}
-	maps.Copy(h.Missing, h.Truncated)
-	for _, node := range slices.Sorted(maps.Keys(h.Missing)) {
-		head.Silent = append(head.Silent, Silent{node, Failure{h.Missing[node].Error(), events.CodeOf(h.Missing[node])}})
-	}
+	head.Silent = slices.Concat(silentNodes(h.Missing), silentNodes(h.Truncated))
 	const end = "]}"
 	w.Header().Set("Content-Type", "application/json")
 	text, _ := json.Marshal(head) // these types always encode

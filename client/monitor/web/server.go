@@ -205,6 +205,9 @@ func (s *Server) Close() (err error) {
 		s.stop()
 		<-s.serving
 		s.requests.Wait()
+		if site := s.site.Load(); site != nil {
+			site.plans.close()
+		}
 	})
 	return err
 }

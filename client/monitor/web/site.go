@@ -21,6 +21,8 @@ type site struct {
 	hub     *hub
 	bodies  budget // memory for uploads
 	work    budget // memory for API requests, each of which may hold a value
+	scans   budget // counts requests, not bytes; see maxScans
+	plans   plans
 	broker  chan struct{}
 	current chan struct{} // one token for each event stream with the parameter current
 }
@@ -32,6 +34,7 @@ func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	s := &site{Backend: b, users: o.Users, scheme: o.scheme(), mux: http.NewServeMux(),
 		bodies: newBudget(uploadMemory, "uploads", conns.evictStalled),
 		work:   newBudget(requestMemory, "requests", conns.evictStalled),
+		scans:  newBudget(maxScans, "restores and scans of history", conns.evictStalled),
 		broker: make(chan struct{}, maxBrokerRequests), current: make(chan struct{}, maxCurrentStreams)}
 	s.hub = &hub{fetchStatus: s.fetchStatus, watch: b.Watch, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	if err := mountAssets(s.mux); err != nil {
@@ -41,12 +44,15 @@ func newSite(b Backend, o Options, conns *connections) (*site, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.mux.Handle("GET /metrics", forMonitors("/metrics", metrics))
+	s.mux.Handle("GET /metrics", requireRole(access.Monitor, "/metrics", metrics.ServeHTTP))
 	s.mux.HandleFunc("GET /v1/status", s.status)
 	s.mux.HandleFunc("GET /v1/events", s.events)
 	s.mux.HandleFunc("GET /v1/keys", s.list)
 	s.mux.HandleFunc("GET /v1/openapi.json", serveOpenAPI)
-	s.mux.Handle("/nats/", forMonitors("/nats", http.HandlerFunc(s.nats)))
+	s.mux.Handle("/nats/", requireRole(access.Monitor, "/nats", s.nats))
+	s.mux.Handle("GET /v1/changes", requireRole(access.Admin, "history", s.recentChanges))
+	s.mux.Handle("POST /v1/restore/preview", requireRole(access.Admin, "a restore", s.previewRestore))
+	s.mux.Handle("POST /v1/restore/apply", requireRole(access.Admin, "a restore", s.applyRestore))
 	return s, nil
 }
 
@@ -65,6 +71,14 @@ func (s *site) readyWithQuorum() error {
 	return s.CheckQuorum()
 }
 
+// checkReachable returns an error while requests to other nodes might be lost.
+func (s *site) checkReachable() error {
+	if err := s.Ready(); errors.Is(err, events.ErrUnreachable) {
+		return err
+	}
+	return nil
+}
+
 // ServeHTTP routes the paths that contain a key itself, because [http.ServeMux] would clean keys such as "a//b".
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.EscapedPath()
@@ -75,7 +89,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if key, ok := strings.CutPrefix(path, "/v1/keys/"); ok {
-		if err := s.Ready(); errors.Is(err, events.ErrUnreachable) { // requests to other nodes might be lost
+		if err := s.checkReachable(); err != nil {
 			fail(w, err)
 			return
 		}

@@ -30,6 +30,9 @@ type Status struct {
 
 	Pages    map[string]string  `json:"pages,omitempty"`    // URL of each node's web UI
 	Contacts map[string]Contact `json:"contacts,omitempty"` // by node name
+
+	// Scope lists the prefixes that the user is limited to, if any. The counts of keys and requests are then zero.
+	Scope []string `json:"scope,omitempty"`
 }
 
 // Contact is where a node is reached, and when the serving node last received a message from it.
@@ -44,6 +47,7 @@ func (s *Status) forUser(user *access.User) *Status {
 		return s
 	}
 	redacted := *s
+	redacted.Scope = user.Keys
 	redacted.Nodes, redacted.Moving = slices.Clone(s.Nodes), nil
 	for i := range redacted.Nodes {
 		c := &redacted.Nodes[i]

@@ -19,6 +19,7 @@ func TestStatus_RedactedForLimitedUsers(t *testing.T) {
 	h := &hub{viewers: map[*viewer]struct{}{limited: {}, unlimited: {}}}
 	h.setStatus(status)
 	if got := string(<-limited.status); strings.Contains(got, "777") || strings.Contains(got, "moving") ||
+		!strings.Contains(got, `"scope":["alice/"]`) ||
 		!strings.Contains(got, `"name":"linux","up":true`) {
 		t.Errorf("alice sees %s", got)
 	}

@@ -11,6 +11,7 @@ export class Failure extends Error {
   }
 }
 
+export const MAX_KEY = 1024 // bytes
 export const MAX_VALUE = 1040384 // bytes
 export const REVISIONS = 20 // listed at first
 export const MAX_REVISIONS = 50
@@ -61,7 +62,7 @@ export async function get(key) {
 // changed reports whether key no longer has the value that get found. It tries a listing first, which transfers no
 // value and adds no line to the live activity.
 export async function changed(key, found) {
-  const { keys } = await list('', key, [], 1)
+  const { keys } = await list({ prefix: key, limit: 1 })
   const listed = keys.find(entry => sameBytes(keyOf(entry), key))
   return listed?.version !== found?.version && (await get(key))?.version !== found?.version
 }
@@ -76,7 +77,25 @@ export const valueURL = key => `v1/${path('keys', key)}`
 export const remove = async (key, condition) => (await ask(path('keys', key), { method: 'DELETE', headers: { ...condition } })).json()
 export const explain = async key => (await ask(path('explain', key))).json()
 
-export async function list(node, prefix, after, limit) {
-  const query = [['node', encodeURIComponent(node)], ['prefix', escape(prefix)], ['after', escape(after)], ['limit', limit], ['delimiter', '/']]
-  return (await ask(`keys?${query.filter(([, v]) => v !== '').map(p => p.join('=')).join('&')}`)).json()
+// queryOf encodes parameters, which may be bytes. It omits those that are empty, false or undefined.
+function queryOf(parameters) {
+  return Object.entries(parameters)
+    .map(([name, value]) => [name, value instanceof Uint8Array ? escape(value) : encodeURIComponent(value || '')])
+    .filter(([, value]) => value)
+    .map(pair => pair.join('='))
+    .join('&')
 }
+
+export const list = async parameters => (await ask(`keys?${queryOf(parameters)}`)).json()
+
+export const recentChanges = async (parameters, signal) => (await ask(`changes?${queryOf(parameters)}`, { signal })).json()
+
+// previewRestore adds the field skew: the difference between the node's clock and the browser's, in milliseconds.
+export async function previewRestore(selection, signal) {
+  const headers = { 'Content-Type': 'application/json' }
+  const response = await ask('restore/preview', { method: 'POST', headers, body: JSON.stringify(selection), signal })
+  const skew = Math.abs(Date.parse(response.headers.get('Date')) - Date.now())
+  return { ...await response.json(), skew }
+}
+
+export const applyRestore = async id => (await ask(`restore/apply?${queryOf({ id })}`, { method: 'POST' })).json()

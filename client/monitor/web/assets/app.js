@@ -2,21 +2,31 @@
 
 import { linkedKey } from './address.js'
 import { browse } from './browse.js'
-import { cards, details, isFaulty, storesNothing } from './cards.js'
+import { cards, details, isFaulty } from './cards.js'
 import { charts } from './charts.js'
 import { byId, el, setText } from './dom.js'
 import { follow } from './feed.js'
+import { storesNothing } from './holdings.js'
 import { KeyBox } from './keybox.js'
 import { moving } from './moving.js'
+import { RecentChanges } from './recent.js'
+import { RestoreDialog } from './restore.js'
 import { tail } from './tail.js'
 import { inAll, legible, plural, timeOfDay } from './words.js'
 
 const announce = sentence => setText(byId('announce'), sentence)
-const box = new KeyBox({ announce, wrote: () => keys.changed(), opened: key => keys.select(key) })
+const box = new KeyBox({ announce, wrote, opened: key => keys.select(key) })
 const show = key => box.show(key)
 const lines = tail({ show, announce })
-const keys = browse({ show })
-const drawCards = cards(byId('cards'), { browse: keys.open, announce })
+const restoreDialog = new RestoreDialog({ wrote })
+const restore = prefix => restoreDialog.folder(prefix)
+const recent = new RecentChanges({
+  show: key => box.show(key, { history: true }),
+  undo: change => restoreDialog.undo(change),
+  restore,
+})
+const keys = browse({ show, restore })
+const drawCards = cards(byId('cards'), { browse: browseNode, announce })
 const drawDetails = details(byId('details'))
 const drawCharts = charts()
 const drawMoving = moving(byId('moving'), { announce })
@@ -26,13 +36,25 @@ let others = [] // {name, page, up}: the nodes that serve such a page as well
 let gone // since when the feed is
 let first // whether the next status is the first of a connection
 
+// wrote updates the views after a write by this user.
+function wrote() {
+  keys.wrote()
+  recent.load()
+  box.check()
+}
+
+function browseNode(name) {
+  recent.setVisible(false)
+  keys.open(name)
+}
+
 // link says in the header whether all is well.
 function link(state, word) {
   byId('link').dataset.state = state
   setText(byId('link-word'), word)
 }
 
-function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contacts = {}, error, faults = [], moving: progress, tail: noTail }) {
+function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contacts = {}, error, faults = [], moving: progress, tail: noTail, scope = [] }) {
   if (!server && linkedKey()) requestAnimationFrame(() => box.reveal()) // the first cards push the box down
   server = node
   others = nodes.filter(n => n.name !== node && pages[n.name]).map(n => ({ name: n.name, page: pages[n.name], up: n.up }))
@@ -53,10 +75,14 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contac
   const names = nodes.map(n => n.name)
   lines.nodes(names)
   lines.without(noTail)
-  keys.nodes(nodes)
+  const limited = scope.length > 0 // such a user receives no counts
+  keys.nodes(nodes, copies, scope)
+  box.copies = copies
   drawMoving(progress)
-  drawCards(nodes, { contacts, copies, server })
-  drawDetails(nodes)
+  drawCards(nodes, { contacts, copies, server, limited })
+  drawDetails(nodes, limited)
+  byId('charts').hidden = limited
+  byId('charts-node').parentElement.hidden = limited
   drawCharts(nodes, first)
   if (first || noTail) box.check()
   first = false
@@ -94,6 +120,7 @@ function line(happened) {
   lines.add(happened)
   if (!happened.lost && !writes.includes(happened.op ?? happened.event)) return
   keys.changed()
+  recent.changed()
   box.check()
 }
 

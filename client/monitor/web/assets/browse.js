@@ -1,8 +1,10 @@
-// The key browser: a filter, the tree of keys, and a summary. Open levels follow changes.
+// The key browser: a search, the tree of keys, and a summary. Open levels follow changes.
 
 import { arrows, byId, setOptions, setText } from './dom.js'
+import { totalKeys } from './holdings.js'
+import { matches } from './listing.js'
 import { Level } from './tree.js'
-import { number, plural, toBytes, toHex } from './words.js'
+import { legible, listed, plural, toBytes, toHex } from './words.js'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
 const REST = 2000 // milliseconds between two refreshes
@@ -10,21 +12,27 @@ const REVEALED = 8 // levels that open by themselves to show the selected key
 const SLASH = 0x2f
 
 // browse returns nodes, which takes the current nodes; open, which lists one node's keys; select, which
-// marks a key; and changed, to be called after a write. show is called with the key that the user chose.
-export function browse({ show }) {
+// marks a key; changed, to be called after any write; and wrote, after one of this user.
+// show is called with the key that the user chose, and restore with a folder.
+export function browse({ show, restore }) {
   const node = byId('browse-node')
   const prefix = byId('browse-prefix')
   const list = byId('browse-list')
   const note = byId('browse-note')
-  const stops = arrows(list)
-  const tree = { node: '', opened: new Set(), selected: '', drawn, failed }
+  const matchList = byId('browse-matches')
+  const lists = byId('browse-scroll')
+  const stops = arrows(lists)
+  const tree = { node: '', scope: [], opened: new Set(), selected: '', drawn, failed, restore }
   let root, known = [], typing, refreshing, busy = false
+  let search // the level of the keys that contain the text elsewhere than at their start
+  let copies
   let loading = false // until the first page arrives, the list is the previous one
 
   function drawn() {
     loading = false
-    const silent = new Map(root.levels().flatMap(level => level.silent).map(s => [s.node, reason(s.node, s)]))
-    say([...silent.values(), root.rows.size ? '' : nothing()].filter(Boolean).join(' '))
+    const levels = [...root.levels(), ...search?.levels() ?? []]
+    const silent = new Map(levels.flatMap(level => level.silent).map(s => [s.node, reason(s.node, s)]))
+    say([...silent.values(), levels.some(level => level.rows.size) ? '' : nothing()].filter(Boolean).join(' '))
     summary()
     stops.refresh()
   }
@@ -36,8 +44,10 @@ export function browse({ show }) {
   }
 
   function nothing() {
+    if (search?.error) return reason(tree.node, search.error)
+    if (search?.searching) return 'Searching …'
     if (!tree.node && !root.prefix.length) return 'There are no keys yet. Put one.'
-    return `No keys${root.prefix.length ? ' with this prefix' : ''}${tree.node ? ` on ${tree.node}` : ''}.`
+    return `No keys${tree.node ? ` on ${tree.node}` : ''}${search ? ' contain this text' : ''}.`
   }
 
   function say(sentence) {
@@ -47,13 +57,23 @@ export function browse({ show }) {
 
   function summary() {
     if (!root || loading) return
-    const shown = list.querySelectorAll('.leaf').length
-    const counted = known.filter(n => n.up && (!tree.node || n.name === tree.node))
-    const total = counted.reduce((sum, n) => sum + n.keys, 0)
-    const exact = !root.prefix.length && (tree.node || counted.every(n => n.copies === 1)) // copies would count twice
-    const count = exact ? `${number(shown)} of ${plural(Math.max(total, shown), 'key')}` : plural(shown, 'key')
-    const where = tree.node || (known.every(n => n.up) ? 'all nodes' : 'the nodes that are up')
-    setText(byId('keys-sum'), `showing ${count} on ${where}`)
+    setText(byId('keys-sum'), search ? searchSummary() : total())
+  }
+
+  function searchSummary() {
+    if (search.error) return 'the search did not finish'
+    if (search.searching) return 'searching …'
+    const keys = lists.querySelectorAll('.keys > .leaf').length
+    const folders = root.rows.size + search.rows.size - keys
+    const counts = [folders && plural(folders, 'folder'), keys && plural(keys, 'key')].filter(Boolean)
+    return `found ${listed(counts) || 'nothing'}${root.more || search.more ? ' so far' : ''}`
+  }
+
+  function total() {
+    if (tree.scope.length) return `your keys, under ${listed(tree.scope.map(legible))}`
+    if (!tree.node) return totalKeys(known, copies)
+    const chosen = known.find(n => n.name === tree.node)
+    return chosen?.up ? `${plural(chosen.keys, 'key')} on ${chosen.name}` : ''
   }
 
   function start() {
@@ -63,6 +83,17 @@ export function browse({ show }) {
     root = new Level(tree, list, toBytes(prefix.value))
     loading = true
     root.load()
+    startSearch()
+  }
+
+  function startSearch() {
+    search?.close()
+    search = undefined
+    matchList.replaceChildren()
+    if (!root?.prefix.length) return
+    search = new Level(tree, matchList, root.prefix, 0, matches(tree, root.prefix))
+    search.searching = true
+    search.load()
   }
 
   // refresh waits while the user is working in the list.
@@ -87,7 +118,7 @@ export function browse({ show }) {
     typing = setTimeout(start, TYPED)
   })
   node.addEventListener('change', start)
-  list.addEventListener('click', event => {
+  lists.addEventListener('click', event => {
     const link = event.target.closest('a')
     if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return
     event.preventDefault()
@@ -95,7 +126,13 @@ export function browse({ show }) {
   })
   return {
     changed,
-    nodes(nodes) {
+    wrote() {
+      root?.refresh()
+      startSearch() // a scan is too expensive to repeat after the writes of others
+    },
+    nodes(nodes, copiesOfKey, scope) {
+      copies = copiesOfKey
+      tree.scope = scope
       known = nodes
       setOptions(node, nodes.map(n => n.name), 1)
       if (root) summary()
@@ -113,6 +150,7 @@ export function browse({ show }) {
       const ends = [...key.keys()].filter(i => key[i] === SLASH).slice(0, REVEALED)
       for (const end of ends) tree.opened.add(toHex(key.subarray(0, end + 1)))
       root?.sync()
+      search?.sync()
     },
   }
 }

@@ -1,7 +1,8 @@
 // A card for each node: whether it is up, what it keeps and by which rule. Its figures stand in a table.
 
 import { el, setText } from './dom.js'
-import { NONE, bytes, micros, number, percent, plural, rate, ruleInWords, span, system } from './words.js'
+import { holding, holdsAll, storesNothing } from './holdings.js'
+import { NONE, bytes, micros, number, percent, plural, rate, span, system } from './words.js'
 
 const FAR_MS = 50 // a shorter round trip is not worth showing
 
@@ -10,15 +11,14 @@ const FAR_MS = 50 // a shorter round trip is not worth showing
 export function cards(list, { browse, announce }) {
   const shown = new Map() // by name
 
-  return function update(nodes, { contacts, copies, server }) {
+  return function update(nodes, { contacts, ...cluster }) {
     if (nodes.map(n => n.name).join() !== [...shown.keys()].join()) {
       shown.clear()
       for (const node of nodes) shown.set(node.name, card(node, browse))
       list.replaceChildren(...[...shown.values()].map(c => c.root))
     }
-    const ruled = nodes.some(n => n.rule !== 'otherwise') // or else no rule is worth showing
     for (const node of nodes) {
-      const change = shown.get(node.name).update({ ...node, ...contacts[node.name] }, { copies, server, ruled })
+      const change = shown.get(node.name).update({ ...node, ...contacts[node.name] }, nodes, cluster)
       if (change) announce(change)
     }
   }
@@ -27,7 +27,7 @@ export function cards(list, { browse, announce }) {
 function card({ name }, browse) {
   const state = el('p', { class: 'pill' }, el('span', { class: 'mark' }))
   const word = state.appendChild(el('span'))
-  const aloud = el('p', { class: 'rule' })
+  const holds = el('p', { class: 'rule' })
   const keys = el('b', { class: 'keys-count' })
   const noun = el('span')
   const open = el('button', { type: 'button', class: 'key', title: `List the keys of ${name}` }, keys, ' ', noun)
@@ -35,11 +35,11 @@ function card({ name }, browse) {
   const [address, health, note] = ['address', 'health', 'share'].map(part => el('span', { class: `hint ${part}` }))
   const root = el('li', { class: 'panel card', 'data-node': name },
     el('div', { class: 'card-head' }, el('h3', null, name), state),
-    el('p', { class: 'share-note' }, address, health), aloud,
+    el('p', { class: 'share-note' }, address, health), holds,
     el('p', { class: 'share-note' }, open, note))
 
   let wasUp, count // count is the number of keys when the node was last up
-  function update(node, { copies, server, ruled }) {
+  function update(node, nodes, { copies, server, limited }) {
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
@@ -48,20 +48,18 @@ function card({ name }, browse) {
     setText(word, verdict.word)
     setText(address, node.address ?? 'no address')
     setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
-    setText(aloud, ruleInWords(node.rule))
-    aloud.title = node.rule
-    aloud.hidden = !ruled
+    setText(holds, `Holds ${holding(node, nodes, copies)}`)
+    holds.title = `${holds.textContent} (rule: ${node.rule})`
     open.hidden = count === undefined
-    setText(keys, number(count ?? 0))
-    setText(noun, count === 1 ? 'key' : 'keys')
-    setText(note, node.up ? shareNote(node, ruled) : absenceNote(node, copies))
+    keys.hidden = limited
+    setText(keys, limited ? '' : number(count ?? 0))
+    if (limited) setText(noun, 'List your keys')
+    else setText(noun, count === 1 ? 'key' : 'keys')
+    setText(note, node.up ? shareNote(node, nodes) : absenceNote(node, copies))
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
   return { root, update }
 }
-
-// storesNothing reports whether the node owns no keys, so that its absence is not a fault.
-export const storesNothing = node => node.rule === 'nothing' && !node.expected
 
 const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' }
 
@@ -87,9 +85,10 @@ function lastSeen({ silence_ms: silence }, server) {
   return silence ? `last seen ${span(silence).split(' ', 2).join(' ')} ago` : `not seen since ${server} started`
 }
 
-function shareNote({ share, expected, pinned }, ruled) {
-  if (pinned) return 'pinned by its prefix'
-  return ruled ? `${percent(share)}, ${percent(expected)} expected` : `${percent(share)} of all keys`
+// shareNote returns the node's actual share of the keys, where that adds to its description.
+function shareNote(node, nodes) {
+  const meaningful = node.share > 0 && !holdsAll(node, nodes) && !nodes.some(n => n.pinned)
+  return meaningful ? `${percent(node.share)} of all keys` : ''
 }
 
 const figures = {
@@ -109,9 +108,10 @@ export function details(table) {
   const names = Object.keys(figures)
   const body = el('tbody')
   table.append(el('thead', null, el('tr', null, ['Node', 'Rule', ...names].map(name => el('th', { scope: 'col' }, name)))), body)
-  return nodes => body.replaceChildren(...nodes.map(node => el('tr', null,
+  const visible = (name, limited) => !limited || ['Uptime', 'OS', 'Links'].includes(name)
+  return (nodes, limited) => body.replaceChildren(...nodes.map(node => el('tr', null,
     el('th', { scope: 'row' }, node.name), el('td', null, el('code', null, node.rule)),
-    names.map(name => el('td', null, node.up ? figures[name](node) : NONE)))))
+    names.map(name => el('td', null, node.up && visible(name, limited) ? figures[name](node) : NONE)))))
 }
 
 function linksNote({ links = [], stream }) {

@@ -1,5 +1,6 @@
 // The editor of one value and its TTL. Bytes that a text area would alter are previewed instead, and kept as they are.
 
+import { collectionTable, parseCollection } from './collection.js'
 import { byId } from './dom.js'
 import { pretty } from './json.js'
 import { preview } from './outcome.js'
@@ -10,6 +11,7 @@ export class Editor {
   #ttl = byId('ttl')
   #bytes // the value, if it is not in the text area
   #newline
+  #asTable = false // the text is a collection, and a table is shown in its place
   #saved // {text, bytes, newline, ttl, expires} when last read or written
 
   constructor() {
@@ -21,6 +23,11 @@ export class Editor {
     })
     byId('as-text').addEventListener('click', () => {
       this.value = new Uint8Array()
+      this.#area.focus()
+    })
+    byId('as-table').addEventListener('click', () => this.#showTable(true))
+    byId('as-json').addEventListener('click', () => {
+      this.#showTable(false)
       this.#area.focus()
     })
     addEventListener('beforeunload', event => this.dirty && event.preventDefault())
@@ -46,6 +53,13 @@ export class Editor {
     const [body, caption] = this.#bytes ? preview(bytes, 'Value') : ['', this.#newline === '\r\n' ? 'CRLF' : '']
     byId('preview').replaceChildren(body)
     byId('value-kind').replaceChildren(newlines.length > 1 ? 'mixed line endings, read-only' : caption)
+    this.#showTable(true)
+  }
+
+  #showTable(wanted) {
+    const collection = wanted && parseCollection(this.#area.value)
+    this.#asTable = Boolean(collection)
+    if (collection) byId('preview').replaceChildren(collectionTable(collection, 'Value'))
     this.#draw()
   }
 
@@ -84,9 +98,14 @@ export class Editor {
 
   #draw() {
     const text = this.#area.value
-    this.#area.hidden = Boolean(this.#bytes)
-    byId('preview').hidden = byId('as-text').hidden = !this.#bytes
-    byId('format').hidden = (pretty(text) ?? text).trim() === text.trim()
+    const collection = parseCollection(text)
+    this.#area.hidden = Boolean(this.#bytes) || this.#asTable
+    byId('preview').hidden = !this.#area.hidden
+    byId('collection-kind').textContent = collection?.caption ?? ''
+    byId('as-text').hidden = !this.#bytes
+    byId('as-json').hidden = !this.#asTable
+    byId('as-table').hidden = this.#asTable || !collection
+    byId('format').hidden = this.#asTable || (pretty(text) ?? text).trim() === text.trim()
     byId('discard').hidden = byId('unsaved').hidden = !this.dirty
   }
 }

@@ -19,6 +19,7 @@ const outcome = byId('outcome')
 
 // KeyBox calls on.announce with each result, on.wrote after a write, and on.opened with the key of each request.
 export class KeyBox {
+  copies = 1 // of each key in the cluster
   #on
   #editor = new Editor()
   #welcome = [...outcome.children]
@@ -57,13 +58,14 @@ export class KeyBox {
     })
   }
 
-  // show opens a key, or empties the box if key is null.
-  show(key, { focus = true } = {}) {
+  // show opens a key or its history, or empties the box if key is null.
+  show(key, { focus = true, history = false } = {}) {
     if (!this.#editor.mayDiscard()) return remember(typedKey()) // undoes the browser's Back button
     writeKey(key ?? new Uint8Array())
     this.#reset()
     if (!key) return this.#on.opened(new Uint8Array())
-    this.#run('get', this.#get)
+    if (history) this.#run('history', this.#history)
+    else this.#run('get', this.#get)
     if (focus) outcome.focus({ preventScroll: true })
     this.reveal()
   }
@@ -184,7 +186,7 @@ export class KeyBox {
     const before = this.#editor.snapshot()
     const found = await api.get(key)
     if (wanted() && !this.#editor.changedSince(before)) this.#open({ key, found })
-    return got(key, found)
+    return got(key, found, this.copies)
   }
 
   async #put(key, wanted, condition = api.unchanged(this.#known())) {

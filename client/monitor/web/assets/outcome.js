@@ -2,10 +2,11 @@
 
 import { linkTo } from './address.js'
 import { valueURL } from './api.js'
+import { collectionTable, parseCollection } from './collection.js'
 import { button, el, keyName } from './dom.js'
 import { drawImage, imageFormat } from './image.js'
 import { coloured, pretty } from './json.js'
-import { date, hexDump, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
+import { date, hexDump, inAll, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
 
 // What a failure means for the person before the page: a headline, and what to do.
 const failures = {
@@ -67,14 +68,20 @@ export function answerChip({ node, status, reason, error, detail }, op, note) {
     el('span', { 'aria-hidden': true }, mark), el('b', null, node), el('span', { class: 'word' }, inWords(status)), note && el('span', null, note))
 }
 
-export function got(key, found) {
+export function got(key, found, copies) {
   if (!found) {
     return [headline('calm', 'Nothing is stored under this key'), about('If it was deleted, History lists its earlier values.')]
   }
   const facts = describe(found)
   const download = el('a', { id: 'download', href: valueURL(key), download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
   facts.append(el('span', { class: 'actions' }, el('a', { id: 'key-link', href: linkTo(key) }, 'Link'), download))
-  return [headline('good', keyName(key), found.node ? ` is on ${found.node}` : ' was found'), facts]
+  return [headline('good', keyName(key), origin(found.node, copies)), facts]
+}
+
+// origin describes where a value came from. At several copies, node is only one of its owners.
+function origin(node, copies) {
+  if (!node) return ' was found'
+  return copies === 1 ? ` is on ${node}` : ` was found. The cluster keeps ${inAll(copies)}`
 }
 
 // staged says what Put will do with an uploaded file. current is the value that it would replace, if any.
@@ -112,6 +119,8 @@ export function preview(bytes, label) {
   if (!bytes.length) return [el('p', { class: 'quiet' }, 'The value is empty.')]
   const text = plainText(bytes)
   if (text !== null) {
+    const collection = parseCollection(text)
+    if (collection) return [collectionTable(collection, label), collection.caption]
     const json = pretty(text)
     const body = el('pre', { class: 'value', tabindex: 0, 'aria-label': label }, json === null ? text : coloured(json))
     return [body, json !== null && (json === text ? 'JSON' : 'JSON, formatted')]

@@ -48,6 +48,11 @@ function compare(base, chosen) {
   if (sameBytes(base.value, chosen.value)) return [el('p', { class: 'quiet' }, 'No difference.'), ...show(chosen)]
   const texts = [base, chosen].map(r => plainText(r.value))
   if (texts.includes(null)) return [chosen, base].flatMap(r => [el('p', { class: 'hint' }, when(r)), ...show(r)])
+  return [textDiff(...texts)]
+}
+
+// textDiff compares two texts. It formats JSON first, unless that would hide the difference.
+export function textDiff(...texts) {
   const [before, after] = texts.map(text => pretty(text) ?? text)
-  return [before === after ? diff(...texts) : diff(before, after)]
+  return before === after ? diff(...texts) : diff(before, after)
 }

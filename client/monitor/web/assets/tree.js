@@ -3,22 +3,25 @@
 import { linkTo } from './address.js'
 import * as api from './api.js'
 import { el, setText } from './dom.js'
+import { PAGE, children } from './listing.js'
 import { bytes, date, keyOf, keyText, listed, toHex } from './words.js'
 
-const PAGE = 100
-
-// Level shows in list the keys and subtrees directly below prefix. All levels share tree:
-// {node, opened: the hex prefixes to show open, selected: a hex key, drawn(), failed(err, level)}.
+// Level shows in list the keys and subtrees directly below prefix, or those of another source. All levels share tree:
+// {node, scope, opened: the hex prefixes to show open, selected: a hex key, drawn(), failed(err, level), restore(prefix)}.
 export class Level {
   rows = new Map() // by hex key or prefix: {li, update(entry), level}
   silent = []
   more = false
+  searching = false // a search has returned a short page, and continues
+  error // of the last load
+  #source
   #after = new Uint8Array()
   #turn = 0
   #closed = false
   #moreRow
 
-  constructor(tree, list, prefix, depth = 0) {
+  constructor(tree, list, prefix, depth = 0, source = children(tree, prefix)) {
+    this.#source = source
     this.tree = tree
     this.list = list
     this.prefix = prefix
@@ -32,12 +35,23 @@ export class Level {
   async load(next = false) {
     const mine = ++this.#turn
     const current = () => mine === this.#turn && !this.#closed
+    this.error = undefined
+    const wanted = PAGE + (next ? this.rows.size : 0)
     try {
-      const page = await api.list(this.tree.node, this.prefix, next ? this.#after : new Uint8Array(), PAGE)
-      if (current()) this.#draw(page, next)
+      do {
+        const page = await this.#source(next ? this.#after : new Uint8Array())
+        if (!current()) return
+        const found = page.keys.length + (next ? this.rows.size : 0)
+        this.searching = Boolean(page.after) && found < wanted
+        this.#draw(page, next)
+        next = true
+      } while (this.searching)
     } catch (err) {
       if (!(err instanceof api.Failure)) throw err
-      if (current()) this.tree.failed(err, this)
+      if (!current()) return
+      this.searching = false
+      this.error = err
+      this.tree.failed(err, this)
     }
   }
 
@@ -61,7 +75,7 @@ export class Level {
     for (const level of this.levels()) for (const row of level.rows.values()) row.sync()
   }
 
-  #draw({ keys, prefixes = [], more, silent = [] }, next) {
+  #draw({ keys, prefixes = [], more, silent = [], after }, next) {
     const entries = [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
       .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
     const before = this.rows
@@ -72,10 +86,12 @@ export class Level {
       row.sync()
       this.rows.set(entry.id, row)
     }
-    if (entries.length) this.#after = keyOf(entries.at(-1))
+    if (after) this.#after = after
+    else if (entries.length) this.#after = keyOf(entries.at(-1))
     for (const [id, row] of before) if (!this.rows.has(id)) row.level?.close()
-    Object.assign(this, { more, silent })
-    const items = [...[...this.rows.values()].map(row => row.li), ...(more ? [this.#moreRow] : [])]
+    this.more = more
+    this.silent = next ? [...this.silent, ...silent] : silent
+    const items = [...[...this.rows.values()].map(row => row.li), ...(more && !this.searching ? [this.#moreRow] : [])]
     if (items.length !== this.list.children.length || items.some((li, i) => li !== this.list.children[i])) {
       const focused = this.#moreRow.contains(document.activeElement)
       this.list.replaceChildren(...items)
@@ -110,16 +126,21 @@ export class Level {
     const { tree } = this
     const prefix = keyOf(entry)
     const button = this.#indented(el('button', { type: 'button', class: 'key row subtree', tabindex: -1 }, this.#name(prefix)))
-    const row = { li: el('li', null, button) }
+    const label = `Restore ${keyText(prefix)}`
+    const restore = el('button', { type: 'button', class: 'folder-action', tabindex: -1, 'aria-label': label }, 'Restore…')
+    restore.addEventListener('click', () => tree.restore(prefix))
+    const row = { li: el('li', { class: 'folder' }, button) }
     row.sync = () => {
       const open = tree.opened.has(entry.id)
       button.setAttribute('aria-expanded', open)
       if (open && !row.level) {
+        if (!tree.scope.length) button.after(restore)
         row.level = new Level(tree, row.li.appendChild(el('ol')), prefix, this.depth + 1)
         row.level.load()
       } else if (!open && row.level) {
         row.level.close()
         row.level.list.remove()
+        restore.remove()
         row.level = undefined
         tree.drawn()
       }

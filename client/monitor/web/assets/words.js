@@ -14,6 +14,7 @@ export const percent = share => `${(share * 100).toFixed(1)} %`
 export const rate = n => (n < 9.95 ? n.toFixed(1) : number(Math.round(n)))
 export const timeOfDay = at => clock.format(at)
 export const date = at => day.format(at)
+export const moment = at => (new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : date(at))
 export const stamp = text => `${clock.format(new Date(text))}.${text.match(/\.(\d{3})/)?.[1] ?? '000'}`
 
 export function bytes(n) {
@@ -54,15 +55,13 @@ export const system = os => ({ linux: 'Linux', darwin: 'macOS', android: 'Androi
 const hashes = { md5: 'MD5', sha1: 'SHA-1', sha256: 'SHA-256', sha512: 'SHA-512', xxh3: 'XXH3' }
 export const hashName = hash => hashes[hash] ?? hash
 
-// ruleInWords reads a rule aloud.
+// ruleInWords describes the keys that a rule claims.
 export function ruleInWords(rule) {
   const residue = rule.match(/^(\w+) % (\d+) (?:==|in) (\d+)(?:\.\.(\d+))?$/)
-  if (residue) return residueInWords(hashName(residue[1]), +residue[2], +residue[3], residue[4])
+  if (residue) return `keys whose ${residueInWords(hashName(residue[1]), +residue[2], +residue[3], residue[4])}`
   const prefix = rule.match(/^prefix "(.*)"$/)
   if (prefix) return `keys that begin with ${prefix[1]}`
-  const weight = rule.match(/^otherwise weight (\d+)$/)
-  if (weight) return `all other keys, weight ${weight[1]}`
-  return rule === 'otherwise' ? 'all other keys' : rule
+  return rule.startsWith('otherwise') ? 'keys that no other node claims' : `keys that match ${rule}`
 }
 
 function residueInWords(name, modulus, from, to) {
@@ -90,7 +89,9 @@ export function plainText(bytes) {
 }
 
 export const sameBytes = (a, b) => a.length === b.length && a.every((byte, i) => byte === b[i])
+export const startsWith = (key, prefix) => sameBytes(key.subarray(0, prefix.length), prefix)
 export const fromBase64 = text => Uint8Array.from(atob(text), c => c.charCodeAt(0))
+export const toBase64 = bytes => btoa(String.fromCharCode(...bytes))
 export const toBytes = text => new TextEncoder().encode(text)
 export const toHex = (bytes, between = '') => Array.from(bytes, b => b.toString(16).padStart(2, '0')).join(between)
 

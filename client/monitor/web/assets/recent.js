@@ -1,0 +1,112 @@
+// The list of recent changes. It takes a scan of the nodes' history, so it is loaded only on request.
+
+import * as api from './api.js'
+import { button, byId, el, keyName } from './dom.js'
+import { date, fromBase64, legible, moment, plural, toBytes } from './words.js'
+
+const PAGE = 30
+const MAX_LIMIT = 1000
+const MIN_LOOKBACK = 600_000 // milliseconds that "Look further back" covers at least
+const TYPED = 400 // milliseconds after the last keystroke before the filter applies
+const TONES = { created: 'good', changed: 'warn', deleted: 'bad' }
+
+// subject describes the keys of a change.
+export function subject({ count, prefix64 = '' }) {
+  const prefix = fromBase64(prefix64)
+  if (count === 1) return [keyName(prefix)]
+  return prefix.length ? [plural(count, 'key'), ' under ', keyName(prefix)] : [plural(count, 'key')]
+}
+
+// historyFailure explains why history cannot be read.
+export function historyFailure(err) {
+  const advice = 'To log in as an admin, open this page in a private window. The admin’s password is on the machine '
+    + 'where dht init ran, in the file “login” beside the cluster file.'
+  return [el('p', null, legible(err.message)), err.status === 403 ? el('p', { class: 'advice' }, advice) : '']
+}
+
+// RecentChanges calls on.show with a key, on.undo with a change, and on.restore with a prefix.
+export class RecentChanges {
+  #on
+  #request // the AbortController of the last request
+  #typing
+
+  constructor(on) {
+    this.#on = on
+    byId('tab-browse').addEventListener('click', () => this.setVisible(false))
+    byId('tab-recent').addEventListener('click', () => this.setVisible(true))
+    byId('recent-restore').addEventListener('click', () => on.restore(toBytes(byId('recent-prefix').value)))
+    byId('recent-filter').addEventListener('input', () => {
+      clearTimeout(this.#typing)
+      this.#typing = setTimeout(() => this.load(), TYPED)
+    })
+    byId('recent-filter').addEventListener('submit', event => {
+      event.preventDefault()
+      this.load()
+    })
+  }
+
+  // setVisible switches between this list and the key browser.
+  setVisible(visible) {
+    byId('recent').hidden = !visible
+    byId('browser').hidden = visible
+    byId('tab-recent').ariaPressed = visible
+    byId('tab-browse').ariaPressed = !visible
+    this.load()
+  }
+
+  // changed highlights the Refresh button.
+  changed() {
+    byId('recent-refresh').classList.add('main')
+  }
+
+  // load fetches the list if it is visible.
+  async load(range = { limit: PAGE, since: 0 }) {
+    clearTimeout(this.#typing)
+    this.#request?.abort()
+    if (byId('recent').hidden) return
+    this.#request = new AbortController()
+    const { signal } = this.#request
+    const filter = { prefix: byId('recent-prefix').value, expiring: byId('recent-expiring').checked }
+    byId('recent-refresh').classList.remove('main')
+    byId('recent-note').replaceChildren('Loading …')
+    try {
+      const list = await api.recentChanges({ ...filter, ...range }, signal)
+      byId('recent-list').replaceChildren(...list.changes.map(change => this.#row(change)))
+      byId('recent-note').replaceChildren(...coverage(list), this.#more(list, range))
+    } catch (err) {
+      if (signal.aborted) return
+      byId('recent-list').replaceChildren()
+      byId('recent-note').replaceChildren(...historyFailure(err))
+    }
+  }
+
+  #row(change) {
+    const { action, count, prefix64, end } = change
+    const title = count === 1 ? button(subject(change), () => this.#on.show(fromBase64(prefix64)), 'key') : subject(change)
+    const facts = [moment(end), change.steady && `repeatedly since ${moment(change.restore_to)}`,
+      change.expiring && 'with a TTL', change.partial && 'may have begun earlier']
+    return el('li', null,
+      el('span', { class: `chip ${change.steady ? '' : TONES[action]}` }, action),
+      el('div', null, el('p', null, title), el('p', { class: 'hint' }, facts.filter(Boolean).join(' · '))),
+      button('Undo…', () => this.#on.undo(change), 'small'))
+  }
+
+  #more({ more, bounded, since }, range) {
+    if (more && range.limit >= MAX_LIMIT) return 'For older changes, enter a prefix or run dht history.'
+    if (more) return button('Show older', () => this.load({ ...range, limit: range.limit * 2 }), 'small')
+    const reachedStart = !bounded && since > range.since
+    if (reachedStart) return ''
+    const earlier = since - Math.max(MIN_LOOKBACK, 3 * (Date.now() - since))
+    return button('Look further back', () => this.load({ ...range, since: earlier }), 'small')
+  }
+}
+
+// coverage says how complete a list is.
+function coverage({ changes, more, since, silent = [], truncated = [] }) {
+  const warning = text => el('p', { class: 'warn' }, legible(text))
+  return [
+    more ? '' : el('p', null, `No ${changes.length ? 'other ' : ''}changes found since ${date(since)}.`),
+    ...silent.map(s => warning(`Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : s.error}`)),
+    ...truncated.map(s => warning(`Older changes on ${s.node} are missing: ${s.error}`)),
+  ]
+}

@@ -1,0 +1,198 @@
+// The dialog that previews and confirms a restore. The node holds the previewed plan, and writes nothing else.
+
+import * as api from './api.js'
+import { byId, el, keyName, setText } from './dom.js'
+import { headline } from './outcome.js'
+import { historyFailure, subject } from './recent.js'
+import { textDiff } from './revisions.js'
+import { date, fromBase64, keyOf, legible, listed, number, plainText, plural, span, toBase64 } from './words.js'
+
+const DEFAULT_AGE = 600_000 // milliseconds, for a folder without recent changes
+const TYPED = 400 // milliseconds after the last input before the preview follows
+const MAX_SKEW = 5000 // milliseconds between two clocks that count as equal
+const TONES = { recreate: 'good', change: 'warn', delete: 'bad' }
+const NOUNS = { created: 'creation', changed: 'change', deleted: 'deletion' }
+const SKIPPED = {
+  unchanged: 'with the same value as then',
+  newer: 'created since',
+  spared: 'changed by other operations',
+  expiring: 'with a TTL',
+  expired: 'that would have expired by now',
+}
+
+const dialog = byId('restore')
+const confirmButton = byId('restore-confirm')
+
+// RestoreDialog calls on.wrote after a restore.
+export class RestoreDialog {
+  #on
+  #selection // returns the body of a request for a preview
+  #request // the AbortController of the last such request
+  #preview // the one that is shown, until it is confirmed
+  #applying = false
+  #typing
+
+  constructor(on) {
+    this.#on = on
+    confirmButton.addEventListener('click', () => this.#apply())
+    byId('restore-again').addEventListener('click', () => this.#load())
+    byId('restore-close').addEventListener('click', () => dialog.close())
+    byId('restore-options').addEventListener('input', () => {
+      this.#discard()
+      this.#typing = setTimeout(() => this.#load(), TYPED)
+    })
+    dialog.addEventListener('cancel', event => this.#applying && event.preventDefault())
+    dialog.addEventListener('close', () => {
+      if (this.#applying) dialog.showModal() // browsers let a second Escape through
+      else if (!dialog.open) this.#discard()
+    })
+    addEventListener('beforeunload', event => this.#applying && event.preventDefault())
+  }
+
+  // undo previews the reversal of one of the recent changes.
+  undo(change) {
+    this.#selection = () => ({ undo: change })
+    byId('restore-options').hidden = true
+    const partial = change.partial ? ' The change may have begun earlier. To undo all of it, look further back.' : ''
+    this.#open([`Undo the ${NOUNS[change.action]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
+    this.#load()
+  }
+
+  // folder previews a restore of prefix, at first to the time before its last change.
+  async folder(prefix) {
+    const time = byId('restore-to')
+    let suggested = 0 // more precise than the input
+    this.#selection = () => ({
+      prefix64: toBase64(prefix),
+      to: time.valueAsNumber === localTime(suggested) ? suggested : new Date(time.value).getTime(),
+      delete: byId('restore-delete').checked,
+      expiring: byId('restore-expiring').checked,
+    })
+    time.value = ''
+    byId('restore-delete').checked = false
+    byId('restore-expiring').checked = false
+    byId('restore-options').hidden = false
+    this.#open(['Restore ', prefix.length ? keyName(prefix) : 'all keys'], 'Nothing is written until you confirm.')
+    const { signal } = this.#request
+    const list = await api.recentChanges({ prefix, limit: 1 }, signal).catch(() => null) // the preview reports errors
+    if (signal.aborted) return
+    suggested = list?.changes[0]?.restore_to ?? Date.now() - DEFAULT_AGE
+    time.valueAsNumber = localTime(suggested)
+    this.#load()
+  }
+
+  #open(title, note) {
+    byId('restore-title').replaceChildren(...title)
+    setText(byId('restore-note'), note)
+    this.#discard()
+    dialog.showModal()
+  }
+
+  // discard abandons the preview, so that it cannot be confirmed for another selection.
+  #discard() {
+    clearTimeout(this.#typing)
+    this.#request?.abort()
+    this.#request = new AbortController()
+    this.#show([el('p', { class: 'quiet' }, 'Preparing the preview …')])
+  }
+
+  #show(parts, { preview = null, retry = false } = {}) {
+    this.#preview = preview
+    byId('restore-body').replaceChildren(...parts.filter(Boolean))
+    byId('restore-again').hidden = !retry
+    byId('restore-options').disabled = this.#applying
+    byId('restore-close').disabled = this.#applying
+    setText(byId('restore-close'), preview?.id ? 'Cancel' : 'Close')
+    confirmButton.hidden = !preview?.id
+    if (!preview) return
+    setText(confirmButton, confirmation(preview))
+    confirmButton.classList.toggle('destructive', Boolean(preview.writes.delete))
+  }
+
+  async #load() {
+    this.#discard()
+    const { signal } = this.#request
+    const selection = this.#selection()
+    if (!selection.undo && !(selection.to > 0)) return this.#show([el('p', { class: 'quiet' }, 'Enter a date and a time.')])
+    try {
+      const preview = await api.previewRestore(selection, signal)
+      if (!signal.aborted) this.#show(previewed(preview), { preview })
+    } catch (err) {
+      if (!signal.aborted) this.#show([headline('bad', 'The preview failed'), ...historyFailure(err)], { retry: true })
+    }
+  }
+
+  async #apply() {
+    const preview = this.#preview
+    this.#applying = true
+    this.#show([el('p', { class: 'quiet' }, `Writing ${plural(total(preview), 'key')}. Keep this page open …`)])
+    try {
+      const result = await api.applyRestore(preview.id)
+      this.#applying = false
+      this.#show(applied(preview, result), { retry: Boolean(result.error) })
+    } catch (err) {
+      this.#applying = false
+      const refused = ['refused', 'busy', 'unreachable'].includes(err.code)
+      const title = refused ? 'The restore did not start' : 'The restore may be incomplete'
+      this.#show([headline('bad', title), ...historyFailure(err)], { retry: true })
+    }
+    byId('restore-close').focus()
+    this.#on.wrote()
+  }
+}
+
+// localTime converts Unix milliseconds to the valueAsNumber of a datetime-local input, in whole seconds.
+const localTime = at => at - (at % 1000) - new Date(at).getTimezoneOffset() * 60_000
+
+const total = ({ writes }) => Object.values(writes).reduce((sum, n) => sum + n, 0)
+
+// confirmation names deletes explicitly, because "restore" sounds harmless.
+function confirmation(preview) {
+  const deletes = preview.writes.delete ?? 0
+  const others = total(preview) - deletes
+  if (!others) return `Delete ${plural(deletes, 'key')}`
+  return `Restore ${plural(others, 'key')}${deletes ? `, delete ${number(deletes)}` : ''}`
+}
+
+function previewed(preview) {
+  const { id, writes, steps, incomplete, skew } = preview
+  const planned = Object.keys(TONES).filter(name => writes[name]).map(name => `${name} ${plural(writes[name], 'key')}`)
+  const skipped = Object.keys(SKIPPED).filter(name => preview[name])
+    .map(name => `${plural(preview[name], 'key')} ${SKIPPED[name]}`)
+  const empty = !id && !skipped.length && !incomplete
+  return [
+    el('p', { class: 'said' }, id ? `This will ${listed(planned)}.` : 'There is nothing to restore.'),
+    skipped.length && el('p', { class: 'hint' }, `Left alone: ${listed(skipped)}.`),
+    empty && el('p', { class: 'hint' }, 'No such keys existed at that time, and none exist now.'),
+    incomplete && el('p', { class: 'notice' }, `Some keys cannot be restored: ${legible(incomplete)}`),
+    skew > MAX_SKEW && el('p', { class: 'notice' },
+      `The node’s clock differs from this device’s by ${span(skew)}. Times here refer to the node’s clock.`),
+    id && keyList(steps.map(stepRow), total(preview)),
+  ]
+}
+
+function stepRow(step) {
+  const [current, restored] = [step.current64, step.restored64].map(value => plainText(fromBase64(value ?? '')))
+  const comparable = current !== null && restored !== null && current !== restored
+  return el('li', null, el('span', { class: `chip ${TONES[step.action]}` }, step.action), keyName(keyOf(step)),
+    comparable && textDiff(current, restored))
+}
+
+function keyList(rows, count) {
+  const rest = count > rows.length && el('li', { class: 'hint' }, `and ${number(count - rows.length)} more`)
+  return el('ol', { class: 'steps', tabindex: 0, 'aria-label': 'Keys' }, rows, rest)
+}
+
+function applied(preview, { restored, conflicts, conflict_keys: keys = [], error }) {
+  const planned = total(preview)
+  const verb = preview.writes.delete === planned ? 'Deleted' : 'Restored'
+  if (!error) return [headline('good', `${verb} ${plural(restored, 'key')}`)]
+  const onlyConflicts = restored + conflicts === planned && !preview.incomplete
+  const row = key => el('li', null, el('span', { class: 'chip warn' }, 'conflict'), keyName(keyOf(key)))
+  return [
+    headline('warn', `${verb} ${number(restored)} of ${plural(planned, 'key')}`),
+    conflicts && el('p', { class: 'hint' }, `Left alone: ${plural(conflicts, 'key')} that changed after the preview.`),
+    !onlyConflicts && el('p', { class: 'notice' }, legible(error)),
+    conflicts && keyList(keys.map(row), conflicts),
+  ]
+}

@@ -1,0 +1,139 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"dht/client"
+	"dht/events"
+)
+
+// RecentChanges is the JSON form of a [client.RecentChanges]. Times are in Unix milliseconds.
+type RecentChanges struct {
+	Bursts    []Burst  `json:"changes"`
+	More      bool     `json:"more"`
+	Since     int64    `json:"since"`
+	Bounded   bool     `json:"bounded"`
+	Silent    []Silent `json:"silent,omitempty"`
+	Truncated []Silent `json:"truncated,omitempty"`
+}
+
+// Burst is the JSON form of a [client.Burst].
+type Burst struct {
+	Action    client.BurstAction `json:"action"`
+	Count     int                `json:"count"`
+	Prefix    []byte             `json:"prefix64,omitempty"`
+	Keys      [][]byte           `json:"keys64,omitempty"`
+	RestoreTo int64              `json:"restore_to"`
+	End       int64              `json:"end"`
+	Expiring  bool               `json:"expiring,omitempty"`
+	Steady    bool               `json:"steady,omitempty"`
+	Partial   bool               `json:"partial,omitempty"`
+}
+
+func encodeBurst(b client.Burst) Burst {
+	return Burst{
+		Action:    b.Action,
+		Count:     b.Count,
+		Prefix:    b.Prefix,
+		Keys:      b.Keys,
+		RestoreTo: b.RestoreTo.UnixMilli(),
+		End:       b.End.UnixMilli(),
+		Expiring:  b.Expiring,
+		Steady:    b.Steady,
+		Partial:   b.Partial,
+	}
+}
+
+func (b Burst) decode() (client.Burst, error) {
+	known := b.Action == client.BurstCreated || b.Action == client.BurstChanged || b.Action == client.BurstDeleted
+	if !known || b.RestoreTo <= 0 || b.End < b.RestoreTo {
+		return client.Burst{}, fmt.Errorf("%w: undo must be an entry of GET /v1/changes", events.ErrBadRequest)
+	}
+	return client.Burst{
+		Action:    b.Action,
+		Count:     b.Count,
+		Prefix:    b.Prefix,
+		Keys:      b.Keys,
+		RestoreTo: time.UnixMilli(b.RestoreTo),
+		End:       time.UnixMilli(b.End),
+		Expiring:  b.Expiring,
+		Steady:    b.Steady,
+		Partial:   b.Partial,
+	}, nil
+}
+
+func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
+	values, err := query(r, "prefix", "since", "limit", "expiring")
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	options, err := recentOptions(values)
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	s.replyAfterScan(w, r, func() (any, error) {
+		list, err := s.Client.RecentChanges(r.Context(), options)
+		return encodeRecent(list), err
+	})
+}
+
+func recentOptions(values url.Values) (o client.RecentOptions, err error) {
+	o.Prefix = []byte(values.Get("prefix"))
+	o.Expiring, err = strconv.ParseBool(cmp.Or(values.Get("expiring"), "false"))
+	if err != nil {
+		return o, fmt.Errorf("%w: expiring must be true or false", events.ErrBadRequest)
+	}
+	if values.Has("since") {
+		since, err := strconv.ParseInt(values.Get("since"), 10, 64)
+		if err != nil || since < 0 {
+			return o, fmt.Errorf("%w: since must be a time in Unix milliseconds", events.ErrBadRequest)
+		}
+		o.Since = time.UnixMilli(since)
+	}
+	o.Limit, err = limitOf(values)
+	return o, err
+}
+
+func encodeRecent(list client.RecentChanges) RecentChanges {
+	out := RecentChanges{
+		Bursts:    []Burst{},
+		More:      list.More,
+		Since:     list.Since.UnixMilli(),
+		Bounded:   list.Bounded,
+		Silent:    silentNodes(list.Missing),
+		Truncated: silentNodes(list.Truncated),
+	}
+	for _, b := range list.Bursts {
+		out.Bursts = append(out.Bursts, encodeBurst(b))
+	}
+	return out
+}
+
+// maxScans limits the concurrent requests that read or restore the history of many keys.
+const maxScans = 2
+
+// replyAfterScan responds with the result of scan, which may take longer than the server's write timeout.
+func (s *site) replyAfterScan(w http.ResponseWriter, r *http.Request, scan func() (any, error)) {
+	if err := s.scans.take(r.Context(), 1); err != nil {
+		fail(w, err)
+		return
+	}
+	defer s.scans.Release(1)
+	control := http.NewResponseController(w)
+	_ = control.SetWriteDeadline(time.Time{}) // fails only if the client is gone
+	result, err := scan()
+	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	connectionOf(r).markProgress()
+	reply(w, http.StatusOK, result)
+}

@@ -1,0 +1,195 @@
+package web
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"dht/client"
+	"dht/client/restore"
+	"dht/events"
+)
+
+const (
+	maxRestoreRequest = 64 << 10  // bytes
+	maxRestoreRecords = 1_000_000 // that a preview may read, because its plan is in the node's memory
+	maxNamedKeys      = 100       // for each action of a preview, and among the conflicts
+	maxComparedKeys   = 5         // a larger preview has no values
+	maxComparedValue  = 256 << 10 // bytes
+)
+
+// RestoreRequest selects what to restore: either Undo, or To with the remaining fields.
+type RestoreRequest struct {
+	Undo *Burst `json:"undo,omitempty"`
+
+	To       int64  `json:"to,omitempty"` // Unix milliseconds
+	Prefix   []byte `json:"prefix64,omitempty"`
+	Delete   bool   `json:"delete,omitempty"`
+	Expiring bool   `json:"expiring,omitempty"`
+}
+
+// RestorePreview describes a [restore.Plan].
+type RestorePreview struct {
+	ID     string                 `json:"id,omitempty"` // empty if there is nothing to write
+	Writes map[restore.Action]int `json:"writes"`
+	Steps  []RestoreStep          `json:"steps"` // the first ones of each action
+
+	Unchanged int `json:"unchanged"`
+	Newer     int `json:"newer"`
+	Expiring  int `json:"expiring"`
+	Expired   int `json:"expired"`
+	Spared    int `json:"spared"`
+
+	Incomplete string `json:"incomplete,omitempty"` // see [restore.Plan.Err]
+}
+
+// RestoreStep is one write of a preview.
+type RestoreStep struct {
+	client.KeyText
+	Action   restore.Action `json:"action"`
+	Current  []byte         `json:"current64,omitempty"`
+	Restored []byte         `json:"restored64,omitempty"`
+}
+
+// RestoreResult describes a [restore.Result].
+type RestoreResult struct {
+	Restored     int              `json:"restored"`
+	Conflicts    int              `json:"conflicts"`
+	ConflictKeys []client.KeyText `json:"conflict_keys,omitempty"` // the first ones
+	Error        string           `json:"error,omitempty"`         // why the restore is incomplete
+}
+
+func (q RestoreRequest) options() (time.Time, restore.Options, error) {
+	if q.Undo == nil && q.To > 0 {
+		return time.UnixMilli(q.To), restore.Options{Prefix: q.Prefix, Delete: q.Delete, Expiring: q.Expiring}, nil
+	}
+	others := q.To != 0 || q.Prefix != nil || q.Delete || q.Expiring
+	if q.Undo == nil || others {
+		return time.Time{}, restore.Options{},
+			fmt.Errorf(`%w: pass either "undo" alone, or a time in Unix milliseconds as "to"`, events.ErrBadRequest)
+	}
+	burst, err := q.Undo.decode()
+	return burst.RestoreTo, restore.BurstOptions(burst), err
+}
+
+// previewRestore plans a restore, and holds the plan for applyRestore. It changes no keys.
+func (s *site) previewRestore(w http.ResponseWriter, r *http.Request) {
+	if _, err := query(r); err != nil {
+		fail(w, err)
+		return
+	}
+	var request RestoreRequest
+	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRestoreRequest))
+	decoder.DisallowUnknownFields() // a misspelled prefix would select all keys
+	if err := decoder.Decode(&request); err != nil {
+		fail(w, fmt.Errorf("%w: read the JSON body: %w", events.ErrBadRequest, err))
+		return
+	}
+	to, options, err := request.options()
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	s.replyAfterScan(w, r, func() (any, error) {
+		plan, err := prepareBounded(r.Context(), s.Client, to, options)
+		if err != nil {
+			return nil, err
+		}
+		preview := newPreview(r.Context(), plan)
+		if len(plan.Steps()) == 0 {
+			plan.Close()
+		} else {
+			preview.ID = s.plans.add(plan)
+		}
+		return preview, nil
+	})
+}
+
+// prepareBounded is like [restore.Prepare], but fails after maxRestoreRecords.
+func prepareBounded(ctx context.Context, c *client.Client, to time.Time, o restore.Options) (*restore.Plan, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	records := 0
+	o.Progress = func() {
+		records++
+		if records == maxRestoreRecords {
+			cancel(fmt.Errorf("%w: this restore reads too many keys for the web UI; choose a longer prefix, "+
+				"or use dht history and dht restore", events.ErrTooLarge))
+		}
+	}
+	plan, err := restore.Prepare(ctx, c, to, o)
+	if ctx.Err() == nil {
+		return plan, err
+	}
+	if err == nil {
+		plan.Close()
+	}
+	return nil, context.Cause(ctx)
+}
+
+func newPreview(ctx context.Context, plan *restore.Plan) RestorePreview {
+	preview := RestorePreview{
+		Writes:    map[restore.Action]int{},
+		Steps:     []RestoreStep{},
+		Unchanged: plan.Unchanged,
+		Newer:     plan.Newer,
+		Expiring:  plan.Expiring,
+		Expired:   plan.Expired,
+		Spared:    len(plan.Spared),
+	}
+	if err := plan.Err(); err != nil {
+		preview.Incomplete = err.Error()
+	}
+	for i, s := range plan.Steps() {
+		preview.Writes[s.Action]++
+		if preview.Writes[s.Action] > maxNamedKeys {
+			continue
+		}
+		step := RestoreStep{KeyText: client.TextOf(s.Key), Action: s.Action}
+		if len(plan.Steps()) <= maxComparedKeys {
+			current, restored, err := plan.Values(ctx, i)
+			if err == nil && max(len(current), len(restored)) <= maxComparedValue { // the plan is valid without them
+				step.Current = current
+				step.Restored = restored
+			}
+		}
+		preview.Steps = append(preview.Steps, step)
+	}
+	return preview
+}
+
+// applyRestore executes a previewed plan, at most once.
+func (s *site) applyRestore(w http.ResponseWriter, r *http.Request) {
+	r, stop := s.untilPause(r)
+	defer stop()
+	values, err := query(r, "id")
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	s.replyAfterScan(w, r, func() (any, error) {
+		if err := s.checkReachable(); err != nil {
+			return nil, err
+		}
+		plan := s.plans.take(values.Get("id"))
+		if plan == nil {
+			return nil, fmt.Errorf("%w: the preview has expired, was already applied, or is from another node; "+
+				"preview the restore again", events.ErrRefused)
+		}
+		defer plan.Close()
+		return newRestoreResult(plan.Apply(r.Context(), nil)), nil
+	})
+}
+
+func newRestoreResult(r restore.Result, err error) RestoreResult {
+	out := RestoreResult{Restored: r.Restored, Conflicts: len(r.Conflicts)}
+	for _, key := range r.Conflicts[:min(len(r.Conflicts), maxNamedKeys)] {
+		out.ConflictKeys = append(out.ConflictKeys, client.TextOf(key))
+	}
+	if err != nil {
+		out.Error = err.Error()
+	}
+	return out
+}

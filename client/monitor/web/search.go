@@ -1,0 +1,62 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"time"
+	"unicode/utf8"
+
+	"dht/client"
+)
+
+// searchBudget ends a page of a search early. There is no index, so a rare text takes a scan of all keys.
+const searchBudget = 500 * time.Millisecond
+
+// search lists the keys that contain a text, ignoring case.
+type search struct {
+	text   []byte
+	budget time.Duration
+	fetch  func(context.Context, client.Listing) (client.Page, error)
+}
+
+// page returns up to l.Limit matches. If more keys follow, next is the last key that it has examined.
+func (s search) page(ctx context.Context, l client.Listing) (page client.Page, next []byte, err error) {
+	deadline := time.Now().Add(s.budget)
+	matches := matcher(s.text)
+	limit := l.Limit
+	l.Limit = maxPage
+	for {
+		batch, err := s.fetch(ctx, l)
+		if err != nil {
+			return client.Page{}, nil, err
+		}
+		page.Faults = mergeFaults(page.Faults, batch.Faults)
+		for _, k := range batch.Keys {
+			if matches(k.Key) {
+				if len(page.Keys) == limit {
+					page.More = true
+					return page, l.After, nil
+				}
+				k.Key = bytes.Clone(k.Key) // or each match could retain its whole batch
+				page.Keys = append(page.Keys, k)
+			}
+			l.After = k.Key
+		}
+		if !batch.More {
+			return page, nil, nil
+		}
+		if !time.Now().Before(deadline) {
+			page.More = true
+			return page, l.After, nil
+		}
+	}
+}
+
+// matcher returns a function that reports whether a key contains text. Binary text must match exactly.
+func matcher(text []byte) func(key []byte) bool {
+	if !utf8.Valid(text) {
+		return func(key []byte) bool { return bytes.Contains(key, text) }
+	}
+	lower := bytes.ToLower(text)
+	return func(key []byte) bool { return bytes.Contains(bytes.ToLower(key), lower) }
+}
