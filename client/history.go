@@ -106,7 +106,7 @@ type DumpAtOptions struct {
 	Progress func()   // if not nil, it is called for each record read from a node, and never concurrently
 
 	// Unconfirmed accepts values that too few nodes show because other owners cannot answer. Such a value may come from
-	// a write that failed. If a *[GapError] follows, it may also be outdated.
+	// a write that failed. If most owners cannot answer, it may also be outdated.
 	Unconfirmed bool
 }
 

@@ -117,11 +117,8 @@ func (v *restorePreview) explain(ctx context.Context) []string {
 			"Check the spelling and the time with dht history.", v.flags.Prefix))
 	}
 	if len(p.Steps()) > 0 && v.flags.Unconfirmed {
-		risk := "Unconfirmed values may come from writes that failed"
-		if p.Gap != nil {
-			risk += ", or be older than that time"
-		}
-		notes = append(notes, risk+".")
+		notes = append(notes, "An unconfirmed value may come from a write that failed. "+
+			"If most of its owners cannot answer, it may also be outdated.")
 	}
 	return notes
 }
