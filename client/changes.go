@@ -66,7 +66,7 @@ func (c *Client) RecentChanges(ctx context.Context, o RecentOptions) (RecentChan
 			return RecentChanges{}, err
 		}
 	}
-	found, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Recent(options)
+	found, err := replayCluster(r).Recent(options)
 	if err == nil {
 		err = ctx.Err()
 	}

@@ -68,7 +68,7 @@ func (c *Client) History(ctx context.Context, key []byte, limit int) (History, e
 	if err != nil {
 		return History{}, err
 	}
-	log, err := replay.Cluster{Nodes: r.Members, Query: r.Query}.Revisions(key, limit)
+	log, err := replayCluster(r).Revisions(key, limit)
 	if m, _ := c.cachedMap(); m != nil && len(log.Revisions) == 0 { // a missing owner may have some
 		for _, owner := range m.Owners(key, nil) {
 			err = cmp.Or(err, log.Missing[m.NodeName(owner)], log.Truncated[m.NodeName(owner)])
@@ -82,13 +82,28 @@ func (c *Client) History(ctx context.Context, key []byte, limit int) (History, e
 	return h, withContextErr(ctx, cmp.Or(err, ctx.Err()))
 }
 
+func replayCluster(r *past.Reader) replay.Cluster {
+	return replay.Cluster{Nodes: r.Members, Query: r.Query, Expiry: r.Expiry}
+}
+
+// ExpiryTime returns the current time on the clock by which values expire; see [Item.Expires]. It is ahead of the
+// nodes' wall clocks if those were once ahead. Errors are those of [Client.Checkpoint].
+func (c *Client) ExpiryTime(ctx context.Context) (time.Time, error) {
+	r, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return r.ExpiryNow(), nil
+}
+
 func itemOf(r events.Record) Item {
 	return Item{Key: r.Key, Value: r.Value, Version: r.Writing(), Expires: r.Expires}
 }
 
-// Checkpoint returns the current time on the cluster's clock. The state at that time has every write that was
-// acknowledged before the call, and none that begins after it. If history has only just begun, or keys have just moved,
-// it waits for up to five seconds.
+// Checkpoint returns the current time on the cluster's clock, which is the median of the nodes' wall clocks.
+//
+// The state at that time has every write that was acknowledged before the call, and none that begins after it. If
+// history has only just begun, or keys have just moved, it waits for up to five seconds.
 //
 // The error wraps [ErrNoHistory], or [events.ErrPermission] unless the user is an admin with access to all keys.
 func (c *Client) Checkpoint(ctx context.Context) (time.Time, error) {
@@ -126,7 +141,7 @@ func (c *Client) DumpAt(ctx context.Context, at time.Time, o DumpAtOptions) iter
 			yield(Item{}, err)
 			return
 		}
-		cluster := replay.Cluster{Nodes: r.Members, Query: r.Query}
+		cluster := replayCluster(r)
 		selection := replay.Selection{Keys: o.Keys, Prefix: o.Prefix, Unconfirmed: o.Unconfirmed}
 		for record, err := range cluster.StateAt(at.UnixMilli(), selection) {
 			if !yield(itemOf(record), withContextErr(ctx, err)) {
@@ -150,7 +165,7 @@ func (c *Client) WritesSince(ctx context.Context, since time.Time, o DumpAtOptio
 	if err := r.Await(ctx, since); err != nil {
 		return nil, err
 	}
-	cluster := replay.Cluster{Nodes: r.Members, Query: r.Query}
+	cluster := replayCluster(r)
 	writes, err := cluster.WritesSince(since.UnixMilli(), replay.Selection{Keys: o.Keys, Prefix: o.Prefix})
 	return writes, withContextErr(ctx, err)
 }

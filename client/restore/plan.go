@@ -90,12 +90,13 @@ type Plan struct {
 	// Unavailable lists the keys that are skipped because their current owners are down.
 	Unavailable [][]byte
 
-	options  Options
-	to       time.Time
-	version  events.Version // replaces to for a revision
-	present  *present
-	prepared time.Time // before the current values were read
-	guard    guard
+	options   Options
+	to        time.Time
+	version   events.Version // replaces to for a revision
+	present   *present
+	prepared  time.Time // before the current values were read
+	expiryNow time.Time // values have expired up to this time
+	guard     guard
 
 	client *client.Client
 	steps  []Step
@@ -126,7 +127,7 @@ func PrepareRevision(ctx context.Context, c *client.Client, r client.Revision, o
 		return nil, err
 	}
 	p.version = r.Version
-	return p.complete(revisionItems(r, p.prepared, o))
+	return p.complete(revisionItems(r, p.expiryNow, o))
 }
 
 // newPlan returns a plan that knows the present, but has no steps yet.
@@ -143,7 +144,11 @@ func newPlan(ctx context.Context, c *client.Client, o Options) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Plan{client: c, options: o, prepared: now, present: present, guard: guard}, nil
+	expiryNow, err := c.ExpiryTime(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &Plan{client: c, options: o, prepared: now, expiryNow: expiryNow, present: present, guard: guard}, nil
 }
 
 // complete adds the steps that lead to a past state, and returns p.
@@ -213,7 +218,7 @@ func (p *Plan) compare(past client.Item, current state) error {
 		p.Unavailable = append(p.Unavailable, past.Key)
 	case past.Expires == current.expires && sha256.Sum256(past.Value) == current.sum:
 		p.Unchanged++
-	case past.Expires != 0 && past.Expires <= p.prepared.UnixMilli():
+	case past.Expires != 0 && past.Expires <= p.expiryNow.UnixMilli():
 		p.Expired++
 		p.Examples.Expired = addExample(p.Examples.Expired, past.Key)
 	case (past.Expires != 0 || current.expires != 0) && !p.options.Expiring:

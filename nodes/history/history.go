@@ -83,6 +83,7 @@ type Page struct {
 type Interval struct {
 	Earliest int64 // the change was not acknowledged before this time; 0 if it precedes the scan's first mark
 	Latest   int64 // it was durable at this time
+	Offset   int64 // how far the expiry clock was ahead of these times
 }
 
 // Stamp is the time of a mark. It covers the clocks of slower nodes too, or else a node whose clock is ahead would seem

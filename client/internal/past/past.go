@@ -168,6 +168,9 @@ func (r *Reader) Await(ctx context.Context, t time.Time) error {
 // Expiry returns what the expiry clock showed at a time.
 func (r *Reader) Expiry(t int64) int64 { return r.median.timeline.Expiry(t) }
 
+// ExpiryNow returns what the expiry clock showed when the reader was opened.
+func (r *Reader) ExpiryNow() time.Time { return time.UnixMilli(r.Expiry(r.now)) }
+
 // Query returns one page of a node's history. Its times and those of q are wall times.
 func (r *Reader) Query(node string, q history.Query) (history.Page, error) {
 	s := r.source(node)

@@ -92,7 +92,7 @@ func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*chang
 		case i > 0 && l.Version == lines[i-1].Version:
 		case l.IsIntent():
 			intent = cmp.Or(intent, l.Line)
-		case previous != nil && repeats(&previous.Record, &l.Record, l.Earliest):
+		case previous != nil && repeats(&previous.Record, &l.Record, l.Earliest+l.Offset):
 			intent = nil
 		default:
 			if c := f.classify(previous, intent, l.Line); c != nil {
@@ -125,7 +125,7 @@ func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
 	}
 	existed := !f.complete || lockedEarlier
 	if previous != nil {
-		existed = previous.Live(time.UnixMilli(l.Earliest))
+		existed = previous.Live(time.UnixMilli(l.Earliest + l.Offset))
 		c.expiring = existed && previous.Expires != 0
 		c.replaced = previous.Earliest
 		c.undoFrom = max(c.undoFrom, previous.Latest)

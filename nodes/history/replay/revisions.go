@@ -167,7 +167,7 @@ func appendChanges(changes, lines []history.Line) []history.Line {
 		case !l.Known() || l.IsIntent():
 		case l.Earliest == 0:
 			changes = append(changes[:0], l)
-		case len(changes) == 0 || !repeats(&changes[len(changes)-1].Record, &l.Record, l.Latest):
+		case len(changes) == 0 || !repeats(&changes[len(changes)-1].Record, &l.Record, l.Latest+l.Offset):
 			changes = append(changes, l)
 		}
 	}
@@ -177,7 +177,8 @@ func appendChanges(changes, lines []history.Line) []history.Line {
 // foldCopies combines adjacent records that differ only in their ballots.
 func foldCopies(vs versions) (folded versions) {
 	for _, v := range vs {
-		if len(folded) == 0 || !repeats(&folded[len(folded)-1].Record, &v.Record, v.first().Latest) {
+		first := v.first()
+		if len(folded) == 0 || !repeats(&folded[len(folded)-1].Record, &v.Record, first.Latest+first.Offset) {
 			folded = append(folded, v)
 			continue
 		}

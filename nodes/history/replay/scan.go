@@ -20,6 +20,16 @@ type Cluster struct {
 
 	// Query returns one page of a node's history. It is called concurrently for different nodes.
 	Query func(node string, q history.Query) (history.Page, error)
+
+	// Expiry returns what the expiry clock showed at a time. It may be nil if the pages use that clock.
+	Expiry func(t int64) int64
+}
+
+func (c Cluster) expiryAt(t int64) int64 {
+	if c.Expiry == nil {
+		return t
+	}
+	return c.Expiry(t)
 }
 
 // version is one record of a key, with the nodes that stored it.

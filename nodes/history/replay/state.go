@@ -35,7 +35,7 @@ type Selection struct {
 // [GapError], all known keys have.
 func (c Cluster) StateAt(at int64, sel Selection) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		s := &state{at: at, keys: map[string]*key{}, owners: owners{unconfirmed: sel.Unconfirmed}}
+		s := &state{at: at, expiry: c.expiryAt(at), keys: map[string]*key{}, owners: owners{unconfirmed: sel.Unconfirmed}}
 		if err := s.read(c, sel); err != nil {
 			yield(events.Record{}, err)
 			return
@@ -89,8 +89,9 @@ func (v *version) visible() events.Record {
 // covers missing nodes, late marks and merged lines.
 type state struct {
 	owners
-	at   int64
-	keys map[string]*key
+	at     int64
+	expiry int64 // the same time on the expiry clock
+	keys   map[string]*key
 }
 
 // key is what the nodes have reported about one key.
@@ -197,7 +198,7 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		k.chosen = s.choose(k.versions)
 	}
 	transactions := s.completeTransactions()
-	now, due, holders := time.UnixMilli(s.at), s.due(), s.minQuorum
+	now, due, holders := time.UnixMilli(s.expiry), s.due(), s.minQuorum
 	if len(s.layout) > 1 { // an owner that has lost its disk is not refilled under the earlier maps
 		holders = 1
 	}

@@ -13,6 +13,7 @@ import (
 // Writes tells which keys were written or deleted after some time.
 type Writes struct {
 	since   int64
+	expiry  int64 // the same time on the expiry clock
 	keys    map[string]*keyWrites
 	layout  layout // the maps at that time and now
 	quorum  int
@@ -28,7 +29,7 @@ type keyWrites struct {
 
 // WritesSince reads the history of the selected keys from a time until now.
 func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
-	w := &Writes{since: since, keys: map[string]*keyWrites{}}
+	w := &Writes{since: since, expiry: c.expiryAt(since), keys: map[string]*keyWrites{}}
 	scan := c.newScan(history.Query{From: since - window, To: math.MaxInt64, Keys: sel.Keys, Prefix: sel.Prefix}, w.add)
 	scan.run(c.Nodes)
 	if len(scan.layouts) == 0 {
@@ -82,7 +83,7 @@ func (w *Writes) Has(name []byte) (bool, error) {
 		return false, nil
 	}
 	isWrite := func(r *events.Record) bool {
-		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.since)
+		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
 	}
 	return isWrite(&key.value) || isWrite(&key.tombstone), nil
 }

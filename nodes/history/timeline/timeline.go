@@ -153,5 +153,6 @@ func (t Timeline) Translate(p *history.Page) {
 }
 
 func (t Timeline) interval(in history.Interval) history.Interval {
-	return history.Interval{Earliest: t.earliest(in.Earliest), Latest: t.latest(in.Latest)}
+	latest := t.latest(in.Latest)
+	return history.Interval{Earliest: t.earliest(in.Earliest), Latest: latest, Offset: in.Latest - latest}
 }

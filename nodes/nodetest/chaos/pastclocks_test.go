@@ -36,11 +36,15 @@ func TestRestore_AfterWrongClocks(t *testing.T) {
 	c.setAll(2 * time.Hour)
 	c.awaitExpiryClocks(time.Now().Add(2 * time.Hour))
 	c.setAll(0)
+	c.ask(0, "SET", "lock", "held", "PX", "100")
 	onceAhead := c.writeAndNoteTime("after the clocks were ahead")
 	c.writeAndNoteTime("at last")
 
 	if out, _ := c.command("", "doctor"); !strings.Contains(out, "the expiry clock is 2h0m0s ahead") {
 		t.Errorf("doctor does not show the offset:\n%s", out)
+	}
+	if out, err := c.command("", "dump", "--at", onceAhead); err != nil || strings.Contains(out, "held") {
+		t.Errorf("want a dump without the lock, which had expired: %v\n%s", err, out)
 	}
 	c.restart(0) // the correction must be on disk
 	for at, want := range map[string]string{

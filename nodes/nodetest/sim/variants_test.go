@@ -106,7 +106,7 @@ var sleeping = []variant{
 	{"the expiry clock stops during sleep", "events/calendar.go",
 		"slept := max(a.slept, c.slept())", "slept := a.slept", "6"},
 	{"the expiry clock begins at the watermark", "nodes/expiry.go",
-		"n.Store.ExpiryWatermark().Add(-WatermarkLead))", "n.Store.ExpiryWatermark())", "149"},
+		"n.Store.ExpiryWatermark().Add(-WatermarkLead)", "n.Store.ExpiryWatermark()", "149"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
 		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "556"},
 	{"that a value has ended is not written", "events/answer.go",
@@ -252,13 +252,13 @@ var past = []variant{
 
 // pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
 var pastClocks = []variant{
-	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "3"},
+	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "4"},
 }
 
 var trueTime = []variant{
-	{"marks are not translated to wall time", "nodes/history/timeline/timeline.go", "len(readings) == 0", "true", "1"},
+	{"marks are not translated to wall time", "nodes/history/timeline/timeline.go", "len(readings) == 0", "true", "2"},
 	{"a correction does not apply to earlier marks", "nodes/history/timeline/run.go",
-		"shift - p.Shift - p.Offset", "-p.Offset", "1"},
+		"shift - p.Shift - p.Offset", "-p.Offset", "4"},
 }
 
 // TestVariants shows that each rule matters, and that the simulation would find it out:
