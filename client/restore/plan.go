@@ -56,8 +56,9 @@ const (
 
 // Step is one write of a [Plan].
 type Step struct {
-	Key    []byte
-	Action Action
+	Key      []byte
+	Action   Action
+	Replaces int // the size of the current value
 
 	version events.Version // the current one
 	expires int64
@@ -247,6 +248,7 @@ func (p *Plan) add(s Step, current state) bool {
 	case spared:
 		p.Spared = append(p.Spared, s.Key)
 	default:
+		s.Replaces = current.size
 		p.steps = append(p.steps, s)
 		return true
 	}

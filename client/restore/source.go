@@ -17,6 +17,7 @@ type state struct {
 	version events.Version
 	expires int64
 	sum     [sha256.Size]byte
+	size    int
 }
 
 // present holds the current state of the selected keys.
@@ -37,7 +38,7 @@ func readPresent(ctx context.Context, c *client.Client, o Options) (*present, er
 	for item, err := range c.Dump(ctx, "", o.Prefix) {
 		switch {
 		case err == nil:
-			p.values[string(item.Key)] = state{item.Version, item.Expires, sha256.Sum256(item.Value)}
+			p.values[string(item.Key)] = state{item.Version, item.Expires, sha256.Sum256(item.Value), len(item.Value)}
 		case !errors.Is(err, events.ErrOwnerOffline):
 			return nil, err
 		case p.err == nil:
@@ -59,7 +60,7 @@ func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte)
 	for i, r := range c.GetMany(ctx, keys) {
 		switch {
 		case r.Err == nil:
-			p.values[string(keys[i])] = state{r.Version, r.Expires, sha256.Sum256(r.Value)}
+			p.values[string(keys[i])] = state{r.Version, r.Expires, sha256.Sum256(r.Value), len(r.Value)}
 		case !errors.Is(r.Err, events.ErrNotFound):
 			p.err = fmt.Errorf("%.64q: %w", keys[i], r.Err)
 			failed[string(keys[i])] = true

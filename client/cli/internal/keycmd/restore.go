@@ -161,7 +161,7 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 	preview := restorePreview{App: a, flags: f, client: c, plan: plan, to: to}
 	sum := preview.print(ctx)
 	if !f.dryRun && len(plan.Steps()) > 0 {
-		err = f.apply(ctx, a, plan, &sum)
+		err = f.apply(ctx, a, c, plan, &sum)
 	} else {
 		err = advisePast(app.OneLine(plan.Err()))
 	}
@@ -210,7 +210,9 @@ func printAction(a *app.App, action restore.Action, keys ...[]byte) {
 	}
 }
 
-func (f *restoreFlags) apply(ctx context.Context, a *app.App, p *restore.Plan, sum *restoreSummary) error {
+func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, p *restore.Plan,
+	sum *restoreSummary) error {
+	intro := warnOfShortUndo(ctx, a, c, replacedBy(p))
 	keys := app.Plural(len(p.Steps()), "key")
 	if !f.yes {
 		if !a.CanPrompt() {
@@ -230,7 +232,7 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, p *restore.Plan, s
 	a.Notef("restored %s", app.Plural(result.Restored, "key"))
 	if !result.Undo.IsZero() {
 		sum.Undo = restoreCommand(a, result.Undo, p.UndoOptions(result))
-		a.Notef("to undo: %s", sum.Undo)
+		a.Notef("%s: %s", intro, sum.Undo)
 	}
 	if err != nil && result.Restored+len(result.Conflicts) < len(p.Steps()) {
 		target := sum.To.Format(timeLayout)

@@ -9,6 +9,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/monitor"
+	"dht/client/restore"
 	"dht/nodes/placement"
 	"dht/nodes/store/disk"
 )
@@ -19,10 +20,23 @@ type replaced struct {
 	bytes int64
 }
 
+// replacedBy returns the values that a restore overwrites or deletes.
+func replacedBy(p *restore.Plan) (values []replaced) {
+	for _, s := range p.Steps() {
+		if s.Action != restore.Recreate {
+			values = append(values, replaced{s.Key, int64(s.Replaces)})
+		}
+	}
+	return values
+}
+
 // warnOfShortUndo warns if history will not keep the replaced values for as long as its setting says. It returns the
 // words that introduce the command that undoes the change.
 func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values []replaced) (intro string) {
 	const promise = "to undo"
+	if len(values) == 0 {
+		return promise
+	}
 	m, err := c.Map(ctx)
 	if err != nil {
 		return promise
