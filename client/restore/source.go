@@ -64,8 +64,11 @@ func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte)
 		case !errors.Is(r.Err, events.ErrNotFound):
 			p.err = fmt.Errorf("%.64q: %w", keys[i], r.Err)
 			failed[string(keys[i])] = true
-			if !errors.Is(r.Err, events.ErrOwnerOffline) || len(failed) == len(keys) {
+			if !errors.Is(r.Err, events.ErrOwnerOffline) {
 				return p.err
+			}
+			if len(failed) == len(keys) {
+				return fmt.Errorf("%w; start the nodes that dht status shows as down", p.err)
 			}
 		}
 	}

@@ -152,8 +152,8 @@ func settledAt(p *history.Page) int64 {
 // Await waits until the clocks of all members have passed t, so that no further write can belong to the state at t.
 func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	if now := time.UnixMilli(r.now); t.Sub(now) > history.MarkInterval {
-		return fmt.Errorf("%w: that time is in the future: the cluster's clock shows %s", events.ErrBadRequest,
-			now.Format(time.RFC3339))
+		return fmt.Errorf("%w: that time is in the future: the cluster's clock shows %s; for an earlier day, add its date",
+			events.ErrBadRequest, now.Format(time.RFC3339))
 	}
 	const rounding = 2 // milliseconds
 	passed := r.epoch.Add(time.Duration(max(t.UnixMilli(), 0)+rounding) * time.Millisecond)

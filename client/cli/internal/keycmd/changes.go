@@ -136,10 +136,13 @@ func describeBurst(b client.Burst) string {
 
 // noteReach says how far back the search went, and how to see more.
 func (f *historyFlags) noteReach(a *app.App, list client.RecentChanges, requested time.Time) {
-	if len(list.Bursts) == 0 && f.expiring {
+	switch {
+	case len(list.Bursts) == 0 && f.expiring:
 		a.Notef("no changes")
-	} else if len(list.Bursts) == 0 {
+	case len(list.Bursts) == 0:
 		a.Notef("no changes of keys without a TTL: --expiring lists the others")
+	case !f.expiring:
+		a.Notef("keys with a TTL are left out: --expiring includes them")
 	}
 	reach := "looked back to " + list.Since.Format(time.DateTime)
 	switch {

@@ -27,6 +27,8 @@ var layouts = []string{
 	"2006-01-02T15:04ZONE",
 	"2006-01-02 15:04:05ZONE",
 	"2006-01-02T15:04:05ZONE",
+	"2006-01-02 3:04 PMZONE",
+	"2006-01-02 3:04:05 PMZONE",
 	// The output of date in English locales, and of date -R:
 	"Mon Jan 2 15:04:05ZONE 2006",
 	"Mon Jan 2 3:04:05 PMZONE 2006",
@@ -104,7 +106,7 @@ func parseDate(text, full string, now time.Time) (time.Time, error) {
 		}
 	}
 	return time.Time{}, fmt.Errorf("%q is not a time: write an age such as 10m or '2 hours ago', or a time such as "+
-		"14:30, 'yesterday 18:00' or '%s'", text, now.Format(time.DateTime))
+		"14:30, 'yesterday 18:00', '%s' or @%d", text, now.Format(time.DateTime), now.Unix())
 }
 
 // inZone returns the only moment at which the clocks of a zone showed what written shows in UTC.
@@ -138,5 +140,5 @@ func checkAbbreviation(text string, t time.Time, local *time.Location) error {
 	if t.Location() == local || name == "UTC" || name == "GMT" {
 		return nil
 	}
-	return fmt.Errorf("%q is not in this machine's time zone: replace %s by an offset such as +01:00", text, name)
+	return fmt.Errorf("%q names a zone that is unknown here: replace %s by an offset such as +01:00", text, name)
 }

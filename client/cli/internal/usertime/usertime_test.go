@@ -20,6 +20,7 @@ func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		"yesterday 18:00":                 "2026-10-25T17:00:00Z",
 		"Yesterday at 1:00":               "2026-10-24T23:00:00Z",
+		"yesterday 6:00 PM":               "2026-10-25T17:00:00Z",
 		"today 0:15":                      "2026-10-25T23:15:00Z",
 		"@1790000000":                     "2026-09-21T14:13:20Z",
 		"@1790000000.25":                  "2026-09-21T14:13:20.25Z",
