@@ -207,7 +207,7 @@ var scenarios = []variant{
 		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", ""},
 	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", ""},
 	{"one owner's record is a past value", "nodes/history/replay/state.go",
-		"v.count(s.at) >= s.maxQuorum && ", "", ""},
+		"v.count(s.at) >= s.quorum(v.Key) && ", "", ""},
 	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
 	{"a late transaction locks its keys", "nodes/coordinator/commit.go", "t.changes[i].Write.Cutoff", "0", ""},
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
@@ -239,7 +239,7 @@ var healing = []variant{
 // past are the rules for computing a past state.
 var past = []variant{
 	{"a line counts before its mark", "nodes/history/replay/state.go",
-		"s.maxQuorum && v.first().Latest <= s.at", "s.maxQuorum", "1"},
+		"s.quorum(v.Key) && v.first().Latest <= s.at", "s.quorum(v.Key)", "1"},
 	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders-missing", "holders", "30"},
 	{"only the newest candidate matters", "nodes/history/replay/state.go",
 		"v); v.first().Latest <= s.at", "v); true", "2013"},
