@@ -13,7 +13,7 @@ import (
 // Log is the history of one key.
 type Log struct {
 	Revisions []Revision       // the newest first
-	More      bool             // the limit has ended the search, and there may be older revisions
+	More      bool             // the search stopped at the limit, and there may be older revisions
 	Since     int64            // the start of the longest history of a node
 	Missing   map[string]error // the key's past and present owners that could not answer
 	Truncated map[string]error // those whose older history could not be read

@@ -15,7 +15,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A restore goes by the time on the user's watch, whatever the machines' clocks have shown in between.
+// A restore uses the time on the user's watch, whatever the machines' clocks have shown in between.
 func TestRestore_AfterWrongClocks(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()

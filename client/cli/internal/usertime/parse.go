@@ -49,8 +49,8 @@ func Age(text string) (age time.Duration, ok bool) {
 	return age, err == nil && age >= 0
 }
 
-// Parse parses an [Age], a date, a time of today or yesterday, or "@" and Unix seconds. The default zone is that of now.
-// It fails rather than guess which moment is meant.
+// Parse parses an [Age], a date, a time of today or yesterday, or "@" and Unix seconds. The default zone is that of
+// now. It fails rather than guess which moment is meant.
 func Parse(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if age, ok := Age(text); ok {
