@@ -47,9 +47,10 @@ type Burst struct {
 	RestoreTo time.Time // its start: the state at this time has none of the changes
 	End       time.Time // by when all changes were stored
 
-	Expiring bool // the keys had or have a TTL
-	Steady   bool // it looks like the routine work of a program, such as a counter, and may include pauses
-	Partial  bool // it may have begun before [RecentChanges.Since], and then RestoreTo undoes only a part
+	Expiring  bool // the keys had or have a TTL
+	Rewritten bool // a key was written more than once; [Client.History] lists its values
+	Steady    bool // it looks like the routine work of a program, such as a counter, and may include pauses
+	Partial   bool // it may have begun before [RecentChanges.Since], and then RestoreTo undoes only a part
 }
 
 // RecentChanges lists the latest writes and deletes, which may include some that failed. Repair, moves and expiry are
@@ -95,6 +96,7 @@ func burstOf(b replay.Burst) Burst {
 		RestoreTo: time.UnixMilli(b.RestoreTo),
 		End:       time.UnixMilli(b.Latest),
 		Expiring:  b.Expiring,
+		Rewritten: b.Rewritten,
 		Steady:    b.Steady,
 		Partial:   b.Partial,
 	}

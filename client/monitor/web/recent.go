@@ -31,6 +31,7 @@ type Burst struct {
 	RestoreTo int64              `json:"restore_to"`
 	End       int64              `json:"end"`
 	Expiring  bool               `json:"expiring,omitempty"`
+	Rewritten bool               `json:"rewritten,omitempty"`
 	Steady    bool               `json:"steady,omitempty"`
 	Partial   bool               `json:"partial,omitempty"`
 }
@@ -44,6 +45,7 @@ func encodeBurst(b client.Burst) Burst {
 		RestoreTo: b.RestoreTo.UnixMilli(),
 		End:       b.End.UnixMilli(),
 		Expiring:  b.Expiring,
+		Rewritten: b.Rewritten,
 		Steady:    b.Steady,
 		Partial:   b.Partial,
 	}
@@ -62,6 +64,7 @@ func (b Burst) decode() (client.Burst, error) {
 		RestoreTo: time.UnixMilli(b.RestoreTo),
 		End:       time.UnixMilli(b.End),
 		Expiring:  b.Expiring,
+		Rewritten: b.Rewritten,
 		Steady:    b.Steady,
 		Partial:   b.Partial,
 	}, nil

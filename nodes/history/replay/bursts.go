@@ -31,6 +31,7 @@ type Burst struct {
 	Bytes     int64    // of the keys and values written
 	RestoreTo int64    // a time whose state has none of the changes
 	Expiring  bool     // the keys had or have a TTL
+	Rewritten bool     // a key was written more than once
 	Steady    bool     // it looks like the routine work of a program
 	Partial   bool     // it may have begun before the lines that were read
 }
@@ -228,6 +229,7 @@ func newBurst(run []*change) Burst {
 	}
 	keys := map[string]bool{}
 	for _, c := range run {
+		b.Rewritten = b.Rewritten || c.rewritten || keys[c.key]
 		keys[c.key] = true
 		b.Bytes += c.bytes
 	}

@@ -23,11 +23,12 @@ const (
 type change struct {
 	history.Interval // on the node that marked it first
 
-	key      string
-	action   Action
-	expiring bool  // the new or the previous value has a TTL
-	bytes    int64 // of keys and values
-	replaced int64 // the previous record was written after this time
+	key       string
+	action    Action
+	expiring  bool  // the new or the previous value has a TTL
+	rewritten bool  // it stands for several writes between two marks
+	bytes     int64 // of keys and values
+	replaced  int64 // the previous record was written after this time
 
 	// The state at any time in [undoFrom, undoUntil) has the previous value.
 	undoFrom, undoUntil int64
@@ -85,6 +86,7 @@ func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*chang
 	slices.SortFunc(lines, func(a, b nodeLine) int {
 		return cmp.Or(a.Version.Compare(b.Version), cmp.Compare(a.Latest, b.Latest), cmp.Compare(b.Expires, a.Expires))
 	})
+	lines = withoutFailedRounds(lines)
 	var previous, intent *history.Line
 	bytes := make([]int64, f.nodes)
 	for i, l := range lines {
@@ -97,6 +99,7 @@ func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*chang
 		default:
 			if c := f.classify(previous, intent, l.Line); c != nil {
 				c.key = key
+				c.rewritten = summarizesWrites(firstRecord(lines[i:]))
 				changes = append(changes, c)
 			}
 			previous = l.Line
@@ -110,6 +113,50 @@ func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*chang
 		}
 	}
 	return changes
+}
+
+// firstRecord returns the leading lines that have one version: the copies of a record.
+func firstRecord(lines []nodeLine) []nodeLine {
+	n := 0
+	for n < len(lines) && lines[n].Version == lines[0].Version {
+		n++
+	}
+	return lines[:n]
+}
+
+// withoutFailedRounds removes from the sorted lines of a key the records that a failed round of Paxos has left on a
+// minority. The next round stores the same value with a new version, which would look like a second write.
+func withoutFailedRounds(lines []nodeLine) (kept []nodeLine) {
+	for len(lines) > 0 {
+		record := firstRecord(lines)
+		lines = lines[len(record):]
+		if len(lines) == 0 || !isRetry(record, firstRecord(lines)) {
+			kept = append(kept, record...)
+		}
+	}
+	return kept
+}
+
+// isRetry reports whether the record next seems to repeat a write that only a minority has stored as first. A summary
+// has no values, so their sizes are compared.
+func isRetry(first, next []nodeLine) bool {
+	a, b := first[0], next[0]
+	onMinority := 2*len(first) <= len(next)
+	soonAfter := b.Version.Time().UnixMilli()-a.Version.Time().UnixMilli() < window
+	isValue := !a.Deleted && !a.IsIntent()
+	similar := !b.Deleted && !b.IsIntent() && a.Size == b.Size
+	return onMinority && soonAfter && isValue && similar && b.Writing() == b.Version
+}
+
+// summarizesWrites reports whether most nodes have omitted earlier values in favour of a record.
+func summarizesWrites(record []nodeLine) bool {
+	nodes := 0
+	for _, l := range record {
+		if l.Omitted > 0 && !l.Deleted {
+			nodes++
+		}
+	}
+	return 2*nodes > len(record)
 }
 
 // classify returns the change that a line records, or nil. The previous record and the intent between them may be nil.

@@ -22,6 +22,13 @@ func withTTL(l history.Line, expires int64) history.Line {
 	return l
 }
 
+// putAt returns a line whose version has the time of its mark.
+func putAt(key, value string, marked int64) history.Line {
+	l := put(key, value, 1, marked)
+	l.Version = events.LastAt(time.UnixMilli(at + marked))
+	return l
+}
+
 func deleteAll(marked int64, keys ...string) (lines []history.Line) {
 	for _, key := range keys {
 		lines = append(lines, existing(key), put(key, "", 2, marked))
@@ -46,12 +53,16 @@ func TestRecent_TellsChangesFromCopies(t *testing.T) {
 	old := existing("k")
 	write := put("k", "new", 2, 0)
 	proposedAgain := with(put("k", "old", 3, 0), func(l *history.Line) { l.Written = old.Version })
+	earlier := putAt("k", "one", -1000)
+	retry := putAt("k", "one", 0)
 	for name, tc := range map[string]struct {
 		nodes journals
 		want  string
 	}{
 		"a write":            {journals{"a": {old, write}, "b": {old, write}, "c": nil}, "changed 1 k"},
 		"a new key":          {journals{"a": {write}}, "created 1 k"},
+		"a failed round":     {journals{"a": {earlier, retry}, "b": {retry}, "c": {retry}}, "created 1 k"},
+		"a second write":     {journals{"a": {earlier, retry}, "b": {earlier, retry}}, "changed 1 k, created 1 k"},
 		"repair":             {journals{"a": {old}, "b": {put("k", "old", 1, 0)}}, ""},
 		"a move":             {journals{"a": {old, drop("k", 0)}, "b": {put("k", "old", 1, 0)}}, ""},
 		"an abort":           {journals{"a": {old, lock(2, false), proposedAgain}}, ""},
@@ -62,6 +73,24 @@ func TestRecent_TellsChangesFromCopies(t *testing.T) {
 	} {
 		if got := describeRecent(t, tc.nodes.cluster(3)); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestRecent_ReportsSeveralWrites(t *testing.T) {
+	second := putAt("k", "two", 0)
+	first := with(putAt("k", "one", -10), func(l *history.Line) { l.Interval = second.Interval })
+	for name, tc := range map[string]struct {
+		nodes journals
+		want  bool
+	}{
+		"one write":                {journals{"a": {second}, "b": {second}, "c": {second}}, false},
+		"a failed round":           {journals{"a": {first, second}, "b": {second}, "c": {second}}, false},
+		"writes between two marks": {journals{"a": {first, second}, "b": {first, second}, "c": {second}}, true},
+	} {
+		list, err := tc.nodes.cluster(3).Recent(replay.RecentOptions{})
+		if err != nil || len(list.Bursts) != 1 || list.Bursts[0].Rewritten != tc.want {
+			t.Errorf("%s: got %+v, %v; want one burst with Rewritten = %t", name, list.Bursts, err, tc.want)
 		}
 	}
 }

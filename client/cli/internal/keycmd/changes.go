@@ -2,6 +2,7 @@ package keycmd
 
 import (
 	"context"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -24,6 +25,7 @@ type burstJSON struct {
 	Prefix64  []byte             `json:"prefix64,omitempty"`
 	Bytes     int64              `json:"bytes"`
 	Expiring  bool               `json:"expiring,omitempty"`
+	Rewritten bool               `json:"rewritten,omitempty"`
 	Steady    bool               `json:"steady,omitempty"`
 	Partial   bool               `json:"partial,omitempty"`
 	RestoreTo time.Time          `json:"restore_to"`
@@ -33,7 +35,7 @@ type burstJSON struct {
 func newBurstJSON(b client.Burst, undo string) burstJSON {
 	j := burstJSON{
 		Time: b.End, Action: b.Action, Count: b.Count, Bytes: b.Bytes,
-		Expiring: b.Expiring, Steady: b.Steady, Partial: b.Partial,
+		Expiring: b.Expiring, Rewritten: b.Rewritten, Steady: b.Steady, Partial: b.Partial,
 		RestoreTo: b.RestoreTo, Undo: undo,
 	}
 	text := string(b.Prefix)
@@ -73,6 +75,9 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 	}
 	f.noteReach(a, list, o.Since)
 	noteHistoryGaps(a, list.Missing, list.Truncated)
+	if slices.ContainsFunc(list.Bursts, func(b client.Burst) bool { return b.Rewritten && !b.Steady }) {
+		a.Notef("to go back to one of several writes, find its version with: %s", a.CommandLine("dht history KEY"))
+	}
 	for _, b := range likelyMistakes(list.Bursts) {
 		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
 	}
@@ -127,6 +132,8 @@ func describeBurst(b client.Burst) string {
 	}
 	if b.Steady {
 		text += " (steadily)"
+	} else if b.Rewritten {
+		text += " (several writes)"
 	}
 	if b.Partial {
 		text += " (may have begun earlier)"

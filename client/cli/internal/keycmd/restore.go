@@ -210,18 +210,27 @@ func printAction(a *app.App, action restore.Action, keys ...[]byte) {
 	}
 }
 
+// restoreVerbs names what the steps do, before and afterwards.
+func restoreVerbs(steps []restore.Step) (question, outcome string) {
+	if slices.ContainsFunc(steps, func(s restore.Step) bool { return s.Action != restore.Delete }) {
+		return "restore", "restored"
+	}
+	return "delete", "deleted"
+}
+
 func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, p *restore.Plan,
 	sum *restoreSummary) error {
 	intro := warnOfShortUndo(ctx, a, c, replacedBy(p))
+	question, outcome := restoreVerbs(p.Steps())
 	keys := app.Plural(len(p.Steps()), "key")
 	if !f.yes {
 		if !a.CanPrompt() {
 			return fmt.Errorf("%wcannot prompt before restoring %s: pass --yes", app.ErrUsage, keys)
 		}
-		if sure, err := a.Confirm(ctx, "restore "+keys+"? [y/N] "); err != nil {
+		if sure, err := a.Confirm(ctx, question+" "+keys+"? [y/N] "); err != nil {
 			return err
 		} else if !sure {
-			return fmt.Errorf("%w: nothing was restored", events.ErrRefused)
+			return fmt.Errorf("%w: nothing was %s", events.ErrRefused, outcome)
 		}
 	}
 	step, end := a.Progress(len(p.Steps()), "restore")
@@ -229,7 +238,7 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, 
 	end()
 	printAction(a, "conflict", result.Conflicts...)
 	sum.Restored = result.Restored
-	a.Notef("restored %s", app.Plural(result.Restored, "key"))
+	a.Notef("%s %s", outcome, app.Plural(result.Restored, "key"))
 	if !result.Undo.IsZero() {
 		sum.Undo = restoreCommand(a, result.Undo, p.UndoOptions(result))
 		a.Notef("%s: %s", intro, sum.Undo)

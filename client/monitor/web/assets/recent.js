@@ -84,7 +84,8 @@ export class RecentChanges {
     const { action, count, prefix64, end } = change
     const title = count === 1 ? button(subject(change), () => this.#on.show(fromBase64(prefix64)), 'key') : subject(change)
     const facts = [moment(end), change.steady && `repeatedly since ${moment(change.restore_to)}`,
-      change.expiring && 'with a TTL', change.partial && 'may have begun earlier']
+      change.rewritten && !change.steady && 'several writes', change.expiring && 'with a TTL',
+      change.partial && 'may have begun earlier']
     return el('li', null,
       el('span', { class: `chip ${change.steady ? '' : TONES[action]}` }, action),
       el('div', null, el('p', null, title), el('p', { class: 'hint' }, facts.filter(Boolean).join(' · '))),
