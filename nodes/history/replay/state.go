@@ -195,7 +195,7 @@ func (s *state) forget(node string) {
 func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	for _, k := range s.keys {
 		s.applyDrops(k)
-		k.chosen = s.choose(k.versions)
+		k.chosen = s.choose(k.versions, 0)
 	}
 	transactions := s.completeTransactions()
 	now, due, holders := time.UnixMilli(s.expiry), s.due(), s.minQuorum
@@ -205,7 +205,12 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	for _, name := range s.selected(sel) {
 		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
-		for _, v := range s.candidates(k, holders-missing, due) {
+		candidates := s.candidates(k, holders-missing, due)
+		// The time that history lists for an unconfirmed value must not silently select the previous one.
+		if v := s.choose(k.versions, missing); isNewer(v, k.chosen) {
+			candidates = append(candidates, v)
+		}
+		for _, v := range candidates {
 			k.uncertain = k.uncertain || !sameValue(value, transactions.resolve(v), now)
 		}
 		// Without a quorum, the caller may accept a value, but nothing shows that a key was absent.
@@ -246,9 +251,10 @@ func (s *state) selected(sel Selection) [][]byte {
 }
 
 // choose returns the newest record that a quorum has stored, and one node certainly before the time.
-func (s *state) choose(vs versions) *version {
+// It assumes that some more nodes have stored each record.
+func (s *state) choose(vs versions, assumed int) *version {
 	for _, v := range slices.Backward(vs) {
-		if v.count(s.at) >= s.quorum(v.Key) && v.first().Latest <= s.at {
+		if v.count(s.at)+assumed >= s.quorum(v.Key) && v.first().Latest <= s.at {
 			return v
 		}
 	}

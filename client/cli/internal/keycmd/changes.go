@@ -1,6 +1,7 @@
 package keycmd
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"time"
@@ -78,8 +79,12 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 	if slices.ContainsFunc(list.Bursts, func(b client.Burst) bool { return b.Rewritten && !b.Steady }) {
 		a.Notef("to go back to one of several writes, find its version with: %s", a.CommandLine("dht history KEY"))
 	}
-	for _, b := range likelyMistakes(list.Bursts) {
+	mistakes := likelyMistakes(list.Bursts)
+	for _, b := range mistakes {
 		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
+	}
+	if len(mistakes) < len(list.Bursts) {
+		a.Notef("--json has the undo command of every entry")
 	}
 	return a.Out.Err()
 }
@@ -166,18 +171,35 @@ func (f *historyFlags) noteReach(a *app.App, list client.RecentChanges, requeste
 	}
 }
 
-// likelyMistakes chooses the entries whose undo is printed: the newest delete of several keys, and the newest entry
-// that has replaced a value, if that is another one.
+// likelyMistakes chooses the entries whose undo is printed. They are the newest delete of several keys, unless it was
+// undone, and the newest entry with those that overlap it: a load may create some keys and change others.
 func likelyMistakes(bursts []client.Burst) []client.Burst {
-	var newest []client.Burst
-	for _, b := range bursts {
-		switch {
-		case b.Steady, b.Action == client.BurstCreated:
-		case b.Action == client.BurstDeleted && b.Count > 1:
-			return append([]client.Burst{b}, newest...)
-		case newest == nil:
-			newest = []client.Burst{b}
+	const maxSimultaneous = 5
+	bursts = slices.DeleteFunc(slices.Clone(bursts), func(b client.Burst) bool { return b.Steady })
+	var chosen []client.Burst
+	bulk := slices.IndexFunc(bursts, func(b client.Burst) bool { return b.Action == client.BurstDeleted && b.Count > 1 })
+	if bulk >= 0 && !slices.ContainsFunc(bursts[:bulk], func(b client.Burst) bool { return recreates(b, bursts[bulk]) }) {
+		chosen = append(chosen, bursts[bulk])
+		if bulk == 0 {
+			return chosen
 		}
 	}
-	return newest
+	// The creation of a single key is rarely a mistake, and dht delete undoes it.
+	bursts = slices.DeleteFunc(bursts, func(b client.Burst) bool { return b.Action == client.BurstCreated && b.Count == 1 })
+	for _, b := range bursts[:min(len(bursts), maxSimultaneous)] {
+		isChosen := len(chosen) > 0 && isSameBurst(b, chosen[0])
+		if !isChosen && b.End.After(bursts[0].RestoreTo) {
+			chosen = append(chosen, b)
+		}
+	}
+	return chosen
+}
+
+func isSameBurst(a, b client.Burst) bool {
+	return a.Action == b.Action && a.End.Equal(b.End) && bytes.Equal(a.Prefix, b.Prefix)
+}
+
+// recreates reports whether b looks like the undo of an earlier delete.
+func recreates(b, deleted client.Burst) bool {
+	return b.Action == client.BurstCreated && b.Count >= deleted.Count && bytes.Equal(b.Prefix, deleted.Prefix)
 }

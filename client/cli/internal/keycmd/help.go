@@ -85,10 +85,10 @@ Without --since, it reads a bounded amount, and says how far back it looked.
 
 With KEY, it lists the values of that key, or with --diff what each one changed.
 
-Pass a listed time to dht restore --to to get that value back. Values written
-within a second may share a time, which then selects the newest of them. A value
-is unconfirmed if fewer than a majority of the key's owners show it. Long values
-are shortened, except with --json.
+Pass a listed version or time to dht restore --to to get that value back. Values
+written within a second may share a time, which selects the newest of them. A
+value is unconfirmed if fewer than a majority of the key's owners show it, and
+then only its version selects it. Long values are shortened, except with --json.
 
 It requires an admin, and history = "7d" or the like in the cluster file.`
 

@@ -47,16 +47,21 @@ func History(a *app.App) *cobra.Command {
 			return f.check(cmd, len(args) > 0, a.JSON)
 		},
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			hasLimit := cmd.Flags().Changed("limit")
 			if len(args) > 0 {
+				if !hasLimit {
+					f.limit = defaultRevisions
+				}
 				return f.listRevisions(cmd.Context(), a, c, []byte(args[0]))
 			}
-			if !cmd.Flags().Changed("limit") {
+			if !hasLimit {
 				f.limit = defaultChanges
 			}
 			return f.listChanges(cmd.Context(), a, c)
 		}),
 	}
-	cmd.Flags().Uint16VarP(&f.limit, "limit", "n", defaultRevisions, "list the newest `N` entries; 0 lists all")
+	cmd.Flags().Uint16VarP(&f.limit, "limit", "n", 0,
+		"list the newest `N` entries; 0 lists all (default 20, or 100 with KEY)")
 	cmd.Flags().BoolVar(&f.diff, "diff", false, "show how each value of KEY differs from the one before")
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "list the changes of keys that begin with `TEXT`")
 	cmd.Flags().StringVar(&f.since, "since", "", "look for changes back to `TIME`, such as 2d or 14:30")
@@ -136,6 +141,9 @@ func (f *historyFlags) listRevisions(ctx context.Context, a *app.App, c *client.
 		printRevisionDiffs(a, h.Revisions, shown)
 	} else if err := printRevisions(a, h.Revisions); err != nil {
 		return err
+	}
+	if slices.ContainsFunc(h.Revisions[:shown], func(r client.Revision) bool { return r.Unconfirmed }) {
+		a.Notef("too few owners show an unconfirmed value: to restore it anyway, pass its version to dht restore --to")
 	}
 	if h.More || shown < len(h.Revisions) {
 		a.Notef("there may be older values: --limit 0 lists all")

@@ -34,17 +34,12 @@ type restoreFlags struct {
 func Restore(a *app.App) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:        "restore [KEY…] --to TIME",
-		SuggestFor: []string{"undo", "undelete", "rollback", "revert"},
-		Short:      "Set keys back to an earlier time",
-		Long:       restoreHelp,
-		Example:    restoreExample,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if (len(args) > 0) == cmd.Flags().Changed("prefix") {
-				return errors.New("either keys or --prefix")
-			}
-			return nil
-		},
+		Use:               "restore [KEY…] --to TIME",
+		SuggestFor:        []string{"undo", "undelete", "rollback", "revert"},
+		Short:             "Set keys back to an earlier time",
+		Long:              restoreHelp,
+		Example:           restoreExample,
+		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: a.CompleteKey,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.Prefix = []byte(f.prefix)
@@ -74,6 +69,9 @@ func Restore(a *app.App) *cobra.Command {
 
 // check validates the flags, and parses those that do not depend on the cluster's clock.
 func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
+	if hasKeys := len(f.Keys) > 0; hasKeys == cmd.Flags().Changed("prefix") {
+		return fmt.Errorf("%wname either the keys to restore or a --prefix; dht history lists recent changes", app.ErrUsage)
+	}
 	if f.to == "" {
 		return fmt.Errorf("%wpass --to with a time, such as --to 10m; to restore a dump, use dht load", app.ErrUsage)
 	}

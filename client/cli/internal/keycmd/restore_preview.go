@@ -110,6 +110,8 @@ func (v *restorePreview) explain(ctx context.Context) []string {
 	case len(p.Steps()) > 0 && p.Gap != nil:
 		notes = append(notes, "This restore is partial: too few nodes can answer for that time.")
 	case len(p.Steps()) > 0 || len(notes) > 0 || p.Err() != nil:
+	case len(v.flags.Only) > 0:
+		notes = append(notes, "Nothing is left to undo.")
 	case p.Unchanged > 0:
 		notes = append(notes, "Nothing differs from that time. To find an earlier one, run dht history.")
 	default:
@@ -134,7 +136,7 @@ func (v *restorePreview) explainSkipped() (notes []string) {
 	if !v.flags.version.IsZero() {
 		expired = "; --expiring restores the value without a TTL"
 	}
-	skipped(len(p.Spared), "that something else has changed", nil, ", as --unchanged-since, --restored-to or --only asks")
+	skipped(len(p.Spared), "that --unchanged-since, --restored-to or --only excludes", nil, "")
 	skipped(p.Newer, "that did not exist then", p.Examples.Newer, "; --delete removes such keys")
 	skipped(p.Expiring, "with a TTL", p.Examples.Expiring, "; such keys may be locks or sessions, so they need --expiring")
 	skipped(p.Expired, "that would have expired by now", p.Examples.Expired, expired)

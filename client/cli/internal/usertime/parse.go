@@ -15,6 +15,7 @@ const Layout = "2006-01-02T15:04:05.000Z07:00"
 
 var (
 	longUnit    = regexp.MustCompile(`(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?| |ago$`)
+	article     = regexp.MustCompile(`^an? `)
 	unixSeconds = regexp.MustCompile(`^@(\d+(?:\.\d+)?)$`)
 	namedDay    = regexp.MustCompile(`(?i)^(today|yesterday)(?: at)? `)
 	timeOfDay   = regexp.MustCompile(`^\d\d?:`)
@@ -45,6 +46,7 @@ func Age(text string) (age time.Duration, ok bool) {
 	if text == "now" {
 		return 0, true
 	}
+	text = article.ReplaceAllString(text, "1 ")
 	age, err := events.ParseDuration(longUnit.ReplaceAllString(text, "$1$2$3$4$5"))
 	return age, err == nil && age >= 0
 }
@@ -69,10 +71,10 @@ func Parse(text string, now time.Time) (time.Time, error) {
 	}
 	onDayOf := func(today time.Time) string { return today.AddDate(0, 0, -daysAgo).Format(time.DateOnly) + " " + clock }
 	t, err := parseDate(text, onDayOf(now), now)
-	if err != nil || now.Location() != unknownZone {
+	if err != nil {
 		return t, err
 	}
-	return parseDate(text, onDayOf(now.In(t.Location())), now) // only the offset tells which day it is for the user
+	return parseDate(text, onDayOf(now.In(t.Location())), now) // it may be another day in the zone that text names
 }
 
 // cutDay splits a time of today or yesterday.

@@ -160,11 +160,14 @@ function previewed(preview) {
   const skipped = Object.keys(SKIPPED).filter(name => preview[name])
     .map(name => `${plural(preview[name], 'key')} ${SKIPPED[name]}`)
   const empty = !id && !skipped.length && !incomplete
+  const nothing = incomplete ? 'Nothing can be restored right now.' : 'There is nothing to restore.'
   return [
-    el('p', { class: 'said' }, id ? `This will ${listed(planned)}.` : 'There is nothing to restore.'),
+    el('p', { class: 'said' }, id ? `This will ${listed(planned)}.` : nothing),
     skipped.length && el('p', { class: 'hint' }, `Left alone: ${listed(skipped)}.`),
     empty && el('p', { class: 'hint' }, 'No such keys existed at that time, and none exist now.'),
     incomplete && el('p', { class: 'notice' }, `Some keys cannot be restored: ${legible(incomplete)}`),
+    incomplete && el('p', { class: 'hint' },
+      'Start the nodes that are down, and try again. Or open such a key, and choose a value in its History.'),
     skew > MAX_SKEW && el('p', { class: 'notice' },
       `The node’s clock differs from this device’s by ${span(skew)}. Times here refer to the node’s clock.`),
     id && keyList(steps.map(stepRow), total(preview)),
