@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"dht/client/cli/shell"
 	"dht/events"
+	"dht/events/shellword"
 )
 
 // flagError returns a cobra hook that rewrites pflag's errors to show how the flag should be written.
@@ -80,19 +80,11 @@ func unknownShorthandError(cmd *cobra.Command, words []string, letters string) e
 	if at < 0 {
 		return fmt.Errorf("-%s is not a valid flag", letters)
 	}
-	line := cmd.CommandPath() + " … -- " + shell.Quoted(words[at])
+	line := cmd.CommandPath() + " … -- " + shellword.Quote(words[at])
 	if !slices.ContainsFunc(words[at+1:], isFlag) { // -- would turn a later flag into an argument
-		line = quotedLine(slices.Concat([]string{"dht"}, words[:at], []string{"--"}, words[at:]))
+		line = shellword.Join(slices.Concat([]string{"dht"}, words[:at], []string{"--"}, words[at:])...)
 	}
 	return fmt.Errorf("%s is not a flag; to use it as a key or value, put it last, after --: %s", words[at], line)
-}
-
-func quotedLine(words []string) string {
-	var line []string
-	for _, w := range words {
-		line = append(line, shell.Quoted(w))
-	}
-	return strings.Join(line, " ")
 }
 
 // isFlag reports whether word looks like a flag rather than a negative number.

@@ -19,6 +19,7 @@ var allowed = map[string][]string{
 	"dht/events":                {"dht/events/jsontext"},
 	"dht/events/jsontext":       {},
 	"dht/events/safefile":       {},
+	"dht/events/shellword":      {},
 	"dht/events/textfile":       {},
 	"dht/events/uptime":         {},
 	"dht/events/link":           {"dht/events/cutoff"},
@@ -243,7 +244,8 @@ func TestLayout_NothingImportsUpward(t *testing.T) {
 		}
 		for _, imported := range p.Imports {
 			ours := imported == "dht" || strings.HasPrefix(imported, "dht/")
-			if ours && imported != "dht/events/safefile" && !slices.Contains(mayImport, imported) {
+			isCommon := imported == "dht/events/safefile" || imported == "dht/events/shellword"
+			if ours && !isCommon && !slices.Contains(mayImport, imported) {
 				t.Errorf("%s may not import %s", p.ImportPath, imported)
 			}
 		}

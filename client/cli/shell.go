@@ -20,6 +20,7 @@ import (
 	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/events/textfile"
 )
 
@@ -303,7 +304,7 @@ func historyEntry(line string, cmd *cobra.Command) string {
 	case strings.HasPrefix(line, " "):
 		return ""
 	case cmd.Name() == "put" && len(args) > 0:
-		return "put " + shell.Quoted(args[0])
+		return "put " + shellword.Quote(args[0])
 	}
 	return strings.TrimRight(line, " ")
 }

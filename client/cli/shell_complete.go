@@ -15,6 +15,7 @@ import (
 
 	"dht/client/cli/shell"
 	"dht/client/cli/term"
+	"dht/events/shellword"
 )
 
 // complete returns the completions for the word before the cursor. Like the completion scripts, it gets them from
@@ -58,8 +59,8 @@ func parseCompletions(answer, partial string) (completions []string) {
 		return fileCompletions(partial, func(string) bool { return true })
 	}
 	write := func(completion string) string { return completion }
-	if slices.ContainsFunc(lines, func(completion string) bool { return !shell.IsPlain(completion) }) {
-		write = shell.InQuotes // quote all, so that they keep a common prefix
+	if slices.ContainsFunc(lines, func(completion string) bool { return !shellword.IsPlain(completion) }) {
+		write = shellword.InQuotes // quote all, so that they keep a common prefix
 	}
 	for _, completion := range lines {
 		if directive&cobra.ShellCompDirectiveNoSpace != 0 || strings.HasSuffix(completion, "=") {
@@ -82,7 +83,7 @@ func fileCompletions(partial string, wanted func(name string) bool) (completions
 		case entry.IsDir():
 			completions = append(completions, path+string(filepath.Separator))
 		case wanted(path):
-			completions = append(completions, shell.Quoted(path)+" ")
+			completions = append(completions, shellword.Quote(path)+" ")
 		}
 	}
 	return completions

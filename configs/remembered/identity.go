@@ -8,6 +8,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/nodes/access"
 )
 
@@ -18,7 +19,8 @@ func CheckIdentity(c *configs.Config, dir string) error {
 		return nil
 	}
 	return fmt.Errorf("%w: %s belongs to another cluster than %s: restore that cluster's configuration directory; "+
-		"or, to start without its keys, run: mv %[2]s %[2]s.old", events.ErrWrongFolder, dir, c.File)
+		"or, to start without its keys, run: mv %s %s", events.ErrWrongFolder, dir, c.File,
+		shellword.Path(dir), shellword.Path(dir+".old"))
 }
 
 func idIn(dir string) string {

@@ -13,6 +13,7 @@ import (
 
 	"dht/events"
 	"dht/events/safefile"
+	"dht/events/shellword"
 	"dht/nodes/store/archive"
 	"dht/nodes/store/segment"
 )
@@ -125,7 +126,8 @@ func (f *dataDir) readOwner() (w Ownership, err error) {
 		return w, fmt.Errorf("read %s: %w", f.path(ownerName), err)
 	}
 	if err != nil {
-		return w, fmt.Errorf("%w: read %s: %v: run dht fsck --repair %s", ErrOwnerDamaged, f.path(ownerName), err, f.dir)
+		return w, fmt.Errorf("%w: read %s: %v: run dht fsck --repair %s", ErrOwnerDamaged, f.path(ownerName), err,
+			shellword.Path(f.dir))
 	}
 	return w, nil
 }

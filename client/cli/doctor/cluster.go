@@ -11,6 +11,7 @@ import (
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/nodes/members"
 )
 
@@ -71,7 +72,7 @@ func noAnswer(node string) Finding {
 
 func notIncluded(c *configs.Config, nodes ...string) Finding {
 	return Finding{"cluster", Warn, "the cluster map does not yet include " + strings.Join(nodes, " and "),
-		"start it, and then: dht apply " + c.File}
+		"start it, and then: dht apply " + shellword.Path(c.File)}
 }
 
 // newestMap returns the newest map among the nodes that are up, and whether they all remember members and addresses.
@@ -134,10 +135,10 @@ func compareMap(c *configs.Config, newest events.MapID) []Finding {
 	case m.Epoch() > newest.Epoch:
 		return []Finding{{check, Warn,
 			fmt.Sprintf("this file has epoch %d, but the cluster is still at epoch %d", m.Epoch(), newest.Epoch),
-			"dht apply " + c.File}}
+			"dht apply " + shellword.Path(c.File)}}
 	}
 	return []Finding{{check, Bad, fmt.Sprintf("the other nodes have a different file, also with epoch %d", newest.Epoch),
-		"copy theirs here, or change the cluster: dht apply " + c.File}}
+		"copy theirs here, or change the cluster: dht apply " + shellword.Path(c.File)}}
 }
 
 // clockOff is the clock offset above which there is a warning.

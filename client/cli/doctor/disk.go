@@ -15,6 +15,7 @@ import (
 	"dht/configs/remembered"
 
 	"dht/configs"
+	"dht/events/shellword"
 	storedisk "dht/nodes/store/disk"
 )
 
@@ -39,7 +40,7 @@ func (m *Machine) disks() (list []Finding) {
 		}
 		if text, err := os.ReadFile(filepath.Join(dir, "node.json")); err == nil && !json.Valid(text) {
 			list = append(list, Finding{"disk", Bad, "the node.json of " + n.Name + " is damaged",
-				"run: dht fsck --repair " + dir})
+				"run: dht fsck --repair " + shellword.Path(dir)})
 			continue
 		}
 		d, err := unlessHung(func() (disk, error) { return measure(dir) })

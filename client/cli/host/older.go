@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
 	"dht/events/safefile"
+	"dht/events/shellword"
 	"dht/nodes/store"
 )
 
@@ -45,7 +45,7 @@ func ReportDiverged(o Options, kept string) {
 		if abs, err := filepath.Abs(path); err == nil {
 			path = abs
 		}
-		return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		return shellword.Path(path)
 	}
 	load := "dht load -"
 	if o.Config.File != "" {

@@ -50,23 +50,3 @@ func Split(line string) (words []Word, open Word, closed bool) {
 	open.Text = text.String()
 	return append(words, open), open, quote == 0 && !escaped
 }
-
-// IsPlain reports whether text is one word as it is.
-func IsPlain(text string) bool { return text != "" && !strings.ContainsFunc(text, needsQuotes) }
-
-func needsQuotes(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !strings.ContainsRune("_./:=@%,+~^-", r)
-}
-
-// Quoted is text as it must be written to be one word of a line.
-func Quoted(text string) string {
-	if IsPlain(text) {
-		return text
-	}
-	return InQuotes(text)
-}
-
-// InQuotes is text in quotes, whether it needs them or not.
-func InQuotes(text string) string {
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}

@@ -3,6 +3,8 @@ package shell
 import (
 	"slices"
 	"testing"
+
+	"dht/events/shellword"
 )
 
 func TestSplit(t *testing.T) {
@@ -55,9 +57,9 @@ func FuzzSplit_Quoted(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		words, _, closed := Split("put " + Quoted(text) + " x")
+		words, _, closed := Split("put " + shellword.Quote(text) + " x")
 		if !closed || len(words) != 3 || words[1].Text != string([]rune(text)) {
-			t.Errorf("%q is read as %+v", Quoted(text), words)
+			t.Errorf("%q is read as %+v", shellword.Quote(text), words)
 		}
 	})
 }

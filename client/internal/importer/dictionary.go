@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"dht/events"
+	"dht/events/shellword"
 )
 
 // itemParser converts JSON objects to items. It keeps the state needed to detect records, and a change of the Redis
@@ -178,11 +179,7 @@ func (f field) canBeKey() bool {
 
 // keyFlag returns the flag that selects a field or column, quoted for a shell.
 func keyFlag(name string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-/"
-	if strings.Trim(name, plain) != "" {
-		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-	}
-	return "--key " + name
+	return "--key " + shellword.Quote(name)
 }
 
 // flattener turns the scalars of nested JSON into items whose keys are their paths: db/host, servers/0.

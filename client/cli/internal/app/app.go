@@ -7,12 +7,11 @@ import (
 	"context"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 
-	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/events/shellword"
 )
 
 // App is the environment of one command line: its standard streams and global flags.
@@ -52,11 +51,7 @@ func (a *App) CommandLine(command string) string {
 		return command
 	}
 	if a.ConfigFile != os.Getenv("DHT_CONFIG") && a.ConfigGiven() {
-		file := a.ConfigFile
-		if !shell.IsPlain(filepath.ToSlash(file)) {
-			file = shell.InQuotes(file)
-		}
-		rest = "-c " + file + " " + rest
+		rest = "-c " + shellword.Path(a.ConfigFile) + " " + rest
 	}
 	if self, _ := os.Executable(); strings.Contains(self, "go-build") {
 		return "go run . " + rest

@@ -15,6 +15,7 @@ import (
 
 	"dht/client/cli/shell"
 	"dht/configs"
+	"dht/events/shellword"
 	"dht/events/textfile"
 )
 
@@ -70,7 +71,7 @@ func CheckCurlyQuotes(line string, words []shell.Word) error {
 	for _, w := range words {
 		if first, _ := utf8.DecodeRuneInString(line[w.From:]); strings.ContainsRune("“”„«‘", first) {
 			return fmt.Errorf("%w%s; to keep it as part of the text, quote it: %s", ErrUsage, textfile.Meant(first),
-				shell.InQuotes(w.Text))
+				shellword.InQuotes(w.Text))
 		}
 	}
 	return nil

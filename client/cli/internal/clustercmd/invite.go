@@ -15,6 +15,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
@@ -321,8 +322,8 @@ func (i *inviter) chooseCopies(ctx context.Context, m *placement.Map, listening 
 	case listening < offeredCopies || i.node.Leaf:
 		return 0, nil
 	case i.o.yes || !i.a.CanPrompt():
-		i.a.Notef("There are now enough machines for three copies: write copies = 3 in %s, and run dht apply %[1]s.",
-			i.config.File)
+		i.a.Notef("There are now enough machines for three copies: write copies = 3 in %s, and run dht apply %s.",
+			i.config.File, shellword.Path(i.config.File))
 		return 0, nil
 	}
 	if yes, err := i.a.Confirm(ctx, "keep three copies, so that any one machine may be down? [y/N] "); !yes {

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"dht/events/shellword"
 )
 
 var validName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
@@ -70,7 +72,7 @@ func loadsCode(name string) bool {
 
 // Assignment returns a line that both a POSIX shell and dht load read as the literal value. name must pass [Check].
 func Assignment(name, value string) string {
-	value = strings.ReplaceAll(value, "'", `'\''`)
+	value = shellword.InQuotes(value)
 	value = strings.ReplaceAll(value, "\r\n", "\r'\"\"'\n") // dht load would take CR LF for a line ending
-	return name + "='" + value + "'\n"
+	return name + "=" + value + "\n"
 }

@@ -13,11 +13,11 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
-	"dht/client/cli/shell"
 	"dht/client/cli/term"
 	"dht/client/internal/past"
 	"dht/client/restore"
 	"dht/events"
+	"dht/events/shellword"
 )
 
 type restoreFlags struct {
@@ -291,11 +291,10 @@ func restoreCommandTo(a *app.App, target string, o restore.Options) string {
 		words = append(words, string(key))
 	}
 	for i, word := range words {
-		switch {
-		case !utf8.ValidString(word) || term.Visible(word) != word:
+		if !utf8.ValidString(word) || term.Visible(word) != word {
 			words[i] = `$'\x` + strings.ReplaceAll(fmt.Sprintf("% x", word), " ", `\x`) + "'"
-		case !shell.IsPlain(word) || word[0] == '~' || word[0] == '=':
-			words[i] = shell.InQuotes(word)
+		} else {
+			words[i] = shellword.Quote(word)
 		}
 	}
 	return a.CommandLine("dht " + strings.Join(words, " "))

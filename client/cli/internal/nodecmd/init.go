@@ -17,6 +17,7 @@ import (
 	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/shellword"
 )
 
 // Init returns the init command.
@@ -145,7 +146,7 @@ func printFirstSteps(a *app.App, c *configs.Config, this setup.Host) {
 	linkUserConfig(a, c.File)
 	dht := "dht"
 	if abs, err := filepath.Abs(c.File); err != nil || configs.Find(configs.UserFile()) != configs.Find(abs) {
-		dht += " -c " + c.File
+		dht += " -c " + shellword.Path(c.File)
 	}
 	fmt.Fprintf(a.Out, "Wrote cluster %s to the directory %s. Its one node is %s, at %s.\n\n",
 		c.Name, filepath.Dir(c.File), this.Node, this.Address)
@@ -167,7 +168,7 @@ func addNodes(a *app.App, file, name string, hosts []setup.Host) error {
 	if err != nil {
 		return err
 	}
-	return printNextSteps(a, grown, grown.Nodes[len(c.Nodes):], "Then:   dht apply "+file+"\n")
+	return printNextSteps(a, grown, grown.Nodes[len(c.Nodes):], "Then:   dht apply "+shellword.Path(file)+"\n")
 }
 
 // defaultCopies survives the loss of one machine, or of two if there are no writes in the meantime.
@@ -193,7 +194,7 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 			from += "/."
 		}
 		copied[to] = true
-		command := fmt.Sprintf("scp -r %s %s:dht", from, to)
+		command := fmt.Sprintf("scp -r %s %s", shellword.Path(from), shellword.Quote(to+":dht"))
 		if n.Advertise == "" && !n.Leaf {
 			command = "(this machine)"
 		}
@@ -201,8 +202,8 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 	}
 	fmt.Fprintf(a.Out, "Wrote cluster %s to the directory %s. Copy each node's files to its machine:\n\n", c.Name, dir)
 	a.Out.Table([]string{"NODE", "COPY"}, rows)
-	fmt.Fprintf(a.Out, "\nThere:  dht -c dht/%s node NODE\n%sHere:   dht -c %s status\n",
-		filepath.Base(c.File), then, c.File)
+	fmt.Fprintf(a.Out, "\nThere:  dht -c %s node NODE\n%sHere:   dht -c %s status\n",
+		shellword.Quote("dht/"+filepath.Base(c.File)), then, shellword.Path(c.File))
 	printWebUI(a, c)
 	linkUserConfig(a, c.File)
 	return nil
@@ -236,7 +237,8 @@ func linkUserConfig(a *app.App, file string) {
 	}
 	switch {
 	case err != nil:
-		a.Notef("Could not make it your default cluster file: %s. Set DHT_CONFIG=%s instead.", app.UserMessage(err), abs)
+		a.Notef("Could not make it your default cluster file: %s. Set DHT_CONFIG=%s instead.", app.UserMessage(err),
+			shellword.Path(abs))
 	case found == abs:
 		a.Notef("It is now your default cluster file, linked from %s.", configs.UserFile())
 	default:

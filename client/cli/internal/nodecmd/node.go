@@ -15,6 +15,7 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/nodes/members"
 	"dht/nodes/store/stream"
 )
@@ -235,7 +236,7 @@ func awaitStop(ctx context.Context, opts host.Options, r *host.Node, reload <-ch
 // applied, or the node was removed. In that case applying its old file could remove other nodes.
 func warnNotMember(log *slog.Logger, i events.Info, file string) {
 	if i.Newest.IsZero() {
-		log.Warn("this node is not in the cluster map yet", "to add it", "dht apply "+file)
+		log.Warn("this node is not in the cluster map yet", "to add it", "dht apply "+shellword.Path(file))
 		return
 	}
 	log.Warn("this node has left the cluster", "stop it", "when dht status no longer lists it as leaving")

@@ -18,6 +18,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/events/textfile"
 	"dht/nodes/invite"
 	"dht/nodes/redis/local"
@@ -58,7 +59,7 @@ func Join(a *app.App) *cobra.Command {
 				return err
 			}
 			if file := setup.File(e.dir); e.dir != defaultDir() {
-				a.Notef("You have a default cluster file already. For this cluster, pass -c %s.", file)
+				a.Notef("You have a default cluster file already. For this cluster, pass -c %s.", shellword.Path(file))
 			}
 			if token.Kind == invite.ForUser {
 				return finishClient(cmd.Context(), a, e)

@@ -17,6 +17,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/shellword"
 	"dht/nodes/placement"
 )
 
@@ -96,7 +97,7 @@ func InstallCommand(redis string) string {
 	if redis == "" {
 		return "dht service install"
 	}
-	return "dht service install --redis " + shellLine(redis)
+	return "dht service install --redis " + shellword.Join(redis)
 }
 
 func install(ctx context.Context, a *app.App, o options) error {
@@ -126,7 +127,7 @@ func install(ctx context.Context, a *app.App, o options) error {
 		return err
 	}
 	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
-		s.node, shellLine(p.log...), shellLine(p.restart...), p.note)
+		s.node, shellword.Join(p.log...), shellword.Join(p.restart...), p.note)
 	state, err := awaitNode(ctx, a, s.node, began)
 	if err != nil {
 		log, _ := runCommand(ctx, p.log)
@@ -159,7 +160,7 @@ func uninstall(ctx context.Context, a *app.App, o options) error {
 // StartCommand returns the command that starts the service of a node, or "" if none is installed.
 func StartCommand(ctx context.Context, a *app.App, node string) string {
 	if _, p, err := prepare(ctx, a, options{node: node}); err == nil && exists(p.installed) {
-		return shellLine(p.restart...)
+		return shellword.Join(p.restart...)
 	}
 	return ""
 }

@@ -10,12 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
 	"dht/client/cli/internal/app"
 	"dht/events/safefile"
+	"dht/events/shellword"
 )
 
 // plan is how one service manager handles a service.
@@ -59,7 +59,7 @@ type writeFile struct {
 
 func (f writeFile) String() string {
 	return fmt.Sprintf("mkdir -p %s\ncat > %s <<'EOF'\n%sEOF\nchmod %o %[2]s",
-		shellLine(filepath.Dir(f.path)), shellLine(f.path), f.text, f.perm)
+		shellword.Join(filepath.Dir(f.path)), shellword.Join(f.path), f.text, f.perm)
 }
 
 func (f writeFile) run(context.Context) error {
@@ -72,7 +72,7 @@ func (f writeFile) run(context.Context) error {
 // remove is a step that deletes a file or directory.
 type remove string
 
-func (r remove) String() string            { return shellLine("rm", "-r", string(r)) }
+func (r remove) String() string            { return shellword.Join("rm", "-r", string(r)) }
 func (r remove) run(context.Context) error { return os.RemoveAll(string(r)) }
 
 // command is a step that runs a program.
@@ -92,7 +92,7 @@ func (c command) orElse(advice string) command { c.advice = advice; return c }
 // retried is for a command that fails until the service manager has completed the previous one.
 func (c command) retried() command { c.retries = int(10 * time.Second / pollInterval); return c }
 
-func (c command) String() string { return shellLine(c.args...) }
+func (c command) String() string { return shellword.Join(c.args...) }
 
 func (c command) run(ctx context.Context) error {
 	out, err := runCommand(ctx, c.args)
@@ -125,17 +125,4 @@ func runCommand(ctx context.Context, args []string) (string, error) {
 	cmd.Env = append([]string{fmt.Sprint("XDG_RUNTIME_DIR=/run/user/", os.Geteuid())}, os.Environ()...)
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
-}
-
-var plainWord = regexp.MustCompile(`^[\w@+=:,./-]+$`)
-
-// shellLine joins words for a POSIX shell.
-func shellLine(words ...string) string {
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		if quoted[i] = word; !plainWord.MatchString(word) {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }

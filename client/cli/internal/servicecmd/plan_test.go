@@ -89,13 +89,6 @@ func TestPlist_KeepsArguments(t *testing.T) {
 	}
 }
 
-func TestShellLine(t *testing.T) {
-	out, err := runCommand(t.Context(), []string{"sh", "-c", shellLine("printf", "%s|", awkward, "", "~")})
-	if err != nil || out != awkward+"||~|" {
-		t.Errorf("got %q, %v", out, err)
-	}
-}
-
 func TestCommand_Retried(t *testing.T) {
 	failsOnce := must("sh", "-c", `! mkdir "$0"`, filepath.Join(t.TempDir(), "ran"))
 	if err := failsOnce.retried().run(t.Context()); err != nil {

@@ -17,6 +17,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/events/safefile"
+	"dht/events/shellword"
 )
 
 // service describes how to run a node. Its paths are absolute, because a service has another environment.
@@ -50,7 +51,7 @@ func (s service) args() []string {
 
 // shellCommand returns the node's command line with its environment.
 func (s service) shellCommand() string {
-	return shellLine(slices.Concat([]string{"env"}, s.env, s.args())...)
+	return shellword.Join(slices.Concat([]string{"env"}, s.env, s.args())...)
 }
 
 // prepare describes the service of the named node, or else of this machine's, and plans it for this system.

@@ -3,11 +3,13 @@ package servicecmd
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"dht/events"
+	"dht/events/shellword"
 )
 
 const systemUnits = "/etc/systemd/system"
@@ -48,10 +50,14 @@ func unitFile(s service, target string) string {
 // commandWords is like unitWords for a command line, in which systemd also expands variables.
 func commandWords(words ...string) string { return strings.ReplaceAll(unitWords(words...), "$", "$$") }
 
+var plainUnitWord = regexp.MustCompile(`^[\w@+=:,./-]+$`)
+
+// unitWords joins words in the syntax of a unit file.
 func unitWords(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
-		if quoted[i] = word; !plainWord.MatchString(word) {
+		quoted[i] = word
+		if !plainUnitWord.MatchString(word) {
 			quoted[i] = strings.ReplaceAll(strconv.Quote(word), "%", "%%")
 		}
 	}
@@ -65,7 +71,7 @@ func systemdUser(s service) plan {
 	p.check = append(p.check, try("loginctl", "enable-linger", s.user),
 		command{args: []string{"loginctl", "show-user", s.user, "--property=Linger"}, want: "yes",
 			advice: "the node would stop when you log out: run " +
-				shellLine("sudo", "loginctl", "enable-linger", s.user) + ", and then this command again"},
+				shellword.Join("sudo", "loginctl", "enable-linger", s.user) + ", and then this command again"},
 		must("systemctl", "--user", "show", "--property=Version").retried())
 	return p
 }
@@ -96,7 +102,7 @@ func checkPackagedData(s service) error {
 	}
 	return fmt.Errorf("%w: dht@.service cannot use the data in %s: stop the node, and run: "+
 		"mkdir -p %s && %s && chown -R dht: /var/lib/dht",
-		events.ErrWrongFolder, s.data, dir, shellLine("mv", "-T", s.data, dir+"/"+s.node))
+		events.ErrWrongFolder, s.data, dir, shellword.Join("mv", "-T", s.data, dir+"/"+s.node))
 }
 
 // packagedSocketDir is the RuntimeDirectory of dropInTemplate.

@@ -1,5 +1,9 @@
 package servicecmd
 
+import (
+	"dht/events/shellword"
+)
+
 const termuxNote = `
 To start at boot, the app Termux:Boot must be installed and opened once. Exempt Termux from battery optimization.
 Android 12 and later may still end the process.
@@ -16,10 +20,10 @@ func termux(s service, prefix string) plan {
 	return plan{
 		check: []step{must("sh", "-c", "command -v sv").orElse("run pkg install termux-services, and restart Termux")},
 		install: []step{
-			script(dir+"/log/run", shellLine("mkdir", "-p", logs)+"\n"+shellLine("exec", "svlogd", logs)),
+			script(dir+"/log/run", shellword.Join("mkdir", "-p", logs)+"\n"+shellword.Join("exec", "svlogd", logs)),
 			script(dir+"/finish", `if [ "$1" = 78 ]; then sv down .; else sleep 2; fi`),
 			script(dir+"/run", "umask 077\nexec "+s.shellCommand()+" 2>&1"),
-			script(boot, "termux-wake-lock\n"+shellLine(".", prefix+"/etc/profile.d/start-services.sh")),
+			script(boot, "termux-wake-lock\n"+shellword.Join(".", prefix+"/etc/profile.d/start-services.sh")),
 			must("termux-wake-lock"), stop, start,
 		},
 		uninstall: []step{stop, remove(dir), remove(boot)},
