@@ -42,7 +42,7 @@ func Main() int {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 		stop()
 	})
-	return Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+	return Run(ctx, app.Args(), os.Stdin, os.Stdout, os.Stderr)
 }
 
 // terminationSignals returns the signals, other than an interrupt, that stop the program.

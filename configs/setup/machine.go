@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -27,36 +28,88 @@ func ThisMachine() (Host, error) {
 }
 
 // Addresses returns the addresses at which other machines may reach this one, the most likely first. It omits the
-// bridges of containers and virtual machines, and returns none on Android, which does not list them.
+// bridges of containers and virtual machines.
 func Addresses() []netip.Addr { return addresses(rankVPN) }
 
 // addresses returns this machine's addresses of at least the given [rank], the best first.
-func addresses(minRank int) (list []netip.Addr) {
-	ranks, routed := map[netip.Addr]int{}, defaultSource()
-	interfaces, _ := net.Interfaces()
+func addresses(minRank int) []netip.Addr {
+	interfaces, _ := net.Interfaces() // Android denies this
+	return addressesOf(interfaces, defaultSource(), minRank)
+}
+
+// addressesOf is [addresses] for some interfaces. routed is the source address of the default route, or invalid.
+func addressesOf(interfaces []net.Interface, routed netip.Addr, minRank int) (list []netip.Addr) {
+	if len(interfaces) == 0 && routed.IsGlobalUnicast() {
+		return []netip.Addr{routed}
+	}
+	ranks := map[netip.Addr]int{}
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
 		for _, addr := range addrs {
 			prefix, _ := netip.ParsePrefix(addr.String()) // an invalid one has rank 0
 			ip := prefix.Addr()
-			if ranks[ip] = rank(i, ip, ip == routed); ranks[ip] >= minRank {
+			ranks[ip] = rank(i, ip, ip == routed)
+			if ranks[ip] >= minRank {
 				list = append(list, ip)
 			}
 		}
 	}
-	slices.SortStableFunc(list, func(a, b netip.Addr) int { return ranks[b] - ranks[a] })
+	slices.SortStableFunc(list, func(a, b netip.Addr) int {
+		return cmp.Or(ranks[b]-ranks[a], StableFirst(a, b))
+	})
 	return list
 }
 
-// defaultSource returns the source address of the default IPv4 route, if there is one. Connecting a UDP socket only
-// consults the routing table, and sends nothing.
+// defaultSource returns the source address of the default route, if there is one. It prefers IPv4.
 func defaultSource() netip.Addr {
-	conn, err := net.DialUDP("udp4", nil, &net.UDPAddr{IP: net.IPv4(203, 0, 113, 1), Port: 9}) // reserved for examples
+	// Both destinations are reserved for examples.
+	if ip := sourceFor(new(net.Dialer), netip.MustParseAddr("203.0.113.1")); ip.IsValid() {
+		return ip
+	}
+	return stableSource(netip.MustParseAddr("2001:db8::1"))
+}
+
+// sourceFor returns the address from which d would send to dst, if there is a route. Connecting a UDP socket only
+// consults the routing table, and sends nothing.
+func sourceFor(d *net.Dialer, dst netip.Addr) netip.Addr {
+	conn, err := d.Dial("udp", netip.AddrPortFrom(dst, 9).String())
 	if err != nil {
 		return netip.Addr{}
 	}
 	defer conn.Close()
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}
+
+// Stable returns the address to advertise in place of ip, which is one of this machine's. That is another address of
+// the same network if ip is a temporary IPv6 address, which lasts a day at most and does not survive a reboot.
+func Stable(ip netip.Addr) netip.Addr {
+	if !ip.Is6() || !ip.IsGlobalUnicast() {
+		return ip
+	}
+	network := netip.PrefixFrom(ip, 64)
+	if source := stableSource(ip.Next()); network.Contains(source) { // the source for ip itself would be ip
+		return source
+	}
+	return ip
+}
+
+// StableHost is like [Stable] for an address as text.
+func StableHost(host string) string {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return Stable(ip).String()
+	}
+	return host
+}
+
+// StableFirst compares two addresses of this machine, so that temporary ones sort last.
+func StableFirst(a, b netip.Addr) int {
+	order := func(ip netip.Addr) int {
+		if Stable(ip) == ip {
+			return 0
+		}
+		return 1
+	}
+	return order(a) - order(b)
 }
 
 // recordOwnAddresses notes which nodes have an address of this machine, so that they follow it to a new one even if
@@ -77,7 +130,7 @@ func recordOwnAddresses(c *configs.Config) error {
 func nodeName(host string) string {
 	host, _, _ = strings.Cut(strings.ToLower(host), ".")
 	host = strings.Trim(regexp.MustCompile(`[^a-z0-9]+`).ReplaceAllString(host, "-"), "-")
-	if host == "" || host == "ca" { // ca.pem is taken
+	if host == "" || host == "localhost" || host == "ca" { // every phone is localhost, and ca.pem is taken
 		return "first"
 	}
 	return host[:min(len(host), 63)]
@@ -91,15 +144,14 @@ const (
 	rankDefaultRoute
 )
 
-// rank rates an address by its kind of network; 0 is unusable. Within each kind, IPv4 precedes IPv6, whose addresses
-// are often temporary.
+// rank rates an address by its kind of network; 0 is unusable. Within each kind, IPv4 precedes IPv6.
 func rank(i net.Interface, ip netip.Addr, hasDefaultRoute bool) int {
 	if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagRunning == 0 || !ip.IsGlobalUnicast() {
 		return 0
 	}
 	n := rankPhysical
 	switch {
-	case hasDefaultRoute:
+	case hasDefaultRoute && ip.Is4(): // the only IPv6 route may be that of a tunnel
 		n = rankDefaultRoute
 	case regexp.MustCompile(`^(docker|br-|bridge|virbr|veth|vEthernet|vmnet|vboxnet|lx[cd]br|incusbr|cni|podman)`).
 		MatchString(i.Name):

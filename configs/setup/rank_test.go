@@ -13,3 +13,13 @@ func TestRank_PrefersDefaultRoute(t *testing.T) {
 		t.Error("want the default route first, then physical networks, then bridges")
 	}
 }
+
+func TestAddresses_WithoutInterfaces(t *testing.T) {
+	routed := netip.MustParseAddr("192.168.1.23")
+	if got := addressesOf(nil, routed, rankVPN); len(got) != 1 || got[0] != routed {
+		t.Errorf("got %v, want the address of the default route", got)
+	}
+	if got := addressesOf(nil, netip.Addr{}, rankVPN); len(got) != 0 {
+		t.Errorf("got %v without a default route", got)
+	}
+}

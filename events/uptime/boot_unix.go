@@ -13,7 +13,8 @@ import (
 func sinceBoot() (d time.Duration, ok bool) {
 	clock := int32(7) // CLOCK_BOOTTIME
 	if runtime.GOOS == "darwin" {
-		clock = unix.CLOCK_MONOTONIC // unlike on Linux, it counts sleep
+		// Unlike on Linux, it counts sleep. Like Go's clock, it is not slewed, so drift does not look like sleep.
+		clock = unix.CLOCK_MONOTONIC_RAW
 	}
 	var now unix.Timespec
 	if err := unix.ClockGettime(clock, &now); err != nil {

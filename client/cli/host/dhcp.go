@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"dht/configs"
@@ -11,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// localPrefixes returns this machine's addresses with their networks. It returns none where the system does not tell,
-// as on Android.
+// localPrefixes returns this machine's addresses with their networks, the temporary ones last. It returns none
+// where the system does not tell, as on Android.
 func localPrefixes() (list []netip.Prefix) {
 	addrs, _ := net.InterfaceAddrs()
 	for _, addr := range addrs {
@@ -20,6 +21,7 @@ func localPrefixes() (list []netip.Prefix) {
 			list = append(list, prefix)
 		}
 	}
+	slices.SortStableFunc(list, func(a, b netip.Prefix) int { return setup.StableFirst(a.Addr(), b.Addr()) })
 	return list
 }
 

@@ -70,8 +70,15 @@ func manualCommands(t *testing.T, guide, section string, want int) [][]string {
 // addMachines makes a network with one machine per name, whose home directories are in root.
 func addMachines(t *testing.T, names ...string) (root string, machines map[string]machine) {
 	t.Helper()
+	root = t.TempDir()
+	return root, addMachinesIn(t, root, names...)
+}
+
+// addMachinesIn is like addMachines, with the home directories in root.
+func addMachinesIn(t *testing.T, root string, names ...string) map[string]machine {
+	t.Helper()
 	network := openNetwork(t, false)
-	root, machines = t.TempDir(), map[string]machine{}
+	machines := map[string]machine{}
 	for _, name := range names {
 		host, err := network.Add()
 		m := machine{Host: host, folder: filepath.Join(root, name)}
@@ -80,7 +87,7 @@ func addMachines(t *testing.T, names ...string) (root string, machines map[strin
 		}
 		machines[name] = m
 	}
-	return root, machines
+	return machines
 }
 
 // environ returns the environment of the machine's commands.

@@ -62,7 +62,8 @@ func (d *device) powerOff() {
 
 func newHousehold(t *testing.T, program string) *household {
 	names := []string{"a", "b", "c", "d", "laptop"}
-	root, machines := addMachines(t, append(names, "spare")...)
+	root := filepath.Join(t.TempDir(), "Application Support") // printed commands must quote their paths
+	machines := addMachinesIn(t, root, append(names, "spare")...)
 	h := &household{t: t, began: time.Now(), clock: filepath.Join(root, "clock"), keys: map[string]string{}}
 	setClock(t, h.clock, 0)
 	var all []*device

@@ -14,6 +14,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -87,6 +88,7 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	if r.localHost, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
 		return r, fmt.Errorf("find this machine's address: %w", err)
 	}
+	r.localHost = setup.StableHost(r.localHost)
 	c, err := client.Connect(client.Options{Conn: conn, Prefix: prefix, Timeout: j.timeout})
 	if err != nil {
 		return r, err

@@ -137,7 +137,9 @@ func (e *enrollment) request(ctx context.Context, conn *invite.Conn) (invite.Gra
 	}
 	r := invite.Request{Hash: e.Hash}
 	if e.token.Kind == invite.ForNode {
-		r.Key, r.Host, r.Nonce = e.PublicKey, conn.LocalHost(), rand.Text()
+		r.Key = e.PublicKey
+		r.Host = setup.StableHost(conn.LocalHost())
+		r.Nonce = rand.Text()
 		r.Disk, r.Confines = dataDisk(), true
 		stop, err := serveProbes(&r)
 		if err != nil {
