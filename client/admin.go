@@ -64,6 +64,7 @@ func (c *Client) status(ctx context.Context, down func([]events.Info, string) bo
 		m = cmp.Or(adopted, m)
 	}
 	if m != nil {
+		d.reportInfos(m)
 		return d.statusOf(m), nil
 	}
 	if _, err := c.Map(ctx); err != nil { // no node confirmed the reported map

@@ -80,6 +80,9 @@ type Options struct {
 	// NoBeats disables the subscription to the nodes' heartbeats, which would keep a phone awake while the client is
 	// open. The client then waits for nodes that are down.
 	NoBeats bool
+	// OnInfo, if set, receives the infos of the members that have answered, whenever the client has fetched the map or
+	// the status. They hold the nodes' current addresses. Calls may be concurrent, and must not use the client.
+	OnInfo func(infos []events.Info)
 }
 
 // Client is a connection to one cluster. It is safe for concurrent use. Call [Client.Close] to release it.
@@ -100,6 +103,7 @@ type Client struct {
 	level        events.Level
 	cluster      string // required cluster name; empty accepts any
 	onCluster    func(name string)
+	onInfo       func(infos []events.Info)
 	unshared     bool
 	route        Route
 	noHeartbeats bool
@@ -122,10 +126,10 @@ type Client struct {
 }
 
 // New returns a client that uses t, and closes t when it is closed. It uses only the options Timeout, Level, Now,
-// Cluster, Met, Unshared, Route and NoBeats.
+// Cluster, Met, OnInfo, Unshared, Route and NoBeats.
 func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
-		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met}
+		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met, onInfo: o.OnInfo}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.links, c.patient = newLinks(t), o.Timeout <= 0
 	c.pendingPool.New, c.mirrors = c.makePending, &mirrors{}
@@ -172,7 +176,7 @@ func (c *Client) Close() error {
 // Route of o. Closing the new client leaves c open.
 func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
-		Met: c.onCluster, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
+		Met: c.onCluster, OnInfo: c.onInfo, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
 	shared.clock, shared.presence, shared.mirrors, shared.links = c.clock, c.presence, c.mirrors, c.links
 	shared.revoked = c.revoked
 	if shared.router != nil && c.router != nil { // share the TCP connections too

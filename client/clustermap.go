@@ -211,6 +211,7 @@ func (c *Client) setMap(d *discovery, id events.MapID) *placement.Map {
 	c.syncClock(d)
 	c.syncExpiryClock(d)
 	c.trackLiveness(m, d.infos)
+	d.reportInfos(m)
 	if c.onCluster != nil {
 		c.onCluster(m.Name())
 	}

@@ -46,7 +46,7 @@ func Connect(o Options) (*Client, error) {
 // the client gives the same results as one from [Connect], except that it cannot watch keys. ConnectTCP returns
 // [events.ErrUnreachable], [events.ErrRefused] or [events.ErrWrongCluster] if it fails.
 //
-// It uses only the options Timeout, Level, Now, Cluster, Met, TLS, User, Password and Route.
+// It uses only the options Timeout, Level, Now, Cluster, Met, OnInfo, TLS, User, Password and Route.
 func ConnectTCP(ctx context.Context, addr string, o Options) (*Client, error) {
 	if err := contextErr(ctx); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)

@@ -83,6 +83,16 @@ func (d *discovery) discredit(info events.Info) {
 	d.infos = slices.DeleteFunc(d.infos, func(i events.Info) bool { return i.Node == info.Node && i.Map == info.Map })
 }
 
+// reportInfos passes the infos of the members of m to [Options.OnInfo].
+func (d *discovery) reportInfos(m *placement.Map) {
+	if d.client.onInfo == nil {
+		return
+	}
+	d.client.onInfo(slices.DeleteFunc(slices.Clone(d.infos), func(info events.Info) bool {
+		return info.Cluster.Name != m.Name() || m.Index(info.Node) < 0
+	}))
+}
+
 // agreed reports whether all answers name the same map, and at least two nodes answered if the cluster has two.
 func (d *discovery) agreed() bool {
 	return len(d.maps) == 1 && len(d.infos) >= min(2, len(d.infos[0].Cluster.Nodes))

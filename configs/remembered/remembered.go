@@ -16,7 +16,8 @@
 //
 // TCP follows a new address at its next dial, a route at the next heartbeat without one, and a leaf when it has no hub.
 // After a move, routes that miss one ping are closed, because a dead route blocks its successor. A command tries its
-// own machine's node first, and updates its list when a server's greeting names an unknown server.
+// own machine's node first, and updates its list from the infos of the nodes that answer. It asks all of them when a
+// server's greeting names an unknown server.
 //
 // A node restored from old files may know none of the current members. With TLS, users and embedded servers, it adopts
 // their map if that was voted for. If the map has several copies, the node restarts and refills.

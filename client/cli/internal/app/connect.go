@@ -41,6 +41,9 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 	if g.TCP != "" {
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
+	if g.followsMembers(c) {
+		o.OnInfo = func(infos []events.Info) { rememberAddresses(c, infos) }
+	}
 	if len(o.Servers) == 0 { // a cluster without a bus
 		return connectAny(ctx, Dialable(c), o)
 	}

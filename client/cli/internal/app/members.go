@@ -11,6 +11,7 @@ import (
 	"dht/client/cli/doctor"
 	"dht/configs"
 	"dht/configs/remembered"
+	"dht/events"
 )
 
 // Dialable returns c with every address that a command should try. This machine's nodes come first, at a loopback
@@ -41,10 +42,25 @@ func OverLoopback(n configs.Node) configs.Node {
 	return local
 }
 
+// followsMembers reports whether commands dial the members of c at the addresses that this machine has learned.
+func (g *Flags) followsMembers(c *configs.Config) bool {
+	return c.Secured() && len(c.NATS) == 0 && !g.serversGiven()
+}
+
+// rememberAddresses saves the members if infos change where this machine would dial them. The greeting of a NATS server
+// cannot show that a running node has moved, because a server lists the addresses that it had at its start.
+func rememberAddresses(c *configs.Config, infos []events.Info) {
+	known := remembered.Known(c)
+	current := known.Observe(infos)
+	if !slices.Equal(current.Candidates(c).Nodes, known.Candidates(c).Nodes) {
+		_ = current.Save(c) // the command works without it, and the next one tries again
+	}
+}
+
 // connectBus connects to a NATS server. If its greeting lists a server that this machine does not know, connectBus
 // saves the current members, so that the machine can outlive those in its cluster file.
 func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
-	if !c.Secured() || len(c.NATS) > 0 || g.serversGiven() {
+	if !g.followsMembers(c) {
 		return client.Connect(o)
 	}
 	hasNews := make(chan bool, 1)
