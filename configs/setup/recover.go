@@ -8,6 +8,7 @@ import (
 
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/access"
 )
@@ -61,6 +62,33 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 		return err
 	}
 	return certs.ReplaceAuthority(c.TLSFolder(), c.Name)
+}
+
+// CatchUp rewrites the cluster file with the map m and the known addresses of its members, and keeps the old text in a
+// file with the suffix .old. The nodes in local keep their addresses. It returns c itself if that is not behind m.
+func CatchUp(c *configs.Config, m events.Cluster, local []configs.Node) (*configs.Config, error) {
+	if c.Epoch >= m.Epoch {
+		return c, nil
+	}
+	next := c.Under(m, nil)
+	known := remembered.Known(c).Current(next)
+	for i, n := range next.Nodes {
+		isLocal := slices.ContainsFunc(local, func(own configs.Node) bool { return own.Name == n.Name })
+		if current, err := known.Node(n.Name); err == nil && !isLocal {
+			next.Nodes[i] = current
+		}
+	}
+	if err := next.Validate(); err != nil {
+		return nil, err
+	}
+	old, err := configs.ReadFile(c.File)
+	if err != nil {
+		return nil, err
+	}
+	if err := configs.WriteFile(c.File+".old", old); err != nil {
+		return nil, err
+	}
+	return next, next.Save()
 }
 
 // TrustCA makes this machine use the CA with the certificate ca, and gives its nodes their certificates from that CA.

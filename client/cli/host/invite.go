@@ -18,7 +18,8 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 	if !n.config.Secured() {
 		return nil
 	}
-	relay, recovery := new(invite.Relay), recoverer{n.config, n.certs, n.settings}
+	relay := new(invite.Relay)
+	recovery := recoverer{n.config, n.certs, n.settings, func(node string) bool { return n.renewer.HasLeft(node) }}
 	n.verbs.handle(invite.PollVerb, relay.Poll)
 	n.verbs.handle(invite.ProbeVerb, invite.HandleProbe)
 	return func(ctx context.Context, from string, message []byte) ([]byte, error) {
@@ -37,6 +38,7 @@ type recoverer struct {
 	config   *configs.Config
 	files    *certs.Files
 	settings *settings.Store
+	hasLeft  func(node string) bool
 }
 
 // answer returns the reply to a message that was made with this machine's recovery token, and otherwise nil.
@@ -59,6 +61,10 @@ func (r recoverer) grant(request invite.Request) (g invite.Grant, err error) {
 	if node == "" {
 		return g, fmt.Errorf("%w: this node's key is revoked or unknown: on the machine with the new CA, run dht invite NAME",
 			events.ErrRefused)
+	}
+	if r.hasLeft(node) {
+		return g, fmt.Errorf("%w: %s has left the cluster: to bring it back, run dht invite %[2]s on the machine "+
+			"with the new CA", events.ErrRefused, node)
 	}
 	g.Certificate, err = setup.SignKnown(r.config, node, request.Key)
 	return g, err

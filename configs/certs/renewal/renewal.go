@@ -260,9 +260,15 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	return reply
 }
 
+// HasLeft reports whether a node is a former member, which gets no certificate. An unknown node is not: this one may be
+// from a backup that is older than its join.
+func (r *Renewer) HasLeft(node string) bool {
+	return !slices.Contains(r.Members(), node) && r.Known(node)
+}
+
 func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal, clock time.Time) ([]byte, error) {
 	name := renewal.Certificate.Subject.CommonName
-	if !slices.Contains(r.Members(), name) && r.Known(name) { // else this node is from a backup older than the join
+	if r.HasLeft(name) {
 		return nil, fmt.Errorf("%s is not a member of the cluster", name)
 	}
 	hosts, err := r.CertifiedHosts(name)

@@ -163,6 +163,10 @@ func (r *recovery) replaceCA(ctx context.Context, self configs.Node) error {
 	if _, err := setup.NodeCertificate(r.config, self.Name); err != nil {
 		return err
 	}
+	state, _ := remembered.Load(r.config.DataFolder(self)) // the data directory may be lost too
+	if len(state.Maps) > 0 && !isMember(state.Maps[0], self.Name) {
+		return fmt.Errorf("%w: %s has left the cluster: run this on the machine of a member", events.ErrRefused, self.Name)
+	}
 	nodes, _ := r.NodeStatus(ctx) // no node needs to be running
 	for _, n := range nodes {
 		if n.Up && n.Info.CAKey == events.CAKeyPresent && n.Name != self.Name {
@@ -177,11 +181,28 @@ func (r *recovery) replaceCA(ctx context.Context, self configs.Node) error {
 	if err := configs.WriteFile(setup.RecoveryFile(r.config), nil); err != nil { // printToken fills it
 		return err
 	}
+	if len(state.Maps) > 0 {
+		r.updateFile(state.Maps[0])
+	}
 	if err := setup.ReplaceCA(r.config, self); err != nil {
 		return err
 	}
 	r.Notef("Created a new CA. %s", backupAdvice(r.config))
 	return nil
+}
+
+// updateFile brings the cluster file up to the map m. It becomes the file that the admin edits and applies, but dates
+// from when this machine was set up.
+func (r *recovery) updateFile(m events.Cluster) {
+	updated, err := setup.CatchUp(r.config, m, r.nodes)
+	switch {
+	case err != nil:
+		r.Notef("%s %s is out of date: %s. Before you apply it, compare it with dht rules --live.",
+			r.Err.Warn("Warning:"), r.config.File, app.UserMessage(err))
+	case updated != r.config:
+		r.config = updated
+		r.Notef("Updated %s to the cluster's current nodes and copies. The previous file is %[1]s.old.", updated.File)
+	}
 }
 
 // warnUnreachable names the members that may have the CA key, although they have not answered.
