@@ -233,6 +233,21 @@ func HasHosts(c *configs.Config) bool {
 	return err == nil
 }
 
+// HostsToCopy returns the directories below hosts/ that other machines need. A node that has joined by token has none,
+// and one that runs from the cluster's own directory does not use its copy.
+func HostsToCopy(c *configs.Config) (dirs []string) {
+	fromFiles := slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool { return isInvited(c, n.Name) })
+	for _, n := range fromFiles {
+		record := c.Machine(n.Name)
+		hasRunHere := record.Data != ""
+		isFounder := len(fromFiles) == 1 && record.OwnAddress != ""
+		if !hasRunHere && !isFounder {
+			dirs = append(dirs, hostFolder(c, n.Name))
+		}
+	}
+	return dirs
+}
+
 // hostFolder returns the directory of files to copy to a node's machine.
 func hostFolder(c *configs.Config, node string) string {
 	return filepath.Join(filepath.Dir(c.LoginFile()), hostsFolder, node)

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,6 +49,7 @@ type Machine struct {
 	Getenv  func(name string) string
 	NoDNS   bool // neither the system nor the user has configured a DNS server
 
+	Outsiders    []string              // those of Nodes that are running without being members, as after a drain
 	ShortHistory *monitor.ShortHistory // nil if history reaches far enough
 
 	BeforeStart  bool                     // nodes that are not running are no fault
@@ -71,7 +73,27 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 		list = append(list, Finding{"history", Warn, short.Problem(), short.Advice()})
 	}
 	list = m.withCredentials(list, s)
+	if m.isClient() { // the limits matter only to a node
+		return list
+	}
 	return append(list, System(m.Getenv)...)
+}
+
+// isClient reports whether no node is meant to run on this machine, as opposed to one that cannot be recognized.
+func (m *Machine) isClient() bool {
+	if len(m.Nodes) > 0 || m.joinedAsNode() {
+		return false
+	}
+	allUp := len(m.Status) > 0 && !slices.ContainsFunc(m.Status, func(n client.NodeStatus) bool { return !n.Up })
+	hasKey := slices.ContainsFunc(m.Config.Nodes, func(n configs.Node) bool { return HasKey(m.Config, n.Name) })
+	keyless := m.Config.TLS != "" && !hasKey
+	return allUp || keyless
+}
+
+// joinedAsNode reports whether this machine has the login that dht join gives to a node's machine.
+func (m *Machine) joinedAsNode() bool {
+	user, _, _ := configs.LoadLogin(m.Config.LoginFile())
+	return strings.HasPrefix(user, "machine-")
 }
 
 // Here returns the nodes of c that run on this machine. If hasKey finds the private key of exactly one node, that is
@@ -147,6 +169,9 @@ func (m *Machine) file() (list []Finding) {
 			flag, why, _ := strings.Cut(flag, ", ")
 			list = append(list, Finding{"file", Warn, fmt.Sprintf("%s starts only with %s, %s", n.Name, flag, why), ""})
 		}
+	}
+	if m.isClient() {
+		return []Finding{{"file", OK, "this machine is a client of " + m.Config.Name + ", and runs no node", ""}}
 	}
 	if len(m.Nodes) == 0 {
 		list = append(list, Finding{"file", Warn, "no node in the file has an address of this machine",

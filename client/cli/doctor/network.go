@@ -82,10 +82,12 @@ func checkLookups(hosts []string, failures []error, noDNS bool) (list []Finding)
 	return list
 }
 
+const freePort = "stop the other process, or choose another port"
+
 // ports checks whether this machine's nodes can listen.
 func (m *Machine) ports(ctx context.Context) (list []Finding) {
 	for _, n := range m.Nodes {
-		up := false
+		up := slices.Contains(m.Outsiders, n.Name)
 		for _, s := range m.Status {
 			up = up || s.Name == n.Name && s.Up
 		}
@@ -105,6 +107,12 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 		}
 		list = append(list, checkListens(n, up, failures)...)
 	}
+	for i, f := range list {
+		if f.Do == freePort && m.Config.File == configs.Default {
+			list[i].Do = "these are the example's ports: if your own cluster runs here, pass its file with -c; " +
+				"otherwise " + freePort
+		}
+	}
 	return list
 }
 
@@ -120,8 +128,7 @@ func checkListens(n configs.Node, up bool, failures []error) (list []Finding) {
 			free++
 		case up && !errors.Is(err, syscall.EADDRNOTAVAIL): // the node holds the port, or it could not have started
 		case errors.Is(err, syscall.EADDRINUSE):
-			list = append(list, Finding{check, Bad, text + "the port is in use",
-				"stop the other process, or choose another port"})
+			list = append(list, Finding{check, Bad, text + "the port is in use", freePort})
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
 			list = append(list, Finding{check, Bad, text + "this machine has no such address",
 				"listen on 0.0.0.0, and set advertise to the address that others dial"})
@@ -172,11 +179,10 @@ func (m *Machine) peers(ctx context.Context, located ...string) (list []Finding)
 	isHere := func(n configs.Node) bool {
 		return slices.ContainsFunc(m.Nodes, func(here configs.Node) bool { return here.Name == n.Name })
 	}
-	onlyLeaves := len(m.Nodes) > 0 && !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf })
 	candidates := Members(m.Config, m.Status).Candidates(m.Config).Nodes
 	for _, n := range slices.CompactFunc(candidates, func(a, b configs.Node) bool { return a.Name == b.Name }) {
 		for _, a := range n.Reached().Listens() {
-			if onlyLeaves && a.Key != "hub" { // a leaf needs only this port, and a router may block the others
+			if !m.needsPort(a.Key) { // a firewall may block it
 				continue
 			}
 			if !isHere(n) && (!configs.Loopback(a.Addr) || m.oneMachine()) {
@@ -207,6 +213,15 @@ func (m *Machine) peers(ctx context.Context, located ...string) (list []Finding)
 		up[name] = true
 	}
 	return append(list, checkIsolation(names(targets), failures, up, len(m.Nodes) > 0 && m.Silence != nil)...)
+}
+
+// needsPort reports whether this machine dials the other nodes' ports with the given key.
+func (m *Machine) needsPort(key string) bool {
+	if m.isClient() {
+		return key == "tcp" || key == "bus"
+	}
+	onlyLeaves := len(m.Nodes) > 0 && !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf })
+	return !onlyLeaves || key == "hub"
 }
 
 // checkIsolation advises dht reconnect if nodes may have moved, given the attempts to dial them. A refused connection

@@ -56,8 +56,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	if o.Node != "" {
 		request, _ = files.RequestRenewal(nil)
 	}
-	user, _, _ := configs.LoadLogin(m.Config.LoginFile())
-	s = standing{node: o.Node, invited: strings.HasPrefix(user, "machine-"), hasCAKey: files.HasAuthorityKey(),
+	s = standing{node: o.Node, invited: m.joinedAsNode(), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())

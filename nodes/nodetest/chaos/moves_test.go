@@ -63,6 +63,32 @@ func TestMove_WhileRunning(t *testing.T) {
 	}
 }
 
+// TestMove_ClientFollows moves one running node after the other, so that no address in the client's file remains.
+func TestMove_ClientFollows(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "laptop")
+	linux, pi, laptop := machines["linux"], machines["pi"], machines["laptop"]
+	linux.found(t)
+	linux.inviteMachine(t, pi, "pi").await(readyPattern)
+	linux.inviteMachine(t, laptop, "--user alice --role writer").wait(true)
+	report := laptop.start(t, "dht doctor --json").wait(true).output()
+	for line := range strings.Lines(report) {
+		if !strings.Contains(line, `"level":"ok"`) {
+			t.Errorf("on a healthy client: %s", line)
+		}
+	}
+	laptop.start(t, "env NATS_USER=alice NATS_PASSWORD=wrong dht reconnect "+pi.Addr().String()).wait(false).
+		await("rejected the login.*correct the login")
+	for _, m := range []machine{pi, linux} {
+		m.changeAddress(t)
+		linux.awaitNodesUp(t, 2)
+		pi.awaitNodesUp(t, 2)
+		laptop.start(t, "dht put greeting hello").wait(true)
+	}
+	laptop.start(t, "dht get greeting").wait(true)
+}
+
 // TestMove_RestoredFirstMachine restores a backup from before the others joined, at another address. Then a drained
 // node returns as a leaf.
 func TestMove_RestoredFirstMachine(t *testing.T) {
@@ -81,11 +107,11 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	drained.stop()
 	node.stop()
 
-	linux.start(t, "rm -r home dht").wait(true)
+	linux.start(t, "rm -r home dht .config").wait(true)
 	linux.start(t, "mv backup home").wait(true)
 	linux.changeAddress(t)
-	node = linux.start(t, "dht node")
-	node.await(readyPattern)
+	node = linux.start(t, "dht -c home/cluster.toml node")
+	node.await("(?s)home is now this user's default cluster.*" + readyPattern)
 	linux.start(t, "dht doctor").await("run: dht reconnect HOST")
 	linux.start(t, "dht put early bird").wait(true)
 	linux.start(t, "dht reconnect "+pi.Addr().String()).wait(true)

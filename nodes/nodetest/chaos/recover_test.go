@@ -3,10 +3,13 @@
 package chaos_test
 
 import (
+	"context"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"dht/configs/remembered"
 	"dht/nodes/nodetest/hosts"
 	"dht/nodes/nodetest/needs"
 )
@@ -83,6 +86,45 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	for _, m := range machines {
 		m.start(t, "dht get greeting").wait(true).await("^hello$")
 	}
+}
+
+// TestRecover_AfterChanges recovers on a machine whose file is from before the last join, a drain and more copies.
+func TestRecover_AfterChanges(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "old", "mac", "pi")
+	linux, old, mac, pi := machines["linux"], machines["old"], machines["mac"], machines["pi"]
+	linux.start(t, "dht init home linux="+linux.Addr().String()).wait(true)
+	first := linux.start(t, "dht node")
+	first.await(readyPattern)
+	formerMember, _ := linux.admit(t, old, "old")
+	linux.admit(t, mac, "mac")
+	linux.admit(t, pi, "pi --copies 3")
+	if said := linux.start(t, "dht certs --name dht.example").wait(true).output(); strings.Contains(said, "hosts") {
+		t.Errorf("no machine was set up with files, but dht certs says: %s", said)
+	}
+	linux.start(t, "dht drain old --yes").wait(true)
+	old.start(t, "dht doctor").wait(true).await("(?s)old has left the cluster.*old is listening on its ports")
+	if !eventually(t, startsWithin, func(context.Context) bool { // until then old still counts as leaving
+		state, err := remembered.Load(mac.folder + "/dht/home/mac")
+		return err == nil && !slices.Contains(state.Members, "old")
+	}) {
+		t.Fatal("mac has not completed the drain")
+	}
+	first.stop()
+
+	old.start(t, "dht recover --yes").wait(false).await("old has left the cluster")
+	token := mac.start(t, "dht recover --yes").wait(true).token()
+	pi.start(t, "dht recover "+token).wait(true)
+	old.start(t, "dht recover "+token).wait(false).await("old has left the cluster.*dht invite old")
+	mac.start(t, "dht rules").wait(true).await("copies = 3")
+	mac.start(t, "dht apply .config/dht/cluster.toml --yes").wait(true).await("already has these settings")
+	mac.start(t, "dht certs").wait(true)
+	mac.start(t, "grep -c "+pi.Addr().String()+" .config/dht/cluster.toml").wait(true)
+	mac.admit(t, linux, "linux")
+	formerMember.stop()
+	mac.admit(t, old, "old")
+	old.start(t, "dht put greeting hello").wait(true)
 }
 
 // A machine that was stopped during its drain has the only copy of some keys, and keeps them when it is invited again.

@@ -161,6 +161,10 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 		notes = append(notes, "?: the nodes that may store those keys are down.")
 	}
 	for _, n := range c.Stranded {
+		if now != nil && now.ofNode(n.Name) == nil {
+			notes = append(notes, fmt.Sprintf("%s is down, so keys that are stored only there will be lost.", n.Name))
+			continue
+		}
 		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they have moved.", n.Name,
 			a.Out.Bad(describeShare(n, c.Exact))))
 	}

@@ -84,12 +84,32 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 			m.Within = max(m.Within, dialRoundTrips*n.Heard.Sub(n.Asked))
 		}
 	}
+	m.Outsiders = runningOutsiders(ctx, a, &m)
 	m.ShortHistory = shortHistory(ctx, a, m.Status)
 	findings := m.Examine(ctx)
 	for i, f := range findings {
 		findings[i].Do = strings.ReplaceAll(f.Do, "run: dht ", "run: "+a.CommandLine("dht "))
 	}
 	return findings, nil
+}
+
+// runningOutsiders returns the nodes of m that are running, although the status lacks them because they are not members.
+func runningOutsiders(ctx context.Context, a *app.App, m *doctor.Machine) (names []string) {
+	o, err := a.ClientOptions(m.Config)
+	if err != nil {
+		return nil
+	}
+	for _, n := range m.Nodes {
+		listed := slices.ContainsFunc(m.Status, func(s client.NodeStatus) bool { return s.Name == n.Name })
+		if listed || !m.Config.HasData(n) {
+			continue
+		}
+		if c, err := client.ConnectTCP(ctx, app.OverLoopback(n).TCP, o); err == nil {
+			_ = c.Close()
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 func showFindings(a *app.App, findings []doctor.Finding) error {
@@ -110,7 +130,7 @@ func showFindings(a *app.App, findings []doctor.Finding) error {
 		}
 		rows = append(rows, []string{f.Check, colour[f.Level](string(f.Level)), text})
 	}
-	a.Out.Table([]string{"CHECK", "IS", "BECAUSE"}, rows)
+	a.Out.Table([]string{"CHECK", "RESULT", "DETAILS"}, rows)
 	return nil
 }
 

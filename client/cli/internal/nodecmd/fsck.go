@@ -204,7 +204,7 @@ func printFsckReport(a *app.App, dir string, r store.Report, repaired, erased bo
 		return a.PrintJSON(fsckJSON{dir, r.Owner.Cluster, r.Owner.Node, r.Segments, r.Bytes, r.Keys, r.Torn, r.Damage,
 			repaired && len(r.Damage) > 0, erased, remaining})
 	}
-	verdict := a.Out.Good("sound")
+	verdict := a.Out.Good("no errors")
 	switch {
 	case len(r.Damage) > 0 && repaired:
 		verdict = a.Out.Bad("repaired")

@@ -140,10 +140,10 @@ func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) 
 
 // printFirstSteps prints how to start and grow a cluster that consists of this machine.
 func printFirstSteps(a *app.App, c *configs.Config, this setup.Host) {
+	linkUserConfig(a, c.File)
 	if a.Quiet {
 		return
 	}
-	linkUserConfig(a, c.File)
 	dht := "dht"
 	if abs, err := filepath.Abs(c.File); err != nil || configs.Find(configs.UserFile()) != configs.Find(abs) {
 		dht += " -c " + shellword.Path(c.File)
@@ -176,6 +176,7 @@ const defaultCopies = 3
 
 // printNextSteps prints the commands that copy each machine's directory to it and start its node.
 func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then string) error {
+	defer linkUserConfig(a, c.File)
 	if a.Quiet {
 		return nil
 	}
@@ -205,7 +206,6 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 	fmt.Fprintf(a.Out, "\nThere:  dht -c %s node NODE\n%sHere:   dht -c %s status\n",
 		shellword.Quote("dht/"+filepath.Base(c.File)), then, shellword.Path(c.File))
 	printWebUI(a, c)
-	linkUserConfig(a, c.File)
 	return nil
 }
 
@@ -263,8 +263,8 @@ func updateFiles(a *app.App, change func(*configs.Config) error) error {
 		return nil
 	}
 	changed, err := setup.Distribute(c)
-	if changed {
-		a.Notef("copy the updated directories in %s to their machines", filepath.Join(filepath.Dir(c.LoginFile()), "hosts"))
+	if dirs := setup.HostsToCopy(c); changed && len(dirs) > 0 {
+		a.Notef("Copy each of these updated directories to its machine: %s", strings.Join(dirs, ", "))
 	}
 	return err
 }

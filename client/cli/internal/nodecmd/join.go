@@ -210,9 +210,15 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
 		return err
 	}
-	j.log.Info(fmt.Sprintf("joined %s as %s: %s, keys are moving", opts.Config.Name, opts.Node.Name, opts.Node.Rule),
-		"cluster file", opts.Config.File)
+	j.log.Info(joinedMessage(opts.Config.Name, opts.Node), "rule", opts.Node.Rule, "cluster file", opts.Config.File)
 	return nil
+}
+
+func joinedMessage(cluster string, n configs.Node) string {
+	if n.Rule == "nothing" {
+		return fmt.Sprintf("%s has joined %s. It stores no keys.", n.Name, cluster)
+	}
+	return fmt.Sprintf("%s has joined %s. Its share of the keys is moving to it.", n.Name, cluster)
 }
 
 // awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries

@@ -70,6 +70,7 @@ func Node(a *app.App) *cobra.Command {
 			if err := setDataDir(data, &opts); err != nil {
 				return err
 			}
+			restoreDefault(opts.Config, opts.Logger)
 			return runNode(ctx, opts, join, reload)
 		},
 	}
@@ -239,5 +240,5 @@ func warnNotMember(log *slog.Logger, i events.Info, file string) {
 		log.Warn("this node is not in the cluster map yet", "to add it", "dht apply "+shellword.Path(file))
 		return
 	}
-	log.Warn("this node has left the cluster", "stop it", "when dht status no longer lists it as leaving")
+	log.Warn("this node has left the cluster: stop it once dht status no longer lists it as leaving")
 }

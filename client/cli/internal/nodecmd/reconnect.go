@@ -59,8 +59,13 @@ func reconnect(ctx context.Context, a *app.App, target string) error {
 	q := nodeQuery{a: a, config: c, local: a.LocalNodes(ctx, c)}
 	peer, status, err := q.find(ctx, addrs)
 	switch {
-	case err != nil:
+	case errors.Is(err, events.ErrPermission):
+		return app.WithAdvice(app.WithoutAdvice(err), "the address is right: correct the login in "+c.LoginFile()+
+			" or in NATS_USER and NATS_PASSWORD, or ask an admin for a new invitation")
+	case errors.Is(err, events.ErrUnreachable):
 		return app.WithAdvice(err, "check that a node of "+c.Name+" is running there, and that its tcp port is open")
+	case err != nil:
+		return err
 	case len(q.local) == 1 && q.local[0].Name == peer:
 		return fmt.Errorf("%w%s is this machine's node %s: pass the address of another machine", app.ErrUsage, target, peer)
 	}
@@ -100,13 +105,17 @@ type nodeQuery struct {
 const startupTimeout = 15 * time.Second
 
 // find returns the result of [nodeQuery.status] for the first of addrs that answers. It retries while a node may be
-// starting there.
-func (q nodeQuery) find(ctx context.Context, addrs []string) (node string, status []client.NodeStatus, err error) {
+// starting there. It prefers an error that a node has sent to one about a closed port.
+func (q nodeQuery) find(ctx context.Context, addrs []string) (_ string, _ []client.NodeStatus, failure error) {
 	for begun, starting := time.Now(), true; starting && time.Since(begun) < startupTimeout; {
 		starting = false
 		for _, addr := range addrs {
-			if node, status, err = q.status(ctx, addr); err == nil {
+			node, status, err := q.status(ctx, addr)
+			if err == nil {
 				return node, status, nil
+			}
+			if failure == nil || !errors.Is(err, events.ErrUnreachable) {
+				failure = err
 			}
 			late := errors.Is(err, events.ErrUnreachable) || errors.Is(err, events.ErrBusy)
 			starting = starting || late && accepts(ctx, addr)
@@ -117,7 +126,7 @@ func (q nodeQuery) find(ctx context.Context, addrs []string) (node string, statu
 		case <-time.After(events.BeatEvery / 2):
 		}
 	}
-	return "", nil, err
+	return "", nil, failure
 }
 
 // status returns the status according to the node at addr and, with TLS, that node's name. If the login is rejected,
@@ -162,7 +171,7 @@ const contactTimeout = 40 * time.Second
 func (q nodeQuery) awaitContact(ctx context.Context, self configs.Node, peer string) error {
 	addr := app.OverLoopback(self).TCP
 	if !accepts(ctx, addr) {
-		q.a.Notef("%s is not running here. It uses them when it starts.", self.Name)
+		q.a.Notef("%s is not running here. It will use these addresses when it starts.", self.Name)
 		return nil
 	}
 	for begun := time.Now(); time.Since(begun) < contactTimeout; {

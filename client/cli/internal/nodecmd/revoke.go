@@ -28,7 +28,7 @@ const revokeExample = `  dht revoke laptop`
 
 // Revoke returns the revoke command.
 func Revoke(a *app.App) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "revoke NAME",
 		Short:   "Deny the key of a lost or stolen machine",
 		Long:    revokeHelp,
@@ -36,6 +36,8 @@ func Revoke(a *app.App) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return revoke(cmd.Context(), a, args[0]) },
 	}
+	cmd.Flags().Bool("yes", false, "no effect: this command never asks for confirmation")
+	return cmd
 }
 
 func revoke(ctx context.Context, a *app.App, name string) error {
@@ -70,7 +72,7 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 	a.BackUpSettings(ctx, c, config, name)
 	r.Report(a, nodes, missed)
 	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name }) {
-		a.Notef("%s is still in the cluster map: replace or remove it.", name)
+		a.Notef("%s is still a member, and counts as down until you replace or remove it.", name)
 		a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
 	}
 	return nil
