@@ -22,9 +22,12 @@ func (m machine) withUser(t *testing.T) machine {
 	t.Helper()
 	needs.Programs(t, "setpriv")
 	m.start(t, `sh -ec 'mkdir bin; cp "$(command -v dht)" bin; cat >bin/systemctl; cp bin/systemctl bin/loginctl
+echo "#!/bin/sh
+cat ~/log" >bin/journalctl
 chmod 755 bin/* .. ../..; chown -R 65534:65534 .' <<'EOF'
 #!/bin/sh
 echo "$*" >>~/calls
+case $2 in stop) touch ~/stopped ;; restart) rm -f ~/stopped ;; is-active) exec test ! -e ~/stopped ;; esac
 if [ -e ~/linger ]; then echo Linger=yes; else echo Linger=no; fi
 EOF`).wait(true)
 	m.env = []string{"PATH=" + m.folder + "/bin:" + os.Getenv("PATH")}
@@ -62,6 +65,7 @@ func TestService_InstallAndJoin(t *testing.T) {
 	}
 	run(linux, "dht service install").wait(false).await("sudo loginctl enable-linger")
 	run(linux, "dht service uninstall").wait(true).await("has no service")
+	run(linux, "dht service start").wait(false).await("has no service.*run: dht service install")
 	run(linux, "touch linger").wait(true)
 	run(linux, "dht service install").wait(true).await("takes over")
 	if status := linux.startUnit(t, "linux").wait(false).cmd.ProcessState.ExitCode(); status != 1 {
@@ -75,10 +79,28 @@ func TestService_InstallAndJoin(t *testing.T) {
 	run(pi, command).wait(false).await("token was not used")
 	run(pi, "touch linger").wait(true)
 	join := run(pi, command)
-	pi.startUnit(t, "pi")
+	unit := pi.startUnit(t, "pi")
 	join.wait(true).await(`pi is running\.`)
 	invite.wait(true)
 	run(pi, "dht get greeting").wait(true).await("^hello$")
+
+	run(pi, "dht service status").wait(true).await("pi is running")
+	run(pi, "dht service start").wait(true).await("already running")
+	run(pi, "dht service stop").wait(true).await("or with: dht service start")
+	unit.stop()
+	run(pi, "dht service status --json").wait(false).await(`"node":"pi","running":false`)
+	run(pi, "dht doctor").wait(false).await("run: dht service restart pi")
+	if err := os.WriteFile(filepath.Join(pi.folder, "log"), []byte(unit.output()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	run(pi, "dht service logs").wait(true).await(`(?m)^\S+ \S+ INF ready node=pi `)
+	starting := run(pi, "dht service start")
+	needs.Until(t, "the unit is restarted", func() bool {
+		_, err := os.Stat(filepath.Join(pi.folder, "stopped"))
+		return err != nil
+	})
+	pi.startUnit(t, "pi")
+	starting.wait(true).await(`pi is running\.`)
 
 	run(pi, `sed -i "s/'pi'/'other'/" .config/dht/cluster.toml`).wait(true)
 	run(pi, "dht service install pi").wait(false)

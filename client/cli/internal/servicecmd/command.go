@@ -21,51 +21,38 @@ import (
 	"dht/nodes/placement"
 )
 
-const serviceHelp = `Run this machine's node in the background, and start it at boot.
-
-This works with systemd, with launchd on macOS, and with Termux on Android. Run
-it as the user who ran dht init or dht join, without sudo.`
-
-const installHelp = `Install this machine's node as a service, and start it.
-
-The service uses this program, cluster file and data directory, wherever they
-are now. It gets DHT_DNS, DHT_INSECURE and the paths of NATS credentials from
-your environment, but no password. Installing again replaces the service.
-
-The command waits until the node has reached a peer. If the node is running in
-a terminal, the service takes over when you stop it there.`
-
-const uninstallHelp = `Stop this machine's node, and remove its service.
-
-The node keeps its data and files, and stays in the cluster map. To take the
-machine out of the cluster, run dht drain first.`
-
 // options are the arguments and flags of a subcommand.
 type options struct {
 	node      string // empty for this machine's node
 	redis     string
 	printOnly bool
+	lines     uint // of the log
+	follow    bool
 }
 
 // Service returns the service command.
 func Service(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "service",
-		Short:   "Run this machine's node at boot",
+		Short:   "Run this machine's node in the background and at boot",
 		Long:    serviceHelp,
-		Example: "  dht service install\n  dht service uninstall",
+		Example: serviceExample,
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	var o options
 	add := func(verb, short, long string, run func(context.Context, *app.App, options) error) *cobra.Command {
-		sub := &cobra.Command{Use: verb + " [NAME]", Short: short, Long: long, Args: cobra.MaximumNArgs(1),
-			Example:           fmt.Sprintf("  dht service %s\n  dht service %[1]s pi --print", verb),
-			ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode)}
-		sub.Flags().BoolVar(&o.printOnly, "print", false, "only show the files and commands")
-		sub.RunE = func(cmd *cobra.Command, args []string) error {
-			o.node = cmd.Flags().Arg(0)
-			return run(cmd.Context(), a, o)
+		sub := &cobra.Command{
+			Use:               verb + " [NAME]",
+			Short:             short,
+			Long:              long,
+			Example:           fmt.Sprintf("  dht service %s\n  dht service %[1]s pi", verb),
+			Args:              cobra.MaximumNArgs(1),
+			ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				o.node = cmd.Flags().Arg(0)
+				return run(cmd.Context(), a, o)
+			},
 		}
 		cmd.AddCommand(sub)
 		return sub
@@ -73,6 +60,17 @@ func Service(a *app.App) *cobra.Command {
 	installCmd := add("install", "Install and start the service", installHelp, install)
 	app.RegisterRedis(installCmd, &o.redis)
 	add("uninstall", "Stop and remove the service", uninstallHelp, uninstall)
+	add("start", "Start the service", startHelp, start)
+	add("stop", "Stop the service until the next boot", stopHelp, stop)
+	add("restart", "Restart the service", restartHelp, restart)
+	for _, sub := range cmd.Commands() {
+		sub.Flags().BoolVar(&o.printOnly, "print", false, "only show the files and commands")
+		sub.Flags().BoolVar(&o.printOnly, "dry-run", false, "the same as --print")
+	}
+	add("status", "Show whether the service is running", statusHelp, status)
+	logsCmd := add("logs", "Print the service's log", logsHelp, logs)
+	logsCmd.Flags().UintVarP(&o.lines, "lines", "n", defaultLogLines, "print the last `N` lines")
+	logsCmd.Flags().BoolVarP(&o.follow, "follow", "f", false, "keep printing new lines until interrupted")
 	return cmd
 }
 
@@ -81,7 +79,7 @@ func Check(ctx context.Context, config, node, redis string) error {
 	s := newService(config, node, "")
 	s.redis = redis
 	p, err := planFor(s)
-	if err := cmp.Or(err, checkProgram(s.program, s.config)); err != nil {
+	if err := cmp.Or(err, checkProgram(s.program, s.config), p.refusal); err != nil {
 		return err
 	}
 	return runSteps(ctx, p.check)
@@ -105,8 +103,8 @@ func install(ctx context.Context, a *app.App, o options) error {
 	if err == nil && usesPackagedUnit(s) {
 		err = checkPackagedData(s)
 	}
-	steps := slices.Concat(p.check, p.install)
-	switch err := cmp.Or(err, s.unlisted, checkProgram(s.program, s.config)); {
+	steps := slices.Concat(p.check, p.install, p.restart)
+	switch err := cmp.Or(err, s.unlisted, checkProgram(s.program, s.config), p.refusal); {
 	case err != nil:
 		return err
 	case o.printOnly:
@@ -116,7 +114,7 @@ func install(ctx context.Context, a *app.App, o options) error {
 		a.Notef("NATS_PASSWORD is not passed to the service. For an external NATS server, use NATS_CREDS or NATS_NKEY.")
 	}
 	if s.data != "" && !s.hasData && !usesPackagedUnit(s) {
-		a.Notef("%s starts with a new data directory, %s.", s.node, s.data)
+		a.Notef("%s will keep its data in %s, which is new.", s.node, s.data)
 	}
 	if s.redis == "" && s.lastRedis != "" {
 		a.Notef("%s last ran with --redis, but the service will not. To keep that address, run: %s",
@@ -127,15 +125,8 @@ func install(ctx context.Context, a *app.App, o options) error {
 		return err
 	}
 	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
-		s.node, shellword.Join(p.log...), shellword.Join(p.restart...), p.note)
-	state, err := awaitNode(ctx, a, s.node, began)
-	if err != nil {
-		log, _ := runCommand(ctx, p.log)
-		a.Notef("%s", log)
-		return app.WithAdvice(err, "the service stays installed: run "+a.CommandLine("dht doctor"))
-	}
-	a.Notef("%s", state)
-	return nil
+		s.node, o.command(a, "logs"), o.command(a, "restart"), p.note)
+	return reportStart(ctx, a, s, p, began)
 }
 
 func uninstall(ctx context.Context, a *app.App, o options) error {
@@ -152,17 +143,9 @@ func uninstall(ctx context.Context, a *app.App, o options) error {
 	if err := runSteps(ctx, p.uninstall); err != nil {
 		return err
 	}
-	a.Notef("Removed the service of %s. Its data and files remain, and only dht drain %[1]s ends its membership.",
+	a.Notef("Removed the service of %s. It keeps its data and files, and stays in the cluster until dht drain %[1]s.",
 		s.node)
 	return nil
-}
-
-// StartCommand returns the command that starts the service of a node, or "" if none is installed.
-func StartCommand(ctx context.Context, a *app.App, node string) string {
-	if _, p, err := prepare(ctx, a, options{node: node}); err == nil && exists(p.installed) {
-		return shellword.Join(p.restart...)
-	}
-	return ""
 }
 
 const startTimeout = 30 * time.Second

@@ -3,12 +3,16 @@ package servicecmd
 import (
 	"fmt"
 	"html"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"dht/client/cli/internal/app"
+	"dht/events"
 )
 
 // plistTemplate restarts the node at most every 30 s, because launchd cannot stop on a particular exit status.
+// Without ProcessType, launchd would throttle its processor time and disk access.
 const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 <plist version="1.0">
 <dict>
@@ -21,10 +25,11 @@ const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 	<dict>
 %s	</dict>
 	<key>StandardErrorPath</key><string>%s</string>
+	<key>ProcessType</key><string>Interactive</string>
 	<key>RunAtLoad</key><true/>
 	<key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>
 	<key>ThrottleInterval</key><integer>30</integer>
-	<key>ExitTimeOut</key><integer>30</integer>
+	<key>ExitTimeOut</key><integer>%.0f</integer>
 	<key>Umask</key><integer>63</integer>
 	<key>SoftResourceLimits</key><dict><key>NumberOfFiles</key><integer>65536</integer></dict>
 </dict>
@@ -40,22 +45,63 @@ func plist(s service, log string) string {
 		name, value, _ := strings.Cut(entry, "=")
 		fmt.Fprintf(&env, "\t\t<key>%s</key><string>%s</string>\n", name, html.EscapeString(value))
 	}
-	return fmt.Sprintf(plistTemplate, s.name(), html.EscapeString(s.user), &args, &env, html.EscapeString(log))
+	return fmt.Sprintf(plistTemplate, s.name(), html.EscapeString(s.user), &args, &env, html.EscapeString(log),
+		stopTimeout.Seconds())
 }
 
 // launchd plans a daemon that runs as the user. An agent would need a login, and macOS may deny it the local network.
 func launchd(s service) plan {
-	path, target := "/Library/LaunchDaemons/"+s.name()+".plist", "system/"+s.name()
-	logs, draft := s.home+"/Library/Logs", s.home+"/Library/Caches/"+s.name()+".plist"
-	log, stop := logs+"/"+s.name()+".log", try("sudo", "launchctl", "bootout", target)
-	return plan{
-		check: []step{must("sudo", "true").orElse("run the command as an administrator, at a terminal")},
-		install: []step{must("mkdir", "-p", logs), must("touch", log), writeFile{draft, plist(s, log), 0o600},
-			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path), remove(draft),
-			stop, must("sudo", "launchctl", "bootstrap", "system", path).retried()},
-		uninstall: []step{stop, must("sudo", "rm", path)},
-		installed: path,
-		log:       []string{"tail", "-n", "20", log},
-		restart:   []string{"sudo", "launchctl", "kickstart", "-k", target},
+	path := "/Library/LaunchDaemons/" + s.name() + ".plist"
+	draft := s.home + "/Library/Caches/" + s.name() + ".plist"
+	logs := s.home + "/Library/Logs"
+	log := logs + "/" + s.name() + ".log"
+	target := "system/" + s.name()
+
+	sudo := must("sudo", "true").orElse("run the command as an administrator, at a terminal")
+	stop := []step{
+		sudo,
+		try("sudo", "launchctl", "bootout", target), // it may return while the node is still stopping
+		must("sh", "-c", "! launchctl print "+target+" >/dev/null 2>&1").retriedFor(stopTimeout + managerTimeout),
 	}
+	start := must("sudo", "launchctl", "bootstrap", "system", path).retriedFor(managerTimeout)
+	return plan{
+		refusal: checkReadableByDaemon(s),
+		check:   []step{sudo},
+		install: []step{
+			must("mkdir", "-p", logs),
+			must("touch", log),
+			writeFile{draft, plist(s, log), 0o600},
+			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path),
+			remove(draft),
+		},
+		uninstall: slices.Concat(stop, []step{must("sudo", "rm", path)}),
+		stop:      stop,
+		restart:   slices.Concat(stop, []step{start}),
+		running:   must("launchctl", "print", target).printing("state = running"),
+		log:       fileLog(log),
+		installed: path,
+	}
+}
+
+// checkReadableByDaemon refuses files in the directories that macOS opens to a program only if the user consents. A
+// daemon has no way to request that.
+func checkReadableByDaemon(s service) error {
+	for _, path := range s.paths() {
+		for _, name := range []string{"Desktop", "Documents", "Downloads", "Library/Mobile Documents"} {
+			dir := resolve(s.home) + "/" + name
+			if strings.HasPrefix(strings.ToLower(resolve(path)), strings.ToLower(dir)+"/") { // names ignore case
+				return fmt.Errorf("%w: macOS does not let a service read %s, because it is in %s: move the program to "+
+					"/usr/local/bin, or a cluster's directory to %s", events.ErrConfig, resolve(path), name, s.home)
+			}
+		}
+	}
+	return nil
+}
+
+// resolve follows the links in a path, if it exists.
+func resolve(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		return target
+	}
+	return path
 }

@@ -20,12 +20,19 @@ import (
 
 // plan is how one service manager handles a service.
 type plan struct {
-	check              []step // the preconditions of install
-	install, uninstall []step
-	installed          string   // a file that exists while the service is installed
-	log, restart       []string // the system's own commands
-	note               string   // what is left for the user to do
+	refusal   error  // why this service would not work
+	check     []step // the preconditions of install
+	install   []step // followed by restart
+	uninstall []step
+	stop      []step
+	restart   []step  // they also start a service that is stopped
+	running   command // succeeds while the service is running
+	log       logCommand
+	installed string // a file that exists while the service is installed
+	note      string // what is left for the user to do
 }
+
+func (p plan) isRunning(ctx context.Context) bool { return p.running.run(ctx) == nil }
 
 // step is one action of a plan. Its String method returns the equivalent for a shell.
 type step interface {
@@ -87,10 +94,22 @@ type command struct {
 func must(args ...string) command { return command{args: args} }
 func try(args ...string) command  { return command{args: args, mayFail: true} }
 
-func (c command) orElse(advice string) command { c.advice = advice; return c }
+func (c command) orElse(advice string) command {
+	c.advice = advice
+	return c
+}
 
-// retried is for a command that fails until the service manager has completed the previous one.
-func (c command) retried() command { c.retries = int(10 * time.Second / pollInterval); return c }
+// printing makes the command fail unless its output contains text.
+func (c command) printing(text string) command {
+	c.want = text
+	return c
+}
+
+// retriedFor is for a command that fails until the service manager has completed the previous one.
+func (c command) retriedFor(d time.Duration) command {
+	c.retries = int(d / pollInterval)
+	return c
+}
 
 func (c command) String() string { return shellword.Join(c.args...) }
 
@@ -99,7 +118,8 @@ func (c command) run(ctx context.Context) error {
 	for i := 0; err != nil && i < c.retries && pause(ctx) == nil; i++ {
 		out, err = runCommand(ctx, c.args)
 	}
-	if c.mayFail || err == nil && strings.Contains(out, c.want) {
+	succeeded := err == nil && strings.Contains(out, c.want)
+	if succeeded || c.mayFail {
 		return nil
 	}
 	if err == nil || out != "" {
@@ -108,7 +128,11 @@ func (c command) run(ctx context.Context) error {
 	return app.WithAdvice(fmt.Errorf("%s: %w", c, err), cmp.Or(c.advice, "fix that, and run the command again"))
 }
 
-const pollInterval = 200 * time.Millisecond
+const (
+	pollInterval   = 200 * time.Millisecond
+	managerTimeout = 10 * time.Second // for a service manager to start or react
+	stopTimeout    = 30 * time.Second // after which the service manager kills a node that is stopping
+)
 
 func pause(ctx context.Context) error {
 	select {

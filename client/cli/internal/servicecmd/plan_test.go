@@ -35,7 +35,7 @@ func TestPlans(t *testing.T) {
 		"packaged": systemdPackaged(s), "launchd": launchd(s), "termux": termux(s, "/data/usr")} {
 		var got strings.Builder
 		path := filepath.Join("testdata", name+".golden")
-		err := printSteps(&got, slices.Concat(p.check, p.install, p.uninstall))
+		err := printSteps(&got, slices.Concat(p.check, p.install, p.restart, p.uninstall))
 		if *update {
 			err = os.WriteFile(path, []byte(got.String()), 0o644)
 		}
@@ -91,7 +91,7 @@ func TestPlist_KeepsArguments(t *testing.T) {
 
 func TestCommand_Retried(t *testing.T) {
 	failsOnce := must("sh", "-c", `! mkdir "$0"`, filepath.Join(t.TempDir(), "ran"))
-	if err := failsOnce.retried().run(t.Context()); err != nil {
+	if err := failsOnce.retriedFor(managerTimeout).run(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -102,6 +102,32 @@ func TestCheckProgram(t *testing.T) {
 		"/var/go-build12/b001/exe/dht": false, "/cache/ab/" + strings.Repeat("ab", 32) + "-d/dht": false} {
 		if err := checkProgram(path, "/etc/dht/cluster.toml"); (err == nil) != ok {
 			t.Errorf("%s: %v", path, err)
+		}
+	}
+}
+
+func TestLaunchd_RefusesProtectedDirectories(t *testing.T) {
+	home := resolve(t.TempDir())
+	if err := runSteps(t.Context(), []step{writeFile{home + "/Documents/home/cluster.toml", "", 0o600}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(home+"/Documents/home", home+"/link"); err != nil {
+		t.Fatal(err)
+	}
+	for name, tc := range map[string]struct {
+		change func(*service)
+		want   error
+	}{
+		"all in the home directory": {func(*service) {}, nil},
+		"a similar name":            {func(s *service) { s.data = home + "/Desktops/data" }, nil},
+		"a downloaded program":      {func(s *service) { s.program = home + "/Downloads/dht" }, events.ErrConfig},
+		"data on the desktop":       {func(s *service) { s.data = home + "/desktop/data" }, events.ErrConfig},
+		"a linked cluster file":     {func(s *service) { s.config = home + "/link/cluster.toml" }, events.ErrConfig},
+	} {
+		s := serviceIn(home)
+		tc.change(&s)
+		if err := launchd(s).refusal; !errors.Is(err, tc.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tc.want)
 		}
 	}
 }

@@ -49,6 +49,15 @@ func (s service) args() []string {
 	return args
 }
 
+// paths returns the files and directories that the node needs.
+func (s service) paths() []string {
+	paths := []string{s.program, s.config}
+	if s.data != "" {
+		paths = append(paths, s.data)
+	}
+	return paths
+}
+
 // shellCommand returns the node's command line with its environment.
 func (s service) shellCommand() string {
 	return shellword.Join(slices.Concat([]string{"env"}, s.env, s.args())...)
@@ -73,12 +82,16 @@ func planFor(s service) (p plan, err error) {
 	case isRoot && owner > 0:
 		return p, fmt.Errorf("%w: %s belongs to %s: run the command as that user, without sudo",
 			events.ErrConfig, s.config, userName(owner))
+	case app.StartedByLinker():
+		return p, fmt.Errorf("%w: services do not work in Google Play's Termux: install Termux from F-Droid or GitHub",
+			events.ErrConfig)
 	case os.Getenv("TERMUX_VERSION") != "" || strings.Contains(prefix, "com.termux"):
 		return termux(s, prefix), nil
 	case runtime.GOOS == "darwin":
 		return launchd(s), nil
 	case runtime.GOOS == "windows":
-		return p, fmt.Errorf(`%w: Windows services are not supported: have Task Scheduler run "%s" at boot`,
+		return p, fmt.Errorf(`%w: Windows services are not supported: have Task Scheduler run "%s" at boot, `+
+			`and turn off "Stop the task if it runs longer than 3 days" in its settings`,
 			events.ErrConfig, strings.Join(s.args(), `" "`))
 	case noSystemd != nil:
 		return p, fmt.Errorf("%w: found no systemd, launchd or Termux: %s", events.ErrConfig, runAtBoot(s))

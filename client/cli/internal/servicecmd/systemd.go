@@ -21,6 +21,7 @@ const unitTemplate = `# Written by dht service install.
 Description=dht node %s of %s
 Wants=network-online.target
 After=network-online.target
+RequiresMountsFor=%s
 StartLimitIntervalSec=0
 
 [Service]
@@ -31,7 +32,7 @@ ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 Restart=on-failure
 RestartPreventExitStatus=78
 RestartSec=2
-TimeoutStopSec=30
+TimeoutStopSec=%.0f
 UMask=0077
 LimitNOFILE=65536
 
@@ -44,7 +45,8 @@ func unitFile(s service, target string) string {
 	if strings.ContainsAny(s.program, `"'\$`) { // systemd refuses or misreads these in the path of a program
 		args = slices.Insert(args, 0, "/usr/bin/env")
 	}
-	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.env...), commandWords(args...), target)
+	return fmt.Sprintf(unitTemplate, s.node, s.cluster, unitWords(s.paths()...), unitWords(s.env...),
+		commandWords(args...), stopTimeout.Seconds(), target)
 }
 
 // commandWords is like unitWords for a command line, in which systemd also expands variables.
@@ -67,31 +69,42 @@ func unitWords(words ...string) string {
 // systemdUser plans a unit of the user's own service manager, which runs without a login only if the user lingers.
 func systemdUser(s service) plan {
 	p := systemdUnit(s, s.home+"/.config/systemd/user", "default.target", "--user")
-	p.log = []string{"journalctl", "--user-unit", s.name(), "-n", "20"}
-	p.check = append(p.check, try("loginctl", "enable-linger", s.user),
-		command{args: []string{"loginctl", "show-user", s.user, "--property=Linger"}, want: "yes",
-			advice: "the node would stop when you log out: run " +
-				shellword.Join("sudo", "loginctl", "enable-linger", s.user) + ", and then this command again"},
-		must("systemctl", "--user", "show", "--property=Version").retried())
+	p.log = journalLog("--user-unit", s.name())
+	enableLinger := shellword.Join("sudo", "loginctl", "enable-linger", s.user)
+	p.check = append(p.check,
+		try("loginctl", "enable-linger", s.user),
+		must("loginctl", "show-user", s.user, "--property=Linger").printing("yes").
+			orElse("the node would stop when you log out: run "+enableLinger+", and then this command again"),
+		must("systemctl", "--user", "show", "--property=Version").retriedFor(managerTimeout))
 	return p
 }
 
 func systemdSystem(s service) plan { return systemdUnit(s, systemUnits, "multi-user.target") }
 
 func systemdUnit(s service, dir, target string, flags ...string) plan {
-	systemctl := func(args ...string) command { return must(slices.Concat([]string{"systemctl"}, flags, args)...) }
 	unit := s.name() + ".service"
 	file := dir + "/" + unit
-	restart := systemctl("restart", unit)
+	reload := systemctl(flags, "daemon-reload")
+	p := systemdControls(unit, flags...)
+	p.check = []step{must("systemctl", "show", "--property=Version").orElse(runAtBoot(s))}
+	p.install = []step{writeFile{file, unitFile(s, target), 0o644}, reload, systemctl(flags, "enable", unit)}
+	p.uninstall = []step{systemctl(flags, "disable", "--now", unit), remove(file), reload}
+	p.installed = file
+	return p
+}
+
+// systemdControls returns the part of a plan that concerns an installed unit.
+func systemdControls(unit string, flags ...string) plan {
 	return plan{
-		check: []step{must("systemctl", "show", "--property=Version").orElse(runAtBoot(s))},
-		install: []step{writeFile{file, unitFile(s, target), 0o644},
-			systemctl("daemon-reload"), systemctl("enable", unit), restart},
-		uninstall: []step{systemctl("disable", "--now", unit), remove(file), systemctl("daemon-reload")},
-		installed: file,
-		log:       []string{"journalctl", "-u", s.name(), "-n", "20"},
-		restart:   restart.args,
+		stop:    []step{systemctl(flags, "stop", unit)},
+		restart: []step{systemctl(flags, "restart", unit)},
+		running: systemctl(flags, "is-active", unit),
+		log:     journalLog("--unit", unit),
 	}
+}
+
+func systemctl(flags []string, args ...string) command {
+	return must(slices.Concat([]string{"systemctl"}, flags, args)...)
 }
 
 // checkPackagedData refuses dht@.service for a node that has its data where that unit would not find it.
@@ -133,7 +146,6 @@ func checkPackagedSocket(redis string) error {
 // systemdPackaged plans an instance of dht@.service.
 func systemdPackaged(s service) plan {
 	unit := "dht@" + s.node + ".service"
-	restart := must("systemctl", "restart", unit)
 	reload := must("systemctl", "daemon-reload")
 	var removeDropIn []step
 	if s.hasDropIn {
@@ -144,11 +156,9 @@ func systemdPackaged(s service) plan {
 		text := fmt.Sprintf(dropInTemplate, commandWords(s.redis))
 		configure = []step{writeFile{dropInPath(s.node), text, 0o644}, reload}
 	}
-	return plan{
-		install:   slices.Concat(configure, []step{must("systemctl", "enable", unit), restart}),
-		uninstall: slices.Concat([]step{must("systemctl", "disable", "--now", unit)}, removeDropIn),
-		installed: systemUnits + "/multi-user.target.wants/" + unit,
-		log:       []string{"journalctl", "-u", unit, "-n", "20"},
-		restart:   restart.args,
-	}
+	p := systemdControls(unit)
+	p.install = slices.Concat(configure, []step{must("systemctl", "enable", unit)})
+	p.uninstall = slices.Concat([]step{must("systemctl", "disable", "--now", unit)}, removeDropIn)
+	p.installed = systemUnits + "/multi-user.target.wants/" + unit
+	return p
 }

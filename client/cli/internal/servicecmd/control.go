@@ -1,0 +1,130 @@
+package servicecmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/events/shellword"
+)
+
+// prepareInstalled is like [prepare], but fails unless the service is installed.
+func prepareInstalled(ctx context.Context, a *app.App, o options) (service, plan, error) {
+	s, p, err := prepare(ctx, a, o)
+	if err == nil && !exists(p.installed) {
+		err = fmt.Errorf("%w: %s has no service. To install one, run: %s", events.ErrConfig, s.node,
+			o.command(a, "install"))
+	}
+	return s, p, err
+}
+
+// command returns the command line of another subcommand for the same node.
+func (o options) command(a *app.App, verb string) string {
+	line := a.CommandLine("dht service " + verb)
+	if o.node != "" {
+		line += " " + shellword.Quote(o.node)
+	}
+	return line
+}
+
+func start(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepareInstalled(ctx, a, o)
+	if err != nil {
+		return err
+	}
+	if !o.printOnly && p.isRunning(ctx) {
+		a.Notef("The service of %s is already running.", s.node)
+		return nil
+	}
+	return restart(ctx, a, o)
+}
+
+func restart(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepareInstalled(ctx, a, o)
+	switch {
+	case err != nil:
+		return err
+	case s.unlisted != nil:
+		return s.unlisted
+	case o.printOnly:
+		return printSteps(a.Out, p.restart)
+	}
+	began := time.Now()
+	if err := runSteps(ctx, p.restart); err != nil {
+		return err
+	}
+	return reportStart(ctx, a, s, p, began)
+}
+
+// reportStart waits until a node works whose service was started at began. If it fails to, it prints the log.
+func reportStart(ctx context.Context, a *app.App, s service, p plan, began time.Time) error {
+	state, err := awaitNode(ctx, a, s.node, began)
+	if err != nil {
+		if !a.Quiet && !a.JSON {
+			_ = readLog(ctx, p.log(defaultLogLines, false), a.LogPrinter(a.Err), a.Err) // err matters more
+		}
+		return app.WithAdvice(err, "the service stays installed: run "+a.CommandLine("dht doctor"))
+	}
+	a.Notef("%s", state)
+	return nil
+}
+
+func stop(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepareInstalled(ctx, a, o)
+	switch {
+	case err != nil:
+		return err
+	case o.printOnly:
+		return printSteps(a.Out, p.stop)
+	}
+	if err := runSteps(ctx, p.stop); err != nil {
+		return err
+	}
+	if p.isRunning(ctx) {
+		return fmt.Errorf("%w: the service of %s is still running: run the command again", events.ErrBusy, s.node)
+	}
+	a.Notef("Stopped the service of %s. It starts again at the next boot, or with: %s", s.node, o.command(a, "start"))
+	return nil
+}
+
+// serviceStatus is the output of dht service status --json.
+type serviceStatus struct {
+	Node    string `json:"node"`
+	Running bool   `json:"running"`
+	File    string `json:"file"`
+}
+
+func status(ctx context.Context, a *app.App, o options) error {
+	s, p, err := prepareInstalled(ctx, a, o)
+	if err != nil {
+		return err
+	}
+	running := p.isRunning(ctx)
+	switch {
+	case a.JSON:
+		err = a.PrintJSON(serviceStatus{Node: s.node, Running: running, File: p.installed})
+	case running:
+		_, err = fmt.Fprintf(a.Out, "The service of %s is running, and starts at boot.\n", s.node)
+	default:
+		_, err = fmt.Fprintf(a.Out, "The service of %s is not running.\n", s.node)
+	}
+	if err != nil {
+		return err
+	}
+	if !running {
+		a.Notef("To see why:   %s\nTo start it:  %s", o.command(a, "logs"), o.command(a, "start"))
+		return app.Reported(events.ErrUnreachable)
+	}
+	a.Notef("For the state of the cluster, run: %s", a.CommandLine("dht status"))
+	return nil
+}
+
+// StartCommand returns the command that starts the service of a node, or "" if none is installed.
+func StartCommand(ctx context.Context, a *app.App, node string) string {
+	if _, _, err := prepareInstalled(ctx, a, options{node: node}); err != nil {
+		return ""
+	}
+	return "dht service restart " + node // unlike start, it also helps if the process hangs
+}
