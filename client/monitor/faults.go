@@ -3,7 +3,6 @@ package monitor
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +27,10 @@ func Faults(cards []Card) (list []string) {
 		list = append(list, describeOutage(cards, holders))
 	}
 	for _, c := range cards {
+		if c.Revoked {
+			list = append(list, fmt.Sprintf("The key of %s was revoked, so it cannot come back. "+
+				"To give its place to a new or reinstalled machine, run: dht invite %[1]s", c.Name))
+		}
 		if c.Unready != "" {
 			list = append(list, fmt.Sprintf("%s is not ready: %s.", c.Name, c.Unready))
 		}
@@ -56,7 +59,7 @@ func Faults(cards []Card) (list []string) {
 	}
 	list = append(list, outliers(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
 	list = append(list, UserFaults(cards)...)
-	return append(list, outliers(cards, "a different build", release)...)
+	return append(list, releaseFaults(cards)...)
 }
 
 // blockedPurge reports the nodes whose absence keeps others from purging tombstones.
@@ -194,30 +197,6 @@ func outliers(cards []Card, what string, of func(Card) string) (list []string) {
 		}
 	}
 	return list
-}
-
-var commit = regexp.MustCompile(`-([0-9a-f]{12})(?:\+|$)`)
-
-// releases maps commits to the numbers of the releases that report only their commit.
-var releases = map[string]string{
-	"3f4739cd4cb0": "v0.1.0",
-	"6bc81163d5de": "v0.2.0",
-	"0a1b54df7746": "v0.3.0",
-	"8b0147d4c726": "v0.4.0",
-}
-
-// release identifies the source of a node's build, regardless of compiler and platform: by release number, commit or
-// version. It is empty if the build reports none.
-func release(c Card) string {
-	version, _, _ := strings.Cut(c.Build, " ")
-	if found := commit.FindStringSubmatch(version); found != nil {
-		return cmp.Or(releases[found[1]], found[1])
-	}
-	version, _, _ = strings.Cut(version, "+")
-	if version == "(devel)" || version == "unknown" {
-		return ""
-	}
-	return version
 }
 
 // namesShown is the maximum number of node names in a sentence.

@@ -83,7 +83,14 @@ func TestFaults(t *testing.T) {
 		{"builds of two releases", func(linux, mac, android *monitor.Card) {
 			linux.Build = "v0.0.0-20261128124514-6bc81163d5de go1.26.8 linux/amd64"
 			mac.Build, android.Build = linux.Build, "v0.0.0-20261128124513-3f4739cd4cb0 go1.26.8 android/arm64"
-		}, []string{"android has a different build from most nodes: v0.1.0, not v0.2.0."}},
+		}, []string{"android runs an older release than linux: v0.1.0. Upgrade dht there, and restart the node."}},
+		{"a revoked node", func(linux, mac, android *monitor.Card) {
+			down(mac)
+			mac.Revoked = true
+			linux.Copies, android.Copies = 3, 3
+		}, []string{"mac is down: other nodes have copies of all its keys.",
+			"The key of mac was revoked, so it cannot come back. " +
+				"To give its place to a new or reinstalled machine, run: dht invite mac"}},
 		{"a node is down, of three copies", func(linux, mac, android *monitor.Card) {
 			down(mac)
 			linux.Copies, android.Copies = 3, 3

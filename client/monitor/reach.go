@@ -105,6 +105,9 @@ func (s *ShortHistory) Advice() string {
 	return s.Limit.Advice(s.Node) + ", or write large values less often"
 }
 
+// HistoryStart formats [events.HistoryStatus.Since]. It rounds up, so that a restore can reach the time shown.
+func HistoryStart(since int64) string { return time.UnixMilli(since + 999).Format(time.DateTime) }
+
 // Roughly returns a duration in its largest whole unit, such as "7 hours".
 func Roughly(d time.Duration) string {
 	const day = 24 * time.Hour

@@ -33,6 +33,8 @@ type Card struct {
 	Down   []string      `json:"down,omitempty"`    // the nodes that it does not reach
 	SyncMS int64         `json:"sync_ms,omitempty"` // see [events.Beat.SyncMS]
 
+	Revoked bool `json:"-"` // it is down, and another node reports that its key was revoked
+
 	Users string `json:"users,omitempty"` // a digest of the users that it admits
 
 	ServesNothing bool   `json:"serves_nothing,omitempty"` // running, but counted as down; see Unready
@@ -91,6 +93,8 @@ func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
 		if n.Up {
 			next.took = next.took.Plus(c.fill(n.Info, s.infos[n.Name]))
 			next.infos[n.Name] = n.Info
+		} else {
+			c.Revoked = isRevoked(nodes, n.Name)
 		}
 		if all > 0 {
 			c.Share = float64(n.Info.Keys) / all
@@ -98,6 +102,13 @@ func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
 		next.Cards = append(next.Cards, c)
 	}
 	return next
+}
+
+// isRevoked reports whether a running node knows that the key of the named one was revoked.
+func isRevoked(nodes []client.NodeStatus, name string) bool {
+	return slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
+		return n.Up && slices.Contains(n.Info.Revoked, name)
+	})
 }
 
 // distinct estimates the number of distinct keys: the copies on the running nodes, divided by the sum of their

@@ -9,8 +9,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// Survival says in one line which further nodes may fail, besides those in down, while every key can still be read
-// and written. It returns "" if some keys are unavailable already.
+// Survival says in one line what happens to the keys if another node fails, besides those in down.
+// It returns "" if some keys are unavailable already.
 func Survival(m *placement.Map, down []string) string { return PartitionedSurvival(m, down, nil) }
 
 // PartitionedSurvival is like [Survival] if some links are cut. unreachable lists, for a running node, the running
@@ -29,31 +29,38 @@ func PartitionedSurvival(m *placement.Map, down []string, unreachable map[string
 			needed = append(needed, name)
 		}
 	}
-	text := fmt.Sprintf("With %s copies", m.Copies())
-	switch m.Copies() {
-	case 1:
-		text = "With one copy"
-	case events.EveryMatch:
+	circumstances := describeCircumstances(m.Copies(), down, len(unreachable) > 0)
+	spare := placement.Spare(m.Copies()) - len(down)
+	var text string
+	switch {
+	case len(needed) > 0 && m.Copies() == 1:
+		text = fmt.Sprintf("If %s is down, its keys are unavailable.", anyOf(needed))
+	case len(needed) > 0:
+		text = fmt.Sprintf("%s, some keys become unavailable if %s fails.", circumstances, anyOf(needed))
+	case spare > 1 && len(unreachable) == 0:
+		text = fmt.Sprintf("%s, all keys stay available if any %d nodes fail.", circumstances, spare)
+	default:
+		text = circumstances + ", all keys stay available if any one node fails."
+	}
+	if len(idle) > 0 {
+		text += " No key depends on " + anyOf(idle) + "."
+	}
+	return text
+}
+
+// describeCircumstances begins a sentence with the number of copies, and with what has already failed.
+func describeCircumstances(copies events.Copies, down []string, brokenLinks bool) string {
+	text := fmt.Sprintf("With %s copies", copies)
+	if copies == events.EveryMatch {
 		text = "With a copy on every matching node"
 	}
 	if len(down) > 0 {
-		text += " and " + listNames(down) + " out of service"
+		text += " and " + allOf(down) + " out of service"
 	}
-	if len(unreachable) > 0 {
+	if brokenLinks {
 		text += " and broken links"
 	}
-	switch spare := placement.Spare(m.Copies()) - len(down); {
-	case len(needed) > 0:
-		text += ", " + listNames(needed) + " may not fail"
-	case spare > 1 && len(unreachable) == 0:
-		text += fmt.Sprintf(", any %d nodes may fail", spare)
-	default:
-		text += ", any one node may fail"
-	}
-	if len(idle) > 0 {
-		text += "; no key depends on " + listNames(idle)
-	}
-	return text + "."
+	return text
 }
 
 // tolerates reports whether each node that is not down reaches enough owners of every key.
@@ -68,14 +75,18 @@ func tolerates(needs placement.Needs, down []string, unreachable map[string][]st
 	return needs.Tolerates(down)
 }
 
-// listNames joins at least one name for a sentence, and abbreviates a long list.
-func listNames(names []string) string {
+func allOf(names []string) string { return listNames(names, " and ", "%d more") }
+
+func anyOf(names []string) string { return listNames(names, " or ", "one of %d others") }
+
+// listNames joins at least one name for a sentence. It ends a long list with rest, formatted with a count.
+func listNames(names []string, conjunction, rest string) string {
 	const maxNames = 5
 	switch n := len(names); {
 	case n == 1:
 		return names[0]
 	case n <= maxNames:
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+		return strings.Join(names[:n-1], ", ") + conjunction + names[n-1]
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames-1], ", "), len(names)-maxNames+1)
+	return strings.Join(names[:maxNames-1], ", ") + conjunction + fmt.Sprintf(rest, len(names)-maxNames+1)
 }

@@ -15,12 +15,16 @@ func TestSurvival(t *testing.T) {
 		copies            events.Copies
 		rules, down, want string
 	}{
-		{1, halves + ",otherwise", "", "With one copy, a and b may not fail; no key depends on c."},
-		{2, three, "", "With 2 copies, a, b and c may not fail."},
-		{3, three + ",nothing", "d", "With 3 copies, any one node may fail; no key depends on d."},
-		{3, halves + "," + halves + "," + halves, "a", "With 3 copies and a out of service, c and e may not fail."},
+		{1, "otherwise", "", "If a is down, its keys are unavailable."},
+		{1, halves + ",otherwise", "", "If a or b is down, its keys are unavailable. No key depends on c."},
+		{1, three + "," + three, "", "If a, b, c, d or one of 2 others is down, its keys are unavailable."},
+		{2, three, "", "With 2 copies, some keys become unavailable if a, b or c fails."},
+		{3, three + ",nothing", "d",
+			"With 3 copies, all keys stay available if any one node fails. No key depends on d."},
+		{3, halves + "," + halves + "," + halves, "a",
+			"With 3 copies and a out of service, some keys become unavailable if c or e fails."},
 		{3, three, "a b", ""},
-		{5, three + "," + three, "", "With 5 copies, any 2 nodes may fail."},
+		{5, three + "," + three, "", "With 5 copies, all keys stay available if any 2 nodes fail."},
 	} {
 		c := events.Cluster{Name: "c", Epoch: 1, Copies: tt.copies}
 		for i, rule := range strings.Split(tt.rules, ",") {
@@ -44,7 +48,7 @@ func TestPartitionedSurvival(t *testing.T) {
 		t.Fatal(err)
 	}
 	cut := map[string][]string{"a": {"c"}, "c": {"a"}}
-	const want = "With 3 copies and broken links, b may not fail."
+	const want = "With 3 copies and broken links, some keys become unavailable if b fails."
 	if got := setup.PartitionedSurvival(m, nil, cut); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -86,6 +86,20 @@ func (entries Entries) Superseded() (s events.Superseded) {
 // RevokedKeys returns the IDs of the denied keys.
 func (s *Store) RevokedKeys() []string { return s.suffixes(revokedPrefix) }
 
+// RevokedNodes returns the sorted names of the nodes that have a denied key, and no other.
+func (s *Store) RevokedNodes() (nodes []string) {
+	revoked := s.RevokedKeys()
+	isValid := func(id string) bool { return !slices.Contains(revoked, id) }
+	for _, id := range revoked {
+		var node string
+		if s.Get(revokedPrefix+id, &node) && !slices.ContainsFunc(s.Keys(node), isValid) {
+			nodes = append(nodes, node)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
 // Deposit leaves a certificate for a public key, whose node can then fetch it from any other.
 func (s *Store) Deposit(id string, certificate []byte) error {
 	return s.Set(depositPrefix+id, certificate)

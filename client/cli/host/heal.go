@@ -36,6 +36,7 @@ func (n *Node) describe(info *events.Info) {
 	info.History = n.store.HistoryStatus()
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	info.History.MaxBytes = historySize(n.settings, n.config)
+	info.Revoked = n.settings.RevokedNodes()
 	info.StartSettings = startSettings(n.config, n.self)
 	if n.usersFile != nil {
 		n.usersFile.describe(info)

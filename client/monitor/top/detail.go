@@ -53,6 +53,9 @@ func shareNote(c monitor.Card) string {
 
 func facts(c monitor.Card, width int) []string {
 	lines := []string{"holds     " + holds(c), "runs      " + runs(c)}
+	if h := c.History; h.Since > 0 {
+		lines = append(lines, "history   "+humanize.Bytes(uint64(h.Bytes))+" since "+monitor.HistoryStart(h.Since))
+	}
 	if journal := monitor.Journal(c.Stream); journal != "" {
 		lines = append(lines, "journal   "+ansi.Truncate(journal, width-10, "…"))
 	}

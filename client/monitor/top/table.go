@@ -83,6 +83,13 @@ func state(c monitor.Card) string {
 	return "up"
 }
 
+func whyDown(c monitor.Card) string {
+	if c.Revoked {
+		return "revoked"
+	}
+	return "does not answer"
+}
+
 func free(c monitor.Card) string {
 	if c.Disk.Size == 0 {
 		return "–"
@@ -299,7 +306,7 @@ func Table(cards []monitor.Card, width int) (lines []string) {
 	}
 	lines = append(lines, t.head())
 	for _, c := range cards {
-		lines = append(lines, t.row(c, "does not answer", false))
+		lines = append(lines, t.row(c, whyDown(c), false))
 	}
 	rules := slices.IndexFunc(t.columns, func(c column) bool { return c.title == ruleColumn })
 	for _, c := range cards {

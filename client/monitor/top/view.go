@@ -165,8 +165,8 @@ func (m Model) nodes(cards []monitor.Card, space int) []string {
 // downtime describes how long a node has been down.
 func (m Model) downtime(c monitor.Card) string {
 	last, seen := m.seen[c.Name]
-	if !seen {
-		return "does not answer"
+	if !seen || c.Revoked {
+		return whyDown(c)
 	}
 	return "down for " + duration(m.now.Sub(last.at))
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -43,11 +44,15 @@ func (c *cluster) awaitAlike(within time.Duration) {
 	if !eventually(c.t, within, func(context.Context) bool {
 		said, _, err = c.dht("status")
 		lines := strings.Split(strings.TrimSpace(said), "\n") // what is wrong stands at the end
-		return err == nil && strings.HasPrefix(lines[len(lines)-1], "Rates and latencies")
+		return err == nil && routineNote.MatchString(lines[len(lines)-1])
 	}) {
 		c.t.Errorf("dht status finds faults: %v\n%s", err, said)
 	}
 }
+
+// routineNote matches the notes that dht status prints for a healthy cluster. Faults follow them.
+var routineNote = regexp.MustCompile(
+	`^(If .* is down, its keys|With .* if .* fails?\.|Free disk space:|History (is off|reaches))`)
 
 // unlike says which record is not where it should be, or not alike. An owner may lack a tombstone
 // that hides nothing there, when it takes nothing as old any more.

@@ -69,7 +69,7 @@ func (h *household) awaitStatus(d *device, pattern string) (status string) {
 	return status
 }
 
-var survivalPattern = regexp.MustCompile(`With 3 copies[^,]*, (.*) may (not )?fail`)
+var survivalPattern = regexp.MustCompile(`With 3 copies[^,]*, .*? if (.*?) fails?\.`)
 
 // checkSurvival stops the last of the candidates that status allows to fail, if there is one, and checks that the
 // others can still write.

@@ -179,7 +179,7 @@ func TestManual_Tokens(t *testing.T) {
 		machines[name].start(t, "dht doctor").wait(true).await(`cluster +ok`)
 	}
 	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
-	machines["linux"].start(t, "dht status").wait(true).await("History on pi: since")
+	machines["linux"].start(t, "dht status").wait(true).await("History reaches back to .* on every running node")
 	for path, text := range machines["pi"].files(t) {
 		if filepath.Base(path) == "cluster.toml" && strings.Contains(text, "history") {
 			t.Errorf("v0.3.0 would refuse %s:\n%s", path, text)

@@ -24,9 +24,9 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 	}
 	linux.start(t, "dht put greeting hello").wait(true)
 	join("phone", "--leaf", "(?s)v0.3.0 or older cannot use.*dht join.*phone stores no keys").stop()
-	join("mac", "", " and mac may not fail")
-	pi := join("pi", "--copies 3", "any one node may fail")
-	linux.start(t, "dht status").wait(true).await("no key depends on phone")
+	join("mac", "", " or mac is down, its keys are unavailable")
+	pi := join("pi", "--copies 3", "available if any one node fails")
+	linux.start(t, "dht status").wait(true).await("No key depends on phone")
 	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
 	linux.start(t, "dht drain pi --yes").wait(false).await("would need phone")
 	pi.stop()

@@ -173,7 +173,7 @@ func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
 	return list, first.Next(list).Cards, err
 }
 
-// survival describes which nodes may fail now. It returns "" if some keys are unavailable.
+// survival describes what happens if another node fails. It returns "" if some keys are unavailable.
 func survival(m *placement.Map, nodes []client.NodeStatus) string {
 	var down []string
 	cards := monitor.Snapshot{}.Next(nodes).Cards
@@ -184,7 +184,7 @@ func survival(m *placement.Map, nodes []client.NodeStatus) string {
 	}
 	text := setup.PartitionedSurvival(m, down, monitor.Unreachable(cards))
 	if text != "" && slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return len(n.Info.Earlier) > 0 }) {
-		text += " That holds once the keys have moved."
+		text += " This applies once the keys have moved."
 	}
 	return text
 }
@@ -207,18 +207,15 @@ func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Dur
 	if survives != "" {
 		fmt.Fprintln(a.Out, survives)
 	}
-	since := "since each node's start"
-	if over > 0 {
-		since = fmt.Sprintf("over %v", over)
-	}
 	if free := freeSpace(cards); free != "" {
 		fmt.Fprintln(a.Out, a.Out.Dim("Free disk space: "+free+"."))
 	}
-	for _, reach := range historyReach(cards) {
+	if reach := historyReach(cards); reach != "" {
 		fmt.Fprintln(a.Out, a.Out.Dim(reach))
 	}
-	fmt.Fprintln(a.Out, a.Out.Dim("Shares in parentheses are those expected from the rules."))
-	fmt.Fprintln(a.Out, a.Out.Dim("Rates and latencies "+since+"."))
+	if over > 0 {
+		fmt.Fprintln(a.Out, a.Out.Dim(fmt.Sprintf("Rates and latencies were measured over %v.", over)))
+	}
 	for _, card := range cards {
 		if journal := monitor.Journal(card.Stream); journal != "" {
 			fmt.Fprintln(a.Out, a.Out.Dim(card.Name+" "+journal+"."))
@@ -226,6 +223,9 @@ func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Dur
 	}
 	if warning := monitor.RenewalWarning(cards); warning != "" {
 		fmt.Fprintln(a.Out, warning)
+	}
+	if note := monitor.OlderThanProgram(cards, app.BuildVersion()); note != "" {
+		fmt.Fprintln(a.Out, a.Out.Warn(note))
 	}
 	for _, fault := range monitor.Faults(cards) {
 		fmt.Fprintln(a.Out, a.Out.Bad(fault))
@@ -244,24 +244,35 @@ func freeSpace(cards []monitor.Card) string {
 	return strings.Join(list, ", ")
 }
 
-// historyReach describes how far back each running node's history reaches.
-func historyReach(cards []monitor.Card) (list []string) {
+// historyReach describes how far back the history reaches on the running nodes that store keys. It returns "" if none
+// of them can keep a history.
+func historyReach(cards []monitor.Card) string {
 	var possible, on bool
+	var latest int64
+	var without []string
 	for _, c := range cards {
-		h := c.History
-		possible, on = possible || h.Supported && c.Stream == nil, on || h.KeepMS > 0
-		if h.Since > 0 {
-			since := time.UnixMilli(h.Since + 999).Format(time.DateTime) // rounded up, so that it is within reach
-			list = append(list, fmt.Sprintf("History on %s: since %s, %.1f MB.", c.Name, since, float64(h.Bytes)/1e6))
-		} else if c.Up {
-			list = append(list, "History on "+c.Name+": none.")
+		if !c.Up || c.StoresNothing() {
+			continue
+		}
+		if c.History.Supported && c.Stream == nil {
+			possible = true
+		}
+		on = on || c.History.KeepMS > 0
+		latest = max(latest, c.History.Since)
+		if c.History.Since == 0 {
+			without = append(without, c.Name)
 		}
 	}
 	switch {
 	case !possible:
-		return nil
+		return ""
 	case !on:
-		return []string{`History is off: add history = "7d" to the cluster file and run dht apply FILE.`}
+		return `History is off: add history = "7d" to the cluster file and run dht apply FILE.`
+	case latest == 0:
+		return "History is on, but no node has begun to record it."
+	case len(without) > 0:
+		return fmt.Sprintf("History reaches back to %s, but there is none on %s.", monitor.HistoryStart(latest),
+			app.JoinNames(without))
 	}
-	return list
+	return "History reaches back to " + monitor.HistoryStart(latest) + " on every running node."
 }

@@ -100,7 +100,7 @@ func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, 
 	switch {
 	case err != nil:
 	case copies == 1:
-		a.Notef("%s %s", setup.Survival(m, nil), oneCopyRisk)
+		a.Notef("%s With one copy, they are lost if its disk fails.", setup.Survival(m, nil))
 	case copies == 2:
 		a.Notef("%s %s %s", a.Err.Warn("Warning:"), setup.Survival(m, nil), twoCopiesRisk)
 	default:
@@ -111,8 +111,7 @@ func initCluster(ctx context.Context, a *app.App, name, dir string, copies int, 
 
 const (
 	oneCopyRisk   = "A single copy is unavailable while its machine is down or asleep, and lost if the disk fails."
-	twoCopiesRisk = "Two copies survive a failed disk, but a key is unavailable while either of its machines is down " +
-		"or asleep. Three copies on three machines avoid that."
+	twoCopiesRisk = "Two copies survive a failed disk. To stay available too, keep three copies on three machines."
 )
 
 // warnOldData names the data directories of an earlier cluster that are in the way of the new cluster c.

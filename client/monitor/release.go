@@ -1,0 +1,169 @@
+package monitor
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	commit = regexp.MustCompile(`-([0-9a-f]{12})(?:\+|$)`)
+	// pseudoVersion matches the version of a commit between two releases. Its number is that of the next patch release.
+	pseudoVersion = regexp.MustCompile(`^v\d+\.\d+\.\d+-0\.\d{14}-`)
+)
+
+// releases maps commits to the numbers of the releases that report only their commit.
+var releases = map[string]string{
+	"3f4739cd4cb0": "v0.1.0",
+	"6bc81163d5de": "v0.2.0",
+	"0a1b54df7746": "v0.3.0",
+	"8b0147d4c726": "v0.4.0",
+}
+
+// release identifies the source of a build, regardless of compiler and platform: by release number, commit or version.
+// It is empty if the build reports none.
+func release(build string) string {
+	version, _, _ := strings.Cut(build, " ")
+	if found := commit.FindStringSubmatch(version); found != nil {
+		return cmp.Or(releases[found[1]], found[1])
+	}
+	version, _, _ = strings.Cut(version, "+")
+	if version == "(devel)" || version == "unknown" {
+		return ""
+	}
+	return version
+}
+
+// vintage is the place of a build in the sequence of releases. The zero value means that it is unknown.
+type vintage struct {
+	number [3]int // the release that the build is, or follows
+	after  bool   // the build is from a later commit
+	vague  bool   // that commit is not recorded, so the build may be the next release
+}
+
+// vintageOf parses the Build of a [Card].
+func vintageOf(build string) (v vintage) {
+	version := release(build)
+	if rest, ok := strings.CutPrefix(build, "(devel) after "); ok {
+		version = rest
+		v.after = true
+		v.vague = true
+	}
+	isPseudo := pseudoVersion.MatchString(build) && !strings.HasPrefix(version, "v")
+	if isPseudo {
+		version = build
+	}
+	if _, err := fmt.Sscanf(version, "v%d.%d.%d", &v.number[0], &v.number[1], &v.number[2]); err != nil {
+		return vintage{}
+	}
+	if isPseudo {
+		v.number[2]--
+		v.after = true
+	}
+	return v
+}
+
+// olderThan reports whether v is certain to precede other.
+func (v vintage) olderThan(other vintage) bool {
+	if v == (vintage{}) {
+		return false
+	}
+	order := slices.Compare(v.number[:], other.number[:])
+	if other.after {
+		isItsBase := order == 0 && !v.after
+		return order < 0 || isItsBase
+	}
+	if v.vague {
+		next := []int{v.number[0], v.number[1] + 1, 0}
+		return slices.Compare(next, other.number[:]) < 0
+	}
+	return order < 0
+}
+
+func (v vintage) String() string {
+	number := fmt.Sprintf("v%d.%d.%d", v.number[0], v.number[1], v.number[2])
+	if v.after {
+		return "a build after " + number
+	}
+	return number
+}
+
+// releaseFaults names the nodes that run an older release than another node. If there are none, it names those whose
+// build differs in a way that cannot be ordered.
+func releaseFaults(cards []Card) (list []string) {
+	newest := newestNode(cards)
+	target := vintageOf(newest.Build)
+	for _, group := range olderNodes(cards, target) {
+		list = append(list, fmt.Sprintf("%s an older release than %s: %s. %s", group.subject(), newest.Name,
+			group.vintage, group.advice()))
+	}
+	if len(list) > 0 {
+		return list
+	}
+	return outliers(cards, "a different build", func(c Card) string { return release(c.Build) })
+}
+
+// OlderThanProgram returns a warning if even the newest running nodes are older than the given build, which is that of
+// the calling program. Otherwise it returns "". [Faults] names the nodes that are older still.
+func OlderThanProgram(cards []Card, build string) string {
+	newest := vintageOf(newestNode(cards).Build)
+	for _, group := range olderNodes(cards, vintageOf(build)) {
+		if group.vintage == newest {
+			return fmt.Sprintf("%s an older release than this command: %s. %s", group.subject(), newest, group.advice())
+		}
+	}
+	return ""
+}
+
+// newestNode returns the first running node with the newest release.
+func newestNode(cards []Card) (newest Card) {
+	for _, c := range cards {
+		known := vintageOf(newest.Build)
+		isNewer := known == (vintage{}) || known.olderThan(vintageOf(c.Build))
+		if c.Up && isNewer {
+			newest = c
+		}
+	}
+	return newest
+}
+
+// releaseGroup lists nodes that run the same release.
+type releaseGroup struct {
+	vintage vintage
+	nodes   []string
+}
+
+// olderNodes returns the running nodes that are older than target.
+func olderNodes(cards []Card, target vintage) (groups []releaseGroup) {
+	for _, c := range cards {
+		v := vintageOf(c.Build)
+		if !c.Up || !v.olderThan(target) {
+			continue
+		}
+		i := slices.IndexFunc(groups, func(g releaseGroup) bool { return g.vintage == v })
+		if i < 0 {
+			i = len(groups)
+			groups = append(groups, releaseGroup{vintage: v})
+		}
+		groups[i].nodes = append(groups[i].nodes, c.Name)
+	}
+	return groups
+}
+
+// subject names every node, because each needs an upgrade.
+func (g releaseGroup) subject() string {
+	last := len(g.nodes) - 1
+	if last == 0 {
+		return g.nodes[0] + " runs"
+	}
+	return strings.Join(g.nodes[:last], ", ") + " and " + g.nodes[last] + " run"
+}
+
+func (g releaseGroup) advice() string {
+	if len(g.nodes) == 1 {
+		return "Upgrade dht there, and restart the node."
+	}
+	return "Upgrade dht there, and restart the nodes one at a time."
+}

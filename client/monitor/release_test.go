@@ -1,0 +1,61 @@
+package monitor_test
+
+import (
+	"strings"
+	"testing"
+
+	"dht/client/monitor"
+)
+
+const (
+	build040      = "v0.3.1-0.20261201100000-8b0147d4c726 go1.26.8 linux/amd64"
+	buildAfter040 = "v0.4.1-0.20261228100000-0123456789ab+dirty go1.26.8 linux/amd64"
+)
+
+// running returns nodes a, b, c and so on, with the given builds.
+func running(builds ...string) (cards []monitor.Card) {
+	for i, build := range builds {
+		cards = append(cards, monitor.Card{Name: string(rune('a' + i)), Up: true, Build: build})
+	}
+	return cards
+}
+
+func TestFaults_OlderRelease(t *testing.T) {
+	const (
+		one     = ". Upgrade dht there, and restart the node."
+		several = ". Upgrade dht there, and restart the nodes one at a time."
+	)
+	for _, tt := range []struct {
+		builds []string
+		want   string
+	}{
+		{[]string{build040, build040, buildAfter040}, "a and b run an older release than c: v0.4.0" + several},
+		{[]string{build040, "v0.4.0 go1.27 darwin/arm64"}, ""},
+		{[]string{"v0.10.0", "v0.9.0"}, "b runs an older release than a: v0.9.0" + one},
+		{[]string{buildAfter040, "v0.4.1"}, "a runs an older release than b: a build after v0.4.0" + one},
+		{[]string{"unknown", "v0.4.0", "(devel) after v0.4.0"}, "b runs an older release than c: v0.4.0" + one},
+		{[]string{"(devel) after v0.3.0", "(devel) after v0.4.0"},
+			"a runs an older release than b: a build after v0.3.0" + one},
+		{[]string{"(devel) after v0.3.0", "v0.4.0"}, ""}, // may be the same source
+		{[]string{"(devel) after v0.4.0", buildAfter040}, ""},
+		{[]string{"v0.3.0", "v0.4.0", "v0.5.0"},
+			"a runs an older release than c: v0.3.0" + one + "|b runs an older release than c: v0.4.0" + one},
+	} {
+		if got := strings.Join(monitor.Faults(running(tt.builds...)), "|"); got != tt.want {
+			t.Errorf("%q: got %q, want %q", tt.builds, got, tt.want)
+		}
+	}
+}
+
+func TestOlderThanProgram(t *testing.T) {
+	const want = "a and b run an older release than this command: v0.4.0. " +
+		"Upgrade dht there, and restart the nodes one at a time."
+	if got := monitor.OlderThanProgram(running(build040, build040), buildAfter040); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	for _, builds := range [][]string{{build040, buildAfter040}, {"v0.5.0"}, {""}, nil} {
+		if got := monitor.OlderThanProgram(running(builds...), buildAfter040); got != "" {
+			t.Errorf("%q: got %q, want no warning", builds, got)
+		}
+	}
+}
