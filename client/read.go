@@ -19,7 +19,8 @@ type ReadOptions struct {
 	AllowIncomplete bool
 	// Warn, if set, is called for each part of the input that is skipped.
 	Warn func(message string)
-	// Format is json, yaml, csv, tsv, env or properties. If it is empty, the format is detected.
+	// Format is json, yaml, toml, ini, csv, tsv, env, properties or escaped. If it is empty, the format is detected.
+	// The format escaped is a table of keys and values without a header, whose quoted cells have backslash escapes.
 	Format string
 	// Name is the name of the file. Its extension selects the format if the content fits it.
 	Name string
@@ -40,7 +41,9 @@ type IncompleteDump struct {
 //   - dictionaries: other JSON objects, with one item per field; numbers and booleans keep their spelling;
 //   - dumps and dictionaries in YAML;
 //   - CSV and TSV tables with the columns key (or name) and value, and optionally ttl or expires;
-//   - .env files, and Java properties if [ReadOptions.Name] or [ReadOptions.Format] selects them;
+//   - JSON and YAML lists of objects whose fields have those names;
+//   - .env files;
+//   - TOML, INI and Java properties, if [ReadOptions.Name] or [ReadOptions.Format] selects them;
 //   - the exports of Consul, etcd and redis-dump.
 //
 // JSON objects may be concatenated or be the elements of an array. An invalid object yields no items. Consecutive

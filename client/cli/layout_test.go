@@ -202,7 +202,7 @@ var libraries = map[string][]string{
 	"github.com/charmbracelet/": {"dht/client/cli/internal/clustercmd", "dht/client/cli/term",
 		"dht/client/monitor/top"},
 	"github.com/peterh/":     {"dht/client/cli/shell"},
-	"github.com/pelletier/":  {"dht/configs"},
+	"github.com/pelletier/":  {"dht/configs", "dht/client/internal/importer"},
 	"github.com/prometheus/": {"dht/client/monitor/web"},
 }
 

@@ -26,11 +26,15 @@ const (
 	formatTSV        = "tsv"
 	formatEnv        = "env"
 	formatProperties = "properties"
+	formatTOML       = "toml"
+	formatINI        = "ini"
+	formatEscaped    = "escaped" // a table without a header, whose quoted cells have backslash escapes
 )
 
 // Formats returns the values of [Options.Format].
 func Formats() []string {
-	return []string{formatJSON, formatYAML, formatCSV, formatTSV, formatEnv, formatProperties}
+	return []string{formatJSON, formatYAML, formatTOML, formatINI, formatCSV, formatTSV, formatEnv, formatProperties,
+		formatEscaped}
 }
 
 // formatOfName returns the format that a file name such as app.yml.gz or .env.local suggests, or "".
@@ -51,10 +55,10 @@ func formatOfName(name string) string {
 func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 	format := cmp.Or(o.Format, formatOfName(o.Name))
 	switch {
-	case len(o.Columns) > 0:
-		t := &table{in: r, options: o}
+	case len(o.Columns) > 0, format == formatEscaped:
+		t := &table{in: r, options: o, escaped: format == formatEscaped}
 		return t, 1, t.startWithoutHeader()
-	case format == formatYAML, format == formatEnv, format == formatProperties:
+	case format == formatYAML, format == formatEnv, format == formatProperties, format == formatTOML, format == formatINI:
 		text, err := io.ReadAll(io.LimitReader(r, maxObject+1))
 		if err != nil {
 			return nil, 1, err
@@ -64,9 +68,16 @@ func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 		}
 		r = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(text), r), readAhead)
 	}
-	if first := firstNonSpace(r); o.Format == formatJSON || first == 0 || o.Format == "" && isBracket(first) {
-		parse := o.parser(format == formatJSON)
-		return &jsonStream{in: r, options: o, line: 1, parse: parse, streamEtcd: o.Key == ""}, 0, nil
+	first := firstNonSpace(r)
+	guessing := o.Format == ""
+	switch {
+	case guessing && o.Key == "" && format != formatJSON && resemblesPairs(r):
+		return nil, 1, errPairs
+	case guessing && beginsWithSection(r):
+	case o.Format == formatJSON, first == 0, guessing && isBracket(first):
+		stream := &jsonStream{in: r, options: o, line: 1, streamEtcd: o.Key == ""}
+		stream.parse = o.parser(format == formatJSON, func() bool { return stream.array != notInArray })
+		return stream, 0, nil
 	}
 	return detect(r, format, o)
 }
@@ -79,6 +90,12 @@ func fits(text []byte, format string) bool {
 	switch {
 	case len(text) == 0, len(text) >= maxObject:
 		return false
+	case format == formatTOML, format == formatINI:
+		isJSON := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) == nil
+		if isJSON && isBracket(bytes.TrimLeft(text, " \t\r\n")[0]) {
+			return false
+		}
+		return formatAdvice(text) == nil || syntaxOf(strings.Split(string(text), "\n")) == envSyntax
 	case isBracket(bytes.TrimLeft(text, " \t\r\n")[0]):
 		return format == formatYAML && json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) != nil
 	case format == formatYAML:
@@ -99,6 +116,9 @@ func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, e
 		return t, t.lineNumber(), err
 	}
 	syntax, start := syntaxOf(head), strings.Join(head, "")
+	if beginsWithJSONComment(start, expected) {
+		syntax = otherSyntax
+	}
 	if syntax == otherSyntax && expected == formatYAML && formatAdvice([]byte(start)) == nil {
 		syntax = yamlSyntax // for the parser's error
 	}
@@ -121,21 +141,40 @@ func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, e
 	return openDocument(text, formatYAML, o)
 }
 
+// beginsWithJSONComment reports whether text begins with // or /*, and that is not a path in YAML or .env.
+func beginsWithJSONComment(text, expected string) bool {
+	text = strings.TrimSpace(text)
+	if !strings.HasPrefix(text, "//") && !strings.HasPrefix(text, "/*") {
+		return false
+	}
+	return expected == formatJSON || regexp.MustCompile(`^(//+|/\*+)\s|\n[{\[]`).MatchString(text)
+}
+
 // openDocument is open for the formats that are parsed whole.
 func openDocument(text []byte, format string, o *Options) (_ source, line int, err error) {
-	switch line, err := textfile.CheckUTF8(text); {
-	case len(text) > maxObject:
+	if len(text) > maxObject {
 		return nil, 1, fmt.Errorf("a .%s file is at most %d MiB long", format, maxObject>>20)
+	}
+	if format == formatProperties {
+		text = latin1Fallback(text, o)
+	}
+	switch line, err := textfile.CheckUTF8(text); {
 	case err != nil:
 		return nil, line, checkUTF8(text)
 	case format == formatYAML:
-		return newYAMLFile(text, o.parser(true)), 0, nil
+		file := newYAMLFile(text)
+		file.parse = o.parser(true, func() bool { return file.inList })
+		return file, 0, nil
 	case o.Key != "":
 		return nil, 1, fmt.Errorf("a .%s file has no objects: leave out --key", format)
+	case format == formatTOML:
+		return &tomlFile{text: text, options: o}, 0, nil
+	case format == formatINI:
+		return &envFile{text: string(text), parse: o.parseINI, options: o}, 0, nil
 	case format == formatProperties:
 		return &envFile{text: string(text), parse: parseProperties, options: o}, 0, nil
 	}
-	return &envFile{text: string(text), parse: textfile.ParseEnv, options: o}, 0, nil
+	return &envFile{text: string(text), parse: textfile.ParseEnv, options: o, isEnv: true}, 0, nil
 }
 
 // syntax is the format of an input that is neither JSON nor a table.
@@ -143,7 +182,7 @@ type syntax int
 
 const (
 	otherSyntax syntax = iota
-	envSyntax
+	envSyntax          // or TOML or INI, which checkNotTOMLOrINI tells apart
 	yamlSyntax
 )
 
@@ -162,6 +201,7 @@ func lineSyntax(line string) syntax {
 	namesSeparator := strings.HasPrefix(line, "sep=") && !strings.HasPrefix(line, "sep='") // Excel's line above a table
 	switch {
 	case regexp.MustCompile(textfile.EnvAssignment).MatchString(line) && !namesSeparator,
+		isSection(line), strings.HasPrefix(line, "; "),
 		regexp.MustCompile(`^(set -(a|o allexport)|(export|declare -x) \w+)$`).MatchString(line): // a shell script
 		return envSyntax
 	case regexp.MustCompile(`^(---|%YAML|-|("[^"]*"|'[^']*'|[^,;\t=]+)\s*:)([\s\x{a0}]|$)`).MatchString(line):

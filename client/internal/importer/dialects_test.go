@@ -84,7 +84,7 @@ func TestRead_ByName(t *testing.T) {
 
 func TestRead_Format(t *testing.T) {
 	for format, want := range map[string]string{"env": "a=b: 'c'", "yaml": "a=b=c", "json": "!bad request: line 1",
-		"csv": "!bad request: line 1", "toml": "!bad request: --format toml: use one of json, "} {
+		"csv": "!bad request: line 1", "xml": "!bad request: --format xml: use one of json, "} {
 		checkReads(t, client.ReadOptions{Name: "a.env", Format: format}, map[string]string{"a=b: 'c'": want})
 	}
 }

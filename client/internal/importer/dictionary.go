@@ -21,6 +21,8 @@ type itemParser struct {
 	document bool    // the input is YAML or a .json file, which is more often a configuration than a dump
 	previous []field // the previous dictionary
 	redisDB  string
+	inList   func() bool // reports whether the current object is an element of a list
+	skipped  []string    // the fields of rows that a warning has named
 }
 
 func (p *itemParser) items(raw []byte) ([]Item, error) {
@@ -45,6 +47,8 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 		return newEtcdExport(bytes.NewReader(raw)).batch()
 	case !p.options.Flatten && isRedisDumpObject(fields):
 		return p.redisDumpObject(fields)
+	case p.inList() && rowColumns(fields) != nil:
+		return p.row(rowColumns(fields), fields)
 	case (names["key"] || names["key64"]) && (names["value"] || names["value64"] || !p.keyIsSetting(fields)):
 		item, err := parseEntry(fields)
 		if _, keyErr := keyField(fields, "key"); errors.As(err, new(unknownFieldError)) && keyErr == nil {
@@ -110,11 +114,16 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.options.fieldItems(fields)
+}
+
+// fieldItems returns one item per field, or with [Options.Flatten] per nested value.
+func (o *Options) fieldItems(fields []field) ([]Item, error) {
 	flat, err := flatten("", fields)
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(fields, func(f field) bool { return !f.isScalar() }); i >= 0 && !p.options.Flatten {
+	if i := slices.IndexFunc(fields, func(f field) bool { return !f.isScalar() }); i >= 0 && !o.Flatten {
 		f, effect := fields[i], "skips it"
 		isBelow := func(item Item) bool { return strings.HasPrefix(string(item.Key), f.name+"/") }
 		if at := slices.IndexFunc(flat.items, isBelow); at >= 0 {
@@ -122,7 +131,7 @@ func (p *itemParser) dictionary(fields []field) ([]Item, error) {
 		}
 		return nil, nestedError{fmt.Errorf("the value of %q is %s, not a string; --flatten %s", f.name, f.kind(), effect)}
 	}
-	flat.report(p.options)
+	flat.report(o)
 	return flat.items, nil
 }
 

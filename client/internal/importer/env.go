@@ -10,11 +10,13 @@ import (
 	"dht/events/textfile"
 )
 
-// envFile is the source for a .env or .properties file. It is parsed whole, so a file with an error yields nothing.
+// envFile is the source for a .env, .properties or INI file. It is parsed whole, so a file with an error yields
+// nothing.
 type envFile struct {
 	text    string
 	parse   func(string) ([]textfile.EnvLine, error)
 	options *Options
+	isEnv   bool
 	line    int
 }
 
@@ -27,8 +29,16 @@ func (e *envFile) next() (items []Item, err error) {
 		return nil, io.EOF
 	}
 	lines, err := e.parse(e.text)
+	text := e.text
 	e.text = ""
-	if errors.Is(err, textfile.ErrBackslash) && cmp.Or(e.options.Format, formatOfName(e.options.Name)) != formatEnv {
+	declared := cmp.Or(e.options.Format, formatOfName(e.options.Name)) == formatEnv
+	if e.isEnv {
+		if line, err := checkNotTOMLOrINI(text, lines, declared); err != nil {
+			e.line = line
+			return nil, err
+		}
+	}
+	if errors.Is(err, textfile.ErrBackslash) && !declared {
 		err = fmt.Errorf("%w; for Java properties, use --format properties", err)
 	}
 	if err != nil {
@@ -40,7 +50,7 @@ func (e *envFile) next() (items []Item, err error) {
 		item := Item{Key: []byte(l.Name), Value: []byte(l.Value)}
 		switch {
 		case l.Name == "" && strings.HasPrefix(l.Value, "["):
-			return nil, fmt.Errorf("%s begins a section: INI and TOML files are not supported", l.Value)
+			return nil, fmt.Errorf("%s begins a section: pass --format ini or --format toml", l.Value)
 		case l.Name == "":
 			e.options.warn("skipped line %d, which is not NAME=VALUE", l.Number)
 		default:

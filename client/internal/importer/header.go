@@ -11,25 +11,55 @@ import (
 
 // startWithoutHeader prepares to read a table whose columns are [Options.Columns].
 func (t *table) startWithoutHeader() error {
-	switch known, err := t.setColumns(slices.Clone(t.options.Columns)); {
+	columns := slices.Clone(t.options.Columns)
+	if len(columns) == 0 {
+		columns = []string{columnKey, columnValue}
+	}
+	switch known, err := t.setColumns(columns); {
 	case err != nil:
 		return err
 	case !known:
 		return fmt.Errorf("--columns %s: name the columns key and value, or the one given with --key",
-			strings.Join(t.options.Columns, ","))
+			strings.Join(columns, ","))
 	}
 	head, err := t.in.Peek(t.in.Size())
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+	first, rest, _ := strings.Cut(string(head), "\n")
+	if t.escaped {
+		t.startRows(escapedSeparator(first), false)
+		return nil
+	}
+	t.separator = namedSeparator(first)
+	if t.separator != "" {
+		t.headerLines = 1
+		head = []byte(rest)
+		_, _ = t.in.ReadSlice('\n')
+	}
 	lines := slices.DeleteFunc(strings.Split(string(head), "\n"), func(line string) bool { return !isFilled(line) })
 	lines = lines[:min(len(lines), maxTitles)]
 	separator := separatorOf(lines)
+	if t.separator != "" {
+		separator = rune(t.separator[0])
+	}
+	if len(lines) > 0 && slices.EqualFunc(splitLine(lines[0], separator), t.options.Columns, strings.EqualFold) {
+		t.options.warn("the first row was read as data; if it is a header, leave out --columns")
+	}
 	t.startRows(separator, !slices.ContainsFunc(lines, func(line string) bool {
 		_, after, _ := strings.Cut(line, string(separator))
 		return !strings.HasPrefix(after, " ")
 	}))
+	t.rows.noEscapes = t.options.Format == ""
 	return nil
+}
+
+// escapedSeparator returns the separator of [formatEscaped], in which a tab within a cell is always escaped.
+func escapedSeparator(firstLine string) rune {
+	if strings.Contains(firstLine, "\t") {
+		return '\t'
+	}
+	return separatorOf([]string{firstLine})
 }
 
 // separatorOf returns the separator that splits the most lines. Among equals it prefers a tab, and then the earliest.
@@ -50,13 +80,13 @@ func separatorOf(lines []string) rune {
 	return best
 }
 
-// keyAlias returns the index of a column such as "name" that holds the keys of a table without a column "key". It
+// keyColumn returns the index of the column, such as "key" or "name", that holds the keys of a table or a list. It
 // returns -1 if another column may be needed to tell the rows apart.
-func keyAlias(cells []string) int {
+func keyColumn(cells []string) int {
 	at := -1
 	for i, cell := range cells {
 		switch strings.ToLower(cell) {
-		case "name", "variable", "setting", "parameter", "property":
+		case columnKey, "name", "variable", "setting", "parameter", "property":
 			if at >= 0 {
 				return -1
 			}
@@ -91,6 +121,10 @@ func (t *table) noColumnsError(lines []string) error {
 		return err
 	}
 	separator := separatorOf(lines)
+	if t.separator != "" {
+		separator = rune(t.separator[0])
+		lines[0] = ""
+	}
 	if i := firstRow(lines, separator); i >= 0 {
 		t.line = i + 1
 		return t.wrongColumnsError(lines[i:], separator)
@@ -122,6 +156,9 @@ func (t *table) wrongColumnsError(lines []string, separator rune) error {
 
 // headlessAdvice returns the flags that store every cell of a table without a header.
 func headlessAdvice(width int, rows []string, separator rune) string {
+	if width == 2 && hasEscapes(rows, string(separator)) {
+		return "--format escaped loads every row"
+	}
 	if width == 2 {
 		return "--columns key,value loads every row"
 	}

@@ -1,5 +1,5 @@
-// Package importer parses the files that can be loaded into a cluster: dumps, JSON, YAML, CSV, .env, .properties,
-// and the exports of Consul, etcd and redis-dump. It implements client.Read, which documents the formats.
+// Package importer parses the files that can be loaded into a cluster: dumps, JSON, YAML, TOML, INI, CSV, .env,
+// .properties, and the exports of Consul, etcd and redis-dump. It implements client.Read, which documents the formats.
 package importer
 
 import (
@@ -33,7 +33,7 @@ func (o *Options) Check() error {
 	switch {
 	case o.Format != "" && !slices.Contains(Formats(), o.Format):
 		return fmt.Errorf("--format %s: use one of %s", o.Format, strings.Join(Formats(), ", "))
-	case len(o.Columns) > 0 && o.Format != "" && o.Format != formatCSV && o.Format != formatTSV:
+	case len(o.Columns) > 0 && !slices.Contains([]string{"", formatCSV, formatTSV, formatEscaped}, o.Format):
 		return fmt.Errorf("--columns applies to tables, not to --format %s", o.Format)
 	}
 	return nil
@@ -45,10 +45,10 @@ func (o *Options) warn(format string, args ...any) {
 	}
 }
 
-// parser returns the parser for the objects of one input. For document, see [itemParser].
-func (o *Options) parser(document bool) parser {
+// parser returns the parser for the objects of one input. For its arguments, see [itemParser].
+func (o *Options) parser(document bool, inList func() bool) parser {
 	if o.Key == "" {
-		return checkingCompleteness((&itemParser{options: o, document: document}).items, o)
+		return checkingCompleteness((&itemParser{options: o, document: document, inList: inList}).items, o)
 	}
 	return checkingCompleteness(func(raw []byte) ([]Item, error) { return o.keyedObject(o.Key, raw) }, o)
 }

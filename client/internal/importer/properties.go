@@ -3,9 +3,13 @@ package importer
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
 
 	"dht/events/textfile"
 )
@@ -35,6 +39,18 @@ func parseProperties(text string) (entries []textfile.EnvLine, err error) {
 		entries = append(entries, e)
 	}
 	return entries, err
+}
+
+// latin1Fallback converts text from Latin-1 unless it is UTF-8, as Java does. It leaves text with the control codes of
+// Latin-1 unchanged, because those bytes indicate another encoding.
+func latin1Fallback(text []byte, o *Options) []byte {
+	isControl := func(b byte) bool { return b >= 0x80 && b < 0xa0 }
+	if utf8.Valid(text) || slices.ContainsFunc(text, isControl) {
+		return text
+	}
+	o.warn("the file is not UTF-8, and was read as Latin-1; --encoding names another encoding")
+	decoded, _ := charmap.ISO8859_1.NewDecoder().Bytes(text) // every byte is valid
+	return decoded
 }
 
 func unescapeProperty(text string) (string, error) {

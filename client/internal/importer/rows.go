@@ -16,7 +16,10 @@ type rowReader struct {
 	in        *bufio.Reader
 	separator string
 	trim      bool // remove spaces before a cell
+	escaped   bool // see formatEscaped
+	noEscapes bool // refuse a cell that has backslash escapes
 
+	hasEscapes   bool // some cell had them, and they were kept
 	lines        int  // read so far
 	size         int  // of the current row
 	quoted, bare bool // some cell was in quotes; some cell had a bare quote
@@ -54,6 +57,13 @@ func (r *rowReader) readLine() (string, error) {
 func (r *rowReader) cell(text string) (cell, rest string, err error) {
 	if r.trim {
 		text = strings.TrimLeft(text, " \t")
+	}
+	if r.escaped {
+		return r.escapedCell(text)
+	}
+	r.hasEscapes = r.hasEscapes || beginsWithEscapes(text, r.separator)
+	if r.hasEscapes && r.noEscapes {
+		return "", "", errEscapes
 	}
 	if start := r.lines; strings.HasPrefix(text, `"`) {
 		if cell, rest, err = r.quotedCell(text[1:]); err == nil || r.lines > start {

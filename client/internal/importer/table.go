@@ -2,6 +2,7 @@ package importer
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -27,6 +28,8 @@ type table struct {
 	numbered    bool       // the first column has no name, like the row numbers that pandas and R write
 	rows        *rowReader // nil until the columns are known
 	notYAML     bool       // a line may be the header even if it looks like YAML
+	escaped     bool       // see formatEscaped
+	separator   string     // set if a line such as "sep=;" has named it
 }
 
 func (t *table) lineNumber() int { return max(t.line, 1) }
@@ -38,14 +41,20 @@ func (t *table) next() ([]Item, error) {
 	for {
 		t.line = t.headerLines + t.rows.lines + 1
 		mixed := t.rows.quoted && t.rows.bare
+		hadEscapes := t.rows.hasEscapes
 		cells, err := t.rows.read()
 		if err != nil {
 			return nil, err
 		}
+		if t.rows.hasEscapes && !hadEscapes && t.options.Format == "" {
+			t.options.warn("kept the backslashes in line %d; --format escaped decodes them, in a table without a header",
+				t.line)
+		}
 		if !mixed && t.rows.quoted && t.rows.bare {
 			t.options.warn("quotes around a whole cell were removed, and other quotes were kept")
 		}
-		if !slices.ContainsFunc(cells, isFilled) {
+		isPair := t.escaped && len(cells) > 1 && cells[0] != "" // even a space is a key
+		if !isPair && !slices.ContainsFunc(cells, isFilled) {
 			continue
 		}
 		if err := t.checkRow(cells); err != nil {
@@ -54,7 +63,7 @@ func (t *table) next() ([]Item, error) {
 		if t.keyColumn != "" {
 			return t.options.keyedObject(t.keyColumn, t.object(cells))
 		}
-		item, err := t.item(cells)
+		item, err := rowItem(t.columns, cells)
 		return []Item{item}, err
 	}
 }
@@ -72,6 +81,9 @@ func (t *table) checkRow(cells []string) error {
 			t.numbered = true
 			t.options.warn("skipped the first column, which has no name")
 		}
+	}
+	if t.escaped && t.keyColumn == "" { // an escape can stand for any byte
+		return nil
 	}
 	return checkUTF8([]byte(strings.Join(cells, " ")))
 }
@@ -93,13 +105,13 @@ func (t *table) object(cells []string) (object []byte) {
 	return append(object, '}')
 }
 
-// item returns the item in a row of a table with the columns key and value.
-func (t *table) item(cells []string) (item Item, err error) {
-	if len(cells) <= max(slices.Index(t.columns, columnKey), slices.Index(t.columns, columnValue)) {
+// rowItem returns the item in a row of a table with the columns key and value.
+func rowItem(columns, cells []string) (item Item, err error) {
+	if len(cells) <= max(slices.Index(columns, columnKey), slices.Index(columns, columnValue)) {
 		return item, errors.New("the row has a key and no value, or a value and no key")
 	}
-	for i, cell := range cells[:min(len(cells), len(t.columns))] {
-		switch name := t.columns[i]; {
+	for i, cell := range cells[:min(len(cells), len(columns))] {
+		switch name := columns[i]; {
 		case name == columnKey:
 			item.Key = []byte(cell)
 		case name == columnValue:
@@ -165,9 +177,13 @@ func (t *table) findColumns() (head []string, err error) {
 		}
 		t.headerLines++
 		line := strings.TrimRight(string(text), "\r\n")
+		if t.headerLines == 1 {
+			t.separator = namedSeparator(line)
+		}
 		if isFilled(line) && (t.notYAML && !strings.HasPrefix(line, "# ") || !continuesDocument(content, line)) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.headerLines
+				t.warnOfRowsAbove(content)
 				return nil, err
 			}
 		}
@@ -177,6 +193,26 @@ func (t *table) findColumns() (head []string, err error) {
 		}
 	}
 	return head, nil
+}
+
+// namedSeparator returns the separator in Excel's line "sep=;", or "" for any other line.
+func namedSeparator(line string) string {
+	separator, found := strings.CutPrefix(strings.Trim(trimLineEnd(line), `"`), "sep=")
+	if !found || len(separator) != 1 || !strings.Contains(separators+"|:", separator) {
+		return ""
+	}
+	return separator
+}
+
+// warnOfRowsAbove warns if one of the titles above the header has a cell in every column. The header may then be a row.
+func (t *table) warnOfRowsAbove(titles []string) {
+	isRow := func(title string) bool {
+		cells := splitLine(title, rune(t.rows.separator[0]))
+		return len(cells) == len(t.columns) && !slices.Contains(cells, "")
+	}
+	if t.rows != nil && slices.ContainsFunc(titles, isRow) {
+		t.options.warn("skipped what is above the header in line %d; if the table has no header, pass --columns", t.line)
+	}
 }
 
 // continuesDocument reports whether a line is part of a YAML or .env file, so that it is no header even if it lists
@@ -200,7 +236,7 @@ func endsInQuote(lines []string) bool {
 
 // tryHeader starts reading rows if line is a header. It returns an error if the header is unusable.
 func (t *table) tryHeader(line string) error {
-	for _, separator := range separators {
+	for _, separator := range cmp.Or(t.separator, separators) {
 		known, err := t.setColumns(splitLine(line, separator))
 		if err != nil {
 			return err
@@ -216,7 +252,8 @@ func (t *table) tryHeader(line string) error {
 // startRows prepares to read rows. If the header has a space after its separators, leading spaces are trimmed from
 // cells.
 func (t *table) startRows(separator rune, blanks bool) {
-	t.rows = &rowReader{in: t.in, separator: string(separator), trim: blanks && separator != '\t'}
+	t.rows = &rowReader{in: t.in, separator: string(separator), trim: blanks && separator != '\t',
+		escaped: t.escaped}
 }
 
 // splitLine returns the cells of one line, without surrounding white space.
@@ -235,7 +272,7 @@ func (t *table) setColumns(cells []string) (bool, error) {
 	if t.options.Key != "" {
 		return t.setObjectColumns(cells)
 	}
-	if at := keyAlias(cells); at >= 0 {
+	if at := keyColumn(cells); at >= 0 {
 		cells[at] = columnKey
 	}
 	if len(indexesOf(cells, columnKey)) == 0 || len(indexesOf(cells, columnValue)) == 0 {

@@ -24,6 +24,7 @@ type yamlFile struct {
 	in      *yaml.Decoder
 	parse   parser
 	pending []*yaml.Node
+	inList  bool // the pending nodes are the elements of a sequence
 	line    int
 	keyLine int // of the latest key; a scalar on the same line cannot be meant as a mapping
 	budget  int // how many more nodes may be visited
@@ -34,17 +35,16 @@ const maxAliasNodes = 1 << 20
 
 var errManyAliases = errors.New("the aliases expand to more than a million values")
 
-func newYAMLFile(text []byte, parse parser) *yamlFile {
+func newYAMLFile(text []byte) *yamlFile {
 	// The library refuses to read version 1.2. Scalars are kept as they are written, so the version does not matter.
 	text = regexp.MustCompile(`\A((?:\s|#.*\n)*%YAML +1\.)2`).ReplaceAll(text, []byte("${1}1"))
-	return &yamlFile{text: text, in: yaml.NewDecoder(bytes.NewReader(text)), parse: parse,
-		budget: 2*len(text) + maxAliasNodes}
+	return &yamlFile{text: text, in: yaml.NewDecoder(bytes.NewReader(text)), budget: 2*len(text) + maxAliasNodes}
 }
 
 // isYAMLCollection reports whether the first document of text is a mapping or a sequence.
 func isYAMLCollection(text []byte) bool {
 	var document yaml.Node
-	return newYAMLFile(text, nil).in.Decode(&document) == nil && document.Content[0].Kind != yaml.ScalarNode
+	return newYAMLFile(text).in.Decode(&document) == nil && document.Content[0].Kind != yaml.ScalarNode
 }
 
 func (y *yamlFile) lineNumber() int { return max(y.line, 1) }
@@ -58,8 +58,10 @@ func (y *yamlFile) next() ([]Item, error) {
 		if err := y.in.Decode(&document); err != nil {
 			return nil, y.syntaxError(err)
 		}
-		switch root := document.Content[0]; {
-		case root.Kind == yaml.SequenceNode:
+		root := document.Content[0]
+		y.inList = root.Kind == yaml.SequenceNode
+		switch {
+		case y.inList:
 			y.pending = root.Content
 		case root.Tag != "!!null":
 			y.pending = document.Content

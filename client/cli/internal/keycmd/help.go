@@ -36,9 +36,9 @@ unavailable.
 
 With --prefix, each line has a key, a tab and the value, in the order of the
 keys. A key or value that has unprintable characters, or begins with a double
-quote, is quoted as in Go; use --json to process such values. The lines are not
-a snapshot of one moment. If some keys are unavailable, the command prints the
-others and the exit status is 5. It is 0 if no key matches.
+quote, is quoted as in Go; dht load --format escaped reads these lines back. They
+are not a snapshot of one moment. If some keys are unavailable, the command
+prints the others and the exit status is 5. It is 0 if no key matches.
 
 --at (or --to) reads the past: it takes a TIME as dht restore does, or a version
 from dht history KEY. That requires history and an admin.`
@@ -177,7 +177,7 @@ const dumpExample = `  dht dump -o backup.jsonl.gz
   dht dump --node linux --prefix user/
   dht dump --data /var/lib/dht/home/linux`
 
-const loadHelp = `Import keys from a file, overwriting existing values.
+const loadHelp = `Import keys from a file or a directory, overwriting existing values.
 
 KEY arguments or --prefix select keys by their names in the file, and --into
 then prepends its PREFIX. A KEY that is not in the file is an error. With
@@ -190,14 +190,28 @@ fits it, and otherwise the content does. FILE may be compressed with gzip, and
   dump         the output of dht dump, with expiry times
   JSON, YAML   each field of an object; numbers and booleans as written.
                With --flatten, nested values get keys such as db/host and
-               list/0, and nulls are skipped
+               list/0, and nulls are skipped. A list of objects may use the
+               column names of a table
+  TOML, INI    each setting; sections need --flatten. Integers in TOML become
+               decimal. INI lines that parsers read differently are refused
   CSV, TSV     the columns key (or name) and value, and optionally ttl (seconds,
                or as in 7d) or expires (Unix milliseconds). Other columns are
                skipped with a warning. Without a header, pass --columns
   .env         each NAME=VALUE line; $VARIABLES are not expanded, and ambiguous
                quoting is refused
-  .properties  as Java reads them; needs the extension or --format
+  .properties  as Java reads them, in UTF-8 or else Latin-1
+  escaped      the output of dht get --prefix: keys and values without a header,
+               with backslash escapes in quotes, as also from redis-cli --csv
   exports      the keys and strings of Consul, etcdctl and redis-dump
+
+TOML, INI and .properties need their extension or --format, and escaped needs
+--format.
+
+With DIR, each regular file below it is stored unchanged under its relative
+path, such as css/site.css. That includes hidden and empty files. Symbolic
+links, special files, .git, .hg and .svn are skipped with a warning. If files
+are unreadable, too large, or have too long a path, the command names them and
+stores nothing.
 
 With --key, each JSON or YAML object, or each row of a table, is stored whole
 under the value of its FIELD. Column names are not case-sensitive.
@@ -216,6 +230,7 @@ const loadExample = `  dht load backup.jsonl
   dht load backup.jsonl --missing
   dht load shop.env --into shop/
   dht load app.yaml --flatten
+  dht load ./site --into www/
   dht load people.jsonl --key id
   dht load prices.csv --key article --encoding windows-1252
   dht dump | dht -c other.toml load -`

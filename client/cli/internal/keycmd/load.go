@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"os"
 	"slices"
 	"strings"
 
@@ -30,6 +31,7 @@ type loader struct {
 	missing  bool
 	dryRun   bool
 
+	kind     string      // of the input: "file" or "directory"
 	items    int         // in the file
 	skipped  int         // items that were not selected
 	effect   *loadEffect // set by a dry run that has reached the cluster
@@ -40,8 +42,8 @@ type loader struct {
 func Load(a *app.App) *cobra.Command {
 	var l loader
 	cmd := &cobra.Command{
-		Use:               "load FILE [KEY...]",
-		Short:             "Import a dump, or a JSON, YAML, CSV or .env file",
+		Use:               "load FILE|DIR [KEY...]",
+		Short:             "Import a dump, a data file or a directory",
 		Long:              loadHelp,
 		Example:           loadExample,
 		Args:              cobra.MinimumNArgs(1),
@@ -56,15 +58,9 @@ func Load(a *app.App) *cobra.Command {
 			}
 			ctx, stop := app.WithInterrupt(cmd.Context())
 			defer stop()
-			var in io.Reader
-			var err error
-			if args[0] == "-" && a.In != nil {
-				in = a.Stdin(ctx, "keys and values")
-			} else if in, err = app.OpenFile(ctx, "load", args[0]); err != nil {
+			in, err := l.open(ctx, a, cmd)
+			if err != nil {
 				return err
-			}
-			if in, err = textfile.NewReader(in, l.encoding); err != nil {
-				return fmt.Errorf("%w--encoding: %w", app.ErrUsage, err)
 			}
 			return loadFrom(ctx, a, &l, in)
 		},
@@ -85,6 +81,27 @@ func Load(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// itemSeq is the input of a load. An error ends it.
+type itemSeq = iter.Seq2[client.Item, error]
+
+// open returns the items of the file, the directory or stdin.
+func (l *loader) open(ctx context.Context, a *app.App, cmd *cobra.Command) (_ itemSeq, err error) {
+	l.kind = "file"
+	l.read.Warn = l.warn
+	var in io.Reader
+	if l.read.Name == "-" && a.In != nil {
+		in = a.Stdin(ctx, "keys and values")
+	} else if info, statErr := os.Stat(l.read.Name); statErr == nil && info.IsDir() {
+		return l.openDirectory(ctx, cmd)
+	} else if in, err = app.OpenFile(ctx, "load", l.read.Name); err != nil {
+		return nil, err
+	}
+	if in, err = textfile.NewReader(in, l.encoding); err != nil {
+		return nil, fmt.Errorf("%w--encoding: %w", app.ErrUsage, err)
+	}
+	return client.Read(in, l.read), nil
+}
+
 // maxWarnings is how many warnings a load reports.
 const maxWarnings = 20
 
@@ -98,14 +115,13 @@ func (l *loader) warn(message string) {
 }
 
 // selected yields the items in the file that the arguments select, with their keys in the cluster.
-func (l *loader) selected(in io.Reader) iter.Seq2[client.Item, error] {
-	l.read.Warn = l.warn
+func (l *loader) selected(in itemSeq) itemSeq {
 	found := map[string]bool{}
 	for _, key := range l.keys {
 		found[key] = false
 	}
 	return func(yield func(client.Item, error) bool) {
-		for item, err := range client.Read(in, l.read) {
+		for item, err := range in {
 			l.items++
 			if _, named := found[string(item.Key)]; named {
 				found[string(item.Key)] = true
@@ -125,17 +141,17 @@ func (l *loader) selected(in io.Reader) iter.Seq2[client.Item, error] {
 		}
 		switch absent := slices.DeleteFunc(slices.Clone(l.keys), func(key string) bool { return found[key] }); {
 		case len(absent) > 0:
-			yield(client.Item{}, fmt.Errorf("%w in the file: %s; list its keys with dht load FILE --dry-run",
-				events.ErrNotFound, term.Visible(strings.Join(absent, ", "))))
+			yield(client.Item{}, fmt.Errorf("%w in the %s: %s; list its keys with dht load FILE --dry-run",
+				events.ErrNotFound, l.kind, term.Visible(strings.Join(absent, ", "))))
 		case l.items == 0:
-			l.warn("the file has no keys")
+			l.warn("the " + l.kind + " has no keys")
 		case l.items == l.skipped:
-			l.warn(fmt.Sprintf("no key in the file begins with %q", l.prefix))
+			l.warn(fmt.Sprintf("no key in the %s begins with %q", l.kind, l.prefix))
 		}
 	}
 }
 
-func loadFrom(ctx context.Context, a *app.App, l *loader, in io.Reader) error {
+func loadFrom(ctx context.Context, a *app.App, l *loader, in itemSeq) error {
 	a.Bulk = true
 	if l.dryRun {
 		loaded, err := l.preview(ctx, a, in)

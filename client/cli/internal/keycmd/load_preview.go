@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -32,7 +31,7 @@ type fingerprint struct {
 }
 
 // preview prints the keys that a load would store, and counts them. Without a cluster it only checks the file.
-func (l *loader) preview(ctx context.Context, a *app.App, in io.Reader) (loaded client.Loaded, err error) {
+func (l *loader) preview(ctx context.Context, a *app.App, in itemSeq) (loaded client.Loaded, err error) {
 	var keys [][]byte
 	last := map[string]fingerprint{}
 	for item, readErr := range l.selected(in) {

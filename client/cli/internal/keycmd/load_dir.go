@@ -1,0 +1,170 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/events"
+)
+
+// maxNamedFiles is how many unloadable files an error names.
+const maxNamedFiles = 20
+
+// directory is the input of dht load DIR. It holds the names of the files, and reads one file at a time.
+type directory struct {
+	*loader
+	root     string
+	files    []string // relative paths with slashes, which are the keys
+	problems []string // one for each selected file that cannot be loaded
+}
+
+// openDirectory checks every selected file below the directory, and then returns their items.
+func (l *loader) openDirectory(ctx context.Context, cmd *cobra.Command) (itemSeq, error) {
+	l.kind = "directory"
+	for _, name := range []string{"format", "columns", "key", "flatten", "encoding", "allow-incomplete"} {
+		if cmd.Flags().Changed(name) {
+			return nil, fmt.Errorf("%w--%s applies to a file, but %s is a directory, whose files are stored unchanged",
+				app.ErrUsage, name, term.Visible(l.read.Name))
+		}
+	}
+	root, err := filepath.EvalSymlinks(l.read.Name)
+	if err != nil {
+		return nil, fmt.Errorf("load: %w", err)
+	}
+	d := &directory{loader: l, root: root}
+	err = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		return d.visit(path, entry, err)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("load: %w", err)
+	}
+	if len(d.problems) > 0 {
+		return nil, d.problemsError()
+	}
+	return d.all, nil
+}
+
+// visit is an [fs.WalkDirFunc].
+func (d *directory) visit(path string, entry fs.DirEntry, walkErr error) error {
+	if path == d.root {
+		return walkErr
+	}
+	relative, err := filepath.Rel(d.root, path)
+	if err != nil {
+		return err
+	}
+	key := filepath.ToSlash(relative)
+	switch {
+	case slices.Contains([]string{".git", ".hg", ".svn"}, entry.Name()):
+		d.skip(key, "belongs to version control")
+		if entry.IsDir() {
+			return fs.SkipDir
+		}
+	case entry.IsDir():
+		if walkErr != nil && d.selectsBelow(key+"/") {
+			d.problems = append(d.problems, walkErr.Error())
+		}
+	case entry.Type()&fs.ModeSymlink != 0:
+		d.skip(key, "is a symbolic link")
+	case !entry.Type().IsRegular():
+		d.skip(key, "is not a regular file")
+	default:
+		d.files = append(d.files, key)
+		if d.selects(key) {
+			d.check(key, path)
+		}
+	}
+	return nil
+}
+
+func (d *directory) selects(key string) bool {
+	if len(d.keys) > 0 {
+		return slices.Contains(d.keys, key)
+	}
+	return strings.HasPrefix(key, d.prefix)
+}
+
+// selectsBelow reports whether a key that begins with dir may be selected.
+func (d *directory) selectsBelow(dir string) bool {
+	isBelow := func(key string) bool { return strings.HasPrefix(key, dir) }
+	return d.selects(dir) || isBelow(d.prefix) || slices.ContainsFunc(d.keys, isBelow)
+}
+
+func (d *directory) skip(key, reason string) {
+	if d.selects(key) || d.selectsBelow(key+"/") {
+		d.warn(fmt.Sprintf("skipped %s, which %s", key, reason))
+	}
+}
+
+// check records a problem if the file cannot be stored.
+func (d *directory) check(key, path string) {
+	size, err := readableSize(path)
+	switch length := len(d.into) + len(key); {
+	case err != nil:
+		d.problems = append(d.problems, err.Error())
+	case size > events.MaxValue:
+		d.problems = append(d.problems, fmt.Sprintf("%s has %d bytes (the limit is %d)", key, size, events.MaxValue))
+	case length > events.MaxKey:
+		d.problems = append(d.problems,
+			fmt.Sprintf("%s needs a key of %d bytes (the limit is %d)", key, length, events.MaxKey))
+	}
+}
+
+func readableSize(path string) (int64, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	return file.Seek(0, io.SeekEnd)
+}
+
+func (d *directory) problemsError() error {
+	named := strings.Join(d.problems[:min(len(d.problems), maxNamedFiles)], "; ")
+	if more := len(d.problems) - maxNamedFiles; more > 0 {
+		named += fmt.Sprintf("; and %d more", more)
+	}
+	return fmt.Errorf("%w: nothing was stored, because %s cannot be loaded: %s; move such files away, "+
+		"or select others with --prefix", events.ErrBadRequest, app.Plural(len(d.problems), "file"), term.Visible(named))
+}
+
+// all yields an item for each file. One that is not selected has no value, and is only counted.
+func (d *directory) all(yield func(client.Item, error) bool) {
+	for _, key := range d.files {
+		item := client.Item{Key: []byte(key)}
+		var err error
+		if d.selects(key) {
+			item.Value, err = readFileValue(filepath.Join(d.root, filepath.FromSlash(key)))
+		}
+		if !yield(item, err) || err != nil {
+			return
+		}
+	}
+}
+
+func readFileValue(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	value, err := io.ReadAll(io.LimitReader(file, events.MaxValue+1))
+	if len(value) > events.MaxValue {
+		return nil, fmt.Errorf("%w: %s has grown beyond %d bytes", events.ErrTooLarge, term.Visible(path), events.MaxValue)
+	}
+	return value, err
+}

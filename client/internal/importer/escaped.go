@@ -1,0 +1,89 @@
+package importer
+
+import (
+	"bufio"
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// errEscapes reports a cell such as "a\nb" in a table without a header.
+var errEscapes = errors.New("a quoted cell has backslash escapes: pass --format escaped for the output of " +
+	"redis-cli or of dht get, or --format csv to keep the backslashes")
+
+// cutEscaped splits off the cell at the start of text, if it is a string in double quotes as Go writes it.
+func cutEscaped(text, separator string) (quoted, rest string, found bool) {
+	if !strings.HasPrefix(text, `"`) {
+		return "", "", false
+	}
+	quoted, err := strconv.QuotedPrefix(text)
+	rest = text[len(quoted):]
+	endsCell := strings.HasPrefix(rest, separator) || trimLineEnd(rest) == ""
+	return quoted, rest, err == nil && endsCell
+}
+
+// beginsWithEscapes reports whether the first cell of text is quoted, and has only valid escapes and at least one.
+func beginsWithEscapes(text, separator string) bool {
+	quoted, _, found := cutEscaped(text, separator)
+	return found && strings.Contains(quoted, `\`)
+}
+
+// hasEscapes reports whether a cell in one of the lines has backslash escapes.
+func hasEscapes(lines []string, separator string) bool {
+	return slices.ContainsFunc(lines, func(line string) bool {
+		_, second, _ := strings.Cut(line, separator)
+		return beginsWithEscapes(line, separator) || beginsWithEscapes(second, separator)
+	})
+}
+
+// escapedCell is [rowReader.cell] for [formatEscaped]. A cell is literal unless it begins with a quote.
+func (r *rowReader) escapedCell(text string) (cell, rest string, err error) {
+	if !strings.HasPrefix(text, `"`) {
+		cell, _, _ = strings.Cut(trimLineEnd(text), r.separator)
+		return cell, text[len(cell):], checkUTF8([]byte(cell))
+	}
+	quoted, rest, found := cutEscaped(text, r.separator)
+	if !found {
+		return "", "", errors.New("a quote is not closed, or a backslash begins no valid escape")
+	}
+	if err := checkUTF8([]byte(quoted)); err != nil {
+		return "", "", err
+	}
+	cell, err = strconv.Unquote(quoted)
+	return cell, rest, err
+}
+
+// errPairs reports input that [resemblesPairs].
+var errPairs = errors.New("each line is a key, a tab and a value, as from dht get --prefix: " +
+	"--format escaped loads every row; if this is another format, name it with --format")
+
+// resemblesPairs reports whether the buffered lines of r look like the output of dht get --prefix. The first key can
+// make it pass for another format, as do {user}/name and a=b.
+func resemblesPairs(r *bufio.Reader) bool {
+	head, _ := r.Peek(r.Buffered())
+	text := string(head)
+	if !strings.Contains(text, "\t") {
+		return false
+	}
+	aligned := regexp.MustCompile(`[:=,]\t|\t(= |#|$)|(=|: )\s*["'].*\t`) // a tab as other formats use it
+	found := false
+	for line := range strings.Lines(text[:strings.LastIndex(text, "\n")+1]) {
+		if strings.Count(line, "\t") != 1 || isSpace(line[0]) {
+			return false
+		}
+		found = found || !aligned.MatchString(trimLineEnd(line))
+	}
+	if !found || beginsWithHeader(text) {
+		return false
+	}
+	return isBracket(text[0]) || syntaxOf(strings.Split(text, "\n")) != otherSyntax
+}
+
+// beginsWithHeader reports whether one of the first lines of text is the header of a table.
+func beginsWithHeader(text string) bool {
+	t := &table{in: bufio.NewReaderSize(strings.NewReader(text), readAhead), options: &Options{}, notYAML: true}
+	_, err := t.findColumns()
+	return err != nil || t.rows != nil
+}

@@ -1,0 +1,79 @@
+package importer
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"dht/events/textfile"
+)
+
+// beginsWithSection reports whether r begins with a header such as [db], and not with a JSON array. It waits for no
+// input beyond the first line or the first brace.
+func beginsWithSection(r *bufio.Reader) bool {
+	if firstNonSpace(r) != '[' {
+		return false
+	}
+	for n := 1; ; n++ {
+		head, err := r.Peek(n)
+		if err == nil && head[n-1] == '{' {
+			return false
+		}
+		if err == nil && head[n-1] != '\n' {
+			continue
+		}
+		if line := strings.TrimSpace(string(head)); line != "" || err != nil {
+			return isSection(line)
+		}
+	}
+}
+
+// isSection reports whether a line is the header of a section in INI or TOML.
+func isSection(line string) bool {
+	return strings.HasPrefix(line, "[") && !json.Valid([]byte(line)) &&
+		regexp.MustCompile(`^\[\[?\s*[\pL\pN_."'][^\[\],]*\]\]?\s*([;#].*)?$`).MatchString(line)
+}
+
+// checkNotTOMLOrINI returns an error and its line if text, which was to be read as a .env file, has the syntax of TOML
+// or INI. lines is what [textfile.ParseEnv] made of it. If the user has declared the format, only a section counts.
+func checkNotTOMLOrINI(text string, lines []textfile.EnvLine, declared bool) (line int, err error) {
+	fields, tomlErr := parseTOML([]byte(text))
+	advice := "pass --format ini if this is an INI file"
+	if tomlErr == nil {
+		advice = "pass --format toml if this is a TOML file"
+	}
+	raw := strings.Split(text, "\n")
+	spaced := regexp.MustCompile(`^[^=]*\s=`) // shells do not allow the space
+	inlineComment := regexp.MustCompile(`^[^=]*=\s*([^"'\s].*|"[^"]*"|'[^']*')?\s;`)
+	values := map[string]string{}
+	for _, f := range fields {
+		if value, err := f.scalar(); err == nil {
+			values[f.name] = string(value)
+		}
+	}
+	isSectionLine := func(l textfile.EnvLine) bool { return l.Name == "" && isSection(l.Value) }
+	if at := slices.IndexFunc(lines, isSectionLine); at >= 0 {
+		return lines[at].Number, fmt.Errorf("%s begins a section: %s", lines[at].Value, advice)
+	}
+	if declared {
+		return 0, nil
+	}
+	for _, l := range lines {
+		source := strings.TrimSpace(raw[l.Number-1])
+		isSpaced := spaced.MatchString(source)
+		value, isScalar := values[l.Name]
+		differs := !isScalar || value != l.Value
+		isDotted := strings.Contains(l.Name, ".") && !strings.ContainsAny(source, `[{\`) // and otherwise plain
+		switch {
+		case strings.HasPrefix(source, ";"), tomlErr != nil && isSpaced && inlineComment.MatchString(source):
+			return l.Number, errors.New("; begins a comment in INI, but not in .env: pass --format ini or --format env")
+		case tomlErr == nil && l.Name == "", tomlErr == nil && isSpaced && differs && !isDotted:
+			return l.Number, errors.New("TOML and .env read this line differently: pass --format toml or --format env")
+		}
+	}
+	return 0, nil
+}

@@ -1,0 +1,161 @@
+package importer
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+	"github.com/pelletier/go-toml/v2/unstable"
+
+	"dht/events/jsontext"
+	"dht/events/textfile"
+)
+
+// tomlFile is the source for TOML. It converts the document to a JSON dictionary, so that both follow the same rules.
+type tomlFile struct {
+	text    []byte
+	options *Options
+	line    int
+}
+
+func (t *tomlFile) lineNumber() int { return max(t.line, 1) }
+
+func (t *tomlFile) hasBuffered() bool { return false }
+
+func (t *tomlFile) next() ([]Item, error) {
+	if t.text == nil {
+		return nil, io.EOF
+	}
+	text := t.text
+	t.text = nil
+	fields, err := parseTOML(text)
+	if invalid, ok := errors.AsType[*toml.DecodeError](err); ok {
+		t.line, _ = invalid.Position()
+		lines := strings.Split(string(text), "\n")
+		if meant := textfile.FirstMeant(lines[min(t.lineNumber(), len(lines))-1]); meant != "" {
+			return nil, fmt.Errorf("invalid TOML: %s", meant)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid TOML: %s", strings.TrimPrefix(err.Error(), "toml: "))
+	}
+	return t.options.fieldItems(fields)
+}
+
+// parseTOML returns the top-level fields of a document. The library's decoder only validates it, because it would lose
+// the order of the keys and the spelling of 1.10.
+func parseTOML(text []byte) ([]field, error) {
+	if err := toml.Unmarshal(text, new(map[string]any)); err != nil {
+		return nil, err
+	}
+	root := &tomlValue{}
+	current := root
+	var p unstable.Parser
+	for p.Reset(text); p.NextExpression(); {
+		switch e := p.Expression(); e.Kind {
+		case unstable.Table:
+			current = root.at(e.Key())
+		case unstable.ArrayTable:
+			current = root.at(e.Key()).appendElement()
+		case unstable.KeyValue:
+			current.at(e.Key()).set(e.Value())
+		}
+	}
+	if err := p.Error(); err != nil {
+		return nil, err
+	}
+	raw, err := root.appendJSON(nil, 0)
+	if err != nil {
+		return nil, err
+	}
+	return parseFields(raw)
+}
+
+// tomlValue is a scalar, an array or a table. The zero value is an empty table.
+type tomlValue struct {
+	name     string // within its table
+	scalar   []byte // as JSON
+	isArray  bool
+	children []*tomlValue
+	byName   map[string]*tomlValue
+}
+
+// at returns the value at a dotted key, and creates it if necessary. An array of tables stands for its last element.
+func (v *tomlValue) at(key unstable.Iterator) *tomlValue {
+	for key.Next() {
+		if v.isArray && len(v.children) > 0 {
+			v = v.children[len(v.children)-1]
+		}
+		if v.byName == nil {
+			v.byName = map[string]*tomlValue{}
+		}
+		name := string(key.Node().Data)
+		if v.byName[name] == nil {
+			v.byName[name] = &tomlValue{name: name}
+			v.children = append(v.children, v.byName[name])
+		}
+		v = v.byName[name]
+	}
+	return v
+}
+
+func (v *tomlValue) appendElement() *tomlValue {
+	element := &tomlValue{}
+	v.isArray = true
+	v.children = append(v.children, element)
+	return element
+}
+
+func (v *tomlValue) set(node *unstable.Node) {
+	switch node.Kind {
+	case unstable.Array:
+		v.isArray = true
+		for elements := node.Children(); elements.Next(); {
+			v.appendElement().set(elements.Node())
+		}
+	case unstable.InlineTable:
+		for entries := node.Children(); entries.Next(); {
+			v.at(entries.Node().Key()).set(entries.Node().Value())
+		}
+	case unstable.Integer:
+		n, _ := strconv.ParseInt(string(node.Data), 0, 64) // Go's syntax includes that of TOML
+		v.scalar = strconv.AppendInt(nil, n, 10)
+	case unstable.Float, unstable.Bool:
+		v.scalar = []byte(strings.TrimPrefix(strings.ReplaceAll(string(node.Data), "_", ""), "+"))
+		if !json.Valid(v.scalar) { // inf or nan
+			v.scalar = jsontext.AppendString(nil, v.scalar)
+		}
+	default:
+		v.scalar = jsontext.AppendString(nil, node.Data)
+	}
+}
+
+func (v *tomlValue) appendJSON(b []byte, depth int) (_ []byte, err error) {
+	if v.scalar != nil {
+		return append(b, v.scalar...), nil
+	}
+	if depth > maxYAMLDepth {
+		return nil, errors.New("the document is nested too deeply")
+	}
+	brackets := "{}"
+	if v.isArray {
+		brackets = "[]"
+	}
+	b = append(b, brackets[0])
+	for i, child := range v.children {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		if !v.isArray {
+			b = append(jsontext.AppendString(b, []byte(child.name)), ':')
+		}
+		if b, err = child.appendJSON(b, depth+1); err != nil {
+			return nil, err
+		}
+	}
+	return append(b, brackets[1]), nil
+}
