@@ -1,4 +1,4 @@
-# Makes a page for man of what `dht help COMMAND` says; name and version are given.
+# Makes a page for man of what `dht help --all COMMAND` says; name and version are given.
 
 function plain(text) { # as it is, for troff
 	gsub(/\\/, "\\e", text)

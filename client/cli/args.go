@@ -9,10 +9,28 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// suggestions maps words that users try as commands to the commands that they mean. It overrides a command's SuggestFor.
+var suggestions = map[string]string{
+	"backup":    "dump",
+	"export":    "dump",
+	"import":    "load",
+	"undo":      "restore",
+	"start":     "service start or up",
+	"stop":      "service stop",
+	"restart":   "service restart",
+	"log":       "service logs",
+	"logs":      "service logs",
+	"install":   "service install",
+	"uninstall": "service uninstall",
+}
+
 // rejectUnknownCommand returns a one-line error, with suggestions, if the first argument is not a command.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
+	}
+	if meant, found := suggestions[strings.ToLower(args[0])]; found {
+		return fmt.Errorf("unknown command %q: did you mean %s?", args[0], meant)
 	}
 	for _, cmd := range root.Commands() {
 		if word := strings.ToLower(args[0]); word == cmd.Name() || slices.Contains(cmd.SuggestFor, word) {
@@ -22,7 +40,7 @@ func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if near := root.SuggestionsFor(args[0]); len(near) > 0 {
 		return fmt.Errorf("unknown command %q: did you mean %s?", args[0], strings.Join(near, " or "))
 	}
-	return fmt.Errorf("unknown command %q; run help for a list of commands", args[0])
+	return fmt.Errorf("unknown command %q; run help --all for a list of commands", args[0])
 }
 
 // withUsageError wraps an argument validator so that it fails with the command's usage line.

@@ -60,6 +60,7 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	a.OnClusterName = func(cluster string) { a.Notef("this is the cluster %q", cluster) }
 	root := newRoot(a, commandGroups(a))
 	initCompletion(root)
+	initOverview(root)
 	_, err := execute(ctx, a, root, args)
 	if err == nil {
 		return app.ExitOK
@@ -128,6 +129,7 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 	root.AddCommand(versionCommand(a), benchcmd.Child(a), lockcmd.Guard(a))
 	initHelp(root)
 	acceptDays(root)
+	acceptY(root)
 	return root
 }
 

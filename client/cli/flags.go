@@ -22,6 +22,12 @@ func flagError(words []string) func(*cobra.Command, error) error {
 		var invalid *pflag.InvalidValueError
 		var syntax *pflag.InvalidSyntaxError
 		switch {
+		case errors.As(err, &unknown) && unknown.GetSpecifiedName() == "dry-run":
+			return fmt.Errorf("%s has no --dry-run, and was not run", cmd.CommandPath())
+		case errors.As(err, &unknown) && unknown.GetSpecifiedName() == "yes":
+			return fmt.Errorf("%s does not ask for confirmation: leave out --yes", cmd.CommandPath())
+		case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "y" && slices.Contains(words, "-y"):
+			return fmt.Errorf("%s does not ask for confirmation: leave out -y", cmd.CommandPath())
 		case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "":
 			return unknownShorthandError(cmd, words, unknown.GetSpecifiedShortnames())
 		case errors.As(err, &missing):
@@ -108,6 +114,22 @@ func acceptDays(cmd *cobra.Command) {
 	cmd.PersistentFlags().VisitAll(extend)
 	for _, sub := range cmd.Commands() {
 		acceptDays(sub)
+	}
+}
+
+// acceptY adds -y to every --yes of cmd and its subcommands.
+func acceptY(cmd *cobra.Command) {
+	if yes := cmd.Flags().Lookup("yes"); yes != nil {
+		// A flag set learns of a shorthand only when the flag is added, so fill a new set.
+		local, persistent := cmd.Flags(), cmd.PersistentFlags()
+		yes.Shorthand = "y"
+		cmd.ResetFlags()
+		cmd.Flags().SetNormalizeFunc(local.GetNormalizeFunc())
+		cmd.Flags().AddFlagSet(local)
+		cmd.PersistentFlags().AddFlagSet(persistent)
+	}
+	for _, sub := range cmd.Commands() {
+		acceptY(sub)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestHelp_ListsOnlyCommands(t *testing.T) {
 	var walk func(path []string, parent string)
 	walk = func(path []string, parent string) {
 		var out bytes.Buffer
-		cli.Run(t.Context(), append([]string{"help"}, path...), nil, &out, &out)
+		cli.Run(t.Context(), append([]string{"help", "--all"}, path...), nil, &out, &out)
 		if out.String() == parent {
 			t.Errorf("the help lists dht %s as a command", strings.Join(path, " "))
 			return

@@ -144,6 +144,7 @@ func (s *interpreter) lineRoot(a *app.App) *cobra.Command {
 		return rejectUnknownCommand(root, args)
 	}
 	root.InitDefaultHelpCmd()
+	subcommand(root, "help").Flags().Bool("all", false, "no effect: the shell always lists all of its commands")
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if cmd != root {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -21,6 +22,7 @@ import (
 func Monitor(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var rate int
+	var prefix string
 	cmd := &cobra.Command{
 		Use:     "monitor [SUBJECT]",
 		Short:   "Show live requests with each node's answer",
@@ -35,10 +37,11 @@ func Monitor(a *app.App) *cobra.Command {
 			if rate < 1 {
 				return fmt.Errorf("%w--rate %d: must be at least 1", app.ErrUsage, rate)
 			}
-			return limit.run(cmd, func(ctx context.Context) error { return runMonitor(ctx, a, pattern, rate) })
+			return limit.run(cmd, func(ctx context.Context) error { return runMonitor(ctx, a, pattern, prefix, rate) })
 		},
 	}
 	limit.register(cmd)
+	cmd.Flags().StringVar(&prefix, "prefix", "", "show only requests for keys that begin with `TEXT`")
 	cmd.Flags().IntVar(&rate, "rate", events.WatchRate,
 		"answers per second that each node publishes, and the burst size; the rest are counted")
 	return cmd
@@ -72,7 +75,7 @@ func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) err
 	return err
 }
 
-func runMonitor(ctx context.Context, a *app.App, pattern string, rate int) error {
+func runMonitor(ctx context.Context, a *app.App, pattern, prefix string, rate int) error {
 	config, options, err := busOptions(a, "monitor", "use redis-cli -h %s -p %s monitor to see that node's requests")
 	if err != nil {
 		return err
@@ -93,6 +96,9 @@ func runMonitor(ctx context.Context, a *app.App, pattern string, rate int) error
 	left := int64(0)
 	err = monitor.Watch(ctx, conn, filter, rate, func(l monitor.Line) error {
 		left += l.Lost
+		if l.Lost == 0 && !strings.HasPrefix(string(l.Key), prefix) {
+			return nil
+		}
 		return showLine(a, l)
 	})
 	noteDropped(a, left)

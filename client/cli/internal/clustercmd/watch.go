@@ -21,7 +21,7 @@ import (
 func Watch(a *app.App) *cobra.Command {
 	var limit timeLimit
 	var values, current bool
-	var command string
+	var command, prefix string
 	var on []string
 	cmd := &cobra.Command{
 		Use:               "watch [PREFIX]",
@@ -31,11 +31,13 @@ func Watch(a *app.App) *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteKey),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o := client.WatchOptions{Current: current}
+			o := client.WatchOptions{Current: current, Prefix: []byte(prefix)}
 			if len(args) == 1 {
 				o.Prefix = []byte(args[0])
 			}
 			switch {
+			case len(args) == 1 && cmd.Flags().Changed("prefix"):
+				return fmt.Errorf("%wgive PREFIX or --prefix, not both", app.ErrUsage)
 			case command != "" && a.Session != nil:
 				return fmt.Errorf("%w--exec is not available in the shell: run it in another terminal", app.ErrUsage)
 			case command != "" && strings.TrimSpace(command) == "":
@@ -57,6 +59,8 @@ func Watch(a *app.App) *cobra.Command {
 		},
 	}
 	limit.register(cmd)
+	cmd.Flags().StringVar(&prefix, "prefix", "", "watch the keys that begin with `PREFIX`, like the argument")
+	_ = cmd.RegisterFlagCompletionFunc("prefix", a.CompleteKey)
 	cmd.Flags().BoolVar(&values, "values", false, "include the value of each put")
 	cmd.Flags().BoolVar(&current, "current", false, "begin with the existing keys, and catch up after missed changes")
 	cmd.Flags().StringVar(&command, "exec", "", "run the shell command `CMD` for each change instead of printing it")

@@ -20,7 +20,7 @@ import (
 // Delete returns the delete command.
 func Delete(a *app.App) *cobra.Command {
 	var prefix string
-	var yes bool
+	var yes, dryRun bool
 	cmd := &cobra.Command{
 		Use:        "delete KEY… | --prefix TEXT",
 		SuggestFor: []string{"rm", "del", "remove"},
@@ -35,7 +35,7 @@ func Delete(a *app.App) *cobra.Command {
 		},
 		ValidArgsFunction: a.CompleteKey,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if prefix != "" && !yes && !a.CanPrompt() {
+			if prefix != "" && !yes && !dryRun && !a.CanPrompt() {
 				return fmt.Errorf("%wcannot prompt before deleting all keys with the prefix %q: pass --yes", app.ErrUsage,
 					prefix)
 			}
@@ -47,6 +47,8 @@ func Delete(a *app.App) *cobra.Command {
 			}
 			defer c.Close()
 			switch {
+			case dryRun:
+				return previewDelete(ctx, a, c, args, prefix)
 			case prefix != "":
 				return deletePrefix(ctx, a, c, prefix, yes)
 			case len(args) == 1:
@@ -63,6 +65,7 @@ func Delete(a *app.App) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "delete every key that begins with `TEXT`")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the keys that would be deleted, and delete nothing")
 	return cmd
 }
 

@@ -75,6 +75,7 @@ that of the first failure.`
 
 const deleteExample = `  dht delete greeting
   dht delete a b c
+  dht delete --prefix user/ --dry-run
   dht delete --prefix user/ --yes`
 
 const historyHelp = `List recent changes, or the earlier values of a key, newest first.

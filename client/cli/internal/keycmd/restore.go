@@ -35,7 +35,7 @@ func Restore(a *app.App) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
 		Use:               "restore [KEY…] --to TIME",
-		SuggestFor:        []string{"undo", "undelete", "rollback", "revert"},
+		SuggestFor:        []string{"undelete", "rollback", "revert"},
 		Short:             "Set keys back to an earlier time",
 		Long:              restoreHelp,
 		Example:           restoreExample,

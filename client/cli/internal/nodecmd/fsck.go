@@ -35,7 +35,7 @@ type fsckJSON struct {
 
 // Fsck returns the fsck command.
 func Fsck(a *app.App) *cobra.Command {
-	var repair, erase, yes bool
+	var repair, erase, yes, dryRun bool
 	cmd := &cobra.Command{
 		Use:               "fsck [DIR]",
 		Short:             "Check and repair the data of stopped nodes",
@@ -48,6 +48,9 @@ func Fsck(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if dryRun {
+				return previewFsck(a, dirs, repair, erase)
+			}
 			if erase && !yes {
 				if err := confirmErase(cmd.Context(), a, dirs); err != nil {
 					return err
@@ -59,7 +62,20 @@ func Fsck(a *app.App) *cobra.Command {
 	cmd.Flags().BoolVar(&repair, "repair", false, "move damaged records aside and report what was lost")
 	cmd.Flags().BoolVar(&erase, "erase", false, "remove deleted, overwritten and expired values, and the history")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check, even with --repair or --erase")
 	return cmd
+}
+
+// previewFsck checks dirs, and notes what --repair and --erase would do.
+func previewFsck(a *app.App, dirs []string, repair, erase bool) error {
+	err := fsck(a, dirs, false, false)
+	if repair && errors.Is(err, events.ErrCorrupt) {
+		a.Notef("Without --dry-run, the damage would be moved aside.")
+	}
+	if erase {
+		a.Notef("Without --dry-run, the history and all deleted, overwritten and expired values would be erased.")
+	}
+	return err
 }
 
 // confirmErase asks a user at a terminal, also with --quiet or --json. Scripts need no --yes, as in release 0.4.0.

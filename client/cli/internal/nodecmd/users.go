@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"dht/client/cli/internal/app"
 	"dht/configs"
@@ -96,7 +97,13 @@ func addUserCommand(a *app.App) *cobra.Command {
 	cmd.Flags().StringVar((*string)(&account.Role), "role", "",
 		"`ROLE`: "+configs.RoleNames()+" (default reader for a new user)")
 	cmd.Flags().StringArrayVar(&account.Keys, "keys", nil,
-		"restrict the user to keys that begin with `PREFIX`; may be repeated")
+		"restrict the user to keys that begin with `PREFIX` (also --prefix); may be repeated")
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "prefix" {
+			name = "keys"
+		}
+		return pflag.NormalizedName(name)
+	})
 	cmd.Flags().BoolVar(&fileOnly, "file-only", false, fileOnlyUsage)
 	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
 	cmd.Flags().StringVar(&account.Nkey, "nkey", "",

@@ -28,7 +28,7 @@ func Up(a *app.App) *cobra.Command {
 	var copies int
 	cmd := &cobra.Command{
 		Use:        "up [NAME…]",
-		SuggestFor: []string{"start", "run"},
+		SuggestFor: []string{"run"},
 		Short:      "Start the nodes of this machine, one process each",
 		Long:       upHelp,
 		Example:    upExample,

@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"io"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+)
+
+func output(t *testing.T, line string) (text string, status int) {
+	t.Helper()
+	var out strings.Builder
+	status = Run(t.Context(), append([]string{}, strings.Fields(line)...), nil, &out, &out)
+	return out.String(), status
+}
+
+func silentRoot() *cobra.Command {
+	a := &app.App{Out: term.New(io.Discard), Err: term.New(io.Discard)}
+	return newRoot(a, commandGroups(a))
+}
+
+func TestHelp_FitsOneScreen(t *testing.T) {
+	order := regexp.MustCompile(`(?s)started:\n  init .*\n  invite .*\n  join .*\n  put .*\n  get ` +
+		`.*\n  up .*\n  explain .*\n  monitor .*dht help --all`)
+	for _, line := range []string{"", "--help", "-h", "help"} {
+		text, status := output(t, line)
+		tooLarge := strings.Count(text, "\n") > 50 || regexp.MustCompile(`.{81}`).MatchString(text)
+		if status != 0 || tooLarge || !order.MatchString(text) {
+			t.Errorf("dht %s exits with %d and prints:\n%s", line, status, text)
+		}
+	}
+}
+
+func TestHelp_AllListsEveryCommand(t *testing.T) {
+	for _, args := range [][]string{{"help", "--all"}, {"--help", "--all"}, {"__complete", ""}} {
+		var out strings.Builder
+		Run(t.Context(), args, nil, &out, io.Discard)
+		for _, cmd := range silentRoot().Commands() {
+			if !cmd.Hidden && !regexp.MustCompile(`(?m)^ *`+cmd.Name()+`\s`).MatchString(out.String()) {
+				t.Errorf("dht %q omits %s", args, cmd.Name())
+			}
+		}
+	}
+}
+
+func TestSuggestions(t *testing.T) {
+	for word, want := range map[string]string{"backup": "dump", "Export": "dump", "undo": "restore",
+		"stop": "service stop", "start": "service start or up", "restart": "service restart", "logs": "service logs"} {
+		if text, status := output(t, word); status != 2 || !strings.HasSuffix(text, "did you mean "+want+"?\n") {
+			t.Errorf("dht %s exits with %d and prints %q, want %s", word, status, text, want)
+		}
+	}
+}
+
+func TestFlags_CommonSpellings(t *testing.T) {
+	for _, cmd := range withSubcommands(silentRoot().Commands()) {
+		if cmd.Flags().Lookup("yes") == nil {
+			continue
+		}
+		if err := cmd.ParseFlags([]string{"-qy"}); err != nil || !cmd.Flags().Changed("yes") {
+			t.Errorf("%s does not take -y: %v", cmd.CommandPath(), err)
+		}
+	}
+	for line, flag := range map[string]string{"users add --prefix a/": "keys", "restore -y --at 1m": "to"} {
+		cmd, args, _ := silentRoot().Find(strings.Fields(line))
+		if err := cmd.ParseFlags(args); err != nil || !cmd.Flags().Changed(flag) {
+			t.Errorf("dht %s does not set --%s: %v", line, flag, err)
+		}
+	}
+}
+
+func TestFlags_NotApplicable(t *testing.T) {
+	for line, want := range map[string]string{
+		"put a 1 --dry-run": "dht put has no --dry-run, and was not run",
+		"put a 1 -y":        "dht put does not ask for confirmation: leave out -y",
+		"status --yes":      "dht status does not ask for confirmation: leave out --yes",
+	} {
+		if text, status := output(t, line); status != 2 || !strings.Contains(text, want) {
+			t.Errorf("dht %s exits with %d and prints %q, want %q", line, status, text, want)
+		}
+	}
+}
