@@ -20,6 +20,21 @@ import (
 // renewBefore is how long before its expiry a certificate causes a warning.
 const renewBefore = 30 * 24 * time.Hour
 
+// Advice for a machine that was set up with files.
+const (
+	copyFiles = "copy this node's files here again; dht certs creates missing ones on the machine that has ca.key"
+	copyBoth  = "copy both from the machine where you ran dht certs"
+)
+
+// adviseInvitation replaces the advice to copy files for a node that has joined by token. Only it has its key.
+func adviseInvitation(list []Finding, node string, s standing) {
+	for i, f := range list {
+		if f.Do == copyFiles || f.Do == copyBoth {
+			list[i].Do = "stop its node, then " + s.atCA("dht invite "+node)
+		}
+	}
+}
+
 // pair is a node's certificate and private key.
 type pair struct {
 	name      string // of the node
@@ -34,8 +49,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 	}
 	dir := m.Config.TLSFolder()
 	failed := func(name string, err error) Finding {
-		return Finding{"tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(),
-			"copy this node's files here again; dht certs creates missing ones on the machine that has ca.key"}
+		return Finding{"tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(), copyFiles}
 	}
 	ca, err := configs.ReadFile(filepath.Join(dir, "ca.pem"))
 	if err != nil {
@@ -74,7 +88,6 @@ func encoded(c *x509.Certificate) []byte {
 // checkCertificate checks a node's certificate and key against the CA, at the given time.
 func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	const check, renew = "tls", "create a new one: dht certs"
-	const copyBoth = "copy both from the machine where you ran dht certs"
 	roots, err := parse(ca)
 	if err != nil {
 		return Finding{check, Bad, "ca.pem: " + err.Error(), renew}

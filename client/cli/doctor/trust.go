@@ -213,5 +213,9 @@ func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 	if rejected {
 		return append(list, s.findings()...)
 	}
-	return slices.Concat(list, m.certificates(s), s.findings())
+	certificates := m.certificates(s)
+	if m.joinedAsNode() && len(m.Nodes) == 1 {
+		adviseInvitation(certificates, m.Nodes[0].Name, s)
+	}
+	return slices.Concat(list, certificates, s.findings())
 }

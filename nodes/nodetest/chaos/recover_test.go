@@ -123,6 +123,12 @@ func TestRecover_AfterChanges(t *testing.T) {
 	mac.start(t, "grep -c "+pi.Addr().String()+" .config/dht/cluster.toml").wait(true)
 	mac.admit(t, linux, "linux")
 	formerMember.stop()
+	formerMember, _ = mac.admit(t, old, "old")
+	old.start(t, "dht status").wait(true)
+
+	formerMember.stop()
+	old.start(t, "rm .config/dht/tls/old.pem").wait(true)
+	old.start(t, "dht doctor").wait(false).await("old.pem.*dht invite old")
 	mac.admit(t, old, "old")
 	old.start(t, "dht put greeting hello").wait(true)
 }

@@ -93,7 +93,7 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 	return findings, nil
 }
 
-// runningOutsiders returns the nodes of m that are running, although the status lacks them because they are not members.
+// runningOutsiders returns the nodes of m that are running without being members. The status lacks them.
 func runningOutsiders(ctx context.Context, a *app.App, m *doctor.Machine) (names []string) {
 	o, err := a.ClientOptions(m.Config)
 	if err != nil {
