@@ -281,7 +281,7 @@ func conditionError(r Result) (Result, error) {
 	if r.Before.IsZero() {
 		return r, fmt.Errorf("%w: the key does not exist", events.ErrConditionFailed)
 	}
-	return r, fmt.Errorf("%w: the current version is %s", events.ErrConditionFailed, r.Before)
+	return r, fmt.Errorf("%w: the key exists, and its current version is %s", events.ErrConditionFailed, r.Before)
 }
 
 // Each is the outcome for one key of [Client.PutMany], [Client.GetMany] or [Client.DeleteMany].

@@ -37,7 +37,7 @@ const (
 var conditions = [...]condition{
 	{ErrNotFound, "key not found", StatusError, exitNotFound, httpNotFound, "NOTFOUND"},
 	{ErrRefused, "refused", StatusError, exitRefused, httpConflict, "REFUSED"},
-	{ErrSuperseded, "a newer version stands", StatusSuperseded, exitRefused, httpConflict, "SUPERSEDED"},
+	{ErrSuperseded, "a newer version exists", StatusSuperseded, exitRefused, httpConflict, "SUPERSEDED"},
 	{ErrOwnerOffline, "owner offline", StatusError, exitUnreachable, httpUnavailable, "OWNEROFFLINE"},
 	{ErrUnknown, "outcome unknown", StatusError, exitUnreachable, httpGatewayTimeout, "UNKNOWN"},
 	{ErrUnreachable, "no answer", StatusError, exitUnreachable, httpUnavailable, "UNREACHABLE"},

@@ -18,7 +18,7 @@ import (
 const wantCodes = `
 not-found      3   404  NOTFOUND      error       key not found
 refused        4   409  REFUSED       error       refused
-superseded     4   409  SUPERSEDED    superseded  a newer version stands
+superseded     4   409  SUPERSEDED    superseded  a newer version exists
 owner-offline  5   503  OWNEROFFLINE  error       owner offline
 unknown        5   504  UNKNOWN       error       outcome unknown
 unreachable    5   503  UNREACHABLE   error       no answer

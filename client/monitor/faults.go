@@ -35,7 +35,7 @@ func Faults(cards []Card) (list []string) {
 			list = append(list, fmt.Sprintf("%s is not ready: %s.", c.Name, c.Unready))
 		}
 		if c.Warning != "" {
-			list = append(list, fmt.Sprintf("%s serves, but %s.", c.Name, c.Warning))
+			list = append(list, fmt.Sprintf("%s is running, but %s.", c.Name, c.Warning))
 		}
 	}
 	list = append(list, PartitionFaults(cards)...)
@@ -77,7 +77,7 @@ func blockedPurge(cards []Card) []string {
 		return nil
 	}
 	slices.Sort(absent)
-	return []string{fmt.Sprintf("The purge of deleted and expired keys (up to %s on a node) waits for %s to start. "+
+	return []string{fmt.Sprintf("Deleted and expired keys take up to %s on a node, which cannot be freed without %s. "+
 		"If a node is gone for good, give its place to a new machine with dht invite, or remove it with dht drain.",
 		humanize.Bytes(uint64(largest)), names(slices.Compact(absent)))}
 }
@@ -138,7 +138,7 @@ func describeOutage(cards []Card, down []string) string {
 	case copies < 2:
 		return fmt.Sprintf("%s %s down: keys stored only there are unavailable.", names(down), is)
 	case len(down) > spare:
-		return fmt.Sprintf("%s %s down: keys with %d of their %d copies there are unavailable.",
+		return fmt.Sprintf("%s %s down: a key is unavailable if it has %d of its %d copies there.",
 			names(down), is, spare+1, copies)
 	case slices.ContainsFunc(cards, func(c Card) bool { return c.Health.Impaired() && !c.StoresNothing() }):
 		return fmt.Sprintf("%s %s down, and not all other nodes work: some keys may be unavailable.", names(down), is)

@@ -51,7 +51,7 @@ func TestFaults(t *testing.T) {
 			linux.Copies, linux.TombstoneBytes, linux.PurgeWaitsFor = 3, 9_700_000, []string{"mac"}
 			android.TombstoneBytes, android.PurgeWaitsFor = 100, []string{"linux", "mac"} // linux has just returned
 		}, []string{"mac is down: other nodes have copies of all its keys.",
-			"The purge of deleted and expired keys (up to 9.7 MB on a node) waits for mac to start. " +
+			"Deleted and expired keys take up to 9.7 MB on a node, which cannot be freed without mac. " +
 				"If a node is gone for good, give its place to a new machine with dht invite, or remove it with dht drain."}},
 		{"two nodes are down", func(linux, mac, _ *monitor.Card) { down(linux, mac) },
 			[]string{"linux and mac are down: keys stored only there are unavailable."}},
@@ -98,11 +98,11 @@ func TestFaults(t *testing.T) {
 		{"two nodes are down, of three copies", func(linux, mac, android *monitor.Card) {
 			down(linux, mac)
 			android.Copies = 3
-		}, []string{"linux and mac are down: keys with 2 of their 3 copies there are unavailable."}},
+		}, []string{"linux and mac are down: a key is unavailable if it has 2 of its 3 copies there."}},
 		{"a node is down, of two copies", func(linux, mac, android *monitor.Card) {
 			down(mac)
 			linux.Copies, android.Copies = 2, 2
-		}, []string{"mac is down: keys with 1 of their 2 copies there are unavailable."}},
+		}, []string{"mac is down: a key is unavailable if it has 1 of its 2 copies there."}},
 		{"copies to be repaired", func(_, _, android *monitor.Card) { android.Repair = events.Repair{Left: 3, Done: 1} },
 			[]string{"Copies to be repaired by android: 3."}},
 		{"many nodes", func(linux, mac, android *monitor.Card) { down(linux, mac, android) },

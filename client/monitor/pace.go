@@ -90,7 +90,7 @@ func (p Progress) text(settled bool) string {
 			humanize.Comma(int64(p.Total)), humanize.Bytes(uint64(p.Bytes))))
 	case len(parts) > 0:
 	case p.Total == 0:
-		return "Counting the keys to move"
+		return "Checking the placement of keys"
 	case settled:
 		return "All keys have moved; deleting the old copies"
 	default:

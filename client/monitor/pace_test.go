@@ -21,7 +21,7 @@ func TestPace(t *testing.T) {
 	}
 	for name, steps := range map[string][]step{
 		"to its end": {
-			{0, moving(0, 0), "Counting the keys to move", ""},
+			{0, moving(0, 0), "Checking the placement of keys", ""},
 			{time.Second, moving(12000, 14000), "12,000 of 14,000 keys are still to move, 1.2 MB", "░░░░"},
 			{11 * time.Second, moving(9000, 14000), "9,000 of 14,000 keys are still to move, 900 kB, about 30s left", "█░░░"},
 			{12 * time.Second, moving(1, 9000), "1 of 14,000 keys are still to move, 100 B, about 1s left", "███░"},
@@ -29,11 +29,11 @@ func TestPace(t *testing.T) {
 			{15 * time.Second, moving(0, 0), "All keys have moved; deleting the old copies", "████"},
 		},
 		"the nodes have not counted yet": {
-			{0, moving(0, 2404), "Counting the keys to move", ""},
+			{0, moving(0, 2404), "Checking the placement of keys", ""},
 			{time.Second, moving(2404, 2404), "2,404 of 2,404 keys are still to move, 240 kB", "░░░░"},
 		},
 		"there are only copies to delete": {
-			{0, moving(0, 100), "Counting the keys to move", ""},
+			{0, moving(0, 100), "Checking the placement of keys", ""},
 			{2 * time.Second, moving(0, 100), "All keys have moved; deleting the old copies", "████"},
 		},
 		"a disk is full": {

@@ -91,7 +91,7 @@ func (t *Tally) Coordinated() bool { return t.q.Need > 0 && len(t.q.Coordinators
 func (t *Tally) judgeAgreed() (o Outcome) {
 	a := t.agreed()
 	if a == nil {
-		return Outcome{Err: fmt.Errorf("%w: too few of %s agree on the current value",
+		return Outcome{Err: fmt.Errorf("%w: too few of the nodes %s agree on the current value",
 			events.ErrOwnerOffline, list(t.q.Owners))}
 	}
 	if o = (Outcome{Status: a.Status, Winner: *a}); a.Status != events.StatusFound {

@@ -128,7 +128,7 @@ func TestCopies_Level(t *testing.T) {
 	v.want("DHT LEVEL ALL", "+OK\r\n")
 	v.want("SET l1 v", "+OK\r\n")
 	s.Stop("mac")
-	const fromSecondOwner = "-OWNEROFFLINE android reports: too few of linux, android, mac "
+	const fromSecondOwner = "-OWNEROFFLINE android reports: too few of the nodes linux, android, mac "
 	if got := v.ask("SET l2 v"); !strings.HasPrefix(got, fromSecondOwner) {
 		t.Errorf("with one owner down it is answered %q", got)
 	}

@@ -40,7 +40,7 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 		case n.Info.Unready != "":
 			list = append(list, Finding{check, Bad, n.Name + " is up, but not ready: " + n.Info.Unready, ""})
 		case n.Info.Warning != "":
-			list = append(list, Finding{check, Warn, n.Name + " serves, but " + n.Info.Warning, ""})
+			list = append(list, Finding{check, Warn, n.Name + " is running, but " + n.Info.Warning, ""})
 		}
 	}
 	list = append(list, partitions(status)...)

@@ -100,7 +100,7 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 	switch {
 	case wants.match != nil && !wants.match.matches(result.Version, false):
 		preconditionFailed(w, result.Version,
-			fmt.Errorf("%w: the current version is %s", events.ErrRefused, result.Version))
+			fmt.Errorf("%w: the key exists, and its current version is %s", events.ErrRefused, result.Version))
 	case !wants.allows(result.Version):
 		w.WriteHeader(http.StatusNotModified)
 	default:

@@ -44,14 +44,14 @@ func TestInvite_MemberReturns(t *testing.T) {
 	node.stop()
 
 	node, invite := linux.admit(t, machines["new"], "pi")
-	invite.await("pi serves again")
+	invite.await("pi is back in service")
 	machines["new"].start(t, "dht put greeting bye").wait(true)
 	pi.start(t, "dht doctor").wait(false).await("the key of pi was revoked.*dht invite pi")
 	node.stop()
 
 	linux.admit(t, pi, "pi") // with its old files, and outdated data
 	pi.start(t, "dht get greeting").wait(true).await("^bye$")
-	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings, at epoch 3")
+	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings. It stays at epoch 3")
 }
 
 func TestRecover_WithoutBackup(t *testing.T) {

@@ -63,8 +63,21 @@ func (a *App) PrintError(ctx context.Context, err error) {
 			// Other errors may follow in the message, and the advice belongs to this one.
 			text = strings.Replace(text, down.Error(), down.Error()+" run dht doctor to diagnose", 1)
 		}
+		if lacksAnswers(err) {
+			text += "; run dht status to see which nodes are down"
+		}
 		fmt.Fprintf(a.Err, "dht: %s\n", term.Escaped(text, "\n"))
 	}
+}
+
+// lacksAnswers reports whether err is about owners of a key that did not answer, and has no advice yet. A node's error
+// arrives as a code and a text, and other causes share these codes.
+func lacksAnswers(err error) bool {
+	hasCode := errors.Is(err, events.ErrOwnerOffline) || errors.Is(err, events.ErrUnknown)
+	if !hasCode || errors.As(err, new(adviceError)) {
+		return false
+	}
+	return strings.Contains(err.Error(), "too few of") || strings.Contains(err.Error(), "did not answer")
 }
 
 func errorCode(err error) events.Code {

@@ -117,9 +117,9 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	case after == nil:
 		o.options.saveKept(ctx, a, c)
 		if o.options.restart {
-			a.Notef("There is nothing else to change, at epoch %d.", before.Epoch())
+			a.Notef("There is nothing else to change. The cluster stays at epoch %d.", before.Epoch())
 		} else {
-			a.Notef("The cluster already has these settings, at epoch %d.", before.Epoch())
+			a.Notef("The cluster already has these settings. It stays at epoch %d.", before.Epoch())
 		}
 		return watchChange(ctx, a, c)
 	}
@@ -157,8 +157,8 @@ func confirmUndo(ctx context.Context, a *app.App, o changeOptions, before, after
 		if c.Epoch == 0 {
 			when = "at an unknown epoch"
 		}
-		a.Notef("%s %s: %s, at epoch %d, would undo that.", a.Err.Warn(describeChange(c, before)), when, o.file.File,
-			o.file.Epoch)
+		a.Notef("%s %s. %s is from epoch %d, and would undo that.", a.Err.Warn(describeChange(c, before)), when,
+			o.file.File, o.file.Epoch)
 	}
 	if o.yes || o.dryRun {
 		return nil
@@ -291,7 +291,7 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 	if err := overruleHealing(ctx, c, nodes, after); err != nil {
 		a.Notef("The removed node may rejoin by itself (%v): run dht acknowledge NODE --no-rejoin.", err)
 	}
-	a.Notef("The cluster is now at epoch %d. Keys are moving while it serves.", after.Epoch())
+	a.Notef("The cluster is now at epoch %d.%s", after.Epoch(), movingNote(before, after))
 	if err := o.options.spread(ctx, a, c); err != nil {
 		return app.WithAdvice(err, "only the map has changed: run the command again")
 	}
@@ -300,10 +300,18 @@ func commitChange(ctx context.Context, a *app.App, c *client.Client, nodes []cli
 	}
 	for _, name := range before.Names(nil) {
 		if after.Index(name) < 0 && after.Cluster().Lost[name] != after.Epoch() {
-			a.Notef("%s may be stopped.", name)
+			a.Notef("You can now stop %s.", name)
 		}
 	}
 	return nil
+}
+
+// movingNote returns a sentence to append if a change moves keys, and otherwise "".
+func movingNote(before, after *placement.Map) string {
+	if len(placement.Compare(before, after).Moves) == 0 {
+		return ""
+	}
+	return " It stays in service while the keys move."
 }
 
 // majorityAdvice says how to regain the majority that a change of m needs, or returns "" if it is up.
@@ -321,7 +329,7 @@ func majorityAdvice(a *app.App, nodes []client.NodeStatus, m *placement.Map) str
 func checkNewNodesUp(ctx context.Context, c *client.Client, before, after *placement.Map) error {
 	for _, name := range after.Names(nil) {
 		if before.Index(name) < 0 && !awaitNewNode(ctx, c, name) {
-			return fmt.Errorf("%w from %s, which would join: start it first; nothing was changed",
+			return fmt.Errorf("%w from the new node %s: start it first; nothing was changed",
 				events.ErrUnreachable, name)
 		}
 	}

@@ -273,7 +273,11 @@ func (i *inviter) status(ctx context.Context) ([]client.NodeStatus, *placement.M
 
 // finish records the new member of m, shows the keys moving, and gives advice about the grown cluster.
 func (i *inviter) finish(ctx context.Context, m *placement.Map) error {
-	i.a.Notef("%s has joined, at epoch %d. Keys are moving while the cluster serves.", i.node.Name, m.Epoch())
+	moving := " The cluster stays in service while keys move to it."
+	if m.StoresNothing(i.node.Name) {
+		moving = ""
+	}
+	i.a.Notef("%s has joined, at epoch %d.%s", i.node.Name, m.Epoch(), moving)
 	i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, m))
 	if err := watchChange(ctx, i.a, i.client); err != nil {
 		return err
@@ -322,7 +326,7 @@ func (i *inviter) chooseCopies(ctx context.Context, m *placement.Map, listening 
 	case listening < offeredCopies || i.node.Leaf:
 		return 0, nil
 	case i.o.yes || !i.a.CanPrompt():
-		i.a.Notef("There are now enough machines for three copies: write copies = 3 in %s, and run dht apply %s.",
+		i.a.Notef("There are now enough machines for three copies: set copies = 3 in %s, and run dht apply %s.",
 			i.config.File, shellword.Path(i.config.File))
 		return 0, nil
 	}

@@ -166,11 +166,12 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 	switch at := m.Index(name); {
 	case at < 0:
 	case m.StoresNothing(name):
-		i.a.Notef("%s stores no keys, so nothing waits for it while it is away.", name)
+		i.a.Notef("%s stores no keys, so it can go offline at any time.", name)
 	case m.SharesNothing(name):
-		i.a.Notef("%s stores only the keys that its rule claims. No others depend on it.", name)
+		i.a.Notef("%s stores only the keys that its rule claims. All other keys stay available while it is away.", name)
 	case m.Confined(name):
-		i.a.Notef("%s stores only the keys that its rule claims. A node that has lost its disk waits for it.", name)
+		i.a.Notef("%s stores only the keys that its rule claims. "+
+			"It must be online to refill a node that lost its disk.", name)
 	case m.NodeRule(at).Confines():
 		i.a.Notef("%s The other nodes are too few for %s copies. Until another joins, %s stores copies too, and counts "+
 			"as a failed node while it is away.", warning, m.Copies(), name)

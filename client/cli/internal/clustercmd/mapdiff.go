@@ -147,7 +147,7 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, now *usage) (notes []string) {
 	switch copies := before.Copies(); {
 	case len(c.Moves) == 0:
-		notes = append(notes, "No key moves.")
+		notes = append(notes, "No keys need to move.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
 		notes = totalNote(c, copies, now)
 	}
@@ -155,10 +155,10 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 		notes = append(notes, "Keys that contain a {tag} may get new owners, because hash_tags changes.")
 	}
 	if more := len(c.Moves) - maxMoves; more > 0 {
-		notes = append(notes, fmt.Sprintf("%s not shown: --json has them all.", app.Plural(more, "more move")))
+		notes = append(notes, fmt.Sprintf("%s not shown: --json lists all.", app.Plural(more, "more move")))
 	}
 	if slices.Contains(now.moveSizes(c), nil) {
-		notes = append(notes, "?: the nodes that may store those keys are down.")
+		notes = append(notes, "A size is shown as ? if the nodes that may store those keys are down.")
 	}
 	for _, n := range c.Stranded {
 		if now != nil && now.ofNode(n.Name) == nil {
@@ -179,7 +179,7 @@ func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 	sum, sizes := new(big.Rat), now.moveSizes(c)
 	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
 		sum := total(sizes)
-		return []string{"In all about " + sum.estimate() + " move."}
+		return []string{"In total, about " + sum.estimate() + " will move."}
 	}
 	for _, m := range c.Moves {
 		if m.Prefix == "" && !m.Tagged {
@@ -194,7 +194,7 @@ func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 		what = "copies"
 		sum.Quo(sum, big.NewRat(int64(copies), 1))
 	}
-	text := fmt.Sprintf("In all %s of the %s move", fraction(sum, c.Exact), what)
+	text := fmt.Sprintf("In total, %s of the %s will move", fraction(sum, c.Exact), what)
 	if sizes != nil {
 		sum := total(sizes)
 		text += ": about " + sum.estimate()
@@ -263,18 +263,26 @@ func describeShare(n placement.NodeShare, exact bool) string {
 const maxMoves = 20 // rows in the table of moves
 
 func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
-	head := []string{"FROM", "TO", "MOVES"}
+	head := []string{"FROM", "TO", "SHARE"}
+	isCopyOrDelete := func(m placement.Move) bool { return m.From == "" || m.To == "" }
+	withAction := slices.ContainsFunc(c.Moves, isCopyOrDelete)
+	if withAction {
+		head = slices.Insert(head, 0, "ACTION")
+	}
 	if prefixes || c.Tagged {
-		head = append(head, "OF KEYS")
+		head = append(head, "KEYS")
 	}
 	sizes := now.moveSizes(c)
 	if sizes != nil {
-		head = append(head, "ABOUT")
+		head = append(head, "ESTIMATE")
 	}
 	var rows [][]string
 	var shares []float64
 	for i, m := range c.Moves[:min(maxMoves, len(c.Moves))] {
-		row := []string{cmp.Or(m.From, "new copy"), cmp.Or(m.To, "given up"), fraction(m.Share, c.Exact && !m.Tagged)}
+		row := []string{cmp.Or(m.From, "–"), cmp.Or(m.To, "–"), fraction(m.Share, c.Exact && !m.Tagged)}
+		if withAction {
+			row = slices.Insert(row, 0, actionOf(m))
+		}
 		if prefixes || c.Tagged {
 			row = append(row, movedKeys(m))
 		}
@@ -284,4 +292,14 @@ func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 		rows, shares = append(rows, row), append(shares, app.Float(m.Share))
 	}
 	a.Out.Bars(head, rows, shares)
+}
+
+func actionOf(m placement.Move) string {
+	switch {
+	case m.From == "":
+		return "add copy"
+	case m.To == "":
+		return "remove copy"
+	}
+	return "move"
 }

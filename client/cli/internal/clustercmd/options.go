@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
@@ -160,6 +161,34 @@ func (oc optionChanges) saveKept(ctx context.Context, a *app.App, c *client.Clie
 	}
 }
 
+// describeOption says what the value of o means for the cluster.
+func describeOption(o configs.Option) string {
+	value, _ := o.Value()
+	switch key := settings.Option(o.Key); {
+	case key == settings.History && value == 0:
+		return "History is off."
+	case key == settings.History:
+		return "History is kept for " + periodOf(o) + "."
+	case key == settings.HistorySize:
+		return "History is limited to " + o.Format(value) + " on each node."
+	case key == settings.HealAfter && value == 0:
+		return "Nodes that stay down are no longer removed automatically."
+	case key == settings.HealAfter:
+		return "A node that stays down for " + periodOf(o) + " is removed automatically."
+	}
+	return o.Key + " is now " + o.Format(value) + "."
+}
+
+// periodOf formats an option that is a duration, in words if it is a whole number of days.
+func periodOf(o configs.Option) string {
+	const day = 24 * time.Hour
+	value, _ := o.Value()
+	if period := time.Duration(value) * time.Millisecond; period%day == 0 {
+		return app.Plural(int(period/day), "day")
+	}
+	return o.Format(value)
+}
+
 // spread sends the options to all nodes.
 func (oc optionChanges) spread(ctx context.Context, a *app.App, c *client.Client) error {
 	oc.saveKept(ctx, a, c)
@@ -184,13 +213,13 @@ func (oc optionChanges) spread(ctx context.Context, a *app.App, c *client.Client
 		if settings.Option(o.Key) == settings.History && value > 0 {
 			_, _ = c.Checkpoint(ctx) // waits until history has begun
 		}
-		a.Notef("Changed %s.", o.Key)
+		a.Notef("%s", describeOption(o))
 		others, _ := useOf(o, nodes).otherThan(value)
 		missed = append(missed, others...)
 	}
 	if len(missed) > 0 {
 		slices.Sort(missed)
-		a.Notef("Not yet used by %s: a node gets the change when it is back, or once it is upgraded.",
+		a.Notef("The change has not reached %s yet. A node gets it when it is back, or once it is upgraded.",
 			app.JoinNames(slices.Compact(missed)))
 	}
 	return nil

@@ -97,11 +97,11 @@ func describeReturn(nodes []client.NodeStatus, name string) string {
 	case !n.Up: // it restarts if its old data is obsolete
 		return ""
 	case n.Info.Unavailable:
-		return "It does not serve yet: " + n.Info.Unready
+		return "It is not in service yet: " + n.Info.Unready
 	case n.Info.Filling && down >= 0:
 		return fmt.Sprintf("It is copying its keys from the other nodes, and may need %s, which is down.", nodes[down].Name)
 	case n.Info.Filling || n.Info.Unready != "":
 		return ""
 	}
-	return name + " serves again."
+	return name + " is back in service."
 }

@@ -178,7 +178,7 @@ func newRulesJSON(s placement.Shares, example string, gap bool) rulesJSON {
 }
 
 // prefixNote is printed below the shares if there is a prefix rule.
-const prefixNote = "Shares are of the keys that no prefix claims; the share of a prefix depends on your keys."
+const prefixNote = "The shares leave out keys that match a prefix rule, because their number depends on your data."
 
 // maxDenominator is the largest denominator of a share that is shown as a fraction.
 const maxDenominator = 24
@@ -211,7 +211,7 @@ func drawRules(a *app.App, m *placement.Map, s placement.Shares) {
 		}
 		rows, shares = append(rows, []string{n.Name, n.Rule, claims, share}), append(shares, drawn)
 	}
-	a.Out.Bars([]string{"NODE", "RULE", "CLAIMS", "KEEPS"}, rows, shares)
+	a.Out.Bars([]string{"NODE", "RULE", "CLAIMS", "STORES"}, rows, shares)
 	fmt.Fprintln(a.Out)
 	for _, o := range s.Overlaps {
 		fmt.Fprintf(a.Out, "%s of all keys are claimed by %s: %s.\n", show(o.Share), strings.Join(o.Nodes, " and "),
@@ -240,5 +240,5 @@ func describeOverlap(copies events.Copies, claimants []string) string {
 	if copies > 1 {
 		verb = " keep"
 	}
-	return strings.Join(claimants[:copies], " and ") + verb + " them, coming first in the map"
+	return strings.Join(claimants[:copies], " and ") + verb + " them, because earlier nodes in the map take precedence"
 }

@@ -77,7 +77,7 @@ func deleteOne(ctx context.Context, a *app.App, c *client.Client, key []byte) er
 	case a.JSON:
 		return a.PrintJSON(result.Report())
 	case result.Status == events.StatusAbsent:
-		a.Notef("absent: %s had nothing to delete", term.Visible(result.Node))
+		a.Notef("nothing to delete: %s does not have the key", term.Visible(result.Node))
 	default:
 		a.Notef("deleted from %s", a.Err.Bold(app.JoinNames(result.Holders())))
 	}

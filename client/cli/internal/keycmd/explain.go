@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -91,7 +90,7 @@ func printExplanation(a *app.App, e client.Explanation) {
 			fmt.Fprintf(out, "  %-7s %s\n", h, hex)
 		}
 	}
-	fmt.Fprint(out, "\nEvery node tries its rule, in the order of the map:\n\n")
+	fmt.Fprint(out, "\nEach node checks the key against its rule:\n\n")
 	var rows [][]string
 	for _, t := range e.Trials {
 		claims := out.Dim("no")
@@ -100,8 +99,8 @@ func printExplanation(a *app.App, e client.Explanation) {
 		}
 		rows = append(rows, []string{"  " + t.Node, t.Rule, claims, t.Why})
 	}
-	out.Table([]string{"  NODE", "RULE", "CLAIMS IT", "BECAUSE"}, rows)
-	fmt.Fprintf(out, "\nSo it belongs to %s.", out.Bold(strings.Join(e.Owners, ", then ")))
+	out.Table([]string{"  NODE", "RULE", "MATCHES", "REASON"}, rows)
+	fmt.Fprintf(out, "\nThe key belongs to %s.", out.Bold(app.JoinNames(e.Owners)))
 	fmt.Fprint(out, " The nodes' current answers:\n\n")
 	rows = nil
 	for _, answer := range sortedAnswers(e) {
@@ -177,7 +176,7 @@ func describeCopy(e client.Explanation, a events.Answer, owns bool) string {
 	case a.Status == events.StatusDeleted:
 		return "it was deleted, or has expired"
 	case a.Status == events.StatusAbsent:
-		return "it owns the key, and nothing is stored"
+		return "it is an owner, but has no value for the key"
 	case !owns:
 		return app.Plural(len(a.Value), "byte") + ", " + written + ", kept from before the rules changed"
 	}

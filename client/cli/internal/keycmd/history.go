@@ -143,7 +143,8 @@ func (f *historyFlags) listRevisions(ctx context.Context, a *app.App, c *client.
 		return err
 	}
 	if slices.ContainsFunc(h.Revisions[:shown], func(r client.Revision) bool { return r.Unconfirmed }) {
-		a.Notef("too few owners show an unconfirmed value: to restore it anyway, pass its version to dht restore --to")
+		a.Notef("an unconfirmed value is on too few nodes to be certain: " +
+			"to restore it anyway, pass its version to dht restore --to")
 	}
 	if h.More || shown < len(h.Revisions) {
 		a.Notef("there may be older values: --limit 0 lists all")

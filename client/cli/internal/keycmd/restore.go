@@ -61,8 +61,9 @@ func Restore(a *app.App) *cobra.Command {
 	cmd.Flags().BoolVar(&f.Expiring, "expiring", false, "include keys that had or have a TTL")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "list every change, and write nothing")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
-	cmd.Flags().StringVar(&f.unchangedSince, "unchanged-since", "", "spare keys that were written or deleted after `TIME`")
-	cmd.Flags().StringVar(&f.restoredTo, "restored-to", "", "spare keys that differ from their state at `TIME`")
+	cmd.Flags().StringVar(&f.unchangedSince, "unchanged-since", "",
+		"skip keys that were written or deleted after `TIME`")
+	cmd.Flags().StringVar(&f.restoredTo, "restored-to", "", "skip keys that differ from their state at `TIME`")
 	cmd.Flags().StringSliceVar(&f.only, "only", nil, "take only these `ACTIONS`: recreate, change, delete")
 	return cmd
 }

@@ -115,7 +115,7 @@ func scatterError(s client.Scattered) error {
 // scatterSummary summarizes a scatter in one line.
 func scatterSummary(s client.Scattered) string {
 	if s.Missing+s.Duplicates > 0 {
-		return fmt.Sprintf("%d stored, %d missing, %d kept twice.", s.Stored, s.Missing, s.Duplicates)
+		return fmt.Sprintf("%d stored, %d missing, %d stored twice.", s.Stored, s.Missing, s.Duplicates)
 	}
 	if s.Repair > 0 {
 		return fmt.Sprintf("%d of %d keys stored, none misplaced; %s to be repaired.", s.Stored, s.Keys,

@@ -146,7 +146,7 @@ bus = "127.0.0.1:3"
 	if width, err := strconv.ParseFloat(d.Groups[2].Bar.Width, 64); err != nil || width != app.ChartWidth-2*app.ChartMargin {
 		t.Errorf("all keys are drawn %v long, %v", width, err)
 	}
-	if last := d.Texts[len(d.Texts)-1]; last.Class != "fault" || last.Text != "1 stored, 1 missing, 0 kept twice." {
+	if last := d.Texts[len(d.Texts)-1]; last.Class != "fault" || last.Text != "1 stored, 1 missing, 0 stored twice." {
 		t.Errorf("the verdict is %+v", last)
 	}
 }

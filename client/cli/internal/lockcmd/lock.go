@@ -67,7 +67,7 @@ func Lock(a *app.App) *cobra.Command {
 			return runLocked(cmd.Context(), a, []byte(args[0]), ttl, wait, args[1:])
 		},
 	}
-	cmd.Flags().DurationVar(&ttl, "ttl", client.DefaultLockTTL, "how long the lock outlasts a holder that has failed")
+	cmd.Flags().DurationVar(&ttl, "ttl", client.DefaultLockTTL, "how long the lock stays held if its holder crashes")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "give up if the lock is not free within this time; 0 does not wait")
 	return cmd
 }
