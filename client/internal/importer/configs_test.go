@@ -32,6 +32,7 @@ func TestRead_INI(t *testing.T) {
 		"a = \"1 ; 2\" ; c\nb = x;y\nc = #fff\nd = C:\\t\\n": `a=1 ; 2 b=x;y c=#fff d=C:\t\n`,
 		"[a]\n\tx = 1\n\ty = http://h?q=1\n":                 "a/x=1 a/y=http://h?q=1",
 		"needs =\n  a>=1\n  b\nn = one\n  two\n":             "needs=a>=1\nb n=one\ntwo",
+		"a\u00a0= 1":                                         "a=1",
 		"[s]\nflag\na=1":                                     "s/a=1 ?skipped line 2, which is not NAME=VALUE",
 
 		"a = 1\n  b = 2\n": "!bad request: line 2: this line may be a setting",

@@ -10,8 +10,8 @@ import (
 )
 
 // errEscapes reports a cell such as "a\nb" in a table without a header.
-var errEscapes = errors.New("a quoted cell has backslash escapes: pass --format escaped for the output of " +
-	"redis-cli or of dht get, or --format csv to keep the backslashes")
+var errEscapes = errors.New("a quoted cell has backslash escapes: --format escaped decodes them, as needed for " +
+	"the output of dht get --prefix; --format csv keeps the backslashes")
 
 // cutEscaped splits off the cell at the start of text, if it is a string in double quotes as Go writes it.
 func cutEscaped(text, separator string) (quoted, rest string, found bool) {

@@ -85,7 +85,7 @@ func (p *iniParser) cutSetting(line string) (name, value string, found bool) {
 		return strings.TrimSpace(name), " " + value, true
 	}
 	if parts := p.setting.FindStringSubmatch(line); parts != nil {
-		return parts[1], parts[2], true
+		return strings.TrimSpace(parts[1]), parts[2], true
 	}
 	name, found = strings.CutSuffix(line, ":")
 	return name, "", found && name != ""

@@ -38,16 +38,27 @@ func isSection(line string) bool {
 		regexp.MustCompile(`^\[\[?\s*[\pL\pN_."'][^\[\],]*\]\]?\s*([;#].*)?$`).MatchString(line)
 }
 
+// maxTOMLGuess is the most lines that are tried as TOML. The library's time is quadratic in the keys of a table.
+const maxTOMLGuess = 10_000
+
 // checkNotTOMLOrINI returns an error and its line if text, which was to be read as a .env file, has the syntax of TOML
 // or INI. lines is what [textfile.ParseEnv] made of it. If the user has declared the format, only a section counts.
 func checkNotTOMLOrINI(text string, lines []textfile.EnvLine, declared bool) (line int, err error) {
-	fields, tomlErr := parseTOML([]byte(text))
+	raw := strings.Split(text, "\n")
+	spaced := regexp.MustCompile(`^[^=]*\s=`) // shells do not allow the space
+	isUnusual := func(l textfile.EnvLine) bool { return l.Name == "" || spaced.MatchString(raw[l.Number-1]) }
+	if !slices.ContainsFunc(lines, isUnusual) {
+		return 0, nil
+	}
+	var fields []field
+	tomlErr := errors.ErrUnsupported
+	if len(lines) <= maxTOMLGuess {
+		fields, tomlErr = parseTOML([]byte(text))
+	}
 	advice := "pass --format ini if this is an INI file"
 	if tomlErr == nil {
 		advice = "pass --format toml if this is a TOML file"
 	}
-	raw := strings.Split(text, "\n")
-	spaced := regexp.MustCompile(`^[^=]*\s=`) // shells do not allow the space
 	inlineComment := regexp.MustCompile(`^[^=]*=\s*([^"'\s].*|"[^"]*"|'[^']*')?\s;`)
 	values := map[string]string{}
 	for _, f := range fields {
@@ -68,8 +79,9 @@ func checkNotTOMLOrINI(text string, lines []textfile.EnvLine, declared bool) (li
 		value, isScalar := values[l.Name]
 		differs := !isScalar || value != l.Value
 		isDotted := strings.Contains(l.Name, ".") && !strings.ContainsAny(source, `[{\`) // and otherwise plain
+		hasComment := tomlErr != nil && isSpaced && inlineComment.MatchString(source)
 		switch {
-		case strings.HasPrefix(source, ";"), tomlErr != nil && isSpaced && inlineComment.MatchString(source):
+		case strings.HasPrefix(source, ";"), hasComment:
 			return l.Number, errors.New("; begins a comment in INI, but not in .env: pass --format ini or --format env")
 		case tomlErr == nil && l.Name == "", tomlErr == nil && isSpaced && differs && !isDotted:
 			return l.Number, errors.New("TOML and .env read this line differently: pass --format toml or --format env")

@@ -67,6 +67,7 @@ type inviteOptions struct {
 // Invite returns the invite command.
 func Invite(a *app.App) *cobra.Command {
 	var o inviteOptions
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:               "invite [NAME]",
 		Short:             "Add a machine to the cluster with a token",
@@ -86,6 +87,10 @@ func Invite(a *app.App) *cobra.Command {
 				return err
 			}
 			defer i.client.Close()
+			if dryRun {
+				a.Notef("%s can be invited. No token was issued, and nothing was changed.", name)
+				return nil
+			}
 			return i.run(ctx)
 		},
 	}
@@ -95,6 +100,7 @@ func Invite(a *app.App) *cobra.Command {
 	cmd.Flags().StringVar(&o.user, "user", "", "set up a client with the login `NAME` instead of a node")
 	cmd.Flags().StringVar(&o.role, "role", "", "the login's `ROLE` (default writer, or reader with --user)")
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check that the invitation is possible")
 	return cmd
 }
 

@@ -28,19 +28,21 @@ const revokeExample = `  dht revoke laptop`
 
 // Revoke returns the revoke command.
 func Revoke(a *app.App) *cobra.Command {
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:     "revoke NAME",
 		Short:   "Deny the key of a lost or stolen machine",
 		Long:    revokeHelp,
 		Example: revokeExample,
 		Args:    cobra.ExactArgs(1),
-		RunE:    func(cmd *cobra.Command, args []string) error { return revoke(cmd.Context(), a, args[0]) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return revoke(cmd.Context(), a, args[0], dryRun) },
 	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check that the key can be revoked")
 	cmd.Flags().Bool("yes", false, "no effect: this command never asks for confirmation")
 	return cmd
 }
 
-func revoke(ctx context.Context, a *app.App, name string) error {
+func revoke(ctx context.Context, a *app.App, name string, dryRun bool) error {
 	config, err := a.LoadConfig()
 	if err != nil {
 		return err
@@ -64,6 +66,16 @@ func revoke(ctx context.Context, a *app.App, name string) error {
 			return fmt.Errorf("%wno key of a node %q is known: dht status lists the nodes", app.ErrUsage, name)
 		}
 		return r.Apply(store)
+	}
+	if dryRun {
+		store, err := app.ReadSettings(ctx, c) // a copy
+		if err == nil {
+			err = change(store)
+		}
+		if err == nil {
+			a.Notef("Would revoke the key of %s, and the machine's own login if it has one. Nothing was changed.", name)
+		}
+		return err
 	}
 	missed, err := app.SpreadSettings(ctx, c, change, name)
 	if err != nil {

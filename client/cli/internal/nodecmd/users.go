@@ -39,7 +39,7 @@ func Users(a *app.App) *cobra.Command {
 const fileOnlyUsage = "only edit the users file, which needs no login"
 
 func removeUserCommand(a *app.App) *cobra.Command {
-	fileOnly := false
+	var fileOnly, dryRun bool
 	cmd := &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
@@ -52,16 +52,20 @@ func removeUserCommand(a *app.App) *cobra.Command {
 				return err
 			}
 			defer editor.close()
+			if dryRun {
+				return editor.previewRemove(args[0])
+			}
 			return editor.remove(cmd.Context(), args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&fileOnly, "file-only", false, fileOnlyUsage)
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check that the user can be removed")
 	return cmd
 }
 
 func addUserCommand(a *app.App) *cobra.Command {
 	account := access.Account{}
-	ownPassword, fileOnly := false, false
+	var ownPassword, fileOnly, dryRun bool
 	cmd := &cobra.Command{
 		Use:     "add NAME",
 		Short:   "Add a user, or reset a password",
@@ -82,6 +86,9 @@ func addUserCommand(a *app.App) *cobra.Command {
 				return err
 			}
 			defer editor.close()
+			if dryRun {
+				return editor.previewAdd(account)
+			}
 			if err := editor.add(cmd.Context(), account, password); err != nil || password == "" {
 				return err
 			}
@@ -105,6 +112,7 @@ func addUserCommand(a *app.App) *cobra.Command {
 		return pflag.NormalizedName(name)
 	})
 	cmd.Flags().BoolVar(&fileOnly, "file-only", false, fileOnlyUsage)
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show whether a user would be added or changed")
 	cmd.Flags().BoolVar(&ownPassword, "password-stdin", false, "read the password from stdin")
 	cmd.Flags().StringVar(&account.Nkey, "nkey", "",
 		"authenticate on the bus with this public NATS `KEY` instead of a password")
