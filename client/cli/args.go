@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// suggestions maps words that users try as commands to the commands that they mean. It overrides a command's SuggestFor.
+// suggestions maps words that users try to the commands that they mean. It overrides the SuggestFor of commands.
 var suggestions = map[string]string{
 	"backup":    "dump",
 	"export":    "dump",
