@@ -1,6 +1,7 @@
 package importer_test
 
 import (
+	"strings"
 	"testing"
 
 	"dht/client"
@@ -20,6 +21,9 @@ func TestRead_TOML(t *testing.T) {
 		"a = 1\nb = word\n": "!bad request: line 2: invalid TOML",
 		"a = 1\na = 2\n":    "!bad request: line .*: invalid TOML",
 		"a = “x”\n":         "!bad request: line 1: invalid TOML: found “",
+	})
+	checkReads(t, client.ReadOptions{Format: "toml"}, map[string]string{
+		"t = {" + strings.Repeat("k = 1, ", 20_000) + "z = 1}": "!bad request: .* at most 20000 keys",
 	})
 	checkReads(t, client.ReadOptions{Format: "toml"}, map[string]string{"[db]\na = 1": "!bad request: .* --flatten"})
 }

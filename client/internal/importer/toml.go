@@ -32,6 +32,9 @@ func (t *tomlFile) next() ([]Item, error) {
 	}
 	text := t.text
 	t.text = nil
+	if countTOMLKeys(text) > maxTOMLKeys {
+		return nil, fmt.Errorf("a TOML file has at most %d keys: split it, or convert it to JSON", maxTOMLKeys)
+	}
 	fields, err := parseTOML(text)
 	if invalid, ok := errors.AsType[*toml.DecodeError](err); ok {
 		t.line, _ = invalid.Position()
@@ -44,6 +47,28 @@ func (t *tomlFile) next() ([]Item, error) {
 		return nil, fmt.Errorf("invalid TOML: %s", strings.TrimPrefix(err.Error(), "toml: "))
 	}
 	return t.options.fieldItems(fields)
+}
+
+// maxTOMLKeys bounds the library's search for duplicate keys, which takes quadratic time.
+const maxTOMLKeys = 20_000
+
+// countTOMLKeys counts the keys of a document, up to its first error. Each part of a dotted key counts.
+func countTOMLKeys(text []byte) (n int) {
+	var count func(*unstable.Node)
+	count = func(node *unstable.Node) {
+		if node.Kind == unstable.Key {
+			n++
+		}
+		for children := node.Children(); children.Next(); {
+			count(children.Node())
+		}
+	}
+	var p unstable.Parser
+	p.Reset(text)
+	for p.NextExpression() {
+		count(p.Expression())
+	}
+	return n
 }
 
 // parseTOML returns the top-level fields of a document. The library's decoder only validates it, because it would lose
