@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs/certs"
 	"dht/nodes/access"
@@ -22,6 +23,9 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	isNewKey := func(id string) bool { return id == key }
 	old := app.Revocation{Node: i.token.Name, Keys: slices.DeleteFunc(slices.Clone(g.OldKeys), isNewKey)}
 	revokes := len(old.Keys) > 0 && !i.revoked
+	wasRevoked := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
+		return slices.Contains(n.Info.Revoked, i.token.Name)
+	})
 	missed, err := app.SpreadSettings(ctx, i.client, func(s *settings.Store) error {
 		if revokes {
 			if err := old.Apply(s); err != nil {
@@ -42,7 +46,9 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	})
 	if err == nil && revokes {
 		i.revoked = true
-		old.Report(i.a, nodes, missed)
+		if !wasRevoked { // otherwise dht revoke has reported it, and has removed the login
+			old.Report(i.a, nodes, missed)
+		}
 	}
 	return err
 }
