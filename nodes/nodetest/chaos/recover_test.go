@@ -82,7 +82,10 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	mac.start(t, "env NATS_USER=admin NATS_PASSWORD="+strings.Fields(string(oldLogin))[1]+" dht status").wait(false)
 	mac.start(t, "dht revoke linux").wait(true)
 	linux.start(t, "dht recover "+token).wait(false).await("revoked or unknown")
-	mac.admit(t, linux, "linux")
+	_, invite := mac.admit(t, linux, "linux")
+	if strings.Contains(invite.output(), "Revoked the key") {
+		t.Errorf("dht invite repeats the report of dht revoke:\n%s", invite.output())
+	}
 	for _, m := range machines {
 		m.start(t, "dht get greeting").wait(true).await("^hello$")
 	}
