@@ -83,7 +83,7 @@ func TestFaults(t *testing.T) {
 		{"builds of two releases", func(linux, mac, android *monitor.Card) {
 			linux.Build = "v0.0.0-20261128124514-6bc81163d5de go1.26.8 linux/amd64"
 			mac.Build, android.Build = linux.Build, "v0.0.0-20261128124513-3f4739cd4cb0 go1.26.8 android/arm64"
-		}, []string{"android runs an older release than linux: v0.1.0. Upgrade dht there, and restart the node."}},
+		}, []string{"android runs an older release than linux: v0.1.0. Upgrade the program there, and restart the node."}},
 		{"a revoked node", func(linux, mac, android *monitor.Card) {
 			down(mac)
 			mac.Revoked = true

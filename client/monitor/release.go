@@ -163,7 +163,7 @@ func (g releaseGroup) subject() string {
 
 func (g releaseGroup) advice() string {
 	if len(g.nodes) == 1 {
-		return "Upgrade dht there, and restart the node."
+		return "Upgrade the program there, and restart the node."
 	}
-	return "Upgrade dht there, and restart the nodes one at a time."
+	return "Upgrade the program there, and restart the nodes one at a time."
 }

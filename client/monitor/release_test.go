@@ -22,8 +22,8 @@ func running(builds ...string) (cards []monitor.Card) {
 
 func TestFaults_OlderRelease(t *testing.T) {
 	const (
-		one     = ". Upgrade dht there, and restart the node."
-		several = ". Upgrade dht there, and restart the nodes one at a time."
+		one     = ". Upgrade the program there, and restart the node."
+		several = ". Upgrade the program there, and restart the nodes one at a time."
 	)
 	for _, tt := range []struct {
 		builds []string
@@ -49,7 +49,7 @@ func TestFaults_OlderRelease(t *testing.T) {
 
 func TestOlderThanProgram(t *testing.T) {
 	const want = "a and b run an older release than this command: v0.4.0. " +
-		"Upgrade dht there, and restart the nodes one at a time."
+		"Upgrade the program there, and restart the nodes one at a time."
 	if got := monitor.OlderThanProgram(running(build040, build040), buildAfter040); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
