@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/events"
 )
 
 // announceReady waits until every node in list responds from a process started after began, then prints what to try
@@ -62,10 +63,22 @@ func allReady(a *app.App, running context.Context, list []process, began time.Ti
 	status, err := c.Status(running)
 	up := map[string]bool{"": true} // processes that are not nodes count as ready
 	for _, n := range status {
-		up[n.Name] = n.Up && n.Info.Unready == "" && !startedBefore(n, began)
+		up[n.Name] = n.Up && n.Info.Unready == "" && !startedBefore(n, began) && !willRedial(n.Info, list)
 	}
 	missing := slices.ContainsFunc(list, func(p process) bool { return !up[p.node()] })
 	return err == nil && !missing && running.Err() == nil
+}
+
+// willRedial reports whether a node that has just started has dialed another one of list before that listened. It
+// tries again at its next heartbeat, and until then dht status would report a broken link.
+func willRedial(info events.Info, list []process) bool {
+	if time.Duration(info.UptimeMS)*time.Millisecond > 5*events.BeatEvery {
+		return false
+	}
+	return slices.ContainsFunc(info.Links, func(l events.Link) bool {
+		isOurs := slices.ContainsFunc(list, func(p process) bool { return p.node() == l.To })
+		return isOurs && l.State == events.LinkDown
+	})
 }
 
 // startedBefore reports whether n was already running at began, and so is not one of our processes.
