@@ -44,6 +44,9 @@ func (c *cluster) awaitAlike(within time.Duration) {
 	if !eventually(c.t, within, func(context.Context) bool {
 		said, _, err = c.dht("status")
 		lines := strings.Split(strings.TrimSpace(said), "\n") // what is wrong stands at the end
+		if c.hasOldNodes && strings.Contains(lines[len(lines)-1], "an older release than") {
+			lines = lines[:len(lines)-1]
+		}
 		return err == nil && routineNote.MatchString(lines[len(lines)-1])
 	}) {
 		c.t.Errorf("dht status finds faults: %v\n%s", err, said)

@@ -38,6 +38,7 @@ const nodes = 5
 type cluster struct {
 	t           *testing.T
 	program     string // that nodes are started from
+	hasOldNodes bool   // some nodes run an earlier release, which dht status reports
 	newcomers   string // replaces program once the first members run; empty: it stays
 	folder      string // of the cluster files and the data
 	first       int    // port

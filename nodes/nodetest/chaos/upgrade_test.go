@@ -62,6 +62,7 @@ func testRollingUpgrade(t *testing.T, old string) {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			t.Parallel()
 			c, l := newClusterOf(t, old, copies), newLoad(t)
+			c.hasOldNodes = true
 			l.resting, l.think = 100, 100*time.Millisecond
 			l.run(c.doors(), c.awaitRecovery, func() (restarts []fault) {
 				for step, i := range slices.Concat(rand.Perm(nodes), rand.Perm(nodes)[:2]) {
@@ -161,6 +162,7 @@ func testHashTags(t *testing.T, old string) {
 func testMovesDuringUpgrade(t *testing.T, old string, copies int) {
 	const count = 600
 	c := &cluster{t: t, program: old, newcomers: "dht", folder: t.TempDir(), first: needs.Ports(t, ports)}
+	c.hasOldNodes = true
 	c.found(copies, alike[:4], slices.Concat([]string{"", ""}, alike[2:]))
 	c.end(0, syscall.SIGTERM)
 	c.start(0)
