@@ -292,6 +292,24 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 	phone.start(t, "dht users list").wait(true).await("machine-phone +writer")
 }
 
+// TestJoin_WhileLeafIsUnresponsive replaces a node that has just stopped, while a leaf that stores copies is paused.
+func TestJoin_WhileLeafIsUnresponsive(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "phone", "new")
+	linux := machines["linux"]
+	linux.found(t)
+	old, _ := linux.admit(t, machines["pi"], "pi")
+	leaf, _ := linux.admit(t, machines["phone"], "phone --leaf --copies 3")
+	old.stop()
+	invite := linux.start(t, "dht invite pi")
+	token := invite.token()
+	_ = leaf.cmd.Process.Signal(syscall.SIGSTOP)
+	defer func() { _ = leaf.cmd.Process.Signal(syscall.SIGCONT) }()
+	machines["new"].start(t, "dht join "+token)
+	invite.await("pi is back with a new key")
+}
+
 // TestJoin_DrainedMachineStaysOut drains a machine that is paused in its first dht join, while another node is down.
 func TestJoin_DrainedMachineStaysOut(t *testing.T) {
 	needs.Time(t)

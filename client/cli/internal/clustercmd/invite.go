@@ -224,10 +224,8 @@ func (i *inviter) run(ctx context.Context) error {
 		defer i.describeLeaf(ctx) // under the final map
 	}
 	switch {
-	case err != nil && i.holder != nil:
-		return app.WithAdvice(err, i.token.Name+" has its credentials, and can still finish with the same dht join command")
 	case err != nil:
-		return fmt.Errorf("%w: nobody joined, and the token is no longer valid", err)
+		return i.explainUnfinished(err)
 	case i.token.Kind == invite.ForUser:
 		i.a.Notef("%s is set up as %s.", i.token.Name, access.Role(i.o.role).WithArticle())
 		return nil
@@ -235,6 +233,20 @@ func (i *inviter) run(ctx context.Context) error {
 		return i.finishReturn(ctx, m)
 	}
 	return i.finish(ctx, m)
+}
+
+// explainUnfinished adds the next step to the error that has ended the invitation. The inviter cannot tell whether a
+// grant that it sent has arrived.
+func (i *inviter) explainUnfinished(err error) error {
+	switch {
+	case i.granted:
+		return app.WithAdvice(err, "if "+i.token.Name+" has received its credentials, the same dht join command "+
+			"finishes the join; if that command is refused, run dht invite again")
+	case i.holder != nil:
+		return app.WithAdvice(err, i.token.Name+" did not get its credentials, and the token is no longer valid: "+
+			"run dht invite again")
+	}
+	return fmt.Errorf("%w: nobody joined, and the token is no longer valid", err)
 }
 
 // warnUnfinishedRemoval warns if the join may have to wait, because an earlier node of that name is being removed.

@@ -48,6 +48,7 @@ type inviter struct {
 
 	mu          sync.Mutex      // serializes requests, and guards what follows until the relays are closed
 	holder      *invite.Request // the request that used the token; nil while it is unused
+	granted     bool            // a grant was sent, although it may not have arrived
 	node        configs.Node    // as last granted
 	certificate []byte
 	revoked     bool // the earlier credentials of the name were revoked
@@ -191,8 +192,18 @@ func (i *inviter) grant(ctx context.Context, r invite.Request, from string) (g i
 	if err != nil && !errors.Is(err, errAskingAboutLeaf) {
 		i.a.Notef("Could not answer the machine at %s, which may try again: %s", from, app.UserMessage(err))
 	}
+	i.granted = i.granted || err == nil
 	g.Time = time.Now()
-	return g, err
+	return g, busyIfUnreachable(err)
+}
+
+// busyIfUnreachable makes dht join repeat a request that failed because a node did not answer the inviter. The next
+// attempt uses the nodes that are up then.
+func busyIfUnreachable(err error) error {
+	if errors.Is(err, events.ErrUnreachable) {
+		return fmt.Errorf("%w: dht invite got %w", events.ErrBusy, err)
+	}
+	return err
 }
 
 // prepareGrant builds the grant without changing the cluster.

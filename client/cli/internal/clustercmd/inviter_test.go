@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -26,6 +27,31 @@ func TestInviter_TokenExpires(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBusyIfUnreachable(t *testing.T) {
+	err := busyIfUnreachable(fmt.Errorf("%w from phone", events.ErrUnreachable))
+	if !strings.HasPrefix(err.Error(), events.ErrBusy.Error()) { // dht join restores the code from the text
+		t.Errorf("dht join would not retry after %q", err)
+	}
+	for _, want := range []error{nil, events.ErrRefused} {
+		if got := busyIfUnreachable(want); got != want {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
+
+func TestInviter_ExplainUnfinished(t *testing.T) {
+	for want, i := range map[string]*inviter{
+		"nobody joined":                                    {},
+		"did not get its credentials":                      {holder: &invite.Request{}},
+		"if that command is refused, run dht invite again": {holder: &invite.Request{}, granted: true},
+	} {
+		err := i.explainUnfinished(events.ErrInterrupted)
+		if !errors.Is(err, events.ErrInterrupted) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %q, want %q", err, want)
+		}
+	}
 }
 
 func TestAppendOwnAddrs(t *testing.T) {

@@ -213,8 +213,10 @@ const maxClockOffset = time.Minute
 // eachNode calls f with a connection to each node of the token, until it succeeds. It prefers an error that a node has
 // sent to one about an unreachable node.
 func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (failure error) {
+	connected := false
 	for conn, err := range invite.DialEach(ctx, e.token) {
 		if err == nil {
+			connected = true
 			err = f(conn)
 			conn.Close()
 		}
@@ -227,7 +229,7 @@ func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (
 			failure = err
 		}
 	}
-	if errors.Is(failure, events.ErrUnreachable) {
+	if !connected && errors.Is(failure, events.ErrUnreachable) {
 		return app.WithAdvice(failure, "check that no firewall blocks "+strings.Join(e.token.Addrs, " or ")+
 			", then run the same command again")
 	}
