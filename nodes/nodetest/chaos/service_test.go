@@ -109,6 +109,34 @@ func TestService_InstallAndJoin(t *testing.T) {
 	run(pi, "test -e dht/home/pi/node.json -a ! -e .config/systemd/user/dht-home-pi.service").wait(true)
 }
 
+func TestService_MovedDirectoryAndRedis(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"].withUser(t)
+	run := func(command string) *process { return m.start(t, asUser+command) }
+	run("touch linger").wait(true)
+	run("dht init home a=" + m.Addr().String()).wait(true)
+	install := run("dht service install --redis 127.0.0.1:6379")
+	node := m.startUnit(t, "a")
+	install.wait(true)
+	run("dht service install --redis 127.0.0.1:7401").wait(false).await("service was not changed")
+	run("dht service install --print").wait(true).await("--redis 127.0.0.1:6379")
+	if plan := run("dht service install --print --no-redis").wait(true).output(); strings.Contains(plan, "--redis") {
+		t.Errorf("--no-redis keeps the address:\n%s", plan)
+	}
+
+	node.stop()
+	run("mv home moved").wait(true)
+	run("dht status").wait(false).await("is gone: if you have moved it")
+	run("dht -c moved/cluster.toml service restart").wait(false).await("run: dht -c moved/cluster.toml service install")
+	install = run(run("dht -c moved/cluster.toml doctor").wait(false).await(`dht \S+ \S+ service install a`))
+	install.await("Installed")
+	m.startUnit(t, "a")
+	install.wait(true)
+	run("dht status").wait(true)
+}
+
 // TestService_OtherUserNeverStartsEmpty hands a node that has run to a service's user, by its directory in hosts.
 func TestService_OtherUserNeverStartsEmpty(t *testing.T) {
 	needs.Time(t)

@@ -7,6 +7,7 @@ import (
 
 	"dht/client/cli/doctor"
 	"dht/configs"
+	"dht/events/shellword"
 )
 
 // ExampleConfig is the value of -c or DHT_CONFIG that selects the built-in cluster file, even if another would be
@@ -29,6 +30,25 @@ func (g *Flags) IsExample() bool {
 	}
 	return g.ConfigFile == ""
 }
+
+// MissedConfig returns advice if the example is in use although the user probably has a cluster. Otherwise it returns
+// fallback.
+func (g *Flags) MissedConfig(fallback string) string {
+	if g.ConfigFile != "" {
+		return fallback
+	}
+	if target, err := os.Readlink(configs.UserFile()); err == nil {
+		return "your default cluster file, " + target + ", is gone: if you have moved it to DIR, run " +
+			"dht -c DIR/cluster.toml service install; to forget it, run rm " + shellword.Path(configs.UserFile())
+	}
+	if UnderSudo() {
+		return "root has no cluster file: run the command without sudo"
+	}
+	return fallback
+}
+
+// UnderSudo reports whether a user has started this process as root.
+func UnderSudo() bool { return os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0 }
 
 // SetConfig selects a cluster file as if the user had named it.
 func (g *Flags) SetConfig(file string) { g.ConfigFile, g.foundFile = file, "" }

@@ -180,7 +180,7 @@ func (g *Flags) adviseUnreachable(err error) error {
 	case !errors.Is(err, events.ErrUnreachable) || g.TCP != "" || g.serversGiven():
 		return err
 	case g.IsExample():
-		return WithAdvice(err, "run dht up to start three nodes on this machine")
+		return WithAdvice(err, g.MissedConfig("run dht up to start three nodes on this machine"))
 	case g.ConfigGiven():
 		return WithAdvice(err, "run dht doctor to diagnose")
 	}

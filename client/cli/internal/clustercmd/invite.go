@@ -137,7 +137,8 @@ func newInviter(ctx context.Context, a *app.App, o inviteOptions, kind invite.Ki
 	case err != nil:
 		return nil, err
 	case a.IsExample():
-		return nil, fmt.Errorf("%w: no cluster file: create a cluster with dht init home, or pass -c", events.ErrConfig)
+		return nil, fmt.Errorf("%w: no cluster file: %s", events.ErrConfig,
+			a.MissedConfig("create a cluster with dht init home, or pass -c"))
 	case !c.Secured():
 		return nil, fmt.Errorf("%w: %s has no tls and users: create a cluster with dht init, or use dht node --join",
 			events.ErrConfig, c.File)

@@ -87,6 +87,11 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 	m.Outsiders = runningOutsiders(ctx, a, &m)
 	m.ShortHistory = shortHistory(ctx, a, m.Status)
 	findings := m.Examine(ctx)
+	if advice := a.MissedConfig(""); advice != "" {
+		missed := doctor.Finding{Check: "file", Level: doctor.Warn,
+			Says: "these checks are for the built-in example", Do: advice}
+		findings = slices.Insert(findings, 0, missed)
+	}
 	for i, f := range findings {
 		findings[i].Do = strings.ReplaceAll(f.Do, "run: dht ", "run: "+a.CommandLine("dht "))
 	}

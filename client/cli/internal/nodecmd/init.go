@@ -252,8 +252,8 @@ func updateFiles(a *app.App, change func(*configs.Config) error) error {
 		return err
 	}
 	if a.IsExample() {
-		return fmt.Errorf("%w: no cluster file: pass one, as in -c home/cluster.toml, or create one with dht init",
-			events.ErrConfig)
+		return fmt.Errorf("%w: no cluster file: %s", events.ErrConfig,
+			a.MissedConfig("pass one, as in -c home/cluster.toml, or create one with dht init"))
 	}
 	if err := change(c); err != nil {
 		return err

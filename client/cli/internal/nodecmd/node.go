@@ -99,11 +99,16 @@ func localNodeName(ctx context.Context, a *app.App, join joiner) ([]string, erro
 		if err != nil {
 			return nil, err
 		}
-		if local := a.LocalNodes(ctx, c); len(local) == 1 {
+		local := a.LocalNodes(ctx, c)
+		if len(local) == 1 {
 			return []string{local[0].Name}, nil
 		}
+		if len(local) == 0 && c.TLS != "" {
+			return nil, fmt.Errorf("%wthis machine seems to be a client of %s; if it has a node, pass its NAME",
+				app.ErrUsage, c.Name)
+		}
 	}
-	return nil, fmt.Errorf("%wmissing NAME: name the node to run", app.ErrUsage)
+	return nil, fmt.Errorf("%wmissing NAME: %s", app.ErrUsage, a.MissedConfig("name the node to run"))
 }
 
 // wsaEADDRINUSE is what Windows returns instead of EADDRINUSE. No Unix error has this number.

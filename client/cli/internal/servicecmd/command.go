@@ -16,15 +16,18 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/configs"
 	"dht/events"
 	"dht/events/shellword"
 	"dht/nodes/placement"
+	"dht/nodes/redis/local"
 )
 
 // options are the arguments and flags of a subcommand.
 type options struct {
 	node      string // empty for this machine's node
 	redis     string
+	noRedis   bool
 	printOnly bool
 	lines     uint // of the log
 	follow    bool
@@ -59,6 +62,8 @@ func Service(a *app.App) *cobra.Command {
 	}
 	installCmd := add("install", "Install and start the service", installHelp, install)
 	app.RegisterRedis(installCmd, &o.redis)
+	installCmd.Flags().BoolVar(&o.noRedis, "no-redis", false, "drop the --redis address of the node's last run")
+	installCmd.MarkFlagsMutuallyExclusive("redis", "no-redis")
 	add("uninstall", "Stop and remove the service", uninstallHelp, uninstall)
 	add("start", "Start the service", startHelp, start)
 	add("stop", "Stop the service until the next boot", stopHelp, stop)
@@ -110,23 +115,57 @@ func install(ctx context.Context, a *app.App, o options) error {
 	case o.printOnly:
 		return printSteps(a.Out, steps)
 	}
+	if err := checkNewRedis(s); err != nil {
+		return err
+	}
+	noteInstall(a, s, o)
+	began := time.Now()
+	if err := runSteps(ctx, steps); err != nil {
+		return err
+	}
+	relinkDefault(a, s)
+	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
+		s.node, o.command(a, "logs"), o.command(a, "restart"), p.note)
+	return reportStart(ctx, a, s, p, began)
+}
+
+// checkNewRedis fails if the node could not listen on a new --redis address, before a working service is replaced.
+func checkNewRedis(s service) error {
+	if s.redis == "" || s.redis == s.lastRedis || usesPackagedUnit(s) {
+		return nil
+	}
+	listener, err := local.Listen(s.redis)
+	if err != nil {
+		return app.WithAdvice(err, "the service was not changed: choose another address for --redis")
+	}
+	return listener.Close()
+}
+
+// noteInstall prints what the user may not expect of the new service.
+func noteInstall(a *app.App, s service, o options) {
 	if os.Getenv("NATS_PASSWORD") != "" {
 		a.Notef("NATS_PASSWORD is not passed to the service. For an external NATS server, use NATS_CREDS or NATS_NKEY.")
 	}
 	if s.data != "" && !s.hasData && !usesPackagedUnit(s) {
 		a.Notef("%s will keep its data in %s, which is new.", s.node, s.data)
 	}
-	if s.redis == "" && s.lastRedis != "" {
-		a.Notef("%s last ran with --redis, but the service will not. To keep that address, run: %s",
-			s.node, a.CommandLine(InstallCommand(s.lastRedis)))
+	if s.redis != o.redis {
+		a.Notef("%s keeps its Redis address, %s. To close that, install with --no-redis.", s.node, s.redis)
 	}
-	began := time.Now()
-	if err := runSteps(ctx, steps); err != nil {
-		return err
+}
+
+// relinkDefault makes the cluster the user's default if the link to the default leads nowhere, as after its directory
+// was moved.
+func relinkDefault(a *app.App, s service) {
+	_, notLink := os.Readlink(configs.UserFile())
+	if notLink != nil || configs.Find(configs.UserFile()) != "" {
+		return
 	}
-	a.Notef("Installed the service of %s. It starts at boot.\n\nLog:      %s\nRestart:  %s\n%s",
-		s.node, o.command(a, "logs"), o.command(a, "restart"), p.note)
-	return reportStart(ctx, a, s, p, began)
+	if _, err := configs.MakeFound(s.config); err != nil {
+		a.Notef("Could not make %s your default cluster file: %s.", s.config, app.UserMessage(err))
+		return
+	}
+	a.Notef("Your default cluster file was gone. It is now %s.", s.config)
 }
 
 func uninstall(ctx context.Context, a *app.App, o options) error {
@@ -143,7 +182,7 @@ func uninstall(ctx context.Context, a *app.App, o options) error {
 	if err := runSteps(ctx, p.uninstall); err != nil {
 		return err
 	}
-	a.Notef("Removed the service of %s. It keeps its data and files, and stays in the cluster until dht drain %[1]s.",
+	a.Notef("Removed the service of %s. Its data and files remain. If it is still a member, dht drain %[1]s ends that.",
 		s.node)
 	return nil
 }

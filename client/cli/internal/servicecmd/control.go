@@ -3,6 +3,8 @@ package servicecmd
 import (
 	"context"
 	"fmt"
+	"os"
+	"strings"
 	"time"
 
 	"dht/client/cli/internal/app"
@@ -13,11 +15,23 @@ import (
 // prepareInstalled is like [prepare], but fails unless the service is installed.
 func prepareInstalled(ctx context.Context, a *app.App, o options) (service, plan, error) {
 	s, p, err := prepare(ctx, a, o)
-	if err == nil && !exists(p.installed) {
+	switch {
+	case err != nil, exists(p.installed):
+	case exists(systemdPackaged(s).installed):
+		err = fmt.Errorf("%w: %s runs as dht@%[2]s, a service of the system: run the command with sudo",
+			events.ErrConfig, s.node)
+	default:
 		err = fmt.Errorf("%w: %s has no service. To install one, run: %s", events.ErrConfig, s.node,
 			o.command(a, "install"))
 	}
 	return s, p, err
+}
+
+// hasMoved reports whether the installed service names another cluster file than s.
+func hasMoved(s service, p plan) bool {
+	text, err := os.ReadFile(p.definition)
+	mayBeEscaped := strings.ContainsAny(s.config, `"'\$%&<>`)
+	return err == nil && !mayBeEscaped && !strings.Contains(string(text), s.config)
 }
 
 // command returns the command line of another subcommand for the same node.
@@ -25,6 +39,9 @@ func (o options) command(a *app.App, verb string) string {
 	line := a.CommandLine("dht service " + verb)
 	if o.node != "" {
 		line += " " + shellword.Quote(o.node)
+	}
+	if app.UnderSudo() {
+		return "sudo " + line
 	}
 	return line
 }
@@ -48,12 +65,15 @@ func restart(ctx context.Context, a *app.App, o options) error {
 		return err
 	case s.unlisted != nil:
 		return s.unlisted
+	case hasMoved(s, p):
+		return fmt.Errorf("%w: the service of %s was installed with another cluster file. To use %s, run: %s",
+			events.ErrConfig, s.node, s.config, o.command(a, "install"))
 	case o.printOnly:
 		return printSteps(a.Out, p.restart)
 	}
 	began := time.Now()
 	if err := runSteps(ctx, p.restart); err != nil {
-		return err
+		return app.WithAdvice(app.WithoutAdvice(err), "if you have moved the program, run: "+o.command(a, "install"))
 	}
 	return reportStart(ctx, a, s, p, began)
 }
@@ -123,8 +143,12 @@ func status(ctx context.Context, a *app.App, o options) error {
 
 // StartCommand returns the command that starts the service of a node, or "" if none is installed.
 func StartCommand(ctx context.Context, a *app.App, node string) string {
-	if _, _, err := prepareInstalled(ctx, a, options{node: node}); err != nil {
+	s, p, err := prepareInstalled(ctx, a, options{node: node})
+	if err != nil {
 		return ""
+	}
+	if hasMoved(s, p) {
+		return "dht service install " + node
 	}
 	return "dht service restart " + node // unlike start, it also helps if the process hangs
 }

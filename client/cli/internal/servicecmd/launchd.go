@@ -74,12 +74,13 @@ func launchd(s service) plan {
 			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path),
 			remove(draft),
 		},
-		uninstall: slices.Concat(stop, []step{must("sudo", "rm", path)}),
-		stop:      stop,
-		restart:   slices.Concat(stop, []step{start}),
-		running:   must("launchctl", "print", target).printing("state = running"),
-		log:       fileLog(log),
-		installed: path,
+		uninstall:  slices.Concat(stop, []step{must("sudo", "rm", path)}),
+		stop:       stop,
+		restart:    slices.Concat(stop, []step{start}),
+		running:    must("launchctl", "print", target).printing("state = running"),
+		log:        fileLog(log),
+		installed:  path,
+		definition: path,
 	}
 }
 

@@ -20,16 +20,17 @@ import (
 
 // plan is how one service manager handles a service.
 type plan struct {
-	refusal   error  // why this service would not work
-	check     []step // the preconditions of install
-	install   []step // followed by restart
-	uninstall []step
-	stop      []step
-	restart   []step  // they also start a service that is stopped
-	running   command // succeeds while the service is running
-	log       logCommand
-	installed string // a file that exists while the service is installed
-	note      string // what is left for the user to do
+	refusal    error  // why this service would not work
+	check      []step // the preconditions of install
+	install    []step // followed by restart
+	uninstall  []step
+	stop       []step
+	restart    []step  // they also start a service that is stopped
+	running    command // succeeds while the service is running
+	log        logCommand
+	installed  string // a file that exists while the service is installed
+	definition string // the installed file that has the node's command line, if any
+	note       string // what is left for the user to do
 }
 
 func (p plan) isRunning(ctx context.Context) bool { return p.running.run(ctx) == nil }
@@ -88,6 +89,7 @@ type command struct {
 	mayFail bool
 	retries int
 	want    string // required in the output
+	problem string // describes a failure in place of the output
 	advice  string // for a failure
 }
 
@@ -96,6 +98,12 @@ func try(args ...string) command  { return command{args: args, mayFail: true} }
 
 func (c command) orElse(advice string) command {
 	c.advice = advice
+	return c
+}
+
+// meaning replaces the description of the command's failure.
+func (c command) meaning(problem string) command {
+	c.problem = problem
 	return c
 }
 
@@ -121,6 +129,9 @@ func (c command) run(ctx context.Context) error {
 	succeeded := err == nil && strings.Contains(out, c.want)
 	if succeeded || c.mayFail {
 		return nil
+	}
+	if c.problem != "" {
+		return app.WithAdvice(errors.New(c.problem), c.advice)
 	}
 	if err == nil || out != "" {
 		err = errors.New(cmp.Or(strings.Join(strings.Fields(out), " "), "no output"))

@@ -1,6 +1,7 @@
 package servicecmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -68,7 +69,9 @@ func prepare(ctx context.Context, a *app.App, o options) (s service, p plan, err
 	if s, err = describe(ctx, a, o.node); err != nil {
 		return s, p, err
 	}
-	s.redis = o.redis
+	if !o.noRedis {
+		s.redis = cmp.Or(o.redis, s.lastRedis)
+	}
 	p, err = planFor(s)
 	return s, p, err
 }
@@ -115,11 +118,9 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 			return s, err
 		}
 	}
-	switch {
-	case a.IsExample() && os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0:
-		return s, fmt.Errorf("%w: root has no cluster file: run the command without sudo", events.ErrConfig)
-	case a.IsExample():
-		return s, fmt.Errorf("%w: no cluster file: run dht init or dht join first, or pass -c", events.ErrConfig)
+	if a.IsExample() {
+		return s, fmt.Errorf("%w: no cluster file: %s", events.ErrConfig,
+			a.MissedConfig("run dht init or dht join first, or pass -c"))
 	}
 	c, err := a.LoadConfig()
 	if err != nil {
@@ -127,6 +128,10 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 	}
 	if name == "" {
 		local := a.LocalNodes(ctx, c)
+		if len(local) == 0 && c.TLS != "" {
+			return s, fmt.Errorf("%wthis machine seems to be a client of %s; if it has a node, pass its NAME",
+				app.ErrUsage, c.Name)
+		}
 		if len(local) != 1 {
 			return s, fmt.Errorf("%wmissing NAME: name this machine's node", app.ErrUsage)
 		}

@@ -74,7 +74,7 @@ func systemdUser(s service) plan {
 	p.check = append(p.check,
 		try("loginctl", "enable-linger", s.user),
 		must("loginctl", "show-user", s.user, "--property=Linger").printing("yes").
-			orElse("the node would stop when you log out: run "+enableLinger+", and then this command again"),
+			meaning("the node would stop when you log out").orElse("run "+enableLinger+", and then this command again"),
 		must("systemctl", "--user", "show", "--property=Version").retriedFor(managerTimeout))
 	return p
 }
@@ -90,6 +90,7 @@ func systemdUnit(s service, dir, target string, flags ...string) plan {
 	p.install = []step{writeFile{file, unitFile(s, target), 0o644}, reload, systemctl(flags, "enable", unit)}
 	p.uninstall = []step{systemctl(flags, "disable", "--now", unit), remove(file), reload}
 	p.installed = file
+	p.definition = file
 	return p
 }
 
@@ -114,7 +115,7 @@ func checkPackagedData(s service) error {
 		return nil
 	}
 	return fmt.Errorf("%w: dht@.service cannot use the data in %s: stop the node, and run: "+
-		"mkdir -p %s && %s && chown -R dht: /var/lib/dht",
+		"sudo mkdir -p %s && sudo %s && sudo chown -R dht: /var/lib/dht",
 		events.ErrWrongFolder, s.data, dir, shellword.Join("mv", "-T", s.data, dir+"/"+s.node))
 }
 
