@@ -50,7 +50,7 @@ func (m *Machine) peerDown(n client.NodeStatus, s standing) Finding {
 	if !(monitor.Card{Rule: n.Rule, Expected: n.Expected}).StoresNothing() {
 		f.Level = Bad
 	}
-	f.Do = "if it is stopped, run on " + n.Name + ": dht node " + n.Name
+	f.Do = "if it is stopped, run on " + n.Name + ": " + startCommands(n.Name)
 	if slices.Contains(s.located, n.Name) {
 		f.Do = "it is running, so dht doctor on " + n.Name + " may know why"
 	}
@@ -61,4 +61,9 @@ func (m *Machine) peerDown(n client.NodeStatus, s standing) Finding {
 		f.Do += "; if it is gone for good, " + s.atCA(drain)
 	}
 	return f
+}
+
+// startCommands returns both ways to start a node, for advice that cannot tell whether it has a service.
+func startCommands(node string) string {
+	return "dht node " + node + " (or dht service start " + node + ", if it is a service)"
 }

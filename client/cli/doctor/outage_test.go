@@ -16,7 +16,7 @@ func TestOutages(t *testing.T) {
 	linux, mac := up("linux", ""), up("mac", "")
 	changing := linux
 	changing.Info.Cluster.Copies, changing.Info.Earlier = 2, []events.Cluster{{Copies: 2}}
-	const remedies = "if it is stopped, run on pi: dht node pi; " +
+	const remedies = "if it is stopped, run on pi: dht node pi (or dht service start pi, if it is a service); " +
 		"if it was reinstalled or revoked, run on linux: dht invite pi; if it is gone for good, run on linux: dht drain pi"
 	for _, test := range []struct {
 		status []client.NodeStatus

@@ -124,18 +124,19 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 
 const withToken = "with the token that dht recover prints on the machine with the new CA, "
 
-// ifCALost returns advice to make a new CA, which needs a node that listens. A machine that reaches no other
-// cannot tell a lost CA key from its own outage.
+// ifCALost returns advice to restore a backup or make a new CA, which needs a node that listens. A machine that reaches
+// no other cannot tell a lost CA key from its own outage.
 func (s standing) ifCALost() string {
 	if !s.online {
 		return "check this machine's network, and start the other machines; " +
-			"only if they are lost for good, see dht help recover"
+			"only if they are lost for good, restore the backup of the cluster directory, or see dht help recover"
 	}
 	run := "run"
 	if s.dialsOnly {
 		run += " on " + cmp.Or(s.listener, "a machine that is not a leaf")
 	}
-	return "if the machine with the CA key is lost and has no backup, " + run + ": dht recover"
+	return "if the machine with the CA key is lost, restore the backup of its cluster directory and start its node; " +
+		"if it is lost and has no backup, " + run + ": dht recover"
 }
 
 // atCA returns advice to run a command on the machine with the CA key.
@@ -150,7 +151,7 @@ func (s standing) atCA(command string) string {
 func (s standing) renewAdvice(node string) string {
 	advice := s.atCA("dht certs")
 	if !s.stuck {
-		advice = "if it is stopped, run: dht node " + node + "; if it is running, " + advice
+		advice = "if it is stopped, run: " + startCommands(node) + "; if it is running, " + advice
 	}
 	if s.signer == "" && !s.hasCAKey {
 		return advice + "; " + s.ifCALost()

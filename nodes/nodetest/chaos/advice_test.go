@@ -86,7 +86,7 @@ type advice struct {
 	on             *device
 }
 
-var advicePattern = regexp.MustCompile(`^(?:(if [^,]*), )?.*run(?: on ([^:]+))?: (dht .*)$`)
+var advicePattern = regexp.MustCompile(`^(?:(if [^,]*), )?.*run(?: on ([^:]+))?: (dht .*?)(?: \(or .*\))?$`)
 
 // consult runs dht doctor on d, and returns the commands whose conditions hold. It ignores warnings, except about a
 // leaf, whose absence is no fault of the cluster.
@@ -128,7 +128,7 @@ func (h *household) holds(condition string, d *device) bool {
 		return false
 	case "if such a node is running at a new address HOST", "if it was restored from a backup":
 		return h.moved && !slices.ContainsFunc(h.members(), func(d *device) bool { return d.lostKey || !d.isRunning() })
-	case "if the machine with the CA key is lost and has no backup":
+	case "if it is lost and has no backup":
 		return h.ca.blank
 	}
 	h.t.Fatalf("unknown condition %q", condition)
