@@ -23,12 +23,15 @@ type Revocation struct {
 	Keys []string // see [NodeKeys]
 
 	removedLogin bool
+	repeated     bool // all keys were revoked before
 }
 
 func (r *Revocation) login() string { return invite.Token{Name: r.Node}.Login() }
 
 // Apply denies the keys, and removes the login that dht join gave the machine, if there is one.
 func (r *Revocation) Apply(store *settings.Store) error {
+	revoked := store.RevokedKeys()
+	r.repeated = !slices.ContainsFunc(r.Keys, func(id string) bool { return !slices.Contains(revoked, id) })
 	r.removedLogin = store.RemoveUser(r.login())
 	for _, id := range r.Keys {
 		if err := store.RevokeKey(r.Node, id); err != nil {
@@ -41,10 +44,14 @@ func (r *Revocation) Apply(store *settings.Store) error {
 // Report prints what was revoked, where that is not in effect, and what is left to do. nodes is the status before the
 // revocation, and missed the result of [SpreadSettings].
 func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) {
-	a.Notef("Revoked the key of %s.", r.Node)
+	if r.repeated {
+		a.Notef("The key of %s is already revoked.", r.Node)
+	} else {
+		a.Notef("Revoked the key of %s.", r.Node)
+	}
 	if r.removedLogin {
 		a.Notef("Its earlier password for the login %s is no longer valid.", r.login())
-	} else {
+	} else if !r.repeated {
 		a.Notef("That machine had no login of its own, so the passwords on it stay valid.")
 		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
 	}
