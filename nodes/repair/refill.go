@@ -35,7 +35,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			}
 		}
 		if err != nil {
-			r.Failed(err)
+			r.note(err)
 			if err := r.wait(ctx, pause); err != nil {
 				return err
 			}
@@ -43,7 +43,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			continue
 		}
 		if err := r.salvage(ctx, others); err != nil {
-			r.Failed(fmt.Errorf("recover records from the older data directory: %w", err))
+			r.note(fmt.Errorf("recover records from the older data directory: %w", err))
 		}
 		if err := r.Node.FinishRefill(promised); err != nil {
 			return err

@@ -25,7 +25,11 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 			events.ErrWrongFolder, self.Name, dir, c.DefaultDataFolder(self), c.RecordFile(self.Name))
 	}
 	if last != "" && !c.HasData(self) {
-		log.Warn("this node has run before, but starts with an empty data directory", "was", last, "now", dir)
+		paths := []any{"was", last, "now", dir}
+		if abs, _ := filepath.Abs(dir); abs == last {
+			paths = []any{"dir", last}
+		}
+		log.Warn("this node has run before, but starts with an empty data directory", paths...)
 	}
 	if filepath.IsAbs(dir) {
 		self.Data = dir
