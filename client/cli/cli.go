@@ -85,7 +85,7 @@ func execute(ctx context.Context, a *app.App, root *cobra.Command, args []string
 		err = fmt.Errorf("%w%w", app.ErrUsage, err)
 		a.JSON = a.JSON || slices.Contains(args, "--json")
 	}
-	return cmd, keycmd.AdviseAdmin(a, err)
+	return cmd, nodecmd.AdviseStop(keycmd.AdviseAdmin(a, err))
 }
 
 func newRoot(a *app.App, groups []group) *cobra.Command {

@@ -45,6 +45,9 @@ type dataDir struct {
 	opened   Dir // kept open, so that sync needs no new descriptor and reaches the locked directory
 }
 
+// ErrInUse is the [events.ErrLocked] of a data directory. The directory's path follows in the message.
+var ErrInUse = fmt.Errorf("%w: a node, or another dht command, is running with the data directory", events.ErrLocked)
+
 // lockDir locks dir: shared if readOnly is set, and otherwise exclusively.
 func lockDir(fs FS, dir string, readOnly bool) (*dataDir, error) {
 	take := fs.Lock
@@ -52,6 +55,9 @@ func lockDir(fs FS, dir string, readOnly bool) (*dataDir, error) {
 		take = fs.Share
 	}
 	lock, err := take(filepath.Join(dir, lockName))
+	if errors.Is(err, events.ErrLocked) {
+		return nil, fmt.Errorf("%w %s", ErrInUse, dir)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 	}
@@ -79,7 +85,8 @@ func (f *dataDir) sync() error { return segment.Durable(f.opened.Sync()) }
 // checkPath returns an error if the path no longer names the locked directory. Another process may be using it then.
 func (f *dataDir) checkPath() error {
 	if _, same := f.opened.Named(f.dir); !same {
-		return fmt.Errorf("data directory %s was moved or removed while the node ran; restart the node", f.dir)
+		return fmt.Errorf("data directory %s was moved or removed while the node ran; "+
+			"move it back, then restart the node: without it, the node starts empty", f.dir)
 	}
 	if _, same := f.lock.Named(f.lockPath); !same {
 		return errMoved(f.lockPath)

@@ -74,7 +74,7 @@ func (a *App) PrintError(ctx context.Context, err error) {
 // arrives as a code and a text, and other causes share these codes.
 func lacksAnswers(err error) bool {
 	hasCode := errors.Is(err, events.ErrOwnerOffline) || errors.Is(err, events.ErrUnknown)
-	if !hasCode || errors.As(err, new(adviceError)) {
+	if !hasCode || HasAdvice(err) {
 		return false
 	}
 	return strings.Contains(err.Error(), "too few of") || strings.Contains(err.Error(), "did not answer")
@@ -139,6 +139,9 @@ func (a adviceError) Unwrap() error { return a.error }
 
 // WithAdvice appends a suggested next step to the message of err.
 func WithAdvice(err error, advice string) error { return adviceError{err, advice} }
+
+// HasAdvice reports whether err already suggests a next step; see [WithAdvice].
+func HasAdvice(err error) bool { return errors.As(err, new(adviceError)) }
 
 // WithoutAdvice undoes [WithAdvice], for a command that is itself the suggested step.
 func WithoutAdvice(err error) error {
