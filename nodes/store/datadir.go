@@ -46,7 +46,7 @@ type dataDir struct {
 }
 
 // ErrInUse is the [events.ErrLocked] of a data directory. The directory's path follows in the message.
-var ErrInUse = fmt.Errorf("%w: a node, or another dht command, is running with the data directory", events.ErrLocked)
+var ErrInUse = fmt.Errorf("%w: a node, or another command, is running with the data directory", events.ErrLocked)
 
 // lockDir locks dir: shared if readOnly is set, and otherwise exclusively.
 func lockDir(fs FS, dir string, readOnly bool) (*dataDir, error) {
