@@ -3,6 +3,7 @@ package host_test
 import (
 	"errors"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,6 +70,9 @@ func meetsTheOthers(t *testing.T, copies events.Copies) {
 	begun, linux := time.Now(), start("linux")
 	if err := linux.Ready(); !errors.Is(err, events.ErrUnreachable) {
 		t.Fatalf("alone, Ready() = %v, want %v", err, events.ErrUnreachable)
+	}
+	if why := linux.Info().Unready; !strings.HasPrefix(why, "it has just started") {
+		t.Errorf("alone, the reason is %q", why)
 	}
 	needs.Eventually(t, start("mac").Ready)
 	needs.Eventually(t, linux.Ready)
