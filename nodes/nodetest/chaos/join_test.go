@@ -310,6 +310,20 @@ func TestJoin_WhileLeafIsUnresponsive(t *testing.T) {
 	invite.await("pi is back with a new key")
 }
 
+// TestJoin_ReplacesNodeBesideLeaf replaces a node that has just stopped. The leaf's rule puts it first in the map.
+func TestJoin_ReplacesNodeBesideLeaf(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi", "phone", "new")
+	linux := machines["linux"]
+	linux.found(t)
+	old, _ := linux.admit(t, machines["pi"], "pi")
+	linux.admit(t, machines["phone"], `phone --leaf --copies 3 --rule 'prefix "phone/"'`)
+	old.stop()
+	_, invite := linux.admit(t, machines["new"], "pi")
+	invite.await("pi is back with a new key")
+}
+
 // TestJoin_DrainedMachineStaysOut drains a machine that is paused in its first dht join, while another node is down.
 func TestJoin_DrainedMachineStaysOut(t *testing.T) {
 	needs.Time(t)
