@@ -322,6 +322,9 @@ func TestJoin_ReplacesNodeBesideLeaf(t *testing.T) {
 	old.stop()
 	_, invite := linux.admit(t, machines["new"], "pi")
 	invite.await("pi is back with a new key")
+	if strings.Contains(invite.output(), "Could not answer") {
+		t.Error("the invitation depended on the leaf")
+	}
 }
 
 // TestJoin_DrainedMachineStaysOut drains a machine that is paused in its first dht join, while another node is down.

@@ -29,7 +29,7 @@ func readSettings(ctx context.Context, c *client.Client, avoid ...string) (_ *se
 		return nil, "", err
 	}
 	err = ErrNoSettings
-	for _, n := range nodes {
+	for _, n := range listenersFirst(nodes) {
 		if !n.Up || n.Info.Settings == "" || slices.Contains(avoid, n.Name) {
 			continue
 		}
@@ -50,6 +50,19 @@ func readSettings(ctx context.Context, c *client.Client, avoid ...string) (_ *se
 		return store, n.Name, err
 	}
 	return nil, "", err
+}
+
+// listenersFirst moves the leaves to the end. A leaf may lose its connection before it has answered a change.
+func listenersFirst(nodes []client.NodeStatus) []client.NodeStatus {
+	var listeners, leaves []client.NodeStatus
+	for _, n := range nodes {
+		if n.Info.Addresses.TCP == "" {
+			leaves = append(leaves, n)
+		} else {
+			listeners = append(listeners, n)
+		}
+	}
+	return append(listeners, leaves...)
 }
 
 // ChangeSettings calls change with a copy of the cluster's settings, and sends what it has changed to the nodes.
