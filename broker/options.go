@@ -89,7 +89,8 @@ func (o Options) server() (*server.Options, error) {
 		AuthTimeout:     clientTLSWithin + 2, // counts from the same moment
 	}
 	var err error
-	if opts.Host, opts.Port, err = splitAddr(cmp.Or(o.Listen, "127.0.0.1:0")); err != nil {
+	opts.Host, opts.Port, err = splitAddr(cmp.Or(o.Listen, "127.0.0.1:0"))
+	if err != nil {
 		return nil, fmt.Errorf("listen address of nats server %s: %w", o.Name, err)
 	}
 	opts.ClientAdvertise = o.advertised(opts.Host, opts.Port)
@@ -143,7 +144,8 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 		TLSConfig:      o.Nodes,
 		TLSTimeout:     tlsWithin,
 	}
-	if opts.Cluster.Host, opts.Cluster.Port, err = splitAddr(cmp.Or(o.Route, "127.0.0.1:0")); err != nil {
+	opts.Cluster.Host, opts.Cluster.Port, err = splitAddr(cmp.Or(o.Route, "127.0.0.1:0"))
+	if err != nil {
 		return fmt.Errorf("route address of nats server %s: %w", o.Name, err)
 	}
 	opts.Cluster.Advertise = o.advertised(opts.Cluster.Host, opts.Cluster.Port)

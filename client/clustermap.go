@@ -163,7 +163,8 @@ func (c *Client) fetchMap() (*placement.Map, error) {
 		if m, err := c.adoptMap(c.ctx, d); m != nil || err != nil {
 			return m, err
 		}
-		if left = d.timeLimit(timeout) - time.Since(start); left <= 0 {
+		left = d.timeLimit(timeout) - time.Since(start)
+		if left <= 0 {
 			return nil, fmt.Errorf("%w: no node confirmed the cluster map that it had announced", events.ErrUnreachable)
 		}
 	}

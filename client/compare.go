@@ -42,7 +42,8 @@ func (v *view) compare(ctx context.Context) error {
 			listErrs = v.client.listPages(ctx, v.o.Prefix, configure, func(l *lister, keys []placement.Listed) bool {
 				d := v.differences(l, keys)
 				// If many subscribers lack many keys, listing again with values costs far less than reading each.
-				if again = mayRelist && len(d.unknown) > len(keys)/8; !again {
+				again = mayRelist && len(d.unknown) > len(keys)/8
+				if !again {
 					pages <- d
 				}
 				return !again

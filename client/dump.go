@@ -229,7 +229,8 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 			agreed = append(agreed, k)
 			continue
 		}
-		if disputed, size = append(disputed, k.Key), size+k.Bytes; size > maxDumpBytes {
+		disputed, size = append(disputed, k.Key), size+k.Bytes
+		if size > maxDumpBytes {
 			if !d.getAndYield(disputed...) {
 				return false
 			}

@@ -469,7 +469,8 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if answered = append(answered, l.names[i]); grace == nil && l.suffice(answered) {
+			answered = append(answered, l.names[i])
+			if grace == nil && l.suffice(answered) {
 				grace = time.AfterFunc(l.client.timeoutFor(l.names...)/graceDivisor, cancel)
 			}
 		})

@@ -196,7 +196,8 @@ func (l *loader) store(ctx context.Context, items []Item) {
 		l.resize(size, start, len(again) > 0)
 		l.mu.Unlock()
 		l.changed.Broadcast()
-		if items = again; len(items) > 0 {
+		items = again
+		if len(items) > 0 {
 			sleep(ctx, pause) // if ctx is done, the next attempt fails without being sent
 		}
 	}

@@ -239,7 +239,8 @@ func (v *view) awaitTurn(ctx context.Context) bool {
 func (v *view) nextWork() (keys []events.KeyInfo, compare bool, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if compare = v.stale && (!v.incomplete || v.round == 0 || !v.backoff.Crowded()); compare {
+	compare = v.stale && (!v.incomplete || v.round == 0 || !v.backoff.Crowded())
+	if compare {
 		v.round++
 	}
 	for key := range maps.Keys(v.missing) {

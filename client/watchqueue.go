@@ -152,7 +152,8 @@ func (q *watchQueue) pop() (item watchItem, ok bool) {
 			q.yielded = events.EventBehind
 			return watchItem{change: Change{ID: q.clock.Next(), Type: events.EventBehind, Why: errSlowWatcher.Error()}}, true
 		}
-		switch item = q.shift(); {
+		item = q.shift()
+		switch {
 		case !item.isMarker():
 			return item, true
 		case q.head <= q.validFrom, item.change.Type == q.yielded:

@@ -18,7 +18,8 @@ func (c *Config) StateFile(name string) string {
 	}
 	file := Find(c.File)
 	if file == "" { // dht init and dht join write it last
-		if file = c.File; filepath.Base(file) != fileName {
+		file = c.File
+		if filepath.Base(file) != fileName {
 			return ""
 		}
 	}

@@ -49,7 +49,8 @@ type Answer struct {
 
 // Name sets Version and Ballot to identify r.
 func (a *Answer) Name(r *Record) {
-	if a.Version = r.Writing(); a.Version != r.Version {
+	a.Version = r.Writing()
+	if a.Version != r.Version {
 		a.Ballot = r.Version
 	}
 }
@@ -106,7 +107,8 @@ func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h.bytes("key", a.Key)
 	h.version(a.Version)
 	h.integer("expires", a.Expires)
-	if h.integer("bytes", a.Bytes); a.Bytes == 0 && len(a.Key) > 0 && a.Status == "" {
+	h.integer("bytes", a.Bytes)
+	if a.Bytes == 0 && len(a.Key) > 0 && a.Status == "" {
 		h.buf = append(h.name("bytes"), '0') // every line of a listing has this field
 	}
 	h.mapID(a.Map)
@@ -118,7 +120,8 @@ func (a *Answer) AppendTo(dst []byte, last bool) []byte {
 	h.text("code", string(a.Code))
 	h.integer("time", a.Time)
 	h.integer("clock", int64(a.Clock))
-	if h.flag("more", a.More); !a.More && a.Status == "" && len(a.Key) == 0 {
+	h.flag("more", a.More)
+	if !a.More && a.Status == "" && len(a.Key) == 0 {
 		h.buf = append(h.name("more"), "false"...)
 	}
 	h.versionNamed("before", a.Before)

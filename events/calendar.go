@@ -199,7 +199,8 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 		if reached.After(a.date) {
 			c.step(a, reached.Sub(a.date))
 		}
-		if a.lead = latest.Sub(a.date); a.lead < minOffset {
+		a.lead = latest.Sub(a.date)
+		if a.lead < minOffset {
 			a.lead = 0
 		}
 	})
@@ -237,7 +238,8 @@ func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 		case c.since.IsZero():
 			c.since, c.ahead = a.at, ahead
 		default:
-			if c.ahead = min(c.ahead, ahead); a.at.Sub(c.since) >= settledFor {
+			c.ahead = min(c.ahead, ahead)
+			if a.at.Sub(c.since) >= settledFor {
 				c.step(a, c.ahead)
 				c.since = time.Time{}
 			}

@@ -287,7 +287,8 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 	case fieldTTL:
 		r.TTL, err = s.natural()
 	case fieldID:
-		if r.ID, err = s.bytes(name); err == nil && (len(r.ID) == 0 || len(r.ID) > MaxID) {
+		r.ID, err = s.bytes(name)
+		if err == nil && (len(r.ID) == 0 || len(r.ID) > MaxID) {
 			err = fmt.Errorf("%w: an id is 1 to %d bytes long, this one %d", ErrBadRequest, MaxID, len(r.ID))
 		}
 	case fieldSent:
@@ -308,7 +309,8 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 		r.Limit = clampInt(n)
 	case fieldScan:
 		var n int64
-		if n, err = s.natural(); n > math.MaxUint32 {
+		n, err = s.natural()
+		if n > math.MaxUint32 {
 			err = fmt.Errorf("%w: scan position %d is out of range", ErrBadRequest, n)
 		}
 		r.Scan = uint32(n)

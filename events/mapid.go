@@ -39,7 +39,8 @@ func ParseMapID(b []byte) (id MapID, err error) {
 		return MapID{}, fmt.Errorf("%w: map %q is not of the form epoch-hash", ErrBadRequest, clip(b))
 	}
 	var hash [8]byte
-	if id.Epoch, err = strconv.ParseUint(string(b[:cut]), 10, 64); err == nil {
+	id.Epoch, err = strconv.ParseUint(string(b[:cut]), 10, 64)
+	if err == nil {
 		_, err = hex.Decode(hash[:], b[cut+1:])
 		id.Hash = binary.BigEndian.Uint64(hash[:])
 	}

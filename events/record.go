@@ -38,7 +38,8 @@ func (r *Record) Writing() Version {
 
 // Under returns a copy of r to be stored under ballot v.
 func (r Record) Under(v Version) Record {
-	if r.Written = r.Writing(); r.Deleted || r.Written == v { // unused for tombstones
+	r.Written = r.Writing()
+	if r.Deleted || r.Written == v { // unused for tombstones
 		r.Written = Version{}
 	}
 	r.Version = v

@@ -63,7 +63,8 @@ func (n *Node) FinishCommits(ctx context.Context, resolve func(keys ...[]byte)) 
 		}
 		for _, key := range n.commits.removeUpTo(begun) {
 			r, err := n.Store.Get(key)
-			if r.Key = key; err == nil && r.IsIntent() && n.commits.note(&r, begun) {
+			r.Key = key
+			if err == nil && r.IsIntent() && n.commits.note(&r, begun) {
 				resolve(key)
 			}
 		}

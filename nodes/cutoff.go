@@ -14,7 +14,8 @@ func (n *Node) SetCutoff(r *events.Request) {
 	if own := slices.IndexFunc(r.OtherCutoffs, n.Cutoffs.Allows); own >= 0 {
 		r.Cutoff = r.OtherCutoffs[own]
 	}
-	if r.OtherCutoffs = nil; r.Cutoff == 0 && needsCutoff(r) {
+	r.OtherCutoffs = nil
+	if r.Cutoff == 0 && needsCutoff(r) {
 		r.Cutoff = n.Cutoffs.UntilPause()
 	}
 }

@@ -69,7 +69,8 @@ type exchange struct {
 func (n *snapshot) serveExchange(outer *events.Request, reply func([]events.Answer)) {
 	q, err := reconcile.DecodeRequest(outer.Value)
 	x := &exchange{n, outer, q, reply}
-	switch err = cmp.Or(err, n.checkMap(events.OpDigest, outer)); {
+	err = cmp.Or(err, n.checkMap(events.OpDigest, outer))
+	switch {
 	case err != nil:
 		x.fail(err)
 	case q.IfFree && n.isCatchingUp():
@@ -199,14 +200,16 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 	}
 	begun, limit := x.Clock.Now(), cmp.Or(x.q.Scan, math.MaxInt32)
 	for r.End, r.More = x.q.After, true; r.More && !stopped && r.Scanned < limit; {
-		if r.End, r.More, err = x.walkKeys(r.End, x.q.UpTo, min(scanStep, limit-r.Scanned), wanted, visit); err != nil {
+		r.End, r.More, err = x.walkKeys(r.End, x.q.UpTo, min(scanStep, limit-r.Scanned), wanted, visit)
+		if err != nil {
 			return err
 		}
 		if took := x.Clock.Now().Sub(begun); took > idleScanTime || took > busyScanTime && x.ServesClients() {
 			break
 		}
 	}
-	if r.More = r.More && !bytes.Equal(r.End, x.q.UpTo); !r.More {
+	r.More = r.More && !bytes.Equal(r.End, x.q.UpTo)
+	if !r.More {
 		r.End = nil
 	}
 	return nil
@@ -255,7 +258,8 @@ func (x *exchange) plan(keys []reconcile.Entry) []reconcile.Entry {
 	}
 	left := min(x.q.Bytes, x.space())
 	for i := range entries {
-		if left -= reconcile.Size(len(all[i]), sizes[i]); left < 0 && i > 0 {
+		left -= reconcile.Size(len(all[i]), sizes[i])
+		if left < 0 && i > 0 {
 			return entries[:i]
 		}
 	}

@@ -134,7 +134,8 @@ func aheadOf(peers []members.PeerClocks, date time.Time, nodes int) (lasting, cu
 			continue
 		}
 		lead := max(0, date.Sub(p.Date)+p.Late)
-		if current = max(current, lead); !p.Overdue { // an overdue node may have been paused
+		current = max(current, lead)
+		if !p.Overdue { // an overdue node may have been paused
 			leads = append(leads, lead)
 		}
 	}

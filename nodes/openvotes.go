@@ -46,7 +46,8 @@ func (b *batch) prepareAtOnce() (done bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for i, c := range b.changes {
-		if keys[i] = c.Key; *v.count(c.Key) > 0 {
+		keys[i] = c.Key
+		if *v.count(c.Key) > 0 {
 			return false
 		}
 	}

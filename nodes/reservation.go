@@ -149,7 +149,8 @@ func (r *reservation) release() {
 	r.mu.Lock()
 	now := r.clock.Next()
 	lower := now.Compare(later(r.reserved, r.reserving)) < 0
-	if r.released = true; now.Compare(r.reserved) < 0 {
+	r.released = true
+	if now.Compare(r.reserved) < 0 {
 		r.reserved = now
 	}
 	r.mu.Unlock()

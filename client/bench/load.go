@@ -115,7 +115,8 @@ func (r *run) next(ctx context.Context) (i int, begun time.Time, more bool) {
 		case <-ctx.Done():
 			return i, due, false
 		}
-		if now = time.Now(); now.Sub(due) < timerSlack {
+		now = time.Now()
+		if now.Sub(due) < timerSlack {
 			due = now
 		}
 	}
@@ -126,7 +127,8 @@ func (r *run) add(took time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
-		if r.measured.Failed++; r.measured.First == nil {
+		r.measured.Failed++
+		if r.measured.First == nil {
 			r.measured.First = err
 		}
 		return

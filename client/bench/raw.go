@@ -67,7 +67,8 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 			var buf [1]int
 			return m.NodeName(m.Owners(key, buf[:0])[0])
 		}}
-	if r.sub, err = b.Conn.Subscribe(r.inbox+"*", r.receive); err != nil {
+	r.sub, err = b.Conn.Subscribe(r.inbox+"*", r.receive)
+	if err != nil {
 		return nil, nil, fmt.Errorf("subscribe to an inbox: %w", err)
 	}
 	var responders []Responder

@@ -127,7 +127,8 @@ func (r *Redis) setting(ctx context.Context, name string) (string, error) {
 	for i := 0; i < 5 && err == nil; i++ {
 		var line string
 		line, err = lines.ReadString('\n')
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case err == nil && i == 0 && line != "*2": // CONFIG may be forbidden
 			return "unknown", nil
 		case i == 4:

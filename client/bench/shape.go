@@ -64,7 +64,8 @@ func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s
 			break
 		}
 		var a events.Answer
-		if _, err = events.NextAnswer(m.Data, &a); a.Status == events.StatusNotStored {
+		_, err = events.NextAnswer(m.Data, &a)
+		if a.Status == events.StatusNotStored {
 			s.refusal = m.Data
 		} else {
 			s.reply = m.Data

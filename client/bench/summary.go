@@ -31,7 +31,8 @@ func Merge(rounds []Measured) Measured {
 	for _, m := range rounds {
 		all.Took.Merge(m.Took)
 		all.Elapsed += m.Elapsed
-		if all.Failed += m.Failed; all.First == nil {
+		all.Failed += m.Failed
+		if all.First == nil {
 			all.First = m.First
 		}
 	}

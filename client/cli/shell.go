@@ -96,7 +96,8 @@ func lowerCommand(args []string) []string {
 		if strings.HasPrefix(word, "-") {
 			break
 		}
-		if args[i] = strings.ToLower(word); args[i] != "help" {
+		args[i] = strings.ToLower(word)
+		if args[i] != "help" {
 			break
 		}
 	}

@@ -70,7 +70,8 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 	if obsolete.Diverged {
 		host.ReportDiverged(opts, kept)
 	}
-	if opts.Maps = obsolete.Maps; !obsolete.GivenUp {
+	opts.Maps = obsolete.Maps
+	if !obsolete.GivenUp {
 		opts.Older = kept
 	}
 	return start(ctx, opts)

@@ -242,7 +242,8 @@ func (c *Correlator) finish(e *entry, silence bool) {
 func (c *Correlator) forget(e *entry) {
 	list := c.index[e.id]
 	i := slices.Index(list, e)
-	if list = slices.Delete(list, i, i+1); len(list) == 0 {
+	list = slices.Delete(list, i, i+1)
+	if len(list) == 0 {
 		delete(c.index, e.id)
 		return
 	}

@@ -71,10 +71,12 @@ func readRequest(s Sight, data []byte) (list []Sight) {
 	}
 	byReply := s.ID
 	for _, r := range reqs {
-		if s.ID = byReply; len(r.ID) > 0 {
+		s.ID = byReply
+		if len(r.ID) > 0 {
 			s.ID = bytes.Clone(r.ID)
 		}
-		if s.Outcome = r.Outcome || s.Any; s.Outcome {
+		s.Outcome = r.Outcome || s.Any
+		if s.Outcome {
 			s.ID = nil
 		}
 		s.Key, s.Version, s.Bytes, s.Expires = bytes.Clone(r.Key), r.Version, int64(len(r.Value)), r.Expires

@@ -89,7 +89,8 @@ func (w *watcher) subscribe(ctx context.Context) error {
 		}
 	}
 	var err error
-	if w.infoSub, err = w.conn.ChanSubscribe(w.inbox, w.infos); err != nil {
+	w.infoSub, err = w.conn.ChanSubscribe(w.inbox, w.infos)
+	if err != nil {
 		return fmt.Errorf("watch %s: %w", w.filter, err)
 	}
 	w.renewLease()

@@ -51,7 +51,8 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 			default:
 				err = cmp.Or(err, fmt.Errorf("%s %q: %w", steps[0].Action, steps[0].Key, failure))
 			}
-			if steps = steps[1:]; done != nil {
+			steps = steps[1:]
+			if done != nil {
 				done()
 			}
 		}
@@ -75,7 +76,8 @@ func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, w
 	for ; n < len(errs) && size < window.Bytes(); n++ {
 		i, value := n, make([]byte, steps[n].size)
 		size += len(steps[i].Key) + len(value) + overhead
-		if _, errs[i] = io.ReadFull(values, value); errs[i] == nil {
+		_, errs[i] = io.ReadFull(values, value)
+		if errs[i] == nil {
 			writes.Go(func() { errs[i] = p.writeWithRetry(ctx, steps[i], value) })
 		}
 	}

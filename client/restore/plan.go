@@ -264,11 +264,13 @@ func (p *Plan) addUncertain(key []byte, cause error) {
 
 func (p *Plan) save(value []byte) (err error) {
 	const maxBuffer = 4 << 20
-	if p.buffer.Write(value); p.buffer.Len() < maxBuffer {
+	p.buffer.Write(value)
+	if p.buffer.Len() < maxBuffer {
 		return nil
 	}
 	if p.file == nil {
-		if p.file, err = os.CreateTemp("", "dht-restore-"); err != nil {
+		p.file, err = os.CreateTemp("", "dht-restore-")
+		if err != nil {
 			return err
 		}
 		_ = os.Remove(p.file.Name()) // so that a crash leaves no values behind; Windows refuses

@@ -54,7 +54,8 @@ type guard struct {
 func readGuard(ctx context.Context, c *client.Client, o Options, now time.Time) (g guard, err error) {
 	g.only = o.Only
 	if !o.UnchangedSince.IsZero() {
-		if g.writes, err = c.WritesSince(ctx, o.UnchangedSince, o.selection()); err != nil {
+		g.writes, err = c.WritesSince(ctx, o.UnchangedSince, o.selection())
+		if err != nil {
 			return g, fmt.Errorf("look for later writes: %w", err)
 		}
 	}

@@ -182,7 +182,8 @@ func (a *Authority) create(template *x509.Certificate, certificateFile, keyFile 
 	if err != nil {
 		return pair, err
 	}
-	if certificate = encode(certificate); !template.IsCA {
+	certificate = encode(certificate)
+	if !template.IsCA {
 		certificate = append(certificate, a.chain()...)
 	}
 	secret = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})

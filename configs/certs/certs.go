@@ -77,7 +77,8 @@ func OpenWith(o Options) (*Files, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's CA: %w", err)
 	}
-	if f.ca.Store(newTrust(text)); len(f.ca.Load().roots) == 0 {
+	f.ca.Store(newTrust(text))
+	if len(f.ca.Load().roots) == 0 {
 		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(caFile))
 	}
 	f.LoadTime(o.Data)

@@ -102,10 +102,12 @@ func (f *Files) RequestRenewal(hosts []string) (_ []byte, err error) {
 		return nil, err
 	}
 	var s signedRenewal
-	if s.Body, err = json.Marshal(renewalBody{pair.Leaf.Raw, addressesIn(hosts), f.Clock(), last.NotAfter}); err != nil {
+	s.Body, err = json.Marshal(renewalBody{pair.Leaf.Raw, addressesIn(hosts), f.Clock(), last.NotAfter})
+	if err != nil {
 		return nil, err
 	}
-	if s.Signature, err = ecdsa.SignASN1(rand.Reader, key, s.digest()); err != nil {
+	s.Signature, err = ecdsa.SignASN1(rand.Reader, key, s.digest())
+	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(s)

@@ -68,7 +68,8 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 		if err != nil {
 			return nil, err
 		}
-		if chain[i] = c; i > 0 {
+		chain[i] = c
+		if i > 0 {
 			f.adopt(c)
 			o.Intermediates.AddCert(c)
 		}

@@ -119,7 +119,8 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 	joined := maps.Clone(m.Nodes)
 	for _, n := range c.Nodes {
 		member, listed := m.Nodes[n.Name]
-		if delete(joined, n.Name); listed || m.Epoch <= c.Epoch {
+		delete(joined, n.Name)
+		if listed || m.Epoch <= c.Epoch {
 			current.Nodes = append(current.Nodes, member.over(n))
 		}
 	}
@@ -135,7 +136,8 @@ func (m Member) over(n configs.Node) configs.Node {
 	moved := n
 	moved.Advertise, moved.Leaf = m.Advertise, m.Leaf
 	moved.TCP, moved.Bus, moved.Route, moved.HTTP = m.TCP, m.Bus, m.Route, m.HTTP
-	if moved.Hub = m.Hub; m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
+	moved.Hub = m.Hub
+	if m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
 		moved.Hub = n.Hub
 	}
 	if m.Version == 0 || moved.Leaf == n.Leaf && slices.Equal(moved.Hosts(), n.Hosts()) &&

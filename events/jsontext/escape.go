@@ -103,10 +103,12 @@ func cutEscaped(b []byte) (text, rest []byte, ok bool) {
 		case '"':
 			return text, b[i+1:], true
 		case '\\':
-			if i++; i == len(b) {
+			i++
+			if i == len(b) {
 				return nil, b, false
 			}
-			if c = unescapeByte(b[i]); c == 0 || escapes[c] != b[i] {
+			c = unescapeByte(b[i])
+			if c == 0 || escapes[c] != b[i] {
 				return nil, b, false
 			}
 			text = append(text, c)

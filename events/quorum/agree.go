@@ -94,7 +94,8 @@ func (t *Tally) judgeAgreed() (o Outcome) {
 		return Outcome{Err: fmt.Errorf("%w: too few of the nodes %s agree on the current value",
 			events.ErrOwnerOffline, list(t.q.Owners))}
 	}
-	if o = (Outcome{Status: a.Status, Winner: *a}); a.Status != events.StatusFound {
+	o = (Outcome{Status: a.Status, Winner: *a})
+	if a.Status != events.StatusFound {
 		o.Err = events.ErrNotFound
 	}
 	return o

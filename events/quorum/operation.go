@@ -126,7 +126,8 @@ func (o *Operation) deletedValue() bool {
 		before := a.Under().Compare(o.first.Winner.Version) < 0
 		if slices.Contains(o.q.Owners, a.Node) {
 			before = true
-			if a = (events.Answer{Version: a.Before, Status: a.Status}); a.Status == events.StatusDeleted {
+			a = (events.Answer{Version: a.Before, Status: a.Status})
+			if a.Status == events.StatusDeleted {
 				a.Status = events.StatusFound
 			}
 		}

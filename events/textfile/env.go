@@ -51,7 +51,8 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 				err = fmt.Errorf("%w: %s", err, meant)
 			}
 		}
-		if lines, rest = append(lines, l), next; err != nil {
+		lines, rest = append(lines, l), next
+		if err != nil {
 			break
 		}
 	}

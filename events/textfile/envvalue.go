@@ -44,7 +44,8 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	if at := strings.Index(strings.ReplaceAll(line, "\t", " "), " #"); at >= 0 {
 		value = line[:at]
 	}
-	switch value = strings.TrimSpace(value); {
+	value = strings.TrimSpace(value)
+	switch {
 	case p.hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
@@ -71,7 +72,8 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 	}
 	line, rest, _ := strings.Cut(text, "\n")
 	tail, _, _ := strings.Cut(after, "\n")
-	switch line = strings.TrimSpace(line); {
+	line = strings.TrimSpace(line)
+	switch {
 	case err != nil:
 		return "", "", err
 	case len(line) > 2 && line[len(line)-1] == line[0] && strings.Contains("{[", line[1:2]) &&
@@ -137,7 +139,8 @@ func unescapeC(text string) (string, error) {
 	var value []byte
 	for text = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b").Replace(text); text != ""; {
 		r, multibyte, rest, err := strconv.UnquoteChar(text, '\'')
-		switch text = rest; {
+		text = rest
+		switch {
 		case err != nil:
 			return "", errors.New("$'…' has an escape that is not supported: write the character itself")
 		case multibyte:

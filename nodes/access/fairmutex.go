@@ -81,13 +81,15 @@ func (f *fairMutex) unlock() {
 
 // next grants the lock to the next waiter, if any. The caller holds mu.
 func (f *fairMutex) next() {
-	if f.locked = len(f.order) > 0; !f.locked {
+	f.locked = len(f.order) > 0
+	if !f.locked {
 		return
 	}
 	source := f.order[0]
 	f.order = f.order[1:]
 	close(f.waiting[source][0])
-	if f.waiting[source] = f.waiting[source][1:]; len(f.waiting[source]) == 0 {
+	f.waiting[source] = f.waiting[source][1:]
+	if len(f.waiting[source]) == 0 {
 		delete(f.waiting, source)
 		return
 	}

@@ -64,7 +64,8 @@ func (s *Server) newHandshake() (*handshake, error) {
 	h.claimTimer = time.NewTimer(members.ClaimFor)
 	h.inbox = events.NewInbox(s.conn.Opts.InboxPrefix) + "."
 	var err error
-	if h.sub, err = s.conn.ChanSubscribe(h.inbox+"*", h.answers); err != nil {
+	h.sub, err = s.conn.ChanSubscribe(h.inbox+"*", h.answers)
+	if err != nil {
 		return nil, fmt.Errorf("subscribe to an inbox: %w", err)
 	}
 	return h, nil

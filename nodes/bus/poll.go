@@ -115,7 +115,8 @@ func (h *handshake) followLeaves(names []string) {
 		if sub == nil {
 			sub, err = s.conn.Subscribe(s.Subjects.Beat(name), s.handleHeartbeat)
 		}
-		if s.logError("subscribe to heartbeats", err); err == nil {
+		s.logError("subscribe to heartbeats", err)
+		if err == nil {
 			subs[name] = sub
 		}
 	}

@@ -76,7 +76,8 @@ func (s *Server) startPublishing() (err error) {
 	p := s.publisher
 	o := s.conn.Opts
 	o.Name += ", events"
-	if p.conn, err = o.Connect(); err != nil {
+	p.conn, err = o.Connect()
+	if err != nil {
 		return fmt.Errorf("connect node %s to the bus for its events: %w", p.node, err)
 	}
 	p.interest, p.users, p.baseSubjects = s.Interest, s.Users, s.Subjects

@@ -436,7 +436,8 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		h.begun = c.Node.Clock.Now()
 	}
 	q := &h.request[0]
-	if q.Map, q.To, q.Owner = m.ID(), "", 1; replicated {
+	q.Map, q.To, q.Owner = m.ID(), "", 1
+	if replicated {
 		q.To, q.Owner, q.Left = c.Node.Name, 0, min(within, link.MaxWait).Milliseconds()
 	}
 	c.Proposer.DoUnbounded(op, h.request[:], h.answerBuf[:], h.onAnswer)

@@ -97,7 +97,8 @@ func (o *offer) send() {
 	isHot := !o.wroteLast && base.Known() && b.Time().Sub(base.Version.Time()) < c.HotFor
 	if isHot || r.needsTime() || r.isExpired(&base) || !r.evaluate(base, b) ||
 		len(r.current.record.Value) >= link.LongMessage {
-		if o.to = nil; o.lean {
+		o.to = nil
+		if o.lean {
 			r.transmit(slices.DeleteFunc(r.minimalQuorum(slices.Clone(r.owners)), r.wasSent))
 		}
 		return

@@ -474,7 +474,8 @@ func (c *Coordinator) isDown(name string) bool {
 // Unreachable reports whether a request to the named node would fail now. Like any request, it tries a node that has
 // just refused a connection, and waits for the result.
 func (c *Coordinator) Unreachable(name string) (down bool) {
-	if down = c.isDown(name); down || c.Node.Members().Up(name, c.Node.Clock.Now()) {
+	down = c.isDown(name)
+	if down || c.Node.Members().Up(name, c.Node.Clock.Now()) {
 		return down
 	}
 	ping, answered := nodes.Ping(), make(chan struct{})

@@ -227,7 +227,8 @@ func (c *Proposer) startTimerLater(r *proposal) {
 	u := &c.untimed
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.proposals = append(u.proposals, r); len(u.proposals) == 1 {
+	u.proposals = append(u.proposals, r)
+	if len(u.proposals) == 1 {
 		c.After(minResendDelay/8, c.startTimers)
 	}
 }

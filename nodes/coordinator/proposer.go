@@ -302,7 +302,8 @@ func (c *Proposer) release(g *register, requests []*request, keep bool) {
 		c.bytes -= len(q.r.Value)
 	}
 	g.users -= len(requests)
-	if g.keep = g.keep || keep; g.users > 0 {
+	g.keep = g.keep || keep
+	if g.users > 0 {
 		return
 	}
 	if !g.keep {

@@ -154,7 +154,8 @@ func (f *Follower) CompleteUntil() time.Duration {
 	slices.SortFunc(intact, func(a, b *node) int { return cmp.Compare(a.deadline(), b.deadline()) })
 	broken := f.Broken()
 	for _, n := range intact {
-		if broken = append(broken, n.name); !f.needs.Tolerates(broken) {
+		broken = append(broken, n.name)
+		if !f.needs.Tolerates(broken) {
 			return n.deadline()
 		}
 	}
@@ -301,7 +302,8 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 	if n.intact && n.epoch != m.Epoch {
 		n.epoch = m.Epoch
 		wasComplete := f.Complete()
-		if f.retireEarlierMaps(); !wasComplete && f.Complete() {
+		f.retireEarlierMaps()
+		if !wasComplete && f.Complete() {
 			f.report(0, "the cluster map has changed")
 		}
 	}

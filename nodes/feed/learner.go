@@ -142,7 +142,8 @@ func (k *keyState) hasNews(i int) bool {
 
 // stateOf returns the state of a key, and evicts the oldest one if necessary. ok is false if that had open votes.
 func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) {
-	if k = l.keys[string(key)]; k != nil {
+	k = l.keys[string(key)]
+	if k != nil {
 		return k, true
 	}
 	ok = true

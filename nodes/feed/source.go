@@ -98,7 +98,8 @@ type sharedVote struct {
 // forMessage returns the vote with its encoding.
 func (s *sharedVote) forMessage(sendValue bool) Vote {
 	v, cached := s.Vote, &s.withoutValue
-	if v.Sent = sendValue; sendValue {
+	v.Sent = sendValue
+	if sendValue {
 		cached = &s.withValue
 	}
 	if *cached == nil {
@@ -241,7 +242,8 @@ func (s *Source) congested(now time.Time) bool {
 
 // needsAck counts a delivery, and reports whether it ends a burst.
 func (s *Source) needsAck(f *Flush, d *delivery) bool {
-	if s.burst += d.bytes; s.burst < f.Burst || f.Burst == 0 {
+	s.burst += d.bytes
+	if s.burst < f.Burst || f.Burst == 0 {
 		return false
 	}
 	s.mu.Lock()

@@ -112,7 +112,8 @@ func (s survey) fits(next *placement.Map, name string) error {
 			}
 			need = (gets - had) * stored / shares
 		}
-		switch need += disk.Reserve; {
+		need += disk.Reserve
+		switch {
 		case i.Disk.Size == 0:
 			return fmt.Errorf("%s does not report its free space", i.Node)
 		case float64(i.Disk.Free) < need:

@@ -77,7 +77,8 @@ func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
 			select {
 			case <-time.After(headStart):
 			case r := <-results:
-				if running--; !wanted && r.err == nil {
+				running--
+				if !wanted && r.err == nil {
 					r.conn.Close()
 				} else if wanted = wanted && yield(r.conn, r.err); !wanted {
 					cancel()

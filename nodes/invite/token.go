@@ -101,7 +101,8 @@ func ParseToken(text string) (t Token, err error) {
 		return t, damaged
 	}
 	words := strings.Fields(string(b[headerSize:end]))
-	if t.Kind = Kind(b[0]); !slices.Contains([]Kind{ForNode, ForUser, ForRecovery}, t.Kind) || len(words) < 2 ||
+	t.Kind = Kind(b[0])
+	if !slices.Contains([]Kind{ForNode, ForUser, ForRecovery}, t.Kind) || len(words) < 2 ||
 		placement.CheckName("node", words[0]) != nil {
 		return Token{}, damaged
 	}

@@ -89,7 +89,8 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		age := now.Sub(m.clock.at)
 		c := PeerClocks{Wall: m.clock.reportedAt.Add(age), Age: age, Delay: t.measured(name).RoundTrip()}
 		if m.date.counts(now) {
-			if c.Date = m.date.atLeast(now); c.Date.Sub(date).Abs() <= maxDateOffset {
+			c.Date = m.date.atLeast(now)
+			if c.Date.Sub(date).Abs() <= maxDateOffset {
 				m.date.agreed = m.date.at
 			}
 			upFor := presence.UpFor(max(t.self.BeatInterval, m.beatInterval))

@@ -274,7 +274,8 @@ func otherCoordinators(p *probe) {
 	for {
 		select {
 		case n := <-done:
-			if take(); certain && (moved < n || moved > n+unknown) {
+			take()
+			if certain && (moved < n || moved > n+unknown) {
 				p.Errorf("%d were counted, of %d nobody knows, and %d were moved", n, unknown, moved)
 			}
 			return

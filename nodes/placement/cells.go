@@ -93,7 +93,8 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	for i, place := range rules {
 		r := &m.nodes[place].rule
 		same = i == 0 || same && r.mod == period
-		if period = lcm(period, r.mod); period == 0 {
+		period = lcm(period, r.mod)
+		if period == 0 {
 			return nil, 0
 		}
 		bounds = append(bounds, r.lo, r.hi+1)

@@ -112,7 +112,8 @@ func (m *Map) Majority() int {
 // moves lists the moves between two maps.
 func moves(before, after *Map) (list []Move, exact bool) {
 	t := newTransfer(before, after)
-	if exact = t.count(); !exact {
+	exact = t.count()
+	if !exact {
 		t = newTransfer(before, after)
 		t.sample(false)
 	}

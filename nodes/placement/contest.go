@@ -121,7 +121,8 @@ func (c *contest) same() bool {
 
 // follow enumerates the outcomes of c, and records their moves with share weighted by probability.
 func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
-	if t.steps++; t.steps > maxSteps || c.same() {
+	t.steps++
+	if t.steps > maxSteps || c.same() {
 		return
 	}
 	total := 0

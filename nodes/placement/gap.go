@@ -136,7 +136,8 @@ func coverTogether(classes []class) bool {
 	period, sum := uint64(1), 0.0
 	for _, c := range classes {
 		sum += c.share()
-		if period = lcm(period, c.mod); period == 0 || period > maxPeriod {
+		period = lcm(period, c.mod)
+		if period == 0 || period > maxPeriod {
 			return false
 		}
 	}

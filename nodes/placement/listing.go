@@ -51,7 +51,8 @@ func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 func (l *Listing) Keys() (keys []Listed, more bool) {
 	slices.SortFunc(l.entries, func(a, b keyCopy) int { return bytes.Compare(a.Key, b.Key) })
 	rest := l.entries
-	if more = len(l.ends) > 0; more {
+	more = len(l.ends) > 0
+	if more {
 		end := slices.MinFunc(l.ends, bytes.Compare)
 		if i := slices.IndexFunc(rest, func(k keyCopy) bool { return bytes.Compare(k.Key, end) > 0 }); i >= 0 {
 			rest = rest[:i]
@@ -90,7 +91,8 @@ func (l *Listing) merge(copies []keyCopy) Listed {
 		if slices.Contains(k.Nodes, c.node) {
 			continue
 		}
-		if k.Nodes = append(k.Nodes, c.node); c.Version == k.Version && slices.Contains(owners, c.node) {
+		k.Nodes = append(k.Nodes, c.node)
+		if c.Version == k.Version && slices.Contains(owners, c.node) {
 			have++
 		}
 	}

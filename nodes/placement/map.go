@@ -70,7 +70,8 @@ func Parse(c events.Cluster) (*Map, error) {
 		if err != nil {
 			return nil, err
 		}
-		if m.nodes = append(m.nodes, n); n.rule.IsOtherwise() {
+		m.nodes = append(m.nodes, n)
+		if n.rule.IsOtherwise() {
 			m.takers = append(m.takers, len(m.nodes)-1)
 		} else {
 			m.claiming = append(m.claiming, len(m.nodes)-1)

@@ -152,7 +152,8 @@ func (p *parser) residue(h Hash) (r Rule, err error) {
 		return r, p.expected(`"%"`)
 	}
 	p.next()
-	if r.mod, err = p.number("a modulus", 1, 1<<63); err != nil {
+	r.mod, err = p.number("a modulus", 1, 1<<63)
+	if err != nil {
 		return r, err
 	}
 	switch p.token {
@@ -169,7 +170,8 @@ func (p *parser) residue(h Hash) (r Rule, err error) {
 }
 
 func (p *parser) interval(r Rule) (_ Rule, err error) {
-	if r.lo, err = p.number("a remainder", 0, r.mod-1); err != nil {
+	r.lo, err = p.number("a remainder", 0, r.mod-1)
+	if err != nil {
 		return r, err
 	}
 	if p.token != ".." {

@@ -103,7 +103,8 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	for _, i := range claimants[:min(slots, len(claimants))] {
 		t.owned[i].Add(t.owned[i], keys)
 	}
-	if slots -= len(claimants); slots <= 0 {
+	slots -= len(claimants)
+	if slots <= 0 {
 		return
 	}
 	if n := min(slots, len(t.takers)); n > 0 {
@@ -112,7 +113,8 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 		}
 		t.drawn[n].Add(t.drawn[n], keys)
 	}
-	if slots -= len(t.takers); slots > 0 {
+	slots -= len(t.takers)
+	if slots > 0 {
 		t.rank(claimants, slots, keys)
 	}
 }
@@ -179,7 +181,8 @@ func (t *tally) draw(n int, share *big.Rat) {
 func (t *tally) orders(n int) int {
 	orders := 1
 	for range n {
-		if orders *= len(t.takers); orders > maxDraws {
+		orders *= len(t.takers)
+		if orders > maxDraws {
 			break
 		}
 	}

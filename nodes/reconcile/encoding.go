@@ -133,7 +133,8 @@ type decoder struct {
 }
 
 func (d *decoder) fail(what string) {
-	if d.rest = nil; d.err == nil {
+	d.rest = nil
+	if d.err == nil {
 		d.err = fmt.Errorf("%w: a repair message %s", events.ErrBadRequest, what)
 	}
 }
@@ -193,7 +194,8 @@ func (d *decoder) ascending() (numbers []uint32) {
 
 // version reads a UUIDv7. A journal could not load anything else.
 func (d *decoder) version() (v events.Version) {
-	if copy(v[:], d.take(len(v))); v[6]>>4 != 7 || v[8]>>6 != 2 {
+	copy(v[:], d.take(len(v)))
+	if v[6]>>4 != 7 || v[8]>>6 != 2 {
 		d.fail("has a malformed version")
 	}
 	return v

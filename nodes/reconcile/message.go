@@ -106,7 +106,8 @@ func Size(key, value int) int { return key + value + len(events.Version{}) + 6 }
 // Fit returns how many entries go into a message of so many bytes. That is at least one, if there are any.
 func Fit(entries []Entry, bytes int) int {
 	for i := range entries {
-		if bytes -= Size(len(entries[i].Key), len(entries[i].Value)); i == MaxEntries || i > 0 && bytes < 0 {
+		bytes -= Size(len(entries[i].Key), len(entries[i].Value))
+		if i == MaxEntries || i > 0 && bytes < 0 {
 			return i
 		}
 	}

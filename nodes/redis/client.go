@@ -329,7 +329,8 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 	for ; len(args) > 0; args = args[2:] {
 		switch text := string(args[1]); strings.ToUpper(string(args[0])) {
 		case "ID":
-			if v.id, err = command.ParseInt(args[1]); err != nil || v.id < 1 {
+			v.id, err = command.ParseInt(args[1])
+			if err != nil || v.id < 1 {
 				return v, command.Error("ERR client-id should be greater than 0")
 			}
 		case "ADDR":

@@ -75,7 +75,8 @@ func (s *session) handshakeTLS() error {
 	if err == nil {
 		s.wire.handshakeLeft = -1
 		state := s.tls.ConnectionState()
-		if s.user = access.ByCertificate(state); s.user != nil {
+		s.user = access.ByCertificate(state)
+		if s.user != nil {
 			s.certificate.Store(state.PeerCertificates[0])
 			return tcp.VerifyAgain(s.server.TLS, state)
 		}

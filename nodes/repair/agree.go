@@ -22,7 +22,8 @@ const (
 func (r *Repair) Disagree(key []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.overflow = r.overflow || len(r.apart) >= maxApart; !r.overflow {
+	r.overflow = r.overflow || len(r.apart) >= maxApart
+	if !r.overflow {
 		r.apart[string(key)] = struct{}{}
 	}
 }
@@ -139,7 +140,8 @@ func (r *Repair) alignWith(ctx context.Context, o *other, keys [][]byte, delay r
 // settleLater notes a key for settle. It settles the keys at once if there are many.
 func (r *Repair) settleLater(ctx context.Context, key []byte) error {
 	if len(r.refused) >= maxApart && !r.Node.Refilling() {
-		if r.settle(ctx); len(r.refused) >= maxApart {
+		r.settle(ctx)
+		if len(r.refused) >= maxApart {
 			return fmt.Errorf("%w: %d records wait until all their owners are up", events.ErrBusy, len(r.refused))
 		}
 	}

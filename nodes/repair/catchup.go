@@ -24,13 +24,15 @@ func (r *Repair) catchUp(ctx context.Context) {
 		case !o.missed:
 			o.seen = now
 		case r.isReady(o):
-			if missed = append(missed, o); o.pass == nil {
+			missed = append(missed, o)
+			if o.pass == nil {
 				since[o.name] = o.since()
 			}
 		}
 		isolated = false
 	}
-	if r.absent = r.absent || isolated; isolated || len(missed) > 0 {
+	r.absent = r.absent || isolated
+	if isolated || len(missed) > 0 {
 		r.Node.SetCaughtUp(events.MapID{})
 	}
 	r.hurry = r.Node.Members().View().Over() // otherwise the earlier owners still have all copies
@@ -106,11 +108,13 @@ func (r *Repair) expect(ctx context.Context, since map[string]events.Version) ma
 	estimates, q := map[string]estimate{}, reconcile.Request{Misplaced: r.Node.Refilling(), Scan: r.Page}
 	for _, o := range r.nearestFirst() {
 		var asked bool
-		if q.Since, asked = since[o.name]; !asked {
+		q.Since, asked = since[o.name]
+		if !asked {
 			continue
 		}
 		e := r.count(ctx, o, q)
-		if estimates[o.name] = e; e.lacking > 0 {
+		estimates[o.name] = e
+		if e.lacking > 0 {
 			q.Counted = append(q.Counted, uint32(r.by.Index(o.name)))
 			r.expected += e.lacking
 			r.Node.AddRepairBacklog(e.lacking)

@@ -49,7 +49,8 @@ func (r *Repair) compare(ctx context.Context, o *other, d direction) error {
 	if err := r.run(ctx, p); err != nil {
 		return err
 	}
-	if o.pass, o.due = nil, o.due || p.unsent; !p.unsent {
+	o.pass, o.due = nil, o.due || p.unsent
+	if !p.unsent {
 		o.compared = p.begun
 	}
 	return nil
@@ -91,7 +92,8 @@ func (r *Repair) run(ctx context.Context, p *pass) error {
 
 // advance notes that the keys up to end are done. It returns errPaused if other work should have its turn.
 func (r *Repair) advance(p *pass, end []byte) error {
-	if p.reached = end; p.direction != fetchAll && r.Node.Clock.Now().After(r.turnEnds) {
+	p.reached = end
+	if p.direction != fetchAll && r.Node.Clock.Now().After(r.turnEnds) {
 		return errPaused
 	}
 	return nil
@@ -112,11 +114,14 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 		}
 		theirs := &reply.Summary
 		page := reconcile.Request{After: q.After, UpTo: reply.End, Misplaced: q.Misplaced}
-		if p.scan, p.cells = 0, 0; mine.Equal(theirs) {
+		p.scan, p.cells = 0, 0
+		if mine.Equal(theirs) {
 			return reply.End, nil
 		}
-		if page.Places, _ = mine.Sketch.Diff(theirs.Sketch); len(page.Places) > 0 {
-			if p.scan, p.cells = q.Scan, min(q.Cells, reconcile.CellsFor(4*len(page.Places))); p.cells < q.Cells {
+		page.Places, _ = mine.Sketch.Diff(theirs.Sketch)
+		if len(page.Places) > 0 {
+			p.scan, p.cells = q.Scan, min(q.Cells, reconcile.CellsFor(4*len(page.Places)))
+			if p.cells < q.Cells {
 				p.scan = 0
 			}
 			return reply.End, r.reconcile(ctx, p, page)
@@ -132,7 +137,8 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 		if len(theirs.Sketch) < len(reconcile.NewSketch(q.Cells)) { // the path has carried no more
 			limit = min(limit, len(theirs.Sketch))
 		}
-		if q.Cells = min(cells, limit); cells > limit {
+		q.Cells = min(cells, limit)
+		if cells > limit {
 			q.Scan = max(1, int(int64(reply.Scanned)*int64(limit)/int64(cells)))
 		}
 	}

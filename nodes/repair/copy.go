@@ -60,7 +60,8 @@ func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total out
 			return total, err
 		}
 		done, err := r.transferBatch(ctx, t, entries)
-		if total.add(done); err != nil {
+		total.add(done)
+		if err != nil {
 			return total, err
 		}
 		keys, remote.batch.perRecord = keys[len(entries):], reconcile.Size(int(done.bytes)/len(entries), 0)
@@ -72,7 +73,8 @@ func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total out
 func (r *Repair) deliver(ctx context.Context, t transfer, entries []reconcile.Entry) error {
 	r.found(len(entries))
 	done, err := r.transferBatch(ctx, t, entries)
-	if r.announce(t, done); err != nil {
+	r.announce(t, done)
+	if err != nil {
 		r.Node.AddRepairBacklog(-len(entries))
 	}
 	return err
@@ -93,7 +95,8 @@ func (r *Repair) transferBatch(ctx context.Context, t transfer, entries []reconc
 		switch e := &entries[i]; {
 		case e.State == reconcile.Long:
 			done, err := r.transferLong(ctx, t, e.Key)
-			if total.add(done); err != nil {
+			total.add(done)
+			if err != nil {
 				return total, err
 			}
 		case r.isReadable(t, e, &total):
@@ -101,7 +104,8 @@ func (r *Repair) transferBatch(ctx context.Context, t transfer, entries []reconc
 		}
 	}
 	done, err := r.store(ctx, t.to, records)
-	if total.add(done); err != nil {
+	total.add(done)
+	if err != nil {
 		return total, err
 	}
 	r.Node.AddRepairBacklog(-total.delayed)
@@ -151,7 +155,8 @@ func (r *Repair) store(ctx context.Context, to *other, records []reconcile.Entry
 		moved := 0
 		for i := range states {
 			size := len(records[i].Key) + len(records[i].Value)
-			switch moved += size; states[i].State {
+			moved += size
+			switch states[i].State {
 			case reconcile.OK:
 				done.add(outcome{stored: 1, bytes: int64(size)})
 			case reconcile.Unchanged:

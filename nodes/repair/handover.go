@@ -51,7 +51,8 @@ func (r *Repair) handOff(ctx context.Context) error {
 	if err := r.dropOffered(ctx, h); err != nil {
 		return err
 	}
-	if h.progress = false; len(h.offered) == len(r.nodes) { // start over if anything is left
+	h.progress = false
+	if len(h.offered) == len(r.nodes) { // start over if anything is left
 		*h = newHandover()
 	}
 	if err := r.survey(ctx); err != nil {
@@ -136,7 +137,8 @@ func (r *Repair) sweep(ctx context.Context, h *handover, which func(owners []int
 			}
 			ok := r.try(o, func() error {
 				keys, err := r.missing(ctx, o, records, !probed[o], false)
-				if probed[o] = true; err != nil {
+				probed[o] = true
+				if err != nil {
 					return err
 				}
 				reached := min(ahead, len(records))

@@ -42,7 +42,8 @@ func (r *Repair) learn(ctx context.Context, records, states []reconcile.Entry) {
 	var indices []int
 	op, reqs := reconcile.Writes(records, r.by.Copies())
 	for i, q := range reqs {
-		if q.Chosen = holders[i] == int(r.by.Copies())-1; q.Chosen {
+		q.Chosen = holders[i] == int(r.by.Copies())-1
+		if q.Chosen {
 			chosen, indices = append(chosen, q), append(indices, i)
 		}
 	}

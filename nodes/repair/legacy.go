@@ -65,7 +65,8 @@ func (r *Repair) listLegacy(ctx context.Context, o *other, q *reconcile.Request)
 	if err != nil {
 		return nil, last, err
 	}
-	if last = answers[len(answers)-1]; last.Code != "" {
+	last = answers[len(answers)-1]
+	if last.Code != "" {
 		return nil, last, fmt.Errorf("list the records of %s: %w", o.name, quorum.Refusal(last))
 	}
 	reply = &reconcile.Reply{End: last.Key, More: last.More && !bytes.Equal(q.After, last.Key)}
@@ -86,7 +87,8 @@ func (r *Repair) countLegacy(ctx context.Context, o *other, q reconcile.Request)
 			return estimate{err: err}
 		}
 		for _, entry := range r.newer(o, reply.Entries) {
-			if e.behind = true; !q.IsCounted(r.by.Owners(entry.Key, nil)) {
+			e.behind = true
+			if !q.IsCounted(r.by.Owners(entry.Key, nil)) {
 				e.lacking++
 			}
 		}

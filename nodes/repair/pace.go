@@ -43,7 +43,8 @@ func (r *Repair) rest(ctx context.Context) error {
 
 // limitRate waits if the bytes that were just copied exceed the rate.
 func (r *Repair) limitRate(ctx context.Context, bytes int) error {
-	if r.pace.moved += bytes; r.pace.moved < restEach {
+	r.pace.moved += bytes
+	if r.pace.moved < restEach {
 		return nil
 	}
 	rest := time.Duration(r.pace.moved) * time.Second / rate

@@ -30,7 +30,8 @@ func (r *Repair) Refill(ctx context.Context) error {
 		}
 		if err == nil && !promised.IsZero() && !fenced {
 			err = r.fenceOthers(ctx, promised)
-			if fenced = err == nil; fenced {
+			fenced = err == nil
+			if fenced {
 				continue
 			}
 		}
@@ -77,11 +78,13 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 				unconfirmed = append(unconfirmed, name)
 			}
 		}
-		if open = unconfirmed; len(open) == 0 {
+		open = unconfirmed
+		if len(open) == 0 {
 			return nil
 		}
 		if r.Node.Clock.Now().Sub(begun) > unfencedWait {
-			if open = slices.DeleteFunc(open, r.Node.Members().IsLegacy); len(open) > 0 {
+			open = slices.DeleteFunc(open, r.Node.Members().IsLegacy)
+			if len(open) > 0 {
 				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", open[0])
 			}
 			return nil
@@ -105,7 +108,8 @@ func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Vers
 	defer r.expectNothing()
 	for _, name := range partners {
 		last, failed := r.take(ctx, name, events.Version{})
-		if err = cmp.Or(err, failed); failed == nil {
+		err = cmp.Or(err, failed)
+		if failed == nil {
 			others.note(name, &last, run)
 		}
 		lost = lost || last.Status != events.StatusAbsent

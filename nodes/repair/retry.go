@@ -48,7 +48,8 @@ func (r *Repair) mayAttempt(s *retries) bool {
 	if !r.Node.Clock.Now().Before(s.next) {
 		return true
 	}
-	if s.unfinished = true; !s.declined.IsZero() {
+	s.unfinished = true
+	if !s.declined.IsZero() {
 		r.wakeBy(s.next)
 	}
 	return false
@@ -65,7 +66,8 @@ func (r *Repair) attempt(s *retries, work func() error) bool {
 		return true
 	}
 	now := r.Node.Clock.Now()
-	switch s.unfinished = true; {
+	s.unfinished = true
+	switch {
 	case errors.Is(err, context.Canceled):
 	case errors.Is(err, errPaused):
 		r.wakeBy(now)
@@ -77,7 +79,8 @@ func (r *Repair) attempt(s *retries, work func() error) bool {
 		r.wakeBy(s.next)
 	default:
 		s.next, s.declined = now.Add(min(firstRetry<<min(s.failures, 10), lastRetry, r.every())), time.Time{}
-		if s.failures++; !s.reported && (s.failures > quietFailures || !errors.Is(err, events.ErrBusy)) {
+		s.failures++
+		if !s.reported && (s.failures > quietFailures || !errors.Is(err, events.ErrBusy)) {
 			s.reported = true
 			r.Failed(&StalledError{s.what, err})
 		}

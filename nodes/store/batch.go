@@ -46,7 +46,8 @@ func (b *batch) find(key []byte, hash uint64) (events.Record, bool) {
 func (b *batch) undo(n int) {
 	for i := len(b.entries) - 1; i >= n; i-- {
 		e := &b.entries[i]
-		if b.bytes -= e.size(); e.before >= 0 {
+		b.bytes -= e.size()
+		if e.before >= 0 {
 			b.last[e.hash] = e.before
 		} else {
 			delete(b.last, e.hash)

@@ -51,7 +51,8 @@ func (j *Journal) pages(each func([]events.Record) error) (n int, err error) {
 		}
 		for i := range records {
 			after = records[i].Key
-			if records[i], err = j.Get(records[i].Key); err != nil {
+			records[i], err = j.Get(records[i].Key)
+			if err != nil {
 				return n, err
 			}
 		}

@@ -154,7 +154,8 @@ func (f *dataDir) mustBeNew() error {
 // syncAbove syncs all ancestors of a new directory. An interrupted earlier start may have created any of them.
 func (f *dataDir) syncAbove() error {
 	for dir, above := f.dir, ""; ; dir = above {
-		if above = filepath.Dir(dir); above == dir {
+		above = filepath.Dir(dir)
+		if above == dir {
 			return nil
 		}
 		switch err := f.syncOther(above); {

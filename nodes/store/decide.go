@@ -27,7 +27,8 @@ func (c *committer) decide(requests []request) (n int) {
 				err = c.change(i + k)
 			}
 		}
-		if i += len(requests[n].changes); err != nil {
+		i += len(requests[n].changes)
+		if err != nil {
 			c.batch.undo(before)
 			requests[n].err = err
 		}

@@ -154,7 +154,8 @@ const maxSpareLines = 4 << 20
 
 // Append writes a line for each entry, and syncs them.
 func (f *files) Append(_ context.Context, batch []Entry) (err error) {
-	if f.encode(batch); onlyDeletes(batch) {
+	f.encode(batch)
+	if onlyDeletes(batch) {
 		err = f.appendDeletes(batch)
 	} else {
 		err = f.appendValues(batch)

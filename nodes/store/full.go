@@ -57,7 +57,8 @@ func (f *files) writeValues(n int, write func() error) error {
 	if err == nil {
 		err = displacingHistory(f.journal.archive, write)
 	}
-	if f.full = nil; noSpace(err) {
+	f.full = nil
+	if noSpace(err) {
 		f.full = err
 		err = errors.Join(err, f.relieve())
 	}
@@ -102,10 +103,12 @@ func (f *files) appendDeletes(batch []Entry) error {
 		if err := f.sealGarbage(); err != nil {
 			return err
 		}
-		if f.merger.reclaim(); f.merger.merges.Load() != merges { // here or in the background
+		f.merger.reclaim()
+		if f.merger.merges.Load() != merges { // here or in the background
 			continue
 		}
-		if _ = f.reserve.fill(f.reserveSize(0)); f.reserve.size.Load() >= floor {
+		_ = f.reserve.fill(f.reserveSize(0))
+		if f.reserve.size.Load() >= floor {
 			return err // the batch is too large
 		}
 		// The reserve has lost its space. Tombstones are the only chance to shrink a segment enough to merge it.

@@ -110,7 +110,8 @@ func (w *mergeWriter) take(raw []byte, from segment.Place) error {
 		return err
 	}
 	f := found{raw: raw, from: from}
-	if f.key, f.plain = segment.ValueKey(body); !f.plain {
+	f.key, f.plain = segment.ValueKey(body)
+	if !f.plain {
 		var l segment.Line
 		if err := segment.Parse(raw[:len(raw)-1], &l); err != nil || l.Kind > segment.KindDrop {
 			return err

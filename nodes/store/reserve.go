@@ -84,7 +84,8 @@ func (r *reserve) fill(size int64) error {
 		before := r.size.Load()
 		step = min(step, size-before)
 		err = displacingHistory(r.archive, func() error { return allocate(r.file, before, step) })
-		if r.measure(); noSpace(err) && step > diskBlock {
+		r.measure()
+		if noSpace(err) && step > diskBlock {
 			step, err = step/2, nil
 		} else if r.size.Load() == before {
 			break
@@ -121,7 +122,8 @@ func (r *reserve) spend(n, floor int64, write func() error) (spent bool, err err
 	}
 	for n += diskBlock; noSpace(err) && r.size.Load() > floor; n *= 2 {
 		before := r.size.Load()
-		if r.truncate(max(floor, before-n)); r.size.Load() == before {
+		r.truncate(max(floor, before-n))
+		if r.size.Load() == before {
 			break
 		}
 		spent, err = true, write()

@@ -139,7 +139,8 @@ func notSentError(err error) error {
 
 // Send implements [coordinator.Peer].
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	if p = p.current(); p.fallback != nil && !p.hasAddress() {
+	p = p.current()
+	if p.fallback != nil && !p.hasAddress() {
 		p.fallback.Send(op, reqs, done)
 		return
 	}

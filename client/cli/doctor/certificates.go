@@ -57,12 +57,14 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 	}
 	for _, n := range m.Nodes {
 		p := pair{name: n.Name}
-		if p.cert, err = configs.ReadFile(filepath.Join(dir, n.Name+".pem")); err != nil {
+		p.cert, err = configs.ReadFile(filepath.Join(dir, n.Name+".pem"))
+		if err != nil {
 			list = append(list, failed(n.Name+".pem", err))
 			continue
 		}
 		key := filepath.Join(dir, n.Name+".key")
-		if p.key, err = configs.ReadFile(key); err != nil {
+		p.key, err = configs.ReadFile(key)
+		if err != nil {
 			list = append(list, failed(n.Name+".key", err))
 			continue
 		}
@@ -125,7 +127,8 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 func parse(text []byte) (list []*x509.Certificate, err error) {
 	for {
 		var block *pem.Block
-		if block, text = pem.Decode(text); block == nil {
+		block, text = pem.Decode(text)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

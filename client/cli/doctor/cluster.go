@@ -51,7 +51,8 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 	} else {
 		list = append(list, differences...)
 	}
-	if list = append(list, differentUsers(status)...); list == nil {
+	list = append(list, differentUsers(status)...)
+	if list == nil {
 		list = []Finding{{check, OK, fmt.Sprintf("%d of %d nodes are up and %s", up, len(status), state), ""}}
 	}
 	return list
@@ -153,7 +154,8 @@ func clocks(status []client.NodeStatus) (list []Finding) {
 			continue
 		}
 		off := ahead(n)
-		if offs = append(offs, off); off.Abs() > clockOff {
+		offs = append(offs, off)
+		if off.Abs() > clockOff {
 			list = append(list, Finding{check, Warn,
 				fmt.Sprintf("the clock of %s is %s this machine's", n.Name, monitor.Ahead(off)), monitor.SetClock})
 		}

@@ -79,7 +79,8 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		s.online = true // there is no node to reach
 	}
 	for _, n := range m.Status {
-		if s.missing = s.missing || !n.Up && n.Name != s.node; n.Up && n.Info.CAKey == events.CAKeyPresent {
+		s.missing = s.missing || !n.Up && n.Name != s.node
+		if n.Up && n.Info.CAKey == events.CAKeyPresent {
 			s.signer = n.Name
 		}
 	}

@@ -73,7 +73,8 @@ func (n *Node) connect(ctx context.Context) (err error) {
 		opts = append(opts, client.Pings(time.Second, 3))
 	}
 	servers := strings.Join(n.config.NATS, ",")
-	if n.conn, err = nats.Connect(servers, opts...); err != nil {
+	n.conn, err = nats.Connect(servers, opts...)
+	if err != nil {
 		return fmt.Errorf("connect node %s to the bus: %w", n.self.Name, err)
 	}
 	last.conn.Store(n.conn)

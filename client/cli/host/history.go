@@ -11,7 +11,8 @@ import (
 
 // retention returns how long a node keeps history, and whether the settings or the cluster file say so.
 func retention(s *settings.Store, c *configs.Config) (age time.Duration, stated bool) {
-	if age = s.Duration(settings.History, -1); age >= 0 {
+	age = s.Duration(settings.History, -1)
+	if age >= 0 {
 		return age, true
 	}
 	return c.History, c.History > 0 || c.HistoryOff

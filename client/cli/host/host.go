@@ -132,7 +132,8 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 			err = errors.Join(err, n.closeParts())
 		}
 	}()
-	if n.self, err = chooseDataDir(n.config, n.self, n.log); err != nil {
+	n.self, err = chooseDataDir(n.config, n.self, n.log)
+	if err != nil {
 		return nil, err
 	}
 	if err := n.loadSettings(); err != nil {

@@ -97,7 +97,8 @@ func (s *hubSupervisor) run(ctx context.Context) {
 			return
 		}
 		wasAlone, joined := alone, s.broker.Joined()
-		if alone = len(joined) == 0; !alone {
+		alone = len(joined) == 0
+		if !alone {
 			hub = nodeOf(joined[0])
 		}
 		if alone || !s.isolated(checked) {

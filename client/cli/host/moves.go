@@ -70,7 +70,8 @@ func (f *routeFollower) step(routes map[string][]string) error {
 		}
 		stale, f.dialed[name] = append(stale, f.dialed[name]...), addrs
 	}
-	if f.seen = routes; len(due) == 0 {
+	f.seen = routes
+	if len(due) == 0 {
 		return nil
 	}
 	inUse := slices.Concat(slices.Collect(maps.Values(routes))...) // DHCP may have given the address to another peer

@@ -48,7 +48,8 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.checkDuplicate(ctx); err != nil {
 		return err
 	}
-	if o.Map, o.Earlier, err = n.loadMaps(m); err != nil {
+	o.Map, o.Earlier, err = n.loadMaps(m)
+	if err != nil {
 		return err
 	}
 	if n.web == nil {
@@ -76,7 +77,8 @@ func (n *Node) open(ctx context.Context) error {
 	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
 	o.CheckStore = n.store.Ready
 	o.CheckCredentials = n.certificate.check
-	if n.node, err = nodes.New(o); err != nil {
+	n.node, err = nodes.New(o)
+	if err != nil {
 		return err
 	}
 	n.attachNode(&o)
@@ -259,7 +261,8 @@ func (n *Node) listenHTTP() (err error) {
 	if addr == "" {
 		return nil
 	}
-	if n.web, err = web.Listen(addr, n.siteOptions()); err != nil {
+	n.web, err = web.Listen(addr, n.siteOptions())
+	if err != nil {
 		return fmt.Errorf("node %s: %w", n.self.Name, err)
 	}
 	n.parts = append(n.parts, part{"http", n.web.Close})
@@ -282,7 +285,8 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Logger:    n.log,
 	}
 	n.secureBroker(&o)
-	if n.broker, err = broker.Open(ctx, o); err != nil {
+	n.broker, err = broker.Open(ctx, o)
+	if err != nil {
 		return err
 	}
 	n.parts = append(n.parts, part{"nats server", n.broker.Close})
@@ -294,7 +298,8 @@ func (n *Node) openPeers(clock *events.Clock) (err error) {
 	if n.conn == nil {
 		return nil
 	}
-	if n.peers, err = bus.NewPeers(n.conn, events.NewSubjects(n.config.Prefix), clock, 0); err != nil {
+	n.peers, err = bus.NewPeers(n.conn, events.NewSubjects(n.config.Prefix), clock, 0)
+	if err != nil {
 		return fmt.Errorf("node %s: %w", n.self.Name, err)
 	}
 	n.peers.OnTimeout = n.handleTimeout

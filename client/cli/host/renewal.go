@@ -24,7 +24,8 @@ func (n *Node) openCertificates(dir string) (err error) {
 	if !n.config.InStream(n.self) {
 		o.Data = n.config.DataFolder(n.self)
 	}
-	if n.certs, err = certs.OpenWith(o); err != nil {
+	n.certs, err = certs.OpenWith(o)
+	if err != nil {
 		return err
 	}
 	n.certificate = ownCertificate{files: n.certs, node: n.self.Name, now: n.o.Now, log: n.log}

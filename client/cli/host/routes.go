@@ -84,7 +84,8 @@ func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
 	}
 	for _, peer := range peers {
 		if !s.connected(peer) {
-			if absent = append(absent, peer); table.Up(peer, now) {
+			absent = append(absent, peer)
+			if table.Up(peer, now) {
 				table.Unanswered(peer, now, now)
 				s.probeTCP(peer)
 			}
@@ -150,7 +151,8 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 			if joined[name] {
 				continue
 			}
-			if missing[name] = before[name] + 1; isRedialDue(missing[name]) {
+			missing[name] = before[name] + 1
+			if isRedialDue(missing[name]) {
 				due = append(due, route)
 			}
 		}

@@ -46,11 +46,13 @@ func (n *Node) loadSettings() (err error) {
 	r := &n.settingsFile
 	dir := n.config.DataFolder(n.self)
 	if _, err := os.ReadDir(dir); err == nil && !n.config.InStream(n.self) { // the store reports a bad directory
-		if r.saved, err = remembered.Load(dir); err != nil {
+		r.saved, err = remembered.Load(dir)
+		if err != nil {
 			return err
 		}
 	}
-	if n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now); err != nil {
+	n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now)
+	if err != nil {
 		return err
 	}
 	if err := remembered.MergeBackup(n.config, n.self.Name, n.settings); err != nil {
@@ -101,7 +103,8 @@ func (n *Node) watchSettings(ctx context.Context) {
 			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
 		}
 		var retry <-chan time.Time
-		if failing = err != nil; failing {
+		failing = err != nil
+		if failing {
 			retry = time.After(events.LeafInterval.Duration())
 		} else if moving { // nothing signals the end of a map change
 			retry = time.After(n.node.UntilHeartbeat())

@@ -51,7 +51,8 @@ func (f *usersFile) read() (outdated []string, err error) {
 	f.modTime.Store(modTime(f.path)) // before reading, so that a concurrent change is not missed
 	file := settings.UsersFile{Node: f.node, Known: f.known, Modified: time.Unix(0, f.modTime.Load()),
 		Revision: configs.UsersRevision(f.path)}
-	if file.Accounts, err = configs.LoadUsers(f.path); err != nil {
+	file.Accounts, err = configs.LoadUsers(f.path)
+	if err != nil {
 		return nil, err
 	}
 	if modTime(f.path) != f.modTime.Load() { // the revision may belong to other contents

@@ -66,7 +66,8 @@ func (p *itemParser) redisDump(key string, raw []byte) ([]Item, error) {
 	}
 	item := Item{Key: []byte(in.Key), Value: []byte(text)}
 	if in.Size != nil {
-		if item.Value, err = redisDumpValue(item.Value, *in.Size); err != nil {
+		item.Value, err = redisDumpValue(item.Value, *in.Size)
+		if err != nil {
 			return nil, fmt.Errorf("the value of %q %w", in.Key, err)
 		}
 	}

@@ -32,7 +32,8 @@ func parseProperties(text string) (entries []textfile.EnvLine, err error) {
 		}
 		e.Value = joined.String() + line
 		if parts := entry.FindStringSubmatch(e.Value); parts != nil {
-			if e.Name, err = unescapeProperty(parts[1]); err == nil {
+			e.Name, err = unescapeProperty(parts[1])
+			if err == nil {
 				e.Value, err = unescapeProperty(parts[2])
 			}
 		}

@@ -72,7 +72,8 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 		}
 	}
 	cell, _, _ = strings.Cut(trimLineEnd(text), r.separator)
-	if r.bare = r.bare || strings.Contains(cell, `"`); r.bare && r.separator != "\t" {
+	r.bare = r.bare || strings.Contains(cell, `"`)
+	if r.bare && r.separator != "\t" {
 		return "", "", errQuote
 	}
 	return cell, text[len(cell):], nil

@@ -102,7 +102,8 @@ func (r *Reader) source(node string) *source {
 	s := r.sources[node]
 	r.mu.Unlock()
 	s.once.Do(func() {
-		if s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node)); s.err == nil {
+		s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node))
+		if s.err == nil {
 			start := time.Now()
 			s.first, s.err = r.request(node, s, history.Query{})
 			s.timeline = timeline.New(s.first.Clock, s.first.Now)

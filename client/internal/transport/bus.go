@@ -235,7 +235,8 @@ func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error,
 		case m.Again == nil:
 			sent, next = sent+1, resend{}
 		default:
-			if sent++; sent == 1 {
+			sent++
+			if sent == 1 {
 				next.after = cmp.Or(m.ResendAfter, halfRemaining(ctx))
 			}
 		}
@@ -281,7 +282,8 @@ func (t *Bus) awaitReplies(ctx context.Context, done <-chan error, r resend) (ag
 			return false, nil
 		case <-r.reconnected:
 			// The notification is asynchronous, so it may be for the connection that already carried the message.
-			if r.reconnected = t.nextReconnect(); r.unsent || t.Conn.Stats().Reconnects != r.reconnects {
+			r.reconnected = t.nextReconnect()
+			if r.unsent || t.Conn.Stats().Reconnects != r.reconnects {
 				return true, nil
 			}
 		case <-due:

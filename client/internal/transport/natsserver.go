@@ -152,7 +152,8 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 	_ = r.conn.SetReadDeadline(connected.Add(path.Timeout(d.options.Timeout)))
 	defer context.AfterFunc(ctx, func() { _ = r.conn.Close() })()
 	r.greeting = make([]byte, 1)
-	if _, r.err = io.ReadFull(r.conn, r.greeting); r.err != nil {
+	_, r.err = io.ReadFull(r.conn, r.greeting)
+	if r.err != nil {
 		_ = r.conn.Close()
 	}
 	r.roundTrip = (r.roundTrip + time.Since(connected)) / 2

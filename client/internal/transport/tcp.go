@@ -260,7 +260,8 @@ func (t *TCP) forget(conn *EntryConn) {
 	case t.conn:
 		t.conn = nil
 	case t.second:
-		if t.second = nil; conn.err != nil {
+		t.second = nil
+		if conn.err != nil {
 			t.noSecond = time.Now().Add(MaxBackoff)
 		}
 	}

@@ -34,7 +34,8 @@ func short(n float64) string {
 		return strconv.FormatFloat(n, 'f', 0, 64)
 	}
 	for _, unit := range []string{"k", "M", "G"} {
-		if n /= 1000; n < 99.95 {
+		n /= 1000
+		if n < 99.95 {
 			return strconv.FormatFloat(n, 'f', 1, 64) + unit
 		} else if n < 999.5 {
 			return strconv.FormatFloat(n, 'f', 0, 64) + unit

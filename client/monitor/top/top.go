@@ -123,7 +123,8 @@ func (m Model) applyPoll(l Look) Model {
 			m.cluster = l.Nodes[i].Info.Cluster
 		}
 	}
-	if m.polls++; m.polls > 1 { // the first poll's rates are averages since the nodes started
+	m.polls++
+	if m.polls > 1 { // the first poll's rates are averages since the nodes started
 		m.reads, m.writes = appendSample(m.reads, m.sum.Reads), appendSample(m.writes, m.sum.Writes)
 	}
 	return m

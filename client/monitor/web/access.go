@@ -44,7 +44,8 @@ func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 	name, password, given := r.BasicAuth()
 	if !given {
 		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-		if name, password, given = strings.Cut(token, "."); !given {
+		name, password, given = strings.Cut(token, ".")
+		if !given {
 			return r, fmt.Errorf("%w: login required: send a user name and password", events.ErrRefused)
 		}
 	}

@@ -32,14 +32,16 @@ func (s *site) watchOptions(r *http.Request, values url.Values) (o *client.Watch
 	}
 	o = &client.WatchOptions{}
 	if text := values.Get("values"); values.Has("values") {
-		if o.Values, err = strconv.Atoi(text); err != nil || o.Values < 1 || o.Values > longestValue {
+		o.Values, err = strconv.Atoi(text)
+		if err != nil || o.Values < 1 || o.Values > longestValue {
 			return nil, fmt.Errorf("%w: values %q: use a size in bytes from 1 to %d", events.ErrBadRequest, text,
 				longestValue)
 		}
 	}
 	o.Current = values.Has("current")
 	if text := values.Get("current"); text != "" {
-		if o.Current, err = strconv.ParseBool(text); err != nil {
+		o.Current, err = strconv.ParseBool(text)
+		if err != nil {
 			return nil, fmt.Errorf("%w: current %q: use true or false", events.ErrBadRequest, text)
 		}
 	}

@@ -139,7 +139,8 @@ func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
 func putOptions(r *http.Request) ([]client.Option, error) {
 	values, err := query(r, "key64", "ttl", "expires", "level")
 	opts, errLevel := levelOf(values)
-	switch err = cmp.Or(err, errLevel); {
+	err = cmp.Or(err, errLevel)
+	switch {
 	case err != nil:
 		return nil, err
 	case values.Has("ttl") && values.Has("expires"):

@@ -33,7 +33,8 @@ type tag struct {
 func tagOf(v events.Version) string { return `"` + v.String() + `"` }
 
 func preconditionOf(r *http.Request) (p precondition, err error) {
-	if p.match, err = parseTags(r.Header, "If-Match"); err == nil {
+	p.match, err = parseTags(r.Header, "If-Match")
+	if err == nil {
 		p.noneMatch, err = parseTags(r.Header, "If-None-Match")
 	}
 	return p, err
@@ -73,7 +74,8 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 	if text, ok = strings.CutPrefix(text, `"`); !ok {
 		return t, "", false
 	}
-	if t.text, rest, ok = strings.Cut(text, `"`); !ok ||
+	t.text, rest, ok = strings.Cut(text, `"`)
+	if !ok ||
 		strings.ContainsFunc(t.text, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return t, "", false
 	}

@@ -178,7 +178,8 @@ func (s *site) checkUser(user *access.User) (changed <-chan struct{}, _ error) {
 	if s.users == nil {
 		return nil, nil
 	}
-	if changed = s.users.Changed(); !s.users.IsCurrent(user) {
+	changed = s.users.Changed()
+	if !s.users.IsCurrent(user) {
 		return nil, errUserChanged
 	}
 	return changed, nil

@@ -80,7 +80,8 @@ type Call struct {
 // New subscribes to an inbox. The caller closes conn, after the inbox.
 func New(conn *nats.Conn) (in *Inbox, err error) {
 	in = &Inbox{conn: conn, prefix: events.NewInbox(conn.Opts.InboxPrefix) + ".", pending: map[uint64]*Call{}}
-	if in.sub, err = conn.Subscribe(in.Subject(), in.receive); err != nil {
+	in.sub, err = conn.Subscribe(in.Subject(), in.receive)
+	if err != nil {
 		return nil, fmt.Errorf("subscribe to an inbox: %w", err)
 	}
 	return in, nil

@@ -49,11 +49,13 @@ func (f *fallback) add(name string, epoch uint64) {
 	}
 	n := &oldNode{last: feed.Message{Node: name, Epoch: epoch}, heardAt: s.clock.Elapsed()}
 	var err error
-	if n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), f.messages); err != nil {
+	n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), f.messages)
+	if err != nil {
 		return
 	}
 	// Last, because only the last refusal is known. All types, because any event may report losses.
-	if n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), f.messages); err != nil {
+	n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), f.messages)
+	if err != nil {
 		_ = n.beats.Unsubscribe()
 		return
 	}

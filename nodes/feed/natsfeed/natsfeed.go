@@ -93,7 +93,8 @@ func Subscribe(ctx context.Context, o Options) (*Subscription, error) {
 	s.fallback = fallback{s: s, nodes: map[string]*oldNode{}}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	var err error
-	if s.sub, err = o.Conn.Subscribe(s.inbox+"*", s.enqueue); err != nil {
+	s.sub, err = o.Conn.Subscribe(s.inbox+"*", s.enqueue)
+	if err != nil {
 		return nil, fmt.Errorf("%w: subscribe to changes: %v", events.ErrUnreachable, err)
 	}
 	_ = s.sub.SetPendingLimits(maxMessages, maxBytes) // fails only if the connection is closed

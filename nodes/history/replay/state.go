@@ -65,7 +65,8 @@ func batches(vs []*version) iter.Seq[[]*version] {
 	return func(yield func([]*version) bool) {
 		start, size := 0, 0
 		for i, v := range vs {
-			if size += v.size; size >= batchBytes || i == len(vs)-1 {
+			size += v.size
+			if size >= batchBytes || i == len(vs)-1 {
 				if !yield(vs[start : i+1]) {
 					return
 				}
@@ -110,14 +111,17 @@ func (s *state) read(c Cluster, sel Selection) (err error) {
 		Intents: true}, s.add)
 	for nodes := c.Nodes; scan.run(nodes); nodes = s.layout.nodes() {
 		used := mapsAt(scan.layouts, s.at)
-		if s.minQuorum, s.maxQuorum, err = quorums(used); err != nil {
+		s.minQuorum, s.maxQuorum, err = quorums(used)
+		if err != nil {
 			return err
 		}
-		if s.layout, err = placement.ParseAll(used); err != nil {
+		s.layout, err = placement.ParseAll(used)
+		if err != nil {
 			return fmt.Errorf("read an earlier cluster map: %w", err)
 		}
 	}
-	if s.missing = scan.missing; len(s.layout) == 0 {
+	s.missing = scan.missing
+	if len(s.layout) == 0 {
 		return noAnswer(s.missing)
 	}
 	members := s.layout.nodes()
@@ -293,7 +297,8 @@ func (s *state) candidates(k *key, n int, due int64) (candidates []*version) {
 		if len(nodes) < n || !isNewer(v, k.chosen) {
 			continue
 		}
-		if candidates = append(candidates, v); v.first().Latest <= s.at {
+		candidates = append(candidates, v)
+		if v.first().Latest <= s.at {
 			break
 		}
 	}

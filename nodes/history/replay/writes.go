@@ -37,10 +37,12 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	}
 	used := slices.Concat(mapsAt(scan.layouts, since), mapsAt(scan.layouts, math.MaxInt64))
 	var err error
-	if w.quorum, _, err = quorums(used); err != nil {
+	w.quorum, _, err = quorums(used)
+	if err != nil {
 		return nil, err
 	}
-	if w.layout, err = placement.ParseAll(used); err != nil {
+	w.layout, err = placement.ParseAll(used)
+	if err != nil {
 		return nil, err
 	}
 	scan.run(w.layout.nodes()) // some may have left the cluster

@@ -99,10 +99,12 @@ func (n *Network) add(enter func() error) (*Host, error) {
 		if err := enter(); err != nil {
 			return err
 		}
-		if h.namespace, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
+		h.namespace, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err != nil {
 			return err
 		}
-		if h.device, err = openDevice(); err != nil {
+		h.device, err = openDevice()
+		if err != nil {
 			return errors.Join(err, unix.Close(h.namespace))
 		}
 		return raise(h.device.name)

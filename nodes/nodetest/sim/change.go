@@ -42,7 +42,8 @@ func (s *Simulation) change() {
 			c.Nodes = slices.Delete(c.Nodes, out, out+1)
 		}
 	}
-	if withoutGap(&c); !s.accept(c) {
+	withoutGap(&c)
+	if !s.accept(c) {
 		return
 	}
 	s.latestMap, s.fewestNodes = mustParseMap(c), min(s.fewestNodes, len(c.Nodes))

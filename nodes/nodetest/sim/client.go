@@ -103,7 +103,8 @@ func (c *client) readAll() {
 		again := finalReads
 		var next func()
 		next = func() {
-			if again--; again >= 0 {
+			again--
+			if again >= 0 {
 				c.do(Operation{Client: c.number, Key: key(k), Kind: Get}, next)
 			}
 		}
@@ -122,7 +123,8 @@ func (c *client) kind() Kind {
 		kind  Kind
 		share int
 	}{{Put, m.put}, {Get, m.get}, {Delete, m.delete}, {Add, m.add}, {Create, m.create}} {
-		if n -= k.share; n < 0 {
+		n -= k.share
+		if n < 0 {
 			return k.kind
 		}
 	}
@@ -140,7 +142,8 @@ func (c *client) request(o *Operation) (events.Op, events.Request) {
 	r := events.Request{Key: []byte(o.Key), Map: c.clusterMap.ID(), ID: c.nextID()}
 	switch o.Kind {
 	case Put:
-		if r.Value = value; strings.HasPrefix(o.Key, expiringPrefix) {
+		r.Value = value
+		if strings.HasPrefix(o.Key, expiringPrefix) {
 			ttl := c.expiringByKey(o.Key).ttl
 			r.TTL, r.Expires = ttl.Milliseconds(), c.sysClock.time().Add(ttl).UnixMilli()
 		}
@@ -163,13 +166,15 @@ func (c *client) request(o *Operation) (events.Op, events.Request) {
 // does when it follows a write.
 func (c *client) do(o Operation, then func()) {
 	if o.Kind == Release {
-		if o.Value = c.seen[o.Key].value; c.seen[o.Key].version.IsZero() {
+		o.Value = c.seen[o.Key].value
+		if c.seen[o.Key].version.IsZero() {
 			o.Kind = Get
 		}
 	}
 	op, r := c.request(&o)
 	sent := int64(1) // any nonzero time marks a resend
-	if r.Left = c.params.timeout().Milliseconds(); c.legacy {
+	r.Left = c.params.timeout().Milliseconds()
+	if c.legacy {
 		r.Left, sent = 0, c.sysClock.time().UnixMilli()
 	}
 	o.Call = c.steps
@@ -208,7 +213,8 @@ func (c *client) do(o Operation, then func()) {
 	r.To = c.coordinators(r.Key)[0]
 	c.send(op, r, end)
 	c.after(timeout/2, func() {
-		if r.Sent = sent; waits {
+		r.Sent = sent
+		if waits {
 			c.send(op, r, end)
 		}
 	})

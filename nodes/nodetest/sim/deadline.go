@@ -14,7 +14,8 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	p := &s.params
-	if p.copies = 3; s.chance(0.4) {
+	p.copies = 3
+	if s.chance(0.4) {
 		s.oneCopy(p)
 		p.changes = pick(s, 0, 0, 1)
 	}

@@ -259,7 +259,8 @@ func (s *store) crash() {
 	if slices.ContainsFunc(s.batch[n:], func(e entry) bool { return e.atomic }) {
 		n = 0
 	}
-	if s.write(n); m.params.history && m.chance(0.3) {
+	s.write(n)
+	if m.params.history && m.chance(0.3) {
 		j.marks = j.marks[:j.synced]
 	}
 }

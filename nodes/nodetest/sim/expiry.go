@@ -126,7 +126,8 @@ func (s *Simulation) noteWrongClocks() {
 // trackExpiryStart calls f. If that starts the node's expiry clock, it records whether wrong wall clocks were involved.
 func (p *process) trackExpiryStart(f func()) {
 	hadBegun := !p.expiryClock.Begun().IsZero()
-	if f(); hadBegun || p.expiryClock.Begun().IsZero() {
+	f()
+	if hadBegun || p.expiryClock.Begun().IsZero() {
 		return
 	}
 	m := p.machine

@@ -59,7 +59,8 @@ func (s *store) beforeChange() {
 }
 
 func (s *store) markChanges() {
-	if s.marking = !s.marked; s.marking {
+	s.marking = !s.marked
+	if s.marking {
 		s.mark()
 		s.process.after(history.MarkInterval, s.markChanges)
 	}
@@ -84,7 +85,8 @@ func (s *store) mergeJournal() {
 		}
 		hidden[string(l.Key)] = true
 	}
-	if s.mark(); sim.chance(sim.params.trims) {
+	s.mark()
+	if sim.chance(sim.params.trims) {
 		j.trimmed += 1 + sim.IntN(len(j.merges)-j.trimmed)
 	}
 }
@@ -98,7 +100,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		return page, errNoHistory
 	}
 	marks := j.marks[oldest:]
-	if page.Since = marks[0].Time; j.trimmed > 0 {
+	page.Since = marks[0].Time
+	if j.trimmed > 0 {
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
 	for len(marks) > 1 && marks[1].Time <= q.From {

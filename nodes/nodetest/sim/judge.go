@@ -118,7 +118,8 @@ func oneTable() porcupine.Model {
 				if r.State != part.Before || r.excludes(o) {
 					return o.Unknown, state
 				}
-				if r.State = part.After; part.Written && !o.Unknown {
+				r.State = part.After
+				if part.Written && !o.Unknown {
 					r.written = max(r.written, o.Call)
 				}
 			}

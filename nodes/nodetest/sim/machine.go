@@ -86,7 +86,8 @@ func (m *machine) start() {
 		p.resumes = m.now + wait
 		p.after(wait, func() {
 			p.serves = true
-			if p.heartbeat(); m.process != p {
+			p.heartbeat()
+			if m.process != p {
 				return
 			}
 			p.repairs.resume()

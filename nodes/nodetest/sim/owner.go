@@ -24,10 +24,12 @@ type call struct {
 
 // begin starts an attempt with the client's current map.
 func (c *call) begin() {
-	if c.attempts++; c.attempts > 1 && c.r.Map == c.clusterMap.ID() { // the old ID would get the old refusal
+	c.attempts++
+	if c.attempts > 1 && c.r.Map == c.clusterMap.ID() { // the old ID would get the old refusal
 		c.r.ID = c.nextID()
 	}
-	if c.r.Map = c.clusterMap.ID(); c.legacy && (c.op == events.OpPut || c.op == events.OpDelete) {
+	c.r.Map = c.clusterMap.ID()
+	if c.legacy && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
 	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.clusterMap.Names(nil),

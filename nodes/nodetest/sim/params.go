@@ -128,7 +128,8 @@ func (s *Simulation) everyMatch(p *params) {
 		`prefix "a"`, `prefix "b"`, "otherwise", "otherwise weight 100"}
 	s.Shuffle(len(p.rules), func(i, j int) { p.rules[i], p.rules[j] = p.rules[j], p.rules[i] })
 	p.oneWriterUntil = pick(s, p.within/8, p.within/2, faultPeriod) // further writes would hide a missing copy
-	if p.faultless = s.chance(0.5); p.faultless {
+	p.faultless = s.chance(0.5)
+	if p.faultless {
 		p.loss, p.late, p.faultEvery, p.absence = 0, 0, 0, 0
 		p.mix = mix{put: 25, get: 40, delete: 15, add: 10, create: 10}
 		return

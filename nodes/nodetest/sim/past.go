@@ -215,7 +215,8 @@ func (p *pastState) check(operations []Operation) string {
 	sources := map[string][]effect{}
 	for k := range maxKeys {
 		if value, known := p.values[key(k)]; known {
-			if sources[key(k)] = p.sources(key(k)); len(sources[key(k)]) == 0 {
+			sources[key(k)] = p.sources(key(k))
+			if len(sources[key(k)]) == 0 {
 				return fmt.Sprintf("%s has the wrong value %v", key(k), value)
 			}
 		}

@@ -56,7 +56,8 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 		for _, m := range c.machines {
 			c.network.request(c.name, m, ask.Op, message, func(reply []byte) {
 				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && waits {
-					if tally.Add(answers[0]); enough(tally) {
+					tally.Add(answers[0])
+					if enough(tally) {
 						end()
 					}
 				}

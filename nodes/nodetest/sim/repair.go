@@ -43,11 +43,13 @@ func (r *routine) await(plan func(then func())) error {
 	}
 	over, waits := false, false
 	plan(func() {
-		if over = true; waits {
+		over = true
+		if waits {
 			r.resume()
 		}
 	})
-	if waits = !over; waits && !r.yield(struct{}{}) {
+	waits = !over
+	if waits && !r.yield(struct{}{}) {
 		r.ended = true
 		return context.Canceled
 	}

@@ -106,7 +106,8 @@ func RunOneCopy(seed uint64, trace io.Writer) Result {
 // RunConfined is like [Run] or [RunOneCopy], with changes of the map that confine nodes and release them.
 func RunConfined(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
-	if s.params = s.drawParams(); s.chance(0.4) {
+	s.params = s.drawParams()
+	if s.chance(0.4) {
 		s.oneCopy(&s.params)
 	}
 	s.params.changes = 5

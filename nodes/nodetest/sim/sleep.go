@@ -11,7 +11,8 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	p := &s.params
-	if p.copies = 3; s.chance(0.5) {
+	p.copies = 3
+	if s.chance(0.5) {
 		s.oneCopy(p)
 	}
 	p.changes, p.within = pick(s, 0, 0, 1), faultPeriod

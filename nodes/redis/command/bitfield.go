@@ -105,7 +105,8 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 			args = args[2:]
 			continue
 		}
-		if op.encoding, err = parseEncoding(args[1]); err == nil {
+		op.encoding, err = parseEncoding(args[1])
+		if err == nil {
 			op.offset, err = op.encoding.parseOffset(args[2])
 		}
 		if err == nil && arity == 4 {

@@ -83,7 +83,8 @@ func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 	}
 	ends := [2]int64{0, -1}
 	for i := range min(len(args), 2) {
-		if ends[i], err = ParseInt(args[i]); err != nil {
+		ends[i], err = ParseInt(args[i])
+		if err != nil {
 			return 0, 0, err
 		}
 	}

@@ -126,7 +126,8 @@ func (env *Env) do(op events.Op, r events.Request) (events.Answer, error) {
 func (env *Env) outcomes(c *Call) (answers []events.Answer, err error) {
 	answers = make([]events.Answer, c.N)
 	for i := range answers {
-		if answers[i], err = env.Outcome(c.First + i); err != nil {
+		answers[i], err = env.Outcome(c.First + i)
+		if err != nil {
 			return nil, err
 		}
 	}

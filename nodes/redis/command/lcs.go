@@ -64,7 +64,8 @@ func parseLCS(args [][]byte) (o lcsOptions, err error) {
 			o.withLength = true
 		case word == "MINMATCHLEN" && i+1 < len(args):
 			i++
-			if o.minMatchLen, err = ParseInt(args[i]); err != nil {
+			o.minMatchLen, err = ParseInt(args[i])
+			if err != nil {
 				return o, err
 			}
 		default:

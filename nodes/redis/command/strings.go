@@ -61,7 +61,8 @@ func replyValues(env *Env, c *Call) error {
 			continue
 		}
 		var err error
-		if answers[i], err = env.Outcome(c.First + i); err != nil {
+		answers[i], err = env.Outcome(c.First + i)
+		if err != nil {
 			return err
 		}
 	}

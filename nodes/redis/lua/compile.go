@@ -49,7 +49,8 @@ func Compile(text []byte) (*Script, error) {
 		text = text[len(line):] // keep the newline, to preserve line numbers
 	}
 	var err error
-	if s.code, err = compile(string(text), chunkName, math.MaxInt); err != nil {
+	s.code, err = compile(string(text), chunkName, math.MaxInt)
+	if err != nil {
 		return nil, replyError("Error compiling script (new function): " + err.Error())
 	}
 	return s, nil

@@ -67,7 +67,8 @@ type sharedListener struct {
 
 func (l *sharedListener) acquire(start func() (func(), error)) (err error) {
 	if l.refs == 0 {
-		if l.stop, err = start(); err != nil {
+		l.stop, err = start()
+		if err != nil {
 			return err
 		}
 	}

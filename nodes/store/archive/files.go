@@ -69,7 +69,8 @@ func (a *Archive) beginGeneration(first mark, line []byte) error {
 // endGeneration makes the last generation durable, if it is open.
 func (a *Archive) endGeneration() error {
 	f := a.file
-	if a.file = nil; f == nil {
+	a.file = nil
+	if f == nil {
 		return nil
 	}
 	return errors.Join(f.Sync(), f.Close(), a.o.SyncDir(a.path("")))
@@ -129,7 +130,8 @@ func (a *Archive) load() {
 	for _, name := range names {
 		var g uint64
 		var n uint32
-		if _, _ = fmt.Sscanf(name, "%d-%d", &g, &n); name == retiredName(g, n) {
+		_, _ = fmt.Sscanf(name, "%d-%d", &g, &n)
+		if name == retiredName(g, n) {
 			retired[g] = append(retired[g], n)
 		} else if name == marksName(g) {
 			number = max(number, g)

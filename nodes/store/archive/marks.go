@@ -110,7 +110,8 @@ func (a *Archive) Advance(active uint32, end int64, maps []events.Cluster) {
 	if a.Status().KeepMS == 0 || old.end == m.head.end && sameMaps(old.maps, maps) {
 		return
 	}
-	if m.changed = true; m.busy {
+	m.changed = true
+	if m.busy {
 		return
 	}
 	if now, err := a.o.Now(); err == nil {

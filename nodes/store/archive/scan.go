@@ -88,7 +88,8 @@ func (s *scan) begin() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.query.Cursor != (history.Position{}) {
-		if s.generations = slices.Clone(a.from(s.query.Cursor.Merge)); s.generations == nil {
+		s.generations = slices.Clone(a.from(s.query.Cursor.Merge))
+		if s.generations == nil {
 			return errTrimmed
 		}
 		return nil
@@ -157,14 +158,17 @@ func (s *scan) run() (err error) {
 		s.page.Maps = layoutsFrom(s.page.Maps, s.page.Now)
 		return nil
 	}
-	if s.start, _, err = s.search(s.generations[:1], func(m mark) bool { return m.Time > q.From }); err != nil {
+	s.start, _, err = s.search(s.generations[:1], func(m mark) bool { return m.Time > q.From })
+	if err != nil {
 		return err
 	}
-	if s.end, err = s.markAfter(max(q.From, q.To)); err != nil {
+	s.end, err = s.markAfter(max(q.From, q.To))
+	if err != nil {
 		return err
 	}
 	s.covered, s.interval = s.start.place, history.Interval{Latest: s.start.Time}
-	if s.page.Maps = layoutsFrom(s.page.Maps, s.start.Time); len(s.page.Maps) > 0 {
+	s.page.Maps = layoutsFrom(s.page.Maps, s.start.Time)
+	if len(s.page.Maps) > 0 {
 		s.page.Maps[0].Interval = s.interval
 	}
 	for at := (place{max(q.Cursor.Segment, 1), q.Cursor.Offset}); err == nil && at.before(s.end.place); {
@@ -204,7 +208,8 @@ func (s *scan) readSegment(from place) (next place, err error) {
 	err = segment.ScanLines(f, min(from.Offset, size), size, func(off int64, raw []byte, _ bool) error {
 		const checkEvery = 64 << 10 // bytes between readings of the clock
 		check := off/checkEvery != at.Offset/checkEvery
-		if at.Offset = off; check && time.Now().After(s.deadline) {
+		at.Offset = off
+		if check && time.Now().After(s.deadline) {
 			return errPageFull
 		}
 		switch err := segment.Parse(raw, &l); {
@@ -247,7 +252,8 @@ func (s *scan) add(l *segment.Line, at history.Position) error {
 	if len(r.Value) > history.MaxInline && !r.IsIntent() && len(s.query.Fetch) == 0 {
 		r.Value = nil
 	}
-	if s.space -= lineOverhead + len(r.Key) + len(r.Value); s.space < 0 && len(s.page.Lines) > 0 {
+	s.space -= lineOverhead + len(r.Key) + len(r.Value)
+	if s.space < 0 && len(s.page.Lines) > 0 {
 		return errPageFull
 	}
 	r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)

@@ -31,7 +31,8 @@ func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 			if !each(r, e) {
 				return nil
 			}
-			if looked++; looked == walkStep {
+			looked++
+			if looked == walkStep {
 				return bytes.Clone(e.key())
 			}
 		}
@@ -61,7 +62,8 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 		if !e.has(flagListed) || !visible(e.place()) {
 			return true
 		}
-		if more = len(keys) >= limit; !more {
+		more = len(keys) >= limit
+		if !more {
 			keys = append(keys, x.info(r, e))
 		}
 		return !more
@@ -80,7 +82,8 @@ func (x *Index) Scan(records []events.Record, after []byte, limit int,
 		if !visible(e.place()) {
 			return true
 		}
-		if more = len(records) >= limit; !more {
+		more = len(records) >= limit
+		if !more {
 			from := len(keys)
 			keys = append(keys, e.key()...)
 			records = append(records, x.Head(keys[from:len(keys):len(keys)], r))

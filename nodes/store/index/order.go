@@ -27,7 +27,8 @@ func (o *order) add(a *arena, r Ref) {
 func (o *order) take(n int) []Ref {
 	n = min(n, len(o.added))
 	taken := o.added[:n]
-	if o.added = o.added[n:]; len(o.added) == 0 {
+	o.added = o.added[n:]
+	if len(o.added) == 0 {
 		o.added = nil
 	}
 	return taken
@@ -98,7 +99,8 @@ func (o *order) insert(at position, r Ref) position {
 		o.runs = [][]Ref{make([]Ref, 0, maxRun)}
 	}
 	if len(o.runs[at.run]) == maxRun {
-		if at = o.split(at); at.i == maxRun {
+		at = o.split(at)
+		if at.i == maxRun {
 			panic("store: split run is full")
 		}
 	}

@@ -58,7 +58,8 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 		if !bytes.HasPrefix(e.key(), h.Prefix) {
 			return false
 		}
-		if h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32)); len(h.keys) > 2*h.Limit+16 {
+		h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32))
+		if len(h.keys) > 2*h.Limit+16 {
 			h.sort()
 			h.upTo = h.keys[h.Limit].place
 			h.keys = slices.DeleteFunc(h.keys, func(k placed) bool { return k.place > h.upTo })

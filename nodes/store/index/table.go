@@ -121,7 +121,8 @@ func (t *table) add(a *arena, hash uint64, r Ref) {
 	p := t.part(hash)
 	if p.count >= p.size*5/6 {
 		// Keys that arrive in the order of a scan collide only until the rest of the part has arrived.
-		if p.grow(); p.shuffled {
+		p.grow()
+		if p.shuffled {
 			t.retag(a, p, false)
 		}
 	}
@@ -203,7 +204,8 @@ func (p *part) each(f func(Ref)) {
 func (p *part) home(tag uint16) int { return int(uint64(tag) * uint64(p.size) >> tagBits) }
 
 func (p *part) next(i int) int {
-	if i++; i < p.size {
+	i++
+	if i < p.size {
 		return i
 	}
 	return 0

@@ -226,7 +226,8 @@ func ScanBlocks(f io.ReaderAt, off, size int64, each func(off int64, block []byt
 			return fmt.Errorf("read %d bytes at %d: %w", len(want), off+int64(have), err)
 		}
 		done := have + bytes.LastIndexByte(want, '\n') + 1
-		if have += n; done == have-n { // no line ends in what was read
+		have += n
+		if done == have-n { // no line ends in what was read
 			continue
 		}
 		if err := each(off, buf[:done:done]); err != nil {

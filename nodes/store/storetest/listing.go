@@ -97,7 +97,8 @@ func wantScanned(t *testing.T, got, want []events.Record) {
 		t.Fatalf("%d records are scanned, want %d", len(got), len(want))
 	}
 	for i, w := range want {
-		if w.Value = nil; !Same(got[i], w) {
+		w.Value = nil
+		if !Same(got[i], w) {
 			t.Fatalf("record %d: got %v, want %v", i, got[i], w)
 		}
 	}
@@ -123,7 +124,8 @@ func testScanPages(t *testing.T, h *Harness) {
 		if err != nil || len(some) > 700 || more != (page < 2) {
 			t.Fatalf("page %d: %d records, more %v, %v", page, len(some), more, err)
 		}
-		if got = append(got, some...); !more {
+		got = append(got, some...)
+		if !more {
 			break
 		}
 		after = some[len(some)-1].Key

@@ -26,7 +26,8 @@ func testReserve(t *testing.T, h *Harness) {
 	for i := range answered {
 		group.Add(2)
 		h.Store.Reserve(h.Clock.Next(), func(err error) {
-			if answered[i]++; err != nil || h.Store.Reserved() == later {
+			answered[i]++
+			if err != nil || h.Store.Reserved() == later {
 				t.Errorf("done %d: %v stands, %v", i, h.Store.Reserved(), err)
 			}
 			group.Done()

@@ -180,7 +180,8 @@ func testGetAll(t *testing.T, h *Harness) {
 	records := make([]events.Record, len(keys))
 	each := func(i int, got events.Record, err error) {
 		answered[i]++
-		if records[i] = got; err != nil {
+		records[i] = got
+		if err != nil {
 			t.Errorf("%s: %v", keys[i], err)
 		}
 	}

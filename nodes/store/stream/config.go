@@ -21,7 +21,8 @@ func Name(cluster, node string) string { return strings.TrimSuffix("dht_"+cluste
 func (l *log) find(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ackWithin) // servers without a leader do not answer
 	defer cancel()
-	if l.js, err = jetstream.New(l.options.Conn); err != nil {
+	l.js, err = jetstream.New(l.options.Conn)
+	if err != nil {
 		return fmt.Errorf("reach JetStream: %w", err)
 	}
 	cluster, err := l.findStream(ctx)

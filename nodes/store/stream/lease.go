@@ -74,7 +74,8 @@ func openLease(ctx context.Context, js jetstream.JetStream, bucket string, o Opt
 	l := &lease{js: js, name: bucket, replicas: o.Replicas, key: o.Owner.Node, self: newHolder(), lasts: o.Lease,
 		now: newLeaseClock()}
 	var err error
-	if l.bucket, err = l.find(ctx); err == nil {
+	l.bucket, err = l.find(ctx)
+	if err == nil {
 		l.stream, err = js.Stream(ctx, "KV_"+bucket)
 	}
 	if err != nil {
@@ -205,7 +206,8 @@ func (l *lease) write(ctx context.Context, h Holder, lasts time.Duration) (revis
 	ctx, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()
 	m := nats.NewMsg("$KV." + l.bucket.Bucket() + "." + l.key)
-	if m.Data, err = json.Marshal(h); err != nil {
+	m.Data, err = json.Marshal(h)
+	if err != nil {
 		return 0, err
 	}
 	ack, err := l.js.PublishMsg(ctx, m, jetstream.WithExpectLastSequencePerSubject(l.revision),

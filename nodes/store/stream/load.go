@@ -51,7 +51,8 @@ func (l *log) fenceWriters(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: owner of stream %s: %w", events.ErrCorrupt, l.name, err)
 	}
-	switch err = l.Note(ctx, l.meta); {
+	err = l.Note(ctx, l.meta)
+	switch {
 	case errors.Is(err, errAnother): // a last write by the previous holder; retry
 		l.replaced.Store(false)
 		return errors.New(err.Error())
@@ -65,7 +66,8 @@ func (l *log) fenceWriters(ctx context.Context) error {
 
 func (l *log) readNote(note *nats.Msg) (err error) {
 	if text := note.Header.Get(headerNewest); text != "" {
-		if l.newest, err = events.ParseVersion([]byte(text)); err != nil {
+		l.newest, err = events.ParseVersion([]byte(text))
+		if err != nil {
 			return err
 		}
 	}

@@ -74,7 +74,8 @@ func (l *log) Note(ctx context.Context, o store.Ownership) error {
 		m.Header.Set(headerNewest, l.newest.String())
 	}
 	var err error
-	if m.Data, err = json.Marshal(o); err != nil {
+	m.Data, err = json.Marshal(o)
+	if err != nil {
 		return fmt.Errorf("write the stream's owner: %w", err)
 	}
 	if err := l.publish(ctx, m); err != nil {
@@ -112,7 +113,8 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w: stream %s did not acknowledge the last writes: %w", events.ErrUnknown, l.name, err)
 		}
-		if l.trouble.Store(&err); !logged && time.Since(begun) > logAfter {
+		l.trouble.Store(&err)
+		if !logged && time.Since(begun) > logAfter {
 			logged = true
 			l.options.Log.Warn("writes are waiting for the stream", "stream", l.name, "err", err)
 		}

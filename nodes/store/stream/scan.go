@@ -46,10 +46,12 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 		if err != nil {
 			return fmt.Errorf("read stream %s after message %d: %w", l.name, seq, err)
 		}
-		if delivered++; meta.Sequence.Consumer != delivered {
+		delivered++
+		if meta.Sequence.Consumer != delivered {
 			return fmt.Errorf("read stream %s after message %d: some were lost in transit", l.name, seq)
 		}
-		if seq = meta.Sequence.Stream; seq > through {
+		seq = meta.Sequence.Stream
+		if seq > through {
 			return nil
 		}
 		batch := message{seq: seq, part: part{1, 1}}

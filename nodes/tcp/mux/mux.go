@@ -318,7 +318,8 @@ func (c *Conn) write() {
 		c.Fail(err)
 	}
 	c.mu.Lock()
-	if c.writing = false; cap(out) <= keptBuffer {
+	c.writing = false
+	if cap(out) <= keptBuffer {
 		c.spare = out
 	}
 }

@@ -113,7 +113,8 @@ func (p *Pipe) write() {
 				return
 			}
 		}
-		if spare = out; cap(spare) > maxSpare {
+		spare = out
+		if cap(spare) > maxSpare {
 			spare = nil
 		}
 	}

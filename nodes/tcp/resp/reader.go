@@ -178,7 +178,8 @@ func (r *Reader) Next() (args [][]byte, ok bool, err error) {
 		if ok, err = r.bulks(); !ok || err != nil {
 			return nil, false, err
 		}
-		if args = r.command(); len(args) > 0 {
+		args = r.command()
+		if len(args) > 0 {
 			return args, true, nil
 		}
 	}
@@ -256,7 +257,8 @@ func (r *Reader) skipArgument() bool {
 	from := r.start + r.pos
 	n := min(r.skip, r.end-from)
 	r.end = from + copy(r.buf[from:], r.buf[from+n:r.end])
-	if r.skip -= n; r.skip > 0 {
+	r.skip -= n
+	if r.skip > 0 {
 		return false
 	}
 	r.spans = append(r.spans, span{uint32(r.pos), uint32(r.pos)})

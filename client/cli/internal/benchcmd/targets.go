@@ -98,7 +98,8 @@ func dialBus(a *app.App) (*bench.Bus, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.Conn, err = client.Dial(o); err != nil {
+	o.Conn, err = client.Dial(o)
+	if err != nil {
 		return nil, err
 	}
 	c, err := client.Connect(o)

@@ -61,7 +61,8 @@ func balance(ctx context.Context, a *app.App, o changeOptions) error {
 		return err
 	}
 	if proposal == nil {
-		if a.Notef("Nothing to change: %s.", why); a.JSON {
+		a.Notef("Nothing to change: %s.", why)
+		if a.JSON {
 			return showChange(a, m, m, placement.Compare(m, m), nil)
 		}
 		return nil

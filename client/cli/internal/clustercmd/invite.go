@@ -151,10 +151,12 @@ func newInviter(ctx context.Context, a *app.App, o inviteOptions, kind invite.Ki
 		return nil, err
 	}
 	i := &inviter{a: a, o: o, config: c, ca: invite.OnlyCertificates(ca), done: make(chan struct{}, 1)}
-	if i.token, err = invite.NewToken(kind, name, i.ca); err != nil {
+	i.token, err = invite.NewToken(kind, name, i.ca)
+	if err != nil {
 		return nil, err
 	}
-	if i.client, err = a.Client(ctx); errors.Is(err, events.ErrUnreachable) {
+	i.client, err = a.Client(ctx)
+	if errors.Is(err, events.ErrUnreachable) {
 		return nil, app.WithAdvice(app.WithoutAdvice(err), "start the node first, in another terminal: "+
 			a.CommandLine("dht node"))
 	} else if err != nil {

@@ -280,7 +280,8 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 		if i.o.leaf || net.ParseIP(host) == nil {
 			continue
 		}
-		if g.Closed = i.closedPorts(ctx, nodes, n, r.Nonce); len(g.Closed) == 0 {
+		g.Closed = i.closedPorts(ctx, nodes, n, r.Nonce)
+		if len(g.Closed) == 0 {
 			i.node = n
 			break
 		}
@@ -291,7 +292,8 @@ func (i *inviter) admit(ctx context.Context, r invite.Request, from string, node
 	if err := i.checkSpace(ctx, r.Disk, nodes, m); err != nil {
 		return g, err
 	}
-	if i.certificate, err = setup.Sign(i.config, i.node, key); err != nil {
+	i.certificate, err = setup.Sign(i.config, i.node, key)
+	if err != nil {
 		return g, err
 	}
 	if i.node.Leaf {

@@ -90,7 +90,8 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 		if i.node.Rule != i.o.nodeRule() { // otherwise openRelays has warned
 			warnOlderClients(i.a, m, events.Member{Name: i.node.Name, Rule: i.node.Rule})
 		}
-		if i.leaf = leafAccepted; !i.o.yes && i.a.CanPrompt() {
+		i.leaf = leafAccepted
+		if !i.o.yes && i.a.CanPrompt() {
 			i.leaf = leafPending
 		}
 	}
@@ -115,7 +116,8 @@ func (i *inviter) askAboutLeaf(ctx context.Context) {
 	yes, _ := i.a.Confirm(ctx, "add it as a leaf? [y/N] ") // it fails only if ctx is done
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.leaf = leafDeclined; yes {
+	i.leaf = leafDeclined
+	if yes {
 		i.leaf = leafAccepted
 	}
 }
@@ -128,7 +130,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	if !i.o.leaf || rule.Confines() || rule.IsOtherwise() && i.o.ruleGiven || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
-	if i.node.Rule = "nothing"; !rule.IsOtherwise() {
+	i.node.Rule = "nothing"
+	if !rule.IsOtherwise() {
 		i.node.Rule = leafRule(rule.String())
 	}
 	wanted := m.Cluster()

@@ -98,7 +98,8 @@ func (o *poller) poll(ctx context.Context) top.Look {
 
 func (o *poller) status(ctx context.Context) (list []client.NodeStatus, err error) {
 	if o.conn == nil {
-		if o.conn, err = o.ClientWithFallback(ctx); err != nil {
+		o.conn, err = o.ClientWithFallback(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -236,7 +236,8 @@ func (c *demoCluster) start(ctx context.Context, i int) (*host.Node, error) {
 
 // restart starts the stopped node i on its previous TCP address.
 func (c *demoCluster) restart(ctx context.Context, i int) (err error) {
-	if c.listeners[i], err = net.Listen("tcp", c.config.Nodes[i].TCP); err != nil {
+	c.listeners[i], err = net.Listen("tcp", c.config.Nodes[i].TCP)
+	if err != nil {
 		return err
 	}
 	n, err := c.start(ctx, i)

@@ -49,7 +49,8 @@ func startGuard(clock uptime.Clock) (*guard, error) {
 	g := &guard{cmd: exec.Command(self, guardCommand), exited: make(chan struct{})}
 	g.cmd.Args[0] = "dht"
 	proc.Detach(g.cmd)
-	if g.orders, err = g.cmd.StdinPipe(); err != nil {
+	g.orders, err = g.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	out, err := g.cmd.StdoutPipe()

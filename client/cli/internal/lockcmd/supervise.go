@@ -46,7 +46,8 @@ func (s *supervisor) run(ctx context.Context, cmd *exec.Cmd) (status int, err er
 	signals := make(chan os.Signal, 8)
 	proc.NotifyForwarded(signals)
 	defer signal.Stop(signals)
-	if s.guard, err = startGuard(s.clock); err != nil {
+	s.guard, err = startGuard(s.clock)
+	if err != nil {
 		return 0, fmt.Errorf("start the process that guards the lock: %w", err)
 	}
 	defer s.guard.close()
@@ -59,7 +60,8 @@ func (s *supervisor) run(ctx context.Context, cmd *exec.Cmd) (status int, err er
 	}
 	token := "DHT_LOCK_TOKEN=" + s.lock.Token().String()
 	cmd.Env = append(cmd.Env, token)
-	if s.job, err = proc.StartJob(cmd, token); err != nil {
+	s.job, err = proc.StartJob(cmd, token)
+	if err != nil {
 		return 0, app.StartError(cmd.Args[0], err)
 	}
 	defer s.job.Close()
@@ -153,7 +155,8 @@ func awaitExit(clock uptime.Clock, tree *proc.Tree, deadline time.Duration) (sur
 	}
 	for range maxKills {
 		tree.Kill()
-		if survivors = tree.Running(); len(survivors) == 0 {
+		survivors = tree.Running()
+		if len(survivors) == 0 {
 			break
 		}
 		time.Sleep(exitPoll)

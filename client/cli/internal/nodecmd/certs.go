@@ -76,7 +76,8 @@ type courier struct {
 
 // run renews the certificates that need it. It is no error if the cluster is not running.
 func (d *courier) run(ctx context.Context) (err error) {
-	if d.files, err = certs.Open(d.config.TLSFolder(), ""); err != nil {
+	d.files, err = certs.Open(d.config.TLSFolder(), "")
+	if err != nil {
 		return err
 	}
 	revived, failed := d.deliverToExpired(ctx)

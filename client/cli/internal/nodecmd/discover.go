@@ -85,7 +85,8 @@ func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) 
 
 // queryCluster fetches the cluster's map and the addresses of its nodes.
 func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix string) (r discoveredCluster, err error) {
-	if r.localHost, _, err = net.SplitHostPort(conn.LocalAddr()); err != nil {
+	r.localHost, _, err = net.SplitHostPort(conn.LocalAddr())
+	if err != nil {
 		return r, fmt.Errorf("find this machine's address: %w", err)
 	}
 	r.localHost = setup.StableHost(r.localHost)
@@ -98,7 +99,8 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	if err != nil {
 		return r, err
 	}
-	if r.m, err = c.Map(ctx); err != nil {
+	r.m, err = c.Map(ctx)
+	if err != nil {
 		return r, err
 	}
 	for _, n := range nodes {

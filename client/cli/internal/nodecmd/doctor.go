@@ -76,7 +76,8 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 	} else {
 		m.Nodes = a.LocalNodes(ctx, c)
 	}
-	if m.Status, err = a.NodeStatus(ctx); err != nil {
+	m.Status, err = a.NodeStatus(ctx)
+	if err != nil {
 		m.Silence = userError{app.WithoutAdvice(err)}
 	}
 	for _, n := range m.Status { // on a slow link a dial may need several attempts

@@ -104,14 +104,16 @@ func (e *enrollment) chooseDir() {
 
 // generate makes the password, and the key of a node.
 func (e *enrollment) generate() (err error) {
-	if e.Password, e.Hash, err = access.NewPassword(); err != nil || e.token.Kind != invite.ForNode {
+	e.Password, e.Hash, err = access.NewPassword()
+	if err != nil || e.token.Kind != invite.ForNode {
 		return err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
 	}
-	if e.PublicKey, err = x509.MarshalPKIXPublicKey(key.Public()); err != nil {
+	e.PublicKey, err = x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
 		return err
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
@@ -206,7 +208,8 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 	}
 	earlier, _ := filepath.Glob(filepath.Join(e.dir, "join-*.json"))
 	earlier = append(earlier, filepath.Join(e.dir, remembered.MembersFile))
-	if e.besideCA = setup.HasCAKey(e.dir, g.CA); !e.besideCA {
+	e.besideCA = setup.HasCAKey(e.dir, g.CA)
+	if !e.besideCA {
 		earlier = append(earlier, setup.File(e.dir))
 	}
 	for _, path := range earlier {

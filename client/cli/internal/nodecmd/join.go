@@ -92,7 +92,8 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", kept, "err", err)
 		}
 		j.rejoining = true
-		if opts.Config, err = configs.Load(kept); err == nil {
+		opts.Config, err = configs.Load(kept)
+		if err == nil {
 			opts.Node, err = opts.Config.Node(name)
 		}
 		return err

@@ -46,7 +46,8 @@ func Node(a *app.App) *cobra.Command {
 			if err := app.CheckCredentials(); err != nil {
 				return err
 			}
-			if opts.Logger, err = logs.Logger(a); err != nil {
+			opts.Logger, err = logs.Logger(a)
+			if err != nil {
 				return err
 			}
 			if data != "" { // relative to the working directory, not to the cluster file

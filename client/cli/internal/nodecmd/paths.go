@@ -31,7 +31,8 @@ func (e *enrollment) checkPaths(ctx context.Context, relay, host string, log *sl
 	}
 	needed := []string{"tcp", "bus"}
 	if self, err := c.Node(e.token.Name); err == nil && e.token.Kind == invite.ForNode {
-		if needed[1] = "route"; self.Leaf {
+		needed[1] = "route"
+		if self.Leaf {
 			needed[1] = "hub"
 		}
 	}

@@ -72,7 +72,8 @@ type recovery struct {
 }
 
 func (r *recovery) run(ctx context.Context, args []string) (err error) {
-	if r.config, err = r.LoadConfig(); err != nil {
+	r.config, err = r.LoadConfig()
+	if err != nil {
 		return err
 	}
 	if !r.config.Secured() || len(r.config.NATS) > 0 {

@@ -177,7 +177,8 @@ func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Option
 	}
 	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
 		a.SetConfig(setup.File(e.dir))
-		if opts.Config, err = a.LoadConfig(); err == nil {
+		opts.Config, err = a.LoadConfig()
+		if err == nil {
 			opts.Node, err = opts.Config.Node(e.token.Name)
 		}
 	} else {

@@ -29,7 +29,8 @@ type userEditor struct {
 // editUsers connects to the cluster if possible, unless fileOnly is set. The caller must close the editor.
 func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, err error) {
 	e := &userEditor{App: a}
-	if e.config, err = a.LoadConfig(); err != nil {
+	e.config, err = a.LoadConfig()
+	if err != nil {
 		return nil, err
 	}
 	if e.config.Users == "" {
@@ -40,7 +41,8 @@ func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, e
 		e.offline = errors.New("--file-only is set")
 		return e, nil
 	}
-	if e.cluster, e.offline = a.ClientWithFallback(ctx); e.offline != nil {
+	e.cluster, e.offline = a.ClientWithFallback(ctx)
+	if e.offline != nil {
 		e.cluster = nil
 		return e, nil
 	}

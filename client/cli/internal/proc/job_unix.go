@@ -120,7 +120,8 @@ func (j *Job) lendTerminal(blocked <-chan struct{}) {
 		case <-j.closed:
 			return
 		}
-		if retry = nil; j.moveTerminal(syscall.Getpgrp(), int(j.Group)) {
+		retry = nil
+		if j.moveTerminal(syscall.Getpgrp(), int(j.Group)) {
 			j.Signal(syscall.SIGCONT)
 		} else {
 			retry = time.After(foregroundPoll)

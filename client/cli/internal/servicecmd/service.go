@@ -114,7 +114,8 @@ func usesPackagedUnit(s service) bool {
 
 func describe(ctx context.Context, a *app.App, name string) (s service, err error) {
 	if a.IsExample() && name != "" { // a node started with --join has saved its own cluster file
-		if a.ConfigFile, err = configs.FindKept(name, ""); err != nil {
+		a.ConfigFile, err = configs.FindKept(name, "")
+		if err != nil {
 			return s, err
 		}
 	}
