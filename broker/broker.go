@@ -51,7 +51,8 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	var auth *authenticator
 	if o.Authenticate != nil {
 		auth = newAuthenticator(o.Authenticate)
-		opts.CustomClientAuthentication, opts.AlwaysEnableNonce = auth, true
+		opts.CustomClientAuthentication = auth
+		opts.AlwaysEnableNonce = true
 		if err := keepUsers(opts); err != nil {
 			return nil, err
 		}
@@ -157,7 +158,8 @@ const inProcessTimeout = 10 * time.Second
 // fail alone.
 func (b *Broker) InProcess() nats.Option {
 	return func(o *nats.Options) error {
-		o.PingInterval, o.Timeout = nats.DefaultPingInterval, inProcessTimeout
+		o.PingInterval = nats.DefaultPingInterval
+		o.Timeout = inProcessTimeout
 		if b.auth != nil {
 			o.Token = b.auth.token
 		}

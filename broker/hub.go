@@ -31,7 +31,8 @@ func (b *Broker) SetHubs(hubs []string) error {
 	err := b.change(func(o *server.Options) {
 		for _, hub := range o.LeafNode.Remotes {
 			if urls := (Options{Hubs: hubs, Nodes: hub.TLSConfig}).hubs(); !reflect.DeepEqual(urls, hub.URLs) {
-				hub.URLs, hub.NoRandomize = urls, true
+				hub.URLs = urls
+				hub.NoRandomize = true
 			}
 			hub.Disabled = true // see setLeaves
 		}

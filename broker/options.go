@@ -160,7 +160,8 @@ const noOrigin = "https://no-page.invalid"
 
 // setLeaves lets leaves join, or makes the server one.
 func (o Options) setLeaves(opts *server.Options) (err error) {
-	opts.LeafNode.WriteDeadline, opts.LeafNode.AuthTimeout = serverWrites, tlsWithin+1
+	opts.LeafNode.WriteDeadline = serverWrites
+	opts.LeafNode.AuthTimeout = tlsWithin + 1
 	if len(o.Hubs) > 0 {
 		opts.LeafNode.ReconnectInterval = leafDials
 		// The server writes to these options during handshakes, and the first reload reads them without a lock. So
@@ -181,11 +182,13 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 		opts.Websocket = server.WebsocketOpts{Host: host, Port: port, Advertise: o.advertised(host, port),
 			NoTLS: o.Nodes == nil, TLSConfig: o.Nodes, AllowedOrigins: []string{noOrigin}}
 		// The server accepts WebSocket leaves only if it also has a leaf listener.
-		opts.LeafNode.Host, opts.LeafNode.Port = "127.0.0.1", server.RANDOM_PORT
+		opts.LeafNode.Host = "127.0.0.1"
+		opts.LeafNode.Port = server.RANDOM_PORT
 	default:
 		opts.LeafNode.Host, opts.LeafNode.Port, opts.LeafNode.Advertise = host, port, o.advertised(host, port)
 	}
-	opts.LeafNode.TLSConfig, opts.LeafNode.TLSTimeout = o.Nodes, tlsWithin
+	opts.LeafNode.TLSConfig = o.Nodes
+	opts.LeafNode.TLSTimeout = tlsWithin
 	return nil
 }
 

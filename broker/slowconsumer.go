@@ -126,9 +126,11 @@ func (w *watcher) run(ctx context.Context) {
 	for {
 		gap := minPoll + pollPerClient*time.Duration(w.broker.server.NumClients())
 		looked := time.Now()
-		next, collected := max(gap, w.pollEvery-looked.Sub(looked.Truncate(w.pollEvery))), w.collected
+		next := max(gap, w.pollEvery-looked.Sub(looked.Truncate(w.pollEvery)))
+		collected := w.collected
 		if pendingOf(w.readers) > littlePending {
-			next, collected = gap, nil
+			next = gap
+			collected = nil
 		}
 		select {
 		case <-ctx.Done():

@@ -99,8 +99,10 @@ func (d *discovery) statusOf(m *placement.Map) (list []NodeStatus) {
 		s := NodeStatus{Name: share.Name, Rule: share.Rule, Expected: expected, Prefix: share.Prefix}
 		for _, info := range d.infos {
 			if info.Node == s.Name && info.Cluster.Name == m.Name() {
-				s.Up, s.Info = true, info
-				s.Asked, s.Heard = d.roundTrips[s.Name][0], d.roundTrips[s.Name][1]
+				s.Up = true
+				s.Info = info
+				s.Asked = d.roundTrips[s.Name][0]
+				s.Heard = d.roundTrips[s.Name][1]
 			}
 		}
 		list = append(list, s)
@@ -160,7 +162,8 @@ func (c *Client) applyAt(ctx context.Context, node string, text []byte) (
 	_, err = c.transport.Ask(ctx, node, once, func(reply []byte) bool {
 		answers, err := events.AnswersOf(node, events.OpApply, reply, 1)
 		if err == nil {
-			answer, answered = answers[0], true
+			answer = answers[0]
+			answered = true
 		}
 		return answered
 	})
@@ -352,8 +355,11 @@ type keyCounts struct {
 }
 
 func (d *keyCounts) add(i *events.Info) {
-	d.keys, d.misplaced, d.bytes = d.keys+i.Keys, d.misplaced+i.Misplaced, d.bytes+i.Bytes
-	d.first, d.left = d.first+i.Repair.First, d.left+i.Repair.Left
+	d.keys = d.keys + i.Keys
+	d.misplaced = d.misplaced + i.Misplaced
+	d.bytes = d.bytes + i.Bytes
+	d.first = d.first + i.Repair.First
+	d.left = d.left + i.Repair.Left
 }
 
 // toMove returns the number of copies still to be moved, and the total. If a key has one owner, or its owners act
@@ -447,7 +453,8 @@ func explanation(m *placement.Map, r Result, err error) Explanation {
 
 // inspect reads key from every node once, without repairing it.
 func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Result, error) {
-	caller, o := ctx, &options{allAnswers: true}
+	caller := ctx
+	o := &options{allAnswers: true}
 	o.deadline, _ = c.deadline(ctx)
 	ctx, o.wait = c.startWait(ctx, o.deadline, c.patient)
 	defer o.wait.stop()
@@ -466,7 +473,8 @@ func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Res
 
 // Enough reports whether enough owners answered for the key to be read and written.
 func (e Explanation) Enough() bool {
-	need, answered := 1, 0
+	need := 1
+	answered := 0
 	if e.Copies > 1 {
 		need = quorum.Needed(events.LevelQuorum, len(e.Owners))
 	}

@@ -92,7 +92,8 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 				return result, withContextErr(caller, outcome.Err)
 			}
 		case errors.Is(outcome.Err, events.ErrStaleMap):
-			refused, stale = m.ID(), outcome.Err
+			refused = m.ID()
+			stale = outcome.Err
 		}
 	}
 }
@@ -122,7 +123,8 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 		b.near = near
 		sent, err = c.sendBroadcast(ctx, b, o)
 		if b.longValueAt != "" {
-			o.longValueAt, err = b.longValueAt, errLongValue
+			o.longValueAt = b.longValueAt
+			err = errLongValue
 		}
 		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // an earlier message may have been applied
 			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
@@ -452,7 +454,8 @@ func isAnswerTo(op events.Op, a *events.Answer) bool {
 func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []events.Answer, ok bool) {
 	var a events.Answer
 	for len(reply) > 0 {
-		node, err := a.Node, error(nil)
+		node := a.Node
+		err := error(nil)
 		reply, err = events.NextAnswer(reply, &a)
 		if err != nil || len(list) == n || !isAnswerTo(op, &a) ||
 			len(list) > 0 && a.Node != node {
@@ -476,7 +479,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 	if err != nil || len(list) == 0 {
 		return nil, last, false
 	}
-	keys, last = list[:len(list)-1], list[len(list)-1]
+	keys = list[:len(list)-1]
+	last = list[len(list)-1]
 	before := r.After
 	for i := range keys {
 		k := &keys[i]

@@ -121,7 +121,8 @@ const (
 func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	limit, maxEntries := min(maxBatchBytes, b.client.transport.MaxMessage()), events.MaxEntries
+	limit := min(maxBatchBytes, b.client.transport.MaxMessage())
+	maxEntries := events.MaxEntries
 	if b.client.unshared {
 		maxEntries = 1
 	}
@@ -148,9 +149,11 @@ type busMessage struct {
 
 // deadlineOf returns how long to wait for the answers to requests, and whether they all have the default timeout.
 func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
-	now, patient := time.Now(), true
+	now := time.Now()
+	patient = true
 	for _, r := range requests {
-		deadline, patient = later(deadline, cmp.Or(r.until, now.Add(DefaultTimeout))), patient && r.until.IsZero()
+		deadline = later(deadline, cmp.Or(r.until, now.Add(DefaultTimeout)))
+		patient = patient && r.until.IsZero()
 	}
 	if patient {
 		return now.Add(link.MaxWait), true
@@ -203,7 +206,8 @@ func (m *busMessage) encode() []byte {
 		m.cancel()
 	}
 	for _, r := range m.requests {
-		r.sent, m.text = true, append(m.text, r.entry...)
+		r.sent = true
+		m.text = append(m.text, r.entry...)
 	}
 	return m.text
 }
@@ -238,7 +242,8 @@ func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	if len(list) != len(m.requests) {
 		return false
 	}
-	enough, m.queue.answerSize = true, 0
+	enough = true
+	m.queue.answerSize = 0
 	for i, r := range m.requests {
 		m.queue.answerSize = max(m.queue.answerSize, list[i].size)
 		switch {
@@ -274,7 +279,8 @@ func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, re
 		if a.Status == events.StatusLeft && a.To == a.Node {
 			entry.text = nil
 		}
-		list, reply = append(list, entry), rest
+		list = append(list, entry)
+		reply = rest
 	}
 	return list, len(list) == 1 && a.Code != ""
 }

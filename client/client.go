@@ -131,10 +131,14 @@ func New(t Transport, o Options) *Client {
 	c := &Client{transport: t, timeout: o.Timeout, level: o.Level, clock: events.NewClock(time.Now),
 		presence: presence.New(time.Now(), livenessTTL(t)), cluster: o.Cluster, onCluster: o.Met, onInfo: o.OnInfo}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.links, c.patient = newLinks(t), o.Timeout <= 0
-	c.pendingPool.New, c.mirrors = c.makePending, &mirrors{}
+	c.links = newLinks(t)
+	c.patient = o.Timeout <= 0
+	c.pendingPool.New = c.makePending
+	c.mirrors = &mirrors{}
 	c.revoked = new(certs.Denylist)
-	c.route, c.noHeartbeats, c.unshared = o.Route, o.NoBeats, o.Unshared
+	c.route = o.Route
+	c.noHeartbeats = o.NoBeats
+	c.unshared = o.Unshared
 	if o.Route != RouteBroadcast {
 		c.router = newRouter(c)
 	}
@@ -177,7 +181,10 @@ func (c *Client) Close() error {
 func (c *Client) Share(o Options) *Client {
 	shared := New(sharedTransport{c.transport}, Options{Timeout: o.Timeout, Level: o.Level, Cluster: c.cluster,
 		Met: c.onCluster, OnInfo: c.onInfo, Unshared: o.Unshared, Route: o.Route, NoBeats: c.noHeartbeats})
-	shared.clock, shared.presence, shared.mirrors, shared.links = c.clock, c.presence, c.mirrors, c.links
+	shared.clock = c.clock
+	shared.presence = c.presence
+	shared.mirrors = c.mirrors
+	shared.links = c.links
 	shared.revoked = c.revoked
 	if shared.router != nil && c.router != nil { // share the TCP connections too
 		shared.router = c.router
@@ -276,7 +283,8 @@ func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, 
 	}
 	r.Expires = o.expires
 	if o.ttl > 0 {
-		r.Expires, r.TTL = cmp.Or(o.clock, c.clock).Now().Add(o.ttl).UnixMilli(), max(1, o.ttl.Milliseconds())
+		r.Expires = cmp.Or(o.clock, c.clock).Now().Add(o.ttl).UnixMilli()
+		r.TTL = max(1, o.ttl.Milliseconds())
 	}
 }
 

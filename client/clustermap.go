@@ -73,7 +73,8 @@ func (c *Client) invalidateMap(m *placement.Map) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m == m {
-		c.m, c.stale = nil, true
+		c.m = nil
+		c.stale = true
 	}
 }
 
@@ -109,7 +110,8 @@ func (c *Client) startMapFetch() <-chan singleflight.Result {
 // and a TCP connection works, it returns the last map, and does not wait for the next.
 func (c *Client) routingMap(ctx context.Context, o *options) *placement.Map {
 	c.mu.Lock()
-	m, last := c.m, c.lastMap
+	m := c.m
+	last := c.lastMap
 	c.mu.Unlock()
 	switch {
 	case m != nil:
@@ -218,7 +220,9 @@ func (c *Client) setMap(d *discovery, id events.MapID) *placement.Map {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.m, c.lastMap, c.stale = m, m, false
+	c.m = m
+	c.lastMap = m
+	c.stale = false
 	return m
 }
 

@@ -156,7 +156,9 @@ func (v *view) changeFrom(req *events.Request, r *Each) Change {
 	if r.Err != nil {
 		return c
 	}
-	c.Type, c.Expires, c.Bytes = events.EventPut, r.Expires, max(r.size, int64(len(r.Value)))
+	c.Type = events.EventPut
+	c.Expires = r.Expires
+	c.Bytes = max(r.size, int64(len(r.Value)))
 	if !req.Head && len(r.Value) <= v.o.Values {
 		c.Value = r.Value
 		if c.Value == nil {

@@ -18,7 +18,8 @@ import (
 func Connect(o Options) (*Client, error) {
 	revoked := new(certs.Denylist)
 	o.TLS = revoked.Guard(o.TLS)
-	conn, err := o.Conn, error(nil)
+	conn := o.Conn
+	err := error(nil)
 	if conn == nil {
 		if conn, err = Dial(o); err != nil {
 			return nil, err

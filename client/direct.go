@@ -87,7 +87,8 @@ func (q *pending) encodeFor(node string, conn nodeConn) bool {
 		via := links.Server
 		switch conn := conn.(type) {
 		case *mux.Conn:
-			via, q.clock = conn.Link, &conn.Link.Clock
+			via = conn.Link
+			q.clock = &conn.Link.Clock
 		case *transport.EntryConn:
 			q.clock = &conn.Link.Clock
 		default:
@@ -105,7 +106,9 @@ func (q *pending) free() {
 		q.attempts[i] = attempt{request: q, answer: events.Answer{Node: q.attempts[i].answer.Node}}
 	}
 	clear(q.tried)
-	q.tried, q.request, q.m = q.tried[:0], events.Request{}, nil
+	q.tried = q.tried[:0]
+	q.request = events.Request{}
+	q.m = nil
 	if cap(q.entry) > maxBatchBytes {
 		q.entry = nil
 	}
@@ -121,10 +124,13 @@ func (q *pending) send(now time.Time) bool {
 		}
 		t := &q.attempts[len(q.tried)]
 		q.tried = append(q.tried, node)
-		t.node, t.conn, t.sent = node, conn, now
+		t.node = node
+		t.conn = conn
+		t.sent = now
 		r := mux.Request{Op: q.op, Message: q.entry}
 		if q.client.patient {
-			r.Timeout, r.Patient = DefaultTimeout, true
+			r.Timeout = DefaultTimeout
+			r.Patient = true
 		} else if _, overBus := conn.(*busConn); overBus {
 			r.Until = q.deadline
 		}
@@ -228,7 +234,9 @@ var errNoDirectRoute = errors.New("no node can take the request directly")
 
 // hedge pings the node if it is slow and, for a read, tries another node as well. It returns when to call it again.
 func (q *pending) hedge() time.Time {
-	c, last, now := q.client, &q.attempts[len(q.tried)-1], time.Now()
+	c := q.client
+	last := &q.attempts[len(q.tried)-1]
+	now := time.Now()
 	delay := q.hedgeDelay(last.node)
 	if due := last.sent.Add(delay); now.Before(due) {
 		if c.router.entry == nil && isChanging(c.links.Of(last.node)) {
@@ -293,7 +301,8 @@ func (q *pending) withdraw() (all bool) {
 // awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, it
 // names both, because either may be unresponsive.
 func (q *pending) awaitedNode() string {
-	tried, owners := q.tried[0], q.m.Names(q.m.Owners(q.request.Key, nil))
+	tried := q.tried[0]
+	owners := q.m.Names(q.m.Owners(q.request.Key, nil))
 	if q.op.Writes() { // it was sent to the last one only
 		tried = q.tried[len(q.tried)-1]
 	}

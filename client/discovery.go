@@ -209,7 +209,8 @@ func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Du
 	defer context.AfterFunc(r.client.ctx, r.cancel)()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	start, limit := time.Now(), r.timeLimit(base)
+	start := time.Now()
+	limit = r.timeLimit(base)
 	for pause := r.client.links.HedgeDelay(); ; pause *= 2 {
 		if now := time.Now(); r.shouldRepeat(now.Sub(r.sent)) {
 			r.sent = now

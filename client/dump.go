@@ -112,7 +112,8 @@ type dumper struct {
 
 // add appends a key to the batch, or yields err. It returns false to end the dump.
 func (d *dumper) add(k Key, err error) bool {
-	requestBytes, answers := len(events.AppendRequests(nil, events.Request{Key: k.Key}))+sizeField, k.Bytes+maxAnswerHeader
+	requestBytes := len(events.AppendRequests(nil, events.Request{Key: k.Key})) + sizeField
+	answers := k.Bytes + maxAnswerHeader
 	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
 		!d.fits(requestBytes, answers)) {
 		if !d.flush() {
@@ -122,7 +123,9 @@ func (d *dumper) add(k Key, err error) bool {
 	if err != nil {
 		return d.yield(Item{}, err)
 	}
-	d.batch, d.requestBytes, d.replyBytes = append(d.batch, k), d.requestBytes+requestBytes, d.replyBytes+answers
+	d.batch = append(d.batch, k)
+	d.requestBytes = d.requestBytes + requestBytes
+	d.replyBytes = d.replyBytes + answers
 	return true
 }
 
@@ -142,7 +145,9 @@ func (d *dumper) fits(requestBytes int, answers int64) bool {
 // flush fetches and yields the values of the batch.
 func (d *dumper) flush() bool {
 	batch := d.batch
-	d.batch, d.requestBytes, d.replyBytes = nil, 0, 0
+	d.batch = nil
+	d.requestBytes = 0
+	d.replyBytes = 0
 	return len(batch) == 0 || d.fetch(batch)
 }
 
@@ -229,12 +234,14 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 			agreed = append(agreed, k)
 			continue
 		}
-		disputed, size = append(disputed, k.Key), size+k.Bytes
+		disputed = append(disputed, k.Key)
+		size = size + k.Bytes
 		if size > maxDumpBytes {
 			if !d.getAndYield(disputed...) {
 				return false
 			}
-			disputed, size = nil, 0
+			disputed = nil
+			size = 0
 		}
 	}
 	if !d.getAndYield(disputed...) {

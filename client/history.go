@@ -181,7 +181,8 @@ func (c *Client) openHistory(ctx context.Context, progress func()) (*past.Reader
 	infos := map[string]*events.Info{}
 	for _, n := range nodes {
 		c.absences.Note(n.Name, n.Up, time.Now())
-		r.Members, infos[n.Name] = append(r.Members, n.Name), nil
+		r.Members = append(r.Members, n.Name)
+		infos[n.Name] = nil
 		if n.Up {
 			infos[n.Name] = &n.Info
 		}

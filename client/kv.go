@@ -252,7 +252,10 @@ func IfPresent() Option { return func(o *options) { o.condition = events.IfPrese
 
 // IfVersion makes a write conditional on the current value having version v. See [IfAbsent] for how conditions fail.
 func IfVersion(v events.Version) Option {
-	return func(o *options) { o.condition, o.before = events.IfVersion, v }
+	return func(o *options) {
+		o.condition = events.IfVersion
+		o.before = v
+	}
 }
 
 // conditional turns a put or delete with a condition into an update. It returns the operation to send.
@@ -260,7 +263,8 @@ func (o options) conditional(op events.Op, r *events.Request) events.Op {
 	if o.condition == "" || !op.Writes() {
 		return op
 	}
-	r.If, r.Before = o.condition, o.before
+	r.If = o.condition
+	r.Before = o.before
 	switch op {
 	case events.OpPut:
 		r.Update = events.UpdateSet

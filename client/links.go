@@ -75,7 +75,8 @@ func (c *Client) nearest(owners []string) []string {
 
 // quorumOf returns the nearest owners that are up and suffice for a request. It returns nil if too few are up.
 func (c *Client) quorumOf(m *placement.Map, owners []string) []string {
-	need, up := len(owners), c.nearest(owners)
+	need := len(owners)
+	up := c.nearest(owners)
 	if m.Copies() > 1 {
 		need = quorum.Needed(events.LevelQuorum, need)
 	}

@@ -101,7 +101,8 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 	}
 	ctx, w := c.startWait(ctx, deadline, c.patient)
 	defer w.stop()
-	answered, text := false, events.AppendRequests(nil, reqs...)
+	answered := false
+	text := events.AppendRequests(nil, reqs...)
 	e := exchange{[]string{node}, len(text)}
 	_, err := w.ask(ctx, node, idempotentMessage(op, text), e, func(reply []byte) bool {
 		answered = take(reply)
@@ -181,7 +182,8 @@ func (c *Client) distinctPage(ctx context.Context, listing Listing) (page Page, 
 		var keys []placement.Listed
 		keys, page.More = l.page(ctx, listing)
 		if listing.Limit > 0 && len(keys) > listing.Limit {
-			keys, page.More = keys[:listing.Limit], true
+			keys = keys[:listing.Limit]
+			page.More = true
 		}
 		if page.More {
 			listing.After = keys[len(keys)-1].Key
@@ -413,7 +415,8 @@ func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed,
 	if l.stale {
 		l.client.invalidateMap(l.m)
 		if next, err := l.client.newLister(ctx, listing.Prefix); err == nil {
-			next.inline, next.far = l.inline, nil
+			next.inline = l.inline
+			next.far = nil
 			*l = *next
 			list = l.fetchAll(ctx, listing)
 		}

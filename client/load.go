@@ -182,7 +182,8 @@ func (l *loader) store(ctx context.Context, items []Item) {
 		size := 0
 		l.mu.Lock()
 		for i := range results {
-			item, err := &items[i], results[i].Err
+			item := &items[i]
+			err := results[i].Err
 			size += item.requestSize()
 			if err != nil && mayBePut(ctx, err) {
 				l.uncertain[maphash.Bytes(l.seed, item.Key)] = start.Add(c.links.LingerTime())
@@ -214,7 +215,8 @@ func (l *loader) resize(size int, start time.Time, failed bool) {
 	case !failed && took < timeout/4:
 		l.window = min(l.window+size, maxLoadBytes)
 	case (failed || took > timeout/2) && start.After(l.shrunk): // once for all batches that were in flight
-		l.window, l.shrunk = max(l.window/2, minLoadWindow), time.Now()
+		l.window = max(l.window/2, minLoadWindow)
+		l.shrunk = time.Now()
 	}
 }
 

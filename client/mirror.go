@@ -162,7 +162,8 @@ func (m *Mirror) Behind() error {
 
 // nextExpiry returns a channel that receives when the next key expires, or nil if none will.
 func (m *Mirror) nextExpiry() <-chan time.Time {
-	now, next := m.view.client.expiryMillis(), int64(0)
+	now := m.view.client.expiryMillis()
+	next := int64(0)
 	m.view.mu.RLock()
 	defer m.view.mu.RUnlock()
 	for _, e := range m.view.entries {
@@ -239,11 +240,14 @@ func (all *mirrors) applyWrite(op events.Op, r *events.Request, o *options, resu
 	case result.Status != events.StatusStored:
 		return
 	case r.Update == events.UpdateAdd:
-		c.Type, c.Value = events.EventPut, result.Value
+		c.Type = events.EventPut
+		c.Value = result.Value
 	case r.Value == nil:
-		c.Type, c.Value = events.EventPut, []byte{}
+		c.Type = events.EventPut
+		c.Value = []byte{}
 	default:
-		c.Type, c.Value = events.EventPut, r.Value
+		c.Type = events.EventPut
+		c.Value = r.Value
 	}
 	for _, v := range *views {
 		if bytes.HasPrefix(r.Key, v.o.Prefix) {

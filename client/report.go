@@ -94,7 +94,8 @@ func (e Explanation) Report(source string) ExplainReport {
 	out := ExplainReport{KeyText: TextOf(e.Key), Copies: e.Copies, Hashes: e.Hashes, Owners: e.Owners, Source: source,
 		Answers: reportAnswers(e.Answers)}
 	tag := TextOf(e.Tag)
-	out.Tag, out.Tag64 = tag.Key, tag.Key64
+	out.Tag = tag.Key
+	out.Tag64 = tag.Key64
 	for i, a := range e.Answers {
 		out.Answers[i].Version, out.Answers[i].Behind = a.Version, e.Behind(a.Node)
 	}

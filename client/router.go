@@ -59,7 +59,10 @@ func newRouter(c *Client) *router {
 }
 
 // enableTCP makes the router dial nodes with d. It must be called before the first request.
-func (r *router) enableTCP(d transport.NodeDialer) { r.dialer, r.direct = d, true }
+func (r *router) enableTCP(d transport.NodeDialer) {
+	r.dialer = d
+	r.direct = true
+}
 
 // pick returns the node and the connection for the next attempt of q. Among the nodes that are up it prefers those with
 // a TCP connection unless they are far, and then the key's owners by rank. It returns a nil connection if no node is
@@ -69,7 +72,8 @@ func (r *router) pick(q *pending, now time.Time) (node string, conn nodeConn) {
 		return r.pickEntry(q)
 	}
 	var buf [8]int
-	c, m := r.client, q.m
+	c := r.client
+	m := q.m
 	owners := m.Owners(q.request.Key, buf[:0])
 	var best []string
 	if c.links.Uneven() {
@@ -199,7 +203,9 @@ func (r *router) update(infos []events.Info) {
 }
 
 func (to *nodeRoute) update(info *events.Info) {
-	to.known, to.outcomes, to.addr = true, info.Outcomes, info.Addresses.TCP
+	to.known = true
+	to.outcomes = info.Outcomes
+	to.addr = info.Addresses.TCP
 }
 
 // connect fetches a node's info, dials the node and serves the connection until it ends.
@@ -210,7 +216,9 @@ func (r *router) connect(to *nodeRoute) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	to.conn, to.connecting, to.lastAttempt = nil, false, time.Now()
+	to.conn = nil
+	to.connecting = false
+	to.lastAttempt = time.Now()
 	to.backoff = min(2*to.backoff, transport.MaxBackoff)
 	if err == nil {
 		to.backoff = minBackoff
@@ -320,7 +328,9 @@ func (r *router) ping(node string, conn *mux.Conn) {
 	if inFlight {
 		return
 	}
-	c, sent, congested := r.client, time.Now(), conn.Congested()
+	c := r.client
+	sent := time.Now()
+	congested := conn.Congested()
 	late := time.AfterFunc(conn.Link.HedgeDelay(), func() {
 		if !conn.Heard().After(sent) && conn.Link.InFlight() == 0 {
 			c.presence.Unanswered(node, sent, time.Now())

@@ -60,7 +60,8 @@ func (c *Client) Scatter(ctx context.Context, count int, done func()) (Scattered
 			break
 		}
 		key := []byte(rand.Text())
-		s.Tried, puts = append(s.Tried, key), append(puts, scatterPut{key: key})
+		s.Tried = append(s.Tried, key)
+		puts = append(puts, scatterPut{key: key})
 		t := &puts[i]
 		group.Go(func() error {
 			t.stored, t.err = c.putWithRetry(inner, key, fmt.Appendf(nil, "value %d", i))
@@ -96,7 +97,8 @@ const scatterTries = 3
 func (c *Client) putWithRetry(ctx context.Context, key, value []byte) (stored []string, err error) {
 	for range scatterTries {
 		result, failed := c.Put(ctx, key, value, repeatable)
-		stored, err = result.Holders(), failed
+		stored = result.Holders()
+		err = failed
 		if m, _ := c.cachedMap(); !errors.Is(err, events.ErrUnknown) || m == nil || m.Copies() < 2 {
 			break
 		}
@@ -213,9 +215,11 @@ func (c *Client) locateBatch(ctx context.Context, node string, keys [][]byte, so
 func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node string) events.Status) {
 	owners := m.Names(m.Owners(t.key, nil))
 	var others []string
-	held, silent := 0, 0
+	held := 0
+	silent := 0
 	for _, name := range m.Names(nil) {
-		owns, isSilent := slices.Contains(owners, name), status(name) == events.StatusSilent
+		owns := slices.Contains(owners, name)
+		isSilent := status(name) == events.StatusSilent
 		holds := status(name) == events.StatusFound || isSilent && slices.Contains(t.stored, name)
 		switch {
 		case holds && owns:
@@ -234,7 +238,8 @@ func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node stri
 		need = quorum.Needed(events.LevelQuorum, need)
 	}
 	if held >= need || t.err == nil && held+silent >= need {
-		s.Stored, s.Repair = s.Stored+1, s.Repair+len(owners)-held
+		s.Stored = s.Stored + 1
+		s.Repair = s.Repair + len(owners) - held
 		s.Names = append(s.Names, t.key)
 	} else {
 		s.Missing++

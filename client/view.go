@@ -114,7 +114,8 @@ func (v *view) update(c Change) {
 
 // set stores a change and passes it on. It returns false, and changes nothing, if the queue is full. mu must be held.
 func (v *view) set(c Change) bool {
-	key, deleted := string(c.Key), c.Type != events.EventPut
+	key := string(c.Key)
+	deleted := c.Type != events.EventPut
 	old, known := v.entries[key]
 	visible := !deleted || known && !old.deleted
 	if visible && v.queue != nil && !v.queue.combine(c) {
@@ -161,14 +162,16 @@ func (v *view) notify() {
 func (v *view) lose(l feed.Loss) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.incomplete, v.backoff.Others = l.Ongoing, l.Others
+	v.incomplete = l.Ongoing
+	v.backoff.Others = l.Others
 	v.fallBehind(errors.New(l.Why))
 }
 
 // fallBehind schedules a comparison. It announces that, unless the first one is still running and will soon be
 // repeated. mu must be held.
 func (v *view) fallBehind(why error) {
-	v.stale, v.why = true, why
+	v.stale = true
+	v.why = why
 	signal(v.work)
 	if v.state == current || v.incomplete {
 		v.announce(behind)
@@ -225,7 +228,10 @@ func (v *view) awaitTurn(ctx context.Context) bool {
 	var last error
 	for range maxPauses {
 		v.mu.RLock()
-		stale, why, backoff, keys := v.stale, v.why, v.backoff, len(v.entries)
+		stale := v.stale
+		why := v.why
+		backoff := v.backoff
+		keys := len(v.entries)
 		v.mu.RUnlock()
 		if !stale || errors.Is(why, last) || !sleep(ctx, backoff.Pause(keys, rand.Float64())) || !backoff.Crowded() {
 			break
@@ -246,7 +252,8 @@ func (v *view) nextWork() (keys []events.KeyInfo, compare bool, err error) {
 	for key := range maps.Keys(v.missing) {
 		keys = append(keys, events.KeyInfo{Key: []byte(key), Bytes: int64(v.o.Values)})
 	}
-	v.stale, v.comparing = false, true
+	v.stale = false
+	v.comparing = true
 	clear(v.missing)
 	return keys, compare, v.overflow
 }
@@ -261,7 +268,8 @@ func (v *view) finishWork(compared bool, err error) (retry bool) {
 	switch {
 	case v.incomplete:
 	case err != nil:
-		v.stale, v.why = true, err
+		v.stale = true
+		v.why = err
 		v.backoff.Failures++
 		v.announce(behind)
 		return true

@@ -89,7 +89,8 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 func (w *wait) expect(e exchange) (patient bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.current, w.sent = e, time.Now()
+	w.current = e
+	w.sent = time.Now()
 	return w.timer != nil
 }
 
@@ -116,7 +117,8 @@ func (w *wait) check() {
 
 // overdueAt returns when the request is overdue unless there is more progress. w.mu must be held.
 func (w *wait) overdueAt(now time.Time) time.Time {
-	c, nodes := w.client, w.current.nodes
+	c := w.client
+	nodes := w.current.nodes
 	transfer := link.TransferTime(c.links.InFlight(nodes))
 	// Heartbeats travel in the other direction, so a long request does not delay them.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {

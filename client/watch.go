@@ -84,7 +84,8 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrPermission],
 // [events.ErrBusy] if the cluster has 1,024 watches and mirrors already, or the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
-	o.Prefix, o.Values = bytes.Clone(o.Prefix), max(0, min(o.Values, events.MaxValue))
+	o.Prefix = bytes.Clone(o.Prefix)
+	o.Values = max(0, min(o.Values, events.MaxValue))
 	q := newWatchQueue(c.clock)
 	var w *watch
 	var err error
@@ -227,7 +228,8 @@ func (c *Client) mapOfEpoch(ctx context.Context, epoch uint64) (m *placement.Map
 
 // readStates reads keys at level quorum, without their values.
 func (c *Client) readStates(ctx context.Context, keys [][]byte) []feed.State {
-	reqs, states := requestsFor(keys), make([]feed.State, len(keys))
+	reqs := requestsFor(keys)
+	states := make([]feed.State, len(keys))
 	for i := range reqs {
 		reqs[i].Head = true
 	}

@@ -84,7 +84,8 @@ func (q *watchQueue) push(item watchItem) bool {
 		return false
 	}
 	grows := len(q.items) == cap(q.items)
-	q.items, q.bytes = append(q.items, item), q.bytes+len(item.change.Key)+len(item.change.Value)
+	q.items = append(q.items, item)
+	q.bytes = q.bytes + len(item.change.Key) + len(item.change.Value)
 	if grows {
 		q.start = q.items[:0]
 	}
@@ -120,9 +121,11 @@ func (q *watchQueue) addLoss(l feed.Loss) {
 	var last *LostError
 	if n := len(q.items); n > 0 && errors.As(q.items[n-1].err, &last) {
 		if last.Events == 0 || l.Changes == 0 { // one of the numbers is unknown
-			last.Events, l.Changes = 0, 0
+			last.Events = 0
+			l.Changes = 0
 		}
-		last.Events, last.Why = last.Events+l.Changes, l.Why
+		last.Events = last.Events + l.Changes
+		last.Why = l.Why
 		return
 	}
 	q.items = append(q.items, watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})

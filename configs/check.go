@@ -100,7 +100,8 @@ func (c *Config) checkAddresses() error {
 			return inTable(i, key, fmt.Errorf("node %s: %w", n.Name, err))
 		}
 		for _, l := range n.Listens() {
-			whose, address := l.Key+" of "+n.Name, n.conflictKey(l)
+			whose := l.Key + " of " + n.Name
+			address := n.conflictKey(l)
 			if other, twice := taken[address]; twice && !l.anyPort() {
 				return inTable(i, l.Key,
 					fmt.Errorf("%w: %s and %s have the same address, %s", events.ErrConfig, other, whose, l.Addr))

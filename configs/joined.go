@@ -46,14 +46,21 @@ func FindKept(name, folder string) (path string, err error) {
 // Under returns a copy of c with the cluster map m, and the addresses that the nodes report in at.
 func (c Config) Under(m events.Cluster, at map[string]events.Addresses) *Config {
 	known := c.Nodes
-	c.Epoch, c.Copies, c.HashTags, c.Lost, c.Nodes = m.Epoch, m.Copies, m.HashTags, m.Lost, nil
+	c.Epoch = m.Epoch
+	c.Copies = m.Copies
+	c.HashTags = m.HashTags
+	c.Lost = m.Lost
+	c.Nodes = nil
 	for _, member := range m.Nodes {
 		n := Node{Name: member.Name}
 		if i := slices.IndexFunc(known, func(n Node) bool { return n.Name == member.Name }); i >= 0 {
 			n = known[i]
 		}
 		if a, says := at[n.Name]; says {
-			n.TCP, n.Bus, n.Route, n.HTTP = a.TCP, a.Bus, a.Route, a.HTTP
+			n.TCP = a.TCP
+			n.Bus = a.Bus
+			n.Route = a.Route
+			n.HTTP = a.HTTP
 		}
 		n.Rule = member.Rule
 		c.Nodes = append(c.Nodes, n)

@@ -68,7 +68,8 @@ func settingLines(text []byte) map[setting]int {
 	for table, count := topLevel, 0; p.NextExpression(); {
 		switch e := p.Expression(); e.Kind {
 		case unstable.ArrayTable:
-			table, count = count, count+1
+			table = count
+			count = count + 1
 			note(table, e)
 		case unstable.Table: // [lost], whose keys are no settings
 			table = topLevel - 1

@@ -109,7 +109,8 @@ func (a *anchor) dateAt(now time.Time) time.Time {
 func (c *Calendar) update(change func(*anchor)) anchor {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a, now := *c.anchor.Load(), c.now()
+	a := *c.anchor.Load()
+	now := c.now()
 	slept := max(a.slept, c.slept())
 	a.lag += slept - a.slept
 	a.at, a.date, a.slept = now, a.dateAt(now).Add(slept-a.slept), slept
@@ -120,7 +121,9 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 
 // step sets the clock ahead. The mutex is held.
 func (c *Calendar) step(a *anchor, by time.Duration) {
-	a.date, a.lead, a.lag = a.date.Add(by), max(0, a.lead-by), a.lag+by
+	a.date = a.date.Add(by)
+	a.lead = max(0, a.lead-by)
+	a.lag = a.lag + by
 	if by > minStep {
 		c.steps = append(c.recentSteps(a.at), step{a.at, by})
 	}
@@ -168,7 +171,8 @@ func (c *Calendar) Begin(others []time.Time, ended time.Time) {
 func (c *Calendar) BeginAt(date time.Time) {
 	c.update(func(a *anchor) {
 		if c.begun.IsZero() {
-			a.date, c.begun = date.Round(0), date.Round(0)
+			a.date = date.Round(0)
+			c.begun = date.Round(0)
 		}
 	})
 }
@@ -236,7 +240,8 @@ func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 		case ahead <= minStep:
 			c.since = time.Time{}
 		case c.since.IsZero():
-			c.since, c.ahead = a.at, ahead
+			c.since = a.at
+			c.ahead = ahead
 		default:
 			c.ahead = min(c.ahead, ahead)
 			if a.at.Sub(c.since) >= settledFor {

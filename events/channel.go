@@ -35,7 +35,8 @@ func (s Subjects) ChannelOf(subject string) []byte {
 	name := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
 		if text[i] == '%' && i+2 < len(text) {
-			high, low := unhex(text[i+1]), unhex(text[i+2])
+			high := unhex(text[i+1])
+			low := unhex(text[i+2])
 			if high < 16 && low < 16 {
 				name = append(name, high<<4|low)
 				i += 2

@@ -170,7 +170,8 @@ func (h *head) texts(name string, list []string) {
 	if len(list) == 0 {
 		return
 	}
-	b, sep := h.name(name), byte('[')
+	b := h.name(name)
+	sep := byte('[')
 	for _, t := range list {
 		b = jsontext.AppendString(append(b, sep), []byte(t))
 		sep = ','

@@ -169,7 +169,8 @@ func DecodeEvent(b []byte) (Event, error) {
 		return Event{}, fmt.Errorf("%w: decode event: specversion is %q, not %q", ErrBadRequest,
 			in.SpecVersion, specVersion)
 	}
-	key, request := in.Data.Key64, in.Data.ID64
+	key := in.Data.Key64
+	request := in.Data.ID64
 	if in.Data.Key != "" {
 		key = []byte(in.Data.Key)
 	}

@@ -268,7 +268,8 @@ func (in *requestReader) unknown(name []byte) error {
 }
 
 func (in *requestReader) read(f field, name []byte) (err error) {
-	r, s := in.r, &in.s
+	r := in.r
+	s := &in.s
 	switch f {
 	case fieldKey:
 		r.Key, err = s.bytes(name)
@@ -332,7 +333,8 @@ func (in *requestReader) read(f field, name []byte) (err error) {
 
 // readUpdate reads the fields that only writes and the requests of nodes have.
 func (in *requestReader) readUpdate(f field, name []byte) (err error) {
-	r, s := in.r, &in.s
+	r := in.r
+	s := &in.s
 	var t []byte
 	switch f {
 	case fieldUpdate:

@@ -23,9 +23,11 @@ func (h *head) instants(name string, list []Instant) {
 	if len(list) == 0 {
 		return
 	}
-	b, sep := h.name(name), byte('[')
+	b := h.name(name)
+	sep := byte('[')
 	for _, t := range list {
-		b, sep = strconv.AppendInt(append(b, sep), int64(t), 10), ','
+		b = strconv.AppendInt(append(b, sep), int64(t), 10)
+		sep = ','
 	}
 	h.buf = append(b, ']')
 }

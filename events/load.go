@@ -82,7 +82,8 @@ func (h Histogram) Count() (n int64) {
 
 // Quantile estimates the q-quantile with an error below 50%. It returns 0 for an empty histogram.
 func (h Histogram) Quantile(q float64) time.Duration {
-	rank, below := q*float64(h.Count()), 0.0
+	rank := q * float64(h.Count())
+	below := 0.0
 	for i, c := range h.Counts {
 		if c == 0 || below+float64(c) < rank {
 			below += float64(c)

@@ -81,7 +81,8 @@ func (b *batch) announce() {
 // newer value. An earlier owner still votes, because a value that has not moved yet expires nowhere else.
 func (n *Node) Expired(e events.Event) {
 	e.ID = n.Clock.EventID(n.Clock.Now())
-	s, w := n.current.Load(), written{}
+	s := n.current.Load()
+	w := written{}
 	isOwner := s.Map.Ordinal(s.index, e.Key) > 0
 	if isOwner {
 		n.Notify(e)

@@ -65,7 +65,8 @@ func (b *batch) refuseIfLate(a *events.Answer, r *events.Request) bool {
 
 // peerClocks returns a time that each other node's cutoff clock has reached; see [events.Info.PeerClocks].
 func (n *snapshot) peerClocks() map[string]events.Instant {
-	clocks, now := map[string]events.Instant{}, n.Cutoffs.Now()
+	clocks := map[string]events.Instant{}
+	now := n.Cutoffs.Now()
 	for _, name := range n.Map.Names(nil) {
 		if clock := &n.members.Link(name).Clock; clock.Known() {
 			clocks[name] = clock.Translate(now)

@@ -35,7 +35,10 @@ func (n *Node) Displaces(other *events.Info) bool {
 	n.members.NoteRival(n.Clock.Now())
 	// The writes that other nodes miss in this store are those that the rival hands over.
 	if !other.RestoredUpTo.IsZero() && n.warning.Swap(nil) != nil {
-		_ = n.changeOrigin(func(o *events.Origin) { o.RestoredUpTo, o.RestoredAt = events.Version{}, events.Version{} })
+		_ = n.changeOrigin(func(o *events.Origin) {
+			o.RestoredUpTo = events.Version{}
+			o.RestoredAt = events.Version{}
+		})
 	}
 	return true
 }

@@ -26,7 +26,8 @@ func Evaluate(op events.Op, r *events.Request, current events.Record, v events.V
 		next, a.Status = overwrite(op, r, v, current.Live(now))
 		a.Version = v
 		if a.Status == events.StatusAbsent {
-			next, a.Version = events.Record{}, current.Version
+			next = events.Record{}
+			a.Version = current.Version
 		}
 		return next, a, nil
 	case op == events.OpGet:
@@ -63,9 +64,12 @@ func found(r *events.Request, current *events.Record, now time.Time) events.Answ
 	a := events.Answer{Status: events.StatusAbsent, Version: current.Writing()}
 	switch {
 	case current.Live(now):
-		a.Status, a.Value, a.Expires = events.StatusFound, current.Value, current.Expires
+		a.Status = events.StatusFound
+		a.Value = current.Value
+		a.Expires = current.Expires
 		if r.Head {
-			a.Value, a.Bytes = nil, int64(len(current.Value))
+			a.Value = nil
+			a.Bytes = int64(len(current.Value))
 		}
 	case current.Known():
 		a.Status = events.StatusDeleted

@@ -123,7 +123,8 @@ func (x *exchange) scan() {
 // summarize sends a summary. As in [snapshot.compareDigest], the answer's Version is [Node.PurgedUpTo], and its Before
 // is [Node.ClockWatermark].
 func (x *exchange) summarize(requester int) error {
-	purged, cells := x.PurgedUpTo(), min(x.q.Cells, x.space()/reconcile.CellSize)
+	purged := x.PurgedUpTo()
+	cells := min(x.q.Cells, x.space()/reconcile.CellSize)
 	r := reconcile.Reply{Summary: reconcile.Summary{Sketch: reconcile.NewSketch(cells)}}
 	if err := x.walk(requester, &r, x.Summarizer(&r.Summary, x.q, later(x.outer.Version, purged))); err != nil {
 		return err
@@ -137,7 +138,9 @@ func (x *exchange) summarize(requester int) error {
 // Summarizer returns a function for [Node.Walk] that adds records to s as q specifies. It leaves out tombstones up to
 // gone, which either node may have purged.
 func (n *Node) Summarizer(s *reconcile.Summary, q *reconcile.Request, gone events.Version) func(*events.Record) bool {
-	m, now, buf := n.Map(), n.ExpiryNow(), make([]int, 0, 8)
+	m := n.Map()
+	now := n.ExpiryNow()
+	buf := make([]int, 0, 8)
 	return func(r *events.Record) bool {
 		if r.Gone(gone, now) {
 			return true
@@ -152,7 +155,8 @@ func (n *Node) Summarizer(s *reconcile.Summary, q *reconcile.Request, gone event
 
 // list sends as many of the selected records as fit.
 func (x *exchange) list(requester int) error {
-	r, left := &reconcile.Reply{}, min(x.q.Bytes, x.space())
+	r := &reconcile.Reply{}
+	left := min(x.q.Bytes, x.space())
 	err := x.walk(requester, r, func(record *events.Record) bool {
 		left -= reconcile.Size(len(record.Key), 0)
 		if len(r.Entries) == reconcile.MaxEntries || left < 0 && len(r.Entries) > 0 {
@@ -175,7 +179,8 @@ func (x *exchange) list(requester int) error {
 			}
 		}
 		if len(entries) < len(r.Entries) {
-			r.End, r.More = entries[len(entries)-1].Key, true
+			r.End = entries[len(entries)-1].Key
+			r.More = true
 		}
 		r.Entries = entries
 		x.send(r)
@@ -189,7 +194,8 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 	if x.q.Misplaced {
 		owned = func(owners []int) bool { return slices.Contains(owners, requester) }
 	}
-	isOwned, stopped := keysOf(x.Map, owned), false
+	isOwned := keysOf(x.Map, owned)
+	stopped := false
 	wanted := func(key []byte) bool {
 		r.Scanned++
 		return x.q.Selects(key) && isOwned(key)
@@ -198,7 +204,8 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 		stopped = !each(record)
 		return !stopped
 	}
-	begun, limit := x.Clock.Now(), cmp.Or(x.q.Scan, math.MaxInt32)
+	begun := x.Clock.Now()
+	limit := cmp.Or(x.q.Scan, math.MaxInt32)
 	for r.End, r.More = x.q.After, true; r.More && !stopped && r.Scanned < limit; {
 		r.End, r.More, err = x.walkKeys(r.End, x.q.UpTo, min(scanStep, limit-r.Scanned), wanted, visit)
 		if err != nil {
@@ -218,12 +225,14 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 // get reads the records of as many of keys as fit into a reply, and passes them to done unless it has failed.
 func (x *exchange) get(keys []reconcile.Entry, done func([]reconcile.Entry)) {
 	entries := x.plan(keys)
-	reqs, indices := make([]events.Request, 0, len(entries)), make([]int, 0, len(entries))
+	reqs := make([]events.Request, 0, len(entries))
+	indices := make([]int, 0, len(entries))
 	for i := range entries {
 		if entries[i].State == reconcile.OK {
 			get := events.Request{Key: entries[i].Key, Head: !x.q.Values, Raw: true, Cause: events.CauseCopy}
 			get.Repair = x.q.Values && x.Refilling() // or two nodes that refill could wait for each other's records
-			reqs, indices = append(reqs, get), append(indices, i)
+			reqs = append(reqs, get)
+			indices = append(indices, i)
 		}
 	}
 	x.execute(events.OpGet, reqs, func(answers []events.Answer) {
@@ -236,7 +245,8 @@ func (x *exchange) get(keys []reconcile.Entry, done func([]reconcile.Entry)) {
 
 // plan returns an entry for each of the first keys whose records fit into a reply. Its state says whether to read it.
 func (x *exchange) plan(keys []reconcile.Entry) []reconcile.Entry {
-	all, sizes := make([][]byte, len(keys)), make([]int, len(keys))
+	all := make([][]byte, len(keys))
+	sizes := make([]int, len(keys))
 	entries := make([]reconcile.Entry, len(keys))
 	for i := range keys {
 		all[i], entries[i].Key = keys[i].Key, keys[i].Key
@@ -248,11 +258,14 @@ func (x *exchange) plan(keys []reconcile.Entry) []reconcile.Entry {
 		for i, size := range sizes {
 			switch {
 			case size > x.space():
-				entries[i].State, sizes[i] = reconcile.Skipped, 0
+				entries[i].State = reconcile.Skipped
+				sizes[i] = 0
 			case size >= link.LongMessage && x.mayBeInFlight(versions[i], size):
-				entries[i].State, sizes[i] = reconcile.Delayed, 0
+				entries[i].State = reconcile.Delayed
+				sizes[i] = 0
 			case size > x.q.Bytes:
-				entries[i].State, sizes[i] = reconcile.Long, 0
+				entries[i].State = reconcile.Long
+				sizes[i] = 0
 			}
 		}
 	}
@@ -301,7 +314,9 @@ func (x *exchange) execute(op events.Op, reqs []events.Request, done func([]even
 			x.fail(err)
 			return
 		}
-		reqs[i].Map, reqs[i].Left, reqs[i].Brief = x.outer.Map, x.outer.Left, true
+		reqs[i].Map = x.outer.Map
+		reqs[i].Left = x.outer.Left
+		reqs[i].Brief = true
 		reqs[i].Repair = reqs[i].Repair || x.outer.Repair
 	}
 	x.do(op, reqs, nil, math.MaxInt64, func(answers []events.Answer) {

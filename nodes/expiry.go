@@ -103,7 +103,8 @@ func startingDate(peers []members.PeerClocks, wall, floor time.Time) time.Time {
 // the date that half of all nodes have reached, or half of the node and its witnesses: one wrong clock moves no other.
 // latest is the date from which TTLs count.
 func catchUp(peers []members.PeerClocks, date time.Time, nodes int) (reached, latest time.Time) {
-	all, witnesses := []time.Time{date}, []time.Time{date}
+	all := []time.Time{date}
+	witnesses := []time.Time{date}
 	for _, p := range peers {
 		all = append(all, p.Date)
 		if p.Witness {
@@ -145,7 +146,8 @@ func aheadOf(peers []members.PeerClocks, date time.Time, nodes int) (lasting, cu
 
 // syncClock corrects the expiry clock by the clocks of the other nodes.
 func (n *Node) syncClock(now time.Time) {
-	date, nodes := n.Calendar.At(now), n.Map().Len()
+	date := n.Calendar.At(now)
+	nodes := n.Map().Len()
 	peers := n.members.Clocks(now, date)
 	n.Calendar.Follow(catchUp(peers, date, nodes))
 	walls := []time.Time{now.Round(0)}

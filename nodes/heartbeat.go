@@ -13,7 +13,8 @@ const fastHeartbeatsFor = 30 * time.Second
 // UntilHeartbeat returns the time until the next heartbeat. Periodic work runs then too, so that an idle node wakes
 // only once.
 func (n *Node) UntilHeartbeat() time.Duration {
-	now, interval := n.Clock.Now(), n.BeatInterval
+	now := n.Clock.Now()
+	interval := n.BeatInterval
 	if int64(now.Sub(n.started)) < n.fastHeartbeatsUntil.Load() {
 		interval = 0
 	}
@@ -22,7 +23,8 @@ func (n *Node) UntilHeartbeat() time.Duration {
 
 // Heartbeat returns the node's heartbeat, and does the node's periodic work.
 func (n *Node) Heartbeat() events.Beat {
-	s, now := n.current.Load(), n.Clock.Now()
+	s := n.current.Load()
+	now := n.Clock.Now()
 	n.syncClock(now)
 	if s.replicated() {
 		n.promises.renew(now)

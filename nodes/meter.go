@@ -71,7 +71,8 @@ func (n *Node) countSecondaryGets(gets []events.Request, answers []events.Answer
 	if n.Map().Copies() == 1 {
 		return
 	}
-	beside, down := int64(0), n.members.Down(now)
+	beside := int64(0)
+	down := n.members.Down(now)
 	for i := range gets {
 		if gets[i].To != "" || !gets[i].Alone && answers[i].Owner > 1 && n.hasEarlierOwnerUp(gets[i].Key, down) {
 			beside++

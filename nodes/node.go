@@ -246,7 +246,8 @@ func New(o Options) (*Node, error) {
 		_ = o.Clock.Admit(time.Time{}, v)
 	}
 	n := &Node{Options: o, id: o.Clock.Next(), started: o.Clock.Now(), obsolete: make(chan error, 1)}
-	n.promises, n.intents.since = newPromises(o.Store, o.Clock, n.adjustLead), map[string]time.Time{}
+	n.promises = newPromises(o.Store, o.Clock, n.adjustLead)
+	n.intents.since = map[string]time.Time{}
 	n.commits = newCommits()
 	n.wall.init(o.ClockLog)
 	n.ticket.start(n.id)
@@ -398,7 +399,8 @@ func (n *snapshot) judge(r *events.Request) placement.Verdict {
 func (n *snapshot) notStored(v placement.Verdict, r *events.Request) events.Answer {
 	a := n.answer(events.StatusNotStored)
 	if !r.Brief {
-		a.Reason, a.Owners = v.Reason, v.Owners
+		a.Reason = v.Reason
+		a.Owners = v.Owners
 	}
 	return a
 }
@@ -450,7 +452,8 @@ func (n *snapshot) Ready() error {
 
 // staleMapError returns an error if the node has failed to adopt a newer map.
 func (n *Node) staleMapError() error {
-	why, newer := n.adoptErr.Load(), n.members.View().Newer
+	why := n.adoptErr.Load()
+	newer := n.members.View().Newer
 	if why == nil || newer == nil {
 		return nil
 	}

@@ -42,7 +42,8 @@ const maxValueAtOnce = 4 << 10
 
 // prepareAtOnce decides the prepares of b and reports true, if they need no long values and no vote is in their way.
 func (b *batch) prepareAtOnce() (done bool) {
-	v, keys := &b.node.openVotes, make([][]byte, len(b.changes))
+	v := &b.node.openVotes
+	keys := make([][]byte, len(b.changes))
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for i, c := range b.changes {
@@ -51,13 +52,15 @@ func (b *batch) prepareAtOnce() (done bool) {
 			return false
 		}
 	}
-	records, done := make([]events.Record, len(keys)), true
+	records := make([]events.Record, len(keys))
+	done = true
 	wantValue := func(i, size int) bool {
 		done = done && (b.changes[i].Blind || size <= maxValueAtOnce)
 		return done && !b.changes[i].Blind
 	}
 	b.node.Store.GetAll(keys, wantValue, func(i int, r events.Record, err error) {
-		records[i], done = r, done && err == nil
+		records[i] = r
+		done = done && err == nil
 	})
 	for i := 0; done && i < len(records); i++ {
 		b.changes[i].Decide(records[i])

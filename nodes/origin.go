@@ -162,7 +162,8 @@ func (n *Node) savePeers(now time.Time) {
 	if !n.savingPeers.CompareAndSwap(false, true) { // the last write is still waiting for the store
 		return
 	}
-	newest, origins := n.members.Remembered(), n.members.Origins()
+	newest := n.members.Remembered()
+	origins := n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
 	interval := max(savePeersEvery, link.DiskTime(n.SyncTime())) // leave a slow disk time for the writes of clients
 	due := now.Sub(n.peersSavedAt) >= interval && !maps.Equal(newest, n.Store.PeerVersions())

@@ -23,7 +23,8 @@ func hasPing(gets []events.Request) bool {
 func withoutPings(gets []events.Request, answers []events.Answer) (left []events.Request, theirs []events.Answer) {
 	for i := range gets {
 		if !IsPing(&gets[i]) {
-			left, theirs = append(left, gets[i]), append(theirs, answers[i])
+			left = append(left, gets[i])
+			theirs = append(theirs, answers[i])
 		}
 	}
 	return left, theirs

@@ -54,13 +54,19 @@ func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time
 	if !ok {
 		r = &reading{}
 	}
-	r.node, r.reqs, r.answers, r.now, r.date, r.remaining = n, reqs, answers, now, date, math.MaxInt
+	r.node = n
+	r.reqs = reqs
+	r.answers = answers
+	r.now = now
+	r.date = date
+	r.remaining = math.MaxInt
 	if reqs[0].Limit > 0 {
 		r.remaining = reqs[0].Limit
 	}
 	for i := range reqs {
 		if verdict, may := n.needsStoreLookup(&reqs[i], &answers[i], now); may {
-			r.keys, r.asked = append(r.keys, reqs[i].Key), append(r.asked, lookup{entry: i, verdict: verdict})
+			r.keys = append(r.keys, reqs[i].Key)
+			r.asked = append(r.asked, lookup{entry: i, verdict: verdict})
 		}
 	}
 	n.Store.GetAll(r.keys, r.wantValue, r.found)
@@ -115,7 +121,8 @@ func (g *reading) wantValue(k, size int) bool {
 
 func (g *reading) found(k int, record events.Record, err error) {
 	q := &g.asked[k]
-	r, a := &g.reqs[q.entry], &g.answers[q.entry]
+	r := &g.reqs[q.entry]
+	a := &g.answers[q.entry]
 	*a = g.node.answerRecord(&record, err, r, q.verdict, g.now, g.date)
 	if a.Status == events.StatusFound && (r.Head || q.omitted) {
 		g.node.omitValue(a, q.size, r)
@@ -129,7 +136,8 @@ func (n *snapshot) omitValue(a *events.Answer, size int, r *events.Request) {
 		*a = n.Refuse(errReplyFull(size))
 		a.Owner = owner
 	}
-	a.Value, a.Bytes = nil, int64(size)
+	a.Value = nil
+	a.Bytes = int64(size)
 }
 
 func errReplyFull(size int) error {
@@ -176,9 +184,12 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 	a.Name(r)
 	switch {
 	case r.Live(date):
-		a.Status, a.Value, a.Expires = events.StatusFound, r.Value, r.Expires
+		a.Status = events.StatusFound
+		a.Value = r.Value
+		a.Expires = r.Expires
 	case r.Known(): // an expired record counts as a tombstone, see [events.Answer.HasEnded]
-		a.Status, a.Expires = events.StatusDeleted, r.Expires
+		a.Status = events.StatusDeleted
+		a.Expires = r.Expires
 	}
 	if owner == 0 {
 		return a
@@ -263,7 +274,8 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	answers := make([]events.Answer, 0, fit+1)
 	for _, k := range keys[:fit] {
 		if k.Expires == events.IntentExpires { // its size and expiry time are not decided yet
-			k.Expires, k.Bytes = 0, 0
+			k.Expires = 0
+			k.Bytes = 0
 		}
 		answers = append(answers, events.Answer{Key: k.Key, Version: k.Version, Expires: k.Expires, Bytes: k.Bytes})
 	}

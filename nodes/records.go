@@ -73,7 +73,8 @@ func OwnedByBoth(a, b int) func(owners []int) bool {
 // are those of [Node.Walk].
 func (n *Node) Digest(with int, after, upTo []byte, limit int, gone events.Version) (
 	sum, last []byte, more bool, err error) {
-	all, now := sha256.New(), n.ExpiryNow()
+	all := sha256.New()
+	now := n.ExpiryNow()
 	last, more, err = n.Walk(after, upTo, limit, OwnedByBoth(with, n.Map().Index(n.Name)), func(r *events.Record) bool {
 		if !r.Gone(gone, now) {
 			_, _ = all.Write(r.Version[:])

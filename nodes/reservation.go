@@ -99,12 +99,14 @@ func (r *reservation) reserveUpTo(v events.Version, then func(error)) {
 func (r *reservation) renew(now time.Time) {
 	newest := r.store.Newest()
 	r.mu.Lock()
-	lead, idle := minLead, newest == r.written
+	lead := minLead
+	idle := newest == r.written
 	if !r.writtenAt.IsZero() {
 		lead = max(lead, leadPauses*min(now.Sub(r.writtenAt), maxLead/leadPauses))
 	}
 	if !idle {
-		r.written, r.writtenAt = newest, now
+		r.written = newest
+		r.writtenAt = now
 	}
 	due := !idle && r.reserved.Time().Sub(now) < max(lead, r.adjust(lead))*2/3
 	r.mu.Unlock()
@@ -133,7 +135,8 @@ func (r *reservation) resume(err error) {
 		r.reserved = r.reserving
 	}
 	waiting := r.waiting
-	r.waiting, r.reserving = nil, events.Version{}
+	r.waiting = nil
+	r.reserving = events.Version{}
 	r.mu.Unlock()
 	for _, w := range waiting {
 		if err != nil {

@@ -73,11 +73,14 @@ func (n *snapshot) supersededError() error {
 // countRecords counts the records that an earlier map has left here. They never increase, because a node stores no
 // writes for keys that it does not own.
 func (n *snapshot) countRecords(rest func() error) error {
-	now, before, watermark := n.ExpiryNow(), n.previousMap(), n.Store.ExpiryWatermark().UnixMilli()
+	now := n.ExpiryNow()
+	before := n.previousMap()
+	watermark := n.Store.ExpiryWatermark().UnixMilli()
 	for after, more := []byte(nil), true; more; {
 		records, left, err := n.Store.Scan(after, countPage)
 		if errors.Is(err, events.ErrCorrupt) { // the node still serves what is certain
-			n.damaged, err = true, nil
+			n.damaged = true
+			err = nil
 		} else if err != nil {
 			return err
 		}

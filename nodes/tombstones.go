@@ -23,7 +23,8 @@ func (n *Node) suspendPurge() {
 	d := &n.purgeDelay
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.changing, d.over = true, false
+	d.changing = true
+	d.over = false
 	n.Store.Forget(events.Version{})
 }
 
@@ -33,14 +34,16 @@ func (n *Node) purgeIfClean() {
 	d := &n.purgeDelay
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s, now := n.current.Load(), n.Clock.Now()
+	s := n.current.Load()
+	now := n.Clock.Now()
 	switch {
 	case s.replicated() || d.over:
 	case s.Map != n.writeMap.Load() || !n.members.View().Over(),
 		!n.restoredUpTo().IsZero(): // the original may return, and must learn of the deletes
 		d.changing = true
 	case d.changing:
-		d.changing, d.until = false, now.Add(link.MaxWait)
+		d.changing = false
+		d.until = now.Add(link.MaxWait)
 	case !now.Before(d.until):
 		d.over = true
 		n.Store.Forget(events.LastAt(time.UnixMilli(math.MaxInt64)))
@@ -71,7 +74,8 @@ func (n *Node) Footprint() (live, tombstones int64) {
 
 // PurgeWaitsFor returns the nodes that are down and may hold older records of deleted keys.
 func (n *Node) PurgeWaitsFor() (absent []string) {
-	v, now := n.members.View(), n.Clock.Now()
+	v := n.members.View()
+	now := n.Clock.Now()
 	for _, name := range v.Names() {
 		shares := v.Replicated() && v.Map.Index(name) >= 0 && !v.Map.SharesNothing(name)
 		if name != n.Name && (shares || slices.Contains(v.Unclean, name)) && !n.members.Up(name, now) {

@@ -102,7 +102,8 @@ func blind(r *events.Request) bool {
 
 // decideUpdate returns the record that an update writes, and whether it writes one.
 func (b *batch) decideUpdate(i int, r *events.Request, current events.Record) (events.Record, bool) {
-	a, n := &b.answers[i], b.node
+	a := &b.answers[i]
+	n := b.node
 	if !b.checkPrecondition(a, r, &current) {
 		return events.Record{}, false
 	}
@@ -138,7 +139,8 @@ func erases(r *events.Request) bool {
 
 // stamp gives an update's record its version, and describes the write in the answer.
 func stamp(a *events.Answer, r *events.Request, next *events.Record, v events.Version) {
-	a.Version, a.Expires = v, next.Expires
+	a.Version = v
+	a.Expires = next.Expires
 	next.Version, next.Deleted = v, a.Status == events.StatusDeleted || erases(r)
 	switch r.Update {
 	case events.UpdateAdd:
@@ -189,7 +191,8 @@ func describeUpdate(a *events.Answer, r *events.Request, current *events.Record,
 	live := current.Live(now)
 	a.Version = current.Writing()
 	if live {
-		a.Before, a.Expires = a.Version, current.Expires
+		a.Before = a.Version
+		a.Expires = current.Expires
 		if r.Old {
 			// The value may be in the buffer of an earlier write of this batch, which is answered first.
 			a.Value = bytes.Clone(current.Value)
@@ -281,7 +284,8 @@ func updated(current events.Record, r *events.Request, now time.Time) (next even
 	case events.UpdateTouch:
 		next.Value = current.Value
 	case events.UpdateDelete:
-		next.Value, next.Expires = nil, 0
+		next.Value = nil
+		next.Expires = 0
 	}
 	if len(next.Value) > events.MaxValue {
 		err = fmt.Errorf("%w: the value would be %d bytes long, the limit is %d",
@@ -293,7 +297,8 @@ func updated(current events.Record, r *events.Request, now time.Time) (next even
 // sum adds a number to the current value. Both must be 64-bit integers in canonical decimal form, and the sum must not
 // overflow.
 func sum(current events.Record, by []byte) ([]byte, error) {
-	a, err := int64(0), error(nil)
+	a := int64(0)
+	err := error(nil)
 	if current.Known() {
 		a, err = decimal(current.Value)
 	}
@@ -317,7 +322,9 @@ func decimal(text []byte) (int64, error) {
 
 // rename reads one key, writes the other and deletes the first. The store runs these changes without others in between.
 func (b *batch) rename(i int, r *events.Request) {
-	moved, gone, done := events.Record{}, events.Record{Key: r.Key, Deleted: true}, false
+	moved := events.Record{}
+	gone := events.Record{Key: r.Key, Deleted: true}
+	done := false
 	read := func(current events.Record) (events.Record, bool) {
 		a := &b.answers[i]
 		done = b.checkPrecondition(a, r, &current) && string(r.Key) != string(r.Other)

@@ -54,7 +54,11 @@ func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time
 		b = &batch{}
 		b.done = b.finish
 	}
-	b.node, b.op, b.reqs, b.start, b.reply = n, op, reqs, begun, reply
+	b.node = n
+	b.op = op
+	b.reqs = reqs
+	b.start = begun
+	b.reply = reply
 	return b
 }
 
@@ -127,7 +131,8 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 			return events.Record{}, false
 		}
 		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.findForDelete(a, r.Key, &current))
-		a.Version, a.Status = version, status
+		a.Version = version
+		a.Status = status
 		if status == events.StatusAbsent && len(a.AlsoAsk) == 0 { // otherwise it may delete a value that is yet to move here
 			return next, false
 		}

@@ -51,7 +51,8 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	}
 	broadcaster := b.Client.Share(client.Options{Route: client.RouteBroadcast, Timeout: b.Timeout})
 	defer broadcaster.Close()
-	key, through := k.names[0], Cluster{broadcaster}
+	key := k.names[0]
+	through := Cluster{broadcaster}
 	put, err := b.sample(ctx, Put, key, func() error { return through.Put(ctx, key, k.value) })
 	if err != nil {
 		return nil, nil, err

@@ -21,7 +21,8 @@ func Summarize(rounds []Measured) Summary {
 	s.P50 = time.Duration(median(each(rounds, latency(50))))
 	s.P99 = time.Duration(median(each(rounds, latency(99))))
 	all := Merge(rounds)
-	s.Failed, s.First = all.Failed, all.First
+	s.Failed = all.Failed
+	s.First = all.First
 	return s
 }
 

@@ -74,7 +74,8 @@ func initCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	completion := subcommand(root, "completion")
 	completion.Short = "Print a shell completion script"
-	completion.Long, completion.Example = completionHelp, completionExample
+	completion.Long = completionHelp
+	completion.Example = completionExample
 	initBashCompletion(completion)
 	completion.Args = func(_ *cobra.Command, words []string) error {
 		if len(words) == 0 {
@@ -107,7 +108,8 @@ var bashFallbacks string
 // initBashCompletion makes "completion bash" print a script without dependencies.
 func initBashCompletion(completion *cobra.Command) {
 	bash := subcommand(completion, "bash")
-	bash.Long, bash.Example = bashHelp, bashExample
+	bash.Long = bashHelp
+	bash.Example = bashExample
 	bash.RunE = func(cmd *cobra.Command, _ []string) error {
 		plain, err := cmd.Flags().GetBool("no-descriptions")
 		if err != nil {

@@ -121,7 +121,8 @@ func acceptDays(cmd *cobra.Command) {
 func acceptY(cmd *cobra.Command) {
 	if yes := cmd.Flags().Lookup("yes"); yes != nil {
 		// A flag set learns of a shorthand only when the flag is added, so fill a new set.
-		local, persistent := cmd.Flags(), cmd.PersistentFlags()
+		local := cmd.Flags()
+		persistent := cmd.PersistentFlags()
 		yes.Shorthand = "y"
 		cmd.ResetFlags()
 		cmd.Flags().SetNormalizeFunc(local.GetNormalizeFunc())

@@ -30,7 +30,9 @@ func tuneGC(last gcCycle) {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(heap)
-	live, scanned, now := heap[0].Value.Uint64(), heap[1].Value.Uint64(), heap[2].Value.Uint64()
+	live := heap[0].Value.Uint64()
+	scanned := heap[1].Value.Uint64()
+	now := heap[2].Value.Uint64()
 	added := max(now, live) - live // allocated since the collection, so not known to be live
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}
 	debug.SetGCPercent(gcPercent(live, max(scanned, added)-added, this.projectedAlloc(last)))

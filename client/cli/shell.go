@@ -258,10 +258,12 @@ func (s *interpreter) greet(ctx context.Context) string {
 		name, nodes := s.summarizeCluster(ctx)
 		known <- [2]string{name, nodes}
 	})
-	name, nodes := "dht", "no answer yet, still trying"
+	name := "dht"
+	nodes := "no answer yet, still trying"
 	select {
 	case look := <-known:
-		name, nodes = look[0], look[1]
+		name = look[0]
+		nodes = look[1]
 	case <-time.After(greetingTimeout):
 	}
 	s.Notef("%s: %s.  Type %s for commands, Tab to complete, Ctrl-D to exit.", s.Err.Bold(name),

@@ -23,7 +23,8 @@ import (
 func (s *interpreter) complete(ctx context.Context, line string, cursor int) (
 	head string, completions []string, tail string) {
 	runes := []rune(line)
-	head, tail = string(runes[:cursor]), string(runes[cursor:])
+	head = string(runes[:cursor])
+	tail = string(runes[cursor:])
 	words, partial, _ := shell.Split(head)
 	args := []string{cobra.ShellCompNoDescRequestCmd}
 	for _, w := range words {
@@ -47,7 +48,8 @@ func parseCompletions(answer, partial string) (completions []string) {
 	lines := strings.Split(strings.TrimSpace(answer), "\n")
 	last := len(lines) - 1
 	number, _ := strconv.Atoi(strings.TrimPrefix(lines[last], ":"))
-	directive, lines := cobra.ShellCompDirective(number), lines[:last]
+	directive := cobra.ShellCompDirective(number)
+	lines = lines[:last]
 	switch {
 	case directive&cobra.ShellCompDirectiveFilterFileExt != 0:
 		return fileCompletions(partial, func(name string) bool {

@@ -58,7 +58,8 @@ const startTimeout = time.Minute
 // NewCluster starts size nodes, which share the keys evenly, and returns when all are ready.
 func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 	tb.Helper()
-	c, dir := &Cluster{tb: tb, config: &configs.Config{Name: "test"}, log: needs.Logger(tb)}, tb.TempDir()
+	c := &Cluster{tb: tb, config: &configs.Config{Name: "test"}, log: needs.Logger(tb)}
+	dir := tb.TempDir()
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		n := configs.Node{Name: name, Rule: "otherwise", Data: filepath.Join(dir, name),

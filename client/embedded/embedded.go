@@ -118,7 +118,9 @@ func (o Options) config() (*configs.Config, error) {
 		return configs.Load(o.File)
 	}
 	c := *o.Config
-	c.File, c.Epoch, c.Copies = cmp.Or(c.File, "the configuration"), cmp.Or(c.Epoch, 1), cmp.Or(c.Copies, 1)
+	c.File = cmp.Or(c.File, "the configuration")
+	c.Epoch = cmp.Or(c.Epoch, 1)
+	c.Copies = cmp.Or(c.Copies, 1)
 	return &c, c.Validate()
 }
 

@@ -13,7 +13,8 @@ const SetClock = "synchronize the machine's clock (NTP)"
 
 // Ahead formats a clock offset, such as "2s ahead of" or "3 days behind".
 func Ahead(off time.Duration) string {
-	which, by := "ahead of", off.Abs().Round(time.Millisecond)
+	which := "ahead of"
+	by := off.Abs().Round(time.Millisecond)
 	if off < 0 {
 		which = "behind"
 	}

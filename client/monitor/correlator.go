@@ -92,9 +92,11 @@ func (c *Correlator) request(s Sight) {
 	e.hidden = s.Feed // older nodes answer it like a listing, and the entry absorbs those answers
 	switch {
 	case s.Any: // no particular node has to answer
-		e.expected, e.anyOwner = []string{}, true
+		e.expected = []string{}
+		e.anyOwner = true
 	case s.Node != "":
-		e.expected, e.anyOwner = []string{s.Node}, s.Outcome
+		e.expected = []string{s.Node}
+		e.anyOwner = s.Outcome
 	}
 	c.finishIfComplete(e, s.Time)
 }

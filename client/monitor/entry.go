@@ -38,10 +38,13 @@ func (e *entry) addAnswer(v events.Event, at time.Time) {
 	if v.Op == events.OpKeys && v.Status == "" {
 		v.Status = events.StatusListed
 	}
-	e.answers, e.last = append(e.answers, Answer{Node: v.Node, Status: v.Status, Detail: v.Detail, Took: v.Took}), at
+	e.answers = append(e.answers, Answer{Node: v.Node, Status: v.Status, Detail: v.Detail, Took: v.Took})
+	e.last = at
 	e.stored = append(e.stored, v.Owners...)
 	r := &e.result
-	r.Version, r.Bytes, r.Expires = cmp.Or(r.Version, v.Version), cmp.Or(r.Bytes, v.Bytes), cmp.Or(r.Expires, v.Expires)
+	r.Version = cmp.Or(r.Version, v.Version)
+	r.Bytes = cmp.Or(r.Bytes, v.Bytes)
+	r.Expires = cmp.Or(r.Expires, v.Expires)
 	r.Took = max(r.Took, v.Took)
 }
 
@@ -52,7 +55,8 @@ func (e *entry) hasAnswer(node string) bool {
 // complete returns the finished line, with its answers in the order of nodes. If silence is set, nodes without an
 // answer are included as silent.
 func (e *entry) complete(nodes []string, silence bool) Line {
-	line, rest := e.line, slices.Clone(e.answers)
+	line := e.line
+	rest := slices.Clone(e.answers)
 	line.Took = e.result.Took
 	line.Version = cmp.Or(e.result.Version, line.Version) // the owner's version overrides the sender's
 	line.Bytes = cmp.Or(line.Bytes, e.result.Bytes)

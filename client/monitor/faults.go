@@ -69,7 +69,8 @@ func blockedPurge(cards []Card) []string {
 	for _, c := range cards {
 		for _, name := range c.PurgeWaitsFor {
 			if !slices.ContainsFunc(cards, func(c Card) bool { return c.Name == name && c.Up }) {
-				absent, largest = append(absent, name), max(largest, c.TombstoneBytes)
+				absent = append(absent, name)
+				largest = max(largest, c.TombstoneBytes)
 			}
 		}
 	}
@@ -128,9 +129,11 @@ func RenewalWarning(cards []Card) string {
 
 // describeOutage describes which keys are unavailable while the given nodes are down.
 func describeOutage(cards []Card, down []string) string {
-	is, its := "is", "its"
+	is := "is"
+	its := "its"
 	if len(down) > 1 {
-		is, its = "are", "their"
+		is = "are"
+		its = "their"
 	}
 	copies := int(Copies(cards))
 	spare := (copies - 1) / 2 // a majority is enough
@@ -180,7 +183,8 @@ func brokenLinks(cards []Card, down []string) (list []string) {
 
 // outliers reports the running nodes whose value differs from the most common one. Empty values are ignored.
 func outliers(cards []Card, what string, of func(Card) string) (list []string) {
-	count, usual := map[string]int{}, ""
+	count := map[string]int{}
+	usual := ""
 	for _, c := range cards {
 		if c.Up && of(c) != "" {
 			count[of(c)]++

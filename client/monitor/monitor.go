@@ -79,7 +79,10 @@ func readRequest(s Sight, data []byte) (list []Sight) {
 		if s.Outcome {
 			s.ID = nil
 		}
-		s.Key, s.Version, s.Bytes, s.Expires = bytes.Clone(r.Key), r.Version, int64(len(r.Value)), r.Expires
+		s.Key = bytes.Clone(r.Key)
+		s.Version = r.Version
+		s.Bytes = int64(len(r.Value))
+		s.Expires = r.Expires
 		if s.Op == events.OpKeys {
 			s.Key = bytes.Clone(r.Prefix)
 		}

@@ -41,7 +41,8 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 		p = Pace{epoch: change.Map.Epoch}
 	}
 	if change.Keys > p.first {
-		p.first, p.since = change.Keys, now
+		p.first = change.Keys
+		p.since = now
 	}
 	p.total = max(p.total, change.Total)
 	if change.Keys > 0 {
@@ -70,7 +71,8 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 
 // remaining estimates the time left. It returns 0 until the rate is known.
 func (p Pace) remaining(left int, now time.Time) time.Duration {
-	done, took := p.first-left, now.Sub(p.since)
+	done := p.first - left
+	took := now.Sub(p.since)
 	if left == 0 || done == 0 || took < time.Second {
 		return 0
 	}

@@ -41,11 +41,13 @@ func (p *publishers) leased(i events.Info, at time.Time) {
 	if p.since.IsZero() {
 		p.since = at
 	}
-	p.seen[i.Node], p.maps[i.Node] = at, i.Map
+	p.seen[i.Node] = at
+	p.maps[i.Node] = i.Map
 	if p.members != nil && p.isRare(i.Map) {
 		return
 	}
-	p.members, p.quorum = p.members[:0:0], int(i.Cluster.Copies)/2+1
+	p.members = p.members[:0:0]
+	p.quorum = int(i.Cluster.Copies)/2 + 1
 	for _, m := range i.Cluster.Nodes {
 		p.members = append(p.members, m.Name)
 	}

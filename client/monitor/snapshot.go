@@ -114,7 +114,9 @@ func isRevoked(nodes []client.NodeStatus, name string) bool {
 // distinct estimates the number of distinct keys: the copies on the running nodes, divided by the sum of their
 // expected shares. This assumes that a node that is down holds its expected share.
 func distinct(nodes []client.NodeStatus) float64 {
-	copies, expected, most := 0, 0.0, 0
+	copies := 0
+	expected := 0.0
+	most := 0
 	for _, n := range nodes {
 		if n.Up {
 			copies += n.Info.Keys
@@ -138,23 +140,42 @@ func (s Snapshot) Sum() Sum {
 		if !c.Works() && !c.StoresNothing() {
 			sum.Failed++
 		}
-		sum.Keys, sum.Misplaced, sum.Bytes = sum.Keys+c.Keys, sum.Misplaced+c.Misplaced, sum.Bytes+c.Bytes
-		sum.Reads, sum.Writes = sum.Reads+c.Reads, sum.Writes+c.Writes
+		sum.Keys = sum.Keys + c.Keys
+		sum.Misplaced = sum.Misplaced + c.Misplaced
+		sum.Bytes = sum.Bytes + c.Bytes
+		sum.Reads = sum.Reads + c.Reads
+		sum.Writes = sum.Writes + c.Writes
 	}
 	return sum
 }
 
 // fill sets c from a node's current and previous reports, and returns the latencies of the requests in between.
 func (c *Card) fill(now, before events.Info) (took events.Histogram) {
-	c.Keys, c.Misplaced, c.Bytes = now.Keys, now.Misplaced, now.Bytes
-	c.Unready, c.OS, c.Build, c.UptimeMS, c.Map, c.Links, c.Stream, c.CertificateEnds =
-		now.Unready, now.OS, now.Build, now.UptimeMS, now.Map, now.Links, now.Stream, now.CertificateEnds
-	c.Users, c.TombstoneBytes, c.PurgeWaitsFor = now.Users, now.TombstoneBytes, now.PurgeWaitsFor
-	c.ClockOffMS, c.ServesNothing, c.Warning = now.ClockOffMS, now.Filling, now.Warning
+	c.Keys = now.Keys
+	c.Misplaced = now.Misplaced
+	c.Bytes = now.Bytes
+	c.Unready = now.Unready
+	c.OS = now.OS
+	c.Build = now.Build
+	c.UptimeMS = now.UptimeMS
+	c.Map = now.Map
+	c.Links = now.Links
+	c.Stream = now.Stream
+	c.CertificateEnds = now.CertificateEnds
+	c.Users = now.Users
+	c.TombstoneBytes = now.TombstoneBytes
+	c.PurgeWaitsFor = now.PurgeWaitsFor
+	c.ClockOffMS = now.ClockOffMS
+	c.ServesNothing = now.Filling
+	c.Warning = now.Warning
 	c.CAKey, c.DistanceMS = now.CAKey, distanceToMajority(&now)
-	c.Copies, c.Repair, c.Requests = now.Cluster.Copies, now.Repair, now.Requests
-	c.Disk, c.Healing = now.Disk, now.Healing
-	c.Healing.Removals, c.History = Unacknowledged(now), now.History
+	c.Copies = now.Cluster.Copies
+	c.Repair = now.Repair
+	c.Requests = now.Requests
+	c.Disk = now.Disk
+	c.Healing = now.Healing
+	c.Healing.Removals = Unacknowledged(now)
+	c.History = now.History
 	c.Health = now.Health
 	c.Down = now.Down
 	c.SyncMS = now.SyncMS
@@ -165,7 +186,8 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 		before = events.Info{}
 	}
 	load := now.Load.Since(before.Load)
-	reads, writes := -load.Beside, int64(0)
+	reads := -load.Beside
+	writes := int64(0)
 	for op, h := range load.Took {
 		took = took.Plus(h)
 		if op.Writes() {
@@ -175,7 +197,8 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 		}
 	}
 	if since > 0 {
-		c.Reads, c.Writes = float64(max(reads, 0))*1000/float64(since), float64(writes)*1000/float64(since)
+		c.Reads = float64(max(reads, 0)) * 1000 / float64(since)
+		c.Writes = float64(writes) * 1000 / float64(since)
 	}
 	c.P50US, c.P99US = micros(took.Quantile(0.5)), micros(took.Quantile(0.99))
 	return took

@@ -137,7 +137,8 @@ func (w *watcher) unsubscribe() {
 }
 
 func (w *watcher) run(ctx context.Context) error {
-	again, tick := time.NewTicker(lease), time.NewTicker(tickInterval)
+	again := time.NewTicker(lease)
+	tick := time.NewTicker(tickInterval)
 	defer again.Stop()
 	defer tick.Stop()
 	last := time.Now()

@@ -71,10 +71,13 @@ func (p *Plan) Apply(ctx context.Context, done func()) (r Result, err error) {
 func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, window *past.Window) []error {
 	const maxSteps, overhead = 256, 128
 	errs := make([]error, min(len(steps), maxSteps))
-	n, size, start := 0, 0, time.Now()
+	n := 0
+	size := 0
+	start := time.Now()
 	var writes sync.WaitGroup
 	for ; n < len(errs) && size < window.Bytes(); n++ {
-		i, value := n, make([]byte, steps[n].size)
+		i := n
+		value := make([]byte, steps[n].size)
 		size += len(steps[i].Key) + len(value) + overhead
 		_, errs[i] = io.ReadFull(values, value)
 		if errs[i] == nil {

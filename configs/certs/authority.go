@@ -67,7 +67,8 @@ func ReplaceAuthority(dir, cluster string) error {
 	if err != nil {
 		return err
 	}
-	old, a := files.ca.Load(), &Authority{dir: dir}
+	old := files.ca.Load()
+	a := &Authority{dir: dir}
 	end := later(files.Now().Add(caLifetime), old.notAfter).Add(maxClockSkew)
 	_, err = a.create(caTemplate(cluster, old.notBefore, end), caFile, caKeyFile)
 	return wrapped("create a new CA", err)
@@ -170,9 +171,11 @@ func (a *Authority) create(template *x509.Certificate, certificateFile, keyFile 
 	if err != nil {
 		return pair, err
 	}
-	signer, signerKey := template, any(key)
+	signer := template
+	signerKey := any(key)
 	if a.pair.Leaf != nil {
-		signer, signerKey = a.pair.Leaf, a.pair.PrivateKey
+		signer = a.pair.Leaf
+		signerKey = a.pair.PrivateKey
 	}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, signer, key.Public(), signerKey)
 	if err != nil {

@@ -94,7 +94,8 @@ func OpenWith(o Options) (*Files, error) {
 
 // Ends returns the time at which the node's certificate expires, or the CA's if that is earlier.
 func (f *Files) Ends() time.Time {
-	pair, end := f.certificate(), f.ca.Load().notAfter
+	pair := f.certificate()
+	end := f.ca.Load().notAfter
 	if pair != nil && pair.Leaf.NotAfter.Before(end) {
 		return pair.Leaf.NotAfter
 	}

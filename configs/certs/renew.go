@@ -66,7 +66,8 @@ func RenewAt(c *x509.Certificate) time.Time { return c.NotAfter.Add(-c.NotAfter.
 // NeedsRenewal reports whether the node's certificate is due, starts in the future, or lacks an IP address among
 // hosts.
 func (f *Files) NeedsRenewal(hosts []string) bool {
-	c, now := f.Certificate(), f.Now()
+	c := f.Certificate()
+	now := f.Now()
 	return !now.Before(RenewAt(c)) || now.Before(c.NotBefore) || f.ca.Load().notAfter.Sub(now) < renewBefore ||
 		!covers(c, addressStrings(addressesIn(hosts)))
 }
@@ -193,7 +194,8 @@ func (f *Files) Install(text []byte) (saved bool, err error) {
 		return false, fmt.Errorf("the renewed certificate of %s expires before the current one", f.node)
 	}
 	f.pair = &tls.Certificate{Certificate: chain, PrivateKey: f.pair.PrivateKey, Leaf: c}
-	path, fallback := f.path(f.node+".pem"), filepath.Join(f.data, renewedFile)
+	path := f.path(f.node + ".pem")
+	fallback := filepath.Join(f.data, renewedFile)
 	if safefile.Write(path, text, 0o644) != nil {
 		return f.data != "" && safefile.Write(fallback, text, 0o644) == nil, nil
 	}

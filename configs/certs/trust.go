@@ -76,7 +76,8 @@ func renews(c, root *x509.Certificate) bool {
 func withRenewed(text []byte, c *x509.Certificate) (next []byte, changed bool) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if root, err := x509.ParseCertificate(block.Bytes); err == nil && renews(c, root) {
-			block.Bytes, changed = c.Raw, true
+			block.Bytes = c.Raw
+			changed = true
 		}
 		next = append(next, pem.EncodeToMemory(block)...)
 	}
@@ -137,7 +138,8 @@ func (a *Authority) Extend(now time.Time) (bool, error) {
 		return false, nil
 	}
 	template := *old
-	template.SerialNumber, template.NotAfter = nil, now.Add(caLifetime+maxClockSkew)
+	template.SerialNumber = nil
+	template.NotAfter = now.Add(caLifetime + maxClockSkew)
 	der, err := x509.CreateCertificate(rand.Reader, &template, &template, old.PublicKey, a.pair.PrivateKey)
 	var c *x509.Certificate
 	if err == nil {

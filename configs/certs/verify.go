@@ -84,7 +84,8 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 
 // admit records the key of a verified certificate, unless it is revoked.
 func (f *Files) admit(c *x509.Certificate) error {
-	id, name := KeyID(c), c.Subject.CommonName
+	id := KeyID(c)
+	name := c.Subject.CommonName
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.revoked[id] {

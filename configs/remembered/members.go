@@ -134,8 +134,12 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 // are no move: the cluster file may name a tunnel.
 func (m Member) over(n configs.Node) configs.Node {
 	moved := n
-	moved.Advertise, moved.Leaf = m.Advertise, m.Leaf
-	moved.TCP, moved.Bus, moved.Route, moved.HTTP = m.TCP, m.Bus, m.Route, m.HTTP
+	moved.Advertise = m.Advertise
+	moved.Leaf = m.Leaf
+	moved.TCP = m.TCP
+	moved.Bus = m.Bus
+	moved.Route = m.Route
+	moved.HTTP = m.HTTP
 	moved.Hub = m.Hub
 	if m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
 		moved.Hub = n.Hub

@@ -41,7 +41,8 @@ func NewNode(h Host, rule string, offset int) configs.Node {
 
 // MapWith returns the successor of m that includes a new node.
 func MapWith(m *placement.Map, node, rule string) (events.Cluster, error) {
-	next, at := m.Cluster(), m.Len()
+	next := m.Cluster()
+	at := m.Len()
 	if parsed, err := placement.ParseRule(rule); err == nil && !parsed.IsOtherwise() && parsed.String() != "nothing" {
 		at = 0 // go first, or earlier rules would claim its keys
 	}
@@ -119,7 +120,8 @@ func Record(path string, n configs.Node, certificate []byte, live *placement.Map
 			return "", errors.New("its nodes are not written as [[node]] tables")
 		}
 		if i := slices.IndexFunc(c.Nodes, func(old configs.Node) bool { return old.Name == n.Name }); i >= 0 {
-			n.Data, text = c.Nodes[i].Data, text[:at[i][0]]+text[at[i][1]:]
+			n.Data = c.Nodes[i].Data
+			text = text[:at[i][0]] + text[at[i][1]:]
 			c.Nodes, at = slices.Delete(c.Nodes, i, i+1), tables.FindAllStringIndex(text, -1)
 		}
 		for i, next := range c.Nodes {
@@ -191,7 +193,9 @@ func nodeTable(n configs.Node) string {
 
 // ForNewcomer returns the text of c without the paths of this machine.
 func ForNewcomer(c configs.Config) ([]byte, error) {
-	c.TLS, c.Users, c.Nodes = tlsFolder, usersFile, slices.Clone(c.Nodes)
+	c.TLS = tlsFolder
+	c.Users = usersFile
+	c.Nodes = slices.Clone(c.Nodes)
 	for i := range c.Nodes {
 		c.Nodes[i].Data = ""
 	}

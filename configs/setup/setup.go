@@ -254,7 +254,8 @@ func hostFolder(c *configs.Config, node string) string {
 }
 
 func distribute(c *configs.Config, node string) (changed bool, err error) {
-	from, to := filepath.Dir(c.LoginFile()), hostFolder(c, node)
+	from := filepath.Dir(c.LoginFile())
+	to := hostFolder(c, node)
 	if err := safefile.MkdirAll(filepath.Join(to, c.TLS)); err != nil {
 		return false, err
 	}

@@ -60,7 +60,8 @@ func StringSize(text []byte) int {
 // Escaping at most doubles its size. For other text it returns dst unchanged and false.
 func AppendReadable(dst, text []byte) (out []byte, ok bool) {
 	out = append(dst, '"')
-	start, ascii := 0, true
+	start := 0
+	ascii := true
 	for i, c := range text {
 		e := escapes[c]
 		if e == 0 {

@@ -131,8 +131,10 @@ func (s *Scanner) Text() ([]byte, error) {
 	if !s.accept('"') {
 		return nil, s.fail("a string")
 	}
-	buf, start := s.buf, s.pos
-	plain, all := true, byte(0)
+	buf := s.buf
+	start := s.pos
+	plain := true
+	all := byte(0)
 	for i := start; i < len(buf); i++ {
 		c := buf[i]
 		switch {
@@ -196,7 +198,8 @@ func (s *Scanner) Texts() (list []string, err error) {
 
 // Integer reads a whole number of 64 bits, without exponent or fraction.
 func (s *Scanner) Integer() (int64, error) {
-	start, n := s.pos, int64(0)
+	start := s.pos
+	n := int64(0)
 	negative := s.accept('-')
 	digits := s.pos
 	for ; s.pos < len(s.buf) && '0' <= s.buf[s.pos] && s.buf[s.pos] <= '9'; s.pos++ {

@@ -74,9 +74,11 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 		return
 	}
 	if delay := e.HedgeDelay(); took > delay {
-		e.lastLate, took = answered, min(took, 2*delay)
+		e.lastLate = answered
+		took = min(took, 2*delay)
 	}
-	smoothed, variation := e.RoundTrip(), time.Duration(e.variation.Load())
+	smoothed := e.RoundTrip()
+	variation := time.Duration(e.variation.Load())
 	e.variation.Store(int64(variation + ((took-smoothed).Abs()-variation)/4))
 	e.smoothed.Store(int64(smoothed + (took-smoothed)/8))
 }
@@ -86,13 +88,15 @@ func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) 
 	last := len(e.shortest) - 1
 	switch {
 	case last < 0 || !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
-		e.shortest, e.period = append(e.shortest[max(0, last+2-periods):], took), answered
+		e.shortest = append(e.shortest[max(0, last+2-periods):], took)
+		e.period = answered
 	case took < e.shortest[last]:
 		e.shortest[last] = took
 	default:
 		return
 	}
-	distance, agree := slices.Min(e.shortest), 0
+	distance := slices.Min(e.shortest)
+	agree := 0
 	for _, d := range e.shortest {
 		if d <= distance+distance/8 {
 			agree++

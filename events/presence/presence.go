@@ -171,7 +171,8 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 	if n := p.find(name); n != nil {
 		switch {
 		case n.run != run, p.upFor == Ever: // without heartbeats, only [Nodes.Gone] can mark it down again
-			n.run, n.gone = run, false
+			n.run = run
+			n.gone = false
 		case at < n.going:
 			return
 		}

@@ -70,7 +70,8 @@ func recorded(a *events.Answer) bool {
 
 // mayAgree reports whether the outstanding answers can still complete a quorum.
 func (t *Tally) mayAgree() bool {
-	open, most := 0, 0
+	open := 0
+	most := 0
 	for _, owner := range t.q.Owners {
 		switch a := t.answer(owner); {
 		case a.Status == events.StatusSilent:
@@ -108,7 +109,9 @@ func (o *Operation) coordinate() bool {
 		return false
 	}
 	to := o.q.Coordinators[0]
-	o.q.Coordinators, o.q.Owners, o.q.Need = o.q.Coordinators[1:], []string{to}, 0
+	o.q.Coordinators = o.q.Coordinators[1:]
+	o.q.Owners = []string{to}
+	o.q.Need = 0
 	r := o.request
 	r.To = to
 	return o.begin(stepCoordinate, Ask{events.OpGet, &r, o.q.Owners})

@@ -52,7 +52,8 @@ func Begin(q Question, r events.Request) *Operation {
 
 func (o *Operation) begin(s step, ask Ask) bool {
 	q := o.q
-	q.Op, q.All = ask.Op, q.All && s == stepRequest
+	q.Op = ask.Op
+	q.All = q.All && s == stepRequest
 	o.step, o.ask, o.tally = s, ask, New(q)
 	return true
 }
@@ -93,13 +94,15 @@ func (o *Operation) afterRequest() bool {
 		if o.q.Broadcast || len(others) == 0 {
 			return false
 		}
-		o.step, o.ask = stepOthers, Ask{events.OpGet, &o.request, others} // counted with the owners' answers
+		o.step = stepOthers
+		o.ask = Ask{events.OpGet, &o.request, others} // counted with the owners' answers
 		return true
 	}
 	if o.q.Op == events.OpPut { // independent of the current value
 		return false
 	}
-	first, named := o.tally.Outcome(), o.tally.namedByOwners()
+	first := o.tally.Outcome()
+	named := o.tally.namedByOwners()
 	done := first.Status != events.StatusAbsent && o.q.Op != events.OpDelete
 	if done || first.Err != nil || len(named) == 0 {
 		return false
@@ -146,7 +149,8 @@ func (o *Operation) afterNewest() bool {
 		if o.deletedValue() {
 			status = events.StatusDeleted
 		}
-		o.first.Status, o.first.Winner.Status = status, status
+		o.first.Status = status
+		o.first.Winner.Status = status
 		if err := o.tally.Outcome().Err; err != nil && !errors.Is(err, events.ErrNotFound) {
 			o.err = fmt.Errorf("%w: the key is deleted, but it is unknown whether it existed: %v", events.ErrUnknown, err)
 		}
@@ -161,7 +165,9 @@ func (o *Operation) afterNewest() bool {
 	case newest.Version.IsZero(), slices.Contains(o.q.Owners, newest.Node):
 		return o.again()
 	case newest.Status == events.StatusDeleted:
-		newest.Value, newest.Expires = nil, 1 // an expired record is a tombstone of its version
+		// An expired record is a tombstone of its version.
+		newest.Value = nil
+		newest.Expires = 1
 	}
 	record := newest.Record()
 	r := events.Request{Key: o.request.Key, Update: events.UpdateInstall, Value: record.Value, Version: record.Version,

@@ -79,7 +79,9 @@ type vote struct {
 // SetGroups sets the acceptors. Every phase needs a quorum of each of groups. Reads and prepares also need one of each
 // of before, the owners under earlier maps. Call it again between rounds if the cluster map changes.
 func (w *Write) SetGroups(groups, before []Group) {
-	w.groups, w.before, w.votes = groups, before, nil
+	w.groups = groups
+	w.before = before
+	w.votes = nil
 	w.addVoters(groups)
 	w.addVoters(before)
 }
@@ -105,7 +107,8 @@ func (w *Write) vote(node string) *vote {
 }
 
 func (w *Write) begin(p Phase, b events.Version) {
-	w.phase, w.ballot = p, b
+	w.phase = p
+	w.ballot = b
 	for i := range w.votes {
 		w.votes[i] = vote{node: w.votes[i].node}
 	}
@@ -113,13 +116,15 @@ func (w *Write) begin(p Phase, b events.Version) {
 
 // Read begins a phase that reads the records without requesting a promise.
 func (w *Write) Read() {
-	w.newest, w.noValue = events.Record{}, false
+	w.newest = events.Record{}
+	w.noValue = false
 	w.begin(Reading, events.Version{})
 }
 
 // Prepare begins a round with ballot b, which must be above [Write.Heard].
 func (w *Write) Prepare(b events.Version) {
-	w.newest, w.noValue = events.Record{}, false
+	w.newest = events.Record{}
+	w.noValue = false
 	w.begin(Preparing, b)
 }
 
@@ -191,7 +196,8 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	if version.Compare(w.highest) > 0 {
 		w.highest = version
 	}
-	v.verdict, v.next = w.judge(a), a.Next
+	v.verdict = w.judge(a)
+	v.next = a.Next
 	if v.verdict == Won && p != Accepting {
 		v.version = version
 		w.keepNewest(a)
@@ -200,7 +206,8 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 
 // keepNewest keeps the record in a if it is the newest so far.
 func (w *Write) keepNewest(a *events.Answer) {
-	record, lacks := a.Record(), a.Bytes > int64(len(a.Value))
+	record := a.Record()
+	lacks := a.Bytes > int64(len(a.Value))
 	order := record.Version.Compare(w.newest.Version)
 	if order < 0 || !record.Known() {
 		return
@@ -209,7 +216,8 @@ func (w *Write) keepNewest(a *events.Answer) {
 		w.expired = record.Version
 	}
 	if order > 0 || w.noValue && !lacks {
-		w.newest, w.noValue = record, lacks
+		w.newest = record
+		w.noValue = lacks
 	}
 }
 
@@ -240,7 +248,8 @@ func (w *Write) judge(a *events.Answer) Verdict {
 
 // Verdict returns the result of the current phase so far.
 func (w *Write) Verdict() Verdict {
-	groups, verdict := w.groups, Won
+	groups := w.groups
+	verdict := Won
 	if w.phase != Accepting && len(w.before) > 0 {
 		groups = slices.Concat(groups, w.before)
 	}
@@ -262,7 +271,8 @@ func worse(a, b Verdict) Verdict {
 
 // count returns Won if a quorum of g agrees, Lost if that has become impossible, and Open otherwise.
 func (w *Write) count(g Group, agrees func(*vote) bool) Verdict {
-	yes, open := 0, 0
+	yes := 0
+	open := 0
 	for _, node := range g.Nodes {
 		switch v := w.vote(node); {
 		case v.verdict == Open:

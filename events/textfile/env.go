@@ -30,13 +30,15 @@ type EnvLine struct {
 // span lines. A quote within them may be written as shells or python-dotenv do. Other quoting is an error. Variables
 // are not expanded. After an error, the last line returned is the one that caused it.
 func ParseEnv(text string) (lines []EnvLine, err error) {
-	assignment, malformed := regexp.MustCompile(EnvAssignment), regexp.MustCompile(`=|^\S+:\s`)
+	assignment := regexp.MustCompile(EnvAssignment)
+	malformed := regexp.MustCompile(`=|^\S+:\s`)
 	values := newValueParser()
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
 	for number := 1; rest != ""; number++ {
 		rest = strings.TrimLeft(rest, " \t\ufeff")
 		line, next, _ := strings.Cut(rest, "\n")
-		l, parts := EnvLine{Number: number, Value: strings.TrimSpace(line)}, assignment.FindStringSubmatch(line)
+		l := EnvLine{Number: number, Value: strings.TrimSpace(line)}
+		parts := assignment.FindStringSubmatch(line)
 		switch {
 		case l.Value == "", l.Value[0] == '#':
 			rest = next
@@ -51,7 +53,8 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 				err = fmt.Errorf("%w: %s", err, meant)
 			}
 		}
-		lines, rest = append(lines, l), next
+		lines = append(lines, l)
+		rest = next
 		if err != nil {
 			break
 		}

@@ -97,10 +97,13 @@ func endOfLine(text string) (rest string, ok bool) {
 func shellWord(text string) (value, after string, err error) {
 	var word strings.Builder
 	for last := byte(0); text != "" && err == nil; {
-		first, part, closed := text[0], "", true
+		first := text[0]
+		part := ""
+		closed := true
 		switch {
 		case strings.HasPrefix(text, `\'`), strings.HasPrefix(text, `\!`):
-			part, text = text[1:2], text[2:]
+			part = text[1:2]
+			text = text[2:]
 		case strings.HasPrefix(text, "$'"):
 			part, text, closed = cutQuoted(text[1:], true)
 			part, err = unescapeC(part)

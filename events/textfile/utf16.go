@@ -27,7 +27,8 @@ func (u *utf16Reader) Read(p []byte) (n int, err error) {
 			}
 		}
 		copied := copy(p[n:], u.left)
-		n, u.left = n+copied, u.left[copied:]
+		n = n + copied
+		u.left = u.left[copied:]
 	}
 	return n, err
 }

@@ -169,8 +169,13 @@ func (u *User) Redact(op events.Op, answer []byte) []byte {
 	if err != nil { // a refusal
 		return answer
 	}
-	info.Keys, info.Misplaced, info.Bytes, info.Load, info.Repair = 0, 0, 0, events.Load{}, events.Repair{}
-	info.TombstoneBytes, info.PurgeWaitsFor = 0, nil
+	info.Keys = 0
+	info.Misplaced = 0
+	info.Bytes = 0
+	info.Load = events.Load{}
+	info.Repair = events.Repair{}
+	info.TombstoneBytes = 0
+	info.PurgeWaitsFor = nil
 	answer, _ = events.EncodeInfo(info) // it was decoded from the same format
 	return answer
 }

@@ -33,7 +33,8 @@ func sourceOf(address string) string {
 
 // lock acquires the lock for a client at address, unless ctx is done first.
 func (f *fairMutex) lock(ctx context.Context, address string) error {
-	source, turn := sourceOf(address), make(chan struct{})
+	source := sourceOf(address)
+	turn := make(chan struct{})
 	f.mu.Lock()
 	if !f.locked {
 		f.locked = true

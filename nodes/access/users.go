@@ -124,7 +124,8 @@ func (u *Users) Replace(list []Account) (changed map[string]bool) {
 	defer u.mu.Unlock()
 	before := u.accounts
 	u.decoy = ""
-	u.accounts, changed = map[string]*Account{}, map[string]bool{}
+	u.accounts = map[string]*Account{}
+	changed = map[string]bool{}
 	for _, a := range list {
 		if old := before[a.Name]; old != nil && reflect.DeepEqual(*old, a) {
 			u.accounts[a.Name] = old
@@ -168,7 +169,9 @@ func (u *Users) Authenticate(ctx context.Context, address, name, password string
 	}
 	digest := u.digest(name, password)
 	u.mu.Lock()
-	account, hash, decoy := u.accounts[name], u.decoy, u.decoy
+	account := u.accounts[name]
+	hash := u.decoy
+	decoy := u.decoy
 	if account != nil {
 		hash = cmp.Or(account.Hash, hash)
 	}

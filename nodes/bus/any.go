@@ -78,7 +78,8 @@ func (s *Server) UpdateQueueGroup() {
 // canServeAny reports whether the node is ready. With a read-only disk it still serves reads, and forwards writes.
 // It stays during a change of the map, which affects all nodes at once, and which its coordinator waits for.
 func (s *Server) canServeAny() bool {
-	health, ready := s.node.Health(), s.node.Ready()
+	health := s.node.Health()
+	ready := s.node.Ready()
 	return (health == nil || errors.Is(health, events.ErrReadOnly)) &&
 		(ready == nil || errors.Is(ready, events.ErrStaleMap)) && !s.InDoubt()
 }
@@ -154,7 +155,9 @@ func (s *Server) admitAny(op events.Op, m *nats.Msg) ([]events.Request, error) {
 		return nil, fmt.Errorf("%w: %s has %d requests in flight: try again", events.ErrBusy, s.node.Name, n)
 	}
 	for i := range reqs {
-		reqs[i].Room, reqs[i].Quiet, reqs[i].ID = int32(min(s.conn.MaxPayload(), math.MaxInt32)), false, nil
+		reqs[i].Room = int32(min(s.conn.MaxPayload(), math.MaxInt32))
+		reqs[i].Quiet = false
+		reqs[i].ID = nil
 	}
 	if s.OnRequest != nil {
 		s.OnRequest(op, reqs)
@@ -178,7 +181,8 @@ func (s *Server) respondAny(op events.Op, m *nats.Msg, answers []events.Answer, 
 			*a = events.Answer{Node: a.Node, Status: events.StatusAbsent, Map: a.Map}
 		}
 	}
-	reply, limit := nats.Msg{Data: events.AppendAnswers(nil, answers...)}, int(s.conn.MaxPayload())
+	reply := nats.Msg{Data: events.AppendAnswers(nil, answers...)}
+	limit := int(s.conn.MaxPayload())
 	if len(reply.Data) > limit || len(reply.Data) > limit-headerSpace && slices.ContainsFunc(answers, isRefusal) {
 		reply.Data = s.encodeWithin(reply.Data[:0], answers, limit-headerSpace)
 		answers, _ = events.DecodeAnswers(reply.Data) // it was just encoded

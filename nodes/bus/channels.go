@@ -35,7 +35,8 @@ func NewChannels(conn *nats.Conn, subjects events.Subjects) *Channels {
 	o.Name += ", channels"
 	o.NoEcho = true
 	// The callbacks are about conn. The feed detects its own losses, and messages are delivered at most once.
-	o.ReconnectedCB, o.AsyncErrorCB = nil, func(*nats.Conn, *nats.Subscription, error) {}
+	o.ReconnectedCB = nil
+	o.AsyncErrorCB = func(*nats.Conn, *nats.Subscription, error) {}
 	return &Channels{subjects: subjects, options: o}
 }
 

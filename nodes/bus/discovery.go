@@ -130,7 +130,8 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		data := endpointData{Answers: info.Requests[op], P50: took.Quantile(0.5).Microseconds(),
 			P99: took.Quantile(0.99).Microseconds()}
 		if op == events.OpKeys {
-			data.Keys, data.Bytes = &info.Keys, &info.Bytes
+			data.Keys = &info.Keys
+			data.Bytes = &info.Bytes
 		}
 		e.Data, _ = json.Marshal(data) // cannot fail
 		answer.Endpoints = append(answer.Endpoints, e)

@@ -20,7 +20,8 @@ func (s *Server) subscribeToFeed(m *nats.Msg, r *events.Request) {
 	if m.Reply == "" || s.InDoubt() {
 		return
 	}
-	name, values := s.feedUser(m), int(r.Values)
+	name := s.feedUser(m)
+	values := int(r.Values)
 	s.publisher.feed.Subscribe(feed.Request{Reply: m.Reply, Prefix: r.Prefix, Values: values,
 		Lease:     time.Duration(r.Feed) * time.Second,
 		Authorize: func() (func([]byte) bool, error) { return s.authorizeFeed(name, values > 0) }}, time.Now())
@@ -74,7 +75,8 @@ func (s *Server) runFeed() {
 		select {
 		case <-p.feedWake:
 		case <-marker:
-			flush.Markers, marker = true, nil
+			flush.Markers = true
+			marker = nil
 		case <-s.done:
 			flush.Stopping = true
 		}

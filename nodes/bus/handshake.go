@@ -86,7 +86,9 @@ func (h *handshake) queryAll() {
 // queryNode queries one node, unless an answer to the last query may still be on its way, or too many queries to
 // strangers are open.
 func (h *handshake) queryNode(name string) {
-	link, now, strangers := h.members.Link(name), time.Now(), 0
+	link := h.members.Link(name)
+	now := time.Now()
+	strangers := 0
 	for _, q := range h.open {
 		if q.to == name && now.Sub(q.sent) < max(minQueryInterval, 2*link.Distance()) {
 			return
@@ -201,7 +203,8 @@ func isName(name string) bool {
 
 // run sends heartbeats and queries until ctx is done.
 func (h *handshake) run(ctx context.Context) {
-	s, tries := h.server, 1
+	s := h.server
+	tries := 1
 	defer h.close()
 	defer s.publishHeartbeat(true)
 	heartbeat := time.NewTimer(s.node.UntilHeartbeat())

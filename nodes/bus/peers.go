@@ -144,14 +144,18 @@ const sizeFieldLen = len(`,"size":1048576`)
 // split divides reqs into messages of at most limit bytes. Each has at most one request that returns an old value,
 // because a node rejects more.
 func split(reqs []events.Request, limit int) (parts [][]events.Request) {
-	from, size, old := 0, 0, 0
+	from := 0
+	size := 0
+	old := 0
 	var entry []byte
 	for i := range reqs {
 		entry = events.AppendRequests(entry[:0], reqs[i])
 		n := len(entry) + sizeFieldLen
 		if i > from && (size+n > limit || reqs[i].Old && old > 0) {
 			parts = append(parts, reqs[from:i])
-			from, size, old = i, 0, 0
+			from = i
+			size = 0
+			old = 0
 		}
 		size += n
 		if reqs[i].Old {
@@ -168,7 +172,9 @@ func join(parts int, done func([]events.Answer, error)) func(i int, answers []ev
 		return func(_ int, answers []events.Answer, err error) { done(answers, err) }
 	}
 	var mu sync.Mutex
-	lists, missing, failed := make([][]events.Answer, parts), parts, error(nil)
+	lists := make([][]events.Answer, parts)
+	missing := parts
+	failed := error(nil)
 	return func(i int, answers []events.Answer, err error) {
 		mu.Lock()
 		lists[i] = answers
@@ -230,11 +236,13 @@ func (p *Peer) writeDone(err error) {
 // dequeue removes and returns the messages that can be sent now, or all of them. p.mu must be held.
 func (p *Peer) dequeue(everything bool) (list []*message) {
 	if everything {
-		list, p.queue = p.queue, nil
+		list = p.queue
+		p.queue = nil
 		return list
 	}
 	for len(p.queue) > 0 && (p.inFlight == 0 || p.queue[0].op == p.op) {
-		list, p.op = append(list, p.queue[0]), p.queue[0].op
+		list = append(list, p.queue[0])
+		p.op = p.queue[0].op
 		p.queue = p.queue[1:]
 		p.inFlight++
 	}
@@ -295,7 +303,8 @@ func (m *message) timeout() time.Duration {
 // flight may take, and a whole timeout after them.
 func (m *message) extension() time.Duration {
 	p := m.peer.peers
-	waited, transfer := time.Since(m.sent), link.TransferTime(int(p.longInFlight.Load()))
+	waited := time.Since(m.sent)
+	transfer := link.TransferTime(int(p.longInFlight.Load()))
 	switch {
 	case m.wait.HasDeadlines || waited >= link.MaxWait || !p.Links.Up(m.peer.name, p.clock.Now()):
 		return 0

@@ -41,7 +41,9 @@ func (h *handshake) poll(tries int) time.Duration {
 
 // querySome queries the next few members that are up.
 func (h *handshake) querySome() {
-	s, view, leaves := h.server, h.members.View(), h.members.Leaves()
+	s := h.server
+	view := h.members.View()
+	leaves := h.members.Leaves()
 	h.polls++
 	withLeaves := h.polls%leafPollRatio == 0 || view.Newer != nil || len(view.Earlier) > 0
 	names := slices.DeleteFunc(view.Names(), func(name string) bool {
@@ -60,7 +62,8 @@ func (h *handshake) querySome() {
 // pollInterval returns the pause after the given number of polls. A leaf polls while it is awake for a heartbeat. Long
 // intervals of other nodes end within a second after that, with jitter so that the nodes do not all poll at once.
 func (h *handshake) pollInterval(tries int) time.Duration {
-	now, pause := h.server.node.Clock.Now(), members.Backoff(tries)
+	now := h.server.node.Clock.Now()
+	pause := members.Backoff(tries)
 	pause -= rand.N(pause / 8)
 	switch {
 	case h.server.isLeaf():
@@ -109,9 +112,11 @@ func (h *handshake) handleHeartbeatReply(message []byte, sent, now time.Time) {
 
 // followLeaves subscribes to the heartbeats of exactly the given leaves.
 func (h *handshake) followLeaves(names []string) {
-	s, subs := h.server, map[string]*nats.Subscription{}
+	s := h.server
+	subs := map[string]*nats.Subscription{}
 	for _, name := range names {
-		sub, err := h.leaves[name], error(nil)
+		sub := h.leaves[name]
+		err := error(nil)
 		if sub == nil {
 			sub, err = s.conn.Subscribe(s.Subjects.Beat(name), s.handleHeartbeat)
 		}

@@ -35,12 +35,16 @@ func (h *handshake) probe(ctx context.Context) error {
 	p := probe{handshake: h, since: h.server.node.Clock.Now()}
 	p.hasPeers = len(p.unanswered()) > 0
 	slowness := h.connectTime(ctx)
-	begun, pause := time.Now(), firstProbeDelay+slowness/8
-	timeout, confirmWithin := probeTimeout+slowness, confirmTimeout+slowness
-	retry, timer := time.NewTimer(0), time.NewTimer(timeout)
+	begun := time.Now()
+	pause := firstProbeDelay + slowness/8
+	timeout := probeTimeout + slowness
+	confirmWithin := confirmTimeout + slowness
+	retry := time.NewTimer(0)
+	timer := time.NewTimer(timeout)
 	defer retry.Stop()
 	defer timer.Stop()
-	complete, done := false, false
+	complete := false
+	done := false
 	for !done || h.awaitsConfirmation(time.Now(), confirmWithin) && time.Since(begun) < timeout+confirmWithin {
 		select {
 		case msg := <-h.answers:
@@ -57,7 +61,8 @@ func (h *handshake) probe(ctx context.Context) error {
 			return nil
 		}
 		if !complete && p.allAnswered() {
-			complete, done = true, !p.maybeTaken
+			complete = true
+			done = !p.maybeTaken
 			timer.Reset(duplicateGrace + slowness/4)
 		}
 	}
@@ -73,7 +78,8 @@ func (h *handshake) connectTime(ctx context.Context) time.Duration {
 		roundTrip, _ := h.server.conn.RTT()
 		return min(connectTrips*roundTrip, maxConnectWait)
 	}
-	begun, tick := time.Now(), time.NewTicker(firstProbeDelay)
+	begun := time.Now()
+	tick := time.NewTicker(firstProbeDelay)
 	defer tick.Stop()
 	for h.server.Connecting() && ctx.Err() == nil {
 		if now := <-tick.C; now.Sub(begun) > maxConnectWait {
@@ -104,7 +110,8 @@ func (p *probe) handleAnswer(msg *nats.Msg) error {
 // allAnswered reports whether every other node in the map that can answer has done so. On external NATS servers there
 // may be unknown processes, so it is never true there for a map with a single node.
 func (p *probe) allAnswered() bool {
-	absent, silent := p.server.Absent, p.unanswered()
+	absent := p.server.Absent
+	silent := p.unanswered()
 	if absent == nil {
 		return p.hasPeers && len(silent) == 0
 	}

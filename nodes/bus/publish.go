@@ -14,7 +14,8 @@ func (p *Publisher) Notify(e events.Event) {
 	if e.ID.IsZero() {
 		e.ID = p.clock.EventID(p.clock.Now())
 	}
-	e.Node, e.Source = p.node, p.source
+	e.Node = p.node
+	e.Source = p.source
 	p.add(e)
 	if e.Type == events.EventMapMismatch {
 		signal(p.reprobe)

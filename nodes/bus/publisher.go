@@ -67,7 +67,9 @@ func NewPublisher(cluster, node string, clock *events.Clock) *Publisher {
 		subjects: map[events.EventType]string{}, hasSubscriber: map[events.EventType]bool{}}
 	p.watch.lost = p.publishLoss
 	p.feedWake = make(chan struct{}, 1)
-	p.feed.Node, p.feed.NewID, p.feed.Wake = node, clock.Next, func() { signal(p.feedWake) }
+	p.feed.Node = node
+	p.feed.NewID = clock.Next
+	p.feed.Wake = func() { signal(p.feedWake) }
 	return p
 }
 
@@ -80,7 +82,9 @@ func (s *Server) startPublishing() (err error) {
 	if err != nil {
 		return fmt.Errorf("connect node %s to the bus for its events: %w", p.node, err)
 	}
-	p.interest, p.users, p.baseSubjects = s.Interest, s.Users, s.Subjects
+	p.interest = s.Interest
+	p.users = s.Users
+	p.baseSubjects = s.Subjects
 	for _, kind := range events.EventTypes() {
 		p.subjects[kind] = s.Subjects.Event(p.node, kind)
 	}
@@ -100,7 +104,8 @@ func (p *Publisher) add(e events.Event) {
 		return
 	}
 	if e.Type != events.EventLost {
-		e.Lost, p.lost = p.lost, 0
+		e.Lost = p.lost
+		p.lost = 0
 	}
 	begin := len(w.keys)
 	w.keys = append(w.keys, e.Key...)
@@ -109,7 +114,8 @@ func (p *Publisher) add(e events.Event) {
 	if e.Value != nil {
 		e.Value = p.followers.copyValue(&e)
 	}
-	e.Key, e.Request = w.keys[begin:mid:mid], w.keys[mid:]
+	e.Key = w.keys[begin:mid:mid]
+	e.Request = w.keys[mid:]
 	w.events = append(w.events, e)
 	switch len(w.events) {
 	case 1:
@@ -169,7 +175,8 @@ func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 	clear(spare.events)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	batch, p.queue = p.queue, backlog{spare.events[:0], spare.keys[:0]}
+	batch = p.queue
+	p.queue = backlog{spare.events[:0], spare.keys[:0]}
 	return batch
 }
 
@@ -177,7 +184,8 @@ func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 // counted as lost.
 func (p *Publisher) send(batch []events.Event) (delivered bool) {
 	clear(p.hasSubscriber)
-	lost, unsent := int64(0), int64(0)
+	lost := int64(0)
+	unsent := int64(0)
 	for i := range batch {
 		e := &batch[i]
 		if e.Value != nil { // first, because a watcher ignores the second event for a change

@@ -66,14 +66,16 @@ func valueOmitted(a events.Answer) bool { return a.Code == events.ErrTooLarge &&
 // keeps the statuses as long as they fit.
 func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int) []byte {
 	for i := range answers {
-		a, size := &answers[i], int64(len(answers[i].Value))
+		a := &answers[i]
+		size := int64(len(answers[i].Value))
 		if valueOmitted(*a) {
 			size = a.Bytes
 		}
 		if size > 0 {
 			owner := a.Owner
 			*a = s.node.Refuse(tooLarge(size, len(answers), limit))
-			a.Owner, a.Bytes = owner, size
+			a.Owner = owner
+			a.Bytes = size
 		}
 	}
 	message = events.AppendAnswers(message[:0], answers...)
@@ -81,7 +83,9 @@ func (s *Server) encodeWithin(message []byte, answers []events.Answer, limit int
 		return message
 	}
 	for i := range answers {
-		answers[i].Reason, answers[i].Owners, answers[i].Error = "", nil, ""
+		answers[i].Reason = ""
+		answers[i].Owners = nil
+		answers[i].Error = ""
 	}
 	message = events.AppendAnswers(message[:0], answers...)
 	if len(message) <= limit {

@@ -50,7 +50,8 @@ func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 		if perSecond != w.rate {
 			w.tokens = rate.NewLimiter(rate.Every(tick)*rate.Limit(max(1, perSecond/ticksPerSecond)), perSecond)
 		}
-		w.rate, w.until = perSecond, now.Add(duration)
+		w.rate = perSecond
+		w.until = now.Add(duration)
 	}
 	w.on.Store(true)
 	if w.offTimer == nil {
@@ -80,7 +81,8 @@ func (w *watch) admit(n int, now time.Time) (admitted int) {
 func (w *watch) reportMissed() {
 	w.mu.Lock()
 	n := w.missed
-	w.missed, w.reportTimer = 0, nil
+	w.missed = 0
+	w.reportTimer = nil
 	w.mu.Unlock()
 	w.lost(n)
 }

@@ -150,10 +150,15 @@ func (b *Batch) Submit(op events.Op, r events.Request) {
 // dispatch routes item i by the batch's map.
 func (b *Batch) dispatch(i int) {
 	var buf [8]int
-	q, by := &b.items[i], b.roster
-	q.req.Map, q.req.To = by.m.ID(), "" // an earlier attempt may have named a coordinator
-	op, r, owners := q.op, q.req, by.m.Owners(q.req.Key, buf[:0])
-	copies, remote := by.m.Copies() > 1, len(owners) > 1 || owners[0] != by.self
+	q := &b.items[i]
+	by := b.roster
+	q.req.Map = by.m.ID()
+	q.req.To = "" // an earlier attempt may have named a coordinator
+	op := q.op
+	r := q.req
+	owners := by.m.Owners(q.req.Key, buf[:0])
+	copies := by.m.Copies() > 1
+	remote := len(owners) > 1 || owners[0] != by.self
 	first := owners[0]
 	if copies { // a write must not overtake reads at other owners
 		owners = b.coord.preferred(by.m, owners, kindOf(op, &r))
@@ -172,7 +177,8 @@ func (b *Batch) dispatch(i int) {
 		b.dispatchReplicated(q, op, r, owners, first)
 		return
 	}
-	q.first, q.n = len(b.slots), len(owners)
+	q.first = len(b.slots)
+	q.n = len(owners)
 	for i, node := range owners {
 		r.Owner = int32(i + 1)
 		at := b.enqueue(node, op, &r)
@@ -278,12 +284,17 @@ func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 func (b *Batch) newGroup(node int, op events.Op) *group {
 	var g *group
 	if last := len(b.spare) - 1; last >= 0 {
-		g, b.spare = b.spare[last], b.spare[:last]
+		g = b.spare[last]
+		b.spare = b.spare[:last]
 	} else {
 		g = &group{batch: b}
-		g.onLocal, g.onReply, g.onAwait = g.completeLocal, g.complete, g.completeAwait
+		g.onLocal = g.completeLocal
+		g.onReply = g.complete
+		g.onAwait = g.completeAwait
 	}
-	g.node, g.index, g.op = b.roster.nodes[node], node, op
+	g.node = b.roster.nodes[node]
+	g.index = node
+	g.op = op
 	b.used = append(b.used, g)
 	return g
 }
@@ -311,10 +322,12 @@ func (b *Batch) send(g *group) {
 	case g.await != nil:
 		g.await(g.onAwait)
 	case g.op.Writes():
-		g.sent, g.remote = b.coord.Node.Clock.Now(), true
+		g.sent = b.coord.Node.Clock.Now()
+		g.remote = true
 		g.node.forward(g.op, g.reqs, b.translateCutoffs(g), g.onReply)
 	default:
-		g.sent, g.remote = b.coord.Node.Clock.Now(), true
+		g.sent = b.coord.Node.Clock.Now()
+		g.remote = true
 		g.node.peer.Send(g.op, g.reqs, g.onReply)
 	}
 }
@@ -411,8 +424,14 @@ func (b *Batch) Reset() {
 	clear(b.used)
 	clear(b.items)
 	clear(b.slots)
-	b.used, b.items, b.slots = b.used[:0], b.items[:0], b.slots[:0]
-	b.roster, b.expectedBytes, b.mixed, b.mapRetries, b.lateReads = nil, 0, false, 0, nil
+	b.used = b.used[:0]
+	b.items = b.items[:0]
+	b.slots = b.slots[:0]
+	b.roster = nil
+	b.expectedBytes = 0
+	b.mixed = false
+	b.mapRetries = 0
+	b.lateReads = nil
 	b.clearKeys()
 	b.releaseBudget()
 	if cap(b.items) > maxItems { // after a command with very many keys
@@ -422,7 +441,11 @@ func (b *Batch) Reset() {
 
 // ReleaseBuffers frees the memory of an empty batch.
 func (b *Batch) ReleaseBuffers() {
-	b.items, b.slots, b.used, b.spare, b.keys = nil, nil, nil, nil, nil
+	b.items = nil
+	b.slots = nil
+	b.used = nil
+	b.spare = nil
+	b.keys = nil
 }
 
 // roster lists the nodes of one map in its order, followed by those of earlier maps that may still hold records. It is
@@ -471,7 +494,9 @@ func (b *Batch) useRoster(r *roster) {
 // dispatchReplicated routes an item whose key has several copies. A write goes to its coordinator, and so does a read
 // that is ordered after a write. A get goes to a quorum of owners, the local node first.
 func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int, first int) {
-	q.n, q.need, q.first = 1, 0, len(b.slots)
+	q.n = 1
+	q.need = 0
+	q.first = len(b.slots)
 	if op == events.OpGet {
 		q.need = quorum.Needed(r.Level, len(owners))
 		q.n = q.need
@@ -485,7 +510,8 @@ func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request,
 		q.req.To = r.To
 	}
 	for i, node := range owners[:q.n] {
-		r.Head, r.Alone = r.Head || i > 0, r.Alone && i == 0 // one copy of the value is enough
+		r.Head = r.Head || i > 0 // one copy of the value is enough
+		r.Alone = r.Alone && i == 0
 		at := b.enqueue(node, op, &r)
 		at.group.required = at.group.required || q.need == len(owners)
 		b.slots = append(b.slots, at)

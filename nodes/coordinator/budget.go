@@ -115,7 +115,8 @@ func (b *Batch) waitForFallback() bool {
 func (b *Batch) releaseBudget() {
 	if b.heldUnits+b.aheadUnits > 0 {
 		b.coord.budget.values.release(int64(b.heldUnits+b.aheadUnits) * budgetUnit)
-		b.heldUnits, b.aheadUnits = 0, 0
+		b.heldUnits = 0
+		b.aheadUnits = 0
 	}
 	if b.holdsFallback {
 		b.coord.budget.fallback.Release(budgetUnit)

@@ -107,8 +107,10 @@ func restore(read *events.Answer, anyVersion events.Version) events.Request {
 // applies only here.
 func (t *transaction) lock(i int, done func(error)) {
 	r := t.intents[i].store()
-	r.If, r.Before = t.changes[i].Write.If, t.changes[i].Write.Before
-	r.Since, r.Cutoff = t.changes[i].Write.Since, t.changes[i].Write.Cutoff
+	r.If = t.changes[i].Write.If
+	r.Before = t.changes[i].Write.Before
+	r.Since = t.changes[i].Write.Since
+	r.Cutoff = t.changes[i].Write.Cutoff
 	t.update(r, func(v events.Version, err error) {
 		t.intents[i].version = v
 		done(err)
@@ -171,7 +173,8 @@ type rawKeys struct {
 }
 
 func (k rawKeys) do(op events.Op, r events.Request, reply func(events.Answer, error)) {
-	r.Raw, r.Level = true, k.level
+	r.Raw = true
+	r.Level = k.level
 	k.coord.Do(op, r, 0, reply)
 }
 
@@ -217,7 +220,8 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 	for i := rest; i < n; i++ {
 		task(i, func(err error) {
 			mu.Lock()
-			failed, running = cmp.Or(failed, err), running-1
+			failed = cmp.Or(failed, err)
+			running = running - 1
 			last := running == 0
 			mu.Unlock()
 			switch {

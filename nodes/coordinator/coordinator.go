@@ -47,7 +47,8 @@ func WaitFor(reqs []events.Request) Wait {
 	for i := range reqs {
 		r := &reqs[i]
 		w.Longest = max(w.Longest, timeLeft(r))
-		w.HasDeadlines, w.Coordinated = w.HasDeadlines && r.Left > 0, w.Coordinated || r.To != ""
+		w.HasDeadlines = w.HasDeadlines && r.Left > 0
+		w.Coordinated = w.Coordinated || r.To != ""
 	}
 	return w
 }

@@ -39,7 +39,8 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 
 func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
 	reply func(events.Answer, error)) *pending {
-	now, within := c.Node.Clock.Now(), min(within, link.MaxWait)
+	now := c.Node.Clock.Now()
+	within = min(within, link.MaxWait)
 	r.Left = within.Milliseconds()
 	if within <= 0 {
 		within = c.Node.Members().WriteTimeout(c.Timeout, now)
@@ -87,7 +88,9 @@ func (p *pending) start() {
 	}
 	p.m = c.Node.Map()
 	owners := p.m.Owners(p.request.Key, buf[:0])
-	p.request.Map, p.request.To, p.need = p.m.ID(), "", 0
+	p.request.Map = p.m.ID()
+	p.request.To = ""
+	p.need = 0
 	switch {
 	case p.m.Copies() <= 1:
 		p.owners = p.m.Names(owners)
@@ -113,13 +116,16 @@ func (p *pending) start() {
 
 // sendToOwners sends the request to some owners at once. For alone, see [events.Request.Alone].
 func (p *pending) sendToOwners(owners []string, alone bool) {
-	p.answers, p.missing, p.decided = make([]nodeAnswer, 0, len(owners)), len(owners), false
+	p.answers = make([]nodeAnswer, 0, len(owners))
+	p.missing = len(owners)
+	p.decided = false
 	for i, name := range owners {
 		r := p.request
 		if p.need == 0 {
 			r.Owner = int32(i + 1)
 		}
-		r.Head, r.Alone = r.Head || p.need > 0 && i > 0, alone && i == 0 // one copy of the value is enough
+		r.Head = r.Head || p.need > 0 && i > 0 // one copy of the value is enough
+		r.Alone = alone && i == 0
 		p.send(name, p.op, &r, p.handleAnswer)
 	}
 }
@@ -132,7 +138,9 @@ func (c *Coordinator) countsGets(first string) bool {
 // coordinate sends a write to the first reachable owner from index i on. Once it was sent, no other owner is tried.
 func (p *pending) coordinate(i int) {
 	name := p.owners[i]
-	p.answers, p.missing, p.decided = nil, 1, false
+	p.answers = nil
+	p.missing = 1
+	p.decided = false
 	p.coord.Proposer.router.node(name).probe(func(err error) {
 		if err != nil && !p.waitAll && i+1 < len(p.owners) {
 			p.coordinate(i + 1)
@@ -171,7 +179,8 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 	if p.need == 0 && len(p.owners) > 1 {
 		e.onLate = func() { p.skipLate(name) }
 	}
-	refetched, resends := false, 0
+	refetched := false
+	resends := 0
 	e.done = func(_ string, a *events.Answer, err error) {
 		switch {
 		case err != nil:
@@ -237,7 +246,8 @@ func (p *pending) slowNodesToAwait() (slowNodes []string) {
 	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.waitAll {
 		return nil
 	}
-	p.waitAll, p.missing = true, len(slowNodes)
+	p.waitAll = true
+	p.missing = len(slowNodes)
 	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(slowNodes, s.node) })
 	return slowNodes
 }
@@ -363,7 +373,8 @@ func (p *pending) complete(o quorum.Outcome) {
 		}
 		return
 	}
-	a, err := o.Winner, o.Err
+	a := o.Winner
+	err := o.Err
 	if errors.Is(err, events.ErrNotFound) {
 		err = nil
 		if a.Status == "" {
@@ -436,9 +447,13 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		h.begun = c.Node.Clock.Now()
 	}
 	q := &h.request[0]
-	q.Map, q.To, q.Owner = m.ID(), "", 1
+	q.Map = m.ID()
+	q.To = ""
+	q.Owner = 1
 	if replicated {
-		q.To, q.Owner, q.Left = c.Node.Name, 0, min(within, link.MaxWait).Milliseconds()
+		q.To = c.Node.Name
+		q.Owner = 0
+		q.Left = min(within, link.MaxWait).Milliseconds()
 	}
 	c.Proposer.DoUnbounded(op, h.request[:], h.answerBuf[:], h.onAnswer)
 	return true
@@ -447,7 +462,12 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 // complete replies with the local node's answer. If that is not final, as during a map change, the request continues
 // like a remote one.
 func (h *localRequest) complete(answers []events.Answer) {
-	c, op, r, within, reply, a := h.coord, h.op, h.request[0], h.within, h.reply, answers[0]
+	c := h.coord
+	op := h.op
+	r := h.request[0]
+	within := h.within
+	reply := h.reply
+	a := answers[0]
 	begun := h.begun
 	*h = localRequest{coord: c, onAnswer: h.onAnswer}
 	c.spare.Put(h)
@@ -459,8 +479,11 @@ func (h *localRequest) complete(answers []events.Answer) {
 	if within > 0 {
 		p.deadline = begun.Add(min(within, link.MaxWait))
 	}
-	p.m, p.owners, p.missing = c.Node.Map(), []string{c.Node.Name}, 1
-	p.request.Map, p.request.Owner = r.Map, 0
+	p.m = c.Node.Map()
+	p.owners = []string{c.Node.Name}
+	p.missing = 1
+	p.request.Map = r.Map
+	p.request.Owner = 0
 	p.handleAnswer(nodeAnswer{node: c.Node.Name, answer: a})
 }
 
@@ -485,8 +508,11 @@ func (c *Coordinator) Coalesce(begin func()) { c.Proposer.router.cork.during(beg
 func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.Answer)) {
 	within := timeLeft(&r)
 	within -= min(within/10, replyMargin) // leave time for the reply to reach the sender
-	r.Outcome, r.To, r.Left = false, "", 0
-	r.ID, r.Sent = nil, 0 // the ID names the message, not this request
+	r.Outcome = false
+	r.To = ""
+	r.Left = 0
+	r.ID = nil // the ID names the message, not this request
+	r.Sent = 0
 	c.Do(op, r, within, func(a events.Answer, err error) {
 		if err != nil {
 			a = c.Node.Refuse(err)

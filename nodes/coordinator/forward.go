@@ -13,10 +13,12 @@ import (
 // translateCutoffs replaces the cutoffs of writes, which are on the local clock, by ones on the node's. It returns the
 // last of them on the local clock. waited is the time spent on earlier attempts that have missed their cutoffs.
 func (n *node) translateCutoffs(reqs []events.Request, waited time.Duration) (last events.Instant) {
-	remote, allowed := &n.link().Clock, n.validity(reqs, waited)
+	remote := &n.link().Clock
+	allowed := n.validity(reqs, waited)
 	for i := range reqs {
 		limit := n.router.cutoffs.Limit(reqs[i].Cutoff, allowed)
-		reqs[i].Cutoff, last = remote.Translate(limit), max(last, limit)
+		reqs[i].Cutoff = remote.Translate(limit)
+		last = max(last, limit)
 	}
 	return last
 }
@@ -32,7 +34,8 @@ type sharedCutoff struct {
 func (b *Batch) translateCutoffs(g *group) events.Instant {
 	at := slices.IndexFunc(b.cutoffs, func(c sharedCutoff) bool { return c.node == g.node })
 	if at < 0 {
-		at, b.cutoffs = len(b.cutoffs), append(b.cutoffs, sharedCutoff{node: g.node})
+		at = len(b.cutoffs)
+		b.cutoffs = append(b.cutoffs, sharedCutoff{node: g.node})
 	}
 	c := &b.cutoffs[at]
 	if c.remote == 0 || g.bytes >= link.LongMessage && c.remote != cutoff.Passed {
@@ -63,7 +66,8 @@ func (n *node) forward(op events.Op, reqs []events.Request, last events.Instant,
 
 // validity returns the time that the node gets to put writes in order.
 func (n *node) validity(reqs []events.Request, waited time.Duration) time.Duration {
-	r, bytes := n.router, 0
+	r := n.router
+	bytes := 0
 	for i := range reqs {
 		bytes += len(reqs[i].Key) + len(reqs[i].Value)
 	}
@@ -108,11 +112,13 @@ func (b *Batch) resendLate(resends int) bool {
 			continue
 		}
 		r := &g.reqs[at.index]
-		key, other := target{g.node, string(r.Key)}, target{g.node, string(r.Other)}
+		key := target{g.node, string(r.Key)}
+		other := target{g.node, string(r.Other)}
 		if g.missedCutoff && g.answers[at.index].MissedCutoff() && !overtaken[key] && !overtaken[other] {
 			late = append(late, i)
 		} else {
-			overtaken[key], overtaken[other] = true, len(r.Other) > 0
+			overtaken[key] = true
+			overtaken[other] = len(r.Other) > 0
 		}
 	}
 	for _, g := range b.used {

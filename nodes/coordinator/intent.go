@@ -35,7 +35,9 @@ func (in *keyIntent) store() events.Request {
 
 // replace makes r conditional on the intent still being there.
 func (in *keyIntent) replace(r events.Request) events.Request {
-	r.Key, r.If, r.Before = in.key, events.IfVersion, in.version
+	r.Key = in.key
+	r.If = events.IfVersion
+	r.Before = in.version
 	return r
 }
 
@@ -136,13 +138,17 @@ func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }
 // [PrimaryOf] key in the same store. It is for reading the store of a stopped node. With several copies the result may
 // be out of date, like any record of one replica. It reports false if the intent cannot be parsed.
 func ResolveLocally(r, primary events.Record) (_ events.Record, ok bool) {
-	in, decides := intentIn(r), intentIn(primary)
+	in := intentIn(r)
+	decides := intentIn(primary)
 	committed := decides != nil && decides.Transaction == in.Transaction && decides.Committed
 	switch write := in.release(committed); write.Update {
 	case events.UpdateSet:
-		r.Value, r.Expires = write.Value, write.Expires
+		r.Value = write.Value
+		r.Expires = write.Expires
 	case events.UpdateDelete:
-		r.Value, r.Expires, r.Deleted = nil, 0, true
+		r.Value = nil
+		r.Expires = 0
+		r.Deleted = true
 	default:
 		return r, false
 	}

@@ -39,7 +39,8 @@ func (c *Proposer) Apply(message []byte) events.Answer {
 	case len(value) == 0 && decided != (events.MapID{}):
 		err = c.Node.CommitMap(decided)
 	case string(value) == events.ConfirmLoss:
-		decided, err = c.Node.Map().ID(), c.Node.ConfirmLoss()
+		decided = c.Node.Map().ID()
+		err = c.Node.ConfirmLoss()
 	default:
 		decided, err = c.propose(value)
 	}

@@ -32,13 +32,16 @@ type offer struct {
 
 // plan chooses the recipients at the start of a round. There are none if the round cannot use an offer.
 func (o *offer) plan(r *proposal) {
-	o.proposal, o.to, o.lean = r, nil, false
+	o.proposal = r
+	o.to = nil
+	o.lean = false
 	c := r.register.proposer
 	if r.message != nil || r.need != 2 || r.moved || isMapKey(r.register.key) ||
 		!slices.Contains(r.owners, c.Node.Name) {
 		return
 	}
-	now, far := c.Node.Clock.Now(), r.isQuorumFar()
+	now := c.Node.Clock.Now()
+	far := r.isQuorumFar()
 	o.to = o.buf[:0]
 	for _, name := range r.owners {
 		if n := c.router.node(name); n.takesOffers() && c.isUp(name, kindPrepare, now) && (far || n.answersPromptly()) {
@@ -47,7 +50,8 @@ func (o *offer) plan(r *proposal) {
 	}
 	// Without another promise the local node syncs after the other two, so the write waits for the slower of those.
 	if len(o.to) == 2 && !far && c.load.isBusy() {
-		a, b := c.router.node(o.to[0]), c.router.node(o.to[1])
+		a := c.router.node(o.to[0])
+		b := c.router.node(o.to[1])
 		o.lean = a.keepsUpWith(b) && b.keepsUpWith(a) && c.router.node(c.Node.Name).isNearlyAsFastAs(a)
 	}
 }
@@ -90,7 +94,8 @@ func (o *offer) prepareAt(owners []string) []string {
 // send makes the offer once the local node has promised, or else lets the prepare phase continue.
 func (o *offer) send() {
 	r := o.proposal
-	c, b := r.register.proposer, r.write.Ballot()
+	c := r.register.proposer
+	b := r.write.Ballot()
 	base, _ := r.write.Base()
 	// Another proposer may be writing a hot key. Losing a prepare to it is harmless, but losing an offer may leave the
 	// outcome unknown. A long value would be sent twice if the offer failed.
@@ -117,7 +122,8 @@ func (o *offer) send() {
 // cutoff returns when the first request becomes late or the proposal times out, on the local clock.
 func (o *offer) cutoff() events.Instant {
 	r := o.proposal
-	node, first := r.register.proposer.Node, events.Instant(0)
+	node := r.register.proposer.Node
+	first := events.Instant(0)
 	for _, q := range r.requests {
 		first = cutoff.Earlier(first, q.r.Cutoff)
 	}
@@ -144,7 +150,9 @@ func (o *offer) handleAnswer(to *phaseMessage, a *events.Answer) {
 
 // isConfirmedBy reports whether an answer to the prepare confirms the offer.
 func (o *offer) isConfirmedBy(a *events.Answer) bool {
-	node, q, record := o.proposal.register.proposer.Node, &o.proposal.message.r, a.Record()
+	node := o.proposal.register.proposer.Node
+	q := &o.proposal.message.r
+	record := a.Record()
 	promised := a.Status == events.StatusFound || a.Status == events.StatusDeleted || a.Status == events.StatusAbsent
 	return promised && a.Node != node.Name && nodes.OfferCovers(q, &record) && node.Cutoffs.Allows(q.Cutoff)
 }
@@ -153,8 +161,12 @@ func (o *offer) isConfirmedBy(a *events.Answer) bool {
 func (o *offer) confirm() {
 	r := o.proposal
 	plain := *r.message
-	plain.r.If, plain.r.Before, plain.r.Cutoff, plain.localLast = "", events.Version{}, 0, false
-	r.message, o.to = &plain, nil
+	plain.r.If = ""
+	plain.r.Before = events.Version{}
+	plain.r.Cutoff = 0
+	plain.localLast = false
+	r.message = &plain
+	o.to = nil
 	r.transmit(slices.DeleteFunc(r.write.Missing(), r.wasSent))
 	if r.write.Refused() { // cancel the round that handleAnswer has scheduled
 		r.after(minResendDelay, (*proposal).resend)

@@ -60,7 +60,8 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 		b.heldUnits++
 		r.Limit = events.MaxValue
 	default:
-		r.Limit, t.mayOmitValue = unknownSizeLimit, true
+		r.Limit = unknownSizeLimit
+		t.mayOmitValue = true
 		b.expectedBytes += r.Limit
 		b.trackKey(t)
 	}
@@ -170,4 +171,8 @@ func (b *Batch) trackKey(t trackedKey) {
 }
 
 // clearKeys stops tracking keys. All their items must have been answered.
-func (b *Batch) clearKeys() { b.keys, b.reads, b.writes = b.keys[:0], 0, 0 }
+func (b *Batch) clearKeys() {
+	b.keys = b.keys[:0]
+	b.reads = 0
+	b.writes = 0
+}

@@ -126,7 +126,10 @@ func (b *Batch) decide(questions []*batchItem) {
 // escalate continues an item as a pending request, starting from its first answers.
 func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	p := b.coord.newPending(q.op, q.req, 0, reply)
-	p.noRetry, p.m, p.need, p.missing = true, b.roster.m, q.need, q.n
+	p.noRetry = true
+	p.m = b.roster.m
+	p.need = q.need
+	p.missing = q.n
 	asked := b.slots[q.first : q.first+q.n]
 	for _, at := range asked {
 		p.owners = append(p.owners, at.group.node.name)
@@ -270,10 +273,12 @@ func (b *Batch) waitBeforeRetry(i int) bool {
 
 // isRetryable reports whether an item was never sent, or was refused for its map without effect.
 func (b *Batch) isRetryable(q *batchItem) bool {
-	some, all := false, true
+	some := false
+	all := true
 	for _, at := range b.slots[q.first : q.first+q.n] {
 		stale := at.index < len(at.group.answers) && at.group.answers[at.index].Status == events.StatusStaleMap
-		some, all = some || stale, all && stale
+		some = some || stale
+		all = all && stale
 	}
 	return q.owned && some && (all || q.op == events.OpGet) || b.isUnsent(q)
 }
@@ -423,7 +428,8 @@ func (b *Batch) abandonLate() {
 		if !isLate || !b.canDoWithout(g, waited) || !g.closed.CompareAndSwap(false, true) {
 			continue
 		}
-		g.err, g.abandoned = &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}, true
+		g.err = &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}
+		g.abandoned = true
 		g.node.markUnresponsive(slow)
 		b.failed.Store(true)
 		b.outstanding.Add(-1)
@@ -435,7 +441,8 @@ func (b *Batch) abandonLate() {
 func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
 	for i := range b.items {
 		q := &b.items[i]
-		asked, found := false, q.need > 0
+		asked := false
+		found := q.need > 0
 		for _, at := range b.slots[q.first : q.first+q.n] {
 			asked = asked || at.group == g
 			found = found || waited >= everyMatchHedgeDelay && at.group != g && at.group.hasValue(at.index)
@@ -467,7 +474,8 @@ func (b *Batch) recordTimeouts() {
 // isDown reports whether sending to a node is pointless. A node that refuses connections is tried anyway: that fails at
 // once, and it may be back.
 func (c *Coordinator) isDown(name string) bool {
-	members, now := c.Node.Members(), c.Node.Clock.Now()
+	members := c.Node.Members()
+	now := c.Node.Clock.Now()
 	return !members.Up(name, now) && !members.Refuses(name, now)
 }
 
@@ -478,7 +486,8 @@ func (c *Coordinator) Unreachable(name string) (down bool) {
 	if down || c.Node.Members().Up(name, c.Node.Clock.Now()) {
 		return down
 	}
-	ping, answered := nodes.Ping(), make(chan struct{})
+	ping := nodes.Ping()
+	answered := make(chan struct{})
 	c.Proposer.send(name, &entry{op: events.OpGet, request: &ping, done: func(_ string, a *events.Answer, err error) {
 		down = err != nil || a.Code != ""
 		close(answered)

@@ -43,7 +43,8 @@ func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key, q.Map = r.register.key, r.m.ID()
 	r.message = &phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
 		needValue: r.needValue, localLast: op == events.OpAccept && r.isQuorumFar()}
-	r.sends, r.sentTo = 0, r.sentTo[:0]
+	r.sends = 0
+	r.sentTo = r.sentTo[:0]
 	r.resend()
 }
 
@@ -64,7 +65,8 @@ func (r *proposal) resend() {
 		return
 	}
 	r.sends++
-	a, nodes := r.message, r.write.Missing()
+	a := r.message
+	nodes := r.write.Missing()
 	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
 		nodes = r.offer.prepareAt(nodes)
 	}
@@ -95,7 +97,8 @@ func (r *proposal) wasSent(name string) bool { return slices.Contains(r.sentTo, 
 // isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept
 // in transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
 func (r *proposal) isQuorumFar() bool {
-	c, near := r.register.proposer, 1
+	c := r.register.proposer
+	near := 1
 	for _, name := range r.owners {
 		if name != c.Node.Name && c.router.node(name).answersPromptly() {
 			near++
@@ -144,7 +147,8 @@ func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
 // request, with a short timeout.
 func (r *proposal) quorumIsUp() bool {
 	c := r.register.proposer
-	now, n := c.Node.Clock.Now(), 0
+	now := c.Node.Clock.Now()
+	n := 0
 	for _, name := range r.owners {
 		if name == c.Node.Name || c.Node.Members().Up(name, now) {
 			n++
@@ -157,8 +161,10 @@ func (r *proposal) quorumIsUp() bool {
 // that answer promptly come first, because a link that has just become slow still has a short distance.
 func (r *proposal) minimalQuorum(nodes []string) []string {
 	c := r.register.proposer
-	now, left := c.Node.Clock.Now(), r.need
-	asked, ranked := make([]string, 0, len(nodes)), c.nearestFirst(nodes, now)
+	now := c.Node.Clock.Now()
+	left := r.need
+	asked := make([]string, 0, len(nodes))
+	ranked := c.nearestFirst(nodes, now)
 	lateness := func(name string) int {
 		if c.router.node(name).answersPromptly() {
 			return 0
@@ -186,7 +192,8 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 // extend adapts the default timeouts of the proposal's requests, and of those that wait for it. A link or disk may
 // have turned out slower than it seemed, and a transfer counts as progress.
 func (r *proposal) extend() {
-	c, transferring := r.register.proposer, r.isTransferring()
+	c := r.register.proposer
+	transferring := r.isTransferring()
 	now := c.Node.Clock.Now()
 	timeout := c.defaultTimeout(now)
 	for _, q := range slices.Concat(r.requests, r.register.waiting) {
@@ -203,12 +210,15 @@ func (r *proposal) extend() {
 func (r *proposal) after(d time.Duration, then func(*proposal)) {
 	now := r.register.proposer.Node.Clock.Now()
 	if left := r.deadline.Sub(now); d >= left {
-		d, then = max(left, 0), (*proposal).timeOut
+		d = max(left, 0)
+		then = (*proposal).timeOut
 	}
-	r.step, r.stepAt = then, now.Add(d)
+	r.step = then
+	r.stepAt = now.Add(d)
 	switch {
 	case r.stop == nil && d >= minResendDelay:
-		r.timerAt, r.stop = r.stepAt, func() bool { return true }
+		r.timerAt = r.stepAt
+		r.stop = func() bool { return true }
 		r.register.proposer.startTimerLater(r)
 	case r.stop == nil || r.stepAt.Before(r.timerAt):
 		r.startTimer(d)
@@ -255,7 +265,8 @@ func (r *proposal) timeOut() { r.fail(r.timeoutError()) }
 func (r *proposal) startTimer(d time.Duration) {
 	r.stopTimer()
 	r.timerID++
-	id, g := r.timerID, r.register
+	id := r.timerID
+	g := r.register
 	r.timerAt, r.stop = r.stepAt, g.proposer.After(d, func() {
 		g.mu.Lock()
 		switch {
@@ -279,7 +290,8 @@ func (r *proposal) stopTimer() {
 // takeUnsent returns and clears the transmission that is waiting. r may be nil.
 func (r *proposal) takeUnsent() (t transmission) {
 	if r != nil {
-		t, r.unsent = r.unsent, transmission{}
+		t = r.unsent
+		r.unsent = transmission{}
 	}
 	return t
 }
@@ -288,8 +300,10 @@ func (t transmission) send() {
 	if len(t.nodes) == 0 {
 		return
 	}
-	a, entries := t.message, make([]entry, len(t.nodes))
-	c, done := a.proposal.register.proposer, a.receive
+	a := t.message
+	entries := make([]entry, len(t.nodes))
+	c := a.proposal.register.proposer
+	done := a.receive
 	var onLate func()
 	if a.phase == quorum.Preparing { // the other phases go to all owners at once
 		onLate = a.hedge
@@ -315,7 +329,8 @@ func (a *phaseMessage) receive(node string, answer *events.Answer, err error) {
 
 // hedge sends a prepare to the remaining owners if one of the minimal quorum is slow.
 func (a *phaseMessage) hedge() {
-	r, g := a.proposal, a.proposal.register
+	r := a.proposal
+	g := a.proposal.register
 	g.mu.Lock()
 	isPresent := g.current == r && !r.done && r.sends == 1 && a == r.message
 	isLeftOut := func(name string) bool { return !r.wasSent(name) }
@@ -379,6 +394,8 @@ func (r *proposal) countRejection(name string) {
 func (r *proposal) withdrawIfRejected() {
 	if r.rejected == r.mayStore {
 		r.write.Withdraw()
-		r.attempts, r.rejected, r.mayStore = nil, 0, 0
+		r.attempts = nil
+		r.rejected = 0
+		r.mayStore = 0
 	}
 }

@@ -212,7 +212,9 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 	}
 	q := c.newRequest(op, r, reply)
 	// The sender reuses its buffers after the reply, when a slow owner may not have been sent the request yet.
-	q.r.Key, q.r.Value, q.r.Other = bytes.Clone(r.Key), bytes.Clone(r.Value), bytes.Clone(r.Other)
+	q.r.Key = bytes.Clone(r.Key)
+	q.r.Value = bytes.Clone(r.Value)
+	q.r.Other = bytes.Clone(r.Other)
 	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
 		(&rename{proposer: c, m: m, q: q}).read()
@@ -237,9 +239,11 @@ func (c *Proposer) defaultTimeout(now time.Time) time.Duration {
 // newRequest returns a request that has just arrived.
 func (c *Proposer) newRequest(op events.Op, r *events.Request, reply func(events.Answer)) *request {
 	now := c.Node.Clock.Now()
-	timeout, limit := timeLeft(r), timeLeft(r)
+	timeout := timeLeft(r)
+	limit := timeLeft(r)
 	if r.Left <= 0 {
-		timeout, limit = c.defaultTimeout(now), max(c.Timeout, link.MaxWait)
+		timeout = c.defaultTimeout(now)
+		limit = max(c.Timeout, link.MaxWait)
 	}
 	return &request{op: op, r: *r, reply: reply, progress: now, deadline: endOf(now, timeout), limit: endOf(now, limit)}
 }
@@ -358,7 +362,8 @@ func (o ProposerOptions) withDefaults() ProposerOptions {
 	if o.Timeout <= 0 {
 		o.Timeout = writeTimeout
 	}
-	o.HotFor, o.BusyFrom = cmp.Or(o.HotFor, hotFor), cmp.Or(o.BusyFrom, busyFrom)
+	o.HotFor = cmp.Or(o.HotFor, hotFor)
+	o.BusyFrom = cmp.Or(o.BusyFrom, busyFrom)
 	if o.After == nil {
 		o.After = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 	}
@@ -454,7 +459,8 @@ func (g *register) unlockAndRun() {
 	if g.current == nil && len(g.waiting) > 0 {
 		g.current = g.nextProposal()
 	}
-	last, first := ended.takeUnsent(), g.current.takeUnsent()
+	last := ended.takeUnsent()
+	first := g.current.takeUnsent()
 	failed := g.current != nil && g.current.done // it failed at once
 	keep := !g.prepared.ballot.IsZero() || g.origin != origin{} || g.blocker != blocker{}
 	g.mu.Unlock()
@@ -523,7 +529,8 @@ func (g *register) requeue(r *proposal) {
 			blocked = append(blocked, q)
 		}
 	}
-	r.requests, g.waiting = overdue, slices.Concat(blocked, g.waiting)
+	r.requests = overdue
+	g.waiting = slices.Concat(blocked, g.waiting)
 	g.pause(r.current.record.Writing(), now)
 }
 
@@ -533,7 +540,8 @@ func (g *register) pause(v events.Version, now time.Time) {
 	b := &g.blocker
 	b.paused = true
 	if b.version != v {
-		b.version, b.since = v, now
+		b.version = v
+		b.since = now
 	}
 	if now.Sub(b.since) >= g.proposer.Node.Members().WriteTimeout(2*resolveAfter, now)/2 {
 		b.since = now

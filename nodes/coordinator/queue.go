@@ -165,7 +165,10 @@ func (q *queue) next() *message {
 	if len(q.waiting) == 0 || len(q.inFlight) >= maxInFlight && len(q.inFlight) >= q.window() {
 		return nil
 	}
-	first, n, bytes, values := q.waiting[0], 0, 0, 0
+	first := q.waiting[0]
+	n := 0
+	bytes := 0
+	values := 0
 	for ; n < len(q.waiting) && n < maxGroup; n++ {
 		e := q.waiting[n]
 		if e.request.Old {
@@ -205,14 +208,16 @@ func (q *queue) window() int {
 
 // transmit sends a message.
 func (q *queue) transmit(m *message) {
-	n, op := q.node, m.entries[0].op
+	n := q.node
+	op := m.entries[0].op
 	b, _ := n.router.buffers.Get().(*buffers)
 	if b == nil {
 		b = &buffers{}
 	}
 	waited := time.Duration(0)
 	for _, e := range m.entries {
-		b.reqs, waited = e.appendRequest(b.reqs), max(waited, e.waited)
+		b.reqs = e.appendRequest(b.reqs)
+		waited = max(waited, e.waited)
 	}
 	if q.kind == kindGet && len(b.reqs) > 1 { // omitted values are fetched separately
 		b.reqs[0].Limit = budgetUnit
@@ -232,7 +237,8 @@ func (q *queue) transmit(m *message) {
 		n.router.cork.during(func() { q.deliver(m, answers, err) })
 		clear(b.reqs)
 		clear(b.answers)
-		b.reqs, b.answers = b.reqs[:0], b.answers[:0]
+		b.reqs = b.reqs[:0]
+		b.answers = b.answers[:0]
 		n.router.buffers.Put(b)
 		q.flush()
 	}

@@ -13,7 +13,8 @@ import (
 // nextCoordinators returns the owners that may complete r after it has failed with err, the best first. There are none
 // unless it has had no effect.
 func (c *Coordinator) nextCoordinators(r *events.Request, err error) []string {
-	m, now := c.Node.Map(), c.Node.Clock.Now()
+	m := c.Node.Map()
+	now := c.Node.Clock.Now()
 	_, unanswered := errors.AsType[*NoAnswer](err)
 	refused := events.CodeOf(err) == events.ErrOwnerOffline && !unanswered && r.To != "" && r.Map == m.ID()
 	if !refused {

@@ -26,7 +26,8 @@ func checkRename(m *placement.Map, r *events.Request) error {
 	if err := events.CheckKey(r.Other); err != nil {
 		return err
 	}
-	from, to := m.Names(m.Owners(r.Key, nil)), m.Names(m.Owners(r.Other, nil))
+	from := m.Names(m.Owners(r.Key, nil))
+	to := m.Names(m.Owners(r.Other, nil))
 	if !slices.ContainsFunc(to, func(name string) bool { return !slices.Contains(from, name) }) {
 		return nil
 	}
@@ -37,7 +38,9 @@ func checkRename(m *placement.Map, r *events.Request) error {
 // runLocally queues a request at the local proposer.
 func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
 	step := *n.q // with the same deadline
-	step.op, step.r, step.reply = op, r, then
+	step.op = op
+	step.r = r
+	step.reply = then
 	n.proposer.enqueue(&step)
 }
 
@@ -45,7 +48,8 @@ func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Ans
 func (n *rename) read() {
 	r := n.q.r
 	if !r.Old {
-		r.Old, r.Room = true, 0
+		r.Old = true
+		r.Room = 0
 	}
 	n.runLocally(events.OpUpdate, r, n.write)
 }

@@ -54,14 +54,16 @@ func (r *router) node(name string) *node {
 func (r *router) add(name string) *node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	nodes, known := maps.Clone(*r.nodes.Load()), r.members.View().Names()
+	nodes := maps.Clone(*r.nodes.Load())
+	known := r.members.View().Names()
 	if n := nodes[name]; n != nil {
 		return n
 	}
 	maps.DeleteFunc(nodes, func(name string, _ *node) bool { return !slices.Contains(known, name) })
 	n := &node{name: name, router: r, peer: r.peer(name), writes: semaphore.NewWeighted(maxWritesPerNode)}
 	for k := range n.queues {
-		n.queues[k].node, n.queues[k].kind = n, kind(k)
+		n.queues[k].node = n
+		n.queues[k].kind = kind(k)
 	}
 	nodes[name] = n
 	r.nodes.Store(&nodes)
@@ -148,7 +150,8 @@ func (n *node) recordAnswer(k kind, sent time.Time, err error) {
 // requests, so nothing else would measure them. Only writes trigger it, so an idle node sends nothing.
 func (r *router) remeasure(now time.Time) {
 	const unsteadyInterval, steadyInterval = 200 * time.Millisecond, 5 * time.Second
-	due, at := r.nextRemeasure.Load(), now.Sub(r.start)
+	due := r.nextRemeasure.Load()
+	at := now.Sub(r.start)
 	if int64(at) < due || r.members.AllNear(now) || !r.nextRemeasure.CompareAndSwap(due, int64(at+steadyInterval)) {
 		return
 	}
@@ -248,7 +251,8 @@ func (n *node) finishProbe(err error) {
 		then(err)
 		n.mu.Lock()
 	}
-	n.probes, n.notifying = nil, false
+	n.probes = nil
+	n.notifying = false
 	n.mu.Unlock()
 }
 

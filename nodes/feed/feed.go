@@ -121,7 +121,8 @@ func Decode(data []byte) (m Message, err error) {
 		if v.Bytes < 0 || v.Bytes > int64(len(values)) {
 			return Message{}, fmt.Errorf("%w: decode feed message: a value is cut off", events.ErrBadRequest)
 		}
-		v.Value, values = values[:v.Bytes:v.Bytes], values[v.Bytes:]
+		v.Value = values[:v.Bytes:v.Bytes]
+		values = values[v.Bytes:]
 	}
 	return m, nil
 }

@@ -112,7 +112,8 @@ func NewFollower(h Handler, prefix []byte) *Follower {
 
 // Start begins the period for which losses are reported. It reports one at once if the feed is not complete.
 func (f *Follower) Start() {
-	f.started, f.unbroken = true, true
+	f.started = true
+	f.unbroken = true
 	for _, n := range f.nodes {
 		n.hadGap = !n.intact
 	}
@@ -201,7 +202,9 @@ func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.D
 	if f.m != nil && m.Epoch() <= f.m.Epoch() {
 		return
 	}
-	wasComplete, skipped, since := f.Complete(), f.m != nil && m.Epoch() > f.m.Epoch()+1, now
+	wasComplete := f.Complete()
+	skipped := f.m != nil && m.Epoch() > f.m.Epoch()+1
+	since := now
 	if _, stale := f.NeedsMap(); stale { // new owners may have been writing since then
 		since = f.staleSince
 	}
@@ -210,7 +213,9 @@ func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.D
 		slices.SortFunc(earlier, func(a, b *placement.Map) int { return cmp.Compare(a.Epoch(), b.Epoch()) })
 		earlier = slices.CompactFunc(earlier, func(a, b *placement.Map) bool { return a.ID() == b.ID() })
 	}
-	f.m, f.mapOverdue, f.staleSince = m, false, now
+	f.m = m
+	f.mapOverdue = false
+	f.staleSince = now
 	f.earlier, f.needs = earlier, m.Needs(f.prefix, earlier)
 	for name, n := range f.nodes {
 		n.member = n.member && (n.intact || m.Index(name) >= 0)
@@ -223,9 +228,11 @@ func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.D
 		switch {
 		case !f.started || n.member:
 		case n.intact && n.firstEpoch < m.Epoch(): // its stream began before it owned any key
-			n.hadGap, n.resumed = false, never
+			n.hadGap = false
+			n.resumed = never
 		default:
-			n.hadGap, n.resumed = true, now
+			n.hadGap = true
+			n.resumed = now
 		}
 		n.member = true
 	}
@@ -282,7 +289,9 @@ func (f *Follower) Receive(m *Message, asOf, now time.Duration) {
 	if !m.Stream.IsZero() {
 		n.stream = m.Stream
 	}
-	n.next, n.asOf, n.interval = m.Seq+uint64(len(m.Votes)), min(asOf, now), m.Interval
+	n.next = m.Seq + uint64(len(m.Votes))
+	n.asOf = min(asOf, now)
+	n.interval = m.Interval
 	switch {
 	case m.Code != "":
 	case !n.intact && now < n.deadline():
@@ -337,7 +346,8 @@ func (n *node) gapBefore(m *Message) (missed int64, why string) {
 // resume marks a stream as intact. If the feed was incomplete, the subscriber may have missed changes until now.
 func (f *Follower) resume(m *Message, n *node, now time.Duration) {
 	wasComplete := f.Complete()
-	n.intact, n.firstEpoch = true, m.Epoch
+	n.intact = true
+	n.firstEpoch = m.Epoch
 	if f.started {
 		n.resumed = now
 	}
@@ -352,7 +362,8 @@ func (f *Follower) gap(n *node, from, now time.Duration, missed int64, why strin
 	if !f.started {
 		return
 	}
-	n.hadGap, n.resumed = true, now
+	n.hadGap = true
+	n.resumed = now
 	if !n.member {
 		return
 	}
@@ -385,7 +396,8 @@ func (f *Follower) vote(from *node, v *Vote, now time.Duration) {
 	if f.handler.Vote != nil {
 		f.handler.Vote(v.Key)
 	}
-	isNew, suspect := v.Kind == Write && v.Type != events.EventExpire, false
+	isNew := v.Kind == Write && v.Type != events.EventExpire
+	suspect := false
 	switch {
 	case isNew:
 	case f.handler.Lacks != nil:
@@ -415,7 +427,8 @@ func (f *Follower) Tick(now time.Duration) (probe []string) {
 		slack := max(n.lag, patience(f.others))
 		late := now-n.asOf > n.interval.Duration()+events.BeatEvery/4+slack
 		if (late || !n.intact) && now-n.probed >= probeInterval+slack {
-			n.probed, probe = now, append(probe, name)
+			n.probed = now
+			probe = append(probe, name)
 		}
 	}
 	if _, stale := f.NeedsMap(); stale && f.m != nil && !f.mapOverdue && now-f.staleSince > mapWithin {

@@ -81,7 +81,10 @@ type voter struct {
 }
 
 func (l *learner) reset() {
-	l.keys, l.pending, l.order, l.bytes = map[string]*keyState{}, map[string]*keyState{}, nil, 0
+	l.keys = map[string]*keyState{}
+	l.pending = map[string]*keyState{}
+	l.order = nil
+	l.bytes = 0
 }
 
 // add counts a vote. isNew says that its version is known to be news, and suspect that it might be. add returns false
@@ -99,7 +102,8 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	}
 	c := k.candidates[i]
 	if c.Value == nil && v.Value != nil {
-		c.Value, c.Touch = v.Value, v.Touch
+		c.Value = v.Value
+		c.Touch = v.Touch
 		l.bytes += len(v.Value)
 	}
 	c.count(v)
@@ -122,7 +126,8 @@ func (c *candidate) count(v *Vote) {
 		return
 	}
 	c.voters = append(c.voters, voter{v.Node, v.Ballot})
-	agree, need := 0, v.Owners/2+1
+	agree := 0
+	need := v.Owners/2 + 1
 	for _, other := range c.voters {
 		if other.ballot == v.Ballot {
 			agree++
@@ -158,7 +163,8 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) 
 	}
 	name := string(key)
 	k = &keyState{}
-	l.keys[name], l.order = k, append(l.order, name)
+	l.keys[name] = k
+	l.order = append(l.order, name)
 	return k, ok
 }
 
@@ -216,7 +222,8 @@ func (l *learner) resolve(key []byte, s State) {
 		return
 	}
 	for i, c := range slices.Backward(k.candidates) {
-		live, replaced := c.Type == events.EventPut, c.Version.Compare(s.Version) < 0
+		live := c.Type == events.EventPut
+		replaced := c.Version.Compare(s.Version) < 0
 		switch {
 		case live && s.Live && c.Version == s.Version,
 			// A tombstone gets a new version whenever it is written back.

@@ -97,7 +97,8 @@ type sharedVote struct {
 
 // forMessage returns the vote with its encoding.
 func (s *sharedVote) forMessage(sendValue bool) Vote {
-	v, cached := s.Vote, &s.withoutValue
+	v := s.Vote
+	cached := &s.withoutValue
 	v.Sent = sendValue
 	if sendValue {
 		cached = &s.withValue
@@ -128,7 +129,9 @@ func (s *Source) Subscribe(r Request, now time.Time) {
 		s.open.Store(int32(len(s.streams)))
 	}
 	r.Prefix = bytes.Clone(r.Prefix)
-	s.streams[i].Request, s.streams[i].requested, s.streams[i].markerDue = r, now, true
+	s.streams[i].Request = r
+	s.streams[i].requested = now
+	s.streams[i].markerDue = true
 	if asked := s.streams[i].ackAsked; !asked.IsZero() && now.Sub(asked) >= ackTimeout {
 		s.lateAck = now
 	}
@@ -172,7 +175,8 @@ func (s *Source) Add(v *Vote) {
 			continue
 		case queued == nil:
 			queued = &sharedVote{Vote: *v}
-			queued.Key, queued.Value = bytes.Clone(v.Key), nil
+			queued.Key = bytes.Clone(v.Key)
+			queued.Value = nil
 			s.votes++
 			s.bytes += len(v.Key)
 			s.Wake()
@@ -248,7 +252,8 @@ func (s *Source) needsAck(f *Flush, d *delivery) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.burst, d.stream.ackAsked = 0, cmp.Or(d.stream.ackAsked, f.Now)
+	s.burst = 0
+	d.stream.ackAsked = cmp.Or(d.stream.ackAsked, f.Now)
 	return true
 }
 
@@ -301,7 +306,11 @@ func (s *Source) takeDue(f *Flush) (due []delivery) {
 			continue
 		}
 		d := delivery{st.Request, st, max(0, f.Now.Sub(st.requested)), st.queue, st.bytes, f.Epoch, st.dropped, st.refusal}
-		st.queue, st.bytes, st.dropped, st.markerDue, st.waiting = nil, 0, 0, false, busy
+		st.queue = nil
+		st.bytes = 0
+		st.dropped = 0
+		st.markerDue = false
+		st.waiting = busy
 		if busy {
 			s.round = append(s.round, d)
 		} else {
@@ -309,7 +318,8 @@ func (s *Source) takeDue(f *Flush) (due []delivery) {
 		}
 	}
 	if newRound {
-		s.votes, s.bytes = 0, 0
+		s.votes = 0
+		s.bytes = 0
 	}
 	return due
 }
@@ -348,7 +358,8 @@ func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end 
 		if len(m.Votes) > 0 && size+need > min(maxMessageBytes, f.MaxPayload) {
 			publish()
 		}
-		m.Votes, size = append(m.Votes, v), size+need
+		m.Votes = append(m.Votes, v)
+		size = size + need
 	}
 	if len(m.Votes) > 0 && (d.dropped > 0 || end != nil) {
 		publish()

@@ -31,7 +31,8 @@ func without(m *placement.Map, name string, down []string, listens func(string) 
 	case otherDown >= 0:
 		return nil, errAlsoDown(remaining[otherDown])
 	}
-	c, at := m.Cluster(), m.Index(name)
+	c := m.Cluster()
+	at := m.Index(name)
 	c.Epoch++
 	c.Nodes = slices.Delete(c.Nodes, at, at+1)
 	c.Lost = map[string]uint64{}
@@ -96,11 +97,13 @@ func (s survey) settled() error {
 
 // fits returns nil if every node that has answered has space for the copies that it gets from the named node.
 func (s survey) fits(next *placement.Map, name string) error {
-	before, after := s.m.Shares().Nodes, next.Shares().Nodes
+	before := s.m.Shares().Nodes
+	after := next.Shares().Nodes
 	var stored, shares float64
 	for _, i := range s.infos {
 		share, _ := before[s.m.Index(i.Node)].Share.Float64()
-		stored, shares = stored+float64(disk.Needed(i.Keys, i.Bytes)), shares+share
+		stored = stored + float64(disk.Needed(i.Keys, i.Bytes))
+		shares = shares + share
 	}
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()

@@ -28,7 +28,8 @@ func (d *downtime) advance(now time.Time, silent []string, nodes int, maxStep ti
 			counts[name] = 0 // it may have joined during this step
 		}
 	}
-	d.since, d.counts = now, counts
+	d.since = now
+	d.counts = counts
 }
 
 func isMajority(some, all int) bool { return some > all/2 }

@@ -132,7 +132,8 @@ const maxPause = time.Minute
 
 // check removes one of the nodes that are down if it can, and otherwise notes why not.
 func (h *Healer) check(ctx context.Context, m *placement.Map) {
-	own, now := h.Report(), h.Node.Clock.Now()
+	own := h.Report()
+	now := h.Node.Clock.Now()
 	down := slices.Sorted(maps.Keys(own.DownMS))
 	if !h.Listens(h.Node.Name) || m.Confined(h.Node.Name) ||
 		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After()/10, maxPause) {

@@ -12,7 +12,8 @@ import (
 // rejoin proposes this node with its old rule and position, if healing has removed it.
 func (h *Healer) rejoin(ctx context.Context, m *placement.Map) {
 	const minPause = 2 * time.Second
-	name, now := h.Node.Name, h.Node.Clock.Now()
+	name := h.Node.Name
+	now := h.Node.Clock.Now()
 	if !m.GaveUp(name) || !h.Node.Clean() { // it must hold no records
 		return
 	}

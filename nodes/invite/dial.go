@@ -65,14 +65,17 @@ func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
 	return func(yield func(*Conn, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		results, addrs, wanted := make(chan result), t.Addrs, true
+		results := make(chan result)
+		addrs := t.Addrs
+		wanted := true
 		for running := 0; running > 0 || wanted && len(addrs) > 0; {
 			if wanted && len(addrs) > 0 {
 				go func(addr string) {
 					conn, err := Dial(ctx, t, addr)
 					results <- result{conn, err}
 				}(addrs[0])
-				addrs, running = addrs[1:], running+1
+				addrs = addrs[1:]
+				running = running + 1
 			}
 			select {
 			case <-time.After(headStart):

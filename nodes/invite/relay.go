@@ -181,7 +181,8 @@ func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error
 // allow counts an attempt, and reports whether it is within the limit. mu must be held.
 func (r *Relay) allow(source netip.Addr) bool {
 	if r.attempts == nil || time.Since(r.windowStart) > attemptWindow {
-		r.attempts, r.windowStart = map[netip.Prefix]int{}, time.Now()
+		r.attempts = map[netip.Prefix]int{}
+		r.windowStart = time.Now()
 	}
 	network, _ := source.Prefix(min(source.BitLen(), 64)) // one machine may have a whole IPv6 network
 	n := r.attempts[network]

@@ -106,8 +106,10 @@ func ParseToken(text string) (t Token, err error) {
 		placement.CheckName("node", words[0]) != nil {
 		return Token{}, damaged
 	}
-	t.Name, t.Addrs = words[0], words[1:]
-	t.fingerprint, t.secret = [fingerprintSize]byte(b[1:]), [secretSize]byte(b[1+fingerprintSize:])
+	t.Name = words[0]
+	t.Addrs = words[1:]
+	t.fingerprint = [fingerprintSize]byte(b[1:])
+	t.secret = [secretSize]byte(b[1+fingerprintSize:])
 	return t, nil
 }
 

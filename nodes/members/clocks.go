@@ -94,7 +94,8 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 				m.date.agreed = m.date.at
 			}
 			upFor := presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
-			c.Late, c.Overdue = m.date.late, now.Sub(m.date.at) > upFor
+			c.Late = m.date.late
+			c.Overdue = now.Sub(m.date.at) > upFor
 			c.Witness = now.Sub(m.date.agreed) < 2*upFor && t.presence.Up(name, now)
 		}
 		all = append(all, c)

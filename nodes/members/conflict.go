@@ -85,7 +85,9 @@ func (t *Table) Yield(info events.Info, now time.Time) Effect {
 	newer := info.Map
 	t.next.Newer = &newer
 	m := t.member(info.Node)
-	m.run, m.held, m.clean = info.ID, info.Map, info.Clean
+	m.run = info.ID
+	m.held = info.Map
+	m.clean = info.Clean
 	return Superseded
 }
 
@@ -95,7 +97,8 @@ func (t *Table) doubt(run events.Version, now time.Time) {
 	if t.next.Doubted(now) && t.doubter != run {
 		run = events.Version{}
 	}
-	t.doubter, t.next.doubted = run, now.Add(doubtFor)
+	t.doubter = run
+	t.next.doubted = now.Add(doubtFor)
 }
 
 // isNewer reports whether info has a newer map of the same cluster, and comes from a member of that map or of an

@@ -43,7 +43,8 @@ func (in *Introduction) Run(ctx context.Context) {
 		}
 		switch waiting := in.unconfirmed(); {
 		case in.Refilling(): // it does not count as up yet
-			begun, pause = time.Now(), min(pause+firstGreeting, events.BeatEvery)
+			begun = time.Now()
+			pause = min(pause+firstGreeting, events.BeatEvery)
 		case len(waiting) == 0:
 			return
 		default:
@@ -68,7 +69,8 @@ func (in *Introduction) Err() error {
 // unconfirmed returns the other nodes of the map that are up or connecting, and have not reported that they count this
 // process as up.
 func (in *Introduction) unconfirmed() []string {
-	t, now := in.Table, in.Now()
+	t := in.Table
+	now := in.Now()
 	return slices.DeleteFunc(t.filter(func(m *member) bool { return m == nil || !m.confirmed }), func(name string) bool {
 		return t.View().Map.Index(name) < 0 || !t.Up(name, now) && !in.Connecting(name)
 	})

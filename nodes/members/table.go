@@ -132,7 +132,9 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 		t.next.doubted = time.Time{}
 	}
 	before := cmp.Or(t.next.Map, m).Epoch()
-	t.next.Map, t.next.Earlier, t.next.clean = m, earlier, clean
+	t.next.Map = m
+	t.next.Earlier = earlier
+	t.next.clean = clean
 	t.forgetHoldings(before)
 	names := t.next.others()
 	t.presence.SetNames(names)
@@ -178,22 +180,29 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.doubter.IsZero() && info.ID == t.doubter && info.Map == t.next.Map.ID() { // it has adopted our map
-		t.doubter, t.next.doubted = events.Version{}, time.Time{}
+		t.doubter = events.Version{}
+		t.next.doubted = time.Time{}
 		t.publish()
 	}
 	if !t.knows(info.Node) {
 		return
 	}
 	m := t.member(info.Node)
-	m.heard[path], m.answered[path] = now, true
+	m.heard[path] = now
+	m.answered[path] = true
 	m.clock.set(info.Time, now)
 	m.date.observe(info.ID, info.Date, now)
 	t.observeHolding(info.Node, info.Newest, info.Origin, info.Filling)
-	m.noIntents, m.hashTags, m.hasCAKey = !info.Intents, info.HashTags, info.CAKey == events.CAKeyPresent
+	m.noIntents = !info.Intents
+	m.hashTags = info.HashTags
+	m.hasCAKey = info.CAKey == events.CAKeyPresent
 	m.confines = info.Confines
 	m.redis = info.RedisRevision
 	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
-	m.run, m.held, m.clean, m.beatInterval = info.ID, info.Map, info.Clean, info.BeatInterval
+	m.run = info.ID
+	m.held = info.Map
+	m.clean = info.Clean
+	m.beatInterval = info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
 		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health}, now)
 	t.publish()

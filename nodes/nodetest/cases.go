@@ -113,7 +113,8 @@ func severalEntries(p *probe) {
 		puts = append(puts, events.Request{Key: key, Value: key})
 		gets = append(gets, p.coordinated(string(key)))
 	}
-	puts[7].Key, gets[7].Key = []byte("m"), []byte("m")
+	puts[7].Key = []byte("m")
+	gets[7].Key = []byte("m")
 	for i, a := range p.send("linux", events.OpPut, puts...) {
 		if want := a.Status == events.StatusStored; want == (i == 7) {
 			p.Errorf("entry %d is %s", i, a.Status)

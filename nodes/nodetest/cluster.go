@@ -70,7 +70,8 @@ func (c *Cluster) Change(to events.Cluster) {
 	if err != nil {
 		c.tb.Fatal(err)
 	}
-	c.Map, c.Nodes = m, map[string]*nodes.Node{}
+	c.Map = m
+	c.Nodes = map[string]*nodes.Node{}
 	for name, s := range c.stores {
 		c.Nodes[name], err = nodes.New(nodes.Options{Map: m, Name: name, Store: s, Clock: events.NewClock(c.Now),
 			Notify: c.notify})

@@ -216,7 +216,8 @@ func concurrentIfAbsent(p *probe) {
 				answers <- p.send(name, events.OpUpdate, r)[0]
 			}()
 		}
-		won, unknown := 0, 0
+		won := 0
+		unknown := 0
 		for range names {
 			switch a := <-answers; {
 			case a.Status == events.StatusStored:
@@ -236,7 +237,8 @@ func concurrentIfAbsent(p *probe) {
 // otherCoordinators checks that renames neither lose nor duplicate increments that another coordinator applies to the
 // source key concurrently.
 func otherCoordinators(p *probe) {
-	done, unknown := make(chan int), 0
+	done := make(chan int)
+	unknown := 0
 	go func() {
 		n := 0
 		for range 100 {
@@ -251,7 +253,8 @@ func otherCoordinators(p *probe) {
 		}
 		done <- n
 	}()
-	moved, certain := 0, true
+	moved := 0
+	certain := true
 	take := func() {
 		rename := events.Request{Key: []byte("l1"), Other: []byte("m1"), To: "linux", Update: events.UpdateRename}
 		a := p.send("linux", events.OpUpdate, rename)

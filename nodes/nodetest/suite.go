@@ -133,9 +133,11 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	switch {
 	case m.Copies() < 2:
 	case op.Writes():
-		r.To, q.Owners = q.Owners[0], q.Owners[:1]
+		r.To = q.Owners[0]
+		q.Owners = q.Owners[:1]
 	default:
-		q.Need, q.Coordinators = quorum.Needed(r.Level, len(q.Owners)), q.Owners
+		q.Need = quorum.Needed(r.Level, len(q.Owners))
+		q.Coordinators = q.Owners
 	}
 	o := quorum.Begin(q, r)
 	for more := true; more; more = o.Next() {

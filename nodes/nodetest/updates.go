@@ -92,7 +92,8 @@ func versionSeen(p *probe) {
 	}
 	set.Before = events.Version{}
 	p.update("linux", set, events.StatusError, events.ErrBadRequest)
-	set.Before, set.If = now, events.IfPresent
+	set.Before = now
+	set.If = events.IfPresent
 	p.update("linux", set, events.StatusError, events.ErrBadRequest)
 }
 

@@ -88,7 +88,8 @@ func union(a, b claimants) claimants {
 // their interval bounds, and otherwise every residue of the least common multiple. period is 0 if there are too many.
 func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	rules := m.rulesOf(h)
-	bounds, same := []uint64{0}, true
+	bounds := []uint64{0}
+	same := true
 	period = 1
 	for i, place := range rules {
 		r := &m.nodes[place].rule
@@ -175,7 +176,8 @@ func (m *Map) sample() cells {
 	for range keys {
 		clear(set)
 		for _, list := range rules {
-			hi, lo := random.Uint64(), random.Uint64()
+			hi := random.Uint64()
+			lo := random.Uint64()
 			m.claim(set, list, func(r *Rule) uint64 { return bits.Rem64(hi, lo, r.mod) })
 		}
 		counts[claimants(set)]++

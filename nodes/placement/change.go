@@ -45,7 +45,8 @@ type Move struct {
 
 // Compare computes how keys move when after replaces before.
 func Compare(before, after *Map) Change {
-	old, wanted := before.Shares(), after.Shares()
+	old := before.Shares()
+	wanted := after.Shares()
 	c := Change{before: before, after: after, Prefixes: prefixesOf(before, after),
 		Tagged: before.hashTags != after.hashTags}
 	for i := range wanted.Nodes {

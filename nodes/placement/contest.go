@@ -57,7 +57,8 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			}
 			size[group]++
 			at, _ := slices.BinarySearch(t.names, n.name)
-			c.entrants[at].group[side], c.entrants[at].draws[side] = group, len(n.seeds)
+			c.entrants[at].group[side] = group
+			c.entrants[at].draws[side] = len(n.seeds)
 		}
 		c.open(side, m.copies, size)
 		first += len(m.nodes)
@@ -134,7 +135,8 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 		return
 	}
 	for i, e := range c.entrants {
-		both, most := min(e.draws[0], e.draws[1]), max(e.draws[0], e.draws[1])
+		both := min(e.draws[0], e.draws[1])
+		most := max(e.draws[0], e.draws[1])
 		part := func(draws int) *big.Rat {
 			return new(big.Rat).Mul(share, big.NewRat(int64(draws), int64(total)))
 		}

@@ -54,7 +54,8 @@ func (m *Map) classes() (list []class) {
 		}
 		at := slices.IndexFunc(list, func(c class) bool { return c.hash == r.hash && c.mod == r.mod })
 		if at < 0 {
-			at, list = len(list), append(list, class{hash: r.hash, mod: r.mod})
+			at = len(list)
+			list = append(list, class{hash: r.hash, mod: r.mod})
 		}
 		list[at].runs = append(list[at].runs, run{r.lo, r.hi})
 	}
@@ -116,7 +117,8 @@ func cover(classes []class) bool {
 
 // related splits off the first class and all that are transitively linked to it by common factors of their moduli.
 func related(classes []class) (kin, rest []class) {
-	kin, rest = classes[:1:1], classes[1:]
+	kin = classes[:1:1]
+	rest = classes[1:]
 	for i := 0; i < len(kin); i++ {
 		var others []class
 		for _, c := range rest {
@@ -133,7 +135,8 @@ func related(classes []class) (kin, rest []class) {
 
 // coverTogether looks at each residue of the moduli's least common multiple.
 func coverTogether(classes []class) bool {
-	period, sum := uint64(1), 0.0
+	period := uint64(1)
+	sum := 0.0
 	for _, c := range classes {
 		sum += c.share()
 		period = lcm(period, c.mod)
@@ -172,7 +175,8 @@ func (m *Map) prefixesCover() bool {
 
 // unclaimed finds a key that no rule claims, "" when it takes too long.
 func (m *Map) unclaimed(classes []class) string {
-	steps, stem := 0, m.stem()
+	steps := 0
+	stem := m.stem()
 	for i := 0; i < gapProbes && steps < gapSteps; i++ {
 		key := stem + strconv.Itoa(i)
 		d := digests{key: []byte(key), hashed: m.hashed([]byte(key))}

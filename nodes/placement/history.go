@@ -44,7 +44,8 @@ func (m *Map) After(before *Map) *Map {
 // joined at epoch 0.
 func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 	for _, c := range slices.Backward(m.changes) {
-		here, there := m.Index(c.Node), by.Index(c.Node)
+		here := m.Index(c.Node)
+		there := by.Index(c.Node)
 		undone := false
 		switch c.Kind {
 		case events.ChangedCopies:

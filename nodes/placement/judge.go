@@ -36,7 +36,8 @@ func (m *Map) Judge(place int, key []byte) Verdict {
 	}
 	v := Verdict{}
 	if len(owners) == 1 {
-		v.Owners, v.Reason = m.nodes[owners[0]].alone, m.nodes[owners[0]].first
+		v.Owners = m.nodes[owners[0]].alone
+		v.Reason = m.nodes[owners[0]].first
 	} else {
 		v.Owners = m.Names(owners)
 		v.Reason = comeFirst(v.Owners)

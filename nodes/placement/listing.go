@@ -64,7 +64,8 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 		for n < len(rest) && bytes.Equal(rest[n].Key, rest[0].Key) {
 			n++
 		}
-		keys, rest = append(keys, l.merge(rest[:n])), rest[n:]
+		keys = append(keys, l.merge(rest[:n]))
+		rest = rest[n:]
 	}
 	return keys, more
 }

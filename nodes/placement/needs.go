@@ -56,7 +56,8 @@ func (g ownerGroup) includes(node string) bool { return has(g.fixed, node) || ha
 
 // fails reports whether some key of the group has more owners in down than it can spare.
 func (g ownerGroup) fails(down []string) bool {
-	fixed, drawn := 0, 0
+	fixed := 0
+	drawn := 0
 	for _, node := range down {
 		if has(g.fixed, node) {
 			fixed++
@@ -163,7 +164,8 @@ func (m *Map) hashClasses() *hashClasses {
 		for set := range cells.weights {
 			claimed := m.owning(set.places())
 			if id := fmt.Sprint(claimed); !seen[id] {
-				seen[id], h.claimants = true, append(h.claimants, claimed)
+				seen[id] = true
+				h.claimants = append(h.claimants, claimed)
 			}
 		}
 	})

@@ -66,7 +66,8 @@ func (m *Map) claimants(d *digests, dst []int, n int) []int {
 // keep map order. It makes a single pass, because there may be thousands of nodes.
 func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	var buf [8]uint64
-	start, scores := len(dst), buf[:0] // of those appended
+	start := len(dst)
+	scores := buf[:0] // of those appended
 	h := xxh3.Hash(key)
 	for _, i := range group {
 		s := m.nodes[i].score(h)
@@ -75,13 +76,15 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 			continue
 		}
 		if full {
-			dst, scores = dst[:end-1], scores[:len(scores)-1]
+			dst = dst[:end-1]
+			scores = scores[:len(scores)-1]
 		}
 		at := len(scores)
 		for at > 0 && scores[at-1] < s {
 			at--
 		}
-		dst, scores = slices.Insert(dst, start+at, i), slices.Insert(scores, at, s)
+		dst = slices.Insert(dst, start+at, i)
+		scores = slices.Insert(scores, at, s)
 	}
 	return dst
 }

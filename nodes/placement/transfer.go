@@ -91,9 +91,11 @@ func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
 // passages yields the source and destination of each copy of a key that moves, paired in preference order.
 func passages(before, after []string) iter.Seq2[string, string] {
 	return func(yield func(from, to string) bool) {
-		leave, come := without(before, after), without(after, before)
+		leave := without(before, after)
+		come := without(after, before)
 		for i := range max(len(leave), len(come)) {
-			from, to := "", ""
+			from := ""
+			to := ""
 			if i < len(leave) {
 				from = leave[i]
 			}

@@ -53,7 +53,8 @@ func (r *Reply) Encode() []byte {
 
 // DecodeReply decodes a reply, whose slices alias b. Every error is [events.ErrBadRequest].
 func DecodeReply(b []byte) (*Reply, error) {
-	d, r := decoder{rest: b}, &Reply{}
+	d := decoder{rest: b}
+	r := &Reply{}
 	d.flags(&r.Declined, &r.Busy, &r.More)
 	r.End, r.Summary.Sum = d.bytes(), d.uint()
 	r.Scanned, r.Summary.Count, r.Summary.Recent = d.int(math.MaxInt32), d.int(math.MaxInt32), d.int(math.MaxInt32)
@@ -101,14 +102,18 @@ func appendEntries(b []byte, entries []Entry) []byte {
 	var previous []byte
 	for i := range entries {
 		e := &entries[i]
-		hasKey, hasWritten, hasExpiry, hasValue := len(e.Key) > 0, !e.Written.IsZero(), e.Expires != 0, len(e.Value) > 0
+		hasKey := len(e.Key) > 0
+		hasWritten := !e.Written.IsZero()
+		hasExpiry := e.Expires != 0
+		hasValue := len(e.Value) > 0
 		b = append(b, byte(e.State), flags(e.Deleted, hasKey, e.Known(), hasWritten, hasExpiry, hasValue))
 		if hasKey {
 			shared := 0
 			for shared < min(len(previous), len(e.Key)) && previous[shared] == e.Key[shared] {
 				shared++
 			}
-			b, previous = appendBytes(appendInts(b, shared), e.Key[shared:]), e.Key
+			b = appendBytes(appendInts(b, shared), e.Key[shared:])
+			previous = e.Key
 		}
 		if e.Known() {
 			b = append(b, e.Version[:]...)
@@ -143,7 +148,8 @@ func (d *decoder) take(n int) (b []byte) {
 	if n > len(d.rest) {
 		d.fail("is truncated")
 	} else if n > 0 {
-		b, d.rest = d.rest[:n:n], d.rest[n:]
+		b = d.rest[:n:n]
+		d.rest = d.rest[n:]
 	}
 	return b
 }

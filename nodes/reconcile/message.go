@@ -147,13 +147,20 @@ func StateOf(a *events.Answer) State {
 func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request) {
 	reqs := make([]events.Request, len(entries))
 	for i := range entries {
-		e, r := &entries[i], &reqs[i]
-		r.Key, r.Value, r.Version, r.Written, r.Expires = e.Key, e.Value, e.Version, e.Written, e.Expires
+		e := &entries[i]
+		r := &reqs[i]
+		r.Key = e.Key
+		r.Value = e.Value
+		r.Version = e.Version
+		r.Written = e.Written
+		r.Expires = e.Expires
 		if copies > 1 {
-			r.Deleted, r.Cause = e.Deleted, events.CauseCopy
+			r.Deleted = e.Deleted
+			r.Cause = events.CauseCopy
 			continue
 		}
-		r.Update, r.Raw = events.UpdateInstall, true
+		r.Update = events.UpdateInstall
+		r.Raw = true
 		if e.Deleted {
 			r.Expires = 1 // an expired record is a tombstone of its version
 		}

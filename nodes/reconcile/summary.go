@@ -99,7 +99,8 @@ func (s Sketch) Diff(other Sketch) (places []uint32, ok bool) {
 	if len(s) != len(other) || len(s) == 0 {
 		return nil, false
 	}
-	rest, pending := slices.Clone(s), make([]int, len(s))
+	rest := slices.Clone(s)
+	pending := make([]int, len(s))
 	for i := range rest {
 		rest[i].xor(other[i])
 		pending[i] = i

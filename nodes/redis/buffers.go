@@ -47,7 +47,8 @@ func (o *outbox) write(b []byte) error {
 	o.writeMu.Lock()
 	defer o.writeMu.Unlock()
 	o.mu.Lock()
-	running, err := o.running, o.err
+	running := o.running
+	err := o.err
 	o.mu.Unlock()
 	if err != nil {
 		return err
@@ -233,7 +234,8 @@ func (f *feed) userRemoved() bool {
 func (f *feed) swap(spare []byte) (text []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	text, f.unread = f.unread, spare[:0]
+	text = f.unread
+	f.unread = spare[:0]
 	f.queuedBytes().Add(-int64(len(text)))
 	return text
 }
@@ -286,7 +288,8 @@ func (s *session) reserveInput(bytes int) error {
 	if s.holdsHuge {
 		s.server.memory.huge.Release(1)
 	}
-	s.holdsInput, s.holdsHuge = false, false
+	s.holdsInput = false
+	s.holdsHuge = false
 	return nil
 }
 

@@ -83,7 +83,8 @@ func (s *session) setName(name string) {
 }
 
 func replySetInfo(s *session, c *call) error {
-	what, text := strings.ToLower(string(c.Args[2])), string(c.Args[3])
+	what := strings.ToLower(string(c.Args[2]))
+	text := string(c.Args[3])
 	if what != "lib-name" && what != "lib-ver" {
 		return command.Error("ERR Unrecognized option '" + string(c.Args[2]) + "'")
 	}
@@ -270,7 +271,10 @@ func (s *session) updateSnapshot() {
 func (s *session) describe() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, flags, name, snap := time.Now(), "N", "NULL", &s.snapshot
+	now := time.Now()
+	flags := "N"
+	name := "NULL"
+	snap := &s.snapshot
 	if snap.monitoring {
 		flags = "O"
 	}

@@ -94,7 +94,8 @@ func (s *session) service() func(net.Conn) {
 
 // setUser marks the session as authenticated as user.
 func (s *session) setUser(user *access.User, usersChanged <-chan struct{}) {
-	s.user, s.usersChanged = user, usersChanged
+	s.user = user
+	s.usersChanged = usersChanged
 	s.in.Limit(userLimits())
 	s.authenticated.Store(true)
 }
@@ -104,9 +105,12 @@ func (s *session) logOut() {
 	if s.usersChanged == nil {
 		return
 	}
-	s.user, s.usersChanged, s.peer = nil, nil, false
+	s.user = nil
+	s.usersChanged = nil
+	s.peer = false
 	s.authenticated.Store(false)
-	s.preAuthCount, s.authDeadline = 0, time.Now().Add(s.server.ClientTimeout/3)
+	s.preAuthCount = 0
+	s.authDeadline = time.Now().Add(s.server.ClientTimeout / 3)
 	s.in.Limit(preAuthLimits())
 }
 
@@ -268,7 +272,8 @@ const (
 
 // replyHello answers HELLO [protover [AUTH user password] [SETNAME name]].
 func replyHello(s *session, c *call) error {
-	proto, name := s.out.Proto, s.name
+	proto := s.out.Proto
+	name := s.name
 	if len(c.Args) > 1 {
 		n, err := command.ParseInt(c.Args[1])
 		if err != nil {
@@ -332,10 +337,12 @@ func writeHello(s *session) {
 }
 
 func replyAuth(s *session, c *call) error {
-	name, password := []byte("default"), c.Args[1]
+	name := []byte("default")
+	password := c.Args[1]
 	switch {
 	case len(c.Args) == 3:
-		name, password = c.Args[1], c.Args[2]
+		name = c.Args[1]
+		password = c.Args[2]
 	case len(c.Args) > 3:
 		return command.ErrSyntax
 	case s.server.Users == nil:
@@ -359,7 +366,9 @@ func beginReset(s *session, _ *call) error {
 	s.unsubscribe()
 	s.logOut()
 	s.discardTransaction()
-	s.database, s.env.Level, s.ownView = 0, "", s.server.OwnView
+	s.database = 0
+	s.env.Level = ""
+	s.ownView = s.server.OwnView
 	return nil
 }
 

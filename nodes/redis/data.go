@@ -61,7 +61,8 @@ func (s commandHost) Bulk(b []byte) {
 	}
 	s.out.BulkHead(len(b))
 	if s.flush() == nil && s.mute == muteNone && s.write(b) != nil {
-		s.quit, s.disconnected = true, true
+		s.quit = true
+		s.disconnected = true
 	}
 	s.out.Buf = append(s.out.Buf, '\r', '\n')
 }
@@ -167,13 +168,19 @@ var errRepliesTooLarge = fmt.Errorf("%w: the replies of a transaction or a scrip
 
 // capture calls do with out as the reply writer, and returns the replies instead of sending them.
 func (s *session) capture(out resp.Writer, do func() error) (reply []byte, err error) {
-	replies, held, tooLong := s.out, s.capturing, s.captureOverflow
-	s.out, s.capturing, s.captureOverflow = out, true, false
+	replies := s.out
+	held := s.capturing
+	tooLong := s.captureOverflow
+	s.out = out
+	s.capturing = true
+	s.captureOverflow = false
 	if err = do(); err == nil && s.captureOverflow {
 		err = errRepliesTooLarge
 	}
 	reply = s.out.Buf
-	s.out, s.capturing, s.captureOverflow = replies, held, tooLong
+	s.out = replies
+	s.capturing = held
+	s.captureOverflow = tooLong
 	return reply, err
 }
 

@@ -122,7 +122,8 @@ func (e *execution) commit(p *part) {
 	_, err := e.session.transact(&p.Txn, func() error { return e.runPart(p) })
 	e.changed = p.Changed
 	if err == nil {
-		e.executed, e.size = true, e.size+p.size
+		e.executed = true
+		e.size = e.size + p.size
 		return
 	}
 	if p.joined && errors.Is(err, events.ErrTooLarge) && len(e.watched) == 0 {
@@ -137,10 +138,12 @@ func (e *execution) commit(p *part) {
 
 // runPart executes the calls of a part in order. It is called once per attempt.
 func (e *execution) runPart(p *part) error {
-	s, t := e.session, e.session.env.View()
+	s := e.session
+	t := e.session.env.View()
 	messages := 0
 	for _, i := range p.calls {
-		begun, existed := len(s.out.Buf), existence(t, &e.calls[i], e.hasListings)
+		begun := len(s.out.Buf)
+		existed := existence(t, &e.calls[i], e.hasListings)
 		e.reply(i)
 		if err := t.Err(); err != nil {
 			return err
@@ -170,7 +173,8 @@ func (e *execution) runStandalone(indices ...int) {
 			e.fail(errRepliesTooLarge, i)
 			continue
 		}
-		e.size, e.results[i].reply = e.size+len(reply), reply
+		e.size = e.size + len(reply)
+		e.results[i].reply = reply
 	}
 }
 
@@ -203,7 +207,8 @@ func (e *execution) spread(calls []call) (counts []int) {
 		if c := &calls[i]; c.isSpreadable() && server.node.Map().Copies() == 1 && !server.txns.SameOwners(c.keys()) {
 			pieces = c.pieces()
 		}
-		e.calls, counts = append(e.calls, pieces...), append(counts, len(pieces))
+		e.calls = append(e.calls, pieces...)
+		counts = append(counts, len(pieces))
 		for range pieces {
 			e.isPiece = append(e.isPiece, len(pieces) > 1)
 		}

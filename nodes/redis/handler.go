@@ -48,9 +48,13 @@ func commands() map[string]*handler {
 	table := map[string]*handler{}
 	add := func(group string, keyspace bool, lists ...[]handler) {
 		for _, c := range slices.Concat(lists...) {
-			c.group, c.keyspace, c.counts = group, keyspace, &counts{}
+			c.group = group
+			c.keyspace = keyspace
+			c.counts = &counts{}
 			for _, sub := range c.subs {
-				sub.group, sub.keyspace, sub.counts = group, keyspace, &counts{}
+				sub.group = group
+				sub.keyspace = keyspace
+				sub.counts = &counts{}
 			}
 			table[c.name] = &c
 		}
@@ -169,7 +173,8 @@ func container(name, since string, subs ...handler) handler {
 	subs = append(subs, handler{name: "HELP", arity: 2, reply: replyHelp, since: "5.0.0", help: "\nPrint this help."})
 	for _, sub := range subs {
 		word := sub.name
-		sub.name, sub.barrier = name+"|"+word, true
+		sub.name = name + "|" + word
+		sub.barrier = true
 		c.subs[word] = &sub
 	}
 	return c

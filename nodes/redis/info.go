@@ -151,7 +151,8 @@ func (s *Server) infoCPU() []string {
 // It is sampled, and divided evenly among the commands of a batch.
 func (s *Server) infoCommands() (lines []string) {
 	for _, c := range s.allHandlers() {
-		calls, rejected := c.counts.calls.Load(), c.counts.rejected.Load()
+		calls := c.counts.calls.Load()
+		rejected := c.counts.rejected.Load()
 		if calls+rejected == 0 {
 			continue
 		}

@@ -29,7 +29,8 @@ func introspectionCommands() []handler {
 		handler{name: "LIST", arity: -2, reply: replyCommandList, since: "7.0.0",
 			help: "[FILTERBY PATTERN <pattern>]\nReturn the names of all commands."},
 	)
-	list.reply, list.arity = replyCommands, -1
+	list.reply = replyCommands
+	list.arity = -1
 	return []handler{list, container("CONFIG", "2.0.0",
 		handler{name: "GET", arity: -3, quiet: true, reply: replyConfigGet, since: "2.0.0",
 			help: "<pattern>\nReturn parameters matching the glob-like <pattern> and their values."},

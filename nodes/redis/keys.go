@@ -23,7 +23,8 @@ func eachPage(s *session, r events.Request, do func(keys [][]byte) error) error 
 		if err != nil {
 			return err
 		}
-		r, more = p.next, p.more
+		r = p.next
+		more = p.more
 	}
 	return nil
 }

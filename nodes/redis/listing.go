@@ -92,7 +92,8 @@ func (a listedKey) compare(b listedKey) int {
 }
 
 func newListing(s *session, r events.Request) *listing {
-	view, self := s.server.node.Members().View(), s.server.node.Name
+	view := s.server.node.Members().View()
+	self := s.server.node.Name
 	l := &listing{server: s.server, view: view, localOnly: s.ownView, r: r,
 		needs: view.Map.Needs(r.Prefix, view.EarlierInUse())}
 	for _, name := range view.Names() {
@@ -134,7 +135,9 @@ const stragglerWait = 100 * time.Millisecond
 // fetchOnce queries the nodes that may hold keys and have not failed yet. It waits only briefly for those that it can
 // do without.
 func (l *listing) fetchOnce() {
-	pages, waiting, begun := make(chan nodePage, len(l.names)), map[int]bool{}, time.Now()
+	pages := make(chan nodePage, len(l.names))
+	waiting := map[int]bool{}
+	begun := time.Now()
 	for i, name := range l.names {
 		if l.failed[i] == nil && (l.localOnly || l.needs.Includes(name)) {
 			waiting[i] = true
@@ -216,9 +219,11 @@ func (l *listing) truncate() page {
 func (l *listing) merge(p *page) (unconfirmed []int) {
 	var buf [8]int
 	for rest := l.keys; len(rest) > 0; {
-		key, holders := rest[0].key, buf[:0]
+		key := rest[0].key
+		holders := buf[:0]
 		for len(rest) > 0 && bytes.Equal(rest[0].key, key) {
-			holders, rest = append(holders, rest[0].node), rest[1:]
+			holders = append(holders, rest[0].node)
+			rest = rest[1:]
 		}
 		if !l.isConfirmed(key, holders) {
 			unconfirmed = append(unconfirmed, len(p.keys))
@@ -242,7 +247,8 @@ func (l *listing) isConfirmed(key []byte, holders []int) bool {
 
 // requestKeys requests a page of keys from one node. done is called once, possibly before requestKeys returns.
 func (s *Server) requestKeys(name string, r events.Request, done func([]events.Answer, error)) {
-	members, now := s.node.Members(), s.node.Clock.Now()
+	members := s.node.Members()
+	now := s.node.Clock.Now()
 	switch {
 	case name == s.node.Name:
 		s.node.Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) {

@@ -233,7 +233,8 @@ func appendLine[T ~string | ~[]byte](dst []byte, at time.Time, client string, wo
 		}
 		cut := ""
 		if more := len(word) - maxMonitorArg; more > 0 {
-			word, cut = word[:maxMonitorArg], fmt.Sprintf("... (%d more bytes)", more)
+			word = word[:maxMonitorArg]
+			cut = fmt.Sprintf("... (%d more bytes)", more)
 		}
 		dst = appendQuoted(dst, word, cut)
 	}

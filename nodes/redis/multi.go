@@ -42,7 +42,8 @@ const errWatchedKeyChanged command.Error = "EXECABORT a watched key has changed"
 
 // queue adds a command to the open transaction.
 func (s *session) queue(c call) error {
-	t, size := s.transaction, queuedSize(c.Args)
+	t := s.transaction
+	size := queuedSize(c.Args)
 	switch {
 	case !c.cmd.allowedInMulti():
 		t.aborted = true
@@ -97,7 +98,8 @@ func (s *session) discardTransaction() {
 	if s.transaction != nil {
 		s.server.queuedBytes.Add(-s.transaction.size)
 	}
-	s.transaction, s.watched = nil, nil
+	s.transaction = nil
+	s.watched = nil
 }
 
 func replyMulti(s *session, c *call) error {
@@ -117,7 +119,8 @@ func replyDiscard(s *session, c *call) error {
 }
 
 func replyExec(s *session, c *call) error {
-	t, watched := s.transaction, s.watched
+	t := s.transaction
+	watched := s.watched
 	if len(c.Args) > 1 {
 		s.discardTransaction()
 		return command.Error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")

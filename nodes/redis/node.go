@@ -125,7 +125,8 @@ func beginLevel(s *session, c *call, args [][]byte) (err error) {
 	if err != nil {
 		return err
 	}
-	c.Flags, s.env.Level = flagLevel, level
+	c.Flags = flagLevel
+	s.env.Level = level
 	return nil
 }
 
@@ -136,7 +137,8 @@ func beginView(s *session, c *call, args [][]byte) error {
 	}
 	switch view := lower(args[0]); view {
 	case "node", "cluster":
-		c.Flags, s.ownView = flagLevel, view == "node"
+		c.Flags = flagLevel
+		s.ownView = view == "node"
 		return nil
 	}
 	return fmt.Errorf("%w: view %.32q is not node or cluster", events.ErrBadRequest, args[0])
@@ -153,7 +155,8 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 		if err := s.user.May(op); err != nil {
 			return err
 		}
-		c.Flags, c.forwarded = flagApply, &forwarded{message: bytes.Clone(text)}
+		c.Flags = flagApply
+		c.forwarded = &forwarded{message: bytes.Clone(text)}
 		return nil
 	}
 	reqs, err := events.DecodeRequestsOf(op, text)
@@ -172,7 +175,8 @@ func beginLocal(s *session, c *call, args [][]byte, ops []events.Op) error {
 		c.Flags = flagWhole
 		s.batch.Refuse(op, err)
 	case op == events.OpInfo:
-		c.Flags, c.forwarded = flagInfo, &forwarded{message: bytes.Clone(text)}
+		c.Flags = flagInfo
+		c.forwarded = &forwarded{message: bytes.Clone(text)}
 	case op.Lists():
 		c.Flags = flagWhole
 		s.batch.SubmitLocal(op, reqs)
@@ -205,7 +209,8 @@ func beginForward(s *session, c *call, name string, args [][]byte) error {
 	orderMessage(s, op, text)
 	f := &forwarded{message: append([]byte{}, text...)}
 	c.forwarded = f
-	timeout, user := tcp.TimeLeft(text), s.user
+	timeout := tcp.TimeLeft(text)
+	user := s.user
 	writes := max(1, min(1+bytes.Count(text, []byte("\n")), events.MaxEntries))
 	s.batch.Await(name, op, writes, func(done func(error)) {
 		s.server.pool.Forward(name, op, f.message, timeout, func(reply []byte, err error) {
@@ -316,7 +321,8 @@ func beginHello(s *session, c *call, args [][]byte) error {
 		s.server.pool.Locate(theirs.Node, theirs.Addr, s.conn.RemoteAddr())
 	}
 	message, err := json.Marshal(mine)
-	c.Flags, c.Args = flagHello, [][]byte{message}
+	c.Flags = flagHello
+	c.Args = [][]byte{message}
 	return err
 }
 

@@ -44,7 +44,8 @@ func (s *session) begin(args [][]byte) {
 	// With several copies, the two keys of a rename may have independent coordinators.
 	barrier := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
 	if s.mute == muteNext {
-		barrier, s.mute = true, muteThis
+		barrier = true
+		s.mute = muteThis
 	}
 	if barrier {
 		s.finish()
@@ -94,7 +95,8 @@ func (s *session) finish() {
 	}
 	s.batch.Reset()
 	clear(s.calls)
-	s.calls, s.replied = s.calls[:0], 0
+	s.calls = s.calls[:0]
+	s.replied = 0
 }
 
 // replyTo replies to the first n commands that were begun.
@@ -140,4 +142,7 @@ func (s *session) replyToEarlier() {
 }
 
 // abort ends the session. The batch calls it when it cannot reserve memory for the client's values.
-func (s *session) abort() { s.quit, s.disconnected = true, true }
+func (s *session) abort() {
+	s.quit = true
+	s.disconnected = true
+}

@@ -35,7 +35,8 @@ type part struct {
 // plan divides the given calls into stages. If join is set, it combines keys with different owners into one part where
 // possible, and adds the pieces of a spread command to their owners' parts.
 func (e *execution) plan(indices []int, join bool) []*stage {
-	server, st := e.session.server, &stage{}
+	server := e.session.server
+	st := &stage{}
 	stages := []*stage{st}
 	nameOf := server.txns.Partition
 	across := join && e.commitsAcrossOwners(indices)
@@ -53,9 +54,11 @@ func (e *execution) plan(indices []int, join bool) []*stage {
 		case len(keys) > 0 && (across || server.txns.SameOwners(keys)) && (join || !e.isPiece[i]):
 			p := st.partNamed(nameOf(keys[0]))
 			p.Add(keys...)
-			p.calls, p.joined = append(p.calls, i), p.joined || across || e.isPiece[i]
+			p.calls = append(p.calls, i)
+			p.joined = p.joined || across || e.isPiece[i]
 		default:
-			st.barrier, st = []int{i}, &stage{}
+			st.barrier = []int{i}
+			st = &stage{}
 			stages = append(stages, st)
 		}
 	}
@@ -93,7 +96,8 @@ func (st *stage) partNamed(name string) *part {
 		if st.byName == nil {
 			st.byName = map[string]*part{}
 		}
-		st.parts, st.byName[name] = append(st.parts, p), p
+		st.parts = append(st.parts, p)
+		st.byName[name] = p
 	}
 	return p
 }
@@ -130,7 +134,8 @@ func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].par
 // transaction would then be executed only in part.
 func (e *execution) checkOwners(indices []int) error {
 	server := e.session.server
-	m, down := server.node.Map(), map[string]bool{}
+	m := server.node.Map()
+	down := map[string]bool{}
 	isUp := func(name string) bool {
 		if _, known := down[name]; !known {
 			down[name] = server.coordinator.Unreachable(name)
@@ -192,7 +197,8 @@ func (e *execution) runListings(listings []int, parts []*part) {
 	if len(listings) == 0 {
 		return
 	}
-	s, calls := e.session, slices.Clone(listings)
+	s := e.session
+	calls := slices.Clone(listings)
 	for _, p := range parts {
 		calls = append(calls, p.calls...)
 	}

@@ -268,7 +268,8 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 		s.size += len(code.Text)
 	}
 	if loaded && !known.loaded {
-		known.loaded, known.loader = true, loader
+		known.loaded = true
+		known.loader = loader
 	} else if loaded && known.loader != loader {
 		known.loader = ""
 	}

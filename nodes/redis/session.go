@@ -231,7 +231,8 @@ func (s *session) setReadDeadline(complete bool) {
 		return
 	}
 	now := time.Now() // costs more than the lock, so the check above uses s.active
-	s.partial, s.idleAt = partial, time.Time{}
+	s.partial = partial
+	s.idleAt = time.Time{}
 	if s.draining {
 		return
 	}
@@ -264,7 +265,8 @@ func (s *session) enterIdle(err error) bool {
 	}
 	_ = s.conn.SetReadDeadline(s.idleAt)
 	s.in.Rest()
-	s.out.Buf, s.scratch = nil, nil
+	s.out.Buf = nil
+	s.scratch = nil
 	s.calls = nil
 	s.batch.ReleaseBuffers()
 	return true
@@ -300,7 +302,8 @@ func (s *session) flush() error {
 		s.out.Buf = nil
 	}
 	if err != nil {
-		s.quit, s.disconnected = true, true
+		s.quit = true
+		s.disconnected = true
 	}
 	return err
 }

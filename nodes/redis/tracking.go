@@ -171,7 +171,8 @@ func (s *session) endTransactionReads() {
 		}
 	}
 	s.writeInvalidations(t.stale)
-	t.declared, t.stale = nil, nil
+	t.declared = nil
+	t.stale = nil
 }
 
 // onWrite invalidates a key that the client has written, if it may be in the client's cache.
@@ -307,7 +308,8 @@ func parseTrackingOptions(args [][]byte) (o trackingOptions, err error) {
 
 // replyCaching implements CLIENT CACHING.
 func replyCaching(s *session, c *call) error {
-	yes, no := resp.Is(c.Args[2], "YES"), resp.Is(c.Args[2], "NO")
+	yes := resp.Is(c.Args[2], "YES")
+	no := resp.Is(c.Args[2], "NO")
 	switch {
 	case !yes && !no:
 		return command.ErrSyntax
@@ -337,9 +339,11 @@ func redirectID(s *session) int64 {
 }
 
 func replyTrackingInfo(s *session, _ *call) error {
-	flags, prefixes := []string{"off"}, []string(nil)
+	flags := []string{"off"}
+	prefixes := []string(nil)
 	if t := s.tracker; t != nil {
-		flags, prefixes = t.flags(), t.prefixes
+		flags = t.flags()
+		prefixes = t.prefixes
 	}
 	s.out.Map(3)
 	s.out.Text("flags")

@@ -32,14 +32,18 @@ func (r *Repair) Disagree(key []byte) {
 // comparison instead, which finds them for less.
 func (r *Repair) noted() (keys []string, all bool) {
 	r.mu.Lock()
-	apart, overflow := r.apart, r.overflow
-	r.apart, r.overflow = map[string]struct{}{}, false
+	apart := r.apart
+	overflow := r.overflow
+	r.apart = map[string]struct{}{}
+	r.overflow = false
 	r.mu.Unlock()
 	anyDown := false
 	keys = slices.DeleteFunc(slices.Collect(maps.Keys(apart)), func(key string) (down bool) {
 		for _, o := range r.otherOwners([]byte(key), nil) {
 			if !r.isUp(o) {
-				o.due, down, anyDown = true, true, true
+				o.due = true
+				down = true
+				anyDown = true
 			}
 		}
 		return down
@@ -80,7 +84,8 @@ func (r *Repair) agree(ctx context.Context) (all bool) {
 // align compares the versions of keys with their other owners, and copies the newer records. It returns the keys that
 // need another round.
 func (r *Repair) align(ctx context.Context, keys []string, delay reconcile.Delay) (again [][]byte) {
-	byOwner, self := map[*other][][]byte{}, r.by.Index(r.Node.Name)
+	byOwner := map[*other][][]byte{}
+	self := r.by.Index(r.Node.Name)
 	for _, key := range keys {
 		key := []byte(key)
 		if r.by.Ordinal(self, key) == 0 { // the map has changed, so the key moves with all others
@@ -116,7 +121,8 @@ func (r *Repair) alignWith(ctx context.Context, o *other, keys [][]byte, delay r
 	if err != nil {
 		return nil, err
 	}
-	behind, now := make([]bool, len(keys)), r.Node.ExpiryNow()
+	behind := make([]bool, len(keys))
+	now := r.Node.ExpiryNow()
 	r.Node.Store.GetAll(keys, noValues, func(i int, mine events.Record, _ error) {
 		behind[i] = mine.Version.Compare(theirs[i].Version) > 0 && (theirs[i].Known() || !mine.Gone(o.gone, now))
 	})

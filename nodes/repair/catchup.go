@@ -14,7 +14,9 @@ import (
 // catchUp fetches what this node lacks from the nodes that it has been out of contact with, the nearest first. The
 // others do not send it records meanwhile, so each record travels once.
 func (r *Repair) catchUp(ctx context.Context) {
-	now, since, isolated := r.Node.Clock.Now(), map[string]events.Version{}, true
+	now := r.Node.Clock.Now()
+	since := map[string]events.Version{}
+	isolated := true
 	var missed []*other
 	for _, o := range r.nearestFirst() {
 		switch {
@@ -36,7 +38,8 @@ func (r *Repair) catchUp(ctx context.Context) {
 		r.Node.SetCaughtUp(events.MapID{})
 	}
 	r.hurry = r.Node.Members().View().Over() // otherwise the earlier owners still have all copies
-	estimates, paused := r.expect(ctx, since), false
+	estimates := r.expect(ctx, since)
+	paused := false
 	for _, o := range missed {
 		o.missed = !r.try(o, func() error {
 			err := r.fetch(ctx, o, estimates, now)
@@ -60,7 +63,8 @@ func (r *Repair) fetch(ctx context.Context, o *other, estimates map[string]estim
 	case !estimated, e.err == nil && (e.behind || r.absent && e.differs):
 		return r.compare(ctx, o, fetchOnly)
 	case e.equal:
-		o.compared, o.due = begun, false
+		o.compared = begun
+		o.due = false
 	case e.err == nil: // o is probably the one that is behind, so the comparison can wait until it has caught up
 		o.due = true
 	default:
@@ -83,7 +87,8 @@ func (r *Repair) nearestFirst() (nodes []*other) {
 	rank := map[*other]time.Duration{}
 	for _, name := range r.others() {
 		o := r.nodes[name]
-		nodes, rank[o] = append(nodes, o), r.Node.Members().Link(name).Distance()/step
+		nodes = append(nodes, o)
+		rank[o] = r.Node.Members().Link(name).Distance() / step
 	}
 	slices.SortStableFunc(nodes, func(a, b *other) int { return cmp.Compare(rank[a], rank[b]) })
 	return nodes
@@ -105,7 +110,8 @@ func (r *Repair) expect(ctx context.Context, since map[string]events.Version) ma
 	if len(since) == 0 {
 		return nil
 	}
-	estimates, q := map[string]estimate{}, reconcile.Request{Misplaced: r.Node.Refilling(), Scan: r.Page}
+	estimates := map[string]estimate{}
+	q := reconcile.Request{Misplaced: r.Node.Refilling(), Scan: r.Page}
 	for _, o := range r.nearestFirst() {
 		var asked bool
 		q.Since, asked = since[o.name]
@@ -136,11 +142,13 @@ func (r *Repair) count(ctx context.Context, o *other, q reconcile.Request) estim
 		}
 		theirs := &reply.Summary
 		if !mine.Equal(theirs) {
-			e.equal, e.differs = false, true
+			e.equal = false
+			e.differs = true
 		}
 		e.behind = e.behind || theirs.Count > mine.Count || theirs.Recent > mine.Recent
 		e.lacking += max(0, theirs.Recent-mine.Recent)
-		q.After, more = reply.End, reply.More
+		q.After = reply.End
+		more = reply.More
 	}
 	return e
 }

@@ -42,14 +42,16 @@ type pass struct {
 // compare makes this node and o agree on the keys that both own. It resumes an interrupted comparison.
 func (r *Repair) compare(ctx context.Context, o *other, d direction) error {
 	if o.pass == nil {
-		o.pass, o.due = &pass{with: o, since: o.since(), begun: r.Node.Clock.Now()}, false
+		o.pass = &pass{with: o, since: o.since(), begun: r.Node.Clock.Now()}
+		o.due = false
 	}
 	p := o.pass
 	p.direction = d
 	if err := r.run(ctx, p); err != nil {
 		return err
 	}
-	o.pass, o.due = nil, o.due || p.unsent
+	o.pass = nil
+	o.due = o.due || p.unsent
 	if !p.unsent {
 		o.compared = p.begun
 	}
@@ -114,7 +116,8 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 		}
 		theirs := &reply.Summary
 		page := reconcile.Request{After: q.After, UpTo: reply.End, Misplaced: q.Misplaced}
-		p.scan, p.cells = 0, 0
+		p.scan = 0
+		p.cells = 0
 		if mine.Equal(theirs) {
 			return reply.End, nil
 		}
@@ -146,7 +149,8 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 
 // differences estimates in how many records two sets differ, at least.
 func differences(a, b *reconcile.Summary) int {
-	recent, older := a.Recent-b.Recent, (a.Count-a.Recent)-(b.Count-b.Recent)
+	recent := a.Recent - b.Recent
+	older := (a.Count - a.Recent) - (b.Count - b.Recent)
 	return max(recent, -recent) + max(older, -older)
 }
 
@@ -222,7 +226,8 @@ func (r *Repair) reconcile(ctx context.Context, p *pass, q reconcile.Request) er
 // newer returns those of o's entries that this node needs. A tombstone that either node may have purged is needed
 // only if it hides something.
 func (r *Repair) newer(o *other, theirs []reconcile.Entry) (newer []reconcile.Entry) {
-	now, needed := r.Node.ExpiryNow(), make([]bool, len(theirs))
+	now := r.Node.ExpiryNow()
+	needed := make([]bool, len(theirs))
 	r.Node.Store.GetAll(keysOf(theirs), noValues, func(i int, mine events.Record, err error) {
 		e := &theirs[i]
 		needed[i] = e.Known() &&
@@ -241,7 +246,8 @@ func (r *Repair) sendMissing(ctx context.Context, p *pass, q *reconcile.Request,
 	if p.direction == fetchAll || p.direction == fetchOnly && p.unsent {
 		return nil
 	}
-	o, now := p.with, r.Node.ExpiryNow()
+	o := p.with
+	now := r.Node.ExpiryNow()
 	theirs := make(map[string]*reconcile.Entry, len(listed))
 	for i := range listed {
 		theirs[string(listed[i].Key)] = &listed[i]

@@ -87,7 +87,8 @@ func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
 	do func(records []events.Record, byOwner map[*other][]events.Record) (goOn bool, err error)) (err error) {
 	for after, more := []byte(nil), true; more; {
 		var records []events.Record
-		byOwner, owners := map[*other][]events.Record{}, []*other(nil)
+		byOwner := map[*other][]events.Record{}
+		owners := []*other(nil)
 		after, more, err = r.Node.Walk(after, nil, 4*walkStep, which, func(record *events.Record) bool {
 			if len(records) == sweepPage || r.Page > 0 && len(records) == r.Page {
 				return false
@@ -113,7 +114,8 @@ func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
 
 // sweep copies the records whose owners satisfy which to those owners that h lacks.
 func (r *Repair) sweep(ctx context.Context, h *handover, which func(owners []int) bool) error {
-	active, probed := map[*other]bool{}, map[*other]bool{}
+	active := map[*other]bool{}
+	probed := map[*other]bool{}
 	for _, o := range r.nodes {
 		if !h.offered[o] && (!h.swept || r.isReady(o)) {
 			active[o] = true
@@ -156,7 +158,8 @@ func (r *Repair) sweep(ctx context.Context, h *handover, which func(owners []int
 	})
 	if err == nil {
 		maps.Copy(h.offered, active)
-		h.swept, h.progress = true, h.progress || len(active) > 0
+		h.swept = true
+		h.progress = h.progress || len(active) > 0
 	}
 	return err
 }
@@ -170,7 +173,8 @@ func (r *Repair) dropOffered(ctx context.Context, h *handover) error {
 		kept := map[string]bool{}
 		for _, o := range r.nearestFirst() {
 			for _, key := range r.unconfirmed(ctx, h, o, byOwner[o]) {
-				kept[string(key)], behind[o] = true, true
+				kept[string(key)] = true
+				behind[o] = true
 			}
 		}
 		if ctx.Err() != nil {
@@ -212,7 +216,8 @@ func (r *Repair) missing(ctx context.Context, o *other, records []events.Record,
 	heads, err := r.heads(ctx, o, recordKeys(records))
 	now := r.Node.ExpiryNow()
 	for i := range heads {
-		mine, theirs := &records[i], &heads[i]
+		mine := &records[i]
+		theirs := &heads[i]
 		purged := drop && (mine.Deleted || mine.HasEnded(now)) && !theirs.Known() && theirs.State == reconcile.OK
 		// A client may have been told here that the value has expired.
 		outlives := theirs.Version == mine.Version && !theirs.Deleted && mine.HasEnded(now)

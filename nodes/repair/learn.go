@@ -10,7 +10,10 @@ import (
 // learn stores the records that this node has rejected but all other owners hold, and updates their states. Such a
 // record is chosen, so every higher ballot builds on it. After a failure the records stay rejected.
 func (r *Repair) learn(ctx context.Context, records, states []reconcile.Entry) {
-	keys, asked, holders := map[*other][][]byte{}, map[*other][]int{}, map[int]int{} // with indices into records
+	// The integers are indices into records.
+	keys := map[*other][][]byte{}
+	asked := map[*other][]int{}
+	holders := map[int]int{}
 	for i, e := range records {
 		// A record that can be purged might vanish before a promised round sees it.
 		if states[i].State == reconcile.Superseded && !e.Deleted && e.Expires == 0 {
@@ -44,7 +47,8 @@ func (r *Repair) learn(ctx context.Context, records, states []reconcile.Entry) {
 	for i, q := range reqs {
 		q.Chosen = holders[i] == int(r.by.Copies())-1
 		if q.Chosen {
-			chosen, indices = append(chosen, q), append(indices, i)
+			chosen = append(chosen, q)
+			indices = append(indices, i)
 		}
 	}
 	if len(chosen) > 0 {

@@ -92,7 +92,8 @@ func (r *Repair) countLegacy(ctx context.Context, o *other, q reconcile.Request)
 				e.lacking++
 			}
 		}
-		q.After, more = reply.End, reply.More
+		q.After = reply.End
+		more = reply.More
 	}
 	return e
 }
@@ -109,7 +110,9 @@ func (r *Repair) readLegacy(ctx context.Context, from *other, q *reconcile.Reque
 	}
 	left := r.timeout(from, cmp.Or(gets[0].Limit, q.Bytes))
 	for i := range gets {
-		gets[i].Key, gets[i].Head, gets[i].Left = q.Entries[i].Key, !q.Values, left
+		gets[i].Key = q.Entries[i].Key
+		gets[i].Head = !q.Values
+		gets[i].Left = left
 	}
 	answers, err := r.ask(ctx, from.name, events.OpGet, gets...)
 	if err != nil {

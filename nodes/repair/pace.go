@@ -80,7 +80,8 @@ func (r *Repair) batch(o *other) int {
 
 // measure adapts the batch size to the time that an exchange of so many bytes has taken.
 func (r *Repair) measure(o *other, bytes int, took time.Duration) {
-	distance, target := r.Node.Members().Link(o.name).Distance(), idleBatchTime
+	distance := r.Node.Members().Link(o.name).Distance()
+	target := idleBatchTime
 	if r.clientsActive() {
 		target = busyBatchTime
 	}

@@ -23,7 +23,8 @@ func (r *Repair) forget() {
 	if !r.Node.Clean() || len(r.Node.Members().View().Unclean) > 0 {
 		return // other nodes than the owners may hold older records
 	}
-	now, p := r.Node.Clock.Now(), &r.purge
+	now := r.Node.Clock.Now()
+	p := &r.purge
 	first := now
 	for _, name := range r.partners() {
 		if o := r.nodes[name]; o.compared.Before(first) {
@@ -40,7 +41,8 @@ func (r *Repair) forget() {
 		p.upTo = r.passed.At(first.Add(-slack))
 	}
 	if !p.fenced && !p.upTo.IsZero() && r.Node.Fence(p.upTo) {
-		p.fenced, p.since = true, now
+		p.fenced = true
+		p.since = now
 	}
 }
 

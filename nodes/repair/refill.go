@@ -18,9 +18,11 @@ import (
 func (r *Repair) Refill(ctx context.Context) error {
 	r.hurry = true
 	defer func() { r.hurry = false }()
-	fenced, others := false, anew{}
+	fenced := false
+	others := anew{}
 	for pause := minRefillPause; r.Node.Refilling(); {
-		promised, err := events.Version{}, r.follow(ctx)
+		promised := events.Version{}
+		err := r.follow(ctx)
 		switch {
 		case err != nil:
 		case r.by.Index(r.Node.Name) < 0: // no node holds anything for it
@@ -64,7 +66,8 @@ const (
 // fenceOthers makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
 // disk then gains no more votes.
 func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
-	open, begun := r.partners(), r.Node.Clock.Now()
+	open := r.partners()
+	begun := r.Node.Clock.Now()
 	for {
 		var unconfirmed []string
 		for _, name := range open {
@@ -99,7 +102,9 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 // promised before losing its disk: the others' clocks, since they issued those ballots. The bound is zero if no other
 // node has promised anything, because no node votes alone.
 func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
-	lost, since, run := false, map[string]events.Version{}, r.Node.Info().ID
+	lost := false
+	since := map[string]events.Version{}
+	run := r.Node.Info().ID
 	partners := r.partners()
 	for _, name := range partners {
 		since[name] = events.Version{}

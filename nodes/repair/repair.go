@@ -117,13 +117,16 @@ func New(o Options) *Repair {
 // useMap starts over with a map, under which it is unknown which node holds what.
 func (r *Repair) useMap(m *placement.Map) {
 	before := r.nodes
-	r.by, r.nodes, r.purge = m, map[string]*other{}, purge{}
+	r.by = m
+	r.nodes = map[string]*other{}
+	r.purge = purge{}
 	r.sharing, r.moving = newHandover(), newHandover()
 	r.passed = events.NewPast(2 * (r.every() + slack))
 	for _, name := range r.others() {
 		o := &other{name: name, missed: true, retries: retries{what: "repair with " + name}}
 		if earlier := before[name]; earlier != nil {
-			o.batch, o.retries.reported = earlier.batch, earlier.retries.reported
+			o.batch = earlier.batch
+			o.retries.reported = earlier.retries.reported
 		}
 		r.nodes[name] = o
 	}
@@ -239,7 +242,8 @@ func (r *Repair) with(ctx context.Context, o *other) bool {
 	now := r.Node.Clock.Now()
 	spaced := r.Every > 0 || now.Sub(r.periodic) >= everyPerNode/2 // so that they do not all happen at once
 	if !o.needsComparison() && spaced && r.comparisonIsDue(now.Sub(o.compared)) {
-		o.due, r.periodic = true, now
+		o.due = true
+		r.periodic = now
 	}
 	if o.needsComparison() {
 		r.try(o, func() error { return r.compare(ctx, o, bothWays) })
@@ -250,7 +254,10 @@ func (r *Repair) with(ctx context.Context, o *other) bool {
 func (o *other) needsComparison() bool { return o.due || o.pass != nil || o.compared.IsZero() }
 
 // miss notes that the node is out of contact. A comparison in progress would not see what it stores meanwhile.
-func (o *other) miss() { o.missed, o.pass = true, nil }
+func (o *other) miss() {
+	o.missed = true
+	o.pass = nil
+}
 
 func (r *Repair) isUp(o *other) bool { return r.Node.Members().Up(o.name, r.Node.Clock.Now()) }
 

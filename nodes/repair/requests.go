@@ -31,7 +31,8 @@ func (r *Repair) ask(ctx context.Context, node string, op events.Op, reqs ...eve
 // send is like ask, without the rest.
 func (r *Repair) send(ctx context.Context, node string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 	for i := range reqs {
-		reqs[i].Map, reqs[i].Repair = r.by.ID(), node == r.Node.Name
+		reqs[i].Map = r.by.ID()
+		reqs[i].Repair = node == r.Node.Name
 		reqs[i].Raw = op == events.OpGet || op == events.OpUpdate // intents are copied as they are
 	}
 	answers, err := r.Ask(ctx, node, op, reqs)
@@ -114,7 +115,8 @@ func (r *Repair) exchange(ctx context.Context, o *other, receiver string, q *rec
 // read returns the records that from holds of the first keys, as many as fit into q.Bytes but at least one.
 func (r *Repair) read(ctx context.Context, from, receiver *other, q reconcile.Request, keys [][]byte) (
 	[]reconcile.Entry, error) {
-	q.Kind, q.Entries = reconcile.Get, make([]reconcile.Entry, min(len(keys), reconcile.MaxEntries))
+	q.Kind = reconcile.Get
+	q.Entries = make([]reconcile.Entry, min(len(keys), reconcile.MaxEntries))
 	for i := range q.Entries {
 		q.Entries[i].Key = keys[i]
 	}

@@ -78,7 +78,8 @@ func (r *Repair) attempt(s *retries, work func() error) bool {
 		s.next = now.Add(min(max(firstPoll, now.Sub(s.declined)/8), lastPoll, r.every()))
 		r.wakeBy(s.next)
 	default:
-		s.next, s.declined = now.Add(min(firstRetry<<min(s.failures, 10), lastRetry, r.every())), time.Time{}
+		s.next = now.Add(min(firstRetry<<min(s.failures, 10), lastRetry, r.every()))
+		s.declined = time.Time{}
 		s.failures++
 		if !s.reported && (s.failures > quietFailures || !errors.Is(err, events.ErrBusy)) {
 			s.reported = true

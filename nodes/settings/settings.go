@@ -209,7 +209,8 @@ func Restore(snapshot Snapshot, now func() time.Time) (*Store, error) {
 func (s *Store) Load(snapshot Snapshot) error {
 	if snapshot.Imported != nil {
 		s.mu.Lock()
-		s.imported, s.revision = maps.Clone(snapshot.Imported), snapshot.Revision
+		s.imported = maps.Clone(snapshot.Imported)
+		s.revision = snapshot.Revision
 		s.mu.Unlock()
 	}
 	return s.Merge(snapshot.Entries)

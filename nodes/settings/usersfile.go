@@ -41,13 +41,17 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 		return nil, ErrNoAdmin // it was emptied, though an admin from another file might remain
 	}
 	draft := New(s.now)
-	draft.entries, draft.imported, draft.revision = maps.Clone(s.entries), s.imported, s.revision
+	draft.entries = maps.Clone(s.entries)
+	draft.imported = s.imported
+	draft.revision = s.revision
 	outdated = draft.importUsers(f)
 	if HasAdmin(s.users()) && !HasAdmin(draft.users()) {
 		return nil, ErrNoAdmin
 	}
 	if !reflect.DeepEqual(s.imported, draft.imported) || s.revision != f.Revision {
-		s.entries, s.imported, s.revision = draft.entries, draft.imported, f.Revision
+		s.entries = draft.entries
+		s.imported = draft.imported
+		s.revision = f.Revision
 		maps.Copy(s.edited, draft.edited)
 		s.notify()
 	}
@@ -56,7 +60,8 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 
 // importUsers applies f to a store that is not shared.
 func (s *Store) importUsers(f UsersFile) (outdated []string) {
-	file, isOlder := map[string]User{}, f.Revision != 0 && f.Revision < s.revision
+	file := map[string]User{}
+	isOlder := f.Revision != 0 && f.Revision < s.revision
 	for _, a := range f.Accounts {
 		file[a.Name] = userOf(a)
 	}
@@ -108,7 +113,8 @@ const removalPrefix = "removed-by/"
 func (s *Store) removeByFile(name, node string) {
 	if s.removeUser(name) {
 		record := Entry{Version: s.entries[userPrefix+name].Version, Value: encode(node)}
-		s.entries[removalPrefix+name], s.edited[removalPrefix+name] = record, record
+		s.entries[removalPrefix+name] = record
+		s.edited[removalPrefix+name] = record
 	}
 	s.put(retiredName(name, s.imported[name]), encode(removed))
 }

@@ -36,8 +36,10 @@ func (r *segmentReader) replay(at segment.Place) error {
 		return r.loader.journal.Replay(&r.parsed, at)
 	}
 	l := r.parsed
-	l.Record.Key, l.Record.Value = bytes.Clone(l.Record.Key), bytes.Clone(l.Record.Value)
-	r.open.lines, r.open.places = append(r.open.lines, l), append(r.open.places, at)
+	l.Record.Key = bytes.Clone(l.Record.Key)
+	l.Record.Value = bytes.Clone(l.Record.Value)
+	r.open.lines = append(r.open.lines, l)
+	r.open.places = append(r.open.places, at)
 	return nil
 }
 
@@ -60,6 +62,7 @@ func (r *segmentReader) closeBatch() error {
 func (r *segmentReader) discardUnfinished() {
 	if r.open != nil {
 		r.loader.torn += r.segment.End - r.open.begin
-		r.segment.End, r.open = r.open.begin, nil
+		r.segment.End = r.open.begin
+		r.open = nil
 	}
 }

@@ -19,9 +19,11 @@ const maxSpareLast = 4 << 10
 // reset empties the batch and frees oversized buffers.
 func (b *batch) reset() {
 	clear(b.entries) // the callers' slices
-	b.entries, b.bytes = b.entries[:0], 0
+	b.entries = b.entries[:0]
+	b.bytes = 0
 	if cap(b.entries) > maxSpareLast || b.last == nil {
-		b.entries, b.last = nil, map[uint64]int{}
+		b.entries = nil
+		b.last = map[uint64]int{}
 	}
 	clear(b.last)
 }

@@ -77,7 +77,8 @@ const maxBytes = 16 << 20
 func (c *committer) commit(requests []request) {
 	for len(requests) > 0 {
 		err := c.begin()
-		n, together := 0, len(requests)
+		n := 0
+		together := len(requests)
 		if c.full { // a delete must not fail because it shares a batch with a value
 			together = 1
 		}

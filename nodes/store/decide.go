@@ -21,7 +21,8 @@ func (c *committer) decide(requests []request) (n int) {
 	requests = requests[:join(requests)]
 	c.lookup.look(c.journal, requests)
 	for i := 0; n < len(requests) && c.batch.bytes < maxBytes; n++ {
-		before, err := len(c.batch.entries), requests[n].err
+		before := len(c.batch.entries)
+		err := requests[n].err
 		for k := range requests[n].changes {
 			if err == nil {
 				err = c.change(i + k)
@@ -115,7 +116,8 @@ func (c *committer) releaseReserved() {
 // dropUntrusted drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would
 // win at the next start, and the key would be corrupt again.
 func (c *committer) dropUntrusted(i int, healed events.Version) {
-	j, key := c.journal, c.lookup.changes[i].Key
+	j := c.journal
+	key := c.lookup.changes[i].Key
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	r := j.index.Find(key, c.lookup.hashes[i])
@@ -129,11 +131,13 @@ func (c *committer) dropUntrusted(i int, healed events.Version) {
 
 // current returns the current record for change i, including earlier writes in this batch.
 func (c *committer) current(i int) (events.Record, error) {
-	change, hash := &c.lookup.changes[i], c.lookup.hashes[i]
+	change := &c.lookup.changes[i]
+	hash := c.lookup.hashes[i]
 	if r, ok := c.batch.find(change.Key, hash); ok {
 		return r, nil
 	}
-	r, err := c.lookup.heads[i].record, c.lookup.heads[i].err
+	r := c.lookup.heads[i].record
+	err := c.lookup.heads[i].err
 	if !change.Blind {
 		r, err = c.journal.get(change.Key, hash)
 	}
@@ -153,7 +157,8 @@ func (c *committer) add(i int, current events.Version, next events.Record) {
 	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],
 		Atomic: c.lookup.changes[i].Atomic}
 	if !next.Known() {
-		e.Dropped, e.Record = true, events.Record{Key: key, Version: current}
+		e.Dropped = true
+		e.Record = events.Record{Key: key, Version: current}
 	}
 	if !e.Record.Version.IsZero() { // else there is nothing to drop
 		c.batch.add(e)

@@ -19,7 +19,8 @@ func Erase(dir string, o Options) (segments int, bytes int64, err error) {
 		}
 		err := f.erase(l)
 		for _, s := range f.segments {
-			segments, bytes = segments+1, bytes+s.End
+			segments = segments + 1
+			bytes = bytes + s.End
 		}
 		return err
 	})
@@ -45,7 +46,10 @@ func (f *files) erase(l *loader) error {
 		}
 	}
 	// The outcomes of the last writes can hold values.
-	err := f.journal.updateMeta(func(o *Ownership) { o.Handover, o.End = nil, mark{Segment: f.active.Number} })
+	err := f.journal.updateMeta(func(o *Ownership) {
+		o.Handover = nil
+		o.End = mark{Segment: f.active.Number}
+	})
 	for _, s := range f.sealed() { // one at a time, which needs the least space
 		if err == nil {
 			err = f.merger.merge([]*segment.Segment{s}, 0, nil)

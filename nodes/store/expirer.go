@@ -56,7 +56,8 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	if e.armed == index.Never {
 		return 0, false
 	}
-	now, at := e.journal.options.Date(), time.UnixMilli(e.armed)
+	now := e.journal.options.Date()
+	at := time.UnixMilli(e.armed)
 	if at.Before(earliest) {
 		at = earliest
 	}

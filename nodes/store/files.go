@@ -171,14 +171,16 @@ func (f *files) Append(_ context.Context, batch []Entry) (err error) {
 
 // encode sets f.lines to the lines that append batch to the active segment, and sets the place of each entry.
 func (f *files) encode(batch []Entry) {
-	s, bracketed := f.active, hasTransaction(batch)
+	s := f.active
+	bracketed := hasTransaction(batch)
 	f.lines = f.lines[:0]
 	if bracketed {
 		begin := s.Bracket(s.End)
 		f.lines = begin.AppendTo(f.lines)
 	}
 	for i := range batch {
-		l, before := batch[i].line(), len(f.lines)
+		l := batch[i].line()
+		before := len(f.lines)
 		if before == 0 {
 			l.Synced = s.End
 		}
@@ -268,7 +270,8 @@ func (f *files) Close() (err error) {
 // saveEnd records the end of the log in the metadata. On a full disk the old mark stays, which is still a valid lower
 // bound.
 func (f *files) saveEnd() {
-	j, end := f.journal, mark{f.active.Number, f.active.End}
+	j := f.journal
+	end := mark{f.active.Number, f.active.End}
 	if j.owner.Load().End == end {
 		return
 	}
@@ -336,7 +339,8 @@ func (f *files) seal() error {
 	}
 	f.journal.mu.Lock()
 	defer f.journal.mu.Unlock()
-	f.active.Sealed, f.active.Newest = true, f.journal.newest
+	f.active.Sealed = true
+	f.active.Newest = f.journal.newest
 	return nil
 }
 

@@ -73,7 +73,8 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 }
 
 func newArchive(f *files) *archive.Archive {
-	j, d := f.journal, f.dataDir
+	j := f.journal
+	d := f.dataDir
 	return archive.New(archive.Options{Dir: d.dir, FS: d.fs, Log: j.options.Log, SyncDir: d.syncOther,
 		Owned: d.checkPath, Now: j.markTime, Ahead: j.options.HistoryAhead,
 		Free: func() (int64, bool) { return d.fs.Free(d.dir) },

@@ -28,7 +28,8 @@ func (f *files) load() (*loader, error) {
 	j := f.journal
 	l := &loader{dataDir: f.dataDir, journal: j, end: j.owner.Load().End}
 	err := l.load()
-	f.segments, f.damage = l.segments, l.damage
+	f.segments = l.segments
+	f.damage = l.damage
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +232,8 @@ func (r *segmentReader) bad(off int64, raw []byte, why error) error {
 
 // good applies a line of size bytes without its newline.
 func (r *segmentReader) good(off int64, size int) error {
-	s, l := r.segment, &r.parsed
+	s := r.segment
+	l := &r.parsed
 	if !r.belongs() {
 		return r.rejectForeign()
 	}
@@ -244,10 +246,13 @@ func (r *segmentReader) good(off int64, size int) error {
 	at := segment.Place{File: s.ID, Off: uint32(off), Size: uint32(size) + 1}
 	switch l.Kind {
 	case segment.KindHeader:
-		s.Through, s.At = l.Header.Through, l.Header.At
+		s.Through = l.Header.Through
+		s.At = l.Header.At
 		r.loader.journal.Observe(l.Header.Newest)
 	case segment.KindSeal:
-		s.Sealed, s.Through = true, l.Header.Through // also when the header is damaged
+		// This holds even if the header is damaged.
+		s.Sealed = true
+		s.Through = l.Header.Through
 	default:
 		if l.Record.Version.Compare(s.Newest) > 0 {
 			s.Newest = l.Record.Version
@@ -272,7 +277,9 @@ func (r *segmentReader) belongs() bool {
 func (r *segmentReader) rejectForeign() error {
 	why := fmt.Errorf("the file holds another segment, not %s", segment.Name(r.segment.Number))
 	r.damaged(0, r.size, why)
-	r.foreign, r.segment.End, r.open = true, r.size, nil
+	r.foreign = true
+	r.segment.End = r.size
+	r.open = nil
 	return segment.ErrStop
 }
 

@@ -47,5 +47,7 @@ func (l *lookup) reset() {
 	}
 	clear(l.changes) // the callers' slices
 	clear(l.heads)
-	l.changes, l.hashes, l.heads = l.changes[:0], l.hashes[:0], l.heads[:0]
+	l.changes = l.changes[:0]
+	l.hashes = l.hashes[:0]
+	l.heads = l.heads[:0]
 }

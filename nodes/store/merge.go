@@ -80,7 +80,8 @@ func (m *merger) run() {
 // shrinkActive lowers the size limit of the active segment once most of the data is gone. Only sealed segments are
 // merged, so an idle journal would otherwise keep the garbage of that segment forever.
 func (f *files) shrinkActive() {
-	old, limit := f.limit.Load(), rotateAt(f.journal.Usage().Live, f.journal.options.Sealed)
+	old := f.limit.Load()
+	limit := rotateAt(f.journal.Usage().Live, f.journal.options.Sealed)
 	if limit <= old/2 && f.limit.CompareAndSwap(old, limit) {
 		f.journal.Apply(nil, func(error) {}) // makes the writer check the limit
 	}
@@ -165,7 +166,9 @@ func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
 // candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
 // mu must be held.
 func (f *files) candidates() (sealed []candidate, live int64) {
-	index, horizon, clean := f.journal.index, f.journal.Horizon(), cleanBefore(nil)
+	index := f.journal.index
+	horizon := f.journal.Horizon()
+	clean := cleanBefore(nil)
 	last := len(f.segments) - 1
 	for _, s := range f.segments[:last] {
 		u := index.UsageOf(s.ID)
@@ -212,7 +215,8 @@ func (m *merger) merge(run []*segment.Segment, clean uint32, retire []*segment.S
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
-		w.hides, w.forget = s.Through >= clean, events.Version{}
+		w.hides = s.Through >= clean
+		w.forget = events.Version{}
 		if !w.hides {
 			w.forget = j.Horizon()
 		}
@@ -238,7 +242,8 @@ func (m *merger) merge(run []*segment.Segment, clean uint32, retire []*segment.S
 }
 
 func merged(run []*segment.Segment, into *segment.Segment) events.Event {
-	before, names := int64(0), segment.Name(run[0].Number)
+	before := int64(0)
+	names := segment.Name(run[0].Number)
 	for _, s := range run {
 		before += s.Space
 	}

@@ -31,7 +31,8 @@ const mergeBuffer = 1 << 20
 func (m *merger) create(run []*segment.Segment) (*mergeWriter, error) {
 	dataDir := m.files.dataDir
 	newest, active := m.files.newestAndActive()
-	number, through := run[0].Number, run[len(run)-1].Through
+	number := run[0].Number
+	through := run[len(run)-1].Through
 	name := dataDir.path(segment.Name(number)) + tempTail
 	f, err := m.files.create(name)
 	if err != nil {
@@ -80,7 +81,8 @@ func (w *mergeWriter) copyLive(s *segment.Segment) error {
 					return err
 				}
 			}
-			block, off = block[n:], off+int64(n)
+			block = block[n:]
+			off = off + int64(n)
 		}
 		return nil
 	})
@@ -88,7 +90,8 @@ func (w *mergeWriter) copyLive(s *segment.Segment) error {
 
 // read reads one lookup batch of lines from block, which begins at at, and returns their size.
 func (w *mergeWriter) read(block []byte, at segment.Place) (n int, err error) {
-	w.found, w.hashes = w.found[:0], w.hashes[:0]
+	w.found = w.found[:0]
+	w.hashes = w.hashes[:0]
 	for n < len(block) && len(w.found) < index.Together {
 		size := bytes.IndexByte(block[n:], '\n') + 1
 		if size == 0 {
@@ -116,7 +119,8 @@ func (w *mergeWriter) take(raw []byte, from segment.Place) error {
 		if err := segment.Parse(raw[:len(raw)-1], &l); err != nil || l.Kind > segment.KindDrop {
 			return err
 		}
-		f.key, f.dropped = l.Record.Key, l.Kind == segment.KindDrop
+		f.key = l.Record.Key
+		f.dropped = l.Kind == segment.KindDrop
 	}
 	w.found = append(w.found, f)
 	w.hashes = append(w.hashes, w.journal.index.Hash(f.key))
@@ -219,7 +223,8 @@ func (w *mergeWriter) finish() error {
 	if err := w.flush(); err != nil {
 		return err
 	}
-	s.Sealed, s.Space = true, s.End
+	s.Sealed = true
+	s.Space = s.End
 	if err := segment.Durable(s.File.Sync()); err != nil {
 		return err
 	}
@@ -228,7 +233,8 @@ func (w *mergeWriter) finish() error {
 
 // install puts the finished segment in the place of run.
 func (w *mergeWriter) install(run []*segment.Segment) error {
-	s, dataDir := w.segment, w.files.dataDir
+	s := w.segment
+	dataDir := w.files.dataDir
 	if err := w.files.mayMerge(); err != nil { // retiring may have taken long
 		return err
 	}

@@ -25,7 +25,10 @@ func (c candidate) garbage() int64 { return c.size - c.keep }
 // It starts from the segment with the highest garbage ratio. If the space is instead taken by tombstones that older
 // segments pin, it merges the oldest of those, even without gain, to remove the records that the tombstones shadow.
 func plan(sealed []candidate, live, room, largest int64) (from, to int) {
-	best, garbage, blocked, kept := -1, int64(0), int64(0), int64(0)
+	best := -1
+	garbage := int64(0)
+	blocked := int64(0)
+	kept := int64(0)
 	for i, c := range sealed {
 		kept += c.keep - c.blocked
 		if c.excluded {
@@ -52,7 +55,8 @@ func plan(sealed []candidate, live, room, largest int64) (from, to int) {
 // planFull is like plan for a full disk, where a single block is worth a merge. The merge keeps at most largest
 // bytes, unless one segment alone keeps more.
 func planFull(sealed []candidate, largest int64) (from, to int) {
-	best, blocked := -1, int64(0)
+	best := -1
+	blocked := int64(0)
 	for i, c := range sealed {
 		if c.excluded {
 			continue
@@ -73,8 +77,10 @@ func planFull(sealed []candidate, largest int64) (from, to int) {
 
 // widen extends a merge of segment i to neighbours that are small or have enough garbage.
 func widen(sealed []candidate, i int, largest int64) (from, to int) {
-	from, to = i, i+1
-	kept, size := sealed[i].keep, sealed[i].size
+	from = i
+	to = i + 1
+	kept := sealed[i].keep
+	size := sealed[i].size
 	worth := func(i int) bool {
 		if i < 0 || i >= len(sealed) {
 			return false

@@ -34,7 +34,8 @@ func normal(key []byte, next events.Record) events.Record {
 	case next.Deleted:
 		return events.Record{Key: key, Version: next.Version, Deleted: true}
 	}
-	next.Key, next.Corrupt = key, false
+	next.Key = key
+	next.Corrupt = false
 	return next
 }
 
@@ -99,7 +100,8 @@ func (q *queue) take(spare []request) (batch []request, open bool) {
 	clear(spare)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	batch, q.waiting = q.waiting, spare[:0]
+	batch = q.waiting
+	q.waiting = spare[:0]
 	return batch, !q.closed
 }
 

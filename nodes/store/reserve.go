@@ -86,7 +86,8 @@ func (r *reserve) fill(size int64) error {
 		err = displacingHistory(r.archive, func() error { return allocate(r.file, before, step) })
 		r.measure()
 		if noSpace(err) && step > diskBlock {
-			step, err = step/2, nil
+			step = step / 2
+			err = nil
 		} else if r.size.Load() == before {
 			break
 		}
@@ -126,7 +127,8 @@ func (r *reserve) spend(n, floor int64, write func() error) (spent bool, err err
 		if r.size.Load() == before {
 			break
 		}
-		spent, err = true, write()
+		spent = true
+		err = write()
 	}
 	return spent, err
 }

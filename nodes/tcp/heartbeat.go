@@ -63,13 +63,15 @@ func (pl *Pool) heartbeatLoop() {
 	defer next.Stop()
 	catchUp := time.NewTicker(catchUpInterval)
 	defer catchUp.Stop()
-	changed, until := pl.node.MapChanged(), time.Now()
+	changed := pl.node.MapChanged()
+	until := time.Now()
 	for {
 		select {
 		case <-next.C:
 			next.Reset(pl.node.UntilHeartbeat())
 		case <-changed:
-			changed, until = pl.node.MapChanged(), time.Now().Add(catchUpPeriod)
+			changed = pl.node.MapChanged()
+			until = time.Now().Add(catchUpPeriod)
 			catchUp.Reset(catchUpInterval)
 			next.Reset(pl.node.UntilHeartbeat())
 			pl.sendHeartbeats(pl.Others())
@@ -96,12 +98,14 @@ func (pl *Pool) heartbeatLoop() {
 // heartbeatRound exchanges heartbeats with the peers that are unreachable, use an older map, or have sent no heartbeat
 // for maxSilence.
 func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
-	members, now := pl.node.Members(), pl.node.Clock.Now()
+	members := pl.node.Members()
+	now := pl.node.Clock.Now()
 	if pl.Meet { // without a bus, nothing else marks this node as up
 		members.Beat(pl.node.Heartbeat(), events.PathTCP, now)
 	}
 	pl.removeDeparted()
-	silent, lost := members.Silent("", now.Add(-maxSilence)), []*peer(nil)
+	silent := members.Silent("", now.Add(-maxSilence))
+	lost := []*peer(nil)
 	for _, name := range pl.Others() {
 		switch p := pl.peer(name); {
 		case p.status.state() == events.LinkDown && p.hasAddress():
@@ -146,7 +150,8 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	if !p.status.exchanging.CompareAndSwap(false, true) {
 		return
 	}
-	sentAt, connected := time.Now(), p.status.state() == events.LinkUp
+	sentAt := time.Now()
+	connected := p.status.state() == events.LinkUp
 	p.send(op, message, func(text []byte, err error) {
 		p.status.exchanging.Store(false)
 		if err != nil {

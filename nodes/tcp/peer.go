@@ -144,13 +144,15 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 		p.fallback.Send(op, reqs, done)
 		return
 	}
-	n, buf := len(reqs), p.buffers.Get().(*[]byte)
+	n := len(reqs)
+	buf := p.buffers.Get().(*[]byte)
 	*buf = events.AppendRequests((*buf)[:0], reqs...)
 	r := mux.Request{Op: op, Message: *buf, Batched: op == events.OpPrepare || op == events.OpAccept}
 	if w := coordinator.WaitFor(reqs); w.HasDeadlines {
 		r.Until = time.Now().Add(w.Longest)
 	} else {
-		r.Timeout, r.Patient = max(w.Longest, p.pool.Timeout), w.Coordinated
+		r.Timeout = max(w.Longest, p.pool.Timeout)
+		r.Patient = w.Coordinated
 		r.OnDisk = !nodes.IsPing(&reqs[0])
 	}
 	p.sendRequest(r, op.Writes() && !reqs[0].Unordered, func(text []byte, err error) {
@@ -197,7 +199,8 @@ func (p *peer) connection(l *lane) (*mux.Conn, error) {
 	if conn := l.conn.Load(); conn != nil {
 		return conn, nil
 	}
-	hasAddress, estimate := p.hasAddress(), p.estimate()
+	hasAddress := p.hasAddress()
+	estimate := p.estimate()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch conn := l.conn.Load(); {
@@ -259,7 +262,8 @@ func (p *peer) run(l *lane, conn *mux.Conn) error {
 func (p *peer) connectFor(l *lane, conn *mux.Conn) (net.Conn, bool, error) {
 	clock := p.pool.node.Clock
 	for {
-		start, refused := clock.Now(), conn.BeginDial()
+		start := clock.Now()
+		refused := conn.BeginDial()
 		wire, ordered, err := p.connect(l)
 		if isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
 			continue
@@ -308,7 +312,8 @@ func (p *peer) recordDialResult(err error) {
 		reason = err.Error()
 	}
 	p.mu.Lock()
-	before, addr := p.lastErr, p.lastAddr
+	before := p.lastErr
+	addr := p.lastAddr
 	p.lastErr = reason
 	p.mu.Unlock()
 	switch {
@@ -365,8 +370,10 @@ func (p *peer) addresses() (list []string) {
 // link; connecting also measures the link. ordered reports that the peer runs an older version, which does not number
 // requests and replies in order.
 func (p *peer) dial(l *lane, addr string, timeout time.Duration) (_ net.Conn, ordered bool, err error) {
-	estimate, clock := p.estimate(), p.pool.node.Clock
-	dialer, start := net.Dialer{Timeout: estimate.Timeout(timeout)}, clock.Now()
+	estimate := p.estimate()
+	clock := p.pool.node.Clock
+	dialer := net.Dialer{Timeout: estimate.Timeout(timeout)}
+	start := clock.Now()
 	plain, err := dialer.DialContext(p.pool.ctx, "tcp", addr)
 	if err != nil {
 		return nil, false, err

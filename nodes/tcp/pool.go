@@ -121,7 +121,8 @@ func (pl *Pool) Execute(name string, message []byte) (reply []byte, err error) {
 	done := make(chan struct{})
 	r := mux.Request{Op: OpExecute, Message: message, Timeout: pl.Timeout, Patient: true}
 	pl.peer(name).sendRequest(r, false, func(text []byte, failed error) {
-		reply, err = bytes.Clone(text), failed
+		reply = bytes.Clone(text)
+		err = failed
 		close(done)
 	})
 	<-done

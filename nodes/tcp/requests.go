@@ -219,8 +219,13 @@ func (r *Requests) execute(number uint64, message []byte, sender *access.User) e
 
 // dispatch executes an authorized request on this node, or forwards it to the node that it names.
 func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error {
-	pool, number, reqs := r.pool, p.number, p.reqs
-	op, node, message := q.Op, q.Node, q.Message // q stays on the stack
+	pool := r.pool
+	number := p.number
+	reqs := p.reqs
+	// q stays on the stack.
+	op := q.Op
+	node := q.Node
+	message := q.Message
 	switch {
 	case q.Node != "" && q.Node != pool.node.Name:
 		if !slices.Contains(pool.Others(), q.Node) {
@@ -275,9 +280,11 @@ func (r *Requests) newPending(number uint64) *pending {
 	p, _ := r.pool.pending.Get().(*pending)
 	if p == nil {
 		p = &pending{}
-		p.reply, p.replyOne = p.complete, func(a events.Answer) { p.complete([]events.Answer{a}) }
+		p.reply = p.complete
+		p.replyOne = func(a events.Answer) { p.complete([]events.Answer{a}) }
 	}
-	p.requests, p.number = r, number
+	p.requests = r
+	p.number = number
 	return p
 }
 

@@ -53,8 +53,10 @@ func wrapRawSocket(conn net.Conn) net.Conn {
 		return conn
 	}
 	s := &socket{Conn: conn, raw: raw}
-	s.in.wait, s.in.try = raw.Read, s.in.read
-	s.out.wait, s.out.try = raw.Write, s.out.write
+	s.in.wait = raw.Read
+	s.in.try = s.in.read
+	s.out.wait = raw.Write
+	s.out.try = s.out.write
 	return s
 }
 
@@ -82,7 +84,9 @@ func (s *socket) Write(b []byte) (int, error) { return s.out.do("write", b) }
 func (h *direction) do(op string, b []byte) (int, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.buf, h.n, h.errno = b, 0, 0
+	h.buf = b
+	h.n = 0
+	h.errno = 0
 	defer func() { h.buf = nil }()
 	if err := h.wait(h.try); err != nil {
 		return h.n, err
@@ -174,7 +178,8 @@ func (s *socket) acquire() bool {
 func (s *socket) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held, s.fd = false, 0
+	s.held = false
+	s.fd = 0
 	if s.closing {
 		_ = s.Conn.Close()
 	}

@@ -213,14 +213,18 @@ func (e *entry) request() events.Request {
 	switch {
 	case !e.written:
 	case !e.record.Deleted:
-		r.Update, r.Value, r.Expires = events.UpdateSet, e.record.Value, e.record.Expires
+		r.Update = events.UpdateSet
+		r.Value = e.record.Value
+		r.Expires = e.record.Expires
 	case found:
 		r.Update = events.UpdateDelete
 	default: // it was set and deleted again, which a watch must notice
-		r.Update, r.Expires = events.UpdateSet, nodes.Erased
+		r.Update = events.UpdateSet
+		r.Expires = nodes.Erased
 	}
 	if !found {
-		r.If, r.Before = events.IfAbsent, events.Version{}
+		r.If = events.IfAbsent
+		r.Before = events.Version{}
 	}
 	if !found && e.watched {
 		r.Since = cmp.Or(e.read.Version, events.Unwritten())

@@ -47,7 +47,8 @@ func (g *groupCommit) join(t *Txn) (leader bool) {
 func (g *groupCommit) claim(q *commitQueue, t *Txn) {
 	for _, name := range t.names {
 		if g.queues[name] == nil {
-			g.queues[name], q.names = q, append(q.names, name)
+			g.queues[name] = q
+			q.names = append(q.names, name)
 		}
 	}
 }
@@ -76,7 +77,8 @@ func (g *groupCommit) leave(q *commitQueue) {
 		return
 	}
 	next := q.waiting[0]
-	q.names, q.waiting = q.names[:0], q.waiting[1:]
+	q.names = q.names[:0]
+	q.waiting = q.waiting[1:]
 	g.claim(q, next)
 	next.queue = q
 	close(next.woken)

@@ -79,7 +79,8 @@ func (m *Manager) Run(batch *coordinator.Batch, level events.Level, t *Txn) erro
 			return err
 		}
 	}
-	t.batch, t.level = batch, level
+	t.batch = batch
+	t.level = level
 	if !m.groups.join(t) {
 		m.coordinator.Await(t.woken, 0)
 	}
@@ -116,7 +117,8 @@ func (m *Manager) lead(leader *Txn) {
 // retry attempts to commit a group until it succeeds, fails permanently or times out.
 func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 	const maxBackoff = time.Millisecond // short, because one of the contenders wins each round
-	c, start := m.coordinator, m.node.Clock.Now()
+	c := m.coordinator
+	start := m.node.Clock.Now()
 	for {
 		group := nextGroup()
 		err := m.attempt(leader, group)
@@ -168,7 +170,8 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 	for _, key := range t.Keys {
 		v.entries[string(key)] = entries[string(key)].fork(v.now)
 	}
-	t.hooks, t.writes = nil, false
+	t.hooks = nil
+	t.writes = false
 	for i := range t.Watches {
 		e := v.entries[string(t.Watches[i].Key)]
 		t.Changed, t.err = m.hasChanged(t.batch, &t.Watches[i], e)
@@ -179,15 +182,18 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 	}
 	err := t.Do(v)
 	t.err = cmp.Or(v.aborted, err)
-	t.hooks, t.writes = v.hooks, v.writes
+	t.hooks = v.hooks
+	t.writes = v.writes
 	if t.err == nil && t.writes {
 		t.err = m.node.CheckCutoff(t.batch.Cutoff)
 	}
 	for key, e := range v.entries {
 		shared := entries[key]
-		shared.watched, shared.deleted = shared.watched || e.watched, shared.deleted || e.deleted
+		shared.watched = shared.watched || e.watched
+		shared.deleted = shared.deleted || e.deleted
 		if t.err == nil && e.written {
-			shared.record, shared.written = e.record, true
+			shared.record = e.record
+			shared.written = true
 		}
 	}
 }
@@ -211,7 +217,8 @@ func (set *KeySet) Add(keys ...[]byte) {
 		}
 		if set.index != nil {
 			if _, ok := set.index[string(key)]; !ok {
-				set.index[string(key)], set.Keys = struct{}{}, append(set.Keys, key)
+				set.index[string(key)] = struct{}{}
+				set.Keys = append(set.Keys, key)
 			}
 		} else if !slices.ContainsFunc(set.Keys, func(k []byte) bool { return bytes.Equal(k, key) }) {
 			set.Keys = append(set.Keys, key)

@@ -73,9 +73,11 @@ func (v *View) Submit(op events.Op, r events.Request) {
 	// A command that names one key many times would otherwise run on beyond the time limit of its script.
 	v.readBytes += len(a.Value)
 	if v.readBytes > maxBytes {
-		a, err = events.Answer{}, errRepeatedKeys
+		a = events.Answer{}
+		err = errRepeatedKeys
 	}
-	v.answers, v.errs = append(v.answers, a), append(v.errs, err)
+	v.answers = append(v.answers, a)
+	v.errs = append(v.errs, err)
 }
 
 func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, error) {
@@ -91,8 +93,11 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {
 		return events.Answer{}, err
 	}
-	next.Key, v.writes = e.key, true
-	e.record, e.written, e.size = next, true, len(next.Value)
+	next.Key = e.key
+	v.writes = true
+	e.record = next
+	e.written = true
+	e.size = len(next.Value)
 	return a, nil
 }
 
@@ -101,7 +106,8 @@ func (v *View) rename(from *entry, r events.Request) (events.Answer, error) {
 	if to == nil {
 		return events.Answer{}, errUndeclared
 	}
-	value, expires := from.record.Value, from.record.Expires
+	value := from.record.Value
+	expires := from.record.Expires
 	a, err := v.apply(from, events.OpUpdate, events.Request{Key: r.Key, Update: events.UpdateDelete})
 	if err == nil && a.Status == events.StatusDeleted {
 		a, err = v.apply(to, events.OpPut, events.Request{Key: r.Other, Value: value, Expires: expires})
@@ -116,7 +122,10 @@ func (v *View) Outcome(i int) (events.Answer, error) { return v.answers[i], v.er
 func (v *View) Len() int { return len(v.answers) }
 
 // Reset forgets the outcomes. It keeps the writes.
-func (v *View) Reset() { v.answers, v.errs = nil, nil }
+func (v *View) Reset() {
+	v.answers = nil
+	v.errs = nil
+}
 
 // Wait does nothing: every request is complete when Submit returns.
 func (v *View) Wait() {}
@@ -155,12 +164,14 @@ func (v *View) Savepoint() (rollback func()) {
 	for _, e := range v.entries {
 		saved[e] = *e
 	}
-	hooks, written := len(v.hooks), v.memory.written
+	hooks := len(v.hooks)
+	written := v.memory.written
 	return func() {
 		for e, before := range saved {
 			*e = before
 		}
-		v.hooks, v.memory.written = v.hooks[:hooks], written
+		v.hooks = v.hooks[:hooks]
+		v.memory.written = written
 	}
 }
 
@@ -181,7 +192,8 @@ func (v *View) OnCommit(h Hook) error {
 
 // DetachHooks removes and returns the hooks so far, for a caller that runs them itself.
 func (v *View) DetachHooks() (hooks []Hook) {
-	hooks, v.hooks = v.hooks, nil
+	hooks = v.hooks
+	v.hooks = nil
 	return hooks
 }
 
@@ -218,7 +230,8 @@ type footprint struct {
 
 // add counts more bytes. written is negative when a value shrinks.
 func (f *footprint) add(read, written int) error {
-	f.read, f.written = f.read+read, f.written+written
+	f.read = f.read + read
+	f.written = f.written + written
 	switch missing := f.read + f.written - freeBytes - f.reserved; {
 	case f.err != nil:
 	case max(f.read, f.written) > maxBytes:

@@ -28,7 +28,8 @@ func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, key []byte
 	batch.Reset()
 	w := Watch{Key: bytes.Clone(key), Since: m.node.ExpiryNow(), Map: m.node.Map().ID()}
 	a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: key})
-	w.Found, w.Version = a.Status == events.StatusFound, a.Version
+	w.Found = a.Status == events.StatusFound
+	w.Version = a.Version
 	return w, err
 }
 
@@ -37,7 +38,8 @@ func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, key []byte
 func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []Watch) {
 	defer batch.Reset()
 	for i := range watches {
-		w, now := &watches[i], m.node.ExpiryNow()
+		w := &watches[i]
+		now := m.node.ExpiryNow()
 		if w.Found {
 			continue
 		}
@@ -47,7 +49,8 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 			return // the transaction fails unless a later renewal succeeds in time
 		}
 		if changed, err := m.hasChanged(batch, w, &entry{read: a}); err == nil && !changed {
-			w.Version, w.Since = a.Version, now
+			w.Version = a.Version
+			w.Since = now
 		}
 	}
 }

@@ -98,9 +98,11 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	if err != nil {
 		return Finding{check, Bad, p.name + ".pem: " + err.Error(), renew}
 	}
-	end, whose := chain[0].NotAfter, "the certificate of "+p.name
+	end := chain[0].NotAfter
+	whose := "the certificate of " + p.name
 	if roots[0].NotAfter.Before(end) {
-		end, whose = roots[0].NotAfter, "the certificate authority"
+		end = roots[0].NotAfter
+		whose = "the certificate authority"
 	}
 	_, unpaired := tls.X509KeyPair(p.cert, p.key)
 	switch {

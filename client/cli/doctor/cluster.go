@@ -25,7 +25,8 @@ func cluster(c *configs.Config, here []string, status []client.NodeStatus, statu
 		return []Finding{{check, Bad, statusErr.Error(), ""}}
 	}
 	newest, remembered := newestMap(status)
-	up, state := 0, "match the file"
+	up := 0
+	state := "match the file"
 	for _, n := range status {
 		if n.Up {
 			up++

@@ -111,7 +111,9 @@ func measure(dir string) (d disk, err error) {
 	slices.Sort(took)
 	d.synced = took[len(took)/2]
 	u := storedisk.Measure(dir)
-	d.free, d.remote, d.known = uint64(u.Free), u.Remote, u.Size > 0
+	d.free = uint64(u.Free)
+	d.remote = u.Remote
+	d.known = u.Size > 0
 	return d, nil
 }
 

@@ -186,7 +186,8 @@ func (m *Machine) peers(ctx context.Context, located ...string) (list []Finding)
 				continue
 			}
 			if !isHere(n) && (!configs.Loopback(a.Addr) || m.oneMachine()) {
-				targets, addrs = append(targets, n), append(addrs, a.Addr)
+				targets = append(targets, n)
+				addrs = append(addrs, a.Addr)
 			}
 		}
 	}

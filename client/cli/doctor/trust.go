@@ -61,7 +61,8 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
-	replies, errs := make([]renewal.Reply, len(nodes)), make([]error, len(nodes))
+	replies := make([]renewal.Reply, len(nodes))
+	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		wg.Go(func() { replies[i], errs[i] = renewal.Query(ctx, files, n.Reached().TCP, m.Within, request) })

@@ -41,7 +41,8 @@ func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addres
 		a.TCP = advertisedAddr(at.TCP, listening.String())
 	}
 	if n.broker != nil {
-		a.Bus, a.Hub = advertisedAddr(at.Bus, n.broker.URL()), at.Hub
+		a.Bus = advertisedAddr(at.Bus, n.broker.URL())
+		a.Hub = at.Hub
 		if route := n.broker.RouteAddr(); route != nil {
 			a.Route = advertisedAddr(at.Route, route.String())
 		}

@@ -46,8 +46,10 @@ func (b *addressBook) refresh(epoch uint64, names []string) remembered.Members {
 func (b *addressBook) follow(ctx context.Context, node *nodes.Node, pool *tcp.Pool, log *slog.Logger) {
 	file := b.config.StateFile(remembered.MembersFile)
 	for learned := true; ; {
-		changed, mapChanged := b.settings.Changed(), node.MapChanged()
-		modified, names := b.modTimes(), node.Members().View().Names()
+		changed := b.settings.Changed()
+		mapChanged := node.MapChanged()
+		modified := b.modTimes()
+		names := node.Members().View().Names()
 		m := b.refresh(node.Map().Epoch(), names)
 		if pool != nil {
 			pool.SetLocations(b.locations())

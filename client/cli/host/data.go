@@ -41,7 +41,8 @@ func (n *Node) savePeerVersions() error {
 // watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.
 func (n *Node) watchData(ctx context.Context) {
 	for wasMissing, warned := false, false; ; {
-		missing, warning := n.node.Missing(), n.node.Warning()
+		missing := n.node.Missing()
+		warning := n.node.Warning()
 		switch {
 		case missing != nil && !wasMissing:
 			n.log.Error("serving no keys", "data", n.Journal(), "because", missing)

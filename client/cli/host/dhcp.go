@@ -65,7 +65,8 @@ const newAddress = "this machine has a new address, which the node advertises"
 // followAddress makes the node advertise the machine's new address if DHCP has replaced the configured one. It does so
 // only if the machine has had the configured address, which may otherwise be that of a router or a container's host.
 func (n *Node) followAddress() {
-	configured, r := n.o.Node.Advertise, &n.settingsFile
+	configured := n.o.Node.Advertise
+	r := &n.settingsFile
 	wasOwn := r.saved.OwnAddress == configured || n.config.Machine(n.self.Name).OwnAddress == configured
 	switch current := currentAddress(configured, localPrefixes(), setup.Addresses); {
 	case configured == "" || current != configured && !wasOwn:

@@ -28,7 +28,8 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
 		return nil
 	}
-	dialer, begun := net.Dialer{Timeout: duplicateDialTimeout}, time.Now()
+	dialer := net.Dialer{Timeout: duplicateDialTimeout}
+	begun := time.Now()
 	plain, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil { // the normal case
 		return nil

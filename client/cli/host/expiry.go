@@ -53,7 +53,8 @@ func (n *Node) announceOverdue(ctx context.Context) {
 	x := &n.expiries
 	x.mu.Lock()
 	overdue := x.overdue
-	x.overdue, x.released = nil, true
+	x.overdue = nil
+	x.released = true
 	x.mu.Unlock()
 	for i, e := range overdue {
 		if r, err := n.store.Get(e.Key); err == nil && !r.Live(n.node.ExpiryNow()) {

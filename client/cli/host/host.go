@@ -164,7 +164,8 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 
 // check validates the options.
 func (o Options) check() error {
-	c, n := o.Config, o.Node
+	c := o.Config
+	n := o.Node
 	switch exposed := n.Exposed(); {
 	case len(exposed) > 0 && !o.Insecure && !c.Secured():
 		return fmt.Errorf("%w: node %s would listen on %s (%s), which other machines can reach, without TLS or users: "+

@@ -54,7 +54,8 @@ const (
 )
 
 func (n *Node) handleHeard(body []byte) ([]byte, error) {
-	table, leaf := n.node.Members(), string(body)
+	table := n.node.Members()
+	leaf := string(body)
 	since := n.node.Clock.Now().Add(-events.LeafInterval.Duration())
 	if !table.Knows(leaf) || slices.Contains(table.WithoutHeartbeat(since), leaf) {
 		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, n.self.Name, leaf)
@@ -87,16 +88,19 @@ type hubSupervisor struct {
 func (s *hubSupervisor) run(ctx context.Context) {
 	var hub string // the last one that it was connected to
 	checked := s.node.Clock.Now()
-	lastReply, sentBefore := checked, int64(0) // about when a node was last heard; the bytes that have certainly left
+	lastReply := checked   // about when a node was last heard
+	sentBefore := int64(0) // the bytes that have certainly left
 	for alone := false; sleep(ctx, s.node.UntilHeartbeat()) == nil; {
 		s.followHubs()
 		s.setDialing(true)
-		begun, sent := s.node.Clock.Now(), s.broker.SentToHub()
+		begun := s.node.Clock.Now()
+		sent := s.broker.SentToHub()
 		heard := s.awaitReplies(ctx, hub, begun)
 		if ctx.Err() != nil {
 			return
 		}
-		wasAlone, joined := alone, s.broker.Joined()
+		wasAlone := alone
+		joined := s.broker.Joined()
 		alone = len(joined) == 0
 		if !alone {
 			hub = nodeOf(joined[0])
@@ -169,7 +173,8 @@ func (s *hubSupervisor) askIfHeard(ctx context.Context, sent time.Time) bool {
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, asked := make(chan bool, maxAsked), 0
+	answers := make(chan bool, maxAsked)
+	asked := 0
 	for _, name := range s.peerNames() {
 		if !s.probeTCP(name) || asked == maxAsked || !s.node.Members().Up(name, sent) {
 			continue

@@ -18,7 +18,8 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 	if c.InStream(self) {
 		return self, nil
 	}
-	dir, last := c.DataFolder(self), c.Machine(self.Name).Data
+	dir := c.DataFolder(self)
+	last := c.Machine(self.Name).Data
 	if _, err := os.ReadDir(dir); self.Data == "" && dir == last && errors.Is(err, fs.ErrPermission) {
 		return self, fmt.Errorf("%w: %s last ran with its data in %s, which this user cannot read: "+
 			"run it as the same user, or give the directory to this one as %s; if the data is lost, delete %s",

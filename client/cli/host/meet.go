@@ -105,7 +105,8 @@ func (n *Node) awaitPath(ctx context.Context, peer string) error {
 // lost, so a write could time out with an unknown outcome. Nodes that joined after the start are ignored, because
 // joining has put them in contact with this node.
 func (n *Node) checkPeersMet() error {
-	now, path := n.node.Clock.Now(), events.PathNATS
+	now := n.node.Clock.Now()
+	path := events.PathNATS
 	if n.bus == nil {
 		path = events.PathTCP
 	}

@@ -68,7 +68,8 @@ func (f *routeFollower) step(routes map[string][]string) error {
 				due = append(due, addr)
 			}
 		}
-		stale, f.dialed[name] = append(stale, f.dialed[name]...), addrs
+		stale = append(stale, f.dialed[name]...)
+		f.dialed[name] = addrs
 	}
 	f.seen = routes
 	if len(due) == 0 {

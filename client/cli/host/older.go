@@ -21,7 +21,8 @@ import (
 // It renames the data directory if it can. The data goes into a subdirectory instead if the directory is a mount point
 // or a symbolic link, or holds the cluster file of a node that has joined.
 func SetAside(config *configs.Config, node configs.Node) (kept string, err error) {
-	dir, name := filepath.Clean(config.DataFolder(node)), "older-"+time.Now().Format("20060102-150405")
+	dir := filepath.Clean(config.DataFolder(node))
+	name := "older-" + time.Now().Format("20060102-150405")
 	_, notLink := os.Readlink(dir)
 	_, notJoined := os.Stat(filepath.Join(dir, configs.Kept))
 	kept = dir + "." + name

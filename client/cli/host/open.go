@@ -100,7 +100,8 @@ func (n *Node) attachNode(o *nodes.Options) {
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
 	n.verbs.handle(history.Verb, history.Handler(n.store.History))
-	n.openedAt, n.initialMap = n.node.Clock.Now(), o.Map
+	n.openedAt = n.node.Clock.Now()
+	n.initialMap = o.Map
 }
 
 // nodeOptions returns the options of the node that do not depend on its store or its listeners.
@@ -111,7 +112,8 @@ func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
 		Settings: n.settings.Digest, PeerSettings: n.replicator.NoteDigest, Users: n.usersDigest}
 	o.Authenticated = n.config.Secured() && len(n.config.NATS) == 0
 	if n.certs != nil {
-		o.CertificateExpiry, o.CAKey = n.certs.Ends, n.certificate.caKey
+		o.CertificateExpiry = n.certs.Ends
+		o.CAKey = n.certificate.caKey
 		o.Superseded = n.settings.Superseded
 	}
 	return o
@@ -233,7 +235,9 @@ func (n *Node) openStream(ctx context.Context, o store.Options) error {
 	if err != nil {
 		return err
 	}
-	n.store, n.stream, n.inDoubt = journal.Journal, journal.Status, journal.InDoubt
+	n.store = journal.Journal
+	n.stream = journal.Status
+	n.inDoubt = journal.InDoubt
 	return nil
 }
 
@@ -352,7 +356,9 @@ func (n *Node) peer(name string) coordinator.Peer {
 func (n *Node) newCoordinator() *coordinator.Coordinator {
 	o := coordinator.Options{Node: n.node, Proposer: n.proposer, Peer: n.peer}
 	if n.pool != nil {
-		o.Context, o.Patience, o.Timeout = n.pool.Context(), redis.DefaultClientTimeout, n.pool.Timeout
+		o.Context = n.pool.Context()
+		o.Patience = redis.DefaultClientTimeout
+		o.Timeout = n.pool.Timeout
 		return coordinator.New(o)
 	}
 	ctx, stop := context.WithCancel(context.Background())

@@ -43,7 +43,8 @@ const maxRedials = 8
 func (s *routeSupervisor) watch(ctx context.Context) {
 	// The server signals shortly before its routes change, so check twice afterwards.
 	delays := []time.Duration{100 * time.Millisecond, time.Second}
-	joined, remaining := peersOf(s.broker.Joined()), 0
+	joined := peersOf(s.broker.Joined())
+	remaining := 0
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	var absent []string
@@ -77,7 +78,8 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 // hub sees a leaf's route close, and missing heartbeats take half a minute to show. A leaf receives heartbeats just as
 // rarely, so it checks all its peers.
 func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
-	table, now := s.node.Members(), s.node.Clock.Now()
+	table := s.node.Members()
+	now := s.node.Clock.Now()
 	peers := table.Leaves()
 	if s.self.Leaf {
 		peers = slices.DeleteFunc(table.View().Names(), func(name string) bool { return !table.HeardOnBus(name) })

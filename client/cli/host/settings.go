@@ -36,7 +36,8 @@ func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store,
 			log.Warn("the directory with the CA key lacks the current users and revocations: "+
 				"back up the data directory too", "err", err)
 		}
-		f.backedUp, f.noBackup = digest, err != nil
+		f.backedUp = digest
+		f.noBackup = err != nil
 	}
 }
 
@@ -96,7 +97,8 @@ func (n *Node) settleSettings() error {
 // watchSettings settles the settings after each change, and sends the node's own edits to its peers.
 func (n *Node) watchSettings(ctx context.Context) {
 	for failing := false; ; {
-		changed, mapChanged := n.settings.Changed(), n.node.MapChanged()
+		changed := n.settings.Changed()
+		mapChanged := n.node.MapChanged()
 		moving := len(n.store.Maps()) > 1
 		err := n.settleSettings()
 		if err != nil && !failing {

@@ -42,7 +42,9 @@ func (n *Node) yield(ctx context.Context) error {
 // install stores a record with its version on a node.
 func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
 	if r.Deleted {
-		r.Value, r.Expires = nil, 1 // an expired record is a tombstone of its version
+		// An expired record is a tombstone of its version.
+		r.Value = nil
+		r.Expires = 1
 	}
 	done := make(chan error, 1)
 	for attempt := 1; ctx.Err() == nil; attempt++ {

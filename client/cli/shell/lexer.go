@@ -17,11 +17,14 @@ type Word struct {
 // or backslash still waits for more.
 func Split(line string) (words []Word, open Word, closed bool) {
 	var text strings.Builder
-	within, escaped, quote := false, false, rune(0)
+	within := false
+	escaped := false
+	quote := rune(0)
 	for i, r := range line {
 		blank := quote == 0 && !escaped && unicode.IsSpace(r)
 		if !blank && !within {
-			within, open = true, Word{From: i}
+			within = true
+			open = Word{From: i}
 		}
 		switch {
 		case escaped:

@@ -55,7 +55,8 @@ func WriteJSON(w io.Writer, v any) error {
 	if err := out.Encode(v); err != nil {
 		return err
 	}
-	text, escape := bytes.TrimSuffix(line.Bytes(), []byte("\n")), hidden
+	text := bytes.TrimSuffix(line.Bytes(), []byte("\n"))
+	escape := hidden
 	if t, ok := w.(*Terminal); runtime.GOOS == "windows" && !(ok && t.Live()) {
 		escape = isForeign
 	}

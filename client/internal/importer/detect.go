@@ -115,7 +115,8 @@ func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, e
 	if err != nil || t.rows != nil {
 		return t, t.lineNumber(), err
 	}
-	syntax, start := syntaxOf(head), strings.Join(head, "")
+	syntax := syntaxOf(head)
+	start := strings.Join(head, "")
 	if beginsWithJSONComment(start, expected) {
 		syntax = otherSyntax
 	}

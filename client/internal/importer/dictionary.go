@@ -67,9 +67,11 @@ func lowerEntryNames(fields []field) {
 	if len(fields) != 2 {
 		return
 	}
-	first, second := strings.ToLower(fields[0].name), strings.ToLower(fields[1].name)
+	first := strings.ToLower(fields[0].name)
+	second := strings.ToLower(fields[1].name)
 	if min(first, second) == "key" && max(first, second) == "value" {
-		fields[0].name, fields[1].name = first, second
+		fields[0].name = first
+		fields[1].name = second
 	}
 }
 
@@ -124,7 +126,8 @@ func (o *Options) fieldItems(fields []field) ([]Item, error) {
 		return nil, err
 	}
 	if i := slices.IndexFunc(fields, func(f field) bool { return !f.isScalar() }); i >= 0 && !o.Flatten {
-		f, effect := fields[i], "skips it"
+		f := fields[i]
+		effect := "skips it"
 		isBelow := func(item Item) bool { return strings.HasPrefix(string(item.Key), f.name+"/") }
 		if at := slices.IndexFunc(flat.items, isBelow); at >= 0 {
 			effect = fmt.Sprintf("stores its values under keys such as %q", flat.items[at].Key)
@@ -142,7 +145,8 @@ func checkNotRecords(before, fields []field) error {
 	for _, f := range before {
 		earlier[f.name] = f
 	}
-	shared, distinct := "", ""
+	shared := ""
+	distinct := ""
 	for _, f := range fields {
 		other, has := earlier[f.name]
 		if !has || !overlap(f, other, 0) {
@@ -241,7 +245,8 @@ func (fl *flattener) add(path string, f field) error {
 	case fl.seen[path]:
 		return fmt.Errorf("two values would be stored under %q", path)
 	}
-	fl.seen[path], fl.items = true, append(fl.items, item)
+	fl.seen[path] = true
+	fl.items = append(fl.items, item)
 	return checkItem(item)
 }
 

@@ -64,7 +64,9 @@ func escapedSeparator(firstLine string) rune {
 
 // separatorOf returns the separator that splits the most lines. Among equals it prefers a tab, and then the earliest.
 func separatorOf(lines []string) rune {
-	best, most, text := ',', 0, strings.Join(lines, "")
+	best := ','
+	most := 0
+	text := strings.Join(lines, "")
 	for _, separator := range separators {
 		n := 0
 		for _, line := range lines {
@@ -74,7 +76,8 @@ func separatorOf(lines []string) rune {
 		}
 		preferred := separator == '\t' || strings.IndexRune(text, separator) < strings.IndexRune(text, best)
 		if n > most || n == most && n > 0 && preferred {
-			best, most = separator, n
+			best = separator
+			most = n
 		}
 	}
 	return best
@@ -102,7 +105,8 @@ func keyColumn(cells []string) int {
 // firstRow returns the index of the first line that has as many cells as the next, or -1.
 func firstRow(lines []string, separator rune) int {
 	for i, line := range lines {
-		n, next := len(splitLine(line, separator)), slices.IndexFunc(lines[i+1:], isFilled)
+		n := len(splitLine(line, separator))
+		next := slices.IndexFunc(lines[i+1:], isFilled)
 		if n >= 2 && (next < 0 && i == 0 || next >= 0 && len(splitLine(lines[i+1+next], separator)) == n) {
 			return i
 		}
@@ -176,7 +180,8 @@ func headlessAdvice(width int, rows []string, separator rune) string {
 
 // looksLikeHeader reports whether all of names are words, and one is a common column name or is above only numbers.
 func looksLikeHeader(names, rows []string, separator rune) bool {
-	word, number := regexp.MustCompile(`^(#|[\pL_][^@:]*)?$`), regexp.MustCompile(`^[-+]?\d[-\d.,:/ ]*$`)
+	word := regexp.MustCompile(`^(#|[\pL_][^@:]*)?$`)
+	number := regexp.MustCompile(`^[-+]?\d[-\d.,:/ ]*$`)
 	common := regexp.MustCompile(`(?i)(^|[ _])(id|key|value|(user)?name|code|sku|e-?mail|title)$`)
 	if slices.ContainsFunc(names, func(name string) bool { return !word.MatchString(name) }) {
 		return false

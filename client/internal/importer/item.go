@@ -28,7 +28,10 @@ type Item struct {
 }
 
 // setTTL makes the item expire ttl after it is loaded.
-func (i *Item) setTTL(ttl time.Duration) { i.TTL, i.Expires = ttl, time.Now().Add(ttl).UnixMilli() }
+func (i *Item) setTTL(ttl time.Duration) {
+	i.TTL = ttl
+	i.Expires = time.Now().Add(ttl).UnixMilli()
+}
 
 // ParseItem parses one line of a dump. If b is a JSON object but not a valid item, it returns the fields that it could
 // read along with the error.

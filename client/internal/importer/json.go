@@ -70,7 +70,8 @@ func (o *jsonStream) next() ([]Item, error) {
 func (o *jsonStream) nextOfEtcd() ([]Item, error) {
 	items, err := o.etcd.batch()
 	if o.etcd.done {
-		o.in, o.etcd = bufio.NewReaderSize(io.MultiReader(o.etcd.in.Buffered(), o.in), readAhead), nil
+		o.in = bufio.NewReaderSize(io.MultiReader(o.etcd.in.Buffered(), o.in), readAhead)
+		o.etcd = nil
 	}
 	return items, err
 }
@@ -192,7 +193,8 @@ func (b *braceScanner) scan(chunk []byte) (n int, whole bool, err error) {
 		case b.escaped:
 			b.escaped = false
 		case b.inString:
-			b.escaped, b.inString = c == '\\', c != '"'
+			b.escaped = c == '\\'
+			b.inString = c != '"'
 		case c == '"':
 			b.inString = true
 		case c == '{' || c == '[':

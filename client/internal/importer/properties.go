@@ -21,7 +21,8 @@ func parseProperties(text string) (entries []textfile.EnvLine, err error) {
 	entry := regexp.MustCompile(`^((?:\\.|[^\\=: \t\f])+)(?:[ \t\f]*[=:]|[ \t\f])[ \t\f]*(.*)$`)
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n")+"\n", "\n")
 	for i := 0; i < len(lines) && err == nil; i++ {
-		e, line := textfile.EnvLine{Number: i + 1}, strings.TrimLeft(lines[i], blanks)
+		e := textfile.EnvLine{Number: i + 1}
+		line := strings.TrimLeft(lines[i], blanks)
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
@@ -69,7 +70,8 @@ func unescapeProperty(text string) (string, error) {
 			if err != nil || len(runes) < 5 {
 				return "", errors.New(`\u needs four hexadecimal digits; write \\ for a backslash`)
 			}
-			units, runes = append(units, uint16(unit)), runes[4:]
+			units = append(units, uint16(unit))
+			runes = runes[4:]
 		default:
 			units = utf16.AppendRune(units, runes[0])
 		}

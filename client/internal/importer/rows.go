@@ -41,7 +41,8 @@ func (r *rowReader) readLine() (string, error) {
 	var line []byte
 	for r.lines++; ; {
 		part, err := r.in.ReadSlice('\n')
-		line, r.size = append(line, part...), r.size+len(part)
+		line = append(line, part...)
+		r.size = r.size + len(part)
 		switch {
 		case r.size > maxObject:
 			return "", fmt.Errorf("a row is at most %d MiB long", maxObject>>20)

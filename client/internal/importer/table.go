@@ -187,7 +187,8 @@ func (t *table) findColumns() (head []string, err error) {
 				return nil, err
 			}
 		}
-		head, size = append(head, string(text)), size+len(text)
+		head = append(head, string(text))
+		size = size + len(text)
 		if !isComment(string(text)) {
 			content = append(content, string(text))
 		}
@@ -259,7 +260,9 @@ func (t *table) startRows(separator rune, blanks bool) {
 // splitLine returns the cells of one line, without surrounding white space.
 func splitLine(line string, separator rune) []string {
 	in := csv.NewReader(strings.NewReader(line))
-	in.Comma, in.LazyQuotes, in.TrimLeadingSpace = separator, true, separator != '\t'
+	in.Comma = separator
+	in.LazyQuotes = true
+	in.TrimLeadingSpace = separator != '\t'
 	cells, _ := in.Read()
 	for i := range cells {
 		cells[i] = strings.TrimSpace(cells[i])
@@ -319,7 +322,8 @@ func (t *table) setObjectColumns(cells []string) (bool, error) {
 		return false, fmt.Errorf("both %s and %s match %q: write %s", cells[matches[0]], cells[matches[1]], t.options.Key,
 			keyFlag(cells[matches[0]]))
 	}
-	t.columns, t.keyColumn = cells, cells[matches[0]]
+	t.columns = cells
+	t.keyColumn = cells[matches[0]]
 	return true, nil
 }
 

@@ -204,7 +204,8 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 		case m.names[key.Value] == node:
 			return key, fmt.Errorf("%q appears twice", key.Value)
 		case m.names[key.Value] == nil:
-			m.names[key.Value], m.entries = node, append(m.entries, yamlEntry{key.Value, key.Line, value})
+			m.names[key.Value] = node
+			m.entries = append(m.entries, yamlEntry{key.Value, key.Line, value})
 		}
 	}
 	for _, other := range merged {

@@ -87,14 +87,16 @@ func (c *claim) write(ctx context.Context) error {
 	version, err := c.key.Put(ctx, c.value, c.version)
 	c.written = c.written || err == nil || isTransient(err) || ctx.Err() != nil
 	if err == nil {
-		c.version, c.sent = version, sent
+		c.version = version
+		c.sent = sent
 	}
 	return err
 }
 
 // acquire takes the lock. If it gives up, it returns the reason for which it was waiting.
 func (c *claim) acquire(ctx context.Context) error {
-	start, poll := c.Elapsed(), minPoll
+	start := c.Elapsed()
+	poll := minPoll
 	var reported error
 	for attempt := 1; ; attempt++ {
 		err := c.read(ctx)
@@ -104,7 +106,8 @@ func (c *claim) acquire(ctx context.Context) error {
 			unsettled = errors.Is(err, events.ErrUnknown) || errors.Is(err, ErrChanged)
 		}
 		if err == nil && c.Elapsed()-c.sent > c.TTL/2 { // too little is left to start any work
-			err, unsettled = fmt.Errorf("%w within half of the TTL: use a longer TTL", events.ErrUnreachable), true
+			err = fmt.Errorf("%w within half of the TTL: use a longer TTL", events.ErrUnreachable)
+			unsettled = true
 		}
 		left := max(c.Wait, 0) - (c.Elapsed() - start)
 		switch {

@@ -113,7 +113,8 @@ const MaxTimer = 100 * time.Millisecond
 func (l *Lease) renewRepeatedly() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	c, interval := l.claim, l.claim.TTL/5
+	c := l.claim
+	interval := l.claim.TTL / 5
 	for next := c.sent + interval; sleep(l.Context(), min(next-c.Elapsed(), MaxTimer)); {
 		if c.Elapsed() < next {
 			continue
@@ -122,7 +123,8 @@ func (l *Lease) renewRepeatedly() {
 		err := c.renew(attempt)
 		cancel()
 		l.mu.Lock()
-		l.sent, l.failure = c.sent, err
+		l.sent = c.sent
+		l.failure = err
 		l.mu.Unlock()
 		switch {
 		case err == nil:

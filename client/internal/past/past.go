@@ -108,7 +108,8 @@ func (r *Reader) source(node string) *source {
 			s.first, s.err = r.request(node, s, history.Query{})
 			s.timeline = timeline.New(s.first.Clock, s.first.Now)
 			s.timeline.Translate(&s.first)
-			s.epoch, s.took = time.Now().Add(-time.Duration(s.first.Now)*time.Millisecond), time.Since(start)
+			s.epoch = time.Now().Add(-time.Duration(s.first.Now) * time.Millisecond)
+			s.took = time.Since(start)
 		}
 	})
 	return s
@@ -202,7 +203,8 @@ func (s *source) widen(in *history.Interval) {
 const lineOverhead = 128
 
 func (r *Reader) request(node string, s *source, q history.Query) (history.Page, error) {
-	size, start := min(s.window.Bytes(), r.MaxMessage/2), time.Now()
+	size := min(s.window.Bytes(), r.MaxMessage/2)
+	start := time.Now()
 	q.Fetch = q.Fetch[:min(len(q.Fetch), 1+size/history.MaxInline)] // more would not fit the page
 	reply, err := r.Send(node, history.EncodeQuery(q, size))
 	if errors.Is(err, events.ErrPermission) {

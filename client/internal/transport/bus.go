@@ -86,7 +86,8 @@ func (t *Bus) onReconnect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	close(t.reconnected)
-	t.reconnected, t.rejectedAt = make(chan struct{}), time.Time{}
+	t.reconnected = make(chan struct{})
+	t.rejectedAt = time.Time{}
 }
 
 // rejectedFor is how long the servers must reject a login before it counts as revoked. One of them may merely lack the
@@ -115,7 +116,8 @@ var errNoResponders = fmt.Errorf("%w: no responders", events.ErrRefused)
 // responders" notice. Other calls cannot rely on it, because one passive subscriber to dht.> suppresses it.
 func (t *Bus) openCall(subject string, take func([]byte) bool, onNotice func(int), trial bool) (
 	*inbox.Call, <-chan error, error) {
-	done, refusal := make(chan error, 1), error(nil)
+	done := make(chan error, 1)
+	refusal := error(nil)
 	call, err := t.inbox.Open(inbox.Request{Subject: subject, OnNotice: onNotice,
 		Take: func(reply []byte) bool {
 			if len(reply) > 0 {
@@ -231,9 +233,11 @@ func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error,
 				events.ErrTooLarge, len(text), t.Conn.MaxPayload())
 		case sendErr != nil:
 			m.unsent(sent)
-			next.after, next.unsent = resendDelay, true
+			next.after = resendDelay
+			next.unsent = true
 		case m.Again == nil:
-			sent, next = sent+1, resend{}
+			sent = sent + 1
+			next = resend{}
 		default:
 			sent++
 			if sent == 1 {
@@ -295,7 +299,8 @@ func (t *Bus) awaitReplies(ctx context.Context, done <-chan error, r resend) (ag
 			if !r.announced.Load() && time.Since(t.server.congestedAt()) > r.after {
 				return true, nil
 			}
-			due, drained = time.After(r.after), nil // it was in flight until now, or its reply is
+			due = time.After(r.after)
+			drained = nil // it was in flight until now, or its reply is
 		}
 	}
 }

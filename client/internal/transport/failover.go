@@ -34,7 +34,8 @@ type heartbeatLog struct {
 // reset expects heartbeats from the nodes that have just sent infos, and later from any node of m that sends one.
 func (h *heartbeatLog) reset(m *placement.Map, infos []events.Info, now time.Time) {
 	h.mu.Lock()
-	h.m, h.last = m, map[string]time.Time{}
+	h.m = m
+	h.last = map[string]time.Time{}
 	h.mu.Unlock()
 	for i := range infos {
 		h.record(&events.Beat{Node: infos[i].Node, BeatInterval: infos[i].BeatInterval}, now)
@@ -126,8 +127,10 @@ func (f *failover) stopped() bool {
 
 // examine pings the server, and leaves it if nothing arrives, or if it answers but the heartbeats do not resume.
 func (f *failover) examine(ctx context.Context) {
-	conn, path := f.dialer.current.Load(), &f.server.estimate
-	answered, grace := f.server.ping(), path.Timeout(pingGrace)
+	conn := f.dialer.current.Load()
+	path := &f.server.estimate
+	answered := f.server.ping()
+	grace := path.Timeout(pingGrace)
 	if !sleep(ctx, grace) {
 		return
 	}
@@ -186,7 +189,8 @@ func (d *idleDialer) connect() (*nats.Conn, error) {
 		servers := conn.Servers()
 		d.servers.Store(&servers)
 	}
-	o, discovered := d.options, d.options.DiscoveredServersCB
+	o := d.options
+	discovered := d.options.DiscoveredServersCB
 	o.DiscoveredServersCB = func(conn *nats.Conn) {
 		remember(conn)
 		if discovered != nil {

@@ -96,7 +96,8 @@ func (l *Links) Keep(m *placement.Map) {
 
 // summarize updates uneven and slowest. l.mu must be held.
 func (l *Links) summarize() {
-	uneven, slowest := false, time.Duration(0)
+	uneven := false
+	slowest := time.Duration(0)
 	for _, p := range l.peers {
 		uneven = uneven || p.remote || link.IsFar(p.estimate.Distance(), 0)
 		slowest = max(slowest, p.estimate.WriteTimeout(0))
@@ -109,9 +110,12 @@ func (l *Links) summarize() {
 func (l *Links) Observe(node string, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p, now := l.peer(node), time.Now()
+	p := l.peer(node)
+	now := time.Now()
 	p.estimate.Observe(sent, now)
-	p.measured, p.heard, p.checked = true, now, now
+	p.measured = true
+	p.heard = now
+	p.checked = now
 	l.summarize()
 }
 
@@ -124,7 +128,8 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	defer l.mu.Unlock()
 	reporter := l.peer(info.Node)
 	reporter.estimate.ObserveSync(info.SyncMS)
-	reporter.remote, reporter.outcomes = info.Remote, info.Outcomes
+	reporter.remote = info.Remote
+	reporter.outcomes = info.Outcomes
 	reporter.impaired = info.Health.Impaired()
 	for _, far := range info.Far {
 		if !slices.ContainsFunc(info.Cluster.Nodes, func(n events.Member) bool { return n.Name == far.Node }) {
@@ -276,7 +281,8 @@ func (l *Links) BeginPing(node string, maxAge time.Duration) bool {
 	if p.pinging || time.Since(p.checked) < maxAge {
 		return false
 	}
-	p.pinging, p.checked = true, time.Now()
+	p.pinging = true
+	p.checked = time.Now()
 	return true
 }
 
@@ -289,7 +295,8 @@ func (l *Links) EndPing(node string) {
 
 // SetCutoffs gives r the cutoff t on the clock of each of nodes.
 func (l *Links) SetCutoffs(r *events.Request, t events.Instant, nodes []string) {
-	r.Cutoff, r.OtherCutoffs = l.Of(nodes[0]).Clock.Translate(t), nil
+	r.Cutoff = l.Of(nodes[0]).Clock.Translate(t)
+	r.OtherCutoffs = nil
 	for _, node := range nodes[1:] {
 		r.OtherCutoffs = append(r.OtherCutoffs, l.Of(node).Clock.Translate(t))
 	}

@@ -153,7 +153,8 @@ func withoutURL(err error) error {
 // Pings returns a NATS option that installs an [idleDialer], which gives up after so many silent ping intervals.
 func Pings(every time.Duration, silent int) nats.Option {
 	return func(o *nats.Options) error {
-		o.PingInterval, o.MaxPingsOut = every, math.MaxInt
+		o.PingInterval = every
+		o.MaxPingsOut = math.MaxInt
 		o.CustomDialer = &idleDialer{serverLink: serverLink{created: time.Now()}, options: o, maxIdle: silent}
 		return nil
 	}

@@ -111,7 +111,9 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 		var due <-chan time.Time
 		if index := next; winner.conn == nil && index < len(servers) {
 			go func() { results <- d.reach(ctx, index, servers[index], timeout) }()
-			next, running, due = next+1, running+1, time.After(headStart)
+			next = next + 1
+			running = running + 1
+			due = time.After(headStart)
 		}
 		select {
 		case <-due:
@@ -226,7 +228,8 @@ func (p *serverPinger) ping() <-chan struct{} {
 	if p.answered != nil || p.ctx.Err() != nil {
 		return p.answered
 	}
-	p.answered, p.sent = make(chan struct{}), time.Now()
+	p.answered = make(chan struct{})
+	p.sent = time.Now()
 	signal(p.recheck)
 	p.background.Go(func() {
 		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)

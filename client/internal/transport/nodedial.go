@@ -70,7 +70,8 @@ func (d *NodeDialer) dial(ctx context.Context, to NodeAddress, newHello func(net
 	conn = plain
 	if d.TLS != nil {
 		encrypted := tls.Client(plain, withServerName(d.TLS, to.Addr))
-		conn, err = encrypted, encrypted.HandshakeContext(ctx)
+		conn = encrypted
+		err = encrypted.HandshakeContext(ctx)
 	}
 	var hello, answer mux.Hello
 	login := &loginConn{Conn: conn, user: d.User, password: d.Password}

@@ -68,7 +68,8 @@ var errDisconnected = errors.New("the connection was lost")
 func DialTCP(ctx context.Context, addr, cluster string, d NodeDialer, timeout time.Duration) (*TCP, error) {
 	t := &TCP{Addr: addr, cluster: cluster, timeout: timeout, clock: cutoff.New(), dialer: d}
 	if t.timeout <= 0 {
-		t.timeout, t.patient = DefaultTimeout, true
+		t.timeout = DefaultTimeout
+		t.patient = true
 	}
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if _, err := t.awaitConnection(ctx); err != nil {
@@ -96,7 +97,9 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	replies := make(chan nodeReply, len(names))
 	r := mux.Request{Op: m.Op, Message: text, Until: time.Now().Add(t.timeout + replyGrace)}
 	if t.patient {
-		r.Until, r.Timeout, r.Patient = time.Time{}, t.timeout+replyGrace, true
+		r.Until = time.Time{}
+		r.Timeout = t.timeout + replyGrace
+		r.Patient = true
 	}
 	for _, r.Node = range names {
 		t.send(r, replies)

@@ -100,9 +100,11 @@ func (m Model) press(key tea.KeyPressMsg) (tea.Model, tea.Cmd) {
 	case "end", "G":
 		return m.move(end), nil
 	case "s", "right":
-		m.order, m.reverse = (m.order+1)%orders, false
+		m.order = (m.order + 1) % orders
+		m.reverse = false
 	case "S", "left":
-		m.order, m.reverse = (m.order+orders-1)%orders, false
+		m.order = (m.order + orders - 1) % orders
+		m.reverse = false
 	case "r":
 		m.reverse = !m.reverse
 	case "enter":
@@ -122,7 +124,8 @@ func (m Model) editFilter(key tea.KeyPressMsg) Model {
 	case "enter":
 		m.typing = false
 	case "esc":
-		m.typing, m.filter = false, ""
+		m.typing = false
+		m.filter = ""
 	case "ctrl+u":
 		m.filter = ""
 	case "backspace":

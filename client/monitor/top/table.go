@@ -188,7 +188,8 @@ func (c *column) measure(cards []monitor.Card, sortedBy order) {
 
 // squeeze truncates rules, then names, until t fits width. If it cannot, it changes nothing and returns false.
 func (t table) squeeze(width int) bool {
-	slack, over := 0, t.width()-width
+	slack := 0
+	over := t.width() - width
 	for _, c := range t.columns {
 		slack += c.slack()
 	}
@@ -231,7 +232,8 @@ func (t table) gap(i int) int {
 
 func (t table) head() (text string) {
 	for i, c := range t.columns {
-		title, gap := c.title, t.gap(i)
+		title := c.title
+		gap := t.gap(i)
 		if c.order != t.order || c.order == byMap {
 			text += strings.Repeat(" ", gap) + c.align(title)
 			continue

@@ -83,7 +83,8 @@ func (m Model) wait() tea.Cmd {
 func (m Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	switch msg := msg.(type) {
 	case tea.WindowSizeMsg:
-		m.width, m.height = msg.Width, msg.Height
+		m.width = msg.Width
+		m.height = msg.Height
 	case tick:
 		m.now = time.Time(msg)
 		if m.polling {
@@ -104,13 +105,17 @@ func (m Model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 }
 
 func (m Model) applyPoll(l Look) Model {
-	m.polling, m.now, m.err, m.moving = false, l.At, l.Err, nil
+	m.polling = false
+	m.now = l.At
+	m.err = l.Err
+	m.moving = nil
 	if l.Err != nil {
 		m.cards = allDown(m.cards)
 		m.sum = monitor.Sum{Nodes: len(m.cards)}
 		return m
 	}
-	m.last, m.lastResponse = m.last.Next(l.Nodes), l.At
+	m.last = m.last.Next(l.Nodes)
+	m.lastResponse = l.At
 	if len(l.Moving.Left) > 0 {
 		m.moving = new(monitor.Progress)
 		*m.moving, m.pace = m.pace.Next(l.Moving, l.At)

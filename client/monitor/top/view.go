@@ -72,7 +72,8 @@ func (m Model) title() string {
 	if m.sum.Failed > 0 {
 		up = red(up)
 	}
-	name, clock := bold(m.cluster.Name), dim("  "+m.now.Format(time.TimeOnly))
+	name := bold(m.cluster.Name)
+	clock := dim("  " + m.now.Format(time.TimeOnly))
 	kind := dim(fmt.Sprintf("  epoch %d, %s", m.cluster.Epoch, copies(m.cluster.Copies)))
 	for _, left := range []string{name + kind, name} {
 		if line := justify(left, up+clock, m.width); ansi.StringWidth(line) == m.width {

@@ -44,7 +44,8 @@ func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection) error {
-	control, begun := http.NewResponseController(w), time.Now()
+	control := http.NewResponseController(w)
+	begun := time.Now()
 	for {
 		if err := b.grow(r); err != nil {
 			return err

@@ -71,9 +71,11 @@ func (s *site) watch(ctx context.Context, v *viewer, o client.WatchOptions, resu
 		release()
 		return nil, err
 	}
-	send, advice := func(text []byte) { s.hub.enqueue(v, text) }, "read the keys again"
+	send := func(text []byte) { s.hub.enqueue(v, text) }
+	advice := "read the keys again"
 	if o.Current { // never drop: the watch falls behind instead, and catches up later
-		advice, send = "the current values follow, and replace all earlier ones", func(text []byte) {
+		advice = "the current values follow, and replace all earlier ones"
+		send = func(text []byte) {
 			select {
 			case v.changes <- text:
 			case <-ctx.Done():

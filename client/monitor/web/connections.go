@@ -88,7 +88,8 @@ func (c *connections) stateChanged(conn net.Conn, state http.ConnState) {
 	case state == http.StateClosed, state == http.StateHijacked:
 		delete(c.open, conn)
 	case state == http.StateActive, state == http.StateIdle:
-		known.used, known.since = true, time.Now()
+		known.used = true
+		known.since = time.Now()
 		known.responding.Store(false) // the server is reading or waiting for a request
 	}
 }
@@ -138,7 +139,8 @@ func (c *connection) markBusy(always bool) bool {
 		return false
 	}
 	if !c.busy {
-		c.busy, c.holdsMemory = true, false
+		c.busy = true
+		c.holdsMemory = false
 		c.all.busy++
 	}
 	return true
@@ -156,7 +158,9 @@ func (c *connection) wait(holds bool) {
 	if c.busy {
 		c.all.busy--
 	}
-	c.busy, c.holdsMemory, c.since = false, holds, time.Now()
+	c.busy = false
+	c.holdsMemory = holds
+	c.since = time.Now()
 }
 
 // maxStall is how long a transfer may stall while other requests are waiting for memory.

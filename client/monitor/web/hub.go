@@ -112,7 +112,8 @@ func (h *hub) stopIfIdle() {
 	defer h.mu.Unlock()
 	if len(h.viewers) == 0 && h.stop != nil {
 		h.stop()
-		h.stop, h.history = nil, history{}
+		h.stop = nil
+		h.history = history{}
 	}
 }
 
@@ -241,7 +242,8 @@ func (h *hub) show(l monitor.Line) {
 // overRate counts a line and reports whether it exceeds MaxRate. The caller holds mu.
 func (h *hub) overRate(now time.Time) bool {
 	if now.Sub(h.second) >= time.Second {
-		h.second, h.shown = now, 0
+		h.second = now
+		h.shown = 0
 	}
 	h.shown++
 	return h.shown > MaxRate

@@ -161,7 +161,8 @@ const (
 
 // bucketsOf returns the cumulative counts of h by upper bound in seconds.
 func bucketsOf(h events.Histogram) map[float64]uint64 {
-	buckets, below := map[float64]uint64{}, uint64(0)
+	buckets := map[float64]uint64{}
+	below := uint64(0)
 	for i := range events.Buckets - 1 {
 		if i < len(h.Counts) {
 			below += uint64(h.Counts[i])

@@ -57,7 +57,8 @@ func parseTags(h http.Header, field string) (*tags, error) {
 			return nil, fmt.Errorf(`%w: %s: %q is neither * nor a list of entity tags like "VERSION", with their quotes`,
 				events.ErrBadRequest, field, text)
 		}
-		t.list, rest = append(t.list, one), after
+		t.list = append(t.list, one)
+		rest = after
 	}
 	if len(t.list) == 0 {
 		return nil, fmt.Errorf("%w: %s is empty", events.ErrBadRequest, field)

@@ -19,7 +19,8 @@ type Failure struct {
 func reply(w http.ResponseWriter, status int, v any) {
 	body, err := json.Marshal(v)
 	if err != nil {
-		status, body = http.StatusInternalServerError, []byte(`{"error":"cannot encode the response","code":"internal"}`)
+		status = http.StatusInternalServerError
+		body = []byte(`{"error":"cannot encode the response","code":"internal"}`)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
@@ -43,7 +44,8 @@ const (
 
 // send writes a value in chunks, each with a deadline, so that a slow client cannot hold its memory indefinitely.
 func send(w http.ResponseWriter, r *http.Request, value []byte) {
-	from, control := connectionOf(r), http.NewResponseController(w)
+	from := connectionOf(r)
+	control := http.NewResponseController(w)
 	for step := range slices.Chunk(value, sendChunk) {
 		from.markProgress()
 		_ = control.SetWriteDeadline(time.Now().Add(sendTimeout))

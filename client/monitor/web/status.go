@@ -48,12 +48,23 @@ func (s *Status) forUser(user *access.User) *Status {
 	}
 	redacted := *s
 	redacted.Scope = user.Keys
-	redacted.Nodes, redacted.Moving = slices.Clone(s.Nodes), nil
+	redacted.Nodes = slices.Clone(s.Nodes)
+	redacted.Moving = nil
 	for i := range redacted.Nodes {
 		c := &redacted.Nodes[i]
-		c.Keys, c.Misplaced, c.Bytes, c.Share, c.Repair = 0, 0, 0, 0, events.Repair{}
-		c.Disk, c.TombstoneBytes, c.PurgeWaitsFor = events.Disk{}, 0, nil
-		c.Requests, c.Reads, c.Writes, c.P50US, c.P99US = nil, 0, 0, 0, 0
+		c.Keys = 0
+		c.Misplaced = 0
+		c.Bytes = 0
+		c.Share = 0
+		c.Repair = events.Repair{}
+		c.Disk = events.Disk{}
+		c.TombstoneBytes = 0
+		c.PurgeWaitsFor = nil
+		c.Requests = nil
+		c.Reads = 0
+		c.Writes = 0
+		c.P50US = 0
+		c.P99US = 0
 	}
 	redacted.Faults = monitor.Faults(redacted.Nodes)
 	return &redacted

@@ -44,7 +44,8 @@ func (t tree) skip(key []byte) []byte {
 
 // page returns up to l.Limit keys and subtrees. Its cost does not depend on the size of the subtrees.
 func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, subtrees [][]byte, err error) {
-	limit, deadline := l.Limit, time.Now().Add(treeBudget)
+	limit := l.Limit
+	deadline := time.Now().Add(treeBudget)
 	for l.After = t.skip(l.After); ; {
 		batch, err := t.fetch(ctx, l)
 		if err != nil {
@@ -65,7 +66,8 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 			} else {
 				page.Keys = append(page.Keys, k)
 			}
-			l.After, used = t.skip(k.Key), i+1
+			l.After = t.skip(k.Key)
+			used = i + 1
 		}
 		if !batch.More || used == 0 || time.Now().After(deadline) {
 			page.More = batch.More

@@ -88,22 +88,26 @@ func (r *Renewer) Run(ctx context.Context) {
 	var retry, store timer
 	var logged string // the last failure
 	for !r.Files.Replaced() {
-		now, needed := r.Now().Round(0), r.Files.NeedsRenewal(r.Hosts())
+		now := r.Now().Round(0)
+		needed := r.Files.NeedsRenewal(r.Hosts())
 		if store.due(now) && r.CanStore() {
 			store = timer{now, storeTimeEvery}
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 		if routine.due(now) || retry.due(now) && (needed || r.Files.Clock().IsZero()) {
-			before, behind := r.Files.Certificate(), r.Files.Clock().IsZero()
+			before := r.Files.Certificate()
+			behind := r.Files.Clock().IsZero()
 			err := r.renew(ctx)
 			if err != nil && (needed || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != logged {
 				logged = err.Error()
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
 					"expires", r.Files.Ends().Format(time.DateOnly))
 			}
-			routine, retry = timer{now, routineRenewalEvery}, timer{now, r.renewalBackoff(retry.wait)}
+			routine = timer{now, routineRenewalEvery}
+			retry = timer{now, r.renewalBackoff(retry.wait)}
 			if r.Files.Certificate() != before || behind && !r.Files.Clock().IsZero() {
-				retry, logged = timer{}, ""
+				retry = timer{}
+				logged = ""
 			}
 		}
 		pause := r.UntilPoll(now)
@@ -244,7 +248,8 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 		Expired: r.Now().After(r.Files.Ends()), NotMember: !slices.Contains(r.Members(), r.Name)}
 	switch renewal, invalid := r.Files.VerifyRenewal(request); {
 	case invalid != nil:
-		err, reply.Revoked = invalid, errors.Is(invalid, certs.ErrRevoked)
+		err = invalid
+		reply.Revoked = errors.Is(invalid, certs.ErrRevoked)
 	case !reply.Signer:
 		if text := r.Deposited(certs.KeyID(renewal.Certificate)); renewal.ExtendedBy(text) {
 			reply.Certificate = text

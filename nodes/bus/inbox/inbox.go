@@ -101,7 +101,8 @@ func (in *Inbox) Open(r Request) (*Call, error) {
 		return nil, ErrClosed
 	}
 	in.last++
-	c.number, in.pending[in.last] = in.last, c
+	c.number = in.last
+	in.pending[in.last] = c
 	if r.Timeout > 0 {
 		c.timer = time.AfterFunc(r.Timeout, c.expire)
 	}

@@ -66,7 +66,9 @@ func (f *fallback) add(name string, epoch uint64) {
 
 func (f *fallback) remove(name string) {
 	if n := f.nodes[name]; n != nil {
-		_, _ = n.events.Unsubscribe(), n.beats.Unsubscribe() // they fail only if the connection is closed
+		// They fail only if the connection is closed.
+		_ = n.events.Unsubscribe()
+		_ = n.beats.Unsubscribe()
 		delete(f.nodes, name)
 	}
 }
@@ -88,7 +90,8 @@ func (f *fallback) needs(subject string) bool {
 }
 
 func (f *fallback) tick() {
-	s, now := f.s, f.s.clock.Elapsed()
+	s := f.s
+	now := f.s.clock.Elapsed()
 	if m := s.follower.Map(); m != nil && len(s.ops) == 0 {
 		for _, name := range m.Names(nil) {
 			f.add(name, m.Epoch())
@@ -125,7 +128,8 @@ func (f *fallback) receive(m *nats.Msg) {
 }
 
 func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
-	s, now := f.s, f.s.clock.Elapsed()
+	s := f.s
+	now := f.s.clock.Elapsed()
 	switch {
 	case e.Type == events.EventUp:
 		s.follower.Skip(e.Node, 0, now, e.Node+" has restarted")
@@ -148,13 +152,18 @@ func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
 }
 
 func (f *fallback) receiveHeartbeat(n *oldNode, b *events.Beat) {
-	s, now := f.s, f.s.clock.Elapsed()
+	s := f.s
+	now := f.s.clock.Elapsed()
 	if now-n.heardAt > b.BeatInterval.Duration()+events.BeatEvery*3/4 {
 		s.follower.Skip(b.Node, 0, now, b.Node+" was out of reach")
 	}
-	n.heardAt, n.last.Stream, n.last.Epoch, n.last.Interval = now, b.Run, b.Map.Epoch, b.BeatInterval
+	n.heardAt = now
+	n.last.Stream = b.Run
+	n.last.Epoch = b.Map.Epoch
+	n.last.Interval = b.BeatInterval
 	if b.Going {
-		n.last.Code, n.last.Error = events.ErrStopped, b.Node+" is shutting down"
+		n.last.Code = events.ErrStopped
+		n.last.Error = b.Node + " is shutting down"
 	} else {
 		n.last.Code = ""
 	}

@@ -198,7 +198,8 @@ func (s *Subscription) request(node string, seconds uint8) {
 	if len(s.ops) == 0 {
 		return
 	}
-	now, subject := s.clock.Elapsed(), s.o.Subjects.Node(node, s.ops[0])
+	now := s.clock.Elapsed()
+	subject := s.o.Subjects.Node(node, s.ops[0])
 	if node == "" {
 		s.renewed, subject = now, s.o.Subjects.Broadcast(s.ops[0])
 	}

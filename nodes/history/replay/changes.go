@@ -140,7 +140,8 @@ func withoutFailedRounds(lines []nodeLine) (kept []nodeLine) {
 // isRetry reports whether the record next seems to repeat a write that only a minority has stored as first. A summary
 // has no values, so their sizes are compared.
 func isRetry(first, next []nodeLine) bool {
-	a, b := first[0], next[0]
+	a := first[0]
+	b := next[0]
 	onMinority := 2*len(first) <= len(next)
 	soonAfter := b.Version.Time().UnixMilli()-a.Version.Time().UnixMilli() < window
 	isValue := !a.Deleted && !a.IsIntent()

@@ -15,7 +15,8 @@ type layout []*placement.Map
 
 // mapsAt returns the maps that any node used before t, except those that a node had finished with a while before.
 func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster) {
-	byEpoch, oldest := map[uint64]events.Cluster{}, uint64(0)
+	byEpoch := map[uint64]events.Cluster{}
+	oldest := uint64(0)
 	for _, changes := range layouts {
 		for _, l := range changes {
 			if l.Earliest >= t || len(l.Maps) == 0 {
@@ -23,7 +24,8 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 			}
 			needed := l.Maps[0].Epoch
 			for _, m := range l.Maps {
-				byEpoch[m.Epoch], needed = m, min(needed, m.Epoch)
+				byEpoch[m.Epoch] = m
+				needed = min(needed, m.Epoch)
 			}
 			if l.Latest <= t-precision {
 				oldest = max(oldest, needed)

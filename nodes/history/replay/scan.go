@@ -82,8 +82,10 @@ func (vs versions) with(node string, l *history.Line) versions {
 	v := vs[i]
 	v.add(holder{node, l.Interval, l.Position})
 	if !found || v.Deleted && !l.Deleted { // an expired value becomes a tombstone of the same version
-		v.Record, v.size = l.Record, l.Size
-		v.Key, v.Value = bytes.Clone(l.Key), bytes.Clone(l.Value)
+		v.Record = l.Record
+		v.size = l.Size
+		v.Key = bytes.Clone(l.Key)
+		v.Value = bytes.Clone(l.Value)
 		slices.Reverse(v.holders) // the first holder must have the value
 	}
 	return vs

@@ -63,14 +63,16 @@ func (c Cluster) StateAt(at int64, sel Selection) iter.Seq2[events.Record, error
 func batches(vs []*version) iter.Seq[[]*version] {
 	const batchBytes = 4 << 20
 	return func(yield func([]*version) bool) {
-		start, size := 0, 0
+		start := 0
+		size := 0
 		for i, v := range vs {
 			size += v.size
 			if size >= batchBytes || i == len(vs)-1 {
 				if !yield(vs[start : i+1]) {
 					return
 				}
-				start, size = i+1, 0
+				start = i + 1
+				size = 0
 			}
 		}
 	}
@@ -79,7 +81,8 @@ func batches(vs []*version) iter.Seq[[]*version] {
 // visible returns the record as clients saw it.
 func (v *version) visible() events.Record {
 	r := v.Record
-	r.Version, r.Written = r.Writing(), events.Version{}
+	r.Version = r.Writing()
+	r.Written = events.Version{}
 	return r
 }
 
@@ -202,12 +205,15 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		k.chosen = s.choose(k.versions, 0)
 	}
 	transactions := s.completeTransactions()
-	now, due, holders := time.UnixMilli(s.expiry), s.due(), s.minQuorum
+	now := time.UnixMilli(s.expiry)
+	due := s.due()
+	holders := s.minQuorum
 	if len(s.layout) > 1 { // an owner that has lost its disk is not refilled under the earlier maps
 		holders = 1
 	}
 	for _, name := range s.selected(sel) {
-		k, missing := s.key(name), s.layout.missingOwners(name, s.missing)
+		k := s.key(name)
+		missing := s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
 		candidates := s.candidates(k, holders-missing, due)
 		// The time that history lists for an unconfirmed value must not silently select the previous one.

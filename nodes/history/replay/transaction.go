@@ -85,7 +85,8 @@ func (all transactions) collect(k *key) {
 		}
 		if len(t.locks) == 0 || t.locks[len(t.locks)-1].key != k {
 			l := lock{t, k, v}
-			t.locks, k.locks = append(t.locks, l), append(k.locks, l)
+			t.locks = append(t.locks, l)
+			k.locks = append(k.locks, l)
 		}
 	}
 	slices.Reverse(k.locks)

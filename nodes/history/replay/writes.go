@@ -68,7 +68,8 @@ func (w *Writes) add(_ string, page *history.Page) error {
 		}
 		if line.Version.Compare(newest.Version) > 0 {
 			*newest = line.Record
-			newest.Key, newest.Value = nil, nil
+			newest.Key = nil
+			newest.Value = nil
 		}
 	}
 	return nil

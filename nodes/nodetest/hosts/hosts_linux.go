@@ -93,7 +93,8 @@ func (n *Network) Add() (*Host, error) {
 // add makes a host of the namespace that enter enters.
 func (n *Network) add(enter func() error) (*Host, error) {
 	h := &Host{network: n}
-	h.up.queue, h.down.queue = make(chan packet, maxQueued), make(chan packet, maxQueued)
+	h.up.queue = make(chan packet, maxQueued)
+	h.down.queue = make(chan packet, maxQueued)
 	h.Set(Link{})
 	err := onThread(func() (err error) {
 		if err := enter(); err != nil {
@@ -158,7 +159,8 @@ func (h *Host) Move() error {
 	n := h.network
 	n.mu.Lock()
 	n.last = n.last.Next()
-	old, addr := h.addr, n.last
+	old := h.addr
+	addr := n.last
 	n.mu.Unlock()
 	if err := h.Do(func() error { return assign(h.device.name, old, addr, n.subnet.Bits()) }); err != nil {
 		return fmt.Errorf("give a host the address %s: %w", addr, err)
@@ -166,7 +168,8 @@ func (h *Host) Move() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.at, old)
-	h.addr, n.at[addr] = addr, h
+	h.addr = addr
+	n.at[addr] = h
 	return nil
 }
 

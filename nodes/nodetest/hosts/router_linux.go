@@ -102,7 +102,8 @@ func (n *Network) route(h *Host, draw *rand.Rand) {
 		if err != nil {
 			return
 		}
-		p, link := packet{bytes: slices.Clone(buffer[:size])}, h.link.Load()
+		p := packet{bytes: slices.Clone(buffer[:size])}
+		link := h.link.Load()
 		if !destination(p.bytes).IsMulticast() { // the kernel looks for IPv6 routers
 			h.traffic.sent.Add(int64(size))
 		}
@@ -121,7 +122,8 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 	if to == nil {
 		return
 	}
-	a, b := from.link.Load(), to.link.Load()
+	a := from.link.Load()
+	b := to.link.Load()
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
 	if apart || b.DialsOnly && opensConnection(p.bytes) || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
 		return
@@ -173,9 +175,11 @@ func segment(packet []byte) (flags byte, payload int, ok bool) {
 	if len(packet) < 2*minHeader {
 		return 0, 0, false
 	}
-	protocol, start := packet[9], int(packet[0]&0x0f)*4
+	protocol := packet[9]
+	start := int(packet[0]&0x0f) * 4
 	if packet[0]>>4 == 6 {
-		protocol, start = packet[6], 40
+		protocol = packet[6]
+		start = 40
 	}
 	if protocol != protocolTCP || len(packet) < start+minHeader {
 		return 0, 0, false

@@ -18,7 +18,9 @@ func RunBatches(seed uint64, trace io.Writer) Result {
 		s.withTransactions(w)
 		w.requests = 30
 	}
-	w.keys, w.batches, w.expiring = maxKeys, 0.4, 0
+	w.keys = maxKeys
+	w.batches = 0.4
+	w.expiring = 0
 	return s.simulate()
 }
 
@@ -30,7 +32,8 @@ func (c *client) getMany(then func()) {
 		then()
 		return
 	}
-	gets, waits := make([]Operation, 2+c.IntN(3)), true
+	gets := make([]Operation, 2+c.IntN(3))
+	waits := true
 	for i := range gets {
 		gets[i] = Operation{Client: c.number, Key: c.key(), Kind: Get, Call: c.steps}
 	}

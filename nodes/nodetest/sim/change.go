@@ -46,7 +46,8 @@ func (s *Simulation) change() {
 	if !s.accept(c) {
 		return
 	}
-	s.latestMap, s.fewestNodes = mustParseMap(c), min(s.fewestNodes, len(c.Nodes))
+	s.latestMap = mustParseMap(c)
+	s.fewestNodes = min(s.fewestNodes, len(c.Nodes))
 	s.noteWrongClocks()
 	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.latestMap.ID(), c.Copies, c.Nodes)
 	s.machines[i].process.handleError(s.machines[i].process.node.AdoptMap(s.latestMap, []*placement.Map{}))

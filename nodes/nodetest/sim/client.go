@@ -62,7 +62,8 @@ func (s *Simulation) newClient(number int) *client {
 		left: s.params.requests,
 		seen: map[string]observation{}, clusterMap: s.latestMap}
 	c.clock, c.legacy = events.NewSeededClock(c.sysClock.time, c.Uint64), c.chance(s.params.legacy)
-	c.cutoffs, c.clocks = c.sysClock.newCutoffClock(), map[string]*cutoff.Remote{}
+	c.cutoffs = c.sysClock.newCutoffClock()
+	c.clocks = map[string]*cutoff.Remote{}
 	c.after(c.about(c.params.think), c.next)
 	return c
 }
@@ -153,11 +154,17 @@ func (c *client) request(o *Operation) (events.Op, events.Request) {
 	case Delete:
 		return events.OpDelete, r
 	case Add:
-		r.Update, r.Value = events.UpdateAdd, value
+		r.Update = events.UpdateAdd
+		r.Value = value
 	case Create:
-		r.Update, r.If, r.Old, r.Value = events.UpdateSet, events.IfAbsent, o.Old, value
+		r.Update = events.UpdateSet
+		r.If = events.IfAbsent
+		r.Old = o.Old
+		r.Value = value
 	case Release:
-		r.Update, r.If, r.Before = events.UpdateDelete, events.IfVersion, c.seen[o.Key].version
+		r.Update = events.UpdateDelete
+		r.If = events.IfVersion
+		r.Before = c.seen[o.Key].version
 	}
 	return events.OpUpdate, r
 }
@@ -178,7 +185,9 @@ func (c *client) do(o Operation, then func()) {
 		r.Left, sent = 0, c.sysClock.time().UnixMilli()
 	}
 	o.Call = c.steps
-	begun, waits, well := c.now, true, c.isHealthy() && c.clusterMap.ID() == c.latestMap.ID()
+	begun := c.now
+	waits := true
+	well := c.isHealthy() && c.clusterMap.ID() == c.latestMap.ID()
 	end := func(a *events.Answer) {
 		if waits {
 			waits = false

@@ -19,12 +19,18 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 		s.oneCopy(p)
 		p.changes = pick(s, 0, 0, 1)
 	}
-	p.keys, p.unknown = 1, 3
+	p.keys = 1
+	p.unknown = 3
 	if s.chance(0.4) {
 		s.withTransactions(p)
 		p.unknown = 2
 	}
-	p.duplicate, p.faultEvery, p.absence, p.legacy, p.expiring, p.viaEntry = 0, 0, 0, 0, 0, 0.6
+	p.duplicate = 0
+	p.faultEvery = 0
+	p.absence = 0
+	p.legacy = 0
+	p.expiring = 0
+	p.viaEntry = 0.6
 	p.clients, p.requests, p.think, p.overtakes = 3, 60, pick(s, 50*time.Millisecond, faultPeriod/60), true
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
 	s.after(time.Second, s.freeze)
@@ -57,7 +63,8 @@ type operationID struct {
 // deadlineOf returns a function to call when the deadline of o, which begins now, has passed; see
 // [Operation.Deadline]. It has no effect if a cutoff clock was wrong meanwhile, which is a documented limit.
 func (s *Simulation) deadlineOf(o *Operation) (pass func()) {
-	id, begun := operationID{o.Client, o.Call}, s.now
+	id := operationID{o.Client, o.Call}
+	begun := s.now
 	return func() {
 		if s.deadlines[id] == 0 && begun >= s.cutoffsWrongUntil {
 			s.deadlines[id] = s.steps

@@ -46,7 +46,8 @@ func (d *disk) storedMaps() (m *placement.Map, earlier []*placement.Map) {
 	if len(d.maps) == 0 {
 		return mustParseMap(d.file), nil
 	}
-	m, earlier = mustParseMap(d.maps[0]), []*placement.Map{}
+	m = mustParseMap(d.maps[0])
+	earlier = []*placement.Map{}
 	for _, c := range d.maps[1:] {
 		earlier = append(earlier, mustParseMap(c))
 	}
@@ -187,9 +188,11 @@ func (s *store) decide(c *events.Change) {
 		return
 	}
 	if next.Deleted {
-		next.Value, next.Expires = nil, 0
+		next.Value = nil
+		next.Expires = 0
 	}
-	next.Key, next.Value = bytes.Clone(c.Key), bytes.Clone(next.Value)
+	next.Key = bytes.Clone(c.Key)
+	next.Value = bytes.Clone(next.Value)
 	s.batch = append(s.batch, entry{record: next, atomic: c.Atomic})
 }
 
@@ -254,7 +257,8 @@ func (s *store) write(n int) {
 
 // crash keeps the synced data and a random prefix of the batch being written. It may lose the latest marks.
 func (s *store) crash() {
-	m, j := s.process.machine, &s.journal
+	m := s.process.machine
+	j := &s.journal
 	n := m.IntN(len(s.batch) + 1)
 	if slices.ContainsFunc(s.batch[n:], func(e entry) bool { return e.atomic }) {
 		n = 0
@@ -331,7 +335,8 @@ func (s *store) Forget(v events.Version) {
 
 // merge drops the tombstones and expired records that are no longer needed.
 func (s *store) merge() {
-	now, upTo := s.process.clock.Now(), s.forgets
+	now := s.process.clock.Now()
+	upTo := s.forgets
 	if oldest := s.past.At(now.Add(-s.process.machine.params.keepDeleted())); oldest.Compare(upTo) < 0 {
 		upTo = oldest
 	}

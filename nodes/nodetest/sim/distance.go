@@ -55,7 +55,11 @@ func RunStalls(seed uint64, trace io.Writer) Result {
 	}
 	p.stall, p.late, p.loss, p.expiring, p.viaEntry = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
 	p.duplicate = 0 // an entry node does not deduplicate requests
-	p.clients, p.keys, p.requests, p.unknown, p.within = 8, 3, 10, 1, faultPeriod/3
+	p.clients = 8
+	p.keys = 3
+	p.requests = 10
+	p.unknown = 1
+	p.within = faultPeriod / 3
 	p.think = p.within / 10
 	return s.simulate()
 }

@@ -65,7 +65,8 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 	case a.Code != "" && a.Code != events.ErrNotFound:
 	case o.Kind == Put:
 		if a.Status == events.StatusStored {
-			v.stored, v.acked = o.Return, s.now
+			v.stored = o.Return
+			v.acked = s.now
 			v.unsure = v.unsure || s.now < s.pausedTo
 		}
 	case v.stored == 0 || o.Call < v.stored: // the put may still have been in flight

@@ -27,13 +27,20 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	w := &s.params
 	w.nodes, w.copies, w.keys = 4+s.IntN(2), 3, 1+s.IntN(3)
 	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
-	w.changes, w.diskLoss, w.absence, w.fresh, w.expiring = 0, 0, 0, false, 0
-	w.faultEvery, w.loss = pick(s, 0, 0, 5*time.Second), min(w.loss, 0.05)
-	w.requests, w.think = 40, faultPeriod/40
+	w.changes = 0
+	w.diskLoss = 0
+	w.absence = 0
+	w.fresh = false
+	w.expiring = 0
+	w.faultEvery = pick(s, 0, 0, 5*time.Second)
+	w.loss = min(w.loss, 0.05)
+	w.requests = 40
+	w.think = faultPeriod / 40
 	s.after(s.upTo(3*time.Second), s.outage)
 	s.after(0, s.observe)
 	r := s.simulate()
-	r.Removed, r.Wronged = s.removed, s.wronged
+	r.Removed = s.removed
+	r.Wronged = s.wronged
 	for _, m := range s.machines {
 		if s.latestMap.Index(m.name) < 0 {
 			r.Wronged = append(r.Wronged, m.name+" has not rejoined")
@@ -78,7 +85,8 @@ func (s *Simulation) partition(some, others []int, d time.Duration) {
 	var links []link
 	for _, i := range some {
 		for _, j := range others {
-			a, b := s.machines[i].name, s.machines[j].name
+			a := s.machines[i].name
+			b := s.machines[j].name
 			links = append(links, link{a, b}, link{b, a})
 		}
 	}
@@ -95,7 +103,8 @@ type witness struct {
 
 func (w *witness) received(from string, now time.Duration) {
 	if w.heard != nil {
-		w.heard[from], w.silent[from] = now, 0
+		w.heard[from] = now
+		w.silent[from] = 0
 	}
 }
 
@@ -108,7 +117,8 @@ func (s *Simulation) observe() {
 		if p == nil || s.now < m.wakes {
 			continue
 		}
-		names, heard := p.node.Map().Names(nil), 0
+		names := p.node.Map().Names(nil)
+		heard := 0
 		for _, name := range names {
 			if at, ever := p.witness.heard[name]; name == m.name || ever && s.now-at <= recently {
 				heard++
@@ -152,12 +162,14 @@ func (p *process) startHealer() {
 // describe completes the node's info.
 func (p *process) describe(info *events.Info) {
 	if p.healer != nil {
-		info.Healing, info.Disk = p.healer.Report(), events.Disk{Free: 1 << 30, Size: 1 << 30}
+		info.Healing = p.healer.Report()
+		info.Disk = events.Disk{Free: 1 << 30, Size: 1 << 30}
 	}
 }
 
 func (p *process) askInfo(_ context.Context, name string) (info events.Info, err error) {
-	m, to := p.machine, p.machine.machine(name)
+	m := p.machine
+	to := p.machine.machine(name)
 	delete(p.witness.agreed, name)
 	if to == m {
 		p.witness.agreed[name] = p.overdue()
@@ -177,9 +189,16 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 		m.network.deliver(m.name, name, func() {
 			if other := to.process; other != nil && other.serves {
 				other.do(func() {
-					answer, overdue := other.node.Info(), other.overdue()
+					answer := other.node.Info()
+					overdue := other.overdue()
 					m.network.deliver(name, m.name, func() {
-						p.do(func() { end(func() { info, err, p.witness.agreed[name] = answer, nil, overdue }) })
+						p.do(func() {
+							end(func() {
+								info = answer
+								err = nil
+								p.witness.agreed[name] = overdue
+							})
+						})
 					})
 				})
 			}
@@ -197,7 +216,8 @@ func (p *process) proposeMap(_ context.Context, member string, next events.Clust
 		return events.ErrUnknown
 	}
 	before := s.latestMap
-	s.latestMap, s.fewestNodes = mustParseMap(next).After(before), min(s.fewestNodes, len(next.Nodes))
+	s.latestMap = mustParseMap(next).After(before)
+	s.fewestNodes = min(s.fewestNodes, len(next.Nodes))
 	s.noteWrongClocks()
 	s.log(member, "begins with map %s for %s: %v", s.latestMap.ID(), p.machine.name, next.Nodes)
 	for _, name := range before.Names(nil) {

@@ -34,7 +34,8 @@ type mark struct {
 
 // mark notes where the journal ends now. It reports false if the node cannot mark yet.
 func (s *store) mark() bool {
-	p, j := s.process, &s.journal
+	p := s.process
+	j := &s.journal
 	if !p.machine.params.history || !s.filled || p.expiryClock.Begun().IsZero() {
 		return false
 	}
@@ -45,7 +46,8 @@ func (s *store) mark() bool {
 	}
 	m := mark{last.Next(p.expiryClock.Now(), p.expiryClock.Ahead()), len(j.lines), len(j.merges), s.maps, s.readings}
 	s.readings = nil
-	j.marks, s.marked = append(j.marks, m), true
+	j.marks = append(j.marks, m)
+	s.marked = true
 	return true
 }
 
@@ -68,15 +70,18 @@ func (s *store) markChanges() {
 
 // mergeJournal removes the obsolete lines from a random part of the journal, and sometimes trims the history.
 func (s *store) mergeJournal() {
-	sim, j := s.process.machine, &s.journal
+	sim := s.process.machine
+	j := &s.journal
 	if !s.marked && !s.marking { // after a start or a refill
 		s.mark()
 	}
 	if !sim.chance(sim.params.merges) || !s.mark() {
 		return
 	}
-	j.merges, j.synced = append(j.merges, j.marks[len(j.marks)-1].Time), len(j.marks)
-	from, hidden := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1)), map[string]bool{}
+	j.merges = append(j.merges, j.marks[len(j.marks)-1].Time)
+	j.synced = len(j.marks)
+	from := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1))
+	hidden := map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
 		l := &j.lines[i]
 		_, current := s.records[string(l.Key)]

@@ -107,7 +107,8 @@ func oneTable() porcupine.Model {
 		Partition: func(all []porcupine.Operation) [][]porcupine.Operation { return [][]porcupine.Operation{all} },
 		Init:      func() any { return [maxKeys]register{} },
 		Step: func(state, input, _ any) (bool, any) {
-			o, table := input.(*Operation), state.([maxKeys]register)
+			o := input.(*Operation)
+			table := state.([maxKeys]register)
 			of := func(key string) *register { return &table[key[0]-'a'] }
 			if o.Kind != Transact {
 				ok := of(o.Key).apply(o)
@@ -135,7 +136,8 @@ func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 		i, known := places[key]
 		if !known {
 			i = len(parts)
-			places[key], parts = i, append(parts, nil)
+			places[key] = i
+			parts = append(parts, nil)
 		}
 		parts[i] = append(parts[i], o)
 	}

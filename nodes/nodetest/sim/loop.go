@@ -83,7 +83,8 @@ type queue struct {
 func (q *queue) Len() int { return len(q.events) }
 
 func (q *queue) Less(i, j int) bool {
-	a, b := q.events[i], q.events[j]
+	a := q.events[i]
+	b := q.events[j]
 	return a.at < b.at || a.at == b.at && a.order < b.order
 }
 

@@ -76,7 +76,8 @@ func (m *machine) start() {
 	p.probe()
 	r := p.newRepair()
 	ctx, cancel := context.WithCancel(context.Background())
-	p.repairs, p.cancelRepair = newRoutine(func() { _ = r.Run(ctx) }), cancel
+	p.repairs = newRoutine(func() { _ = r.Run(ctx) })
+	p.cancelRepair = cancel
 	p.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: node, After: p.after, Random: m.Int64N,
 		Peer: p.peer, Missed: r.Disagree, HotFor: m.params.offers.hotFor, BusyFrom: m.params.offers.busyFrom})
 	p.gateway = newGateway(p)
@@ -106,7 +107,8 @@ func (p *process) heartbeat() {
 	}
 	p.store.merge()
 	p.store.mergeJournal()
-	b, removals := p.node.Heartbeat(), p.machine.disk.listRemovals()
+	b := p.node.Heartbeat()
+	removals := p.machine.disk.listRemovals()
 	p.node.Cutoffs.Tick(events.BeatEvery)
 	p.machine.sendClockToClients(b.Clock)
 	for _, m := range p.machine.machines {
@@ -140,7 +142,8 @@ func (p *process) handleHeartbeat(b events.Beat, from *machine) {
 
 // identify requests and handles another node's info.
 func (p *process) identify(from *machine) {
-	network, asked := p.machine.network, p.clock.Now()
+	network := p.machine.network
+	asked := p.clock.Now()
 	network.deliver(p.machine.name, from.name, func() {
 		if other := from.process; other != nil {
 			other.do(func() {

@@ -27,7 +27,11 @@ func RunOffers(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	p := &s.params
-	p.copies, p.maxCopies, p.offers.hotFor, p.expiring, p.absence = 3, 3, -1, 0, 0
+	p.copies = 3
+	p.maxCopies = 3
+	p.offers.hotFor = -1
+	p.expiring = 0
+	p.absence = 0
 	p.wrong, p.loss, p.late = 0.5, pick(s, 0, 0, 0.02), pick(s, 0, 0.01)
 	p.delay, p.sync = pick(s, 200*time.Microsecond, 2*time.Millisecond), pick(s, time.Millisecond, 5*time.Millisecond)
 	p.keys, p.requests, p.unknown, p.think = 3, 100, 4, pick(s, 10*time.Millisecond, 100*time.Millisecond)

@@ -39,7 +39,8 @@ func (c *call) begin() {
 
 // ask completes the operation. It resends an unanswered request if that is idempotent.
 func (c *call) ask(o *quorum.Operation) {
-	op, left := o.Ask().Op, c.until-c.now
+	op := o.Ask().Op
+	left := c.until - c.now
 	again := c.gather(o, left, isEnough, func() {
 		if o.Next() {
 			c.ask(o)
@@ -64,7 +65,8 @@ func (c *call) allowRepetition(firstSent time.Duration) {
 	if !c.legacy {
 		return
 	}
-	resend, owners := *c.operation, c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil))
+	resend := *c.operation
+	owners := c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil))
 	c.after(max(maxDelay, c.params.stall), func() {
 		restarted := func(name string) bool { p := c.machine(name).process; return p == nil || p.begun > firstSent }
 		if slices.ContainsFunc(owners, restarted) {

@@ -65,9 +65,11 @@ type params struct {
 // drawParams draws the parameters of a run.
 func (s *Simulation) drawParams() (p params) {
 	p = params{nodes: 3 + s.IntN(3), clients: 2 + s.IntN(3), keys: 1, mix: mixes[s.IntN(len(mixes))]}
-	p.requests, p.unknown = 20, 2
+	p.requests = 20
+	p.unknown = 2
 	p.within, p.rules, p.cutFor = faultPeriod, weights(1, 2, 3, 4, 5), time.Second
-	p.minCopies, p.maxCopies = 2, math.MaxInt
+	p.minCopies = 2
+	p.maxCopies = math.MaxInt
 	p.copies = min(p.nodes, []int{2, 3, 3, 3, 3, 4, 5}[s.IntN(7)])
 	if s.chance(0.1) {
 		p.keys = 2 + s.IntN(2)
@@ -100,10 +102,12 @@ func pick[T any](s *Simulation, from ...T) T { return from[s.IntN(len(from))] }
 
 // oneCopy configures a run in which keys start with one copy, and the cluster map changes under load.
 func (s *Simulation) oneCopy(p *params) {
-	p.copies, p.diskLoss = 1, 0 // a lost disk would lose data
-	p.duplicate = 0             // connections do not duplicate messages, and an owner executes all that it receives
+	p.copies = 1
+	p.diskLoss = 0  // a lost disk would lose data
+	p.duplicate = 0 // connections do not duplicate messages, and an owner executes all that it receives
 	p.changes, p.within = 1+s.IntN(5), pick(s, time.Second, 5*time.Second)
-	p.keys, p.requests = 1+s.IntN(3), 60
+	p.keys = 1 + s.IntN(3)
+	p.requests = 60
 	p.think = p.within / 60
 	p.rules, p.cutFor = weights(1, 100), pick(s, time.Second, 5*time.Second)
 	p.minCopies, p.maxCopies = 1, pick(s, 1, 3)
@@ -113,24 +117,37 @@ func (s *Simulation) oneCopy(p *params) {
 // onlyClocks configures a run in which wrong clocks are the only fault.
 func (s *Simulation) onlyClocks(p *params) {
 	p.copies = pick(s, 1, min(p.nodes, 3))
-	p.minCopies, p.changes = min(p.copies, 2), 0
-	p.delay, p.sync = min(p.delay, 2*time.Millisecond), min(p.sync, time.Millisecond)
-	p.loss, p.duplicate, p.late, p.wrong, p.faultEvery, p.absence, p.fresh = 0, 0, 0, 0, 0, 0, false
+	p.minCopies = min(p.copies, 2)
+	p.changes = 0
+	p.delay = min(p.delay, 2*time.Millisecond)
+	p.sync = min(p.sync, time.Millisecond)
+	p.loss = 0
+	p.duplicate = 0
+	p.late = 0
+	p.wrong = 0
+	p.faultEvery = 0
+	p.absence = 0
+	p.fresh = false
 	p.steps = pick(s, 300*time.Millisecond, time.Second, 5*time.Second)
-	p.requests, p.unknown = 60, 60
+	p.requests = 60
+	p.unknown = 60
 }
 
 // everyMatch configures a run in which every matching node owns a key, so that the number of owners varies.
 func (s *Simulation) everyMatch(p *params) {
 	s.oneCopy(p)
-	p.copies, p.minCopies = int(events.EveryMatch), 0
+	p.copies = int(events.EveryMatch)
+	p.minCopies = 0
 	p.rules = []string{"md5 % 2 == 1", "sha1 % 3 == 0", "sha1 % 3 in 1..2", "sha256 % 2 == 0", "xxh3 % 4 in 0..2",
 		`prefix "a"`, `prefix "b"`, "otherwise", "otherwise weight 100"}
 	s.Shuffle(len(p.rules), func(i, j int) { p.rules[i], p.rules[j] = p.rules[j], p.rules[i] })
 	p.oneWriterUntil = pick(s, p.within/8, p.within/2, faultPeriod) // further writes would hide a missing copy
 	p.faultless = s.chance(0.5)
 	if p.faultless {
-		p.loss, p.late, p.faultEvery, p.absence = 0, 0, 0, 0
+		p.loss = 0
+		p.late = 0
+		p.faultEvery = 0
+		p.absence = 0
 		p.mix = mix{put: 25, get: 40, delete: 15, add: 10, create: 10}
 		return
 	}
@@ -222,7 +239,9 @@ func (s *Simulation) cutLinks(links []link, d time.Duration) {
 func (s *Simulation) stopFaults() {
 	s.log("weather", "it clears")
 	s.healthyFrom = s.now + recoveryTime
-	s.params.loss, s.params.late, s.params.wrong = 0, 0, 0
+	s.params.loss = 0
+	s.params.late = 0
+	s.params.wrong = 0
 	clear(s.network.cuts)
 	for _, m := range s.machines {
 		m.absent = 0

@@ -40,7 +40,8 @@ func RunPastClocks(seed uint64, trace io.Writer) Result {
 
 // splitClocks pauses some machines together, or makes them count a sleep that did not happen.
 func (s *Simulation) splitClocks() {
-	pause, excess := pick(s, 0, min(s.upTo(15*time.Second), faultPeriod-s.now)), s.upTo(pick(s, time.Minute, day))
+	pause := pick(s, 0, min(s.upTo(15*time.Second), faultPeriod-s.now))
+	excess := s.upTo(pick(s, time.Minute, day))
 	for _, i := range s.Perm(len(s.machines))[:1+s.IntN(len(s.machines)-1)] {
 		switch m := s.machines[i]; {
 		case m.process == nil || !m.process.serves || s.now < m.wakes:
@@ -61,7 +62,9 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 	}
 	s.withTransactions(p)
 	p.history, p.merges, p.trims = true, pick(s, 0.1, 0.5), pick(s, 0, 0, 0.02)
-	p.requests, p.unknown, p.within = 60, math.MaxInt, faultPeriod
+	p.requests = 60
+	p.unknown = math.MaxInt
+	p.within = faultPeriod
 	p.think = pick(s, 100*time.Millisecond, 500*time.Millisecond, 3*time.Second)
 	p.mix = mix{put: 50, get: 20, delete: 20, create: 10} // each value identifies its write
 	for t := time.Duration(0); t < faultPeriod+quietPeriod; t += 50 * time.Millisecond {
@@ -83,7 +86,8 @@ func (s *Simulation) sampleClocks() {
 	for _, m := range s.machines {
 		if p := m.process; p != nil && !p.expiryClock.Begun().IsZero() {
 			now := p.expiryClock.Now().UnixMilli()
-			c.slowest, c.fastest = min(c.slowest, now), max(c.fastest, now)
+			c.slowest = min(c.slowest, now)
+			c.fastest = max(c.fastest, now)
 		}
 	}
 	if c.fastest > 0 {

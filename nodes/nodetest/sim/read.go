@@ -36,14 +36,17 @@ func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*quorum.Tally) bool,
 	next func()) (again func() bool) {
 	begun := c.now
-	ask, tally, waits := *o.Ask(), o.Tally(), true
+	ask := *o.Ask()
+	tally := o.Tally()
+	waits := true
 	end := func() {
 		if waits {
 			waits = false
 			next()
 		}
 	}
-	r, sent := *ask.Request, false
+	r := *ask.Request
+	sent := false
 	send := func() bool {
 		if !waits {
 			return false

@@ -41,7 +41,8 @@ func (r *routine) await(plan func(then func())) error {
 	if r.ended {
 		return context.Canceled
 	}
-	over, waits := false, false
+	over := false
+	waits := false
 	plan(func() {
 		over = true
 		if waits {
@@ -65,7 +66,8 @@ func (p *process) newRepair() *repair.Repair {
 		}
 		ended := p.repairs.await(func(then func()) {
 			p.peer(to).Send(op, reqs, func(a []events.Answer, e error) {
-				answers, err = a, e
+				answers = a
+				err = e
 				then()
 			})
 		})

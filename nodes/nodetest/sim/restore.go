@@ -13,10 +13,22 @@ func RunOldFolder(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	p := &s.params
-	p.nodes, p.copies, p.changes, p.fresh = 3, 3, 0, false
-	p.loss, p.duplicate, p.late, p.wrong, p.faultEvery, p.absence, p.steps = 0, 0, 0, 0, 0, 0, 0
-	p.delay, p.sync = min(p.delay, 2*time.Millisecond), min(p.sync, time.Millisecond)
-	p.requests, p.unknown, p.think = 100, math.MaxInt, faultPeriod/100
+	p.nodes = 3
+	p.copies = 3
+	p.changes = 0
+	p.fresh = false
+	p.loss = 0
+	p.duplicate = 0
+	p.late = 0
+	p.wrong = 0
+	p.faultEvery = 0
+	p.absence = 0
+	p.steps = 0
+	p.delay = min(p.delay, 2*time.Millisecond)
+	p.sync = min(p.sync, time.Millisecond)
+	p.requests = 100
+	p.unknown = math.MaxInt
+	p.think = faultPeriod / 100
 	s.after(s.upTo(time.Second), s.restoreBackup)
 	return s.simulate()
 }
@@ -24,7 +36,9 @@ func RunOldFolder(seed uint64, trace io.Writer) Result {
 // restoreBackup copies a node's disk, and later restarts the node from that copy.
 func (s *Simulation) restoreBackup() {
 	s.Shuffle(len(s.machines), func(i, j int) { s.machines[i], s.machines[j] = s.machines[j], s.machines[i] })
-	old, behind, down := s.machines[0], s.machines[1], s.machines[2]
+	old := s.machines[0]
+	behind := s.machines[1]
+	down := s.machines[2]
 	backup := *old.disk
 	backup.records = maps.Clone(backup.records)
 	s.log(old.name, "has its folder copied")

@@ -143,8 +143,10 @@ func RunEveryMatch(seed uint64, trace io.Writer) Result {
 }
 
 func (s *Simulation) simulate() Result {
-	s.writing, s.fewestNodes = map[string]bool{}, s.params.nodes
-	s.distances, s.deadlines = map[string]time.Duration{}, map[operationID]int64{}
+	s.writing = map[string]bool{}
+	s.fewestNodes = s.params.nodes
+	s.distances = map[string]time.Duration{}
+	s.deadlines = map[operationID]int64{}
 	s.params.hadLate = s.params.late > 0
 	s.log("weather", "%+v", s.params)
 	s.network = &network{Simulation: s, cuts: map[link]bool{}, last: map[link]time.Duration{}}
@@ -168,7 +170,8 @@ func (s *Simulation) simulate() Result {
 	}
 	end := s.quietUntil()
 	s.run(end)
-	left, intents := s.tombstones(), s.intents()
+	left := s.tombstones()
+	intents := s.intents()
 	s.readAll()
 	s.pollExpiring()
 	s.run(end + finalPeriod + s.params.stall)

@@ -15,11 +15,21 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	if s.chance(0.5) {
 		s.oneCopy(p)
 	}
-	p.changes, p.within = pick(s, 0, 0, 1), faultPeriod
-	p.loss, p.duplicate, p.late, p.faultEvery, p.absence, p.fresh = 0, 0, 0, 0, 0, false
-	p.delay, p.sync = min(p.delay, 2*time.Millisecond), min(p.sync, time.Millisecond)
+	p.changes = pick(s, 0, 0, 1)
+	p.within = faultPeriod
+	p.loss = 0
+	p.duplicate = 0
+	p.late = 0
+	p.faultEvery = 0
+	p.absence = 0
+	p.fresh = false
+	p.delay = min(p.delay, 2*time.Millisecond)
+	p.sync = min(p.sync, time.Millisecond)
 	p.skew, p.steps = s.chance(0.2), pick(s, 0, 0, 20*time.Second)
-	p.requests, p.think, p.expiring, p.viaEntry = 60, faultPeriod/60, 20, 0.5
+	p.requests = 60
+	p.think = faultPeriod / 60
+	p.expiring = 20
+	p.viaEntry = 0.5
 	s.after(time.Second, s.interrupt)
 	return s.simulate()
 }
@@ -49,7 +59,9 @@ func (s *Simulation) interrupt() {
 
 // suspend stops the machine for d. Its timers do not run meanwhile, and messages wait for it.
 func (m *machine) suspend(d time.Duration) {
-	m.suspended, m.wakes, m.process.asleep = m.now, m.now+d, m.now+d
+	m.suspended = m.now
+	m.wakes = m.now + d
+	m.process.asleep = m.now + d
 	m.healthyFrom = max(m.healthyFrom, m.wakes+recoveryTime)
 }
 

@@ -27,7 +27,8 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 	w := &s.params
 	s.withTransactions(w)
 	w.copies = pick(s, 2, 3, 3)
-	w.nodes, w.maxCopies = max(4, w.copies+1+s.IntN(3)), 3
+	w.nodes = max(4, w.copies+1+s.IntN(3))
+	w.maxCopies = 3
 	w.requests = 40
 	return s.simulate()
 }
@@ -35,7 +36,8 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 func (s *Simulation) withTransactions(w *params) {
 	w.keys, w.transactions = maxKeys, pick(s, 0.3, 0.7)
 	w.duplicate = 0 // connections do not duplicate messages
-	w.expiring, w.unknown = 0, 1
+	w.expiring = 0
+	w.unknown = 1
 }
 
 // Part is a transaction's effect on one key.
@@ -57,7 +59,8 @@ func (c *client) transact(then func()) {
 		then()
 		return
 	}
-	o, waits := Operation{Client: c.number, Kind: Transact, Call: c.steps}, true
+	o := Operation{Client: c.number, Kind: Transact, Call: c.steps}
+	waits := true
 	end := func(err error) {
 		if !waits {
 			return

@@ -26,7 +26,8 @@ func replyBitField(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	results, size := make([]*int64, len(ops)), int64(0)
+	results := make([]*int64, len(ops))
+	size := int64(0)
 	for _, op := range ops {
 		if op.name != "GET" {
 			size = max(size, (op.offset+int64(op.encoding.bits)+7)/8)
@@ -118,7 +119,8 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 		if readOnly && op.name != "GET" {
 			return nil, Error("ERR BITFIELD_RO only supports the GET subcommand")
 		}
-		ops, args = append(ops, op), args[arity:]
+		ops = append(ops, op)
+		args = args[arity:]
 	}
 	return ops, nil
 }

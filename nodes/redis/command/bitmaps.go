@@ -69,14 +69,16 @@ func replySetBit(env *Env, c *Call) error {
 
 // parseBitRange parses [start [end [BYTE|BIT]]] into an inclusive range of bit offsets. It is empty if from > to.
 func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
-	size, unit := int64(len(value)), int64(8)
+	size := int64(len(value))
+	unit := int64(8)
 	if len(args) > 3 {
 		return 0, 0, ErrSyntax
 	}
 	if len(args) == 3 {
 		switch {
 		case resp.Is(args[2], "BIT"):
-			size, unit = size*8, 1
+			size = size * 8
+			unit = 1
 		case !resp.Is(args[2], "BYTE"):
 			return 0, 0, ErrSyntax
 		}
@@ -154,7 +156,8 @@ func replyBitPos(env *Env, c *Call) error {
 }
 
 func replyBitOp(env *Env, c *Call) error {
-	operation, sources := strings.ToUpper(string(c.Args[1])), c.Args[3:]
+	operation := strings.ToUpper(string(c.Args[1]))
+	sources := c.Args[3:]
 	switch operation {
 	case "AND", "OR", "XOR":
 	case "NOT":
@@ -178,7 +181,8 @@ func replyBitOp(env *Env, c *Call) error {
 			result = combine(operation, result, valueOrNil(a))
 		}
 	}
-	r, op := events.Request{Key: c.Args[2], Value: result}, events.OpPut
+	r := events.Request{Key: c.Args[2], Value: result}
+	op := events.OpPut
 	if len(result) == 0 {
 		op = events.OpDelete
 	}
@@ -297,15 +301,18 @@ func (e encoding) set(value []byte, offset, n int64) {
 
 // add returns n+by, wrapped or saturated according to overflow. ok is false if it overflows and the mode is FAIL.
 func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
-	lowest, highest := int64(0), int64(1)<<(e.bits-1)<<1-1 // 63 bits at most
+	lowest := int64(0)
+	highest := int64(1)<<(e.bits-1)<<1 - 1 // 63 bits at most
 	if e.signed {
 		highest = int64(uint64(1)<<(e.bits-1) - 1)
 		lowest = -highest - 1
 	}
 	sum = n + by
-	tooHigh, tooLow := sum > highest, sum < lowest
+	tooHigh := sum > highest
+	tooLow := sum < lowest
 	if (n^sum)&(by^sum) < 0 { // the sum overflows int64
-		tooHigh, tooLow = n > 0, n < 0
+		tooHigh = n > 0
+		tooLow = n < 0
 	}
 	switch {
 	case !tooHigh && !tooLow:

@@ -58,7 +58,8 @@ func replySetRange(env *Env, c *Call) error {
 	if offset < 0 {
 		return Error("ERR offset is out of range")
 	}
-	part, size := c.Args[3], 0
+	part := c.Args[3]
+	size := 0
 	return env.modify(c, func(current []byte) (next []byte, err error) {
 		size = len(current)
 		if len(part) == 0 {

@@ -13,7 +13,8 @@ type expiry struct{ at, ttl int64 } // Unix milliseconds, milliseconds
 
 // apply returns r with this expiry. Owners that run older versions ignore the TTL and use the absolute time.
 func (e expiry) apply(r events.Request) events.Request {
-	r.Expires, r.TTL = e.at, e.ttl
+	r.Expires = e.at
+	r.TTL = e.ttl
 	return r
 }
 
@@ -70,14 +71,16 @@ func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, 
 	if !known || o.expiryOption != "" && o.expiryOption != word || o.keepTTL || o.persist || i+1 == len(args) {
 		return i, ErrSyntax
 	}
-	o.expiryOption, o.expiryArg = word, args[i+1]
+	o.expiryOption = word
+	o.expiryArg = args[i+1]
 	return i + 1, nil
 }
 
 // resolveExpiry computes o.expires. It runs after all options are parsed, so that syntax errors take precedence.
 func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
 	if o.expiryOption != "" {
-		seconds, absolute := o.expiryOption[0] == 'E', strings.HasSuffix(o.expiryOption, "AT")
+		seconds := o.expiryOption[0] == 'E'
+		absolute := strings.HasSuffix(o.expiryOption, "AT")
 		o.expires, err = env.parseExpiry(o.expiryArg, seconds, absolute, string(command))
 	}
 	return err

@@ -33,7 +33,8 @@ func WriteArguments(out *resp.Writer, args []Argument) {
 		case len(a.args) > 0:
 			kind = "block"
 		case a.name == "":
-			kind, a.name = "pure-token", strings.ToLower(a.token)
+			kind = "pure-token"
+			a.name = strings.ToLower(a.token)
 		case strings.HasPrefix(a.name, "key") || strings.HasSuffix(a.name, "key"):
 			kind = "key"
 		}
@@ -78,7 +79,8 @@ type argumentParser struct{ words []string }
 
 func (p *argumentParser) next() (word string) {
 	if len(p.words) > 0 {
-		word, p.words = p.words[0], p.words[1:]
+		word = p.words[0]
+		p.words = p.words[1:]
 	}
 	return word
 }
@@ -137,7 +139,8 @@ func (p *argumentParser) optional(before []Argument) []Argument {
 		before = before[:len(before)-n]
 	}
 	one := sequence(group)
-	one.optional, one.multiple = !repeats, true
+	one.optional = !repeats
+	one.multiple = true
 	return append(before, one)
 }
 

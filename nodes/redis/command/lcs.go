@@ -31,7 +31,8 @@ func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 	for i, j := len(a), len(b); i > 0 && j > 0; {
 		switch {
 		case a[i-1] == b[j-1]:
-			i, j = i-1, j-1
+			i = i - 1
+			j = j - 1
 			seq = append(seq, a[i])
 			if last := len(parts) - 1; last >= 0 && parts[last].from == [2]int{i + 1, j + 1} {
 				parts[last].from = [2]int{i, j}
@@ -94,7 +95,8 @@ func replyLCS(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
-	a, b := valueOrNil(answers[0]), valueOrNil(answers[1])
+	a := valueOrNil(answers[0])
+	b := valueOrNil(answers[1])
 	if (len(a)+1)*(len(b)+1) > maxLCSCells {
 		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}

@@ -95,7 +95,8 @@ func replyCopy(env *Env, c *Call) error {
 			return ErrSyntax
 		}
 	}
-	from, to := c.Args[1], c.Args[2]
+	from := c.Args[1]
+	to := c.Args[2]
 	if bytes.Equal(from, to) {
 		return Error("ERR source and destination objects are the same")
 	}
@@ -106,9 +107,12 @@ func replyCopy(env *Env, c *Call) error {
 	}
 	done := source.Status == events.StatusFound
 	if done {
-		op, r := events.OpPut, events.Request{Key: to, Value: source.Value, Expires: source.Expires}
+		op := events.OpPut
+		r := events.Request{Key: to, Value: source.Value, Expires: source.Expires}
 		if !replace {
-			op, r.Update, r.If = events.OpUpdate, events.UpdateSet, events.IfAbsent
+			op = events.OpUpdate
+			r.Update = events.UpdateSet
+			r.If = events.IfAbsent
 		}
 		a, err := env.do(op, r)
 		if err != nil {
@@ -123,7 +127,8 @@ func replyCopy(env *Env, c *Call) error {
 // replyRenameNX writes the new key and then deletes the old one. If the old key has changed in between, it undoes the
 // write and retries.
 func replyRenameNX(env *Env, c *Call) error {
-	from, to := c.Args[1], c.Args[2]
+	from := c.Args[1]
+	to := c.Args[2]
 	for {
 		env.Keyspace.Reset()
 		source, err := env.readCurrent(from)

@@ -175,7 +175,10 @@ func beginSet(env *Env, c *Call) error {
 		env.Submit(events.OpPut, r)
 		return nil
 	}
-	r.Update, r.If, r.Keep, r.Old = events.UpdateSet, o.condition, o.keepTTL, o.returnOld
+	r.Update = events.UpdateSet
+	r.If = o.condition
+	r.Keep = o.keepTTL
+	r.Old = o.returnOld
 	c.Flags = flagUpdate
 	if o.returnOld {
 		c.Flags = flagOld

@@ -16,11 +16,14 @@ func Prefix(pattern []byte) []byte {
 // of a class, and \x a literal x.
 func Match(pattern, key []byte) bool {
 	// The position of the last star, and the end of what it has consumed. Backtracking further cannot help.
-	star, resume := -1, 0
-	p, k := 0, 0
+	star := -1
+	resume := 0
+	p := 0
+	k := 0
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
-			star, resume = p, k
+			star = p
+			resume = k
 			p++
 			continue
 		}
@@ -35,7 +38,8 @@ func Match(pattern, key []byte) bool {
 			return false
 		}
 		resume++
-		p, k = star+1, resume
+		p = star + 1
+		k = resume
 	}
 	for p < len(pattern) && pattern[p] == '*' {
 		p++
@@ -71,7 +75,8 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 		switch {
 		case low == '\\' && i+1 < len(pattern): // an escaped byte cannot start a range
 			i++
-			low, high = pattern[i], pattern[i]
+			low = pattern[i]
+			high = pattern[i]
 		case i+2 < len(pattern) && pattern[i+1] == '-':
 			i += 2
 			high = pattern[i]

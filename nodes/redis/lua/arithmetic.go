@@ -41,7 +41,8 @@ func checkInt(l *glua.LState, n int) int {
 // operator returns a binary operator that converts numeric strings, and otherwise calls the metamethod event.
 func operator(event string, f func(a, b float64) float64) glua.LGFunction {
 	return func(l *glua.LState) int {
-		left, right := l.Get(1), l.Get(2)
+		left := l.Get(1)
+		right := l.Get(2)
 		a, leftOK := asNumber(left)
 		b, rightOK := asNumber(right)
 		if leftOK && rightOK {
@@ -98,7 +99,8 @@ func power(x, y float64) float64 {
 		return result
 	}
 	const precision = 128
-	product, square := big.NewFloat(1).SetPrec(precision), big.NewFloat(x).SetPrec(precision)
+	product := big.NewFloat(1).SetPrec(precision)
+	square := big.NewFloat(x).SetPrec(precision)
 	for n := int(math.Abs(y)); n > 0; n >>= 1 {
 		if n&1 == 1 {
 			product.Mul(product, square)

@@ -154,7 +154,8 @@ func assert(l *glua.LState) int {
 }
 
 func raiseValue(l *glua.LState) int {
-	value, level := l.Get(1), optInt(l, 2, 1)
+	value := l.Get(1)
+	level := optInt(l, 2, 1)
 	if level > 0 && isStringOrNumber(value) {
 		value = glua.LString(checkString(l, 1))
 	}
@@ -170,7 +171,8 @@ func (m *machine) loadString(l *glua.LState) int {
 }
 
 func (m *machine) load(l *glua.LState) int {
-	f, name := l.CheckFunction(1), l.OptString(2, "=(load)")
+	f := l.CheckFunction(1)
+	name := l.OptString(2, "=(load)")
 	var all strings.Builder
 	for {
 		l.Push(f)
@@ -307,7 +309,8 @@ func toString(l *glua.LState) int {
 }
 
 func toNumber(l *glua.LState) int {
-	v, base := l.CheckAny(1), optInt(l, 2, 10)
+	v := l.CheckAny(1)
+	base := optInt(l, 2, 10)
 	if base != 10 {
 		digits, negative := strings.CutPrefix(strings.ToLower(strings.TrimSpace(checkString(l, 1))), "-")
 		if !negative {

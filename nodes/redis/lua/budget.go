@@ -47,13 +47,16 @@ func newBudget(allowed limits) budget {
 
 // begin starts a run. The caller must call end.
 func (b *budget) begin() {
-	b.steps, b.bytes, b.err = b.maxSteps, b.maxBytes, nil
+	b.steps = b.maxSteps
+	b.bytes = b.maxBytes
+	b.err = nil
 	if b.timer != nil {
 		b.timer.Reset(b.timeout)
 		return
 	}
 	timedOut := new(atomic.Bool)
-	b.timer, b.timedOut = time.AfterFunc(b.timeout, func() { timedOut.Store(true) }), timedOut
+	b.timer = time.AfterFunc(b.timeout, func() { timedOut.Store(true) })
+	b.timedOut = timedOut
 }
 
 func (b *budget) end() {

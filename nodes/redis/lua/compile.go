@@ -100,7 +100,9 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 	if err != nil && strings.Contains(text, "goto") { // a keyword in gopher-lua, but a name in Lua 5.1
 		alias := "goto" + Name([]byte(text))[:16]
 		if renamed, failed := parse.Parse(strings.NewReader(strings.ReplaceAll(text, "goto", alias)), name); failed == nil {
-			chunk, err, r.gotoAlias = renamed, nil, alias
+			chunk = renamed
+			err = nil
+			r.gotoAlias = alias
 		}
 	}
 	if parseErr := (*parse.Error)(nil); errors.As(err, &parseErr) {

@@ -42,7 +42,8 @@ func (m *machine) checkCoroutine(l *glua.LState) *glua.LState {
 
 func (m *machine) create(l *glua.LState) int {
 	f := l.CheckFunction(1)
-	thread, co := m.newThread(l), &coroutine{status: "suspended"}
+	thread := m.newThread(l)
+	co := &coroutine{status: "suspended"}
 	co.resume, co.stop = iter.Pull(func(yield func(struct{}) bool) {
 		co.yield = yield
 		thread.Push(f)
@@ -69,16 +70,20 @@ func (m *machine) wrap(l *glua.LState) int {
 
 // resume runs a coroutine until it yields or ends, and returns its values, or its error and false.
 func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []glua.LValue, ok bool) {
-	co, caller := m.coroutines[thread], m.current
+	co := m.coroutines[thread]
+	caller := m.current
 	if co.status != "suspended" {
 		return []glua.LValue{glua.LString("cannot resume " + co.status + " coroutine")}, false
 	}
 	if caller != nil {
 		m.coroutines[caller].status = "normal"
 	}
-	co.status, co.values, m.current = "running", args, thread
+	co.status = "running"
+	co.values = args
+	m.current = thread
 	_, yielded := co.resume()
-	co.status, m.current = "suspended", caller
+	co.status = "suspended"
+	m.current = caller
 	if !yielded {
 		co.status = "dead"
 	}

@@ -25,7 +25,8 @@ var linePattern = regexp.MustCompile(chunkName + `:(\d+)`)
 
 // errorMessage returns the error reply for an error that ended a script.
 func errorMessage(err error, sha string) string {
-	text, trace := err.Error(), ""
+	text := err.Error()
+	trace := ""
 	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
 		trace = raised.StackTrace
 		text = "ERR " + rewordError(glua.LVAsString(raised.Object))

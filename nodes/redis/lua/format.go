@@ -10,7 +10,8 @@ import (
 
 // format implements string.format.
 func (m *machine) format(l *glua.LState) int {
-	layout, next := checkString(l, 1), 1
+	layout := checkString(l, 1)
+	next := 1
 	var out []byte
 	counted := 0
 	for i := 0; i < len(layout); i++ {
@@ -41,7 +42,8 @@ func (m *machine) format(l *glua.LState) int {
 		}
 		out = appendFormat(l, out, layout[i:end], layout[end], next)
 		m.budget.chargeBytes(l, len(out)-counted)
-		i, counted = end, len(out)
+		i = end
+		counted = len(out)
 	}
 	m.budget.chargeBytes(l, len(out)-counted)
 	return m.pushString(l, string(out))

@@ -14,7 +14,8 @@ const maxJSONDepth = 1000
 func (m *machine) openJSON() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
 	all["null"] = m.null
-	all["_NAME"], all["_VERSION"] = glua.LString("cjson"), glua.LString("2.1.0")
+	all["_NAME"] = glua.LString("cjson")
+	all["_VERSION"] = glua.LString("2.1.0")
 	return "cjson", all
 }
 
@@ -84,13 +85,15 @@ func (e *jsonEncoder) number(f float64) {
 // arrayLength returns the length of t as a JSON array, or 0 if t must be encoded as an object.
 func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 	const dense, alwaysTaken = 2, 10
-	maxIndex, n := 0, 0
+	maxIndex := 0
+	n := 0
 	for key := range eachField(t) {
 		i, ok := key.(glua.LNumber)
 		if !ok || i < 1 || i != glua.LNumber(math.Floor(float64(i))) {
 			return 0
 		}
-		maxIndex, n = max(maxIndex, int(min(i, math.MaxInt32))), n+1
+		maxIndex = max(maxIndex, int(min(i, math.MaxInt32)))
+		n = n + 1
 	}
 	if maxIndex > dense*n && maxIndex > alwaysTaken {
 		e.l.RaiseError("Cannot serialise table: excessively sparse array")

@@ -125,7 +125,8 @@ func (d *jsonDecoder) next() {
 	for d.pos < len(d.text) && strings.IndexByte(" \t\r\n", d.text[d.pos]) >= 0 {
 		d.pos++
 	}
-	d.start, d.scalar = d.pos, glua.LNil
+	d.start = d.pos
+	d.scalar = glua.LNil
 	if d.pos == len(d.text) {
 		d.kind = jsonEnd
 		return
@@ -143,11 +144,17 @@ func (d *jsonDecoder) next() {
 	}
 	switch rest := d.text[d.pos:]; {
 	case strings.HasPrefix(rest, "true"):
-		d.kind, d.scalar, d.pos = jsonBool, glua.LTrue, d.pos+4
+		d.kind = jsonBool
+		d.scalar = glua.LTrue
+		d.pos = d.pos + 4
 	case strings.HasPrefix(rest, "false"):
-		d.kind, d.scalar, d.pos = jsonBool, glua.LFalse, d.pos+5
+		d.kind = jsonBool
+		d.scalar = glua.LFalse
+		d.pos = d.pos + 5
 	case strings.HasPrefix(rest, "null"):
-		d.kind, d.scalar, d.pos = jsonNull, d.m.null, d.pos+4
+		d.kind = jsonNull
+		d.scalar = d.m.null
+		d.pos = d.pos + 4
 	default:
 		d.readNumber()
 	}
@@ -162,7 +169,9 @@ func (d *jsonDecoder) readNumber() {
 	for ; end > d.pos; end-- {
 		d.m.budget.check(d.l)
 		if n, ok := parseNumber(d.text[d.pos:end]); ok && d.text[d.pos] != '+' {
-			d.kind, d.scalar, d.pos = jsonNumber, glua.LNumber(n), end
+			d.kind = jsonNumber
+			d.scalar = glua.LNumber(n)
+			d.pos = end
 			return
 		}
 	}
@@ -172,20 +181,24 @@ func (d *jsonDecoder) readNumber() {
 func (d *jsonDecoder) readString() {
 	rest := d.text[d.pos+1:]
 	if end := strings.IndexAny(rest, `"\`); end >= 0 && rest[end] == '"' {
-		d.kind, d.scalar, d.pos = jsonString, glua.LString(rest[:end]), d.pos+end+2
+		d.kind = jsonString
+		d.scalar = glua.LString(rest[:end])
+		d.pos = d.pos + end + 2
 		return
 	}
 	var out []byte
 	for d.pos++; ; {
 		if d.pos >= len(d.text) {
-			d.kind, d.start = "unexpected end of string", d.pos
+			d.kind = "unexpected end of string"
+			d.start = d.pos
 			return
 		}
 		c := d.text[d.pos]
 		if c == '"' {
 			d.pos++
 			d.m.budget.chargeBytes(d.l, len(out))
-			d.kind, d.scalar = jsonString, glua.LString(out)
+			d.kind = jsonString
+			d.scalar = glua.LString(out)
 			return
 		}
 		if c != '\\' {

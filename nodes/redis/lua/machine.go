@@ -117,7 +117,8 @@ func noGlobal(l *glua.LState) int {
 
 // freeze returns a read-only view of t.
 func (m *machine) freeze(t *glua.LTable) *glua.LTable {
-	cover, meta := m.lua.NewTable(), m.lua.NewTable()
+	cover := m.lua.NewTable()
+	meta := m.lua.NewTable()
 	meta.RawSetString("__index", t)
 	meta.RawSetString("__newindex", m.lua.NewFunction(func(l *glua.LState) int {
 		l.RaiseError(readOnly)

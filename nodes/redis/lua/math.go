@@ -29,7 +29,8 @@ func (m *machine) openMath() (string, map[string]glua.LValue) {
 		functions[name] = func(l *glua.LState) int { return pushNumbers(l, f(checkNumber(l, 1), checkNumber(l, 2))) }
 	}
 	all := m.library(functions)
-	all["huge"], all["pi"] = glua.LNumber(math.Inf(1)), glua.LNumber(math.Pi)
+	all["huge"] = glua.LNumber(math.Inf(1))
+	all["pi"] = glua.LNumber(math.Pi)
 	return "math", all
 }
 
@@ -78,7 +79,9 @@ func (m *machine) seed(l *glua.LState) int {
 }
 
 func (m *machine) rand(l *glua.LState) int {
-	r, from, to := math.Mod(m.nextRandom(), 1<<31-1)/(1<<31-1), 1, 0
+	r := math.Mod(m.nextRandom(), 1<<31-1) / (1<<31 - 1)
+	from := 1
+	to := 0
 	switch l.GetTop() {
 	case 0:
 		l.Push(glua.LNumber(r))
@@ -86,7 +89,8 @@ func (m *machine) rand(l *glua.LState) int {
 	case 1:
 		to = checkInt(l, 1)
 	case 2:
-		from, to = checkInt(l, 1), checkInt(l, 2)
+		from = checkInt(l, 1)
+		to = checkInt(l, 2)
 	default:
 		l.RaiseError("wrong number of arguments")
 	}
@@ -142,12 +146,14 @@ func checkBits(l *glua.LState, n int) int32 {
 }
 
 func toHex(l *glua.LState) int {
-	value, digits := uint32(checkBits(l, 1)), 8
+	value := uint32(checkBits(l, 1))
+	digits := 8
 	letters := "0123456789abcdef"
 	if l.GetTop() > 1 {
 		digits = int(checkBits(l, 2))
 		if digits < 0 {
-			digits, letters = -digits, "0123456789ABCDEF"
+			digits = -digits
+			letters = "0123456789ABCDEF"
 		}
 	}
 	digits = min(digits, 8)

@@ -13,7 +13,8 @@ const maxPackDepth = 16
 func (m *machine) openPack() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{"pack": m.pack, "unpack": m.unpackAll, "unpack_one": m.unpackOne,
 		"unpack_limit": m.unpackLimit})
-	all["_NAME"], all["_VERSION"] = glua.LString("cmsgpack"), glua.LString("lua-cmsgpack 0.4.0")
+	all["_NAME"] = glua.LString("cmsgpack")
+	all["_VERSION"] = glua.LString("lua-cmsgpack 0.4.0")
 	return "cmsgpack", all
 }
 
@@ -103,12 +104,14 @@ func packNumber(out []byte, f float64) []byte {
 
 // packTable packs t as an array if its keys are 1 to n, and as a map otherwise.
 func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth int) []byte {
-	n, list := 0, true
+	n := 0
+	list := true
 	limit := glua.LNumber(0)
 	for key := range eachField(t) {
 		i, ok := key.(glua.LNumber)
 		list = list && ok && i >= 1 && i == glua.LNumber(math.Floor(float64(i)))
-		limit, n = max(limit, i), n+1
+		limit = max(limit, i)
+		n = n + 1
 	}
 	m.budget.chargeSteps(l, n)
 	if list && limit == glua.LNumber(n) {

@@ -43,12 +43,15 @@ func (m *matcher) step() {
 
 // find returns the first match at or after the offset at, or -1, -1.
 func (m *matcher) find(at int) (from, to int) {
-	p, anchored := 0, false
+	p := 0
+	anchored := false
 	if len(m.pattern) > 0 && m.pattern[0] == '^' {
-		p, anchored = 1, true
+		p = 1
+		anchored = true
 	}
 	for ; at <= len(m.text); at++ {
-		m.n, m.depth = 0, 0
+		m.n = 0
+		m.depth = 0
 		to = m.match(at, p)
 		if to >= 0 {
 			return at, to
@@ -127,7 +130,8 @@ func (m *matcher) match(s, p int) int {
 			if !m.matchOne(s, p, end) {
 				return -1
 			}
-			s, p = s+1, end
+			s = s + 1
+			p = end
 		}
 	}
 	return s
@@ -264,7 +268,8 @@ func (m *matcher) matchBalance(s, p int) int {
 	if p+1 >= len(m.pattern) {
 		m.l.RaiseError("unbalanced pattern")
 	}
-	begin, end := m.pattern[p], m.pattern[p+1]
+	begin := m.pattern[p]
+	end := m.pattern[p+1]
 	if s >= len(m.text) || m.text[s] != begin {
 		return -1
 	}

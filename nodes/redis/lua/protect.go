@@ -80,7 +80,8 @@ func (m *machine) pcall(l *glua.LState) int {
 
 // xpcall implements xpcall, which passes the error to a handler.
 func (m *machine) xpcall(l *glua.LState) int {
-	f, handler := l.CheckAny(1), l.CheckAny(2)
+	f := l.CheckAny(1)
+	handler := l.CheckAny(2)
 	results, ok := m.protect(l, f)
 	if !ok {
 		l.Push(handler)

@@ -63,7 +63,8 @@ func (m *machine) singleField(name string, v glua.LValue) *glua.LTable {
 
 // parseMembers converts a RESP3 map or set.
 func (m *machine) parseMembers(kind byte, n int, rest []byte) (glua.LValue, []byte) {
-	all, name := m.lua.CreateTable(0, n), "set"
+	all := m.lua.CreateTable(0, n)
+	name := "set"
 	if kind == '%' {
 		name = "map"
 	}

@@ -153,7 +153,8 @@ func (r *rewriter) concat(e *ast.StringConcatOpExpr) ast.Expr {
 	parts := []ast.Expr{r.expr(e.Lhs)}
 	rest := e.Rhs
 	for next, ok := rest.(*ast.StringConcatOpExpr); ok; next, ok = rest.(*ast.StringConcatOpExpr) {
-		parts, rest = append(parts, r.expr(next.Lhs)), next.Rhs
+		parts = append(parts, r.expr(next.Lhs))
+		rest = next.Rhs
 	}
 	return call(nameConcat, e, append(parts, single(r.expr(rest)))...)
 }
@@ -172,7 +173,8 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 			single(field.Value)
 			keyed = append(keyed, field)
 		case i == len(e.Fields)-1 && isMultiple(field.Value):
-			tail, e.Fields = []ast.Expr{field.Value}, e.Fields[:i]
+			tail = []ast.Expr{field.Value}
+			e.Fields = e.Fields[:i]
 		default:
 			single(field.Value)
 			items = append(items, field)

@@ -228,7 +228,9 @@ func getField(l *glua.LState) int {
 }
 
 func (m *machine) setField(l *glua.LState) int {
-	object, key, value := l.Get(1), l.Get(2), l.Get(3)
+	object := l.Get(1)
+	key := l.Get(2)
+	value := l.Get(3)
 	for range maxIndexChain {
 		t, isTable := object.(*glua.LTable)
 		switch handler := l.GetMetaField(object, "__newindex"); {
@@ -272,7 +274,8 @@ func constructorKey(l *glua.LState) int {
 // completeTable takes a table fresh from its constructor, the number of its list items, and the values of a final
 // call or "...". It establishes the invariants, counts the memory, and returns the table.
 func (m *machine) completeTable(l *glua.LState) int {
-	t, items := l.CheckTable(1), checkInt(l, 2)
+	t := l.CheckTable(1)
+	items := checkInt(l, 2)
 	for i := 3; i <= l.GetTop(); i++ {
 		items++
 		t.RawSetInt(items, l.Get(i))

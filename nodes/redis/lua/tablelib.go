@@ -30,11 +30,13 @@ func maxN(l *glua.LState) int {
 }
 
 func (m *machine) join(l *glua.LState) int {
-	t, separator := l.CheckTable(1), ""
+	t := l.CheckTable(1)
+	separator := ""
 	if l.Get(2) != glua.LNil {
 		separator = checkString(l, 2)
 	}
-	from, to := optInt(l, 3, 1), optInt(l, 4, t.Len())
+	from := optInt(l, 3, 1)
+	to := optInt(l, 4, t.Len())
 	var joined []byte
 	for i := from; i <= to; i++ {
 		v := item(t, i)
@@ -55,7 +57,8 @@ func (m *machine) join(l *glua.LState) int {
 func (m *machine) insert(l *glua.LState) int {
 	t := m.writable(l, 1)
 	end := t.Len() + 1
-	at, value := end, l.Get(l.GetTop())
+	at := end
+	value := l.Get(l.GetTop())
 	switch l.GetTop() {
 	case 2:
 	case 3:
@@ -66,7 +69,8 @@ func (m *machine) insert(l *glua.LState) int {
 	if at >= 1 && at < end { // shift within the slice, and append the last element separately
 		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)
-		at, value = end, t.Remove(end)
+		at = end
+		value = t.Remove(end)
 		trim(t, end-1)
 	} else {
 		for i := end; i > at; i-- {
@@ -115,7 +119,8 @@ func (m *machine) sort(l *glua.LState) int {
 }
 
 func (m *machine) forEach(l *glua.LState) int {
-	t, f := m.readable(l, 1), l.CheckFunction(2)
+	t := m.readable(l, 1)
+	f := l.CheckFunction(2)
 	for key, value := range eachField(t) {
 		if m.visit(l, f, key, value) {
 			return 1
@@ -125,7 +130,8 @@ func (m *machine) forEach(l *glua.LState) int {
 }
 
 func (m *machine) forEachI(l *glua.LState) int {
-	t, f := l.CheckTable(1), l.CheckFunction(2)
+	t := l.CheckTable(1)
+	f := l.CheckFunction(2)
 	for i := range t.Len() {
 		if m.visit(l, f, glua.LNumber(i+1), item(t, i+1)) {
 			return 1
@@ -179,7 +185,8 @@ func (m *machine) iterator(step glua.LGFunction, first glua.LValue) glua.LGFunct
 
 func unpack(l *glua.LState) int {
 	t := l.CheckTable(1)
-	from, to := optInt(l, 2, 1), optInt(l, 3, t.Len())
+	from := optInt(l, 2, 1)
+	to := optInt(l, 3, t.Len())
 	if int64(to)-int64(from) >= maxRegisters {
 		l.RaiseError("too many results to unpack")
 	}

@@ -14,7 +14,8 @@ func (m *machine) openString() (string, map[string]glua.LValue) {
 		"gfind": m.gmatch, "gsub": m.gsub, "len": stringLen, "lower": m.mapBytes(lowerByte), "match": m.firstMatch,
 		"rep": m.repeat, "reverse": m.reverse, "sub": substring, "upper": m.mapBytes(upperByte),
 	})
-	methods, meta := m.lua.NewTable(), m.lua.SetFuncs(m.lua.NewTable(), stringOperators())
+	methods := m.lua.NewTable()
+	meta := m.lua.SetFuncs(m.lua.NewTable(), stringOperators())
 	for name, f := range all {
 		methods.RawSetString(name, f)
 	}
@@ -47,7 +48,8 @@ func stringLen(l *glua.LState) int {
 
 func substring(l *glua.LState) int {
 	s := checkString(l, 1)
-	from, to := max(1, position(checkInt(l, 2), len(s))), min(position(optInt(l, 3, -1), len(s)), len(s))
+	from := max(1, position(checkInt(l, 2), len(s)))
+	to := min(position(optInt(l, 3, -1), len(s)), len(s))
 	if from > to {
 		l.Push(glua.LString(""))
 	} else {
@@ -81,7 +83,8 @@ func (m *machine) stringChar(l *glua.LState) int {
 }
 
 func (m *machine) repeat(l *glua.LState) int {
-	s, n := checkString(l, 1), max(0, checkInt(l, 2))
+	s := checkString(l, 1)
+	n := max(0, checkInt(l, 2))
 	if len(s) == 0 {
 		n = 0
 	} else if n > m.budget.maxBytes/len(s) {
@@ -129,7 +132,8 @@ func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 const patternSpecials = "^$*+?.([%-"
 
 func (m *machine) find(l *glua.LState) int {
-	s, pattern := checkString(l, 1), checkString(l, 2)
+	s := checkString(l, 1)
+	pattern := checkString(l, 2)
 	at := max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s)))
 	if l.ToBool(4) || !strings.ContainsAny(pattern, patternSpecials) {
 		m.budget.chargeSteps(l, len(s)/16)
@@ -165,14 +169,17 @@ func (m *machine) firstMatch(l *glua.LState) int {
 }
 
 func (m *machine) gmatch(l *glua.LState) int {
-	s, pattern, at := checkString(l, 1), checkString(l, 2), 0
+	s := checkString(l, 1)
+	pattern := checkString(l, 2)
+	at := 0
 	if strings.HasPrefix(pattern, "^") { // not an anchor here
 		m.budget.chargeBytes(l, len(pattern))
 		pattern = "%" + pattern
 	}
 	iterator := l.NewFunction(func(l *glua.LState) int {
 		match := m.matcher(l, s, pattern)
-		from, to := -1, -1
+		from := -1
+		to := -1
 		if at <= len(s) {
 			from, to = match.find(at)
 		}
@@ -191,7 +198,9 @@ func (m *machine) gmatch(l *glua.LState) int {
 }
 
 func (m *machine) gsub(l *glua.LState) int {
-	s, pattern, with := checkString(l, 1), checkString(l, 2), l.Get(3)
+	s := checkString(l, 1)
+	pattern := checkString(l, 2)
+	with := l.Get(3)
 	if !isStringOrNumber(with) && with.Type() != glua.LTTable && with.Type() != glua.LTFunction {
 		l.ArgError(3, "string/function/table expected")
 	}
@@ -199,7 +208,8 @@ func (m *machine) gsub(l *glua.LState) int {
 	match := m.matcher(l, s, pattern)
 	anchored := strings.HasPrefix(pattern, "^")
 	var out []byte
-	at, n := 0, 0
+	at := 0
+	n := 0
 	for n < limit {
 		from, to := match.find(at)
 		if from < 0 {

@@ -100,7 +100,8 @@ func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
 
 // Subscribe adds a subscription to a channel or a pattern.
 func (sub *Subscriber) Subscribe(name string, patterns bool) error {
-	h, own := sub.hub, sub.table(patterns)
+	h := sub.hub
+	own := sub.table(patterns)
 	if _, known := own[name]; known {
 		return nil
 	}
@@ -148,7 +149,8 @@ func (h *Hub) listen(notified bool) error {
 
 // Unsubscribe removes a subscription, if it exists.
 func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
-	h, own := sub.hub, sub.table(patterns)
+	h := sub.hub
+	own := sub.table(patterns)
 	notified, known := own[name]
 	if !known {
 		return

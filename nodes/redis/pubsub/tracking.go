@@ -37,7 +37,8 @@ func prefixesSize(prefixes []string) (size int64) {
 // Track starts sending invalidations, for all keys with one of the prefixes and for the keys passed to
 // [Subscriber.Read]. A repeated call adds its prefixes and keeps what is tracked. The hub must have a bus.
 func (sub *Subscriber) Track(prefixes []string) error {
-	h, before := sub.hub, sub.Prefixes()
+	h := sub.hub
+	before := sub.Prefixes()
 	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(before, prefixes))))
 	added := prefixesSize(all) - prefixesSize(before)
 	h.changeMu.Lock()
@@ -113,7 +114,8 @@ func (sub *Subscriber) Forget(key []byte) {
 
 // Caches reports whether key may be in the cache of a tracking subscriber.
 func (sub *Subscriber) Caches(key []byte) bool {
-	t, tr := &sub.hub.tracking, sub.tracker
+	t := &sub.hub.tracking
+	tr := sub.tracker
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return tr.unsentAll || tr.unsent[string(key)] || tr.hasPrefixOf(key) || slices.Contains(t.readers[string(key)], tr)
@@ -124,7 +126,8 @@ func (sub *Subscriber) Flushing() {
 	if tr := sub.tracker; tr != nil {
 		sub.hub.tracking.mu.Lock()
 		defer sub.hub.tracking.mu.Unlock()
-		tr.unsent, tr.unsentAll = nil, false
+		tr.unsent = nil
+		tr.unsentAll = false
 	}
 }
 
@@ -142,7 +145,8 @@ func (t *tracking) add(tr *tracker) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.trackers == nil {
-		t.readers, t.trackers = map[string][]*tracker{}, map[*tracker]bool{}
+		t.readers = map[string][]*tracker{}
+		t.trackers = map[*tracker]bool{}
 	}
 	t.trackers[tr] = true
 }

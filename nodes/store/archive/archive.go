@@ -102,7 +102,8 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 		return
 	}
 	wasOff := a.age == 0
-	a.age, a.maxBytes = age, maxBytes
+	a.age = age
+	a.maxBytes = maxBytes
 	if age == 0 {
 		a.warn(a.clear())
 	} else if wasOff {

@@ -61,7 +61,8 @@ func (a *Archive) beginGeneration(first mark, line []byte) error {
 	if _, err := f.WriteAt(line, 0); err != nil {
 		return errors.Join(err, f.Close(), a.remove([]string{marksName(number)}))
 	}
-	a.file, a.number = f, number
+	a.file = f
+	a.number = number
 	a.generations = append(a.generations, generation{number: number, first: first})
 	return nil
 }
@@ -108,7 +109,9 @@ func (a *Archive) forget() {
 	if a.file != nil {
 		_ = a.file.Close() // load checks the contents before they are used again
 	}
-	a.file, a.generations, a.layouts = nil, nil, nil
+	a.file = nil
+	a.generations = nil
+	a.layouts = nil
 }
 
 // clear removes the directory.
@@ -126,7 +129,9 @@ func (a *Archive) clear() error {
 func (a *Archive) load() {
 	a.forget()
 	names, _ := a.o.FS.Names(a.path("")) // if it is unreadable, so that marks fail too, queries report that
-	retired, unused, number := map[uint64][]uint32{}, map[string]bool{}, uint64(0)
+	retired := map[uint64][]uint32{}
+	unused := map[string]bool{}
+	number := uint64(0)
 	for _, name := range names {
 		var g uint64
 		var n uint32
@@ -203,7 +208,8 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 		}
 		g.readings = append(g.readings, g.last.Clock...)
 		if g.last.Layout != nil {
-			layouts, g.last.Layout = append(layouts, *g.last.Layout), nil
+			layouts = append(layouts, *g.last.Layout)
+			g.last.Layout = nil
 		}
 		if i == 0 {
 			g.first = g.last

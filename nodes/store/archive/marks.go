@@ -115,7 +115,8 @@ func (a *Archive) Advance(active uint32, end int64, maps []events.Cluster) {
 		return
 	}
 	if now, err := a.o.Now(); err == nil {
-		m.opening, m.busy = &head{old.end, old.maps, now, a.o.Ahead()}, true
+		m.opening = &head{old.end, old.maps, now, a.o.Ahead()}
+		m.busy = true
 	}
 	m.signal()
 }
@@ -148,10 +149,12 @@ func (a *Archive) run() {
 func (a *Archive) markOpening() (h head, err error) {
 	m := &a.marker
 	m.mu.Lock()
-	h, opening := m.head, m.opening
+	h = m.head
+	opening := m.opening
 	h.time, err = a.o.Now()
 	h.ahead = a.o.Ahead()
-	m.opening, m.busy = nil, m.busy && err == nil
+	m.opening = nil
+	m.busy = m.busy && err == nil
 	m.mu.Unlock()
 	switch {
 	case a.closed:
@@ -204,7 +207,8 @@ func (a *Archive) newMark(h head, stamp history.Stamp) mark {
 	sizes := map[uint32]int64{}
 	for _, s := range a.o.Segments() {
 		if s.Number < m.Segment {
-			sizes[s.Number], m.Merged = s.Space, m.Merged || s.At > 0
+			sizes[s.Number] = s.Space
+			m.Merged = m.Merged || s.At > 0
 		} else if s.Number == m.Segment {
 			m.Tail = sumTail(s, m.Offset)
 		}
@@ -241,7 +245,8 @@ func (a *Archive) append(h head) error {
 		return fmt.Errorf("write to %s: %w", a.path(""), err)
 	}
 	g := &a.generations[len(a.generations)-1]
-	g.last, g.size = m, g.size+int64(len(line))
+	g.last = m
+	g.size = g.size + int64(len(line))
 	if m.Layout != nil {
 		a.layouts = compactLayouts(append(a.layouts, *m.Layout))
 	}

@@ -123,7 +123,8 @@ func (s *scan) search(all []generation, past func(mark) bool) (before, found mar
 		return all[i-1].last, all[i].first, nil
 	case s.loaded != all[i].number:
 		lines, err := s.archive.readMarks(all[i].number)
-		s.marks, s.loaded = make([]mark, len(lines)), all[i].number
+		s.marks = make([]mark, len(lines))
+		s.loaded = all[i].number
 		for j := 0; err == nil && j < len(lines); j++ {
 			err = json.Unmarshal(lines[j], &s.marks[j])
 		}
@@ -166,7 +167,8 @@ func (s *scan) run() (err error) {
 	if err != nil {
 		return err
 	}
-	s.covered, s.interval = s.start.place, history.Interval{Latest: s.start.Time}
+	s.covered = s.start.place
+	s.interval = history.Interval{Latest: s.start.Time}
 	s.page.Maps = layoutsFrom(s.page.Maps, s.start.Time)
 	if len(s.page.Maps) > 0 {
 		s.page.Maps[0].Interval = s.interval
@@ -202,7 +204,8 @@ func (s *scan) readSegment(from place) (next place, err error) {
 	}
 	defer f.Close()
 	if from.Segment == s.end.Segment {
-		size, next = s.end.Offset, s.end.place
+		size = s.end.Offset
+		next = s.end.place
 	}
 	var l segment.Line
 	err = segment.ScanLines(f, min(from.Offset, size), size, func(off int64, raw []byte, _ bool) error {
@@ -256,7 +259,8 @@ func (s *scan) add(l *segment.Line, at history.Position) error {
 	if s.space < 0 && len(s.page.Lines) > 0 {
 		return errPageFull
 	}
-	r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+	r.Key = bytes.Clone(r.Key)
+	r.Value = bytes.Clone(r.Value)
 	s.page.Lines = append(s.page.Lines,
 		history.Line{Record: r, Interval: s.interval, Size: len(l.Record.Value), Position: at})
 	return nil

@@ -152,7 +152,8 @@ func (x *Index) Record(key []byte, at Ref) events.Record {
 	b := make([]byte, len(key)+len(value))
 	copy(b, key)
 	copy(b[len(key):], value)
-	r.Key, r.Value = b[:len(key):len(key)], b[len(key):]
+	r.Key = b[:len(key):len(key)]
+	r.Value = b[len(key):]
 	return r
 }
 

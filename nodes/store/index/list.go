@@ -51,7 +51,8 @@ func successor(after []byte) []byte {
 // Keys appends the sorted, live, visible keys that have prefix and follow after, until there are limit.
 func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
-	start, more := prefix, false
+	start := prefix
+	more := false
 	if bytes.Compare(after, prefix) >= 0 {
 		start = successor(after)
 	}
@@ -77,7 +78,8 @@ func (x *Index) Scan(records []events.Record, after []byte, limit int,
 	if records == nil {
 		records = make([]events.Record, 0, min(limit, 2*walkStep, x.known))
 	}
-	keys, more := make([]byte, 0, 24*min(limit-len(records), walkStep, x.known)), false // one allocation for many
+	keys := make([]byte, 0, 24*min(limit-len(records), walkStep, x.known)) // one allocation for many
+	more := false
 	at := x.walk(successor(after), func(r Ref, e entry) bool {
 		if !visible(e.place()) {
 			return true

@@ -37,14 +37,16 @@ func (o *order) take(n int) []Ref {
 // sort inserts entries that take has returned.
 func (o *order) sort(a *arena, added []Ref) {
 	a.fetch(added)
-	at, known := position{}, false
+	at := position{}
+	known := false
 	for _, item := range sorted(a, o.counted(a, added)) {
 		key := entry(a.at(item.ref)).key()
 		if !known || !o.before(a, key, at) { // usually it directly follows the previous key
 			at = o.seek(a, key)
 		}
 		at = o.insert(at, item.ref)
-		at.i, known = at.i+1, true
+		at.i = at.i + 1
+		known = true
 	}
 }
 

@@ -158,7 +158,8 @@ func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
 	low := uint16(from >> tagShift)
 	high := uint16(min(int(low)+n<<tagBits/p.count, lastTag))
 	// An entry is in its home slot or after it, with no free slot in between.
-	i, homes := p.home(low), p.home(high)-p.home(low)
+	i := p.home(low)
+	homes := p.home(high) - p.home(low)
 	for probed := 0; probed < p.size && (probed < homes || p.at(i) != 0); probed++ {
 		if s := p.at(i); s != 0 && s.tag() >= low && s.tag() <= high {
 			f(s.ref())

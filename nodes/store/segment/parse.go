@@ -197,7 +197,8 @@ func parseVersion(text []byte) (v events.Version, ok bool) {
 			ok = ok && text[at] == '-'
 			at++
 		}
-		hi, lo := hexValue[text[at]], hexValue[text[at+1]]
+		hi := hexValue[text[at]]
+		lo := hexValue[text[at+1]]
 		ok = ok && hi|lo < 16
 		v[i] = hi<<4 | lo
 		at += 2

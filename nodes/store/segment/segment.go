@@ -139,7 +139,8 @@ const blank = '\r'
 func (s *Segment) Trim() error {
 	err := s.File.Truncate(s.End)
 	if !errors.Is(err, syscall.EROFS) { // it is as long as before then
-		s.Space, s.fill = s.End, 0
+		s.Space = s.End
+		s.fill = 0
 	}
 	if err == nil {
 		err = s.File.Sync()
@@ -206,7 +207,8 @@ func ScanLines(f io.ReaderAt, off, size int64, each func(off int64, raw []byte, 
 			if err := each(off, block[:end:end], true); err != nil {
 				return err
 			}
-			block, off = block[end+1:], off+int64(end)+1
+			block = block[end+1:]
+			off = off + int64(end) + 1
 		}
 		return nil
 	})
@@ -215,7 +217,8 @@ func ScanLines(f io.ReaderAt, off, size int64, each func(off int64, raw []byte, 
 // ScanBlocks calls each with f's bytes from off up to size, in blocks of whole lines; only the final block may lack a
 // newline. block is valid only during the call.
 func ScanBlocks(f io.ReaderAt, off, size int64, each func(off int64, block []byte) error) error {
-	buf, have := make([]byte, min(scanBuffer, size-off)), 0
+	buf := make([]byte, min(scanBuffer, size-off))
+	have := 0
 	for off+int64(have) < size {
 		if have == len(buf) {
 			buf = append(buf, make([]byte, len(buf))...)

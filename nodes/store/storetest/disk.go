@@ -104,7 +104,8 @@ func (d *Disk) Killed() *Disk {
 	for name, n := range d.names {
 		after.names[name] = &inode{data: slices.Clone(n.data), durable: slices.Clone(n.data)}
 	}
-	after.durable, after.folders = maps.Clone(after.names), maps.Clone(d.folders)
+	after.durable = maps.Clone(after.names)
+	after.folders = maps.Clone(d.folders)
 	return after
 }
 

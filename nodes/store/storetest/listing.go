@@ -160,7 +160,8 @@ func testStatsExpiry(t *testing.T, h *Harness) {
 
 func testStatsOverwrites(t *testing.T, h *Harness) {
 	for i := range 300 {
-		key, value := fmt.Sprint(i%10), fmt.Sprint(i%7)
+		key := fmt.Sprint(i % 10)
+		value := fmt.Sprint(i % 7)
 		switch i % 5 {
 		case 0:
 			h.PutUntil(key, value, time.Duration(i)*time.Millisecond)
@@ -203,7 +204,8 @@ func testScanned(t *testing.T, h *Harness) {
 	h.Delete("user:0000")
 	delete(want, "user:0000")
 	h.Advance(time.Minute)
-	from, seen := uint32(1), map[string]bool{}
+	from := uint32(1)
+	seen := map[string]bool{}
 	for page := 0; ; page++ {
 		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100)
 		if err != nil || len(some) < 100 && more || len(some) > 105 {

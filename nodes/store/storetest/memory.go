@@ -104,7 +104,8 @@ func (m *Memory) signal() {
 func (m *Memory) take() (batch []request, open bool) {
 	m.waits.Lock()
 	defer m.waits.Unlock()
-	batch, m.waiting = m.waiting, nil
+	batch = m.waiting
+	m.waiting = nil
 	return batch, !m.closed
 }
 
@@ -155,7 +156,9 @@ func stored(key []byte, r events.Record) events.Record {
 	if r.Deleted { // a tombstone has neither value nor expiry
 		r = events.Record{Version: r.Version, Deleted: true}
 	}
-	r.Key, r.Value, r.Corrupt = bytes.Clone(key), bytes.Clone(r.Value), false
+	r.Key = bytes.Clone(key)
+	r.Value = bytes.Clone(r.Value)
+	r.Corrupt = false
 	return r
 }
 
@@ -307,7 +310,8 @@ func (m *Memory) SetMaps(mapID events.MapID, maps []events.Cluster) error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.mapID != mapID {
-			m.mapID, m.next = mapID, events.Record{}
+			m.mapID = mapID
+			m.next = events.Record{}
 		}
 		m.maps = maps
 		return nil

@@ -15,7 +15,8 @@ func testReserve(t *testing.T, h *Harness) {
 	if v := h.Store.Reserved(); !v.IsZero() {
 		t.Fatalf("an empty store has reserved %v", v)
 	}
-	earlier, later := h.Clock.Next(), h.Clock.Next()
+	earlier := h.Clock.Next()
+	later := h.Clock.Next()
 	for _, v := range []events.Version{later, earlier, earlier, later} {
 		if err := h.Reserve(v); err != nil || h.Store.Reserved() != v {
 			t.Fatalf("reserved %v, %v, want %v", h.Store.Reserved(), err, v)

@@ -309,7 +309,8 @@ func testTombstoneValue(t *testing.T, h *Harness) {
 	if err := h.Apply(Write(r)); err != nil {
 		t.Fatal(err)
 	}
-	r.Value, r.Expires = nil, 0
+	r.Value = nil
+	r.Expires = 0
 	h.Want(r)
 }
 

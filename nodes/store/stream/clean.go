@@ -93,7 +93,8 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	if err := c.log.confirm(); err != nil {
 		return false, err
 	}
-	first, note := max(info.State.FirstSeq, 1), c.log.noteAt.Load()
+	first := max(info.State.FirstSeq, 1)
+	note := c.log.noteAt.Load()
 	through := c.dead(first, note)
 	if (through+1-first)*step < note-first { // too few messages are entirely obsolete
 		renewed, err := c.renew(through+1, note-1, total/step)
@@ -137,10 +138,12 @@ var errEnough = errors.New("enough")
 // renew rewrites the current records in a limited number of bytes of messages, and returns the last sequence covered.
 func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err error) {
 	var changes []events.Change
-	pending, read := 0, int64(0)
+	pending := 0
+	read := int64(0)
 	flush := func() error {
 		err := c.log.apply(changes)
-		changes, pending = nil, 0
+		changes = nil
+		pending = 0
 		return err
 	}
 	err = c.log.scan(c.log.ctx, from, last, func(m message) error {
@@ -149,7 +152,8 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 		}
 		err := decode(m.seq, m.data, func(a *events.Answer, at segment.Place) error {
 			if c.log.journal.Load().StandsAt(a.Key, at) {
-				changes, pending = append(changes, c.rewrite(a)), pending+int(at.Size)
+				changes = append(changes, c.rewrite(a))
+				pending = pending + int(at.Size)
 			}
 			return nil
 		})

@@ -39,7 +39,8 @@ func (l *log) find(ctx context.Context) (err error) {
 // findStream finds or creates the node's stream, and returns the cluster part of its name. Clusters of the same name
 // can share servers if their prefixes differ, so that part includes the prefix where necessary.
 func (l *log) findStream(ctx context.Context) (cluster string, err error) {
-	owner, prefix := l.options.Owner, events.PrefixOf(l.records())
+	owner := l.options.Owner
+	prefix := events.PrefixOf(l.records())
 	both := prefix + "_" + owner.Cluster
 	free := both
 	for _, cluster := range []string{both, owner.Cluster} {
@@ -72,7 +73,8 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 
 // captures reports whether a subject pattern matches the node's records subject.
 func (l *log) captures(subject string) bool {
-	pattern, tokens := strings.Split(subject, "."), strings.Split(l.records(), ".")
+	pattern := strings.Split(subject, ".")
+	tokens := strings.Split(l.records(), ".")
 	for i, token := range pattern {
 		if token == ">" {
 			return i < len(tokens)

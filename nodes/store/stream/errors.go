@@ -45,7 +45,8 @@ const (
 
 // classify classifies all JetStream errors.
 func classify(err error) errClass {
-	final, api := (*finalError)(nil), (*jetstream.APIError)(nil)
+	final := (*finalError)(nil)
+	api := (*jetstream.APIError)(nil)
 	switch {
 	case errors.As(err, &final), errors.Is(err, events.ErrCorrupt), errors.Is(err, events.ErrStopped),
 		errors.Is(err, events.ErrConfig), errors.Is(err, jetstream.ErrLimitMarkerTTLNotSupported):

@@ -145,7 +145,8 @@ func (l *lease) take(ctx context.Context) (holder Holder, revision uint64, err e
 	sent := l.now()
 	revision, err = l.bucket.Create(ctx, l.key, value, jetstream.KeyTTL(l.lasts))
 	if err == nil {
-		l.revision, l.sent = revision, sent
+		l.revision = revision
+		l.sent = sent
 		l.wait()
 		return l.self, revision, nil
 	}
@@ -188,7 +189,8 @@ func (l *lease) renew(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("renew the lease of %s: %w", l.key, err)
 	}
-	l.revision, l.sent = revision, sent
+	l.revision = revision
+	l.sent = sent
 	return nil
 }
 

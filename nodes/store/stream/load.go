@@ -33,7 +33,8 @@ func (l *log) fenceWriters(ctx context.Context) error {
 	if l.loaded > info.State.LastSeq { // the servers lost messages that were already replayed
 		return &finalError{errPurged}
 	}
-	l.last, l.created = info.State.LastSeq, info.Created
+	l.last = info.State.LastSeq
+	l.created = info.Created
 	l.first.Store(max(info.State.FirstSeq, 1))
 	note, err := l.stored(ctx, request{Last: l.notes()})
 	switch {
@@ -108,7 +109,8 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 		if m.part.i == m.part.n && m.part.n > 1 {
 			l.batches.add(m.seq+1-uint64(m.part.n), m.seq)
 		}
-		l.loaded, l.parts = m.seq, parts
+		l.loaded = m.seq
+		l.parts = parts
 		return nil
 	})
 }

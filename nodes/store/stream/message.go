@@ -60,8 +60,10 @@ func encode(batch []store.Entry, last uint64, most int) (messages [][]byte, coun
 	var message []byte
 	from := 0
 	end := func(to int) {
-		messages, counts = append(messages, message), append(counts, to-from)
-		message, from = nil, to
+		messages = append(messages, message)
+		counts = append(counts, to-from)
+		message = nil
+		from = to
 	}
 	for i := range batch {
 		e := &batch[i]
@@ -72,7 +74,8 @@ func encode(batch []store.Entry, last uint64, most int) (messages [][]byte, coun
 			whole := message
 			message = whole[:start:start]
 			end(i)
-			message, start = append(message, whole[start:]...), 0
+			message = append(message, whole[start:]...)
+			start = 0
 		}
 		e.At = placeOf(last+1+uint64(len(messages)), start, len(message)-start)
 	}

@@ -15,7 +15,8 @@ const knownWithin = 10 * time.Second
 // persist calls try until it succeeds or fails permanently: servers may start later than nodes, and elect leaders for
 // a while.
 func (l *log) persist(ctx context.Context, what string, try func(context.Context) error) error {
-	begun, logged := time.Now(), ""
+	begun := time.Now()
+	logged := ""
 	var missing time.Time // since when there is no such stream
 	for {
 		err := try(ctx)

@@ -94,7 +94,8 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 	m.Header.Set(jetstream.MsgIDHeader, id)
 	m.Header.Set(jetstream.ExpectedStreamHeader, l.name)
 	m.Header.Set(jetstream.ExpectedLastSeqHeader, strconv.FormatUint(l.last, 10))
-	begun, logged := time.Now(), false
+	begun := time.Now()
+	logged := false
 	l.short = time.Time{}
 	defer l.trouble.Store(nil)
 	for {

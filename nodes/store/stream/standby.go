@@ -44,7 +44,9 @@ func (l *log) await(ctx context.Context) (*store.Journal, error) {
 func (l *log) takeLease(ctx context.Context) error {
 	look := time.NewTicker(acquireEvery)
 	defer look.Stop()
-	first, logged, announced := uint64(0), Holder{}, time.Time{}
+	first := uint64(0)
+	logged := Holder{}
+	announced := time.Time{}
 	for {
 		if l.options.Standby && time.Since(announced) > announceEvery && l.lease.announce(ctx) == nil {
 			announced = time.Now()

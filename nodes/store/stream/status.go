@@ -100,7 +100,8 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)
 	}
-	s.Bytes, s.Replicas = info.State.Bytes, info.Config.Replicas
+	s.Bytes = info.State.Bytes
+	s.Replicas = info.Config.Replicas
 	if info.Cluster == nil { // a server alone
 		s.Leader = l.options.Conn.ConnectedServerName()
 		return s

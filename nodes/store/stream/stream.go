@@ -124,7 +124,8 @@ func newLog(o Options) *log {
 }
 
 func (l *log) newJournal() *store.Journal {
-	l.loaded, l.parts = 0, nil
+	l.loaded = 0
+	l.parts = nil
 	l.batches.forget(math.MaxUint64)
 	o := l.options.Options
 	o.MaxValue = min(events.MaxValue, l.largest-headRoom)

@@ -162,7 +162,9 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		c.unacked = 0 // it may still count requests that were given up
 	}
 	c.last++
-	c.open, c.unacked, number = c.open+1, c.unacked+w.size, c.last
+	c.open = c.open + 1
+	c.unacked = c.unacked + w.size
+	number = c.last
 	if !w.sent.IsZero() {
 		c.sweepBy(w.sent.Add(w.timeout / 2))
 	}
@@ -235,7 +237,9 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 		_ = conn.Close()
 		return failed
 	}
-	c.conn, c.ordered, c.heard = conn, ordered, time.Now()
+	c.conn = conn
+	c.ordered = ordered
+	c.heard = time.Now()
 	for i := range c.early {
 		number := c.firstEarly() + uint64(i)
 		if _, waits := c.pending[number]; waits {
@@ -279,7 +283,8 @@ func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 			}
 			delete(c.pending, number)
 			c.endTransfer(number)
-			c.early, c.open = c.early[1:], c.open-1
+			c.early = c.early[1:]
+			c.open = c.open - 1
 		}
 		c.mu.Unlock()
 		for _, to := range failed {
@@ -309,7 +314,9 @@ func (c *Conn) writeAll() {
 // write flushes the output buffer. The caller holds mu, which is released meanwhile.
 func (c *Conn) write() {
 	out := c.out
-	c.out, c.spare, c.writing = c.spare[:0], nil, true
+	c.out = c.spare[:0]
+	c.spare = nil
+	c.writing = true
 	c.written = c.last
 	c.mu.Unlock()
 	_ = c.conn.SetWriteDeadline(time.Now().Add(c.Link.Timeout(writeWithin) + link.TransferTime(len(out))))
@@ -396,7 +403,8 @@ func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
 	c.mu.Lock()
 	number := uint64(0)
 	if len(c.order) > 0 {
-		number, c.order = c.order[0], c.order[1:]
+		number = c.order[0]
+		c.order = c.order[1:]
 	}
 	c.mu.Unlock()
 	return true, c.deliver(number, reply.Text, err)
@@ -411,7 +419,8 @@ func (c *Conn) deliver(number uint64, reply []byte, refused error) error {
 	}
 	w := c.pending[number]
 	delete(c.pending, number)
-	c.open, c.unacked = c.open-1, c.unacked-w.size
+	c.open = c.open - 1
+	c.unacked = c.unacked - w.size
 	c.endTransfer(number)
 	c.mu.Unlock()
 	if w.size >= link.LongMessage && !w.sent.IsZero() {
@@ -438,8 +447,10 @@ func (c *Conn) failAndUnlock(err error) {
 		return
 	}
 	c.err = err
-	all, written := c.pending, c.written
-	c.pending, c.out = nil, nil
+	all := c.pending
+	written := c.written
+	c.pending = nil
+	c.out = nil
 	for number := range c.long {
 		c.endTransfer(number)
 	}

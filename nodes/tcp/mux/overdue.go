@@ -59,7 +59,8 @@ func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Tim
 	if w.mode == untilDeadline {
 		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
 	}
-	timeout, limit := e.Timeout(w.timeout), w.sent.Add(max(link.MaxWait, w.timeout))
+	timeout := e.Timeout(w.timeout)
+	limit := w.sent.Add(max(link.MaxWait, w.timeout))
 	if w.onDisk {
 		timeout = e.WriteTimeout(w.timeout)
 	}
@@ -136,11 +137,13 @@ func (c *Conn) removeOverdue(now time.Time) (overdue []Receiver, silent, ping bo
 		switch {
 		case !end.After(now):
 			delete(c.pending, number)
-			overdue, silent = append(overdue, w.to), silent || c.isSilent(&w, now)
+			overdue = append(overdue, w.to)
+			silent = silent || c.isSilent(&w, now)
 		case pingAt.After(now):
 			next = earlier(next, earlier(pingAt, end))
 		case !pingAt.IsZero():
-			ping, next = true, earlier(next, earlier(now.Add(w.timeout/2), end))
+			ping = true
+			next = earlier(next, earlier(now.Add(w.timeout/2), end))
 		default:
 			next = earlier(next, end)
 		}

@@ -20,7 +20,8 @@ func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 	r.start += i + 1
 	first := len(r.args)
 	if args, err = words(r.args, bytes.TrimSuffix(b[:i], []byte{'\r'})); err == nil {
-		r.args, args = args, args[first:len(args):len(args)]
+		r.args = args
+		args = args[first:len(args):len(args)]
 	}
 	if err == nil && len(args) > r.limits.Args {
 		err = fmt.Errorf("%w: too many arguments", ErrProtocol)
@@ -42,7 +43,8 @@ func words(args [][]byte, line []byte) ([][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		args, line = append(args, word), rest
+		args = append(args, word)
+		line = rest
 	}
 }
 
@@ -74,12 +76,15 @@ func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 			return word, line[1:], nil
 		case c == '\\' && len(line) > 1 && quote == '"':
 			c, n := escape(line)
-			word, line = append(word, c), line[n:]
+			word = append(word, c)
+			line = line[n:]
 			continue
 		case c == '\\' && len(line) > 1 && line[1] == '\'':
-			c, line = '\'', line[1:]
+			c = '\''
+			line = line[1:]
 		}
-		word, line = append(word, c), line[1:]
+		word = append(word, c)
+		line = line[1:]
 	}
 	return nil, nil, errUnbalanced()
 }
@@ -87,7 +92,8 @@ func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 // escape decodes the escape sequence at the start of b, and returns its length.
 func escape(b []byte) (c byte, n int) {
 	if b[1] == 'x' && len(b) >= 4 {
-		high, low := hex(b[2]), hex(b[3])
+		high := hex(b[2])
+		low := hex(b[3])
 		if high >= 0 && low >= 0 {
 			return byte(high<<4 | low), 4
 		}

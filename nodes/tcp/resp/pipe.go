@@ -124,7 +124,8 @@ func (p *Pipe) write() {
 func (p *Pipe) take(spare []byte) (out []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out, p.out = p.out, spare[:0]
+	out = p.out
+	p.out = spare[:0]
 	p.sent = len(p.waiting)
 	if p.idle && p.sent > 0 {
 		p.idle = false
@@ -219,8 +220,10 @@ func (p *Pipe) Fail(err error) {
 		err = errors.New("the connection was closed")
 	}
 	p.err = err
-	all, sent := p.waiting, p.sent
-	p.waiting, p.sent = nil, 0
+	all := p.waiting
+	sent := p.sent
+	p.waiting = nil
+	p.sent = 0
 	if p.conn != nil {
 		_ = p.conn.Close()
 	}

@@ -80,8 +80,11 @@ func (r *Reader) Rest() {
 	if r.Partial() {
 		return
 	}
-	r.buf, r.start, r.end = make([]byte, restBuf), 0, 0
-	r.spans, r.args = nil, nil
+	r.buf = make([]byte, restBuf)
+	r.start = 0
+	r.end = 0
+	r.spans = nil
+	r.args = nil
 }
 
 // Partial reports whether a command has arrived in part.
@@ -232,7 +235,9 @@ func (r *Reader) bulk() (ok bool, err error) {
 	case size < 0, tooLong && size > r.limits.Skip:
 		return false, fmt.Errorf("%w: invalid bulk length", ErrProtocol)
 	case tooLong:
-		r.over, r.skip, r.pos = max(r.over, size, 1), r.pos-at+size+2, at
+		r.over = max(r.over, size, 1)
+		r.skip = r.pos - at + size + 2
+		r.pos = at
 		return true, nil
 	case r.start+r.pos+size+2 > r.end:
 		r.pos = at
@@ -274,7 +279,8 @@ func (r *Reader) command() [][]byte {
 	r.spans = r.spans[:0]
 	r.start += r.pos
 	r.pos = 0
-	r.last, r.over = r.over, 0
+	r.last = r.over
+	r.over = 0
 	return r.args[first:len(r.args):len(r.args)]
 }
 

@@ -51,7 +51,10 @@ func (g *Flags) MissedConfig(fallback string) string {
 func UnderSudo() bool { return os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0 }
 
 // SetConfig selects a cluster file as if the user had named it.
-func (g *Flags) SetConfig(file string) { g.ConfigFile, g.foundFile = file, "" }
+func (g *Flags) SetConfig(file string) {
+	g.ConfigFile = file
+	g.foundFile = ""
+}
 
 // ConfigGiven reports whether the user named the cluster file.
 func (g *Flags) ConfigGiven() bool { return g.ConfigFile != g.foundFile }

@@ -109,7 +109,8 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results, decided := make(chan attempt), false
+	results := make(chan attempt)
+	decided := false
 	for addrs, running := append(local, others...), 0; running > 0 || !decided && len(addrs) > 0; {
 		var due <-chan time.Time
 		if !decided && len(addrs) > 0 {
@@ -117,7 +118,9 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 				conn, err := client.ConnectTCP(ctx, addr, o)
 				results <- attempt{conn, err}
 			}(addrs[0])
-			addrs, running, due = addrs[1:], running+1, time.After(headStart)
+			addrs = addrs[1:]
+			running = running + 1
+			due = time.After(headStart)
 		}
 		select {
 		case <-due:
@@ -125,7 +128,9 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 			running--
 			switch {
 			case !decided:
-				conn, err, decided = r.conn, r.err, r.err == nil || errors.Is(r.err, events.ErrWrongCluster)
+				conn = r.conn
+				err = r.err
+				decided = r.err == nil || errors.Is(r.err, events.ErrWrongCluster)
 			case r.err == nil:
 				_ = r.conn.Close()
 			}

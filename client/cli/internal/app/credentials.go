@@ -36,7 +36,8 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 		case len(c.NATS) > 0: // o.TLS remains for direct connections to nodes
 			o.NATS = append(o.NATS, nats.Secure(files.External()))
 		case os.Getenv("NATS_CA") != "": // the NATS library replaces RootCAs, which only the standard verification uses
-			o.TLS.InsecureSkipVerify, o.TLS.VerifyPeerCertificate = false, nil
+			o.TLS.InsecureSkipVerify = false
+			o.TLS.VerifyPeerCertificate = nil
 		}
 	}
 	if c.Users == "" { // only external NATS servers can require a login

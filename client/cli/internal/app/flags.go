@@ -78,7 +78,10 @@ func (f timeoutFlag) Set(text string) error {
 func (f timeoutFlag) String() string { return f.g.Timeout.String() }
 func (f timeoutFlag) Type() string   { return "duration" }
 
-func (g *Flags) setTimeout(d time.Duration) { g.Timeout, g.timeoutGiven = d, true }
+func (g *Flags) setTimeout(d time.Duration) {
+	g.Timeout = d
+	g.timeoutGiven = true
+}
 
 // RequestTimeout returns the value for [client.Options.Timeout]. It is 0 unless --timeout was given.
 func (g *Flags) RequestTimeout() time.Duration {

@@ -38,7 +38,8 @@ func newBuild(module string) Build {
 	if commit, untagged := strings.CutPrefix(module, "v0.0.0-"); untagged {
 		b.Version = pseudoPrefix + commit
 	} else if module == "" || module == "(devel)" {
-		b.Version, b.After = "(devel)", lastRelease
+		b.Version = "(devel)"
+		b.After = lastRelease
 	}
 	return b
 }

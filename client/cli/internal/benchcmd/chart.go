@@ -92,7 +92,9 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 // panel lays out one operation. Both axes are logarithmic; x is the fraction of requests that were slower.
 func (c *latencyChart) panel(top int, list []series, class map[string]string) latencyPanel {
 	p := latencyPanel{Op: string(list[0].op), Head: top + 12, Top: top + panelHead, Bottom: top + panelHead + panelHeight}
-	least, most, requests := time.Hour, time.Microsecond, int64(10)
+	least := time.Hour
+	most := time.Microsecond
+	requests := int64(10)
 	all := make([]bench.Measured, len(list))
 	for i, s := range list {
 		all[i] = bench.Merge(s.rounds)

@@ -88,7 +88,8 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 	}
 	cmd := exec.Command(self, "bench-child")
 	var stderr strings.Builder
-	cmd.Args[0], cmd.Stderr = "dht", &stderr
+	cmd.Args[0] = "dht"
+	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return "", nil, fmt.Errorf("start a benchmark process: %w", err)

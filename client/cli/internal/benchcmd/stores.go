@@ -136,14 +136,16 @@ func createBucket(ctx context.Context, a *app.App) (c target, err error) {
 	}
 	c.about = fmt.Sprintf("a key-value bucket with %s on the cluster's NATS servers",
 		app.Plural(max(config.Replicas, 1), "replica"))
-	c.store, c.close = store, func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
+	c.store = store
+	c.close = func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
 	return c, nil
 }
 
 // startRedis connects to the server at addr. If addr is "redis", it starts one that syncs every write, as nodes do.
 func startRedis(ctx context.Context, a *app.App, addr string) (c target, err error) {
 	c = target{name: redis, route: overTCP, ephemeral: addr == redis}
-	stop, where := func() error { return nil }, ""
+	stop := func() error { return nil }
+	where := ""
 	if c.ephemeral {
 		if addr, stop, err = startChild(a, childTask{Serve: redis}); err != nil {
 			return c, err
@@ -154,7 +156,8 @@ func startRedis(ctx context.Context, a *app.App, addr string) (c target, err err
 	if err != nil {
 		return c, err
 	}
-	c.store, c.close = store, func() error { return errors.Join(store.Close(), stop()) }
+	c.store = store
+	c.close = func() error { return errors.Join(store.Close(), stop()) }
 	c.about, err = store.About(ctx)
 	c.about += where
 	return c, err

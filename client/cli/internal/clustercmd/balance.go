@@ -81,9 +81,11 @@ func showSpace(a *app.App, nodes []client.NodeStatus) {
 	}
 	var rows [][]string
 	for _, n := range nodes {
-		used, free := "down", ""
+		used := "down"
+		free := ""
 		if n.Up {
-			used, free = humanize.Bytes(uint64(disk.Needed(n.Info.Keys, n.Info.Bytes))), "?"
+			used = humanize.Bytes(uint64(disk.Needed(n.Info.Keys, n.Info.Bytes)))
+			free = "?"
 		}
 		if n.Info.Disk.Size > 0 {
 			free = humanize.Bytes(uint64(n.Info.Disk.Free))
@@ -117,7 +119,8 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 				return int(math.Round(scale * math.Pow(capacity[i]/largest, power)))
 			})
 			if load := fullest(candidate, capacity); load < limit {
-				best, limit = candidate, load/1.03 // larger weights must gain something too
+				best = candidate
+				limit = load / 1.03 // larger weights must gain something too
 			}
 		}
 	}

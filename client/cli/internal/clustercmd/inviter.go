@@ -90,7 +90,8 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 		} else if err != nil {
 			failure = err
 		} else {
-			relays, i.token.Addrs = append(relays, n.Name), append(i.token.Addrs, n.Info.Addresses.TCP)
+			relays = append(relays, n.Name)
+			i.token.Addrs = append(i.token.Addrs, n.Info.Addresses.TCP)
 		}
 	}
 	if len(relays) == 0 {
@@ -233,11 +234,14 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		if err := checkAddressFree(i.node, file.Nodes, nodes); err != nil {
 			return g, err
 		}
-		i.members, file.Nodes = file.Nodes, append(slices.Clone(file.Nodes), i.node)
+		i.members = file.Nodes
+		file.Nodes = append(slices.Clone(file.Nodes), i.node)
 	}
 	g.CA, g.ID = i.ca, i.config.ID()
 	useLiveOptions(file, nodes)
-	i.history, file.History = file.History, 0 // it travels in the settings, because v0.3.0 refuses the key
+	// It travels in the settings, because v0.3.0 refuses the key.
+	i.history = file.History
+	file.History = 0
 	g.Cluster, err = setup.ForNewcomer(*file)
 	return g, err
 }
@@ -323,7 +327,8 @@ func (i *inviter) closedPorts(ctx context.Context, nodes []client.NodeStatus, n 
 
 // canDial reports whether the probe succeeds on the running nodes. Nodes that do not reply are ignored, but one must.
 func (i *inviter) canDial(ctx context.Context, nodes []client.NodeStatus, probe invite.Probe) bool {
-	reached, failed := make([]bool, len(nodes)), make([]bool, len(nodes))
+	reached := make([]bool, len(nodes))
+	failed := make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for k, other := range nodes {
 		if other.Up && other.Info.Addresses.TCP != "" {

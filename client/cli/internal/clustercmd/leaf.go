@@ -165,7 +165,8 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	name, warning := i.node.Name, i.a.Err.Warn("Warning:")
+	name := i.node.Name
+	warning := i.a.Err.Warn("Warning:")
 	switch at := m.Index(name); {
 	case at < 0:
 	case m.StoresNothing(name):

@@ -98,7 +98,8 @@ func Replace(a *app.App) *cobra.Command {
 // not wait for their keys. If they may hold the only copies of some keys, loseKeys must be set.
 func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys bool) (*placement.Map, error) {
 	var gone []string
-	keys, share := 0, 0.0
+	keys := 0
+	share := 0.0
 	for _, n := range list {
 		switch {
 		case n.Up && !n.Info.Unavailable:

@@ -47,7 +47,8 @@ func (v linePrinter) format(l monitor.Line, width int) string {
 	case l.Op == "" && l.Event == "":
 		return at + v.Warn(pad("bus", opColumn)+" "+l.Detail)
 	}
-	size, took := "", ""
+	size := ""
+	took := ""
 	if l.Bytes > 0 {
 		size = humanize.Bytes(uint64(l.Bytes))
 	}
@@ -56,7 +57,8 @@ func (v linePrinter) format(l monitor.Line, width int) string {
 	}
 	subject := l.Key
 	if l.Event != "" && len(subject) == 0 {
-		subject, l.Node = []byte(l.Node), ""
+		subject = []byte(l.Node)
+		l.Node = ""
 	}
 	return at + v.operation(l) + " " + keyCell(subject, width) + " " +
 		v.Dim(padLeft(size, sizeColumn)+" "+padLeft(took, latencyColumn)) + "  " + v.answers(l)
@@ -160,7 +162,8 @@ func namesOf(group []monitor.Answer) (names []string) {
 
 // answer formats the answer a, which all the named nodes gave.
 func (v linePrinter) answer(names []string, a monitor.Answer) string {
-	node, word := strings.Join(names, " "), string(a.Status)
+	node := strings.Join(names, " ")
+	word := string(a.Status)
 	switch a.Status {
 	case events.StatusStored, events.StatusFound, events.StatusDeleted, events.StatusListed:
 		return node + " " + v.Good(word)

@@ -176,7 +176,8 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 
 // totalNote sums up the moves. Without key counts it covers only the keys that no prefix rule claims.
 func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
-	sum, sizes := new(big.Rat), now.moveSizes(c)
+	sum := new(big.Rat)
+	sizes := now.moveSizes(c)
 	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
 		sum := total(sizes)
 		return []string{"In total, about " + sum.estimate() + " will move."}
@@ -289,7 +290,8 @@ func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 		if sizes != nil {
 			row = append(row, sizes[i].estimate())
 		}
-		rows, shares = append(rows, row), append(shares, app.Float(m.Share))
+		rows = append(rows, row)
+		shares = append(shares, app.Float(m.Share))
 	}
 	a.Out.Bars(head, rows, shares)
 }

@@ -56,7 +56,8 @@ func (l *timeLimit) register(cmd *cobra.Command) {
 
 func (l *timeLimit) run(cmd *cobra.Command, run func(context.Context) error) error {
 	ctx := cmd.Context()
-	limited, cancel := ctx, context.CancelFunc(func() {})
+	limited := ctx
+	cancel := context.CancelFunc(func() {})
 	if cmd.Flags().Changed("for") {
 		if l.duration <= 0 {
 			return fmt.Errorf("%w--for %v: must be positive; omit --for to run until interrupted",

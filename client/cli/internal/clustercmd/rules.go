@@ -39,7 +39,8 @@ type rulesJSON struct {
 
 // Rules returns the rules command.
 func Rules(a *app.App) *cobra.Command {
-	against, live := "", false
+	against := ""
+	live := false
 	cmd := &cobra.Command{
 		Use:               "rules [FILE]",
 		Short:             "Check a cluster file and show each node's share",
@@ -140,10 +141,12 @@ func checkRules(a *app.App, config *configs.Config, m *placement.Map) error {
 
 // noteIdleWeights prints a note if m has weights, and every node would store the same share without them.
 func noteIdleWeights(a *app.App, m *placement.Map) {
-	plain, weighted := m.Cluster(), []string(nil)
+	plain := m.Cluster()
+	weighted := []string(nil)
 	for i, n := range plain.Nodes {
 		if rule := m.NodeRule(i); rule.IsOtherwise() && rule.String() != "otherwise" {
-			plain.Nodes[i].Rule, weighted = "otherwise", append(weighted, n.Name)
+			plain.Nodes[i].Rule = "otherwise"
+			weighted = append(weighted, n.Name)
 		}
 	}
 	without, err := placement.Parse(plain)
@@ -204,12 +207,17 @@ func drawRules(a *app.App, m *placement.Map, s placement.Shares) {
 	var shares []float64
 	prefixes := false
 	for _, n := range s.Nodes {
-		claims, share, drawn := show(n.Claims), show(n.Share), app.Float(n.Share)
+		claims := show(n.Claims)
+		share := show(n.Share)
+		drawn := app.Float(n.Share)
 		if n.Prefix {
 			prefixes = true
-			claims, share, drawn = "its prefix", "its prefix", -1
+			claims = "its prefix"
+			share = "its prefix"
+			drawn = -1
 		}
-		rows, shares = append(rows, []string{n.Name, n.Rule, claims, share}), append(shares, drawn)
+		rows = append(rows, []string{n.Name, n.Rule, claims, share})
+		shares = append(shares, drawn)
 	}
 	a.Out.Bars([]string{"NODE", "RULE", "CLAIMS", "STORES"}, rows, shares)
 	fmt.Fprintln(a.Out)

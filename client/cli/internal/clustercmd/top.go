@@ -47,7 +47,8 @@ func Top(a *app.App) *cobra.Command {
 func terminalInput(a *app.App) (*os.File, bool) {
 	in, ok := a.In.(*os.File)
 	if a.Session != nil { // a shell line has no stdin: use the shell's terminal
-		in, ok = os.Stdin, true
+		in = os.Stdin
+		ok = true
 	}
 	return in, ok && !a.JSON && a.Out.Live() && term.IsTerminal(int(in.Fd())) && os.Getenv("TERM") != "dumb"
 }

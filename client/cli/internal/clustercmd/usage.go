@@ -137,7 +137,8 @@ func (u *usage) hashedUsage(c placement.Change, node string) (sum amount, share 
 		if n.Name == node {
 			return others, app.Float(n.Before.Share)
 		}
-		sum, share = sum.plus(others), share+app.Float(n.Before.Share)
+		sum = sum.plus(others)
+		share = share + app.Float(n.Before.Share)
 	}
 	return sum, share
 }
@@ -167,7 +168,8 @@ func (a *amount) estimate() string {
 	for a.Keys/unit >= 100 {
 		unit *= 10
 	}
-	keys, noun := (a.Keys+unit/2)/unit*unit, "keys"
+	keys := (a.Keys + unit/2) / unit * unit
+	noun := "keys"
 	if keys == 1 {
 		noun = "key"
 	}

@@ -41,7 +41,8 @@ func (h handler) change(ctx context.Context, c client.Change) error {
 		if err != nil {
 			return fmt.Errorf("read the value of %s: %w", term.Legible(c.Key), err)
 		}
-		c.Value, c.Version = r.Value, r.Version
+		c.Value = r.Value
+		c.Version = r.Version
 	}
 	if c.Type == events.EventBehind {
 		h.app.Notef("behind: %s", term.Visible(c.Why))

@@ -113,7 +113,8 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 		intro = warnOfShortUndo(ctx, a, c, values)
 	}
 	if len(keys) > 0 && !yes {
-		first, last := term.Legible([]byte(keys[0])), term.Legible([]byte(keys[len(keys)-1]))
+		first := term.Legible([]byte(keys[0]))
+		last := term.Legible([]byte(keys[len(keys)-1]))
 		sure, err := a.Confirm(ctx, fmt.Sprintf("delete %s, from %s to %s? [y/N] ", app.Plural(len(keys), "key"),
 			first, last))
 		if err != nil {
@@ -159,7 +160,8 @@ func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string
 	defer cancel()
 	var sum deleteStats
 	for chunk := range slices.Chunk(keys, maxConcurrentDeletes) {
-		results, errs := make([]client.Result, len(chunk)), make([]error, len(chunk))
+		results := make([]client.Result, len(chunk))
+		errs := make([]error, len(chunk))
 		var wait sync.WaitGroup
 		for i, key := range chunk {
 			wait.Go(func() { results[i], errs[i] = c.Delete(writeCtx, []byte(key), writeOptions(a)...) })

@@ -60,7 +60,8 @@ func dumpCluster(ctx context.Context, a *app.App, s dumpSource, emit func(client
 			return err
 		}
 	}
-	step, end := func() {}, func() {}
+	step := func() {}
+	end := func() {}
 	if s.showProgress {
 		step, end = a.Progress(-1, "dump")
 	}

@@ -100,7 +100,8 @@ func getPrefix(ctx context.Context, a *app.App, c *client.Client, prefix string)
 				unread = fmt.Errorf("get %s: %w", term.Legible(batch[i]), r.Err)
 			}
 		}
-		batch, batchBytes = nil, 0
+		batch = nil
+		batchBytes = 0
 		return nil
 	}
 	for k, err := range c.List(ctx, []byte(prefix)) {
@@ -111,7 +112,8 @@ func getPrefix(ctx context.Context, a *app.App, c *client.Client, prefix string)
 			unlisted = errors.Join(unlisted, err)
 			continue
 		}
-		batch, batchBytes = append(batch, k.Key), batchBytes+k.Bytes
+		batch = append(batch, k.Key)
+		batchBytes = batchBytes + k.Bytes
 		if len(batch) == maxBatchKeys || batchBytes >= maxBatchBytes {
 			if err := flush(); err != nil {
 				return err

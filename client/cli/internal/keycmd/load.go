@@ -49,7 +49,8 @@ func Load(a *app.App) *cobra.Command {
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(app.CompleteFile(append(importer.Formats(), "jsonl", "yml", "gz")...)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l.read.Name, l.keys = args[0], args[1:]
+			l.read.Name = args[0]
+			l.keys = args[1:]
 			if len(l.keys) > 0 && l.prefix != "" {
 				return fmt.Errorf("%wgive keys or --prefix, not both", app.ErrUsage)
 			}

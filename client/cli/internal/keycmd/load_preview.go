@@ -56,7 +56,8 @@ func (l *loader) preview(ctx context.Context, a *app.App, in itemSeq) (loaded cl
 			a.Notef("%s cannot tell which keys exist: %v", a.Err.Warn("warning:"), app.OneLine(failed))
 		}
 	}
-	loaded.Keys, loaded.Kept = len(keys), len(last)-len(keys)
+	loaded.Keys = len(keys)
+	loaded.Kept = len(last) - len(keys)
 	if a.JSON {
 		return loaded, err
 	}

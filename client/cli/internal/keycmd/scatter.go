@@ -25,7 +25,9 @@ type scatterJSON struct {
 
 // Scatter returns the scatter command.
 func Scatter(a *app.App) *cobra.Command {
-	count, chart, clean := 100, "", false
+	count := 100
+	chart := ""
+	clean := false
 	cmd := &cobra.Command{
 		Use:     "scatter",
 		Short:   "Put random keys and verify their placement",
@@ -128,7 +130,8 @@ func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {
 	var rows [][]string
 	var shares []float64
 	for _, n := range m.Shares().Nodes {
-		kept, expected := ratio(s.ByNode[n.Name], s.Keys), app.Float(n.Share)
+		kept := ratio(s.ByNode[n.Name], s.Keys)
+		expected := app.Float(n.Share)
 		expectation := app.Percent(expected)
 		if n.Prefix {
 			expectation = "its prefix"

@@ -52,11 +52,14 @@ func isBinary(value []byte) bool { return !utf8.Valid(value) || bytes.IndexByte(
 
 // diffTexts prepares two different values for a comparison by lines. The results differ too.
 func diffTexts(before, after []byte) (from, to string) {
-	from, to = string(before), string(after)
+	from = string(before)
+	to = string(after)
 	if max(len(before), len(after)) > maxDiffWidth/2 {
-		from, to = splitJSON(before), splitJSON(after)
+		from = splitJSON(before)
+		to = splitJSON(after)
 	}
-	from, to = endLine(from), endLine(to)
+	from = endLine(from)
+	to = endLine(to)
 	if from == to { // only white space differs
 		return string(before), string(after)
 	}

@@ -124,7 +124,8 @@ func (s *supervisor) wait(signals <-chan os.Signal) (status int, failure error) 
 			}
 			s.job.Signal(sig)
 		case <-s.guard.exited:
-			exited, failure = true, errors.New("the process that guards it has exited")
+			exited = true
+			failure = errors.New("the process that guards it has exited")
 		case <-held.Done():
 		case <-time.After(max(until(s.clock, s.terminateAt()), time.Millisecond)):
 		}

@@ -119,7 +119,8 @@ func (d *courier) run(ctx context.Context) (err error) {
 // deliverToExpired renews the certificates of listening nodes that no client can connect to, and returns their names.
 func (d *courier) deliverToExpired(ctx context.Context) (names []string, err error) {
 	nodes := remembered.Known(d.config).Candidates(d.config).Nodes
-	names, errs := make([]string, len(nodes)), make([]error, len(nodes))
+	names = make([]string, len(nodes))
+	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	var signing sync.Mutex
 	for i, n := range nodes {

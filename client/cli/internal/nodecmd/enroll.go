@@ -142,7 +142,8 @@ func (e *enrollment) request(ctx context.Context, conn *invite.Conn) (invite.Gra
 		r.Key = e.PublicKey
 		r.Host = setup.StableHost(conn.LocalHost())
 		r.Nonce = rand.Text()
-		r.Disk, r.Confines = dataDisk(), true
+		r.Disk = dataDisk()
+		r.Confines = true
 		stop, err := serveProbes(&r)
 		if err != nil {
 			return invite.Grant{}, err
@@ -195,7 +196,10 @@ func serveProbes(r *invite.Request) (stop func(), err error) {
 func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 	c := setup.Credentials{CA: g.CA, ID: g.ID, User: e.token.Login(), Password: e.Password}
 	if e.token.Kind == invite.ForNode {
-		c.Node, c.Certificate, c.Key, c.Users = e.token.Name, g.Certificate, e.Key, g.Users
+		c.Node = e.token.Name
+		c.Certificate = g.Certificate
+		c.Key = e.Key
+		c.Users = g.Users
 		if err := errors.Join(e.reuseDir(g), e.keepDataDir(&g)); err != nil {
 			return err
 		}
@@ -223,7 +227,10 @@ func (e *enrollment) accept(g invite.Grant, log *slog.Logger) error {
 	if err := c.Save(e.dir); err != nil {
 		return err
 	}
-	e.Grant, e.Password, e.Key, g.Users = &g, "", nil, nil
+	e.Grant = &g
+	e.Password = ""
+	e.Key = nil
+	g.Users = nil
 	return e.save()
 }
 
@@ -239,7 +246,8 @@ func (e *enrollment) cluster(g *invite.Grant) (r discoveredCluster, self configs
 	if len(g.Maps) == 0 {
 		return r, self, fmt.Errorf("%w: dht invite sent no cluster map", events.ErrBadRequest)
 	}
-	r.file, r.maps = file.Under(g.Maps[0], nil), g.Maps
+	r.file = file.Under(g.Maps[0], nil)
+	r.maps = g.Maps
 	r.m, err = placement.Parse(g.Maps[0])
 	return r, self, err
 }

@@ -183,7 +183,8 @@ func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then st
 	var rows [][]string
 	copied := map[string]bool{}
 	for _, n := range nodes {
-		to, from := n.Advertise, filepath.Join(dir, "hosts", n.Name)
+		to := n.Advertise
+		from := filepath.Join(dir, "hosts", n.Name)
 		switch {
 		case n.Leaf:
 			to = "PHONE"

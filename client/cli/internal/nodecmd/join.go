@@ -235,7 +235,8 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 			if err.Error() != logged {
 				j.log.Warn("could not join the cluster yet; retrying", "err", err)
 			}
-			logged, pause = err.Error(), joinRetryInterval
+			logged = err.Error()
+			pause = joinRetryInterval
 		}
 		select {
 		case <-time.After(pause):
@@ -270,7 +271,8 @@ func requestMembership(ctx context.Context, c *client.Client, cluster string, n 
 
 // saveConfig writes the cluster file to the data directory if it has changed.
 func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
-	file, self := *opts.Config, opts.Node
+	file := *opts.Config
+	self := opts.Node
 	if !j.rejoining {
 		file.Nodes = append([]configs.Node{self}, file.Nodes...)
 	}

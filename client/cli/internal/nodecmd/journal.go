@@ -74,9 +74,13 @@ func copyJournal(ctx context.Context, a *app.App, name string, toStream bool) (e
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStream()) }()
-	from, to, where := onDisk, inStream, configs.InJetStream
+	from := onDisk
+	to := inStream
+	where := configs.InJetStream
 	if !toStream {
-		from, to, where = inStream, onDisk, "folder"
+		from = inStream
+		to = onDisk
+		where = "folder"
 	}
 	n, err := store.Copy(from, to)
 	if err == nil && !a.Quiet {

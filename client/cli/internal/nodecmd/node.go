@@ -59,7 +59,8 @@ func Node(a *app.App) *cobra.Command {
 			ctx, stop := handleHangup(cmd.Context(), a, opts.Logger, reload)
 			defer stop()
 			opts.Build, opts.NATS = app.BuildVersion(), app.Credentials()
-			join.timeout, join.log = a.Timeout, opts.Logger
+			join.timeout = a.Timeout
+			join.log = opts.Logger
 			if join.server != "" {
 				err = join.prepare(ctx, &opts, args[0], data)
 			} else if opts.Config, err = a.LoadConfig(); err == nil {
@@ -142,7 +143,10 @@ const startsAsNew = "the node was removed from the cluster while it was down: it
 func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan struct{}) error {
 	for setAside := false; ; {
 		err := runNodeOnce(ctx, opts, &join, reload)
-		opts.TCP, opts.Maps, opts.Older = nil, nil, "" // valid for one run only
+		// These are valid for one run only.
+		opts.TCP = nil
+		opts.Maps = nil
+		opts.Older = ""
 		var obsolete *members.ObsoleteError
 		switch {
 		case canReopen(opts, err):
@@ -156,7 +160,8 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 		if failed != nil {
 			return errors.Join(err, failed)
 		}
-		setAside, opts.Maps = true, obsolete.Maps
+		setAside = true
+		opts.Maps = obsolete.Maps
 		if obsolete.GivenUp {
 			opts.Logger.Warn(startsAsNew, "old data kept as", kept)
 			continue

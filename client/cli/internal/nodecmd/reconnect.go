@@ -140,7 +140,9 @@ func (q nodeQuery) status(ctx context.Context, addr string) (node string, _ []cl
 	if errors.Is(err, events.ErrPermission) && o.TLS != nil && len(q.local) > 0 {
 		own := certs.Options{Dir: q.config.TLSFolder(), Node: q.local[0].Name, Data: q.config.DataFolder(q.local[0])}
 		if files, noKey := certs.OpenWith(own); noKey == nil {
-			o.TLS, o.User, o.Password = files.Client(), "", ""
+			o.TLS = files.Client()
+			o.User = ""
+			o.Password = ""
 			return statusAt(ctx, addr, o)
 		}
 	}

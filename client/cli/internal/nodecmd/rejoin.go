@@ -32,7 +32,8 @@ func defaultDir() string {
 
 // reuseDir moves the enrollment to the default directory if that has an earlier key of the node.
 func (e *enrollment) reuseDir(g invite.Grant) error {
-	dir, file := defaultDir(), e.file()
+	dir := defaultDir()
+	file := e.file()
 	if dir == e.dir || !setup.HasNodeKey(dir, e.token.Name, g.OldKeys) {
 		return nil
 	}

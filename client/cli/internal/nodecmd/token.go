@@ -132,7 +132,8 @@ func readToken(ctx context.Context, a *app.App, args []string) (token invite.Tok
 	if err != nil {
 		return token, err
 	}
-	text, lines := "", bufio.NewScanner(io.LimitReader(in, maxTokenInput))
+	text := ""
+	lines := bufio.NewScanner(io.LimitReader(in, maxTokenInput))
 	for lines.Scan() {
 		text += lines.Text()
 		if token, err := invite.ParseToken(text); err == nil {
@@ -182,7 +183,8 @@ func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Option
 			opts.Node, err = opts.Config.Node(e.token.Name)
 		}
 	} else {
-		join.invited, join.keepFile = true, e.besideCA
+		join.invited = true
+		join.keepFile = e.besideCA
 		err = e.prepare(&opts)
 	}
 	if err != nil || joinOnly && !join.invited {
@@ -200,7 +202,8 @@ func (e *enrollment) prepare(opts *host.Options) error {
 	if err != nil {
 		return err
 	}
-	opts.Config, opts.Node = r.file, self
+	opts.Config = r.file
+	opts.Node = self
 	report, err := store.Check(r.file.DataFolder(self), store.Options{})
 	if err != nil || report.Owner.Map.Epoch <= r.m.Epoch() { // an interrupted join may have adopted a newer map
 		opts.Maps = r.maps

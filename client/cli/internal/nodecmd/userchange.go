@@ -49,7 +49,8 @@ func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, e
 	store, err := app.ReadSettings(ctx, e.cluster)
 	if err != nil {
 		e.close()
-		e.cluster, e.offline = nil, err
+		e.cluster = nil
+		e.offline = err
 		return e, nil
 	}
 	e.users, e.digest = store.Users(), store.UsersDigest()

@@ -78,7 +78,8 @@ func prepare(ctx context.Context, a *app.App, o options) (s service, p plan, err
 
 func planFor(s service) (p plan, err error) {
 	_, noSystemd := exec.LookPath("systemctl")
-	isRoot, prefix := os.Geteuid() == 0, os.Getenv("PREFIX")
+	isRoot := os.Geteuid() == 0
+	prefix := os.Getenv("PREFIX")
 	switch owner := ownerOf(s.config); {
 	case noSystemd == nil && usesPackagedUnit(s):
 		return systemdPackaged(s), checkPackagedSocket(s.redis)

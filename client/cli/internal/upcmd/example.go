@@ -52,7 +52,8 @@ func prepareExample(ctx context.Context, a *app.App, list []process, copies even
 	}
 	c := withFreePorts(a, usual)
 	if copies > 1 {
-		c.Name, c.Copies = exampleNames[copies], copies
+		c.Name = exampleNames[copies]
+		c.Copies = copies
 		a.Notef("Starting the example %q, with %s copies of each key. Its data is separate from that of plain dht up.",
 			c.Name, copies)
 	} else if c == usual {

@@ -187,7 +187,8 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("find this program: %w", err)
 	}
-	dir, remove := filepath.Dir(self), func() {}
+	dir := filepath.Dir(self)
+	remove = func() {}
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
 		if dir, err = os.MkdirTemp("", "dht-up-"); err == nil {
 			remove = func() { _ = os.RemoveAll(dir) }
@@ -215,7 +216,9 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 func runProcess(ctx context.Context, a *app.App, p process, env []string, out io.WriteCloser) error {
 	defer out.Close()
 	cmd := proc.Command(ctx, p.command)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clip(env), p.env...), out, out
+	cmd.Env = append(slices.Clip(env), p.env...)
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.WaitDelay = killAfter
 	err := cmd.Run()
 	proc.KillGroup(cmd)
