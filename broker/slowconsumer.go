@@ -13,6 +13,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"golang.org/x/time/rate"
+
+	"dht/events/sleep"
 )
 
 const (
@@ -137,22 +139,13 @@ func (w *watcher) run(ctx context.Context) {
 			return
 		case <-time.After(next):
 		case <-collected:
-			if !sleep(ctx, gap-time.Since(looked)) {
+			if sleep.For(ctx, gap-time.Since(looked)) != nil {
 				return
 			}
 		}
 		now := time.Now()
 		w.checkClients(now)
 		w.checkRoutes(now)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

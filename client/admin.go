@@ -13,6 +13,7 @@ import (
 
 	"dht/events"
 	"dht/events/quorum"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -223,7 +224,7 @@ func (c *Client) fetchInfo(ctx context.Context, node string) *events.Info {
 				cancel()
 			}
 		})
-		sleep(ctx, pause)
+		_ = sleep.For(ctx, pause)
 	}
 	calls.Wait()
 	return got.Load()

@@ -12,6 +12,7 @@ import (
 	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/quorum"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -88,7 +89,7 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused, outcome.AwaitsIntent():
 			stale = outcome.Err
 			left++ // retry until the deadline
-			if !sleep(ctx, mapAdoptionPause) {
+			if sleep.For(ctx, mapAdoptionPause) != nil {
 				return result, withContextErr(caller, outcome.Err)
 			}
 		case errors.Is(outcome.Err, events.ErrStaleMap):

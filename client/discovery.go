@@ -12,6 +12,7 @@ import (
 	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -217,7 +218,7 @@ func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Du
 			r.calls.Go(func() { r.broadcast(ctx, now) })
 		}
 		r.mu.Unlock()
-		active := sleep(ctx, min(pause, limit-time.Since(start)))
+		active := sleep.For(ctx, min(pause, limit-time.Since(start))) == nil
 		r.mu.Lock()
 		r.round++
 		limit = r.timeLimit(base)

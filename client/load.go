@@ -10,6 +10,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/sleep"
 )
 
 const (
@@ -156,7 +157,7 @@ func (l *loader) outlastAttempts(ctx context.Context, key []byte) bool {
 	}
 	l.mu.Unlock()
 	defer l.mu.Lock()
-	return sleep(ctx, left)
+	return sleep.For(ctx, left) == nil
 }
 
 // work stores batches until the queue is empty.
@@ -199,7 +200,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 		l.changed.Broadcast()
 		items = again
 		if len(items) > 0 {
-			sleep(ctx, pause) // if ctx is done, the next attempt fails without being sent
+			_ = sleep.For(ctx, pause) // if ctx is done, the next attempt fails without being sent
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // Mirror is an in-memory copy of the keys with a prefix, which keeps itself up to date. It is safe for concurrent use.
@@ -69,7 +70,7 @@ const expirySyncInterval = 5 * time.Minute
 
 // keepExpiryClock sets the client's expiry clock from the nodes' periodically, until ctx is done.
 func (c *Client) keepExpiryClock(ctx context.Context) {
-	for sleep(ctx, expirySyncInterval) {
+	for sleep.For(ctx, expirySyncInterval) == nil {
 		if d := c.newDiscovery(); c.discover(ctx, d, c.timeout, d.agreed) == nil {
 			c.syncExpiryClock(d)
 		}

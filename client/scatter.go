@@ -13,6 +13,7 @@ import (
 	"dht/events"
 	"dht/events/link"
 	"dht/events/quorum"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -182,7 +183,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 		if len(open) == 0 {
 			return
 		}
-		if !sleep(ctx, pause) {
+		if sleep.For(ctx, pause) != nil {
 			return
 		}
 	}

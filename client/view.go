@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/feed"
 )
 
@@ -233,7 +234,7 @@ func (v *view) awaitTurn(ctx context.Context) bool {
 		backoff := v.backoff
 		keys := len(v.entries)
 		v.mu.RUnlock()
-		if !stale || errors.Is(why, last) || !sleep(ctx, backoff.Pause(keys, rand.Float64())) || !backoff.Crowded() {
+		if !stale || errors.Is(why, last) || sleep.For(ctx, backoff.Pause(keys, rand.Float64())) != nil || !backoff.Crowded() {
 			break
 		}
 		last = why

@@ -158,14 +158,3 @@ func (c *Client) timeoutFor(nodes ...string) time.Duration {
 	}
 	return c.links.Timeout(c.timeout, nodes...)
 }
-
-// sleep pauses for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

@@ -6,6 +6,7 @@ import (
 
 	"dht/events"
 	"dht/events/intent"
+	"dht/events/sleep"
 )
 
 // releaseWithin is how long a committed transaction may take to replace its intents on a fast network.
@@ -56,9 +57,7 @@ func (n *Node) FinishCommits(ctx context.Context, resolve func(keys ...[]byte)) 
 			return
 		}
 		begun := n.Clock.Now()
-		select {
-		case <-time.After(n.members.WriteTimeout(2*releaseWithin, begun) / 2):
-		case <-ctx.Done():
+		if sleep.For(ctx, n.members.WriteTimeout(2*releaseWithin, begun)/2) != nil {
 			return
 		}
 		for _, key := range n.commits.removeUpTo(begun) {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // SetCutoff gives a write that has just arrived the one cutoff that applies on this node.
@@ -45,9 +45,7 @@ func (n *Node) DetectPauses(ctx context.Context) {
 	defer n.Cutoffs.Tick(0)
 	for {
 		n.Cutoffs.Tick(n.BeatInterval.Duration())
-		select {
-		case <-time.After(n.UntilHeartbeat()):
-		case <-ctx.Done():
+		if sleep.For(ctx, n.UntilHeartbeat()) != nil {
 			return
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"dht/events/sleep"
 )
 
 // Load describes how many requests to send, and when.
@@ -110,9 +112,7 @@ func (r *run) next(ctx context.Context) (i int, begun time.Time, more bool) {
 		return i, due, false
 	}
 	if due.After(now) {
-		select {
-		case <-time.After(due.Sub(now)):
-		case <-ctx.Done():
+		if sleep.For(ctx, due.Sub(now)) != nil {
 			return i, due, false
 		}
 		now = time.Now()

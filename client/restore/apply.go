@@ -13,6 +13,7 @@ import (
 	"dht/client"
 	"dht/client/internal/past"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // Result is the outcome of [Plan.Apply].
@@ -98,10 +99,8 @@ func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err er
 		default:
 			return err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, pause); err != nil {
+			return err
 		}
 	}
 	return err

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 const (
@@ -47,10 +48,8 @@ func (s *Server) servesAny() bool { return s.Coordinator != nil && !s.isLeaf() }
 func (s *Server) runQueueGroup(ctx context.Context) {
 	for pause := 5 * time.Millisecond; s.servesAny(); pause = min(2*pause, events.BeatEvery) {
 		s.UpdateQueueGroup()
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, min(pause, s.node.UntilHeartbeat())) != nil {
 			return
-		case <-time.After(min(pause, s.node.UntilHeartbeat())):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // Introduction makes sure that the other nodes count a starting node as up. Until they do, they refuse requests that
@@ -36,9 +37,7 @@ func (in *Introduction) Run(ctx context.Context) {
 	defer in.done.Store(true)
 	begun := time.Now()
 	for pause := firstGreeting; time.Since(begun) < in.Table.Timeout(introductionTimeout, in.Now()); {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if sleep.For(ctx, pause) != nil {
 			return
 		}
 		switch waiting := in.unconfirmed(); {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 const (
@@ -89,11 +90,11 @@ func (r *Replicator) Run(ctx context.Context) {
 			return
 		case <-r.mismatches:
 		}
-		if sleep(ctx, events.BeatEvery/10) != nil { // the other heartbeats of this second arrive meanwhile
+		if sleep.For(ctx, events.BeatEvery/10) != nil { // the other heartbeats of this second arrive meanwhile
 			return
 		}
 		r.exchangeWith(ctx, r.takeDiffering(), nil)
-		if sleep(ctx, events.BeatEvery*4/10) != nil {
+		if sleep.For(ctx, events.BeatEvery*4/10) != nil {
 			return
 		}
 	}
@@ -110,7 +111,7 @@ func (r *Replicator) Fetch(ctx context.Context, peersMet func() bool) {
 		up := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return slices.Contains(down, name) })
 		reached := r.exchangeWith(ctx, up, done)
 		remaining = slices.DeleteFunc(remaining, func(name string) bool { return slices.Contains(reached, name) })
-		if met || len(remaining) == 0 || sleep(ctx, 20*time.Millisecond) != nil {
+		if met || len(remaining) == 0 || sleep.For(ctx, 20*time.Millisecond) != nil {
 			return
 		}
 	}
@@ -233,14 +234,4 @@ func (r *Replicator) handleChange(body []byte) ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(Spread{Missed: r.Spread(context.Background(), entries)})
-}
-
-// sleep waits for d, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

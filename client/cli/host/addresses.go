@@ -7,6 +7,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/settings"
 )
 
@@ -29,7 +30,7 @@ func (n *Node) reclaimAddresses(ctx context.Context) {
 			n.log.Debug("cannot dial another process of this node", "err", err)
 		}
 	}
-	if sleep(ctx, events.BeatEvery) == nil { // the pause paces two processes that both stay
+	if sleep.For(ctx, events.BeatEvery) == nil { // the pause paces two processes that both stay
 		n.book.restore()
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"dht/client/monitor"
 	"dht/configs/certs"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // ownCertificate presents and monitors a node's certificate. The zero value is that of a node without TLS.
@@ -48,7 +49,7 @@ func (c *ownCertificate) watch(ctx context.Context) {
 			c.log.Warn("this node's certificate expires soon or has expired: renew it with dht certs",
 				"ends", end.Format(time.DateOnly))
 		}
-		if sleep(ctx, 24*time.Hour) != nil {
+		if sleep.For(ctx, 24*time.Hour) != nil {
 			return
 		}
 	}

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"dht/client/monitor"
+	"dht/events/sleep"
 )
 
 // watchClock logs when the machine's clock differs from those of the other nodes.
 func (n *Node) watchClock(ctx context.Context) {
 	logged := time.Duration(0)
-	for sleep(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // wake up together with the heartbeat
+	for sleep.For(ctx, time.Minute+n.node.UntilHeartbeat()) == nil { // wake up together with the heartbeat
 		logged = logClockOffset(n.log, n.node.Members().ClockOff(n.node.Clock.Now()), logged)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"os"
+
+	"dht/events/sleep"
 )
 
 // ErrDataReturned is delivered by [Node.Failed] when a node whose data is missing finds another data directory in the
@@ -56,7 +58,7 @@ func (n *Node) watchData(ctx context.Context) {
 		if err := n.checkDataReturned(); err != nil {
 			n.fail(err)
 		}
-		if sleep(ctx, n.node.UntilHeartbeat()) != nil {
+		if sleep.For(ctx, n.node.UntilHeartbeat()) != nil {
 			return
 		}
 	}

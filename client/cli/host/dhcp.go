@@ -10,6 +10,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // localPrefixes returns this machine's addresses with their networks, the temporary ones last. It returns none
@@ -85,7 +86,7 @@ func (n *Node) watchAddress(ctx context.Context) {
 		return
 	}
 	const every = 4 * events.BeatEvery // and then the next heartbeat, when the machine is awake anyway
-	for self := n.self; sleep(ctx, every+n.node.BeatInterval.UntilBeat(n.o.Now().Add(every))) == nil; {
+	for self := n.self; sleep.For(ctx, every+n.node.BeatInterval.UntilBeat(n.o.Now().Add(every))) == nil; {
 		current := currentAddress(n.o.Node.Advertise, localPrefixes(), setup.Addresses)
 		if current == "" || current == self.Advertise {
 			continue

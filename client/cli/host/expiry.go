@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes"
 )
 
@@ -47,7 +48,7 @@ func (x *expiries) add(e events.Event, begun time.Time) {
 
 // announceOverdue announces the expiries that were held back, except for keys that have been written since.
 func (n *Node) announceOverdue(ctx context.Context) {
-	if sleep(ctx, overdueDelay) != nil {
+	if sleep.For(ctx, overdueDelay) != nil {
 		return
 	}
 	x := &n.expiries
@@ -60,7 +61,7 @@ func (n *Node) announceOverdue(ctx context.Context) {
 		if r, err := n.store.Get(e.Key); err == nil && !r.Live(n.node.ExpiryNow()) {
 			n.node.Expired(e)
 		}
-		if i%1000 == 999 && sleep(ctx, 20*time.Millisecond) != nil { // let the publisher's queue drain
+		if i%1000 == 999 && sleep.For(ctx, 20*time.Millisecond) != nil { // let the publisher's queue drain
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/events/quorum"
+	"dht/events/sleep"
 	"dht/nodes/heal"
 	"dht/nodes/settings"
 	"dht/nodes/store/disk"
@@ -22,7 +23,7 @@ func (n *Node) openHealer() {
 		After:    func() time.Duration { return n.settings.Duration(settings.HealAfter, n.config.HealAfter) },
 		Removals: func() []events.Removal { return heal.Removals(n.settings) },
 		Save:     func(r events.Removal) error { return heal.SaveRemoval(n.settings, r) },
-		Wait:     func(ctx context.Context) error { return sleep(ctx, n.node.UntilHeartbeat()) }})
+		Wait:     func(ctx context.Context) error { return sleep.For(ctx, n.node.UntilHeartbeat()) }})
 	n.verbs.handle(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
 }
 

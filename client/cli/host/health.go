@@ -3,12 +3,14 @@ package host
 import (
 	"context"
 	"time"
+
+	"dht/events/sleep"
 )
 
 // logDiskFaults logs when the node's disk stops completing writes, and when it recovers.
 func (n *Node) logDiskFaults(ctx context.Context) {
 	var since time.Time
-	for sleep(ctx, n.node.UntilHeartbeat()) == nil {
+	for sleep.For(ctx, n.node.UntilHeartbeat()) == nil {
 		switch hangs := n.node.DiskHangs(); {
 		case hangs && since.IsZero():
 			since = time.Now().Add(-n.node.DiskWait())

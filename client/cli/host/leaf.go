@@ -13,6 +13,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/events/link"
+	"dht/events/sleep"
 	"dht/nodes"
 	"dht/nodes/coordinator"
 )
@@ -90,7 +91,7 @@ func (s *hubSupervisor) run(ctx context.Context) {
 	checked := s.node.Clock.Now()
 	lastReply := checked   // about when a node was last heard
 	sentBefore := int64(0) // the bytes that have certainly left
-	for alone := false; sleep(ctx, s.node.UntilHeartbeat()) == nil; {
+	for alone := false; sleep.For(ctx, s.node.UntilHeartbeat()) == nil; {
 		s.followHubs()
 		s.setDialing(true)
 		begun := s.node.Clock.Now()
@@ -158,7 +159,7 @@ func (s *hubSupervisor) awaitReplies(ctx context.Context, hub string, sent time.
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if sleep(ctx, timeout/2) == nil && s.isolated(sent) && len(s.broker.Joined()) > 0 {
+	if sleep.For(ctx, timeout/2) == nil && s.isolated(sent) && len(s.broker.Joined()) > 0 {
 		heard = s.askIfHeard(ctx, sent)
 	}
 	<-waiting.Done()
@@ -183,7 +184,7 @@ func (s *hubSupervisor) askIfHeard(ctx context.Context, sent time.Time) bool {
 		asking.Go(func() {
 			for {
 				_, err := s.send(ctx, name, verbHeard, []byte(s.name))
-				if !errors.As(err, new(*coordinator.NoAnswer)) || sleep(ctx, events.BeatEvery/2) != nil {
+				if !errors.As(err, new(*coordinator.NoAnswer)) || sleep.For(ctx, events.BeatEvery/2) != nil {
 					answers <- err == nil
 					return
 				}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/coordinator"
 )
 
@@ -36,7 +37,7 @@ func (n *Node) Filled(ctx context.Context) error {
 			logged = true
 			n.log.Info("waiting for all other nodes: the data directory is new, and they may hold records for it")
 		}
-		if err := sleep(ctx, 10*time.Millisecond); err != nil {
+		if err := sleep.For(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("copy records from the other nodes: %w", err)
 		}
 	}
@@ -95,7 +96,7 @@ func (n *Node) awaitPath(ctx context.Context, peer string) error {
 			n.handleTimeout(peer, n.node.Clock.Now().Add(-timeout))
 			return &coordinator.NoAnswer{Cause: errors.New("it is not connected to the bus")}
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep.For(ctx, pause); err != nil {
 			return err
 		}
 	}

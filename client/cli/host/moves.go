@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/configs"
+	"dht/events/sleep"
 )
 
 // routeFollower gives a NATS server the addresses of peers that have moved or joined since it started. The server
@@ -39,7 +40,7 @@ func routesOf(c *configs.Config) map[string][]string {
 // run follows the book at each heartbeat until ctx is done.
 func (f *routeFollower) run(ctx context.Context, book *addressBook, untilBeat func() time.Duration, log *slog.Logger) {
 	f.dialed, f.seen = routesOf(book.initial), routesOf(book.initial)
-	for sleep(ctx, untilBeat()) == nil {
+	for sleep.For(ctx, untilBeat()) == nil {
 		if err := f.step(routesOf(book.dialable.Load())); err != nil {
 			log.Warn("cannot dial the new address of a peer", "err", err)
 		}

@@ -13,6 +13,7 @@ import (
 	"dht/client/monitor/web"
 	"dht/events"
 	"dht/events/safefile"
+	"dht/events/sleep"
 	"dht/events/uptime"
 	"dht/nodes"
 	"dht/nodes/bus"
@@ -392,7 +393,7 @@ func (n *Node) serve(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := sleep(ctx, n.node.StartExpiryClock()); err != nil {
+	if err := sleep.For(ctx, n.node.StartExpiryClock()); err != nil {
 		return err
 	}
 	if n.redis != nil {

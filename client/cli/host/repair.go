@@ -121,15 +121,3 @@ func (n *Node) waitForMap(ctx context.Context, d time.Duration) error {
 	}
 	return nil
 }
-
-// sleep waits for d. If ctx is done first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}

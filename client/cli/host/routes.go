@@ -10,6 +10,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes"
 )
 
@@ -137,7 +138,7 @@ func (s *routeSupervisor) logRoutes(before, now map[string]bool) {
 // name sorts first does so. Its attempt replaces the server's next one, which puts the two out of step.
 func (s *routeSupervisor) redial(ctx context.Context) {
 	missing := map[string]int{} // for how many heartbeats each route has been missing
-	for sleep(ctx, s.node.UntilHeartbeat()) == nil {
+	for sleep.For(ctx, s.node.UntilHeartbeat()) == nil {
 		var due []string
 		var joined map[string]bool
 		before := missing

@@ -13,6 +13,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/access"
 	"dht/nodes/settings"
 )
@@ -83,7 +84,7 @@ func (f *usersFile) describe(info *events.Info) {
 
 // watch reloads the users file whenever it changes.
 func (f *usersFile) watch(ctx context.Context) {
-	for sleep(ctx, f.untilPoll()) == nil {
+	for sleep.For(ctx, f.untilPoll()) == nil {
 		if f.changed() {
 			f.reload()
 		}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/coordinator"
 )
 
@@ -59,7 +60,7 @@ func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
 		if err := <-done; err == nil || attempt == handoverAttempts {
 			return err
 		}
-		_ = sleep(ctx, events.BeatEvery)
+		_ = sleep.For(ctx, events.BeatEvery)
 	}
 	return context.Cause(ctx)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 const (
@@ -121,7 +122,7 @@ func (c *claim) acquire(ctx context.Context) error {
 			reported = err
 			c.Waiting(err)
 		}
-		if !sleep(ctx, min(left, poll/2+rand.N(poll/2))) {
+		if sleep.For(ctx, min(left, poll/2+rand.N(poll/2))) != nil {
 			return err
 		}
 		poll = min(2*poll, maxPoll)
@@ -163,15 +164,6 @@ func (c *claim) release(ctx context.Context) (err error) {
 		}
 	}
 	return err
-}
-
-// sleep pauses for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // legible quotes text if it has characters that need an escape.

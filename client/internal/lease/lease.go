@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // Key is the key of a lock. Its operations must be linearizable.
@@ -103,7 +104,7 @@ func (l *Lease) KeepAlive(ctx context.Context) {
 	defer renewing.Wait()
 	renewing.Go(l.renewRepeatedly)
 	for l.ctx.Err() == nil {
-		sleep(l.ctx, min(l.Remaining()-Margin(l.claim.TTL), MaxTimer))
+		_ = sleep.For(l.ctx, min(l.Remaining()-Margin(l.claim.TTL), MaxTimer))
 	}
 }
 
@@ -115,7 +116,7 @@ func (l *Lease) renewRepeatedly() {
 	defer l.writing.Unlock()
 	c := l.claim
 	interval := l.claim.TTL / 5
-	for next := c.sent + interval; sleep(l.Context(), min(next-c.Elapsed(), MaxTimer)); {
+	for next := c.sent + interval; sleep.For(l.Context(), min(next-c.Elapsed(), MaxTimer)) == nil; {
 		if c.Elapsed() < next {
 			continue
 		}

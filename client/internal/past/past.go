@@ -12,6 +12,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/sleep"
 	"dht/nodes/history"
 	"dht/nodes/history/timeline"
 )
@@ -159,12 +160,7 @@ func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	}
 	const rounding = 2 // milliseconds
 	passed := r.epoch.Add(time.Duration(max(t.UnixMilli(), 0)+rounding) * time.Millisecond)
-	select {
-	case <-time.After(min(time.Until(passed), history.Window+history.MarkInterval)):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return sleep.For(ctx, min(time.Until(passed), history.Window+history.MarkInterval))
 }
 
 // Expiry returns what the expiry clock showed at a time.

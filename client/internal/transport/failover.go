@@ -11,6 +11,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -131,7 +132,7 @@ func (f *failover) examine(ctx context.Context) {
 	path := &f.server.estimate
 	answered := f.server.ping()
 	grace := path.Timeout(pingGrace)
-	if !sleep(ctx, grace) {
+	if sleep.For(ctx, grace) != nil {
 		return
 	}
 	servers := slices.Clone(*f.dialer.servers.Load())
@@ -143,7 +144,7 @@ func (f *failover) examine(ctx context.Context) {
 		})
 		return
 	}
-	if !f.stopped() || !sleep(ctx, path.Timeout(isolatedAfter)) {
+	if !f.stopped() || sleep.For(ctx, path.Timeout(isolatedAfter)) != nil {
 		return
 	}
 	connected, _ := serverAddress(f.server.conn.ConnectedUrl())
@@ -216,13 +217,4 @@ func (d *idleDialer) nextServer(pool []nats.Server, _ nats.ServerInfo) (*nats.Se
 		}
 	}
 	return nil, 0
-}
-
-// sleep pauses for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

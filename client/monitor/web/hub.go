@@ -10,6 +10,7 @@ import (
 
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/access"
 )
 
@@ -180,10 +181,7 @@ func (h *hub) tail(ctx context.Context, again chan<- struct{}) {
 		if err != nil {
 			h.whileViewed(ctx, func() { h.show(monitor.Line{Time: time.Now(), Lost: 1, Detail: err.Error()}) })
 		}
-		select {
-		case <-time.After(watchRetryDelay):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, watchRetryDelay)
 	}
 }
 

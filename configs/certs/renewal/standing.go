@@ -12,6 +12,7 @@ import (
 
 	"dht/configs/certs"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 const (
@@ -48,10 +49,8 @@ func (s *Standing) Check(ctx context.Context) error { return s.check(ctx, s.Peer
 func (s *Standing) Watch(ctx context.Context, inContact func(peer string) bool,
 	untilHeartbeat func() time.Duration) error {
 	for heartbeat := 1; ; heartbeat++ {
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, untilHeartbeat()) != nil {
 			return nil
-		case <-time.After(untilHeartbeat()):
 		}
 		peers := s.Peers()
 		total := len(peers)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"dht/events/sleep"
 )
 
 // knownWithin is how long "stream not found" is retried, because a new stream takes time to reach all servers.
@@ -36,9 +38,7 @@ func (l *log) persist(ctx context.Context, what string, try func(context.Context
 			logged = text
 			l.options.Log.Info("waiting for JetStream", "to", what, "err", err)
 		}
-		select {
-		case <-time.After(retryAfter):
-		case <-ctx.Done():
+		if sleep.For(ctx, retryAfter) != nil {
 			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/store"
 )
 
@@ -119,10 +120,7 @@ func (l *log) publish(ctx context.Context, m *nats.Msg) error {
 			logged = true
 			l.options.Log.Warn("writes are waiting for the stream", "stream", l.name, "err", err)
 		}
-		select {
-		case <-time.After(retryAfter):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, retryAfter)
 	}
 }
 

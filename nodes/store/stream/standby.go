@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/store"
 )
 
@@ -92,10 +93,7 @@ func (l *log) follow(ctx context.Context) *store.Journal {
 		}
 		l.options.Log.Warn("reading the stream again", "stream", l.name, "err", err)
 		_ = j.Abandon() // it was never opened
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, pause)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/store"
 )
 
@@ -147,10 +148,7 @@ func (l *log) open(ctx context.Context, j *store.Journal) (*store.Journal, error
 	}
 	l.opened.Store(true)
 	for !l.lease.valid() && j.Err() == nil && ctx.Err() == nil {
-		select {
-		case <-time.After(retryAfter):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, retryAfter)
 	}
 	if err := errors.Join(j.Err(), context.Cause(ctx)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store: %w", err), j.Close())

@@ -18,6 +18,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/proc"
 	"dht/configs"
+	"dht/events/sleep"
 )
 
 // Values of --against. The routes broadcast and addressed are accepted too.
@@ -225,9 +226,7 @@ func awaitListener(ctx context.Context, addr string) error {
 		if err == nil {
 			return conn.Close()
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if sleep.For(ctx, 20*time.Millisecond) != nil {
 			return err
 		}
 	}

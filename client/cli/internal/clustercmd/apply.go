@@ -18,6 +18,7 @@ import (
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -422,9 +423,6 @@ func pollChange(ctx context.Context, c *client.Client, show func(monitor.Progres
 			progress, pace = pace.Next(change, time.Now())
 			show(progress)
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, pollInterval)
 	}
 }

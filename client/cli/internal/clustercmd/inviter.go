@@ -22,6 +22,7 @@ import (
 	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
@@ -156,10 +157,7 @@ func (i *inviter) serve(ctx context.Context, node string) {
 			}))
 		}
 		if len(pending) == 0 {
-			select {
-			case <-time.After(relayPollInterval):
-			case <-ctx.Done():
-			}
+			_ = sleep.For(ctx, relayPollInterval)
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), i.a.Timeout)

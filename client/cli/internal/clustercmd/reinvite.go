@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"dht/client"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -81,10 +81,8 @@ func (i *inviter) finishReturn(ctx context.Context, m *placement.Map) error {
 				return i.changeCopies(ctx, i.o.copies)
 			}
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, pollInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"dht/client/monitor/top"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 )
 
@@ -164,10 +165,8 @@ func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
 	if err != nil || over == 0 {
 		return list, first.Cards, err
 	}
-	select {
-	case <-time.After(over):
-	case <-ctx.Done():
-		return nil, nil, context.Cause(ctx)
+	if err := sleep.For(ctx, over); err != nil {
+		return nil, nil, err
 	}
 	list, err = c.Status(ctx)
 	return list, first.Next(list).Cards, err

@@ -11,6 +11,7 @@ import (
 	"dht/client/cli/internal/usertime"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/history"
 )
 
@@ -61,10 +62,7 @@ func resolveTime(ctx context.Context, a *app.App, c *client.Client, text string)
 
 // awaitMarks replaces [client.Client.Checkpoint] for a user who may not make the nodes mark their writes.
 func awaitMarks(ctx context.Context, c *client.Client) (time.Time, error) {
-	select {
-	case <-time.After(history.MarkInterval + 2*history.FirstMark):
-	case <-ctx.Done():
-	}
+	_ = sleep.For(ctx, history.MarkInterval+2*history.FirstMark)
 	nodes, err := c.Status(ctx)
 	slowest := int64(math.MaxInt64)
 	for _, n := range nodes {

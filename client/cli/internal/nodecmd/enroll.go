@@ -21,6 +21,7 @@ import (
 	"dht/configs/setup"
 	"dht/events"
 	"dht/events/safefile"
+	"dht/events/sleep"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
@@ -171,10 +172,7 @@ func (e *enrollment) eachNodeWhileBusy(ctx context.Context, log *slog.Logger, f 
 			return err
 		}
 		log.Warn("cannot join yet; retrying", "err", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done(): // eachNode reports that
-		}
+		_ = sleep.For(ctx, pause) // eachNode reports that
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 const reconnectHelp = `Find the cluster again after its machines have got new addresses.
@@ -120,10 +121,8 @@ func (q nodeQuery) find(ctx context.Context, addrs []string) (_ string, _ []clie
 			late := errors.Is(err, events.ErrUnreachable) || errors.Is(err, events.ErrBusy)
 			starting = starting || late && accepts(ctx, addr)
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, events.BeatEvery/2) != nil {
 			return "", nil, events.ErrInterrupted
-		case <-time.After(events.BeatEvery / 2):
 		}
 	}
 	return "", nil, failure
@@ -182,10 +181,8 @@ func (q nodeQuery) awaitContact(ctx context.Context, self configs.Node, peer str
 			q.a.Notef("%s has reached %s.", self.Name, peer)
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, events.BeatEvery/2) != nil {
 			return events.ErrInterrupted
-		case <-time.After(events.BeatEvery / 2):
 		}
 	}
 	return app.WithAdvice(fmt.Errorf("%w: %s has not reached %s", events.ErrUnreachable, self.Name, peer),

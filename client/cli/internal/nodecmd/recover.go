@@ -24,6 +24,7 @@ import (
 	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/sleep"
 	"dht/nodes/access"
 	"dht/nodes/invite"
 )
@@ -358,9 +359,7 @@ func (r *recovery) awaitNodes(ctx context.Context) {
 			continue
 		}
 		for !r.canLogIn(ctx, n) {
-			select {
-			case <-time.After(restartPoll):
-			case <-ctx.Done():
+			if sleep.For(ctx, restartPoll) != nil {
 				r.Notef("%s has not switched to the new files yet: restart it.", n.Name)
 				return
 			}

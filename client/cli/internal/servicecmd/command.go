@@ -19,6 +19,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/events/shellword"
+	"dht/events/sleep"
 	"dht/nodes/placement"
 	"dht/nodes/redis/local"
 )
@@ -199,7 +200,7 @@ func awaitNode(ctx context.Context, a *app.App, node string, began time.Time) (s
 		if err == nil || time.Now().After(deadline) {
 			return state, err
 		}
-		if err := pause(ctx); err != nil {
+		if err := sleep.For(ctx, pollInterval); err != nil {
 			return "", err
 		}
 	}

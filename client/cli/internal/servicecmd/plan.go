@@ -16,6 +16,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/events/safefile"
 	"dht/events/shellword"
+	"dht/events/sleep"
 )
 
 // plan is how one service manager handles a service.
@@ -123,7 +124,7 @@ func (c command) String() string { return shellword.Join(c.args...) }
 
 func (c command) run(ctx context.Context) error {
 	out, err := runCommand(ctx, c.args)
-	for i := 0; err != nil && i < c.retries && pause(ctx) == nil; i++ {
+	for i := 0; err != nil && i < c.retries && sleep.For(ctx, pollInterval) == nil; i++ {
 		out, err = runCommand(ctx, c.args)
 	}
 	succeeded := err == nil && strings.Contains(out, c.want)
@@ -144,15 +145,6 @@ const (
 	managerTimeout = 10 * time.Second // for a service manager to start or react
 	stopTimeout    = 30 * time.Second // after which the service manager kills a node that is stopping
 )
-
-func pause(ctx context.Context) error {
-	select {
-	case <-time.After(pollInterval):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
 
 func runCommand(ctx context.Context, args []string) (string, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)

@@ -12,6 +12,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/sleep"
 )
 
 // announceReady waits until every node in list responds from a process started after began, then prints what to try
@@ -21,13 +22,11 @@ func announceReady(ctx, running context.Context, a *app.App, list []process, beg
 		return
 	}
 	for !allReady(a, running, list, began) {
-		select {
-		case <-running.Done():
+		if sleep.For(running, 100*time.Millisecond) != nil {
 			if ctx.Err() == nil {
 				a.Notef("\n%s  A process exited during startup; see its output above.\n", a.Err.Bad("Not ready."))
 			}
 			return
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 	// Use a single write, so that no log line of a node is interleaved.
