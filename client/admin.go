@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
+	"dht/events/link"
 	"dht/events/quorum"
 	"dht/events/sleep"
 	"dht/nodes/placement"
@@ -217,14 +219,15 @@ func (c *Client) fetchInfo(ctx context.Context, node string) *events.Info {
 	defer cancel()
 	var got atomic.Pointer[events.Info]
 	var calls sync.WaitGroup
-	for pause := c.links.HedgeDelay(node); ctx.Err() == nil; pause *= 2 {
+	hedgeDelay := c.links.HedgeDelay(node)
+	for attempt := 0; ctx.Err() == nil; attempt++ {
 		calls.Go(func() {
 			if info, _ := c.requestInfo(ctx, node); info != nil {
 				got.Store(info)
 				cancel()
 			}
 		})
-		_ = sleep.For(ctx, pause)
+		_ = sleep.For(ctx, backoff.Delay(hedgeDelay, link.MaxWait, attempt))
 	}
 	calls.Wait()
 	return got.Load()

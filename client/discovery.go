@@ -11,6 +11,7 @@ import (
 
 	"dht/client/internal/transport"
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/link"
 	"dht/events/sleep"
 	"dht/nodes/placement"
@@ -212,13 +213,14 @@ func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Du
 	defer r.mu.Unlock()
 	start := time.Now()
 	limit = r.timeLimit(base)
-	for pause := r.client.links.HedgeDelay(); ; pause *= 2 {
+	hedgeDelay := r.client.links.HedgeDelay()
+	for attempt := 0; ; attempt++ {
 		if now := time.Now(); r.shouldRepeat(now.Sub(r.sent)) {
 			r.sent = now
 			r.calls.Go(func() { r.broadcast(ctx, now) })
 		}
 		r.mu.Unlock()
-		active := sleep.For(ctx, min(pause, limit-time.Since(start))) == nil
+		active := sleep.For(ctx, backoff.Delay(hedgeDelay, limit-time.Since(start), attempt)) == nil
 		r.mu.Lock()
 		r.round++
 		limit = r.timeLimit(base)

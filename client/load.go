@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/link"
 	"dht/events/sleep"
 )
@@ -170,8 +171,8 @@ func (l *loader) work(ctx context.Context) {
 // store puts items, and repeats those that fail for a transient reason.
 func (l *loader) store(ctx context.Context, items []Item) {
 	c := l.client
-	pause := max(link.MinHedgeDelay, c.links.ClusterTimeout(0)/16)
-	for attempt := 1; len(items) > 0; attempt, pause = attempt+1, min(2*pause, c.links.ClusterTimeout(DefaultTimeout)) {
+	firstPause := max(link.MinHedgeDelay, c.links.ClusterTimeout(0)/16)
+	for attempt := 1; len(items) > 0; attempt++ {
 		start := time.Now()
 		results := c.PutMany(ctx, items, l.opts...)
 		for i, item := range items {
@@ -200,6 +201,7 @@ func (l *loader) store(ctx context.Context, items []Item) {
 		l.changed.Broadcast()
 		items = again
 		if len(items) > 0 {
+			pause := backoff.Delay(firstPause, c.links.ClusterTimeout(DefaultTimeout), attempt-1)
 			_ = sleep.For(ctx, pause) // if ctx is done, the next attempt fails without being sent
 		}
 	}

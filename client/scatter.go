@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/link"
 	"dht/events/quorum"
 	"dht/events/sleep"
@@ -171,7 +172,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 	for k := range open {
 		open[k] = k
 	}
-	for pause := link.MinHedgeDelay; ; pause *= 2 {
+	for attempt := 0; ; attempt++ {
 		for some := range slices.Chunk(open, events.MaxEntries) {
 			if !c.locateBatch(ctx, m.NodeName(i), keys, some, status) {
 				return
@@ -183,7 +184,7 @@ func (c *Client) locateOnNode(ctx context.Context, m *placement.Map, i int, keys
 		if len(open) == 0 {
 			return
 		}
-		if sleep.For(ctx, pause) != nil {
+		if sleep.For(ctx, backoff.Delay(link.MinHedgeDelay, link.MaxWait, attempt)) != nil {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"dht/client"
 	"dht/client/internal/past"
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/sleep"
 )
 
@@ -92,14 +93,15 @@ func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, w
 
 // writeWithRetry repeats a write after transient errors, which its condition makes safe.
 func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err error) {
-	for pause := 100 * time.Millisecond; pause < 2*time.Second; pause *= 2 {
+	const attempts = 5
+	for attempt := range attempts {
 		switch err = p.write(ctx, s, value); events.CodeOf(err) {
 		case events.ErrUnknown, events.ErrOwnerOffline, events.ErrUnreachable, events.ErrBusy, events.ErrLate,
 			events.ErrStaleMap:
 		default:
 			return err
 		}
-		if err := sleep.For(ctx, pause); err != nil {
+		if err := sleep.For(ctx, backoff.Delay(100*time.Millisecond, 2*time.Second, attempt)); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/sleep"
 )
 
@@ -46,8 +47,9 @@ func (s *Server) servesAny() bool { return s.Coordinator != nil && !s.isLeaf() }
 // runQueueGroup keeps the membership up to date until ctx is done. It checks often while the node starts, and then at
 // each heartbeat.
 func (s *Server) runQueueGroup(ctx context.Context) {
-	for pause := 5 * time.Millisecond; s.servesAny(); pause = min(2*pause, events.BeatEvery) {
+	for round := 0; s.servesAny(); round++ {
 		s.UpdateQueueGroup()
+		pause := backoff.Delay(5*time.Millisecond, events.BeatEvery, round)
 		if sleep.For(ctx, min(pause, s.node.UntilHeartbeat())) != nil {
 			return
 		}

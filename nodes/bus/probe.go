@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/nodes/members"
 )
 
@@ -36,7 +37,7 @@ func (h *handshake) probe(ctx context.Context) error {
 	p.hasPeers = len(p.unanswered()) > 0
 	slowness := h.connectTime(ctx)
 	begun := time.Now()
-	pause := firstProbeDelay + slowness/8
+	queries := 0
 	timeout := probeTimeout + slowness
 	confirmWithin := confirmTimeout + slowness
 	retry := time.NewTimer(0)
@@ -53,8 +54,8 @@ func (h *handshake) probe(ctx context.Context) error {
 			}
 		case <-retry.C:
 			h.queryAll()
-			retry.Reset(pause)
-			pause *= 2
+			retry.Reset(backoff.Delay(firstProbeDelay+slowness/8, timeout+confirmWithin, queries))
+			queries++
 		case <-timer.C:
 			done = true
 		case <-ctx.Done():

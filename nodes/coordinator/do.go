@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/cutoff"
 	"dht/events/link"
 	"dht/events/quorum"
@@ -399,7 +400,7 @@ func (p *pending) retry() bool {
 		p.start()
 		return true
 	}
-	pause := min(minMapRetry<<min(p.mapRetries, 8), maxMapRetry)
+	pause := backoff.Delay(minMapRetry, maxMapRetry, p.mapRetries)
 	p.mapRetries++
 	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.deadline) {
 		return false

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/nodes"
 )
 
@@ -266,7 +267,7 @@ func (b *Batch) waitBeforeRetry(i int) bool {
 	if b.mapRetries == 0 {
 		b.mapRetryUntil = clock.Now().Add(b.coord.DefaultTimeout())
 	}
-	b.coord.Await(changed, min(minMapRetry<<min(b.mapRetries, 8), maxMapRetry))
+	b.coord.Await(changed, backoff.Delay(minMapRetry, maxMapRetry, b.mapRetries))
 	b.mapRetries++
 	return b.coord.Context.Err() == nil && clock.Now().Before(b.mapRetryUntil)
 }

@@ -1,6 +1,10 @@
 package feed
 
-import "time"
+import (
+	"time"
+
+	"dht/events/backoff"
+)
 
 const (
 	minRetryPause = 100 * time.Millisecond
@@ -35,9 +39,9 @@ func (b Backoff) Crowded() bool { return b.Others > manyOthers }
 func (b Backoff) Pause(keys int, random float64) time.Duration {
 	spread := time.Duration(max(0, b.Others-fewOthers)) * (compareTime + time.Duration(keys)*keyTime)
 	doublings := min(b.Failures, 6)
-	pause := patience(b.Others) + time.Duration(random*float64(min(spread<<doublings, maxSpread)))
+	pause := patience(b.Others) + time.Duration(random*float64(backoff.Delay(spread, maxSpread, doublings)))
 	if b.Failures > 0 {
-		pause += min(minRetryPause<<(doublings-1), maxRetryPause)
+		pause += backoff.Delay(minRetryPause, maxRetryPause, doublings-1)
 	}
 	return pause
 }

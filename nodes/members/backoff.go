@@ -1,6 +1,10 @@
 package members
 
-import "time"
+import (
+	"time"
+
+	"dht/events/backoff"
+)
 
 const (
 	firstPause   = 100 * time.Millisecond
@@ -10,6 +14,5 @@ const (
 // Backoff returns the pause after the given number of consecutive attempts to query or dial a node. It doubles each
 // time, up to a limit.
 func Backoff(tries int) time.Duration {
-	const doublings = 8 // enough to reach longestPause
-	return min(firstPause<<min(max(tries-1, 0), doublings), longestPause)
+	return backoff.Delay(firstPause, longestPause, tries-1)
 }

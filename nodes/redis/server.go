@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/nodes"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
@@ -142,7 +143,8 @@ type listenerPolicy struct {
 }
 
 func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
-	for pause := time.Millisecond; ; {
+	failures := 0
+	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
@@ -151,14 +153,14 @@ func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
 			s.warnings.refused.log(s.Logger,
 				"cannot accept a connection", "err", err)
 			select {
-			case <-time.After(pause):
-				pause = min(2*pause, time.Second)
+			case <-time.After(backoff.Delay(time.Millisecond, time.Second, failures)):
+				failures++
 				continue
 			case <-s.stopping:
 				return
 			}
 		}
-		pause = time.Millisecond
+		failures = 0
 		s.stats.accepted.Add(1)
 		s.start(conn, policy)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
 )
 
 // These errors interrupt work that has not failed.
@@ -78,7 +79,7 @@ func (r *Repair) attempt(s *retries, work func() error) bool {
 		s.next = now.Add(min(max(firstPoll, now.Sub(s.declined)/8), lastPoll, r.every()))
 		r.wakeBy(s.next)
 	default:
-		s.next = now.Add(min(firstRetry<<min(s.failures, 10), lastRetry, r.every()))
+		s.next = now.Add(backoff.Delay(firstRetry, min(lastRetry, r.every()), s.failures))
 		s.declined = time.Time{}
 		s.failures++
 		if !s.reported && (s.failures > quietFailures || !errors.Is(err, events.ErrBusy)) {

@@ -14,6 +14,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/events/backoff"
 )
 
 const (
@@ -51,7 +52,7 @@ func (l *connectErrors) unlogged(tries int) (err error) {
 
 // reconnectDelay returns the pause after the nth pass over all servers: capped exponential backoff with jitter.
 func reconnectDelay(n int) time.Duration {
-	pause := min(minReconnectDelay<<min(n-1, 10), maxReconnectDelay)
+	pause := backoff.Delay(minReconnectDelay, maxReconnectDelay, n-1)
 	return pause - rand.N(pause/4)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/backoff"
 	"dht/events/sleep"
 	"dht/nodes/store"
 )
@@ -85,7 +86,7 @@ const maxPause = 30 * time.Second
 
 // follow replays the stream as it is written, until ctx ends. After an error it starts over.
 func (l *log) follow(ctx context.Context) *store.Journal {
-	for pause := acquireEvery; ; pause = min(2*pause, maxPause) {
+	for attempt := 0; ; attempt++ {
 		j := l.newJournal()
 		err := l.replay(ctx, j, math.MaxUint64)
 		if ctx.Err() != nil {
@@ -93,7 +94,7 @@ func (l *log) follow(ctx context.Context) *store.Journal {
 		}
 		l.options.Log.Warn("reading the stream again", "stream", l.name, "err", err)
 		_ = j.Abandon() // it was never opened
-		_ = sleep.For(ctx, pause)
+		_ = sleep.For(ctx, backoff.Delay(acquireEvery, maxPause, attempt))
 	}
 }
 
