@@ -1,6 +1,10 @@
 package broker
 
-import "testing"
+import (
+	"testing"
+
+	"dht/events/filelimit"
+)
 
 // TestClientsOf_LeavesFiles: clients of the bus take a share of the process's files,
 // however few there are.
@@ -14,7 +18,7 @@ func TestClientsOf_LeavesFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if opts.MaxConn != clientsOf(files()) {
-		t.Errorf("the server takes %d clients, want %d", opts.MaxConn, clientsOf(files()))
+	if opts.MaxConn != clientsOf(filelimit.Get()) {
+		t.Errorf("the server takes %d clients, want %d", opts.MaxConn, clientsOf(filelimit.Get()))
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"dht/events/filelimit"
 )
 
 // Options configure a [Broker].
@@ -78,7 +80,7 @@ func (o Options) server() (*server.Options, error) {
 		// Keep a slow reader while it makes progress. The default closes it at the first missed deadline.
 		WriteDeadline: writeTimeout,
 		WriteTimeout:  server.WriteTimeoutPolicyRetry,
-		MaxConn:       clientsOf(files()),
+		MaxConn:       clientsOf(filelimit.Get()),
 		JetStream:     o.Storage.Folder != "",
 		StoreDir:      o.Storage.Folder,
 		SyncAlways:    o.Storage.Sync,

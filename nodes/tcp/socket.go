@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net"
 	"time"
+
+	"dht/events/filelimit"
 )
 
 // ErrNoData is returned by a read that found nothing, on a connection whose reads do not block: see [Holder].
@@ -32,7 +34,7 @@ func withKeepAlive(conn net.Conn) net.Conn {
 
 // MaxClients returns wanted, or less if the process may not open enough files for that many connections.
 func MaxClients(wanted int) int {
-	if n, ok := maxOpenFiles(); ok {
+	if n := filelimit.Get(); n != filelimit.None {
 		return min(wanted, clientLimit(n))
 	}
 	return wanted

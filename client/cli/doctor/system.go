@@ -1,6 +1,10 @@
 package doctor
 
-import "fmt"
+import (
+	"fmt"
+
+	"dht/events/filelimit"
+)
 
 // A node needs a file descriptor for each client, peer and journal segment. Below fewFiles it may have to reject
 // clients, and below tooFewFiles it can barely run.
@@ -11,7 +15,7 @@ const (
 
 // System checks the limits of the operating system. It needs no cluster file.
 func System(getenv func(string) string) (list []Finding) {
-	if n, limited := openFiles(); limited {
+	if n := filelimit.Get(); n != filelimit.None {
 		list = append(list, files(n))
 	}
 	if getenv("TERMUX_VERSION") != "" {

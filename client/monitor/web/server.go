@@ -20,6 +20,7 @@ import (
 	"dht/client"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/filelimit"
 	"dht/events/link"
 )
 
@@ -82,7 +83,7 @@ func Listen(addr string, o Options) (*Server, error) {
 	tcp, _ := tcpListener.Addr().(*net.TCPAddr)
 	name, _, _ := net.SplitHostPort(addr) // net.Listen has validated addr
 	s := &Server{Options: o, listener: tcpListener, name: name, loopback: tcp != nil && tcp.IP.IsLoopback(),
-		serving: make(chan struct{}), conns: newConnections(files())}
+		serving: make(chan struct{}), conns: newConnections(filelimit.Get())}
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	s.http = &http.Server{

@@ -1,0 +1,5 @@
+//go:build !unix
+
+package filelimit
+
+func get() uint64 { return None }
