@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"dht/client/internal/transient"
 	"dht/events"
 	"dht/events/backoff"
 	"dht/events/link"
@@ -223,16 +224,14 @@ func (l *loader) resize(size int, start time.Time, failed bool) {
 	}
 }
 
-// isTransient reports whether a put that failed with err may succeed if it is repeated soon.
+// isTransient is like [transient.Is], but gives up on a cluster that has never answered.
 func (c *Client) isTransient(err error) bool {
-	switch events.CodeOf(err) {
-	case events.ErrUnknown, events.ErrOwnerOffline, events.ErrBusy, events.ErrLate, events.ErrStaleMap:
-		return true
-	case events.ErrUnreachable: // unless the cluster has never answered
+	if events.CodeOf(err) == events.ErrUnreachable {
 		m, stale := c.cachedMap()
-		return (m != nil || stale) && c.ctx.Err() == nil
+		hasAnswered := m != nil || stale
+		return hasAnswered && c.ctx.Err() == nil
 	}
-	return false
+	return transient.Is(err)
 }
 
 // next dequeues all waiting items, unless the load has stopped. It reuses the memory of last.

@@ -234,7 +234,10 @@ func (v *view) awaitTurn(ctx context.Context) bool {
 		backoff := v.backoff
 		keys := len(v.entries)
 		v.mu.RUnlock()
-		if !stale || errors.Is(why, last) || sleep.For(ctx, backoff.Pause(keys, rand.Float64())) != nil || !backoff.Crowded() {
+		if !stale || errors.Is(why, last) {
+			break
+		}
+		if sleep.For(ctx, backoff.Pause(keys, rand.Float64())) != nil || !backoff.Crowded() {
 			break
 		}
 		last = why

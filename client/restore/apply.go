@@ -12,6 +12,7 @@ import (
 
 	"dht/client"
 	"dht/client/internal/past"
+	"dht/client/internal/transient"
 	"dht/events"
 	"dht/events/backoff"
 	"dht/events/sleep"
@@ -95,10 +96,8 @@ func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, w
 func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err error) {
 	const attempts = 5
 	for attempt := range attempts {
-		switch err = p.write(ctx, s, value); events.CodeOf(err) {
-		case events.ErrUnknown, events.ErrOwnerOffline, events.ErrUnreachable, events.ErrBusy, events.ErrLate,
-			events.ErrStaleMap:
-		default:
+		err = p.write(ctx, s, value)
+		if !transient.Is(err) {
 			return err
 		}
 		if err := sleep.For(ctx, backoff.Delay(100*time.Millisecond, 2*time.Second, attempt)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"dht/client/internal/transient"
 	"dht/events"
 	"dht/events/sleep"
 )
@@ -55,12 +56,7 @@ func isConflict(err error) bool { return errors.As(err, new(conflictError)) }
 
 // isTransient reports whether a request that failed with err may succeed later.
 func isTransient(err error) bool {
-	switch events.CodeOf(err) {
-	case events.ErrUnknown, events.ErrOwnerOffline, events.ErrUnreachable, events.ErrBusy, events.ErrStaleMap,
-		events.ErrLate, events.ErrStopped:
-		return true
-	}
-	return errors.Is(err, context.DeadlineExceeded)
+	return transient.Is(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // read updates c.version from the cluster. It returns a conflictError if another process holds the lock.
