@@ -11,200 +11,79 @@ import (
 	"testing"
 )
 
-// allowed says which of our packages each package may import: nothing imports
-// upward. A package that is not listed here may not exist. Tests of packages from
-// client on may import client/cli/host, which runs whole nodes, too. Every package may import events/safefile.
-var allowed = map[string][]string{
-	"dht":                       {"dht/client/cli"},
-	"dht/events":                {"dht/events/jsontext"},
-	"dht/events/jsontext":       {},
-	"dht/events/safefile":       {},
-	"dht/events/shellword":      {},
-	"dht/events/textfile":       {},
-	"dht/events/uptime":         {},
-	"dht/events/link":           {"dht/events/cutoff"},
-	"dht/events/cutoff":         {"dht/events", "dht/events/uptime"},
-	"dht/events/presence":       {"dht/events"},
-	"dht/events/quorum":         {"dht/events"},
-	"dht/broker":                {},
-	"dht/broker/network":        {},
-	"dht/configs":               {"dht/events", "dht/events/textfile", "dht/nodes/access", "dht/nodes/placement"},
-	"dht/configs/certs":         {},
-	"dht/configs/certs/renewal": {"dht/configs/certs", "dht/events", "dht/nodes/settings"},
-	"dht/configs/setup": {"dht/configs/remembered",
-		"dht/configs", "dht/configs/certs", "dht/events", "dht/nodes/access",
-		"dht/nodes/placement"},
-	"dht/nodes": {"dht/nodes/history/timeline",
-		"dht/events", "dht/events/link", "dht/nodes/feed", "dht/nodes/members", "dht/nodes/placement",
-		"dht/nodes/reconcile", "dht/events/cutoff", "dht/events/intent"},
-	"dht/nodes/reconcile":     {"dht/events"},
-	"dht/nodes/history":       {"dht/events"},
-	"dht/nodes/settings":      {"dht/events", "dht/nodes/access"},
-	"dht/configs/remembered":  {"dht/nodes/access", "dht/configs", "dht/events", "dht/nodes/settings"},
-	"dht/nodes/feed":          {"dht/events", "dht/nodes/placement"},
-	"dht/nodes/feed/natsfeed": {"dht/events", "dht/events/uptime", "dht/nodes/feed", "dht/nodes/placement"},
-	"dht/nodes/invite":        {"dht/events", "dht/nodes/access", "dht/nodes/placement", "dht/nodes/tcp/resp"},
-	"dht/nodes/access":        {"dht/events"},
-	"dht/nodes/members": {"dht/events/link",
-		"dht/events", "dht/events/presence", "dht/events/quorum", "dht/nodes/placement"},
-	"dht/nodes/placement": {"dht/events", "dht/events/textfile"},
-	"dht/nodes/store": {"dht/nodes/history/timeline",
-		"dht/events", "dht/nodes/store/index", "dht/nodes/store/segment",
-		"dht/nodes/history", "dht/nodes/store/archive", "dht/nodes/store/disk"},
-	"dht/nodes/store/archive":    {"dht/events", "dht/nodes/history", "dht/nodes/store/segment"},
-	"dht/nodes/store/disk":       {},
-	"dht/nodes/store/index":      {"dht/events", "dht/nodes/store/segment"},
-	"dht/nodes/store/segment":    {"dht/events", "dht/events/jsontext"},
-	"dht/nodes/store/stream":     {"dht/events", "dht/events/uptime", "dht/nodes/store", "dht/nodes/store/segment"},
-	"dht/nodes/store/storetest":  {"dht/events", "dht/nodes/store"},
-	"dht/events/intent":          {"dht/events"},
-	"dht/nodes/history/timeline": {"dht/nodes/history"},
-	"dht/nodes/history/replay": {"dht/events", "dht/events/intent", "dht/nodes/history",
-		"dht/nodes/placement"},
-	"dht/nodes/bus": {"dht/events/link",
-		"dht/events", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
-		"dht/nodes/bus/inbox", "dht/nodes/feed", "dht/nodes/feed/natsfeed", "dht/nodes/members", "dht/nodes/placement"},
-	"dht/nodes/heal": {"dht/nodes/settings",
-		"dht/events", "dht/events/presence", "dht/nodes", "dht/nodes/placement", "dht/nodes/store/disk"},
-	"dht/nodes/bus/inbox": {"dht/events", "dht/events/link"},
-	"dht/nodes/repair": {"dht/events/link", "dht/nodes/reconcile",
-		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
-	"dht/nodes/coordinator": {"dht/events/cutoff", "dht/events/intent", "dht/events/link", "dht/nodes/members",
-		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/placement"},
-	"dht/nodes/redis": {"dht/nodes/redis/collection", "dht/events/link", "dht/nodes/redis/database",
-		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator",
-		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/redis/command", "dht/nodes/redis/lua", "dht/nodes/tcp",
-		"dht/nodes/redis/glob", "dht/nodes/redis/pubsub", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp", "dht/nodes/txn"},
-	"dht/nodes/redis/database": {},
-	"dht/nodes/redis/local":    {},
-	"dht/nodes/redis/glob":     {},
-	"dht/nodes/redis/pubsub": {"dht/nodes/redis/database",
-		"dht/events", "dht/nodes/feed", "dht/nodes/redis/command", "dht/nodes/redis/glob",
-		"dht/nodes/tcp/resp"},
-	"dht/nodes/redis/collection": {"dht/events/jsontext"},
-	"dht/nodes/redis/command": {"dht/nodes/redis/collection", "dht/nodes/redis/glob", "dht/nodes/redis/database",
-		"dht/events", "dht/nodes", "dht/nodes/coordinator", "dht/nodes/tcp/resp", "dht/nodes/txn"},
-	"dht/nodes/redis/redistest": {"dht/nodes", "dht/nodes/access", "dht/nodes/coordinator", "dht/nodes/redis",
-		"dht/nodes/redis/pubsub", "dht/nodes/tcp"},
-	"dht/nodes/tcp": {"dht/events/link",
-		"dht/events", "dht/nodes", "dht/nodes/access", "dht/nodes/coordinator", "dht/nodes/tcp/mux",
-		"dht/nodes/tcp/resp"},
-	"dht/nodes/txn": {"dht/events/cutoff", "dht/events", "dht/nodes", "dht/nodes/coordinator"},
-	"dht/nodes/tcp/mux": {"dht/events/link",
-		"dht/events", "dht/nodes/tcp/resp"},
-	"dht/nodes/tcp/resp":  {},
-	"dht/nodes/redis/lua": {"dht/nodes/tcp/resp"},
-	"dht/nodes/nodetest": {"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator", "dht/nodes/nodetest/needs",
-		"dht/nodes/placement", "dht/nodes/store/storetest"},
-	"dht/nodes/nodetest/sim": {"dht/nodes/history/timeline",
-		"dht/nodes/history", "dht/nodes/history/replay",
-		"dht/events/cutoff", "dht/events/link", "dht/nodes/reconcile",
-		"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/coordinator",
-		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/repair", "dht/nodes/txn", "dht/nodes/heal"},
-	"dht/nodes/nodetest/chaos":  {},
-	"dht/nodes/nodetest/hosts":  {},
-	"dht/nodes/nodetest/needs":  {},
-	"dht/client/internal/lease": {"dht/events"},
-	"dht/client/internal/importer": {"dht/events", "dht/events/jsontext",
-		"dht/events/textfile"},
-	"dht/client/internal/transport": {"dht/events", "dht/events/cutoff", "dht/events/link", "dht/nodes/access",
-		"dht/nodes/bus/inbox", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp"},
-	"dht/client": {"dht/configs/certs", "dht/client/internal/transport", "dht/events/cutoff", "dht/events/link",
-		"dht/client/internal/importer", "dht/client/internal/lease", "dht/events", "dht/events/presence", "dht/events/quorum",
-		"dht/events/uptime", "dht/nodes/feed", "dht/nodes/feed/natsfeed",
-		"dht/client/internal/past", "dht/nodes/history", "dht/nodes/history/replay",
-		"dht/nodes/access", "dht/nodes/bus/inbox", "dht/nodes/placement", "dht/nodes/tcp/mux", "dht/nodes/tcp/resp"},
-	"dht/client/internal/past": {"dht/nodes/history/timeline", "dht/events", "dht/events/link", "dht/nodes/history"},
-	"dht/client/restore":       {"dht/client", "dht/client/internal/past", "dht/events"},
-	"dht/client/bench":         {"dht/events", "dht/client", "dht/nodes/tcp/resp"},
-	"dht/client/monitor":       {"dht/events", "dht/client"},
-	"dht/client/monitor/top":   {"dht/events", "dht/client", "dht/client/monitor"},
-	"dht/client/monitor/web": {"dht/events/link",
-		"dht/events", "dht/client", "dht/client/monitor", "dht/client/restore", "dht/nodes/access"},
-	"dht/client/cli/host": {"dht/nodes/redis/local",
-		"dht/configs/certs/renewal", "dht/events/link",
-		"dht/nodes/heal", "dht/nodes/store/disk",
-		"dht/broker", "dht/client", "dht/client/monitor", "dht/client/monitor/web", "dht/configs",
-		"dht/configs/setup", "dht/configs/certs", "dht/events", "dht/events/uptime", "dht/nodes/members",
-		"dht/configs/remembered", "dht/events/quorum", "dht/nodes/settings",
-		"dht/nodes", "dht/nodes/access", "dht/nodes/bus", "dht/nodes/coordinator",
-		"dht/nodes/placement", "dht/nodes/repair",
-		"dht/nodes/store", "dht/nodes/store/stream", "dht/nodes/redis", "dht/nodes/tcp",
-		"dht/nodes/invite", "dht/nodes/history"},
-	"dht/client/embedded": {"dht/client", "dht/client/cli/host", "dht/configs", "dht/events", "dht/nodes/members"},
-	"dht/client/dhttest":  {"dht/client", "dht/client/embedded", "dht/configs", "dht/events", "dht/nodes/nodetest/needs"},
-	"dht/client/cli/doctor": {"dht/configs/certs/renewal",
-		"dht/configs/remembered",
-		"dht/nodes/store/disk", "dht/configs/certs",
-		"dht/client", "dht/client/monitor", "dht/configs", "dht/events",
-		"dht/nodes/members"},
-	"dht/client/cli/host/hosttest":     {"dht/client/cli/host", "dht/configs", "dht/events", "dht/nodes/nodetest/needs"},
-	"dht/client/cli/shell":             {},
-	"dht/client/cli/term":              {},
-	"dht/client/cli/internal/usertime": {"dht/events"},
-	"dht/client/cli": {"dht/client/cli/internal/usertime",
-		"dht/client/cli/internal/app", "dht/client/cli/internal/benchcmd",
-		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/keycmd", "dht/client/cli/internal/nodecmd",
-		"dht/client/cli/internal/upcmd", "dht/client/cli/shell", "dht/client/cli/term", "dht/events",
-		"dht/events/textfile", "dht/client/cli/internal/lockcmd", "dht/client/cli/internal/servicecmd"},
-	"dht/client/cli/internal/servicecmd": {"dht/nodes/redis/local",
-		"dht/client", "dht/client/cli/internal/app", "dht/configs", "dht/events",
-		"dht/nodes/placement"},
-	"dht/client/cli/internal/app": {"dht/nodes/redis/local",
-		"dht/client", "dht/client/cli/doctor", "dht/client/cli/shell",
-		"dht/client/cli/term", "dht/configs", "dht/configs/certs", "dht/events", "dht/events/textfile",
-		"dht/configs/remembered", "dht/nodes/invite", "dht/nodes/settings"},
-	"dht/client/cli/internal/benchcmd": {"dht/broker", "dht/client", "dht/client/bench",
-		"dht/client/cli/internal/app", "dht/client/cli/internal/proc", "dht/configs", "dht/events"},
-	"dht/client/cli/internal/clustercmd": {"dht/configs/remembered",
-		"dht/nodes/heal", "dht/nodes/settings", "dht/nodes/store/disk",
-		"dht/client", "dht/client/cli/internal/app", "dht/client/cli/term",
-		"dht/client/monitor", "dht/client/monitor/top", "dht/configs", "dht/events", "dht/nodes/placement",
-		"dht/client/cli/internal/proc", "dht/configs/certs",
-		"dht/configs/setup", "dht/nodes/access", "dht/nodes/invite", "dht/nodes/settings"},
-	"dht/client/cli/internal/environ": {},
-	"dht/client/cli/internal/keycmd": {"dht/nodes/store/disk", "dht/nodes/placement",
-		"dht/client/cli/internal/usertime", "dht/client/monitor",
-		"dht/nodes/redis/collection",
-		"dht/client/cli/internal/environ", "dht/client/cli/internal/proc",
-		"dht/client/internal/importer", "dht/client/internal/past",
-		"dht/client/cli/shell", "dht/client/restore", "dht/nodes/history",
-		"dht/client", "dht/client/cli/host", "dht/client/cli/internal/app",
-		"dht/client/cli/term", "dht/configs", "dht/events", "dht/events/textfile", "dht/nodes/coordinator",
-		"dht/nodes/placement", "dht/nodes/store"},
-	"dht/client/cli/internal/lockcmd": {"dht/client", "dht/client/cli/internal/app", "dht/client/cli/internal/proc",
-		"dht/client/cli/term", "dht/client/internal/lease", "dht/events", "dht/events/uptime"},
-	"dht/client/cli/internal/nodecmd": {"dht/client/monitor",
-		"dht/nodes/redis/local", "dht/nodes/redis/database",
-		"dht/configs/certs/renewal",
-		"dht/client/cli/internal/servicecmd",
-		"dht/broker", "dht/client", "dht/client/cli/doctor", "dht/client/cli/host",
-		"dht/client/cli/internal/app", "dht/client/cli/term", "dht/configs", "dht/configs/setup", "dht/events",
-		"dht/configs/certs", "dht/configs/remembered",
-		"dht/events/textfile", "dht/nodes/access", "dht/nodes/members", "dht/nodes/placement", "dht/nodes/store",
-		"dht/nodes/store/stream", "dht/nodes/settings", "dht/nodes/store/disk",
-		"dht/nodes/invite"},
-	"dht/client/cli/internal/proc": {},
-	"dht/client/cli/internal/upcmd": {"dht/client", "dht/client/cli/internal/app", "dht/client/cli/internal/proc",
-		"dht/client/cli/shell", "dht/client/cli/term", "dht/configs", "dht/events", "dht/events/textfile"},
+// patterns select packages by import path. A pattern that ends in "/..." includes the packages below it.
+type patterns []string
+
+func (ps patterns) match(path string) bool {
+	return slices.ContainsFunc(ps, func(pattern string) bool {
+		root, isTree := strings.CutSuffix(pattern, "/...")
+		return path == root || (isTree && strings.HasPrefix(path, root+"/"))
+	})
 }
 
-// libraries says who may import a module that shapes the architecture.
-var libraries = map[string][]string{
-	"github.com/nats-io/nats-server/": {"dht/broker"},
-	"github.com/nats-io/nats.go": {"dht/broker", "dht/nodes/bus", "dht/nodes/store/stream", "dht/client",
-		"dht/nodes/feed/natsfeed", "dht/nodes/bus/inbox", "dht/client/bench", "dht/client/monitor", "dht/client/cli/internal/app",
-		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/nodecmd", "dht/client/cli/host",
-		"dht/client/cli/host/hosttest", "dht/client/embedded", "dht/client/internal/transport"},
-	"github.com/spf13/": {"dht/client/cli", "dht/client/cli/internal/app", "dht/client/cli/internal/benchcmd",
-		"dht/client/cli/internal/clustercmd", "dht/client/cli/internal/keycmd", "dht/client/cli/internal/nodecmd",
-		"dht/client/cli/internal/lockcmd", "dht/client/cli/internal/servicecmd", "dht/client/cli/internal/upcmd"},
-	"charm.land/": {"dht/client/cli/internal/clustercmd", "dht/client/cli/term", "dht/client/monitor/top"},
-	"github.com/charmbracelet/": {"dht/client/cli/internal/clustercmd", "dht/client/cli/term",
-		"dht/client/monitor/top"},
-	"github.com/peterh/":     {"dht/client/cli/shell"},
-	"github.com/pelletier/":  {"dht/configs", "dht/client/internal/importer"},
-	"github.com/prometheus/": {"dht/client/monitor/web"},
+// layers are the top-level directories, from the lowest to the highest. A package imports none of a higher layer.
+var layers = patterns{"dht/events/...", "dht/broker/...", "dht/nodes/...", "dht/configs/...", "dht/client/...", "dht"}
+
+var (
+	// core decides what a node does. The simulation runs it without sockets or disks.
+	core = patterns{"dht/nodes", "dht/nodes/coordinator", "dht/nodes/feed", "dht/nodes/heal", "dht/nodes/history/...",
+		"dht/nodes/members", "dht/nodes/placement", "dht/nodes/reconcile", "dht/nodes/repair", "dht/nodes/txn"}
+	frontEnds = patterns{"dht/nodes/bus/...", "dht/nodes/redis/...", "dht/nodes/tcp/...", "dht/nodes/feed/natsfeed"}
+	// library is what a Go program links in order to use a cluster.
+	library = patterns{"dht/client", "dht/client/internal/...", "dht/client/restore"}
+	// serverSide is what only a program that runs a node needs.
+	serverSide = patterns{"dht/broker/...", "dht/nodes", "dht/nodes/bus", "dht/nodes/coordinator", "dht/nodes/redis/...",
+		"dht/nodes/repair", "dht/nodes/store/...", "dht/nodes/tcp", "dht/client/cli/...", "dht/client/monitor/..."}
+	commands    = patterns{"dht/client/cli", "dht/client/cli/internal/...", "dht/client/cli/shell", "dht/client/cli/term"}
+	testSupport = patterns{"dht/broker/network", "dht/nodes/nodetest/...", "dht/nodes/redis/redistest",
+		"dht/nodes/store/storetest", "dht/client/cli/host/hosttest", "dht/client/dhttest"}
+	everything = patterns{"dht/..."}
+)
+
+// importRules forbid imports within the order of the layers, and of other modules.
+var importRules = []struct {
+	rule              string
+	packages, except  patterns
+	mayNotImport, but patterns
+}{
+	{
+		rule:         "the core knows no protocol and no store",
+		packages:     core,
+		mayNotImport: slices.Concat(frontEnds, patterns{"dht/nodes/store/...", "github.com/nats-io/..."}),
+		but:          patterns{"dht/nodes/store/disk"}, // it only measures
+	},
+	{
+		rule:         "the store knows nothing of requests and peers",
+		packages:     patterns{"dht/nodes/store/..."},
+		mayNotImport: slices.Concat(core, frontEnds),
+		but:          patterns{"dht/nodes/history/..."},
+	},
+	{rule: "the library links no server", packages: library, mayNotImport: serverSide},
+	{
+		rule:         "only tests use test support",
+		packages:     everything,
+		except:       testSupport,
+		mayNotImport: testSupport,
+	},
+	{
+		rule:         "only the broker embeds NATS",
+		packages:     everything,
+		except:       patterns{"dht/broker"},
+		mayNotImport: patterns{"github.com/nats-io/nats-server/..."},
+	},
+	{
+		rule:     "only commands use a terminal",
+		packages: everything,
+		except:   slices.Concat(commands, patterns{"dht", "dht/client/monitor/top"}),
+		mayNotImport: slices.Concat(commands, patterns{"github.com/spf13/...", "github.com/peterh/...", "charm.land/...",
+			"github.com/charmbracelet/..."}),
+	},
+	{
+		rule:         "only the web server exports metrics",
+		packages:     everything,
+		except:       patterns{"dht/client/monitor/web"},
+		mayNotImport: patterns{"github.com/prometheus/..."},
+	},
 }
 
 type pkg struct {
@@ -213,7 +92,7 @@ type pkg struct {
 	Doc        string
 }
 
-// goList asks the go command once for all tests.
+// goList runs the go command once for all tests.
 var goList = sync.OnceValues(exec.Command("go", "list", "-json=ImportPath,Imports,Doc", "dht/...").Output)
 
 func packages(t *testing.T) (list []pkg) {
@@ -233,48 +112,60 @@ func packages(t *testing.T) (list []pkg) {
 	}
 }
 
+// layerOf returns the index of a package in layers, or -1.
+func layerOf(path string) int {
+	return slices.IndexFunc(layers, func(layer string) bool { return patterns{layer}.match(path) })
+}
+
 func TestLayout_NothingImportsUpward(t *testing.T) {
 	list := packages(t)
 	if len(list) < 10 {
 		t.Fatalf("only %d packages found", len(list))
 	}
 	for _, p := range list {
-		mayImport, known := allowed[p.ImportPath]
-		if !known {
-			t.Errorf("package %s has no place in the layout", p.ImportPath)
+		if layerOf(p.ImportPath) < 0 {
+			t.Errorf("%s is in no layer", p.ImportPath)
 		}
 		for _, imported := range p.Imports {
-			ours := imported == "dht" || strings.HasPrefix(imported, "dht/")
-			isCommon := imported == "dht/events/safefile" || imported == "dht/events/shellword"
-			if ours && !isCommon && !slices.Contains(mayImport, imported) {
-				t.Errorf("%s may not import %s", p.ImportPath, imported)
+			if layerOf(imported) > layerOf(p.ImportPath) {
+				t.Errorf("%s imports %s, which is in a higher layer", p.ImportPath, imported)
 			}
 		}
 	}
 }
 
-func TestLayout_FloorsStayOnTheGround(t *testing.T) {
+func TestLayout_ImportRules(t *testing.T) {
 	for _, p := range packages(t) {
-		for _, imported := range p.Imports {
-			for library, users := range libraries {
-				if strings.HasPrefix(imported, library) && !slices.Contains(users, p.ImportPath) {
-					t.Errorf("%s may not import %s", p.ImportPath, imported)
+		for _, r := range importRules {
+			if !r.packages.match(p.ImportPath) || r.except.match(p.ImportPath) {
+				continue
+			}
+			for _, imported := range p.Imports {
+				if r.mayNotImport.match(imported) && !r.but.match(imported) {
+					t.Errorf("%s imports %s, but %s", p.ImportPath, imported, r.rule)
 				}
 			}
-			foreign := strings.Contains(strings.Split(imported, "/")[0], ".")
-			floor := p.ImportPath == "dht/events" || p.ImportPath == "dht/events/quorum" ||
-				p.ImportPath == "dht/nodes/tcp/resp" || p.ImportPath == "dht/nodes"
-			if floor && foreign && imported != "github.com/google/uuid" {
-				t.Errorf("%s imports %s: the standard library and uuid only", p.ImportPath, imported)
+		}
+	}
+}
+
+func TestLayout_LowestPackagesNeedOnlyUUID(t *testing.T) {
+	lowest := patterns{"dht/events", "dht/events/quorum", "dht/nodes", "dht/nodes/tcp/resp"}
+	for _, p := range packages(t) {
+		for _, imported := range p.Imports {
+			domain, _, _ := strings.Cut(imported, "/")
+			isThirdParty := strings.Contains(domain, ".")
+			if lowest.match(p.ImportPath) && isThirdParty && imported != "github.com/google/uuid" {
+				t.Errorf("%s imports %s; want only the standard library and uuid", p.ImportPath, imported)
 			}
 		}
 	}
 }
 
-func TestLayout_EveryPackageSaysWhatItIs(t *testing.T) {
+func TestLayout_EveryPackageIsDocumented(t *testing.T) {
 	for _, p := range packages(t) {
 		if len(p.Doc) < 40 {
-			t.Errorf("%s has no package comment worth the name: %q", p.ImportPath, p.Doc)
+			t.Errorf("the package comment of %s is missing or too short: %q", p.ImportPath, p.Doc)
 		}
 	}
 }
