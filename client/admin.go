@@ -45,7 +45,8 @@ func (c *Client) status(ctx context.Context, down func([]events.Info, string) bo
 	overBus := busOf(c.transport) != nil
 	d := c.newDiscovery()
 	isDown := func(name string) bool {
-		return d.round > 0 && down(d.infos, name) || unreachableFromAll(d.infos, name, overBus)
+		missedRound := d.round > 0 && down(d.infos, name)
+		return missedRound || unreachableFromAll(d.infos, name, overBus)
 	}
 	enough := func() bool {
 		nodes := d.newest().Cluster.Nodes
@@ -59,7 +60,9 @@ func (c *Client) status(ctx context.Context, down func([]events.Info, string) bo
 	if err := c.discover(ctx, d, c.timeout, enough); err != nil {
 		return nil, err
 	}
-	if newest := d.newest(); m == nil || newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name() {
+	newest := d.newest()
+	isOutdated := m != nil && newest.Map.Epoch > m.Epoch() && newest.Cluster.Name == m.Name()
+	if m == nil || isOutdated {
 		adopted, err := c.adoptMap(ctx, d)
 		if err != nil {
 			return nil, err

@@ -55,13 +55,17 @@ func (c *Client) retryBroadcast(ctx context.Context, op events.Op, r events.Requ
 	ctx, o.wait = c.startWait(ctx, o.deadline, c.patient)
 	defer o.wait.stop()
 	var stale error // the last refusal by a node that has not adopted the map yet
-	for left, refused := maxBroadcastAttempts, (events.MapID{}); ; {
+	var refused events.MapID
+	left := maxBroadcastAttempts
+	for {
 		m, err := c.currentMap(ctx)
 		if err != nil {
 			return result, withContextErr(caller, cmp.Or(stale, err))
 		}
 		outcome, sent := c.broadcastOnce(ctx, m, op, r, o)
-		o.partial = o.partial || op.Writes() && m.Copies() < 2 && errors.Is(outcome.Err, events.ErrUnknown)
+		if op.Writes() && m.Copies() < 2 && errors.Is(outcome.Err, events.ErrUnknown) {
+			o.partial = true
+		}
 		late := ctx.Err() != nil || errors.Is(outcome.Err, events.ErrLate) // a node may notice the deadline first
 		if stale != nil && outcome.Err != nil && late && !op.Writes() {
 			outcome.Err = stale // this attempt had no time left
@@ -118,7 +122,7 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 	if c.links.Uneven() && (!o.allAnswers || o.skipFar) {
 		near = c.quorumOf(m, owners)
 	}
-	for step, more := 0, true; more; step++ {
+	for step := 0; ; step++ {
 		var err error
 		b := c.newBroadcast(operation.Ask(), operation.Tally(), o)
 		b.near = near
@@ -130,7 +134,10 @@ func (c *Client) broadcastOnce(ctx context.Context, m *placement.Map, op events.
 		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // an earlier message may have been applied
 			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
 		}
-		more = (m.Copies() < 2 || ctx.Err() == nil) && operation.Next()
+		mayContinue := m.Copies() < 2 || ctx.Err() == nil
+		if !mayContinue || !operation.Next() {
+			break
+		}
 	}
 	outcome := operation.Outcome()
 	if ask := operation.Ask(); ask.Request.To != "" {
@@ -300,7 +307,7 @@ func (b *broadcast) add(a events.Answer) (enough bool) {
 	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
 	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
 	switch others := len(awaited) > 0; {
-	case allFar && (certain || others && b.tally.Coordinated()):
+	case allFar && certain, allFar && others && b.tally.Coordinated():
 		return true
 	case !others && !b.ask.Op.Writes(),
 		certain && !b.allAnswers && b.tally.Coordinated() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
@@ -371,7 +378,8 @@ func (c *Client) replicatedQuestion(ctx context.Context, m *placement.Map, q quo
 	}
 	if q.Op.Writes() {
 		first := max(0, slices.IndexFunc(up, func(name string) bool { return c.confirmUp(ctx, name) }))
-		r.To, r.Quiet = up[first], !q.All && busOf(c.transport) != nil // over TCP each message has one reply
+		r.To = up[first]
+		r.Quiet = !q.All && busOf(c.transport) != nil // over TCP each message has one reply
 		q.Owners = up[first : first+1]
 		return q
 	}
@@ -399,7 +407,8 @@ func (c *Client) upFirst(owners []string) []string {
 // creditOwners returns the answers of o, updated from the coordinator's report. An owner that deferred to the
 // coordinator, or has not answered yet, may have stored the write by now.
 func creditOwners(o quorum.Outcome) []events.Answer {
-	if o.Err != nil || o.Status != events.StatusStored && o.Status != events.StatusDeleted {
+	written := o.Status == events.StatusStored || o.Status == events.StatusDeleted
+	if o.Err != nil || !written {
 		return o.Answers
 	}
 	for i := range o.Answers {
@@ -458,13 +467,14 @@ func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []e
 		node := a.Node
 		err := error(nil)
 		reply, err = events.NextAnswer(reply, &a)
-		if err != nil || len(list) == n || !isAnswerTo(op, &a) ||
-			len(list) > 0 && a.Node != node {
+		fromOtherNode := len(list) > 0 && a.Node != node
+		if err != nil || len(list) == n || !isAnswerTo(op, &a) || fromOtherNode {
 			return list, false
 		}
 		list = append(list, a)
 	}
-	return list, len(list) == n || len(list) == 1 && a.Code != ""
+	refusedAll := len(list) == 1 && a.Code != ""
+	return list, len(list) == n || refusedAll
 }
 
 // parseAnswers is like [readAnswers], but also requires the reply to come from node.
@@ -485,7 +495,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 	before := r.After
 	for i := range keys {
 		k := &keys[i]
-		if k.Node != "" && k.Node != node || bytes.Compare(k.Key, before) <= 0 || !bytes.HasPrefix(k.Key, r.Prefix) {
+		fromOtherNode := k.Node != "" && k.Node != node
+		if fromOtherNode || bytes.Compare(k.Key, before) <= 0 || !bytes.HasPrefix(k.Key, r.Prefix) {
 			return nil, last, false
 		}
 		before = k.Key

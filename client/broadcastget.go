@@ -79,7 +79,8 @@ func (c *Client) sendEarly(ctx context.Context, r events.Request, o *options) *e
 	if host, _, _ := net.SplitHostPort(bus.Conn.ConnectedAddr()); transport.IsLoopback(host) { // it is merely busy
 		return nil
 	}
-	r.Level, r.Left = o.level, c.timeLeft(o, 0, time.Now())
+	r.Level = o.level
+	r.Left = c.timeLeft(o, 0, time.Now())
 	m := idempotentMessage(events.OpGet, events.AppendRequests(nil, r))
 	m.resendAfter = c.timeoutFor() / 2
 	e := &earlyGet{sent: time.Now(), replies: make(chan []byte, maxEarlyReplies), done: make(chan struct{})}

@@ -277,7 +277,9 @@ func withDeadline(ctx context.Context, deadline time.Time) (context.Context, con
 // fillRequest sets the fields of r that the library controls.
 func (c *Client) fillRequest(m *placement.Map, op events.Op, r *events.Request, o *options, now time.Time) {
 	o.m = m
-	r.Map, r.Level, r.Left = m.ID(), o.level, c.timeLeft(o, len(r.Value), now)
+	r.Map = m.ID()
+	r.Level = o.level
+	r.Left = c.timeLeft(o, len(r.Value), now)
 	if op != events.OpPut && op != events.OpUpdate { // nothing else expires
 		return
 	}

@@ -305,7 +305,8 @@ func (c *Client) isUp(name string) bool { return c.presence.Up(name, time.Now())
 // on a busy machine every node is slow at times.
 func (c *Client) downNodes() []string {
 	return slices.DeleteFunc(c.presence.Down(time.Now()), func(name string) bool {
-		return c.router != nil && c.router.isPinging(name) || c.isUp(name) // it may have answered just now
+		merelySlow := c.router != nil && c.router.isPinging(name)
+		return merelySlow || c.isUp(name) // it may have answered just now
 	})
 }
 

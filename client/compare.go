@@ -36,19 +36,7 @@ func (v *view) compare(ctx context.Context) error {
 	var listing sync.WaitGroup
 	listing.Go(func() {
 		defer close(pages)
-		configure := func(l *lister) { l.inline = inline; l.skipFarNodes() }
-		for again := true; again; inline, mayRelist = true, false {
-			again = false
-			listErrs = v.client.listPages(ctx, v.o.Prefix, configure, func(l *lister, keys []placement.Listed) bool {
-				d := v.differences(l, keys)
-				// If many subscribers lack many keys, listing again with values costs far less than reading each.
-				again = mayRelist && len(d.unknown) > len(keys)/8
-				if !again {
-					pages <- d
-				}
-				return !again
-			})
-		}
+		listErrs = v.listDifferences(ctx, inline, mayRelist, pages)
 	})
 	var failure error
 	for page := range pages {
@@ -59,6 +47,30 @@ func (v *view) compare(ctx context.Context) error {
 		return listErrs[0]
 	}
 	return cmp.Or(failure, v.fetch(ctx, v.unconfirmed(), true))
+}
+
+// listDifferences sends the differences of each page of a listing, and returns why that is incomplete. If many
+// subscribers lack many keys, listing again with values costs far less than reading each, and mayRelist allows that.
+func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, pages chan<- differences) []error {
+	l, err := newLister(ctx, v.client, v.o.Prefix)
+	if err != nil {
+		return []error{err}
+	}
+	l.inline = inline
+	l.skipFarNodes()
+	relist := false
+	errs := l.eachPage(ctx, v.o.Prefix, func(keys []placement.Listed) bool {
+		d := v.differences(l, keys)
+		relist = mayRelist && len(d.unknown) > len(keys)/8
+		if !relist {
+			pages <- d
+		}
+		return !relist
+	})
+	if relist {
+		return v.listDifferences(ctx, true, false, pages)
+	}
+	return errs
 }
 
 func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {

@@ -72,7 +72,11 @@ func (c *Client) makePending() any {
 // newPending returns a pending from the pool.
 func (c *Client) newPending(m *placement.Map, op events.Op, r *events.Request, o *options) *pending {
 	q, _ := c.pendingPool.Get().(*pending)
-	q.op, q.request, q.m, q.deadline, q.valid = op, *r, m, o.deadline, o.valid
+	q.op = op
+	q.request = *r
+	q.m = m
+	q.deadline = o.deadline
+	q.valid = o.valid
 	q.only = o.coordinator
 	return q
 }

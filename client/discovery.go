@@ -145,7 +145,10 @@ func (d *discovery) hasNearNodes() bool {
 	awaited := func(n events.Member) bool {
 		return !slices.Contains(heard, n.Name) && !d.client.isBeyond(n.Name, heard)
 	}
-	return len(heard) >= len(nodes) || len(heard) > len(nodes)/2 && !slices.ContainsFunc(nodes, awaited)
+	if len(heard) >= len(nodes) {
+		return true
+	}
+	return len(heard) > len(nodes)/2 && !slices.ContainsFunc(nodes, awaited)
 }
 
 // shouldRepeat reports whether a request that was sent so long ago should have been answered by a missing node.
@@ -226,7 +229,8 @@ func (r *infoRounds) run(ctx context.Context, base time.Duration) (limit time.Du
 		limit = r.timeLimit(base)
 		foreign := len(r.infos) == 0 && r.rejection != nil && r.round > foreignRounds &&
 			!errors.Is(r.rejection, events.ErrUnreachable)
-		if !active || foreign || time.Since(start) >= limit || len(r.infos) > 0 && r.enough() {
+		hasEnough := len(r.infos) > 0 && r.enough()
+		if !active || foreign || time.Since(start) >= limit || hasEnough {
 			r.cancel()
 			return limit
 		}

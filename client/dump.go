@@ -80,7 +80,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 	return func(yield func(Item, error) bool) {
 		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
 		if node == "" {
-			l, err := c.newLister(ctx, prefix)
+			l, err := newLister(ctx, c, prefix)
 			if err != nil {
 				yield(Item{}, err)
 				return
@@ -159,8 +159,13 @@ func (d *dumper) fetch(batch []Key) bool {
 		return d.yield(Item{}, err)
 	}
 	for i := range batch {
-		again := err != nil || answers[i].Code == events.ErrTooLarge && len(batch) > 1
-		if again && !d.fetch(batch[i:i+1]) || !again && !d.yieldAnswer(batch[i], answers[i]) {
+		var proceed bool
+		if err != nil || (len(batch) > 1 && answers[i].Code == events.ErrTooLarge) {
+			proceed = d.fetch(batch[i : i+1])
+		} else {
+			proceed = d.yieldAnswer(batch[i], answers[i])
+		}
+		if !proceed {
 			return false
 		}
 	}
@@ -205,7 +210,8 @@ func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, 
 // dumpCluster dumps each key once. It reads from one owner if enough owners agree on the version, and with a regular
 // get otherwise.
 func (d *dumper) dumpCluster(l *lister, prefix []byte) {
-	for listing, more := (Listing{Prefix: prefix, Limit: listPageSize}), true; more; {
+	listing := Listing{Prefix: prefix, Limit: listPageSize}
+	for more := true; more; {
 		var keys []placement.Listed
 		keys, more = l.page(d.ctx, listing)
 		if more {

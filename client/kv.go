@@ -276,7 +276,8 @@ func (o options) conditional(op events.Op, r *events.Request) events.Op {
 
 // conditionFailed reports whether the status of an update means that its condition did not hold.
 func (o options) conditionFailed(s events.Status) bool {
-	return s == events.StatusUnchanged || s == events.StatusAbsent && o.condition != events.IfAbsent
+	missing := s == events.StatusAbsent && o.condition != events.IfAbsent
+	return s == events.StatusUnchanged || missing
 }
 
 // conditionError returns the result and the error of an update whose condition did not hold.

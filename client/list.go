@@ -36,7 +36,7 @@ func (c *Client) Keys(ctx context.Context, node string, prefix []byte) iter.Seq2
 			return
 		}
 		for _, name := range names {
-			if !c.listNode(ctx, name, prefix, yield) {
+			if !(nodeLister{c, name}).each(ctx, prefix, yield) {
 				return
 			}
 		}
@@ -57,16 +57,22 @@ func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
 	return []string{node}, nil
 }
 
-// listNode yields the keys of one node, page by page. It returns false to end the iteration.
-func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield func(Key, error) bool) bool {
+// nodeLister lists the keys that one node stores, including those that it does not own.
+type nodeLister struct {
+	client *Client
+	node   string
+}
+
+// each yields the keys with a prefix, page by page. It returns false to end the iteration.
+func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, error) bool) bool {
 	r := events.Request{Prefix: prefix}
 	for {
-		keys, last, err := c.fetchPage(ctx, node, r)
+		keys, last, err := n.fetch(ctx, r)
 		if err != nil {
 			return yield(Key{}, err) && ctx.Err() == nil
 		}
 		for _, a := range keys {
-			if !yield(Key{KeyInfo: infoOfKey(&a), Node: node}, nil) {
+			if !yield(Key{KeyInfo: infoOfKey(&a), Node: n.node}, nil) {
 				return false
 			}
 			r.After = a.Key
@@ -81,11 +87,10 @@ func (c *Client) listNode(ctx context.Context, node string, prefix []byte, yield
 	}
 }
 
-// fetchPage requests one page of keys from a node.
-func (c *Client) fetchPage(ctx context.Context, node string,
-	r events.Request) (keys []events.Answer, last events.Answer, err error) {
-	err = c.requestNode(ctx, node, events.OpKeys, func(reply []byte) (ok bool) {
-		keys, last, ok = parsePage(reply, node, r)
+// fetch requests one page of keys.
+func (n nodeLister) fetch(ctx context.Context, r events.Request) (keys []events.Answer, last events.Answer, err error) {
+	err = n.client.requestNode(ctx, n.node, events.OpKeys, func(reply []byte) (ok bool) {
+		keys, last, ok = parsePage(reply, n.node, r)
 		return ok
 	}, r)
 	return keys, last, err
@@ -124,7 +129,12 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 // have been deleted.
 func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		errs := c.listPages(ctx, prefix, nil, func(l *lister, keys []placement.Listed) bool {
+		l, err := newLister(ctx, c, prefix)
+		if err != nil {
+			yield(Key{}, err)
+			return
+		}
+		errs := l.eachPage(ctx, prefix, func(keys []placement.Listed) bool {
 			for _, k := range l.dropDeleted(ctx, keys) {
 				if !yield(l.key(k), nil) {
 					return false
@@ -140,27 +150,22 @@ func (c *Client) List(ctx context.Context, prefix []byte) iter.Seq2[Key, error] 
 	}
 }
 
-// listPages calls each with the pages of a listing until it returns false. Otherwise it returns why the listing is
-// incomplete, if it is. configure may be nil.
-func (c *Client) listPages(ctx context.Context, prefix []byte, configure func(*lister),
-	each func(*lister, []placement.Listed) bool) []error {
-	l, err := c.newLister(ctx, prefix)
-	if err == nil && configure != nil {
-		configure(l)
-	}
+// eachPage calls each with the pages of a listing until it returns false. Otherwise it returns why the listing is
+// incomplete, if it is.
+func (l *lister) eachPage(ctx context.Context, prefix []byte, each func([]placement.Listed) bool) []error {
 	listing := Listing{Prefix: prefix, Limit: listPageSize}
-	for more := err == nil; more && err == nil; err = contextErr(ctx) {
+	for more := true; more; {
 		var keys []placement.Listed
 		keys, more = l.page(ctx, listing)
 		if more {
 			listing.After = keys[len(keys)-1].Key
 		}
-		if !each(l, keys) {
+		if !each(keys) {
 			return nil
 		}
-	}
-	if err != nil {
-		return []error{err}
+		if err := contextErr(ctx); err != nil {
+			return []error{err}
+		}
 	}
 	var errs []error
 	for _, fault := range l.missing() {
@@ -173,12 +178,9 @@ func (c *Client) listPages(ctx context.Context, prefix []byte, configure func(*l
 const listPageSize = 1000
 
 // distinctPage implements [Client.Page] for [Listing.Once].
-func (c *Client) distinctPage(ctx context.Context, listing Listing) (page Page, err error) {
-	l, err := c.newLister(ctx, listing.Prefix)
-	if err != nil {
-		return Page{}, err
-	}
-	for page.More = true; page.More && len(page.Keys) == 0; { // all keys of a page may have been deleted
+func (l *lister) distinctPage(ctx context.Context, listing Listing) (Page, error) {
+	page := Page{More: true}
+	for page.More && len(page.Keys) == 0 { // all keys of a page may have been deleted
 		var keys []placement.Listed
 		keys, page.More = l.page(ctx, listing)
 		if listing.Limit > 0 && len(keys) > listing.Limit {
@@ -259,7 +261,7 @@ func (l *lister) preferNearHolder(k *placement.Listed) {
 	for i := 1; i < len(k.Nodes) && l.m.Copies() > 1 && !l.moving; i++ {
 		if other := k.Nodes[i]; l.client.isBeyond(l.names[k.Nodes[0]], l.names[other:other+1]) &&
 			l.entry(other, k) != nil {
-			k.Nodes[0], k.Nodes[i] = other, k.Nodes[0]
+			k.Nodes[0], k.Nodes[i] = k.Nodes[i], k.Nodes[0]
 		}
 	}
 }
@@ -290,13 +292,17 @@ type Fault struct {
 // [Page.Faults]. If every queried node fails and there are no keys, Page returns the first fault as its error.
 func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	if l.Once {
-		return c.distinctPage(ctx, l)
+		lister, err := newLister(ctx, c, l.Prefix)
+		if err != nil {
+			return Page{}, err
+		}
+		return lister.distinctPage(ctx, l)
 	}
 	names, err := c.nodeNames(ctx, l.Node)
 	if err != nil {
 		return Page{}, err
 	}
-	page := c.mergedPage(ctx, names, l)
+	page := mergedPage(ctx, c, names, l)
 	if err := contextErr(ctx); err != nil {
 		return Page{}, err
 	}
@@ -307,27 +313,27 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 }
 
 // mergedPage returns one page of the keys of the named nodes.
-func (c *Client) mergedPage(ctx context.Context, names []string, l Listing) Page {
+func mergedPage(ctx context.Context, c *Client, names []string, l Listing) Page {
 	pages := make([]Page, len(names))
 	var wait sync.WaitGroup
 	for i, name := range names {
-		wait.Go(func() { pages[i] = c.pageOfNode(ctx, name, l) })
+		wait.Go(func() { pages[i] = nodeLister{c, name}.page(ctx, l) })
 	}
 	wait.Wait()
 	return mergePages(pages, l.Limit)
 }
 
-func (c *Client) pageOfNode(ctx context.Context, node string, l Listing) (p Page) {
-	list, last, err := c.fetchPage(ctx, node, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
+func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
+	list, last, err := n.fetch(ctx, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
 	if err != nil {
-		return Page{Faults: []Fault{{node, err}}}
+		return Page{Faults: []Fault{{n.node, err}}}
 	}
 	for i := range list {
-		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: node})
+		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: n.node})
 	}
 	p.More = last.More
 	if last.Code != "" {
-		p.Faults = []Fault{{node, quorum.Refusal(last)}}
+		p.Faults = []Fault{{n.node, quorum.Refusal(last)}}
 	}
 	return p
 }
@@ -374,7 +380,7 @@ type lister struct {
 	pages  map[int][]events.Answer // the latest page of each node
 }
 
-func (c *Client) newLister(ctx context.Context, prefix []byte) (*lister, error) {
+func newLister(ctx context.Context, c *Client, prefix []byte) (*lister, error) {
 	m, err := c.Map(ctx)
 	if err != nil {
 		return nil, err
@@ -414,7 +420,7 @@ func (l *lister) page(ctx context.Context, listing Listing) ([]placement.Listed,
 	}
 	if l.stale {
 		l.client.invalidateMap(l.m)
-		if next, err := l.client.newLister(ctx, listing.Prefix); err == nil {
+		if next, err := newLister(ctx, l.client, listing.Prefix); err == nil {
 			next.inline = l.inline
 			next.far = nil
 			*l = *next
@@ -466,7 +472,7 @@ func (l *lister) fetchFrom(ctx context.Context, from int, list *placement.Listin
 		}
 		wait.Go(func() {
 			p := &pages[i]
-			p.keys, p.last, p.err = l.client.fetchPage(within, l.names[i], r)
+			p.keys, p.last, p.err = nodeLister{l.client, l.names[i]}.fetch(within, r)
 			if p.err != nil {
 				return
 			}

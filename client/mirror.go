@@ -112,7 +112,8 @@ func (m *Mirror) lookup(key []byte) (entry, bool) {
 	m.view.mu.RLock()
 	e, known := m.view.entries[string(key)]
 	m.view.mu.RUnlock()
-	if !known || e.deleted || e.expires != 0 && e.expires <= m.view.client.expiryMillis() {
+	expired := e.expires != 0 && e.expires <= m.view.client.expiryMillis()
+	if !known || e.deleted || expired {
 		return entry{}, false
 	}
 	return e, true

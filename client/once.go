@@ -41,7 +41,8 @@ func NewOnce() *Once {
 // old record that was merely copied to a node is not new.
 func (o *Once) IsNew(e *events.Event) bool {
 	c := changeID{maphash.Bytes(o.seed, e.Key), e.Version, e.Type == events.EventExpire}
-	if _, known := o.seen[c]; known || !c.expired && e.ID.Time().Sub(e.Version.Time()) > maxWriteAge {
+	isCopy := !c.expired && e.ID.Time().Sub(e.Version.Time()) > maxWriteAge
+	if _, known := o.seen[c]; known || isCopy {
 		return false
 	}
 	o.seen[c] = struct{}{}

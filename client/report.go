@@ -97,7 +97,8 @@ func (e Explanation) Report(source string) ExplainReport {
 	out.Tag = tag.Key
 	out.Tag64 = tag.Key64
 	for i, a := range e.Answers {
-		out.Answers[i].Version, out.Answers[i].Behind = a.Version, e.Behind(a.Node)
+		out.Answers[i].Version = a.Version
+		out.Answers[i].Behind = e.Behind(a.Node)
 	}
 	for _, t := range e.Trials {
 		out.Rules = append(out.Rules, TrialReport{t.Node, t.Rule, t.Claims, t.Why})

@@ -222,7 +222,8 @@ func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node stri
 	for _, name := range m.Names(nil) {
 		owns := slices.Contains(owners, name)
 		isSilent := status(name) == events.StatusSilent
-		holds := status(name) == events.StatusFound || isSilent && slices.Contains(t.stored, name)
+		assumed := isSilent && slices.Contains(t.stored, name)
+		holds := status(name) == events.StatusFound || assumed
 		switch {
 		case holds && owns:
 			held++
@@ -239,7 +240,8 @@ func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node stri
 	if m.Copies() > 1 {
 		need = quorum.Needed(events.LevelQuorum, need)
 	}
-	if held >= need || t.err == nil && held+silent >= need {
+	unrefuted := t.err == nil && held+silent >= need
+	if held >= need || unrefuted {
 		s.Stored = s.Stored + 1
 		s.Repair = s.Repair + len(owners) - held
 		s.Names = append(s.Names, t.key)

@@ -80,7 +80,8 @@ func (c *Client) follow(ctx context.Context, v *view) (*watch, error) {
 // isNewer reports whether c follows what e holds. The expiry of a value follows its put.
 func (e entry) isNewer(version events.Version, deleted bool) bool {
 	order := version.Compare(e.version)
-	return order > 0 || order == 0 && deleted && !e.deleted
+	isExpiry := order == 0 && deleted && !e.deleted
+	return order > 0 || isExpiry
 }
 
 func (v *view) lacks(c *feed.Change) bool {
@@ -88,7 +89,8 @@ func (v *view) lacks(c *feed.Change) bool {
 	defer v.mu.RUnlock()
 	e, known := v.entries[string(c.Key)]
 	deleted := c.Type != events.EventPut
-	return e.isNewer(c.Version, deleted) && (!deleted || known && !e.deleted)
+	exists := known && !e.deleted
+	return e.isNewer(c.Version, deleted) && (!deleted || exists)
 }
 
 func (v *view) receive(c feed.Change) { v.update(changeOf(c)) }
@@ -104,7 +106,9 @@ func (v *view) update(c Change) {
 			v.entries[string(c.Key)] = e
 		}
 		// After a restore this may be news, which the comparison has read too early.
-		v.stale = v.stale || v.comparing && e.round != v.round && c.Version != e.version
+		if v.comparing && e.round != v.round && c.Version != e.version {
+			v.stale = true
+		}
 	case lacksValue(&c, v.o.Values) && len(v.missing) < maxQueuedChanges:
 		v.missing[string(c.Key)] = true
 		signal(v.work)
@@ -118,7 +122,8 @@ func (v *view) set(c Change) bool {
 	key := string(c.Key)
 	deleted := c.Type != events.EventPut
 	old, known := v.entries[key]
-	visible := !deleted || known && !old.deleted
+	existed := known && !old.deleted
+	visible := !deleted || existed
 	if visible && v.queue != nil && !v.queue.combine(c) {
 		return false
 	}
@@ -191,7 +196,8 @@ func (v *view) announce(state viewState) {
 	}
 	marker := Change{ID: v.client.clock.Next(), Type: events.EventCurrent}
 	if state == behind {
-		marker.Type, marker.Why = events.EventBehind, v.why.Error()
+		marker.Type = events.EventBehind
+		marker.Why = v.why.Error()
 	}
 	v.queue.mark(marker)
 }

@@ -66,7 +66,8 @@ func (q *watchQueue) combine(c Change) bool {
 	defer q.mu.Unlock()
 	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < maxQueuedBytes {
 		item := &q.items[at-q.head]
-		item.change, q.bytes = c, q.bytes+len(c.Value)-len(item.change.Value)
+		q.bytes += len(c.Value) - len(item.change.Value)
+		item.change = c
 		return true
 	}
 	if !q.push(watchItem{change: c, since: time.Now()}) {
@@ -177,13 +178,16 @@ func (q *watchQueue) hasOldBacklog() bool {
 
 // postponeMarkers replaces the queued markers with the latest one, at the end of the queue.
 func (q *watchQueue) postponeMarkers() {
-	q.validFrom, q.marked.ID = q.tail(), q.clock.Next()
+	q.validFrom = q.tail()
+	q.marked.ID = q.clock.Next()
 	q.items = append(q.items, watchItem{change: q.marked})
 }
 
 // shift removes the first item.
 func (q *watchQueue) shift() (item watchItem) {
-	item, q.items[0], q.items = q.items[0], watchItem{}, q.items[1:]
+	item = q.items[0]
+	q.items[0] = watchItem{}
+	q.items = q.items[1:]
 	q.head++
 	delete(q.queued, string(item.change.Key))
 	if len(q.items) == 0 {
