@@ -469,8 +469,8 @@ func (c *Client) inspect(ctx context.Context, m *placement.Map, key []byte) (Res
 	tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: true,
 		Need: quorum.Needed(events.LevelQuorum, len(owners)), Late: lateAfter(time.Now())})
 	r := events.Request{Key: key, Map: m.ID()}
-	q := c.newBroadcast(&quorum.Ask{Op: events.OpGet, Request: &r, Nodes: owners}, tally, o)
-	_, err := c.sendBroadcast(ctx, q, o)
+	q := c.broadcast.newMessage(&quorum.Ask{Op: events.OpGet, Request: &r, Nodes: owners}, tally, o)
+	_, err := c.broadcast.send(ctx, q, o)
 	outcome := tally.Outcome()
 	if err == nil {
 		err = outcome.Err

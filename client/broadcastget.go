@@ -20,12 +20,13 @@ var errLongValue = errors.New("the value is too long for a broadcast")
 
 // getLongValue completes a broadcast get whose value exceeds [maxBroadcastValue]. With several copies it fetches the
 // value from the owner that answered first. Otherwise, or if that fails, it broadcasts again without the limit.
-func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options) (Result, error) {
+func (br broadcastRoute) getLongValue(ctx context.Context, r events.Request, o *options) (Result, error) {
+	c := br.client
 	r.Limit = 0
 	node := o.longValueAt
 	m, _ := c.cachedMap()
-	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !c.canComplete(ctx, node) {
-		return c.retryBroadcast(ctx, events.OpGet, r, o)
+	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !br.canComplete(ctx, node) {
+		return br.retry(ctx, events.OpGet, r, o)
 	}
 	direct := r
 	c.fillRequest(m, events.OpGet, &direct, o, time.Now())
@@ -38,14 +39,15 @@ func (c *Client) getLongValue(ctx context.Context, r events.Request, o *options)
 		return ok
 	}, direct)
 	if err != nil || a.Code != "" || a.Status == events.StatusNotStored {
-		return c.retryBroadcast(ctx, events.OpGet, r, o)
+		return br.retry(ctx, events.OpGet, r, o)
 	}
-	return c.directResult(events.OpGet, &a, r.Key, m, o)
+	return c.direct.result(events.OpGet, &a, r.Key, m, o)
 }
 
 // canComplete reports whether a node that has just answered a broadcast supports [events.Request.Outcome]. A new client
 // has the infos of only two nodes, so it may have to request this one's.
-func (c *Client) canComplete(ctx context.Context, node string) bool {
+func (br broadcastRoute) canComplete(ctx context.Context, node string) bool {
+	c := br.client
 	if c.isUp(node) && c.links.CompletesRequests(node) {
 		return true
 	}
@@ -70,7 +72,8 @@ type earlyGet struct {
 const maxEarlyReplies = 1024
 
 // sendEarly broadcasts a get if the client has no map and its server is far away. Otherwise it returns nil.
-func (c *Client) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
+func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
+	c := br.client
 	bus := busOf(c.transport)
 	if m, stale := c.cachedMap(); m != nil || stale || o.mapErr != nil || bus == nil ||
 		!link.IsFar(c.links.Server.Distance(), 0) {

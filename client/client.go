@@ -107,16 +107,17 @@ type Client struct {
 	unshared     bool
 	route        Route
 	noHeartbeats bool
+	direct       directRoute
+	broadcast    broadcastRoute
 	router       *router // nil if every request is a broadcast
 	mirrors      *mirrors
 	absences     past.Absences
 	revoked      *certs.Denylist // the keys that nodes have reported as revoked
 
-	ctx         context.Context // canceled by Close
-	cancel      context.CancelFunc
-	background  sync.WaitGroup     // goroutines started by spawn
-	mapFetch    singleflight.Group // shares one fetch of the map among callers
-	pendingPool sync.Pool          // of *pending
+	ctx        context.Context // canceled by Close
+	cancel     context.CancelFunc
+	background sync.WaitGroup     // goroutines started by spawn
+	mapFetch   singleflight.Group // shares one fetch of the map among callers
 
 	mu          sync.Mutex // guards the fields below
 	m           *placement.Map
@@ -133,7 +134,8 @@ func New(t Transport, o Options) *Client {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.links = newLinks(t)
 	c.patient = o.Timeout <= 0
-	c.pendingPool.New = c.makePending
+	c.direct.client = c
+	c.broadcast.client = c
 	c.mirrors = &mirrors{}
 	c.revoked = new(certs.Denylist)
 	c.route = o.Route
@@ -196,64 +198,6 @@ func (c *Client) Share(o Options) *Client {
 type sharedTransport struct{ Transport }
 
 func (sharedTransport) Close() error { return nil }
-
-// Option configures one request.
-type Option func(*options)
-
-type options struct {
-	expires      int64
-	ttl          time.Duration
-	allAnswers   bool
-	skipFar      bool           // see [NearAnswers]
-	clock        *events.Clock  // clock for this request's timestamps; nil means the client's
-	partial      bool           // an owner may have applied an earlier attempt
-	ownersProbed bool           // owners believed down answered a probe, so they get the full timeout
-	deadline     time.Time      // the request ends then at the latest
-	explicit     bool           // the caller has set the deadline
-	mapErr       error          // why the map could not be fetched for this request
-	wait         *wait          // of the current broadcast
-	m            *placement.Map // of the latest attempt; nil before the first
-	early        *earlyGet      // a broadcast that was sent before the map was known
-	valid        validity       // of a write
-	longValueAt  string         // the first node to report that the value is too long for a broadcast
-	coordinator  string         // if set, the node that gets the write; see [Client.nextCoordinator]
-
-	level     events.Level
-	condition events.Condition
-	before    events.Version
-}
-
-// TTL makes the value of a put expire d after it is stored. It does not depend on the client's clock.
-func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
-
-// ExpireAt makes the value of a put expire at t, in Unix milliseconds. Zero means never.
-func ExpireAt(t int64) Option { return func(o *options) { o.expires = t } }
-
-// AllAnswers broadcasts the request and waits for every node that is up, instead of returning as soon as the outcome
-// is known. The extra wait is at most a quarter of the timeout. A node whose answer is lost is reported as
-// [events.StatusSilent].
-func AllAnswers() Option { return func(o *options) { o.allAnswers = true } }
-
-// NearAnswers is like [AllAnswers], but once the outcome is certain it does not wait for nodes that are much farther
-// away than the owners that it needed. They are reported as [events.StatusSilent], with a reason.
-func NearAnswers() Option {
-	return func(o *options) {
-		o.allAnswers = true
-		o.skipFar = true
-	}
-}
-
-// optionsOf applies opts to the client's defaults.
-func (c *Client) optionsOf(opts []Option) options {
-	if len(opts) == 0 {
-		return options{level: c.level}
-	}
-	o := options{level: c.level} // escapes to the heap, hence the fast path above
-	for _, opt := range opts {
-		opt(&o)
-	}
-	return o
-}
 
 // deadline returns when a request that starts now ends at the latest, and whether the caller has set that time.
 func (c *Client) deadline(ctx context.Context) (_ time.Time, explicit bool) {

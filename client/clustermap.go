@@ -12,61 +12,9 @@ import (
 
 	"dht/events"
 	"dht/events/presence"
-	"dht/events/quorum"
 	"dht/events/uptime"
 	"dht/nodes/placement"
 )
-
-// prepareRetry corrects the cause of a refusal, and reports whether to retry. A time reported by a node adjusts only
-// the clock of this request; see adoptClock.
-func (c *Client) prepareRetry(o quorum.Outcome, m *placement.Map, next *options) bool {
-	switch {
-	case o.Winner.MissedCutoff():
-		return next.valid.mayResend()
-	case errors.Is(o.Err, events.ErrClockAhead), errors.Is(o.Err, events.ErrLate):
-		next.clock = events.NewClock(c.clock.Now)
-		return o.Winner.Time != 0 && next.clock.Sync(time.UnixMilli(o.Winner.Time))
-	case errors.Is(o.Err, events.ErrSuperseded):
-		next.clock = events.NewClock(cmp.Or(next.clock, c.clock).Now)
-		return next.clock.Overtake(o.Winner.Version)
-	case errors.Is(o.Err, events.ErrStaleMap):
-		c.invalidateMap(m)
-		return true
-	case errors.Is(o.Err, events.ErrOwnerOffline), errors.Is(o.Err, events.ErrUnknown):
-		if suggestsStaleMap(o.Answers) {
-			c.invalidateMap(m)
-		}
-		return m.Copies() > 1 && errors.As(o.Err, new(*unreachedError)) // another owner can coordinate
-	}
-	return false
-}
-
-// suggestsStaleMap reports whether a node uses another map or no node answered. In both cases an outdated map may be
-// the reason why the owners did not answer.
-func suggestsStaleMap(answers []events.Answer) bool {
-	all := true
-	for _, a := range answers {
-		if a.Status == events.StatusStaleMap {
-			return true
-		}
-		all = all && a.Status == events.StatusSilent
-	}
-	return all
-}
-
-// adoptClock adjusts the client's clock to that of a request that succeeded. Waiting for success keeps a forged
-// refusal from affecting more than one request.
-func (c *Client) adoptClock(clock *events.Clock, stamped events.Version) {
-	if clock == nil {
-		return
-	}
-	if off := clock.Now().Sub(c.clock.Now()); off.Abs() > maxClockSkew {
-		c.clock.Sync(clock.Now())
-	}
-	if !stamped.IsZero() && stamped.Time().Sub(clock.Now()) < events.MaxAhead {
-		c.clock.Overtake(stamped)
-	}
-}
 
 // invalidateMap drops m from the cache, so that the next request fetches the map again.
 func (c *Client) invalidateMap(m *placement.Map) {
@@ -331,17 +279,6 @@ func (c *Client) probe(ctx context.Context, name string) bool {
 	return info != nil
 }
 
-// suspect marks nodes as down that have not answered and have also missed a heartbeat. The next write then names
-// another coordinator, and the next request for their keys is broadcast.
-func (c *Client) suspect(nodes []string, answers []events.Answer) {
-	now := time.Now()
-	for _, a := range answers {
-		if a.Status == events.StatusSilent && slices.Contains(nodes, a.Node) {
-			c.presence.Unanswered(a.Node, now.Add(-events.BeatEvery*3/2), now)
-		}
-	}
-}
-
 // trackLiveness initializes the liveness of m's nodes from infos, and subscribes to their heartbeats.
 func (c *Client) trackLiveness(m *placement.Map, infos []events.Info) {
 	now := time.Now()
@@ -389,13 +326,26 @@ func reportedDown(infos []events.Info, name string) bool {
 	})
 }
 
-// probeOwners reads a key whose owners are believed down, before it is written. The outcome has an error if they
-// really are down.
-func (c *Client) probeOwners(ctx context.Context, m *placement.Map, key []byte, write *options) quorum.Outcome {
-	o, _ := c.broadcastOnce(ctx, m, events.OpGet, events.Request{Key: key, Head: true}, &options{wait: write.wait})
-	if !errors.Is(o.Err, events.ErrOwnerOffline) {
-		return quorum.Outcome{}
+// mapFor returns the map for a request. If that fails, it returns nil and sets o.mapErr.
+func (c *Client) mapFor(ctx context.Context, o *options) *placement.Map {
+	m, _ := c.cachedMap()
+	if m == nil && o.mapErr == nil {
+		ctx, cancel := withDeadline(ctx, o.deadline)
+		defer cancel()
+		m, o.mapErr = c.currentMap(ctx)
 	}
-	o.Err = fmt.Errorf("%w; nothing was done", o.Err)
-	return o
+	return m
+}
+
+// earlierMaps fetches the maps before m under which keys may still be stored. It returns nil if they are unknown.
+func (c *Client) earlierMaps(ctx context.Context, m *placement.Map) ([]*placement.Map, error) {
+	if m.Epoch() == 1 {
+		return []*placement.Map{}, nil
+	}
+	d := c.newDiscovery()
+	found := func() bool { return len(d.infos) > 0 && d.newest().Map.Epoch >= m.Epoch() }
+	if err := c.discover(ctx, d, c.timeout, found); err != nil || !found() {
+		return nil, err
+	}
+	return placement.ParseAll(d.newest().Earlier)
 }

@@ -146,3 +146,19 @@ func later(t, u time.Time) time.Time {
 	}
 	return u
 }
+
+// upFirst returns owners with those that are up first, and otherwise in the same order.
+func (c *Client) upFirst(owners []string) []string {
+	up := make([]string, 0, 2*len(owners))
+	for _, name := range owners {
+		if c.isUp(name) {
+			up = append(up, name)
+		}
+	}
+	for _, name := range owners {
+		if !slices.Contains(up, name) {
+			up = append(up, name)
+		}
+	}
+	return up
+}

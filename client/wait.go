@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -157,4 +158,27 @@ func (c *Client) timeoutFor(nodes ...string) time.Duration {
 		return c.timeout
 	}
 	return c.links.Timeout(c.timeout, nodes...)
+}
+
+// requestNode sends one message to a node, and waits for a reply that take accepts.
+func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
+	reqs ...events.Request) error {
+	caller := ctx
+	deadline, _ := c.deadline(ctx)
+	if !c.isUp(node) {
+		deadline = earlier(deadline, time.Now().Add(c.links.HedgeDelay(node)))
+	}
+	ctx, w := c.startWait(ctx, deadline, c.patient)
+	defer w.stop()
+	answered := false
+	text := events.AppendRequests(nil, reqs...)
+	e := exchange{[]string{node}, len(text)}
+	_, err := w.ask(ctx, node, idempotentMessage(op, text), e, func(reply []byte) bool {
+		answered = take(reply)
+		return answered
+	})
+	if err == nil && !answered {
+		err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, node)
+	}
+	return withContextErr(caller, err)
 }

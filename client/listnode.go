@@ -1,0 +1,103 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync"
+
+	"dht/events"
+	"dht/events/quorum"
+)
+
+// nodeLister lists the keys that one node stores, including those that it does not own.
+type nodeLister struct {
+	client *Client
+	node   string
+}
+
+// each yields the keys with a prefix, page by page. It returns false to end the iteration.
+func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, error) bool) bool {
+	r := events.Request{Prefix: prefix}
+	for {
+		keys, last, err := n.fetch(ctx, r)
+		if err != nil {
+			return yield(Key{}, err) && ctx.Err() == nil
+		}
+		for _, a := range keys {
+			if !yield(Key{KeyInfo: infoOfKey(&a), Node: n.node}, nil) {
+				return false
+			}
+			r.After = a.Key
+		}
+		switch {
+		case last.More && len(keys) > 0:
+		case last.Code != "":
+			return yield(Key{}, quorum.Refusal(last))
+		default:
+			return true
+		}
+	}
+}
+
+// fetch requests one page of keys.
+func (n nodeLister) fetch(ctx context.Context, r events.Request) (keys []events.Answer, last events.Answer, err error) {
+	err = n.client.requestNode(ctx, n.node, events.OpKeys, func(reply []byte) (ok bool) {
+		keys, last, ok = parsePage(reply, n.node, r)
+		return ok
+	}, r)
+	return keys, last, err
+}
+
+func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
+	list, last, err := n.fetch(ctx, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
+	if err != nil {
+		return Page{Faults: []Fault{{n.node, err}}}
+	}
+	for i := range list {
+		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: n.node})
+	}
+	p.More = last.More
+	if last.Code != "" {
+		p.Faults = []Fault{{n.node, quorum.Refusal(last)}}
+	}
+	return p
+}
+
+// mergedPage returns one page of the keys of the named nodes.
+func mergedPage(ctx context.Context, c *Client, names []string, l Listing) Page {
+	pages := make([]Page, len(names))
+	var wait sync.WaitGroup
+	for i, name := range names {
+		wait.Go(func() { pages[i] = nodeLister{c, name}.page(ctx, l) })
+	}
+	wait.Wait()
+	return mergePages(pages, l.Limit)
+}
+
+// mergePages merges the pages of several nodes. The result ends with the earliest last key of a page that has more,
+// because that node's keys are unknown beyond it.
+func mergePages(pages []Page, limit int) (merged Page) {
+	var end []byte
+	for _, p := range pages {
+		merged.Keys = append(merged.Keys, p.Keys...)
+		merged.Faults = append(merged.Faults, p.Faults...)
+		if n := len(p.Keys); p.More && n > 0 && (end == nil || bytes.Compare(p.Keys[n-1].Key, end) < 0) {
+			end = p.Keys[n-1].Key
+		}
+	}
+	slices.SortStableFunc(merged.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
+	if n := len(merged.Keys); limit > 0 && n > limit && (end == nil ||
+		bytes.Compare(merged.Keys[limit-1].Key, end) < 0) {
+		end = merged.Keys[limit-1].Key
+	}
+	if end == nil {
+		return merged
+	}
+	cut := slices.IndexFunc(merged.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
+	if cut >= 0 {
+		merged.Keys = merged.Keys[:cut]
+	}
+	merged.More = cut >= 0 || slices.ContainsFunc(pages, func(p Page) bool { return p.More })
+	return merged
+}

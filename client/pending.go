@@ -1,0 +1,308 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"dht/client/internal/transport"
+	"dht/events"
+	"dht/events/cutoff"
+	"dht/events/link"
+	"dht/nodes/placement"
+	"dht/nodes/tcp/mux"
+)
+
+// pending is a request sent to a single node, whose answer is the outcome. If the node is slow, a read is also sent to
+// another node. A write that was sent is never sent again. Values are pooled; see free.
+type pending struct {
+	client   *Client
+	op       events.Op
+	request  events.Request
+	valid    validity       // of a write
+	clock    *cutoff.Remote // of the node that the write was sent to
+	m        *placement.Map
+	deadline time.Time
+	only     string // if set, no other node gets the request
+	entry    []byte // the request as it was last sent
+
+	tried       []string // the node of each attempt
+	attempts    [maxDirectAttempts]attempt
+	replies     chan *attempt // buffered for all attempts
+	outstanding int           // attempts without a reply
+	timer       *time.Timer
+}
+
+// maxDirectAttempts is the number of nodes that one request may be sent to.
+const maxDirectAttempts = 4
+
+// attempt is one transmission of a request, and its answer.
+type attempt struct {
+	request *pending
+	node    string
+	conn    nodeConn
+	number  uint64
+	sent    time.Time
+	done    bool // answered or abandoned
+	answer  events.Answer
+	err     error // why there is no answer; usually a [*mux.Error]
+}
+
+// Receive implements [mux.Receiver].
+func (t *attempt) Receive(reply []byte, err error) {
+	if err == nil {
+		_, err = events.NextAnswer(reply, &t.answer)
+		t.answer.Value = bytes.Clone(t.answer.Value) // the connection reuses reply
+	}
+	t.err = err
+	t.request.replies <- t
+}
+
+// size estimates the length of the encoded request.
+func (q *pending) size() int { return len(q.request.Key) + len(q.request.Value) + usualHead }
+
+// encodeFor encodes the request for a node, and reports whether it fits in a message. The limit of the bus applies to
+// TCP too, because the next request may find no connection.
+func (q *pending) encodeFor(node string, conn nodeConn) bool {
+	if links := q.client.links; q.op.Writes() {
+		via := links.Server
+		switch conn := conn.(type) {
+		case *mux.Conn:
+			via = conn.Link
+			q.clock = &conn.Link.Clock
+		case *transport.EntryConn:
+			q.clock = &conn.Link.Clock
+		default:
+			q.clock = &links.Of(node).Clock
+		}
+		q.request.Cutoff = q.clock.Translate(q.valid.nextCutoff(links, via, q.size(), q.deadline))
+	}
+	q.entry = q.request.AppendTo(q.entry[:0], false)
+	return len(q.entry) <= q.client.transport.MaxMessage()
+}
+
+// free returns q to the pool. The caller must not use it afterwards.
+func (q *pending) free() {
+	for i := range q.tried {
+		q.attempts[i] = attempt{request: q, answer: events.Answer{Node: q.attempts[i].answer.Node}}
+	}
+	clear(q.tried)
+	q.tried = q.tried[:0]
+	q.request = events.Request{}
+	q.m = nil
+	if cap(q.entry) > maxBatchBytes {
+		q.entry = nil
+	}
+	q.client.direct.pool.Put(q)
+}
+
+// send sends the request to the next node. It returns false if no node is left.
+func (q *pending) send(now time.Time) bool {
+	for len(q.tried) < maxDirectAttempts {
+		node, conn := q.client.router.pick(q, now)
+		if conn == nil || !q.encodeFor(node, conn) {
+			return false
+		}
+		t := &q.attempts[len(q.tried)]
+		q.tried = append(q.tried, node)
+		t.node = node
+		t.conn = conn
+		t.sent = now
+		r := mux.Request{Op: q.op, Message: q.entry}
+		if q.client.patient {
+			r.Timeout = DefaultTimeout
+			r.Patient = true
+		} else if _, overBus := conn.(*busConn); overBus {
+			r.Until = q.deadline
+		}
+		number, err := conn.Send(r, t) // t may be answered before Send returns
+		if err == nil {
+			t.number = number
+			q.outstanding++
+			return true
+		}
+		t.done = true
+	}
+	return false
+}
+
+// await returns the first answer, or an error if none arrives. With the default timeout the connections detect a lack
+// of progress, and fail the attempt.
+func (q *pending) await(ctx context.Context) (*events.Answer, error) {
+	defer q.abandon()
+	for until := q.hedgeTime(); ; {
+		t := q.nextReply(ctx, until)
+		switch {
+		case t == nil && (ctx.Err() != nil || until.Equal(q.deadline)):
+			return nil, q.timeoutError()
+		case t == nil:
+			until = q.hedge()
+			continue
+		}
+		q.outstanding--
+		t.done = true
+		if t.err == nil {
+			return &t.answer, nil
+		}
+		if err := q.failOver(t); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// answersPromptly waits for the first node until hedgeTime, and reports whether it answered.
+func (q *pending) answersPromptly(ctx context.Context) bool {
+	t := q.nextReply(ctx, q.hedgeTime())
+	if t == nil {
+		return false
+	}
+	q.replies <- t // for await
+	return t.err == nil
+}
+
+// hedgeTime returns the earliest time at which the first node may count as slow.
+func (q *pending) hedgeTime() time.Time {
+	return earlier(q.attempts[0].sent.Add(link.MinHedgeDelay), q.deadline)
+}
+
+// nextReply returns the next attempt that has ended, or nil if none ends in time. A queued reply counts even after
+// until, because the requests of [Client.PutMany] are awaited in turn.
+func (q *pending) nextReply(ctx context.Context, until time.Time) *attempt {
+	// No timer for a time that has passed: many of those at once crash the race detector under synctest (Go 1.26).
+	if wait := time.Until(until); wait > 0 && len(q.replies) == 0 {
+		q.timer.Reset(wait)
+		defer q.timer.Stop()
+		select {
+		case t := <-q.replies:
+			return t
+		case <-q.timer.C:
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case t := <-q.replies:
+		return t
+	default:
+		return nil
+	}
+}
+
+// failOver handles a failed attempt by trying another node, if that is safe. An error ends the request.
+func (q *pending) failOver(t *attempt) error {
+	connErr := (*mux.Error)(nil)
+	unsent := errors.As(t.err, &connErr) && !connErr.Sent
+	timedOut := time.Since(t.sent) >= q.client.timeout && (unsent || errors.Is(t.err, mux.ErrOverdue))
+	// Any other failure usually means that the node has exited, and the caller should not wait for it.
+	q.valid.outlast = q.valid.outlast || errors.Is(t.err, mux.ErrOverdue)
+	switch {
+	case timedOut && q.outstanding > 0:
+		return nil
+	case timedOut && unsent && (q.op.Writes() || len(q.tried) == 1):
+		return transport.ErrNotSentInTime
+	case timedOut:
+		return q.noAnswerError()
+	case q.op.Writes() && !unsent:
+		return fmt.Errorf("%w: %s does not answer, the %s may have been applied: %w",
+			events.ErrUnknown, t.node, q.op, t.err)
+	case q.send(time.Now()), q.outstanding > 0:
+		return nil
+	}
+	return errNoDirectRoute
+}
+
+// hedge pings the node if it is slow and, for a read, tries another node as well. It returns when to call it again.
+func (q *pending) hedge() time.Time {
+	c := q.client
+	last := &q.attempts[len(q.tried)-1]
+	now := time.Now()
+	delay := q.hedgeDelay(last.node)
+	if due := last.sent.Add(delay); now.Before(due) {
+		if c.router.entry == nil && isChanging(c.links.Of(last.node)) {
+			c.remeasure(last.node, transport.ConfirmAfter)
+		}
+		return earlier(due, q.deadline)
+	}
+	c.router.pingSlowNode(last)
+	if q.op.Writes() || c.router.entry != nil {
+		return q.deadline
+	}
+	if conn, ok := last.conn.(*mux.Conn); ok && conn.Congested() && now.Sub(conn.Heard()) < c.timeoutFor(last.node)/4 {
+		return earlier(now.Add(delay), q.deadline) // the answer is arriving, or queued behind one that is
+	}
+	q.send(now)
+	return q.deadline
+}
+
+// hedgeDelay returns how long node normally takes to complete the request. That includes a round trip to the other
+// owners if they are far away.
+func (q *pending) hedgeDelay(node string) time.Duration {
+	c := q.client
+	if !c.links.Uneven() {
+		return c.links.HedgeDelay(node)
+	}
+	delay := c.links.HedgeDelay(append(c.quorumOf(q.m, q.m.Names(q.m.Owners(q.request.Key, nil))), node)...)
+	if link.IsFar(c.links.Of(node).Distance(), 0) {
+		delay *= 2 // a long answer needs a few more round trips to show
+	}
+	return delay
+}
+
+// timeoutError returns the error for a request that was not answered in time.
+func (q *pending) timeoutError() error {
+	if q.withdraw() {
+		return transport.ErrNotSentInTime
+	}
+	return q.noAnswerError()
+}
+
+// noAnswerError returns the error for a request that was sent and not answered.
+func (q *pending) noAnswerError() error {
+	if q.op.Writes() {
+		return fmt.Errorf("%w: %s did not answer in time; the %s may have been applied: repeat it",
+			events.ErrUnknown, q.awaitedNode(), q.op)
+	}
+	return fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, q.awaitedNode())
+}
+
+// withdraw cancels the attempts that are still queued for the bus, and reports whether no others are outstanding.
+func (q *pending) withdraw() (all bool) {
+	for i := range q.tried {
+		t := &q.attempts[i]
+		if bus, ok := t.conn.(*busConn); ok && !t.done && bus.withdraw(t.number) {
+			t.done = true
+			q.outstanding--
+		}
+	}
+	return q.outstanding == 0
+}
+
+// awaitedNode names the node whose answer is missing. If the request went through a node that does not own the key, it
+// names both, because either may be unresponsive.
+func (q *pending) awaitedNode() string {
+	tried := q.tried[0]
+	owners := q.m.Names(q.m.Owners(q.request.Key, nil))
+	if q.op.Writes() { // it was sent to the last one only
+		tried = q.tried[len(q.tried)-1]
+	}
+	if slices.Contains(owners, tried) {
+		return tried
+	}
+	return fmt.Sprintf("%s (via %s)", owners[0], tried)
+}
+
+// abandon cancels the outstanding attempts. No reply arrives after it returns.
+func (q *pending) abandon() {
+	for i := range q.tried {
+		t := &q.attempts[i]
+		if t.done {
+			continue
+		}
+		if !t.conn.Forget(t.number) {
+			<-q.replies // it is being received
+		}
+		q.outstanding--
+	}
+}

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// Any subscriber can reply to a request, including a JetStream stream or an observer. A reply counts as an answer only
+// if it names a node and has the shape that the request calls for. Anything else is ignored. For a broadcast,
+// quorum.Tally checks the name against the map. A request to one node accepts only that node's answer.
+
+// parseAnswer parses the reply to a message with one request.
+func parseAnswer(reply []byte, op events.Op) (a events.Answer, ok bool) {
+	rest, err := events.NextAnswer(reply, &a)
+	return a, err == nil && len(rest) == 0 && isAnswerTo(op, &a)
+}
+
+// isAnswerTo reports whether a is a possible answer to op.
+func isAnswerTo(op events.Op, a *events.Answer) bool {
+	switch a.Status {
+	case "", events.StatusSilent, events.StatusListed: // these are never on the wire
+		return false
+	case events.StatusStored:
+		return op == events.OpPut || op == events.OpUpdate
+	case events.StatusFound:
+		return op == events.OpGet
+	}
+	return a.Node != ""
+}
+
+// readAnswers appends to list the answers in one node's reply to n requests. A valid reply has n answers, or one
+// refusal of the whole message.
+func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []events.Answer, ok bool) {
+	var a events.Answer
+	for len(reply) > 0 {
+		node := a.Node
+		err := error(nil)
+		reply, err = events.NextAnswer(reply, &a)
+		fromOtherNode := len(list) > 0 && a.Node != node
+		if err != nil || len(list) == n || !isAnswerTo(op, &a) || fromOtherNode {
+			return list, false
+		}
+		list = append(list, a)
+	}
+	refusedAll := len(list) == 1 && a.Code != ""
+	return list, len(list) == n || refusedAll
+}
+
+// parseAnswers is like [readAnswers], but also requires the reply to come from node.
+func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events.Answer, ok bool) {
+	list, ok = readAnswers(nil, reply, op, n)
+	return list, ok && list[0].Node == node
+}
+
+// parsePage parses a node's reply to a listing into its keys and its final entry. The keys must ascend from r.After,
+// or the listing could loop forever. A page is complete only if its final entry states whether more keys follow.
+func parsePage(reply []byte, node string, r events.Request) (keys []events.Answer, last events.Answer, ok bool) {
+	list, err := events.DecodeAnswers(reply)
+	if err != nil || len(list) == 0 {
+		return nil, last, false
+	}
+	keys = list[:len(list)-1]
+	last = list[len(list)-1]
+	before := r.After
+	for i := range keys {
+		k := &keys[i]
+		fromOtherNode := k.Node != "" && k.Node != node
+		if fromOtherNode || bytes.Compare(k.Key, before) <= 0 || !bytes.HasPrefix(k.Key, r.Prefix) {
+			return nil, last, false
+		}
+		before = k.Key
+	}
+	refused := last.Code != ""
+	whole := last.Status == "" && bytes.Contains(reply, []byte(`"more":`)) && (len(keys) > 0 || !last.More)
+	return keys, last, last.Node == node && len(last.Key) == 0 && (refused || whole)
+}
+
+// parseInfo parses a node's info and its cluster map. It fails unless the map matches its ID and involves the node.
+func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
+	if info, err = events.DecodeInfo(reply); err != nil {
+		return info, nil, err
+	}
+	// The nodes have already checked that the rules cover every key.
+	if m, err = placement.Parse(info.Cluster); err != nil {
+		return info, nil, fmt.Errorf("cluster map of %s: %w", info.Node, err)
+	}
+	if m.ID() != info.Map || !slices.Contains(involvedNodes(info), info.Node) {
+		return info, nil, fmt.Errorf("%w: %s reports map %s, but is not a member of it",
+			events.ErrUnreachable, info.Node, info.Map)
+	}
+	return info, m, nil
+}
