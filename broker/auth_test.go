@@ -13,7 +13,7 @@ import (
 	"dht/broker"
 )
 
-// accounts lets bob ask, and whoever has the key do everything.
+// accounts authenticates bob, who may only publish to "ask", and the holder of key, who may do everything.
 func accounts(key string) func(broker.Credentials) (broker.Permissions, error) {
 	return func(c broker.Credentials) (broker.Permissions, error) {
 		switch {
@@ -22,7 +22,7 @@ func accounts(key string) func(broker.Credentials) (broker.Permissions, error) {
 		case c.Nkey == key:
 			return broker.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}, nil
 		}
-		return broker.Permissions{}, errors.New("not let in")
+		return broker.Permissions{}, errors.New("unknown user")
 	}
 }
 
@@ -40,7 +40,7 @@ func TestBroker_JetStreamWithUsers(t *testing.T) {
 	}
 	bob := connect(t, b, nats.UserInfo("bob", "secret"), nats.CustomInboxPrefix("_INBOX.bob"))
 	if ack, err := bob.Request("ask", nil, time.Minute); err != nil || !strings.Contains(string(ack.Data), `"seq":1`) {
-		t.Errorf("a user's message is acknowledged with %v, %v", ack, err)
+		t.Errorf("the acknowledgement of a user's message is %v, %v; want sequence 1", ack, err)
 	}
 	if stranger, err := nats.Connect(b.URL()); !errors.Is(err, nats.ErrAuthorization) {
 		stranger.Close()
@@ -48,7 +48,7 @@ func TestBroker_JetStreamWithUsers(t *testing.T) {
 	}
 }
 
-// TestBroker_Authentication: by password, by key and from this process; others not.
+// The broker accepts a password, an nkey and a connection from its own process, and nothing else.
 func TestBroker_Authentication(t *testing.T) {
 	pair, err := nkeys.CreateUser()
 	if err != nil {
@@ -58,20 +58,20 @@ func TestBroker_Authentication(t *testing.T) {
 	b := open(t, broker.Options{Name: "secured", Authenticate: accounts(public)})
 	forged := func([]byte) ([]byte, error) { return make([]byte, 64), nil }
 	for name, test := range map[string]struct {
-		opt nats.Option
-		in  bool
+		opt      nats.Option
+		accepted bool
 	}{
-		"nobody":                     {nats.Name("x"), false},
-		"a wrong password":           {nats.UserInfo("bob", "x"), false},
-		"this process, from outside": {nats.Token("x"), false},
-		"a password":                 {nats.UserInfo("bob", "secret"), true},
-		"a key":                      {nats.Nkey(public, pair.Sign), true},
-		"another's key":              {nats.Nkey(public, forged), false},
-		"this process":               {b.InProcess(), true},
+		"no login":                 {nats.Name("x"), false},
+		"a wrong password":         {nats.UserInfo("bob", "x"), false},
+		"a wrong token":            {nats.Token("x"), false},
+		"a password":               {nats.UserInfo("bob", "secret"), true},
+		"a key":                    {nats.Nkey(public, pair.Sign), true},
+		"a forged signature":       {nats.Nkey(public, forged), false},
+		"an in-process connection": {b.InProcess(), true},
 	} {
 		nc, err := nats.Connect(b.URL(), test.opt)
-		if (err == nil) != test.in {
-			t.Errorf("%s: %v", name, err)
+		if (err == nil) != test.accepted {
+			t.Errorf("%s: Connect returned the wrong result: %v", name, err)
 		}
 		if err == nil {
 			nc.Close()
@@ -81,20 +81,20 @@ func TestBroker_Authentication(t *testing.T) {
 
 func TestBroker_Permissions(t *testing.T) {
 	b := open(t, broker.Options{Name: "secured", Authenticate: accounts("")})
-	refused, back := make(chan error, 8), make(chan struct{}, 8)
+	refused, reconnected := make(chan error, 8), make(chan struct{}, 8)
 	bob := connect(t, b, nats.UserInfo("bob", "secret"), nats.ReconnectWait(10*time.Millisecond),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { refused <- err }),
-		nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
+		nats.ReconnectHandler(func(*nats.Conn) { reconnected <- struct{}{} }))
 	if err := errors.Join(bob.Publish("ask", nil), bob.Publish("answer", nil), bob.Flush()); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-refused; !strings.Contains(err.Error(), `Publish to "answer"`) {
-		t.Errorf("refused is %v", err)
+		t.Errorf("got %v, want a permission error for the forbidden subject", err)
 	}
 	b.Disconnect(func(user string) bool { return user != "bob" })
 	b.Disconnect(func(user string) bool { return user == "bob" })
-	<-back
+	<-reconnected
 	if n := bob.Stats().Reconnects; n != 1 {
-		t.Errorf("he was disconnected %d times", n)
+		t.Errorf("bob reconnected %d times, want 1", n)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// open starts a server on free ports and stops it with the test.
+// open starts a server on a free port and stops it when the test ends.
 func open(t *testing.T, o broker.Options) *broker.Broker {
 	t.Helper()
 	o.Listen = "127.0.0.1:0"
@@ -38,7 +38,7 @@ func connect(t *testing.T, b *broker.Broker, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-func TestOpen_AddressInUseIsAnErrorAtOnce(t *testing.T) {
+func TestOpen_FailsAtOnceIfAddressIsInUse(t *testing.T) {
 	first := open(t, broker.Options{Name: "first"})
 	taken := strings.TrimPrefix(first.URL(), "nats://")
 	for name, o := range map[string]broker.Options{
@@ -53,7 +53,7 @@ func TestOpen_AddressInUseIsAnErrorAtOnce(t *testing.T) {
 			t.Errorf("%s port in use: Open waited for its timeout", name)
 		}
 		if err == nil || !strings.Contains(err.Error(), "address already in use") || !strings.Contains(err.Error(), "second") {
-			t.Errorf("%s port in use: %v", name, err)
+			t.Errorf("%s port in use: got %v, want an error that names the server and the cause", name, err)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func TestOpen_BadAddress(t *testing.T) {
 	for _, addr := range []string{"4222", "127.0.0.1:x", "127.0.0.1:70000"} {
 		if b, err := broker.Open(t.Context(), broker.Options{Name: "x", Listen: addr}); err == nil {
 			b.Close()
-			t.Errorf("%q is accepted", addr)
+			t.Errorf("Open accepted the address %q, want an error", addr)
 		}
 	}
 }
@@ -76,25 +76,24 @@ func TestClose_IsIdempotent(t *testing.T) {
 	}
 }
 
-// TestRoutes_AnyOrder starts three servers, the first with routes to those that
-// are not there yet, and follows a message from each to each.
-func TestRoutes_AnyOrder(t *testing.T) {
+// Every server reaches every other one, although each is configured only with routes to those started before it.
+func TestRoutes_FullMesh(t *testing.T) {
 	brokers := cluster(t, 3)
 	for i, from := range brokers {
 		for j, to := range brokers {
-			crosses(t, from, to, fmt.Sprintf("x.%d.%d", i, j))
+			awaitRoundTrip(t, from, to, fmt.Sprintf("x.%d.%d", i, j))
 		}
 	}
 }
 
-func TestRoutes_OthersCarryOnWhenOneDies(t *testing.T) {
+func TestRoutes_SurviveTheLossOfOneServer(t *testing.T) {
 	brokers := cluster(t, 3)
 	brokers[0].Close()
-	crosses(t, brokers[1], brokers[2], "x")
-	crosses(t, brokers[2], brokers[1], "y")
+	awaitRoundTrip(t, brokers[1], brokers[2], "x")
+	awaitRoundTrip(t, brokers[2], brokers[1], "y")
 }
 
-// cluster joins n servers, each knowing only those before it.
+// cluster starts n servers, each with routes to the earlier ones.
 func cluster(t *testing.T, n int) (brokers []*broker.Broker) {
 	t.Helper()
 	var routes []string
@@ -106,8 +105,8 @@ func cluster(t *testing.T, n int) (brokers []*broker.Broker) {
 	return brokers
 }
 
-// crosses waits until a request at one server is answered from another.
-func crosses(t *testing.T, from, to *broker.Broker, subject string) {
+// awaitRoundTrip waits until a request sent through one server is answered by a subscriber of the other.
+func awaitRoundTrip(t *testing.T, from, to *broker.Broker, subject string) {
 	t.Helper()
 	sub, err := connect(t, to, to.InProcess()).Subscribe(subject, func(m *nats.Msg) { m.Respond([]byte("pong")) })
 	if err != nil {
@@ -123,12 +122,12 @@ func crosses(t *testing.T, from, to *broker.Broker, subject string) {
 			return
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("%s did not cross: %v", subject, err)
+			t.Fatalf("no reply on %s from the other server: %v", subject, err)
 		}
 	}
 }
 
-// TestRoutes_ToItself: a server may be given its own address among those of others.
+// The routes of a server may include its own address.
 func TestRoutes_ToItself(t *testing.T) {
 	first, second := needs.Addr(t), needs.Addr(t)
 	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: first, Routes: []string{first, second}})
@@ -137,11 +136,11 @@ func TestRoutes_ToItself(t *testing.T) {
 		awaitJoined(t, s)
 	}
 	if got := append(a.Joined(), b.Joined()...); !slices.Equal(got, []string{"b", "a"}) {
-		t.Errorf("joined are %v", got)
+		t.Errorf("Joined() of a and b = %v, want [b a]", got)
 	}
 }
 
-// TestBroker_Connecting: a server is connecting while a peer has accepted its connection and has not joined yet.
+// Connecting is true while a peer has accepted the connection but has not joined yet.
 func TestBroker_Connecting(t *testing.T) {
 	t.Parallel()
 	slow, err := net.Listen("tcp", "127.0.0.1:0")
@@ -151,29 +150,30 @@ func TestBroker_Connecting(t *testing.T) {
 	defer slow.Close()
 	own, absent := needs.Addr(t), needs.Addr(t)
 	a := open(t, broker.Options{Name: "a", Cluster: "c", Route: own, Routes: []string{own, absent}})
-	needs.Until(t, "its only attempt has failed", func() bool { return !a.Connecting() })
+	needs.Until(t, "waiting until its only attempt has failed", func() bool { return !a.Connecting() })
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{absent, slow.Addr().String()}})
-	needs.Until(t, "one attempt has failed", func() bool { return b.Refused(absent) })
+	needs.Until(t, "waiting until one attempt has failed", func() bool { return b.Refused(absent) })
 	if !b.Connecting() {
-		t.Error("it is not connecting")
+		t.Error("Connecting() = false while a handshake is pending, want true")
 	}
 	open(t, broker.Options{Name: "c", Cluster: "c", Routes: []string{b.RouteAddr().String()}})
-	needs.Until(t, "another server has joined", func() bool { return !b.Connecting() })
+	needs.Until(t, "waiting until another server has joined", func() bool { return !b.Connecting() })
 }
 
-// TestBroker_Redial: the server dials at once, although it has no attempt of its own due.
+// Redial dials at once, even if no retry is due.
 func TestBroker_Redial(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer silent.Close()
-	addr := silent.Addr().String()
+	defer unresponsive.Close()
+	addr := unresponsive.Addr().String()
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{addr}})
 	for range 3 {
-		_ = silent.(*net.TCPListener).SetDeadline(time.Now().Add(20 * time.Second)) // it gives up a silent route later
-		conn, err := silent.Accept()
+		// The server's own retry comes later.
+		_ = unresponsive.(*net.TCPListener).SetDeadline(time.Now().Add(20 * time.Second))
+		conn, err := unresponsive.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +193,7 @@ func TestClose_BlockedWrite(t *testing.T) {
 	if err := b.TolerateBlockedWrites(); err != nil {
 		t.Fatal(err)
 	}
-	deaf(t, b, "big")
+	subscribeAndStall(t, b, "big")
 	nc := connect(t, b, nats.NoReconnect())
 	for range 12 { // more than the socket buffers hold
 		if err := nc.Publish("big", make([]byte, 1<<20)); err != nil {
@@ -205,6 +205,6 @@ func TestClose_BlockedWrite(t *testing.T) {
 	}
 	b.Close()
 	if err := nc.Flush(); err == nil {
-		t.Error("the server still answers")
+		t.Error("the server still responds after Close")
 	}
 }

@@ -6,12 +6,11 @@ import (
 	"dht/events/filelimit"
 )
 
-// TestClientsOf_LeavesFiles: clients of the bus take a share of the process's files,
-// however few there are.
-func TestClientsOf_LeavesFiles(t *testing.T) {
+// Bus clients may use only a share of the process's file descriptors, however low the limit is.
+func TestClientsOf_ReservesFileDescriptors(t *testing.T) {
 	for files, want := range map[uint64]int{16: 8, 64: 8, 1024: 128, 20_000: 2500, 1 << 40: 64 << 10} {
 		if got := clientsOf(files); got != want {
-			t.Errorf("of %d files clients get %d, want %d", files, got, want)
+			t.Errorf("clientsOf(%d) = %d, want %d", files, got, want)
 		}
 	}
 	opts, err := Options{Name: "few", Listen: "127.0.0.1:0"}.server()
@@ -19,6 +18,6 @@ func TestClientsOf_LeavesFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if opts.MaxConn != clientsOf(filelimit.Get()) {
-		t.Errorf("the server takes %d clients, want %d", opts.MaxConn, clientsOf(filelimit.Get()))
+		t.Errorf("MaxConn = %d, want %d", opts.MaxConn, clientsOf(filelimit.Get()))
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// TestHear: who speaks now and then may be silent; who has spoken each second may not.
-func TestHear(t *testing.T) {
-	for sent, want := range map[string]bool{ // at each look: something, or nothing
+// A route counts as hung only if it stops after carrying traffic every second. An irregular route may pause.
+func TestTrackTraffic(t *testing.T) {
+	for sent, want := range map[string]bool{ // one character per check: x for traffic, a dot for none
 		"":                false,
 		"...............": false,
 		"xxx..x....x....": false,
@@ -18,15 +18,15 @@ func TestHear(t *testing.T) {
 		"xxxxx..x":        false,
 	} {
 		var before map[uint64]traffic
-		silent, route := false, server.RouteInfo{Rid: 1}
-		for _, what := range sent {
-			if what == 'x' {
+		hung, route := false, server.RouteInfo{Rid: 1}
+		for _, sample := range sent {
+			if sample == 'x' {
 				route.InMsgs++
 			}
-			before, silent = trackTraffic(before, []*server.RouteInfo{&route})
+			before, hung = trackTraffic(before, []*server.RouteInfo{&route})
 		}
-		if silent != want {
-			t.Errorf("%q is silent: %v", sent, silent)
+		if hung != want {
+			t.Errorf("traffic %q: hung = %v, want the opposite", sent, hung)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"dht/broker"
 )
 
-func TestAuthenticate_TryLaterIsNoViolation(t *testing.T) {
+func TestAuthenticate_TryLaterIsNotAnAuthorizationError(t *testing.T) {
 	b := open(t, broker.Options{Name: "starting", Authenticate: func(broker.Credentials) (broker.Permissions, error) {
 		return broker.Permissions{}, broker.ErrTryLater
 	}})

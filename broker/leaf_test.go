@@ -16,8 +16,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestLeaf_Moves: a leaf's clients are heard at its hub, also by WebSocket. When that is gone it finds another one.
-func TestLeaf_Moves(t *testing.T) {
+// A leaf's clients reach subscribers of its hub, over TCP or WebSocket. If the hub stops, the leaf joins another.
+func TestLeaf_FailsOverToAnotherHub(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -38,18 +38,18 @@ func TestLeaf_Moves(t *testing.T) {
 		}
 		leaf := open(t, broker.Options{Name: "leaf", Hubs: addresses, Nodes: nodes.Nodes()})
 		nc := connect(t, leaf, leaf.InProcess())
-		first := answer(t, nc)
+		first := awaitReply(t, nc)
 		if got := strings.Join(append(leaf.Joined(), hubs[first].Joined()...), " "); got != first+" leaf" {
-			t.Errorf("%s: joined are %s, by way of %s", scheme, got, first)
+			t.Errorf("%s: Joined() of the leaf and its hub = %s, want %s and leaf", scheme, got, first)
 		}
 		hubs[first].Close()
-		if second := answer(t, nc); second == first {
-			t.Errorf("%s: %s answers, which is gone", scheme, second)
+		if second := awaitReply(t, nc); second == first {
+			t.Errorf("%s: got a reply from the stopped hub %s, want one from the other hub", scheme, second)
 		}
 	}
 }
 
-// TestLeaf_Refused: who has no certificate of a node is no leaf.
+// A hub accepts only leaves with a node certificate of its own CA.
 func TestLeaf_Refused(t *testing.T) {
 	nodes, others := certificates(t), certificates(t)
 	addr := needs.Addr(t)
@@ -59,19 +59,19 @@ func TestLeaf_Refused(t *testing.T) {
 	friend := open(t, broker.Options{Name: "friend", Hubs: []string{addr}, Nodes: nodes.Nodes()})
 	awaitJoined(t, friend)
 	if got := strings.Join(hub.Joined(), " "); got != "friend" {
-		t.Errorf("joined are %s", got)
+		t.Errorf("Joined() = %s, want only friend", got)
 	}
 }
 
-// TestHub_PagesAreRefused: a hub is for leaves, also where it wants no certificate; what a browser shows may not use it.
-func TestHub_PagesAreRefused(t *testing.T) {
+// A hub refuses WebSocket connections from web pages, even if it requires no certificate.
+func TestHub_RefusesBrowsers(t *testing.T) {
 	addr := needs.Addr(t)
 	open(t, broker.Options{Name: "hub", Hub: "ws://" + addr})
-	for _, page := range []string{"https://elsewhere.example", "http://" + addr, "null"} {
-		nc, err := nats.Connect("ws://"+addr, nats.WebSocketConnectionHeaders(http.Header{"Origin": {page}}))
+	for _, origin := range []string{"https://elsewhere.example", "http://" + addr, "null"} {
+		nc, err := nats.Connect("ws://"+addr, nats.WebSocketConnectionHeaders(http.Header{"Origin": {origin}}))
 		if err == nil {
 			nc.Close()
-			t.Errorf("a page of %s may use the bus", page)
+			t.Errorf("the hub accepted a connection with the origin %s", origin)
 		}
 	}
 	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{"ws://" + addr}})
@@ -80,35 +80,35 @@ func TestHub_PagesAreRefused(t *testing.T) {
 
 func certificates(t *testing.T) *certs.Files {
 	t.Helper()
-	folder := t.TempDir()
-	authority, err := certs.OpenAuthority(folder, "test")
+	dir := t.TempDir()
+	authority, err := certs.OpenAuthority(dir, "test")
 	if err == nil {
 		_, err = authority.Issue("a", nil)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := certs.Open(folder, "a")
+	files, err := certs.Open(dir, "a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return files
 }
 
-// answer asks until somebody answers.
-func answer(t *testing.T, nc *nats.Conn) string {
+// awaitReply repeats a request until it gets a reply, and returns the reply.
+func awaitReply(t *testing.T, nc *nats.Conn) string {
 	t.Helper()
 	for {
-		if m, err := nc.Request("ask", nil, time.Second); err == nil { // it may be lost with the hub
+		if m, err := nc.Request("ask", nil, time.Second); err == nil { // a request is lost if the hub stops
 			return string(m.Data)
 		} else if t.Context().Err() != nil {
 			t.Fatal(err)
 		}
-		<-time.After(10 * time.Millisecond) // nobody may have interest yet
+		<-time.After(10 * time.Millisecond) // the subscription may not have propagated yet
 	}
 }
 
-// TestBroker_Dial: a leaf that is to rest finds no hub, and finds it when it looks again. Its clients notice nothing.
+// Dial(false) disconnects a leaf from its hub and Dial(true) reconnects it. The leaf's clients stay connected.
 func TestBroker_Dial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -130,29 +130,29 @@ func TestBroker_Dial(t *testing.T) {
 	if _, err := connect(t, hub, hub.InProcess()).Subscribe("ask", func(m *nats.Msg) { _ = m.Respond(nil) }); err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(time.Second) // it dials several times in that
+	<-time.After(time.Second) // long enough for several attempts to dial
 	if got := leaf.Joined(); len(got) > 0 {
-		t.Errorf("it rests, and has joined %s", got)
+		t.Errorf("after Dial(false), Joined() = %s, want none", got)
 	}
 	for range 3 {
 		dial(true)
-		answer(t, nc)
+		awaitReply(t, nc)
 		leaf.Rejoin()
-		answer(t, nc)
+		awaitReply(t, nc)
 		dial(false)
 		if got := leaf.Joined(); len(got) > 0 {
-			t.Errorf("it rests, and is joined to %s", got)
+			t.Errorf("after Dial(false), Joined() = %s, want none", got)
 		}
 	}
 	if err := bob.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if n, bobs := nc.Stats().Reconnects, bob.Stats().Reconnects; n+bobs > 0 {
-		t.Errorf("its client was sent away %d times, and bob %d times", n, bobs)
+		t.Errorf("the in-process client reconnected %d times and bob %d times, want 0", n, bobs)
 	}
 }
 
-// The server writes to its options when a hub asks for TLS. The race detector reports it if Dial reads them then.
+// The server writes to its options when a hub requires TLS. The race detector reports it if Dial reads them then.
 func TestBroker_DialDuringAHandshake(t *testing.T) {
 	t.Parallel()
 	nodes := certificates(t)
@@ -214,10 +214,10 @@ func TestBroker_DialWithoutAClientPort(t *testing.T) {
 	}
 }
 
-// awaitJoined returns when another server has joined b. The last news may come a moment before that shows.
+// awaitJoined waits until another server has joined b. Joined may lag slightly behind the last notification.
 func awaitJoined(t *testing.T, b *broker.Broker) {
 	t.Helper()
-	needs.Until(t, "no server has joined", func() bool { return len(b.Joined()) > 0 })
+	needs.Until(t, "waiting until another server has joined", func() bool { return len(b.Joined()) > 0 })
 }
 
 func TestBroker_SetHubs(t *testing.T) {

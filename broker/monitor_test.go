@@ -19,20 +19,20 @@ func TestBroker_Monitor(t *testing.T) {
 		b.Monitor().ServeHTTP(w, httptest.NewRequest("GET", path+"?auth=1", nil))
 		var body map[string]any
 		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || w.Code != 200 {
-			t.Errorf("%s: %d %v: %s", path, w.Code, err, w.Body)
+			t.Errorf("%s: got %d, %v: %s; want 200 and JSON", path, w.Code, err, w.Body)
 		}
-		if _, there := body[field]; !there {
-			t.Errorf("%s says nothing of %s: %s", path, field, w.Body)
+		if _, found := body[field]; !found {
+			t.Errorf("%s lacks the field %s: %s", path, field, w.Body)
 		}
 		if origin := w.Header().Get("Access-Control-Allow-Origin"); origin != "" {
-			t.Errorf("%s may be read by pages of %s", path, origin)
+			t.Errorf("%s allows the origin %s, want none", path, origin)
 		}
 	}
 	for _, path := range []string{"/jsz", "/accountz", "/"} {
 		w := httptest.NewRecorder()
 		b.Monitor().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 		if w.Code != 404 {
-			t.Errorf("%s: %d", path, w.Code)
+			t.Errorf("%s: got status %d, want 404", path, w.Code)
 		}
 	}
 }

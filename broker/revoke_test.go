@@ -14,7 +14,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A server has finished its TLS handshake before the call, and introduces itself only afterwards.
+// A peer is disconnected if it finished its TLS handshake before the call, but sends its CONNECT only afterwards.
 func TestDisconnectServers_StillConnecting(t *testing.T) {
 	for kind, greeting := range map[string]string{
 		"route": `CONNECT {"name":"late","cluster":"c"}` + "\r\n" +
@@ -26,7 +26,7 @@ func TestDisconnectServers_StillConnecting(t *testing.T) {
 			addrs := map[string]string{"route": needs.Addr(t), "leaf": needs.Addr(t)}
 			b := open(t, broker.Options{Name: "a", Cluster: "c", Route: addrs["route"], Hub: addrs["leaf"],
 				Nodes: files.Nodes()})
-			late := shakeHands(t, addrs[kind], files.Nodes(), kind == "leaf")
+			late := dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf")
 			if err := errors.Join(b.TolerateUnansweredPings(), b.DisconnectServers(nil)); err != nil {
 				t.Fatal(err)
 			}
@@ -34,11 +34,11 @@ func TestDisconnectServers_StillConnecting(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := io.Copy(io.Discard, late); errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Fatal("the connection stays open")
+				t.Fatal("the connection is still open, want it closed")
 			}
 
-			// Newer connections are left to the TLS configuration.
-			if _, err := io.WriteString(shakeHands(t, addrs[kind], files.Nodes(), kind == "leaf"), greeting); err != nil {
+			// For newer connections, only the TLS configuration decides.
+			if _, err := io.WriteString(dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf"), greeting); err != nil {
 				t.Fatal(err)
 			}
 			awaitJoined(t, b)
@@ -46,8 +46,8 @@ func TestDisconnectServers_StillConnecting(t *testing.T) {
 	}
 }
 
-// shakeHands connects to a port for servers. A hub greets before the TLS handshake.
-func shakeHands(t *testing.T, addr string, config *tls.Config, hub bool) net.Conn {
+// dialTLS connects to a route or hub port. A hub sends its INFO line before the TLS handshake.
+func dialTLS(t *testing.T, addr string, config *tls.Config, hub bool) net.Conn {
 	t.Helper()
 	plain, err := net.Dial("tcp", addr)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 
 const mb = 1_000_000
 
-// arrive publishes so many messages of 1 MB at one server, and waits until a client of another one has them all.
-func arrive(t *testing.T, from, to *broker.Broker, many int) {
+// transfer publishes count messages of 1 MB on one server, and waits until a client of the other has received them.
+func transfer(t *testing.T, from, to *broker.Broker, count int) {
 	t.Helper()
 	sub, err := connect(t, to, to.InProcess()).SubscribeSync("large")
 	if err == nil {
@@ -27,23 +27,24 @@ func arrive(t *testing.T, from, to *broker.Broker, many int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	needs.Until(t, "the other server knows who listens", func() bool { return from.Interest("large") })
+	needs.Until(t, "waiting until the subscription has reached the other server",
+		func() bool { return from.Interest("large") })
 	nc := connect(t, from, from.InProcess())
 	message := make([]byte, mb)
-	for range many {
-		_, _ = rand.Read(message) // what repeats itself may be packed
+	for range count {
+		_, _ = rand.Read(message) // random data cannot be compressed
 		if err := nc.Publish("large", message); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i := range many {
+	for i := range count {
 		if _, err := sub.NextMsg(30 * time.Second); err != nil {
-			t.Fatalf("message %d of %d: %v", i, many, err)
+			t.Fatalf("message %d of %d: %v", i, count, err)
 		}
 	}
 }
 
-// TestSlowLinks: what waits for a slow link arrives, whoever is at its other end.
+// Messages queued for a slow link are delivered, whether it leads to a server, a leaf or clients.
 func TestSlowLinks(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -53,7 +54,7 @@ func TestSlowLinks(t *testing.T) {
 		a := open(t, broker.Options{Name: "a", Cluster: "c", Nodes: files.Nodes()})
 		link := network.Open(t, a.RouteAddr().String(), 3*mb)
 		b := open(t, broker.Options{Name: "b", Cluster: "c", Nodes: files.Nodes(), Routes: []string{link.Addr()}})
-		arrive(t, a, b, 45)
+		transfer(t, a, b, 45)
 	})
 	t.Run("leaf", func(t *testing.T) {
 		t.Parallel()
@@ -61,7 +62,7 @@ func TestSlowLinks(t *testing.T) {
 		hub := open(t, broker.Options{Name: "hub", Hub: addr, Nodes: files.Nodes()})
 		link := network.Open(t, addr, 3*mb)
 		leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{link.Addr()}, Nodes: files.Nodes()})
-		arrive(t, hub, leaf, 30)
+		transfer(t, hub, leaf, 30)
 	})
 	t.Run("clients", func(t *testing.T) {
 		t.Parallel()
@@ -78,16 +79,16 @@ func TestSlowLinks(t *testing.T) {
 			t.Fatal(err)
 		}
 		link := network.Open(t, b.URL()[strings.LastIndex(b.URL(), "/")+1:], 5*mb)
-		var askers sync.WaitGroup
-		defer askers.Wait()
-		for range 3 { // more waits for them together than may wait for one
-			asker, err := nats.Connect("nats://"+link.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		for range 3 { // their combined backlog exceeds the limit for one client
+			client, err := nats.Connect("nats://"+link.Addr(), nats.Secure(files.Client()), nats.NoReconnect())
 			if err != nil {
 				t.Fatal(err)
 			}
-			askers.Go(func() {
-				defer asker.Close()
-				if err := askAtOnce(asker, 40); err != nil {
+			clients.Go(func() {
+				defer client.Close()
+				if err := requestAll(client, 40); err != nil {
 					t.Error(err)
 				}
 			})
@@ -95,8 +96,7 @@ func TestSlowLinks(t *testing.T) {
 	})
 }
 
-// TestRoutes_Hung: a route on which something has come each second, and nothing does any more, is given up soon, and the
-// servers join anew.
+// A route that carried traffic every second and then stops is closed soon, and the servers reconnect.
 func TestRoutes_Hung(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -105,21 +105,21 @@ func TestRoutes_Hung(t *testing.T) {
 	a := open(t, broker.Options{Name: "a", Cluster: "c"})
 	link := network.Open(t, a.RouteAddr().String(), 0)
 	b := open(t, broker.Options{Name: "b", Cluster: "c", Routes: []string{link.Addr()}})
-	var heard atomic.Int64
+	var received atomic.Int64
 	for _, s := range []*broker.Broker{a, b} {
 		if err := s.TolerateUnansweredPings(); err != nil {
 			t.Fatal(err)
 		}
 		nc := connect(t, s, s.InProcess())
-		if _, err := nc.Subscribe("beat", func(*nats.Msg) { heard.Add(1) }); err != nil {
+		if _, err := nc.Subscribe("beat", func(*nats.Msg) { received.Add(1) }); err != nil {
 			t.Fatal(err)
 		}
-		beat, stop := time.NewTicker(200*time.Millisecond), make(chan struct{})
+		ticker, stop := time.NewTicker(200*time.Millisecond), make(chan struct{})
 		t.Cleanup(func() { close(stop) })
 		go func() {
 			for {
 				select {
-				case <-beat.C:
+				case <-ticker.C:
 					_ = nc.Publish("beat", nil)
 				case <-stop:
 					return
@@ -127,8 +127,10 @@ func TestRoutes_Hung(t *testing.T) {
 			}
 		}()
 	}
-	needs.Until(t, "they have heard each other for long", func() bool { return heard.Load() > 4*5*8 })
+	needs.Until(t, "waiting until heartbeats have been exchanged for several seconds",
+		func() bool { return received.Load() > 4*5*8 })
 	link.Cut()
-	needs.Until(t, "the route is given up", func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
-	arrive(t, a, b, 1)
+	needs.Until(t, "waiting until the route is closed",
+		func() bool { return len(a.Joined()) == 0 || len(b.Joined()) == 0 })
+	transfer(t, a, b, 1)
 }

@@ -19,88 +19,88 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestBroker_KeepsLittleForTheDeaf publishes to thirty who subscribe and read
-// nothing: together they hold little memory, they are cut off, and whoever reads
-// gets everything.
-func TestBroker_KeepsLittleForTheDeaf(t *testing.T) {
+// Thirty subscribers that never read use little memory together and are disconnected. A subscriber that does read
+// receives every message.
+func TestBroker_LimitsMemoryForStalledSubscribers(t *testing.T) {
 	needs.Speed(t)
 	var log bytes.Buffer // read when the server is closed
 	b := open(t, broker.Options{Name: "deaf", Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	const many = 30
-	for range many {
-		deaf(t, b, "loud")
+	const stalled = 30
+	for range stalled {
+		subscribeAndStall(t, b, "loud")
 	}
-	speaker, hears := connect(t, b), connect(t, b, nats.NoReconnect())
-	heard, err := hears.SubscribeSync("loud")
+	publisher, reader := connect(t, b), connect(t, b, nats.NoReconnect())
+	sub, err := reader.SubscribeSync("loud")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := hears.Flush(); err != nil {
+	if err := reader.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	const size, messages, ahead = 256 << 10, 800, 16
 	message := make([]byte, size)
-	before, most := heap(true), uint64(0)
+	before, peak := heap(true), uint64(0)
 	for i := range messages + ahead {
 		if i < messages {
-			if err := speaker.Publish("loud", message); err != nil {
+			if err := publisher.Publish("loud", message); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if i < ahead {
 			continue
 		}
-		if _, err := heard.NextMsg(20 * time.Second); err != nil {
-			t.Fatalf("who reads gets no message %d: %v", i-ahead, err)
+		if _, err := sub.NextMsg(20 * time.Second); err != nil {
+			t.Fatalf("the reading subscriber did not receive message %d: %v", i-ahead, err)
 		}
-		most = max(most, heap(false))
+		peak = max(peak, heap(false))
 	}
-	t.Logf("%d MB at most, %d before", most>>20, before>>20)
-	if most > before+512<<20 {
-		t.Errorf("%d deaf subscribers hold %d MB", many, (most-before)>>20)
+	t.Logf("heap: %d MB at the peak, %d MB before", peak>>20, before>>20)
+	if peak > before+512<<20 {
+		t.Errorf("%d stalled subscribers use %d MB, want at most 512", stalled, (peak-before)>>20)
 	}
-	needs.Until(t, "the speaker and who hears are left", func() bool { return connections(t, b) == 2 })
+	needs.Until(t, "waiting until only the publisher and the reading subscriber are connected",
+		func() bool { return connections(t, b) == 2 })
 	b.Close()
-	if said := strings.Count(log.String(), " clients="); said != 1 { // the server itself warns, too, on a busy machine
-		t.Errorf("the log counts clients that were cut off %d times, want once:\n%s", said, &log)
+	if logged := strings.Count(log.String(), " clients="); logged != 1 { // the NATS server also warns on a busy machine
+		t.Errorf("the disconnected clients were logged %d times, want once:\n%s", logged, &log)
 	}
 }
 
-// TestBroker_ClosesTheDeaf has little wait for one who reads nothing, and for one
-// who reads slowly: within seconds the first is closed and costs nothing, and the
-// second stays.
-func TestBroker_ClosesTheDeaf(t *testing.T) {
+// With a small backlog, a subscriber that never reads is disconnected within seconds and its memory is freed. A
+// subscriber that reads slowly stays connected.
+func TestBroker_DisconnectsStalledSubscriber(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	b := open(t, broker.Options{Name: "still"})
 	before := heap(true)
-	deaf(t, b, "loud")
+	subscribeAndStall(t, b, "loud")
 	slow := subscriber(t, b, "loud")
 	read, stop := make(chan error, 1), make(chan struct{})
 	go func() { read <- readSlowly(slow, stop) }() // from the start: on a busy machine publishing takes seconds
-	speaker := connect(t, b)
-	for range 30 { // less than any bound
-		if err := speaker.Publish("loud", make([]byte, 512<<10)); err != nil {
+	publisher := connect(t, b)
+	for range 30 { // below every limit
+		if err := publisher.Publish("loud", make([]byte, 512<<10)); err != nil {
 			t.Fatal(err)
 		}
-		if err := speaker.Flush(); err != nil {
+		if err := publisher.Flush(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	needs.Until(t, "one client is closed", func() bool { return connections(t, b) < 3 })
+	needs.Until(t, "waiting until one client is closed", func() bool { return connections(t, b) < 3 })
 	close(stop)
 	if err := <-read; err != nil {
-		t.Errorf("who reads slowly is closed: %v", err)
+		t.Errorf("the slow reader was disconnected: %v", err)
 	}
 	if left := connections(t, b); left != 2 {
-		t.Errorf("%d connections are left, want the speaker and who reads slowly", left)
+		t.Errorf("got %d connections, want 2: the publisher and the slow reader", left)
 	}
 	slow.Close()
-	needs.Until(t, "nothing is held for those who went", func() bool { return heap(true) < before+16<<20 })
+	needs.Until(t, "waiting until the memory of the closed connections is freed",
+		func() bool { return heap(true) < before+16<<20 })
 }
 
-// readSlowly takes 160 KB each second.
+// readSlowly reads 160 KB per second.
 func readSlowly(conn net.Conn, stop <-chan struct{}) error {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -116,7 +116,7 @@ func readSlowly(conn net.Conn, stop <-chan struct{}) error {
 	}
 }
 
-// connections is how many clients the server has.
+// connections returns the number of the server's clients.
 func connections(t *testing.T, b *broker.Broker) int {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -130,15 +130,15 @@ func connections(t *testing.T, b *broker.Broker) int {
 	return body.Connections
 }
 
-// deaf subscribes to a subject and reads no message.
-func deaf(t *testing.T, b *broker.Broker, subject string) {
+// subscribeAndStall subscribes to a subject and never reads a message.
+func subscribeAndStall(t *testing.T, b *broker.Broker, subject string) {
 	t.Helper()
 	if err := subscriber(t, b, subject).(*net.TCPConn).SetReadBuffer(4096); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// subscriber is a connection that has subscribed to a subject.
+// subscriber returns a raw connection that is subscribed to subject.
 func subscriber(t *testing.T, b *broker.Broker, subject string) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(b.URL(), "nats://"))
@@ -149,7 +149,7 @@ func subscriber(t *testing.T, b *broker.Broker, subject string) net.Conn {
 	if _, err := fmt.Fprintf(conn, "CONNECT {\"verbose\":false}\r\nSUB %s 1\r\nPING\r\n", subject); err != nil {
 		t.Fatal(err)
 	}
-	for read := ""; !strings.Contains(read, "PONG"); { // it has subscribed
+	for read := ""; !strings.Contains(read, "PONG"); { // PONG confirms the subscription
 		part := make([]byte, 1024)
 		n, err := conn.Read(part)
 		if err != nil {
@@ -160,10 +160,10 @@ func subscriber(t *testing.T, b *broker.Broker, subject string) net.Conn {
 	return conn
 }
 
-// heap is what the heap takes now, after a collection of garbage or as it is.
+// heap returns the size of the heap in use, after garbage collection if collect is set.
 func heap(collect bool) uint64 {
 	if collect {
-		for range 3 { // what a pool holds outlives two
+		for range 3 { // objects in a sync.Pool survive two collections
 			runtime.GC()
 		}
 	}
@@ -172,9 +172,8 @@ func heap(collect bool) uint64 {
 	return m.HeapInuse
 }
 
-// TestBroker_CarriesLargeAnswers has clients ask for many values of 1 MB at once,
-// one alone and several together, and read them as they come.
-func TestBroker_CarriesLargeAnswers(t *testing.T) {
+// Clients that request many values of 1 MB at once and keep reading receive them all, alone or concurrently.
+func TestBroker_DeliversLargeReplies(t *testing.T) {
 	needs.Speed(t)
 	b := open(t, broker.Options{Name: "large"})
 	node, err := nats.Connect("", b.InProcess())
@@ -189,13 +188,13 @@ func TestBroker_CarriesLargeAnswers(t *testing.T) {
 	if err := node.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	for _, askers := range []int{1, 4} {
+	for _, clients := range []int{1, 4} {
 		var wait sync.WaitGroup
-		for range askers {
-			asker := connect(t, b, nats.NoReconnect())
+		for range clients {
+			client := connect(t, b, nats.NoReconnect())
 			wait.Go(func() {
-				if err := askAtOnce(asker, 128/askers); err != nil {
-					t.Errorf("with %d askers: %v", askers, err)
+				if err := requestAll(client, 128/clients); err != nil {
+					t.Errorf("with %d clients: %v", clients, err)
 				}
 			})
 		}
@@ -203,34 +202,34 @@ func TestBroker_CarriesLargeAnswers(t *testing.T) {
 	}
 }
 
-// askAtOnce asks before it reads the first answer.
-func askAtOnce(asker *nats.Conn, many int) error {
+// requestAll sends count requests before it reads the first reply.
+func requestAll(client *nats.Conn, count int) error {
 	inbox := nats.NewInbox()
-	sub, err := asker.SubscribeSync(inbox)
+	sub, err := client.SubscribeSync(inbox)
 	if err != nil {
 		return err
 	}
 	if err := sub.SetPendingLimits(-1, -1); err != nil {
 		return err
 	}
-	for range many {
-		if err := asker.PublishRequest("get", inbox, nil); err != nil {
+	for range count {
+		if err := client.PublishRequest("get", inbox, nil); err != nil {
 			return err
 		}
 	}
-	for i := range many {
+	for i := range count {
 		if _, err := sub.NextMsg(30 * time.Second); err != nil {
-			return fmt.Errorf("answer %d of %d: %w", i, many, err)
+			return fmt.Errorf("reply %d of %d: %w", i, count, err)
 		}
 	}
-	return asker.Flush() // a client that is cut off still gets what was being written to it
+	return client.Flush() // detects a disconnect: the replies may have arrived in spite of one
 }
 
-func TestBroker_KnowsWhoListens(t *testing.T) {
+func TestBroker_Interest(t *testing.T) {
 	one := open(t, broker.Options{Name: "one", Cluster: "c"})
 	two := open(t, broker.Options{Name: "two", Cluster: "c", Routes: []string{one.RouteAddr().String()}})
 	if one.Interest("loud.er") {
-		t.Error("somebody listens before anybody does")
+		t.Error("Interest = true before any subscription, want false")
 	}
 	sub, err := connect(t, two).Subscribe("loud.>", func(*nats.Msg) {})
 	if err != nil {
@@ -239,7 +238,7 @@ func TestBroker_KnowsWhoListens(t *testing.T) {
 	interest := func(want bool) {
 		t.Helper()
 		if !needs.Poll(needs.Patience, func() bool { return one.Interest("loud.er") == want }) {
-			t.Fatalf("that somebody listens at the other server is %v", !want)
+			t.Fatalf("Interest in a subject of the other server = %v, want the opposite", !want)
 		}
 	}
 	interest(true)

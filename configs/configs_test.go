@@ -16,10 +16,10 @@ import (
 	"dht/events"
 )
 
-func TestLoad_EveryFileInThisFolder(t *testing.T) {
+func TestLoad_EveryFileInThisDirectory(t *testing.T) {
 	files, err := filepath.Glob("*.toml")
 	if err != nil || len(files) < 3 {
-		t.Fatalf("only %d cluster files here, %v", len(files), err)
+		t.Fatalf("found %d cluster files, want at least 3: %v", len(files), err)
 	}
 	for _, file := range files {
 		c, err := configs.Load(file)
@@ -48,10 +48,11 @@ func TestLoad_DefaultIsThree(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := strings.Join(m.Names(nil), " "); got != "linux mac android" || c.Name != "three" || c.Epoch != 1 || c.Copies != 1 {
-		t.Errorf("default is %s: %s, epoch %d, copies %s", c.Name, got, c.Epoch, c.Copies)
+		t.Errorf("the default is %s: %s, epoch %d, copies %s; want three: linux mac android, epoch 1, copies 1",
+			c.Name, got, c.Epoch, c.Copies)
 	}
 	if got := strings.Join(c.Servers(), " "); got != "nats://127.0.0.1:4222 nats://127.0.0.1:4223 nats://127.0.0.1:4224" {
-		t.Errorf("servers are %s", got)
+		t.Errorf("Servers() = %s, want ports 4222 to 4224 on 127.0.0.1", got)
 	}
 }
 
@@ -162,7 +163,7 @@ func TestParse_NamesTheLine(t *testing.T) {
 func TestParse_DefaultEpoch(t *testing.T) {
 	c, err := configs.Parse("x.toml", []byte("name = 'x'\n[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:1'"))
 	if err != nil || c.Epoch != 1 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("got %+v, %v; want epoch 1", c, err)
 	}
 }
 
@@ -171,7 +172,7 @@ func TestParse_Accepts(t *testing.T) {
 	for _, text := range []string{
 		"\ufeffname = \"x\"\nepoch = 1" + node,
 		strings.ReplaceAll("name = \"x\"\nepoch = 1"+node, "\n", "\r\n"),
-		"name = \"x\"\nepoch = 1" + node + "http = \"0.0.0.0:8401\"", // nobody but a browser dials it
+		"name = \"x\"\nepoch = 1" + node + "http = \"0.0.0.0:8401\"", // only browsers connect to it
 	} {
 		if _, err := configs.Parse("x.toml", []byte(text)); err != nil {
 			t.Errorf("%q: %v", text, err)
@@ -179,24 +180,24 @@ func TestParse_Accepts(t *testing.T) {
 	}
 }
 
-// TestReadFile_Refuses holds that what may have no end is not read to its end.
+// ReadFile refuses anything but a regular file of limited size, so that it never reads without end.
 func TestReadFile_Refuses(t *testing.T) {
-	folder := t.TempDir()
-	large := filepath.Join(folder, "large")
+	dir := t.TempDir()
+	large := filepath.Join(dir, "large")
 	if err := os.WriteFile(large, make([]byte, configs.MaxFile+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"":                            "the file name is empty",
-		folder:                        folder + " is a directory, not a file",
-		os.DevNull:                    os.DevNull + " is a pipe or a device, not a file",
-		large:                         large + " is larger than the limit of 1 MiB",
-		filepath.Join(folder, "none"): "there is no " + filepath.Join(folder, "none"),
-		filepath.Join(large, "x"):     filepath.Join(large, "x") + " uses a file as a directory",
-		strings.Repeat("long", 100):   "file name too long: longlong",
+		"":                          "the file name is empty",
+		dir:                         dir + " is a directory, not a file",
+		os.DevNull:                  os.DevNull + " is a pipe or a device, not a file",
+		large:                       large + " is larger than the limit of 1 MiB",
+		filepath.Join(dir, "none"):  "there is no " + filepath.Join(dir, "none"),
+		filepath.Join(large, "x"):   filepath.Join(large, "x") + " uses a file as a directory",
+		strings.Repeat("long", 100): "file name too long: longlong",
 	} {
 		if _, err := configs.ReadFile(path); err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", path, err, want)
+			t.Errorf("%s: got %v, want %s", path, err, want)
 		}
 	}
 }
@@ -210,7 +211,7 @@ func TestConfig_Wants(t *testing.T) {
 	}
 	a, b := strings.Join(c.Wants(c.Nodes[0]), " "), strings.Join(c.Wants(c.Nodes[1]), " ")
 	if a != "--insecure, because other machines can reach 192.0.2.1:1" || b != "--no-bus, because it has no bus address" {
-		t.Errorf("a wants %q, b %q", a, b)
+		t.Errorf("Wants = %q for a and %q for b; want --insecure and --no-bus with their reasons", a, b)
 	}
 }
 
@@ -220,7 +221,7 @@ func TestConfig_MapRefusesGaps(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.Map(); !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "x.toml: config: the rules leave keys unclaimed") {
-		t.Errorf("a gap is reported as %v", err)
+		t.Errorf("got %v, want an error about unclaimed keys", err)
 	}
 }
 
@@ -248,7 +249,7 @@ func TestConfig_Follows(t *testing.T) {
 	} {
 		err := parse(head).Follows(old)
 		if want == "" && err != nil || want != "" && (!errors.Is(err, events.ErrConfig) || err.Error() != want) {
-			t.Errorf("%q: %v, want %q", head, err, want)
+			t.Errorf("%q: got %v, want %q", head, err, want)
 		}
 	}
 }
@@ -272,14 +273,14 @@ func TestConfig_Save(t *testing.T) {
 		t.Errorf("saved %+v\nread %+v", saved, c)
 	}
 	if again := c.Under(m, at); !reflect.DeepEqual(again, c) {
-		t.Errorf("by the same map it is %+v, was %+v", again, c)
+		t.Errorf("applying the same map again gives %+v, want %+v", again, c)
 	}
 	if n := c.Listening(configs.Node{Name: "b"}, "::1", 2); n.TCP != "[::1]:7403" || n.HTTP != "" || !n.On("::1") {
-		t.Errorf("beside nodes without a page another one listens at %+v", n)
+		t.Errorf("the added node listens at %+v, want [::1]:7403 and, like the others, no HTTP address", n)
 	}
 }
 
-// TestConfig_InStream: a node's own word counts before the file's.
+// A node's journal setting overrides the cluster's.
 func TestConfig_InStream(t *testing.T) {
 	c, err := configs.Parse("x.toml", []byte(`name = "x"
 epoch = 1
@@ -293,7 +294,7 @@ name = "b"
 rule = "otherwise"
 journal = "folder"`))
 	if err != nil || !c.InStream(c.Nodes[0]) || c.InStream(c.Nodes[1]) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("got %+v, %v; want only node a in a stream", c, err)
 	}
 }
 
@@ -304,7 +305,7 @@ func TestParse_Memory(t *testing.T) {
 		c, err := configs.Parse("x.toml", []byte("name = \"x\"\nepoch = 1\nmemory = \""+text+"\""+node))
 		if want < 0 {
 			if !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "memory = ") {
-				t.Errorf("memory %q: %v", text, err)
+				t.Errorf("memory %q: got %v, want a configuration error", text, err)
 			}
 			continue
 		}
@@ -328,22 +329,22 @@ func TestConfig_DataFolder(t *testing.T) {
 	}
 }
 
-// TestConfig_Home: ~/ is the home folder, unless there is a folder of that name, which may have keys.
+// ~/ means the home directory, unless a directory named ~ exists, which may already contain data.
 func TestConfig_Home(t *testing.T) {
-	folder := t.TempDir()
-	c := &configs.Config{File: filepath.Join(folder, "x.toml"), Name: "x", Users: "~/users.toml"}
+	dir := t.TempDir()
+	c := &configs.Config{File: filepath.Join(dir, "x.toml"), Name: "x", Users: "~/users.toml"}
 	if got := c.DataFolder(configs.Node{Data: "~/d"}); got != filepath.Join(xdg.Home, "d") {
-		t.Errorf("it is %s", got)
+		t.Errorf("DataFolder = %s, want d in the home directory", got)
 	}
 	if got := c.UsersFile(); got != filepath.Join(xdg.Home, "users.toml") {
-		t.Errorf("users are in %s", got)
+		t.Errorf("UsersFile = %s, want users.toml in the home directory", got)
 	}
-	kept := filepath.Join(folder, "~", "d")
+	kept := filepath.Join(dir, "~", "d")
 	if err := os.MkdirAll(kept, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if got := c.DataFolder(configs.Node{Data: "~/d"}); got != kept {
-		t.Errorf("keys are in %s, and it is %s", kept, got)
+		t.Errorf("the existing data is in %s, but DataFolder = %s", kept, got)
 	}
 }
 
@@ -353,7 +354,7 @@ func TestLoopback(t *testing.T) {
 		"0.0.0.0:1": false, ":1": false, "[::]:1": false, "192.168.1.5:1": false, "myhost:1": false, "127.0.0.1": false,
 	} {
 		if got := configs.Loopback(addr); got != want {
-			t.Errorf("Loopback(%s) = %v", addr, got)
+			t.Errorf("Loopback(%s) = %v, want the opposite", addr, got)
 		}
 	}
 }
@@ -371,15 +372,15 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, err := configs.Parse("fuzz", text)
 		if err == nil && c.Epoch == 0 {
-			t.Fatal("epoch 0 is accepted")
+			t.Fatal("Parse accepted epoch 0")
 		}
 		if err != nil && strings.Contains(err.Error(), "\n") {
-			t.Fatalf("error of several lines: %q", err)
+			t.Fatalf("the error has several lines: %q", err)
 		}
 	})
 }
 
-// TestParse_AnyPort: the system may choose a port that no other node looks up here.
+// Port 0 is allowed for addresses that other nodes do not read from the cluster file.
 func TestParse_AnyPort(t *testing.T) {
 	text := "name = \"x\"\nepoch = 1\n"
 	for _, name := range []string{"a", "b"} {
@@ -390,7 +391,7 @@ func TestParse_AnyPort(t *testing.T) {
 	}
 }
 
-// TestNode_Reached: where a node listens and where others dial it are two things.
+// Reached returns the addresses that others dial, which may differ from those that the node listens on.
 func TestNode_Reached(t *testing.T) {
 	c, err := configs.Parse("x.toml", []byte(`name = "x"
 epoch = 1
@@ -430,6 +431,6 @@ tcp = "127.0.0.1:7401"
 		}
 	}
 	if got := strings.Join(c.Servers(), " "); got != "nats://a.lan:4222 nats://[fd00::5]:4222" {
-		t.Errorf("clients dial %s", got)
+		t.Errorf("Servers() = %s, want the advertised addresses of a and b", got)
 	}
 }

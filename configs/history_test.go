@@ -24,12 +24,12 @@ func TestHistory(t *testing.T) {
 		}
 	}
 	if _, err := configs.Parse("x.toml", []byte(rest+"\nhistory = '7d'")); !strings.Contains(fmt.Sprint(err), "move it") {
-		t.Errorf("at the end of the file: %v", err)
+		t.Errorf("history below [[node]]: got %v, want a hint to move it", err)
 	}
 	for _, line := range []string{`history = "7"`, `history = "-1h"`, `history = "1ms"`, `history_size = "1kB"`} {
 		_, err := configs.Parse("x.toml", []byte(line+rest))
 		if !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), line+": write") {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: got %v, want a configuration error with a hint", line, err)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"dht/nodes/access"
 )
 
-// hash is that of "secret".
+// hash is the bcrypt hash of "secret".
 const hash = "$2a$04$cjbLxqXwgzDXNUYg2mYhtOq2whZ.yEgYTUlF7Q2Kq3oBbFWLJYrOi"
 
 func TestUsers_SavedAndLoaded(t *testing.T) {
@@ -28,30 +28,30 @@ func TestUsers_SavedAndLoaded(t *testing.T) {
 	}
 	got, err := configs.LoadUsers(path)
 	if err != nil || !reflect.DeepEqual(got, list) {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("got %+v, %v; want the saved users", got, err)
 	}
 	wrong := access.Account{User: access.User{Name: "eve", Role: "king"}, Hash: hash}
 	if err := configs.SaveUsers(path, append(got, wrong)); !errors.Is(err, events.ErrConfig) {
-		t.Errorf("a wrong one is saved: %v", err)
+		t.Errorf("saving an invalid role: got %v, want ErrConfig", err)
 	}
 	if got, err = configs.LoadUsers(path); err != nil || len(got) != len(list) {
-		t.Errorf("afterwards there are %v, %v", got, err)
+		t.Errorf("after the failed save: got %v, %v; want the previous users", got, err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("others may read it: %v, %v", info.Mode(), err)
+		t.Errorf("got mode %v, %v; want 0600", info.Mode(), err)
 	}
 }
 
-// TestSaveUsers_Refuses: nodes take the whole file or nothing of it, and none starts with one that it cannot read.
+// SaveUsers never writes an invalid file, because nodes reject such a file as a whole and do not start with it.
 func TestSaveUsers_Refuses(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users.toml")
 	for _, user := range []access.User{{Name: "Bob", Role: access.Reader}, {Name: "bob", Role: "root"},
 		{Name: "bob", Role: access.Reader, Keys: []string{""}}} {
 		if err := configs.SaveUsers(path, []access.Account{{User: user, Hash: hash}}); !errors.Is(err, events.ErrConfig) {
-			t.Errorf("%+v: %v", user, err)
+			t.Errorf("%+v: got %v, want ErrConfig", user, err)
 		}
 		if _, err := os.Stat(path); err == nil {
-			t.Errorf("%+v is written", user)
+			t.Errorf("the invalid user %+v was written", user)
 		}
 	}
 }
@@ -82,8 +82,7 @@ func TestLoadUsers_Refuses(t *testing.T) {
 	}
 }
 
-// FuzzLoadUsers: whoever is let in by some file is the same when it is written anew, and no error shows what it holds
-// of passwords.
+// FuzzLoadUsers checks that every valid file survives saving and loading, and that all others fail with ErrConfig.
 func FuzzLoadUsers(f *testing.F) {
 	f.Add("[[user]]\nname = \"alice\"\nrole = \"writer\"\nkeys = [\"alice/\"]\npassword = \"" + hash + "\"\n")
 	f.Add("[[user]]\nname = \"robot\"\nrole = \"monitor\"\nnkey = \"UABC\"\n")
@@ -95,7 +94,7 @@ func FuzzLoadUsers(f *testing.F) {
 		list, err := configs.LoadUsers(path)
 		if err != nil {
 			if !errors.Is(err, events.ErrConfig) {
-				t.Fatalf("the error is %v", err)
+				t.Fatalf("got %v, want ErrConfig", err)
 			}
 			return
 		}
@@ -104,12 +103,12 @@ func FuzzLoadUsers(f *testing.F) {
 		}
 		again, err := configs.LoadUsers(path)
 		if err != nil || !reflect.DeepEqual(again, list) {
-			t.Fatalf("from %+v it becomes %+v, %v", list, again, err)
+			t.Fatalf("saved %+v, loaded %+v, %v", list, again, err)
 		}
 	})
 }
 
-// FuzzLoadLogin: a line names a user and his password, or nobody.
+// FuzzLoadLogin checks that LoadLogin returns either a name and a password from the file, or only an error.
 func FuzzLoadLogin(f *testing.F) {
 	f.Add("admin SECRET\n")
 	f.Add(" admin  SE CRET \r\nmore")
@@ -117,7 +116,7 @@ func FuzzLoadLogin(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "login")
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.ContainsAny(text, "\x00\ufffd\r") || !utf8.ValidString(text) {
-			t.Skip("as a text it may be another one")
+			t.Skip("decoding may change this text")
 		}
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -126,10 +125,10 @@ func FuzzLoadLogin(f *testing.F) {
 		switch {
 		case err != nil:
 			if !errors.Is(err, events.ErrConfig) || name != "" || password != "" {
-				t.Fatalf("%q, %q and %v", name, password, err)
+				t.Fatalf("got %q, %q, %v; want only ErrConfig", name, password, err)
 			}
 		case name == "" || password == "" || strings.ContainsAny(name+password, "\n") || !strings.Contains(text, password):
-			t.Fatalf("%q, %q", name, password)
+			t.Fatalf("got %q, %q; want a name and a password from one line of the file", name, password)
 		}
 	})
 }

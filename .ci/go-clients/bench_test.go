@@ -10,8 +10,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// BenchmarkPeer compares what may carry requests to a peer, at 64 callers of one
-// connection: resp.Pipe, which nodes use, and rueidis.
+// BenchmarkPeer compares two clients for requests to a peer, with 64 callers on one connection: resp.Pipe, which nodes
+// use, and rueidis.
 //
 //	go test -run '^$' -bench Peer -count 5
 func BenchmarkPeer(b *testing.B) {
@@ -24,11 +24,11 @@ func BenchmarkPeer(b *testing.B) {
 		pipe := resp.NewPipe()
 		done := make(chan struct{})
 		go func() { defer close(done); pipe.Run(conn) }()
-		callers(b, func() (ask func()) {
+		runParallel(b, func() (send func()) {
 			replies := make(chan resp.Reply, 1)
-			take := func(r resp.Reply, _ error) { replies <- r }
+			onReply := func(r resp.Reply, _ error) { replies <- r }
 			return func() {
-				pipe.Send(time.Now().Add(time.Minute), take, []byte("DHT"), []byte("get"), []byte(get))
+				pipe.Send(time.Now().Add(time.Minute), onReply, []byte("DHT"), []byte("get"), []byte(get))
 				if r := <-replies; r.Kind != '$' {
 					b.Errorf("%c%s", r.Kind, r.Text)
 				}
@@ -44,10 +44,10 @@ func BenchmarkPeer(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer client.Close()
-		callers(b, func() (ask func()) {
+		runParallel(b, func() (send func()) {
 			return func() {
-				ask := client.B().Arbitrary("DHT", "get", get).Build()
-				if _, err := client.Do(b.Context(), ask).AsBytes(); err != nil {
+				cmd := client.B().Arbitrary("DHT", "get", get).Build()
+				if _, err := client.Do(b.Context(), cmd).AsBytes(); err != nil {
 					b.Error(err)
 				}
 			}
@@ -55,13 +55,13 @@ func BenchmarkPeer(b *testing.B) {
 	})
 }
 
-// callers asks from many goroutines at once, each as caller says.
-func callers(b *testing.B, caller func() (ask func())) {
+// runParallel sends requests from many goroutines. Each gets its own send function from newCaller.
+func runParallel(b *testing.B, newCaller func() (send func())) {
 	b.SetParallelism(32)
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		for ask := caller(); pb.Next(); {
-			ask()
+		for send := newCaller(); pb.Next(); {
+			send()
 		}
 	})
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// TestRueidis_KeepsValues: a client of rueidis answers from its own memory until somebody changes the value through
-// another node. It asks for that by itself.
-func TestRueidis_KeepsValues(t *testing.T) {
+// A rueidis client serves a value from its cache until the value is changed through another node. It turns on tracking
+// by itself.
+func TestRueidis_ClientSideCache(t *testing.T) {
 	n := startWithBus(t)
 	client := func(node string) rueidis.Client {
 		c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{n.addr(node)}, ForceSingleClient: true})
@@ -21,7 +21,7 @@ func TestRueidis_KeepsValues(t *testing.T) {
 		return c
 	}
 	reader, writer := client("linux"), client("mac")
-	read := func() (value string, kept bool) {
+	read := func() (value string, cached bool) {
 		r := reader.DoCache(t.Context(), reader.B().Get().Key("m1").Cache(), time.Hour)
 		value, err := r.ToString()
 		if err != nil {
@@ -34,12 +34,12 @@ func TestRueidis_KeepsValues(t *testing.T) {
 		if err := writer.Do(t.Context(), writer.B().Set().Key("m1").Value(want).Build()).Error(); err != nil {
 			t.Fatal(err)
 		}
-		// The invalidation comes over the bus, so it may follow a read that has the new value already. The client
-		// then asks once more.
+		// The invalidation travels over the bus, so it may arrive after a read of the new value. The client then reads
+		// from the node once more.
 		until := time.Now().Add(time.Minute)
-		for value, kept := read(); value != want || !kept; value, kept = read() {
+		for value, cached := read(); value != want || !cached; value, cached = read() {
 			if time.Now().After(until) {
-				t.Fatalf("it reads %q, kept %v, want %q from its memory", value, kept, want)
+				t.Fatalf("got %q, cached = %v; want %q from the cache", value, cached, want)
 			}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// The clients as they connect by default.
+// go-redis works with its default options in both protocol versions.
 
 func TestGoRedis(t *testing.T) {
 	for _, proto := range []int{2, 3} {
@@ -29,33 +29,33 @@ func checkGoRedis(t *testing.T, proto int) {
 			t.Fatal(err)
 		}
 		if got, err := rdb.Get(ctx, key).Result(); got != "v" || err != nil {
-			t.Errorf("%s holds %q, %v", key, got, err)
+			t.Errorf("GET %s = %q, %v; want v", key, got, err)
 		}
 		if ttl, err := rdb.TTL(ctx, key).Result(); ttl > time.Minute || ttl < time.Second || err != nil {
-			t.Errorf("%s lives for %v, %v", key, ttl, err)
+			t.Errorf("TTL %s = %v, %v; want up to a minute", key, ttl, err)
 		}
 		if n, err := rdb.Incr(ctx, key+"n").Result(); n != 1 || err != nil {
-			t.Errorf("%s counts to %d, %v", key, n, err)
+			t.Errorf("INCR of the counter for %s = %d, %v; want 1", key, n, err)
 		}
 	}
 	if _, err := rdb.Get(ctx, "nothing").Result(); !errors.Is(err, goredis.Nil) {
-		t.Errorf("a missing key is %v", err)
+		t.Errorf("GET of a missing key: got %v, want Nil", err)
 	}
 	if done, err := rdb.SetNX(ctx, "l1", "w", 0).Result(); done || err != nil {
-		t.Errorf("SETNX says %v, %v", done, err)
+		t.Errorf("SETNX of an existing key = %v, %v; want false", done, err)
 	}
 	if got, err := rdb.MGet(ctx, "l1", "m1", "x").Result(); fmt.Sprint(got) != "[v v <nil>]" || err != nil {
-		t.Errorf("MGET %v, %v", got, err)
+		t.Errorf("MGET = %v, %v; want [v v <nil>]", got, err)
 	}
-	checkMany(t, rdb)
+	checkPipelineAndScan(t, rdb)
 	n.stop("mac")
 	if err := rdb.Get(ctx, "m1").Err(); err == nil || !strings.HasPrefix(err.Error(), "OWNEROFFLINE mac ") {
-		t.Errorf("an owner that is down is %v", err)
+		t.Errorf("GET with the owner down: got %v, want OWNEROFFLINE", err)
 	}
 }
 
-// checkMany sends a pipeline, and scans what it put.
-func checkMany(t *testing.T, rdb *goredis.Client) {
+// checkPipelineAndScan writes keys in a pipeline and scans them.
+func checkPipelineAndScan(t *testing.T, rdb *goredis.Client) {
 	t.Helper()
 	pipe := rdb.Pipeline()
 	for i := range 100 {
@@ -68,11 +68,11 @@ func checkMany(t *testing.T, rdb *goredis.Client) {
 	for scan := rdb.Scan(t.Context(), 0, "l-*", 7).Iterator(); scan.Next(t.Context()); n++ {
 	}
 	if n != 100 {
-		t.Errorf("scanned %d keys", n)
+		t.Errorf("scanned %d keys, want 100", n)
 	}
 }
 
-// What go-redis reads of a client's line, and of the commands, it can read.
+// go-redis can parse the replies to CLIENT INFO and COMMAND.
 func TestGoRedis_Info(t *testing.T) {
 	rdb := goredis.NewClient(&goredis.Options{Addr: start(t).addr("linux"), ClientName: "me", Protocol: 3})
 	defer rdb.Close()
@@ -82,15 +82,15 @@ func TestGoRedis_Info(t *testing.T) {
 	}
 	if info.Name != "me" || info.User != "default" || info.Resp != 3 || info.LastCmd != "client|info" ||
 		info.FD <= 0 || info.LibName == "" {
-		t.Errorf("the client's line is read as %+v", info)
+		t.Errorf("unexpected CLIENT INFO: %+v", info)
 	}
 	commands, err := rdb.Command(t.Context()).Result()
 	if err != nil || commands["get"].Arity != 2 || commands["get"].FirstKeyPos != 1 {
-		t.Errorf("COMMAND is read as %v, %v", commands["get"], err)
+		t.Errorf("COMMAND describes GET as %v, %v; want arity 2 and the key at 1", commands["get"], err)
 	}
 }
 
-// Transactions are carried out, those about keys of several owners too.
+// Transactions are executed, even if their keys have different owners.
 func TestTransactions(t *testing.T) {
 	n := start(t)
 	ctx := t.Context()
@@ -101,7 +101,7 @@ func TestTransactions(t *testing.T) {
 		pipe.Incr(ctx, "l1")
 		sum := pipe.Incr(ctx, "l1")
 		if _, err := pipe.Exec(ctx); err != nil || sum.Val() != int64(2*i+2) {
-			t.Errorf("round %d: a transaction of go-redis ends with %d, %v", i, sum.Val(), err)
+			t.Errorf("round %d: unexpected result of a go-redis transaction: %d, %v", i, sum.Val(), err)
 		}
 		if err := rdb.Watch(ctx, func(tx *goredis.Tx) error {
 			_, err := tx.TxPipelined(ctx, func(pipe goredis.Pipeliner) error { return pipe.Set(ctx, "m1", i, 0).Err() })
@@ -117,7 +117,7 @@ func TestTransactions(t *testing.T) {
 			t.Errorf("round %d: a transaction of two keys: %v", i, err)
 		}
 		if got, err := rdb.MGet(ctx, "l1", "m1").Result(); fmt.Sprint(got) != fmt.Sprintf("[%d %d]", 2*i+2, i) || err != nil {
-			t.Errorf("round %d: the keys hold %v, %v", i, got, err)
+			t.Errorf("round %d: unexpected values %v, %v", i, got, err)
 		}
 	}
 	client := newRueidis(t, n.addr("mac"), true)
@@ -139,16 +139,16 @@ func TestRueidis(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := client.Do(ctx, client.B().Get().Key(key).Build()).ToString(); got != "v" || err != nil {
-				t.Errorf("%s holds %q, %v", key, got, err)
+				t.Errorf("GET %s = %q, %v; want v", key, got, err)
 			}
 		}
 		if err := client.Do(ctx, client.B().Get().Key("nothing").Build()).Error(); !rueidis.IsRedisNil(err) {
-			t.Errorf("a missing key is %v", err)
+			t.Errorf("GET of a missing key: got %v, want nil", err)
 		}
 	}
 	invalidated := rueidis.ClientOption{InitAddress: []string{n.addr("mac")}, ForceSingleClient: true}
 	if _, err := rueidis.NewClient(invalidated); err == nil {
-		t.Error("a client that wants invalidations is let in, and none are sent")
+		t.Error("a caching client connected, want an error: without a bus there are no invalidations")
 	}
 }
 

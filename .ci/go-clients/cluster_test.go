@@ -1,6 +1,5 @@
-// Package goclients holds what go-redis and rueidis get from nodes to what they
-// should get. The nodes are processes, with neither bus nor page: DHT_BINARY, or
-// what `go build` makes of the tree around.
+// Package goclients tests go-redis and rueidis against node processes. The program is DHT_BINARY if that is set, and is
+// otherwise built from this repository.
 package goclients
 
 import (
@@ -33,23 +32,23 @@ func testMain(m *testing.M) (status int, err error) {
 	if binary != "" {
 		return m.Run(), nil
 	}
-	folder, err := os.MkdirTemp("", "dht-go-clients-")
+	dir, err := os.MkdirTemp("", "dht-go-clients-")
 	if err != nil {
 		return 0, err
 	}
-	defer os.RemoveAll(folder)
-	binary = filepath.Join(folder, "dht")
-	build := exec.Command("go", "run", "-C", "../..", "-exec", "cp -t "+folder, ".") // go run caches the program
+	defer os.RemoveAll(dir)
+	binary = filepath.Join(dir, "dht")
+	build := exec.Command("go", "run", "-C", "../..", "-exec", "cp -t "+dir, ".") // go run caches the program
 	if out, err := build.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("build dht: %w\n%s", err, out)
 	}
 	return m.Run(), nil
 }
 
-// rules say who owns what: linux keeps l1, mac m1, android a1.
+// rules place the key l1 on linux, m1 on mac and a1 on android.
 var rules = []struct{ node, rule string }{{"linux", `prefix "l"`}, {"mac", `prefix "m"`}, {"android", "otherwise"}}
 
-// nodes are three that run until the test is over.
+// nodes is a cluster of three node processes that run until the test ends.
 type nodes struct {
 	addresses map[string]string
 	stops     map[string]func()
@@ -57,19 +56,19 @@ type nodes struct {
 
 func (n *nodes) addr(node string) string { return n.addresses[node] }
 
-// stop ends a node, and returns when it is gone.
+// stop stops a node and waits until it has exited.
 func (n *nodes) stop(node string) { n.stops[node]() }
 
 func start(tb testing.TB) *nodes {
 	tb.Helper()
-	nowhere := map[string]string{}
+	anyPort := map[string]string{}
 	for _, r := range rules {
-		nowhere[r.node] = "127.0.0.1:0"
+		anyPort[r.node] = "127.0.0.1:0"
 	}
-	return startOn(tb, nowhere, nil, "--no-bus")
+	return startOn(tb, anyPort, nil, "--no-bus")
 }
 
-// startWithBus lets them hear what changes elsewhere.
+// startWithBus starts nodes that are connected by the bus, which carries invalidations.
 func startWithBus(tb testing.TB) *nodes {
 	tb.Helper()
 	return startOn(tb, freeAddresses(tb), freeAddresses(tb))
@@ -77,14 +76,14 @@ func startWithBus(tb testing.TB) *nodes {
 
 func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *nodes {
 	tb.Helper()
-	folder := tb.TempDir()
+	dir := tb.TempDir()
 	n := &nodes{freeAddresses(tb), map[string]func(){}}
-	file := filepath.Join(folder, "three.toml")
-	pages := freeAddresses(tb)
+	file := filepath.Join(dir, "three.toml")
+	httpAddrs := freeAddresses(tb)
 	text := "name = \"three\"\nepoch = 1\n"
 	for _, r := range rules {
 		text += fmt.Sprintf("[[node]]\nname = %q\nrule = '%s'\ntcp = %q\nbus = %q\nroute = %q\nhttp = %q\ndata = %q\n",
-			r.node, r.rule, n.addr(r.node), buses[r.node], routes[r.node], pages[r.node], r.node)
+			r.node, r.rule, n.addr(r.node), buses[r.node], routes[r.node], httpAddrs[r.node], r.node)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		tb.Fatal(err)
@@ -93,7 +92,7 @@ func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *n
 		n.stops[r.node] = run(tb, exec.Command(binary, append([]string{"-c", file, "node", r.node}, flags...)...))
 	}
 	for _, r := range rules {
-		awaitReady(tb, pages[r.node])
+		awaitReady(tb, httpAddrs[r.node])
 	}
 	return n
 }
@@ -102,7 +101,7 @@ func startOn(tb testing.TB, buses, routes map[string]string, flags ...string) *n
 func awaitReady(tb testing.TB, addr string) {
 	tb.Helper()
 	deadline := time.Now().Add(time.Minute)
-	for again := time.Tick(20 * time.Millisecond); time.Now().Before(deadline); <-again {
+	for tick := time.Tick(20 * time.Millisecond); time.Now().Before(deadline); <-tick {
 		if r, err := http.Get("http://" + addr + "/readyz"); err == nil && r.Body.Close() == nil && r.StatusCode == 200 {
 			return
 		}
@@ -110,7 +109,7 @@ func awaitReady(tb testing.TB, addr string) {
 	tb.Fatalf("the node at %s is not ready", addr)
 }
 
-// run starts a command; the returned function ends it, once.
+// run starts a command and returns an idempotent function that stops it.
 func run(tb testing.TB, cmd *exec.Cmd) (stop func()) {
 	tb.Helper()
 	var log strings.Builder
@@ -130,7 +129,7 @@ func run(tb testing.TB, cmd *exec.Cmd) (stop func()) {
 	return stop
 }
 
-// freeAddresses are some that nobody listens on.
+// freeAddresses returns an unused address for each node.
 func freeAddresses(tb testing.TB) map[string]string {
 	tb.Helper()
 	addresses := map[string]string{}

@@ -15,10 +15,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Locks and limiters are scripts: eight clients at once, through three nodes.
+// Lock and rate-limiter libraries use Lua scripts. Each is tested with eight concurrent clients on three nodes.
 
-// eight runs do for each of eight clients.
-func eight(t *testing.T, do func(rdb *goredis.Client) error) {
+// withEightClients calls do concurrently for eight clients.
+func withEightClients(t *testing.T, do func(rdb *goredis.Client) error) {
 	t.Helper()
 	n := start(t)
 	var wait sync.WaitGroup
@@ -34,56 +34,56 @@ func eight(t *testing.T, do func(rdb *goredis.Client) error) {
 	wait.Wait()
 }
 
-// inside notes who holds a lock.
-type inside struct{ now, times atomic.Int64 }
+// criticalSection counts the holders of a lock.
+type criticalSection struct{ holders, entries atomic.Int64 }
 
-func (in *inside) visit(t *testing.T) {
-	if in.now.Add(1) != 1 {
-		t.Error("two have the lock")
+func (section *criticalSection) enter(t *testing.T) {
+	if section.holders.Add(1) != 1 {
+		t.Error("two clients hold the lock")
 	}
-	time.Sleep(time.Millisecond) // the work that is to be done alone
-	in.now.Add(-1)
-	in.times.Add(1)
+	time.Sleep(time.Millisecond) // the work that the lock protects
+	section.holders.Add(-1)
+	section.entries.Add(1)
 }
 
 func TestRedsync(t *testing.T) {
-	var in inside
-	eight(t, func(rdb *goredis.Client) error {
+	var section criticalSection
+	withEightClients(t, func(rdb *goredis.Client) error {
 		lock := redsync.New(goredis2.NewPool(rdb)).NewMutex("l-sync", redsync.WithTries(1000),
 			redsync.WithRetryDelay(5*time.Millisecond), redsync.WithExpiry(time.Minute))
 		for range 3 {
 			if err := lock.Lock(); err != nil {
 				return err
 			}
-			in.visit(t)
+			section.enter(t)
 			if ok, err := lock.Extend(); !ok || err != nil {
-				t.Errorf("extended: %v, %v", ok, err)
+				t.Errorf("Extend = %v, %v; want true", ok, err)
 			}
 			if ok, err := lock.Unlock(); !ok || err != nil {
-				t.Errorf("unlocked: %v, %v", ok, err)
+				t.Errorf("Unlock = %v, %v; want true", ok, err)
 			}
 		}
 		return nil
 	})
-	if in.times.Load() != 24 {
-		t.Errorf("%d times", in.times.Load())
+	if section.entries.Load() != 24 {
+		t.Errorf("the lock was acquired %d times, want 24", section.entries.Load())
 	}
 }
 
 func TestRedislock(t *testing.T) {
-	var in inside
-	eight(t, func(rdb *goredis.Client) error {
+	var section criticalSection
+	withEightClients(t, func(rdb *goredis.Client) error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		patient := &redislock.Options{RetryStrategy: redislock.LinearBackoff(5 * time.Millisecond)}
+		retrying := &redislock.Options{RetryStrategy: redislock.LinearBackoff(5 * time.Millisecond)}
 		for range 3 {
-			lock, err := redislock.New(rdb).Obtain(ctx, "m-lock", time.Minute, patient)
+			lock, err := redislock.New(rdb).Obtain(ctx, "m-lock", time.Minute, retrying)
 			if err != nil {
 				return err
 			}
-			in.visit(t)
+			section.enter(t)
 			if ttl, err := lock.TTL(ctx); ttl < time.Second || err != nil {
-				t.Errorf("it lasts for %v, %v", ttl, err)
+				t.Errorf("TTL = %v, %v; want at least a second", ttl, err)
 			}
 			if err := errors.Join(lock.Refresh(ctx, time.Minute, nil), lock.Release(ctx)); err != nil {
 				return err
@@ -91,14 +91,14 @@ func TestRedislock(t *testing.T) {
 		}
 		return nil
 	})
-	if in.times.Load() != 24 {
-		t.Errorf("%d times", in.times.Load())
+	if section.entries.Load() != 24 {
+		t.Errorf("the lock was acquired %d times, want 24", section.entries.Load())
 	}
 }
 
 func TestRedisRate(t *testing.T) {
 	var allowed atomic.Int64
-	eight(t, func(rdb *goredis.Client) error {
+	withEightClients(t, func(rdb *goredis.Client) error {
 		for range 5 {
 			result, err := redis_rate.NewLimiter(rdb).Allow(t.Context(), "visits", redis_rate.PerHour(10))
 			if err != nil {

@@ -1,4 +1,4 @@
-// Starts three nodes in FOLDER, which holds the binary, runs the manual's example, and then uses its function.
+// Starts three nodes in DIR, which contains the binary, runs the manual's example, and then uses its function.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -7,7 +7,7 @@ import net from 'node:net'
 import { createInterface } from 'node:readline'
 import { ServiceError } from 'nats'
 
-const folder = process.argv[2]
+const dir = process.argv[2]
 const rules = { linux: 'otherwise', mac: 'otherwise', android: 'prefix "phone/"' }
 const nodes = {}
 
@@ -21,7 +21,7 @@ async function freeAddresses(n) {
 }
 
 function startNode(name) {
-  nodes[name] = spawn(`${folder}/dht`, ['-c', `${folder}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'pipe'] })
+  nodes[name] = spawn(`${dir}/dht`, ['-c', `${dir}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'pipe'] })
   let log = ''
   return new Promise((resolve, reject) => {
     createInterface(nodes[name].stderr).on('line', line => /\bready\b/.test(line) ? resolve() : log += `${line}\n`)
@@ -34,7 +34,7 @@ async function start() {
   process.env.NATS_URL = addresses[0]
   const tables = Object.entries(rules).map(([name, rule]) => `[[node]]\nname = "${name}"\nrule = '${rule}'\ndata = "${name}"\n`
     + ['bus', 'route', 'tcp'].map(key => `${key} = "${addresses.shift()}"\n`).join(''))
-  writeFileSync(`${folder}/three.toml`, `name = "three"\n${tables.join('')}`)
+  writeFileSync(`${dir}/three.toml`, `name = "three"\n${tables.join('')}`)
   await Promise.all(Object.keys(rules).map(startNode))
 }
 
@@ -42,10 +42,10 @@ async function start() {
 async function runExample() {
   const manual = readFileSync('../../docs/guides/nats-clients.md', 'utf8')
   const code = manual.match(/```js\n(.*?)```/s)[1].replace("'nats'", `'${import.meta.resolve('nats')}'`)
-  writeFileSync(`${folder}/example.mjs`, `${code}export { nc, dht }\n`)
+  writeFileSync(`${dir}/example.mjs`, `${code}export { nc, dht }\n`)
   const printed = [], log = console.log
   console.log = text => printed.push(text)
-  const example = await import(`${folder}/example.mjs`)
+  const example = await import(`${dir}/example.mjs`)
   console.log = log
   assert.deepEqual(printed, ['stored', 'hello'])
   return example

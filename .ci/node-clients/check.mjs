@@ -1,5 +1,5 @@
-// Starts three nodes in FOLDER, which holds the binary, and holds what ioredis
-// and node-redis get from each to what they should get.
+// Starts three nodes in DIR, which contains the binary, and checks the replies that ioredis and node-redis get from
+// each.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { createClient } from 'redis'
 import { bottleneck } from './bottleneck.mjs'
 import { scripts } from './scripts.mjs'
 
-const folder = process.argv[2]
+const dir = process.argv[2]
 const rules = { linux: 'md5 % 2 == 0', mac: 'sha1 % 3 == 0', android: 'otherwise' }
 
 const chosenPorts = new Set()
@@ -26,7 +26,7 @@ async function freePort() {
   return port
 }
 
-async function listening(port) {
+async function awaitListener(port) {
   for (;;) {
     const socket = net.connect(port, '127.0.0.1')
     try {
@@ -47,11 +47,11 @@ async function start() {
     ports[name] = await freePort()
     text += `[[node]]\nname = "${name}"\nrule = "${rule}"\ntcp = "127.0.0.1:${ports[name]}"\nbus = "127.0.0.1:0"\ndata = "${name}"\n`
   }
-  writeFileSync(`${folder}/three.toml`, text)
+  writeFileSync(`${dir}/three.toml`, text)
   const nodes = {}
   for (const name of Object.keys(rules)) {
-    nodes[name] = spawn(`${folder}/dht`, ['-c', `${folder}/three.toml`, 'node', name, '--no-bus'], { stdio: ['ignore', 'ignore', 'inherit'] })
-    await listening(ports[name])
+    nodes[name] = spawn(`${dir}/dht`, ['-c', `${dir}/three.toml`, 'node', name, '--no-bus'], { stdio: ['ignore', 'ignore', 'inherit'] })
+    await awaitListener(ports[name])
   }
   return { ports, nodes }
 }
@@ -118,13 +118,13 @@ async function withThreeCopies(check) {
     }
     members.push(member)
   }
-  const file = `${folder}/copies.toml`
+  const file = `${dir}/copies.toml`
   writeFileSync(file, text)
   const stdio = ['ignore', 'ignore', 'inherit']
-  const nodes = members.map(({ name }) => spawn(`${folder}/dht`, ['-c', file, 'node', name], { stdio }))
+  const nodes = members.map(({ name }) => spawn(`${dir}/dht`, ['-c', file, 'node', name], { stdio }))
   const exits = nodes.map(node => once(node, 'exit'))
   try {
-    for (const { http } of members) await quorum(http)
+    for (const { http } of members) await awaitQuorum(http)
     await check(members.map(member => member.tcp))
   } finally {
     for (const node of nodes) node.kill()
@@ -132,7 +132,7 @@ async function withThreeCopies(check) {
   }
 }
 
-async function quorum(port) {
+async function awaitQuorum(port) {
   const deadline = Date.now() + 60_000
   while (!await fetch(`http://127.0.0.1:${port}/readyz?quorum`).then(response => response.ok, () => false)) {
     assert.ok(Date.now() < deadline, `the node at port ${port} has no quorum`)

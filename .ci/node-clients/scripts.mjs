@@ -1,4 +1,4 @@
-// Locks and limiters are scripts: eight clients at once, through three nodes.
+// Lock and rate-limiter libraries use Lua scripts. Each is tested with eight concurrent clients on three nodes.
 import assert from 'node:assert/strict'
 import Redis from 'ioredis'
 import { RedisStore } from 'rate-limit-redis'
@@ -8,18 +8,18 @@ import Redlock from 'redlock'
 import Redlock4 from 'redlock4'
 import { createClient } from 'redis'
 
-// alone holds that one at a time is within a lock.
-function alone() {
+// criticalSection returns a function that fails if two callers run it at once.
+function criticalSection() {
   let inside = 0
   return async () => {
-    assert.equal(++inside, 1, 'two have the lock')
+    assert.equal(++inside, 1, 'two clients hold the lock')
     await new Promise(done => setTimeout(done, 1))
     inside--
   }
 }
 
 async function redlock(clients) {
-  const work = alone()
+  const work = criticalSection()
   await Promise.all(clients.map(async client => {
     const locks = new Redlock([client], { retryCount: 2000, retryDelay: 5, retryJitter: 5 })
     for (let i = 0; i < 3; i++) {
@@ -32,7 +32,7 @@ async function redlock(clients) {
 }
 
 async function redlock4(clients) {
-  const work = alone()
+  const work = criticalSection()
   await Promise.all(clients.map(async client => {
     const locks = new Redlock4([client], { retryCount: 2000, retryDelay: 5, retryJitter: 5 })
     for (let i = 0; i < 3; i++) {
@@ -43,7 +43,7 @@ async function redlock4(clients) {
   }))
 }
 
-// The store of express-rate-limit gives each hit a number of its own.
+// The store of express-rate-limit gives each hit a unique number.
 async function expressLimiter(clients) {
   const hits = []
   await Promise.all(clients.map(async client => {
@@ -55,7 +55,7 @@ async function expressLimiter(clients) {
 }
 
 async function semaphore(clients) {
-  const work = alone()
+  const work = criticalSection()
   await Promise.all(clients.map(async client => {
     for (let i = 0; i < 3; i++) {
       const mutex = new Mutex(client, 'semaphore', { acquireTimeout: 60_000, retryInterval: 5, lockTimeout: 60_000 })

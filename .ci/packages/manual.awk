@@ -1,6 +1,6 @@
-# Makes a page for man of what `dht help --all COMMAND` says; name and version are given.
+# Converts the output of `dht help --all COMMAND` to a man page. The caller sets name and version.
 
-function plain(text) { # as it is, for troff
+function plain(text) { # escapes text for troff
 	gsub(/\\/, "\\e", text)
 	gsub(/-/, "\\-", text)
 	return text ~ /^[.']/ ? "\\&" text : text

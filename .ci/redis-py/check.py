@@ -1,5 +1,4 @@
-# Starts three nodes in FOLDER, which holds the binary, and holds what redis-py
-# gets from each to what it should get.
+# Starts three nodes in DIR, which contains the binary, and checks the replies that redis-py gets from each.
 import socket
 import subprocess
 import sys
@@ -8,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import frameworks
 import redis
 
-folder = sys.argv[1]
+directory = sys.argv[1]
 rules = {"linux": "md5 % 2 == 0", "mac": "sha1 % 3 == 0", "android": "otherwise"}
 
 
@@ -28,13 +27,13 @@ def await_listener(port):
 
 def start():
     ports = {name: free_port() for name in rules}
-    with open(f"{folder}/three.toml", "w") as file:
+    with open(f"{directory}/three.toml", "w") as file:
         file.write('name = "three"\nepoch = 1\n')
         for name, rule in rules.items():
             file.write(f'[[node]]\nname = "{name}"\nrule = "{rule}"\ntcp = "127.0.0.1:{ports[name]}"\ndata = "{name}"\n')
     nodes = {}
     for name, port in ports.items():
-        nodes[name] = subprocess.Popen([f"{folder}/dht", "-c", f"{folder}/three.toml", "node", name, "--no-bus"], stdout=subprocess.DEVNULL)
+        nodes[name] = subprocess.Popen([f"{directory}/dht", "-c", f"{directory}/three.toml", "node", name, "--no-bus"], stdout=subprocess.DEVNULL)
         await_listener(port)
     return ports, nodes
 
@@ -65,7 +64,7 @@ def check(port, prefix):
     with client.monitor() as monitor:
         client.set(keys[0], 'a "quoted"\nvalue')
         shown = monitor.next_command()
-        while shown["command"].startswith(("CLIENT SETNAME", "DHT ")):  # of other connections
+        while shown["command"].startswith(("CLIENT SETNAME", "DHT ")):  # commands of other connections
             shown = monitor.next_command()
         equal(shown["command"].split(" ", 2)[:2], ["SET", keys[0]])
         equal(shown["client_type"], "tcp")
@@ -91,7 +90,7 @@ def introspect(port):
 
 
 def lock(ports):
-    """Eight clients at once, through three nodes: redis-py's lock is three scripts."""
+    """Runs eight concurrent clients on three nodes. The lock of redis-py uses three Lua scripts."""
     inside = []
 
     def work(i):
@@ -108,13 +107,13 @@ def lock(ports):
         list(clients.map(work, range(8)))
 
 
-def refused(ask, why):
+def refused(send, reason):
     try:
-        got = ask()
+        got = send()
     except redis.ResponseError as e:
-        assert why in str(e), e
+        assert reason in str(e), e
     else:
-        raise AssertionError(f"not refused: {got!r}")
+        raise AssertionError(f"got {got!r}, want an error")
 
 
 def owner_offline(ports, nodes):
@@ -125,7 +124,7 @@ def owner_offline(ports, nodes):
     except redis.ResponseError as e:
         assert str(e).startswith("OWNEROFFLINE android "), e
     else:
-        raise AssertionError("a key whose owner is down is not an error")
+        raise AssertionError("GET succeeded with the owner down, want OWNEROFFLINE")
 
 
 ports, nodes = start()

@@ -1,6 +1,6 @@
-"""The caches, locks and limiters of web frameworks: eight clients at once, through three nodes.
+"""Tests the caches, locks and limiters of web frameworks with eight concurrent clients on three nodes.
 
-They hide a command that is refused, so only their counts show whether they work.
+The frameworks hide failed commands, so only their counts show whether they work.
 """
 
 import subprocess

@@ -1,5 +1,5 @@
 <?php
-// One client of Laravel's cache, lock and limiter. It prints what they tell it: php laravel.php PORT ROUNDS
+// One client of Laravel's cache, lock and limiter. It prints their results: php laravel.php PORT ROUNDS
 declare(strict_types=1);
 
 require 'Illuminate/Cache/autoload.php';
@@ -16,7 +16,7 @@ $limiter = new RateLimiter($cache);
 if ($cache->add('locked', 0, 600)) {
     echo "added\n";
 }
-// Laravel resets a counter whose first hit is not that of its creator, so hits are made under the lock.
+// Laravel resets a counter if another client hits it before its creator does, so hits are made under the lock.
 for ($i = 0; $i < $rounds; $i++) {
     $cache->lock('lock', 60)->betweenBlockedAttemptsSleepFor(5)->block(60, function () use ($cache, $limiter): void {
         $count = $cache->get('locked') + 1;

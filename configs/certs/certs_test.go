@@ -15,11 +15,11 @@ import (
 	"dht/nodes/access"
 )
 
-// folder has an authority that has signed a certificate for each node.
-func folder(t *testing.T, nodes ...string) string {
+// newCertDir returns a directory with a CA and a certificate for each node.
+func newCertDir(t *testing.T, nodes ...string) string {
 	t.Helper()
-	folder := t.TempDir()
-	a, err := certs.OpenAuthority(folder, "test")
+	dir := t.TempDir()
+	a, err := certs.OpenAuthority(dir, "test")
 	for _, node := range nodes {
 		if err == nil {
 			_, err = a.Issue(node, []string{"10.0.0.5"})
@@ -28,27 +28,28 @@ func folder(t *testing.T, nodes ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return folder
+	return dir
 }
 
-func open(t *testing.T, folder, node string) *certs.Files {
+func open(t *testing.T, dir, node string) *certs.Files {
 	t.Helper()
-	f, err := certs.Open(folder, node)
+	f, err := certs.Open(dir, node)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return f
 }
 
-// meet connects two ends, and returns what the server sees of the client.
-func meet(server, client *tls.Config) (seen string, err error) {
+// handshake connects a TLS client to a server, and returns the node name that the server sees in the client's
+// certificate.
+func handshake(server, client *tls.Config) (seen string, err error) {
 	here, there := net.Pipe()
 	defer here.Close()
 	defer there.Close()
 	failed := make(chan error, 1)
 	go func() {
 		c := tls.Client(there, client)
-		_, err := c.Read(make([]byte, 1)) // that a certificate is refused comes behind the handshake
+		_, err := c.Read(make([]byte, 1)) // the client learns that its certificate was refused only after the handshake
 		failed <- err
 		there.Close()
 	}()
@@ -60,8 +61,8 @@ func meet(server, client *tls.Config) (seen string, err error) {
 	if err != nil {
 		here.Close()
 	}
-	if theirs := <-failed; theirs != nil && !errors.Is(theirs, io.EOF) {
-		err = errors.Join(err, theirs)
+	if clientErr := <-failed; clientErr != nil && !errors.Is(clientErr, io.EOF) {
+		err = errors.Join(err, clientErr)
 	}
 	if node := access.ByCertificate(s.ConnectionState()); node != nil {
 		seen = node.Name
@@ -69,33 +70,33 @@ func meet(server, client *tls.Config) (seen string, err error) {
 	return seen, err
 }
 
-func TestFiles_WhoIsLetIn(t *testing.T) {
-	home, elsewhere := folder(t, "linux", "mac"), folder(t, "mac")
+func TestFiles_AcceptOnlyTheirOwnCA(t *testing.T) {
+	home, elsewhere := newCertDir(t, "linux", "mac"), newCertDir(t, "mac")
 	linux, mac, reader, alien := open(t, home, "linux"), open(t, home, "mac"), open(t, home, ""), open(t, elsewhere, "mac")
 	for _, test := range []struct {
-		what           string
+		name           string
 		server, client *tls.Config
 		seen           string
 		refused        bool
 	}{
-		{"a node at a node", linux.Nodes(), mac.Nodes(), "mac", false},
-		{"a node where clients are, too", linux.Server(), mac.Client(), "mac", false},
+		{"a node on a node port", linux.Nodes(), mac.Nodes(), "mac", false},
+		{"a node on a client port", linux.Server(), mac.Client(), "mac", false},
 		{"a client", linux.Server(), reader.Client(), "", false},
 		{"a browser", linux.Site(), &tls.Config{RootCAs: reader.Client().RootCAs, ServerName: "10.0.0.5"}, "", false},
-		{"a client among nodes", linux.Nodes(), reader.Client(), "", true},
+		{"a client on a node port", linux.Nodes(), reader.Client(), "", true},
 		{"another cluster's node", linux.Nodes(), alien.Client(), "", true},
-		{"another cluster's node at a client", alien.Server(), reader.Client(), "", true},
+		{"a client connecting to another cluster", alien.Server(), reader.Client(), "", true},
 	} {
-		seen, err := meet(test.server, test.client)
+		seen, err := handshake(test.server, test.client)
 		if seen != test.seen || (err != nil) != test.refused {
-			t.Errorf("%s: seen as %q, %v", test.what, seen, err)
+			t.Errorf("%s: unexpected result: identified as %q, error %v", test.name, seen, err)
 		}
 	}
 }
 
-// TestFiles_Renewed: a certificate is replaced while connections are taken.
+// A certificate can be replaced while the server accepts connections.
 func TestFiles_Renewed(t *testing.T) {
-	home := folder(t, "linux")
+	home := newCertDir(t, "linux")
 	linux, reader := open(t, home, "linux"), open(t, home, "")
 	serial := func() (number string) {
 		client := reader.Client()
@@ -103,7 +104,7 @@ func TestFiles_Renewed(t *testing.T) {
 			number = state.PeerCertificates[0].SerialNumber.String()
 			return nil
 		}
-		if _, err := meet(linux.Server(), client); err != nil {
+		if _, err := handshake(linux.Server(), client); err != nil {
 			t.Fatal(err)
 		}
 		return number
@@ -114,53 +115,53 @@ func TestFiles_Renewed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if made, err := a.Issue("linux", []string{"10.0.0.5"}); made || err != nil {
-		t.Fatalf("a good certificate is replaced: %v", err)
+		t.Fatalf("Issue replaced a valid certificate, or failed: %v", err)
 	}
 	if made, err := a.Issue("linux", []string{"10.0.0.6"}); !made || err != nil {
-		t.Fatalf("one without the node's address stays: %v", err)
+		t.Fatalf("Issue kept a certificate that lacks the node's address: %v", err)
 	}
-	later := time.Now().Add(time.Minute) // where a file's time has whole seconds
+	later := time.Now().Add(time.Minute) // some file systems store only whole seconds
 	if err := errors.Join(os.Chtimes(filepath.Join(home, "linux.pem"), later, later), linux.Reload()); err != nil {
 		t.Fatal(err)
 	}
 	if serial() == before {
-		t.Error("the old certificate is still shown")
+		t.Error("the server still presents the old certificate")
 	}
 	if err := os.WriteFile(filepath.Join(home, "linux.pem"), []byte("half"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if linux.Reload() == nil {
-		t.Error("half a certificate is taken")
+		t.Error("Reload accepted a truncated certificate")
 	}
-	serial() // by the one before
+	serial() // the previous certificate still works
 }
 
-// TestFiles_Ends: a node's certificate ends long before the authority, and a client has none of its own.
+// A node's certificate expires long before the CA. For a client, which has no certificate, Ends is the CA's expiry.
 func TestFiles_Ends(t *testing.T) {
-	folder := folder(t, "linux")
+	dir := newCertDir(t, "linux")
 	for node, years := range map[string]time.Duration{"linux": 1, "": 9} {
 		const year = 365 * 24 * time.Hour
-		if left := time.Until(open(t, folder, node).Ends()); left < years*year || left > (years+2)*year {
-			t.Errorf("%q ends in %v", node, left)
+		if left := time.Until(open(t, dir, node).Ends()); left < years*year || left > (years+2)*year {
+			t.Errorf("the files of %q expire in %v, want 1 to 3 years for a node and 9 to 11 for a client", node, left)
 		}
 	}
 }
 
 func TestOpen_Refuses(t *testing.T) {
-	home := folder(t, "linux", "mac")
-	rename := func(from, to string) {
+	home := newCertDir(t, "linux", "mac")
+	copyFile := func(from, to string) {
 		text, err := os.ReadFile(filepath.Join(home, from))
 		if err := errors.Join(err, os.WriteFile(filepath.Join(home, to), text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	rename("linux.pem", "android.pem")
-	rename("linux.key", "android.key")
-	rename("linux.key", "mac.key")
+	copyFile("linux.pem", "android.pem")
+	copyFile("linux.key", "android.key")
+	copyFile("linux.key", "mac.key")
 	for node, want := range map[string]string{"android": `certificate of "linux"`, "mac": "private key",
 		"pi": "no such file"} {
 		if _, err := certs.Open(home, node); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", node, err, want)
+			t.Errorf("%s: got %v, want %s", node, err, want)
 		}
 	}
 	if err := os.Remove(filepath.Join(home, "ca.key")); err != nil {
@@ -168,6 +169,6 @@ func TestOpen_Refuses(t *testing.T) {
 	}
 	_, err := certs.OpenAuthority(home, "test")
 	if err == nil || !strings.Contains(err.Error(), "ca.key is on the machine") {
-		t.Errorf("without its key: %v", err)
+		t.Errorf("OpenAuthority without ca.key: got %v, want a hint where the key is", err)
 	}
 }

@@ -22,7 +22,7 @@ func openAt(t *testing.T, dir, node, data string, now time.Time) *certs.Files {
 	return f
 }
 
-// renew has signer renew the certificate of node, and reports whether there was a new one.
+// renew lets signer renew the certificate of node, and reports whether a new one was installed.
 func renew(signer, node *certs.Files, dir string, hosts ...string) (bool, error) {
 	request, err := node.RequestRenewal(hosts)
 	if err != nil {
@@ -47,7 +47,7 @@ func TestRenew_WrongClocks(t *testing.T) {
 	now, boot := time.Now(), time.Unix(0, 0)
 	due := now.Add(270 * day)
 	for _, test := range []struct {
-		what                 string
+		name                 string
 		signer, node, issued time.Time
 	}{
 		{"not due", now.Add(260 * day), now.Add(260 * day), now},
@@ -59,35 +59,35 @@ func TestRenew_WrongClocks(t *testing.T) {
 		{"signer ahead", now.Add(2000 * day), due, due},
 		{"node ahead", now, now.Add(2000 * day), now},
 	} {
-		home := folder(t, "a", "b")
+		home := newCertDir(t, "a", "b")
 		node := openAt(t, home, "b", "", test.node)
 		if _, err := renew(openAt(t, home, "a", "", test.signer), node, home); err != nil {
-			t.Errorf("%s: %v", test.what, err)
+			t.Errorf("%s: %v", test.name, err)
 		}
 		if want := test.issued.Add(395 * day); node.Ends().Sub(want).Abs() > time.Hour {
-			t.Errorf("%s: expires on %v, want %v", test.what, node.Ends(), want)
+			t.Errorf("%s: expires on %v, want %v", test.name, node.Ends(), want)
 		}
 	}
 }
 
 func TestRenew_Hosts(t *testing.T) {
-	home := folder(t, "a", "b")
+	home := newCertDir(t, "a", "b")
 	node := open(t, home, "b")
 	if renewed, err := renew(open(t, home, "a"), node, home, "10.0.0.9", "bank.example"); !renewed {
-		t.Fatalf("a new address renews nothing: %v", err)
+		t.Fatalf("a new address did not trigger a renewal: %v", err)
 	}
 	for host, want := range map[string]bool{"10.0.0.5": true, "10.0.0.9": true, "bank.example": false} {
 		if err := node.Certificate().VerifyHostname(host); (err == nil) != want {
-			t.Errorf("%s: %v", host, err)
+			t.Errorf("VerifyHostname(%s) returned the wrong result: %v", host, err)
 		}
 	}
 }
 
 func TestRenew_Refused(t *testing.T) {
-	home := folder(t, "a", "b")
+	home := newCertDir(t, "a", "b")
 	signer, node := open(t, home, "a"), open(t, home, "b")
-	if _, err := renew(signer, open(t, folder(t, "b"), "b"), home, "10.0.0.9"); err == nil {
-		t.Error("another CA's certificate is renewed")
+	if _, err := renew(signer, open(t, newCertDir(t, "b"), "b"), home, "10.0.0.9"); err == nil {
+		t.Error("renewed a certificate of another CA, want an error")
 	}
 	var own, other map[string]any
 	ofNode, errNode := node.RequestRenewal(nil)
@@ -99,17 +99,17 @@ func TestRenew_Refused(t *testing.T) {
 	mixed, _ := json.Marshal(own)
 	for _, request := range [][]byte{mixed, nil, []byte("{}"), bytes.Repeat([]byte("["), 100)} {
 		if _, err := signer.VerifyRenewal(request); err == nil {
-			t.Errorf("%q is accepted", request)
+			t.Errorf("VerifyRenewal accepted %q, want an error", request)
 		}
 	}
 	signer.Revoke(certs.KeyID(node.Certificate()))
 	if _, err := renew(signer, node, home, "10.0.0.9"); !errors.Is(err, certs.ErrRevoked) {
-		t.Errorf("a revoked key: %v", err)
+		t.Errorf("renewing a revoked key: got %v, want ErrRevoked", err)
 	}
 }
 
 func TestInstall_Refused(t *testing.T) {
-	home := folder(t, "a", "b")
+	home := newCertDir(t, "a", "b")
 	node := open(t, home, "b")
 	authority, err := certs.LoadAuthority(home)
 	if err != nil {
@@ -121,23 +121,23 @@ func TestInstall_Refused(t *testing.T) {
 	if err := errors.Join(errOlder, errOther); err != nil {
 		t.Fatal(err)
 	}
-	for what, text := range map[string][]byte{"an older one": older, "another node's": other, "no PEM": []byte("x")} {
+	for name, text := range map[string][]byte{"an older one": older, "another node's": other, "no PEM": []byte("x")} {
 		if _, err := node.Install(text); err == nil {
-			t.Errorf("%s is installed", what)
+			t.Errorf("Install accepted %s, want an error", name)
 		}
 	}
 }
 
-// TestFiles_StoredTime: a clock that is behind does not revive a certificate that had expired.
+// A clock that is behind does not make an expired certificate valid again.
 func TestFiles_StoredTime(t *testing.T) {
-	home, data := folder(t, "a", "b"), t.TempDir()
+	home, data := newCertDir(t, "a", "b"), t.TempDir()
 	now, boot := time.Now(), time.Unix(0, 0)
 	a := openAt(t, home, "a", data, now.Add(300*day))
 	if renewed, err := renew(a, a, home); !renewed {
 		t.Fatal(err)
 	}
 	old := open(t, home, "b")
-	if _, err := meet(openAt(t, home, "a", data, boot).Nodes(), old.Nodes()); err != nil {
+	if _, err := handshake(openAt(t, home, "a", data, boot).Nodes(), old.Nodes()); err != nil {
 		t.Errorf("before the old certificate expires: %v", err)
 	}
 	if err := openAt(t, home, "a", data, now.Add(400*day)).StoreTime(); err != nil {
@@ -148,6 +148,6 @@ func TestFiles_StoredTime(t *testing.T) {
 	}
 	a = openAt(t, home, "a", data, now.Add(350*day))
 	if err := a.ConfirmTime(now.Add(350 * day)); err != nil || a.Clock().IsZero() {
-		t.Errorf("a stored time that a peer contradicts stays: %v", err)
+		t.Errorf("a stored time that a peer contradicts was not corrected: %v", err)
 	}
 }

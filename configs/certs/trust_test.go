@@ -36,19 +36,19 @@ func renewedAt(t *testing.T, dir string, now time.Time) *certs.Files {
 
 func TestCA_RenewalReachesClients(t *testing.T) {
 	for _, age := range []time.Duration{7 * year, 12 * year} {
-		home, now := folder(t, "a"), time.Now().Add(age)
+		home, now := newCertDir(t, "a"), time.Now().Add(age)
 		laptop := copyOf(t, home)
 		client := openAt(t, laptop, "", "", now)
 		browser := &tls.Config{RootCAs: client.Client().RootCAs, ServerName: "10.0.0.5", Time: client.Now}
 		a := renewedAt(t, home, now)
-		if _, err := meet(a.Server(), client.Client()); err != nil {
+		if _, err := handshake(a.Server(), client.Client()); err != nil {
 			t.Fatalf("after %d years: %v", age/year, err)
 		}
 		if end := open(t, laptop, "").Ends(); end.Sub(now) < 9*year {
 			t.Errorf("after %d years the client's ca.pem expires on %v", age/year, end)
 		}
 		if age < 10*year {
-			if _, err := meet(a.Site(), browser); err != nil {
+			if _, err := handshake(a.Site(), browser); err != nil {
 				t.Errorf("a browser with the first ca.pem: %v", err)
 			}
 		}
@@ -59,9 +59,9 @@ func TestCA_RenewalReachesClients(t *testing.T) {
 }
 
 func TestCA_OnlyFilesReplaceIt(t *testing.T) {
-	home, now := folder(t, "a"), time.Now().Add(7*year)
+	home, now := newCertDir(t, "a"), time.Now().Add(7*year)
 	node, before := open(t, home, "a"), open(t, home, "").CA()
-	other, later := folder(t, "a"), copyOf(t, home) // all have the same name
+	other, later := newCertDir(t, "a"), copyOf(t, home) // all have the same name
 	foreign := renewedAt(t, other, now).Certificate()
 	renewedAt(t, later, now)
 	damaged := certs.Read(filepath.Join(later, "ca.pem"))

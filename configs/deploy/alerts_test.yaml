@@ -19,11 +19,11 @@ tests:
       - {series: 'dht_unacknowledged_removals{job="dht", instance="north"}', values: "1x50 0x70"}
       - {series: 'dht_certificate_end_seconds{job="dht", instance="north"}', values: "100000000000x120"}
       - {series: 'dht_certificate_end_seconds{job="dht", instance="east"}', values: "2600000x120"} # in 30.1 days
-      - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "0.2x50 7200x2 -0.2x66"} # set right soon
+      - {series: 'dht_clock_off_seconds{job="dht", instance="north"}', values: "0.2x50 7200x2 -0.2x66"} # corrected soon
       - {series: 'dht_map_info{job="dht", instance="north", cluster="a", map="1-a"}', values: "1x120"}
       - {series: 'dht_map_info{job="dht", instance="east", cluster="a", map="1-a"}', values: "1x120"}
       - {series: 'dht_map_info{job="dht", instance="other", cluster="b", map="2-b"}', values: "1x120"}
-      - {series: 'dht_misplaced_keys{job="dht", instance="north"}', values: "900-10x90 0x30"} # they move
+      - {series: 'dht_misplaced_keys{job="dht", instance="north"}', values: "900-10x90 0x30"} # the keys are being moved
       - {series: 'dht_repair_left{job="dht", instance="north"}', values: "0x120"}
       - {series: 'dht_peers{job="dht", instance="north", path="tcp", state="down"}', values: "0x120"}
       - {series: 'dht_request_duration_seconds_bucket{instance="north", op="get", le="0.001"}', values: "0+9x120"}
@@ -84,7 +84,7 @@ tests:
           - {labels: '{alertname="DhtBusy"}', value: 1}
           - {labels: '{alertname="DhtFiles"}', value: 1}
 
-  - name: a node that is down is named once, and not each link to it
+  - name: a node that is down raises one alert, not one per link
     interval: 1m
     input_series:
       - {series: 'up{job="dht", instance="north"}', values: "1x120"}
@@ -97,7 +97,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DhtNodeDown", instance="east"}', value: 1}
 
-  - name: Prometheus asks nobody
+  - name: Prometheus has no targets
     interval: 1m
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})

@@ -50,14 +50,14 @@ func TestMembers_Precedence(t *testing.T) {
 
 func TestSave_UnwritableConfiguration(t *testing.T) {
 	c := newCluster(t)
-	if err := os.Mkdir(c.StateFile(remembered.MembersFile), 0o700); err != nil { // stops root too
+	if err := os.Mkdir(c.StateFile(remembered.MembersFile), 0o700); err != nil { // makes the write fail even for root
 		t.Fatal(err)
 	}
 	if err := published(1, settings.Node{Advertise: "new"}).Save(c); err != nil {
 		t.Fatal(err)
 	}
 	if got := remembered.Known(c).Nodes["a"].Advertise; got != "new" {
-		t.Errorf("a is at %q", got)
+		t.Errorf("a advertises %q, want new", got)
 	}
 }
 
@@ -70,12 +70,12 @@ func TestCheckIdentity_OlderDirectory(t *testing.T) {
 	}
 	state := remembered.State{Snapshot: settings.Snapshot{Imported: map[string]settings.User{"admin": {Hash: users[0].Hash}}}}
 	if err := errors.Join(state.Save(dir), remembered.CheckIdentity(c, dir)); err != nil {
-		t.Errorf("its own cluster: %v", err)
+		t.Errorf("for its own cluster: got %v, want nil", err)
 	}
 	if err := remembered.CheckIdentity(other, dir); !errors.Is(err, events.ErrWrongFolder) {
-		t.Errorf("a new cluster: %v", err)
+		t.Errorf("for a new cluster: got %v, want ErrWrongFolder", err)
 	}
 	if err := errors.Join(os.Remove(other.StateFile(configs.IDFile)), remembered.CheckIdentity(other, dir)); err != nil {
-		t.Errorf("a cluster without an identity: %v", err)
+		t.Errorf("for a cluster without an identity: got %v, want nil", err)
 	}
 }

@@ -45,7 +45,7 @@ func TestLoad_Damaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := remembered.Load(dir); !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "delete it") {
-		t.Errorf("Load: %v", err)
+		t.Errorf("Load: got %v, want a configuration error that suggests deleting the file", err)
 	}
 }
 
@@ -83,6 +83,6 @@ func TestLoad_ReleasedHistory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := store.Duration(settings.History, 0); got != 7*24*time.Hour {
-		t.Errorf("history is %v", got)
+		t.Errorf("history = %v, want 7 days", got)
 	}
 }

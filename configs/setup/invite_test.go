@@ -20,8 +20,8 @@ func TestRecord(t *testing.T) {
 	}{
 		"last":             {"pi", "otherwise", false, 2},
 		"first":            {"pi", `prefix "pi/"`, false, 2},
-		"in place of one":  {"mac", "otherwise", false, 2},
-		"in a stale file ": {"pi", "otherwise", true, 1},
+		"replacing a node": {"mac", "otherwise", false, 2},
+		"in a stale file":  {"pi", "otherwise", true, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := setup.Create(t.TempDir(), setup.ClusterFile("home", 1,
@@ -55,7 +55,7 @@ func TestRecord(t *testing.T) {
 				_, err = setup.Distribute(c)
 			}
 			if _, missing := os.Stat(filepath.Join(c.TLSFolder(), "pi.key")); err != nil || len(made) > 0 || missing == nil {
-				t.Errorf("made certificates for %v: %v", made, err)
+				t.Errorf("Certify issued certificates for %v, %v; want none, and no key for pi", made, err)
 			}
 		})
 	}

@@ -20,7 +20,7 @@ func TestAddNames(t *testing.T) {
 	certify := func(wantMade int) {
 		t.Helper()
 		if made, err := setup.Certify(c); err != nil || len(made) != wantMade {
-			t.Fatalf("made %v, %v", made, err)
+			t.Fatalf("Certify issued the wrong number of certificates: %v, %v", made, err)
 		}
 		pair, err := tls.LoadX509KeyPair(file, filepath.Join(c.TLSFolder(), "a.key"))
 		if err != nil {
@@ -37,7 +37,7 @@ func TestAddNames(t *testing.T) {
 	}
 	certify(1)
 	if err := setup.AddNames(c, []string{"dht:7401"}); !errors.Is(err, events.ErrConfig) {
-		t.Errorf("a name with a port: %v", err)
+		t.Errorf("a name with a port: got %v, want ErrConfig", err)
 	}
 	certify(0)
 	if err := os.Remove(file); err != nil { // so that it is renewed

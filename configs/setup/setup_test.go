@@ -38,15 +38,15 @@ func TestClusterFile(t *testing.T) {
 	}
 }
 
-func TestCreate_HostsFolders(t *testing.T) {
-	folder := filepath.Join(t.TempDir(), "home")
+func TestCreate_HostDirectories(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "home")
 	text := setup.ClusterFile("home", 1, []setup.Host{{Node: "linux", Address: "10.0.0.5"}, {Node: "phone"}})
-	c, err := setup.Create(folder, text)
+	c, err := setup.Create(dir, text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := setup.Create(folder, text); !errors.Is(err, events.ErrConfig) {
-		t.Errorf("a second time: %v", err)
+	if _, err := setup.Create(dir, text); !errors.Is(err, events.ErrConfig) {
+		t.Errorf("second Create: got %v, want ErrConfig", err)
 	}
 	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Nkey: "UBOB"}
 	if err := setup.AddUser(c, bob); err != nil {
@@ -54,7 +54,7 @@ func TestCreate_HostsFolders(t *testing.T) {
 	}
 	for _, want := range []bool{true, false} {
 		if changed, err := setup.Distribute(c); err != nil || changed != want {
-			t.Fatalf("the folders have changed: %v, want %v; %v", changed, want, err)
+			t.Fatalf("Distribute: changed = %v, want %v; %v", changed, want, err)
 		}
 	}
 	for _, node := range []string{"linux", "phone"} {
@@ -62,7 +62,7 @@ func TestCreate_HostsFolders(t *testing.T) {
 		root := filepath.Join(filepath.Dir(c.File), "hosts", node)
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			if info, _ := d.Info(); info.Mode().Perm()&0o077 != 0 {
-				t.Errorf("others may use %s: %v", path, info.Mode())
+				t.Errorf("%s has mode %v, want access for the owner only", path, info.Mode())
 			}
 			if !d.IsDir() {
 				name, _ := filepath.Rel(root, path)
@@ -76,25 +76,26 @@ func TestCreate_HostsFolders(t *testing.T) {
 		if err != nil || !slices.Equal(found, want) {
 			t.Errorf("%s has %s, want %s; %v", node, strings.Join(found, " "), strings.Join(want, " "), err)
 		}
-		there, err := configs.Load(filepath.Join(root, "cluster.toml"))
+		onHost, err := configs.Load(filepath.Join(root, "cluster.toml"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if users, err := configs.LoadUsers(there.UsersFile()); err != nil || len(users) != 2 {
-			t.Errorf("%s knows the users %v, %v", node, users, err)
+		if users, err := configs.LoadUsers(onHost.UsersFile()); err != nil || len(users) != 2 {
+			t.Errorf("%s has the users %v, %v; want 2", node, users, err)
 		}
-		if !setup.HasHosts(c) || setup.HasHosts(there) {
-			t.Errorf("folders for machines: %v where they were made, %v on %s", setup.HasHosts(c), setup.HasHosts(there), node)
+		if !setup.HasHosts(c) || setup.HasHosts(onHost) {
+			t.Errorf("HasHosts = %v on the original machine and %v on %s, want true and false",
+				setup.HasHosts(c), setup.HasHosts(onHost), node)
 		}
-		if _, err := setup.Certify(there); err == nil || !strings.Contains(err.Error(), "ca.key is on the machine") {
-			t.Errorf("%s can make certificates: %v", node, err)
+		if _, err := setup.Certify(onHost); err == nil || !strings.Contains(err.Error(), "ca.key is on the machine") {
+			t.Errorf("Certify on %s: got %v, want an error about the missing ca.key", node, err)
 		}
 	}
 	if err := errors.Join(setup.RemoveUser(c, "bob")); err != nil {
 		t.Fatal(err)
 	}
 	if err := setup.RemoveUser(c, "bob"); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("removed twice: %v", err)
+		t.Errorf("second RemoveUser: got %v, want ErrNotFound", err)
 	}
 }
 
@@ -126,6 +127,6 @@ func TestAddUser_NewPassword(t *testing.T) {
 	}
 	name, password, err := configs.LoadLogin(filepath.Join(filepath.Dir(c.File), "login"))
 	if name != "admin" || password != "admin-secret" || err != nil {
-		t.Errorf("commands log in as %s with %s, %v", name, password, err)
+		t.Errorf("the saved login is %s, %s, %v; want admin with the new password", name, password, err)
 	}
 }

@@ -24,7 +24,7 @@ func TestAddresses_PreferStableIPv6(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	var all []netip.Addr
-	needs.Until(t, "the kernel adds a temporary address", func() bool {
+	needs.Until(t, "waiting until the kernel adds a temporary address", func() bool {
 		all = Addresses()
 		return len(all) == 2
 	})

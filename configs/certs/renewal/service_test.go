@@ -38,8 +38,9 @@ func TestRenewer_SingleNodeWasAhead(t *testing.T) {
 	}
 }
 
-// TestRenewer_LeafDoesNotStandIn sets the clocks of a and the leaf b back while c, which listens, is down.
-func TestRenewer_LeafDoesNotStandIn(t *testing.T) {
+// A leaf cannot confirm the clock in place of a listening node. The clocks of a and the leaf b are set back while the
+// listening node c is down.
+func TestRenewer_LeafCannotConfirmClock(t *testing.T) {
 	a, b := newPair(t, "a", "b", "c")
 	reboot(t, a.Dir, twoYears, a, b)
 	check(t, a.renew(t.Context()))

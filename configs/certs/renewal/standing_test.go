@@ -28,7 +28,7 @@ func serve(t *testing.T, r *Renewer, files *certs.Files) string {
 	return listener.Addr().String()
 }
 
-func TestStanding_BelievesOnlyValidMembers(t *testing.T) {
+func TestStanding_TrustsOnlyValidMembers(t *testing.T) {
 	inTwoYears := func() time.Time { return time.Now().AddDate(2, 0, 0) }
 	for _, state := range []string{"revoked", "not revoked", "unknown peer", "peer has left", "peer has expired",
 		"peer is revoked", "wrong clock", "another CA"} {
