@@ -18,7 +18,7 @@ func withAlice(t *testing.T) (login func(user string) *rawClient) {
 	return withUser(t, access.User{Name: "alice", Role: access.Writer, Keys: []string{"a/alice/", "_"}})
 }
 
-// withUser is like withAlice, with other permissions for her.
+// withUser is like withAlice, with the given permissions for alice.
 func withUser(t *testing.T, alice access.User) (login func(user string) *rawClient) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	if err != nil {
@@ -26,15 +26,16 @@ func withUser(t *testing.T, alice access.User) (login func(user string) *rawClie
 	}
 	users := access.NewUsers(append(logins(string(hash), access.Admin), access.Account{User: alice, Hash: string(hash)}))
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
+	bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){},
+		watch: map[*busEndpoint]*feed.Follower{}}
 	s := serveEach(t, c, redistest.Options{Timeout: 20 * time.Second}, func(o *redistest.Options) {
-		if o.Channels, o.Users = (&wireEnd{bus}), nil; o.Proposer.Node.Name == "linux" {
+		if o.Channels, o.Users = (&busEndpoint{bus}), nil; o.Proposer.Node.Name == "linux" {
 			o.Users = users
 		}
 	})
 	return func(user string) *rawClient {
 		v := connect(t, s.addr("linux"))
-		v.ask("HELLO 3 AUTH " + user + " secret")
+		v.do("HELLO 3 AUTH " + user + " secret")
 		return v
 	}
 }
@@ -45,8 +46,8 @@ func TestLimitedUser_Refused(t *testing.T) {
 	for _, command := range []string{"WATCH l/bob", `CONFIG SET notify-keyspace-events ""`, "PUBSUB NUMSUB l/bob",
 		"SUBSCRIBE __keyevent@0__:set", "PSUBSCRIBE _*", "PUBLISH __keyspace@0__:l/bob del",
 		"CLIENT TRACKING ON BCAST PREFIX l/"} {
-		if got := alice.ask(command); !strings.HasPrefix(got, "-NOPERM ") {
-			t.Errorf("%s is answered %q", command, got)
+		if got := alice.do(command); !strings.HasPrefix(got, "-NOPERM ") {
+			t.Errorf("%s: got %q, want NOPERM", command, got)
 		}
 	}
 }
@@ -58,17 +59,17 @@ func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
 	admin.want("MSET l/bob 1 m/bob 1 a/bob 1", "+OK\r\n")
 	for _, command := range []string{"SUBSCRIBE l/bob", "SUBSCRIBE __keyspace@0__:l/bob", "PSUBSCRIBE l/*",
 		"SUBSCRIBE a/alice/news", "PSUBSCRIBE a/alice/*"} {
-		login("admin").ask(command)
+		login("admin").do(command)
 	}
 	alice.want("PUBSUB CHANNELS", "*1\r\n$12\r\na/alice/news\r\n")
 	alice.want("PUBSUB NUMPAT", ":1\r\n")
 	multiplexed := func(v *rawClient) *rawClient {
-		v.ask(`DHT HELLO '{"cluster":"three","to":"linux","numbered":true}'`)
+		v.do(`DHT HELLO '{"cluster":"three","to":"linux","numbered":true}'`)
 		return v
 	}
 	for _, tt := range []struct {
 		admin, alice *rawClient
-		commands     [][2]string // each with what only the admin sees
+		commands     [][2]string // each with a text that only the admin may see
 	}{
 		{admin, alice, [][2]string{{"INFO", "keys=1"}, {"INFO", "dht_keys:1"}, {"INFO all", "cmdstat_mset"},
 			{"DHT info", `"keys":1`}, {"DHT NODE mac info", `"keys":1`}, {`DHT NODE android keys '{"prefix":"a"}'`, "bob"}}},
@@ -76,11 +77,11 @@ func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
 			{`2 info "" mac`, `"keys":1`}, {`3 keys '{"prefix":"a"}' android`, "bob"}}},
 	} {
 		for _, c := range tt.commands {
-			if got := tt.admin.ask(c[0]); !strings.Contains(got, c[1]) {
-				t.Errorf("admin: %s is answered %q", c[0], got)
+			if got := tt.admin.do(c[0]); !strings.Contains(got, c[1]) {
+				t.Errorf("admin: %s: got %q, which lacks the expected text", c[0], got)
 			}
-			if got := tt.alice.ask(c[0]); strings.Contains(got, c[1]) {
-				t.Errorf("alice: %s is answered %q", c[0], got)
+			if got := tt.alice.do(c[0]); strings.Contains(got, c[1]) {
+				t.Errorf("alice: %s: got %q, which reveals other users' data", c[0], got)
 			}
 		}
 	}

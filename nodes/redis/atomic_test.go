@@ -10,8 +10,8 @@ import (
 	"dht/events"
 )
 
-// together lets clients of all nodes do something at once, each with its own number.
-func together(t *testing.T, s *servers, clients int, do func(v *rawClient, i int)) {
+// concurrently calls do for the given number of clients at once, spread over all nodes.
+func concurrently(t *testing.T, s *servers, clients int, do func(v *rawClient, i int)) {
 	t.Helper()
 	var wait sync.WaitGroup
 	for i := range clients {
@@ -21,16 +21,16 @@ func together(t *testing.T, s *servers, clients int, do func(v *rawClient, i int
 	wait.Wait()
 }
 
-// What reads a value and writes what comes of it is one step, through whichever node and at every number of copies.
-func TestChange_IsOneStep(t *testing.T) {
+// A read-modify-write command is atomic, through any node and with any number of copies.
+func TestChange_IsAtomic(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		const clients, each = 6, 20
-		together(t, s, clients, func(v *rawClient, i int) {
+		concurrently(t, s, clients, func(v *rawClient, i int) {
 			for n := range each {
-				if got := v.ask("INCRBYFLOAT l1 0.5"); got[0] != '$' {
-					t.Errorf("INCRBYFLOAT is answered %q", got)
+				if got := v.do("INCRBYFLOAT l1 0.5"); got[0] != '$' {
+					t.Errorf("INCRBYFLOAT: got %q, want a number", got)
 				}
 				v.want(fmt.Sprintf("SETBIT m1 %d 1", i*each+n), ":0\r\n")
 			}
@@ -41,48 +41,48 @@ func TestChange_IsOneStep(t *testing.T) {
 	}
 }
 
-// Of several who want the same keys one gets all of them, and the others change nothing.
-func TestMSetNX_OneGetsAll(t *testing.T) {
+// Of several concurrent MSETNX for the same keys, one sets them all and the others change nothing.
+func TestMSetNX_OneWinner(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	for round := range 10 {
 		var won atomic.Int64
-		together(t, s, 6, func(v *rawClient, i int) {
+		concurrently(t, s, 6, func(v *rawClient, i int) {
 			keys := []string{fmt.Sprint("l", round), fmt.Sprint("m", round), fmt.Sprint("a", round)}
-			switch got := v.ask(fmt.Sprintf("MSETNX %s %d %s %d %s %d", keys[i%3], i, keys[(i+1)%3], i, keys[(i+2)%3], i)); got {
+			switch got := v.do(fmt.Sprintf("MSETNX %s %d %s %d %s %d", keys[i%3], i, keys[(i+1)%3], i, keys[(i+2)%3], i)); got {
 			case ":1\r\n":
 				won.Add(1)
 			case ":0\r\n":
 			default:
-				t.Errorf("MSETNX is answered %q", got)
+				t.Errorf("MSETNX: got %q, want 0 or 1", got)
 			}
 		})
-		values := bulks(connect(t, s.addr("mac")).ask(fmt.Sprintf("MGET l%d m%d a%d", round, round, round)))
+		values := bulks(connect(t, s.addr("mac")).do(fmt.Sprintf("MGET l%d m%d a%d", round, round, round)))
 		if won.Load() != 1 || len(values) != 3 || values[0] != values[1] || values[1] != values[2] {
-			t.Errorf("%d clients got all, and the values are %q", won.Load(), values)
+			t.Errorf("%d clients succeeded and the values are %q, want 1 and three equal values", won.Load(), values)
 		}
 	}
 }
 
-// A key is renamed to one of several new ones.
-func TestRenameNX_OneGetsIt(t *testing.T) {
+// Of several concurrent RENAMENX of one key, only one succeeds.
+func TestRenameNX_OneWinner(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("mac"))
 	for round := range 10 {
 		v.want("SET l1 v EX 100", "+OK\r\n")
 		var won atomic.Int64
-		together(t, s, 3, func(v *rawClient, i int) {
-			switch got := v.ask(fmt.Sprintf("RENAMENX l1 m%d-%d", round, i)); got {
+		concurrently(t, s, 3, func(v *rawClient, i int) {
+			switch got := v.do(fmt.Sprintf("RENAMENX l1 m%d-%d", round, i)); got {
 			case ":1\r\n":
 				won.Add(1)
 			case "-ERR no such key\r\n":
 			default:
-				t.Errorf("RENAMENX is answered %q", got)
+				t.Errorf("RENAMENX: got %q, want 1 or no such key", got)
 			}
 		})
-		if keys := bulks(v.ask(fmt.Sprintf("KEYS m%d-*", round))); won.Load() != 1 || len(keys) != 1 {
-			t.Errorf("%d clients renamed it, to %q", won.Load(), keys)
+		if keys := bulks(v.do(fmt.Sprintf("KEYS m%d-*", round))); won.Load() != 1 || len(keys) != 1 {
+			t.Errorf("%d clients renamed the key, to %q; want 1", won.Load(), keys)
 		}
 		v.want("EXISTS l1", ":0\r\n")
 	}
@@ -91,16 +91,16 @@ func TestRenameNX_OneGetsIt(t *testing.T) {
 func TestClientKill(t *testing.T) {
 	s := cluster(t)
 	v, victim, other := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))
-	id := strings.Trim(victim.ask("CLIENT ID"), ":\r\n")
+	id := strings.Trim(victim.do("CLIENT ID"), ":\r\n")
 	other.want("PING", "+PONG\r\n")
 	v.want("CLIENT KILL ID "+id+" ADDR 1.2.3.4:5", ":0\r\n")
 	v.want("CLIENT KILL ID "+id, ":1\r\n")
 	if _, err := victim.in.ReadByte(); err == nil {
-		t.Error("the victim reads something")
+		t.Error("the killed connection is still open")
 	}
 	other.want("PING", "+PONG\r\n")
 	v.want("CLIENT KILL "+v.LocalAddr().String(), "+OK\r\n") // itself
 	if _, err := v.in.ReadByte(); err == nil {
-		t.Error("who has killed himself reads something")
+		t.Error("the connection is still open after killing itself")
 	}
 }

@@ -27,10 +27,9 @@ import (
 	"dht/nodes/store"
 )
 
-// BenchmarkBesideRedis measures GET and SET with redis-benchmark, at the owner
-// and through a node that forwards everything, each in a process of its own,
-// beside a redis-server that syncs every write, in interleaved rounds. The
-// ratios are medians over the rounds: say how many with -benchtime 5x.
+// BenchmarkBesideRedis measures GET and SET with redis-benchmark: on the owner, through a node that forwards
+// everything, and on a redis-server that syncs every write. Each runs in its own process, in interleaved rounds. The
+// ratios are medians, and -benchtime sets the number of rounds.
 //
 //	go test ./nodes/redis -run '^$' -bench BesideRedis -benchtime 5x
 func BenchmarkBesideRedis(b *testing.B) {
@@ -41,7 +40,7 @@ func BenchmarkBesideRedis(b *testing.B) {
 			b.Run(fmt.Sprintf("%s/P=%d", op, pipeline), func(b *testing.B) {
 				var own, through, base []float64
 				for _, addr := range []string{redis, direct} {
-					load(b, addr, "set", 16) // so that a get finds something
+					load(b, addr, "set", 16) // so that gets find their keys
 				}
 				for range b.N {
 					r := load(b, redis, op, pipeline)
@@ -77,7 +76,7 @@ func BenchmarkPairsBesideRedis(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// pairs returns how long so many pairs take.
+// pairs returns the time that n pairs take.
 func pairs(tb testing.TB, addr string, n int) time.Duration {
 	tb.Helper()
 	var commands, want bytes.Buffer
@@ -95,7 +94,7 @@ func pairs(tb testing.TB, addr string, n int) time.Duration {
 	took := time.Since(began)
 	sending.Wait()
 	if err != nil || !bytes.Equal(got, want.Bytes()) {
-		tb.Fatalf("the replies are not those expected, %v", err)
+		tb.Fatalf("wrong or missing replies: %v", err)
 	}
 	return took
 }
@@ -105,7 +104,7 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// load runs redis-benchmark for about a second and returns requests a second.
+// load runs redis-benchmark for about a second and returns the requests per second.
 func load(b *testing.B, addr, op string, pipeline int) float64 {
 	b.Helper()
 	n := 60_000
@@ -115,7 +114,7 @@ func load(b *testing.B, addr, op string, pipeline int) float64 {
 	return rate(b, addr, "-t", op, "-d", "100", "-r", "1000000", "-n", strconv.Itoa(n), "-P", strconv.Itoa(pipeline))
 }
 
-// rate is how many requests a second redis-benchmark counts with 50 clients.
+// rate returns the requests per second that redis-benchmark reports with 50 clients.
 func rate(b *testing.B, addr string, args ...string) float64 {
 	b.Helper()
 	_, port, _ := net.SplitHostPort(addr)
@@ -165,7 +164,7 @@ func startPair(b testing.TB) (owner, other string) {
 	return pair[0].addr, pair[1].addr
 }
 
-// startProcesses is startPair for those who want to know of the processes.
+// startProcesses is like startPair, but also returns the process IDs.
 func startProcesses(b testing.TB) (pair [2]process) {
 	b.Helper()
 	pair[0].addr, pair[1].addr = needs.Addr(b), needs.Addr(b)
@@ -199,9 +198,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runNode is one node of startPair, until stdin ends.
+// runNode runs one node of startPair until stdin is closed.
 func runNode(spec []string) error {
-	name, owner, other, folder := spec[0], spec[1], spec[2], spec[3]
+	name, owner, other, dir := spec[0], spec[1], spec[2], spec[3]
 	if file := os.Getenv("DHT_TEST_PROFILE"); file != "" {
 		f, err := os.Create(file + "." + name)
 		if err != nil {
@@ -218,7 +217,7 @@ func runNode(spec []string) error {
 	if err != nil {
 		return err
 	}
-	journal, err := store.Open(folder, store.Options{Owner: store.Owner{Cluster: "pair", Node: name, Map: m.ID()}})
+	journal, err := store.Open(dir, store.Options{Owner: store.Owner{Cluster: "pair", Node: name, Map: m.ID()}})
 	if err != nil {
 		return err
 	}

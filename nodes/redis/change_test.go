@@ -26,11 +26,11 @@ type growing struct {
 
 	clients sync.WaitGroup
 	stop    chan struct{}
-	rounds  []chan struct{} // of each client, for who waits for them
-	counted atomic.Int64    // increments of the key that all share
+	rounds  []chan struct{} // one per client, signalled after each round
+	counted atomic.Int64    // increments of the shared keys
 }
 
-func lawOf(t *testing.T, c events.Cluster) *placement.Map {
+func newMap(t *testing.T, c events.Cluster) *placement.Map {
 	t.Helper()
 	m, err := placement.New(c)
 	if err != nil {
@@ -39,12 +39,12 @@ func lawOf(t *testing.T, c events.Cluster) *placement.Map {
 	return m
 }
 
-// join starts a node that holds the map of c, and knows where the others are.
+// join starts a node with the map of c and the addresses of the other nodes.
 func (g *growing) join(name string, c events.Cluster) {
 	g.Helper()
 	s := storetest.NewMemory(time.Now)
 	g.Cleanup(func() { s.Close() })
-	n, err := nodes.New(nodes.Options{Map: lawOf(g.T, c), Name: name, Store: s, Clock: events.NewClock(time.Now),
+	n, err := nodes.New(nodes.Options{Map: newMap(g.T, c), Name: name, Store: s, Clock: events.NewClock(time.Now),
 		Addresses: events.Addresses{TCP: g.addrs[name]}})
 	if err != nil {
 		g.Fatal(err)
@@ -57,19 +57,18 @@ func (g *growing) join(name string, c events.Cluster) {
 	serveOn(g.T, g.listeners[name], n, redistest.Options{Peers: peers, Meet: true, Timeout: 20 * time.Second})
 }
 
-// meet waits until a new node has reached all others: they know then where it is.
-func (g *growing) meet(name string) {
+// awaitLinks waits until a new node has reached all others, which thereby learn its address.
+func (g *growing) awaitLinks(name string) {
 	g.Helper()
 	needs.Until(g.T, name+" does not reach all others", func() bool {
 		return len(g.nodes[name].Members().Silent(events.PathTCP, time.Time{})) == 0
 	})
 }
 
-// change makes one node follow the map of c, and waits until all do and every client has
-// gone on for a while.
+// change makes one node adopt the map of c. It waits until all nodes have, and every client has done more rounds.
 func (g *growing) change(name string, c events.Cluster) {
 	g.Helper()
-	m := lawOf(g.T, c)
+	m := newMap(g.T, c)
 	if err := g.nodes[name].AdoptMap(m, []*placement.Map{}); err != nil {
 		g.Fatal(err)
 	}
@@ -78,18 +77,18 @@ func (g *growing) change(name string, c events.Cluster) {
 			select {
 			case <-n.MapChanged():
 			case <-time.After(20 * time.Second):
-				g.Fatalf("%s does not follow map %s", name, m.ID())
+				g.Fatalf("%s did not adopt map %s", name, m.ID())
 			}
 		}
 	}
-	g.goOn()
+	g.awaitRounds()
 }
 
-// goOn waits until every client has done a few more rounds.
-func (g *growing) goOn() {
+// awaitRounds waits until every client has done a few more rounds.
+func (g *growing) awaitRounds() {
 	g.Helper()
 	for i, rounds := range g.rounds {
-		for range 8 { // twice each key
+		for range 8 { // each key twice
 			select {
 			case <-rounds:
 			case <-time.After(time.Minute):
@@ -99,12 +98,12 @@ func (g *growing) goOn() {
 	}
 }
 
-// client reads and writes keys of its own and one that all share, in pipelines.
+// client reads and writes its own keys and the shared ones, in pipelines.
 func (g *growing) client(through string, id int) {
 	v, rounds := connect(g.T, g.addrs[through]), make(chan struct{})
 	g.rounds = append(g.rounds, rounds)
 	g.clients.Go(func() {
-		pace := time.Tick(10 * time.Millisecond) // the nodes wait for beats, so more only keeps the machine busy
+		pace := time.Tick(10 * time.Millisecond) // the nodes wait for heartbeats, so going faster only burns CPU
 		for n := 0; ; n++ {
 			select {
 			case <-g.stop:
@@ -112,20 +111,20 @@ func (g *growing) client(through string, id int) {
 			case <-pace:
 			}
 			_ = v.SetDeadline(time.Now().Add(time.Minute))
-			key := fmt.Sprintf("%c-%d", "lmap"[n%4], id) // its owner differs by one rule or another
+			key := fmt.Sprintf("%c-%d", "lmap"[n%4], id) // each prefix matches a different rule
 			v.send(fmt.Sprintf("INCR %[1]s\r\nGET %[1]s\r\nINCR %[1]s\r\nSET %[1]s-set %[2]d\r\n"+
 				"APPEND %[1]s-set x\r\nGET %[1]s-set\r\nINCR shared\r\nINCR l-shared\r\n", key, n))
 			sum, set := n/4*2+1, fmt.Sprintf("%dx", n)
 			for _, want := range []string{fmt.Sprintf(":%d\r\n", sum), bulkOf(fmt.Sprint(sum)), fmt.Sprintf(":%d\r\n", sum+1),
 				"+OK\r\n", fmt.Sprintf(":%d\r\n", len(set)), bulkOf(set)} {
 				if got := v.reply(); got != want {
-					g.Errorf("client %d of %s, round %d: answered %q, want %q", id, through, n, got, want)
+					g.Errorf("client %d of %s, round %d: got %q, want %q", id, through, n, got, want)
 					return
 				}
 			}
 			for range 2 {
 				if got := v.reply(); got[0] != ':' {
-					g.Errorf("client %d of %s, round %d: answered %q", id, through, n, got)
+					g.Errorf("client %d of %s, round %d: got %q, want an integer", id, through, n, got)
 					return
 				}
 			}
@@ -140,9 +139,9 @@ func (g *growing) client(through string, id int) {
 
 func bulkOf(text string) string { return string(bulk([]byte(text))) }
 
-// TestServer_FollowsWhileItServes changes the rules, adds a node, and raises the number of
-// copies. Clients notice nothing: each write is done once, in its order.
-func TestServer_FollowsWhileItServes(t *testing.T) {
+// Clients notice nothing while the rules change, a node is added, and the number of copies is raised. Each write is
+// applied once and in order.
+func TestServer_AdoptsMapsWhileServing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -163,15 +162,15 @@ func TestServer_FollowsWhileItServes(t *testing.T) {
 	for i := range 6 {
 		g.client([]string{"linux", "mac", "android"}[i%3], i)
 	}
-	g.goOn()
+	g.awaitRounds()
 	g.change("linux", nodetest.Swapped(2))
 	four := nodetest.Swapped(3)
 	four.Nodes = append([]events.Member{{Name: "pi", Rule: `prefix "p"`}}, four.Nodes...)
 	g.join("pi", four)
-	g.meet("pi")
+	g.awaitLinks("pi")
 	g.change("android", four)
 	g.client("pi", 6)
-	g.goOn()
+	g.awaitRounds()
 	four.Epoch, four.Copies = 4, 3
 	g.change("pi", four)
 	close(g.stop)
@@ -179,8 +178,8 @@ func TestServer_FollowsWhileItServes(t *testing.T) {
 	for name, addr := range g.addrs {
 		for _, key := range []string{"shared", "l-shared"} {
 			sum := fmt.Sprint(g.counted.Load())
-			if got := connect(t, addr).ask("GET " + key); got != bulkOf(sum) {
-				t.Errorf("%s gives %q for %s, which was counted up %s times", name, got, key, sum)
+			if got := connect(t, addr).do("GET " + key); got != bulkOf(sum) {
+				t.Errorf("through %s: got %q for %s, want %s", name, got, key, sum)
 			}
 		}
 	}

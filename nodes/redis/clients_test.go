@@ -12,19 +12,19 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// The programs that come with Redis, as they connect by default; .ci/go-clients,
-// .ci/node-clients and .ci/redis-py have the libraries.
+// These tests run the programs that come with Redis, with their default options. Client libraries are tested in
+// .ci/go-clients, .ci/node-clients and .ci/redis-py.
 
-// Transactions are carried out, those about keys of several owners too.
+// Transactions are executed, even if their keys have different owners.
 func TestClients_Transactions(t *testing.T) {
 	needs.Programs(t, "redis-cli")
 	s := cluster(t)
 	if got := run(t, "MULTI\nSET l1 x\nEXEC\nGET l1\n", "redis-cli", s.addr("mac")); got != "OK\nQUEUED\nOK\nx\n" {
-		t.Errorf("redis-cli prints %q", got)
+		t.Errorf("unexpected output for a transaction with one key: %q", got)
 	}
 	got := run(t, "MULTI\nSET l1 y\nSET m1 y\nEXEC\nGET l1\n", "redis-cli", s.addr("mac"))
 	if got != "OK\nQUEUED\nQUEUED\nOK\nOK\ny\n" {
-		t.Errorf("of two keys redis-cli prints %q", got)
+		t.Errorf("unexpected output for a transaction with two keys: %q", got)
 	}
 }
 
@@ -64,20 +64,20 @@ func TestClients_RedisCLI(t *testing.T) {
 		}
 	}
 	if got := run(t, "SET l1 x\nGET l1\nCOMMAND DOCS\nQUIT\n", "redis-cli", s.addr("mac")); !strings.HasPrefix(got, "OK\nx\n") {
-		t.Errorf("a session prints %q", got)
+		t.Errorf("unexpected output of a session: %q", got)
 	}
 	var mass strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&mass, "SET l%d %d\r\n", i, i)
 	}
 	if got := run(t, mass.String(), "redis-cli", s.addr("android"), "--pipe"); !strings.Contains(got, "errors: 0, replies: 1000") {
-		t.Errorf("redis-cli --pipe prints %q", got)
+		t.Errorf("redis-cli --pipe printed %q, want 1000 replies and no error", got)
 	}
 	if got := run(t, "", "redis-cli", s.addr("linux"), "--scan", "--pattern", "l99*"); len(strings.Fields(got)) != 11 {
-		t.Errorf("redis-cli --scan prints %q", got)
+		t.Errorf("redis-cli --scan printed %q, want 11 keys", got)
 	}
 	if got := run(t, "", "redis-cli", s.addr("linux"), "-r", "1", "INFO"); !strings.Contains(got, "dht_node:linux") {
-		t.Errorf("INFO is %q", got)
+		t.Errorf("INFO = %q, want dht_node:linux in it", got)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestClients_RedisBenchmark(t *testing.T) {
 			}
 		}
 		if strings.Contains(strings.ToLower(out), "error") {
-			t.Errorf("redis-benchmark %s complains:\n%s", args, out)
+			t.Errorf("redis-benchmark %s reported an error:\n%s", args, out)
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// askArgs sends a command that may be too long to send inline, and returns its reply.
-func (v *rawClient) askArgs(args ...string) string {
+// doArgs sends a command that may be too long to send inline, and returns its reply.
+func (v *rawClient) doArgs(args ...string) string {
 	v.Helper()
 	var out resp.Writer
 	out.Array(len(args))
@@ -30,7 +30,7 @@ func (v *rawClient) askArgs(args ...string) string {
 func (v *rawClient) fillHash(key string) {
 	v.Helper()
 	value := strings.Repeat("x", collection.MaxSize-len(`{"$dht":"hash","value":{"a":""}}`))
-	if got := v.askArgs("HSET", key, "a", value); got != ":1\r\n" {
+	if got := v.doArgs("HSET", key, "a", value); got != ":1\r\n" {
 		v.Fatalf("filling %s: %q", key, got)
 	}
 }
@@ -47,7 +47,7 @@ func TestCollections_AreOrdinaryValues(t *testing.T) {
 	v.want("OBJECT ENCODING zset", "$8\r\nlistpack\r\n")
 	v.want("HSET hash a 1", ":1\r\n")
 	v.want("COPY hash string", ":1\r\n")
-	v.ask("APPEND string x")
+	v.do("APPEND string x")
 	for _, kind := range []string{"string", "hash", "set", "zset"} {
 		v.want("TYPE "+kind, "+"+kind+"\r\n")
 		v.want("SCAN 0 COUNT 100 TYPE "+kind, fmt.Sprintf("*2\r\n$1\r\n0\r\n*1\r\n$%d\r\n%s\r\n", len(kind), kind))
@@ -55,18 +55,18 @@ func TestCollections_AreOrdinaryValues(t *testing.T) {
 }
 
 func TestCollections_OverflowAbortsTransaction(t *testing.T) {
-	var log logbook
+	var log logBuffer
 	o := redistest.Options{Timeout: 20 * time.Second, Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	// With two copies these keys have different owners, and a transaction that is merely too large would be split.
 	all := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 2)), o)
 	connect(t, all.addr("mac")).fillHash("large")
 	for name := range all.byName {
 		v := connect(t, all.addr(name))
-		v.ask("SADD members a")
+		v.do("SADD members a")
 		v.want("HSET large b 1", fullReply)
-		v.ask("MULTI")
-		v.ask("SREM members a")
-		v.ask("HSET large b 1")
+		v.do("MULTI")
+		v.do("SREM members a")
+		v.do("HSET large b 1")
 		v.want("EXEC", fullReply)
 		v.want(`EVAL "redis.call('srem',KEYS[1],'a') redis.pcall('hset',KEYS[2],'b',1)" 2 members large`, fullReply)
 		v.want("SCARD members", ":1\r\n")
@@ -90,7 +90,7 @@ func TestCollections_OverflowSparesOtherClients(t *testing.T) {
 	for _, counter := range counters {
 		for range rounds {
 			if sum, refusal := counter.reply(), counter.reply(); sum[0] != ':' || refusal != fullReply {
-				t.Fatalf("the replies are %q and %q", sum, refusal)
+				t.Fatalf("got %q and %q, want a sum and TOOLARGE", sum, refusal)
 			}
 		}
 	}
@@ -99,7 +99,7 @@ func TestCollections_OverflowSparesOtherClients(t *testing.T) {
 
 func TestCollections_OversizedOnlyShrinks(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
-	v.askArgs("SET", "large", `{"$dht":"set","value":["a","`+strings.Repeat("x", collection.MaxSize)+`"]}`)
+	v.doArgs("SET", "large", `{"$dht":"set","value":["a","`+strings.Repeat("x", collection.MaxSize)+`"]}`)
 	v.want("SADD little b", ":1\r\n")
 	v.want("SMOVE little large b", fullReply)
 	v.want("SMOVE large little a", ":1\r\n")
@@ -113,24 +113,24 @@ func TestCollections_BoundWorkAndReplies(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
 	v.fillHash("large")
 	repeated := "HMGET large" + strings.Repeat(" a", 70)
-	if got := v.ask(repeated); len(got) < 69*collection.MaxSize {
-		t.Errorf("HMGET is answered %.80q", got)
+	if got := v.do(repeated); len(got) < 69*collection.MaxSize {
+		t.Errorf("HMGET: got %.80q, want all 70 values", got)
 	}
-	v.ask("MULTI")
-	v.ask(repeated)
+	v.do("MULTI")
+	v.do(repeated)
 	for _, step := range [][2]string{
 		{"EXEC", "-TOOLARGE the replies"},
 		{"HRANDFIELD large -9223372036854775808", "-ERR value is out of range"},
 		{"HSCAN large 0 MATCH " + strings.Repeat("x", 2000), "-ERR the pattern is longer"},
 	} {
-		if got := v.ask(step[0]); !strings.HasPrefix(got, step[1]) {
-			t.Errorf("%.40s is answered %.80q, want %q", step[0], got, step[1])
+		if got := v.do(step[0]); !strings.HasPrefix(got, step[1]) {
+			t.Errorf("%.40s: got %.80q, want %q", step[0], got, step[1])
 		}
 	}
-	v.askArgs("HSET", "large", "a", strings.Repeat("x", collection.MaxSize/2))
-	got := v.ask(`EVAL "for i=1,3000 do redis.call('hset',KEYS[1],'n',i) end" 1 large`)
+	v.doArgs("HSET", "large", "a", strings.Repeat("x", collection.MaxSize/2))
+	got := v.do(`EVAL "for i=1,3000 do redis.call('hset',KEYS[1],'n',i) end" 1 large`)
 	if !strings.Contains(got, "the script was stopped") {
-		t.Errorf("a script that rewrites a large hash 3,000 times is answered %q", got)
+		t.Errorf("a script that rewrites a large hash 3,000 times: got %q, want it stopped", got)
 	}
 	v.want("HLEN large", ":1\r\n")
 }
@@ -138,10 +138,10 @@ func TestCollections_BoundWorkAndReplies(t *testing.T) {
 func TestSets_CombinedSizeIsLimited(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
 	member := strings.Repeat("x", 256<<10-len(`{"$dht":"set","value":[""]}`))
-	v.askArgs("SADD", "large", member)
+	v.doArgs("SADD", "large", member)
 	v.want("SADD little a", ":1\r\n")
 	atLimit := strings.Repeat(" large", 64)
-	if got := v.ask("SUNION" + atLimit); !strings.Contains(got, member) {
+	if got := v.do("SUNION" + atLimit); !strings.Contains(got, member) {
 		t.Errorf("SUNION of exactly 16 MiB: got %.80q", got)
 	}
 	for _, name := range []string{"SUNION", "SINTER", "SDIFF"} {
@@ -151,32 +151,32 @@ func TestSets_CombinedSizeIsLimited(t *testing.T) {
 
 func TestSets_AcrossOwners(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
-	v.ask("SADD l a b")
-	v.ask("SADD m b c")
+	v.do("SADD l a b")
+	v.do("SADD m b c")
 	v.want("SDIFF l"+strings.Repeat(" m", 1100), "*1\r\n$1\r\na\r\n")
-	v.ask("MULTI")
-	v.ask("SINTER l m")
+	v.do("MULTI")
+	v.do("SINTER l m")
 	v.want("EXEC", "*1\r\n*1\r\n$1\r\nb\r\n")
-	if got := v.ask("SMOVE l m a"); !strings.HasPrefix(got, "-CROSSSLOT") {
-		t.Errorf("SMOVE is answered %q", got)
+	if got := v.do("SMOVE l m a"); !strings.HasPrefix(got, "-CROSSSLOT") {
+		t.Errorf("SMOVE: got %q, want CROSSSLOT", got)
 	}
 	v.want("SCARD l", ":2\r\n")
 }
 
 func TestSets_RandomMembers(t *testing.T) {
 	v := clientOfNewCluster(t, 1)
-	v.ask("SADD set a b c d")
+	v.do("SADD set a b c d")
 	distinct := func(reply string) string {
 		return strings.Join(slices.Compact(slices.Sorted(slices.Values(bulks(reply)))), "")
 	}
-	if got := v.ask("SRANDMEMBER set -200"); len(bulks(got)) != 200 || distinct(got) != "abcd" {
-		t.Errorf("200 members with repeats: %q", got)
+	if got := v.do("SRANDMEMBER set -200"); len(bulks(got)) != 200 || distinct(got) != "abcd" {
+		t.Errorf("got %q, want 200 members with repeats", got)
 	}
-	if got := v.ask("SRANDMEMBER set 3"); len(distinct(got)) != 3 {
-		t.Errorf("3 distinct members: %q", got)
+	if got := v.do("SRANDMEMBER set 3"); len(distinct(got)) != 3 {
+		t.Errorf("got %q, want 3 distinct members", got)
 	}
-	if got := v.ask("SPOP set 3") + v.ask("SPOP set"); distinct(got) != "abcd" {
-		t.Errorf("all members: %q", got)
+	if got := v.do("SPOP set 3") + v.do("SPOP set"); distinct(got) != "abcd" {
+		t.Errorf("got %q, want all members", got)
 	}
 	v.want("EXISTS set", ":0\r\n")
 }

@@ -10,18 +10,18 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// Clients that share one key and have another of their own all get their turn, and a plain reader sees no intent.
+// Scripts that share one key and each have another of their own all succeed, and a plain GET never sees an intent.
 func TestScripts_SeveralKeys(t *testing.T) {
 	t.Parallel()
 	const count = `EVAL "redis.call('incr',KEYS[1]) return redis.call('incr',KEYS[2])" 2 l-all l%d`
 	for _, copies := range []events.Copies{1, 2, 3} {
 		s := clusterOf(t, copies)
 		keys := sameOwners(s, "l-all", 9)
-		together(t, s, len(keys), func(v *rawClient, i int) {
+		concurrently(t, s, len(keys), func(v *rawClient, i int) {
 			for n := 1; n <= 10; n++ {
 				v.want(fmt.Sprintf(count, keys[i]), fmt.Sprintf(":%d\r\n", n))
-				if got := v.ask("GET l-all"); !strings.HasPrefix(got, "$1\r\n") && !strings.HasPrefix(got, "$2\r\n") {
-					t.Errorf("GET is answered %q", got)
+				if got := v.do("GET l-all"); !strings.HasPrefix(got, "$1\r\n") && !strings.HasPrefix(got, "$2\r\n") {
+					t.Errorf("GET: got %q, want a number", got)
 				}
 			}
 		})
@@ -40,8 +40,8 @@ func sameOwners(s *servers, other string, n int) (numbers []int) {
 	return numbers
 }
 
-// A key that a transaction only reads keeps its version and its end, so nobody's WATCH fails.
-func TestMulti_ReadKeyStays(t *testing.T) {
+// A key that a transaction only reads keeps its version and its expiry time, so a WATCH on it does not fail.
+func TestMulti_ReadKeyIsUnchanged(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	v, other := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
@@ -60,13 +60,13 @@ func TestScripts_ValuesTooLongTogether(t *testing.T) {
 	v := connect(t, clusterOf(t, 3).addr("mac"))
 	const grow = `EVAL "redis.call('incr',KEYS[1]) return redis.call('setrange',KEYS[2],599999,'x')" 2 l1 m1`
 	v.want(grow, ":600000\r\n")
-	if got := v.ask(grow); !strings.HasPrefix(got, `-TOOLARGE a transaction stores the old and new value of "m1"`) {
-		t.Errorf("answered %q", got)
+	if got := v.do(grow); !strings.HasPrefix(got, `-TOOLARGE a transaction stores the old and new value of "m1"`) {
+		t.Errorf("got %q, want TOOLARGE for m1", got)
 	}
 	v.want("GET l1", "$1\r\n1\r\n")
 }
 
-// Keys do not change together if they have other owners, or while a node of the release would misread an intent.
+// A script is refused if its keys have different owners, or if a node of an older release would misread its intents.
 func TestScripts_CrossSlot(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {
 		s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, copies)), redistest.Options{})
@@ -76,8 +76,8 @@ func TestScripts_CrossSlot(t *testing.T) {
 		if err := s.cluster.Nodes["mac"].HandlePeerInfo(released, events.PathNATS); err != nil {
 			t.Fatal(err)
 		}
-		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") {
-			t.Errorf("copies = %s: answered %q", copies, got)
+		if got := v.do(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") {
+			t.Errorf("copies = %s: got %q, want CROSSSLOT", copies, got)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestMSetNX_LeavesNoTrace(t *testing.T) {
 		v.want("SET l2 v", "+OK\r\n")
 		v.want("MSETNX l1 w l2 w", ":0\r\n")
 		if r, err := s.cluster.Nodes["linux"].Store.Get([]byte("l1")); err != nil || r.Known() {
-			t.Errorf("copies = %s: l1 is %+v, %v", copies, r, err)
+			t.Errorf("copies = %s: l1 is %+v, %v; want no record", copies, r, err)
 		}
 	}
 }

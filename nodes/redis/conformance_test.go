@@ -26,21 +26,21 @@ type servers struct {
 	stopped []string
 }
 
-// serve starts a server for each node of c. They close with the test.
+// serve starts a server for each node of c, and closes them when the test ends.
 func serve(tb testing.TB, c *nodetest.Cluster, o redistest.Options) *servers {
 	tb.Helper()
 	return serveEach(tb, c, o, func(*redistest.Options) {})
 }
 
-// serveEach is serve where each node has options of its own.
-func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, own func(*redistest.Options)) *servers {
+// serveEach is like serve, but lets adjust change the options of each node.
+func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, adjust func(*redistest.Options)) *servers {
 	tb.Helper()
 	s := &servers{tb: tb, byName: map[string]*redistest.Server{}, cluster: c}
 	o.Peers = map[string]string{}
 	given, log := o.Logger, needs.Logger(tb)
 	listeners := map[string]net.Listener{}
 	for _, name := range c.Map.Names(nil) {
-		l, err := net.Listen("tcp", needs.Addr(tb)) // tests stop a node, and listen there again
+		l, err := net.Listen("tcp", needs.Addr(tb)) // a reserved port, because tests restart nodes on it
 		if err != nil {
 			tb.Fatal(err)
 		}
@@ -49,10 +49,10 @@ func serveEach(tb testing.TB, c *nodetest.Cluster, o redistest.Options, own func
 	for name, l := range listeners {
 		o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return s.byName[name].Peer(other) })
 		o.Logger = cmp.Or(given, log.With("self", name))
-		own(&o)
+		adjust(&o)
 		s.byName[name] = redistest.New(l, c.Nodes[name], o)
 	}
-	for _, server := range s.byName { // each may ask the others at once
+	for _, server := range s.byName { // only now, because a server may call the others at once
 		server.Serve()
 	}
 	tb.Cleanup(s.Close)
@@ -80,8 +80,8 @@ func serveAt(tb testing.TB, addr string, node *nodes.Node, o redistest.Options) 
 
 func (s *servers) addr(name string) string { return s.byName[name].Addr().String() }
 
-// through is a node that is not name: what is asked of name there is forwarded. Where no
-// other is up it is name.
+// through returns a running node other than name, so that requests for name are forwarded. If there is none, it returns
+// name.
 func (s *servers) through(name string) string {
 	for _, other := range []string{"mac", "android", "linux"} {
 		if other != name && !slices.Contains(s.stopped, other) {
@@ -121,7 +121,7 @@ func (s *servers) Stop(name string) {
 	}
 }
 
-// Close closes all together: each lets the others finish first.
+// Close closes all servers concurrently, because each waits for the others' requests to finish.
 func (s *servers) Close() {
 	var wait sync.WaitGroup
 	for _, server := range s.byName {
@@ -130,7 +130,7 @@ func (s *servers) Close() {
 	wait.Wait()
 }
 
-func TestServer_SameAsEveryPath(t *testing.T) {
+func TestServer_Conformance(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}

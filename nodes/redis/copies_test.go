@@ -14,7 +14,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// Through whichever node, commands see one value of each key.
+// Commands see the same value of a key through every node.
 func TestCopies_ThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -34,8 +34,8 @@ func TestCopies_ThroughAnyNode(t *testing.T) {
 		v.want("SET l1 newer XX GET", "$3\r\nnew\r\n")
 		next.want("APPEND l1 !", ":6\r\n")
 		v.want("EXPIRE l1 100", ":1\r\n")
-		if got := next.ask("TTL l1"); !regexp.MustCompile(`^:(100|9\d)\r\n$`).MatchString(got) {
-			t.Errorf("TTL is answered %q, want 100 less the seconds that have passed", got)
+		if got := next.do("TTL l1"); !regexp.MustCompile(`^:(100|9\d)\r\n$`).MatchString(got) {
+			t.Errorf("TTL: got %q, want 100 minus the elapsed seconds", got)
 		}
 		v.want("PERSIST l1", ":1\r\n")
 		next.want("RENAME l1 m1", "+OK\r\n")
@@ -47,7 +47,7 @@ func TestCopies_ThroughAnyNode(t *testing.T) {
 	}
 }
 
-// However many count at once, through whichever node, each number is given once.
+// Concurrent INCRs through all nodes return each number once.
 func TestCopies_Count(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -65,7 +65,7 @@ func TestCopies_Count(t *testing.T) {
 				sum := v.reply()
 				mu.Lock()
 				if seen[sum] || sum[0] != ':' {
-					t.Errorf("answered %q, again or wrongly", sum)
+					t.Errorf("got %q, which is a duplicate or not an integer", sum)
 				}
 				seen[sum] = true
 				mu.Unlock()
@@ -76,7 +76,7 @@ func TestCopies_Count(t *testing.T) {
 	connect(t, s.addr("linux")).want("GET m1", fmt.Sprintf("$3\r\n%d\r\n", 9*each))
 }
 
-// Whichever node is asked, and at every level, all nodes together count a get once.
+// The nodes' statistics count each get once in total, through any node and at every level.
 func TestCopies_GetsCountOnce(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -84,7 +84,7 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 	writer.want("DHT LEVEL all", "+OK\r\n")
 	writer.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
 	const gets = 3 * 3 * 3
-	var again int64 // at most: on a busy machine a get that is late is sent to the other two nodes as well
+	var maxExtra int64 // on a busy machine, a slow get is also sent to the other two nodes
 	for _, level := range []string{"one", "quorum", "all"} {
 		for _, name := range []string{"linux", "mac", "android"} {
 			v := connect(t, s.addr(name))
@@ -92,19 +92,19 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 			for i, key := range []string{"l1", "m1", "a1"} {
 				began := time.Now()
 				if v.want("GET "+key, bulkOf(fmt.Sprint(i+1))); time.Since(began) >= 50*time.Millisecond {
-					again += 2
+					maxExtra += 2
 				}
 			}
 		}
 	}
-	// An owner that was not waited for may be between its two counters.
+	// An owner whose reply was not awaited may have updated only one of its two counters.
 	counted := s.gets()
-	if !needs.Poll(needs.Patience, func() bool { counted = s.gets(); return gets <= counted && counted <= gets+again }) {
-		t.Fatalf("%d gets are counted, want %d, and at most %d for late ones", counted, gets, again)
+	if !needs.Poll(needs.Patience, func() bool { counted = s.gets(); return gets <= counted && counted <= gets+maxExtra }) {
+		t.Fatalf("counted %d gets, want %d, plus at most %d for slow ones", counted, gets, maxExtra)
 	}
 }
 
-// gets is how many gets all nodes together have counted.
+// gets returns the number of gets that all nodes together have counted.
 func (s *servers) gets() (counted int64) {
 	for _, node := range s.cluster.Nodes {
 		load := node.Info().Load
@@ -113,10 +113,10 @@ func (s *servers) gets() (counted int64) {
 	return counted
 }
 
-// A connection says how many owners its commands want, until it is reset.
+// DHT LEVEL sets how many owners must reply to a connection's commands, until RESET.
 func TestCopies_Level(t *testing.T) {
 	if testing.Short() {
-		t.Skip("a coordinator waits for who is down")
+		t.Skip("waits for nodes that are down")
 	}
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
@@ -129,25 +129,25 @@ func TestCopies_Level(t *testing.T) {
 	v.want("SET l1 v", "+OK\r\n")
 	s.Stop("mac")
 	const fromSecondOwner = "-OWNEROFFLINE android reports: too few of the nodes linux, android, mac "
-	if got := v.ask("SET l2 v"); !strings.HasPrefix(got, fromSecondOwner) {
-		t.Errorf("with one owner down it is answered %q", got)
+	if got := v.do("SET l2 v"); !strings.HasPrefix(got, fromSecondOwner) {
+		t.Errorf("SET with one owner down: got %q, want OWNEROFFLINE from android", got)
 	}
-	if got := v.ask("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE ") {
-		t.Errorf("with one owner down it is answered %q", got)
+	if got := v.do("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE ") {
+		t.Errorf("GET with one owner down: got %q, want OWNEROFFLINE", got)
 	}
 	other.want("SET l2 v", "+OK\r\n")
 	v.want("RESET", "+RESET\r\n")
 	v.want("GET l2", "$1\r\nv\r\n")
 	s.Stop("android")
-	if got := v.ask("SET l2 w"); !strings.HasPrefix(got, "-") {
-		t.Errorf("with two owners down it is answered %q", got)
+	if got := v.do("SET l2 w"); !strings.HasPrefix(got, "-") {
+		t.Errorf("SET with two owners down: got %q, want an error", got)
 	}
 	v.want("DHT LEVEL one", "+OK\r\n")
 	v.want("INCR l3", ":1\r\n")
 	v.want("GET l3", "$1\r\n1\r\n")
 }
 
-// The longest values go through, also many at a time and old ones behind new ones.
+// Values of the maximum size can be pipelined, even when a command both sends one and returns one.
 func TestCopies_LongValues(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -173,7 +173,7 @@ func TestCopies_LongValues(t *testing.T) {
 					want = "+OK\r\n"
 				}
 				if got := v.reply(); got != want {
-					t.Fatalf("%s %d through %s is answered %.60q, want %.60q", words[0], i, name, got, want)
+					t.Fatalf("%s %d through %s: got %.60q, want %.60q", words[0], i, name, got, want)
 				}
 			}
 			sending.Wait()

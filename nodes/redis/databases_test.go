@@ -14,7 +14,7 @@ func (v *rawClient) expect(t *testing.T, steps ...string) {
 	t.Helper()
 	for i := 0; i < len(steps); i += 2 {
 		command, want := steps[i], steps[i+1]
-		got := oneLine(v.ask(command))
+		got := oneLine(v.do(command))
 		sameError := strings.HasPrefix(want, "-") && strings.HasPrefix(got, want)
 		if got != want && !sameError {
 			t.Errorf("%s: got %q, want %q", command, got, want)
@@ -24,7 +24,7 @@ func (v *rawClient) expect(t *testing.T, steps ...string) {
 
 func oneLine(reply string) string { return strings.Join(strings.Fields(reply), " ") }
 
-// throughEachNode runs test on a new cluster for each node, so that its transactions are delegated and not.
+// throughEachNode runs test on a new cluster through each node, to cover both delegated and local transactions.
 func throughEachNode(t *testing.T, test func(*testing.T, *rawClient)) {
 	t.Parallel()
 	for _, node := range []string{"linux", "mac", "android"} {
@@ -110,7 +110,7 @@ func TestDatabases_InScripts(t *testing.T) {
 func TestDelegate_ScriptErrorIsNotRetried(t *testing.T) {
 	throughEachNode(t, func(t *testing.T, v *rawClient) {
 		for _, code := range []events.Code{events.ErrLate, events.ErrOwnerOffline} {
-			v.ask(`EVAL "redis.call('incr', KEYS[1]) return {err = ARGV[1] .. ' text'}" 1 k ` + code.RESPWord())
+			v.do(`EVAL "redis.call('incr', KEYS[1]) return {err = ARGV[1] .. ' text'}" 1 k ` + code.RESPWord())
 		}
 		v.expect(t, "GET k", "$1 2")
 	})
@@ -118,9 +118,9 @@ func TestDelegate_ScriptErrorIsNotRetried(t *testing.T) {
 
 func TestDatabases_Notifications(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	subscriber := connect(t, s.addr("linux"))
-	subscriber.ask("PSUBSCRIBE __key*")
+	subscriber.do("PSUBSCRIBE __key*")
 	connect(t, s.addr("mac")).expect(t, "SELECT 3", "+OK", "SET k v", "+OK")
 	for _, want := range []string{
 		"__keyspace@0__:redis-db3/k $3 set", "__keyevent@0__:set $11 redis-db3/k",
@@ -141,10 +141,10 @@ func TestDatabases_Tracking(t *testing.T) {
 		"CLIENT TRACKING ON|GET redis-db1/k":                {"redis-db1/k"},
 		"CLIENT TRACKING ON|GET redis-db1/k|SELECT 1|GET k": {"redis-db1/k", "k"},
 	} {
-		s := talking(t, 1)
+		s := clusterWithBus(t, 1)
 		reader := connect(t, s.addr("linux"))
 		for command := range strings.SplitSeq("HELLO 3|"+commands, "|") {
-			reader.ask(command)
+			reader.do(command)
 		}
 		connect(t, s.addr("mac")).expect(t, "SET redis-db1/k v", "+OK")
 		for _, name := range names {
@@ -209,7 +209,7 @@ func TestDatabases_RefusalsGiveAdvice(t *testing.T) {
 		{"SUBSCRIBE __keyevent@0__:set", `begins with "__keyspace@0__:redis-db2/"`},
 		{"PSUBSCRIBE __keyspace@0__:redis-db2/*", "psubscribe"},
 	} {
-		if got := alice.ask(step.command); !strings.Contains(got, step.want) {
+		if got := alice.do(step.command); !strings.Contains(got, step.want) {
 			t.Errorf("%s: got %q, want %q in it", step.command, got, step.want)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// farConn is a client's connection to a node that takes all other nodes for far. It renews the measurements before each
-// command, because real requests correct them.
+// farConn is a client's connection to a node that considers all other nodes distant. It renews the fake measurements
+// before each command, because real requests correct them.
 type farConn struct {
 	net.Conn
 	node *nodes.Node
@@ -47,14 +47,14 @@ func connectFar(tb testing.TB, c *nodetest.Cluster, name, addr string) *rawClien
 	return v
 }
 
-func TestDelegate_AnswersAsRedis(t *testing.T) {
+func TestDelegate_RepliesLikeRedis(t *testing.T) {
 	t.Parallel()
 	start := func(tb testing.TB, copies events.Copies) *rawClient {
 		s := clusterOf(tb, copies)
 		return connectFar(tb, s.cluster, "linux", s.addr("linux"))
 	}
-	answersAsRedis(t, "commands", "replies", start)
-	answersAsRedis(t, "scripts", "scripts", start)
+	compareWithGolden(t, "commands", "replies", start)
+	compareWithGolden(t, "scripts", "scripts", start)
 }
 
 func TestDelegate_WhereTransactionsRun(t *testing.T) {
@@ -83,7 +83,7 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 			monitor.want("MONITOR", "+OK\r\n")
 			last := len(c.commands) - 1
 			for _, command := range c.commands[:last] {
-				v.ask(command)
+				v.do(command)
 			}
 			v.want(c.commands[last], c.want)
 			delegated := sawClientCommand(t, monitor, s.addr("mac"))
@@ -98,16 +98,17 @@ func TestDelegate_WhereTransactionsRun(t *testing.T) {
 func TestDelegate_PublishesOnTheClientsNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	bus := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
+	bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){},
+		watch: map[*busEndpoint]*feed.Follower{}}
 	s := serveEach(t, c, redistest.Options{Timeout: 20 * time.Second}, func(o *redistest.Options) {
-		o.Channels = &wireEnd{bus}
+		o.Channels = &busEndpoint{bus}
 	})
 	subscriber, v := connect(t, s.addr("linux")), connectFar(t, c, "linux", s.addr("linux"))
-	subscriber.ask("SUBSCRIBE news")
+	subscriber.do("SUBSCRIBE news")
 	const script = `EVAL "return {redis.call('incr', KEYS[1]), redis.pcall('publish', 'news', 'x')}" 1 m`
 	v.want(script, "*2\r\n:1\r\n:1\r\n")
-	v.ask("MULTI")
-	v.ask(script)
+	v.do("MULTI")
+	v.do(script)
 	v.want("EXEC", "*1\r\n*2\r\n:2\r\n:1\r\n")
 }
 
@@ -126,7 +127,7 @@ func TestDelegate_LostReply(t *testing.T) {
 		{"EVAL 'return 1' 1 l", "-UNKNOWN linux "},
 		{"EVAL_RO 'return 1' 1 l", "-OWNEROFFLINE "},
 	} {
-		if got := v.ask(tt.command); !strings.HasPrefix(got, tt.want) {
+		if got := v.do(tt.command); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s: %q, want %q", tt.command, got, tt.want)
 		}
 	}
@@ -136,7 +137,7 @@ func TestDelegate_OnlyToNodesThatAnnounceSupport(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("linux"))
-	v.want("GET m", "$-1\r\n") // the nodes meet
+	v.want("GET m", "$-1\r\n") // connects the two nodes
 	monitor := connect(t, s.addr("mac"))
 	monitor.want("MONITOR", "+OK\r\n")
 	for _, revision := range []int{0, events.RedisRevision()} {
@@ -145,14 +146,14 @@ func TestDelegate_OnlyToNodesThatAnnounceSupport(t *testing.T) {
 		s.cluster.Nodes["linux"].Members().Hear(info, events.PathTCP, s.cluster.Now())
 		v.want("EVAL 'return 1' 1 m", ":1\r\n")
 		if delegated := sawClientCommand(t, monitor, s.addr("mac")); delegated != (revision > 0) {
-			t.Errorf("at revision %d, delegated is %v", revision, delegated)
+			t.Errorf("at revision %d: delegated = %v, want the opposite", revision, delegated)
 		}
 	}
 }
 
 // sawClientCommand reports whether the monitor of the node at addr has shown anything but requests of other nodes.
 func sawClientCommand(t *testing.T, monitor *rawClient, addr string) (saw bool) {
-	connect(t, addr).ask("ECHO end")
+	connect(t, addr).do("ECHO end")
 	for line := monitor.reply(); !strings.Contains(line, `"ECHO"`); line = monitor.reply() {
 		saw = saw || !strings.Contains(line, `] "DHT" `)
 	}

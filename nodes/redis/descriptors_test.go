@@ -14,9 +14,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestDescriptors_IdleClients gives a node few descriptors and many idle clients:
-// those that are too many hear it, and the node goes on storing, opens its
-// next file, and reaches and is reached by others.
+// With few file descriptors and many idle clients, a node refuses the excess clients with an error, keeps descriptors
+// in reserve, and still stores values.
 func TestDescriptors_IdleClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
@@ -35,7 +34,7 @@ func TestDescriptors_IdleClients(t *testing.T) {
 	t.Cleanup(func() {
 		in.Close()
 		if err := cmd.Wait(); err != nil {
-			t.Errorf("the node ended with %v", err)
+			t.Errorf("the node exited with %v", err)
 		}
 	})
 	awaitListener(t, addr)
@@ -50,13 +49,13 @@ func TestDescriptors_IdleClients(t *testing.T) {
 	}
 	late := connect(t, addr)
 	if got := late.reply(); got != "-ERR max number of clients reached\r\n" {
-		t.Errorf("one too many is answered %q", got)
+		t.Errorf("an excess client got %q, want the error about max clients", got)
 	}
 	if _, err := late.in.ReadByte(); err == nil {
-		t.Error("one too many is not closed")
+		t.Error("the excess client's connection is still open")
 	}
 	if files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", cmd.Process.Pid)); err == nil && len(files) > 48 {
-		t.Errorf("of 64 descriptors %d are taken", len(files))
+		t.Errorf("%d of 64 descriptors are in use, want at most 48", len(files))
 	}
 	v.want("SET k v", "+OK\r\n")
 	v.want("GET k", "$1\r\nv\r\n")

@@ -156,14 +156,14 @@ func TestCollections_AgreeWithRedis(t *testing.T) {
 	needs.Programs(t, "redis-server")
 	t.Parallel()
 	c := comparison{T: t, random: rand.New(rand.NewPCG(*randomSeed, 0)), redis: connect(t, startRedis(t, "no"))}
-	if !strings.Contains(c.redis.ask("INFO server"), "redis_version:7.0.") {
+	if !strings.Contains(c.redis.do("INFO server"), "redis_version:7.0.") {
 		t.Skip("other versions than Redis 7.0 format scores differently")
 	}
 	c.dht = clientOfNewCluster(t, 3)
 	for c.sent < *randomCommands {
 		hello := c.choose([]string{"HELLO 2", "HELLO 3"})
-		c.dht.ask(hello)
-		c.redis.ask(hello)
+		c.dht.do(hello)
+		c.redis.do(hello)
 		c.compare(c.choose([]string{"SELECT 0", "SELECT 1"}), false)
 		for range 8 {
 			c.compare(c.next())

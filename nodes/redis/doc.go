@@ -14,7 +14,7 @@
 //
 // An invalid command changes nothing. An unknown option is a syntax error, and if one of several keys is refused, none
 // is changed. An oversized value is skipped and refused, and the connection stays open.
-// TestServer_AnswersAsRedis compares a node with the replies of Redis 7.0 that are recorded in testdata.
+// TestServer_RepliesLikeRedis compares a node with the replies of Redis 7.0 that are recorded in testdata.
 //
 // Databases 1 to 15 are key prefixes; see package database. A command gets its full keys as soon as it is parsed.
 //

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Every command documents itself, in the form that redis-cli reads.
+// COMMAND DOCS describes every command, in the format that redis-cli reads.
 func TestCommand_Docs(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("COMMAND DOCS getrange nosuch", "*2\r\n$8\r\ngetrange\r\n*8\r\n$7\r\nsummary\r\n$25\r\nReturn a part of a value.\r\n"+
@@ -14,9 +14,9 @@ func TestCommand_Docs(t *testing.T) {
 		"*4\r\n$4\r\nname\r\n$5\r\nstart\r\n$4\r\ntype\r\n$6\r\nstring\r\n"+
 		"*4\r\n$4\r\nname\r\n$3\r\nend\r\n$4\r\ntype\r\n$6\r\nstring\r\n")
 	v.want("COMMAND DOCS nosuch", "*0\r\n")
-	v.ask("HELLO 3")
-	for _, name := range bulks(v.ask("COMMAND LIST")) {
-		docs := v.ask("COMMAND DOCS " + name)
+	v.do("HELLO 3")
+	for _, name := range bulks(v.do("COMMAND LIST")) {
+		docs := v.do("COMMAND DOCS " + name)
 		for _, part := range []string{"%1\r\n", "summary\r\n", "since\r\n", "group\r\n"} {
 			if !strings.Contains(docs, part) {
 				t.Errorf("the documentation of %s has no %q: %q", name, part, docs)
@@ -32,7 +32,7 @@ func TestCommand_Docs(t *testing.T) {
 		"getex":  "$10\r\npure-token\r\n",
 		"client": "$11\r\nsubcommands\r\n",
 	} {
-		if got := v.ask("COMMAND DOCS " + command); !strings.Contains(got, want) {
+		if got := v.do("COMMAND DOCS " + command); !strings.Contains(got, want) {
 			t.Errorf("the documentation of %s has no %q: %q", command, want, got)
 		}
 	}

@@ -32,11 +32,11 @@ func (s *servers) keyWithout(name string) string {
 	return keys[slices.IndexFunc(keys, func(key string) bool { return m.Ordinal(m.Index(name), []byte(key)) == 0 })]
 }
 
-// stopAndTell stops a node, and waits until another one knows it.
-func (s *servers) stopAndTell(name, other string) {
+// stopAndMarkDown stops a node, and waits until the other node considers it down.
+func (s *servers) stopAndMarkDown(name, other string) {
 	s.Stop(name)
 	members := s.cluster.Nodes[other].Members()
-	needs.Until(s.tb, other+" counts "+name+" as up", func() bool {
+	needs.Until(s.tb, other+" still considers "+name+" up", func() bool {
 		s.cluster.Advance(time.Millisecond)
 		members.Gone(name, s.cluster.Now(), s.cluster.Now())
 		return !members.Up(name, s.cluster.Now())
@@ -51,7 +51,7 @@ func TestMulti_DeletesAbsentKeyAcrossOwners(t *testing.T) {
 	v := connect(t, s.addr("mac"))
 	v.want("MSET "+a+" 1 "+b+" 2", "+OK\r\n")
 	v.want("DEL "+a, ":1\r\n")
-	s.stopAndTell("android", "mac")
+	s.stopAndMarkDown("android", "mac")
 	v.wantExec("*2 :0 $1 2 ", "DEL "+a, "GET "+b)
 }
 
@@ -60,16 +60,16 @@ func TestMulti_AcrossOwners(t *testing.T) {
 	s := fourNodes(t)
 	a, b := s.keyWithout("linux"), s.keyWithout("mac")
 	connect(t, s.addr("mac")).want("MSET "+a+" 0 "+b+" 0", "+OK\r\n")
-	together(t, s, 6, func(v *rawClient, i int) {
+	concurrently(t, s, 6, func(v *rawClient, i int) {
 		for range 10 {
 			if i == 0 {
 				v.want(`EVAL "return redis.call('incr',KEYS[1])-redis.call('incr',KEYS[2])" 2 `+a+" "+b, ":0\r\n")
 			} else if got := strings.Fields(v.exec("INCR "+a, "INCR "+b)); len(got) != 3 || got[1] != got[2] {
-				t.Errorf("EXEC is answered %q", got)
+				t.Errorf("EXEC: got %q, want two equal numbers", got)
 			}
 		}
 	})
-	s.stopAndTell("android", "mac")
+	s.stopAndMarkDown("android", "mac")
 	v := connect(t, s.addr("mac"))
 	v.want("WATCH "+a+" "+b, "+OK\r\n")
 	v.wantExec("*2 *2 $2 60 $2 60 :1 ", "MGET "+a+" "+b, "DEL "+b)
@@ -78,15 +78,15 @@ func TestMulti_AcrossOwners(t *testing.T) {
 	v.want("RENAME "+a+" "+b, "-ERR no such key\r\n")
 }
 
-// What is too large for one step across owners is executed owner by owner, and a script is refused.
+// A MULTI that is too large for one transaction across owners is executed owner by owner. Such a script is refused.
 func TestMulti_TooLargeAcrossOwners(t *testing.T) {
 	t.Parallel()
 	s := fourNodes(t)
 	v := connect(t, s.addr("mac"))
 	for n, want := range map[int]string{256: ":1\r\n", 257: "-CROSSSLOT "} {
 		keys := strings.Join(numbered("n%d", n), " ")
-		if got := v.ask(fmt.Sprintf(`EVAL "return 1" %d %s`, n, keys)); !strings.HasPrefix(got, want) {
-			t.Errorf("a script with %d keys is answered %q", n, got)
+		if got := v.do(fmt.Sprintf(`EVAL "return 1" %d %s`, n, keys)); !strings.HasPrefix(got, want) {
+			t.Errorf("a script with %d keys: unexpected reply %q", n, got)
 		}
 	}
 	v.wantExec("*257 "+strings.Repeat(":1 ", 257), numbered("INCR n%d", 257)...)
@@ -97,9 +97,9 @@ func TestMulti_TooLargeAcrossOwners(t *testing.T) {
 	v.wantExec("-TOOLARGE ", "INCR "+b, "APPEND "+a+" y")
 	v.want("GET "+b, "$1\r\n1\r\n")
 
-	s.stopAndTell("android", "mac")
+	s.stopAndMarkDown("android", "mac")
 	v.wantExec("*257 "+strings.Repeat(":2 ", 257), numbered("INCR n%d", 257)...)
-	s.stopAndTell("windows", "mac")
+	s.stopAndMarkDown("windows", "mac")
 	v.wantExec("-OWNEROFFLINE ", numbered("INCR n%d", 257)...)
 }
 
@@ -107,23 +107,23 @@ func TestMulti_SplitWhileOwnerIsDown(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("linux"))
-	s.stopAndTell("mac", "linux")
+	s.stopAndMarkDown("mac", "linux")
 	v.wantExec("-OWNEROFFLINE mac ", "INCR l1", "INCR m1")
 	v.wantExec("-OWNEROFFLINE mac ", "MSET l1 1 m1 1")
 	v.wantExec("-OWNEROFFLINE mac ", "INCR l1", "COPY l1 m1")
 	v.wantExec("*2 :1 :1 ", "INCR l1", "INCR a1")
 }
 
-// A step that fails ends a split transaction: nothing is credited that was not debited.
-func TestMulti_StopsAtAFailedStep(t *testing.T) {
+// A split transaction stops at the first part that fails, so that nothing is credited without its debit.
+func TestMulti_StopsAtFailedPart(t *testing.T) {
 	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
 	v.wantExec("-ERR a key is 1 to", `INCR ""`, "INCR m1")
 	v.want("EXISTS m1", ":0\r\n")
 }
 
-// No command between two writes of one owner lets others see the first write without the second.
-func TestMulti_NothingDividesAStep(t *testing.T) {
+// No command between two writes to one owner lets other clients see the first write without the second.
+func TestMulti_WritesToOneOwnerStayAtomic(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
@@ -133,13 +133,13 @@ func TestMulti_NothingDividesAStep(t *testing.T) {
 		for _, between := range []string{"DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "INFO", "COMMAND COUNT", "UNWATCH",
 			"CONFIG GET x", "PUBSUB NUMPAT", "SCRIPT FLUSH", "MGET l1 m1", "MSET l2 1 m2 1", "DEL l2 m2", "EXISTS l1 a1"} {
 			if v.wantExec("*3 +OK ", "SET l1 half", between, "SET l1 whole"); half.Swap(false) {
-				t.Errorf("copies = %s: %s divides the step", copies, between)
+				t.Errorf("copies = %s: %s split the transaction", copies, between)
 			}
 		}
 	}
 }
 
-// Commands that are not part of a step reply as if they had run in their turn.
+// Commands that run outside the atomic part reply as if they had run in order.
 func TestMulti_CommandsBetweenWrites(t *testing.T) {
 	t.Parallel()
 	const sha = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db" // return 1
@@ -169,15 +169,15 @@ func (p publishProbe) Publish(_, message []byte) error {
 func TestMulti_PublishesAfterTheWrites(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	heard := make(chan string, 10)
+	received := make(chan string, 10)
 	probe := publishProbe{published: func(message []byte) {
-		heard <- fmt.Sprintf("%s:%d", message, c.Nodes["linux"].Store.Stats().Keys+c.Nodes["mac"].Store.Stats().Keys)
+		received <- fmt.Sprintf("%s:%d", message, c.Nodes["linux"].Store.Stats().Keys+c.Nodes["mac"].Store.Stats().Keys)
 	}}
 	v := connect(t, serve(t, c, redistest.Options{Channels: probe, Timeout: 20 * time.Second}).addr("android"))
 	v.wantExec("*7 ", "PUBLISH news a", "SET l1 1", `EVAL "redis.call('publish','news','b')" 1 l1`, "PUBLISH news c",
 		"COPY l1 m1", "DBSIZE", "SET m2 1")
-	if got := fmt.Sprint(<-heard, " ", <-heard, " ", <-heard); got != "a:3 b:3 c:3" {
-		t.Errorf("messages, each with the number of keys at that time: %s", got)
+	if got := fmt.Sprint(<-received, " ", <-received, " ", <-received); got != "a:3 b:3 c:3" {
+		t.Errorf("got the messages and key counts %s, want a:3 b:3 c:3", got)
 	}
 }
 
@@ -187,8 +187,8 @@ func TestScripts_CrossSlotNamesTheRemedy(t *testing.T) {
 		c := nodetest.Three(1, 1)
 		c.HashTags = hashTags
 		v := connect(t, serve(t, nodetest.NewCluster(t, c), redistest.Options{}).addr("mac"))
-		if got := v.ask(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") || !strings.Contains(got, want) {
-			t.Errorf("hash_tags = %t: answered %q", hashTags, got)
+		if got := v.do(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") || !strings.Contains(got, want) {
+			t.Errorf("hash_tags = %t: got %q, want CROSSSLOT with advice", hashTags, got)
 		}
 	}
 }

@@ -24,8 +24,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// An owner that is down is an error that names it, never nil; when it is back so
-// are its keys.
+// A key whose owner is down returns an error that names the owner, never nil. It is available as soon as the owner is
+// back.
 func TestServer_OwnerOffline(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -35,17 +35,16 @@ func TestServer_OwnerOffline(t *testing.T) {
 	addr := s.addr("linux")
 	s.Stop("linux")
 	for _, command := range []string{"GET l1", "SET l1 x", "DEL l1", "INCR l1", "TTL l1", "MGET m1 l1", "EXISTS l1", "MSET m1 x l1 y", "RENAME l1 l2"} {
-		if got := v.ask(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
-			t.Errorf("%s is answered %q", command, got)
+		if got := v.do(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
+			t.Errorf("%s: got %q, want OWNEROFFLINE linux", command, got)
 		}
 	}
 	v.want("GET m1", "$1\r\nx\r\n")
 	serveAt(t, addr, c.Nodes["linux"], redistest.Options{})
-	v.want("GET l1", "$1\r\nv\r\n") // before mac has heard of it
+	v.want("GET l1", "$1\r\nv\r\n") // even before mac has had a heartbeat from linux
 }
 
-// TestServer_LinksHeal takes an owner away and brings it back: the others find out
-// by themselves, though nobody asks for its keys.
+// Nodes notice that a peer has stopped and restarted, even without requests for its keys.
 func TestServer_LinksHeal(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -68,8 +67,8 @@ func TestServer_LinksHeal(t *testing.T) {
 	await(events.LinkUp)
 }
 
-// greeted is what the node that a hello is meant for answers.
-func greeted(message []byte) []byte {
+// helloReply returns the reply that the addressed node would give to a hello.
+func helloReply(message []byte) []byte {
 	var h map[string]any
 	if err := json.Unmarshal(message, &h); err != nil {
 		panic(err)
@@ -82,9 +81,8 @@ func greeted(message []byte) []byte {
 	return b
 }
 
-// fakePeer says that it is linux, and then does with each connection as it
-// likes.
-func fakePeer(t *testing.T, info []byte, then func(conn net.Conn, ended <-chan struct{})) (addr string) {
+// fakePeer completes the handshake as linux, and then passes each connection to then.
+func fakePeer(t *testing.T, info []byte, then func(conn net.Conn, done <-chan struct{})) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -104,7 +102,7 @@ func fakePeer(t *testing.T, info []byte, then func(conn net.Conn, ended <-chan s
 				return
 			case !ok:
 			case string(args[1]) == "HELLO":
-				w.Bulk(greeted(args[2]))
+				w.Bulk(helloReply(args[2]))
 				_, _ = conn.Write(w.Buf)
 				w.Buf = nil
 			case string(args[1]) == "info":
@@ -141,44 +139,44 @@ func TestServer_PeerThatFails(t *testing.T) {
 	}
 	const timeout = 200 * time.Millisecond
 	for name, then := range map[string]func(net.Conn, <-chan struct{}){
-		"silent":        func(_ net.Conn, ended <-chan struct{}) { <-ended },
-		"hangs up":      func(net.Conn, <-chan struct{}) {},
-		"dies mid-word": func(c net.Conn, ended <-chan struct{}) { _, _ = io.WriteString(c, "$1000\r\n{\"node\":") },
-		"talks garbage": func(c net.Conn, ended <-chan struct{}) { _, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") },
-		"talks too much": func(c net.Conn, ended <-chan struct{}) {
+		"unresponsive":     func(_ net.Conn, done <-chan struct{}) { <-done },
+		"hangs up":         func(net.Conn, <-chan struct{}) {},
+		"closes mid-reply": func(c net.Conn, done <-chan struct{}) { _, _ = io.WriteString(c, "$1000\r\n{\"node\":") },
+		"sends garbage":    func(c net.Conn, done <-chan struct{}) { _, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") },
+		"announces a huge reply": func(c net.Conn, done <-chan struct{}) {
 			_, _ = io.WriteString(c, "$9223372036854775807\r\n")
-			<-ended
+			<-done
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := fakePeer(t, info, then)
 			s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Timeout: timeout, Peers: map[string]string{"linux": addr}})
 			v := connect(t, s.Addr().String())
-			if got := v.ask("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
-				t.Errorf("GET is answered %q", got)
+			if got := v.do("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
+				t.Errorf("GET: got %q, want OWNEROFFLINE linux", got)
 			}
-			if got := v.ask("SET l1 v"); !strings.HasPrefix(got, "-UNKNOWN linux ") {
-				t.Errorf("SET is answered %q", got)
+			if got := v.do("SET l1 v"); !strings.HasPrefix(got, "-UNKNOWN linux ") {
+				t.Errorf("SET: got %q, want UNKNOWN linux", got)
 			}
 			v.want("SET m1 v", "+OK\r\n")
 		})
 	}
 }
 
-func TestServer_PeerIsSomebodyElse(t *testing.T) {
+func TestServer_WrongNodeAtPeerAddress(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, redistest.Options{})
-	lost := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Peers: map[string]string{"linux": s.addr("android")}})
-	v := connect(t, lost.Addr().String())
-	if got := v.ask("GET l1"); !strings.Contains(got, `it is node "android"`) {
-		t.Errorf("GET is answered %q", got)
+	misconfigured := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Peers: map[string]string{"linux": s.addr("android")}})
+	v := connect(t, misconfigured.Addr().String())
+	if got := v.do("GET l1"); !strings.Contains(got, `it is node "android"`) {
+		t.Errorf("GET: got %q, want an error that names android", got)
 	}
-	if got := v.ask("GET a1"); !strings.Contains(got, "no tcp address") {
-		t.Errorf("GET is answered %q", got)
+	if got := v.do("GET a1"); !strings.Contains(got, "no tcp address") {
+		t.Errorf("GET: got %q, want an error about the missing address", got)
 	}
 }
 
-// inProcess asks a node in the same process.
+// inProcess is a peer in the same process.
 type inProcess struct{ node *nodes.Node }
 
 func (p inProcess) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
@@ -194,8 +192,8 @@ func (p inProcess) Forward(op events.Op, message []byte, _ time.Duration, done f
 	p.node.Do(op, reqs, func(answers []events.Answer) { done(events.AppendAnswers(nil, answers...), nil) })
 }
 
-// Nodes without a tcp address are asked by another way, where there is one.
-func TestServer_Elsewhere(t *testing.T) {
+// Nodes without a tcp address are reached through FallbackPeer.
+func TestServer_FallbackPeer(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serveAt(t, "127.0.0.1:0", c.Nodes["linux"],
 		redistest.Options{FallbackPeer: func(name string) tcp.Peer { return inProcess{c.Nodes[name]} }})
@@ -204,18 +202,18 @@ func TestServer_Elsewhere(t *testing.T) {
 	v.want("INCR m2", ":1\r\n")
 	v.want("MGET l1 m1 a1 m2", "*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$1\r\n1\r\n")
 	v.want("DEL m1 a1", ":2\r\n")
-	if got := v.ask(`DHT NODE mac get '{"key":"m2"}'`); !strings.Contains(got, `"node":"mac","status":"found"`) {
-		t.Errorf("what is meant for mac is answered %q", got)
+	if got := v.do(`DHT NODE mac get '{"key":"m2"}'`); !strings.Contains(got, `"node":"mac","status":"found"`) {
+		t.Errorf("a request for mac: got %q, want found by mac", got)
 	}
 }
 
-// A node that meets one of another map at the same epoch cannot stay.
+// A node fails if it finds that a peer has a different map with the same epoch.
 func TestServer_AnotherMap(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, redistest.Options{})
 	other := nodetest.Three(1, 1)
 	other.Nodes[2].Rule = "otherwise weight 2"
-	c.Advance(time.Minute) // the newcomer is the one to go
+	c.Advance(time.Minute) // the node that started later must stop
 	stray := nodetest.NewCluster(t, other)
 	newcomer := serveAt(t, "127.0.0.1:0", stray.Nodes["linux"],
 		redistest.Options{Meet: true, Peers: map[string]string{"mac": s.addr("mac")}})
@@ -225,7 +223,7 @@ func TestServer_AnotherMap(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(5 * time.Second):
-		t.Error("the newcomer stays")
+		t.Error("the newcomer did not fail")
 	}
 }
 
@@ -246,15 +244,14 @@ func TestServer_BadInput(t *testing.T) {
 		v.send(in)
 		if got := v.reply(); got != want {
 			if !strings.Contains(want, "a key is") || !strings.Contains(got, "a key is 1 to 1024 bytes long") {
-				t.Errorf("%.30q is answered %q, want %q", in, got, want)
+				t.Errorf("%.30q: got %q, want %q", in, got, want)
 			}
 		}
 		witness.want("PING", "+PONG\r\n")
 	}
 }
 
-// A client that sends a byte now and then, or never reads, is left; others are
-// not slowed, nor are those that are merely idle.
+// A client that sends a command byte by byte, or never reads, is disconnected. Idle clients are not.
 func TestServer_SlowClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -274,23 +271,23 @@ func TestServer_SlowClients(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took < 250*time.Millisecond || took > 400*time.Millisecond {
-			t.Errorf("the slow client was served for %v", took)
+			t.Errorf("the slow client was served for %v, want about 300ms", took)
 		}
-		deaf := l.connect(t)
-		_ = deaf.SetDeadline(time.Now().Add(10 * time.Second))
-		for asked := 0; asked < 1<<20; asked++ { // until the server has left
-			if _, err := io.WriteString(deaf.Conn, "GET l1\r\n"); err != nil {
+		stalled := l.connect(t)
+		_ = stalled.SetDeadline(time.Now().Add(10 * time.Second))
+		for sent := 0; sent < 1<<20; sent++ { // until the server disconnects
+			if _, err := io.WriteString(stalled.Conn, "GET l1\r\n"); err != nil {
 				break
 			}
 		}
-		if _, err := io.Copy(io.Discard, deaf.Conn); err != nil && strings.Contains(err.Error(), "timeout") {
-			t.Error("a client that never reads is served for ever")
+		if _, err := io.Copy(io.Discard, stalled.Conn); err != nil && strings.Contains(err.Error(), "timeout") {
+			t.Error("a client that never reads was not disconnected")
 		}
 		idle.want("STRLEN l1", ":1000\r\n")
 	})
 }
 
-// timeoutReader reads until nothing has come for a while.
+// timeoutReader gives each read a timeout.
 type timeoutReader struct {
 	net.Conn
 	d time.Duration
@@ -313,17 +310,18 @@ func TestServer_ManyIdleConnections(t *testing.T) {
 			v.want(fmt.Sprintf("SET l%d v", i), "+OK\r\n")
 		}
 		if waited, used := time.Since(began), needs.CPUTime()-before; waited > 0 || used > 10*time.Second {
-			t.Errorf("1000 puts beside 1000 idle connections waited for %v and computed for %v", waited, used)
+			t.Errorf("1000 puts with 1000 idle connections waited %v and used %v of CPU, want 0 and at most 10s",
+				waited, used)
 		}
-		turned := l.connect(t)
-		if got := turned.reply(); got != "-ERR max number of clients reached\r\n" {
-			t.Errorf("one too many is answered %q", got)
+		excess := l.connect(t)
+		if got := excess.reply(); got != "-ERR max number of clients reached\r\n" {
+			t.Errorf("an excess client got %q, want the error about max clients", got)
 		}
 	})
 }
 
-// Close answers what is in flight, then closes, and leaves nothing behind.
-func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
+// Close completes the commands in flight before it closes their connections.
+func TestServer_CloseCompletesInFlightCommands(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
 	var wait sync.WaitGroup
@@ -338,7 +336,7 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 				}
 				line, err := v.in.ReadString('\n')
 				if err == nil && line != "+OK\r\n" {
-					t.Errorf("answered %q", line)
+					t.Errorf("got %q, want OK", line)
 				}
 				if err != nil {
 					if line != "" {
@@ -356,12 +354,11 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 		<-started
 	}
 	s.Stop("linux")
-	s.Stop("linux") // again is no harm
+	s.Stop("linux") // Close is idempotent
 	wait.Wait()
 }
 
-// A client that streams commands without end is not slow, though one of them is
-// always only half there.
+// A client that streams commands does not time out, even if its last command is always incomplete.
 func TestServer_StreamingIsNotSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const slow = 200 * time.Millisecond
@@ -378,8 +375,7 @@ func TestServer_StreamingIsNotSlow(t *testing.T) {
 	})
 }
 
-// What no node would take is refused where it arrives, and costs no other
-// request anything.
+// An oversized key or value is refused by the node that receives it, and does not affect other requests.
 func TestServer_TooLarge(t *testing.T) {
 	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
@@ -387,26 +383,25 @@ func TestServer_TooLarge(t *testing.T) {
 	for _, size := range []int{events.MaxValue + 1, 15 << 20} {
 		v.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$2\r\nm1\r\n$%d\r\n%s\r\n", size, strings.Repeat("\x01", size)))
 		if got := v.reply(); !strings.HasPrefix(got, "-TOOLARGE ") {
-			t.Errorf("a value of %d bytes is answered %q", size, got)
+			t.Errorf("a value of %d bytes: got %q, want TOOLARGE", size, got)
 		}
 		v.send(fmt.Sprintf("*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n", size, strings.Repeat("\x01", size)))
 		if got := v.reply(); !strings.HasPrefix(got, "-ERR ") {
-			t.Errorf("a key of %d bytes is answered %q", size, got)
+			t.Errorf("a key of %d bytes: got %q, want ERR", size, got)
 		}
 		v.want("GET m1", "$5\r\nsmall\r\n")
 	}
 	largest := strings.Repeat("\xff", events.MaxValue)
 	v.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$2\r\nm1\r\n$%d\r\n%s\r\n", len(largest), largest))
 	if got := v.reply(); got != "+OK\r\n" {
-		t.Errorf("the largest value is answered %q", got)
+		t.Errorf("the largest value: got %q, want OK", got)
 	}
 	v.want("APPEND m1 x", "-TOOLARGE mac reports: the value would be 1040385 bytes long, the limit is 1040384\r\n")
 	v.want("STRLEN m1", fmt.Sprintf(":%d\r\n", len(largest)))
 }
 
-// Close waits neither for a peer that hangs, request after request, nor for a
-// client that takes no replies.
-func TestServer_CloseHasABound(t *testing.T) {
+// Close does not wait for every queued request to an unresponsive peer, nor for a client that does not read.
+func TestServer_CloseIsBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -415,21 +410,21 @@ func TestServer_CloseHasABound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	silent := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { <-ended })
+	unresponsive := fakePeer(t, info, func(_ net.Conn, done <-chan struct{}) { <-done })
 	server := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
-		redistest.Options{Peers: map[string]string{"linux": silent}, Timeout: 500 * time.Millisecond,
+		redistest.Options{Peers: map[string]string{"linux": unresponsive}, Timeout: 500 * time.Millisecond,
 			ClientTimeout: time.Hour})
 	waiting := connect(t, server.Addr().String())
 	waiting.send(strings.Repeat("GET l1\r\nCLIENT ID\r\n", 700)) // CLIENT waits for what precedes it
-	deaf := connect(t, server.Addr().String())
-	deaf.send("SET m1 " + strings.Repeat("v", 100_000) + "\r\n" + strings.Repeat("GET m1\r\n", 500))
-	deaf.reply()
+	stalled := connect(t, server.Addr().String())
+	stalled.send("SET m1 " + strings.Repeat("v", 100_000) + "\r\n" + strings.Repeat("GET m1\r\n", 500))
+	stalled.reply()
 	closed := make(chan error, 1)
 	go func() { closed <- server.Close() }()
-	needs.Until(t, "Close waits for the peer or the client", func() bool { return len(closed) > 0 })
+	needs.Until(t, "Close is still waiting for the peer or the client", func() bool { return len(closed) > 0 })
 }
 
-// Close gives a client that reads nothing about as long as a peer may take.
+// Close waits about one peer timeout for a client that does not read.
 func TestServer_CloseWaitsOnePeerTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := make(inMemory)
@@ -440,7 +435,7 @@ func TestServer_CloseWaitsOnePeerTimeout(t *testing.T) {
 		began := time.Now()
 		server.Close()
 		if took := time.Since(began); took > 1100*time.Millisecond {
-			t.Errorf("Close took %v", took)
+			t.Errorf("Close took %v, want about 1s", took)
 		}
 	})
 }

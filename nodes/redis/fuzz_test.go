@@ -27,8 +27,7 @@ func (l inMemory) Accept() (net.Conn, error) {
 func (l inMemory) Close() error   { close(l); return nil }
 func (l inMemory) Addr() net.Addr { return &net.TCPAddr{} }
 
-// FuzzServer sends anything to a node: it must answer or hang up, and go on
-// serving others.
+// FuzzServer sends arbitrary bytes to a node, which must reply or disconnect, and keep serving other clients.
 func FuzzServer(f *testing.F) {
 	script, err := os.ReadFile("testdata/commands.txt")
 	if err != nil {
@@ -43,9 +42,9 @@ func FuzzServer(f *testing.F) {
 	listener := make(inMemory)
 	serveOn(f, listener, c.Nodes["linux"], redistest.Options{AllowFlush: true, Timeout: 100 * time.Millisecond})
 	f.Fuzz(func(t *testing.T, in []byte) {
-		talk(t, listener, in)
-		if got := talk(t, listener, []byte("SET l1 v\r\nGET l1\r\nDEL l1\r\n")); string(got) != "+OK\r\n$1\r\nv\r\n:1\r\n" {
-			t.Fatalf("after %q the node answers %q", in, got)
+		exchange(t, listener, in)
+		if got := exchange(t, listener, []byte("SET l1 v\r\nGET l1\r\nDEL l1\r\n")); string(got) != "+OK\r\n$1\r\nv\r\n:1\r\n" {
+			t.Fatalf("after %q: got %q, want the replies to SET, GET and DEL", in, got)
 		}
 	})
 }
@@ -65,9 +64,8 @@ func (l inMemory) connect(t *testing.T) *rawClient {
 	return &rawClient{t, here, bufio.NewReader(here)}
 }
 
-// talk sends in over a connection of its own and returns everything that is
-// answered until QUIT.
-func talk(t *testing.T, l inMemory, in []byte) []byte {
+// exchange sends in over a new connection and returns all replies before that to QUIT.
+func exchange(t *testing.T, l inMemory, in []byte) []byte {
 	t.Helper()
 	here, there := net.Pipe()
 	defer here.Close()
@@ -77,7 +75,7 @@ func talk(t *testing.T, l inMemory, in []byte) []byte {
 	go func() {
 		defer close(done)
 		_, _ = here.Write(append(in, "\r\nQUIT\r\n"...))
-		_, _ = here.Write(bytes.Repeat([]byte("\r\nQUIT\r\n"), 1000)) // whatever in has promised
+		_, _ = here.Write(bytes.Repeat([]byte("\r\nQUIT\r\n"), 1000)) // completes any bulk string that in has begun
 	}()
 	var got []byte
 	buf := make([]byte, 4<<10)

@@ -15,9 +15,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// listen serves every connection to a free port, or to the one given, until the
-// test ends: answer says what stands for each command, nil to hang up.
-func listen(t *testing.T, addr string, answer func(args [][]byte) []byte) string {
+// listen serves addr until the test ends. respond returns the reply to each command, or nil to disconnect.
+func listen(t *testing.T, addr string, respond func(args [][]byte) []byte) string {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -36,7 +35,7 @@ func listen(t *testing.T, addr string, answer func(args [][]byte) []byte) string
 			if !ok {
 				continue
 			}
-			reply := answer(args)
+			reply := respond(args)
 			if _, err := conn.Write(reply); err != nil || reply == nil {
 				return
 			}
@@ -61,9 +60,9 @@ func bulk(b []byte) []byte {
 	return w.Buf
 }
 
-// Whatever listens where a dead node did is not that node, though it knows all
-// that the node has ever said: what is meant for it is not done, and says so.
-func TestHandshake_TheDeadNodesPort(t *testing.T) {
+// Another program on a dead node's port is never mistaken for that node, even if it replays the node's replies.
+// Requests for the node fail with an error.
+func TestHandshake_ImpostorOnDeadNodesPort(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
 	}
@@ -73,10 +72,10 @@ func TestHandshake_TheDeadNodesPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recorded := greeted([]byte(`{"cluster":"three","node":"mac","to":"linux","asked":"of another time"}`))
-	elsewhere := greeted([]byte(`{"cluster":"four","node":"mac","to":"linux"}`))
-	for name, answer := range map[string]func(args [][]byte) []byte{
-		"says OK": func([][]byte) []byte { return []byte("+OK\r\n") },
+	recorded := helloReply([]byte(`{"cluster":"three","node":"mac","to":"linux","asked":"of another time"}`))
+	elsewhere := helloReply([]byte(`{"cluster":"four","node":"mac","to":"linux"}`))
+	for name, respond := range map[string]func(args [][]byte) []byte{
+		"always replies OK": func([][]byte) []byte { return []byte("+OK\r\n") },
 		"a redis-server": func(args [][]byte) []byte {
 			if string(args[0]) == "SET" {
 				return []byte("+OK\r\n")
@@ -110,47 +109,48 @@ func TestHandshake_TheDeadNodesPort(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var log logbook
+			var log logBuffer
 			s := serve(t, c, redistest.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 			v := connect(t, s.addr("mac"))
-			v.want("SET l1 v", "+OK\r\n") // it was there before
+			v.want("SET l1 v", "+OK\r\n") // the real node was reachable
 			addr := s.addr("linux")
 			s.Stop("linux")
-			listen(t, addr, answer)
+			listen(t, addr, respond)
 			for _, command := range []string{"SET l1 w", "GET l1", "INCR l2", "DEL l1", "MSET l1 1 l2 2", "SET l1 w"} {
-				if got := v.ask(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") && !strings.HasPrefix(got, "-UNKNOWN linux ") {
-					t.Errorf("%s is answered %q", command, got)
+				if got := v.do(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") && !strings.HasPrefix(got, "-UNKNOWN linux ") {
+					t.Errorf("%s: got %q, want OWNEROFFLINE or UNKNOWN", command, got)
 				}
 			}
-			if got := v.ask("SET l1 w"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
-				t.Errorf("SET is answered %q in the end", got)
+			if got := v.do("SET l1 w"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
+				t.Errorf("the last SET: got %q, want OWNEROFFLINE", got)
 			}
-			if n := log.count(addr, "msg=\"cannot reach a node\" node=linux"); n < 1 || n > 3 { // refused, hung up and then this
-				t.Errorf("it was said %d times", n)
+			// At most: refused, disconnected, and the impostor.
+			if n := log.count(addr, "msg=\"cannot reach a node\" node=linux"); n < 1 || n > 3 {
+				t.Errorf("the failure was logged %d times, want 1 to 3", n)
 			}
 			for _, link := range s.byName["mac"].Links() {
 				if link.To == "linux" && (link.State != events.LinkDown || link.Error == "") {
-					t.Errorf("the link is %+v", link)
+					t.Errorf("the link is %+v, want down with an error", link)
 				}
 			}
 		})
 	}
 }
 
-// logbook is a log that can be counted.
-type logbook struct {
+// logBuffer collects log output, and is safe for concurrent use.
+type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (l *logbook) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-// count counts the lines that hold all of words.
-func (l *logbook) count(words ...string) (n int) {
+// count returns the number of lines that contain all of words.
+func (l *logBuffer) count(words ...string) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for line := range strings.Lines(l.text.String()) {
@@ -165,7 +165,7 @@ func (l *logbook) count(words ...string) (n int) {
 	return n
 }
 
-// An answer counts only when it names the node that was asked.
+// An answer is accepted only if it names the node that the request was sent to.
 func TestHandshake_AnotherNodesAnswer(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
@@ -176,23 +176,22 @@ func TestHandshake_AnotherNodesAnswer(t *testing.T) {
 		addr := listen(t, "127.0.0.1:0", func(args [][]byte) []byte {
 			switch string(args[1]) {
 			case "HELLO":
-				return bulk(greeted(args[2]))
+				return bulk(helloReply(args[2]))
 			case "info":
 				return bulk(info)
 			}
 			return bulk(events.AppendAnswers(nil, events.Answer{Node: node, Status: events.StatusStored, Owner: 1}))
 		})
 		s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Peers: map[string]string{"linux": addr}})
-		got := connect(t, s.Addr().String()).ask("SET l1 v")
+		got := connect(t, s.Addr().String()).do("SET l1 v")
 		if !strings.HasPrefix(got, "-") || !strings.Contains(got, "linux") {
-			t.Errorf("SET is answered %q", got)
+			t.Errorf("SET: got %q, want an error that names linux", got)
 		}
 	}
 }
 
-// Who says hello to the wrong node, or out of another cluster, is served nothing
-// on that connection; one who says none is served.
-func TestHandshake_WhoIsAdmitted(t *testing.T) {
+// After a hello with the wrong addressee, cluster or sender, a connection's requests are refused.
+func TestHandshake_Admission(t *testing.T) {
 	s := cluster(t)
 	for message, want := range map[string]string{
 		`{"cluster":"three","node":"mac","to":"linux"}`:   "$",
@@ -201,17 +200,17 @@ func TestHandshake_WhoIsAdmitted(t *testing.T) {
 		`{"cluster":"three","node":"linux","to":"linux"}`: "-NAMETAKEN ",
 	} {
 		v := connect(t, s.addr("linux"))
-		if got := v.ask(fmt.Sprintf("DHT HELLO '%s'", message)); !strings.Contains(got, `"node":"linux"`) {
-			t.Errorf("%s is answered %q", message, got)
+		if got := v.do(fmt.Sprintf("DHT HELLO '%s'", message)); !strings.Contains(got, `"node":"linux"`) {
+			t.Errorf("%s: got %q, want a reply from linux", message, got)
 		}
-		if got := v.ask(`DHT put '{"key":"l1","value":"v"}'`); !strings.HasPrefix(got, want) {
-			t.Errorf("after %s a put is answered %q, want %s", message, got, want)
+		if got := v.do(`DHT put '{"key":"l1","value":"v"}'`); !strings.HasPrefix(got, want) {
+			t.Errorf("after %s a put: got %q, want %s", message, got, want)
 		}
 	}
 	v := connect(t, s.addr("linux"))
 	for _, wrong := range []string{"DHT HELLO", "DHT HELLO a b", "DHT HELLO [1]"} {
-		if got := v.ask(wrong); !strings.HasPrefix(got, "-ERR ") {
-			t.Errorf("%s is answered %q", wrong, got)
+		if got := v.do(wrong); !strings.HasPrefix(got, "-ERR ") {
+			t.Errorf("%s: got %q, want ERR", wrong, got)
 		}
 	}
 }

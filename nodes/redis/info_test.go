@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// sectionsOf are the names of what INFO shows.
+// sectionsOf returns the names of the sections in the reply to an INFO command.
 func (v *rawClient) sectionsOf(command string) string {
 	v.Helper()
 	var names []string
@@ -49,7 +49,7 @@ func TestInfo_Sections(t *testing.T) {
 func TestInfo_Commandstats(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("SET l1 v", "+OK\r\n")
-	v.ask("CONFIG RESETSTAT")
+	v.do("CONFIG RESETSTAT")
 	v.send("SET l1 x\r\nGET l1\r\nget l1\r\nGET\r\nINCR l1\r\nCLIENT ID\r\nNOSUCH\r\nMULTI\r\nGET l1\r\nEXEC\r\nSET l1 v FOO\r\n")
 	for range 11 {
 		v.reply()
@@ -66,7 +66,7 @@ func TestInfo_Commandstats(t *testing.T) {
 		`cmdstat_set:calls=2` + times + `rejected_calls=0,failed_calls=1`,
 	}
 	if len(stats) != 1+len(want) {
-		t.Fatalf("commandstats are %q", stats)
+		t.Fatalf("got the commandstats %q, want 7 commands", stats)
 	}
 	for i, line := range want {
 		if !regexp.MustCompile("^" + line + "$").MatchString(stats[i+1]) {
@@ -74,6 +74,6 @@ func TestInfo_Commandstats(t *testing.T) {
 		}
 	}
 	if got := v.lines("INFO stats")[2]; got != "total_commands_processed:11" {
-		t.Errorf("of 11 commands: %s", got)
+		t.Errorf("got %s, want 11 commands processed", got)
 	}
 }

@@ -27,12 +27,12 @@ type process struct {
 	pid  int
 }
 
-// peak is the most memory that a process ever had, in bytes.
+// peak returns the peak resident memory of the process, in bytes.
 func (p process) peak(t *testing.T) int {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid))
 	if err != nil {
-		t.Skip("this system does not say how much memory a process has")
+		t.Skip("this system does not report the memory of a process")
 	}
 	for line := range strings.Lines(string(status)) {
 		if fields := strings.Fields(line); fields[0] == "VmHWM:" {
@@ -47,7 +47,7 @@ func (p process) peak(t *testing.T) int {
 	return 0
 }
 
-// large is a value as long as one may be, and command what stores or reads it.
+// large is a value close to the maximum size.
 var large = bytes.Repeat([]byte("v"), 1_000_000)
 
 func command(words ...string) string {
@@ -59,12 +59,12 @@ func command(words ...string) string {
 	return b.String()
 }
 
-// Whatever names one large value very often costs a node no more memory than its
-// bounds say, at the owner and through another node, and is answered in full.
+// A command that names one large value many times is served in full and within the memory limits, on the owner and
+// through another node.
 func TestLimits_OneValueNamedOften(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	for at, node := range pair(t) {
+	for at, node := range twoPairs(t) {
 		v := connect(t, node[at].addr)
 		v.send(command("SET", "k", string(large)))
 		v.reply()
@@ -76,41 +76,41 @@ func TestLimits_OneValueNamedOften(t *testing.T) {
 		}
 		for range many {
 			if got := v.reply(); got != want {
-				t.Fatalf("a value of MGET is %.100q", got)
+				t.Fatalf("MGET: got %.100q, want the large value", got)
 			}
 		}
 		v.send(command(append([]string{"EXISTS"}, many...)...) + "STRLEN k\r\nTTL k\r\nTYPE k\r\n")
 		if got, want := v.reply()+v.reply()+v.reply()+v.reply(), ":300\r\n:1000000\r\n:-1\r\n+string\r\n"; got != want {
-			t.Errorf("answered %q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 		message := strings.Repeat(`{"key":"k","size":0}`+"\n", 256)
 		v.send(command("DHT", "NODE", "owner", "get", message))
 		if got := v.reply(); len(got) > 2<<20 || !strings.Contains(got, `"code":"too-large"`) || !strings.Contains(got, string(large)) {
-			t.Errorf("a message that asks for one value 256 times is answered with %d bytes, %.300q", len(got), got)
+			t.Errorf("256 gets of one value: got %d bytes, %.300q; want the value and too-large, within 2 MiB",
+				len(got), got)
 		}
 		for _, p := range node {
 			if peak := p.peak(t); peak > 250<<20 {
-				t.Errorf("a node had %d MiB", peak>>20)
+				t.Errorf("a node peaked at %d MiB, want at most 250", peak>>20)
 			}
 		}
 	}
 }
 
-// pair starts two nodes for each of two tries: at the owner and through the other.
-func pair(t *testing.T) (tries [2][2]process) {
+// twoPairs starts a pair of nodes for each of two runs: one on the owner, and one through the other node.
+func twoPairs(t *testing.T) (runs [2][2]process) {
 	t.Helper()
-	for i := range tries {
-		tries[i] = startProcesses(t)
+	for i := range runs {
+		runs[i] = startProcesses(t)
 	}
-	return tries
+	return runs
 }
 
-// Clients that ask for much and read nothing cost a node a bounded amount, all
-// together, and are left in the end; others are served meanwhile.
+// Clients that request a lot and never read use a limited amount of memory in total. Other clients are still served.
 func TestLimits_ClientsThatReadNothing(t *testing.T) {
 	needs.Time(t)
 	needs.Speed(t)
-	for at, node := range pair(t) {
+	for at, node := range twoPairs(t) {
 		v := connect(t, node[at].addr)
 		v.send(command("SET", "k", string(large)) + command("SET", "small", "v"))
 		v.reply()
@@ -128,27 +128,26 @@ func TestLimits_ClientsThatReadNothing(t *testing.T) {
 		}
 		sending.Wait()
 		for q, want := range map[string]string{"GET small": "$1\r\nv\r\n", "STRLEN k": ":1000000\r\n"} {
-			// A busy machine may take the other node's time.
-			for end := time.Now().Add(30 * time.Second); ; {
-				got := v.ask(q)
+			// On a busy machine the request to the other node may time out.
+			for deadline := time.Now().Add(30 * time.Second); ; {
+				got := v.do(q)
 				if got == want {
 					break
 				}
-				if !strings.HasPrefix(got, "-OWNEROFFLINE") || time.Now().After(end) {
-					t.Fatalf("%s is answered %q, want %q", q, got, want)
+				if !strings.HasPrefix(got, "-OWNEROFFLINE") || time.Now().After(deadline) {
+					t.Fatalf("%s: got %q, want %q", q, got, want)
 				}
 			}
 		}
 		for _, p := range node {
 			if peak := p.peak(t); peak > 900<<20 {
-				t.Errorf("a node had %d MiB", peak>>20)
+				t.Errorf("a node peaked at %d MiB, want at most 900", peak>>20)
 			}
 		}
 	}
 }
 
-// A declared number of arguments costs nothing; those that arrive are counted for
-// all clients together.
+// The declared number of arguments allocates nothing. Arguments that arrive count toward a limit shared by all clients.
 func TestLimits_VeryManyArguments(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -167,11 +166,11 @@ func TestLimits_VeryManyArguments(t *testing.T) {
 	sending.Wait()
 	connect(t, node.addr).want("SET k v", "+OK\r\n")
 	if peak := node.peak(t); peak > 400<<20 {
-		t.Errorf("the node had %d MiB", peak>>20)
+		t.Errorf("the node peaked at %d MiB, want at most 400", peak>>20)
 	}
 }
 
-// A client may send all that it has before it reads anything.
+// A client may send a long pipeline before it reads any reply.
 func TestLimits_SendsAllBeforeItReads(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -184,15 +183,15 @@ func TestLimits_SendsAllBeforeItReads(t *testing.T) {
 		want := "$100\r\n" + strings.Repeat("v", 100) + "\r\n"
 		for i := range count {
 			if got := v.reply(); got != want {
-				t.Fatalf("through %s, reply %d is %q", entry, i, got)
+				t.Fatalf("through %s: reply %d is %q, want the value", entry, i, got)
 			}
 		}
 		v.want("PING", "+PONG\r\n")
 	}
 }
 
-// askForMuch is a client that has asked so many times for a large value, and has read nothing yet.
-func askForMuch(t *testing.T, slow time.Duration, count int) *rawClient {
+// requestLargeValues returns a client that has requested a large value count times, and has read nothing yet.
+func requestLargeValues(t *testing.T, slow time.Duration, count int) *rawClient {
 	t.Helper()
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: slow})
 	v := connect(t, s.addr("linux"))
@@ -202,21 +201,21 @@ func askForMuch(t *testing.T, slow time.Duration, count int) *rawClient {
 	return v
 }
 
-// A client that reads slowly, but reads, is served to the end.
+// A client that reads slowly but steadily gets all its replies.
 func TestLimits_SlowButSteady(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	const slow, count = 300 * time.Millisecond, 40
-	v := askForMuch(t, slow, count)
+	v := requestLargeValues(t, slow, count)
 	want := count * len(fmt.Sprintf("$%d\r\n%s\r\n", len(large), large))
-	v.takeSteadily(want, 1<<20, slow/10)
+	v.readSteadily(want, 1<<20, slow/10)
 }
 
-// takeSteadily reads so many bytes, a part each time.
-func (v *rawClient) takeSteadily(want, part int, each time.Duration) {
+// readSteadily reads want bytes, one part per interval.
+func (v *rawClient) readSteadily(want, part int, interval time.Duration) {
 	v.Helper()
-	tick := time.NewTicker(each)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for got := 0; got < want; <-tick.C {
 		n, err := io.CopyN(io.Discard, v.in, int64(min(part, want-got)))
@@ -226,40 +225,39 @@ func (v *rawClient) takeSteadily(want, part int, each time.Duration) {
 	}
 }
 
-// connectedClients is what INFO says of them, with the one that asks.
+// connectedClients returns connected_clients from INFO, which includes this function's own connection.
 func connectedClients(t *testing.T, addr string) string {
 	t.Helper()
 	v := connect(t, addr)
 	defer v.Close()
-	_, rest, _ := strings.Cut(v.ask("INFO clients"), "connected_clients:")
+	_, rest, _ := strings.Cut(v.do("INFO clients"), "connected_clients:")
 	count, _, _ := strings.Cut(rest, "\r")
 	return count
 }
 
-// TestLimits_EndsWhoReadsNothing: a client that has taken too little for too long sees the end of the connection, also
-// where it sends nothing more.
-func TestLimits_EndsWhoReadsNothing(t *testing.T) {
+// A client that stops reading is disconnected after the timeout, even if it sends nothing more.
+func TestLimits_DisconnectsStalledClient(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	t.Parallel()
 	const slow, count = 300 * time.Millisecond, 40
-	v := askForMuch(t, slow, count)
+	v := requestLargeValues(t, slow, count)
 	if !needs.Poll(needs.Patience, func() bool { return connectedClients(t, v.RemoteAddr().String()) == "1" }) {
-		t.Fatal("it stays connected")
+		t.Fatal("the stalled client is still connected")
 	}
 	_ = v.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := io.Copy(io.Discard, v.in)
 	if errors.Is(err, os.ErrDeadlineExceeded) || n >= int64(count*len(large)) {
-		t.Errorf("after %d bytes: %v", n, err)
+		t.Errorf("read %d bytes and got %v, want the connection closed early", n, err)
 	}
 }
 
-// gate is a store that keeps writes back until it is opened.
+// gate is a store that holds writes back until it is released.
 type gate struct {
 	*storetest.Memory
-	reached chan struct{} // closed when so many changes wait
-	enough  int
+	reached   chan struct{} // closed when threshold changes are waiting
+	threshold int
 
 	mu    sync.Mutex // guards what follows
 	open  bool
@@ -272,7 +270,7 @@ func (g *gate) Apply(changes []events.Change, done func(error)) {
 	defer g.mu.Unlock()
 	before := g.seen
 	g.seen += len(changes)
-	if before < g.enough && g.seen >= g.enough {
+	if before < g.threshold && g.seen >= g.threshold {
 		close(g.reached)
 	}
 	if g.open {
@@ -282,7 +280,7 @@ func (g *gate) Apply(changes []events.Change, done func(error)) {
 	g.queue = append(g.queue, func() { g.Memory.Apply(changes, done) })
 }
 
-// release lets all go on.
+// release applies the waiting writes and stops holding new ones.
 func (g *gate) release() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -292,12 +290,11 @@ func (g *gate) release() {
 	}
 }
 
-// gated starts three nodes, of which linux has a store that keeps back what is
-// written.
-func gated(t *testing.T, enough int) (*servers, *gate) {
+// gated starts three nodes, of which linux has a gate as its store.
+func gated(t *testing.T, threshold int) (*servers, *gate) {
 	t.Helper()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	g := &gate{Memory: storetest.NewMemory(c.Now), reached: make(chan struct{}), enough: enough}
+	g := &gate{Memory: storetest.NewMemory(c.Now), reached: make(chan struct{}), threshold: threshold}
 	t.Cleanup(func() { g.Close() })
 	node, err := nodes.New(nodes.Options{Map: c.Map, Name: "linux", Store: g, Clock: events.NewClock(c.Now)})
 	if err != nil {
@@ -307,13 +304,12 @@ func gated(t *testing.T, enough int) (*servers, *gate) {
 	return serve(t, c, redistest.Options{Timeout: 20 * time.Second}), g
 }
 
-// More writes than a node lets wait are not refused: their clients wait, those of
-// other nodes as well.
+// Writes beyond a node's queue limit are not refused. Their clients wait, also those of other nodes.
 func TestLimits_WritesWait(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s, slow := gated(t, 15_500) // the last of 16,384 may not fit
+	s, slow := gated(t, 15_500) // the queue holds 16,384, but the last batch may not fit
 	const clients, count = 40, 1500
 	var conns []*rawClient
 	for i := range clients {
@@ -328,14 +324,13 @@ func TestLimits_WritesWait(t *testing.T) {
 	for i, v := range conns {
 		for n := range count {
 			if got := v.reply(); got != "+OK\r\n" {
-				t.Fatalf("client %d: write %d is answered %q", i, n, got)
+				t.Fatalf("client %d: write %d: got %q, want OK", i, n, got)
 			}
 		}
 	}
 }
 
-// Two nodes that forward very many writes to each other at the same time do not
-// wait for each other for ever.
+// Two nodes that forward very many writes to each other at the same time do not deadlock.
 func TestLimits_NodesForwardToEachOther(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -354,7 +349,7 @@ func TestLimits_NodesForwardToEachOther(t *testing.T) {
 			sending.Go(func() { v.send(strings.Repeat(fmt.Sprintf("INCR %s%d\r\n", key, i), count)) })
 			for n := range count {
 				if got, want := v.reply(), fmt.Sprintf(":%d\r\n", n+1); got != want {
-					t.Errorf("write %d is answered %q, want %q", n, got, want)
+					t.Errorf("write %d: got %q, want %q", n, got, want)
 					break
 				}
 			}

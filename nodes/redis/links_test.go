@@ -13,36 +13,35 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// Whoever is held for down is not asked, and so costs no time: nothing is done, and that
-// is said.
-func TestServer_AsksNobodyWhoIsDown(t *testing.T) {
+// No request is sent to a node that is known to be down. The command fails at once and reports that nothing was done.
+func TestServer_SendsNothingToDownNode(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	v := connect(t, serve(t, c, redistest.Options{}).addr("mac"))
 	v.want("SET l1 v", "+OK\r\n")
 	going := c.Nodes["linux"].Heartbeat()
 	going.Going = true
-	v.ask("DHT BEAT '" + string(going.Message()) + "'")
+	v.do("DHT BEAT '" + string(going.Message()) + "'")
 	for _, command := range []string{"GET l1", "SET l1 x", "DEL l1", "INCR l1", "DHT NODE linux get '{\"key\":\"l1\"}'"} {
-		if got := v.ask(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") ||
+		if got := v.do(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") ||
 			!strings.Contains(got, "nothing was done") {
-			t.Errorf("%s is answered %q", command, got)
+			t.Errorf("%s: got %q, want OWNEROFFLINE and that nothing was done", command, got)
 		}
 	}
 	v.want("SET m1 v", "+OK\r\n")
 	c.Advance(events.BeatEvery)
-	v.ask("DHT BEAT '" + string(c.Nodes["linux"].Heartbeat().Message()) + "'")
+	v.do("DHT BEAT '" + string(c.Nodes["linux"].Heartbeat().Message()) + "'")
 	v.want("GET l1", "$1\r\nv\r\n")
 }
 
-// Without a bus the nodes hear of each other over TCP, each second.
-func TestServer_BeatsOverTCP(t *testing.T) {
+// Without a bus, the nodes exchange heartbeats over TCP.
+func TestServer_HeartbeatsOverTCP(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	serve(t, c, redistest.Options{Meet: true})
-	for range 3 { // by their own clocks, which stand still in between
+	for range 3 { // the nodes' clock moves only by Advance
 		c.Advance(2 * events.BeatEvery)
 		needs.Until(t, "some nodes receive no heartbeats", func() bool {
 			silent := 0
@@ -54,9 +53,9 @@ func TestServer_BeatsOverTCP(t *testing.T) {
 	}
 }
 
-// Peers that cannot be reached are tried some at a time: a hundred nodes that start on one busy machine would
-// otherwise keep each other from answering.
-func TestServer_TriesLostPeersInTurn(t *testing.T) {
+// Unreachable peers are retried a few at a time. Otherwise a hundred nodes that start on one busy machine would starve
+// each other.
+func TestServer_ThrottlesReconnects(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -66,7 +65,8 @@ func TestServer_TriesLostPeersInTurn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hangsUp.Close()
-	crowd, peers := events.Cluster{Name: "crowd", Epoch: 1, Copies: 2}, map[string]string{} // 2: its clock runs
+	// With 2 copies the test clock runs.
+	crowd, peers := events.Cluster{Name: "crowd", Epoch: 1, Copies: 2}, map[string]string{}
 	for i := range 31 {
 		name := fmt.Sprint("n", i)
 		crowd.Nodes = append(crowd.Nodes, events.Member{Name: name, Rule: "otherwise"})
@@ -74,7 +74,7 @@ func TestServer_TriesLostPeersInTurn(t *testing.T) {
 	}
 	n0, begun := nodetest.NewCluster(t, crowd).Nodes["n0"], time.Now()
 	serveAt(t, "127.0.0.1:0", n0, redistest.Options{Meet: true, Peers: peers})
-	for range 30 + 50 { // all others at once, then in turn
+	for range 30 + 50 { // first all 30 peers at once, then throttled
 		conn, err := hangsUp.Accept()
 		if err != nil {
 			t.Fatal(err)
@@ -82,6 +82,6 @@ func TestServer_TriesLostPeersInTurn(t *testing.T) {
 		conn.Close()
 	}
 	if took := time.Since(begun); took < 3*time.Second {
-		t.Errorf("they were tried 50 times more within %v", took)
+		t.Errorf("50 retries took %v, want at least 3s", took)
 	}
 }

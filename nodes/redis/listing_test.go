@@ -14,7 +14,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// bulks are the strings of a reply that is a list of them.
+// bulks returns the bulk strings in a reply.
 func bulks(reply string) (list []string) {
 	fields := strings.Split(reply, "\r\n")
 	for i, field := range fields {
@@ -25,14 +25,14 @@ func bulks(reply string) (list []string) {
 	return list
 }
 
-// scan goes through all keys, each page through the next one of clients, and returns how often it found each.
+// scan runs a full SCAN, sending each page through the next of clients, and returns how often it found each key.
 func scan(tb testing.TB, clients []*rawClient, options string, between func(page int)) map[string]int {
 	tb.Helper()
 	seen, cursor := map[string]int{}, "0"
 	for page := 0; ; page++ {
-		list := bulks(clients[page%len(clients)].ask("SCAN " + cursor + " " + options))
+		list := bulks(clients[page%len(clients)].do("SCAN " + cursor + " " + options))
 		if len(list) == 0 {
-			tb.Fatalf("SCAN %s is answered without a cursor", cursor)
+			tb.Fatalf("SCAN %s returned no cursor", cursor)
 		}
 		for _, key := range list[1:] {
 			seen[key]++
@@ -41,14 +41,14 @@ func scan(tb testing.TB, clients []*rawClient, options string, between func(page
 			return seen
 		}
 		if n, err := strconv.ParseUint(cursor, 10, 64); err != nil || n >= 1<<53 {
-			tb.Fatalf("cursor %s is none that every client can count with", cursor)
+			tb.Fatalf("cursor %s is not an integer below 2^53, which some clients need", cursor)
 		}
 		between(page)
 	}
 }
 
-// A scan ends, and returns once each key that is there all the time, whatever else comes and goes and whichever nodes
-// its pages are asked of.
+// A scan terminates, and returns each key that exists throughout exactly once, despite other writes and even if its
+// pages go through different nodes.
 func TestScan_MissesNothing(t *testing.T) {
 	t.Parallel()
 	for _, s := range []*servers{cluster(t), clusterOf(t, 3)} {
@@ -64,19 +64,19 @@ func TestScan_MissesNothing(t *testing.T) {
 			v.want("SET "+key(i)+" v", "+OK\r\n")
 		}
 		seen := scan(t, clients, "COUNT 7 MATCH *stays-*", func(page int) {
-			v.ask(fmt.Sprintf("SET l%d-stays-guest v", page))
-			v.ask(fmt.Sprintf("DEL l%d-stays-guest", page/2))
+			v.do(fmt.Sprintf("SET l%d-stays-guest v", page))
+			v.do(fmt.Sprintf("DEL l%d-stays-guest", page/2))
 		})
 		for i := range stays {
 			if seen[key(i)] != 1 {
-				t.Errorf("%s was returned %d times", key(i), seen[key(i)])
+				t.Errorf("%s was returned %d times, want 1", key(i), seen[key(i)])
 			}
 		}
 	}
 }
 
-// Programs delete what a scan has found before they go on.
-func TestScan_DeletesAsItGoes(t *testing.T) {
+// A scan finds every key even if the client deletes each page before it fetches the next.
+func TestScan_DeletingEachPage(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("linux"))
@@ -85,7 +85,7 @@ func TestScan_DeletesAsItGoes(t *testing.T) {
 	}
 	cursor, found := "0", 0
 	for pages := 0; pages == 0 || cursor != "0"; pages++ {
-		list := bulks(v.ask("SCAN " + cursor))
+		list := bulks(v.do("SCAN " + cursor))
 		cursor, found = list[0], found+len(list)-1
 		for _, key := range list[1:] {
 			v.want("DEL "+key, ":1\r\n")
@@ -99,7 +99,8 @@ func TestScan_DeletesAsItGoes(t *testing.T) {
 	v.want("RANDOMKEY", "$-1\r\n")
 }
 
-// With one of three owners down the others list everything; where it may hold what nobody else has, that is an error.
+// With three copies, keys are listed although a node is down. With one copy that is an error, unless the node cannot
+// own a matching key.
 func TestKeys_NodeDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a while until a node counts as down")
@@ -111,26 +112,26 @@ func TestKeys_NodeDown(t *testing.T) {
 		v.want("MSET a1 1 l1 2", "+OK\r\n")
 		s.Stop("android")
 		for _, command := range []string{"KEYS *", "SCAN 0 COUNT 100"} {
-			got := v.ask(command)
+			got := v.do(command)
 			if copies == 3 {
 				list := bulks(got)
 				slices.Sort(list)
 				if got = strings.Join(list, " "); !strings.HasSuffix(got, "a1 l1") {
-					t.Errorf("%s is answered %q", command, got)
+					t.Errorf("%s: got %q, want a1 and l1", command, got)
 				}
 			} else if !strings.HasPrefix(got, offline) {
-				t.Errorf("%s is answered %q", command, got)
+				t.Errorf("%s: got %q, want OWNEROFFLINE android", command, got)
 			}
 		}
 		v.want("KEYS l*", "*1\r\n$2\r\nl1\r\n") // linux owns that prefix
 		v.want("SCAN 0 MATCH l*", "*2\r\n$1\r\n0\r\n*1\r\n$2\r\nl1\r\n")
-		if got := v.ask("DBSIZE"); copies == 3 && got != ":2\r\n" || copies == 1 && !strings.HasPrefix(got, offline) {
-			t.Errorf("DBSIZE is answered %q", got)
+		if got := v.do("DBSIZE"); copies == 3 && got != ":2\r\n" || copies == 1 && !strings.HasPrefix(got, offline) {
+			t.Errorf("DBSIZE: got %q, want 2 with three copies and OWNEROFFLINE with one", got)
 		}
 	}
 }
 
-// Commands that ask all nodes do not wait for a frozen one, where the others are enough.
+// Commands that go to all nodes do not wait for a frozen one if the others suffice.
 func TestKeys_NodeFrozen(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -158,7 +159,7 @@ func TestKeys_YetToMove(t *testing.T) {
 	v := connect(t, before.addr("linux"))
 	v.want("MSET l1 1 l2 2 m1 3 a1 4", "+OK\r\n")
 	before.Close()
-	c.Change(nodetest.Swapped(2)) // what begins with l is mac's from now on
+	c.Change(nodetest.Swapped(2)) // keys that begin with l now belong to mac
 	s := serve(t, c, redistest.Options{Meet: true})
 	for _, name := range []string{"linux", "mac", "android"} {
 		v := connect(t, s.addr(name))
@@ -166,7 +167,7 @@ func TestKeys_YetToMove(t *testing.T) {
 		v.want("KEYS *", "*3\r\n$2\r\na1\r\n$2\r\nl1\r\n$2\r\nm1\r\n")
 		v.want("DBSIZE", ":3\r\n")
 		if seen := scan(t, []*rawClient{v}, "COUNT 1", func(int) {}); len(seen) != 3 || seen["l1"] != 1 {
-			t.Errorf("a scan through %s finds %v", name, seen)
+			t.Errorf("a scan through %s found %v, want 3 keys, each once", name, seen)
 		}
 	}
 }

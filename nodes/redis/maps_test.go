@@ -9,8 +9,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// One node is started with an older file: whichever is asked answers rightly, and nothing is
-// absent because two maps differ.
+// If one node starts with an older map, every node still returns the right values. No key appears absent.
 func TestServer_AnOlderMapIsNeverNil(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -22,7 +21,7 @@ func TestServer_AnOlderMapIsNeverNil(t *testing.T) {
 	before.Close()
 	c.Change(nodetest.Three(1, 1))
 	mixed := maps.Clone(c.Nodes)
-	c.Change(nodetest.Swapped(2)) // what begins with l is mac's from now on
+	c.Change(nodetest.Swapped(2)) // keys that begin with l now belong to mac
 	c.Nodes["linux"] = mixed["linux"]
 	s := serve(t, c, redistest.Options{})
 	for _, through := range []string{"linux", "mac", "android"} {
@@ -37,13 +36,13 @@ func TestServer_AnOlderMapIsNeverNil(t *testing.T) {
 	}
 }
 
-// What reads behind a write goes to another node in one message with it.
-func TestServer_ReadsItsWritesElsewhere(t *testing.T) {
+// Pipelined reads see the writes before them when both are forwarded to another node.
+func TestServer_ForwardedPipelineReadsItsWrites(t *testing.T) {
 	v := connect(t, cluster(t).addr("mac"))
 	v.send("SET l1 a\r\nGET l1\r\nSET l1 b\r\nGET l1\r\nDEL l1\r\nGET l1\r\n")
 	for _, want := range []string{"+OK\r\n", "$1\r\na\r\n", "+OK\r\n", "$1\r\nb\r\n", ":1\r\n", "$-1\r\n"} {
 		if got := v.reply(); got != want {
-			t.Errorf("it is answered %q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

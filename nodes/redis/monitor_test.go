@@ -18,7 +18,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// monitor is a client that has said MONITOR.
+// monitor returns a client that has sent MONITOR.
 func monitor(tb testing.TB, addr string) *rawClient {
 	tb.Helper()
 	v := connect(tb, addr)
@@ -28,13 +28,13 @@ func monitor(tb testing.TB, addr string) *rawClient {
 
 var shownLine = regexp.MustCompile(`^\+(\d{10,})\.(\d{6}) \[0 (127\.0\.0\.1:\d+)\] (".*")\r\n$`)
 
-// shown is the command of the next line, as it stands there.
+// shown returns the command in the next line of MONITOR, verbatim.
 func (v *rawClient) shown() string {
 	v.Helper()
 	line := v.reply()
 	parts := shownLine.FindStringSubmatch(line)
 	if parts == nil {
-		v.Fatalf("no line of MONITOR: %q", line)
+		v.Fatalf("got %q, want a line of MONITOR", line)
 	}
 	return parts[4]
 }
@@ -48,11 +48,11 @@ func (v *rawClient) wantShown(lines ...string) {
 	}
 }
 
-// What comes over the bus is shown beside what comes over TCP.
-func TestMonitor_ShowsWhatWasHeardElsewhere(t *testing.T) {
+// MONITOR also shows requests that arrive over the bus.
+func TestMonitor_ShowsBusRequests(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, redistest.Options{})
-	s.byName["linux"].Heard("bus", events.OpPut, []events.Request{{Key: []byte("unseen")}}) // nobody monitors
+	s.byName["linux"].Heard("bus", events.OpPut, []events.Request{{Key: []byte("unseen")}}) // there is no monitor yet
 	watcher := monitor(t, s.addr("linux"))
 	s.byName["linux"].Heard("bus", events.OpPut, []events.Request{{Key: []byte("l1"), Value: []byte("v\n")}, {Key: []byte("m1")}})
 	for _, want := range []string{`[0 unix:bus] "DHT" "put" "l1" "v\n"` + "\r\n", `[0 unix:bus] "DHT" "put" "m1" ""` + "\r\n"} {
@@ -62,7 +62,7 @@ func TestMonitor_ShowsWhatWasHeardElsewhere(t *testing.T) {
 	}
 }
 
-// With -redis ADDR the lines of that Redis become those that are expected.
+// With -redis ADDR, the golden file is recorded from that Redis.
 func TestMonitor_ShowsAsRedis(t *testing.T) {
 	t.Parallel()
 	script, err := os.ReadFile("testdata/commands.txt")
@@ -71,12 +71,12 @@ func TestMonitor_ShowsAsRedis(t *testing.T) {
 	}
 	watch := func(addr string) (lines []string) {
 		watcher, v := monitor(t, addr), connect(t, addr)
-		v.ask("FLUSHALL")
-		v.ask("ECHO begin")
+		v.do("FLUSHALL")
+		v.do("ECHO begin")
 		for watcher.shown() != `"ECHO" "begin"` {
 		}
 		v.replay("2", script)
-		v.ask("ECHO end")
+		v.do("ECHO end")
 		for line := ""; line != `"ECHO" "end"`; lines = append(lines, line) {
 			line = watcher.shown()
 		}
@@ -104,13 +104,13 @@ func TestMonitor_ShowsAsRedis(t *testing.T) {
 	}
 }
 
-// What other nodes forward is seen at the owner, an entry a line.
-func TestMonitor_WhatPeersForward(t *testing.T) {
+// The owner's MONITOR shows forwarded requests, one line per entry.
+func TestMonitor_ShowsForwardedRequests(t *testing.T) {
 	s := cluster(t)
 	entry, owner, v := monitor(t, s.addr("mac")), monitor(t, s.addr("linux")), connect(t, s.addr("mac"))
 	v.want(`MSET l1 "a\nb" m1 2 l2 3`, "+OK\r\n")
 	entry.wantShown(`"MSET" "l1" "a\nb" "m1" "2" "l2" "3"`)
-	owner.wantShown(`"DHT" "info"`) // the nodes meet
+	owner.wantShown(`"DHT" "info"`) // the nodes connect
 	owner.wantShown(`"DHT" "put" "l1" "a\nb"`, `"DHT" "put" "l2" "3"`)
 	v.want("get l1", "$3\r\na\nb\r\n")
 	entry.wantShown(`"get" "l1"`)
@@ -120,17 +120,17 @@ func TestMonitor_WhatPeersForward(t *testing.T) {
 	v.want("DEL l3", ":1\r\n")
 	owner.wantShown(`"DHT" "update" "add" "l2" "1"`, `"DHT" "update" "rename" "l2" "l3"`, `"DHT" "delete" "l3"`)
 	entry.wantShown(`"INCR" "l2"`, `"RENAME" "l2" "l3"`, `"DEL" "l3"`)
-	v.ask(`DHT NODE linux get '{"key":"l1"}'`)
-	v.ask(`DHT NODE linux keys '{"prefix":"x"}'`)
-	v.ask("DHT NODE linux get nonsense")
-	v.ask("DHT NODE linux info")
-	v.ask("DHT info")
+	v.do(`DHT NODE linux get '{"key":"l1"}'`)
+	v.do(`DHT NODE linux keys '{"prefix":"x"}'`)
+	v.do("DHT NODE linux get nonsense")
+	v.do("DHT NODE linux info")
+	v.do("DHT info")
 	entry.wantShown(`"DHT" "NODE" "linux" "get" "l1"`, `"DHT" "NODE" "linux" "keys" "x"`, `"DHT" "NODE" "linux" "get" "(unreadable)"`,
 		`"DHT" "NODE" "linux" "info"`, `"DHT" "info"`)
 	owner.wantShown(`"DHT" "get" "l1"`, `"DHT" "keys" "x"`, `"DHT" "get" "(unreadable)"`, `"DHT" "info"`)
 }
 
-func TestMonitor_CutsWhatIsLong(t *testing.T) {
+func TestMonitor_TruncatesLongCommands(t *testing.T) {
 	s := cluster(t)
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
 	key := "l" + strings.Repeat("k", 1023)
@@ -138,10 +138,10 @@ func TestMonitor_CutsWhatIsLong(t *testing.T) {
 	watcher.wantShown(`"SET" "` + key + `" "` + strings.Repeat("v", 1024) + `... (8976 more bytes)"`)
 	v.send("*101\r\n$6\r\nEXISTS\r\n" + strings.Repeat("$1024\r\n"+key+"\r\n", 100))
 	if got := v.reply(); got != ":100\r\n" {
-		t.Errorf("EXISTS is answered %q", got)
+		t.Errorf("EXISTS: got %q, want 100", got)
 	}
 	if line := watcher.shown(); len(line) > 70_000 || !strings.HasSuffix(line, ` "... (36 more arguments)"`) {
-		t.Errorf("a line of %d bytes ends %q", len(line), line[len(line)-60:])
+		t.Errorf("got a line of %d bytes that ends in %q, want it truncated", len(line), line[len(line)-60:])
 	}
 }
 
@@ -149,22 +149,22 @@ func TestMonitor_Secrets(t *testing.T) {
 	s := cluster(t)
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
 	for _, command := range []string{"AUTH hush", "AUTH me hush", "HELLO 3 AUTH me hush", "HELLO auth me hush", "HELLO 2 SETNAME x AUTH default hush"} {
-		v.ask(command)
+		v.do(command)
 	}
 	watcher.wantShown(`"AUTH" "(redacted)"`, `"AUTH" "(redacted)" "(redacted)"`, `"HELLO" "3" "AUTH" "(redacted)" "(redacted)"`,
 		`"HELLO" "auth" "(redacted)" "(redacted)"`, `"HELLO" "2" "SETNAME" "x" "AUTH" "(redacted)" "(redacted)"`)
 }
 
-// A client that monitors may do what Redis lets it, until it leaves.
+// A monitoring client may use the same commands as in Redis. RESET, QUIT and disconnecting end the monitoring.
 func TestMonitor_Ends(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("linux"))
 	for _, proto := range []string{"2", "3"} {
 		watcher := connect(t, s.addr("linux"))
-		watcher.ask("HELLO " + proto)
+		watcher.do("HELLO " + proto)
 		watcher.want("MONITOR", "+OK\r\n")
-		watcher.send("MONITOR\r\n") // not answered
+		watcher.send("MONITOR\r\n") // gets no reply
 		watcher.want("GET l1", "-ERR Replica can't interact with the keyspace\r\n")
 		watcher.want("KEYS *", "-ERR Replica can't interact with the keyspace\r\n")
 		watcher.want("DHT info", "-ERR Replica can't interact with the keyspace\r\n")
@@ -176,7 +176,7 @@ func TestMonitor_Ends(t *testing.T) {
 		watcher.want("MONITOR", "+OK\r\n")
 		watcher.want("QUIT", "+OK\r\n")
 		if line, err := watcher.in.ReadString('\n'); err == nil {
-			t.Errorf("after QUIT comes %q", line)
+			t.Errorf("got %q after QUIT, want the connection closed", line)
 		}
 	}
 	var watchers []*rawClient
@@ -185,7 +185,7 @@ func TestMonitor_Ends(t *testing.T) {
 	}
 	v.want("MONITOR", "-ERR 16 clients are already monitoring this node\r\n")
 	watchers[0].Close()
-	needs.Until(t, "a client that left is counted", func() bool { return v.ask("MONITOR") == "+OK\r\n" })
+	needs.Until(t, "a disconnected monitor is still counted", func() bool { return v.do("MONITOR") == "+OK\r\n" })
 	s.Stop("linux")
 	for _, watcher := range append(watchers[1:], v) {
 		for {
@@ -196,7 +196,7 @@ func TestMonitor_Ends(t *testing.T) {
 	}
 }
 
-// A client that stops to read slows nobody; what it misses is counted.
+// A monitor that stops reading slows no other client. It is told how many lines it has missed.
 func TestMonitor_SlowReader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -204,23 +204,23 @@ func TestMonitor_SlowReader(t *testing.T) {
 	const patience = 5 * time.Minute // for the race detector, on a busy machine
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: patience})
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
-	small := watcher.Conn.(*net.TCPConn).SetReadBuffer(64 << 10) // or the system may hold all that is shown
+	small := watcher.Conn.(*net.TCPConn).SetReadBuffer(64 << 10) // otherwise the kernel may buffer all the lines
 	if err := errors.Join(small, watcher.SetDeadline(time.Now().Add(patience)), v.SetDeadline(time.Now().Add(patience))); err != nil {
 		t.Fatal(err)
 	}
-	const commands, at = 800, 50
-	one := strings.Repeat("EXISTS"+strings.Repeat(" l"+strings.Repeat("x", 1000), 30)+"\r\n", at)
+	const commands, batch = 800, 50
+	pipeline := strings.Repeat("EXISTS"+strings.Repeat(" l"+strings.Repeat("x", 1000), 30)+"\r\n", batch)
 	began := time.Now()
-	for range commands / at {
-		v.send(one)
-		for range at {
+	for range commands / batch {
+		v.send(pipeline)
+		for range batch {
 			v.reply()
 		}
 	}
 	t.Logf("%d commands took %v", commands, time.Since(began))
 	lost, read := 0, 0
 	for lost+read < commands {
-		_, line, _ := strings.Cut(watcher.reply(), "] ") // a regular expression takes minutes for so much
+		_, line, _ := strings.Cut(watcher.reply(), "] ") // a regular expression would take minutes
 		var n int
 		if _, err := fmt.Sscanf(line, `"MONITOR" "%d lines lost: this client reads too slowly"`, &n); err == nil {
 			lost += n
@@ -229,23 +229,23 @@ func TestMonitor_SlowReader(t *testing.T) {
 		read++
 	}
 	if lost == 0 || read == 0 || lost+read != commands {
-		t.Errorf("of %d lines %d were read, %d lost", commands, read, lost)
+		t.Errorf("of %d lines, %d were read and %d lost; want some of each, adding up", commands, read, lost)
 	}
 	v.want("PING", "+PONG\r\n")
 	watcher.wantShown(`"PING"`)
 }
 
-// A client that takes no line for long is left, as one that takes no replies is.
-func TestMonitor_DeafClient(t *testing.T) {
+// A monitor that does not read is disconnected after the client timeout.
+func TestMonitor_StalledClient(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: 300 * time.Millisecond})
 	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
 	command := "EXISTS" + strings.Repeat(" l"+strings.Repeat("x", 1000), 60)
-	for end := time.Now().Add(20 * time.Second); strings.Contains(v.ask("CLIENT LIST"), watcher.LocalAddr().String()); v.ask(command) {
+	for end := time.Now().Add(20 * time.Second); strings.Contains(v.do("CLIENT LIST"), watcher.LocalAddr().String()); v.do(command) {
 		if time.Now().After(end) {
-			t.Fatal("it is served for ever")
+			t.Fatal("the stalled monitor was not disconnected")
 		}
 	}
 }
@@ -265,7 +265,7 @@ func TestMonitor_RedisCLI(t *testing.T) {
 		}
 		lines := bufio.NewScanner(out)
 		if lines.Scan(); lines.Text() != "OK" {
-			t.Errorf("redis-cli monitor prints %q", lines.Text())
+			t.Errorf("redis-cli monitor printed %q, want OK", lines.Text())
 		}
 		run(t, "", "redis-cli", s.addr("linux"), "SET", "l1", `v"1`)
 		run(t, "", "redis-cli", s.addr("mac"), "GET", "l1")

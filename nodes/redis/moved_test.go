@@ -15,27 +15,26 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// Where a machine has another address, and its node still says the old one, the others reach it at the one from
-// which it has begun a connection.
-func TestServer_PeerSeenElsewhere(t *testing.T) {
+// If a node's machine has a new address but the node still advertises the old one, peers reach it at the source address
+// of its connections.
+func TestServer_PeerAddressChanged(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serve(t, c, redistest.Options{})
 	v := connect(t, s.addr("mac"))
 	v.want("SET l1 v", "+OK\r\n")
 	s.Stop("linux")
-	if got := v.ask("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
-		t.Fatalf("it is answered %q while linux is away", got)
+	if got := v.do("GET l1"); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") {
+		t.Fatalf("with linux down: got %q, want OWNEROFFLINE", got)
 	}
 	moved := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], redistest.Options{})
 	_, port, _ := net.SplitHostPort(moved.Addr().String())
-	connect(t, s.addr("mac")).ask(
+	connect(t, s.addr("mac")).do(
 		fmt.Sprintf(`DHT HELLO '{"cluster":"three","node":"linux","to":"mac","tcp":"127.0.0.2:%s"}'`, port))
-	needs.Until(t, "mac does not use the new address", func() bool { return v.ask("GET l1") == "$1\r\nv\r\n" })
+	needs.Until(t, "mac does not use the new address", func() bool { return v.do("GET l1") == "$1\r\nv\r\n" })
 }
 
-// Where a node does not answer on one connection, nobody waits in vain on another one: all may lead to an address
-// that it does not have any more.
+// When one connection to a node times out, the others are replaced too, because they may all lead to an old address.
 func TestServer_DeadConnections(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	relay := newRelay(t, serveAt(t, "127.0.0.1:0", c.Nodes["linux"], redistest.Options{}).Addr().String())
@@ -45,14 +44,14 @@ func TestServer_DeadConnections(t *testing.T) {
 	v.want("SET l1 v", "+OK\r\n")
 	v.want("GET l1", "$1\r\nv\r\n")
 	relay.dead.Store(relay.count.Load())
-	v.ask("SET l1 w")
+	v.do("SET l1 w")
 	v.want("GET l1", "$1\r\nv\r\n")
 }
 
-// relay leads to a node.
+// relay is a TCP proxy in front of a node.
 type relay struct {
 	net.Listener
-	count, dead atomic.Int64 // connections, and how many of the first do not carry anything any more
+	count, dead atomic.Int64 // count numbers the connections; those up to dead drop all data
 	wait        sync.WaitGroup
 }
 
@@ -75,23 +74,23 @@ func newRelay(t *testing.T, to string) *relay {
 				return
 			}
 			number := w.count.Add(1)
-			w.wait.Go(func() { w.carry(there, conn, number) })
-			w.wait.Go(func() { w.carry(conn, there, number) })
+			w.wait.Go(func() { w.forward(there, conn, number) })
+			w.wait.Go(func() { w.forward(conn, there, number) })
 		}
 	})
 	t.Cleanup(func() { l.Close(); w.wait.Wait() })
 	return w
 }
 
-func (w *relay) carry(to io.WriteCloser, from io.Reader, number int64) {
+func (w *relay) forward(to io.WriteCloser, from io.Reader, number int64) {
 	defer to.Close()
-	for room := make([]byte, 4096); ; {
-		n, err := from.Read(room)
+	for buf := make([]byte, 4096); ; {
+		n, err := from.Read(buf)
 		if err != nil {
 			return
 		}
 		if number > w.dead.Load() {
-			_, _ = to.Write(room[:n])
+			_, _ = to.Write(buf[:n])
 		}
 	}
 }

@@ -12,23 +12,23 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// The commands of a transaction are one step, through whichever node and at every number of copies.
-func TestMulti_IsOneStep(t *testing.T) {
+// The commands of a transaction are atomic, through any node and with any number of copies.
+func TestMulti_IsAtomic(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		const clients, each = 6, 20
-		together(t, s, clients, func(v *rawClient, _ int) {
+		concurrently(t, s, clients, func(v *rawClient, _ int) {
 			for range each {
 				v.send("MULTI\r\nINCR l1\r\nINCR l1\r\nGET l1\r\nEXEC\r\n")
 				for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "+QUEUED\r\n", "+QUEUED\r\n"} {
 					if got := v.reply(); got != want {
-						t.Errorf("answered %q, want %q", got, want)
+						t.Errorf("got %q, want %q", got, want)
 					}
 				}
 				lines := strings.Split(v.reply(), "\r\n")
 				if len(lines) != 6 || lines[2] != ":"+lines[4] || strings.Trim(lines[4], "13579") == "" {
-					t.Errorf("EXEC is answered %q: somebody came in between", lines)
+					t.Errorf("EXEC: got %q, which shows another client's write in between", lines)
 				}
 			}
 		})
@@ -36,7 +36,7 @@ func TestMulti_IsOneStep(t *testing.T) {
 	}
 }
 
-// Nothing is done before EXEC, and nothing at all where something was wrong.
+// Nothing is executed before EXEC, and nothing at all if a command was rejected while queueing.
 func TestMulti_AllOrNothing(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -46,8 +46,8 @@ func TestMulti_AllOrNothing(t *testing.T) {
 		`DHT put '{"key":"l1","value":"2"}'`} {
 		v.want("MULTI", "+OK\r\n")
 		v.want("SET l1 2", "+QUEUED\r\n")
-		if got := v.ask(wrong); !strings.HasPrefix(got, "-ERR ") {
-			t.Errorf("%s is answered %q", wrong, got)
+		if got := v.do(wrong); !strings.HasPrefix(got, "-ERR ") {
+			t.Errorf("%s: got %q, want ERR", wrong, got)
 		}
 		v.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.\r\n")
 		v.want("GET l1", "$1\r\n1\r\n")
@@ -58,7 +58,7 @@ func TestMulti_AllOrNothing(t *testing.T) {
 		v.want("WATCH l1", "-ERR WATCH inside MULTI is not allowed\r\n")
 		v.want("SET l1 2", "+QUEUED\r\n")
 		other.want("GET l1", "$1\r\n1\r\n")
-		v.ask(end)
+		v.do(end)
 		other.want("GET l1", "$1\r\n1\r\n")
 	}
 	v = connect(t, s.addr("mac"))
@@ -68,7 +68,7 @@ func TestMulti_AllOrNothing(t *testing.T) {
 	v.want("EXEC", "*0\r\n")
 }
 
-// A transaction may be about any keys. Those that cannot change together change in steps of their own.
+// A MULTI may use any keys. Keys that cannot change atomically together are split into separate transactions.
 func TestMulti_SeveralKeys(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
@@ -91,14 +91,14 @@ func TestMulti_SeveralKeys(t *testing.T) {
 			v.want("EXEC", "*1\r\n+OK\r\n")
 			continue
 		}
-		if got := v.ask("EXEC"); !strings.HasPrefix(got, "-EXECABORT Transaction discarded: keys were watched") {
-			t.Errorf("EXEC is answered %q", got)
+		if got := v.do("EXEC"); !strings.HasPrefix(got, "-EXECABORT Transaction discarded: keys were watched") {
+			t.Errorf("EXEC: got %q, want EXECABORT", got)
 		}
 		v.want("GET l1", "$-1\r\n")
 	}
 }
 
-// What goes wrong in a transaction stands among its replies, and the others are carried out, as in Redis.
+// As in Redis, a command that fails during EXEC returns its error among the replies, and the others are executed.
 func TestMulti_Replies(t *testing.T) {
 	t.Parallel()
 	v := connect(t, clusterOf(t, 3).addr("android"))
@@ -120,8 +120,8 @@ func TestMulti_Replies(t *testing.T) {
 	v.want("EXEC", "*0\r\n")
 }
 
-// Of those who have watched a key one changes it.
-func TestWatch_OneChangesIt(t *testing.T) {
+// Of several clients that watch a key, only one succeeds in changing it.
+func TestWatch_OneWinner(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	for range 5 {
@@ -135,22 +135,22 @@ func TestWatch_OneChangesIt(t *testing.T) {
 			v.want("MULTI", "+OK\r\n")
 			v.want("INCR l1", "+QUEUED\r\n")
 		}
-		together(t, s, 3, func(_ *rawClient, i int) {
-			switch got := clients[i].ask("EXEC"); {
+		concurrently(t, s, 3, func(_ *rawClient, i int) {
+			switch got := clients[i].do("EXEC"); {
 			case strings.HasPrefix(got, "*1\r\n:"):
 				won.Add(1)
 			case got != "*-1\r\n":
-				t.Errorf("EXEC is answered %q", got)
+				t.Errorf("EXEC: got %q, want a number or nil", got)
 			}
 		})
 		if won.Load() != 1 {
-			t.Errorf("%d clients have changed it", won.Load())
+			t.Errorf("%d clients changed the key, want 1", won.Load())
 		}
 	}
 	connect(t, s.addr("mac")).want("GET l1", "$1\r\n5\r\n")
 }
 
-// A command may have more keys than are asked for at once.
+// A command in a transaction may have more keys than fit into one request.
 func TestMulti_VeryManyKeys(t *testing.T) {
 	t.Parallel()
 	setMany(t, connect(t, clusterOf(t, 1).addr("mac")))
@@ -165,12 +165,12 @@ func setMany(t *testing.T, v *rawClient) {
 	v.send("MULTI\r\nMSET" + pairs.String() + "\r\nEXEC\r\nDBSIZE\r\n")
 	for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "*1\r\n+OK\r\n", ":2000\r\n"} {
 		if got := v.reply(); !strings.HasPrefix(got, want) {
-			t.Errorf("answered %q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-// A client that has selected another database must not work on this one.
+// Commands in another database do not affect database 0.
 func TestSelect_AnotherDatabase(t *testing.T) {
 	needs.Programs(t, "redis-cli")
 	s := cluster(t)
@@ -181,17 +181,17 @@ func TestSelect_AnotherDatabase(t *testing.T) {
 	for _, want := range []string{"+OK\r\n", "+OK\r\n", ":1\r\n", "+OK\r\n", absent, "+PONG\r\n",
 		"-ERR value is not an integer or out of range\r\n", absent, "+OK\r\n", "$1\r\nv\r\n"} {
 		if got := v.reply(); got != want {
-			t.Errorf("answered %q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	v.want("SELECT 16", "-ERR DB index is out of range\r\n") // no client means this one: as in Redis nothing changes
+	v.want("SELECT 16", "-ERR DB index is out of range\r\n") // as in Redis, the selection is unchanged
 	v.want("GET l1", "$1\r\nv\r\n")
-	v.ask("SELECT 15")
+	v.do("SELECT 15")
 	v.want("GET l1", absent)
 	v.want("RESET", "+RESET\r\n")
 	v.want("GET l1", "$1\r\nv\r\n")
 	if got := run(t, "", "redis-cli", s.addr("linux"), "-n", "1", "SET", "l1", "w"); !strings.Contains(got, "OK") {
-		t.Errorf("redis-cli -n 1 prints %q", got)
+		t.Errorf("redis-cli -n 1 printed %q, want OK", got)
 	}
 	v.want("MGET l1 redis-db1/l1", "*2\r\n$1\r\nv\r\n$1\r\nw\r\n")
 }
@@ -204,18 +204,18 @@ func TestServer_AllOrNoneIsRefused(t *testing.T) {
 	long := strings.Repeat("k", 1025)
 	for _, command := range []string{`MSET l1 2 "" 2`, `MSET "" 2 l1 2`, "MSET m1 2 " + long + " 2", `DEL l1 ""`, "UNLINK m1 " + long,
 		"MSET l1 2 " + many + `"" 2`, "DEL l1 " + many + `""`} {
-		if got := v.ask(command); !strings.HasPrefix(got, "-ERR a key is 1 to 1024 bytes long") {
-			t.Errorf("%.40s is answered %q", command, got)
+		if got := v.do(command); !strings.HasPrefix(got, "-ERR a key is 1 to 1024 bytes long") {
+			t.Errorf("%.40s: got %q, want an error about the key length", command, got)
 		}
 	}
 	v.send(fmt.Sprintf("*5\r\n$4\r\nMSET\r\n$2\r\nl1\r\n$1\r\n2\r\n$2\r\nm1\r\n$1040385\r\n%s\r\n", strings.Repeat("x", 1040385)))
 	if got := v.reply(); !strings.HasPrefix(got, "-TOOLARGE a value is at most 1040384 bytes long") {
-		t.Errorf("answered %q", got)
+		t.Errorf("got %q, want TOOLARGE", got)
 	}
 	v.want("MGET l1 m1 l2", "*3\r\n$1\r\n1\r\n$1\r\n1\r\n$-1\r\n")
 }
 
-// Keys of one owner change in one step, and are read in one: nobody sees half of it.
+// Keys with the same owners are written and read atomically, so no client sees half a transfer.
 func TestMulti_KeysOfOneOwner(t *testing.T) { transfer(t, clusterOf(t, 1)) }
 
 func TestMulti_KeysOfThreeOwners(t *testing.T) {
@@ -226,11 +226,11 @@ func TestMulti_KeysOfThreeOwners(t *testing.T) {
 func transfer(t *testing.T, s *servers) {
 	connect(t, s.addr("mac")).want("MSET l1 100 l2 100", "+OK\r\n")
 	const move = `EVAL "redis.call('decrby',KEYS[1],ARGV[1]) return redis.call('incrby',KEYS[2],ARGV[1])" 2 l1 l2 3`
-	together(t, s, 6, func(v *rawClient, i int) {
+	concurrently(t, s, 6, func(v *rawClient, i int) {
 		for range 20 {
 			switch i % 3 {
 			case 0:
-				v.ask(move)
+				v.do(move)
 				continue
 			case 1:
 				v.send("MULTI\r\nINCRBY l1 5\r\nDECRBY l2 5\r\nEXEC\r\n")
@@ -243,20 +243,20 @@ func transfer(t *testing.T, s *servers) {
 			one, other := 0, 0
 			got := strings.NewReplacer("$2\r\n", ":", "$3\r\n", ":", "$1\r\n", ":", "$4\r\n", ":").Replace(v.reply())
 			if _, err := fmt.Sscanf(got, "*2\r\n:%d\r\n:%d", &one, &other); err != nil || one+other != 200 {
-				t.Errorf("EXEC is answered %q, %v: that is not 200 together", got, err)
+				t.Errorf("EXEC: got %q, %v; want a sum of 200", got, err)
 			}
 		}
 	})
 }
 
-// While keys move to another owner a transaction finds what stands, and is done.
+// A transaction on keys that are moving to another owner sees their current values and succeeds.
 func TestMulti_YetToMove(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, redistest.Options{})
 	connect(t, before.addr("linux")).want("MSET l1 1 l2 2 l3 3", "+OK\r\n")
 	before.Close()
-	c.Change(nodetest.Swapped(2)) // what begins with l is mac's from now on
+	c.Change(nodetest.Swapped(2)) // keys that begin with l now belong to mac
 	s := serve(t, c, redistest.Options{Meet: true})
 	for i, name := range []string{"linux", "mac", "android"} {
 		v := connect(t, s.addr(name))
@@ -265,12 +265,12 @@ func TestMulti_YetToMove(t *testing.T) {
 			v.reply()
 		}
 		if got, want := v.reply(), fmt.Sprintf("*3\r\n:%d\r\n:%d\r\n:%d\r\n", i+2, i+3, max(0, 1-i)); got != want {
-			t.Errorf("EXEC through %s is answered %q, want %q", name, got, want)
+			t.Errorf("EXEC through %s: got %q, want %q", name, got, want)
 		}
 	}
 }
 
-// The replies of a transaction are bounded, and those that have no room say so.
+// The total size of a transaction's replies is limited. Replies beyond the limit are replaced by an error.
 func TestMulti_LongReplies(t *testing.T) {
 	needs.Speed(t)
 	v := connect(t, cluster(t).addr("linux"))
@@ -288,16 +288,16 @@ func TestMulti_LongReplies(t *testing.T) {
 		}
 		got := v.reply()
 		if !strings.HasPrefix(got, c.want) || len(got) > 17_000_000 {
-			t.Errorf("%.20s is answered %.100q, %d bytes long", c.command, got, len(got))
+			t.Errorf("%.20s: unexpected reply %.100q of %d bytes", c.command, got, len(got))
 		}
 		if c.command == "MGET l1 m1" && strings.Count(got, "-TOOLARGE ") != 4 {
-			t.Errorf("%d have no room", strings.Count(got, "-TOOLARGE "))
+			t.Errorf("%d replies were too large, want 4", strings.Count(got, "-TOOLARGE "))
 		}
 	}
 	v.want("GET m1", "$1\r\n1\r\n")
 }
 
-// The pipelines of redis-py are transactions, whatever they hold.
+// Server commands work inside MULTI, because redis-py wraps every pipeline in a transaction.
 func TestMulti_CommandsAboutTheServer(t *testing.T) {
 	v := connect(t, cluster(t).addr("mac"))
 	v.want("MULTI", "+OK\r\n")

@@ -13,13 +13,13 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A pipeline that reads what it wrote does not wait for the disk in between: all
-// its writes are with the store before the first is durable.
+// A pipeline that reads its own writes does not wait for the disk in between. All its writes reach the store before the
+// first is durable.
 func TestOrder_NoCommitInBetween(t *testing.T) {
 	t.Parallel()
 	const rounds = 40
 	for name, tt := range map[string]struct {
-		round   string // %d is its number
+		round   string // %d is the number of the round
 		writes  int
 		replies []string
 	}{
@@ -35,11 +35,11 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 	} {
 		for _, entry := range []string{"linux", "mac"} {
 			t.Run(name+" through "+entry, func(t *testing.T) {
-				enough := rounds * tt.writes
+				threshold := rounds * tt.writes
 				if entry == "mac" && (name == "reads first" || name == "DEL EXISTS") {
-					enough = 1 // a write behind a read waits for that, and what takes several messages is several batches
+					threshold = 1 // a forwarded write waits for an earlier read, and each message is its own batch
 				}
-				s, g := gated(t, enough)
+				s, g := gated(t, threshold)
 				v := connect(t, s.addr(entry))
 				v.want("PING", "+PONG\r\n") // so that all of the pipeline is read at once
 				var text strings.Builder
@@ -54,7 +54,7 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 				select {
 				case <-g.reached:
 				case <-time.After(20 * time.Second):
-					t.Error("it waits for the disk")
+					t.Error("the pipeline is waiting for the disk")
 				}
 				g.release()
 				for i := range rounds {
@@ -76,13 +76,13 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 	}
 }
 
-// model is what a client that is alone sees.
+// model is the keyspace as a single client sees it.
 type model map[string]string
 
-// step does one command and returns what it is answered.
-func (m model) step(words []string) string {
+// apply executes one command and returns the expected reply.
+func (m model) apply(words []string) string {
 	text := func(s string) string { return fmt.Sprintf("$%d\r\n%s\r\n", len(s), s) }
-	value, there := m[words[1]]
+	value, exists := m[words[1]]
 	null := "$-1\r\n"
 	switch words[0] {
 	case "SET":
@@ -90,7 +90,7 @@ func (m model) step(words []string) string {
 		return "+OK\r\n"
 	case "GETSET":
 		m[words[1]] = words[2]
-		if !there {
+		if !exists {
 			return null
 		}
 		return text(value)
@@ -98,7 +98,7 @@ func (m model) step(words []string) string {
 		m[words[1]] += words[2]
 		return fmt.Sprintf(":%d\r\n", len(m[words[1]]))
 	case "GET":
-		if !there {
+		if !exists {
 			return null
 		}
 		return text(value)
@@ -106,11 +106,11 @@ func (m model) step(words []string) string {
 		return fmt.Sprintf(":%d\r\n", len(value))
 	case "DEL":
 		delete(m, words[1])
-		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[there]
+		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[exists]
 	case "EXISTS":
-		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[there]
+		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[exists]
 	case "RENAME":
-		if !there {
+		if !exists {
 			return "-ERR no such key\r\n"
 		}
 		delete(m, words[1])
@@ -118,7 +118,7 @@ func (m model) step(words []string) string {
 		return "+OK\r\n"
 	case "INCR":
 		n, err := strconv.Atoi(value)
-		if there && err != nil {
+		if exists && err != nil {
 			return "-ERR value is not an integer or out of range\r\n"
 		}
 		m[words[1]] = strconv.Itoa(n + 1)
@@ -126,15 +126,15 @@ func (m model) step(words []string) string {
 	case "MGET":
 		all := fmt.Sprintf("*%d\r\n", len(words)-1)
 		for _, key := range words[1:] {
-			all += m.step([]string{"GET", key})
+			all += m.apply([]string{"GET", key})
 		}
 		return all
 	}
 	panic(words[0])
 }
 
-// Random pipelines over few keys, with values of all sizes, are answered as if each
-// command waited for the one before.
+// Random pipelines over a few keys, with values of all sizes, get the same replies as if each command had waited for
+// the one before.
 func TestOrder_RandomPipelines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -163,7 +163,7 @@ func randomPipelines(t *testing.T, s *servers, seeds uint64) {
 				case "SET", "GETSET":
 					words = append(words, value())
 				case "INCR":
-					if entry == "mac" { // of what is no number, and long, another node may say: try again
+					if entry == "mac" { // a forwarded INCR of a long value may be told to retry, so use other keys
 						words[1] = "l" + words[1]
 					}
 				case "APPEND":
@@ -177,7 +177,7 @@ func randomPipelines(t *testing.T, s *servers, seeds uint64) {
 					words = []string{"GET", words[1]}
 				}
 				text.WriteString(command(words...))
-				want.WriteString(m.step(words))
+				want.WriteString(m.apply(words))
 			}
 			var sending sync.WaitGroup
 			sending.Go(func() { v.send(text.String()) })

@@ -10,7 +10,7 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// BenchmarkOutcome is a get that a client has the owner bring to its end, at 64 callers of one connection.
+// BenchmarkOutcome measures gets that the owner coordinates for the client, with 64 callers on one connection.
 //
 //	go test ./nodes/redis -run '^$' -bench Outcome -count 5
 func BenchmarkOutcome(b *testing.B) {

@@ -10,8 +10,8 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// BenchmarkPeer is what carries requests to a peer, at 64 callers of one connection.
-// .ci/go-clients compares it with rueidis.
+// BenchmarkPeer measures requests to a peer, with 64 callers on one connection. .ci/go-clients compares it with
+// rueidis.
 //
 //	go test ./nodes/redis -run '^$' -bench Peer -count 5
 func BenchmarkPeer(b *testing.B) {
@@ -32,30 +32,30 @@ func BenchmarkPeer(b *testing.B) {
 	benchConn(b, conn, get)
 }
 
-// benchConn sends gets of 64 callers over a connection that has said hello.
+// benchConn sends gets from 64 callers over a connection that has completed the handshake.
 func benchConn(b *testing.B, conn net.Conn, get []byte) {
 	b.Helper()
-	asking := mux.New()
+	client := mux.New()
 	done := make(chan error, 1)
-	go func() { done <- asking.Run(conn, false) }()
+	go func() { done <- client.Run(conn, false) }()
 	b.SetParallelism(32)
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
 		replies := make(replies, 1)
 		for pb.Next() {
-			if _, err := asking.Send(mux.Request{Op: events.OpGet, Message: get}, replies); err != nil {
+			if _, err := client.Send(mux.Request{Op: events.OpGet, Message: get}, replies); err != nil {
 				b.Error(err)
 			} else if err := <-replies; err != nil {
 				b.Error(err)
 			}
 		}
 	})
-	asking.Fail(net.ErrClosed)
+	client.Fail(net.ErrClosed)
 	<-done
 }
 
-// replies holds the errors of what was asked.
+// replies receives the error of each request.
 type replies chan error
 
 func (r replies) Receive(_ []byte, err error) { r <- err }

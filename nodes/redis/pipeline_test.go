@@ -15,8 +15,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// TestServer_Order changes and reads keys in one pipeline, through their owner
-// and through another node: each command sees what those before it did.
+// Each command of a pipeline sees the effects of those before it, on the owner and through another node.
 func TestServer_Order(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
@@ -32,7 +31,7 @@ func TestServer_Order(t *testing.T) {
 			v.reply()
 			old := fmt.Sprint("old", i)
 			v.send("GET l1\r\nRENAME l1 l2\r\nGET l2\r\nGET l1\r\n" + // RENAME touches two keys
-				"SET l1 " + old + "\r\n" + message("get\n{\"key\":\"l1\"}") + // a message that is forwarded, one
+				"SET l1 " + old + "\r\n" + message("get\n{\"key\":\"l1\"}") + // a forwarded DHT message
 				message("put\n{\"key\":\"l1\",\"value\":\"new\"}") + "GET l1\r\n" +
 				message("update\n{\"key\":\"l1\",\"update\":\"rename\",\"other\":\"l2\"}") + "GET l2\r\n")
 			for n, want := range []string{"$1\r\na\r\n", "+OK\r\n", "$1\r\na\r\n", "$-1\r\n", "+OK\r\n", "\n" + old + "\r\n", `"status":"stored"`, "$3\r\nnew\r\n", `"status":"stored"`, "$3\r\nnew\r\n"} {
@@ -44,8 +43,7 @@ func TestServer_Order(t *testing.T) {
 	}
 }
 
-// TestServer_ManyLargeOldValues takes values out of a node, more than one message
-// can carry, in one pipeline: each comes.
+// A pipeline receives all its values, even if they exceed what one message between nodes can hold.
 func TestServer_ManyLargeOldValues(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -55,7 +53,7 @@ func TestServer_ManyLargeOldValues(t *testing.T) {
 	value := strings.Repeat("v", 1_000_000)
 	keys, gets := strings.Builder{}, strings.Builder{}
 	for i := range count {
-		if got := v.ask(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$%d\r\nl1%d\r\n$%d\r\n%s", len(fmt.Sprint("l1", i)), i, len(value), value)); got != "+OK\r\n" {
+		if got := v.do(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$%d\r\nl1%d\r\n$%d\r\n%s", len(fmt.Sprint("l1", i)), i, len(value), value)); got != "+OK\r\n" {
 			t.Fatal(got)
 		}
 		fmt.Fprintf(&keys, " l1%d", i)
@@ -71,16 +69,15 @@ func TestServer_ManyLargeOldValues(t *testing.T) {
 		}
 		for i := range count {
 			if got := v.reply(); got != want {
-				t.Fatalf("%.20s: value %d is %.100q", command, i, got)
+				t.Fatalf("%.20s: value %d is %.100q, want the stored value", command, i, got)
 			}
 		}
 	}
 	v.want("EXISTS"+keys.String(), ":0\r\n")
 }
 
-// TestServer_SilentOwnerOnce asks a node that never answers again and again in one
-// pipeline: it is waited for once.
-func TestServer_SilentOwnerOnce(t *testing.T) {
+// A pipeline of many commands for an unresponsive node waits for only one timeout.
+func TestServer_WaitsOnceForUnresponsiveOwner(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -91,8 +88,8 @@ func TestServer_SilentOwnerOnce(t *testing.T) {
 	}
 	const timeout = 500 * time.Millisecond
 	var waits atomic.Int64 // connections: repeated timeouts make mac reconnect
-	silent := fakePeer(t, info, func(_ net.Conn, ended <-chan struct{}) { waits.Add(1); <-ended })
-	server := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Timeout: timeout, Peers: map[string]string{"linux": silent}})
+	unresponsive := fakePeer(t, info, func(_ net.Conn, done <-chan struct{}) { waits.Add(1); <-done })
+	server := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Timeout: timeout, Peers: map[string]string{"linux": unresponsive}})
 	v := connect(t, server.Addr().String())
 	const rounds = 20
 	v.send(strings.Repeat("SET l1 x\r\nGET l1\r\nCLIENT SETNAME x\r\n", rounds)) // CLIENT waits for what precedes it
@@ -102,22 +99,22 @@ func TestServer_SilentOwnerOnce(t *testing.T) {
 			continue
 		}
 		if got := v.reply(); !strings.Contains(got, "linux") || !strings.HasPrefix(got, "-OWNEROFFLINE ") && !strings.HasPrefix(got, "-UNKNOWN ") {
-			t.Errorf("reply %d is %q", i, got)
+			t.Errorf("reply %d is %q, want OWNEROFFLINE or UNKNOWN for linux", i, got)
 		}
 	}
 	if n := waits.Load(); n > 2 { // reads and writes time out separately
-		t.Errorf("linux was waited for on %d connections", n)
+		t.Errorf("mac waited for linux on %d connections, want at most 2", n)
 	}
 }
 
-// TestServer_CutsBrowsersOff sends what a web page can make a browser send.
-func TestServer_CutsBrowsersOff(t *testing.T) {
+// A web page cannot make a browser execute commands: a connection that sends HTTP is closed.
+func TestServer_RejectsHTTP(t *testing.T) {
 	s := cluster(t)
 	for _, head := range []string{"POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: localhost\r\n", "post x\r\n"} {
 		v := connect(t, s.addr("mac"))
 		v.send(head + "\r\nset l1 stolen\r\n")
 		if text, err := io.ReadAll(v.in); strings.Contains(string(text), "OK") {
-			t.Errorf("%q is answered %q, %v", head, text, err)
+			t.Errorf("%q: got %q, %v; want no command executed", head, text, err)
 		}
 		connect(t, s.addr("mac")).want("GET l1", "$-1\r\n")
 	}

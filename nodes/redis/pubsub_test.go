@@ -16,42 +16,42 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// wire brings messages from each of several nodes to the others. Safe for concurrent use.
-type wire struct {
+// fakeBus delivers each node's messages to the other nodes. It is safe for concurrent use.
+type fakeBus struct {
 	copies events.Copies
 
-	mu    sync.Mutex // guards what follows
-	ears  map[*wireEnd]func(channel, message []byte)
-	votes int
-	watch map[*wireEnd]*feed.Follower
+	mu        sync.Mutex // guards what follows
+	listeners map[*busEndpoint]func(channel, message []byte)
+	votes     int
+	watch     map[*busEndpoint]*feed.Follower
 }
 
-// wireEnd is that of one node.
-type wireEnd struct{ *wire }
+// busEndpoint is one node's connection to a fakeBus.
+type busEndpoint struct{ *fakeBus }
 
-func (w *wireEnd) Publish(channel, message []byte) error {
+func (w *busEndpoint) Publish(channel, message []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for other, hear := range w.ears {
+	for other, deliver := range w.listeners {
 		if other != w {
-			hear(channel, message)
+			deliver(channel, message)
 		}
 	}
 	return nil
 }
 
-func (w *wireEnd) Listen(hear func(channel, message []byte)) (stop func(), err error) {
+func (w *busEndpoint) Listen(deliver func(channel, message []byte)) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ears[w] = hear
+	w.listeners[w] = deliver
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.ears, w)
+		delete(w.listeners, w)
 	}, nil
 }
 
-func (w *wireEnd) Watch(h feed.Handler) (stop func(), err error) {
+func (w *busEndpoint) Watch(h feed.Handler) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.watch[w] = feed.NewFollower(h, nil)
@@ -63,7 +63,7 @@ func (w *wireEnd) Watch(h feed.Handler) (stop func(), err error) {
 }
 
 // notify passes the events of all nodes to the followers, as votes.
-func (w *wire) notify(e events.Event) {
+func (w *fakeBus) notify(e events.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.votes++
@@ -75,58 +75,60 @@ func (w *wire) notify(e events.Event) {
 	}
 }
 
-// talking are three nodes whose clients can send each other messages.
-func talking(t *testing.T, copies events.Copies, adjust ...func(*nodetest.Cluster)) *servers {
+// clusterWithBus starts three nodes that are connected by a fakeBus.
+func clusterWithBus(t *testing.T, copies events.Copies, adjust ...func(*nodetest.Cluster)) *servers {
 	t.Helper()
-	w := &wire{ears: map[*wireEnd]func(channel, message []byte){}, watch: map[*wireEnd]*feed.Follower{}}
+	w := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){}, watch: map[*busEndpoint]*feed.Follower{}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	w.copies, c.Notify = copies, w.notify
 	for _, f := range adjust {
 		f(c)
 	}
 	options := redistest.Options{Meet: true, Timeout: 20 * time.Second}
-	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &wireEnd{w} })
+	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &busEndpoint{w} })
 }
 
-// Whoever has subscribed hears what is published through any node, in the order in which one client has sent it.
+// Subscribers receive messages published through any node, in the order in which each client sent them.
 func TestPublish_ThroughAnyNode(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
-	old, new, sender := connect(t, s.addr("linux")), connect(t, s.addr("mac")), connect(t, s.addr("mac"))
-	old.want("SUBSCRIBE news sport", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
-	if got := old.reply(); got != "*3\r\n$9\r\nsubscribe\r\n$5\r\nsport\r\n:2\r\n" {
-		t.Errorf("the second channel is answered %q", got)
+	s := clusterWithBus(t, 1)
+	resp2, resp3, sender := connect(t, s.addr("linux")), connect(t, s.addr("mac")), connect(t, s.addr("mac"))
+	resp2.want("SUBSCRIBE news sport", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+	if got := resp2.reply(); got != "*3\r\n$9\r\nsubscribe\r\n$5\r\nsport\r\n:2\r\n" {
+		t.Errorf("got %q, want the confirmation of the second channel", got)
 	}
-	new.ask("HELLO 3")
-	new.want("PSUBSCRIBE n?ws*", ">3\r\n$10\r\npsubscribe\r\n$5\r\nn?ws*\r\n:1\r\n")
+	resp3.do("HELLO 3")
+	resp3.want("PSUBSCRIBE n?ws*", ">3\r\n$10\r\npsubscribe\r\n$5\r\nn?ws*\r\n:1\r\n")
 	for i := range 10 {
-		sender.want(fmt.Sprintf("PUBLISH news %d", i), ":1\r\n") // of its node
+		sender.want(fmt.Sprintf("PUBLISH news %d", i), ":1\r\n") // counts only the subscribers of its own node
 	}
 	for i := range 10 {
-		if got, want := old.reply(), fmt.Sprintf("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\n%d\r\n", i); got != want {
-			t.Errorf("with RESP2 it reads %q, want %q", got, want)
+		if got, want := resp2.reply(),
+			fmt.Sprintf("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\n%d\r\n", i); got != want {
+			t.Errorf("RESP2: got %q, want %q", got, want)
 		}
-		if got, want := new.reply(), fmt.Sprintf(">4\r\n$8\r\npmessage\r\n$5\r\nn?ws*\r\n$4\r\nnews\r\n$1\r\n%d\r\n", i); got != want {
-			t.Errorf("with RESP3 it reads %q, want %q", got, want)
+		if got, want := resp3.reply(),
+			fmt.Sprintf(">4\r\n$8\r\npmessage\r\n$5\r\nn?ws*\r\n$4\r\nnews\r\n$1\r\n%d\r\n", i); got != want {
+			t.Errorf("RESP3: got %q, want %q", got, want)
 		}
 	}
-	new.want("GET l1", "_\r\n")
-	old.want("GET l1", "-ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context\r\n")
-	old.want("PING", "*2\r\n$4\r\npong\r\n$0\r\n\r\n")
-	old.want("UNSUBSCRIBE news", "*3\r\n$11\r\nunsubscribe\r\n$4\r\nnews\r\n:1\r\n")
-	old.want("UNSUBSCRIBE", "*3\r\n$11\r\nunsubscribe\r\n$5\r\nsport\r\n:0\r\n")
-	old.want("UNSUBSCRIBE", "*3\r\n$11\r\nunsubscribe\r\n$-1\r\n:0\r\n")
-	old.want("GET l1", "$-1\r\n")
+	resp3.want("GET l1", "_\r\n")
+	resp2.want("GET l1", "-ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context\r\n")
+	resp2.want("PING", "*2\r\n$4\r\npong\r\n$0\r\n\r\n")
+	resp2.want("UNSUBSCRIBE news", "*3\r\n$11\r\nunsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+	resp2.want("UNSUBSCRIBE", "*3\r\n$11\r\nunsubscribe\r\n$5\r\nsport\r\n:0\r\n")
+	resp2.want("UNSUBSCRIBE", "*3\r\n$11\r\nunsubscribe\r\n$-1\r\n:0\r\n")
+	resp2.want("GET l1", "$-1\r\n")
 	sender.want("PUBSUB NUMPAT", ":1\r\n")
-	new.want("RESET", "+RESET\r\n")
+	resp3.want("RESET", "+RESET\r\n")
 	sender.want("PUBSUB NUMPAT", ":0\r\n")
 	sender.want("PUBLISH news x", ":0\r\n")
 }
 
-// The subscriptions of all clients together take a bounded memory, which they give back.
+// The subscriptions of all clients share a memory limit. Unsubscribing frees their share.
 func TestSubscribe_Bounded(t *testing.T) {
 	needs.Speed(t)
-	v := connect(t, talking(t, 1).addr("linux"))
+	v := connect(t, clusterWithBus(t, 1).addr("linux"))
 	subscribe := func(i int) string {
 		name := fmt.Sprint(i, strings.Repeat("x", 1<<20-1000))
 		v.send(fmt.Sprintf("*2\r\n$9\r\nSUBSCRIBE\r\n$%d\r\n%s\r\n", len(name), name))
@@ -134,43 +136,43 @@ func TestSubscribe_Bounded(t *testing.T) {
 	}
 	for i := range 65 {
 		if got := subscribe(i); strings.HasPrefix(got, "-ERR ") != (i == 64) {
-			t.Fatalf("subscription %d is answered %.80q", i, got)
+			t.Fatalf("subscription %d: got %.80q, want an error only for the last", i, got)
 		}
 	}
 	v.want("RESET", "+RESET\r\n")
 	if got := subscribe(0); got[0] != '*' {
-		t.Errorf("afterwards it is answered %.80q", got)
+		t.Errorf("after RESET: got %.80q, want a subscription", got)
 	}
 }
 
 func TestPubSub_Counts(t *testing.T) {
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	a, b, v := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))
-	a.ask("SUBSCRIBE news")
-	b.ask("SUBSCRIBE news")
-	b.ask("SUBSCRIBE sport")
+	a.do("SUBSCRIBE news")
+	b.do("SUBSCRIBE news")
+	b.do("SUBSCRIBE sport")
 	v.want("PUBSUB CHANNELS", "*2\r\n$4\r\nnews\r\n$5\r\nsport\r\n")
 	v.want("PUBSUB CHANNELS s*", "*1\r\n$5\r\nsport\r\n")
 	v.want("PUBSUB NUMSUB news sport nothing", "*6\r\n$4\r\nnews\r\n:2\r\n$5\r\nsport\r\n:1\r\n$7\r\nnothing\r\n:0\r\n")
 	b.want("QUIT", "+OK\r\n")
 	if _, err := b.in.ReadByte(); err == nil {
-		t.Error("who has quit reads something")
+		t.Error("the connection is still open after QUIT")
 	}
 	v.want("PUBSUB NUMSUB news sport", "*4\r\n$4\r\nnews\r\n:1\r\n$5\r\nsport\r\n:0\r\n")
 }
 
-// Messages never stand in the middle of a reply, however long that is.
+// A message is never inserted into the middle of a reply, however long the reply is.
 func TestPublish_BetweenReplies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	v, sender := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
 	value := strings.Repeat("v", 100_000)
 	v.send(command("SET", "l1", value))
 	v.reply()
-	v.ask("HELLO 3")
-	v.ask("SUBSCRIBE news")
+	v.do("HELLO 3")
+	v.do("SUBSCRIBE news")
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for range 200 {
@@ -187,19 +189,19 @@ func TestPublish_BetweenReplies(t *testing.T) {
 		case "*3\r\n" + one + one + one:
 			replies++
 		default:
-			t.Fatalf("it reads %.100q", got)
+			t.Fatalf("got %.100q, want a whole message or reply", got)
 		}
 	}
 	sending.Wait()
 }
 
-// What happens to keys is published, once though three nodes say so.
+// A change to a key is published once, although all three owners report it.
 func TestKeyspaceNotifications(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 3)
+	s := clusterWithBus(t, 3)
 	v, writer := connect(t, s.addr("mac")), connect(t, s.addr("linux"))
 	writer.want("CONFIG SET notify-keyspace-events KEA", "+OK\r\n")
-	v.ask("PSUBSCRIBE __key*__:*")
+	v.do("PSUBSCRIBE __key*__:*")
 	writer.want("SET l1 v", "+OK\r\n")
 	writer.want("DEL l1", ":1\r\n")
 	var got []string
@@ -208,42 +210,42 @@ func TestKeyspaceNotifications(t *testing.T) {
 	}
 	want := []string{"__keyspace@0__:l1 set", "__keyevent@0__:set l1", "__keyspace@0__:l1 del", "__keyevent@0__:del l1"}
 	if !slices.Equal(got, want) {
-		t.Errorf("it hears %q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// Who hears everything is told of keys only where somebody has asked for that, and of what was asked for.
+// A subscriber to "*" gets keyspace notifications only once they have been configured, and only the configured kinds.
 func TestKeyspaceNotifications_Chosen(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	before, after := connect(t, s.addr("mac")), connect(t, s.addr("mac"))
-	before.ask("PSUBSCRIBE *")
+	before.do("PSUBSCRIBE *")
 	writer := connect(t, s.addr("mac"))
 	writer.want("CONFIG GET notify-keyspace-events", "*2\r\n$22\r\nnotify-keyspace-events\r\n$3\r\nAKE\r\n")
 	writer.want("CONFIG SET notify-keyspace-events Eg", "+OK\r\n")
 	writer.want("CONFIG GET notify-keyspace-events", "*2\r\n$22\r\nnotify-keyspace-events\r\n$2\r\ngE\r\n")
-	after.ask("PSUBSCRIBE *")
+	after.do("PSUBSCRIBE *")
 	writer.want("SET l1 v", "+OK\r\n")
 	writer.want("DEL l1", ":1\r\n")
 	writer.want("PUBLISH news x", ":2\r\n")
 	if got := strings.Join(bulks(after.reply())[2:], " "); got != "__keyevent@0__:del l1" {
-		t.Errorf("it hears %q", got)
+		t.Errorf("got %q, want the del event", got)
 	}
 	for _, v := range []*rawClient{before, after} {
 		if got := strings.Join(bulks(v.reply())[2:], " "); got != "news x" {
-			t.Errorf("it hears %q, want what was published", got)
+			t.Errorf("got %q, want the published message", got)
 		}
 	}
 }
 
-// A client that reads nothing is cut off, and holds up nobody.
+// A subscriber that does not read is disconnected, and does not block publishers.
 func TestPublish_SlowReader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	slow, sender := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
-	slow.ask("SUBSCRIBE news")
+	slow.do("SUBSCRIBE news")
 	publish := command("PUBLISH", "news", strings.Repeat("x", 1<<20))
 	for sent := 0; ; sent++ {
 		sender.send(publish)
@@ -251,7 +253,7 @@ func TestPublish_SlowReader(t *testing.T) {
 			return
 		}
 		if sent > 1000 {
-			t.Fatal("a gigabyte waits for it")
+			t.Fatal("the subscriber is still connected with a backlog of 1 GB")
 		}
 	}
 }
@@ -263,10 +265,10 @@ func TestPublish_NoBus(t *testing.T) {
 	v.want("SUBSCRIBE news", want)
 }
 
-// A client that wants no replies still waits to hear that it has subscribed.
+// Subscriptions are confirmed even after CLIENT REPLY OFF.
 func TestSubscribe_WithoutReplies(t *testing.T) {
 	t.Parallel()
-	v := connect(t, talking(t, 1).addr("mac"))
+	v := connect(t, clusterWithBus(t, 1).addr("mac"))
 	v.send("CLIENT REPLY OFF\r\nPING\r\n")
 	v.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
 	v.send("PING\r\n")

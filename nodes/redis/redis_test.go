@@ -18,8 +18,8 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// With -redis ADDR the replies of a fresh redis-server 7.0, started with
-// --appendonly yes, become those that are expected.
+// With -redis ADDR, the golden files are recorded from that server, which must be a fresh redis-server 7.0 started with
+// --appendonly yes.
 var redisAddr = flag.String("redis", "", "record the replies of the Redis at this `address`")
 
 // rawClient is a client that sends bytes and reads raw replies.
@@ -36,7 +36,7 @@ func connect(tb testing.TB, addr string) *rawClient {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // for a machine that is busy
+	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // generous, for busy machines
 	return &rawClient{tb, conn, bufio.NewReader(conn)}
 }
 
@@ -47,7 +47,7 @@ func (v *rawClient) send(text string) {
 	}
 }
 
-// reply reads one reply of any kind, as it came.
+// reply reads one reply of any kind, verbatim.
 func (v *rawClient) reply() string {
 	v.Helper()
 	line, err := v.in.ReadString('\n')
@@ -76,8 +76,8 @@ func (v *rawClient) reply() string {
 	return line
 }
 
-// ask sends an inline command and returns its reply.
-func (v *rawClient) ask(command string) string {
+// do sends an inline command and returns its reply.
+func (v *rawClient) do(command string) string {
 	v.Helper()
 	v.send(command + "\r\n")
 	return v.reply()
@@ -85,12 +85,12 @@ func (v *rawClient) ask(command string) string {
 
 func (v *rawClient) want(command, reply string) {
 	v.Helper()
-	if got := v.ask(command); got != reply {
-		v.Errorf("%s is answered %q, want %q", command, got, reply)
+	if got := v.do(command); got != reply {
+		v.Errorf("%s: got %q, want %q", command, got, reply)
 	}
 }
 
-// cluster starts three nodes; see [nodetest.Three] for who owns what.
+// cluster starts three nodes with one copy. See [nodetest.Three] for their rules.
 func cluster(tb testing.TB) *servers { return clusterOf(tb, 1) }
 
 func clusterOf(tb testing.TB, copies events.Copies) *servers {
@@ -104,18 +104,18 @@ func clientOfNewCluster(tb testing.TB, copies events.Copies) *rawClient {
 	return connect(tb, clusterOf(tb, copies).addr("linux"))
 }
 
-func TestServer_AnswersAsRedis(t *testing.T) {
+func TestServer_RepliesLikeRedis(t *testing.T) {
 	t.Parallel()
-	answersAsRedis(t, "commands", "replies", clientOfNewCluster)
+	compareWithGolden(t, "commands", "replies", clientOfNewCluster)
 }
 
-func TestScripts_AnswerAsRedis(t *testing.T) {
+func TestScripts_ReplyLikeRedis(t *testing.T) {
 	t.Parallel()
-	answersAsRedis(t, "scripts", "scripts", clientOfNewCluster)
+	compareWithGolden(t, "scripts", "scripts", clientOfNewCluster)
 }
 
-// answersAsRedis sends the commands of a file, and compares what is answered with what Redis has answered.
-func answersAsRedis(t *testing.T, commands, replies string, start func(testing.TB, events.Copies) *rawClient) {
+// compareWithGolden sends the commands in a file, and compares the replies with those recorded from Redis.
+func compareWithGolden(t *testing.T, commands, replies string, start func(testing.TB, events.Copies) *rawClient) {
 	script, err := os.ReadFile("testdata/" + commands + ".txt")
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func answersAsRedis(t *testing.T, commands, replies string, start func(testing.T
 		golden := "testdata/" + replies + proto + ".txt"
 		if *redisAddr != "" {
 			v := connect(t, *redisAddr)
-			v.ask("FLUSHALL")
+			v.do("FLUSHALL")
 			if err := os.WriteFile(golden, []byte(strings.Join(v.replay(proto, script), "\n")+"\n"), 0o644); err != nil {
 				t.Fatal(err)
 			}
@@ -136,7 +136,7 @@ func answersAsRedis(t *testing.T, commands, replies string, start func(testing.T
 		lines := strings.Split(string(want), "\n")
 		for _, copies := range []events.Copies{1, 3} {
 			v := start(t, copies)
-			v.want("DHT LEVEL all", "+OK\r\n") // else the last owner to store a key may be linux, which lists its own
+			v.want("DHT LEVEL all", "+OK\r\n") // otherwise linux, which lists its own keys, may not have stored one yet
 			for i, got := range v.replay(proto, script) {
 				if got != lines[i] {
 					t.Errorf("RESP%s, copies = %s: %s\nRedis: %s", proto, copies, got, lines[i])
@@ -148,10 +148,10 @@ func answersAsRedis(t *testing.T, commands, replies string, start func(testing.T
 
 // replay sends a script and returns a line for each command.
 func (v *rawClient) replay(proto string, script []byte) (lines []string) {
-	v.ask("HELLO " + proto)
+	v.do("HELLO " + proto)
 	for line := range bytes.Lines(script) {
 		if line := strings.TrimSpace(string(line)); line != "" && line[0] != '#' {
-			lines = append(lines, fmt.Sprintf("%-40s %q", line, v.ask(line)))
+			lines = append(lines, fmt.Sprintf("%-40s %q", line, v.do(line)))
 		}
 	}
 	return lines

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// BenchmarkScriptsBesideRedis measures the release of a lock, which is a script that reads and deletes, beside a
-// redis-server that syncs every write, in interleaved rounds.
+// BenchmarkScriptsBesideRedis measures releasing a lock with a script that reads and deletes a key. It compares a node
+// with a redis-server that syncs every write, in interleaved rounds.
 //
 //	go test ./nodes/redis -run '^$' -bench ScriptsBesideRedis -benchtime 5x
 func BenchmarkScriptsBesideRedis(b *testing.B) {
@@ -31,7 +31,7 @@ func BenchmarkScriptsBesideRedis(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// takeLocks sets so many keys, as redis-benchmark names them.
+// takeLocks sets n keys, named as redis-benchmark names them.
 func takeLocks(b *testing.B, addr string, n int) {
 	b.Helper()
 	v := connect(b, addr)

@@ -8,33 +8,33 @@ import (
 	"dht/events"
 )
 
-// A script is one step, through whichever node and at every number of copies: it reads, decides and writes.
-func TestScripts_AreOneStep(t *testing.T) {
+// A script that reads, decides and writes is atomic, through any node and with any number of copies.
+func TestScripts_AreAtomic(t *testing.T) {
 	t.Parallel()
 	const take = `EVAL "local n = tonumber(redis.call('get',KEYS[1]) or 0) if n == 50 then return 0 end ` +
 		`redis.call('set',KEYS[1],n+1) return 1" 1 l1`
 	for _, copies := range []events.Copies{1, 3} {
 		s := clusterOf(t, copies)
 		var taken atomic.Int64
-		together(t, s, 8, func(v *rawClient, _ int) {
+		concurrently(t, s, 8, func(v *rawClient, _ int) {
 			for range 10 {
-				switch got := v.ask(take); got {
+				switch got := v.do(take); got {
 				case ":1\r\n":
 					taken.Add(1)
 				case ":0\r\n":
 				default:
-					t.Errorf("answered %q", got)
+					t.Errorf("got %q, want 0 or 1", got)
 				}
 			}
 		})
 		if taken.Load() != 50 {
-			t.Errorf("copies = %s: %d times", copies, taken.Load())
+			t.Errorf("copies = %s: the script succeeded %d times, want 50", copies, taken.Load())
 		}
 		connect(t, s.addr("linux")).want("GET l1", "$2\r\n50\r\n")
 	}
 }
 
-// What a script must not do changes nothing.
+// A script that is refused or stopped changes nothing.
 func TestScripts_Refused(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -49,8 +49,8 @@ func TestScripts_Refused(t *testing.T) {
 		`EVAL "return redis.call('set',KEYS[1],('x'):rep(2^20))" 1 l1`:       "-TOOLARGE ",
 		`EVAL "return redis.call('select',16)" 0`:                            "-ERR DB index is out of range",
 	} {
-		if got := v.ask(text); !strings.HasPrefix(got, want) {
-			t.Errorf("%s is answered %q", text, got)
+		if got := v.do(text); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: unexpected reply %q", text, got)
 		}
 		v.want("GET l1", "$1\r\n1\r\n")
 	}
@@ -61,7 +61,7 @@ func TestScripts_Refused(t *testing.T) {
 	v.want("EXEC", "*3\r\n:2\r\n:3\r\n:4\r\n")
 }
 
-// A script that was loaded at one node is known at all, until it is forgotten through any.
+// A script loaded on one node is known on all, until SCRIPT FLUSH is sent to any of them.
 func TestScripts_KnownEverywhere(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
@@ -77,17 +77,17 @@ func TestScripts_KnownEverywhere(t *testing.T) {
 	}
 }
 
-// What a script or a transaction publishes is heard once, when it is done: however often it had to be tried.
+// A message from a script or a transaction is published once, after the commit, however often it was retried.
 func TestScripts_PublishOnce(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 3)
-	hears := connect(t, s.addr("linux"))
-	hears.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+	s := clusterWithBus(t, 3)
+	subscriber := connect(t, s.addr("linux"))
+	subscriber.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
 	const clients, each = 6, 10
-	together(t, s, clients, func(v *rawClient, i int) {
+	concurrently(t, s, clients, func(v *rawClient, i int) {
 		for range each {
 			if i%2 == 0 {
-				v.ask(`EVAL "local n = redis.call('incr',KEYS[1]) redis.call('publish','news',n) return n" 1 l1`)
+				v.do(`EVAL "local n = redis.call('incr',KEYS[1]) redis.call('publish','news',n) return n" 1 l1`)
 				continue
 			}
 			v.send("MULTI\r\nINCR l1\r\nPUBLISH news x\r\nEXEC\r\n")
@@ -96,40 +96,40 @@ func TestScripts_PublishOnce(t *testing.T) {
 			}
 		}
 	})
-	connect(t, s.addr("mac")).ask("PUBLISH news end")
-	heard := map[string]int{}
-	for text := ""; text != "end"; heard[text]++ {
-		text = strings.Split(hears.reply(), "\r\n")[6]
+	connect(t, s.addr("mac")).do("PUBLISH news end")
+	received := map[string]int{}
+	for text := ""; text != "end"; received[text]++ {
+		text = strings.Split(subscriber.reply(), "\r\n")[6]
 	}
-	if heard["x"] != clients/2*each || len(heard) != clients/2*each+2 {
-		t.Errorf("heard %v", heard)
+	if received["x"] != clients/2*each || len(received) != clients/2*each+2 {
+		t.Errorf("received %v, want each message once", received)
 	}
 }
 
-// Of many clients at one key each has its turn, and what one of them does wrong is no matter to the others.
-func TestScripts_ManyAtOneKey(t *testing.T) {
+// With many clients on one key, all make progress, and a failing script does not affect the others.
+func TestScripts_ContendedKey(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a second")
 	}
 	s := clusterOf(t, 3)
 	const clients, each = 30, 20
-	together(t, s, clients, func(v *rawClient, i int) {
+	concurrently(t, s, clients, func(v *rawClient, i int) {
 		for range each {
 			switch i % 5 {
 			case 0:
 				v.want(`EVAL "redis.call('incr',KEYS[1]) return ('x'):rep(2^30)" 1 l1`,
 					"-ERR the script was stopped: it took more than 64 MiB of memory; nothing was done\r\n")
 			case 1:
-				v.ask("WATCH l1")
+				v.do("WATCH l1")
 				v.send("MULTI\r\nINCR l1\r\nEXEC\r\n")
 				v.reply()
 				v.reply()
 				if v.reply() == "*-1\r\n" {
-					v.ask("INCR l1")
+					v.do("INCR l1")
 				}
 			default:
-				if got := v.ask(`EVAL "return redis.call('incr',KEYS[1])" 1 l1`); got[0] != ':' {
-					t.Errorf("answered %q", got)
+				if got := v.do(`EVAL "return redis.call('incr',KEYS[1])" 1 l1`); got[0] != ':' {
+					t.Errorf("got %q, want an integer", got)
 				}
 			}
 		}

@@ -20,23 +20,23 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// secure is a node that speaks TLS and has users, each with its role as name and "secret" as password.
-type secure struct {
+// secureServer is a node with TLS and users. Each user has its role as its name, and the password "secret".
+type secureServer struct {
 	*redistest.Server
 	addr  string
 	users *access.Users
-	tls   *tls.Config // of clients
+	tls   *tls.Config // for clients
 }
 
-func serveSecurely(t *testing.T, o redistest.Options) secure {
+func serveSecurely(t *testing.T, o redistest.Options) secureServer {
 	t.Helper()
-	folder := t.TempDir()
-	authority, err := certs.OpenAuthority(folder, "test")
+	dir := t.TempDir()
+	authority, err := certs.OpenAuthority(dir, "test")
 	if err == nil {
 		_, err = authority.Issue("linux", nil)
 	}
-	node, errNode := certs.Open(folder, "linux")
-	client, errClient := certs.Open(folder, "")
+	node, errNode := certs.Open(dir, "linux")
+	client, errClient := certs.Open(dir, "")
 	hash, errHash := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	if err := errors.Join(err, errNode, errClient, errHash); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func serveSecurely(t *testing.T, o redistest.Options) secure {
 	o.TLS, o.Users = node.Server(), access.NewUsers(logins(string(hash), access.Reader, access.Writer, access.Admin))
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	s := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], o)
-	return secure{s, s.Addr().String(), o.Users, client.Client()}
+	return secureServer{s, s.Addr().String(), o.Users, client.Client()}
 }
 
 func logins(hash string, roles ...access.Role) (list []access.Account) {
@@ -54,15 +54,15 @@ func logins(hash string, roles ...access.Role) (list []access.Account) {
 	return list
 }
 
-// connect returns a connection on which user has logged in; on which nobody has, where it is empty.
-func (s secure) connect(t *testing.T, user access.Role) *rawClient {
+// connect returns a connection that is logged in as user, or not logged in if user is empty.
+func (s secureServer) connect(t *testing.T, user access.Role) *rawClient {
 	t.Helper()
 	conn, err := tls.Dial("tcp", s.addr, s.tls)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // for a machine that is busy
+	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // generous, for busy machines
 	v := &rawClient{t, conn, bufio.NewReader(conn)}
 	if user != "" {
 		v.want("AUTH "+string(user)+" secret", "+OK\r\n")
@@ -70,21 +70,21 @@ func (s secure) connect(t *testing.T, user access.Role) *rawClient {
 	return v
 }
 
-// A client that reads more slowly than the node writes gets all of it, encrypted as it is: part of a record that does
-// not go out in time stays to be sent.
+// A slow but steady reader gets all its replies over TLS. A record that is only partly written when a write times out
+// is completed later.
 func TestSecure_SlowButSteady(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
 	t.Parallel()
-	const slow = time.Second // while the client's window is closed the system tries it more and more seldom
+	const slow = time.Second // long, because the kernel probes a closed TCP window less and less often
 	v := serveSecurely(t, redistest.Options{ClientTimeout: slow}).connect(t, access.Writer)
 	v.send(command("SET", "l1", string(large)))
 	v.reply()
 	const count = 12
 	v.send(strings.Repeat("GET l1\r\n", count))
 	want := count * len(fmt.Sprintf("$%d\r\n%s\r\n", len(large), large))
-	v.takeSteadily(want, 512<<10, slow/10)
+	v.readSteadily(want, 512<<10, slow/10)
 	v.want("PING", "+PONG\r\n")
 }
 
@@ -96,15 +96,16 @@ func TestSecure_PreAuthLimits(t *testing.T) {
 	t.Parallel()
 	s := serveSecurely(t, redistest.Options{ClientTimeout: 3 * time.Second}) // a third of it is for authentication
 	for _, line := range []string{"RESET", "AUTH reader wrong", "HELLO 3", "GET x"} {
-		many, steady := s.connect(t, ""), s.connect(t, "")
-		many.send(strings.Repeat(line+"\r\n", 100))
-		if text, err := io.ReadAll(many.in); err != nil || strings.Count(string(text), "\r\n") > 20 {
-			t.Errorf("%s is answered %d times: %v", line, strings.Count(string(text), "\r\n"), err)
+		burst, steady := s.connect(t, ""), s.connect(t, "")
+		burst.send(strings.Repeat(line+"\r\n", 100))
+		if text, err := io.ReadAll(burst.in); err != nil || strings.Count(string(text), "\r\n") > 20 {
+			t.Errorf("%s got %d replies, %v; want at most 20 and a disconnect",
+				line, strings.Count(string(text), "\r\n"), err)
 		}
 		tick := time.NewTicker(200 * time.Millisecond)
 		defer tick.Stop()
-		said := 0
-		for ; said < 14; said++ {
+		sent := 0
+		for ; sent < 14; sent++ {
 			<-tick.C
 			if _, err := io.WriteString(steady.Conn, line+"\r\n"); err != nil {
 				break
@@ -113,8 +114,8 @@ func TestSecure_PreAuthLimits(t *testing.T) {
 				break
 			}
 		}
-		if said == 14 {
-			t.Errorf("who says %s now and then stays", line)
+		if sent == 14 {
+			t.Errorf("a client that keeps sending %s without logging in was not disconnected", line)
 		}
 	}
 }
@@ -130,11 +131,11 @@ func TestSecure_MonitorRemoved(t *testing.T) {
 	writer.send("PING secret\r\n")
 	writer.reply()
 	if text, err := io.ReadAll(v.in); err != nil || strings.Contains(string(text), "secret") {
-		t.Errorf("it is shown %q, %v", text, err)
+		t.Errorf("the removed user's monitor got %q, %v; want a disconnect", text, err)
 	}
 }
 
-// RESET leaves nobody logged in, as Redis has it: pools say it before somebody else gets the connection.
+// RESET logs the user out, as in Redis. Pools send it before they reuse a connection.
 func TestSecure_ResetForgetsTheUser(t *testing.T) {
 	t.Parallel()
 	v := serveSecurely(t, redistest.Options{}).connect(t, access.Reader)
@@ -142,7 +143,7 @@ func TestSecure_ResetForgetsTheUser(t *testing.T) {
 	v.want("GET x", "-NOAUTH Authentication required.\r\n")
 }
 
-// A handshake is short. The node neither waits for a long one nor keeps it.
+// The node disconnects a client that announces an oversized TLS handshake, without waiting for the rest.
 func TestSecure_LongHandshake(t *testing.T) {
 	conn, err := net.Dial("tcp", serveSecurely(t, redistest.Options{ClientTimeout: time.Hour}).addr)
 	if err != nil {
@@ -156,6 +157,6 @@ func TestSecure_LongHandshake(t *testing.T) {
 	_, _ = conn.Write(append(head, part...))
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 	if _, err := io.ReadAll(conn); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error("the node waits for the rest")
+		t.Error("the node is waiting for the rest of the handshake")
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// Whatever a pipeline asks of one key comes out in its order, whoever owns it.
+// Pipelined commands on one key are executed in order, whichever node owns it.
 func TestServer_PipelineKeepsOrder(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	for _, key := range []string{"l", "m", "a"} {
@@ -30,19 +30,19 @@ func TestServer_PipelineKeepsOrder(t *testing.T) {
 			t.Errorf("%s: %q, want %q", key, got, want)
 		}
 		if key == "l" && size != ":1\r\n" {
-			t.Errorf("linux counts %q", size)
+			t.Errorf("DBSIZE = %q, want 1", size)
 		}
 	}
 }
 
-// counting is a store that counts how often it is called.
-type counting struct {
+// countingStore records the size of each batch.
+type countingStore struct {
 	*storetest.Memory
 	mu      sync.Mutex
 	batches []int
 }
 
-func (c *counting) Apply(changes []events.Change, done func(error)) {
+func (c *countingStore) Apply(changes []events.Change, done func(error)) {
 	c.mu.Lock()
 	c.batches = append(c.batches, len(changes))
 	c.mu.Unlock()
@@ -51,7 +51,7 @@ func (c *counting) Apply(changes []events.Change, done func(error)) {
 
 func TestServer_PipelinedPutsShareACommit(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	counted := &counting{Memory: storetest.NewMemory(time.Now)}
+	counted := &countingStore{Memory: storetest.NewMemory(time.Now)}
 	t.Cleanup(func() { counted.Close() })
 	node, err := nodes.New(nodes.Options{Map: c.Map, Name: "linux", Store: counted, Clock: events.NewClock(time.Now)})
 	if err != nil {
@@ -71,7 +71,8 @@ func TestServer_PipelinedPutsShareACommit(t *testing.T) {
 		}
 		counted.mu.Lock()
 		if len(counted.batches) > 10 {
-			t.Errorf("100 puts of a pipeline through %s came in %d batches: %v", entry, len(counted.batches), counted.batches)
+			t.Errorf("100 pipelined puts through %s took %d batches, want at most 10: %v",
+				entry, len(counted.batches), counted.batches)
 		}
 		counted.mu.Unlock()
 	}
@@ -114,8 +115,7 @@ func TestServer_FlushWhereAllowed(t *testing.T) {
 	v.want("DBSIZE", ":0\r\n")
 }
 
-// What a client wrote over the bus, or a peer over TCP, a Redis client reads,
-// and the other way round.
+// Redis clients and the DHT protocol see the same keys, with the same expiry times.
 func TestServer_SameKeysOnEveryPath(t *testing.T) {
 	s := cluster(t)
 	v := connect(t, s.addr("android"))
@@ -132,7 +132,7 @@ func TestServer_SameKeysOnEveryPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a, err := events.DecodeAnswers(reply); err != nil || string(a[0].Value) != "w" || a[0].Expires != expires {
-		t.Errorf("read %+v, %v", a, err)
+		t.Errorf("got %+v, %v; want w with its expiry time", a, err)
 	}
 	s.cluster.Advance(2 * time.Minute)
 	v.want("MGET l1 m1", "*2\r\n$-1\r\n$-1\r\n")
@@ -141,9 +141,9 @@ func TestServer_SameKeysOnEveryPath(t *testing.T) {
 
 func TestServer_NeverForwardsAPeersMessage(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
-	got := v.ask(`DHT get '{"key":"m1"}'`)
+	got := v.do(`DHT get '{"key":"m1"}'`)
 	if !strings.Contains(got, `"status":"not-stored"`) || !strings.Contains(got, `"node":"linux"`) {
-		t.Errorf("answered %q", got)
+		t.Errorf("got %q, want not-stored from linux", got)
 	}
 	for command, want := range map[string]string{
 		"DHT":                   "-ERR wrong number",
@@ -153,14 +153,13 @@ func TestServer_NeverForwardsAPeersMessage(t *testing.T) {
 		"DHT get a b":           "-ERR wrong number",
 		"DHT NODE mac nonsense": "-ERR no operation",
 	} {
-		if got := v.ask(command); !strings.HasPrefix(got, want) {
-			t.Errorf("%s is answered %q, want %s", command, got, want)
+		if got := v.do(command); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q, want %s", command, got, want)
 		}
 	}
 }
 
-// After a change of rules nothing is lost, and what depends on a value sees the
-// one that stands elsewhere.
+// After a change of rules no key is lost, and updates see values that are still on the previous owner.
 func TestServer_AfterAChangeOfRules(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -181,8 +180,8 @@ func TestServer_AfterAChangeOfRules(t *testing.T) {
 	v.want("MGET l1 l2 l3 l4 l5 l6 l7", "*7\r\n$1\r\n1\r\n$1\r\n3\r\n$1\r\nx\r\n$-1\r\n$-1\r\n$1\r\n5\r\n$1\r\n1\r\n")
 }
 
-// While a node is at another map, what it may hold is not known: an update does
-// not go on as if that were nothing, but waits until it is the same map.
+// While a node has a different map, its keys are unknown. An update does not assume that they are absent, but waits
+// until the maps agree.
 func TestServer_UpdateWhileMapsDiffer(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -203,9 +202,8 @@ func TestServer_UpdateWhileMapsDiffer(t *testing.T) {
 	v.want("MGET l2 l3", "*2\r\n$1\r\nx\r\n$-1\r\n")
 }
 
-// For one node FLUSHDB deletes what it owns, and nothing of other nodes that it happens
-// to hold.
-func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
+// In the node view, FLUSHDB deletes the keys that the node owns, and not those that it holds for other nodes.
+func TestServer_FlushKeepsMisplacedKeys(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	before := serve(t, c, redistest.Options{})
@@ -217,7 +215,7 @@ func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 	v.send(sets.String())
 	for range 1500 {
 		if got := v.reply(); got != "+OK\r\n" {
-			t.Fatalf("SET is answered %q", got)
+			t.Fatalf("SET: got %q, want OK", got)
 		}
 	}
 	before.Close()
@@ -229,7 +227,7 @@ func TestServer_FlushLeavesTheMisplaced(t *testing.T) {
 	v.want("MGET m1 l1 l1499", "*3\r\n$-1\r\n$1\r\nv\r\n$1\r\nv\r\n")
 }
 
-// A command with more keys than a node lets writes wait is done all the same.
+// A command succeeds even if it has more keys than a node's write queue holds.
 func TestServer_VeryManyKeys(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -264,22 +262,21 @@ func TestServer_VeryManyKeys(t *testing.T) {
 	} {
 		v.send(command(tt.name, tt.values))
 		if got := v.reply(); got != tt.want {
-			t.Errorf("%s of %d keys is answered %.60q, want %.60q", tt.name, keys, got, tt.want)
+			t.Errorf("%s of %d keys: got %.60q, want %.60q", tt.name, keys, got, tt.want)
 		}
 	}
 }
 
-// What nodes notify of changes is true: each key once, though sessions read the next
-// commands into the buffer that its record lay in.
+// Each change is reported once and with the right key, although sessions reuse their read buffers.
 func TestServer_NotifiesOfEveryKeyOnce(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	var mu sync.Mutex
-	heard := map[string]int{}
+	notified := map[string]int{}
 	c.Notify = func(e events.Event) {
 		mu.Lock()
 		defer mu.Unlock()
-		heard[string(e.Key)]++
+		notified[string(e.Key)]++
 	}
 	s := serve(t, c, redistest.Options{})
 	var writers sync.WaitGroup
@@ -294,7 +291,7 @@ func TestServer_NotifiesOfEveryKeyOnce(t *testing.T) {
 				v.send(b.String())
 				for range 50 {
 					if got := v.reply(); got != "+OK\r\n" {
-						t.Errorf("SET is answered %q", got)
+						t.Errorf("SET: got %q, want OK", got)
 					}
 				}
 			}
@@ -304,13 +301,13 @@ func TestServer_NotifiesOfEveryKeyOnce(t *testing.T) {
 	s.Close()
 	mu.Lock()
 	defer mu.Unlock()
-	for key, n := range heard {
+	for key, n := range notified {
 		if n != 1 {
-			t.Errorf("%s was heard of %d times", key, n)
+			t.Errorf("%s was reported %d times, want 1", key, n)
 		}
 	}
-	if len(heard) != 4*20*50 {
-		t.Errorf("%d keys were heard of, want %d", len(heard), 4*20*50)
+	if len(notified) != 4*20*50 {
+		t.Errorf("%d keys were reported, want %d", len(notified), 4*20*50)
 	}
 }
 
@@ -324,36 +321,36 @@ func TestServer_EveryMatch(t *testing.T) {
 		connect(t, s.addr(name)).want("DBSIZE", ":1\r\n")
 	}
 	v.want("GET l1", "$1\r\nv\r\n")
-	if got := v.ask("INCR l1"); !strings.HasPrefix(got, "-REFUSED ") || !strings.Contains(got, "every-match") {
-		t.Errorf("INCR is answered %q", got)
+	if got := v.do("INCR l1"); !strings.HasPrefix(got, "-REFUSED ") || !strings.Contains(got, "every-match") {
+		t.Errorf("INCR: got %q, want REFUSED because of every-match", got)
 	}
 	v.want("INCR l2", ":1\r\n")
 	s.Stop("mac")
 	v.want("GET l1", "$1\r\nv\r\n")
-	if got := v.ask("SET l1 w"); !strings.HasPrefix(got, "-UNKNOWN mac ") {
-		t.Errorf("SET is answered %q", got)
+	if got := v.do("SET l1 w"); !strings.HasPrefix(got, "-UNKNOWN mac ") {
+		t.Errorf("SET: got %q, want UNKNOWN mac", got)
 	}
-	v.want("DEL l1", v.ask("DEL l1"))
+	v.want("DEL l1", v.do("DEL l1"))
 }
 
 func TestServer_Info(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("SET l1 v", "+OK\r\n")
 	v.want("SET l2 v EX 100", "+OK\r\n")
-	info := v.ask("INFO")
+	info := v.do("INFO")
 	for _, want := range []string{"redis_version:", "db0:keys=2,expires=1,", "used_memory:", "connected_clients:", "blocked_clients:0", "loading:0",
 		"total_commands_processed:", "total_connections_received:", "dht_node:linux"} {
 		if !strings.Contains(info, want) {
-			t.Errorf("INFO does not say %s", want)
+			t.Errorf("INFO lacks %s", want)
 		}
 	}
-	if info := v.ask("INFO keyspace"); strings.Contains(info, "redis_version") {
-		t.Error("INFO keyspace speaks of the server")
+	if info := v.do("INFO keyspace"); strings.Contains(info, "redis_version") {
+		t.Error("INFO keyspace includes the server section")
 	}
-	if got := v.ask("COMMAND INFO get"); !strings.HasPrefix(got, "*1\r\n*10\r\n$3\r\nget\r\n:2\r\n") {
-		t.Errorf("COMMAND INFO is answered %q", got)
+	if got := v.do("COMMAND INFO get"); !strings.HasPrefix(got, "*1\r\n*10\r\n$3\r\nget\r\n:2\r\n") {
+		t.Errorf("COMMAND INFO: got %q, want get with arity 2", got)
 	}
-	if list := v.ask("CLIENT LIST"); !strings.Contains(list, "id=") {
-		t.Errorf("CLIENT LIST is %q", list)
+	if list := v.do("CLIENT LIST"); !strings.Contains(list, "id=") {
+		t.Errorf("CLIENT LIST = %q, want a client", list)
 	}
 }

@@ -10,9 +10,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// dribble connects clients of which every other one is idle and each of the rest
-// sends one byte a second, until the test ends.
-func dribble(t *testing.T, addr string, clients int) {
+// startSlowClients connects clients, of which half are idle and half send one byte per second, until the test ends.
+func startSlowClients(t *testing.T, addr string, clients int) {
 	t.Helper()
 	const command = "*2\r\n$3\r\nGET\r\n$2\r\nl1\r\n"
 	conns := make([]net.Conn, clients)
@@ -31,7 +30,7 @@ func dribble(t *testing.T, addr string, clients int) {
 		for n := 0; ; n++ {
 			at := n / (clients / 2) % len(command)
 			if _, err := conns[n%(clients/2)*2].Write([]byte{command[at]}); err != nil {
-				t.Errorf("a slow client is left: %v", err)
+				t.Errorf("a slow client was disconnected: %v", err)
 				return
 			}
 			select {
@@ -50,15 +49,14 @@ func dribble(t *testing.T, addr string, clients int) {
 	})
 }
 
-// A client beside 1,000 slow ones is served as one that is alone: of two nodes,
-// processes both, one has them, and requests go to each in turn, so that
-// whatever else the machine does touches both.
-func TestServer_SlowClientsSlowNobody(t *testing.T) {
+// 1,000 slow clients do not increase the latency of another. Requests alternate between a node process with slow
+// clients and one without, so that other load on the machine affects both.
+func TestServer_SlowClientsDoNotDelayOthers(t *testing.T) {
 	needs.Speed(t)
 	crowded, _ := startPair(t)
 	quiet, _ := startPair(t)
 	beside, alone := connect(t, crowded), connect(t, quiet)
-	dribble(t, crowded, 1000)
+	startSlowClients(t, crowded, 1000)
 	_ = beside.SetDeadline(time.Now().Add(time.Minute))
 	_ = alone.SetDeadline(time.Now().Add(time.Minute))
 	const rounds = 2000
@@ -67,22 +65,24 @@ func TestServer_SlowClientsSlowNobody(t *testing.T) {
 		for _, command := range []string{"SET l1 v", "GET l1"} {
 			for name, v := range map[string]*rawClient{"beside": beside, "alone": alone} {
 				began := time.Now()
-				if got := v.ask(command); got[0] == '-' {
+				if got := v.do(command); got[0] == '-' {
 					t.Fatal(got)
 				}
 				took[command+name] = append(took[command+name], time.Since(began))
 			}
 		}
 	}
-	at := func(name string, of float64) time.Duration {
+	percentile := func(name string, fraction float64) time.Duration {
 		slices.Sort(took[name])
-		return took[name][int(rounds*of)].Round(time.Microsecond)
+		return took[name][int(rounds*fraction)].Round(time.Microsecond)
 	}
 	for _, command := range []string{"SET l1 v", "GET l1"} {
-		with, without := at(command+"beside", .99), at(command+"alone", .99)
-		t.Logf("%s: p50 %v and p99 %v beside them, %v and %v alone", command, at(command+"beside", .5), with, at(command+"alone", .5), without)
+		with, without := percentile(command+"beside", .99), percentile(command+"alone", .99)
+		t.Logf("%s: p50 %v and p99 %v with slow clients, %v and %v without",
+			command, percentile(command+"beside", .5), with, percentile(command+"alone", .5), without)
 		if with > 2*without+2*time.Millisecond {
-			t.Errorf("%s: p99 is %v beside 1,000 slow clients, %v alone", command, with, without)
+			t.Errorf("%s: p99 is %v with 1,000 slow clients and %v without, want at most about twice",
+				command, with, without)
 		}
 	}
 }

@@ -11,14 +11,13 @@ import (
 
 const invalidated = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\n%s\r\n"
 
-// A client that keeps what it reads is told when that changes, through whatever node, once for each time that it has
-// read it.
-func TestTracking_TellsReaders(t *testing.T) {
+// A tracking client gets one invalidation after each read of a key, through whichever node the key is changed.
+func TestTracking_InvalidatesReaders(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
 	reader.want("CLIENT TRACKING ON", "-ERR REDIRECT is not supported: use RESP3 (HELLO 3), and invalidations arrive on the same connection\r\n")
-	reader.ask("HELLO 3")
+	reader.do("HELLO 3")
 	reader.want("CLIENT GETREDIR", ":-1\r\n")
 	reader.want("CLIENT TRACKING ON", "+OK\r\n")
 	reader.want("CLIENT GETREDIR", ":0\r\n")
@@ -26,12 +25,12 @@ func TestTracking_TellsReaders(t *testing.T) {
 	writer.want("SET l1 a", "+OK\r\n")
 	writer.want("SET l1 b", "+OK\r\n")
 	if got, want := reader.reply(), fmt.Sprintf(invalidated, "l1"); got != want {
-		t.Errorf("after a change it reads %q, want %q", got, want)
+		t.Errorf("after SET: got %q, want %q", got, want)
 	}
 	reader.want("GET l1", "$1\r\nb\r\n")
 	writer.want("DEL l1", ":1\r\n")
 	if got, want := reader.reply(), fmt.Sprintf(invalidated, "l1"); got != want {
-		t.Errorf("after it was deleted it reads %q, want %q", got, want)
+		t.Errorf("after DEL: got %q, want %q", got, want)
 	}
 	reader.want("GET l1", "_\r\n")
 	reader.want("CLIENT TRACKING OFF", "+OK\r\n")
@@ -39,12 +38,12 @@ func TestTracking_TellsReaders(t *testing.T) {
 	reader.want("PING", "+PONG\r\n")
 }
 
-// With OPTIN only those keys count that follow CLIENT CACHING YES, in a transaction all of it: so rueidis asks.
+// With OPTIN, only the command after CLIENT CACHING YES is tracked, or the whole transaction. rueidis relies on that.
 func TestTracking_OptIn(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
-	reader.ask("HELLO 3")
+	reader.do("HELLO 3")
 	reader.want("CLIENT CACHING YES", "-ERR CLIENT CACHING can be called only when the client is in tracking mode with "+
 		"OPTIN or OPTOUT mode enabled\r\n")
 	reader.want("CLIENT TRACKING ON OPTIN", "+OK\r\n")
@@ -59,37 +58,37 @@ func TestTracking_OptIn(t *testing.T) {
 		writer.want("SET "+key+" a", "+OK\r\n")
 	}
 	if got, want := reader.reply(), fmt.Sprintf(invalidated, "l2"); got != want {
-		t.Errorf("it reads %q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// With BCAST a client is told of all keys that begin in some way.
+// With BCAST, a client gets invalidations for all keys with a prefix.
 func TestTracking_Broadcast(t *testing.T) {
 	t.Parallel()
-	s := talking(t, 1)
+	s := clusterWithBus(t, 1)
 	reader, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
-	reader.ask("HELLO 3")
+	reader.do("HELLO 3")
 	reader.want("CLIENT TRACKING ON PREFIX l", "-ERR PREFIX option requires BCAST mode to be enabled\r\n")
 	reader.want("CLIENT TRACKING ON BCAST PREFIX l", "+OK\r\n")
-	if got := reader.ask("CLIENT TRACKINGINFO"); !strings.Contains(got, "bcast") {
-		t.Errorf("it is said to be told so: %q", got)
+	if got := reader.do("CLIENT TRACKINGINFO"); !strings.Contains(got, "bcast") {
+		t.Errorf("CLIENT TRACKINGINFO = %q, want bcast in it", got)
 	}
 	for _, key := range []string{"m1", "l1", "a1", "l2"} {
 		writer.want("SET "+key+" a", "+OK\r\n")
 	}
 	for _, key := range []string{"l1", "l2"} {
 		if got, want := reader.reply(), fmt.Sprintf(invalidated, key); got != want {
-			t.Errorf("it reads %q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-// unheard returns a tracking client of nodes whose changes never reach the hub, so that the only
+// clientWithoutFeed returns a tracking client of nodes whose changes never reach the hub, so that the only
 // invalidations are those that a session sends for its own writes.
-func unheard(t *testing.T, options string) *rawClient {
-	s := talking(t, 1, func(c *nodetest.Cluster) { c.Notify = func(events.Event) {} })
+func clientWithoutFeed(t *testing.T, options string) *rawClient {
+	s := clusterWithBus(t, 1, func(c *nodetest.Cluster) { c.Notify = func(events.Event) {} })
 	v := connect(t, s.addr("mac"))
-	v.ask("HELLO 3")
+	v.do("HELLO 3")
 	v.want("CLIENT TRACKING ON "+options, "+OK\r\n")
 	return v
 }
@@ -145,7 +144,7 @@ func TestTracking_OwnWriteInvalidatesBeforeItsReply(t *testing.T) {
 		{"NOLOOP", "GET l1;SET l1 a;" + getSet, ". . ."},
 	} {
 		t.Run(tt.options+" "+tt.commands, func(t *testing.T) {
-			v, parts := unheard(t, tt.options), []string{}
+			v, parts := clientWithoutFeed(t, tt.options), []string{}
 			for pipeline := range strings.SplitSeq(tt.commands, ";") {
 				parts = append(parts, v.transcript(strings.Split(pipeline, "|")...))
 			}
@@ -159,8 +158,8 @@ func TestTracking_OwnWriteInvalidatesBeforeItsReply(t *testing.T) {
 // The change can reach the hub before the write has its reply. That invalidation is queued behind the reply.
 func TestTracking_OwnWriteOvertakenByItsChange(t *testing.T) {
 	t.Parallel()
-	v := connect(t, talking(t, 1).addr("linux"))
-	v.ask("HELLO 3")
+	v := connect(t, clusterWithBus(t, 1).addr("linux"))
+	v.do("HELLO 3")
 	v.want("CLIENT TRACKING ON", "+OK\r\n")
 	for i := range 10 {
 		key := fmt.Sprint("l", i)
@@ -180,13 +179,13 @@ func TestTracking_KeepsReads(t *testing.T) {
 		{on, `EVAL "return redis.call('get', KEYS[1])" 1 l1`},
 		{on, `EVAL_RO "return redis.call('get', KEYS[1])" 1 l1`},
 	} {
-		s := talking(t, 1)
+		s := clusterWithBus(t, 1)
 		reader := connect(t, s.addr("mac"))
-		reader.ask("HELLO 3")
+		reader.do("HELLO 3")
 		reader.transcript(commands...)
 		connect(t, s.addr("linux")).want("SET l1 a", "+OK\r\n")
 		if got, want := reader.reply(), fmt.Sprintf(invalidated, "l1"); got != want {
-			t.Errorf("after %q it reads %q, want %q", commands, got, want)
+			t.Errorf("after %q: got %q, want %q", commands, got, want)
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var turns turns
-		expectWait := func(who, key string, losses int, want time.Duration) {
+		expectWait := func(client, key string, losses int, want time.Duration) {
 			t.Helper()
 			start := time.Now()
 			turns.await(key, losses)
 			if got := time.Since(start); got != want {
-				t.Errorf("%s has waited %v, want %v", who, got, want)
+				t.Errorf("%s has waited %v, want %v", client, got, want)
 			}
 		}
 		turns.lost("k", minLosses-1)

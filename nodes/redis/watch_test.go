@@ -15,7 +15,7 @@ const (
 	discarded = "*-1 "
 )
 
-// A WATCH of an absent key fails after every write of it, and after nothing else.
+// A WATCH of an absent key fails after any write to it, and only then.
 func TestWatch_AbsentKey(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
@@ -33,11 +33,11 @@ func TestWatch_AbsentKey(t *testing.T) {
 			{"l6", discarded, []string{"SET l6 1", "RENAME l6 l0", `EVAL "redis.call('incr',KEYS[2])" 2 l6 l0`}},
 		} {
 			for _, before := range []string{"PING", "DEL " + tt.key, "SET " + tt.key + " 1 PX 1"} {
-				other.ask(before)
+				other.do(before)
 				s.cluster.Advance(2 * time.Millisecond)
 				v.want("WATCH "+tt.key, "+OK\r\n")
 				for _, command := range tt.between {
-					other.ask(command)
+					other.do(command)
 				}
 				v.wantExec(tt.want, "SET "+tt.key+" mine")
 			}
@@ -45,7 +45,8 @@ func TestWatch_AbsentKey(t *testing.T) {
 	}
 }
 
-// After a minute a tombstone may be gone, so that only a key which still has the same one is known to be unchanged.
+// After a minute a tombstone may have been removed, so only a key that still has the same tombstone is known to be
+// unchanged.
 func TestWatch_OlderThanTombstones(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
@@ -81,7 +82,7 @@ func TestWatch_Renewed(t *testing.T) {
 	}
 }
 
-// pausingStore calls a function before the first changes that it is given after the function was set.
+// pausingStore calls a function sent on before, once, ahead of the next Apply.
 type pausingStore struct {
 	nodes.Store
 	before chan func()

@@ -89,7 +89,7 @@ func TestAtomic_Cut(t *testing.T) {
 	}
 }
 
-// A power failure keeps any sectors of a transaction.
+// A power failure may keep any subset of a transaction's sectors, but never leaves half a transaction.
 func TestAtomic_PowerLoss(t *testing.T) {
 	for seed := range uint64(200) {
 		m := newModelOn(t, storetest.NewDisk(), 1<<20)
@@ -119,7 +119,7 @@ func TestAtomic_DamagedEnd(t *testing.T) {
 	}
 	m.restartOn(killed)
 	if got := m.commonValue(3); got != "new" {
-		t.Errorf("after the repair: %q", got)
+		t.Errorf("after the repair: got %q, want new", got)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestAtomic_Repair(t *testing.T) {
 	}
 	m.restartOn(killed)
 	if got := m.commonValue(3); got != "old" {
-		t.Errorf("after the repair: %q", got)
+		t.Errorf("after the repair: got %q, want old", got)
 	}
 }
 

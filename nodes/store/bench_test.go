@@ -18,9 +18,8 @@ const benchKeys = 100_000
 
 func benchKey(i int) []byte { return fmt.Appendf(nil, "key:%012d", i) }
 
-// BenchmarkPut puts values of 100 bytes from 64 callers, each waiting for its
-// put to be durable. Compare it with BenchmarkSync in the same run: the disk is
-// in both.
+// BenchmarkPut puts values of 100 bytes from concurrent callers, each of which waits until its put is durable. Both
+// depend on the disk, so compare it with BenchmarkSync from the same run.
 func BenchmarkPut(b *testing.B) {
 	for _, writers := range []int{1, 16, 64, 256} {
 		b.Run(fmt.Sprint("writers=", writers), func(b *testing.B) {
@@ -85,8 +84,7 @@ func putter(b *testing.B, o store.Options, writers int) func(from, to int) {
 	}
 }
 
-// BenchmarkSync is what the disk can do: append the lines of as many records as
-// there are writers, sync, repeat.
+// BenchmarkSync measures the disk alone: it appends one line per writer and syncs, in a loop.
 func BenchmarkSync(b *testing.B) {
 	for _, writers := range []int{1, 16, 64, 256} {
 		b.Run(fmt.Sprint("writers=", writers), func(b *testing.B) {
@@ -125,8 +123,7 @@ func filled(b *testing.B, o store.Options) *store.Journal {
 	return j
 }
 
-// BenchmarkGet reads values from memory, and as a miss, with no memory for
-// them, from a segment that the system has in its own.
+// BenchmarkGet reads values from the cache (hit), and from a segment in the system's page cache (miss).
 func BenchmarkGet(b *testing.B) {
 	for name, memory := range map[string]int64{"hit": 0, "miss": 1} {
 		b.Run(name, func(b *testing.B) { benchmarkGet(b, memory) })

@@ -14,8 +14,8 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// harm damages a folder in a random way, and says how.
-func harm(d *storetest.Disk, r *rand.Rand) string {
+// damageRandomly damages one segment, and returns a description of the damage.
+func damageRandomly(d *storetest.Disk, r *rand.Rand) string {
 	files := slices.DeleteFunc(names(d), func(name string) bool { return filepath.Ext(name) != ".jsonl" })
 	i := r.IntN(len(files))
 	name := filepath.Join("data", files[i])
@@ -37,15 +37,14 @@ func harm(d *storetest.Disk, r *rand.Rand) string {
 	return "removed " + name
 }
 
-// TestRepair damages folders with several segments: after a repair nothing is
-// bad any more, and the folder works.
+// After any damage to a directory with several segments, Repair leaves no damage, and the journal works.
 func TestRepair(t *testing.T) {
-	disk, may := segments(t)
+	disk, expected := segments(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	now := storetest.NewHarness(t, nil).Now
 	for range needs.Many(200) {
 		d := disk.Killed()
-		how := harm(d, r)
+		how := damageRandomly(d, r)
 		o := store.Options{Owner: owner, FS: d, Now: now}
 		before, err := store.Repair("data", o)
 		if err != nil {
@@ -53,14 +52,14 @@ func TestRepair(t *testing.T) {
 		}
 		after, err := store.Check("data", o)
 		if err != nil || len(after.Damage) > 0 {
-			t.Fatalf("%s: after a repair of %v: %v, %v", how, before.Damage, after.Damage, err)
+			t.Fatalf("%s: after repairing %v: got damage %v, %v; want none", how, before.Damage, after.Damage, err)
 		}
 		j, err := store.Open("data", o)
 		if err != nil {
 			t.Fatalf("%s: %v", how, err)
 		}
 		h := storetest.NewHarness(t, j)
-		for key := range may {
+		for key := range expected {
 			if _, err := j.Get([]byte(key)); err != nil {
 				t.Fatalf("%s: get %s after a repair: %v", how, key, err)
 			}
@@ -72,12 +71,12 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// TestCheck_Sound checks a folder without damage, and one that is none.
-func TestCheck_Sound(t *testing.T) {
-	disk, may := segments(t)
+// Check and Dump read an undamaged directory without writing to it. Check rejects one that is not a data directory.
+func TestCheck_Undamaged(t *testing.T) {
+	disk, expected := segments(t)
 	o := store.Options{FS: disk, Now: storetest.NewHarness(t, nil).Now}
 	live := 0
-	for _, r := range may {
+	for _, r := range expected {
 		if r[0].Live(o.Now()) {
 			live++
 		}
@@ -88,7 +87,7 @@ func TestCheck_Sound(t *testing.T) {
 	}
 	disk.SetFault(func(s storetest.Step) error {
 		if s.Op != "open" {
-			t.Errorf("%s of %s", s.Op, s.Name)
+			t.Errorf("unexpected %s of %s, want only reads", s.Op, s.Name)
 		}
 		return nil
 	})
@@ -99,25 +98,24 @@ func TestCheck_Sound(t *testing.T) {
 	}
 	stop := errors.New("enough")
 	if err := store.Dump("data", o, func(events.Record) error { return stop }); !errors.Is(err, stop) {
-		t.Fatalf("dump until it is enough: %v", err)
+		t.Fatalf("Dump returned %v, want the callback's error", err)
 	}
 	if _, err := store.Check(t.TempDir(), store.Options{}); !errors.Is(err, events.ErrWrongFolder) {
-		t.Fatalf("check of no data folder: %v", err)
+		t.Fatalf("Check of an empty directory: got %v, want ErrWrongFolder", err)
 	}
 }
 
-// TestDamage_Text says what is wrong so that one can go there.
+// The description of damage names the file, the line, the reason and the key.
 func TestDamage_Text(t *testing.T) {
 	d := store.Damage{File: "00000001.jsonl", Line: 7, Reason: "its checksum does not match", Key: []byte("greeting")}
 	for _, part := range []string{"00000001.jsonl:7", "checksum", `"greeting"`} {
 		if !strings.Contains(d.String(), part) {
-			t.Errorf("%q does not say %q", d, part)
+			t.Errorf("%q does not contain %q", d, part)
 		}
 	}
 }
 
-// FuzzSegment opens any bytes as a segment: what the first start finds, the
-// second one finds too.
+// FuzzSegment opens arbitrary bytes as a segment, and checks that a second start finds the same keys as the first.
 func FuzzSegment(f *testing.F) {
 	disk, _ := segments(f)
 	for _, name := range names(disk) {
@@ -142,7 +140,7 @@ func FuzzSegment(f *testing.F) {
 				t.Fatal(err)
 			}
 			if start == 1 && storetest.KeyText(keys) != first {
-				t.Fatalf("first %q, then %q", first, storetest.KeyText(keys))
+				t.Fatalf("the first start lists %q, the second %q", first, storetest.KeyText(keys))
 			}
 			first = storetest.KeyText(keys)
 			if err := j.Close(); err != nil {

@@ -13,8 +13,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// run is a short life of a journal with several segments and merges: writes in
-// batches until there were n or the journal failed.
+// run writes n batches, or fewer if the journal fails. With runLength, that spans several segments and merges.
 func run(m *model, n int) {
 	for range n {
 		if m.journal.Err() != nil {
@@ -26,8 +25,8 @@ func run(m *model, n int) {
 
 const runLength = 60
 
-// someOf returns all numbers below n. Under the race detector it returns a fifth of them, evenly spread.
-func someOf(n int) []int {
+// sample returns all numbers below n. Under the race detector it returns a fifth of them, evenly spread.
+func sample(n int) []int {
 	some := make([]int, needs.Many(n))
 	for i := range some {
 		some[i] = i * n / len(some)
@@ -35,7 +34,7 @@ func someOf(n int) []int {
 	return some
 }
 
-// steps is how many steps a run has, about.
+// steps returns the approximate number of disk operations in a run.
 func steps(t *testing.T) int {
 	m := newModel(t, 1)
 	run(m, runLength)
@@ -45,13 +44,12 @@ func steps(t *testing.T) int {
 	return m.disk.Steps()
 }
 
-// TestCrash lets the power go at each step of a run, in both ways, and again at
-// a step of the start that follows.
+// The journal recovers from a kill or a power loss at every step of a run, and from another during the next start.
 func TestCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	for _, last := range someOf(steps(t)) {
+	for _, last := range sample(steps(t)) {
 		m := newModel(t, uint64(last))
 		m.disk.SetFault(func(s storetest.Step) error {
 			if s.N > last+10 {
@@ -66,7 +64,7 @@ func TestCrash(t *testing.T) {
 		}
 		m.open()
 		m.check()
-		m.write(1) // on top of what the crash left
+		m.write(1) // on top of the recovered state
 		m.crash()
 		m.open()
 		m.check()
@@ -75,14 +73,13 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestError fails one step of a run: a write, a sync, a rename, a removal, the
-// making of a file. Nothing is answered as written after that unless it is, and
-// a restart finds all that was.
+// One disk operation of a run fails with an I/O error. No write is acknowledged unless it is durable, and a restart
+// finds all acknowledged writes.
 func TestError(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	for _, failing := range someOf(steps(t)) {
+	for _, failing := range sample(steps(t)) {
 		m := newModel(t, uint64(failing))
 		m.disk.SetFault(func(s storetest.Step) error {
 			if s.N == failing+10 {
@@ -92,7 +89,7 @@ func TestError(t *testing.T) {
 		})
 		run(m, runLength)
 		if err := m.journal.Err(); err != nil && !errors.Is(err, syscall.EIO) {
-			t.Fatalf("step %d failed, but the journal says %v", failing, err)
+			t.Fatalf("step %d failed with EIO, but Err() = %v", failing, err)
 		}
 		m.crash()
 		m.open()
@@ -100,7 +97,7 @@ func TestError(t *testing.T) {
 	}
 }
 
-// TestSyncError fails a sync: the journal stops, and does not try again.
+// After a failed sync the journal stops, and does not retry.
 func TestSyncError(t *testing.T) {
 	m := newModel(t, 1)
 	want := m.Put("before", "v")
@@ -121,18 +118,18 @@ func TestSyncError(t *testing.T) {
 	}
 	<-m.journal.Failed()
 	if !errors.Is(m.journal.Err(), syscall.EIO) || syncs != 1 {
-		t.Fatalf("%d syncs, %v", syncs, m.journal.Err())
+		t.Fatalf("got %d syncs and %v, want 1 and EIO", syncs, m.journal.Err())
 	}
 	m.Want(want)
 	m.WantUnknown("after")
 }
 
-// TestFull fills the disk: writes are refused, reads go on, and when there is
-// room again so do writes. What was refused does not come back.
+// On a full disk writes are refused and reads work. Writes work again once there is space, and a refused write never
+// appears.
 func TestFull(t *testing.T) {
 	m := newModel(t, 1)
 	want := m.Put("before", "v")
-	m.disk.SetRoom(0)
+	m.disk.SetFreeSpace(0)
 	var err error
 	for n := 0; err == nil; n++ {
 		err = m.Apply(storetest.Write(events.Record{Key: []byte("refused"), Value: make([]byte, 2000), Version: m.Clock.Next()}))
@@ -142,7 +139,7 @@ func TestFull(t *testing.T) {
 	}
 	m.Want(want)
 	m.WantUnknown("refused")
-	m.disk.SetRoom(-1)
+	m.disk.SetFreeSpace(-1)
 	after := m.Put("after", "v")
 	disk := m.disk.PowerLost(rand.New(rand.NewPCG(1, 1)))
 	m.journal.Close()
@@ -158,18 +155,17 @@ func names(d *storetest.Disk) []string {
 	return names
 }
 
-// TestDurableFirst looks at the store from within the sync of a write: neither
-// is the write visible yet, nor is it answered.
+// While a write is being synced, it is neither visible nor acknowledged.
 func TestDurableFirst(t *testing.T) {
 	m := newModel(t, 2)
 	old := m.Put("k", "old")
-	answered, synced := false, 0
+	acked, synced := false, 0
 	m.disk.SetFault(func(s storetest.Step) error {
 		if s.Op == "sync" {
 			synced++
 			got, err := m.journal.Get(old.Key)
-			if err != nil || !storetest.Same(got, old) || m.Keys("") != "k" || m.journal.Newest() != old.Version || answered {
-				t.Error("a write shows before it is durable")
+			if err != nil || !storetest.Same(got, old) || m.Keys("") != "k" || m.journal.Newest() != old.Version || acked {
+				t.Error("a write is visible or acknowledged before it is durable")
 			}
 		}
 		return nil
@@ -177,16 +173,15 @@ func TestDurableFirst(t *testing.T) {
 	next := events.Record{Key: []byte("k"), Value: []byte("next"), Version: m.Clock.Next()}
 	other := events.Record{Key: []byte("other"), Value: []byte("v"), Version: m.Clock.Next()}
 	done := make(chan error, 1)
-	m.journal.Apply([]events.Change{storetest.Write(next), storetest.Write(other)}, func(err error) { answered = true; done <- err })
+	m.journal.Apply([]events.Change{storetest.Write(next), storetest.Write(other)}, func(err error) { acked = true; done <- err })
 	if err := <-done; err != nil || synced != 1 {
-		t.Fatalf("%d syncs, %v", synced, err)
+		t.Fatalf("got %d syncs and %v, want 1 and no error", synced, err)
 	}
 	m.disk.SetFault(nil)
 	m.Want(next)
 }
 
-// TestCrash_FirstStart loses the power after a first start, and one that was killed before it: the folders that they
-// made, one in another, are there with what is in them.
+// The nested directories that a first start creates survive a power loss, even if an earlier start was killed halfway.
 func TestCrash_FirstStart(t *testing.T) {
 	dir := filepath.Join(string(filepath.Separator), "home", "dht", "three", "linux")
 	for seed := range uint64(300) {

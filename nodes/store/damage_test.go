@@ -20,12 +20,12 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// journal64 is a segment of about 64 KiB, and the records in it, one a line.
-type journal64 struct {
+// sampleSegment is a segment to be damaged, and its records, one per line.
+type sampleSegment struct {
 	owner   []byte // node.json
 	content []byte
 	records []events.Record
-	ends    []int // of each line, with its newline
+	ends    []int // the offset after each line's newline
 }
 
 var (
@@ -33,14 +33,14 @@ var (
 	firstSegment = filepath.Join("data", "00000001.jsonl")
 )
 
-// write64 writes a journal of size bytes in batches of one to four lines.
-func write64(t *testing.T, size int) *journal64 {
+// writeSample writes a journal of size bytes in batches of one to four lines.
+func writeSample(t *testing.T, size int) *sampleSegment {
 	d := storetest.NewDisk()
-	j := open64(t, d)
+	j := openOn(t, d)
 	h := storetest.NewHarness(t, j)
 	r := rand.New(rand.NewPCG(1, 2))
-	f := &journal64{owner: d.Content(ownerFile)}
-	for bytes.LastIndexByte(d.Content(firstSegment), '\n') < size { // blanks may follow
+	f := &sampleSegment{owner: d.Content(ownerFile)}
+	for bytes.LastIndexByte(d.Content(firstSegment), '\n') < size { // padding may follow
 		var changes []events.Change
 		for range 1 + r.IntN(4) {
 			rec := events.Record{Key: fmt.Appendf(nil, "key %d", r.IntN(20)), Version: h.Clock.Next()}
@@ -56,22 +56,22 @@ func write64(t *testing.T, size int) *journal64 {
 			t.Fatal(err)
 		}
 		if len(f.records) > 1000 {
-			t.Fatal("does not grow")
+			t.Fatal("the segment does not grow")
 		}
 	}
-	close64(t, j)
+	mustClose(t, j)
 	f.content = d.Content(firstSegment)
 	for at := 0; at < len(f.content); {
 		at += bytes.IndexByte(f.content[at:], '\n') + 1
 		f.ends = append(f.ends, at)
 	}
 	if len(f.ends) != len(f.records) {
-		t.Fatalf("%d lines for %d records", len(f.ends), len(f.records))
+		t.Fatalf("got %d lines for %d records, want one each", len(f.ends), len(f.records))
 	}
 	return f
 }
 
-func open64(t *testing.T, d *storetest.Disk) *store.Journal {
+func openOn(t *testing.T, d *storetest.Disk) *store.Journal {
 	t.Helper()
 	j, err := store.Open("data", store.Options{Owner: owner, FS: d})
 	if err != nil {
@@ -80,7 +80,7 @@ func open64(t *testing.T, d *storetest.Disk) *store.Journal {
 	return j
 }
 
-func close64(t *testing.T, j *store.Journal) {
+func mustClose(t *testing.T, j *store.Journal) {
 	t.Helper()
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
@@ -88,15 +88,15 @@ func close64(t *testing.T, j *store.Journal) {
 }
 
 // with returns a disk that holds content in place of the segment.
-func (f *journal64) with(content []byte) *storetest.Disk {
+func (f *sampleSegment) with(content []byte) *storetest.Disk {
 	d := storetest.NewDisk()
 	d.SetContent(ownerFile, f.owner)
 	d.SetContent(firstSegment, content)
 	return d
 }
 
-// last is the line of the last record of each key among the first n lines.
-func (f *journal64) last(n int) map[string]int {
+// last returns, for each key, the index of its last record among the first n lines.
+func (f *sampleSegment) last(n int) map[string]int {
 	last := map[string]int{}
 	for i, r := range f.records[:n] {
 		last[string(r.Key)] = i
@@ -118,21 +118,21 @@ func parallel(n int, work func(i int)) {
 	group.Wait()
 }
 
-// With -exhaustive the journal is opened for every cut and for every bit that is flipped: four minutes.
+// With -exhaustive, the journal is opened for every cut and every flipped bit, which takes four minutes.
 var exhaustive = flag.Bool("exhaustive", false, "open the journal for every cut and every flipped bit")
 
-// TestCut cuts the journal: what is left is an exact prefix. It cuts at every byte, but for most of those deep inside a
-// long value.
+// A truncated journal contains an exact prefix of the records. The test cuts at every byte, except for most of those
+// deep inside a long value.
 func TestCut(t *testing.T) {
 	needs.Speed(t)
 	needs.Time(t)
-	f := write64(t, 64<<10)
+	f := writeSample(t, 64<<10)
 	parallel(len(f.content), func(cut int) {
 		n := 0
 		for n < len(f.ends) && f.ends[n]-1 <= cut { // the newline may be missing
 			n++
 		}
-		if !*exhaustive && f.deepInValue(cut) && cut%16 != 0 { // that keeps the ends of sectors
+		if !*exhaustive && f.deepInValue(cut) && cut%16 != 0 { // still includes the sector boundaries
 			return
 		}
 		if err := f.isPrefix(f.with(f.content[:cut]), n); err != nil && !t.Failed() {
@@ -142,12 +142,12 @@ func TestCut(t *testing.T) {
 }
 
 // deepInValue reports whether a byte is farther from both ends of its line than any field but the value.
-func (f *journal64) deepInValue(at int) bool {
+func (f *sampleSegment) deepInValue(at int) bool {
 	const fields = 150
 	return !bytes.Contains(f.content[max(0, at-fields):min(len(f.content), at+fields)], []byte("\n")) && at > fields
 }
 
-func (f *journal64) isPrefix(d *storetest.Disk, n int) error {
+func (f *sampleSegment) isPrefix(d *storetest.Disk, n int) error {
 	got, last := 0, f.last(n)
 	err := store.Dump("data", store.Options{FS: d}, func(r events.Record) error {
 		got++
@@ -168,13 +168,12 @@ func (f *journal64) isPrefix(d *storetest.Disk, n int) error {
 	return err
 }
 
-// TestFlip flips every bit of the journal. A bad line is never taken for a good
-// one nor for what a crash left; the journal is opened for some bits of every
-// line, and for all that touch the end of one.
+// With any bit flipped, a line is never mistaken for a valid one or for a torn write. The test also opens the journal
+// for some of the bits, and for all that add or remove a newline.
 func TestFlip(t *testing.T) {
 	needs.Time(t)
 	needs.Speed(t)
-	f := write64(t, 64<<10)
+	f := writeSample(t, 64<<10)
 	lines := make([]int, len(f.content)) // the line that a byte is in
 	for at, n := 0, 0; at < len(lines); at++ {
 		if lines[at] = n; at+1 == f.ends[n] {
@@ -188,7 +187,7 @@ func TestFlip(t *testing.T) {
 			ends := f.content[at] == '\n' || content[at] == '\n'
 			err := f.flipLine(content, at, lines[at])
 			if err == nil && (*exhaustive || ends || (at*8+bit)%997 == 0 || at+1 == len(content)) {
-				err = f.flipped(content, lines[at])
+				err = f.checkDamagedAt(content, lines[at])
 			}
 			if err != nil && !t.Failed() {
 				t.Errorf("bit %d of byte %d flipped: %v", bit, at, err)
@@ -198,36 +197,36 @@ func TestFlip(t *testing.T) {
 	})
 }
 
-// flipLine checks that the line of a flipped bit is neither good nor torn.
-func (f *journal64) flipLine(content []byte, at, n int) error {
+// flipLine checks that the line with the flipped bit is considered neither valid nor torn.
+func (f *sampleSegment) flipLine(content []byte, at, n int) error {
 	start := 0
 	if n > 0 {
 		start = f.ends[n-1]
 	}
 	if at == f.ends[n]-1 {
-		return nil // the newline: the line itself is as before
+		return nil // only the newline changed, not the line
 	}
 	for raw := range bytes.SplitSeq(content[start:f.ends[n]-1], []byte("\n")) {
 		if segment.Parse(raw, &segment.Line{}) == nil {
-			return errors.New("the line is still good")
+			return errors.New("the damaged line still parses")
 		}
 		if segment.Holed(raw, int64(start)) {
-			return errors.New("the line seems torn")
+			return errors.New("the damaged line is mistaken for a torn write")
 		}
 		start += len(raw) + 1
 	}
 	return nil
 }
 
-// flipped opens a journal with damage in line n: every key with a record behind
-// it is as before, every other one corrupt or as before, and none absent.
-func (f *journal64) flipped(content []byte, n int) error {
+// checkDamagedAt opens a journal with damage in line n. Keys with a record after the damage must be unchanged. All
+// others must be unchanged or corrupt, but never absent.
+func (f *sampleSegment) checkDamagedAt(content []byte, n int) error {
 	j, err := store.Open("data", store.Options{Owner: owner, FS: f.with(content)})
 	if err != nil {
 		return err
 	}
 	defer j.Close()
-	next := n + 1 // a line whose newline is gone takes the next one with it
+	next := n + 1 // a lost newline also damages the next line
 	for key, i := range f.last(len(f.records)) {
 		got, err := j.Get([]byte(key))
 		switch {
@@ -236,16 +235,16 @@ func (f *journal64) flipped(content []byte, n int) error {
 		case err != nil && !errors.Is(err, events.ErrCorrupt):
 			return err
 		case err != nil && i > next:
-			return fmt.Errorf("get %s: %w, though its record is behind the damage", key, err)
+			return fmt.Errorf("get %s: %w, although its record follows the damage", key, err)
 		}
 	}
 	if _, err := j.Get([]byte("never there")); err == nil && j.Stats().Keys != f.live() {
-		return errors.New("get of an unknown key: absent, though damage hides something")
+		return errors.New("an unknown key is reported absent, although damage hides a record")
 	}
 	return nil
 }
 
-func (f *journal64) live() (n int) {
+func (f *sampleSegment) live() (n int) {
 	for _, i := range f.last(len(f.records)) {
 		if !f.records[i].Deleted {
 			n++
@@ -254,14 +253,13 @@ func (f *journal64) live() (n int) {
 	return n
 }
 
-// TestCorrupt follows a damaged folder: what it answers, what can be written to
-// it, what a check says, and what a repair leaves.
+// TestCorrupt takes a damaged directory through reads, a write, Check and Repair.
 func TestCorrupt(t *testing.T) {
-	f := write64(t, 4<<10)
+	f := writeSample(t, 4<<10)
 	content := bytes.Clone(f.content)
 	content[f.ends[0]+len(`{"key":"`)+1] ^= 1 // the key of the second record
 	d := f.with(content)
-	j := open64(t, d)
+	j := openOn(t, d)
 	h := storetest.NewHarness(t, j)
 	if _, err := j.Get([]byte("new")); !errors.Is(err, events.ErrCorrupt) {
 		t.Fatalf("get of an unknown key: %v, want %v", err, events.ErrCorrupt)
@@ -275,59 +273,57 @@ func TestCorrupt(t *testing.T) {
 		return r, true
 	}})
 	if err != nil || !saw.Corrupt || saw.Live(h.Now()) || saw.Version != j.Newest() && saw.Version.IsZero() {
-		t.Fatalf("decide saw %v, %v", saw, err)
+		t.Fatalf("Decide saw %v, %v; want a corrupt record", saw, err)
 	}
 	h.Want(r)
 	if _, _, err := j.List(nil, nil, 1); !errors.Is(err, events.ErrCorrupt) {
 		t.Fatalf("list: %v, want %v", err, events.ErrCorrupt)
 	}
-	close64(t, j)
+	mustClose(t, j)
 
 	report, err := store.Check("data", store.Options{FS: d})
 	if err != nil || len(report.Damage) != 1 || report.Damage[0].Line != 2 || report.Damage[0].File != "00000001.jsonl" {
-		t.Fatalf("check: %+v, %v", report, err)
+		t.Fatalf("Check = %+v, %v; want damage in line 2 of the first segment", report, err)
 	}
 	if _, err = store.Repair("data", store.Options{FS: d}); err != nil {
 		t.Fatal(err)
 	}
 	bad := d.Content(filepath.Join("data", "00000001.bad"))
 	if want := content[f.ends[0]:f.ends[1]]; !bytes.Equal(bad, want) {
-		t.Fatalf("set aside: %q, want %q", bad, want)
+		t.Fatalf("the .bad file contains %q, want %q", bad, want)
 	}
 	report, err = store.Check("data", store.Options{FS: d})
 	if err != nil || len(report.Damage) != 0 {
-		t.Fatalf("check after repair: %+v, %v", report, err)
+		t.Fatalf("Check after Repair = %+v, %v; want no damage", report, err)
 	}
-	j = open64(t, d)
-	defer close64(t, j)
+	j = openOn(t, d)
+	defer mustClose(t, j)
 	h.Store = j
 	h.Want(r)
 	h.WantUnknown("never there")
 }
 
-// segments returns a disk with sealed, merged and open segments, closed cleanly,
-// and what it holds.
+// segments returns a cleanly closed disk with sealed, merged and active segments, and the records that it contains.
 func segments(t testing.TB) (*storetest.Disk, map[string][]events.Record) {
 	m := newModel(t, 4)
 	m.options.Sealed = 700
-	for len(names(m.disk)) < 7 || len(m.may) < 20 {
+	for len(names(m.disk)) < 7 || len(m.expected) < 20 {
 		m.write(1 + m.rand.IntN(3))
 	}
 	if err := m.journal.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return m.disk.Killed(), m.may
+	return m.disk.Killed(), m.expected
 }
 
-// intact checks that a damaged folder answers with what was last written of each
-// key, or that it is corrupt.
-func intact(d *storetest.Disk, now func() time.Time, may map[string][]events.Record) error {
+// checkIntact checks that a damaged directory returns, for each key, either the last write or ErrCorrupt.
+func checkIntact(d *storetest.Disk, now func() time.Time, expected map[string][]events.Record) error {
 	j, err := store.Open("data", store.Options{Owner: owner, FS: d, Now: now})
 	if err != nil {
 		return err
 	}
 	defer j.Close()
-	for key, want := range may {
+	for key, want := range expected {
 		got, err := j.Get([]byte(key))
 		switch {
 		case err != nil && !errors.Is(err, events.ErrCorrupt):
@@ -339,13 +335,11 @@ func intact(d *storetest.Disk, now func() time.Time, may map[string][]events.Rec
 	return nil
 }
 
-// TestDamage_Segments flips bits of, and cuts, every file of a folder with
-// several segments: after a clean stop the last one, too, is not cut short without
-// notice.
+// Flipped bits and truncation are detected in every segment. After a clean stop, that includes the last one.
 func TestDamage_Segments(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	disk, may := segments(t)
+	disk, expected := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	all := names(disk)
 	files := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return filepath.Ext(name) != ".jsonl" })
@@ -355,7 +349,7 @@ func TestDamage_Segments(t *testing.T) {
 			d.SetContent(filepath.Join("data", n), disk.Content(filepath.Join("data", n)))
 		}
 		d.SetContent(name, change(disk.Content(name)))
-		return intact(d, now, may)
+		return checkIntact(d, now, expected)
 	}
 	for _, file := range files {
 		name := filepath.Join("data", file)
@@ -375,10 +369,9 @@ func TestDamage_Segments(t *testing.T) {
 	}
 }
 
-// TestZeroedSector empties each sector of a journal: before the last batch that is
-// damage, though it looks like what a power loss leaves.
+// A blank sector before the last batch is damage, although it looks like the result of a power loss.
 func TestZeroedSector(t *testing.T) {
-	f := write64(t, 16<<10)
+	f := writeSample(t, 16<<10)
 	last := bytes.LastIndex(f.content, []byte(`,"synced":`))
 	batch := bytes.LastIndexByte(f.content[:last], '\n') + 1
 	for at := 0; at+512 <= batch; at += 512 {
@@ -388,15 +381,15 @@ func TestZeroedSector(t *testing.T) {
 		for f.ends[n] < at+512 {
 			n++
 		}
-		if err := f.flipped(content, n); err != nil {
+		if err := f.checkDamagedAt(content, n); err != nil {
 			t.Fatalf("sector at %d: %v", at, err)
 		}
 	}
 }
 
-// TestMissingSegment removes a segment: what stood before is not trusted.
+// If a segment is missing, the records before it are not trusted.
 func TestMissingSegment(t *testing.T) {
-	disk, may := segments(t)
+	disk, expected := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	for _, name := range names(disk) {
 		if filepath.Ext(name) != ".jsonl" || name == "00000001.jsonl" {
@@ -406,15 +399,14 @@ func TestMissingSegment(t *testing.T) {
 		if err := d.Remove(filepath.Join("data", name)); err != nil {
 			t.Fatal(err)
 		}
-		if err := intact(d, now, may); err != nil {
+		if err := checkIntact(d, now, expected); err != nil {
 			t.Fatalf("without %s: %v", name, err)
 		}
 		staysCorrupt(t, d)
 	}
 }
 
-// staysCorrupt writes to a damaged folder until much of it was merged: what is
-// not certain does not become so.
+// staysCorrupt checks that merges in a damaged directory do not turn corrupt keys into absent ones.
 func staysCorrupt(t *testing.T, d *storetest.Disk) {
 	t.Helper()
 	m := newModelOn(t, d, 700)
@@ -424,6 +416,6 @@ func staysCorrupt(t *testing.T, d *storetest.Disk) {
 	}
 	m.open()
 	if _, err := m.journal.Get([]byte("never there")); !errors.Is(err, events.ErrCorrupt) {
-		t.Fatalf("after merges an unknown key is: %v", err)
+		t.Fatalf("Get of an unknown key after merges: got %v, want ErrCorrupt", err)
 	}
 }

@@ -23,20 +23,20 @@ func TestOpen_Locked(t *testing.T) {
 	open(t, dir, store.Options{})
 	_, err := store.Open(dir, store.Options{Owner: owner})
 	if !errors.Is(err, events.ErrLocked) || !strings.Contains(err.Error(), dir) {
-		t.Fatalf("second open: %v", err)
+		t.Fatalf("second Open: got %v, want ErrLocked with the directory", err)
 	}
 	if _, err := store.Check(dir, store.Options{}); !errors.Is(err, events.ErrLocked) {
-		t.Fatalf("check while open: %v", err)
+		t.Fatalf("Check of an open directory: got %v, want ErrLocked", err)
 	}
 }
 
-func TestOpen_WrongFolder(t *testing.T) {
+func TestOpen_WrongDirectory(t *testing.T) {
 	dir := t.TempDir()
 	second := store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 2, Hash: 0xdef}}
 	open(t, dir, store.Options{}).Close()
 	j := open(t, dir, store.Options{Owner: second})
 	if got := j.Earlier(); len(got) != 1 || got[0] != owner.Map {
-		t.Fatalf("earlier maps: %v", got)
+		t.Fatalf("Earlier() = %v, want the first map", got)
 	}
 	j.Close()
 	for _, c := range []struct {
@@ -50,30 +50,30 @@ func TestOpen_WrongFolder(t *testing.T) {
 	} {
 		_, err := store.Open(dir, store.Options{Owner: c.owner})
 		if !errors.Is(err, events.ErrWrongFolder) {
-			t.Fatalf("%s: got %v", c.name, err)
+			t.Fatalf("%s: got %v, want ErrWrongFolder", c.name, err)
 		}
 		for _, part := range []string{dir, second.String(), c.owner.String()} {
 			if !strings.Contains(err.Error(), part) || strings.Contains(err.Error(), "\n") {
-				t.Errorf("%s: %q does not say %q in one line", c.name, err, part)
+				t.Errorf("%s: got %q, want one line that contains %q", c.name, err, part)
 			}
 		}
 	}
 	if got := open(t, dir, store.Options{Owner: second}).Earlier(); len(got) != 1 {
-		t.Fatalf("earlier maps after a restart: %v", got)
+		t.Fatalf("Earlier() after a restart = %v, want one map", got)
 	}
 }
 
-func TestOpen_NobodysRecords(t *testing.T) {
+func TestOpen_MissingOwnerFile(t *testing.T) {
 	dir := t.TempDir()
 	open(t, dir, store.Options{}).Close()
 	if err := os.Remove(filepath.Join(dir, "node.json")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := store.Open(dir, store.Options{Owner: owner}); !errors.Is(err, events.ErrCorrupt) {
-		t.Fatalf("open without node.json: %v", err)
+		t.Fatalf("Open without node.json: got %v, want ErrCorrupt", err)
 	}
 	if _, err := store.Check(dir, store.Options{}); !errors.Is(err, events.ErrWrongFolder) {
-		t.Fatalf("check without node.json: %v", err)
+		t.Fatalf("Check without node.json: got %v, want ErrWrongFolder", err)
 	}
 }
 
@@ -85,21 +85,20 @@ func TestOpen_Modes(t *testing.T) {
 	open(t, dir, store.Options{}).Close()
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm() != 0o700 {
-		t.Fatalf("folder: %v, %v", info.Mode(), err)
+		t.Fatalf("the directory has mode %v, %v; want 0700", info.Mode(), err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 3 {
-		t.Fatalf("%d files, %v", len(entries), err)
+		t.Fatalf("got %d files, %v; want 3", len(entries), err)
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", e.Name(), info.Mode(), err)
+			t.Errorf("%s has mode %v, %v; want 0600", e.Name(), info.Mode(), err)
 		}
 	}
 }
 
-// TestLines pins what the files look like, and that nothing but lines is left
-// after a close.
+// TestLines pins the file format. After Close, a segment contains only lines and no padding.
 func TestLines(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{})
@@ -129,27 +128,27 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// TestRest leaves a journal alone for a while: its file is then clean lines.
-func TestRest(t *testing.T) {
+// An idle journal removes the padding from its active segment.
+func TestIdle_RemovesPadding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, 2)
 		m.Put("k", "v")
 		got := m.disk.Content(firstSegment)
 		if !bytes.HasSuffix(got, []byte{'\r'}) {
-			t.Fatal("nothing is filled in ahead of the lines")
+			t.Fatal("the active segment has no padding")
 		}
-		for lines := json.NewDecoder(bytes.NewReader(got)); ; { // as jq reads
+		for lines := json.NewDecoder(bytes.NewReader(got)); ; { // tools such as jq can read the padded file
 			var line struct{ Key string }
 			if err := lines.Decode(&line); err == io.EOF {
 				break
 			} else if err != nil || line.Key != "k" {
-				t.Fatalf("while it is written to there is %q, %v", line.Key, err)
+				t.Fatalf("decoding the padded segment: got key %q, %v; want k", line.Key, err)
 			}
 		}
-		time.Sleep(2 * time.Second) // of the bubble's clock
+		time.Sleep(2 * time.Second) // virtual time
 		synctest.Wait()
 		if got := m.disk.Content(firstSegment); !bytes.HasSuffix(got, []byte("}\n")) {
-			t.Fatalf("at rest the segment ends in %q", got[len(got)-10:])
+			t.Fatalf("the idle segment ends in %q, want a complete line", got[len(got)-10:])
 		}
 		m.Want(m.Put("k", "w"))
 		if err := m.journal.Close(); err != nil {

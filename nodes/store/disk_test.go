@@ -12,7 +12,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestMerge_OnDisk merges segments that are read meanwhile, on whatever this machine has for a disk.
+// Segments are merged on the real file system while they are being read.
 func TestMerge_OnDisk(t *testing.T) {
 	dir, merges := t.TempDir(), make(chan events.Event, 1)
 	o := store.Options{Sealed: 4096, Memory: 1, Notify: func(e events.Event) {
@@ -36,7 +36,7 @@ func TestMerge_OnDisk(t *testing.T) {
 		default:
 		}
 		if i == 10_000 {
-			t.Fatal("nothing is merged")
+			t.Fatal("no merge happened")
 		}
 	}
 	if err := j.Close(); err != nil {
@@ -45,7 +45,7 @@ func TestMerge_OnDisk(t *testing.T) {
 	names, err := os.ReadDir(dir)
 	for _, n := range names {
 		if ext := filepath.Ext(n.Name()); err != nil || ext != ".jsonl" && ext != ".json" && n.Name() != "lock" {
-			t.Errorf("%s is left, %v", n.Name(), err)
+			t.Errorf("unexpected file %s, %v", n.Name(), err)
 		}
 	}
 	h.Store = open(t, dir, o)

@@ -35,10 +35,9 @@ func (f *failing) step(s storetest.Step) error {
 
 func (f *failing) fired() bool { return f.seen.Load() >= f.k }
 
-// TestFate fails each step of each kind of a run, with every error that matters:
-// nothing is lost, nothing is answered as written once a sync has failed, and what
-// was refused does not come back, whatever the crash that follows leaves.
-func TestFate(t *testing.T) {
+// Each kind of disk operation fails at many points of a run, with every relevant error. Nothing is lost, nothing is
+// acknowledged after a failed sync, and a refused write does not appear after a crash.
+func TestDiskError(t *testing.T) {
 	needs.Speed(t)
 	for _, op := range []string{"create", "write", "truncate", "sync", "rename", "remove", "syncdir"} {
 		for _, errno := range errnos {
@@ -47,8 +46,8 @@ func TestFate(t *testing.T) {
 				for failOnce(t, &failing{op: op, k: k, errno: errno}) {
 					k += 1 + k/8
 				}
-				if k < 5 && op != "remove" { // those depend on when a merge comes
-					t.Fatalf("there were less than %d steps to fail", k)
+				if k < 5 && op != "remove" { // removals depend on the timing of merges
+					t.Fatalf("there were fewer than %d steps to fail", k)
 				}
 			})
 		}
@@ -64,14 +63,14 @@ func failOnce(t *testing.T, f *failing) bool {
 		failed := m.journal.Err() != nil
 		m.write(1 + m.rand.IntN(6))
 		if failed {
-			m.refuses()
+			m.wantStopped()
 			break
 		}
 	}
-	m.stopsOnly(f)
-	may, notes := maps.Clone(m.may), m.notes // what a failed sync refused stays unknown until the crash
+	m.wantStoppedOnlyIfFatal(f)
+	expected, metadata := maps.Clone(m.expected), m.metadata // the outcome of a failed sync is unknown until the crash
 	m.check()
-	m.may, m.notes = may, notes
+	m.expected, m.metadata = expected, metadata
 	m.crash()
 	m.open()
 	m.check()
@@ -82,18 +81,18 @@ func failOnce(t *testing.T, f *failing) bool {
 	return f.fired()
 }
 
-// refuses checks that nothing is acknowledged any more.
-func (m *model) refuses() {
+// wantStopped checks that the journal acknowledges no more writes.
+func (m *model) wantStopped() {
 	m.t.Helper()
 	err := m.Apply(storetest.Write(events.Record{Key: []byte("never"), Version: m.Clock.Next()}))
 	if !errors.Is(err, events.ErrStopped) || !errors.Is(m.journal.Ready(), events.ErrStopped) {
 		m.t.Fatalf("after a failure: %v, %v, want %v", err, m.journal.Ready(), events.ErrStopped)
 	}
-	<-m.journal.Failed() // the process is asked to end
+	<-m.journal.Failed() // signals the process to exit
 }
 
-// stopsOnly checks that only what cannot be gone on with stopped the journal.
-func (m *model) stopsOnly(f *failing) {
+// wantStoppedOnlyIfFatal checks that a transient error has not stopped the journal.
+func (m *model) wantStoppedOnlyIfFatal(f *failing) {
 	m.t.Helper()
 	transient := f.errno != syscall.EIO && (f.op == "create" || f.op == "write" || f.op == "rename")
 	if err := m.journal.Err(); err != nil && (transient || !f.fired()) {
@@ -101,9 +100,8 @@ func (m *model) stopsOnly(f *failing) {
 	}
 }
 
-// TestFate_Sync: a failed sync is final whatever it says, is not tried again, and
-// what it refused is gone when the process is killed.
-func TestFate_Sync(t *testing.T) {
+// A failed sync is final and is not retried, whatever the error. The refused write is absent after a kill.
+func TestDiskError_Sync(t *testing.T) {
 	for _, errno := range errnos {
 		t.Run(fmt.Sprint(errno), func(t *testing.T) {
 			m := newModel(t, 1)
@@ -114,7 +112,7 @@ func TestFate_Sync(t *testing.T) {
 			if err := m.Apply(storetest.Write(r)); !errors.Is(err, events.ErrStopped) || errors.Is(err, events.ErrReadOnly) {
 				t.Fatalf("apply: %v, want %v", err, events.ErrStopped)
 			}
-			m.refuses()
+			m.wantStopped()
 			if n := syncs.seen.Load(); n != 1 {
 				t.Fatalf("%d syncs, want 1", n)
 			}
@@ -128,9 +126,8 @@ func TestFate_Sync(t *testing.T) {
 	}
 }
 
-// TestFate_TakeBackFails: when what a full disk cut short cannot be taken back, the
-// journal stops, though the disk is only full.
-func TestFate_TakeBackFails(t *testing.T) {
+// If a partial write to a full disk cannot be rolled back, the journal stops.
+func TestDiskError_RollbackFails(t *testing.T) {
 	for _, op := range []string{"truncate", "sync"} {
 		m := newModel(t, 1)
 		m.Put("before", "v")
@@ -144,13 +141,12 @@ func TestFate_TakeBackFails(t *testing.T) {
 		if err := m.Apply(storetest.Write(r)); !errors.Is(err, events.ErrStopped) {
 			t.Fatalf("apply: %v, want %v", err, events.ErrStopped)
 		}
-		m.refuses()
+		m.wantStopped()
 	}
 }
 
-// TestFate_ReadOnly: a full disk is said to be full by whatever error, and as soon
-// as there is room the journal is ready again, without anybody writing.
-func TestFate_ReadOnly(t *testing.T) {
+// Every out-of-space error makes the journal read-only. It becomes ready once there is space, even without a write.
+func TestDiskError_ReadOnly(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newModel(t, 1)
@@ -167,7 +163,7 @@ func TestFate_ReadOnly(t *testing.T) {
 			if err := m.Apply(storetest.Write(r)); !errors.Is(err, events.ErrReadOnly) {
 				t.Fatalf("apply: %v, want %v", err, events.ErrReadOnly)
 			}
-			time.Sleep(5 * time.Second) // of the bubble's clock
+			time.Sleep(5 * time.Second) // virtual time
 			if err := m.journal.Ready(); !errors.Is(err, events.ErrReadOnly) || !errors.Is(err, errno) {
 				t.Fatalf("ready: %v, want %v because of %v", err, events.ErrReadOnly, errno)
 			}
@@ -175,7 +171,7 @@ func TestFate_ReadOnly(t *testing.T) {
 			full.Store(false)
 			time.Sleep(5 * time.Second)
 			if err := m.journal.Ready(); err != nil {
-				t.Fatalf("with room again: %v", err)
+				t.Fatalf("Ready with free space: got %v, want nil", err)
 			}
 			m.WantUnknown("refused")
 			if err := m.journal.Close(); err != nil {
@@ -185,9 +181,8 @@ func TestFate_ReadOnly(t *testing.T) {
 	}
 }
 
-// TestFate_NoDescriptor: as long as there is no descriptor for the next segment,
-// the one that is appended to grows, and nothing is refused.
-func TestFate_NoDescriptor(t *testing.T) {
+// While there is no file descriptor for the next segment, the active one keeps growing and no write is refused.
+func TestDiskError_NoDescriptor(t *testing.T) {
 	m := newModelOn(t, storetest.NewDisk(), 1024)
 	m.disk.SetFault(func(s storetest.Step) error {
 		if s.Op == "create" || s.Op == "open" {
@@ -198,20 +193,19 @@ func TestFate_NoDescriptor(t *testing.T) {
 	for i := range 100 {
 		m.Put(fmt.Sprint(i), "value")
 	}
-	if n := len(names(m.disk)); n != 2 { // node.json is the other
-		t.Fatalf("%d files", n)
+	if n := len(names(m.disk)); n != 2 { // the segment and node.json
+		t.Fatalf("got %d files, want 2", n)
 	}
 	m.disk.SetFault(nil)
 	m.Put("last", "value")
 	m.Put("last", "value")
 	if n := len(names(m.disk)); n < 3 || m.journal.Ready() != nil {
-		t.Fatalf("%d files, %v", n, m.journal.Ready())
+		t.Fatalf("got %d files and %v, want at least 3 and a ready journal", n, m.journal.Ready())
 	}
 }
 
-// TestFate_Open fails each step of a start: it either works or says why, changes no
-// records, and works the next time.
-func TestFate_Open(t *testing.T) {
+// If a disk operation fails during Open, it succeeds or returns that error. No record changes, and the next Open works.
+func TestDiskError_Open(t *testing.T) {
 	for _, op := range []string{"open", "create", "write", "truncate", "sync", "rename", "remove", "syncdir"} {
 		for _, errno := range errnos {
 			for k := int64(1); ; k++ {

@@ -8,8 +8,7 @@ import (
 	"dht/events"
 )
 
-// TestJournal_ExpiresNothingOnceClosed closes the journal after somebody has
-// found that a key is due, and before it is taken out.
+// No expiry is reported if the journal is closed between finding that a key is due and removing it.
 func TestJournal_ExpiresNothingOnceClosed(t *testing.T) {
 	now := time.Now()
 	j, err := Open(t.TempDir(), Options{Owner: Owner{Cluster: "three", Node: "linux"}, Now: func() time.Time { return now }})
@@ -23,6 +22,6 @@ func TestJournal_ExpiresNothingOnceClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if gone := j.expireSome(now.Add(2 * time.Hour)); len(gone) > 0 {
-		t.Errorf("a closed journal notifies of %+v", gone)
+		t.Errorf("a closed journal expired %+v, want nothing", gone)
 	}
 }

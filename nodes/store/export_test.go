@@ -2,17 +2,17 @@ package store
 
 import "dht/events"
 
-// Earlier returns the cluster maps that were in force before the present one.
+// Earlier returns the cluster maps before the current one.
 func (j *Journal) Earlier() []events.MapID { return j.owner.Load().Earlier }
 
-// WithPages bounds what keys take in memory, in MiB.
+// WithPages limits the memory for keys, in MiB.
 func (o Options) WithPages(n int) Options {
 	o.pages = n
 	return o
 }
 
-// LookAlways looks before each sync whether the folder still is there.
-func (o Options) LookAlways() Options {
+// CheckPathAlways makes the journal check before every sync that its directory still exists.
+func (o Options) CheckPathAlways() Options {
 	o.lookAlways = true
 	return o
 }

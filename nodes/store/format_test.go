@@ -18,19 +18,19 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestFormat_Earlier opens folders as programs of earlier commits left them: stopped, and killed.
+// Directories written by earlier commits can be opened, whether their nodes were stopped or killed.
 func TestFormat_Earlier(t *testing.T) {
-	folders, err := filepath.Glob(filepath.Join("testdata", "folders", "*", "*"))
-	if err != nil || len(folders) != 6 {
-		t.Fatalf("%d folders, %v", len(folders), err)
+	dirs, err := filepath.Glob(filepath.Join("testdata", "folders", "*", "*"))
+	if err != nil || len(dirs) != 6 {
+		t.Fatalf("got %d directories, %v; want 6", len(dirs), err)
 	}
-	for _, from := range folders {
+	for _, from := range dirs {
 		t.Run(filepath.ToSlash(from), func(t *testing.T) {
 			dir := t.TempDir()
 			if err := os.CopyFS(dir, os.DirFS(from)); err != nil {
 				t.Fatal(err)
 			}
-			for range 2 { // the second time it is this program's
+			for range 2 { // the second time this version has written it
 				j := open(t, dir, store.Options{})
 				wantEarlier(t, j)
 				if err := j.Close(); err != nil {
@@ -38,13 +38,13 @@ func TestFormat_Earlier(t *testing.T) {
 				}
 			}
 			if r, err := store.Check(dir, store.Options{}); err != nil || r.Damage != nil || r.Keys != 16 {
-				t.Errorf("check: %+v, %v", r, err)
+				t.Errorf("Check = %+v, %v; want 16 keys and no damage", r, err)
 			}
 		})
 	}
 }
 
-// wantEarlier demands what was written to the folders in testdata.
+// wantEarlier checks the records that were written to the directories in testdata.
 func wantEarlier(t *testing.T, j *store.Journal) {
 	t.Helper()
 	want := map[string]string{"counter": "120", "empty": "", "greeting": `hello "you"`, "last": "written",
@@ -55,17 +55,17 @@ func wantEarlier(t *testing.T, j *store.Journal) {
 	for key, value := range want {
 		r, err := j.Get([]byte(key))
 		if err != nil || !r.Known() || r.Deleted || string(r.Value) != value || r.Expires != 0 != (key == "until") {
-			t.Errorf("%q is %+v, %v", key, r, err)
+			t.Errorf("unexpected record for %q: %+v, %v", key, r, err)
 		}
 	}
 	if r, err := j.Get([]byte("gone")); err != nil || !r.Deleted {
-		t.Errorf("what was deleted is %+v, %v", r, err)
+		t.Errorf("the deleted key is %+v, %v; want a tombstone", r, err)
 	}
 	if r, err := j.Get([]byte("forgotten")); err != nil || r.Known() {
-		t.Errorf("what was dropped is %+v, %v", r, err)
+		t.Errorf("the dropped key is %+v, %v; want no record", r, err)
 	}
 	if n, damage := j.Stats().Keys, j.Damage(); n != len(want) || damage != nil {
-		t.Errorf("%d keys, damage %q", n, damage)
+		t.Errorf("got %d keys and damage %q, want 16 and none", n, damage)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestFormat_History(t *testing.T) {
 		}
 		for i, line := range lines {
 			if string(line.Value) != fmt.Sprint(i) || (line.Latest-start)/step != int64(i+1) {
-				t.Errorf("line %d is %q at %d", i, line.Value, line.Latest)
+				t.Errorf("line %d has the wrong value or time: %q at %d", i, line.Value, line.Latest)
 			}
 		}
 		if err := j.Close(); err != nil {
@@ -135,17 +135,17 @@ func testClusterNode(t *testing.T, release string, hashTags bool, records map[st
 	}
 	report, err := store.Check(dir, store.Options{})
 	if err != nil || report.Damage != nil {
-		t.Fatalf("check: %+v, %v", report, err)
+		t.Fatalf("Check = %+v, %v; want no damage", report, err)
 	}
 	for range 2 { // the second time this version has written it
 		j := open(t, dir, store.Options{Owner: report.Owner})
 		for key, want := range records {
 			if r, err := j.Get([]byte(key)); err != nil || !r.Known() || !want(r) {
-				t.Errorf("%q is %+v, %v", key, r, err)
+				t.Errorf("unexpected record for %q: %+v, %v", key, r, err)
 			}
 		}
 		if maps := j.Maps(); len(maps) != 1 || maps[0].Copies != 3 || len(maps[0].Nodes) != 3 || maps[0].HashTags != hashTags {
-			t.Errorf("maps: %+v", maps)
+			t.Errorf("Maps() = %+v, want one with 3 nodes and 3 copies", maps)
 		}
 		if err := j.Close(); err != nil {
 			t.Fatal(err)
@@ -153,19 +153,19 @@ func testClusterNode(t *testing.T, release string, hashTags bool, records map[st
 	}
 }
 
-// TestFormat_Newer: what a newer program has written is refused in one line, and nothing is touched.
+// A directory in a newer format is refused with a one-line error, and is not modified.
 func TestFormat_Newer(t *testing.T) {
 	dir := t.TempDir()
 	storetest.NewHarness(t, open(t, dir, store.Options{})).Put("k", "v")
-	killed := t.TempDir() // which a start would mend
+	killed := t.TempDir() // a normal start would modify this copy
 	if err := os.CopyFS(killed, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
 	}
 	name := filepath.Join(killed, "node.json")
-	says, err := os.ReadFile(name)
-	newer := strings.Replace(string(says), `"format":1,"cluster":"three"`, `"format":99,"cluster":{"now":"an object"}`, 1)
-	if err != nil || newer == string(says) {
-		t.Fatalf("node.json is %s, %v", says, err)
+	original, err := os.ReadFile(name)
+	newer := strings.Replace(string(original), `"format":1,"cluster":"three"`, `"format":99,"cluster":{"now":"an object"}`, 1)
+	if err != nil || newer == string(original) {
+		t.Fatalf("node.json is %s, %v", original, err)
 	}
 	if err := os.WriteFile(name, []byte(newer), 0o600); err != nil {
 		t.Fatal(err)
@@ -179,15 +179,15 @@ func TestFormat_Newer(t *testing.T) {
 	} {
 		err := use()
 		if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 99") || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want ErrWrongFolder in one line that names format 99", what, err)
 		}
 		if after := contents(t, killed); after != before {
-			t.Errorf("%s has changed the folder: %s, it was %s", what, after, before)
+			t.Errorf("%s changed the directory to %s, from %s", what, after, before)
 		}
 	}
 }
 
-// contents is all that is in a folder.
+// contents returns the names and contents of all files under dir.
 func contents(t *testing.T, dir string) string {
 	t.Helper()
 	var all strings.Builder
@@ -238,7 +238,7 @@ func testBackAndForth(t *testing.T, released string) {
 	script := "git -C ../.. archive " + released + ` go.mod go.sum events nodes | tar -x -C "$0"`
 	unpack := exec.Command("sh", "-c", script, source)
 	if out, err := unpack.CombinedOutput(); err != nil {
-		t.Skipf("the released program is not in the history: %s", out)
+		t.Skipf("the release is not in the git history: %s", out)
 	}
 	if err := os.CopyFS(filepath.Join(source, "older"), os.DirFS(filepath.Join("testdata", "older"))); err != nil {
 		t.Fatal(err)
@@ -269,7 +269,8 @@ func testBackAndForth(t *testing.T, released string) {
 		}
 		j := open(t, dir, store.Options{})
 		if r, err := j.Get([]byte("older")); err != nil || string(r.Value) != "was here" || j.Stats().Keys != 54 || j.Damage() != nil {
-			t.Errorf("it comes back with %+v, %v, %d keys, %q", r, err, j.Stats().Keys, j.Damage())
+			t.Errorf("after the older release: got %+v, %v, %d keys, damage %q; want its write, 54 keys and no damage",
+				r, err, j.Stats().Keys, j.Damage())
 		}
 	}
 }

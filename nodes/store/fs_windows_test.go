@@ -9,7 +9,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestOpen_RenamedHalfWay: a crash can leave a file aside, with and without another one in its place.
+// Open recovers from a crash that left a file renamed to .old, with or without its replacement.
 func TestOpen_RenamedHalfWay(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{})
@@ -20,6 +20,6 @@ func TestOpen_RenamedHalfWay(t *testing.T) {
 	j = open(t, dir, store.Options{})
 	storetest.NewHarness(t, j).Want(want)
 	if names, err := os.ReadDir(dir); err != nil || len(names) != 3 {
-		t.Errorf("%v are there, %v", names, err)
+		t.Errorf("got the files %v, %v; want 3", names, err)
 	}
 }

@@ -45,15 +45,15 @@ func (m *model) fillDisk(size int, expires int64) (n int) {
 	}
 }
 
-// recovers demands that the journal becomes ready by itself, and then takes values for a third of the disk.
-func (m *model) recovers() {
+// wantRecovery checks that the journal becomes ready by itself, and then accepts values for a third of the disk.
+func (m *model) wantRecovery() {
 	m.t.Helper()
-	time.Sleep(5 * time.Second) // of the bubble's clock
+	time.Sleep(5 * time.Second) // virtual time
 	if err := m.journal.Ready(); err != nil {
 		m.t.Fatalf("not ready at %d bytes: %v", m.disk.Size(), err)
 	}
 	if size := len(m.disk.Content(filepath.Join("data", "reserve"))); size < 64<<10 {
-		m.t.Fatalf("the reserve has %d bytes", size)
+		m.t.Fatalf("the reserve has %d bytes, want at least 64 KiB", size)
 	}
 	for i := range smallDisk / 3 / 2000 {
 		if err := m.tryPut(fmt.Sprint("later", i), 2000, 0); err != nil {
@@ -84,7 +84,7 @@ func TestFull_Delete(t *testing.T) {
 				if c.restart {
 					m.restartOn(m.disk.Killed())
 				}
-				if err := m.Reserve(m.Clock.Next()); err != nil { // a Paxos promise needs this note
+				if err := m.Reserve(m.Clock.Next()); err != nil { // a Paxos promise needs this reservation
 					t.Fatal(err)
 				}
 				for _, i := range m.rand.Perm(n) {
@@ -92,17 +92,18 @@ func TestFull_Delete(t *testing.T) {
 				}
 				m.Advance(2 * time.Minute)
 				m.journal.Forget(events.LastAt(m.Now()))
-				m.recovers()
+				m.wantRecovery()
 				m.restartOn(m.disk.PowerLost(rand.New(rand.NewPCG(1, 1))))
 				if keys := m.Keys(""); strings.Count(keys, "later") != len(strings.Fields(keys)) || m.journal.Damage() != nil {
-					t.Errorf("after a crash: keys %.80q, damage %q", keys, m.journal.Damage())
+					t.Errorf("after a crash: got keys %.80q, damage %q; want only the later keys",
+						keys, m.journal.Damage())
 				}
 			})
 		})
 	}
 }
 
-// Values do not get the space that deletes take from the reserve, and do not make the deletes beside them fail.
+// Puts cannot use the space that deletes take from the reserve, and do not make deletes in the same batch fail.
 func TestFull_ValuesBesideDeletes(t *testing.T) {
 	m := onSmallDisk(t)
 	m.fillDisk(5000, 0)
@@ -116,11 +117,11 @@ func TestFull_ValuesBesideDeletes(t *testing.T) {
 	}
 	for range cap(puts) {
 		if put, del := <-puts, <-deletes; !errors.Is(put, events.ErrReadOnly) || del != nil {
-			t.Fatalf("put: %v; delete: %v", put, del)
+			t.Fatalf("put: %v, delete: %v; want ErrReadOnly and nil", put, del)
 		}
 	}
 	if err := m.journal.Ready(); !errors.Is(err, events.ErrReadOnly) {
-		t.Errorf("ready: %v", err)
+		t.Errorf("Ready = %v, want ErrReadOnly", err)
 	}
 }
 
@@ -130,11 +131,11 @@ func TestFull_Expiry(t *testing.T) {
 		m := onSmallDisk(t)
 		m.fillDisk(5000, m.Now().Add(time.Minute).UnixMilli())
 		m.Advance(time.Hour)
-		m.recovers()
+		m.wantRecovery()
 	})
 }
 
-// Garbage does not fill a disk that has room for the live values.
+// Garbage does not fill a disk that is large enough for the live values.
 func TestFull_Overwrite(t *testing.T) {
 	m := onSmallDisk(t)
 	const size = 5000
@@ -152,9 +153,9 @@ func TestFull_ReserveOnDisk(t *testing.T) {
 	storetest.NewHarness(t, j).Put("k", strings.Repeat("v", 100_000))
 	must(j.Close())
 	if info, err := os.Stat(filepath.Join(dir, "reserve")); err != nil || info.Size() < 200_000 || info.Size() > 300_000 {
-		t.Fatalf("%+v, %v", info, err)
+		t.Fatalf("the reserve is %+v, %v; want 200 to 300 kB", info, err)
 	}
 	if r, err := store.Check(dir, store.Options{}); err != nil || r.Damage != nil || r.Keys != 1 {
-		t.Errorf("check: %+v, %v", r, err)
+		t.Errorf("Check = %+v, %v; want 1 key and no damage", r, err)
 	}
 }

@@ -10,12 +10,11 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestHeal puts whole records from elsewhere over keys that damage hides, while the
-// journal is open: a value, a tombstone, and one older than a line that is left of
-// the key. What is not healed stays corrupt; a restart changes nothing.
+// Keys hidden by damage can be healed with records from other nodes while the journal is open: a value, a tombstone,
+// and a record older than a surviving line of its key. Other keys stay corrupt, also after a restart.
 func TestHeal(t *testing.T) {
 	disk := storetest.NewDisk()
-	j := open64(t, disk)
+	j := openOn(t, disk)
 	h := storetest.NewHarness(t, j)
 	older := events.Record{Key: []byte("older"), Value: []byte("elsewhere"), Version: h.Clock.Next()}
 	value, gone := h.Put("value", "v"), h.Put("gone", "v")
@@ -23,14 +22,14 @@ func TestHeal(t *testing.T) {
 	h.Put("older", "newer, but perhaps not the newest")
 	h.Put("lost", "v")
 	h.Put("hit", "by a flipped bit")
-	close64(t, j)
+	mustClose(t, j)
 	flip(t, disk, "by a flipped bit")
 
-	j = open64(t, disk)
+	j = openOn(t, disk)
 	h = storetest.NewHarness(t, j)
 	wantCorrupt(t, j, "value", "gone", "older", "lost", "hit", "never there")
 	if some, more, err := j.Scan(nil, 10); len(some) > 0 || more || !errors.Is(err, events.ErrCorrupt) {
-		t.Fatalf("before: %v are scanned, %v, %v", some, more, err)
+		t.Fatalf("Scan before healing = %v, %v, %v; want only ErrCorrupt", some, more, err)
 	}
 	damage := j.Damage()
 	heal := []events.Record{gone, older, value}
@@ -46,24 +45,24 @@ func TestHeal(t *testing.T) {
 		}
 		some, more, err := j.Scan(nil, 10)
 		if more || !errors.Is(err, events.ErrCorrupt) {
-			t.Fatalf("after: more %v, %v", more, err)
+			t.Fatalf("Scan after healing: more = %v, %v; want false and ErrCorrupt", more, err)
 		}
 		wantSame(t, some, gone, older, value)
 		if got := j.Damage(); len(got) != len(damage) || got[0] != damage[0] {
-			t.Fatalf("damage is %q, was %q: not all is healed", got, damage)
+			t.Fatalf("Damage() = %q, want %q as long as some keys are not healed", got, damage)
 		}
-		close64(t, j)
-		j = open64(t, disk)
+		mustClose(t, j)
+		j = openOn(t, disk)
 		h.Store = j
 	}
-	close64(t, j)
+	mustClose(t, j)
 }
 
-// healing returns the change that installs r where damage hides what stands.
+// healing returns the change that installs r over a key hidden by damage.
 func healing(t *testing.T, r events.Record) events.Change {
 	return events.Change{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
 		if !current.Corrupt {
-			t.Errorf("%s: %v is said to stand", r.Key, current)
+			t.Errorf("%s: Decide saw %v, want a corrupt record", r.Key, current)
 		}
 		return r, true
 	}}

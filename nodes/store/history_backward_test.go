@@ -74,14 +74,14 @@ func TestHistory_BackwardEndsAtDamage(t *testing.T) {
 			path := filepath.Join(historyDir, file)
 			l.disk.SetContent(path, tc.damage(l.disk.Content(path)))
 			if lines, err := l.scanBackward(func() {}); len(lines) == 0 || !errors.Is(err, events.ErrCorrupt) {
-				l.Errorf("%s: got %d lines and %v", name, len(lines), err)
+				l.Errorf("%s: got %d lines and %v, want some lines and ErrCorrupt", name, len(lines), err)
 			}
 
 			l.must(l.journal.Close())
 			for _, repair := range []bool{false, true} {
 				found, err := store.CheckHistory("data", l.options, repair)
 				if err != nil || len(found) != 1 || found[0].File != "history/"+file {
-					l.Errorf("%s: the check finds %v, %v", name, found, err)
+					l.Errorf("%s: CheckHistory = %v, %v; want the damaged file", name, found, err)
 				}
 			}
 			l.restart(l.disk)
@@ -106,7 +106,7 @@ func (l *timeline) putText(key, value string) {
 	l.pass(3 * time.Second)
 }
 
-func TestHistory_ReadsOnlyWhatIsRecent(t *testing.T) {
+func TestHistory_ReadsOnlyRecentFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 45 MB")
 	}

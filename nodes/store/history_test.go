@@ -105,7 +105,7 @@ func (l *timeline) writeUntilMerges(n int64) {
 	}
 }
 
-// crashAt writes until the disk has done so many steps, and restarts after a kill or a power loss.
+// crashAt writes for the given number of disk operations, and then restarts after a kill or a power loss.
 func (l *timeline) crashAt(steps int, links bool) {
 	last := l.disk.Steps() + steps
 	l.disk.SetFault(func(s storetest.Step) error {
@@ -226,7 +226,7 @@ func TestHistory_Model(t *testing.T) {
 					if trims := strings.HasPrefix(name, "by"); trims != (since > began) ||
 						name == "by age" && time.Since(time.UnixMilli(since)) < limit.History ||
 						name == "by size" && bytes > limit.HistorySize || bytes > l.journal.HistoryStatus().Bytes {
-						l.Fatalf("%d bytes from %d, and at first from %d", bytes, since, began)
+						l.Fatalf("unexpected history: %d bytes since %d, initially since %d", bytes, since, began)
 					}
 				})
 			})
@@ -252,11 +252,11 @@ func TestHistory_PagesAcrossMergesAndRestarts(t *testing.T) {
 		l.must(err)
 		l.pass(2 * time.Hour)
 		if names, _ := l.disk.Names(historyDir); len(names) != 1 {
-			l.Errorf("an idle node keeps %v", names)
+			l.Errorf("an idle node keeps %v, want one file", names)
 		}
 		q.Cursor = page.Next
 		if _, err := l.journal.History(q, 1); !errors.Is(err, events.ErrRefused) {
-			l.Errorf("a page of trimmed history: %v", err)
+			l.Errorf("a page of trimmed history: got %v, want ErrRefused", err)
 		}
 	})
 }
@@ -297,7 +297,7 @@ func TestHistory_MarksAreTrimmedWithoutMerges(t *testing.T) {
 			l.pass(3 * time.Second)
 		}
 		if n := l.historyBytes(); n > 140<<10 {
-			l.Errorf("%d bytes of marks", n)
+			l.Errorf("got %d bytes of marks, want at most 140 KiB", n)
 		}
 		l.checkAt(l.since(), l.scan(history.Query{To: math.MaxInt64}, func() {}))
 	})
@@ -336,7 +336,7 @@ func TestHistory_IdleWritesNothing(t *testing.T) {
 		before := l.disk.Steps()
 		l.pass(30 * time.Minute)
 		if l.since(); l.disk.Steps() != before {
-			l.Errorf("%d operations on the disk", l.disk.Steps()-before)
+			l.Errorf("got %d disk operations while idle, want 0", l.disk.Steps()-before)
 		}
 	})
 }
@@ -357,7 +357,7 @@ func TestHistory_FullDisk(t *testing.T) {
 			l.pass(time.Second)
 		}
 		if l.writes = l.writes[:len(l.writes)-1]; l.historyBytes() > 1000 { // a merge may have begun a new chain
-			l.Fatalf("a write was refused beside %d bytes of history", l.historyBytes())
+			l.Fatalf("a write was refused while history still used %d bytes", l.historyBytes())
 		}
 		l.disk.SetCapacity(1 << 30)
 		l.pass(10 * time.Second)
@@ -378,7 +378,7 @@ func TestHistory_TakesAQuarterOfTheFreeSpace(t *testing.T) {
 		l.journal = open(l, "data", l.options)
 		l.writeUntilMerges(15)
 		if n := l.historyBytes(); n < 4000 || n > 30_000 {
-			l.Errorf("%d bytes of history", n)
+			l.Errorf("got %d bytes of history, want 4,000 to 30,000", n)
 		}
 	})
 }
@@ -421,7 +421,7 @@ func TestHistory_BrokenChain(t *testing.T) {
 			l.options.HistoryClock = func() time.Time { return time.Now().Add(-time.Hour) }
 			l.restart(l.disk)
 			if _, err := l.journal.History(history.Query{}, 0); !errors.Is(err, events.ErrRefused) {
-				l.Errorf("a query: %v", err)
+				l.Errorf("a query with a slow clock: got %v, want ErrRefused", err)
 			}
 			l.options.HistoryClock = nil
 		},
@@ -444,7 +444,8 @@ func TestHistory_BrokenChain(t *testing.T) {
 				l.restart(l.disk)
 				l.writeUntilMerges(3)
 				if l.check(); (l.since() == began) != strings.HasPrefix(name, "harmless") {
-					l.Errorf("history reaches to %d, and before to %d", l.since(), began)
+					l.Errorf("history starts at %d, and started at %d; want a change only if the event is not harmless",
+						l.since(), began)
 				}
 			})
 		})
@@ -461,12 +462,12 @@ func TestHistory_DamageIsAnError(t *testing.T) {
 		for _, bad := range [][]byte{bytes.Replace(good, []byte("vv"), []byte("vw"), 1), withoutFirst, nil} {
 			l.disk.SetContent(name, bad)
 			if _, err := l.journal.History(q, 1<<20); !errors.Is(err, events.ErrCorrupt) {
-				l.Errorf("a damaged segment: %v", err)
+				l.Errorf("a damaged segment: got %v, want ErrCorrupt", err)
 			}
 		}
 		l.must(l.disk.Remove(name))
 		if _, err := l.journal.History(q, 1<<20); err == nil {
-			l.Error("a missing segment is no error")
+			l.Error("History succeeded with a missing segment, want an error")
 		}
 		l.check()
 	})
@@ -479,7 +480,7 @@ func TestHistory_MovesWithTheJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if marks, _ := filepath.Glob(filepath.Join(to, "history", "*.marks")); len(marks) != 1 {
-		t.Errorf("moved marks: %v", marks)
+		t.Errorf("the moved directory has the marks %v, want one file", marks)
 	}
 }
 
@@ -501,7 +502,7 @@ func TestErase(t *testing.T) {
 	kept := []events.Record{h.Put("overwritten", "public"), h.Delete("deleted")}
 	h.PutUntil("expired", "SECRET", time.Now().Add(-time.Second).Sub(h.Now()))
 	if _, _, err := store.Erase(dir, store.Options{}); !errors.Is(err, events.ErrLocked) {
-		t.Fatalf("erasing a running node: %v", err)
+		t.Fatalf("erasing a running node: got %v, want ErrLocked", err)
 	}
 	j.Close()
 	for range 2 {

@@ -24,7 +24,7 @@ func TestIdle_KeepsPaddingBetweenRegularWrites(t *testing.T) {
 			time.Sleep(step.pause)
 			synctest.Wait()
 			if padded := bytes.HasSuffix(m.disk.Content(firstSegment), []byte{'\r'}); padded != step.padded {
-				t.Errorf("after %v: padded is %t", step.pause, padded)
+				t.Errorf("after %v: padded = %t, want the opposite", step.pause, padded)
 			}
 		}
 	})

@@ -16,9 +16,8 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestLimits_MemoryForKeys puts keys until there is no memory for more: one more is
-// refused before anything of it is written, all else goes on, and the folder opens
-// again.
+// When the memory for keys runs out, a new key is refused before anything is written. Other writes still work, and the
+// directory can be reopened.
 func TestLimits_MemoryForKeys(t *testing.T) {
 	disk := storetest.NewDisk()
 	options := store.Options{FS: disk, Owner: owner}.WithPages(2)
@@ -33,22 +32,22 @@ func TestLimits_MemoryForKeys(t *testing.T) {
 		err = h.Apply(write(key(n)))
 	}
 	if n--; !errors.Is(err, events.ErrReadOnly) || !errors.Is(err, index.ErrFull) || n < 1500 {
-		t.Fatalf("after %d keys: %v", n, err)
+		t.Fatalf("after %d keys: got %v, want ErrReadOnly and ErrFull after at least 1500", n, err)
 	}
 	before := h.Put(key(0), "once more")
 	batch := []events.Change{write(key(0)), write(key(n))}
 	if err := h.Apply(batch...); !errors.Is(err, index.ErrFull) {
-		t.Fatalf("one key that is there and one that is not: %v", err)
+		t.Fatalf("a batch with an existing and a new key: got %v, want ErrFull", err)
 	}
 	h.Want(before)
 	h.WantUnknown(key(n))
 	for _, name := range names(disk) {
 		if bytes.Contains(disk.Content(filepath.Join("data", name)), []byte(key(n))) {
-			t.Fatalf("what was refused is in %s", name)
+			t.Fatalf("the refused key was written to %s", name)
 		}
 	}
 	if err := h.Apply(storetest.Write(events.Record{Key: []byte(key(n))}), write(key(1))); err != nil {
-		t.Fatalf("a drop of what is not there, and a key that is: %v", err)
+		t.Fatalf("dropping an absent key and writing an existing one: %v", err)
 	}
 	h.Drop(key(2))
 	last := h.Put(key(n), "in the place of another")
@@ -59,7 +58,7 @@ func TestLimits_MemoryForKeys(t *testing.T) {
 	h.Want(last)
 	h.Want(before)
 	if got := h.Store.Stats().Keys; got != n {
-		t.Fatalf("%d keys are there, want %d", got, n)
+		t.Fatalf("got %d keys, want %d", got, n)
 	}
 	if err := h.Store.Close(); err != nil {
 		t.Fatal(err)
@@ -69,7 +68,7 @@ func TestLimits_MemoryForKeys(t *testing.T) {
 	}
 }
 
-// TestLimits_Value refuses a value that no line may have.
+// A value that is too large is refused together with the rest of its batch.
 func TestLimits_Value(t *testing.T) {
 	h := storetest.NewHarness(t, open(t, "data", store.Options{FS: storetest.NewDisk()}))
 	long := events.Record{Key: []byte("k"), Version: h.Clock.Next(), Value: make([]byte, events.MaxValue+1)}
@@ -82,8 +81,7 @@ func TestLimits_Value(t *testing.T) {
 	h.Want(h.Put("k", strings.Repeat("v", events.MaxValue)))
 }
 
-// TestLimits_SegmentNumbers opens a folder whose last segment has the highest number:
-// none is added under a number that comes first.
+// If the last segment has the highest possible number, Open fails instead of wrapping around.
 func TestLimits_SegmentNumbers(t *testing.T) {
 	disk := storetest.NewDisk()
 	h := storetest.NewHarness(t, open(t, "data", store.Options{FS: disk}))
@@ -97,9 +95,9 @@ func TestLimits_SegmentNumbers(t *testing.T) {
 	before := len(names(disk))
 	_, err := store.Open("data", store.Options{FS: disk, Owner: owner})
 	if err == nil || !strings.Contains(err.Error(), "segment numbers are exhausted") {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want an error about exhausted segment numbers", err)
 	}
 	if got := names(disk); len(got) != before {
-		t.Fatalf("files are %v", got)
+		t.Fatalf("Open changed the files to %v", got)
 	}
 }

@@ -14,10 +14,9 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestList_BesideWrites lists twice at a time while others put new keys and drop some of them: a
-// listing is in order, without repetition, and has every key that was there
-// when it began and stays.
-func TestList_BesideWrites(t *testing.T) {
+// While other goroutines put and drop keys, a listing is sorted, has no duplicates, and includes every key that exists
+// throughout. Two listings run at a time.
+func TestList_DuringWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -31,7 +30,7 @@ func TestList_BesideWrites(t *testing.T) {
 			for i := range each {
 				key := func(i int) []byte { return fmt.Appendf(nil, "%03d/%d", i*7919%1000, i*writers+w) }
 				changes := []events.Change{storetest.Write(events.Record{Key: key(i), Version: h.Clock.Next()})}
-				if i%3 == 2 { // drops the one before, which was never waited for
+				if i%3 == 2 { // drops the previous key, which was not counted
 					changes = append(changes, storetest.Write(events.Record{Key: key(i - 1)}))
 				}
 				if err := h.Apply(changes...); err != nil {
@@ -53,28 +52,28 @@ func TestList_BesideWrites(t *testing.T) {
 	listers.Wait()
 }
 
-// listUntil lists until all is written, and once more.
+// listUntil lists repeatedly until done is closed, and then once more.
 func listUntil(t *testing.T, s storetest.Store, done <-chan struct{}, written []atomic.Int64) {
-	for ended := false; !ended; {
+	for finished := false; !finished; {
 		select {
 		case <-done:
-			ended = true
+			finished = true
 		default:
 		}
-		least := int64(0)
+		atLeast := int64(0)
 		for w := range written {
-			least += written[w].Load()
+			atLeast += written[w].Load()
 		}
 		keys, _, err := s.List(nil, nil, 1<<30)
-		if err != nil || int64(len(keys)) < least {
-			t.Errorf("%d keys are listed, %v, and %d are there for certain", len(keys), err, least)
+		if err != nil || int64(len(keys)) < atLeast {
+			t.Errorf("listed %d keys, %v; want at least %d", len(keys), err, atLeast)
 			return
 		}
 		sorted := slices.IsSortedFunc(keys, func(a, b events.KeyInfo) int {
 			return max(-1, 2*bytes.Compare(a.Key, b.Key)-1) // the same key twice is out of order
 		})
-		if !sorted || ended && int64(len(keys)) != least {
-			t.Errorf("%d keys are listed, of %d; in order: %v", len(keys), least, sorted)
+		if !sorted || finished && int64(len(keys)) != atLeast {
+			t.Errorf("listed %d keys, want %d; sorted = %v", len(keys), atLeast, sorted)
 			return
 		}
 	}

@@ -17,10 +17,10 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// lineBytes is about how many bytes the line of a record with a value of 100 takes.
+// lineBytes is the approximate size of a line with a value of 100 bytes.
 const lineBytes = 200
 
-// overwrite puts random ones of n keys again and again, many at a time.
+// overwrite writes to random keys out of n, in batches of 100, and calls each after every batch.
 func overwrite(t *testing.T, h *storetest.Harness, r *rand.Rand, n, times int, each func()) {
 	value := fmt.Sprintf("%0100d", 7)
 	for range times / 100 {
@@ -51,17 +51,15 @@ func writeUntilSize(t *testing.T, d *storetest.Disk, size int64, write func(i in
 	}
 }
 
-// TestMerge_DiskUse overwrites 20,000 keys for long: the folder stays below 2.5
-// times what the lines of the live records take, and a start reads little more
-// than those.
+// While 20,000 keys are overwritten repeatedly, the directory stays below 2.5 times the size of the live records.
 func TestMerge_DiskUse(t *testing.T) {
 	needs.Speed(t)
 	const keys = 20_000
 	d := storetest.NewDisk()
-	var back int64 // that the disk got back
+	var reclaimed int64 // bytes that merges have freed
 	o := store.Options{Owner: owner, FS: d, Notify: func(e events.Event) {
 		if e.Type == events.EventMerge && e.Detail != "" {
-			back += e.Bytes
+			reclaimed += e.Bytes
 		}
 	}}
 	j, err := store.Open("data", o)
@@ -71,26 +69,26 @@ func TestMerge_DiskUse(t *testing.T) {
 	h := storetest.NewHarness(t, j)
 	r := rand.New(rand.NewPCG(1, 1))
 	overwrite(t, h, r, keys, 2*keys, func() {})
-	most, live := int64(0), int64(keys*lineBytes)
-	overwrite(t, h, r, keys, 6*keys, func() { most = max(most, d.Size()) })
-	if most > live*5/2 {
-		t.Fatalf("the folder takes up to %d bytes for %d that live", most, live)
+	peak, live := int64(0), int64(keys*lineBytes)
+	overwrite(t, h, r, keys, 6*keys, func() { peak = max(peak, d.Size()) })
+	if peak > live*5/2 {
+		t.Fatalf("the directory peaked at %d bytes for %d live bytes, want at most 2.5 times that", peak, live)
 	}
-	t.Logf("at most %.2f times what lives", float64(most)/float64(live))
+	t.Logf("peak size: %.2f times the live data", float64(peak)/float64(live))
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if written := int64(8 * keys * lineBytes); back < written/2 || back > written {
-		t.Errorf("told that %d bytes came back of %d written", back, written)
+	if written := int64(8 * keys * lineBytes); reclaimed < written/2 || reclaimed > written {
+		t.Errorf("merges reported %d bytes reclaimed of %d written, want at least half", reclaimed, written)
 	}
 	report, err := store.Check("data", o)
 	if err != nil || report.Bytes > live*5/2 {
-		t.Fatalf("check: %+v, %v", report, err)
+		t.Fatalf("Check = %+v, %v; want at most 2.5 times the live bytes", report, err)
 	}
 }
 
-// TestMerge_TombstonesGo deletes everything: once it may, all of it goes.
-func TestMerge_TombstonesGo(t *testing.T) {
+// After all keys are deleted, merges remove the tombstones once they may be forgotten.
+func TestMerge_RemovesTombstones(t *testing.T) {
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 1024)
 	for i := range 100 {
@@ -113,13 +111,13 @@ func TestMerge_TombstonesGo(t *testing.T) {
 	m.open()
 	m.WantUnknown("7")
 	if s := m.journal.Stats(); s.Keys != 1 {
-		t.Fatalf("%d keys", s.Keys)
+		t.Fatalf("got %d keys, want 1", s.Keys)
 	}
 }
 
-// TestMerge_DroppedKeysGo drops nearly everything, as a node does whose keys have moved: what says so goes,
-// though no tombstone may. It stayed, and was merged again and again, which took half of the node's time.
-func TestMerge_DroppedKeysGo(t *testing.T) {
+// Merges remove the drop records that a node writes when its keys have moved away, even while tombstones must be kept.
+// Otherwise it would merge them again and again.
+func TestMerge_RemovesDropRecords(t *testing.T) {
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 1024)
 	m.journal.Forget(events.Version{})
@@ -138,8 +136,7 @@ func TestMerge_DroppedKeysGo(t *testing.T) {
 	})
 }
 
-// TestMerge_KeepsTombstones restarts and merges without leave to forget: a
-// tombstone stays.
+// Without a call of Forget, a tombstone survives merges and restarts.
 func TestMerge_KeepsTombstones(t *testing.T) {
 	m := newModel(t, 2)
 	want := m.Delete("gone")
@@ -155,13 +152,12 @@ func TestMerge_KeepsTombstones(t *testing.T) {
 	m.Want(want)
 }
 
-// pausingFS stops the first merge at one step, "create" or "rename", until it may
-// go on.
+// pausingFS blocks the first merge at one step, "create" or "rename", until resume is closed.
 type pausingFS struct {
 	*storetest.Disk
 	op     string
 	paused chan struct{}
-	goOn   chan struct{}
+	resume chan struct{}
 	once   *sync.Once
 }
 
@@ -171,7 +167,7 @@ func newPausingFS(op string) pausingFS {
 
 func (p pausingFS) step(op, name string) {
 	if op == p.op && strings.HasSuffix(name, ".jsonl.new") {
-		p.once.Do(func() { close(p.paused); <-p.goOn })
+		p.once.Do(func() { close(p.paused); <-p.resume })
 	}
 }
 
@@ -197,9 +193,7 @@ func (p pausingFS) await(each func()) {
 	}
 }
 
-// TestMerge_RefusesDamage damages a sealed segment that is about to be merged, in
-// a line that lives and in one that does not: it stays as it is, and a check names
-// the damage.
+// A merge leaves a damaged segment unchanged, whether the damaged line is live or dead, and Check reports the damage.
 func TestMerge_RefusesDamage(t *testing.T) {
 	for name, key := range map[string]string{"live": "stays", "dead": "again"} {
 		t.Run(name, func(t *testing.T) {
@@ -207,7 +201,7 @@ func TestMerge_RefusesDamage(t *testing.T) {
 			o := store.Options{Owner: owner, Sealed: 4096, FS: fs}
 			j := open(t, "data", o)
 			h := storetest.NewHarness(t, j)
-			put := func(key string) { // behind another in its batch: such a line is copied as it is
+			put := func(key string) { // not first in its batch, so a merge copies the line verbatim
 				first := storetest.Write(events.Record{Key: []byte("first"), Version: h.Clock.Next()})
 				if err := h.Apply(first, storetest.Write(events.Record{Key: []byte(key), Version: h.Clock.Next()})); err != nil {
 					t.Fatal(err)
@@ -219,23 +213,22 @@ func TestMerge_RefusesDamage(t *testing.T) {
 			at := bytes.Index(content, []byte(key))
 			content[at+20] ^= 1
 			fs.SetContent(firstSegment, content)
-			close(fs.goOn)
+			close(fs.resume)
 			for range 200 {
 				put("again")
 			}
-			close64(t, j)
+			mustClose(t, j)
 			report, err := store.Check("data", o)
 			if err != nil || len(report.Damage) != 1 || report.Damage[0].File != "00000001.jsonl" ||
 				report.Damage[0].Offset != int64(bytes.LastIndexByte(content[:at], '\n')+1) {
-				t.Fatalf("check: %+v, %v", report, err)
+				t.Fatalf("Check = %+v, %v; want damage at the flipped line", report, err)
 			}
 		})
 	}
 }
 
-// TestMerge_EveryKindOfLine merges lines with and without a mark, of values and
-// keys that are not text, with escapes, tombstones and dropped keys: all is as
-// before, and lines that need not change are copied as they are.
+// A merge preserves lines with and without a sync mark, binary keys and values, escapes, tombstones and drops. Lines
+// that need no change are copied verbatim.
 func TestMerge_EveryKindOfLine(t *testing.T) {
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 4096)
@@ -253,7 +246,7 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 		write(events.Record{Key: []byte("deleted"), Deleted: true}),
 		write(events.Record{Key: []byte("brought anew"), Value: []byte("v"), Written: m.Clock.Next()}),
 	}
-	for _, r := range want[:2] { // each the first of its batch, with a mark
+	for _, r := range want[:2] { // each is the first of its batch, so it has a sync mark
 		if err := m.Apply(storetest.Write(r)); err != nil {
 			t.Fatal(err)
 		}
@@ -271,7 +264,7 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 	for i := 0; !bytes.HasPrefix(d.Content(firstSegment), []byte(`{"segment":1,`)); i++ {
 		m.Put("again", fmt.Sprint(i))
 		if i > 100_000 {
-			t.Fatal("nothing is merged")
+			t.Fatal("no merge happened")
 		}
 	}
 	merged := d.Content(firstSegment)
@@ -281,7 +274,7 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 		}
 	}
 	if bytes.Contains(merged, []byte(`,"synced":`)) {
-		t.Error("a merged segment has a mark of where it came from")
+		t.Error("the merged segment still has a sync mark")
 	}
 	for range 2 {
 		for _, r := range want {
@@ -295,10 +288,9 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 	}
 }
 
-// TestMerge_ChangesMeanwhile changes keys between the moment when a merge has
-// copied their lines and the one when it counts: the changes stand, in what is
-// read from disk, after more merges and after a restart.
-func TestMerge_ChangesMeanwhile(t *testing.T) {
+// Writes made after a merge has copied a key's line, but before it commits, take precedence: when read from disk, after
+// more merges, and after a restart.
+func TestMerge_ConcurrentWritesWin(t *testing.T) {
 	fs := newPausingFS("rename")
 	o := store.Options{Owner: owner, Sealed: 4096, FS: fs, Memory: 1}
 	j := open(t, "data", o)
@@ -314,7 +306,7 @@ func TestMerge_ChangesMeanwhile(t *testing.T) {
 	if err := h.Apply(storetest.Write(events.Record{Key: []byte("key 2")})); err != nil {
 		t.Fatal(err)
 	}
-	close(fs.goOn)
+	close(fs.resume)
 	check := func() {
 		t.Helper()
 		for _, r := range slices.Delete(slices.Clone(want), 2, 3) {
@@ -327,14 +319,13 @@ func TestMerge_ChangesMeanwhile(t *testing.T) {
 		again()
 	}
 	check()
-	close64(t, j)
+	mustClose(t, j)
 	h.Store = open(t, "data", o)
 	check()
 }
 
-// openToForget opens a journal that h drives, and that may forget all tombstones
-// which are old enough.
-func openToForget(t *testing.T, h *storetest.Harness, o store.Options) *store.Journal {
+// openForgetting opens a journal for h that may forget all sufficiently old tombstones.
+func openForgetting(t *testing.T, h *storetest.Harness, o store.Options) *store.Journal {
 	t.Helper()
 	j, err := store.Open("data", o)
 	if err != nil {
@@ -345,23 +336,22 @@ func openToForget(t *testing.T, h *storetest.Harness, o store.Options) *store.Jo
 	return j
 }
 
-// TestMerge_KeysThatComeAndGo puts and deletes ever new keys beside many that
-// stay, in segments that nothing is ever gained from: the tombstones go all the
-// same, and a restart brings nothing back.
-func TestMerge_KeysThatComeAndGo(t *testing.T) {
+// Short-lived keys are put and deleted next to many permanent ones, whose segments are never worth merging. The
+// tombstones are removed anyway, and no deleted key returns after a restart.
+func TestMerge_ShortLivedKeys(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	t.Run("beside short values", func(t *testing.T) { comeAndGo(t, 20_000, 100) })
-	t.Run("beside long values", func(t *testing.T) { comeAndGo(t, 160, 100_000) })
+	t.Run("beside short values", func(t *testing.T) { testChurn(t, 20_000, 100) })
+	t.Run("beside long values", func(t *testing.T) { testChurn(t, 160, 100_000) })
 }
 
-// comeAndGo lets some values of that size stay.
-func comeAndGo(t *testing.T, stay, size int) {
-	const goes = 100_000
+// testChurn runs the test with stay permanent values of the given size.
+func testChurn(t *testing.T, stay, size int) {
+	const churned = 100_000
 	d := storetest.NewDisk()
 	h := storetest.NewHarness(t, nil)
 	o := store.Options{Owner: owner, FS: d, Now: h.Now, KeepDeleted: time.Minute}
-	j := openToForget(t, h, o)
+	j := openForgetting(t, h, o)
 	value := bytes.Repeat([]byte("v"), 100)
 	var changes []events.Change
 	write := func(r events.Record) {
@@ -377,40 +367,39 @@ func comeAndGo(t *testing.T, stay, size int) {
 	for i := range stay {
 		write(events.Record{Key: fmt.Appendf(nil, "stay:%06d", i), Value: bytes.Repeat([]byte("v"), size)})
 	}
-	most, live := int64(0), int64(stay*(size+lineBytes-100))
-	for i := range goes {
+	peak, live := int64(0), int64(stay*(size+lineBytes-100))
+	for i := range churned {
 		write(events.Record{Key: fmt.Appendf(nil, "goes:%06d", i), Value: value})
 		write(events.Record{Key: fmt.Appendf(nil, "goes:%06d", i), Deleted: true})
 		if i%1000 != 0 {
 			continue
 		}
 		h.Advance(10 * time.Second)
-		most = max(most, d.Size())
-		if i%(goes/4) == 0 {
+		peak = max(peak, d.Size())
+		if i%(churned/4) == 0 {
 			if err := j.Close(); err != nil {
 				t.Fatal(err)
 			}
-			j = openToForget(t, h, o)
+			j = openForgetting(t, h, o)
 		}
 	}
-	if most > live*4 { // nobody holds the writes back while the merger is busy
-		t.Errorf("the folder takes up to %d bytes for %d that live", most, live)
+	if peak > live*4 { // writes are not throttled while the merger is busy
+		t.Errorf("the directory peaked at %d bytes for %d live bytes, want at most 4 times that", peak, live)
 	}
-	t.Logf("at most %.2f times what lives", float64(most)/float64(live))
+	t.Logf("peak size: %.2f times the live data", float64(peak)/float64(live))
 	writeUntilSize(t, d, live*2+4<<20, func(int) { h.Put("stay:000000", "v") })
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
-	j = openToForget(t, h, o)
+	j = openForgetting(t, h, o)
 	defer j.Close()
 	if s := j.Stats(); s.Keys != stay {
 		t.Errorf("%d keys, want %d", s.Keys, stay)
 	}
 }
 
-// TestMerge_ExpiredValuesGo lets records expire without leave to forget them: what
-// stays of each is a tombstone, without its value.
-func TestMerge_ExpiredValuesGo(t *testing.T) {
+// Without a call of Forget, a merge replaces an expired record by a tombstone, which frees its value.
+func TestMerge_RemovesExpiredValues(t *testing.T) {
 	const count, size = 100, 2000
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 4096)
@@ -425,9 +414,8 @@ func TestMerge_ExpiredValuesGo(t *testing.T) {
 	}
 }
 
-// TestMerge_OldRecordsStayHidden deletes a few of many keys whose records are in
-// old segments that nothing is worth merging for, and merges the tombstones: they
-// do not go as long as those are there.
+// A tombstone is kept as long as an older segment contains the record that it hides. Here those segments are never
+// worth merging, while the tombstones' segments are.
 func TestMerge_OldRecordsStayHidden(t *testing.T) {
 	d := storetest.NewDisk()
 	h := storetest.NewHarness(t, nil)
@@ -437,7 +425,7 @@ func TestMerge_OldRecordsStayHidden(t *testing.T) {
 			merges.Add(1)
 		}
 	}}
-	j := openToForget(t, h, o)
+	j := openForgetting(t, h, o)
 	const stay = 1000
 	for i := range stay {
 		h.Put(fmt.Sprint("stay:", i), strings.Repeat("v", 100))
@@ -447,18 +435,19 @@ func TestMerge_OldRecordsStayHidden(t *testing.T) {
 	}
 	for round := range needs.Many(20) {
 		h.Advance(2 * time.Minute)
-		for i, until := 0, merges.Load()+5; i < 200 || merges.Load() < until; i++ { // the tombstones' segments are merged for these
+		// Causes merges of the tombstones' segments.
+		for i, until := 0, merges.Load()+5; i < 200 || merges.Load() < until; i++ {
 			key := fmt.Sprint("goes:", round, i)
 			h.Put(key, strings.Repeat("v", 100))
 			h.Delete(key)
 			if i > 100_000 {
-				t.Fatal("nothing is merged")
+				t.Fatal("no merge happened")
 			}
 		}
 		o.FS = d.Killed()
 		d = o.FS.(*storetest.Disk)
-		j.Close() // on a disk without power
-		j = openToForget(t, h, o)
+		j.Close() // its disk is already powered off
+		j = openForgetting(t, h, o)
 		if s := j.Stats(); s.Keys != stay-stay/20 {
 			t.Fatalf("round %d: %d keys, want %d", round, s.Keys, stay-stay/20)
 		}

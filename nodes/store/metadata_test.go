@@ -17,25 +17,24 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestNotes_Kept: what is reserved, and whether the folder is new, outlives a restart, a
-// check, a repair, and another cluster map.
-func TestNotes_Kept(t *testing.T) {
+// The reserved version and the "new" flag survive a restart, Check, Repair and a new cluster map.
+func TestMetadata_Persists(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{})
 	h := storetest.NewHarness(t, j)
 	h.Put("k", "to be damaged")
 	h.Put("other", "v")
-	want := notes{reserved: h.Clock.Next()}
+	want := metadata{reserved: h.Clock.Next()}
 	must(errors.Join(h.Reserve(want.reserved), j.Close()))
 	file, err := os.ReadFile(filepath.Join(dir, "node.json"))
 	note := `"reserved":"` + want.reserved.String() + `","new":true}`
 	if err != nil || !bytes.Contains(file, []byte(note)) {
-		t.Fatalf("node.json is %s, %v, without %s", file, err, note)
+		t.Fatalf("node.json is %s, %v; want it to contain %s", file, err, note)
 	}
 	segment := filepath.Join(dir, "00000001.jsonl")
 	rewrite(segment, func(b []byte) []byte { return bytes.Replace(b, []byte("damaged"), []byte("DAMAGED"), 1) })
 	if r, err := store.Check(dir, store.Options{}); err != nil || len(r.Damage) != 1 {
-		t.Fatalf("check: %v, %v", r, err)
+		t.Fatalf("Check = %v, %v; want one damaged line", r, err)
 	}
 	if _, err := store.Repair(dir, store.Options{}); err != nil {
 		t.Fatal(err)
@@ -43,30 +42,30 @@ func TestNotes_Kept(t *testing.T) {
 	next := store.Owner{Cluster: owner.Cluster, Node: owner.Node, Map: events.MapID{Epoch: owner.Map.Epoch + 1}}
 	for range 2 {
 		j := open(t, dir, store.Options{Owner: next})
-		if got := notesOf(j); got != want {
+		if got := metadataOf(j); got != want {
 			t.Fatalf("got %v, want %v", got, want)
 		}
 		want.filled = true
-		if err := j.MarkFilled(); err != nil || notesOf(j) != want {
-			t.Fatalf("filled: got %v, %v, want %v", notesOf(j), err, want)
+		if err := j.MarkFilled(); err != nil || metadataOf(j) != want {
+			t.Fatalf("filled: got %v, %v, want %v", metadataOf(j), err, want)
 		}
 		must(j.Close())
 	}
 }
 
-// TestNotes_OldFolder: a folder from before these notes is not new.
-func TestNotes_OldFolder(t *testing.T) {
+// A directory from before node.json had these fields does not count as new.
+func TestMetadata_OlderDirectory(t *testing.T) {
 	dir := t.TempDir()
 	must(os.WriteFile(filepath.Join(dir, "node.json"),
 		[]byte(`{"cluster":"three","node":"linux","map":"1-0000000000000abc"}`), 0o600))
-	if got := notesOf(open(t, dir, store.Options{})); got != (notes{filled: true}) {
-		t.Fatalf("got %v", got)
+	if got := metadataOf(open(t, dir, store.Options{})); got != (metadata{filled: true}) {
+		t.Fatalf("got %v, want filled and no reservation", got)
 	}
 }
 
-// TestNotes_Crash lets the power go at each step of a note, in both ways: the one before
-// stands or the new one, and that for certain once it was acknowledged.
-func TestNotes_Crash(t *testing.T) {
+// After a kill or a power loss at any step of a metadata write, either the old or the new metadata is found, and always
+// the new one if it was acknowledged.
+func TestMetadata_Crash(t *testing.T) {
 	for _, way := range metadataWrites {
 		t.Run(way.name, way.testCrash)
 	}
@@ -97,7 +96,7 @@ func (way metadataWrite) testCrash(t *testing.T) {
 	for k, done := 0, false; !done; k++ {
 		for seed := range uint64(30) {
 			m := newModel(t, seed)
-			m.note()
+			m.writeMetadata()
 			way.prepare(m)
 			last := m.disk.Steps() + k
 			m.disk.SetFault(func(s storetest.Step) error {
@@ -106,30 +105,30 @@ func (way metadataWrite) testCrash(t *testing.T) {
 				}
 				return nil
 			})
-			before := m.notes[0]
-			m.note()
-			done = len(m.notes) == 1
+			before := m.metadata[0]
+			m.writeMetadata()
+			done = len(m.metadata) == 1
 			m.crash()
 			m.open()
 			m.check()
-			if m.notes[0] == before {
+			if m.metadata[0] == before {
 				old++
 			} else if !done {
 				next++
 			}
 		}
 		if done && k < len(way.steps) {
-			t.Fatalf("a note took %d steps", k)
+			t.Fatalf("a metadata write took only %d steps", k)
 		}
 	}
 	if old == 0 || next == 0 {
-		t.Fatalf("%d times the old note stood, %d times the new one", old, next)
+		t.Fatalf("the old metadata survived %d times and the new %d times, want both to occur", old, next)
 	}
 }
 
-// TestNotes_Fate fails each kind of step of a note, with every error that matters: what
-// stood before still stands, and unless the journal stopped the next note is taken.
-func TestNotes_Fate(t *testing.T) {
+// If a step of a metadata write fails, with any relevant error, the old metadata is kept. The next write succeeds
+// unless the journal has stopped.
+func TestMetadata_DiskErrors(t *testing.T) {
 	for _, way := range metadataWrites {
 		t.Run(way.name, way.testErrors)
 	}
@@ -158,43 +157,42 @@ func (way metadataWrite) testErrors(t *testing.T) {
 				t.Fatalf("%s, %v: reserved %v, want %v", op, errno, got, before)
 			}
 			if want == events.ErrStopped {
-				m.refuses()
+				m.wantStopped()
 				continue
 			}
 			if err := errors.Join(m.journal.MarkFilled(), m.journal.Ready()); err != nil {
-				t.Fatalf("%s, %v: the next note: %v", op, errno, err)
+				t.Fatalf("%s, %v: the next metadata write: %v", op, errno, err)
 			}
 			must(m.journal.Close())
 			m.open()
-			if got := notesOf(m.journal); got != (notes{before, true}) {
-				t.Fatalf("%s, %v: after a restart %v", op, errno, got)
+			if got := metadataOf(m.journal); got != (metadata{before, true}) {
+				t.Fatalf("%s, %v: after a restart: got %v, want the earlier reservation and filled", op, errno, got)
 			}
 		}
 	}
 }
 
-// TestNotes_Moved: what has the folder's name now is another journal's.
-func TestNotes_Moved(t *testing.T) {
+// A journal whose directory was moved does not write to the directory that now has its path.
+func TestMetadata_MovedDirectory(t *testing.T) {
 	skipOnWindows(t)
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
-		first := storetest.NewHarness(t, open(t, dir, store.Options{}.LookAlways()))
-		synctest.Wait() // until the merger has looked, too
+		first := storetest.NewHarness(t, open(t, dir, store.Options{}.CheckPathAlways()))
+		synctest.Wait() // until the merger has checked the directory too
 		must(os.Rename(dir, dir+".old"))
 		open(t, dir, store.Options{})
 		if err := first.Reserve(first.Clock.Next()); !errors.Is(err, events.ErrStopped) {
-			t.Fatalf("reserve in a folder that moved: %v, want %v", err, events.ErrStopped)
+			t.Fatalf("Reserve in a moved directory: got %v, want %v", err, events.ErrStopped)
 		}
 		file, err := os.ReadFile(filepath.Join(dir, "node.json"))
 		if err != nil || bytes.Contains(file, []byte("reserved")) {
-			t.Fatalf("the other journal's file is %s, %v", file, err)
+			t.Fatalf("the other journal's node.json is %s, %v; want no reservation", file, err)
 		}
 	})
 }
 
-// TestSetMaps_Kept: a folder says after a restart by which cluster map its node goes, whatever
-// older one it is opened with, and what the node has accepted to follow.
-func TestSetMaps_Kept(t *testing.T) {
+// The current and the pending cluster map survive a restart, even if the journal is opened with an older map.
+func TestSetMaps_Persists(t *testing.T) {
 	dir := t.TempDir()
 	j := open(t, dir, store.Options{})
 	newer := events.MapID{Epoch: owner.Map.Epoch + 1, Hash: 9}
@@ -215,7 +213,7 @@ func TestSetMaps_Kept(t *testing.T) {
 	}
 	next(func(got events.Record) (events.Record, bool) {
 		if !reflect.DeepEqual(got, accepted) {
-			t.Errorf("after a restart %v is to follow, want %v", got, accepted)
+			t.Errorf("after a restart the pending map is %v, want %v", got, accepted)
 		}
 		return got, false
 	})

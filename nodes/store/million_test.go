@@ -16,12 +16,11 @@ import (
 
 const million = 1_000_000
 
-// millionKey is 16 bytes long, and in no order.
+// millionKey returns a key of 16 bytes. Successive keys are not in order.
 func millionKey(i int) []byte { return fmt.Appendf(nil, "%016x", uint64(i)*0x9e3779b97f4a7c15) }
 
-// BenchmarkMillion is a million keys of 16 bytes with values of 100, in a process
-// of their own: how long a start takes, how much of the process is in memory
-// then, what a page of a listing costs.
+// BenchmarkMillion opens a million keys of 16 bytes with values of 100 in a child process. It reports the start time,
+// the resident memory, and the time to list one page.
 func BenchmarkMillion(b *testing.B) {
 	dir := b.TempDir()
 	fillMillion(b, dir)
@@ -44,13 +43,13 @@ func BenchmarkMillion(b *testing.B) {
 	}
 }
 
-// millionDir names the folder for the child process, in its environment.
+// millionDir is the environment variable that passes the data directory to the child process.
 const millionDir = "DHT_TEST_MILLION"
 
 func BenchmarkMillionChild(b *testing.B) {
 	dir := os.Getenv(millionDir)
 	if dir == "" {
-		return // only BenchmarkMillion means it
+		return // runs only as the child of BenchmarkMillion
 	}
 	start := time.Now()
 	j := open(b, dir, store.Options{})
@@ -87,7 +86,7 @@ func fillKeys(b *testing.B, j *store.Journal, keys int) {
 	}
 }
 
-// resident is the size of this process in memory, 0 where /proc does not tell.
+// resident returns the resident size of this process, or 0 without /proc.
 func resident(b *testing.B) int {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -19,43 +19,43 @@ import (
 
 var seed = flag.Uint64("seed", uint64(time.Now().UnixNano()), "of the randomised tests")
 
-// model is what a journal must hold: for each key the records that may stand,
-// more than one only after a crash that some writes were not answered before.
+// model tracks what a journal must contain. A key has more than one acceptable record only if writes to it were
+// unacknowledged at a crash.
 type model struct {
 	*storetest.Harness
-	t       testing.TB
-	rand    *rand.Rand
-	disk    *storetest.Disk
-	options store.Options
-	journal *store.Journal
-	may     map[string][]events.Record
-	newest  events.Version // of what was answered
-	notes   []notes        // of which one stands
+	t        testing.TB
+	rand     *rand.Rand
+	disk     *storetest.Disk
+	options  store.Options
+	journal  *store.Journal
+	expected map[string][]events.Record
+	newest   events.Version // the newest acknowledged version
+	metadata []metadata     // the acceptable states
 }
 
-// notes is what a journal knows beside its records.
-type notes struct {
+// metadata is the state that a journal keeps besides its records.
+type metadata struct {
 	reserved events.Version
 	filled   bool
 }
 
-func notesOf(j *store.Journal) notes { return notes{j.Reserved(), !j.IsNew()} }
+func metadataOf(j *store.Journal) metadata { return metadata{j.Reserved(), !j.IsNew()} }
 
 func newModel(t testing.TB, seed uint64) *model {
-	m := &model{t: t, rand: rand.New(rand.NewPCG(seed, 0)), disk: storetest.NewDisk(), may: map[string][]events.Record{},
-		notes: make([]notes, 1)}
+	m := &model{t: t, rand: rand.New(rand.NewPCG(seed, 0)), disk: storetest.NewDisk(), expected: map[string][]events.Record{},
+		metadata: make([]metadata, 1)}
 	m.Harness = storetest.NewHarness(t, nil)
 	m.options = store.Options{Owner: owner, Now: m.Now, Sealed: 2048, KeepDeleted: time.Minute}
 	m.options.ReserveSpace = seed%3 == 0
 	if seed%2 == 1 {
-		m.options.Memory = 3000 // some values stay
+		m.options.Memory = 3000 // only some values are cached
 	}
 	m.open()
 	t.Cleanup(func() { m.journal.Close() })
 	return m
 }
 
-// newModelOn is a model over what is on d, with segments of at most sealed bytes.
+// newModelOn returns a model whose journal is on d, with segments of at most sealed bytes.
 func newModelOn(t testing.TB, d *storetest.Disk, sealed int64) *model {
 	t.Helper()
 	m := newModel(t, 2)
@@ -79,7 +79,7 @@ func (m *model) open() {
 
 func (m *model) key() string { return fmt.Sprintf("key-%d", m.rand.IntN(50)) }
 
-// record invents a record to write.
+// record returns a random record to write.
 func (m *model) record() events.Record {
 	r := events.Record{Key: []byte(m.key()), Version: m.Clock.Next()}
 	switch m.rand.IntN(10) {
@@ -99,9 +99,9 @@ func (m *model) record() events.Record {
 	return r
 }
 
-// note reserves a version, or says that the journal is filled.
-func (m *model) note() {
-	last := m.notes[len(m.notes)-1]
+// writeMetadata reserves a version, or marks the journal as filled.
+func (m *model) writeMetadata() {
+	last := m.metadata[len(m.metadata)-1]
 	var err error
 	if m.rand.IntN(20) == 0 {
 		last.filled = true
@@ -112,50 +112,50 @@ func (m *model) note() {
 	}
 	switch {
 	case err == nil:
-		m.notes = []notes{last}
+		m.metadata = []metadata{last}
 	case errors.Is(err, events.ErrStopped):
-		m.notes = append(m.notes, last)
+		m.metadata = append(m.metadata, last)
 	case !errors.Is(err, events.ErrReadOnly) && !errors.Is(err, events.ErrBusy):
-		m.t.Fatalf("note: %v", err)
+		m.t.Fatalf("writing metadata: %v", err)
 	}
 }
 
-// write queues n records at once and waits for the answers.
+// write queues n records at once and waits for their results.
 func (m *model) write(n int) {
 	if m.rand.IntN(8) == 0 {
-		m.note()
+		m.writeMetadata()
 	}
-	type answer struct {
+	type result struct {
 		record events.Record
 		err    error
 	}
-	answers := make(chan answer, n)
+	results := make(chan result, n)
 	for range n {
 		r := m.record()
-		m.journal.Apply([]events.Change{storetest.Write(r)}, func(err error) { answers <- answer{r, err} })
+		m.journal.Apply([]events.Change{storetest.Write(r)}, func(err error) { results <- result{r, err} })
 	}
 	for range n {
-		a := <-answers
+		a := <-results
 		key := string(a.record.Key)
 		switch {
 		case a.err == nil:
-			m.may[key] = []events.Record{a.record}
+			m.expected[key] = []events.Record{a.record}
 			if a.record.Version.Compare(m.newest) > 0 {
 				m.newest = a.record.Version
 			}
 		case errors.Is(a.err, events.ErrReadOnly), errors.Is(a.err, events.ErrBusy): // certainly not written
 		case errors.Is(a.err, events.ErrStopped):
-			m.may[key] = append(m.before(key), a.record)
+			m.expected[key] = append(m.acceptable(key), a.record)
 		default:
 			m.t.Fatalf("apply: %v", a.err)
 		}
 	}
 }
 
-// before is what may stand of key.
-func (m *model) before(key string) []events.Record {
-	if may, ok := m.may[key]; ok {
-		return may
+// acceptable returns the records that key may have.
+func (m *model) acceptable(key string) []events.Record {
+	if expected, ok := m.expected[key]; ok {
+		return expected
 	}
 	return []events.Record{{}}
 }
@@ -165,15 +165,15 @@ func (m *model) check() {
 	m.t.Helper()
 	var listing []string
 	var stats events.StoreStats
-	for key := range m.may {
+	for key := range m.expected {
 		got, err := m.journal.Get([]byte(key))
 		if err != nil {
 			m.t.Fatalf("get %s: %v", key, err)
 		}
-		if !slices.ContainsFunc(m.before(key), func(may events.Record) bool { return m.stands(got, may) }) {
-			m.t.Fatalf("get %s: got %v, want one of %v", key, got, m.before(key))
+		if !slices.ContainsFunc(m.acceptable(key), func(r events.Record) bool { return m.matches(got, r) }) {
+			m.t.Fatalf("get %s: got %v, want one of %v", key, got, m.acceptable(key))
 		}
-		m.may[key] = []events.Record{got}
+		m.expected[key] = []events.Record{got}
 		if got.Live(m.Now()) {
 			listing = append(listing, key)
 			stats.Keys++
@@ -183,10 +183,10 @@ func (m *model) check() {
 			stats.Bytes += int64(len(key) + len(got.Value))
 		}
 	}
-	if got := notesOf(m.journal); !slices.Contains(m.notes, got) {
-		m.t.Fatalf("got notes %v, want one of %v", got, m.notes)
+	if got := metadataOf(m.journal); !slices.Contains(m.metadata, got) {
+		m.t.Fatalf("got metadata %v, want one of %v", got, m.metadata)
 	} else {
-		m.notes = []notes{got}
+		m.metadata = []metadata{got}
 	}
 	slices.Sort(listing)
 	keys, _, err := m.journal.List(nil, nil, 1000)
@@ -197,7 +197,7 @@ func (m *model) check() {
 		m.t.Fatalf("got stats %v, want %v", got, stats)
 	}
 	if m.journal.Newest().Compare(m.newest) < 0 {
-		m.t.Fatalf("newest is %v, but %v was answered", m.journal.Newest(), m.newest)
+		m.t.Fatalf("Newest() = %v, but %v was acknowledged", m.journal.Newest(), m.newest)
 	}
 }
 
@@ -208,17 +208,17 @@ func infos(keys []string) (infos []events.KeyInfo) {
 	return infos
 }
 
-// stands reports whether got may be found where may was written: a tombstone
-// goes in time, and what has expired becomes one.
-func (m *model) stands(got, may events.Record) bool {
-	if !may.Known() || !may.Live(m.Now()) {
-		tombstone := events.Record{Key: may.Key, Version: may.Version, Deleted: true}
-		return !got.Known() || storetest.Same(got, may) || storetest.Same(got, tombstone)
+// matches reports whether got is a valid result of writing expected. An expired record may have become a tombstone, and
+// a tombstone may have been removed.
+func (m *model) matches(got, expected events.Record) bool {
+	if !expected.Known() || !expected.Live(m.Now()) {
+		tombstone := events.Record{Key: expected.Key, Version: expected.Version, Deleted: true}
+		return !got.Known() || storetest.Same(got, expected) || storetest.Same(got, tombstone)
 	}
-	return storetest.Same(got, may)
+	return storetest.Same(got, expected)
 }
 
-// crash ends the journal's process at once, in one of two ways, and starts anew.
+// crash simulates a kill or a power loss, chosen at random. The caller reopens the journal.
 func (m *model) crash() {
 	next := m.disk.Killed
 	if m.rand.IntN(2) == 0 {
@@ -229,7 +229,7 @@ func (m *model) crash() {
 	m.disk = disk
 }
 
-// crashLater lets the power go after a few more steps, in the middle of writes.
+// crashLater cuts the power after a few more steps, in the middle of writes.
 func (m *model) crashLater() {
 	last := m.disk.Steps() + m.rand.IntN(40)
 	m.disk.SetFault(func(s storetest.Step) error {
@@ -244,7 +244,7 @@ func (m *model) crashLater() {
 	m.crash()
 }
 
-// crashOnStart lets the power go while a journal starts.
+// crashOnStart cuts the power while the journal is opening.
 func (m *model) crashOnStart() {
 	last := m.rand.IntN(6)
 	m.disk.SetFault(func(s storetest.Step) error {
@@ -260,11 +260,11 @@ func (m *model) crashOnStart() {
 	m.crash()
 }
 
-// fill lets the disk run full, and have room again.
+// fill writes to a full disk, and then frees space or crashes.
 func (m *model) fill() {
-	m.disk.SetRoom(int64(m.rand.IntN(3000)))
-	if m.rand.IntN(2) == 0 { // as where even writing over a file takes room
-		m.disk.SetRoom(-1)
+	m.disk.SetFreeSpace(int64(m.rand.IntN(3000)))
+	if m.rand.IntN(2) == 0 { // like a file system on which even overwriting needs space
+		m.disk.SetFreeSpace(-1)
 		full := rand.New(rand.NewPCG(m.rand.Uint64(), 0))
 		m.disk.SetFault(func(s storetest.Step) error {
 			if s.Op == "write" && full.IntN(2) == 0 {
@@ -278,7 +278,7 @@ func (m *model) fill() {
 	}
 	m.check()
 	if m.rand.IntN(2) == 0 {
-		m.disk.SetRoom(-1)
+		m.disk.SetFreeSpace(-1)
 		m.disk.SetFault(nil)
 	} else {
 		m.crash()
@@ -287,8 +287,8 @@ func (m *model) fill() {
 	}
 }
 
-// TestModel runs random operations, restarts, crashes, full disks and merges
-// against a map. A failing run is repeated with -seed.
+// TestModel compares the journal with a map through random operations, restarts, crashes, full disks and merges. Repeat
+// a failing run with -seed.
 func TestModel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -329,8 +329,8 @@ func testModel(t *testing.T, seed uint64) {
 			m.check()
 		case n < 1000:
 			key := m.key()
-			if got, err := m.journal.Get([]byte(key)); err != nil || !m.stands(got, m.before(key)[0]) {
-				t.Fatalf("step %d: get %s: got %v, %v, want %v", step, key, got, err, m.before(key))
+			if got, err := m.journal.Get([]byte(key)); err != nil || !m.matches(got, m.acceptable(key)[0]) {
+				t.Fatalf("step %d: get %s: got %v, %v, want %v", step, key, got, err, m.acceptable(key))
 			}
 		default:
 			m.write(1)

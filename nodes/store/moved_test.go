@@ -15,17 +15,17 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// must panics on errors of what a test does to its own files.
+// must panics if a test's own file operation fails.
 func must(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// skipOnWindows is for tests that take away what is open, or make links: Windows lets nobody do so.
+// skipOnWindows skips tests that remove open files or create symbolic links, which Windows does not allow.
 func skipOnWindows(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("Windows keeps others from it")
+		t.Skip("Windows does not allow this file operation")
 	}
 }
 
@@ -35,9 +35,8 @@ func rewrite(name string, change func([]byte) []byte) {
 	must(os.WriteFile(name, change(b), 0o600))
 }
 
-// TestMoved has its files taken away or changed by another program: the next write
-// is refused by name, and so are all that follow; it is said once; reads go on; and
-// nothing is put into what has the folder's name now.
+// If another program removes or changes a journal's files, all further writes fail with an error that names the
+// directory, and one event is sent. Reads still work, and nothing is written to a new directory at the same path.
 func TestMoved(t *testing.T) {
 	skipOnWindows(t)
 	for name, act := range map[string]func(dir, segment string){
@@ -69,16 +68,16 @@ func TestMoved(t *testing.T) {
 func testMoved(t *testing.T, act func(dir, segment string)) {
 	dir := filepath.Join(t.TempDir(), "above", "data")
 	var mu sync.Mutex
-	var told []string
+	var details []string
 	j := open(t, dir, store.Options{Notify: func(e events.Event) {
 		mu.Lock()
 		defer mu.Unlock()
-		told = append(told, e.Detail)
-	}}.LookAlways())
+		details = append(details, e.Detail)
+	}}.CheckPathAlways())
 	h := storetest.NewHarness(t, j)
 	want := h.Put("before", "v")
 	act(dir, filepath.Join(dir, "00000001.jsonl"))
-	there := list(dir)
+	before := listFiles(dir)
 	for range 3 {
 		err := h.Apply(storetest.Write(events.Record{Key: []byte("after"), Version: h.Clock.Next(), Value: []byte("v")}))
 		if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "stopped") || !strings.Contains(err.Error(), dir) {
@@ -92,25 +91,25 @@ func testMoved(t *testing.T, act func(dir, segment string)) {
 	h.WantUnknown("after")
 	select {
 	case <-j.Failed():
-		t.Fatal("the process is asked to end: with it would go what is left")
+		t.Fatal("Failed() is closed, but the process must keep running to serve the remaining data")
 	default:
 	}
 	if err := j.Close(); err == nil || !strings.Contains(err.Error(), dir) {
-		t.Fatalf("close: %v", err)
+		t.Fatalf("Close = %v, want an error that names the directory", err)
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if len(told) != 1 || !strings.Contains(told[0], dir) {
-		t.Fatalf("told %q", told)
+	if len(details) != 1 || !strings.Contains(details[0], dir) {
+		t.Fatalf("got the events %q, want one that names the directory", details)
 	}
-	if now := list(dir); now != there {
-		t.Fatalf("the folder of that name had %q, and now %q", there, now)
+	if now := listFiles(dir); now != before {
+		t.Fatalf("the directory at that path changed from %q to %q", before, now)
 	}
 }
 
-// list is every file of a folder, with its time. Where only a segment was changed,
-// node.json may say how far the journal reached.
-func list(dir string) (text string) {
+// listFiles returns the names and modification times of the files in dir. It omits node.json, which may record the end
+// of the journal if only a segment was changed.
+func listFiles(dir string) (text string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.Name() == "node.json" {
@@ -123,24 +122,24 @@ func list(dir string) (text string) {
 	return text
 }
 
-// TestMoved_Ready notices without a write, and lets nobody else in before.
+// Ready notices a moved directory without a write, and a second journal at the old path is not disturbed.
 func TestMoved_Ready(t *testing.T) {
 	skipOnWindows(t)
 	dir := filepath.Join(t.TempDir(), "data")
-	j := open(t, dir, store.Options{}.LookAlways())
+	j := open(t, dir, store.Options{}.CheckPathAlways())
 	if err := j.Ready(); err != nil {
 		t.Fatal(err)
 	}
 	must(os.Rename(dir, dir+".old"))
-	second := open(t, dir, store.Options{}.LookAlways()) // nothing keeps it from the remade folder
+	second := open(t, dir, store.Options{}.CheckPathAlways()) // the new directory is not locked
 	if err := j.Ready(); !errors.Is(err, events.ErrStopped) {
-		t.Fatalf("ready: %v", err)
+		t.Fatalf("Ready = %v, want ErrStopped", err)
 	}
 	h := storetest.NewHarness(t, second)
 	want := h.Put("k", "v")
 	must(errors.Join(os.RemoveAll(dir+".old"), second.Ready()))
 	if err := j.Close(); err == nil {
-		t.Fatal("closed as if nothing were the matter")
+		t.Fatal("Close succeeded, want an error")
 	}
 	h.Want(want)
 	if err := second.Close(); err != nil {
@@ -148,12 +147,11 @@ func TestMoved_Ready(t *testing.T) {
 	}
 }
 
-// TestMoved_ReadySegment notices without a write that the active segment is gone, and
-// the next start misses it, whichever it was.
+// Ready notices without a write that the active segment is missing, and so does the next start.
 func TestMoved_ReadySegment(t *testing.T) {
 	skipOnWindows(t)
 	dir := t.TempDir()
-	j := open(t, dir, store.Options{Sealed: 4096}.LookAlways())
+	j := open(t, dir, store.Options{Sealed: 4096}.CheckPathAlways())
 	h := storetest.NewHarness(t, j)
 	last := filepath.Join(dir, "00000002.jsonl")
 	for i := 0; !exists(last); i++ {
@@ -168,15 +166,15 @@ func TestMoved_ReadySegment(t *testing.T) {
 		t.Fatalf("ready: %v, want %v", err, events.ErrStopped)
 	}
 	if err := j.Close(); err == nil {
-		t.Fatal("closed as if nothing were the matter")
+		t.Fatal("Close succeeded, want an error")
 	}
-	again := open(t, dir, store.Options{}.LookAlways())
+	again := open(t, dir, store.Options{}.CheckPathAlways())
 	if r, err := again.Get([]byte("fill/a")); !errors.Is(err, events.ErrCorrupt) {
-		t.Fatalf("an older value, %q, %v", r.Value[:min(10, len(r.Value))], err)
+		t.Fatalf("got %q, %v; want ErrCorrupt instead of an older value", r.Value[:min(10, len(r.Value))], err)
 	}
 }
 
-// TestMoved_Sealed changes sealed segments: no merge goes over that.
+// A merge that finds a sealed segment changed stops the journal.
 func TestMoved_Sealed(t *testing.T) {
 	skipOnWindows(t)
 	for name, act := range map[string]func(segment string){
@@ -186,7 +184,7 @@ func TestMoved_Sealed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			j := open(t, dir, store.Options{Sealed: 4096}.LookAlways())
+			j := open(t, dir, store.Options{Sealed: 4096}.CheckPathAlways())
 			h := storetest.NewHarness(t, j)
 			stays := h.Put("stays", "v")
 			segment := filepath.Join(dir, "00000001.jsonl")
@@ -194,13 +192,13 @@ func TestMoved_Sealed(t *testing.T) {
 				h.Put("fill/"+string(rune('a'+i)), strings.Repeat("x", 500))
 			}
 			act(segment)
-			after := list(dir)
+			after := listFiles(dir)
 			var err error
 			for i := 0; err == nil && i < 10_000; i++ {
 				err = h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next(), Value: []byte(strings.Repeat("x", 500))}))
 			}
 			if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), segment) {
-				t.Fatalf("got %v with %s", err, after)
+				t.Fatalf("got %v, want ErrStopped with the segment's name; files: %s", err, after)
 			}
 			h.Want(stays)
 		})
@@ -212,8 +210,7 @@ func exists(name string) bool {
 	return err == nil
 }
 
-// TestOpen_Links has links in a data folder: what they lead to is neither written
-// nor taken for the node's own.
+// Symbolic links in a data directory are never followed, for reading or for writing.
 func TestOpen_Links(t *testing.T) {
 	skipOnWindows(t)
 	victim := filepath.Join(t.TempDir(), "victim")
@@ -221,7 +218,7 @@ func TestOpen_Links(t *testing.T) {
 	for _, name := range []string{"node.json.new", "00000001.new", "00000002.new", "node.json", "lock", "00000001.jsonl", "00000001.jsonl.new"} {
 		dir := t.TempDir()
 		if name == "00000001.jsonl" {
-			open(t, dir, store.Options{}.LookAlways()).Close()
+			open(t, dir, store.Options{}.CheckPathAlways()).Close()
 			must(os.Remove(filepath.Join(dir, name)))
 		}
 		must(os.Symlink(victim, filepath.Join(dir, name)))
@@ -231,7 +228,7 @@ func TestOpen_Links(t *testing.T) {
 			err = j.Close()
 		}
 		if temporary := strings.HasSuffix(name, ".new"); temporary != (err == nil) || !temporary && !strings.Contains(err.Error(), "is a link") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v; want success for a temporary file, and otherwise an error about the link", name, err)
 		}
 		if b, err := os.ReadFile(victim); err != nil || string(b) != "keep" {
 			t.Fatalf("%s: the link was followed: %q, %v", name, b, err)
@@ -239,27 +236,27 @@ func TestOpen_Links(t *testing.T) {
 	}
 }
 
-// TestMoved_Restart starts again after a segment lost lines under a running journal,
-// which had noticed: what is gone is corrupt then, neither absent nor an older value.
+// If a running journal notices that a segment has lost lines, the affected keys are corrupt after a restart. They are
+// neither absent nor at an older value.
 func TestMoved_Restart(t *testing.T) {
 	for name, keep := range map[string]int{"emptied": 0, "a line is left": 1, "all but one line": 2} {
 		dir := t.TempDir()
-		j := open(t, dir, store.Options{}.LookAlways())
+		j := open(t, dir, store.Options{}.CheckPathAlways())
 		h := storetest.NewHarness(t, j)
 		h.Put("k", "old")
 		h.Put("k", "new")
 		h.Put("other", "v")
-		rewrite(filepath.Join(dir, "00000001.jsonl"), func(b []byte) []byte { return b[:end(b, keep)] })
+		rewrite(filepath.Join(dir, "00000001.jsonl"), func(b []byte) []byte { return b[:lineOffset(b, keep)] })
 		if err := h.Apply(storetest.Write(events.Record{Key: []byte("after"), Version: h.Clock.Next()})); !errors.Is(err, events.ErrStopped) {
 			t.Fatalf("%s: %v, want %v", name, err, events.ErrStopped)
 		}
 		killed := t.TempDir() // as a kill now would leave it
 		must(os.CopyFS(filepath.Join(killed, "data"), os.DirFS(dir)))
 		if err := j.Close(); err == nil {
-			t.Fatalf("%s: closed as if nothing were the matter", name)
+			t.Fatalf("%s: Close succeeded, want an error", name)
 		}
 		for _, dir := range []string{dir, filepath.Join(killed, "data")} {
-			again := open(t, dir, store.Options{}.LookAlways())
+			again := open(t, dir, store.Options{}.CheckPathAlways())
 			for _, key := range []string{"k", "other"} {
 				if r, err := again.Get([]byte(key)); !errors.Is(err, events.ErrCorrupt) && string(r.Value) != "new" {
 					t.Errorf("%s: %s is %q, %v, want %v", name, key, r.Value, err, events.ErrCorrupt)
@@ -269,8 +266,8 @@ func TestMoved_Restart(t *testing.T) {
 	}
 }
 
-// end is where the first n lines of b end.
-func end(b []byte, n int) (at int) {
+// lineOffset returns the offset after the first n lines of b.
+func lineOffset(b []byte, n int) (at int) {
 	for line := range bytes.Lines(b) {
 		if n == 0 {
 			break

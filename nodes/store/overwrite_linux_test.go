@@ -15,10 +15,9 @@ import (
 	"dht/nodes/store"
 )
 
-// BenchmarkOverwrite puts values of 100 bytes under random keys, from 50 callers
-// with 16 at a time: first until nearly all are there, then, as what is measured,
-// over them. It tells the processor time of a put, how many bytes are written for
-// one of lines, and the folder's largest size beside that of the keys and values.
+// BenchmarkOverwrite overwrites random keys with values of 100 bytes, from 50 callers in batches of 16, after nearly
+// all keys have been written once. It reports the CPU time per put, the write amplification, and the directory's peak
+// size relative to the live data.
 func BenchmarkOverwrite(b *testing.B) {
 	for _, keys := range []int{10_000, 100_000, million} {
 		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) { benchmarkOverwrite(b, keys) })
@@ -46,14 +45,14 @@ const (
 	overwriteLine = 204 // bytes of a line
 )
 
-// overwriter puts over random keys.
+// overwriter overwrites random keys.
 type overwriter struct {
 	b       *testing.B
 	dir     string
 	journal *store.Journal
 	clock   *events.Clock
 	keys    int
-	largest atomic.Int64 // size of the folder
+	largest atomic.Int64 // size of the directory
 }
 
 // put puts n times.
@@ -91,15 +90,15 @@ func (o *overwriter) changes() []events.Change {
 	return changes
 }
 
-// measure notes the folder's size.
+// measure updates the peak size of the directory.
 func (o *overwriter) measure() {
-	size := folderSize(o.b, o.dir)
+	size := dirSize(o.b, o.dir)
 	for old := o.largest.Load(); size > old && !o.largest.CompareAndSwap(old, size); {
 		old = o.largest.Load()
 	}
 }
 
-// processorTime is what this process has used.
+// processorTime returns the CPU time that this process has used.
 func processorTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -108,14 +107,14 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// folderSize is what the files of a folder take.
-func folderSize(b *testing.B, dir string) (n int64) {
+// dirSize returns the total size of the files in dir.
+func dirSize(b *testing.B, dir string) (n int64) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		b.Fatal(err)
 	}
 	for _, e := range entries {
-		if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil { // else merged meanwhile
+		if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil { // a merge may have removed it
 			n += info.Size()
 		}
 	}

@@ -14,9 +14,9 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// TestFate_WriteProtected makes the disk read-only at each step of a run: the process is never asked to end, what was
-// acknowledged is read, and nothing else comes back, whatever the crash that follows leaves.
-func TestFate_WriteProtected(t *testing.T) {
+// The disk becomes read-only at various steps of a run. The process keeps running, acknowledged writes can be read, and
+// refused writes do not appear after a crash.
+func TestDiskError_WriteProtected(t *testing.T) {
 	for k, steps := 1, 2; k < steps; k += 1 + k/8 {
 		synctest.Test(t, func(t *testing.T) {
 			m := newModel(t, uint64(k))
@@ -28,7 +28,7 @@ func TestFate_WriteProtected(t *testing.T) {
 				return nil
 			})
 			run(m, runLength/2)
-			time.Sleep(5 * time.Second) // of the bubble's clock: what is done at rest is done
+			time.Sleep(5 * time.Second) // virtual time; lets the idle work finish
 			r := events.Record{Key: []byte("refused"), Value: []byte("v"), Version: m.Clock.Next()}
 			err := m.Apply(storetest.Write(r))
 			if steps = m.disk.Steps() - first; steps < k {
@@ -39,7 +39,7 @@ func TestFate_WriteProtected(t *testing.T) {
 			}
 			select {
 			case <-m.journal.Failed():
-				t.Fatalf("step %d: the process is asked to end: %v", k, m.journal.Err())
+				t.Fatalf("step %d: the journal failed, want it to stay readable: %v", k, m.journal.Err())
 			default:
 			}
 			m.WantUnknown("refused")
@@ -55,7 +55,7 @@ func TestFate_WriteProtected(t *testing.T) {
 	}
 }
 
-// TestOpen_ReadOnly reads a folder as a kill has left it, and leaves it so.
+// A read-only journal reads the directory of a killed node without modifying it.
 func TestOpen_ReadOnly(t *testing.T) {
 	dir, killed := t.TempDir(), t.TempDir()
 	j := open(t, dir, store.Options{Sealed: 4096})
@@ -76,20 +76,21 @@ func TestOpen_ReadOnly(t *testing.T) {
 		h := storetest.NewHarness(t, j)
 		h.Want(last)
 		if err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()})); !errors.Is(err, events.ErrReadOnly) {
-			t.Errorf("a write: %v", err)
+			t.Errorf("Apply: got %v, want ErrReadOnly", err)
 		}
 		if err := h.Reserve(h.Clock.Next()); !errors.Is(err, events.ErrReadOnly) {
-			t.Errorf("a note: %v", err)
+			t.Errorf("Reserve: got %v, want ErrReadOnly", err)
 		}
-		if r, err := store.Check(killed, store.Options{}); err != nil || r.Keys != 21 || r.Damage != nil { // beside it
-			t.Errorf("check: %+v, %v", r, err)
+		// While it is open.
+		if r, err := store.Check(killed, store.Options{}); err != nil || r.Keys != 21 || r.Damage != nil {
+			t.Errorf("Check = %+v, %v; want 21 keys and no damage", r, err)
 		}
 		if err := j.Close(); err != nil {
 			t.Error(err)
 		}
 		if after := contents(t, killed); after != before {
-			t.Errorf("the folder is %s, it was %s", after, before)
+			t.Errorf("the directory changed to %s, from %s", after, before)
 		}
 	}
-	open(t, t.TempDir(), store.Options{ReadOnly: true}) // nothing is there to read
+	open(t, t.TempDir(), store.Options{ReadOnly: true}) // an empty directory opens too
 }

@@ -20,11 +20,11 @@ func TestRebuildOwner(t *testing.T) {
 	}
 	isNew()
 	if must(store.RebuildOwner(dir, o.Owner, nil)); isNew() {
-		t.Error("a sound node.json was replaced")
+		t.Error("an undamaged node.json was replaced")
 	}
 	must(os.Truncate(filepath.Join(dir, "node.json"), 0))
 	if _, err := store.Repair(dir, o); !errors.Is(err, store.ErrOwnerDamaged) {
-		t.Errorf("Repair: %v", err)
+		t.Errorf("Repair: got %v, want ErrOwnerDamaged", err)
 	}
 	if must(store.RebuildOwner(dir, o.Owner, nil)); !isNew() {
 		t.Error("the journal does not count as new")

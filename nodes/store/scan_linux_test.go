@@ -8,11 +8,10 @@ import (
 	"dht/nodes/store"
 )
 
-var scanKeys = flag.Int("keys", 100_000, "of BenchmarkScan, a multiple of 1000")
+var scanKeys = flag.Int("keys", 100_000, "number of keys in BenchmarkScan, a multiple of 1000")
 
-// BenchmarkScan scans all keys of 16 bytes, which were written in no order, in pages of
-// 1000: right after they were written, when they are sorted, too, once more, and after a
-// restart. It tells the processor time of each, for a million keys.
+// BenchmarkScan scans keys of 16 bytes, written in random order, in pages of 1000. It reports the CPU time per million
+// keys for the first scan, which also sorts them, for a second one, and for one after a restart.
 func BenchmarkScan(b *testing.B) {
 	var first, again, restarted float64
 	for b.Loop() {

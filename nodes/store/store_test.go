@@ -31,8 +31,7 @@ func TestJournal(t *testing.T) { testJournal(t, store.Options{}) }
 // TestJournal_NoMemory reads every value from disk.
 func TestJournal_NoMemory(t *testing.T) { testJournal(t, store.Options{Memory: 1}) }
 
-// testJournal runs the suite on a real disk. A short test does not wait for that: it
-// takes the one in memory.
+// testJournal runs the suite on a real disk, or with -short on the one in memory.
 func testJournal(t *testing.T, o store.Options) {
 	storetest.Test(t, func(t *testing.T, now func() time.Time) storetest.Store {
 		o := o

@@ -34,15 +34,15 @@ func (f meteredFile) WriteAt(b []byte, off int64) (int, error) {
 	return f.File.WriteAt(b, off)
 }
 
-// Long lines are written once: blanks ahead of them would take the disk as long again.
+// Long lines are not preceded by padding, which would double the bytes written.
 func TestJournal_LongValuesWrittenOnce(t *testing.T) {
-	const many, size = 32, 128 << 10
+	const count, size = 32, 128 << 10
 	fs := &meteredFS{FS: storetest.NewDisk()}
 	h := storetest.NewHarness(t, open(t, "data", store.Options{FS: fs}))
-	for i := range many {
+	for i := range count {
 		h.Put(fmt.Sprint(i), strings.Repeat("a", size))
 	}
-	if n := fs.written.Load(); n > many*size*9/8 {
-		t.Errorf("%d bytes are written for %d of values", n, many*size)
+	if n := fs.written.Load(); n > count*size*9/8 {
+		t.Errorf("wrote %d bytes for %d bytes of values, want at most an eighth more", n, count*size)
 	}
 }

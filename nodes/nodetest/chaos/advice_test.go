@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// ownerPatience is how long the owner of a household lets it recover by itself before asking dht doctor.
+	// ownerPatience is how long the household's owner waits for it to recover by itself before running dht doctor.
 	ownerPatience = 30 * time.Second
 	checkInterval = time.Second
 )
@@ -30,7 +30,7 @@ func (h *household) recover(needsPerson bool) {
 		switch {
 		case err == nil:
 			return
-		case time.Since(last) > startsWithin:
+		case time.Since(last) > startTimeout:
 			h.fail(fmt.Errorf("dht doctor names no command that helps: %w", err))
 		case !needsPerson && time.Since(began) < ownerPatience:
 			continue

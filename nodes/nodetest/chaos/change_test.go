@@ -22,7 +22,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestScatter_NodeKilled: a node that is killed while keys are scattered costs none of them.
+// No key is lost if a node is killed during dht scatter.
 func TestScatter_NodeKilled(t *testing.T) {
 	needs.Time(t)
 	const count = 2000
@@ -30,45 +30,48 @@ func TestScatter_NodeKilled(t *testing.T) {
 	cl := c.client(0)
 	var wait sync.WaitGroup
 	defer wait.Wait()
-	over, end := context.WithCancel(t.Context())
-	var out, faults string
+	finished, finish := context.WithCancel(t.Context())
+	var out, stderr string
 	var err error
 	wait.Go(func() {
-		defer end()
-		out, faults, err = c.dht("scatter", "--json", "--count", fmt.Sprint(count))
+		defer finish()
+		out, stderr, err = c.dht("scatter", "--json", "--count", fmt.Sprint(count))
 	})
-	if !eventually(c.t, startsWithin, func(ctx context.Context) bool {
+	if !eventually(c.t, startTimeout, func(ctx context.Context) bool {
 		stored := 0
 		list, err := cl.Status(ctx)
 		for _, n := range list {
 			stored += n.Info.Keys
 		}
-		return err == nil && stored > count // of three times as many copies
-	}) || over.Err() != nil {
-		t.Fatal("it did not see the half of it")
+		return err == nil && stored > count // about a third of all copies
+	}) || finished.Err() != nil {
+		t.Fatal("did not catch dht scatter halfway")
 	}
-	c.end(3, syscall.SIGKILL)
-	<-over.Done()
+	c.stop(3, syscall.SIGKILL)
+	<-finished.Done()
 	var scattered struct{ Keys, Stored, Missing, Duplicates int }
-	if failed := json.Unmarshal([]byte(out), &scattered); err != nil || failed != nil || scattered.Stored != count {
-		t.Errorf("%s%s%v, %v", out, faults, err, failed)
+	if parseErr := json.Unmarshal([]byte(out), &scattered); err != nil || parseErr != nil || scattered.Stored != count {
+		t.Errorf("%s%s%v, %v", out, stderr, err, parseErr)
 	}
 	c.start(3)
 	c.awaitReady(3)
-	c.awaitAlike(time.Minute)
+	c.awaitConvergence(time.Minute)
 }
 
-// TestChange_MoreCopies: nodes get a file that wants three copies instead of one, one after
-// the other. Once all have it every key is found, and soon each has its copies.
+// The nodes are restarted one by one with a file that raises copies from 1 to 3. From then on every key is found, and
+// soon each has its three copies.
 func TestChange_MoreCopies(t *testing.T) {
 	needs.Time(t)
 	const count = 300
 	c := newCluster(t, 1)
 	cl := c.client()
-	c.each(count, func(key []byte, i int) error { _, err := cl.Put(t.Context(), key, text(int64(i))); return err })
-	c.writeFiles(2, 3, alike)
+	c.forEachKey(count, func(key []byte, i int) error {
+		_, err := cl.Put(t.Context(), key, text(int64(i)))
+		return err
+	})
+	c.writeFiles(2, 3, defaultRules)
 	for i := range nodes {
-		c.end(i, syscall.SIGTERM)
+		c.stop(i, syscall.SIGTERM)
 		c.start(i)
 		c.awaitReady(i)
 	}
@@ -82,43 +85,45 @@ func TestChange_MoreCopies(t *testing.T) {
 			}
 		}
 	})
-	c.awaitAlike(time.Minute)
+	c.awaitConvergence(time.Minute)
 	stop()
 	wait.Wait()
 }
 
-// TestAway_NothingComesBack: while a node is away keys are deleted, and the others merge
-// their journals until only tombstones are left of these. The node brings none back.
-func TestAway_NothingComesBack(t *testing.T) {
+// Deleted keys do not reappear when a node returns that was down during the deletion, even after the others have merged
+// the old values away.
+func TestAway_DeletedKeysStayDeleted(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
 	const count = 300
 	c := newCluster(t, 3)
 	cl := c.client(0)
-	c.each(count, func(key []byte, _ int) error {
+	c.forEachKey(count, func(key []byte, _ int) error {
 		_, err := cl.Put(t.Context(), key, []byte("a value of old"))
 		return err
 	})
-	c.awaitAlike(time.Minute)
-	c.end(4, syscall.SIGTERM)
-	c.each(count, func(key []byte, _ int) error { _, err := cl.Delete(t.Context(), key); return err })
+	c.awaitConvergence(time.Minute)
+	c.stop(4, syscall.SIGTERM)
+	c.forEachKey(count, func(key []byte, _ int) error { _, err := cl.Delete(t.Context(), key); return err })
 	large := bytes.Repeat([]byte("large "), 10_000)
-	if !eventually(c.t, startsWithin, func(context.Context) bool {
-		c.each(8, func(key []byte, _ int) error {
+	if !eventually(c.t, startTimeout, func(context.Context) bool {
+		c.forEachKey(8, func(key []byte, _ int) error {
 			_, err := cl.Put(t.Context(), append(key, " large"...), large)
 			return err
 		})
-		return !slices.ContainsFunc([]int{0, 1, 2, 3}, func(i int) bool { return c.records(i, "a value of old") })
+		return !slices.ContainsFunc([]int{0, 1, 2, 3}, func(i int) bool {
+			return c.journalContains(i, "a value of old")
+		})
 	}) {
 		t.Fatal("the journals are not merged")
 	}
 	c.start(4)
 	c.awaitReady(4)
-	if !c.records(4, "a value of old") {
-		t.Error("it has brought nothing that could come back")
+	if !c.journalContains(4, "a value of old") {
+		t.Error("the returning node has no old value, so the test proves nothing")
 	}
-	c.awaitAlike(time.Minute)
-	c.each(count, func(key []byte, _ int) error {
+	c.awaitConvergence(time.Minute)
+	c.forEachKey(count, func(key []byte, _ int) error {
 		r, err := cl.Get(t.Context(), key)
 		if errors.Is(err, events.ErrNotFound) {
 			return nil
@@ -127,14 +132,14 @@ func TestAway_NothingComesBack(t *testing.T) {
 	})
 }
 
-// each does something with so many keys. What fails is done again.
-func (c *cluster) each(count int, do func(key []byte, i int) error) {
+// forEachKey calls do for count keys concurrently, and retries each call until it succeeds.
+func (c *cluster) forEachKey(count int, do func(key []byte, i int) error) {
 	c.t.Helper()
 	var group errgroup.Group
 	group.SetLimit(16)
 	for i := range count {
 		group.Go(func() (err error) {
-			eventually(c.t, startsWithin, func(context.Context) bool { err = do(fmt.Append(nil, i), i); return err == nil })
+			eventually(c.t, startTimeout, func(context.Context) bool { err = do(fmt.Append(nil, i), i); return err == nil })
 			return err
 		})
 	}
@@ -143,9 +148,9 @@ func (c *cluster) each(count int, do func(key []byte, i int) error) {
 	}
 }
 
-// records reports whether a node's journal has a text.
-func (c *cluster) records(i int, text string) bool {
-	files, _ := filepath.Glob(filepath.Join(c.folder, "data-"+name(i), "*.jsonl"))
+// journalContains reports whether the journal of node i contains text.
+func (c *cluster) journalContains(i int, text string) bool {
+	files, _ := filepath.Glob(filepath.Join(c.dir, "data-"+name(i), "*.jsonl"))
 	return slices.ContainsFunc(files, func(file string) bool {
 		content, err := os.ReadFile(file)
 		return err == nil && bytes.Contains(content, []byte(text))

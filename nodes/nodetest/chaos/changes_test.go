@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// rules are those of the nodes, by one cluster map after the other. Who has none has no place.
+// rules holds the nodes' rules in each successive cluster map. A node with an empty rule is not a member.
 var rules = [][]string{
 	{"md5 % 2 == 0", "sha1 % 3 == 0", "otherwise"},
 	{"md5 % 2 == 0", "sha1 % 3 == 0", "otherwise", "otherwise"},
@@ -21,41 +21,41 @@ var rules = [][]string{
 	{"", "otherwise", "", "sha1 % 3 == 2", "md5 % 2 == 0"},
 }
 
-// TestChanges changes the cluster map while clients use the nodes: 3, 4, 5 and 3 nodes, and
-// every rule. Clients see one copy of each key, and in the end each is on exactly its owners.
+// The cluster map changes under load: to 3, 4, 5 and 3 nodes, with new rules for all. The history is linearizable, and
+// in the end each key is on exactly its owners.
 func TestChanges(t *testing.T) {
 	t.Parallel()
-	lasting := length(t)
+	runTime := testDuration(t)
 	t.Run("copies = 1", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, 1, rules...)
 		l := newLoad(t)
-		l.resting = restingKeys(t, 3000)
-		l.run(c.doors(), c.awaitRecovery, func() []fault { return c.change(l.begun, lasting, 4, 0, 1, 2, 3) })
+		l.coldKeys = coldKeyCount(t, 3000)
+		l.run(c.endpoints(), c.awaitRecovery, func() []fault { return c.change(l.begun, runTime, 4, 0, 1, 2, 3) })
 	})
 	t.Run("copies = 3, with faults", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, 3, rules...)
 		l := newLoad(t)
-		l.resting = 300
-		l.run(c.doors(), c.awaitRecovery, func() (all []fault) {
+		l.coldKeys = 300
+		l.run(c.endpoints(), c.awaitRecovery, func() (all []fault) {
 			var wait sync.WaitGroup
 			defer wait.Wait()
-			// Who is down when it leaves is given up, and would come back with an empty folder only: until the
-			// time is over nobody leaves.
-			wait.Go(func() { all = c.change(l.begun, lasting, 2, 3) })
-			faults := c.disturb(l.begun, lasting)
+			// A node that is removed while it is down is declared lost, and could return only with an empty data
+			// directory. So no node is removed while faults are injected.
+			wait.Go(func() { all = c.change(l.begun, runTime, 2, 3) })
+			faults := c.disturb(l.begun, runTime)
 			wait.Wait()
 			return append(all, faults...)
 		})
 	})
 }
 
-// restingKeys is how many there are, if DHT_KEYS says nothing else.
-func restingKeys(t *testing.T, usual int) int {
+// coldKeyCount returns DHT_KEYS, or fallback if it is not set.
+func coldKeyCount(t *testing.T, fallback int) int {
 	text := os.Getenv("DHT_KEYS")
 	if text == "" {
-		return usual
+		return fallback
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil {
@@ -64,17 +64,17 @@ func restingKeys(t *testing.T, usual int) int {
 	return n
 }
 
-// change applies one cluster map after the other, each at least once, and those of again until the time is over.
-func (c *cluster) change(begun time.Time, lasting time.Duration, again ...int) (changes []fault) {
+// change applies each cluster map in order. Before the last, it repeats those in again until the time is up.
+func (c *cluster) change(begun time.Time, runTime time.Duration, again ...int) (changes []fault) {
 	apply := func(i int) {
 		now := fault{what: fmt.Sprint("map ", len(changes)+2, " is applied"), from: time.Since(begun)}
-		var said string
+		var output string
 		var err error
-		if !eventually(c.t, startsWithin, func(context.Context) bool {
-			_, said, err = c.dht("apply", "--yes", c.file(0, 1+i))
+		if !eventually(c.t, startTimeout, func(context.Context) bool {
+			_, output, err = c.dht("apply", "--yes", c.file(0, 1+i))
 			return err == nil
 		}) {
-			c.t.Errorf("%s: %v: %s", now.what, err, said)
+			c.t.Errorf("%s: %v: %s", now.what, err, output)
 		}
 		now.to = time.Since(begun)
 		changes = append(changes, now)
@@ -83,7 +83,7 @@ func (c *cluster) change(begun time.Time, lasting time.Duration, again ...int) (
 	for i := 1; i < last; i++ {
 		apply(i)
 	}
-	for i := 0; time.Since(begun) < lasting; i++ {
+	for i := 0; time.Since(begun) < runTime; i++ {
 		apply(again[i%len(again)])
 	}
 	apply(last)

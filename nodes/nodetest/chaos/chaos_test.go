@@ -18,76 +18,75 @@ import (
 	"dht/nodes/nodetest/sim"
 )
 
-// TestChaos disturbs nodes and sets their clocks while clients use them. DHT_CLOCK_CHAOS makes this test alone longer.
-// What clients were answered one copy of each key could have answered,
-// and soon after the last fault all copies are alike.
+// TestChaos injects faults and changes clocks under load. The history must be linearizable, and all copies must
+// converge soon after the last fault. DHT_CLOCK_CHAOS sets the duration of this test alone.
 func TestChaos(t *testing.T) {
 	t.Parallel()
-	lasting := duration(t, "DHT_CLOCK_CHAOS", length(t))
+	runTime := envDuration(t, "DHT_CLOCK_CHAOS", testDuration(t))
 	c := newClusterWithClocks(t, 3)
 	l := newLoad(t)
-	l.run(c.doors(), c.awaitRecovery, func() []fault { return c.disturb(l.begun, lasting) })
+	l.run(c.endpoints(), c.awaitRecovery, func() []fault { return c.disturb(l.begun, runTime) })
 }
 
-// length is how long a test disturbs the nodes.
-func length(t *testing.T) time.Duration {
+// testDuration returns how long a test injects faults.
+func testDuration(t *testing.T) time.Duration {
 	needs.Time(t)
-	return duration(t, "DHT_CHAOS", 15*time.Second)
+	return envDuration(t, "DHT_CHAOS", 15*time.Second)
 }
 
-// duration is what an environment variable says, or else the usual one.
-func duration(t *testing.T, name string, usual time.Duration) time.Duration {
+// envDuration returns the duration in an environment variable, or fallback if it is not set.
+func envDuration(t *testing.T, name string, fallback time.Duration) time.Duration {
 	text := os.Getenv(name)
 	if text == "" {
-		return usual
+		return fallback
 	}
-	lasting, err := time.ParseDuration(text)
+	runTime, err := time.ParseDuration(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return lasting
+	return runTime
 }
 
-// run lets clients use a cluster while something happens to it, then waits until it has recovered, and judges.
-func (l *load) run(d doors, awaitRecovery func(), happen func() []fault) {
-	askers := l.askers(d)
+// run applies load to a cluster while inject causes faults. It then waits for recovery and checks the history.
+func (l *load) run(d endpoints, awaitRecovery func(), inject func() []fault) {
+	workers := l.workers(d)
 	var wait sync.WaitGroup
-	all := func(do func(*asker)) {
-		for _, a := range askers {
+	all := func(do func(*worker)) {
+		for _, a := range workers {
 			wait.Go(func() { do(a) })
 		}
 	}
-	all(func(a *asker) { a.each(sim.Put) })
+	all(func(a *worker) { a.forColdKeys(sim.Put) })
 	wait.Wait()
 	ctx, stop := context.WithCancel(l.t.Context())
-	all(func(a *asker) { a.run(ctx) })
-	faults := happen()
+	all(func(a *worker) { a.run(ctx) })
+	faults := inject()
 	stop()
 	wait.Wait()
 
 	awaitRecovery()
-	all((*asker).look)
+	all((*worker).readAll)
 	wait.Wait()
-	all(func(a *asker) { a.each(sim.Get) })
+	all(func(a *worker) { a.forColdKeys(sim.Get) })
 	wait.Wait()
 	l.report(faults)
-	l.judge()
+	l.checkHistory()
 }
 
-// judge wants that one copy of each key could have answered so.
-func (l *load) judge() {
+// checkHistory checks that the history is linearizable.
+func (l *load) checkHistory() {
 	path := filepath.Join(l.t.ArtifactDir(), "why")
-	why, err := os.Create(path)
+	details, err := os.Create(path)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	defer why.Close()
-	if verdict := sim.Judge(l.history, why); verdict != porcupine.Ok {
+	defer details.Close()
+	if verdict := sim.Judge(l.history, details); verdict != porcupine.Ok {
 		l.t.Errorf("the history is %s, see %s (-artifacts keeps it)", verdict, path)
 	}
 }
 
-// report says what happened, and how long after the last fault outcomes were unknown.
+// report logs the faults, and how long after a fault the operations with unknown outcomes were sent.
 func (l *load) report(faults []fault) {
 	details, err := os.Create(filepath.Join(l.t.ArtifactDir(), "unknown"))
 	if err != nil {
@@ -107,20 +106,20 @@ func (l *load) report(faults []fault) {
 	for _, o := range l.refused {
 		refused[events.CodeOf(o.why)]++
 	}
-	l.t.Logf("%d faults, %d operations on %d keys; refused without effect: %v; unknown: %d, of which were asked %v",
+	l.t.Logf("%d faults, %d operations on %d keys; refused without effect: %v; unknown: %d, sent %v",
 		len(faults), len(l.history), len(l.keys), refused, len(l.unknown), after)
 }
 
-// sinceFault says when something was asked.
+// sinceFault describes when an operation was sent, relative to the faults.
 func sinceFault(faults []fault, o *sim.Operation) string {
-	least := time.Duration(o.Call) // since the nodes have started
+	shortestGap := time.Duration(o.Call) // since the start of the load
 	for _, f := range faults {
 		switch since := time.Duration(o.Call) - f.to; {
 		case since > 0:
-			least = min(least, since)
+			shortestGap = min(shortestGap, since)
 		case time.Duration(o.Return) > f.from:
 			return "during a fault"
 		}
 	}
-	return fmt.Sprintf("%ds after one", least/time.Second)
+	return fmt.Sprintf("%ds after a fault", shortestGap/time.Second)
 }

@@ -18,69 +18,70 @@ import (
 )
 
 const (
-	clients = 16
-	atOnce  = 3 // keys that are used
-	maxAsks = 400
-	// maxUnknown outcomes has a key before another one is taken instead: each may double
-	// the work of judging.
-	maxUnknown = 5
-	usualThink = 10 * time.Millisecond
+	clients     = 16
+	activeKeys  = 3 // keys in use at any time
+	maxRequests = 400
+	// maxUnknown is the number of unknown outcomes after which a key is replaced. Each may double the work of the
+	// linearizability check.
+	maxUnknown   = 5
+	defaultThink = 10 * time.Millisecond
 )
 
-// load is what clients do meanwhile, and what they were answered.
+// load generates client requests and records their history.
 type load struct {
 	t     *testing.T
 	begun time.Time
-	// resting keys are written once and then only read, about as often as the others are used.
-	resting int
-	// think is how long a client rests at most between two requests.
+	// coldKeys is the number of keys that are written once and then only read. They get about half of all requests.
+	coldKeys int
+	// think is a client's longest pause between two requests.
 	think time.Duration
 
 	mu      sync.Mutex // guards what follows
-	keys    []*key     // all; the last ones are used
+	keys    []*key     // all keys so far; the last ones are in use
 	history []sim.Operation
-	unknown []failure // of these the client does not know what became of them
-	refused []failure // these surely had no effect
+	unknown []failure // operations whose outcome is unknown
+	refused []failure // operations that certainly had no effect
 }
 
-// failure is an operation that failed, and why.
+// failure is a failed operation and its error.
 type failure struct {
 	sim.Operation
 	why error
 }
 
 type key struct {
-	name          string
-	asks, unknown int
+	name              string
+	requests, unknown int
 }
 
 func newLoad(t *testing.T) *load {
-	return &load{t: t, begun: time.Now(), think: usualThink}
+	return &load{t: t, begun: time.Now(), think: defaultThink}
 }
 
-// asker is one client: it asks for one thing after the other.
-type asker struct {
+// worker is one client, which sends one request at a time.
+type worker struct {
 	*load
 	path
 	number int
 	kinds  []sim.Kind
-	seen   map[string]sight // by key
+	seen   map[string]observation // by key
 }
 
-// sight is a write that a client knows by its version.
-type sight struct {
+// observation is a write whose version a client has seen.
+type observation struct {
 	version events.Version
 	value   int64
 }
 
-// askers are clients, on each path about as many.
-func (l *load) askers(d doors) (list []*asker) {
+// workers returns the clients, spread evenly over the three protocols.
+func (l *load) workers(d endpoints) (list []*worker) {
 	plain := []sim.Kind{sim.Get, sim.Get, sim.Put, sim.Delete, sim.Create}
-	shared := d.client().Share(client.Options{Route: client.RouteAddressed}) // by three, whose requests share messages
+	// Shared by three workers, whose requests are batched.
+	shared := d.client().Share(client.Options{Route: client.RouteAddressed})
 	l.t.Cleanup(func() { _ = shared.Close() })
 	byVersion := slices.Concat(plain, []sim.Kind{sim.Replace, sim.Create, sim.Release})
 	for i := range clients {
-		a := &asker{load: l, number: i + 1, seen: map[string]sight{}}
+		a := &worker{load: l, number: i + 1, seen: map[string]observation{}}
 		switch i % 3 {
 		case 0:
 			a.path, a.kinds = overBus{shared}, append(byVersion, sim.Add)
@@ -90,10 +91,10 @@ func (l *load) askers(d doors) (list []*asker) {
 		case 1:
 			web := d.browser()
 			l.t.Cleanup(web.CloseIdleConnections)
-			a.path, a.kinds = overHTTP{d.credentials, d.pages, web}, byVersion
+			a.path, a.kinds = overHTTP{d.credentials, d.httpAddrs, web}, byVersion
 		case 2:
 			redis := &overTCP{credentials: d.credentials, nodes: d.redis}
-			l.t.Cleanup(redis.leave)
+			l.t.Cleanup(redis.disconnect)
 			a.path, a.kinds = redis, append(plain, sim.Add)
 		}
 		list = append(list, a)
@@ -101,81 +102,81 @@ func (l *load) askers(d doors) (list []*asker) {
 	return list
 }
 
-// run asks until ctx ends.
-func (a *asker) run(ctx context.Context) {
+// run sends requests until ctx is done.
+func (a *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		begun := time.Now()
-		if a.resting > 0 && rand.IntN(2) == 0 {
-			_ = a.do(resting(rand.IntN(a.resting)), sim.Get)
+		if a.coldKeys > 0 && rand.IntN(2) == 0 {
+			_ = a.do(coldKey(rand.IntN(a.coldKeys)), sim.Get)
 		} else {
 			_ = a.do(a.pick(), a.kinds[rand.IntN(len(a.kinds))])
 		}
-		// Slow answers mean a busy machine. Clients that kept it so would starve the repair for minutes.
+		// Slow replies mean a busy machine. Back off, or the load would starve the repair for minutes.
 		pause(ctx, rand.N(a.think)+min(2*time.Since(begun), time.Second))
 	}
 }
 
-func resting(i int) string { return fmt.Sprint("resting-", i) }
+func coldKey(i int) string { return fmt.Sprint("resting-", i) }
 
-// each writes or reads this client's share of the resting keys. What fails is done again.
-func (a *asker) each(kind sim.Kind) {
-	for i := a.number - 1; i < a.resting; i += clients {
+// forColdKeys writes or reads this client's share of the cold keys, and retries failures.
+func (a *worker) forColdKeys(kind sim.Kind) {
+	for i := a.number - 1; i < a.coldKeys; i += clients {
 		pause(a.t.Context(), rand.N(a.think))
 		var err error
-		if !eventually(a.t, startsWithin, func(context.Context) bool { err = a.do(resting(i), kind); return err == nil }) {
-			a.t.Errorf("%s %s: %v", kind, resting(i), err)
+		if !eventually(a.t, startTimeout, func(context.Context) bool { err = a.do(coldKey(i), kind); return err == nil }) {
+			a.t.Errorf("%s %s: %v", kind, coldKey(i), err)
 		}
 	}
 }
 
-// pick is a key that is used. One that was used enough makes room for another.
+// pick returns one of the keys in use. A key that has reached its limits is replaced by a new one.
 func (l *load) pick() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	used := slices.DeleteFunc(slices.Clone(l.keys[max(0, len(l.keys)-2*atOnce):]), func(k *key) bool {
-		return k.asks >= maxAsks || k.unknown >= maxUnknown
+	used := slices.DeleteFunc(slices.Clone(l.keys[max(0, len(l.keys)-2*activeKeys):]), func(k *key) bool {
+		return k.requests >= maxRequests || k.unknown >= maxUnknown
 	})
-	if len(used) < atOnce {
+	if len(used) < activeKeys {
 		used = append(used, &key{name: fmt.Sprint("key-", len(l.keys))})
 		l.keys = append(l.keys, used[len(used)-1])
 	}
 	k := used[rand.IntN(len(used))]
-	k.asks++
+	k.requests++
 	return k.name
 }
 
-// look reads every key.
-func (a *asker) look() {
+// readAll reads every key.
+func (a *worker) readAll() {
 	for _, k := range a.keys {
 		_ = a.do(k.name, sim.Get)
 	}
 }
 
-func (a *asker) do(key string, kind sim.Kind) error {
+func (a *worker) do(key string, kind sim.Kind) error {
 	o := sim.Operation{Client: a.number, Key: key, Kind: kind, Value: 1 + rand.Int64N(1e9), Old: rand.IntN(2) == 0}
-	_, byHand := a.path.(*overTCP)
-	o.Old = o.Old && byHand && kind == sim.Create
-	stands := a.seen[key]
+	_, isRedis := a.path.(*overTCP)
+	o.Old = o.Old && isRedis && kind == sim.Create
+	last := a.seen[key]
 	switch {
 	case kind != sim.Release && kind != sim.Replace:
-	case stands.version.IsZero():
+	case last.version.IsZero():
 		o.Kind = sim.Get
 	case kind == sim.Release:
-		o.Value = stands.value
+		o.Value = last.value
 	default:
-		o.Stands = stands.value
+		o.Stands = last.value
 	}
-	ctx, cancel := context.WithTimeout(a.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(a.t.Context(), requestTimeout)
 	defer cancel()
 	o.Call = int64(time.Since(a.begun))
-	r, err := a.ask(ctx, &o, stands.version)
+	r, err := a.send(ctx, &o, last.version)
 	o.Return = int64(time.Since(a.begun))
-	a.note(&o, r, err)
+	a.record(&o, r, err)
 	return err
 }
 
-// note adds an operation to the history. What surely had no effect is left out.
-func (a *asker) note(o *sim.Operation, r reply, err error) {
+// record adds an operation to the history, unless it certainly had no effect.
+func (a *worker) record(o *sim.Operation, r reply, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch code := events.CodeOf(err); {
@@ -200,8 +201,8 @@ func (a *asker) note(o *sim.Operation, r reply, err error) {
 	switch {
 	case r.version.IsZero() || err != nil:
 	case r.status == events.StatusFound:
-		a.seen[o.Key] = sight{r.version, r.value}
+		a.seen[o.Key] = observation{r.version, r.value}
 	case r.status == events.StatusStored:
-		a.seen[o.Key] = sight{r.version, max(o.Value, r.value)}
+		a.seen[o.Key] = observation{r.version, max(o.Value, r.value)}
 	}
 }

@@ -42,7 +42,7 @@ func testClone(t *testing.T, writes bool) {
 	dht("put pi/lamp old")
 	dht("put pi/door open")
 	original.stop()
-	clone.start(t, "cp -a '"+pi.folder+"/.' .").wait(true)
+	clone.start(t, "cp -a '"+pi.dir+"/.' .").wait(true)
 	original = boot(pi)
 	dht("put pi/lamp new")
 	original.stop()
@@ -72,7 +72,7 @@ func testClone(t *testing.T, writes bool) {
 	if status := dht("status").output(); strings.Contains(status, "older copy") {
 		t.Errorf("the original counts as an older copy:\n%s", status)
 	}
-	if !eventually(t, startsWithin, func(context.Context) bool {
+	if !eventually(t, startTimeout, func(context.Context) bool {
 		for path, text := range linux.files(t) {
 			if filepath.Base(path) == "settings.json" {
 				return strings.Contains(text, pi.Addr().String()+":")

@@ -24,7 +24,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestMain lets the test binary be dht itself: the nodes are processes of it.
+// TestMain lets the test binary act as dht, so that nodes can run as its child processes.
 func TestMain(m *testing.M) {
 	_ = os.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
 	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
@@ -32,61 +32,60 @@ func TestMain(m *testing.M) {
 
 const nodes = 5
 
-// cluster is five nodes, each a process with a NATS server of its own. They reach each
-// other through links, which can be cut. Each has its own cluster file, for the links are
-// where others are to it.
+// cluster is five node processes, each with its own NATS server. They reach each other through links, which can be cut.
+// Each node has its own cluster file, in which the other nodes' addresses are those of its links.
 type cluster struct {
 	t           *testing.T
-	program     string // that nodes are started from
+	program     string // the executable that nodes are started from
 	hasOldNodes bool   // some nodes run an earlier release, which dht status reports
-	newcomers   string // replaces program once the first members run; empty: it stays
-	folder      string // of the cluster files and the data
-	first       int    // port
+	newcomers   string // if set, replaces program once the first members are running
+	dir         string // holds the cluster files and the data
+	first       int    // the first port
 	links       links
 	nodes       [nodes]*exec.Cmd
-	files       [nodes]string // that they start with
-	env         []string      // of every process, beside that of the test
+	files       [nodes]string // the cluster file that each node starts with
+	env         []string      // added to the environment of every process
 	credentials credentials
-	clocks      bool // each node has one of its own
-	// machines are the hosts on which the nodes run; nil: all are here, and links lead from each to the others.
+	clocks      bool // each node has its own wall clock
+	// machines are the hosts that the nodes run on. If they are nil, all nodes run on this machine and use links.
 	machines [nodes]*hosts.Host
 	network  *hosts.Network
 }
 
-// alike is the rule of every node where a test wants no other ones.
-var alike = slices.Repeat([]string{"otherwise"}, nodes)
+// defaultRules gives every node the rule "otherwise".
+var defaultRules = slices.Repeat([]string{"otherwise"}, nodes)
 
-// newCluster starts all nodes, and returns when they take part. The first rules are in force. A
-// node for which these have no place waits, with a file of those that have one.
+// newCluster starts all nodes with the first set of rules, and waits until they are ready. A node without a rule in
+// that set starts with the first file that includes it, and waits to be added.
 func newCluster(t *testing.T, copies int, rules ...[]string) *cluster {
 	t.Helper()
 	return newClusterOf(t, "dht", copies, rules...)
 }
 
-// newClusterOf is the same with another program.
+// newClusterOf is like newCluster, with another executable.
 func newClusterOf(t *testing.T, program string, copies int, rules ...[]string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, program: program, folder: t.TempDir(), first: needs.Ports(t, ports)}
-	c.found(copies, rules...)
+	c := &cluster{t: t, program: program, dir: t.TempDir(), first: needs.Ports(t, ports)}
+	c.bootstrap(copies, rules...)
 	return c
 }
 
-// newClusterWithClocks is the same where each node has a wall clock of its own, which can be set.
+// newClusterWithClocks is like newCluster, but gives each node a wall clock that can be set.
 func newClusterWithClocks(t *testing.T, copies int) *cluster {
 	t.Helper()
-	c := &cluster{t: t, program: buildClock(t), folder: t.TempDir(), first: needs.Ports(t, ports), clocks: true}
+	c := &cluster{t: t, program: buildClock(t), dir: t.TempDir(), first: needs.Ports(t, ports), clocks: true}
 	for i := range nodes {
 		setClock(t, c.clock(i), 0)
 	}
-	c.found(copies)
+	c.bootstrap(copies)
 	return c
 }
 
-// found writes the files of a new cluster, and starts its nodes.
-func (c *cluster) found(copies int, rules ...[]string) {
+// bootstrap writes the files of a new cluster, and starts its nodes.
+func (c *cluster) bootstrap(copies int, rules ...[]string) {
 	c.t.Helper()
 	if len(rules) == 0 {
-		rules = [][]string{alike}
+		rules = [][]string{defaultRules}
 	}
 	for i := range slices.Backward(rules) {
 		c.writeFiles(i+1, copies, rules[i])
@@ -94,20 +93,20 @@ func (c *cluster) found(copies int, rules ...[]string) {
 	c.links.open(c.t, c.first)
 	needs.PrintLogFiles(c.t)
 	c.t.Cleanup(func() {
-		c.endAll()
+		c.killAll()
 		c.wantNoRaces()
-		if wrong, _ := filepath.Glob(filepath.Join(c.folder, "data-*.older-*")); len(wrong) > 0 {
-			c.t.Errorf("taken for older copies: %v", wrong)
+		if wrong, _ := filepath.Glob(filepath.Join(c.dir, "data-*.older-*")); len(wrong) > 0 {
+			c.t.Errorf("data directories were mistaken for older copies: %v", wrong)
 		}
 	})
 	c.startAll(0, len(rules[0]))
 	c.program = cmp.Or(c.newcomers, c.program)
-	c.startAll(len(rules[0]), nodes) // who is new finds a cluster that runs
+	c.startAll(len(rules[0]), nodes) // newcomers find a running cluster
 }
 
 func name(i int) string { return string(rune('a' + i)) }
 
-// writeFiles writes the cluster file as each node needs it. Who has a rule starts with it.
+// writeFiles writes each node's cluster file for an epoch. Nodes that have a rule will start with that file.
 func (c *cluster) writeFiles(epoch, copies int, rules []string) {
 	c.t.Helper()
 	for self := range rules {
@@ -118,7 +117,7 @@ func (c *cluster) writeFiles(epoch, copies int, rules []string) {
 			}
 			text = fmt.Appendf(text, "[[node]]\nname = %q\nrule = %q\ndata = %q\n", name(i), rule, "data-"+name(i))
 			text = fmt.Appendf(text, "tcp = %q\nroute = %q\nbus = %q\nhttp = %q\n", c.addr(tcp, self, i),
-				c.addr(route, self, i), c.addr(bus, i, i), c.addr(page, i, i))
+				c.addr(route, self, i), c.addr(bus, i, i), c.addr(httpAPI, i, i))
 		}
 		if err := os.WriteFile(c.file(self, epoch), text, 0o600); err != nil {
 			c.t.Fatal(err)
@@ -130,10 +129,10 @@ func (c *cluster) writeFiles(epoch, copies int, rules []string) {
 }
 
 func (c *cluster) file(i, epoch int) string {
-	return filepath.Join(c.folder, fmt.Sprintf("%s-%d.toml", name(i), epoch))
+	return filepath.Join(c.dir, fmt.Sprintf("%s-%d.toml", name(i), epoch))
 }
 
-// addr is where node from reaches node to; a node itself listens where it reaches itself.
+// addr returns the address at which node from reaches node to. If they are equal, it is the listening address.
 func (c *cluster) addr(k kind, from, to int) string {
 	if m := c.machines[to]; m != nil {
 		return netip.AddrPortFrom(m.Addr(), hostPorts[k]).String()
@@ -141,7 +140,7 @@ func (c *cluster) addr(k kind, from, to int) string {
 	return fmt.Sprint("127.0.0.1:", portOf(c.first, k, from, to))
 }
 
-// start runs a node that does not run. What it says is appended to its log.
+// start starts a stopped node. Its output is appended to its log.
 func (c *cluster) start(i int) {
 	c.t.Helper()
 	log := needs.LogFile(c.t, name(i))
@@ -171,41 +170,41 @@ func (c *cluster) startAll(from, to int) {
 	}
 }
 
-// clock is the file that says how far the wall clock of node i is ahead.
-func (c *cluster) clock(i int) string { return filepath.Join(c.folder, name(i)+".clock") }
+// clock returns the file that holds the offset of node i's wall clock.
+func (c *cluster) clock(i int) string { return filepath.Join(c.dir, name(i)+".clock") }
 
 func (c *cluster) signal(i int, s syscall.Signal) { _ = c.nodes[i].Process.Signal(s) }
 
-// end ends a node, and waits for that.
-func (c *cluster) end(i int, how syscall.Signal) {
+// stop sends a signal to a node, and waits until it has exited.
+func (c *cluster) stop(i int, how syscall.Signal) {
 	c.signal(i, how)
 	_ = c.nodes[i].Wait()
 }
 
-func (c *cluster) endAll() {
+func (c *cluster) killAll() {
 	for i := range c.nodes {
 		if c.nodes[i] != nil {
-			c.end(i, syscall.SIGKILL)
+			c.stop(i, syscall.SIGKILL)
 		}
 	}
 }
 
 const (
-	lookEvery = 50 * time.Millisecond
-	// startsWithin is generous: the machine may be busy.
-	startsWithin = 2 * time.Minute
+	pollInterval = 50 * time.Millisecond
+	// startTimeout is generous, because the machine may be busy.
+	startTimeout = 2 * time.Minute
 )
 
-// awaitReady waits until a node serves, or says that it has left the cluster meanwhile.
+// awaitReady waits until a node is ready, or reports that it has left the cluster.
 func (c *cluster) awaitReady(i int) {
 	c.t.Helper()
-	said := []byte("nothing")
-	ok := eventually(c.t, startsWithin, func(ctx context.Context) (ready bool) {
-		ready, said = c.credentials.isReady(ctx, c.addr(page, i, i))
-		return ready || bytes.Contains(said, []byte("has left the cluster"))
+	output := []byte("nothing")
+	ok := eventually(c.t, startTimeout, func(ctx context.Context) (ready bool) {
+		ready, output = c.credentials.isReady(ctx, c.addr(httpAPI, i, i))
+		return ready || bytes.Contains(output, []byte("has left the cluster"))
 	})
 	if !ok {
-		c.t.Errorf("%s does not become ready: %s", name(i), said)
+		c.t.Errorf("%s does not become ready: %s", name(i), output)
 	}
 }
 
@@ -216,7 +215,7 @@ func eventually(t *testing.T, within time.Duration, f func(context.Context) bool
 	return needs.Poll(within, func() bool { return f(ctx) })
 }
 
-// pause waits, and reports whether ctx still goes on.
+// pause waits for d, and returns false if ctx is done first.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -226,25 +225,25 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// doors are where clients ask nodes.
-type doors struct {
+// endpoints are the addresses at which clients reach the nodes.
+type endpoints struct {
 	credentials
-	pages, redis []string // addresses
-	client       func(at ...int) *client.Client
+	httpAddrs, redis []string // addresses
+	client           func(at ...int) *client.Client
 }
 
-func (c *cluster) doors() doors {
-	d := doors{client: c.client, credentials: c.credentials}
+func (c *cluster) endpoints() endpoints {
+	d := endpoints{client: c.client, credentials: c.credentials}
 	for i := range nodes {
-		d.pages, d.redis = append(d.pages, c.addr(page, i, i)), append(d.redis, c.addr(tcp, i, i))
+		d.httpAddrs, d.redis = append(d.httpAddrs, c.addr(httpAPI, i, i)), append(d.redis, c.addr(tcp, i, i))
 	}
 	return d
 }
 
-// awaitRecovery waits until the last fault is healed.
-func (c *cluster) awaitRecovery() { c.awaitAlike(30 * time.Second) }
+// awaitRecovery waits until the cluster has recovered from the last fault.
+func (c *cluster) awaitRecovery() { c.awaitConvergence(30 * time.Second) }
 
-// client is on the bus, at any node or at one.
+// client returns a bus client of the given nodes, or of all nodes.
 func (c *cluster) client(at ...int) *client.Client {
 	c.t.Helper()
 	if len(at) == 0 {
@@ -257,7 +256,7 @@ func (c *cluster) client(at ...int) *client.Client {
 	return c.connect(func(context.Context) (*client.Client, error) { return client.Connect(o) })
 }
 
-// clientTCP is one of a node, over TCP.
+// clientTCP returns a TCP client of node i.
 func (c *cluster) clientTCP(i int) *client.Client {
 	c.t.Helper()
 	return c.connect(func(ctx context.Context) (*client.Client, error) {
@@ -265,19 +264,19 @@ func (c *cluster) clientTCP(i int) *client.Client {
 	})
 }
 
-// connect tries again: on a busy machine it takes long to check a password.
+// connect retries, because checking a password can take long on a busy machine.
 func (c *cluster) connect(try func(context.Context) (*client.Client, error)) (cl *client.Client) {
 	c.t.Helper()
 	var err error
-	if !eventually(c.t, startsWithin, func(ctx context.Context) bool { cl, err = try(ctx); return err == nil }) {
+	if !eventually(c.t, startTimeout, func(ctx context.Context) bool { cl, err = try(ctx); return err == nil }) {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
 
-// dht runs a command as anybody would.
-func (c *cluster) dht(args ...string) (out, faults string, err error) {
+// dht runs a command with the first node's cluster file.
+func (c *cluster) dht(args ...string) (out, errOut string, err error) {
 	cmd := exec.CommandContext(c.t.Context(), "dht", append([]string{"-c", c.files[0]}, args...)...)
 	cmd.Env = append(os.Environ(), c.env...)
 	var stdout, stderr bytes.Buffer

@@ -20,36 +20,36 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// credentials are what a client needs for a cluster with TLS and users. The zero ones are for a cluster without.
+// credentials are what a client needs for a cluster with TLS and users. The zero value suits a cluster without them.
 type credentials struct {
 	tls            *tls.Config
 	user, password string
-	site           *http.Client // nil: the usual one
+	site           *http.Client // nil for http.DefaultClient
 }
 
-// credentialsOf reads those beside a cluster file.
-func credentialsOf(folder string) (k credentials, err error) {
-	files, err := certs.Open(filepath.Join(folder, "tls"), "")
+// credentialsOf reads the credentials in the directory of a cluster file.
+func credentialsOf(dir string) (k credentials, err error) {
+	files, err := certs.Open(filepath.Join(dir, "tls"), "")
 	if err != nil {
 		return k, err
 	}
 	k.tls = files.Client()
 	k.site = k.browser()
-	k.user, k.password, err = configs.LoadLogin(filepath.Join(folder, "login"))
+	k.user, k.password, err = configs.LoadLogin(filepath.Join(dir, "login"))
 	return k, err
 }
 
-// options are those of a client in this cluster.
+// options returns the client options for this cluster.
 func (k credentials) options() client.Options {
 	return client.Options{Cluster: "chaos", TLS: k.tls, User: k.user, Password: k.password}
 }
 
-// browser has connections of its own.
+// browser returns an HTTP client with its own connections.
 func (k credentials) browser() *http.Client {
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: k.tls.Clone()}, Timeout: patience}
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: k.tls.Clone()}, Timeout: requestTimeout}
 }
 
-// request is one to the node with that http address.
+// request returns an HTTP request to the node at addr.
 func (k credentials) request(ctx context.Context, method, addr, path string, body io.Reader) (*http.Request, error) {
 	scheme := "http://"
 	if k.tls != nil {
@@ -62,28 +62,28 @@ func (k credentials) request(ctx context.Context, method, addr, path string, bod
 	return r, err
 }
 
-// isReady asks the node with that http address whether it serves, and why not.
-func (k credentials) isReady(ctx context.Context, addr string) (ready bool, said []byte) {
+// isReady queries /readyz of the node at addr, and returns the body too.
+func (k credentials) isReady(ctx context.Context, addr string) (ready bool, body []byte) {
 	r, err := k.request(ctx, http.MethodGet, addr, "/readyz", nil)
 	if err != nil {
 		return false, nil
 	}
-	answer, err := cmp.Or(k.site, http.DefaultClient).Do(r)
+	response, err := cmp.Or(k.site, http.DefaultClient).Do(r)
 	if err != nil {
 		return false, []byte(err.Error())
 	}
-	defer answer.Body.Close()
-	said, _ = io.ReadAll(answer.Body)
-	return answer.StatusCode == http.StatusOK, said
+	defer response.Body.Close()
+	body, _ = io.ReadAll(response.Body)
+	return response.StatusCode == http.StatusOK, body
 }
 
-// dial begins a connection in the Redis protocol.
+// dial opens and authenticates a Redis connection.
 func (k credentials) dial(addr string) (net.Conn, error) {
-	conn, err := net.DialTimeout("tcp", addr, patience)
+	conn, err := net.DialTimeout("tcp", addr, requestTimeout)
 	if err != nil {
 		return nil, err
 	}
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(requestTimeout))
 	if k.tls != nil {
 		conn = tls.Client(conn, k.tls)
 	}
@@ -96,7 +96,7 @@ func (k credentials) dial(addr string) (net.Conn, error) {
 	}
 	if err != nil {
 		_ = conn.Close()
-		return nil, &net.OpError{Op: "dial", Err: err} // nothing has been asked yet
+		return nil, &net.OpError{Op: "dial", Err: err} // no request has been sent yet
 	}
 	return conn, nil
 }

@@ -29,7 +29,7 @@ func TestHosts_Leaf(t *testing.T) {
 		linux.Addr(), machines["mac"].Addr())).wait(true)
 	running := map[string]*process{}
 	for name, m := range machines {
-		file := filepath.Join(linux.folder, "home", "hosts", name, "cluster.toml")
+		file := filepath.Join(linux.dir, "home", "hosts", name, "cluster.toml")
 		running[name] = m.start(t, "dht -c "+file+" node "+name)
 	}
 	key := "k"
@@ -59,7 +59,7 @@ func TestHosts_Leaf(t *testing.T) {
 	phone.Set(hosts.Link{Up: 1_000_000, Down: 1_000_000, Delay: 40 * time.Millisecond})
 	value := make([]byte, 1_000_000)
 	rand.Read(value) // leaf connections are compressed
-	if err := os.WriteFile(filepath.Join(linux.folder, "value"), value, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(linux.dir, "value"), value, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	linux.start(t, "dht put --timeout 1m "+key+" < value").wait(true)
@@ -75,7 +75,7 @@ func TestHosts_Leaf(t *testing.T) {
 }
 
 // TestHosts_FarApartWithoutTLS starts three nodes that are 400 ms apart at the same time, so that their NATS servers
-// dial each other at once. Then a fourth starts with a file that is ahead of the cluster, and waits for its place.
+// dial each other at once. Then a fourth starts with a file that is ahead of the cluster, and waits to be added.
 func TestHosts_FarApartWithoutTLS(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -88,7 +88,7 @@ func TestHosts_FarApartWithoutTLS(t *testing.T) {
 				"tcp = \"%[2]s:7401\"\nroute = \"%[2]s:6222\"\nbus = \"%[2]s:4222\"\n", member, machines[member].Addr())
 		}
 		m := machines[name]
-		if err := os.WriteFile(filepath.Join(m.folder, "far.toml"), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(m.dir, "far.toml"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		m.Set(hosts.Link{Delay: 200 * time.Millisecond})
@@ -108,7 +108,7 @@ func TestHosts_FarApartWithoutTLS(t *testing.T) {
 	}
 	for _, name := range names[:3] {
 		if !eventually(t, time.Minute, hasAllRoutes(name)) {
-			t.Fatalf("%s has the links %+v", name, info.Links)
+			t.Fatalf("%s lacks a route; its links are %+v", name, info.Links)
 		}
 	}
 	newcomer, want := start("d", names), info.Map

@@ -19,15 +19,14 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// machine is a host on which the commands of the manual run, in a folder of its own.
+// machine is a host on which the commands of the manual run, in its own home directory.
 type machine struct {
 	*hosts.Host
-	folder string
-	env    []string // in addition to its home directory
+	dir string
+	env []string // in addition to its home directory
 }
 
-// TestManual_Machines follows docs/guides/files.md with machines that have nothing but dht: what it says brings up a
-// cluster over all of them.
+// The commands in docs/guides/files.md bring up a cluster on machines that have nothing but dht.
 func TestManual_Machines(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -38,16 +37,16 @@ func TestManual_Machines(t *testing.T) {
 		"10.0.0.6", machines["mac"].Addr().String(), "10.0.0.7", machines["pi"].Addr().String(),
 		"10.0.0.8", machines["nas"].Addr().String())
 	for i, line := range lines {
-		if i > 0 && isNode(lines[i-1][2]) && !isNode(line[2]) { // whoever types needs a moment, too
+		if i > 0 && isNode(lines[i-1][2]) && !isNode(line[2]) { // a person would also pause here
 			machines["linux"].awaitReady(t, copying)
 		}
-		said := machines[line[1]].run(t, addresses.Replace(line[2]), copying)
-		if strings.Contains(line[2], " get ") && said != "hello" {
-			t.Errorf("%s: %q", line[0], said)
+		output := machines[line[1]].run(t, addresses.Replace(line[2]), copying)
+		if strings.Contains(line[2], " get ") && output != "hello" {
+			t.Errorf("%s: got %q, want hello", line[0], output)
 		}
 	}
-	if said := machines["linux"].awaitReady(t, copying); strings.Count(said, `"up":true`) != len(machines) {
-		t.Errorf("in the end not all are up:\n%s", said)
+	if output := machines["linux"].awaitReady(t, copying); strings.Count(output, `"up":true`) != len(machines) {
+		t.Errorf("not all nodes are up at the end:\n%s", output)
 	}
 }
 
@@ -62,7 +61,7 @@ func manualCommands(t *testing.T, guide, section string, want int) [][]string {
 	text, _, _ = strings.Cut(text, "\n## ")
 	lines := regexp.MustCompile(`(?m)^(\w+)\$ (.+)$`).FindAllStringSubmatch(text, -1)
 	if len(lines) != want {
-		t.Fatalf("%d commands with a machine's name in front", len(lines))
+		t.Fatalf("the section has an unexpected number of commands: %d", len(lines))
 	}
 	return lines
 }
@@ -81,8 +80,8 @@ func addMachinesIn(t *testing.T, root string, names ...string) map[string]machin
 	machines := map[string]machine{}
 	for _, name := range names {
 		host, err := network.Add()
-		m := machine{Host: host, folder: filepath.Join(root, name)}
-		if err = errors.Join(err, os.MkdirAll(m.folder, 0o700)); err != nil {
+		m := machine{Host: host, dir: filepath.Join(root, name)}
+		if err = errors.Join(err, os.MkdirAll(m.dir, 0o700)); err != nil {
 			t.Fatal(err)
 		}
 		machines[name] = m
@@ -92,16 +91,16 @@ func addMachinesIn(t *testing.T, root string, names ...string) map[string]machin
 
 // environ returns the environment of the machine's commands.
 func (m machine) environ() []string {
-	return slices.Concat(os.Environ(), []string{"HOME=" + m.folder, "XDG_DATA_HOME=" + m.folder,
-		"XDG_CONFIG_HOME=" + filepath.Join(m.folder, ".config")}, m.env)
+	return slices.Concat(os.Environ(), []string{"HOME=" + m.dir, "XDG_DATA_HOME=" + m.dir,
+		"XDG_CONFIG_HOME=" + filepath.Join(m.dir, ".config")}, m.env)
 }
 
 func isNode(command string) bool { return strings.Contains(command, " node ") }
 
-// awaitReady waits until all nodes of the map serve.
+// awaitReady waits until all nodes of the map are ready.
 func (m machine) awaitReady(t *testing.T, path string) (status string) {
 	t.Helper()
-	if !eventually(t, startsWithin, func(context.Context) bool {
+	if !eventually(t, startTimeout, func(context.Context) bool {
 		status = m.run(t, "dht -c home/cluster.toml status --json || true", path)
 		return strings.Contains(status, `"up":true`) && !strings.Contains(status, `"up":false`) &&
 			!strings.Contains(status, `"unready"`)
@@ -111,23 +110,23 @@ func (m machine) awaitReady(t *testing.T, path string) (status string) {
 	return status
 }
 
-// run runs a command on the machine. A node goes on until the test ends.
-func (m machine) run(t *testing.T, command, path string) (said string) {
+// run runs a command on the machine. A node keeps running until the test ends.
+func (m machine) run(t *testing.T, command, path string) (output string) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", command)
 	if isNode(command) {
-		cmd = exec.Command("sh", "-c", "exec "+command) // which gets the signal that ends it
+		cmd = exec.Command("sh", "-c", "exec "+command) // so that the node itself gets the signal
 	}
-	var out, faults bytes.Buffer
-	cmd.Dir, cmd.Stdout, cmd.Stderr = m.folder, &out, &faults
+	var out, stderr bytes.Buffer
+	cmd.Dir, cmd.Stdout, cmd.Stderr = m.dir, &out, &stderr
 	cmd.Env = append(m.environ(), "PATH="+path+":"+os.Getenv("PATH"))
 	if !isNode(command) {
 		if err := m.Do(cmd.Run); err != nil {
-			t.Fatalf("%s: %v\n%s%s", command, err, out.String(), faults.String())
+			t.Fatalf("%s: %v\n%s%s", command, err, out.String(), stderr.String())
 		}
 		return out.String()
 	}
-	log := needs.LogFile(t, filepath.Base(m.folder))
+	log := needs.LogFile(t, filepath.Base(m.dir))
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := m.Do(cmd.Start); err != nil {
@@ -142,13 +141,13 @@ func (m machine) run(t *testing.T, command, path string) (said string) {
 	return ""
 }
 
-// fakeCopy makes a scp that needs no password and no server. It returns the folder for PATH.
+// fakeCopy creates an scp that needs no password and no server. It returns the directory to add to PATH.
 func fakeCopy(t *testing.T, root string, machines map[string]machine) string {
 	t.Helper()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	script := "#!/bin/sh\n# scp [-P PORT] -r FROM HOST:TO\nwhile [ $# -gt 2 ]; do shift; done\n" +
 		"cp -r \"$1\" \"" + root + "/${2%%:*}/${2#*:}\"\n"
-	if err := os.WriteFile(filepath.Join(folder, "scp"), []byte(script), 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "scp"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for name, m := range machines {
@@ -156,5 +155,5 @@ func fakeCopy(t *testing.T, root string, machines map[string]machine) string {
 			t.Fatal(err)
 		}
 	}
-	return folder
+	return dir
 }

@@ -26,7 +26,7 @@ func TestFarClient(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	c := newHosts(t, false)
-	c.useAll("at first")
+	c.checkAllNodes("at first")
 	t.Run("commands", func(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, *cluster){
 			"round trips": farRoundTrips, "long value": farLongValue, "loss": farWithLoss} {
@@ -92,7 +92,7 @@ func farLongValue(t *testing.T, c *cluster) {
 	limit := int64(len(value)) * 7 / 4 // TCP retransmits what overflows the queue
 	for _, route := range [][]string{nil, {"--tcp", c.addr(tcp, 0, 0)}} {
 		if _, cost := c.dhtOn(t, h, value, append(route, "put", "long")...); cost.Sent > limit {
-			t.Errorf("put %v: sent %d bytes", route, cost.Sent)
+			t.Errorf("put %v: sent %d bytes, want at most 1.75 times the value", route, cost.Sent)
 		}
 	}
 	if got, cost := c.dhtOn(t, h, nil, "get", "long"); !bytes.Equal(got, value) || cost.Received > limit {
@@ -131,7 +131,7 @@ func dialsNearServer(t *testing.T, c *cluster) {
 }
 
 func showsNearNodesUp(t *testing.T, c *cluster) {
-	r, err := c.credentials.request(t.Context(), http.MethodGet, c.addr(page, 0, 0), "/v1/status", nil)
+	r, err := c.credentials.request(t.Context(), http.MethodGet, c.addr(httpAPI, 0, 0), "/v1/status", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func showsNearNodesUp(t *testing.T, c *cluster) {
 		}
 	}
 	if err := json.NewDecoder(answer.Body).Decode(&status); err != nil || len(status.Nodes) != nodes {
-		t.Fatalf("%+v, %v", status, err)
+		t.Fatalf("got %+v, %v; want all nodes", status, err)
 	}
 	for _, n := range status.Nodes {
 		if !n.Up && n.Name != name(1) {
@@ -159,8 +159,9 @@ func showsNearNodesUp(t *testing.T, c *cluster) {
 // putSkipsFarNode checks that once the distance of a node is known, a put lists it without waiting for it.
 func putSkipsFarNode(t *testing.T, c *cluster) {
 	var report client.WriteReport
-	if !eventually(t, startsWithin, func(context.Context) bool {
-		r, err := c.credentials.request(t.Context(), http.MethodPut, c.addr(page, 0, 0), "/v1/keys/"+rand.Text(), nil)
+	if !eventually(t, startTimeout, func(context.Context) bool {
+		r, err := c.credentials.request(t.Context(), http.MethodPut, c.addr(httpAPI, 0, 0),
+			"/v1/keys/"+rand.Text(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -173,6 +174,6 @@ func putSkipsFarNode(t *testing.T, c *cluster) {
 		err = json.NewDecoder(answer.Body).Decode(&report)
 		return err == nil && len(report.Answers) == nodes && strings.Contains(report.Answers[1].Reason, "not awaited")
 	}) {
-		t.Errorf("the last put returned %+v", report)
+		t.Errorf("the last put returned %+v, want the far node not awaited", report)
 	}
 }

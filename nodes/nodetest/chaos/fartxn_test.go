@@ -19,7 +19,7 @@ func TestHosts_FarTransactions(t *testing.T) {
 	t.Parallel()
 	machines, redis := startThreeCopies(t)
 	a, c := machines["a"], machines["c"]
-	if !eventually(t, startsWithin, func(context.Context) bool { return redis(c, "SET", "hot", "0").Kind == '+' }) {
+	if !eventually(t, startTimeout, func(context.Context) bool { return redis(c, "SET", "hot", "0").Kind == '+' }) {
 		t.Fatal("the cluster does not start")
 	}
 	c.Set(hosts.Link{Delay: 150 * time.Millisecond})
@@ -52,6 +52,7 @@ func TestHosts_FarTransactions(t *testing.T) {
 
 	got, _ := strconv.Atoi(string(redis(a, "GET", "hot").Text))
 	if least := len(commands)*step + stored; stored == 0 || got < least || got > least+unsure {
-		t.Errorf("the key is %d after %d near increments, and %d that may have failed", got, stored, unsure)
+		t.Errorf("the key is %d, which does not fit %d near increments and %d that may have failed",
+			got, stored, unsure)
 	}
 }

@@ -11,39 +11,38 @@ import (
 	"time"
 )
 
-// fault is something bad that happens to one node.
+// fault is one injected failure of a node.
 type fault struct {
 	what       string
-	from, to   time.Duration // since the beginning
+	from, to   time.Duration // since the start of the load
 	lasts      time.Duration
 	begin, end func()
 }
 
 const (
-	oneInFive = 5 // times two nodes are disturbed
-	shortest  = 200 * time.Millisecond
-	longest   = 5 * time.Second
-	calm      = 1500 * time.Millisecond // at most, between two faults; but
-	oneInTen  = 10                      // times
-	longCalm  = 10 * time.Second
+	doubleFaultOdds = 5 // one fault in five affects two nodes
+	shortest        = 200 * time.Millisecond
+	longest         = 5 * time.Second
+	maxPause        = 1500 * time.Millisecond // the longest usual pause between two faults
+	longPauseOdds   = 10                      // one pause in ten is longPause
+	longPause       = 10 * time.Second
 )
 
-// disturb lets bad things happen to one node, now and then to two, until the time is over.
-// When it returns all is well again.
-func (c *cluster) disturb(begun time.Time, lasting time.Duration) (faults []fault) {
-	for time.Since(begun) < lasting {
-		rest := rand.N(calm)
-		if rand.IntN(oneInTen) == 0 {
-			rest = longCalm
+// disturb injects faults into one node at a time, sometimes two, until the time is up. All are healed when it returns.
+func (c *cluster) disturb(begun time.Time, runTime time.Duration) (faults []fault) {
+	for time.Since(begun) < runTime {
+		gap := rand.N(maxPause)
+		if rand.IntN(longPauseOdds) == 0 {
+			gap = longPause
 		}
-		pause(c.t.Context(), rest)
+		pause(c.t.Context(), gap)
 		victims := rand.Perm(nodes)[:1]
-		if rand.IntN(oneInFive) == 0 {
+		if rand.IntN(doubleFaultOdds) == 0 {
 			victims = rand.Perm(nodes)[:2]
 		}
 		var now []fault
 		for _, i := range victims {
-			f := c.draw(i)
+			f := c.randomFault(i)
 			f.lasts, f.from = shortest+rand.N(longest-shortest), time.Since(begun)
 			f.begin()
 			now = append(now, f)
@@ -59,43 +58,43 @@ func (c *cluster) disturb(begun time.Time, lasting time.Duration) (faults []faul
 	return faults
 }
 
-// draw draws what happens to node i.
-func (c *cluster) draw(i int) fault {
-	dies := func(how syscall.Signal) fault {
-		return fault{what: fmt.Sprint(name(i), " ends by ", how), begin: func() { c.end(i, how) },
+// randomFault returns a random fault for node i.
+func (c *cluster) randomFault(i int) fault {
+	exits := func(how syscall.Signal) fault {
+		return fault{what: fmt.Sprint(name(i), " is stopped by ", how), begin: func() { c.stop(i, how) },
 			end: func() { c.start(i); c.awaitReady(i) }}
 	}
 	if c.clocks && rand.IntN(4) == 0 {
-		return c.setsClock(i)
+		return c.clockFault(i)
 	}
 	kinds := 6
 	if c.machines[i] != nil {
-		kinds = 12 // most are of the network
+		kinds = 12 // mostly network faults
 	}
 	switch rand.IntN(kinds) {
 	case 0, 1:
-		return dies(syscall.SIGKILL)
+		return exits(syscall.SIGKILL)
 	case 2:
-		return dies(syscall.SIGTERM)
+		return exits(syscall.SIGTERM)
 	case 3:
-		return fault{what: name(i) + " stands still", begin: func() { c.signal(i, syscall.SIGSTOP) },
+		return fault{what: name(i) + " is paused", begin: func() { c.signal(i, syscall.SIGSTOP) },
 			end: func() { c.signal(i, syscall.SIGCONT) }}
 	}
 	if c.machines[i] != nil {
-		return c.spoil(i)
+		return c.linkFault(i)
 	}
 	return c.partition(i)
 }
 
-// setsClock sets the wall clock of node i, and then right again.
-func (c *cluster) setsClock(i int) fault {
+// clockFault changes the wall clock of node i, and later corrects it.
+func (c *cluster) clockFault(i int) fault {
 	by := []time.Duration{-50 * 365 * 24 * time.Hour, -2 * time.Hour, -30 * time.Second, 3 * time.Second, time.Hour,
 		70 * 365 * 24 * time.Hour}[rand.IntN(6)]
 	return fault{what: fmt.Sprintf("the clock of %s is set by %v", name(i), by),
 		begin: func() { setClock(c.t, c.clock(i), by) }, end: func() { setClock(c.t, c.clock(i), 0) }}
 }
 
-// partition cuts node i off from some others, or from all; maybe one way only.
+// partition cuts node i off from some or all of the others, possibly in one direction only.
 func (c *cluster) partition(i int) fault {
 	loses, sides := rand.IntN(2) == 0, rand.IntN(3)
 	others := slices.DeleteFunc(rand.Perm(nodes), func(j int) bool { return j == i })[:1+rand.IntN(nodes-1)]

@@ -15,7 +15,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestFirewall: by configs/deploy/firewall.nft one machine gets 200 connections to a node, and others get theirs.
+// With configs/deploy/firewall.nft, one machine gets at most 200 connections to a node, and other machines can still
+// connect.
 func TestFirewall(t *testing.T) {
 	needs.Programs(t, "nft")
 	t.Parallel()
@@ -31,17 +32,17 @@ func TestFirewall(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := range 200 {
-			if err := visit(t, attacker, node, time.Minute); err != nil {
+			if err := openConn(t, attacker, node, time.Minute); err != nil {
 				t.Fatalf("IPv6 %v, connection %d: %v", ipv6, n, err)
 			}
 		}
-		if err := visit(t, attacker, node, 100*time.Millisecond); err == nil {
-			t.Errorf("IPv6 %v: there may be more", ipv6)
+		if err := openConn(t, attacker, node, 100*time.Millisecond); err == nil {
+			t.Errorf("IPv6 %v: the 201st connection was accepted", ipv6)
 		}
-		if ipv6 { // where all of a network count as one machine
+		if ipv6 { // a whole IPv6 network counts as one machine
 			other = node
 		}
-		if err := visit(t, other, node, time.Minute); err != nil {
+		if err := openConn(t, other, node, time.Minute); err != nil {
 			t.Errorf("IPv6 %v, another machine: %v", ipv6, err)
 		}
 	}
@@ -50,7 +51,7 @@ func TestFirewall(t *testing.T) {
 func listenBehindFirewall(t *testing.T) func() error {
 	return func() error {
 		out, err := exec.Command("nft", "-f", "../../../configs/deploy/firewall.nft").CombinedOutput()
-		if bytes.Contains(out, []byte("not supported")) { // by this kernel
+		if bytes.Contains(out, []byte("not supported")) { // the kernel lacks support
 			err = errors.ErrUnsupported
 		}
 		if err != nil {
@@ -64,8 +65,8 @@ func listenBehindFirewall(t *testing.T) func() error {
 	}
 }
 
-// visit opens a connection from one host to another, which lasts as long as the test.
-func visit(t *testing.T, from, to *hosts.Host, within time.Duration) error {
+// openConn opens a connection from one host to another, and keeps it until the test ends.
+func openConn(t *testing.T, from, to *hosts.Host, within time.Duration) error {
 	return from.Do(func() error {
 		conn, err := net.DialTimeout("tcp", net.JoinHostPort(to.Addr().String(), "6222"), within)
 		if err == nil {

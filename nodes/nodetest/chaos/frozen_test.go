@@ -27,12 +27,12 @@ import (
 
 // Writes time out on every path while their node is frozen. When it wakes, it executes none of them. At three copies
 // their keys have been deleted meanwhile.
-func TestFrozen_WritesThatTimedOutStayUndone(t *testing.T) {
+func TestFrozen_TimedOutWritesAreNotExecuted(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies=", copies), func(t *testing.T) {
-			c := newCluster(t, copies, slices.Concat([]string{`prefix "k"`}, alike[1:]))
+			c := newCluster(t, copies, slices.Concat([]string{`prefix "k"`}, defaultRules[1:]))
 			c.awaitRecovery()
 			healthy, writers := c.client(1), c.writersToFirstNode()
 			for path, put := range writers {
@@ -49,12 +49,12 @@ func TestFrozen_WritesThatTimedOutStayUndone(t *testing.T) {
 			writing.Wait()
 			for path := range writers {
 				deleted := func(ctx context.Context) bool { _, err := healthy.Delete(ctx, []byte("k-"+path)); return err == nil }
-				if copies > 1 && !eventually(t, patience, deleted) {
+				if copies > 1 && !eventually(t, requestTimeout, deleted) {
 					t.Fatalf("cannot delete the key of %s", path)
 				}
 			}
 			c.signal(0, syscall.SIGCONT)
-			if !eventually(t, patience, func(context.Context) bool { return writers["http"]("k-awake") == nil }) {
+			if !eventually(t, requestTimeout, func(context.Context) bool { return writers["http"]("k-awake") == nil }) {
 				t.Fatal("the node takes no writes after it has woken")
 			}
 			c.awaitRecovery()
@@ -67,7 +67,7 @@ func TestFrozen_WritesThatTimedOutStayUndone(t *testing.T) {
 	}
 }
 
-// plainTimeout is how long the clients wait that send no deadline. A node notices a pause of that length.
+// plainTimeout is the timeout of clients that send no deadline. A node notices a pause of that length.
 const plainTimeout = 4 * time.Second
 
 // writersToFirstNode returns a function that puts a key for each path that leads to the first node.
@@ -130,7 +130,7 @@ func (c *cluster) redisWriter(node int, command ...string) func(key string) erro
 // timeout.
 func (c *cluster) httpWriter(node int) func(key string) error {
 	return func(key string) error {
-		addr := c.addr(page, node, node)
+		addr := c.addr(httpAPI, node, node)
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			return err

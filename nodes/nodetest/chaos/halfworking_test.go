@@ -60,7 +60,7 @@ func (h *household) cutLink(d *device) {
 func (h *household) awaitStatus(d *device, pattern string) (status string) {
 	h.t.Helper()
 	want := regexp.MustCompile(pattern)
-	if !needs.Poll(startsWithin, func() bool {
+	if !needs.Poll(startTimeout, func() bool {
 		status, _ = h.try(d, "dht status")
 		return want.MatchString(status)
 	}) {
@@ -115,7 +115,7 @@ func (h *household) isolate(d *device) {
 	}
 	d.Set(hosts.Link{Loss: 1})
 	defer d.Set(hosts.Link{})
-	if !needs.Poll(startsWithin, func() bool { return h.readiness(d, "/readyz?quorum") == "503" }) {
+	if !needs.Poll(startTimeout, func() bool { return h.readiness(d, "/readyz?quorum") == "503" }) {
 		h.fail(fmt.Errorf("%s is cut off, but passes /readyz?quorum", d.name))
 	}
 	if got := h.readiness(d, "/readyz"); got != "200" {

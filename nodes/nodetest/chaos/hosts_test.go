@@ -22,32 +22,35 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// TestHosts runs nodes on hosts of their own, which listen everywhere and say where others dial them.
+// TestHosts runs each node on its own host, listening on all interfaces and advertising its address.
 func TestHosts(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	c := newHosts(t, false)
-	c.useAll("at first")
+	c.checkAllNodes("at first")
 
 	c.machines[4].Set(hosts.Link{Loss: 1})
 	cl := c.client(0)
-	if !eventually(t, startsWithin, func(ctx context.Context) bool {
+	if !eventually(t, startTimeout, func(ctx context.Context) bool {
 		list, err := cl.Status(ctx)
 		return err == nil && !list[4].Up
 	}) {
-		t.Error("nobody notices that a host is cut off")
+		t.Error("the host that is cut off is still shown as up")
 	}
-	c.each(100, func(key []byte, _ int) error { _, err := cl.Put(t.Context(), key, []byte("cut off")); return err })
+	c.forEachKey(100, func(key []byte, _ int) error {
+		_, err := cl.Put(t.Context(), key, []byte("cut off"))
+		return err
+	})
 	c.machines[4].Set(hosts.Link{})
-	c.useAll("healed")
-	c.awaitAlike(time.Minute)
+	c.checkAllNodes("healed")
+	c.awaitConvergence(time.Minute)
 
 	c.machines[3].Set(hosts.Link{Delay: 100 * time.Millisecond})
-	c.useAll("slow")
+	c.checkAllNodes("slow")
 	c.machines[3].Set(hosts.Link{Up: 8_000_000, Down: 8_000_000})
 	const size = 100_000
 	cost := c.traffic(3, func() {
-		c.each(1, func(key []byte, _ int) error {
+		c.forEachKey(1, func(key []byte, _ int) error {
 			_, err := c.clientTCP(3).Put(t.Context(), key, make([]byte, size))
 			return err
 		})
@@ -58,30 +61,29 @@ func TestHosts(t *testing.T) {
 	c.machines[3].Set(hosts.Link{})
 
 	old := c.move(2)
-	c.useAll("with another address")
-	c.end(2, syscall.SIGTERM)
-	c.note(2, old) // the others keep their files
+	c.checkAllNodes("with another address")
+	c.stop(2, syscall.SIGTERM)
+	c.updateFile(2, old) // the others keep their files
 	c.start(2)
 	c.awaitReady(2)
-	c.useAll("by a file that says so")
-	c.awaitAlike(time.Minute)
+	c.checkAllNodes("with the new address in its file")
+	c.awaitConvergence(time.Minute)
 }
 
-// TestHosts_IPv6 is a short one.
+// TestHosts_IPv6 is a smoke test over IPv6.
 func TestHosts_IPv6(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	newHosts(t, true).useAll("by IPv6")
+	newHosts(t, true).checkAllNodes("by IPv6")
 }
 
-// TestHosts_FarApart: NATS servers join each other that are a fifth of a second apart, and stay joined. They dial each
-// other at the same time.
+// NATS servers that are 200 ms apart and dial each other at the same time connect, and stay connected.
 func TestHosts_FarApart(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	c := newHosts(t, false)
 	for i, m := range c.machines {
-		c.end(i, syscall.SIGTERM)
+		c.stop(i, syscall.SIGTERM)
 		m.Set(hosts.Link{Delay: 100 * time.Millisecond})
 	}
 	c.startAll(0, nodes)
@@ -96,41 +98,42 @@ func TestHosts_FarApart(t *testing.T) {
 		}
 		return true
 	}
-	if !eventually(t, 15*time.Second, joined) { // by chance they would after a minute
-		t.Fatal("they do not join each other")
+	if !eventually(t, 15*time.Second, joined) { // without tie-breaking, luck would take about a minute
+		t.Fatal("the servers did not all connect to each other")
 	}
-	for begun := time.Now(); time.Since(begun) < 5*time.Second && pause(t.Context(), lookEvery); {
+	for begun := time.Now(); time.Since(begun) < 5*time.Second && pause(t.Context(), pollInterval); {
 		if !joined(t.Context()) {
-			t.Fatalf("%v after they had joined each other they have not", time.Since(begun))
+			t.Fatalf("a route was lost %v after all were connected", time.Since(begun))
 		}
 	}
 }
 
-// TestHosts_Chaos disturbs the network and the nodes while clients use them. Clients reach all that are not cut off.
+// TestHosts_Chaos injects network and node faults under load. Clients can reach every node that is not cut off.
 func TestHosts_Chaos(t *testing.T) {
 	t.Parallel()
-	lasting := length(t)
+	runTime := testDuration(t)
 	c, l := newHosts(t, false), newLoad(t)
 	set := func(link func(int) hosts.Link) {
 		for i, m := range c.machines {
 			m.Set(link(i))
 		}
 	}
-	l.run(c.doors(), c.awaitRecovery, func() []fault {
+	l.run(c.endpoints(), c.awaitRecovery, func() []fault {
 		set(usualLink)
 		defer set(func(int) hosts.Link { return hosts.Link{} })
-		return c.disturb(l.begun, lasting)
+		return c.disturb(l.begun, runTime)
 	})
 }
 
-// usualLink is that of a host while nothing happens to it: one is far away, one loses packets. All are on one side of
-// what may become a partition.
+// usualLink returns the link of host i between faults: one host is distant, and one loses packets. All are on side 1 of
+// any partition.
 func usualLink(i int) hosts.Link {
 	return []hosts.Link{{Side: 1}, {Side: 1}, {Side: 1}, {Side: 1, Delay: 200 * time.Millisecond}, {Side: 1, Loss: 0.1}}[i]
 }
 
-// spoil draws what happens to the link of a host. Two of one time may be on one side of a partition.
-func (c *cluster) spoil(i int) fault {
+// linkFault returns a random fault for the link of host i. Two simultaneous faults may put hosts on the same side of a
+// partition.
+func (c *cluster) linkFault(i int) fault {
 	bad := usualLink(i)
 	switch rand.IntN(5) {
 	case 0:
@@ -146,13 +149,13 @@ func (c *cluster) spoil(i int) fault {
 		end: func() { c.machines[i].Set(usualLink(i)) }}
 }
 
-// newHosts starts five nodes with three copies of each key, each on a host of its own.
+// newHosts starts five nodes with three copies of each key, each on its own host.
 func newHosts(t *testing.T, ipv6 bool) *cluster {
 	t.Helper()
 	network, err := openNetwork(t, ipv6), error(nil)
-	c := &cluster{t: t, program: "dht", folder: t.TempDir(), network: network}
-	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.folder, "data")}
-	t.Cleanup(c.endAll)
+	c := &cluster{t: t, program: "dht", dir: t.TempDir(), network: network}
+	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.dir, "data")}
+	t.Cleanup(c.killAll)
 	for i := range c.machines {
 		if c.machines[i], err = network.Add(); err != nil {
 			t.Fatal(err)
@@ -163,7 +166,7 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 	return c
 }
 
-// openNetwork makes one that ends with the test, where that can be made.
+// openNetwork opens a network that is closed when the test ends. It skips the test if that is unsupported.
 func openNetwork(t *testing.T, ipv6 bool) *hosts.Network {
 	t.Helper()
 	needs.PrintLogFiles(t)
@@ -188,32 +191,32 @@ func (c *cluster) traffic(i int, f func()) hosts.Traffic {
 	return c.machines[i].Traffic().Since(before)
 }
 
-// hostPorts are those of every node on a host of its own.
-var hostPorts = map[kind]uint16{tcp: 7401, route: 6222, bus: 4222, page: 8401}
+// hostPorts are the ports of a node that has its own host.
+var hostPorts = map[kind]uint16{tcp: 7401, route: 6222, bus: 4222, httpAPI: 8401}
 
-// init has the files of all hosts written, by which they speak TLS, and ask who a client is.
+// init runs dht init for all hosts, which sets up TLS and users.
 func (c *cluster) init() {
 	c.t.Helper()
-	folder := filepath.Join(c.folder, "chaos")
-	args := []string{"init", "chaos", "--folder", folder, "--copies", "3"}
+	dir := filepath.Join(c.dir, "chaos")
+	args := []string{"init", "chaos", "--folder", dir, "--copies", "3"}
 	for i, m := range c.machines {
 		args = append(args, fmt.Sprint(name(i), "=", m.Addr()))
-		c.files[i] = filepath.Join(folder, "hosts", name(i), "cluster.toml")
+		c.files[i] = filepath.Join(dir, "hosts", name(i), "cluster.toml")
 	}
-	if _, said, err := c.dht(args...); err != nil {
-		c.t.Fatal(err, said)
+	if _, output, err := c.dht(args...); err != nil {
+		c.t.Fatal(err, output)
 	}
 	key := filepath.Join("tls", "ca.key") // the first node renews the certificates
-	err := os.Link(filepath.Join(folder, key), filepath.Join(filepath.Dir(c.files[0]), key))
+	err := os.Link(filepath.Join(dir, key), filepath.Join(filepath.Dir(c.files[0]), key))
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if c.credentials, err = credentialsOf(folder); err != nil {
+	if c.credentials, err = credentialsOf(dir); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// move gives the host of a node another address. The cluster files still say the old one.
+// move gives the host of a node another address. The cluster files keep the old one.
 func (c *cluster) move(i int) (old string) {
 	c.t.Helper()
 	old = c.machines[i].Addr().String()
@@ -223,8 +226,8 @@ func (c *cluster) move(i int) (old string) {
 	return old
 }
 
-// note writes the address of a node's host into its own cluster file, in the place of the old one.
-func (c *cluster) note(i int, old string) {
+// updateFile replaces the old address of node i in its own cluster file.
+func (c *cluster) updateFile(i int, old string) {
 	c.t.Helper()
 	text, err := os.ReadFile(c.files[i])
 	if err == nil {
@@ -236,13 +239,14 @@ func (c *cluster) note(i int, old string) {
 	}
 }
 
-// useAll wants that soon each node reaches each other one, and that what is put at one is read at the next.
-func (c *cluster) useAll(when string) {
+// checkAllNodes checks that every node soon reaches every other, and that a value put through one is read through the
+// next.
+func (c *cluster) checkAllNodes(when string) {
 	c.t.Helper()
 	begun, err := time.Now(), error(nil)
 	for i := range nodes {
 		for j := range nodes {
-			if !eventually(c.t, startsWithin, func(context.Context) bool { _, err = c.info(i, j); return err == nil }) {
+			if !eventually(c.t, startTimeout, func(context.Context) bool { _, err = c.info(i, j); return err == nil }) {
 				c.t.Errorf("%s: %s does not reach %s over TCP: %v", when, name(i), name(j), err)
 			}
 		}
@@ -252,21 +256,21 @@ func (c *cluster) useAll(when string) {
 	for i := range nodes {
 		all = append(all, c.clientTCP(i), c.client(i))
 	}
-	c.each(200, func(key []byte, i int) error {
+	c.forEachKey(200, func(key []byte, i int) error {
 		if _, err := all[i%len(all)].Put(c.t.Context(), key, []byte(when)); err != nil {
 			return err
 		}
 		r, err := all[(i+1)%len(all)].Get(c.t.Context(), key)
 		if err == nil && string(r.Value) != when {
-			c.t.Errorf("%s: %s is %q", when, key, r.Value)
+			c.t.Errorf("%s: %s has the wrong value %q", when, key, r.Value)
 		}
 		return err
 	})
-	c.t.Logf("%s: all nodes reached each other after %v, and had taken 200 keys after %v", when,
+	c.t.Logf("%s: all nodes reached each other after %v, and had stored 200 keys after %v", when,
 		reached.Round(time.Millisecond), time.Since(begun).Round(time.Millisecond))
 }
 
-// info is what node i says that node j says of itself: they speak over TCP.
+// info requests the info of node j through node i, over TCP.
 func (c *cluster) info(i, j int) (info events.Info, err error) {
 	conn, err := c.credentials.dial(c.addr(tcp, i, i))
 	if err != nil {

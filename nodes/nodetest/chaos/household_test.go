@@ -23,9 +23,9 @@ type household struct {
 	began   time.Time
 	nodes   []*device
 	laptop  *device // the client
-	spare   machine // is not in the cluster
+	spare   machine // not a member of the cluster
 	ca      *device // has the CA key and the admin's login
-	caToken string  // of the last dht recover
+	caToken string  // from the last dht recover
 	moved   bool    // some address has changed
 	clock   string  // see setClock
 	age     time.Duration
@@ -33,7 +33,7 @@ type household struct {
 
 	keys         map[string]string // as acknowledged
 	passwords    []string          // of user0, user1 and so on
-	removedUsers int               // the first ones
+	removedUsers int               // how many of them, from the first, were removed
 }
 
 // device is a machine of a household.
@@ -119,11 +119,11 @@ func (h *household) working() []*device {
 
 // try runs a shell command, and returns its stdout. The error includes its stderr.
 func (h *household) try(d *device, command string) (string, error) {
-	ctx, cancel := context.WithTimeout(h.t.Context(), startsWithin)
+	ctx, cancel := context.WithTimeout(h.t.Context(), startTimeout)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "sh", "-c", command)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = d.folder, d.environ(), &stdout, &stderr, time.Minute
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = d.dir, d.environ(), &stdout, &stderr, time.Minute
 	if err := d.Do(cmd.Run); err != nil {
 		return stdout.String(), fmt.Errorf("%s$ %.80s: %w: %s", d.name, command, err, &stderr)
 	}
@@ -150,7 +150,7 @@ func (h *household) fail(err error) {
 	h.t.FailNow()
 }
 
-// invite runs an invite command beside the CA key, and the join that it prints on d.
+// invite runs an invite command on the machine with the CA key, and joins d with its token.
 func (h *household) invite(d *device, command string) {
 	h.t.Helper()
 	if d.node != nil {
@@ -163,7 +163,7 @@ func (h *household) invite(d *device, command string) {
 		invite.wait(true)
 	case <-d.node.exited:
 		h.fail(fmt.Errorf("%s$ dht join: %s", d.name, d.node.output()))
-	case <-time.After(startsWithin):
+	case <-time.After(startTimeout):
 		h.fail(fmt.Errorf("%s does not finish: %s", command, invite.output()))
 	}
 	d.drained, d.blank, d.lostKey = false, false, false

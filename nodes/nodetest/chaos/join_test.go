@@ -47,7 +47,7 @@ func (p *process) output() string {
 func (m machine) start(t *testing.T, command string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: exec.Command("sh", "-c", "exec "+command), exited: make(chan struct{})}
-	p.cmd.Dir, p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = m.folder, m.environ(), p, p
+	p.cmd.Dir, p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = m.dir, m.environ(), p, p
 	if err := m.Do(p.cmd.Start); err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func (m machine) start(t *testing.T, command string) *process {
 	t.Cleanup(func() {
 		p.stop()
 		if t.Failed() {
-			t.Logf("%s$ %.40s\n%s", filepath.Base(m.folder), command, p.output())
+			t.Logf("%s$ %.40s\n%s", filepath.Base(m.dir), command, p.output())
 		}
 	})
 	return p
@@ -72,7 +72,7 @@ func (p *process) stop() {
 // await waits until the output matches pattern, and returns the match.
 func (p *process) await(pattern string) (match string) {
 	p.t.Helper()
-	eventually(p.t, startsWithin, func(context.Context) (exited bool) {
+	eventually(p.t, startTimeout, func(context.Context) (exited bool) {
 		select {
 		case <-p.exited:
 			exited = true
@@ -92,7 +92,7 @@ func (p *process) wait(succeeds bool) *process {
 	p.t.Helper()
 	select {
 	case <-p.exited:
-	case <-time.After(startsWithin):
+	case <-time.After(startTimeout):
 		p.t.Fatalf("%.60s did not exit", p.cmd.Args[2])
 	}
 	if p.cmd.ProcessState.Success() != succeeds {
@@ -111,8 +111,8 @@ func (p *process) token() string {
 	return strings.TrimSpace(p.await(tokenPattern))
 }
 
-// found starts a cluster that consists of m.
-func (m machine) found(t *testing.T) {
+// bootstrap starts a cluster that consists of m.
+func (m machine) bootstrap(t *testing.T) {
 	t.Helper()
 	m.start(t, "dht init home").wait(true).await("With one copy")
 	m.start(t, "dht invite early").wait(false).await("start the node first")
@@ -123,9 +123,9 @@ func (m machine) found(t *testing.T) {
 func (m machine) files(t *testing.T) map[string]string {
 	t.Helper()
 	files := map[string]string{}
-	err := fs.WalkDir(os.DirFS(m.folder), ".", func(path string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS(m.dir), ".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
-			text, _ := os.ReadFile(filepath.Join(m.folder, path)) // a running node may have renamed it
+			text, _ := os.ReadFile(filepath.Join(m.dir, path)) // a running node may have renamed it
 			files[path] = string(text)
 		}
 		return err
@@ -154,7 +154,7 @@ func TestManual_Tokens(t *testing.T) {
 		case command == "dht join TOKEN":
 			nodes[line[1]] = m.start(t, "dht join "+invite.token())
 			if isLeaf := strings.Contains(invite.wait(true).output(), "stores no keys"); isLeaf != (line[1] == "phone") {
-				t.Fatalf("%s is a leaf: %v", line[1], isLeaf)
+				t.Fatalf("%s: leaf = %v, want the opposite", line[1], isLeaf)
 			}
 		case strings.Contains(command, " get "):
 			m.start(t, command).wait(true).await("^hello$")
@@ -215,14 +215,14 @@ func checkSecretsStayed(t *testing.T, machines map[string]machine) {
 	}
 }
 
-// TestJoin_SlowLinkAndWrongClock joins one machine at a round trip of 400 ms, and one whose clock says 1970.
+// TestJoin_SlowLinkAndWrongClock joins one machine with a round trip of 400 ms, and one whose clock is set to 1970.
 func TestJoin_SlowLinkAndWrongClock(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	program := buildClock(t)
 	root, machines := addMachines(t, "linux", "far", "pi")
 	linux, far, pi := machines["linux"], machines["far"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	const keys = 6
 	for k := range keys {
 		linux.start(t, fmt.Sprintf("dht put key-%d value", k)).wait(true)
@@ -251,18 +251,18 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 	_, machines := addMachines(t, "linux", "phone", "other")
 	linux, phone, other := machines["linux"], machines["phone"], machines["other"]
 	phone.Set(hosts.Link{DialsOnly: true})
-	linux.found(t)
+	linux.bootstrap(t)
 	invite := linux.start(t, "dht invite phone")
-	ended := invite.token()
+	cancelled := invite.token()
 	invite.stop()
-	other.start(t, "dht join "+ended).wait(false).await("its dht invite has ended")
+	other.start(t, "dht join "+cancelled).wait(false).await("its dht invite has ended")
 
 	invite = linux.start(t, `dht invite phone --rule 'prefix "phone/"'`)
 	token := invite.token()
 	other.start(t, "dht join "+token[:len(token)-5]).wait(false).await("cut off")
 
 	// The phone gets its grant and cannot save it.
-	obstacle := filepath.Join(phone.folder, ".config", "dht", "login.new")
+	obstacle := filepath.Join(phone.dir, ".config", "dht", "login.new")
 	if err := os.MkdirAll(obstacle, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -284,9 +284,9 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 	phone.start(t, "dht put phone/battery 80").wait(true)
 	linux.start(t, "dht invite phone").wait(false).await("has a node phone already")
 	phone.start(t, "dht invite other").wait(false).await("where dht init created the cluster")
-	c, err := configs.Load(filepath.Join(linux.folder, "home", "cluster.toml"))
+	c, err := configs.Load(filepath.Join(linux.dir, "home", "cluster.toml"))
 	if err != nil || c.Epoch != 2 || c.Nodes[0].Name != "phone" || !c.Nodes[0].Leaf {
-		t.Errorf("the inviter's cluster file is %+v, %v", c, err)
+		t.Errorf("the inviter's cluster file is %+v, %v; want epoch 2 with the leaf phone first", c, err)
 	}
 	linux.start(t, "dht certs").wait(true)
 	phone.start(t, "dht users list").wait(true).await("machine-phone +writer")
@@ -298,7 +298,7 @@ func TestJoin_WhileLeafIsUnresponsive(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi", "phone", "new")
 	linux := machines["linux"]
-	linux.found(t)
+	linux.bootstrap(t)
 	old, _ := linux.admit(t, machines["pi"], "pi")
 	leaf, _ := linux.admit(t, machines["phone"], "phone --leaf --copies 3")
 	old.stop()
@@ -316,7 +316,7 @@ func TestJoin_ReplacesNodeBesideLeaf(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi", "phone", "new")
 	linux := machines["linux"]
-	linux.found(t)
+	linux.bootstrap(t)
 	old, _ := linux.admit(t, machines["pi"], "pi")
 	linux.admit(t, machines["phone"], `phone --leaf --copies 3 --rule 'prefix "phone/"'`)
 	old.stop()
@@ -333,7 +333,7 @@ func TestJoin_DrainedMachineStaysOut(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "mac", "nas", "box", "pi")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	nodes := map[string]*process{}
 	for _, args := range []string{"mac", "nas --copies 3", "box", "pi"} {
 		name, invite := strings.Fields(args)[0], linux.start(t, "dht invite "+args)

@@ -13,42 +13,41 @@ import (
 	"testing"
 )
 
-// kind is what somebody listens for.
+// kind identifies one of a node's listeners.
 type kind int
 
 const (
 	tcp kind = iota
 	route
 	bus
-	page
+	httpAPI
 	ports = 4 * nodes * nodes
 )
 
-// portOf is where node from reaches node to for something.
+// portOf returns the port at which node from reaches a listener of node to.
 func portOf(first int, k kind, from, to int) int { return first + (int(k)*nodes+from)*nodes + to }
 
-// links lead from each node to each other one, for what nodes say to each other. What
-// they hear of where the others are leads through links as well: the rewriting is all that
-// a link does to what it carries.
+// links are TCP proxies from each node to each other node. They rewrite the addresses that nodes tell each other, so
+// that those also lead through links. They change nothing else.
 type links struct {
 	first int
-	cuts  [nodes][nodes]atomic.Pointer[cut] // nil where bytes pass
-	over  context.Context
+	cuts  [nodes][nodes]atomic.Pointer[cut] // nil while a direction is open
+	ctx   context.Context
 	wait  sync.WaitGroup
 }
 
-// cut keeps bytes from passing one way.
+// cut blocks one direction of a link.
 type cut struct {
 	healed chan struct{}
-	loses  bool // what was sent meanwhile, and with it the connection; else it arrives late
+	loses  bool // drop the data sent meanwhile and close the connection, instead of delivering it late
 }
 
 func (l *links) open(t *testing.T, first int) {
 	t.Helper()
-	var end context.CancelFunc
+	var cancel context.CancelFunc
 	l.first = first
-	l.over, end = context.WithCancel(context.Background())
-	t.Cleanup(func() { end(); l.wait.Wait() })
+	l.ctx, cancel = context.WithCancel(context.Background())
+	t.Cleanup(func() { cancel(); l.wait.Wait() })
 	for from := range nodes {
 		for to := range nodes {
 			if from != to {
@@ -65,7 +64,7 @@ func (l *links) listen(t *testing.T, k kind, from, to int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	context.AfterFunc(l.over, func() { _ = listener.Close() })
+	context.AfterFunc(l.ctx, func() { _ = listener.Close() })
 	l.wait.Go(func() {
 		for {
 			conn, err := listener.Accept()
@@ -77,56 +76,56 @@ func (l *links) listen(t *testing.T, k kind, from, to int) {
 	})
 }
 
-// connect leads a connection on to the node that it is for.
+// connect proxies a connection to its destination node.
 func (l *links) connect(conn net.Conn, k kind, from, to int) {
 	defer conn.Close()
-	defer context.AfterFunc(l.over, func() { _ = conn.Close() })()
+	defer context.AfterFunc(l.ctx, func() { _ = conn.Close() })()
 	if !l.passes(from, to) {
 		return
 	}
-	there, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", portOf(l.first, k, to, to)))
+	dst, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", portOf(l.first, k, to, to)))
 	if err != nil {
 		return
 	}
-	defer there.Close()
-	defer context.AfterFunc(l.over, func() { _ = there.Close() })()
+	defer dst.Close()
+	defer context.AfterFunc(l.ctx, func() { _ = dst.Close() })()
 	var back sync.WaitGroup
-	back.Go(func() { l.carry(conn, there, to, from) })
-	l.carry(there, conn, from, to)
+	back.Go(func() { l.forward(conn, dst, to, from) })
+	l.forward(dst, conn, from, to)
 	back.Wait()
 }
 
-// carry hands on what node from says to node to, and that it says nothing more.
-func (l *links) carry(there, here net.Conn, from, to int) {
-	defer there.Close()
-	defer here.Close()
-	room := make([]byte, 64<<10)
+// forward copies data from node from to node to, and closes both connections at the end.
+func (l *links) forward(dst, src net.Conn, from, to int) {
+	defer dst.Close()
+	defer src.Close()
+	buf := make([]byte, 64<<10)
 	for {
-		n, err := here.Read(room)
+		n, err := src.Read(buf)
 		if !l.passes(from, to) {
 			return
 		}
-		if _, failed := there.Write(l.rewrite(room[:n], to)); err != nil || failed != nil {
+		if _, writeErr := dst.Write(l.rewrite(buf[:n], to)); err != nil || writeErr != nil {
 			return
 		}
 	}
 }
 
-// passes waits while a way is cut, and reports whether what was sent meanwhile arrives.
+// passes waits while a direction is cut, and reports whether the data sent meanwhile is delivered.
 func (l *links) passes(from, to int) bool {
 	c := l.cuts[from][to].Load()
 	if c == nil {
-		return l.over.Err() == nil
+		return l.ctx.Err() == nil
 	}
 	select {
 	case <-c.healed:
 		return !c.loses
-	case <-l.over.Done():
+	case <-l.ctx.Done():
 		return false
 	}
 }
 
-// cut cuts one way until heal is called.
+// cut blocks one direction until heal is called.
 func (l *links) cut(from, to int, loses bool) (heal func()) {
 	c := &cut{make(chan struct{}), loses}
 	l.cuts[from][to].Store(c)
@@ -136,11 +135,11 @@ func (l *links) cut(from, to int, loses bool) (heal func()) {
 	}
 }
 
-// rewrite makes what a node hears of the others' addresses lead through its own links, as nodes and NATS servers write
-// them. One that comes in two pieces gets through, and a cut may be less of one. All traffic passes here: a regular
-// expression would take the processors from the nodes.
+// rewrite replaces the other nodes' addresses in text, as nodes and NATS servers format them, by those of the
+// recipient's links. An address that is split across two reads is missed, which may let traffic bypass a cut. It avoids
+// regular expressions, because all traffic passes here.
 func (l *links) rewrite(text []byte, to int) []byte {
-	const digits = 5 // of each port that a test has
+	const digits = 5 // all test ports have five digits
 	for _, before := range []string{"127.0.0.1:", `"port":`} {
 		for _, rest := range bytes.Split(text, []byte(before))[1:] {
 			if len(rest) >= digits {

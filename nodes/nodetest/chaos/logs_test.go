@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 )
 
-// wantNoRaces reads what the race detector has found in the nodes. They are killed, so no exit status says it.
+// wantNoRaces looks for reports of the race detector in the nodes' logs. Killed nodes have no exit status to show them.
 func (c *cluster) wantNoRaces() {
 	for i := range nodes {
-		log, _ := os.ReadFile(filepath.Join(c.t.ArtifactDir(), name(i)+".log")) // one that never ran has none
+		log, _ := os.ReadFile(filepath.Join(c.t.ArtifactDir(), name(i)+".log")) // a node that never ran has no log
 		if at := bytes.Index(log, []byte("WARNING: DATA RACE")); at >= 0 {
 			c.t.Errorf("node %s: %.6000s", name(i), log[at:])
 		}

@@ -57,7 +57,7 @@ func testMirrorsDuringUpgrade(t *testing.T, old string) {
 			m := newMirrors(newClusterOf(t, old, copies))
 			m.round("old nodes", func() string {
 				m.signal(1, syscall.SIGSTOP)
-				m.end(2, syscall.SIGKILL)
+				m.stop(2, syscall.SIGKILL)
 				m.startAll(2, 3)
 				m.signal(1, syscall.SIGCONT)
 				return "b is paused, c is killed"
@@ -95,7 +95,7 @@ func newMirrors(c *cluster) *mirrors {
 		m.writers[i] = c.client(i)
 		var err error
 		watcher := c.client(i)
-		if !eventually(c.t, startsWithin, func(context.Context) bool {
+		if !eventually(c.t, startTimeout, func(context.Context) bool {
 			m.all[i], err = watcher.Mirror(c.t.Context(), []byte("m/"))
 			return err == nil
 		}) {
@@ -235,7 +235,7 @@ func (m *mirrors) disturb(random *rand.Rand) (what string) {
 		case 0, 1:
 			how := []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM}[kind]
 			what += fmt.Sprintf("%s %v, ", name(i), how)
-			m.end(i, how)
+			m.stop(i, how)
 			heal = append(heal, func() { m.startAll(i, i+1) })
 		case 2:
 			what += name(i) + " paused, "
@@ -264,7 +264,7 @@ func (m *mirrors) changeRules(random *rand.Rand) (what string) {
 		rules[i] = fmt.Sprint("otherwise weight ", 1+random.IntN(9))
 	}
 	var err error
-	if !eventually(m.t, startsWithin, func(ctx context.Context) bool {
+	if !eventually(m.t, startTimeout, func(ctx context.Context) bool {
 		current, failed := m.writers[0].Map(ctx)
 		if err = failed; err != nil {
 			return false

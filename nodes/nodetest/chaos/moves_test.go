@@ -14,12 +14,12 @@ import (
 // awaitNodesUp waits until dht status succeeds on the machine, and shows n nodes as up.
 func (m machine) awaitNodesUp(t *testing.T, n int) {
 	t.Helper()
-	if !eventually(t, 2*startsWithin, func(context.Context) bool {
+	if !eventually(t, 2*startTimeout, func(context.Context) bool {
 		p := m.start(t, "dht status --json")
 		<-p.exited
 		return p.cmd.ProcessState.Success() && strings.Count(p.output(), `"up":true`) == n
 	}) {
-		t.Fatalf("%s does not see %d nodes", m.folder, n)
+		t.Fatalf("%s does not see %d nodes", m.dir, n)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestMove_WhileRunning(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi", "laptop")
 	linux, pi, laptop := machines["linux"], machines["pi"], machines["laptop"]
-	linux.found(t)
+	linux.bootstrap(t)
 	linux.inviteMachine(t, laptop, "--user alice").wait(true)
 	linux.inviteMachine(t, pi, "pi").await(readyPattern)
 	laptop.awaitNodesUp(t, 2)
@@ -69,7 +69,7 @@ func TestMove_ClientFollows(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi", "laptop")
 	linux, pi, laptop := machines["linux"], machines["pi"], machines["laptop"]
-	linux.found(t)
+	linux.bootstrap(t)
 	linux.inviteMachine(t, pi, "pi").await(readyPattern)
 	linux.inviteMachine(t, laptop, "--user alice --role writer").wait(true)
 	report := laptop.start(t, "dht doctor --json").wait(true).output()

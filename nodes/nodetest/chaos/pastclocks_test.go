@@ -15,7 +15,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A restore uses the time on the user's watch, whatever the machines' clocks have shown in between.
+// A restore uses the true time that the user gives, whatever the machines' clocks have shown in between.
 func TestRestore_AfterWrongClocks(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -24,7 +24,7 @@ func TestRestore_AfterWrongClocks(t *testing.T) {
 	beforeCut := c.writeAndNoteTime("before the power cut")
 
 	for i := range c.keys {
-		c.end(i, syscall.SIGKILL)
+		c.stop(i, syscall.SIGKILL)
 	}
 	c.setAll(-30 * time.Minute)
 	c.run(0, 1, 2)
@@ -36,7 +36,7 @@ func TestRestore_AfterWrongClocks(t *testing.T) {
 	c.setAll(2 * time.Hour)
 	c.awaitExpiryClocks(time.Now().Add(2 * time.Hour))
 	c.setAll(0)
-	c.ask(0, "SET", "lock", "held", "PX", "100")
+	c.send(0, "SET", "lock", "held", "PX", "100")
 	onceAhead := c.writeAndNoteTime("after the clocks were ahead")
 	c.writeAndNoteTime("at last")
 
@@ -56,7 +56,7 @@ func TestRestore_AfterWrongClocks(t *testing.T) {
 			t.Fatalf("restore the state %s: %v", want, err)
 		}
 		for _, key := range c.keys {
-			if got := string(c.ask(0, "GET", key).Text); got != want {
+			if got := string(c.send(0, "GET", key).Text); got != want {
 				t.Errorf("%s is %q, want %q", key, got, want)
 			}
 		}
@@ -81,7 +81,7 @@ func (c *clocked) turnHistoryOn() {
 func (c *clocked) writeAndNoteTime(value string) string {
 	c.t.Helper()
 	for _, key := range c.keys {
-		if reply := c.ask(0, "SET", key, value); reply.Kind == '-' {
+		if reply := c.send(0, "SET", key, value); reply.Kind == '-' {
 			c.t.Fatalf("SET %s: %s", key, reply.Text)
 		}
 	}
@@ -93,7 +93,7 @@ func (c *clocked) writeAndNoteTime(value string) string {
 
 func (c *clocked) expiryClock(i int) time.Time {
 	const script = "local t = redis.call('TIME') return t[1] * 1000 + math.floor(t[2] / 1000)"
-	millis, _ := strconv.ParseInt(string(c.ask(i, "EVAL", script, "0").Text), 10, 64) // or else it shows 1970
+	millis, _ := strconv.ParseInt(string(c.send(i, "EVAL", script, "0").Text), 10, 64) // an error yields 1970
 	return time.UnixMilli(millis)
 }
 

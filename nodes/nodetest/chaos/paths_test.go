@@ -23,21 +23,20 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// path is one way to ask the cluster. Where an operation wants a certain write to stand, it
-// has that version.
+// path is one protocol for reaching the cluster. A conditional operation expects the version in expected.
 type path interface {
-	ask(ctx context.Context, o *sim.Operation, stands events.Version) (reply, error)
+	send(ctx context.Context, o *sim.Operation, expected events.Version) (reply, error)
 }
 
-// reply is what came back; its version is that of what stands now, where that is known.
+// reply is the result of an operation. Its version is that of the current value, if known.
 type reply struct {
 	status  events.Status
 	value   int64
 	version events.Version
 }
 
-// patience is longer than any node takes to answer.
-const patience = 15 * time.Second
+// requestTimeout is longer than any node takes to reply.
+const requestTimeout = 15 * time.Second
 
 func text(n int64) []byte { return strconv.AppendInt(nil, n, 10) }
 
@@ -46,10 +45,10 @@ func number(text []byte) int64 {
 	return n
 }
 
-// overBus asks with the library.
+// overBus sends operations with the Go client.
 type overBus struct{ *client.Client }
 
-func (p overBus) ask(ctx context.Context, o *sim.Operation, stands events.Version) (reply, error) {
+func (p overBus) send(ctx context.Context, o *sim.Operation, expected events.Version) (reply, error) {
 	key, value := []byte(o.Key), text(o.Value)
 	var r client.Result
 	var err error
@@ -65,9 +64,9 @@ func (p overBus) ask(ctx context.Context, o *sim.Operation, stands events.Versio
 	case sim.Create:
 		r, err = p.Create(ctx, key, value)
 	case sim.Replace:
-		r, err = p.Update(ctx, key, value, stands)
+		r, err = p.Update(ctx, key, value, expected)
 	case sim.Release:
-		r, err = p.Delete(ctx, key, client.IfVersion(stands))
+		r, err = p.Delete(ctx, key, client.IfVersion(expected))
 	}
 	switch {
 	case r.Status == events.StatusUnchanged && r.Before.IsZero(), errors.Is(err, events.ErrNotFound):
@@ -78,22 +77,22 @@ func (p overBus) ask(ctx context.Context, o *sim.Operation, stands events.Versio
 	return reply{r.Status, number(r.Value), r.Version}, err
 }
 
-// unsent is why nothing was asked, if that is why err came.
-func unsent(err error) error {
-	if failed := (*net.OpError)(nil); errors.As(err, &failed) && failed.Op == "dial" {
+// networkError classifies err: after a failed dial nothing was sent, and otherwise the outcome is unknown.
+func networkError(err error) error {
+	if opErr := (*net.OpError)(nil); errors.As(err, &opErr) && opErr.Op == "dial" {
 		return fmt.Errorf("%w: %w", events.ErrUnreachable, err)
 	}
 	return fmt.Errorf("%w: %w", events.ErrUnknown, err)
 }
 
-// overHTTP asks the API of any node.
+// overHTTP sends operations to the HTTP API of a random node.
 type overHTTP struct {
 	credentials
 	nodes []string // their addresses
 	*http.Client
 }
 
-func (p overHTTP) ask(ctx context.Context, o *sim.Operation, stands events.Version) (reply, error) {
+func (p overHTTP) send(ctx context.Context, o *sim.Operation, expected events.Version) (reply, error) {
 	method, body := http.MethodPut, string(text(o.Value))
 	switch o.Kind {
 	case sim.Get:
@@ -109,22 +108,22 @@ func (p overHTTP) ask(ctx context.Context, o *sim.Operation, stands events.Versi
 	case sim.Create:
 		r.Header.Set("If-None-Match", "*")
 	case sim.Replace, sim.Release:
-		r.Header.Set("If-Match", `"`+stands.String()+`"`)
+		r.Header.Set("If-Match", `"`+expected.String()+`"`)
 	}
 	answer, err := p.Do(r)
 	if err != nil {
-		return reply{}, unsent(err)
+		return reply{}, networkError(err)
 	}
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	if err != nil {
-		return reply{}, unsent(err)
+		return reply{}, networkError(err)
 	}
-	return read(o, answer, text)
+	return parseHTTP(o, answer, text)
 }
 
-func read(o *sim.Operation, answer *http.Response, text []byte) (r reply, err error) {
-	var said struct {
+func parseHTTP(o *sim.Operation, answer *http.Response, text []byte) (r reply, err error) {
+	var parsed struct {
 		Status events.Status
 		Error  string
 		Code   events.Code
@@ -137,49 +136,48 @@ func read(o *sim.Operation, answer *http.Response, text []byte) (r reply, err er
 		r.status, r.value = events.StatusFound, number(text)
 		return r, err
 	}
-	if err := json.Unmarshal(text, &said); err != nil {
+	if err := json.Unmarshal(text, &parsed); err != nil {
 		return r, fmt.Errorf("%w: %s: %w", events.ErrInternal, text, err)
 	}
-	switch r.status = said.Status; {
+	switch r.status = parsed.Status; {
 	case answer.StatusCode == http.StatusPreconditionFailed && tag != "":
 		return reply{status: events.StatusUnchanged}, nil
-	case answer.StatusCode == http.StatusPreconditionFailed, said.Code == events.ErrNotFound:
+	case answer.StatusCode == http.StatusPreconditionFailed, parsed.Code == events.ErrNotFound:
 		return reply{status: events.StatusAbsent}, nil
-	case said.Code != "":
-		return r, fmt.Errorf("%w: %s", said.Code, strings.TrimPrefix(said.Error, said.Code.Error()+": "))
+	case parsed.Code != "":
+		return r, fmt.Errorf("%w: %s", parsed.Code, strings.TrimPrefix(parsed.Error, parsed.Code.Error()+": "))
 	}
 	return r, err
 }
 
-// overTCP asks in the Redis protocol, now this node and then that one.
+// overTCP sends operations in the Redis protocol, and switches nodes now and then.
 type overTCP struct {
 	credentials
 	nodes []string // their addresses
-	conn  net.Conn // nil: none yet
+	conn  net.Conn // nil until connected
 }
 
-func (p *overTCP) ask(ctx context.Context, o *sim.Operation, _ events.Version) (r reply, err error) {
-	if rand.IntN(50) == 0 || p.conn != nil && ended(p.conn) {
-		p.leave()
+func (p *overTCP) send(ctx context.Context, o *sim.Operation, _ events.Version) (r reply, err error) {
+	if rand.IntN(50) == 0 || p.conn != nil && isClosed(p.conn) {
+		p.disconnect()
 	}
 	if p.conn == nil {
 		if p.conn, err = p.dial(p.nodes[rand.IntN(len(p.nodes))]); err != nil {
-			return r, unsent(err)
+			return r, networkError(err)
 		}
 	}
-	_ = p.conn.SetDeadline(time.Now().Add(patience))
+	_ = p.conn.SetDeadline(time.Now().Add(requestTimeout))
 	answer, err := resp.Once(p.conn, p.command(o)...)
 	if err != nil {
-		p.leave()
-		return r, unsent(err)
+		p.disconnect()
+		return r, networkError(err)
 	}
-	return understand(o, answer)
+	return parseRedis(o, answer)
 }
 
-// ended reports whether the node has closed a connection on which it owes nothing. Client
-// libraries look before they use one again.
-func ended(conn net.Conn) (ended bool) {
-	if encrypted, is := conn.(*tls.Conn); is {
+// isClosed reports whether the node has closed an idle connection. Client libraries check that before they reuse one.
+func isClosed(conn net.Conn) (closed bool) {
+	if encrypted, ok := conn.(*tls.Conn); ok {
 		conn = encrypted.NetConn()
 	}
 	raw, err := conn.(*net.TCPConn).SyscallConn()
@@ -188,13 +186,13 @@ func ended(conn net.Conn) (ended bool) {
 	}
 	err = raw.Read(func(file uintptr) bool {
 		_, err := syscall.Read(int(file), make([]byte, 1))
-		ended = !errors.Is(err, syscall.EAGAIN)
+		closed = !errors.Is(err, syscall.EAGAIN)
 		return true
 	})
-	return ended || err != nil
+	return closed || err != nil
 }
 
-func (p *overTCP) leave() {
+func (p *overTCP) disconnect() {
 	if p.conn != nil {
 		_ = p.conn.Close()
 		p.conn = nil
@@ -220,12 +218,12 @@ func (p *overTCP) command(o *sim.Operation) [][]byte {
 	return set
 }
 
-// understand says what a reply of Redis means for an operation.
-func understand(o *sim.Operation, answer resp.Reply) (r reply, err error) {
+// parseRedis converts a Redis reply into the result of an operation.
+func parseRedis(o *sim.Operation, answer resp.Reply) (r reply, err error) {
 	null := answer.Kind == '_'
 	switch r.value = number(answer.Text); {
 	case answer.Kind == '-':
-		return r, refusal(string(answer.Text))
+		return r, parseError(string(answer.Text))
 	case o.Kind == sim.Get && null, o.Kind == sim.Delete && r.value == 0:
 		r.status = events.StatusAbsent
 	case o.Kind == sim.Get:
@@ -240,8 +238,8 @@ func understand(o *sim.Operation, answer resp.Reply) (r reply, err error) {
 	return r, nil
 }
 
-// refusal is the condition that an error of the Redis protocol begins with.
-func refusal(text string) error {
+// parseError converts a Redis error into an error with the code that its first word names.
+func parseError(text string) error {
 	word, _, _ := strings.Cut(text, " ")
 	for _, code := range []events.Code{events.ErrUnknown, events.ErrOwnerOffline, events.ErrBusy, events.ErrLate,
 		events.ErrStaleMap, events.ErrStopped, events.ErrRefused, events.ErrUnreachable} {

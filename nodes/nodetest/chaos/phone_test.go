@@ -14,7 +14,7 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "phone", "mac", "pi")
 	linux := machines["linux"]
-	linux.found(t)
+	linux.bootstrap(t)
 	join := func(name, flags, report string) *process {
 		invite := linux.start(t, "dht invite "+name+" "+flags)
 		node := machines[name].start(t, "dht join "+invite.token())
@@ -47,7 +47,7 @@ func TestJoin_SmallDisk(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	linux.start(t, "dht put greeting hello").wait(true)
 	invite := linux.start(t, "dht invite pi --copies 2")
 	const onSmallDisk = `unshare -m sh -c 'mkdir dht && mount -t tmpfs -o size=1m small dht && exec "$@"' - `

@@ -28,7 +28,7 @@ func TestInvite_MemberReturns(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi", "new")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	node, _ := linux.admit(t, pi, "pi --copies 2")
 	linux.start(t, "dht put greeting hello").wait(true)
 	node.stop()
@@ -68,7 +68,7 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	linux.admit(t, laptop, "--user alice")
 	linux.start(t, "dht put greeting hello").wait(true)
 	mac.start(t, "dht recover --yes").wait(false).await("linux is running and has the CA key")
-	oldLogin, err := os.ReadFile(linux.folder + "/home/login")
+	oldLogin, err := os.ReadFile(linux.dir + "/home/login")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	}
 }
 
-// TestRecover_AfterChanges recovers on a machine whose file is from before the last join, a drain and more copies.
+// TestRecover_AfterChanges recovers on a machine whose file predates the last join, a drain and a change of copies.
 func TestRecover_AfterChanges(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -103,13 +103,13 @@ func TestRecover_AfterChanges(t *testing.T) {
 	formerMember, _ := linux.admit(t, old, "old")
 	linux.admit(t, mac, "mac")
 	linux.admit(t, pi, "pi --copies 3")
-	if said := linux.start(t, "dht certs --name dht.example").wait(true).output(); strings.Contains(said, "hosts") {
-		t.Errorf("no machine was set up with files, but dht certs says: %s", said)
+	if output := linux.start(t, "dht certs --name dht.example").wait(true).output(); strings.Contains(output, "hosts") {
+		t.Errorf("no machine was set up with files, but dht certs mentions hosts: %s", output)
 	}
 	linux.start(t, "dht drain old --yes").wait(true)
 	old.start(t, "dht doctor").wait(true).await("(?s)old has left the cluster.*old is listening on its ports")
-	if !eventually(t, startsWithin, func(context.Context) bool { // until then old still counts as leaving
-		state, err := remembered.Load(mac.folder + "/dht/home/mac")
+	if !eventually(t, startTimeout, func(context.Context) bool { // until then old still counts as leaving
+		state, err := remembered.Load(mac.dir + "/dht/home/mac")
 		return err == nil && !slices.Contains(state.Members, "old")
 	}) {
 		t.Fatal("mac has not completed the drain")
@@ -142,7 +142,7 @@ func TestInvite_DuringDrain(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
 	node := pi.start(t, "dht join "+invite.token())
 	invite.wait(true)
@@ -166,7 +166,7 @@ func TestJoin_BesideDeadMember(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "mac", "pi", "nas")
 	linux, nas := machines["linux"], machines["nas"]
-	linux.found(t)
+	linux.bootstrap(t)
 	linux.inviteMachine(t, machines["mac"], "mac")
 	linux.inviteMachine(t, machines["pi"], "pi").stop()
 	invite := linux.start(t, "dht invite nas")

@@ -45,7 +45,7 @@ func TestReplaced_BootsOutOfReach(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "old", "new", "laptop")
 	linux, old, laptop := machines["linux"], machines["old"], machines["laptop"]
-	linux.found(t)
+	linux.bootstrap(t)
 	node, _ := linux.admit(t, old, "pi")
 	linux.admit(t, laptop, "--user alice --role writer")
 	node.stop()
@@ -80,7 +80,7 @@ func TestRecover_ByMistakeBringsNoUsers(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	node, _ := linux.admit(t, pi, "pi --copies 2")
 	linux.start(t, "dht put greeting hello").wait(true)
 	users := linux.start(t, "dht users list").wait(true).output()
@@ -110,7 +110,7 @@ func TestRecover_OnTwoMachines(t *testing.T) {
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
-	linux.found(t)
+	linux.bootstrap(t)
 	node, _ := linux.admit(t, pi, "pi")
 	node.stop()
 	linux.start(t, "rm home/tls/ca.key").wait(true)

@@ -14,30 +14,29 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestRollingRestart restarts one node after the other, gently, while clients use them. With
-// one copy of each key those of the node that is away are offline; with three none is. What
-// was under way as a node stopped or came back may be unknown, and nothing else fails.
+// TestRollingRestart restarts each node cleanly in turn, under load. With one copy, the keys of the stopped node are
+// unavailable. With three, none are. Requests in flight during a restart may have unknown outcomes, and no others fail.
 func TestRollingRestart(t *testing.T) {
 	needs.Time(t)
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			c, l := newCluster(t, copies), newLoad(t)
-			l.resting = 100
-			l.think = 300 * time.Millisecond // nodes that are starved fail for that alone
+			l.coldKeys = 100
+			l.think = 300 * time.Millisecond // a light load, because starved nodes fail requests anyway
 			var restarts []fault
-			l.run(c.doors(), c.awaitRecovery, func() []fault {
+			l.run(c.endpoints(), c.awaitRecovery, func() []fault {
 				restarts = c.restartEach(l.begun)
 				return restarts
 			})
-			l.spares(c, copies, restarts)
+			l.checkFailures(c, copies, restarts)
 		})
 	}
 }
 
-// between is the time from one restart to the next, during which no request may fail.
-const between = 1500 * time.Millisecond
+// restartInterval is the time from one restart to the next, during which no request may fail.
+const restartInterval = 1500 * time.Millisecond
 
-// restartEach restarts every node, the next one a moment after the last one is ready.
+// restartEach restarts every node in turn, each shortly after the previous one is ready.
 func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
 	for i := range nodes {
 		restarts = append(restarts, c.restartGently(i, begun))
@@ -47,18 +46,18 @@ func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
 
 // restartGently restarts one node, after a period without faults.
 func (c *cluster) restartGently(i int, begun time.Time) fault {
-	pause(c.t.Context(), between)
+	pause(c.t.Context(), restartInterval)
 	restart := fault{what: name(i) + " is restarted", from: time.Since(begun)}
-	c.end(i, syscall.SIGTERM)
+	c.stop(i, syscall.SIGTERM)
 	c.start(i)
 	c.awaitReady(i)
 	restart.to = time.Since(begun)
 	return restart
 }
 
-// spares wants that nothing failed but for a restart, and no key was offline but that of
-// the node which was away. Who cannot reach a node, or finds it starting, asks another.
-func (l *load) spares(c *cluster, copies int, restarts []fault) {
+// checkFailures checks that requests failed only during a restart, and that only the stopped node's keys were
+// unavailable. A client that cannot reach a node, or finds it starting, uses another.
+func (l *load) checkFailures(c *cluster, copies int, restarts []fault) {
 	m, err := c.client().Map(l.t.Context())
 	if err != nil {
 		l.t.Fatal(err)
@@ -68,14 +67,14 @@ func (l *load) spares(c *cluster, copies int, restarts []fault) {
 		offline := errors.Is(o.why, events.ErrOwnerOffline)
 		excused := false
 		for i, f := range restarts {
-			meanwhile := time.Duration(o.Call) < f.to && time.Duration(o.Return) > f.from
-			excused = excused || meanwhile && (!offline || copies == 1 && owner == name(i))
+			overlaps := time.Duration(o.Call) < f.to && time.Duration(o.Return) > f.from
+			excused = excused || overlaps && (!offline || copies == 1 && owner == name(i))
 		}
 		switch {
 		case !excused:
-			l.t.Errorf("asked after %v: %v: %v", time.Duration(o.Call), o, o.why)
+			l.t.Errorf("sent at %v: %v: %v", time.Duration(o.Call), o, o.why)
 		case !offline && !errors.Is(o.why, events.ErrUnreachable):
-			l.t.Logf("asked after %v: %v: %v", time.Duration(o.Call), o, o.why)
+			l.t.Logf("sent at %v: %v: %v", time.Duration(o.Call), o, o.why)
 		}
 	}
 }

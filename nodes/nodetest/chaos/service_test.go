@@ -13,7 +13,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// asUser begins a command that runs without root's rights.
+// asUser is a command prefix that drops root's privileges.
 const asUser = "setpriv --reuid 65534 --regid 65534 --clear-groups "
 
 // withUser gives the machine's home directory to the user of [asUser], with a copy of dht. Stand-ins for systemd's
@@ -30,7 +30,7 @@ echo "$*" >>~/calls
 case $2 in stop) touch ~/stopped ;; restart) rm -f ~/stopped ;; is-active) exec test ! -e ~/stopped ;; esac
 if [ -e ~/linger ]; then echo Linger=yes; else echo Linger=no; fi
 EOF`).wait(true)
-	m.env = []string{"PATH=" + m.folder + "/bin:" + os.Getenv("PATH")}
+	m.env = []string{"PATH=" + m.dir + "/bin:" + os.Getenv("PATH")}
 	return m
 }
 
@@ -38,8 +38,8 @@ EOF`).wait(true)
 func (m machine) startUnit(t *testing.T, node string) *process {
 	t.Helper()
 	var unit []byte
-	if !eventually(t, startsWithin, func(context.Context) bool {
-		unit, _ = os.ReadFile(filepath.Join(m.folder, ".config/systemd/user/dht-home-"+node+".service"))
+	if !eventually(t, startTimeout, func(context.Context) bool {
+		unit, _ = os.ReadFile(filepath.Join(m.dir, ".config/systemd/user/dht-home-"+node+".service"))
 		return len(unit) > 0
 	}) {
 		t.Fatalf("%s has no unit", node)
@@ -60,7 +60,7 @@ func TestService_InstallAndJoin(t *testing.T) {
 
 	linux.start(t, "dht service install --print").wait(false).await("without sudo")
 	shown := run(linux, "env NATS_PASSWORD=secret NATS_CA=ca.pem dht service install --print").wait(true).output()
-	if strings.Contains(shown, "secret") || !strings.Contains(shown, "NATS_CA="+linux.folder+"/ca.pem") {
+	if strings.Contains(shown, "secret") || !strings.Contains(shown, "NATS_CA="+linux.dir+"/ca.pem") {
 		t.Errorf("wrong environment:\n%s", shown)
 	}
 	run(linux, "dht service install").wait(false).await("sudo loginctl enable-linger")
@@ -69,7 +69,7 @@ func TestService_InstallAndJoin(t *testing.T) {
 	run(linux, "touch linger").wait(true)
 	run(linux, "dht service install").wait(true).await("takes over")
 	if status := linux.startUnit(t, "linux").wait(false).cmd.ProcessState.ExitCode(); status != 1 {
-		t.Errorf("beside a foreground node, the service exits with %d", status)
+		t.Errorf("with a foreground node running, the service exited with %d, want 1", status)
 	}
 	foreground.stop()
 	linux.startUnit(t, "linux").await(readyPattern)
@@ -90,13 +90,13 @@ func TestService_InstallAndJoin(t *testing.T) {
 	unit.stop()
 	run(pi, "dht service status --json").wait(false).await(`"node":"pi","running":false`)
 	run(pi, "dht doctor").wait(false).await("run: dht service restart pi")
-	if err := os.WriteFile(filepath.Join(pi.folder, "log"), []byte(unit.output()), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(pi.dir, "log"), []byte(unit.output()), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	run(pi, "dht service logs").wait(true).await(`(?m)^\S+ \S+ INF ready node=pi `)
 	starting := run(pi, "dht service start")
-	needs.Until(t, "the unit is restarted", func() bool {
-		_, err := os.Stat(filepath.Join(pi.folder, "stopped"))
+	needs.Until(t, "the unit was not restarted", func() bool {
+		_, err := os.Stat(filepath.Join(pi.dir, "stopped"))
 		return err != nil
 	})
 	pi.startUnit(t, "pi")
@@ -151,7 +151,7 @@ func TestService_OtherUserNeverStartsEmpty(t *testing.T) {
 	node.stop()
 
 	m.start(t, "sh -c 'cp -r home/hosts/a etc && chown -R 65534 etc'").wait(true)
-	m.start(t, asUser+"dht -c etc/cluster.toml node a").wait(false).await("as " + m.folder + "/dht/home/a;")
+	m.start(t, asUser+"dht -c etc/cluster.toml node a").wait(false).await("as " + m.dir + "/dht/home/a;")
 	m.start(t, "sh -c 'mv private/dht . && chown -R 65534 dht'").wait(true)
 	m.start(t, asUser+"dht -c etc/cluster.toml node a").await(readyPattern)
 	m.start(t, "dht get greeting").wait(true).await("^hello$")

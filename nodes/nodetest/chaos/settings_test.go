@@ -22,7 +22,7 @@ import (
 func (c *cluster) login(i int, user, password string) (err error) {
 	k := c.credentials
 	k.user, k.password = user, password
-	eventually(c.t, startsWithin, func(context.Context) bool {
+	eventually(c.t, startTimeout, func(context.Context) bool {
 		var conn net.Conn
 		if conn, err = k.dial(c.addr(tcp, i, i)); err == nil {
 			_ = conn.Close()
@@ -51,10 +51,10 @@ func TestSettings_Users(t *testing.T) {
 	awaitLogin := func(when, user, password string, admitted bool, at ...int) {
 		t.Helper()
 		for _, i := range at {
-			if !eventually(t, startsWithin, func(context.Context) bool {
+			if !eventually(t, startTimeout, func(context.Context) bool {
 				return (c.login(i, user, password) == nil) == admitted
 			}) {
-				t.Fatalf("%s: %s at %s: admitted is not %v", when, user, name(i), admitted)
+				t.Fatalf("%s: %s on %s: want admitted = %v", when, user, name(i), admitted)
 			}
 		}
 	}
@@ -66,12 +66,12 @@ func TestSettings_Users(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c.end(4, syscall.SIGKILL)
+	c.stop(4, syscall.SIGKILL)
 	if _, notes := c.at(1, "users", "remove", "alice"); !strings.Contains(notes, "not confirmed by") {
 		t.Errorf("users remove does not name the node that is off: %q", notes)
 	}
 	if _, notes := c.at(1, "users", "remove", "carol"); !strings.Contains(notes, name(4)+" may have one") {
-		t.Errorf("users remove of a name that only the node that is off may know: %q", notes)
+		t.Errorf("users remove of an unknown name does not mention the node that is off: %q", notes)
 	}
 	awaitLogin("removed", "alice", password, false, 0, 1, 2, 3)
 	if err := os.WriteFile(usersFile(4), stale, 0o600); err != nil {
@@ -79,7 +79,7 @@ func TestSettings_Users(t *testing.T) {
 	}
 	c.start(4)
 	if err := c.login(4, "alice", password); !errors.Is(err, events.ErrRefused) {
-		t.Errorf("the first login of a removed user at a node that was off, and has a stale file: %v", err)
+		t.Errorf("a removed user's first login on a node with a stale file: got %v, want ErrRefused", err)
 	}
 	c.awaitReady(4)
 
@@ -89,13 +89,13 @@ func TestSettings_Users(t *testing.T) {
 	}
 	awaitLogin("added by hand", "bob", password, true, 0, 1, 2, 3, 4)
 	if out, _ := c.at(3, "users", "list"); !strings.Contains(out, "bob") || strings.Contains(out, "alice") {
-		t.Errorf("users list:\n%s", out)
+		t.Errorf("users list: want bob and not alice:\n%s", out)
 	}
 
 	password, _ = c.at(0, "users", "add", "admin") // the command's own login
 	awaitLogin("reset", "admin", strings.TrimSpace(password), true, 0, 1, 2, 3, 4)
 	if out, notes := c.at(0, "status"); strings.Contains(out+notes, "different users") {
-		t.Errorf("status:\n%s%s", out, notes)
+		t.Errorf("status reports different users:\n%s%s", out, notes)
 	}
 }
 
@@ -106,32 +106,32 @@ func TestSettings_Addresses(t *testing.T) {
 	c := newHosts(t, false)
 	c.at(0, "put", "greeting", "hello")
 	c.at(0, "drain", name(4), "--yes")
-	c.end(4, syscall.SIGTERM)
+	c.stop(4, syscall.SIGTERM)
 	remembers := func(i, other int) bool {
-		state, err := remembered.Load(filepath.Join(c.folder, "data", "dht", "chaos", name(i)))
+		state, err := remembered.Load(filepath.Join(c.dir, "data", "dht", "chaos", name(i)))
 		published := string(state.Entries[settings.NodePrefix+name(other)].Value)
 		return err == nil && strings.Contains(published, `"`+c.machines[other].Addr().String()+`"`)
 	}
 	for i := range 4 {
 		if i == 0 { // while it is off
-			c.end(i, syscall.SIGTERM)
+			c.stop(i, syscall.SIGTERM)
 			c.move(i)
 			c.start(i)
 		} else {
 			c.move(i)
 		}
 		for j := range 4 {
-			if !eventually(t, 2*startsWithin, func(context.Context) bool { return remembers(j, i) }) {
+			if !eventually(t, 2*startTimeout, func(context.Context) bool { return remembers(j, i) }) {
 				t.Fatalf("%s does not remember the new address of %s", name(j), name(i))
 			}
 		}
 	}
 	for i := range 4 { // now every address in every file is wrong
-		c.end(i, syscall.SIGTERM)
+		c.stop(i, syscall.SIGTERM)
 	}
 	c.startAll(0, 4)
 	if out, _ := c.at(0, "get", "greeting"); strings.TrimSpace(out) != "hello" {
-		t.Errorf("get = %q", out)
+		t.Errorf("get = %q, want hello", out)
 	}
 	out, _, _ := c.dht("-c", c.files[0], "doctor", name(0))
 	for line := range strings.Lines(out) {

@@ -28,8 +28,8 @@ var releases = []string{
 	"8b0147d4c726873c91c2f5a635369693e81e60d7", // 0.4.0
 }
 
-// TestRollingUpgrade replaces each released program by this one, on one node after the other in a random order, while
-// clients of both versions use them. Then two nodes go back to the released program, with the same folders.
+// TestRollingUpgrade upgrades from each release, one node at a time in random order, while clients of both versions are
+// active. Then two nodes are downgraded again, with the same data directories.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
@@ -63,8 +63,8 @@ func testRollingUpgrade(t *testing.T, old string) {
 			t.Parallel()
 			c, l := newClusterOf(t, old, copies), newLoad(t)
 			c.hasOldNodes = true
-			l.resting, l.think = 100, 100*time.Millisecond
-			l.run(c.doors(), c.awaitRecovery, func() (restarts []fault) {
+			l.coldKeys, l.think = 100, 100*time.Millisecond
+			l.run(c.endpoints(), c.awaitRecovery, func() (restarts []fault) {
 				for step, i := range slices.Concat(rand.Perm(nodes), rand.Perm(nodes)[:2]) {
 					if c.program = "dht"; step >= nodes {
 						c.program = old
@@ -79,12 +79,12 @@ func testRollingUpgrade(t *testing.T, old string) {
 	}
 }
 
-// exchange puts a key with one program, and gets it with another one. A node has just started, so it may take a while.
+// exchange puts a key with one program, and gets it with another. It retries, because a node has just started.
 func (c *cluster) exchange(writer, reader, key string) {
 	c.t.Helper()
 	run := func(program string, args ...string) (out []byte) {
 		var err error
-		if !eventually(c.t, patience, func(ctx context.Context) bool {
+		if !eventually(c.t, requestTimeout, func(ctx context.Context) bool {
 			out, err = exec.CommandContext(ctx, program, append([]string{"-c", c.files[0]}, args...)...).Output()
 			return err == nil
 		}) {
@@ -94,25 +94,25 @@ func (c *cluster) exchange(writer, reader, key string) {
 	}
 	run(writer, "put", key, "value of "+key)
 	if got := run(reader, "get", key); string(got) != "value of "+key {
-		c.t.Errorf("%s is %q", key, got)
+		c.t.Errorf("%s has the wrong value %q", key, got)
 	}
 }
 
-// build builds the program as it was at a commit.
+// build builds the program at the given commit.
 func build(t *testing.T, commit string) (program string) {
 	t.Helper()
 	const root = "../../.."
 	if err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		t.Skipf("there is no other version to build: the history here does not have %s", commit)
+		t.Skipf("the git history lacks the release %s", commit)
 	}
-	folder := t.TempDir()
-	program = filepath.Join(folder, "released")
+	dir := t.TempDir()
+	program = filepath.Join(dir, "released")
 	for _, step := range []string{
 		`git -C "$0" archive -o "$1/source.tar" "$2"`,
 		`tar -xf "$1/source.tar" -C "$1"`,
 		`cd "$1" && go build -o released .`,
 	} {
-		cmd := exec.CommandContext(t.Context(), "sh", "-c", step, root, folder, commit)
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", step, root, dir, commit)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", step, err, out)
 		}
@@ -124,34 +124,34 @@ func build(t *testing.T, commit string) (program string) {
 func testHashTags(t *testing.T, old string) {
 	c := newClusterOf(t, old, 1)
 	plain, err := os.ReadFile(c.files[0])
-	tagged := filepath.Join(c.folder, "tagged.toml")
+	tagged := filepath.Join(c.dir, "tagged.toml")
 	if err := errors.Join(err, os.WriteFile(tagged, append([]byte("hash_tags = true\n"), plain...), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	c.exchange(old, "dht", "cart:{7}")
 	c.program = "dht"
 	for i := range nodes {
-		if _, says, err := c.dht("apply", tagged, "--yes"); err == nil || !strings.Contains(says, "nothing was changed") {
-			t.Fatalf("with %d older nodes: %v: %s", nodes-i, err, says)
+		if _, stderr, err := c.dht("apply", tagged, "--yes"); err == nil || !strings.Contains(stderr, "nothing was changed") {
+			t.Fatalf("apply with %d older nodes: got %v: %s; want it refused", nodes-i, err, stderr)
 		}
-		c.end(i, syscall.SIGTERM)
+		c.stop(i, syscall.SIGTERM)
 		c.startAll(i, i+1)
 	}
-	if !eventually(t, patience, func(context.Context) bool { _, _, err := c.dht("apply", tagged, "--yes"); return err == nil }) {
+	if !eventually(t, requestTimeout, func(context.Context) bool { _, _, err := c.dht("apply", tagged, "--yes"); return err == nil }) {
 		t.Fatal("the change is refused after the upgrade")
 	}
-	if got, says, _ := c.dht("get", "cart:{7}"); strings.TrimSpace(got) != "value of cart:{7}" {
-		t.Errorf("after the change: %q, %s", got, says)
+	if got, stderr, _ := c.dht("get", "cart:{7}"); strings.TrimSpace(got) != "value of cart:{7}" {
+		t.Errorf("get after the change: got %q, %s; want the value", got, stderr)
 	}
 	runOld := func(args ...string) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 		defer cancel()
 		return exec.CommandContext(ctx, old, append([]string{"-c", c.files[0]}, args...)...).CombinedOutput()
 	}
 	if out, err := runOld("put", "order:{7}", "v"); err == nil {
 		t.Errorf("an older client uses the map: %s", out)
 	}
-	c.end(0, syscall.SIGTERM)
+	c.stop(0, syscall.SIGTERM)
 	if out, _ := runOld("node", name(0)); !bytes.Contains(out, []byte("format 2")) {
 		t.Errorf("an older node does not refuse the data directory: %s", out)
 	}
@@ -161,20 +161,20 @@ func testHashTags(t *testing.T, old string) {
 // new one joins. An old newcomer would, on a busy machine, start to serve before it has found the cluster.
 func testMovesDuringUpgrade(t *testing.T, old string, copies int) {
 	const count = 600
-	c := &cluster{t: t, program: old, newcomers: "dht", folder: t.TempDir(), first: needs.Ports(t, ports)}
+	c := &cluster{t: t, program: old, newcomers: "dht", dir: t.TempDir(), first: needs.Ports(t, ports)}
 	c.hasOldNodes = true
-	c.found(copies, alike[:4], slices.Concat([]string{"", ""}, alike[2:]))
-	c.end(0, syscall.SIGTERM)
+	c.bootstrap(copies, defaultRules[:4], slices.Concat([]string{"", ""}, defaultRules[2:]))
+	c.stop(0, syscall.SIGTERM)
 	c.start(0)
 	c.awaitReady(0)
 	cl := c.client(2)
 	value := func(i int) []byte { return bytes.Repeat(text(int64(i)), 1+50_000*(i/(count-5))) } // the last are long
-	c.each(count, func(key []byte, i int) error { _, err := cl.Put(t.Context(), key, value(i)); return err })
-	if _, said, err := c.dht("apply", "--yes", c.file(2, 2)); err != nil {
-		t.Fatal(err, said)
+	c.forEachKey(count, func(key []byte, i int) error { _, err := cl.Put(t.Context(), key, value(i)); return err })
+	if _, output, err := c.dht("apply", "--yes", c.file(2, 2)); err != nil {
+		t.Fatal(err, output)
 	}
-	c.awaitAlike(time.Minute)
-	c.each(count, func(key []byte, i int) error {
+	c.awaitConvergence(time.Minute)
+	c.forEachKey(count, func(key []byte, i int) error {
 		r, err := cl.Get(t.Context(), key)
 		if err == nil && !bytes.Equal(r.Value, value(i)) {
 			t.Errorf("%s has %d bytes, want %d", key, len(r.Value), len(value(i)))

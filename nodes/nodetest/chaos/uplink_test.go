@@ -27,7 +27,7 @@ func TestHosts_NarrowUplink(t *testing.T) {
 	for !strings.Contains(a.start(t, "dht explain --json "+key).wait(true).output(), `"owners":["c"`) {
 		key += "k"
 	}
-	if !eventually(t, startsWithin, func(context.Context) bool { return redis(c, "SET", key, "short").Kind == '+' }) {
+	if !eventually(t, startTimeout, func(context.Context) bool { return redis(c, "SET", key, "short").Kind == '+' }) {
 		t.Fatal("the cluster does not start")
 	}
 
@@ -37,17 +37,17 @@ func TestHosts_NarrowUplink(t *testing.T) {
 	stored := make(chan resp.Reply, 1)
 	go func() { stored <- redis(c, "SET", key, string(value)) }()
 	overtaking := 0 // short requests that began and ended while the value was on the link
-	for len(stored) == 0 && pause(t.Context(), lookEvery) {
+	for len(stored) == 0 && pause(t.Context(), pollInterval) {
 		begun := c.Traffic().Since(before).Sent > 100_000
 		if reply := redis(c, "GET", "absent"); reply.Kind != '-' && begun && len(stored) == 0 {
 			overtaking++
 		}
 	}
 	if reply := <-stored; reply.Kind != '+' || overtaking < 2 {
-		t.Errorf("SET: %s; %d short requests overtook it", reply.Text, overtaking)
+		t.Errorf("SET: %s, and %d short requests overtook it; want OK and at least 2", reply.Text, overtaking)
 	}
 	for name, m := range machines {
-		if !eventually(t, startsWithin, func(context.Context) bool {
+		if !eventually(t, startTimeout, func(context.Context) bool {
 			info, err := events.DecodeInfo(redis(m, "DHT", "info").Text)
 			return err == nil && info.Bytes >= int64(len(value))
 		}) {
@@ -58,7 +58,7 @@ func TestHosts_NarrowUplink(t *testing.T) {
 		t.Errorf("the uplink has carried %d bytes, more than a copy for each other owner", sent)
 	}
 	if reply := redis(a, "GET", key); !bytes.Equal(reply.Text, value) {
-		t.Errorf("GET: %.100q", reply.Text)
+		t.Errorf("GET: got %.100q, want the value", reply.Text)
 	}
 }
 
@@ -70,13 +70,13 @@ func startThreeCopies(t *testing.T) (machines map[string]machine, redis func(at 
 	a.start(t, "dht init home --copies 3 "+addresses).wait(true)
 	var running []*process
 	for name, m := range machines {
-		file := filepath.Join(a.folder, "home", "hosts", name, "cluster.toml")
+		file := filepath.Join(a.dir, "home", "hosts", name, "cluster.toml")
 		running = append(running, m.start(t, "dht -c "+file+" node "+name))
 	}
 	for _, p := range running {
 		p.await(readyPattern)
 	}
-	login, err := credentialsOf(filepath.Join(a.folder, "home"))
+	login, err := credentialsOf(filepath.Join(a.dir, "home"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func startThreeCopies(t *testing.T) (machines map[string]machine, redis func(at 
 				return err
 			}
 			defer conn.Close()
-			if err = conn.SetDeadline(time.Now().Add(startsWithin)); err == nil {
+			if err = conn.SetDeadline(time.Now().Add(startTimeout)); err == nil {
 				reply, err = resp.Once(conn, args...)
 			}
 			return err

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// clockFile names the file that says how many seconds the wall clock of a process is ahead.
+// clockFile is the environment variable that names the file with a process's wall clock offset, in seconds.
 const clockFile = "DHT_TEST_CLOCK"
 
-// wallClock is a part of package time: the file is mapped, so that reading the clock stays cheap.
+// wallClock is added to package time. It maps the file into memory, so that reading the clock stays cheap.
 const wallClock = `package time
 
 import (
@@ -46,11 +46,11 @@ var ahead = func() *int64 {
 func secondsAhead() int64 { return atomic.LoadInt64(ahead) }
 `
 
-// buildingClock lets tests build in turn: the first build compiles every package anew, and later ones find them cached.
+// buildingClock serializes the builds. The first recompiles every package, and later ones use its cache.
 var buildingClock sync.Mutex
 
-// buildClock builds the program with a wall clock that can be set while it runs. Its monotonic clock goes on, as that
-// of a machine does. Go's own files stay as they are.
+// buildClock builds the program with a wall clock that can be set while it runs. As on a real machine, the monotonic
+// clock is unaffected. An overlay patches package time, so the Go installation is not modified.
 func buildClock(t *testing.T) (program string) {
 	t.Helper()
 	buildingClock.Lock()
@@ -59,32 +59,32 @@ func buildClock(t *testing.T) (program string) {
 	if err != nil {
 		t.Skip("needs Go's tools")
 	}
-	source, folder := filepath.Join(strings.TrimSpace(string(root)), "src", "time"), t.TempDir()
+	source, dir := filepath.Join(strings.TrimSpace(string(root)), "src", "time"), t.TempDir()
 	text, err := os.ReadFile(filepath.Join(source, "time.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const reads = "\nfunc Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
 	if strings.Count(string(text), reads) != 1 {
-		t.Fatal("this Go reads its wall clock in another way: say here how")
+		t.Fatal("time.Now has changed in this Go version: update the patch in buildClock")
 	}
 	replaced := map[string]string{}
 	for name, text := range map[string]string{"wallclock.go": wallClock,
 		"time.go": strings.Replace(string(text), reads, reads+"\tsec += secondsAhead()\n", 1)} {
-		replaced[filepath.Join(source, name)] = filepath.Join(folder, name)
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
+		replaced[filepath.Join(source, name)] = filepath.Join(dir, name)
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replaced})
 	if err == nil {
-		err = os.WriteFile(filepath.Join(folder, "overlay.json"), overlay, 0o600)
+		err = os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	program = filepath.Join(folder, "dht")
-	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(folder, "overlay.json"),
+	program = filepath.Join(dir, "dht")
+	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"),
 		"-o", program, ".")
 	build.Dir = "../../.."
 	if out, err := build.CombinedOutput(); err != nil {
@@ -93,7 +93,7 @@ func buildClock(t *testing.T) (program string) {
 	return program
 }
 
-// setClock lets the wall clocks that go by a file be so far ahead from now on.
+// setClock sets the offset of all wall clocks that use file.
 func setClock(t *testing.T, file string, ahead time.Duration) {
 	t.Helper()
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY, 0o600)

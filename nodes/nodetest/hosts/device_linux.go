@@ -12,20 +12,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// device is the end of a network interface at which this process reads what its host sends, and
-// writes what it is to receive. It ends with the process.
+// device is a TUN interface. This process reads from it the packets that its host sends, and writes those that the host
+// receives. It disappears when the process exits.
 type device struct {
 	*os.File
 	name string
 }
 
-// openDevice makes an interface in the namespace of the calling thread.
+// openDevice creates an interface in the namespace of the calling thread.
 func openDevice() (device, error) {
 	file, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return device{}, fmt.Errorf("%w: open /dev/net/tun: %w", errors.ErrUnsupported, err)
 	}
-	request, err := unix.NewIfreq("dht%d") // the kernel puts in a number that is free
+	request, err := unix.NewIfreq("dht%d") // the kernel substitutes a free number
 	if err == nil {
 		request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
 		err = unix.IoctlIfreq(file, unix.TUNSETIFF, request)
@@ -37,9 +37,9 @@ func openDevice() (device, error) {
 	return device{os.NewFile(uintptr(file), "tun"), request.Name()}, nil
 }
 
-// raise lets an interface of the calling thread's namespace carry packets.
-func raise(name string) error {
-	return ask(unix.AF_INET, func(socket int) error {
+// bringUp enables an interface in the calling thread's namespace.
+func bringUp(name string) error {
+	return withSocket(unix.AF_INET, func(socket int) error {
 		request, err := unix.NewIfreq(name)
 		if err != nil {
 			return err
@@ -49,13 +49,12 @@ func raise(name string) error {
 	})
 }
 
-// assign gives an interface an address in place of the one it has, if any. With the address comes the route
-// to all others of its subnet.
+// assign replaces the address of an interface. The kernel adds the route to the address's subnet.
 func assign(name string, old, addr netip.Addr, bits int) error {
 	if addr.Is4() {
-		return ask(unix.AF_INET, func(socket int) error { return assign4(socket, name, addr, bits) })
+		return withSocket(unix.AF_INET, func(socket int) error { return assign4(socket, name, addr, bits) })
 	}
-	err := ask(unix.AF_INET6, func(socket int) error {
+	err := withSocket(unix.AF_INET6, func(socket int) error {
 		if old.IsValid() {
 			if err := change6(socket, unix.SIOCDIFADDR, name, old, bits); err != nil {
 				return err
@@ -64,7 +63,7 @@ func assign(name string, old, addr netip.Addr, bits int) error {
 		if err := change6(socket, unix.SIOCSIFADDR, name, addr, bits); err != nil {
 			return err
 		}
-		return awaitUse(addr)
+		return awaitAddress(addr)
 	})
 	if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EAFNOSUPPORT) {
 		return fmt.Errorf("%w: IPv6 is switched off: %w", errors.ErrUnsupported, err)
@@ -75,18 +74,18 @@ func assign(name string, old, addr netip.Addr, bits int) error {
 func assign4(socket int, name string, addr netip.Addr, bits int) error {
 	mask := ^uint32(0) << (32 - bits)
 	for _, step := range []struct {
-		what uint
-		is   []byte
+		op    uint
+		value []byte
 	}{
 		{unix.SIOCSIFADDR, addr.AsSlice()},
 		{unix.SIOCSIFNETMASK, []byte{byte(mask >> 24), byte(mask >> 16), byte(mask >> 8), byte(mask)}},
 	} {
 		request, err := unix.NewIfreq(name)
 		if err == nil {
-			err = request.SetInet4Addr(step.is)
+			err = request.SetInet4Addr(step.value)
 		}
 		if err == nil {
-			err = unix.IoctlIfreq(socket, step.what, request)
+			err = unix.IoctlIfreq(socket, step.op, request)
 		}
 		if err != nil {
 			return err
@@ -95,8 +94,8 @@ func assign4(socket int, name string, addr netip.Addr, bits int) error {
 	return nil
 }
 
-// change6 adds or removes an IPv6 address, for which the kernel wants a structure of its own.
-func change6(socket int, what uintptr, name string, addr netip.Addr, bits int) error {
+// change6 adds or removes an IPv6 address, which needs its own ioctl structure.
+func change6(socket int, op uintptr, name string, addr netip.Addr, bits int) error {
 	named, err := unix.NewIfreq(name)
 	if err != nil {
 		return err
@@ -108,28 +107,28 @@ func change6(socket int, what uintptr, name string, addr netip.Addr, bits int) e
 		addr        [16]byte
 		bits, index uint32
 	}{addr.As16(), uint32(bits), named.Uint32()}
-	_, _, failed := unix.Syscall(unix.SYS_IOCTL, uintptr(socket), what, uintptr(unsafe.Pointer(&request)))
-	if failed != 0 {
-		return failed
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(socket), op, uintptr(unsafe.Pointer(&request)))
+	if errno != 0 {
+		return errno
 	}
 	return nil
 }
 
-// awaitUse waits until the kernel has taken up an IPv6 address, which it does a moment later.
-func awaitUse(addr netip.Addr) error {
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+// awaitAddress waits until a new IPv6 address can be bound, which takes the kernel a moment.
+func awaitAddress(addr netip.Addr) error {
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
 		conn, err := net.ListenUDP("udp6", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 0)))
 		if err == nil {
 			return conn.Close()
 		}
-		if !errors.Is(err, unix.EADDRNOTAVAIL) || time.Now().After(end) {
+		if !errors.Is(err, unix.EADDRNOTAVAIL) || time.Now().After(deadline) {
 			return err
 		}
 	}
 }
 
-// ask opens the socket by which the kernel configures interfaces.
-func ask(family int, f func(socket int) error) error {
+// withSocket calls f with a socket for configuring interfaces.
+func withSocket(family int, f func(socket int) error) error {
 	socket, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err

@@ -10,18 +10,18 @@ import "time"
 
 // Link is the connection of a host to the router. The zero value is a perfect link.
 type Link struct {
-	Delay time.Duration // of each packet that the host sends: a round trip takes that much longer
-	Loss  float64       // share of the packets that the host sends or is sent; at 1 it is cut off
+	Delay time.Duration // added to each packet that the host sends, and so to each round trip
+	Loss  float64       // share of packets dropped in each direction; 1 cuts the host off
 	// Up and Down limit the bandwidth from and to the host, in bits per second; 0 is unlimited. Like a modem, a limited
 	// link queues a quarter of a second of packets and drops the rest.
 	Up, Down int
-	// Side is that of a partition: hosts on different sides do not reach each other. Those on side 0 reach all.
+	// Side partitions the network: hosts on different sides do not reach each other. Hosts on side 0 reach all.
 	Side int
 	// DialsOnly drops TCP connections to the host, as a firewall or NAT does. Its own connections work.
 	DialsOnly bool
 }
 
-// Traffic is what has crossed the link of a host. Sizes are those of whole IP packets.
+// Traffic counts the packets that have crossed the link of a host. Sizes are those of whole IP packets.
 type Traffic struct {
 	Sent     int64 // bytes, including packets that were then dropped
 	Received int64 // bytes

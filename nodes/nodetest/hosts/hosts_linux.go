@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Network is hosts that reach each other through a router. Safe for concurrent use.
+// Network is a set of hosts that reach each other through a router. It is safe for concurrent use.
 type Network struct {
 	seed   uint64
 	subnet netip.Prefix
@@ -24,15 +24,15 @@ type Network struct {
 	close  sync.Once
 
 	mu    sync.RWMutex // guards what follows
-	last  netip.Addr   // that was given to a host
+	last  netip.Addr   // the last address given to a host
 	hosts []*Host
 	at    map[netip.Addr]*Host
 }
 
-// Host is one machine of a [Network]. Safe for concurrent use.
+// Host is one machine of a [Network]. It is safe for concurrent use.
 type Host struct {
 	network   *Network
-	namespace int // a file
+	namespace int // a file descriptor
 	device    device
 	link      atomic.Pointer[Link]
 	up, down  pipe
@@ -41,8 +41,8 @@ type Host struct {
 	addr      netip.Addr // guarded by network.mu
 }
 
-// Open makes a network, by IPv6 or IPv4, on which this machine is the only host. Which packets are lost is drawn
-// from seed. Where there can be no hosts it is [errors.ErrUnsupported].
+// Open creates an IPv6 or IPv4 network whose only host is this machine. seed determines which packets are lost. Open
+// returns [errors.ErrUnsupported] if hosts cannot be created.
 func Open(ipv6 bool, seed uint64) (*Network, error) {
 	if os.Getuid() != 0 {
 		return nil, fmt.Errorf("%w: only root can make hosts", errors.ErrUnsupported)
@@ -58,18 +58,19 @@ func Open(ipv6 bool, seed uint64) (*Network, error) {
 	return n, nil
 }
 
-// freeSubnet draws one that is for tests, and on which this machine has no address: other tests may run.
+// freeSubnet picks a random subnet from a range for testing. It avoids this machine's addresses, because other tests
+// may be running.
 func freeSubnet(ipv6 bool) (netip.Prefix, error) {
 	taken, err := net.InterfaceAddrs()
 	if err != nil {
 		return netip.Prefix{}, err
 	}
 	for {
-		draw := rand.Uint32()
-		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18 + byte(draw>>8)%2, byte(draw), 0}), 24)
+		random := rand.Uint32()
+		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18 + byte(random>>8)%2, byte(random), 0}), 24)
 		if ipv6 {
-			subnet = netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, byte(draw >> 24), byte(draw >> 16), byte(draw >> 8),
-				byte(draw)}), 64)
+			subnet = netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, byte(random >> 24), byte(random >> 16), byte(random >> 8),
+				byte(random)}), 64)
 		}
 		if !slices.ContainsFunc(taken, func(a net.Addr) bool {
 			other, err := netip.ParsePrefix(a.String())
@@ -80,17 +81,17 @@ func freeSubnet(ipv6 bool) (netip.Prefix, error) {
 	}
 }
 
-// Add makes a host.
+// Add creates a host.
 func (n *Network) Add() (*Host, error) {
 	return n.add(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("make a network namespace: %w", err)
 		}
-		return raise("lo")
+		return bringUp("lo")
 	})
 }
 
-// add makes a host of the namespace that enter enters.
+// add creates a host in the namespace that enter switches to.
 func (n *Network) add(enter func() error) (*Host, error) {
 	h := &Host{network: n}
 	h.up.queue = make(chan packet, maxQueued)
@@ -108,7 +109,7 @@ func (n *Network) add(enter func() error) (*Host, error) {
 		if err != nil {
 			return errors.Join(err, unix.Close(h.namespace))
 		}
-		return raise(h.device.name)
+		return bringUp(h.device.name)
 	})
 	if err != nil {
 		return nil, err
@@ -121,7 +122,7 @@ func (n *Network) add(enter func() error) (*Host, error) {
 	return h, h.Move()
 }
 
-// onThread runs f on a thread of its own, which ends with it: nobody else gets into the namespace that f enters.
+// onThread runs f on its own thread, which then exits, so that no other goroutine runs in the namespace that f enters.
 func onThread(f func() error) error {
 	done := make(chan error)
 	go func() {
@@ -131,8 +132,8 @@ func onThread(f func() error) error {
 	return <-done
 }
 
-// Do runs f on the host: the sockets that it opens are there, and so are the processes that it starts. What it
-// leaves to other goroutines is not.
+// Do runs f on the host. The sockets that f opens and the processes that it starts belong to the host, but those of
+// other goroutines do not.
 func (h *Host) Do(f func() error) error {
 	return onThread(func() error {
 		if err := unix.Setns(h.namespace, unix.CLONE_NEWNET); err != nil {
@@ -142,7 +143,7 @@ func (h *Host) Do(f func() error) error {
 	})
 }
 
-// Addr is where the others reach the host.
+// Addr returns the host's current address.
 func (h *Host) Addr() netip.Addr {
 	h.network.mu.RLock()
 	defer h.network.mu.RUnlock()
@@ -152,7 +153,7 @@ func (h *Host) Addr() netip.Addr {
 // Set changes the host's link from now on.
 func (h *Host) Set(l Link) { h.link.Store(&l) }
 
-// Move gives the host an address that nobody had before, in place of its own. Meanwhile the others reach each other.
+// Move replaces the host's address by one that was never used. Traffic between other hosts continues meanwhile.
 func (h *Host) Move() error {
 	h.moving.Lock()
 	defer h.moving.Unlock()
@@ -173,7 +174,7 @@ func (h *Host) Move() error {
 	return nil
 }
 
-// Close ends the network. What still runs on a host stays there alone.
+// Close shuts the network down. Processes that still run on a host are left isolated.
 func (n *Network) Close() (err error) {
 	n.close.Do(func() {
 		close(n.done)

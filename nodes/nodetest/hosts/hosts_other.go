@@ -7,32 +7,32 @@ import (
 	"net/netip"
 )
 
-// Network is hosts that reach each other: not here.
+// Network is a stub, because hosts need Linux.
 type Network struct{}
 
 // Host is one machine of a [Network].
 type Host struct{}
 
-// Open says that there are no hosts here.
+// Open returns [errors.ErrUnsupported].
 func Open(bool, uint64) (*Network, error) { return nil, errors.ErrUnsupported }
 
-// Add makes no host.
+// Add returns [errors.ErrUnsupported].
 func (*Network) Add() (*Host, error) { return nil, errors.ErrUnsupported }
 
-// Close has nothing to end.
+// Close does nothing.
 func (*Network) Close() error { return nil }
 
-// Addr is none.
+// Addr returns the zero address.
 func (*Host) Addr() netip.Addr { return netip.Addr{} }
 
-// Set changes nothing.
+// Set does nothing.
 func (*Host) Set(Link) {}
 
 // Traffic is always zero.
 func (*Host) Traffic() Traffic { return Traffic{} }
 
-// Move goes nowhere.
+// Move returns [errors.ErrUnsupported].
 func (*Host) Move() error { return errors.ErrUnsupported }
 
-// Do runs nothing.
+// Do returns [errors.ErrUnsupported] without running the function.
 func (*Host) Do(func() error) error { return errors.ErrUnsupported }

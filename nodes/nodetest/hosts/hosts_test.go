@@ -14,7 +14,7 @@ import (
 	"dht/nodes/nodetest/hosts"
 )
 
-// open makes a network with a host on it that echoes what it gets, and a socket on this machine.
+// open returns a network, a host on it that echoes UDP packets, and a socket on this machine.
 func open(t testing.TB, ipv6 bool) (*hosts.Network, *hosts.Host, *net.UDPConn) {
 	t.Helper()
 	n, err := hosts.Open(ipv6, 1)
@@ -27,29 +27,29 @@ func open(t testing.TB, ipv6 bool) (*hosts.Network, *hosts.Host, *net.UDPConn) {
 	if err != nil {
 		t.Fatal(errors.Join(err, n.Close()))
 	}
-	there := listen(t, h, 7)
-	ended := make(chan struct{})
+	remote := listen(t, h, 7)
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
-		for room := make([]byte, 1500); ; {
-			size, from, err := there.ReadFromUDPAddrPort(room)
+		defer close(done)
+		for buf := make([]byte, 1500); ; {
+			size, from, err := remote.ReadFromUDPAddrPort(buf)
 			if err != nil {
 				return
 			}
-			_, _ = there.WriteToUDPAddrPort(room[:size], from)
+			_, _ = remote.WriteToUDPAddrPort(buf[:size], from)
 		}
 	}()
-	here, err := net.ListenUDP("udp", nil)
+	local, err := net.ListenUDP("udp", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(here.Close(), there.Close(), n.Close()); err != nil {
+		if err := errors.Join(local.Close(), remote.Close(), n.Close()); err != nil {
 			t.Error(err)
 		}
-		<-ended
+		<-done
 	})
-	return n, h, here
+	return n, h, local
 }
 
 func listen(t testing.TB, h *hosts.Host, port int) (conn *net.UDPConn) {
@@ -63,22 +63,22 @@ func listen(t testing.TB, h *hosts.Host, port int) (conn *net.UDPConn) {
 	return conn
 }
 
-// echoes counts those that come back in time, of so many packets that are sent one after the other.
-func echoes(t *testing.T, conn *net.UDPConn, to netip.Addr, count int, within time.Duration) (came int) {
+// echoes sends count packets one at a time, and returns how many were echoed within the timeout.
+func echoes(t *testing.T, conn *net.UDPConn, to netip.Addr, count int, timeout time.Duration) (received int) {
 	t.Helper()
 	for i := range count {
 		if _, err := conn.WriteToUDPAddrPort([]byte{byte(i)}, netip.AddrPortFrom(to, 7)); err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(within))
+		_ = conn.SetReadDeadline(time.Now().Add(timeout))
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
-			came++
+			received++
 		}
 	}
-	return came
+	return received
 }
 
-const usual = 5 * time.Second // for an echo, on a busy machine
+const echoTimeout = 5 * time.Second // generous, for busy machines
 
 func TestNetwork(t *testing.T) {
 	if testing.Short() {
@@ -87,39 +87,41 @@ func TestNetwork(t *testing.T) {
 	for _, family := range []string{"IPv4", "IPv6"} {
 		t.Run(family, func(t *testing.T) {
 			_, h, conn := open(t, family == "IPv6")
-			if came := echoes(t, conn, h.Addr(), 10, usual); came != 10 {
-				t.Errorf("%d of 10 packets came back", came)
+			if received := echoes(t, conn, h.Addr(), 10, echoTimeout); received != 10 {
+				t.Errorf("%d packets came back, want 10", received)
 			}
 			h.Set(hosts.Link{Loss: 1})
-			if came := echoes(t, conn, h.Addr(), 1, 50*time.Millisecond); came != 0 {
-				t.Error("a host that is cut off is reached")
+			if received := echoes(t, conn, h.Addr(), 1, 50*time.Millisecond); received != 0 {
+				t.Error("a host that is cut off replied")
 			}
 			h.Set(hosts.Link{Delay: 100 * time.Millisecond})
 			begun := time.Now()
-			if came := echoes(t, conn, h.Addr(), 1, usual); came != 1 || time.Since(begun) < 100*time.Millisecond {
-				t.Errorf("%d packets came back over a slow link, after %v", came, time.Since(begun))
+			if received := echoes(t, conn, h.Addr(), 1, echoTimeout); received != 1 ||
+				time.Since(begun) < 100*time.Millisecond {
+				t.Errorf("%d packets came back over a slow link after %v, want 1 after at least 100ms",
+					received, time.Since(begun))
 			}
 			h.Set(hosts.Link{Loss: 0.5})
-			if came := echoes(t, conn, h.Addr(), 100, 20*time.Millisecond); came < 5 || came > 50 {
-				t.Errorf("%d of 100 packets came back, of which half are lost on each way", came)
+			if received := echoes(t, conn, h.Addr(), 100, 20*time.Millisecond); received < 5 || received > 50 {
+				t.Errorf("%d of 100 packets came back with half lost each way, want about 25", received)
 			}
 			h.Set(hosts.Link{})
 			old := h.Addr()
 			if err := h.Move(); err != nil {
 				t.Fatal(err)
 			}
-			if came := echoes(t, conn, old, 1, 50*time.Millisecond); came != 0 {
-				t.Error("it is still reached at its old address")
+			if received := echoes(t, conn, old, 1, 50*time.Millisecond); received != 0 {
+				t.Error("the host still replies at its old address")
 			}
-			if came := echoes(t, conn, h.Addr(), 1, usual); came != 1 {
-				t.Error("it is not reached at its new address")
+			if received := echoes(t, conn, h.Addr(), 1, echoTimeout); received != 1 {
+				t.Error("the host does not reply at its new address")
 			}
 		})
 	}
 }
 
 func TestNetwork_Partition(t *testing.T) {
-	n, h, here := open(t, false)
+	n, h, local := open(t, false)
 	other, err := n.Add()
 	if err != nil {
 		t.Fatal(err)
@@ -129,16 +131,16 @@ func TestNetwork_Partition(t *testing.T) {
 	h.Set(hosts.Link{Side: 1})
 	for side, want := range []int{1, 1, 0} {
 		other.Set(hosts.Link{Side: side})
-		within := usual
+		timeout := echoTimeout
 		if want == 0 {
-			within = 50 * time.Millisecond
+			timeout = 50 * time.Millisecond
 		}
-		if came := echoes(t, conn, h.Addr(), 1, within); came != want {
-			t.Errorf("from side %d to side 1: %d packets came back, not %d", side, came, want)
+		if received := echoes(t, conn, h.Addr(), 1, timeout); received != want {
+			t.Errorf("from side %d to side 1: %d packets came back, want %d", side, received, want)
 		}
 	}
-	if came := echoes(t, here, h.Addr(), 1, usual); came != 1 {
-		t.Error("this machine does not reach it")
+	if received := echoes(t, local, h.Addr(), 1, echoTimeout); received != 1 {
+		t.Error("this machine cannot reach the host on side 1")
 	}
 }
 
@@ -157,20 +159,20 @@ func TestHost_Bandwidth(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for within := usual; ; echoed++ {
+		for timeout := echoTimeout; ; echoed++ {
 			if echoed >= count/4 {
-				within = 100 * time.Millisecond
+				timeout = 100 * time.Millisecond
 			}
-			_ = conn.SetReadDeadline(time.Now().Add(within))
+			_ = conn.SetReadDeadline(time.Now().Add(timeout))
 			if _, err := conn.Read(make([]byte, size)); err != nil {
 				break
 			}
 			if took := time.Since(begun); float64(8*size*(echoed+1)) > bits*took.Seconds() {
-				t.Fatalf("%+v: %d packets passed in %v", link, echoed+1, took)
+				t.Fatalf("%+v: %d packets passed in %v, which exceeds the bandwidth", link, echoed+1, took)
 			}
 		}
 		if echoed < count/4 || echoed == count {
-			t.Errorf("%+v: %d of %d packets passed", link, echoed, count)
+			t.Errorf("%+v: %d of %d packets passed, want at least a quarter but not all", link, echoed, count)
 		}
 		got := h.Traffic()
 		if least := int64(echoed * size); min(got.Sent, got.Received) < least || max(got.Sent, got.Received) > count*size {
@@ -214,27 +216,27 @@ func TestHost_RoundTrips(t *testing.T) {
 		return err
 	})
 	if got := far.Traffic().Since(before); err != nil || got.RoundTrips != 4 {
-		t.Errorf("a handshake and three requests: %+v, %v", got, err)
+		t.Errorf("a handshake and three requests: got %+v, %v; want 4 round trips", got, err)
 	}
 }
 
-// BenchmarkNetwork sends packets there and back, 64 at a time.
+// BenchmarkNetwork measures echoed packets, with 64 in flight.
 func BenchmarkNetwork(b *testing.B) {
 	_, h, conn := open(b, false)
-	to, room := netip.AddrPortFrom(h.Addr(), 7), make([]byte, 1400)
+	to, buf := netip.AddrPortFrom(h.Addr(), 7), make([]byte, 1400)
 	const window = 64
-	sent, came := 0, 0
-	for came < b.N {
-		for ; sent < b.N && sent < came+window; sent++ {
-			if _, err := conn.WriteToUDPAddrPort(room, to); err != nil {
+	sent, received := 0, 0
+	for received < b.N {
+		for ; sent < b.N && sent < received+window; sent++ {
+			if _, err := conn.WriteToUDPAddrPort(buf, to); err != nil {
 				b.Fatal(err)
 			}
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(time.Second))
-		if _, err := conn.Read(room); err != nil {
-			b.Fatalf("after %d of %d: %v", came, b.N, err)
+		if _, err := conn.Read(buf); err != nil {
+			b.Fatalf("after %d of %d: %v", received, b.N, err)
 		}
-		came++
+		received++
 	}
 	b.ReportMetric(2*float64(b.N)/b.Elapsed().Seconds(), "packets/s")
 }

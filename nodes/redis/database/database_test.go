@@ -23,7 +23,7 @@ func TestOf(t *testing.T) {
 			t.Errorf("%s is in database %d, want %d", key, db, want)
 		}
 		if back := db.Key(db.Name([]byte(key))); string(back) != key {
-			t.Errorf("%s comes back as %s", key, back)
+			t.Errorf("%s round-trips as %s", key, back)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestSocket(t *testing.T) {
 		t.Errorf("got %v, %v; want mode 0660", info, err)
 	}
 	if _, err := Listen(path); !errors.Is(err, syscall.EADDRINUSE) {
-		t.Fatalf("a socket in use: got %v", err)
+		t.Fatalf("a socket in use: got %v, want EADDRINUSE", err)
 	}
 
 	first.(socketListener).SetUnlinkOnClose(false) // as in a crash
@@ -54,6 +54,6 @@ func TestSocket(t *testing.T) {
 	}
 	_, err = Listen(path)
 	if text, _ := os.ReadFile(path); err == nil || string(text) != "data" {
-		t.Errorf("a regular file: got %v, and it holds %q", err, text)
+		t.Errorf("a regular file: got %v and the content %q, want an error and the file unchanged", err, text)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// Whatever a script says, it ends soon with a reply, or is stopped.
+// FuzzDo checks that any script either returns exactly one reply or is stopped.
 func FuzzDo(f *testing.F) {
 	for _, text := range []string{
 		"local t={} for i=1,3 do t[#t+1]=i..'x' end return t",
@@ -40,14 +40,14 @@ func FuzzDo(f *testing.F) {
 		if err != nil && !errors.Is(err, ErrStopped) {
 			t.Fatal(err)
 		}
-		if rest := passReply(r.Out.Buf); err == nil && len(rest) > 0 || err != nil && len(r.Out.Buf) > 0 {
-			t.Fatalf("replied %q, %v", r.Out.Buf, err)
+		if rest := skipReply(r.Out.Buf); err == nil && len(rest) > 0 || err != nil && len(r.Out.Buf) > 0 {
+			t.Fatalf("got %q, %v; want either one reply or an error", r.Out.Buf, err)
 		}
 	})
 }
 
-// passReply returns what follows the reply at the beginning of b.
-func passReply(b []byte) (rest []byte) {
+// skipReply returns what follows the first reply in b.
+func skipReply(b []byte) (rest []byte) {
 	if len(b) == 0 {
 		return nil
 	}

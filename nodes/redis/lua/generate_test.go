@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// grammar describes small Lua programs. <name> expands to one of the alternatives of that rule. The first
-// alternative of each rule leads to an end, and is chosen when the program is nested deeply enough.
+// grammar describes small Lua programs. <name> expands to one of the alternatives of that rule. The first alternative
+// of each rule terminates, and is chosen once the program is nested deeply enough.
 //
 // The programs avoid what Lua leaves unspecified: the order of pairs, the length of a table with holes, the order in
 // which operands are evaluated, and the sign of zero. m, n hold numbers; s, u strings; a, b, c anything. list stays a

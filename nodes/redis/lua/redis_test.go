@@ -17,7 +17,7 @@ import (
 
 var firstSeed = flag.Uint64("seed", 0, "the first seed of TestDo_MatchesRedis")
 
-// Generated programs return what they return in redis-server.
+// Generated programs return the same replies as in redis-server.
 func TestDo_MatchesRedis(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

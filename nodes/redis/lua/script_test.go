@@ -30,7 +30,7 @@ func run(t *testing.T, all *Machines, text string, args ...string) (string, erro
 	return string(r.Out.Buf), err
 }
 
-// A script that takes too much is stopped, whatever it does and catches. Others run as before.
+// A script that exceeds a limit is stopped, even if it catches errors. Later scripts are unaffected.
 func TestDo_Bounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a second")
@@ -75,16 +75,16 @@ func TestDo_Bounded(t *testing.T) {
 	} {
 		reply, err := run(t, all, text)
 		if !errors.Is(err, ErrStopped) && !strings.HasPrefix(reply, "-ERR ") {
-			t.Errorf("%s is answered %.100q, %v", text, reply, err)
+			t.Errorf("%s: got %.100q, %v; want it stopped or an error reply", text, reply, err)
 		}
 		if reply, err := run(t, all, "return 'fine'"); reply != "$4\r\nfine\r\n" || err != nil {
-			t.Fatalf("after %s another one is answered %q, %v", text, reply, err)
+			t.Fatalf("after %s, the next script returned %q, %v; want fine", text, reply, err)
 		}
 	}
 }
 
-// Scripts see nothing of those before them.
-func TestDo_Alone(t *testing.T) {
+// A script cannot see state left by earlier scripts.
+func TestDo_Isolated(t *testing.T) {
 	all := NewMachines(time.Minute)
 	for _, text := range []string{"x=1", "string.format=1", "rawset(string,'x',1)", "ARGV.x=1", "_G.x=1", "redis.x=1",
 		"getmetatable('').__index.x=1", "table.insert(_G,1)", "cjson.null=1", "KEYS=nil", "getmetatable(_G).__index.x=1",
@@ -98,12 +98,12 @@ func TestDo_Alone(t *testing.T) {
 		got, err := run(t, all,
 			"return {rawget(_G,'x') or false,ARGV.x or false,string.x or false,ARGV[1],type(string.format)}", "1")
 		if got != want || err != nil {
-			t.Errorf("answered %q, %v", got, err)
+			t.Errorf("got %q, %v; want no trace of the earlier scripts", got, err)
 		}
 	}
 }
 
-// Functions share their variables after an error as before it.
+// Closures still share their upvalues after an error.
 func TestDo_SharedVariables(t *testing.T) {
 	all := NewMachines(time.Minute)
 	for text, want := range map[string]string{
@@ -113,7 +113,7 @@ func TestDo_SharedVariables(t *testing.T) {
 		"return select('#',pcall(function(...) return ... end,1,nil,3))":                                                  ":4\r\n",
 	} {
 		if got, err := run(t, all, text); got != want || err != nil {
-			t.Errorf("%s is answered %q, %v", text, got, err)
+			t.Errorf("%s: unexpected reply %q, %v", text, got, err)
 		}
 	}
 }
@@ -158,14 +158,14 @@ func TestDo_Values(t *testing.T) {
 
 func TestDo_BigNumber(t *testing.T) {
 	if got, err := run(t, NewMachines(time.Minute), "return {big_number='12'}"); got != "$2\r\n12\r\n" || err != nil {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("got %q, %v; want 12", got, err)
 	}
 }
 
 func TestDo_HiddenFunctions(t *testing.T) {
 	got, err := run(t, NewMachines(time.Minute), "return _G['(table)'](string,0,'x')")
 	if !strings.Contains(got, "nonexistent global variable") || err != nil {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("got %q, %v; want an error about a nonexistent global", got, err)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestDo_Garbage(t *testing.T) {
 		"local t={} for i=1,30000 do t[ARGV[1]]=i end",
 	} {
 		if got, err := run(t, all, text+" return 1", "k"); got != ":1\r\n" || err != nil {
-			t.Errorf("%s returns %q, %v", text, got, err)
+			t.Errorf("%s returned %q, %v; want 1", text, got, err)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func TestDo_MemoryLimit(t *testing.T) {
 		_, err := run(t, all, prelude+text)
 		runtime.ReadMemStats(&after)
 		if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrStopped) || allocated > 12<<20 {
-			t.Errorf("%s allocates %d bytes, and ends with %v", text, allocated, err)
+			t.Errorf("%s allocated %d bytes and returned %v, want at most 12 MiB and ErrStopped", text, allocated, err)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func TestDo_TimeLimit(t *testing.T) {
 		begun := needs.CPUTime()
 		_, err := run(t, all, text)
 		if took := needs.CPUTime() - begun; !errors.Is(err, ErrStopped) || took > 15*time.Second {
-			t.Errorf("%s ends after %v with %v", text, took, err)
+			t.Errorf("%s took %v and returned %v, want at most 15s and ErrStopped", text, took, err)
 		}
 	}
 }

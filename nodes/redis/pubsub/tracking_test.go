@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Clients that come and go read a key that never changes. They must not pile up as its readers.
+// Clients that read a key that never changes, and then disconnect, do not accumulate as its readers.
 func TestTracking_ForgetsReadersThatHaveLeft(t *testing.T) {
 	var all tracking
 	stays, key := new(tracker), []byte("k")

@@ -8,9 +8,9 @@ import (
 func TestMeasure(t *testing.T) {
 	dir := t.TempDir()
 	if u := Measure(dir); u.Free <= 0 || u.Free > u.Size {
-		t.Errorf("a writable directory has %+v", u)
+		t.Errorf("Measure of a writable directory = %+v, want some free space", u)
 	}
 	if u := Measure(filepath.Join(dir, "missing", "too")); u != (Usage{}) {
-		t.Errorf("a missing directory has %+v", u)
+		t.Errorf("Measure of a missing directory = %+v, want zero", u)
 	}
 }

@@ -15,8 +15,7 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// TestIndex compares an index with a map, through random records of many keys,
-// with and without a limit.
+// TestIndex applies random writes to an index and a map and compares them, with and without a memory limit.
 func TestIndex(t *testing.T) {
 	for _, limit := range []int64{0, 400_000} {
 		t.Run(fmt.Sprint("limit=", limit), func(t *testing.T) { testIndex(t, limit) })
@@ -28,7 +27,7 @@ func testIndex(t *testing.T, limit int64) {
 	defer x.Close()
 	r := rand.New(rand.NewPCG(1, uint64(limit)))
 	want := map[string]events.Record{}
-	var added Added // on their way, while others come and go
+	var added Added // entries being sorted in while other keys change
 	for step := range 60_000 {
 		if step == 10_000 {
 			x.Loaded()
@@ -92,7 +91,7 @@ func compare(t *testing.T, x *Index, want map[string]events.Record) {
 		}
 	}
 	if limited := x.cache.limit > 0; limited != (absent > 0) {
-		t.Fatalf("%d values are not in memory", absent)
+		t.Fatalf("%d values are not in memory, want some only if there is a limit", absent)
 	}
 }
 
@@ -114,22 +113,22 @@ func compareOrder(t *testing.T, x *Index, want map[string]events.Record) {
 	}
 }
 
-// TestClassOf checks that sizes are enough, close, and of one class each.
+// A size class is large enough, wastes little, and has a single size.
 func TestClassOf(t *testing.T) {
 	sizes := map[int]int{}
 	for n := 1; n <= maxPiece; n++ {
 		class, size := classOf(n)
 		if size < n || size%unit != 0 || class >= classes || size-n >= max(unit, n/7) {
-			t.Fatalf("%d bytes: class %d of %d", n, class, size)
+			t.Fatalf("classOf(%d) = class %d of %d bytes, which is not a close fit", n, class, size)
 		}
 		if before, ok := sizes[class]; ok && before != size {
-			t.Fatalf("class %d is of %d and of %d bytes", class, before, size)
+			t.Fatalf("class %d has two sizes, %d and %d bytes", class, before, size)
 		}
 		sizes[class] = size
 	}
 }
 
-// TestReplay checks which line stands, whatever the order.
+// Replay keeps the right line of a key, in whatever order the lines come.
 func TestReplay(t *testing.T) {
 	v := func(n byte) events.Version { return events.Version{n} }
 	rec := func(n byte, value string) segment.Line {
@@ -145,7 +144,7 @@ func TestReplay(t *testing.T) {
 	}{
 		{"newest first", []segment.Line{rec(2, "two"), rec(1, "one")}, "two"},
 		{"newest last", []segment.Line{rec(1, "one"), rec(2, "two")}, "two"},
-		{"equal: the last", []segment.Line{rec(1, "one"), rec(1, "same")}, "same"},
+		{"the last of equal versions wins", []segment.Line{rec(1, "one"), rec(1, "same")}, "same"},
 		{"dropped", []segment.Line{rec(1, "one"), drop(1)}, ""},
 		{"dropped before a newer one", []segment.Line{rec(2, "two"), drop(1)}, "two"},
 		{"back after a drop", []segment.Line{rec(2, "two"), drop(2), rec(1, "one")}, "one"},
@@ -166,13 +165,12 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestIndex_ComeAndGo puts and drops keys without a listing: what waits to be
-// sorted in does not grow with that.
-func TestIndex_ComeAndGo(t *testing.T) {
+// Putting and dropping keys without ever listing does not grow the set of unsorted entries without limit.
+func TestIndex_ChurnKeepsUnsortedEntriesBounded(t *testing.T) {
 	x := New(0, 0)
 	defer x.Close()
 	x.Loaded()
-	want, most := map[string]events.Record{}, 0
+	want, peak := map[string]events.Record{}, 0
 	for i := range 3 * maxStale {
 		r := events.Record{Key: fmt.Appendf(nil, "key %d", i%1000), Version: events.Version{1}}
 		if err := x.Set(&r, x.Hash(r.Key), 0, segment.Place{File: 1, Off: uint32(i), Size: 1}); err != nil {
@@ -183,19 +181,19 @@ func TestIndex_ComeAndGo(t *testing.T) {
 			continue
 		}
 		x.Remove(r.Key, x.Hash(r.Key))
-		most = max(most, len(x.order.added))
+		peak = max(peak, len(x.order.added))
 	}
-	if most > maxStale+10 {
-		t.Fatalf("%d entries wait to be sorted in", most)
+	if peak > maxStale+10 {
+		t.Fatalf("%d entries are unsorted, want about maxStale at most", peak)
 	}
 	compareOrder(t, x, want)
 }
 
-// TestIndex_Bytes says where the bytes of a key of 16 and a value of 100 go: what
-// redis-server 7.0 needs for the same is 208.
+// TestIndex_Bytes limits and itemizes the memory for a key of 16 bytes with a value of 100. redis-server 7.0 needs 208
+// bytes.
 func TestIndex_Bytes(t *testing.T) {
 	needs.Speed(t)
-	const keys, most = 200_000, 170
+	const keys, maxBytes = 200_000, 170
 	x := New(0, 0)
 	defer x.Close()
 	x.Loaded()
@@ -215,14 +213,14 @@ func TestIndex_Bytes(t *testing.T) {
 		runs += 4 * cap(run)
 	}
 	sum := int(x.arena.used+x.values.used) + slots + max(runs, added)
-	t.Logf("a key: entry %d, value %d, table %d, order %d bytes, %d before it is sorted in",
+	t.Logf("bytes per key: entry %d, value %d, table %d, order %d (%d while unsorted)",
 		x.arena.used/keys, x.values.used/keys, slots/keys, runs/keys, added/keys)
-	if sum > most*keys {
-		t.Fatalf("%d bytes a key, at most %d are allowed", sum/keys, most)
+	if sum > maxBytes*keys {
+		t.Fatalf("got %d bytes per key, want at most %d", sum/keys, maxBytes)
 	}
 }
 
-// TestIndex_Longest keeps the longest key and value, whose line is the longest.
+// The index can hold the longest key and value, and the position of their line.
 func TestIndex_Longest(t *testing.T) {
 	x := New(0, 0)
 	defer x.Close()
@@ -238,9 +236,8 @@ func TestIndex_Longest(t *testing.T) {
 	}
 }
 
-// TestIndex_FindsAllOfOneHash asks for keys that the table cannot tell apart: a
-// slot holds a part of a hash.
-func TestIndex_FindsAllOfOneHash(t *testing.T) {
+// A slot holds only part of a hash, so FindAll must tell colliding keys apart by comparing them.
+func TestIndex_FindAllWithCollidingHashes(t *testing.T) {
 	x := New(0, 0)
 	defer x.Close()
 	x.Loaded()
@@ -260,8 +257,8 @@ func TestIndex_FindsAllOfOneHash(t *testing.T) {
 	}
 }
 
-// TestIndex_NoMemory lets the system refuse memory: a new key is an error and leaves
-// nothing behind, a value stays on disk, what was reserved is there.
+// When the system refuses memory, a new key fails without a trace, a value stays on disk, and reserved entries can
+// still be used.
 func TestIndex_NoMemory(t *testing.T) {
 	x := New(0, 0)
 	defer x.Close()
@@ -276,7 +273,7 @@ func TestIndex_NoMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := x.find(t, "00000000"); x.InMemory(r) || x.ValueSize(r) != 1 {
-		t.Error("a value for which there is no memory is said to be there")
+		t.Error("InMemory or ValueSize is wrong for a value that got no memory")
 	}
 	x.arena.newPage = x.values.newPage
 	n := 1
@@ -291,12 +288,12 @@ func TestIndex_NoMemory(t *testing.T) {
 		}
 	}
 	if err := put(n); !errors.Is(err, ErrFull) || x.Stats().Keys != n {
-		t.Errorf("one more: %v, there are %d keys, want %d", err, x.Stats().Keys, n)
+		t.Errorf("one key too many: got %v and %d keys, want ErrFull and %d", err, x.Stats().Keys, n)
 	}
 	x.KeepPromises()
 	x.Remove([]byte("00000000"), x.Hash([]byte("00000000")))
 	if !x.Reserve(8) || x.Reserve(8) {
-		t.Error("a key that is gone makes room for one")
+		t.Error("removing a key did not free exactly one entry")
 	}
 	if err := put(n); err != nil {
 		t.Error(err)

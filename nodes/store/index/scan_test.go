@@ -113,11 +113,11 @@ func TestTable_CollidingKeys(t *testing.T) {
 		scanAll(t, x, "", 100, len(some))
 		for _, key := range some {
 			if x.Remove(key, x.Hash(key)); x.Find(key, x.Hash(key)) != 0 {
-				t.Fatalf("%q is still there", key)
+				t.Fatalf("%q is still found after Remove", key)
 			}
 		}
 		if p.count != 0 {
-			t.Errorf("%d keys were not found", p.count)
+			t.Errorf("%d keys remain after removing all", p.count)
 		}
 	}
 }

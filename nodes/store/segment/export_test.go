@@ -1,6 +1,6 @@
 package segment
 
-// What tests of the format need to see.
+// Exports for the tests of the format.
 
 // Reencode reads a line and writes it again.
 func Reencode(raw []byte) ([]byte, error) {
@@ -14,13 +14,13 @@ func Reencode(raw []byte) ([]byte, error) {
 // CRCTail is the length of what WithCRC appends.
 const CRCTail = crcTail
 
-// WithCRC makes a line of all that stands before its checksum.
+// WithCRC completes a line by appending its checksum.
 func WithCRC(body []byte) []byte {
 	sum := checksum(body)
 	return append(appendHex(append(body, crcName...), sum), '"', '}')
 }
 
-// ParseLine reads a line and forgets it.
+// ParseLine parses a line and discards the result.
 func ParseLine(raw []byte) error {
 	var l Line
 	return Parse(raw, &l)

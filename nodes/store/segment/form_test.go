@@ -6,15 +6,14 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// TestLine_Form holds which lines are read, of those whose checksum is right, and
-// how they are written.
+// TestLine_Form checks which lines with a valid checksum are accepted, and how they are encoded again.
 func TestLine_Form(t *testing.T) {
 	const version = `,"version":"01a3185d-3f76-700e-8842-d8243616cdb4"`
 	value := func(text string) string { return `{"key":"a"` + version + `,` + text }
 	key := func(text string) string { return `{` + text + version + `,"value":""` }
 	for _, tt := range []struct {
 		body    string
-		written string // "": as it was read; "-": refused
+		written string // "" for unchanged, "-" for rejected
 	}{
 		{value(`"value":"quote\" back\\ \n\r\t / é 😀` + "\u2028\x7f\""), ""},
 		{value(`"value":""`), ""},
@@ -33,7 +32,7 @@ func TestLine_Form(t *testing.T) {
 		{`{"sealed":1234,"through":1`, ""},
 		{`{"segment":1,"through":4,"at":9,"newest":"01a3185d-3f76-700e-8842-d8243616cdb4"`, ""},
 
-		// A checksum vouches for these: what they hold is kept, and written as base64.
+		// These are accepted because their checksum is valid, and are encoded as base64.
 		{value("\"value\":\"\xff\""), value(`"value64":"/w=="`)},
 		{value("\"value\":\"\x00\""), value(`"value64":"AA=="`)},
 		{value("\"value\":\"\\n\xff\""), value(`"value64":"Cv8="`)},
@@ -72,9 +71,9 @@ func TestLine_Form(t *testing.T) {
 		}
 		switch {
 		case tt.written == "-" && err == nil:
-			t.Errorf("%q is read, and written as %q", tt.body, again)
+			t.Errorf("%q was accepted and encoded as %q, want an error", tt.body, again)
 		case tt.written != "-" && string(again) != string(segment.WithCRC([]byte(tt.written)))+"\n":
-			t.Errorf("%q is written as %q, %v", tt.body, again, err)
+			t.Errorf("%q has the wrong encoding %q, %v", tt.body, again, err)
 		}
 	}
 }

@@ -10,20 +10,19 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// TestParse_Longest refuses a value that is longer than any may be.
+// Parse rejects a value longer than MaxValue.
 func TestParse_Longest(t *testing.T) {
 	for size, want := range map[int]bool{events.MaxValue: true, events.MaxValue + 1: false} {
 		r := events.Record{Key: []byte("k"), Version: events.LastAt(time.Now()), Value: bytes.Repeat([]byte("v"), size)}
 		l := segment.Line{Synced: segment.NoMark, Record: r}
 		line := l.AppendTo(nil)
 		if err := segment.Parse(line[:len(line)-1], &l); (err == nil) != want {
-			t.Errorf("%d bytes: %v", size, err)
+			t.Errorf("%d bytes: got %v, want an error only above MaxValue", size, err)
 		}
 	}
 }
 
-// FuzzLine reads any bytes as a line: what is written for what was accepted is
-// JSON, and reads the same.
+// FuzzLine checks that every accepted line is encoded as valid JSON, and that the encoding is stable.
 func FuzzLine(f *testing.F) {
 	for _, seed := range []string{
 		`{"key":"greeting","version":"01a3185d-3f76-700e-8842-d8243616cdb4","value":"hello \"you\"","synced":0,"crc":"6e1c2a9c"}`,
@@ -40,13 +39,13 @@ func FuzzLine(f *testing.F) {
 	f.Add([]byte(`{"segment":1,"through":4,"at":9,"newest":"01a3185d-3f76-700e-8842-d8243616cdb4"`))
 	f.Add([]byte(`{"sealed":1234,"through":1`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		raw := segment.WithCRC(bytes.Clone(body)) // else hardly any would be looked at
+		raw := segment.WithCRC(bytes.Clone(body)) // otherwise nearly all inputs would fail the checksum
 		again, err := segment.Reencode(raw)
 		if err != nil {
 			return
 		}
 		if !json.Valid(again) {
-			t.Fatalf("%q is written as %q, which is no JSON", raw, again)
+			t.Fatalf("%q is encoded as %q, which is not JSON", raw, again)
 		}
 		same, err := segment.Reencode(bytes.TrimSuffix(again, []byte("\n")))
 		if err != nil || !bytes.Equal(same, again) {

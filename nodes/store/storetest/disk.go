@@ -25,9 +25,9 @@ type Disk struct {
 	names    map[string]*inode // as programs see them
 	durable  map[string]*inode // as they are after a power loss
 	pending  []rename          // not yet durable
-	folders  map[string]bool   // whether each is durable
+	dirs     map[string]bool   // whether each directory is durable
 	locks    map[string]*lock
-	room     int64 // bytes that may still be written, -1: any number
+	free     int64 // bytes that may still be written, or -1 for unlimited
 	capacity int64 // of all files together, 0: unlimited
 	fault    func(Step) error
 	steps    int
@@ -54,8 +54,8 @@ type rename struct {
 
 // NewDisk returns an empty disk with unlimited space.
 func NewDisk() *Disk {
-	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, folders: map[string]bool{},
-		locks: map[string]*lock{}, room: -1}
+	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, dirs: map[string]bool{},
+		locks: map[string]*lock{}, free: -1}
 }
 
 // SetFault calls f before every later step, and fails the step with its error. A failed write is partial.
@@ -70,21 +70,21 @@ func (d *Disk) SetSyncTime(t time.Duration) { d.syncTime.Store(int64(t)) }
 
 func (d *Disk) awaitSync() { time.Sleep(time.Duration(d.syncTime.Load())) }
 
-// SetRoom sets the free space to n bytes, or to unlimited if n is negative.
-func (d *Disk) SetRoom(n int64) {
+// SetFreeSpace sets the free space to n bytes, or to unlimited if n is negative.
+func (d *Disk) SetFreeSpace(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.room = n
+	d.free = n
 }
 
-// SetCapacity limits the size of all files together. Unlike with SetRoom, removing a file frees its space.
+// SetCapacity limits the size of all files together. Unlike with SetFreeSpace, removing a file frees its space.
 func (d *Disk) SetCapacity(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.capacity = n
 }
 
-// Steps is how many steps there were.
+// Steps returns the number of steps so far.
 func (d *Disk) Steps() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,7 +105,7 @@ func (d *Disk) Killed() *Disk {
 		after.names[name] = &inode{data: slices.Clone(n.data), durable: slices.Clone(n.data)}
 	}
 	after.durable = maps.Clone(after.names)
-	after.folders = maps.Clone(d.folders)
+	after.dirs = maps.Clone(d.dirs)
 	return after
 }
 
@@ -122,13 +122,13 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 	}
 	after := NewDisk()
 	after.capacity = d.capacity
-	for _, folder := range slices.Sorted(maps.Keys(d.folders)) {
-		_, above := d.folders[filepath.Dir(folder)]
-		if (d.folders[folder] || r.IntN(2) == 0) && (!above || after.folders[filepath.Dir(folder)]) {
-			after.folders[folder] = true
+	for _, path := range slices.Sorted(maps.Keys(d.dirs)) {
+		_, hasParent := d.dirs[filepath.Dir(path)]
+		if (d.dirs[path] || r.IntN(2) == 0) && (!hasParent || after.dirs[filepath.Dir(path)]) {
+			after.dirs[path] = true
 			continue
 		}
-		maps.DeleteFunc(names, func(name string, _ *inode) bool { return within(name, folder) })
+		maps.DeleteFunc(names, func(name string, _ *inode) bool { return within(name, path) })
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		data := names[name].afterPowerLoss(r)
@@ -195,17 +195,17 @@ func (d *Disk) MkdirAll(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, there := d.folders[dir]; there {
+		if _, exists := d.dirs[dir]; exists {
 			break
 		}
-		d.folders[dir] = false
+		d.dirs[dir] = false
 	}
 	return nil
 }
 
 // within reports whether name is below a directory.
-func within(name, folder string) bool {
-	return strings.HasPrefix(name, folder+string(filepath.Separator))
+func within(name, path string) bool {
+	return strings.HasPrefix(name, path+string(filepath.Separator))
 }
 
 // Lock takes a lock, which does not survive Killed or PowerLost.
@@ -363,8 +363,8 @@ func (d dir) Sync() error {
 		}
 		return done
 	})
-	for folder := range d.disk.folders {
-		d.disk.folders[folder] = d.disk.folders[folder] || here(folder)
+	for path := range d.disk.dirs {
+		d.disk.dirs[path] = d.disk.dirs[path] || here(path)
 	}
 	return nil
 }

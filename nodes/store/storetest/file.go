@@ -99,16 +99,16 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 		return len(b) / 2, err
 	}
 	if f.disk.capacity > 0 {
-		f.disk.room = max(0, f.disk.capacity-f.disk.size())
+		f.disk.free = max(0, f.disk.capacity-f.disk.size())
 	}
-	if grow := off + int64(len(b)) - int64(len(f.inode.data)); grow > 0 && f.disk.room >= 0 {
-		if grow > f.disk.room {
-			n := len(b) - int(grow-f.disk.room)
+	if grow := off + int64(len(b)) - int64(len(f.inode.data)); grow > 0 && f.disk.free >= 0 {
+		if grow > f.disk.free {
+			n := len(b) - int(grow-f.disk.free)
 			f.inode.write(b[:n], off)
-			f.disk.room = 0
+			f.disk.free = 0
 			return n, fmt.Errorf("write %s: %w", f.name, syscall.ENOSPC)
 		}
-		f.disk.room -= grow
+		f.disk.free -= grow
 	}
 	f.inode.write(b, off)
 	return len(b), nil
@@ -141,8 +141,8 @@ func (f *file) Truncate(size int64) error {
 	if err := f.disk.step("truncate", f.name); err != nil {
 		return err
 	}
-	if f.disk.room >= 0 {
-		f.disk.room += max(0, int64(len(f.inode.data))-size)
+	if f.disk.free >= 0 {
+		f.disk.free += max(0, int64(len(f.inode.data))-size)
 	}
 	f.inode.truncate(size)
 	return nil

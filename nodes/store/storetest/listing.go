@@ -38,13 +38,13 @@ func testListPages(t *testing.T, h *Harness) {
 		after = keys[len(keys)-1].Key
 	}
 	if keys, more, _ := h.Store.List([]byte("b/"), []byte("a"), 200); len(keys) != 100 || more {
-		t.Fatalf("behind a: %d keys, more %v", len(keys), more)
+		t.Fatalf("after a: got %d keys, more = %v; want 100 and false", len(keys), more)
 	}
 	if keys, more, _ := h.Store.List([]byte("b/"), []byte("c"), 200); len(keys) != 0 || more {
-		t.Fatalf("behind c: %d keys, more %v", len(keys), more)
+		t.Fatalf("after c: got %d keys, more = %v; want 0 and false", len(keys), more)
 	}
 	if keys, more, _ := h.Store.List(nil, nil, 0); len(keys) != 0 || !more {
-		t.Fatalf("none: %d keys, more %v", len(keys), more)
+		t.Fatalf("limit 0: got %d keys, more = %v; want 0 and true", len(keys), more)
 	}
 }
 
@@ -57,7 +57,7 @@ func testListLiveOnly(t *testing.T, h *Harness) {
 	r := h.PutUntil("e", "vvv", 2*time.Second)
 	keys, _, _ := h.Store.List([]byte("e"), nil, 1)
 	if len(keys) != 1 || keys[0].Version != r.Version || keys[0].Expires != r.Expires || keys[0].Bytes != 3 {
-		t.Fatalf("got %v, want what %v says", keys, r)
+		t.Fatalf("got %v, want the version, expiry and size of %v", keys, r)
 	}
 	for _, want := range []string{"a b d e", "a d e", "a d"} {
 		if got := h.Keys(""); got != want {
@@ -85,7 +85,7 @@ func testScan(t *testing.T, h *Harness) {
 			t.Fatalf("scan: more %v, %v", more, err)
 		}
 		wantScanned(t, got, want)
-		h.Advance(time.Minute) // what has expired stays
+		h.Advance(time.Minute) // expired records are still scanned
 		h.Store.Stats()
 	}
 }
@@ -134,7 +134,7 @@ func testScanPages(t *testing.T, h *Harness) {
 	}
 	wantScanned(t, got, want)
 	if some, more, err := h.Store.Scan(nil, 0); len(some) != 0 || !more || err != nil {
-		t.Fatalf("none: %d records, more %v, %v", len(some), more, err)
+		t.Fatalf("limit 0: got %d records, more = %v, %v; want 0 and true", len(some), more, err)
 	}
 }
 
@@ -183,13 +183,13 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 			want.Bytes += int64(len(k.Key)) + k.Bytes
 		}
 		if got := h.Store.Stats(); got != want || err != nil {
-			t.Fatalf("step %d: stats say %v, the listing %v, %v", i, got, want, err)
+			t.Fatalf("step %d: Stats() = %v, but the listing adds up to %v, %v", i, got, want, err)
 		}
 	}
 }
 
-// testScanned checks that ListByHash returns each unchanged key once, despite writes between pages.
-func testScanned(t *testing.T, h *Harness) {
+// testListByHash checks that ListByHash returns each unchanged key once, despite writes between pages.
+func testListByHash(t *testing.T, h *Harness) {
 	const keys = 3000
 	want := map[string]bool{}
 	var records []events.Record
@@ -213,7 +213,7 @@ func testScanned(t *testing.T, h *Harness) {
 		}
 		for _, k := range some {
 			if seen[string(k.Key)] || k.Bytes != 1 {
-				t.Fatalf("page %d: %s with %d bytes, again or wrongly", page, k.Key, k.Bytes)
+				t.Fatalf("page %d: %s with %d bytes is a duplicate or has the wrong size", page, k.Key, k.Bytes)
 			}
 			seen[string(k.Key)] = true
 		}
@@ -226,7 +226,7 @@ func testScanned(t *testing.T, h *Harness) {
 	}
 	for key := range want {
 		if !seen[key] {
-			t.Errorf("%s was there all the time and is not found", key)
+			t.Errorf("%s existed throughout the scan but was not listed", key)
 		}
 	}
 	if len(seen) != len(want) {

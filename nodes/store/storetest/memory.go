@@ -19,7 +19,7 @@ type Memory struct {
 	wake   chan struct{} // holds a token while requests wait, or once it is closed
 	writer sync.WaitGroup
 
-	waits   sync.Mutex // guards waiting and closed
+	queueMu sync.Mutex // guards waiting and closed
 	waiting []request
 	closed  bool
 
@@ -27,14 +27,14 @@ type Memory struct {
 	records map[string]events.Record
 	newest  events.Version
 
-	reserved events.Version
-	filled   bool
-	ended    time.Time
-	others   map[string]events.Version
-	origin   events.Origin
-	maps     []events.Cluster
-	mapID    events.MapID // the current map
-	next     events.Record
+	reserved     events.Version
+	filled       bool
+	watermark    time.Time
+	peerVersions map[string]events.Version
+	origin       events.Origin
+	maps         []events.Cluster
+	mapID        events.MapID // the current map
+	next         events.Record
 }
 
 // request is one queued call.
@@ -82,8 +82,8 @@ func (m *Memory) queue(do func() error, done func(error)) {
 
 // push reports false once the store is closed.
 func (m *Memory) push(r request) bool {
-	m.waits.Lock()
-	defer m.waits.Unlock()
+	m.queueMu.Lock()
+	defer m.queueMu.Unlock()
 	if m.closed {
 		return false
 	}
@@ -102,8 +102,8 @@ func (m *Memory) signal() {
 
 // take removes all queued requests, and reports whether the store is open.
 func (m *Memory) take() (batch []request, open bool) {
-	m.waits.Lock()
-	defer m.waits.Unlock()
+	m.queueMu.Lock()
+	defer m.queueMu.Unlock()
 	batch = m.waiting
 	m.waiting = nil
 	return batch, !m.closed
@@ -248,7 +248,7 @@ func (m *Memory) SavePeerVersions(newest map[string]events.Version, done func(er
 	m.queue(func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.others = newest
+		m.peerVersions = newest
 		return nil
 	}, done)
 }
@@ -257,7 +257,7 @@ func (m *Memory) SavePeerVersions(newest map[string]events.Version, done func(er
 func (m *Memory) PeerVersions() map[string]events.Version {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.others
+	return m.peerVersions
 }
 
 // ChangeOrigin applies change to the store's origin; see [store.Journal.ChangeOrigin].
@@ -296,7 +296,7 @@ func (m *Memory) MarkFilled() error {
 	return <-done
 }
 
-// Maps are those set last.
+// Maps returns the maps last set.
 func (m *Memory) Maps() []events.Cluster {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -353,8 +353,8 @@ func (m *Memory) Scan(after []byte, limit int) (records []events.Record, more bo
 // AdvanceExpiryWatermark notes that values have expired up to t.
 func (m *Memory) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	m.mu.Lock()
-	if t.After(m.ended) {
-		m.ended = t
+	if t.After(m.watermark) {
+		m.watermark = t
 	}
 	m.mu.Unlock()
 	done(nil)
@@ -364,7 +364,7 @@ func (m *Memory) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 func (m *Memory) ExpiryWatermark() time.Time {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.ended
+	return m.watermark
 }
 
 // Forget does nothing, because Memory keeps all tombstones.
@@ -372,10 +372,10 @@ func (m *Memory) Forget(events.Version) {}
 
 // Close completes the queued changes. Reads still work afterwards.
 func (m *Memory) Close() error {
-	m.waits.Lock()
+	m.queueMu.Lock()
 	m.closed = true
 	m.signal()
-	m.waits.Unlock()
+	m.queueMu.Unlock()
 	m.writer.Wait()
 	return nil
 }

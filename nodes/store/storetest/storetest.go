@@ -55,7 +55,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"Get/Unknown", testUnknown},
 		{"Get/Overwritten", testOverwritten},
 		{"Get/Tombstone", testTombstone},
-		{"Get/BroughtAnew", testBroughtAnew},
+		{"Get/NewBallot", testNewBallot},
 		{"Get/AnyBytes", testAnyBytes},
 		{"Get/All", testGetAll},
 		{"Apply/InOrder", testInOrder},
@@ -70,7 +70,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"List/LiveOnly", testListLiveOnly},
 		{"Scan/TombstonesToo", testScan},
 		{"Scan/Pages", testScanPages},
-		{"Scanned", testScanned},
+		{"ListByHash", testListByHash},
 		{"Stats/Expiry", testStatsExpiry},
 		{"Stats/ManyOverwrites", testStatsOverwrites},
 		{"Newest", testNewest},
@@ -115,8 +115,8 @@ func testTombstone(t *testing.T, h *Harness) {
 	h.Want(h.Delete("never there"))
 }
 
-// testBroughtAnew checks that a record keeps its write version when it is stored under a new ballot.
-func testBroughtAnew(t *testing.T, h *Harness) {
+// testNewBallot checks that a record keeps its write version when it is stored under a new ballot.
+func testNewBallot(t *testing.T, h *Harness) {
 	written := h.Put("k", "v")
 	for range 2 {
 		again := written.Under(h.Clock.Next())
@@ -126,7 +126,7 @@ func testBroughtAnew(t *testing.T, h *Harness) {
 		h.Want(again)
 		keys, _, err := h.Store.List(nil, nil, 1)
 		if err != nil || len(keys) != 1 || keys[0].Version != written.Version {
-			t.Fatalf("the list says %v, %v, want version %s", keys, err, written.Version)
+			t.Fatalf("List = %v, %v; want version %s", keys, err, written.Version)
 		}
 		if newest := h.Store.Newest(); newest != again.Version {
 			t.Fatalf("the newest version is %s, want %s", newest, again.Version)
@@ -176,10 +176,10 @@ func testGetAll(t *testing.T, h *Harness) {
 		}
 	}
 	keys = append(keys, keys[0])
-	answered := make([]int, len(keys))
+	calls := make([]int, len(keys))
 	records := make([]events.Record, len(keys))
 	each := func(i int, got events.Record, err error) {
-		answered[i]++
+		calls[i]++
 		records[i] = got
 		if err != nil {
 			t.Errorf("%s: %v", keys[i], err)
@@ -188,12 +188,12 @@ func testGetAll(t *testing.T, h *Harness) {
 	h.Store.GetAll(keys, nil, each)
 	for i, got := range records {
 		if want, err := h.Store.Get(keys[i]); !Same(got, want) || err != nil {
-			t.Errorf("%s: got %v, alone %v, %v", keys[i], got, want, err)
+			t.Errorf("%s: GetAll returned %v, but Get %v, %v", keys[i], got, want, err)
 		}
 	}
-	for i, n := range answered {
+	for i, n := range calls {
 		if n != 1 {
-			t.Errorf("%s is answered %d times", keys[i], n)
+			t.Errorf("the callback for %s was called %d times, want 1", keys[i], n)
 		}
 	}
 	sizes := make([]int, len(keys))
@@ -201,7 +201,7 @@ func testGetAll(t *testing.T, h *Harness) {
 	for i, got := range records {
 		want, err := h.Store.Get(keys[i])
 		if sizes[i] != len(want.Value) {
-			t.Errorf("%s: said to have %d bytes, has %d", keys[i], sizes[i], len(want.Value))
+			t.Errorf("%s: got size %d, want %d", keys[i], sizes[i], len(want.Value))
 		}
 		if i%8 != 0 {
 			want.Value = nil
@@ -210,7 +210,7 @@ func testGetAll(t *testing.T, h *Harness) {
 			t.Errorf("%s: got %v, %v, want %v", keys[i], got, err, want)
 		}
 	}
-	h.Store.GetAll(nil, nil, func(int, events.Record, error) { t.Error("nothing asked, but answered") })
+	h.Store.GetAll(nil, nil, func(int, events.Record, error) { t.Error("GetAll of no keys called the callback") })
 }
 
 func testInOrder(t *testing.T, h *Harness) {
@@ -278,7 +278,7 @@ func testCallerReusesSlices(t *testing.T, h *Harness) {
 	h.Put("key", "other")
 	h.Delete("key")
 	if !Same(got, want) {
-		t.Fatalf("what was read first changed to %v", got)
+		t.Fatalf("a record returned earlier changed to %v", got)
 	}
 }
 
@@ -322,7 +322,7 @@ func testConcurrent(t *testing.T, h *Harness) {
 			for i := range each {
 				err := h.Apply(appending(h, "counter", "x"), appending(h, fmt.Sprint("own", w), "y"))
 				if r, _ := h.Store.Get(fmt.Append(nil, "own", w)); err != nil || len(r.Value) != i+1 {
-					t.Errorf("writer %d reads %d of its %d, %v", w, len(r.Value), i+1, err)
+					t.Errorf("writer %d read %d bytes, want %d: %v", w, len(r.Value), i+1, err)
 				}
 			}
 		})

@@ -9,10 +9,10 @@ import (
 )
 
 func TestWeaknesses(t *testing.T) {
-	sound := jetstream.StreamConfig{Replicas: 3, Discard: jetstream.DiscardNew, MaxBytes: 1 << 20, MaxMsgs: 9}
+	safe := jetstream.StreamConfig{Replicas: 3, Discard: jetstream.DiscardNew, MaxBytes: 1 << 20, MaxMsgs: 9}
 	state := jetstream.StreamState{Bytes: 1 << 19, Msgs: 7}
-	if got := weaknesses(&sound, &state); len(got) > 0 {
-		t.Errorf("of a sound one: %q", got)
+	if got := weaknesses(&safe, &state); len(got) > 0 {
+		t.Errorf("a safe configuration has the weaknesses %q, want none", got)
 	}
 	for want, change := range map[string]func(*jetstream.StreamConfig){
 		"one replica":             func(c *jetstream.StreamConfig) { c.Replicas = 1 },
@@ -31,7 +31,7 @@ func TestWeaknesses(t *testing.T) {
 		"no_ack":                  func(c *jetstream.StreamConfig) { c.NoAck = true },
 		"max_consumers":           func(c *jetstream.StreamConfig) { c.MaxConsumers = 1 },
 	} {
-		c := sound
+		c := safe
 		change(&c)
 		if got := weaknesses(&c, &state); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("got %q, want %q", got, want)

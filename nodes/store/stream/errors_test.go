@@ -12,12 +12,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// TestMeaningOf has errors as the server words them: some codes say something else than their class.
-func TestMeaningOf(t *testing.T) {
+// TestClassify uses the server's own errors, because some have an HTTP code that is misleading about their class.
+func TestClassify(t *testing.T) {
 	for id, want := range map[server.ErrorIdentifier]errClass{
 		server.JSClusterNotAvailErr:                   classRetry,
 		server.JSClusterNotLeaderErr:                  classRetry,
-		server.JSClusterNoPeersErrF:                   classRetry, // one of three servers is away
+		server.JSClusterNoPeersErrF:                   classRetry, // one of three servers is down
 		server.JSMaximumConsumersLimitErr:             classRetry,
 		server.JSStreamDuplicateMessageConflict:       classRetry,
 		server.JSStreamTooManyRequests:                classRetry,
@@ -32,7 +32,7 @@ func TestMeaningOf(t *testing.T) {
 		server.JSClusterRequiredErr:                   classFatal,
 		server.JSStreamSubjectOverlapErr:              classFatal,
 		server.JSStreamSealedErr:                      classFatal,
-		server.JSStreamNotFoundErr:                    classRetry, // it was made just now
+		server.JSStreamNotFoundErr:                    classRetry, // it may have been created just now
 		server.JSAccountResourcesExceededErr:          classFull,
 		server.JSInsufficientResourcesErr:             classFull,
 		server.JSMemoryResourcesExceededErr:           classFull,
@@ -43,9 +43,9 @@ func TestMeaningOf(t *testing.T) {
 		server.JSStreamWrongLastSequenceConstantErr:   classConflict,
 		server.JSStreamNotMatchErr:                    classConflict,
 	} {
-		said := server.ApiErrors[id]
-		if got := classify(&jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}); got != want {
-			t.Errorf("%d %s: %d, want %d", said.ErrCode, said.Description, got, want)
+		apiErr := server.ApiErrors[id]
+		if got := classify(&jetstream.APIError{Code: apiErr.Code, ErrorCode: jetstream.ErrorCode(apiErr.ErrCode)}); got != want {
+			t.Errorf("%d %s: got class %d, want %d", apiErr.ErrCode, apiErr.Description, got, want)
 		}
 	}
 	for err, want := range map[error]errClass{
@@ -56,32 +56,32 @@ func TestMeaningOf(t *testing.T) {
 		&finalError{errors.New("it is not to be")}: classFatal,
 	} {
 		if got := classify(err); got != want {
-			t.Errorf("%v: %d, want %d", err, got, want)
+			t.Errorf("%v: got class %d, want %d", err, got, want)
 		}
 	}
 }
 
-// TestPersist_StreamNotFound: a server may not know a stream yet that was made just now, and is asked again; one that
-// stays away was deleted.
+// "Stream not found" is retried for a while, because a server may not know a new stream yet. If it persists, the stream
+// was deleted.
 func TestPersist_StreamNotFound(t *testing.T) {
-	said := server.ApiErrors[server.JSStreamNotFoundErr]
-	missing := &jetstream.APIError{Code: said.Code, ErrorCode: jetstream.ErrorCode(said.ErrCode)}
-	for lasts, want := range map[time.Duration]error{5 * time.Second: nil, time.Hour: jetstream.ErrStreamNotFound} {
+	apiErr := server.ApiErrors[server.JSStreamNotFoundErr]
+	missing := &jetstream.APIError{Code: apiErr.Code, ErrorCode: jetstream.ErrorCode(apiErr.ErrCode)}
+	for outage, want := range map[time.Duration]error{5 * time.Second: nil, time.Hour: jetstream.ErrStreamNotFound} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLog(Options{})
 			defer l.stop()
 			begun := time.Now()
 			err := l.persist(t.Context(), "find it", func(context.Context) error {
 				switch since := time.Since(begun); {
-				case since < time.Minute: // the servers start
+				case since < time.Minute: // the servers are starting
 					return jetstream.ErrNoStreamResponse
-				case since < time.Minute+lasts:
+				case since < time.Minute+outage:
 					return missing
 				}
 				return nil
 			})
 			if took := time.Since(begun); !errors.Is(err, want) || took > time.Minute+2*knownWithin {
-				t.Errorf("missing for %v: %v after %v", lasts, err, took)
+				t.Errorf("stream missing for %v: unexpected result %v after %v", outage, err, took)
 			}
 		})
 	}

@@ -34,15 +34,15 @@ func jetStream(t *testing.T, conn *nats.Conn) (jetstream.JetStream, jetstream.St
 	return js, s
 }
 
-// TestOpen_Again finds everything once more, however it was written, and what was said beside it.
-func TestOpen_Again(t *testing.T) {
+// After reopening, the journal has every kind of record, and its metadata.
+func TestOpen_Reopen(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
 	long := strings.Repeat("long", events.MaxValue/4)
 	want := []events.Record{h.Put("a", "1"), h.Put("b", long), h.PutUntil("c", "3", 1000*time.Hour), h.Delete("d")}
 	h.Put("e", "5")
 	h.Drop("e")
-	var changes []events.Change // more than one message holds
+	var changes []events.Change // too large for one message
 	for i := range 5 {
 		r := events.Record{Key: fmt.Append(nil, "long", i), Value: []byte(long), Version: h.Clock.Next()}
 		want, changes = append(want, r), append(changes, storetest.Write(r))
@@ -65,8 +65,8 @@ func TestOpen_Again(t *testing.T) {
 	}
 }
 
-// TestOpen_PartsOfABatch: a batch that was cut off between two of its messages was never confirmed.
-func TestOpen_PartsOfABatch(t *testing.T) {
+// A batch that was interrupted between two of its messages was never acknowledged, and is ignored.
+func TestOpen_IgnoresIncompleteBatch(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
 	first := h.Put("k", "first")
@@ -97,12 +97,12 @@ func TestOpen_PartsOfABatch(t *testing.T) {
 		h.Want(r)
 	}
 	if keys := h.Keys(""); keys != "alone k one two" {
-		t.Errorf("there are %s", keys)
+		t.Errorf("got the keys %s, want those of the complete batches", keys)
 	}
 }
 
-// TestOpen_ShutsOthersOut: whoever had the stream open before writes nothing any more, and is told why.
-func TestOpen_ShutsOthersOut(t *testing.T) {
+// Opening a stream fences off its previous writer, whose writes then fail with the reason.
+func TestOpen_FencesPreviousWriter(t *testing.T) {
 	t.Parallel()
 	conn := serve(t)
 	old := open(t, conn, "linux", store.Options{})
@@ -111,13 +111,13 @@ func TestOpen_ShutsOthersOut(t *testing.T) {
 	js, _ := jetStream(t, conn)
 	leases, err := js.KeyValue(t.Context(), "dht_three")
 	if err == nil {
-		err = leases.Delete(t.Context(), "linux") // as when it was not renewed in time
+		err = leases.Delete(t.Context(), "linux") // as if it had not been renewed in time
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	o := options(conn, "linux", store.Options{})
-	o.Lease = time.Second // it waits so long
+	o.Lease = time.Second // Open waits this long
 	next, err := stream.Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -130,12 +130,12 @@ func TestOpen_ShutsOthersOut(t *testing.T) {
 	err = zombie.Apply(storetest.Write(events.Record{Key: []byte("k"), Value: []byte("late"), Version: h.Clock.Next()}))
 	if !errors.Is(err, events.ErrStopped) ||
 		!strings.Contains(err.Error(), "another process is writing to stream dht_three_linux") {
-		t.Errorf("the old one is told %v", err)
+		t.Errorf("a write by the old process: got %v, want ErrStopped with the reason", err)
 	}
 	select {
 	case <-old.Failed():
 	case <-time.After(20 * time.Second):
-		t.Error("the old one does not ask for its end")
+		t.Error("the old journal did not close Failed()")
 	}
 	h.Want(after)
 	h.Want(h.Put("k", "newer"))
@@ -151,14 +151,14 @@ func TestOpen_AnotherOwner(t *testing.T) {
 	}
 }
 
-// TestAppend_StreamIsFull: what does not fit is refused, and nothing else; there is room again when there is.
+// A write that does not fit into the stream is refused without other effects. Writes resume when the limit is raised.
 func TestAppend_StreamIsFull(t *testing.T) {
 	conn := serve(t)
 	s := open(t, conn, "linux", store.Options{})
 	h := storetest.NewHarness(t, s)
 	before := h.Put("k", "v")
-	js, held := jetStream(t, conn)
-	config := held.CachedInfo().Config
+	js, natsStream := jetStream(t, conn)
+	config := natsStream.CachedInfo().Config
 	limit := func(bytes int64) {
 		config.MaxBytes = bytes
 		if _, err := js.UpdateStream(t.Context(), config); err != nil {
@@ -168,24 +168,24 @@ func TestAppend_StreamIsFull(t *testing.T) {
 	limit(10_000)
 	long := events.Record{Key: []byte("long"), Value: make([]byte, 20_000), Version: h.Clock.Next()}
 	if err := h.Apply(storetest.Write(long)); !errors.Is(err, events.ErrReadOnly) || s.Ready() == nil {
-		t.Fatalf("a full stream: %v, ready: %v", err, s.Ready())
+		t.Fatalf("on a full stream: Apply = %v, Ready = %v; want ErrReadOnly", err, s.Ready())
 	}
 	h.Want(before)
 	h.WantUnknown("long")
 	limit(-1)
 	if err := h.Apply(storetest.Write(long)); err != nil || s.Ready() != nil {
-		t.Fatalf("with room again: %v, ready: %v", err, s.Ready())
+		t.Fatalf("without the limit: Apply = %v, Ready = %v; want nil", err, s.Ready())
 	}
 	h.Want(long)
 }
 
-// TestAppend_StreamIsGone: writes end, but perhaps the process has the only copy that is left.
+// If the stream is deleted or replaced, writes stop. The process keeps running, because it may have the only copy left.
 func TestAppend_StreamIsGone(t *testing.T) {
 	t.Parallel()
-	for name, harm := range map[string]func(context.Context, jetstream.JetStream, jetstream.StreamConfig) error{
-		"was deleted, and somebody listens": func(
+	for name, damage := range map[string]func(context.Context, jetstream.JetStream, jetstream.StreamConfig) error{
+		"was deleted, with a subscriber": func(
 			ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) error {
-			_, err := js.Conn().SubscribeSync("dht.>") // or the server would say at once that nobody does
+			_, err := js.Conn().SubscribeSync("dht.>") // prevents an immediate "no responders" error
 			return errors.Join(err, js.DeleteStream(ctx, c.Name))
 		},
 		"was deleted": func(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) error {
@@ -193,8 +193,8 @@ func TestAppend_StreamIsGone(t *testing.T) {
 		},
 		"was replaced": func(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) error {
 			err := js.DeleteStream(ctx, c.Name)
-			_, made := js.CreateStream(ctx, c)
-			return errors.Join(err, made)
+			_, createErr := js.CreateStream(ctx, c)
+			return errors.Join(err, createErr)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -202,26 +202,26 @@ func TestAppend_StreamIsGone(t *testing.T) {
 			s := open(t, conn, "linux", store.Options{})
 			h := storetest.NewHarness(t, s)
 			before := h.Put("k", "v")
-			js, held := jetStream(t, conn)
-			if err := harm(t.Context(), js, held.CachedInfo().Config); err != nil {
+			js, natsStream := jetStream(t, conn)
+			if err := damage(t.Context(), js, natsStream.CachedInfo().Config); err != nil {
 				t.Fatal(err)
 			}
 			err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
-			said, _, _ := strings.Cut(name, ",")
-			if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), said) {
-				t.Errorf("got %v", err)
+			want, _, _ := strings.Cut(name, ",")
+			if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want ErrStopped with the reason", err)
 			}
 			h.Want(before)
 			select {
 			case <-s.Failed():
-				t.Error("the process is to end")
+				t.Error("Failed() is closed, but the process must keep running")
 			default:
 			}
 		})
 	}
 }
 
-// TestClean_KeepsTheStreamSmall writes a few keys again and again, beside some that stay.
+// The stream stays small while a few keys are overwritten repeatedly and others never change.
 func TestClean_KeepsTheStreamSmall(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, nil)
@@ -238,7 +238,7 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 		h.Delete(key)
 	}
 	h.Advance(time.Hour)
-	_, held := jetStream(t, conn)
+	_, natsStream := jetStream(t, conn)
 	value := string(bytes.Repeat([]byte("y"), 100_000))
 	written := 0
 	for i := range 400 {
@@ -248,17 +248,17 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 	}
 	live := h.Store.Stats().Bytes
 	needs.Eventually(t, func() error {
-		info, err := held.Info(t.Context())
+		info, err := natsStream.Info(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if int64(info.State.Bytes) < live*5/2+16<<20 {
 			return nil
 		}
-		return fmt.Errorf("the stream has %d bytes, of which %d live", info.State.Bytes, live)
+		return fmt.Errorf("the stream still has %d bytes for %d live bytes", info.State.Bytes, live)
 	})
 	if written < 30<<20 {
-		t.Fatal("that was too little to be cleaned")
+		t.Fatal("the test wrote too little to trigger cleaning")
 	}
 	newest := h.Store.Newest()
 	if err := h.Store.Close(); err != nil {
@@ -273,28 +273,28 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 	}
 	records, _, err := h.Store.Scan(nil, 1000)
 	if err != nil || len(records) > len(want) {
-		t.Errorf("%d records are left, %v: tombstones should have gone", len(records), err)
+		t.Errorf("%d records are left, %v; want the tombstones removed", len(records), err)
 	}
 }
 
-// TestOpen_InUse: a second process of the same name is refused, and disturbs nothing.
+// A second process with the same node name is refused, and does not disturb the first.
 func TestOpen_InUse(t *testing.T) {
 	t.Parallel()
 	conn := serve(t)
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
 	_, err := stream.Open(t.Context(), options(conn, "linux", store.Options{}))
 	if !errors.Is(err, events.ErrLocked) || !strings.Contains(err.Error(), "node linux runs on") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrLocked with the holder's location", err)
 	}
 	h.Want(h.Put("k", "v"))
 }
 
 func deleteConsumers(t *testing.T, conn *nats.Conn) {
 	t.Helper()
-	_, held := jetStream(t, conn)
-	names := held.ConsumerNames(t.Context())
+	_, natsStream := jetStream(t, conn)
+	names := natsStream.ConsumerNames(t.Context())
 	for name := range names.Name() {
-		if err := held.DeleteConsumer(t.Context(), name); err != nil {
+		if err := natsStream.DeleteConsumer(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -303,7 +303,7 @@ func deleteConsumers(t *testing.T, conn *nats.Conn) {
 	}
 }
 
-// TestOpen_Standby: whoever stands by has what was written, as soon as the active one has gone or was cut off.
+// A standby takes over with all writes as soon as the active process stops or is disconnected.
 func TestOpen_Standby(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -322,7 +322,7 @@ func TestOpen_Standby(t *testing.T) {
 				}
 				defer own.Close()
 				o := options(own, "linux", store.Options{})
-				o.Lease = 0 // the usual
+				o.Lease = 0 // the default
 				active, err := stream.Open(t.Context(), o)
 				if err != nil {
 					t.Fatal(err)
@@ -342,13 +342,13 @@ func TestOpen_Standby(t *testing.T) {
 				for i := range 100 {
 					want = append(want, h.Put(fmt.Sprint("k", i%70), strings.Repeat("v", i)))
 					if i == 50 {
-						deleteConsumers(t, conn) // the one that follows gets another one
+						deleteConsumers(t, conn) // the standby must create a new consumer
 					}
 				}
 				want = want[len(want)-70:]
 				select {
 				case <-standby:
-					t.Fatal("there are two")
+					t.Fatal("the standby took over while the active process was running")
 				default:
 				}
 				begun := time.Now()
@@ -359,14 +359,14 @@ func TestOpen_Standby(t *testing.T) {
 				}
 				h.Store = <-standby
 				if took := time.Since(begun); took > 5*time.Second {
-					t.Errorf("it took %v", took)
+					t.Errorf("the takeover took %v, want at most 5s", took)
 				}
 				for _, r := range want {
 					h.Want(r)
 				}
 				h.Want(h.Put("k1", "after"))
 				if _, err := active.Get([]byte("k1")); err == nil {
-					t.Error("the old one answers")
+					t.Error("the old process still serves reads")
 				}
 				if err := h.Store.Close(); err != nil {
 					t.Fatal(err)

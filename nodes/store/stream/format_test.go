@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// TestOpen_NewerFormat: a stream that a newer program has written is refused in one line, and left as it is.
+// A stream in a newer format is refused with a one-line error, and is not modified.
 func TestOpen_NewerFormat(t *testing.T) {
 	o := options(t)
 	j, h := open(t, o)
@@ -29,11 +29,11 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 	_, err = Open(t.Context(), o)
 	if !errors.Is(err, events.ErrWrongFolder) || !strings.Contains(err.Error(), "format 99") || strings.Contains(err.Error(), "\n") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrWrongFolder in one line that names format 99", err)
 	}
 	info, err := l.stream.Info(t.Context())
 	if err != nil || info.State.LastSeq != ack.Sequence {
-		t.Errorf("the stream ends in %d, %v, and ended in %d", info.State.LastSeq, err, ack.Sequence)
+		t.Errorf("the last sequence is %d, %v; want it unchanged at %d", info.State.LastSeq, err, ack.Sequence)
 	}
 }
 
@@ -57,7 +57,7 @@ func testReleasedFormat(t *testing.T, release, settings string) {
 		} {
 			r, err := j.Get([]byte(key))
 			if err != nil || !bytes.Equal(r.Value, want.Value) || r.Expires != want.Expires || r.Deleted != want.Deleted {
-				t.Errorf("%q is %+v, %v", key, r, err)
+				t.Errorf("unexpected record for %q: %+v, %v", key, r, err)
 			}
 		}
 		h.WantUnknown("forgotten")

@@ -18,7 +18,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// within fails the test unless something is done soon: a write must never wait for what cannot come.
+// within fails the test if do does not return within a minute.
 func within(t *testing.T, what string, do func() error) error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -27,18 +27,18 @@ func within(t *testing.T, what string, do func() error) error {
 	case err := <-done:
 		return err
 	case <-time.After(time.Minute):
-		t.Fatalf("%s: no answer", what)
+		t.Fatalf("%s: timed out", what)
 		return nil
 	}
 }
 
-// TestOpen_StreamIsFull reads what is there.
+// A full stream can be opened and read.
 func TestOpen_StreamIsFull(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
 	want := h.Put("k", "v")
-	js, held := jetStream(t, conn)
-	info, err := held.Info(t.Context())
+	js, natsStream := jetStream(t, conn)
+	info, err := natsStream.Info(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestOpen_StreamIsFull(t *testing.T) {
 	h.Want(want)
 }
 
-// TestAppend_ServerIsFull: a server without room refuses in other words than a stream that has reached its limit.
+// A server without storage left makes the journal read-only, although its error differs from that of a full stream.
 func TestAppend_ServerIsFull(t *testing.T) {
 	conn := serveWith(t, server.Options{JetStreamMaxStore: 2 << 20})
 	h := storetest.NewHarness(t, open(t, conn, "linux", store.Options{}))
@@ -65,36 +65,39 @@ func TestAppend_ServerIsFull(t *testing.T) {
 		return err
 	})
 	if !errors.Is(err, events.ErrReadOnly) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrReadOnly", err)
 	}
 }
 
-// TestAppend_ShortMessages: servers may take less than a long value; what fits does with the longest key.
+// If the server's maximum payload is small, a value that fits is accepted even with the longest key. A larger one is
+// refused.
 func TestAppend_ShortMessages(t *testing.T) {
-	const most = 256 << 10
-	h := storetest.NewHarness(t, open(t, serveWith(t, server.Options{MaxPayload: most}), "linux", store.Options{}))
+	const maxPayload = 256 << 10
+	h := storetest.NewHarness(t, open(t, serveWith(t, server.Options{MaxPayload: maxPayload}),
+		"linux", store.Options{}))
 	put := func(size int) error {
 		r := events.Record{Key: bytes.Repeat([]byte{1}, events.MaxKey), Value: make([]byte, size), Version: h.Clock.Next()}
 		return within(t, fmt.Sprint(size, " bytes"), func() error { return h.Apply(storetest.Write(r)) })
 	}
-	if err := put(most - 8<<10); err != nil {
-		t.Errorf("what fits: %v", err)
+	if err := put(maxPayload - 8<<10); err != nil {
+		t.Errorf("a value that fits: %v", err)
 	}
-	if err := put(most - 1<<10); !errors.Is(err, events.ErrTooLarge) {
-		t.Errorf("what does not: %v", err)
+	if err := put(maxPayload - 1<<10); !errors.Is(err, events.ErrTooLarge) {
+		t.Errorf("a value that does not fit: got %v, want ErrTooLarge", err)
 	}
 }
 
-// TestAppend_PermissionTakenAway: writes wait, the node says so, and goes on when it may write again.
-func TestAppend_PermissionTakenAway(t *testing.T) {
+// Without permission to publish, writes wait and the journal is not ready. They complete when the permission is
+// restored.
+func TestAppend_PermissionRevoked(t *testing.T) {
 	t.Parallel()
 	user := func(denied ...string) server.Options {
 		return server.Options{Port: server.RANDOM_PORT, JetStream: true, NoSigs: true, Users: []*server.User{{
 			Username: "node", Password: "secret",
 			Permissions: &server.Permissions{Publish: &server.SubjectPermission{Allow: []string{">"}, Deny: denied}}}}}
 	}
-	may, mayNot := user(), user("dht.journal.>")
-	s, conn := run(t, may, nats.UserInfo("node", "secret"))
+	allowed, forbidden := user(), user("dht.journal.>")
+	s, conn := run(t, allowed, nats.UserInfo("node", "secret"))
 	j := open(t, conn, "linux", store.Options{})
 	h := storetest.NewHarness(t, j)
 	before := h.Put("k", "v")
@@ -104,22 +107,22 @@ func TestAppend_PermissionTakenAway(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	reload(mayNot)
+	reload(forbidden)
 	after := events.Record{Key: []byte("k"), Value: []byte("w"), Version: h.Clock.Next()}
 	done := make(chan error, 1)
 	j.Apply([]events.Change{storetest.Write(after)}, func(err error) { done <- err })
 	if !needs.Poll(needs.Patience, func() bool { return j.Ready() != nil }) {
-		t.Fatal("it says that it is ready")
+		t.Fatal("the journal is still ready without permission to publish")
 	}
 	h.Want(before)
-	reload(may)
+	reload(allowed)
 	if err := within(t, "with permission again", func() error { return <-done }); err != nil {
 		t.Fatal(err)
 	}
 	h.Want(after)
 }
 
-// TestGet_Unreachable: what cannot be read now is not damaged.
+// A value that cannot be read because the server is unreachable is not treated as corrupt.
 func TestGet_Unreachable(t *testing.T) {
 	own, err := nats.Connect(serve(t).ConnectedUrl())
 	if err != nil {
@@ -129,10 +132,10 @@ func TestGet_Unreachable(t *testing.T) {
 	h.Put("k", "v")
 	own.Close()
 	err = h.Apply(events.Change{Key: []byte("k"), Decide: func(current events.Record) (events.Record, bool) {
-		t.Errorf("it is decided on %+v", current)
+		t.Errorf("Decide was called with %+v, want no call", current)
 		return events.Record{}, false
 	}})
 	if !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrUnreachable", err)
 	}
 }

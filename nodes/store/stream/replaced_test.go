@@ -52,10 +52,10 @@ func open(t *testing.T, o Options) (*Journal, *storetest.Harness) {
 	return j, storetest.NewHarness(t, j.Journal)
 }
 
-// lapse lets the lease of j end, as when it could not be renewed in time.
-func lapse(t *testing.T, j *Journal) {
+// expireLease ends the lease of j, as if it had not been renewed in time.
+func expireLease(t *testing.T, j *Journal) {
 	t.Helper()
-	j.log.stop() // the test renews it itself
+	j.log.stop() // the test renews the lease explicitly
 	j.log.background.Wait()
 	if err := j.log.lease.bucket.Delete(t.Context(), "linux"); err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func lapse(t *testing.T, j *Journal) {
 	j.log.lease.until.Store(0)
 }
 
-// cleanAll purges all that is there, and writes anew what stands.
+// cleanAll rewrites the live records and purges all older messages.
 func cleanAll(t *testing.T, j *Journal) {
 	t.Helper()
 	err := j.log.confirm()
@@ -78,8 +78,8 @@ func cleanAll(t *testing.T, j *Journal) {
 	}
 }
 
-// TestOpen_LeaseEndsMeanwhile: loading may take longer than a lease lasts.
-func TestOpen_LeaseEndsMeanwhile(t *testing.T) {
+// Open succeeds even if loading takes longer than the lease lasts.
+func TestOpen_LeaseExpiresWhileLoading(t *testing.T) {
 	o := options(t)
 	j, h := open(t, o)
 	want := h.Put("k", "v")
@@ -87,10 +87,10 @@ func TestOpen_LeaseEndsMeanwhile(t *testing.T) {
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
-	ended := false
-	o.Now = func() time.Time { // is asked when all is read
-		if !ended {
-			ended = true
+	expired := false
+	o.Now = func() time.Time { // called when loading is complete
+		if !expired {
+			expired = true
 			if err := leases.Delete(t.Context(), "linux"); err != nil {
 				t.Error(err)
 			}
@@ -101,13 +101,13 @@ func TestOpen_LeaseEndsMeanwhile(t *testing.T) {
 	h.Want(want)
 }
 
-// TestOpen_FollowedTooSlowly: whoever stood by, and did not read what was purged meanwhile, begins anew.
-func TestOpen_FollowedTooSlowly(t *testing.T) {
+// A standby that has missed purged messages reloads the stream from the start.
+func TestOpen_StandbyFellBehind(t *testing.T) {
 	o := options(t)
 	j, h := open(t, o)
 	h.Put("gone", "1")
 	h.Put("k", "1")
-	l := newLog(o) // stands by
+	l := newLog(o) // the standby
 	err := l.find(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestOpen_FollowedTooSlowly(t *testing.T) {
 	h.WantUnknown("gone")
 }
 
-// TestOpen_UnreadableMessage: what somebody else has written there is named, and may be deleted.
+// Open names a foreign message in its error, and works once that message is deleted.
 func TestOpen_UnreadableMessage(t *testing.T) {
 	o := options(t)
 	j, h := open(t, o)
@@ -149,7 +149,7 @@ func TestOpen_UnreadableMessage(t *testing.T) {
 	}
 	hint := fmt.Sprint("rmm dht_three_linux ", ack.Sequence)
 	if _, err := Open(t.Context(), o); err == nil || !strings.Contains(err.Error(), hint) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want a hint how to delete the message", err)
 	}
 	if err := l.stream.DeleteMsg(t.Context(), ack.Sequence); err != nil {
 		t.Fatal(err)
@@ -158,16 +158,16 @@ func TestOpen_UnreadableMessage(t *testing.T) {
 	h.Want(before)
 }
 
-// TestLease_TakenAgain: a process whose lease had ended answers nothing before the stream has shown that nobody wrote
-// there. Here somebody has, and the stream refuses for another reason first.
+// A process whose lease has expired serves nothing until it has verified that no other process wrote to the stream.
+// Here one has, and the check first fails for an unrelated reason.
 func TestLease_TakenAgain(t *testing.T) {
 	t.Parallel()
 	o := options(t)
 	old, h := open(t, o)
 	h.Put("k", "old")
-	lapse(t, old)
+	expireLease(t, old)
 	if old.Ready() == nil {
-		t.Error("without a lease it says that it is ready")
+		t.Error("the journal is ready without a lease")
 	}
 	other, h := open(t, o)
 	h.Put("k", "new")
@@ -181,17 +181,16 @@ func TestLease_TakenAgain(t *testing.T) {
 	}
 	for range 3 {
 		if err := old.log.extend(t.Context()); err == nil {
-			t.Error("the lease is renewed without a look at the stream")
+			t.Error("the lease was renewed without checking the stream")
 		}
 		if got, err := old.Get([]byte("k")); !errors.Is(err, events.ErrBusy) {
-			t.Errorf("it answers %q, %v", got.Value, err)
+			t.Errorf("Get = %q, %v; want ErrBusy", got.Value, err)
 		}
 	}
 }
 
-// TestReplaced_Ends: a process that writes when another one has taken its place is to end, also where that one has
-// purged what would show it.
-func TestReplaced_Ends(t *testing.T) {
+// A process that writes after it has been replaced fails, even if its successor has purged the evidence.
+func TestReplaced_Fails(t *testing.T) {
 	t.Parallel()
 	o := options(t)
 	old, h := open(t, o)
@@ -203,23 +202,23 @@ func TestReplaced_Ends(t *testing.T) {
 	next.Put("k", "new")
 	cleanAll(t, other)
 	if err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()})); err == nil {
-		t.Error("it writes")
+		t.Error("the replaced process could write, want an error")
 	}
-	// What was purged may have been the very write that was not acknowledged.
+	// The purged messages may include the unacknowledged write itself.
 	if err := old.log.judge(t.Context(), "mine", context.DeadlineExceeded); !errors.Is(err, events.ErrUnknown) {
-		t.Errorf("who waits for a write is told %v", err)
+		t.Errorf("a pending write: got %v, want ErrUnknown", err)
 	}
 	select {
 	case <-old.Failed():
 	case <-time.After(time.Minute):
-		t.Error("it does not ask for its end")
+		t.Error("the replaced journal did not close Failed()")
 	}
 	if !old.InDoubt() {
-		t.Error("it would go on to answer")
+		t.Error("InDoubt() = false, so the replaced process would keep serving")
 	}
 }
 
-// TestPublish_AcknowledgementIsLost: the message is found in the stream.
+// If the acknowledgement is lost, the publisher finds its message in the stream.
 func TestPublish_AcknowledgementIsLost(t *testing.T) {
 	j, _ := open(t, options(t))
 	l, m := j.log, nats.NewMsg(j.log.notes())
@@ -235,19 +234,19 @@ func TestPublish_AcknowledgementIsLost(t *testing.T) {
 	}
 }
 
-// TestPublish_FullAfterATimeout: nobody knows what became of the first try, and that is what writers hear.
+// If the stream is full after an attempt has timed out, the outcome is reported as unknown.
 func TestPublish_FullAfterATimeout(t *testing.T) {
 	j, _ := open(t, options(t))
 	late := context.DeadlineExceeded
 	j.log.trouble.Store(&late)
 	err := j.log.judge(t.Context(), "mine", &jetstream.APIError{Code: 503, ErrorCode: codeStoreFailed})
 	if final := (*finalError)(nil); !errors.As(err, &final) || !errors.Is(err, events.ErrUnknown) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want a final ErrUnknown", err)
 	}
 }
 
-// TestPurge_KeepsANote: the only message that says whose the stream is does not go before another one is there.
-func TestPurge_KeepsANote(t *testing.T) {
+// The only message that records the stream's owner is not purged before a newer one is stored.
+func TestPurge_KeepsMetadata(t *testing.T) {
 	o := options(t)
 	j, h := open(t, o)
 	for i := range 10 {
@@ -261,10 +260,10 @@ func TestPurge_KeepsANote(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	busy, on := make(chan bool), make(chan bool)
+	busy, resume := make(chan bool), make(chan bool)
 	j.Apply([]events.Change{{Key: []byte("k"), Blind: true, Decide: func(events.Record) (events.Record, bool) {
 		close(busy)
-		<-on // the writer is busy while two others queue
+		<-resume // blocks the writer while two other requests are queued
 		return events.Record{}, false
 	}}}, func(error) {})
 	<-busy
@@ -275,9 +274,9 @@ func TestPurge_KeepsANote(t *testing.T) {
 	for l.wanted.Load() == before {
 		runtime.Gosched()
 	}
-	close(on)
+	close(resume)
 	if err := <-purged; err == nil || <-reserved == nil {
-		t.Errorf("purged: %v", err)
+		t.Errorf("cleaning a full stream: got %v, want it and the reservation to fail", err)
 	}
 	limit(-1)
 	if err := j.Close(); err != nil {
@@ -285,14 +284,14 @@ func TestPurge_KeepsANote(t *testing.T) {
 	}
 	_, h = open(t, o)
 	if r, err := h.Store.Get([]byte("k")); err != nil || string(r.Value) != "9" {
-		t.Errorf("it has %s, %v", r.Value, err)
+		t.Errorf("got %s, %v; want 9", r.Value, err)
 	}
 }
 
-// TestClean_LeavesABatchThatIsWritten: the cleaner comes by while a long batch is under way.
-func TestClean_LeavesABatchThatIsWritten(t *testing.T) {
+// Cleaning right after a batch of many messages loses none of its records.
+func TestClean_KeepsLongBatch(t *testing.T) {
 	o := options(t)
-	o.Lease = time.Minute // its renewal waits behind the batch, on a busy machine for longer than the usual lease
+	o.Lease = time.Minute // the renewal queues behind the batch, which may outlast the default lease
 	j, h := open(t, o)
 	var want []events.Record
 	var changes []events.Change
@@ -318,7 +317,7 @@ func TestClean_LeavesABatchThatIsWritten(t *testing.T) {
 	}
 }
 
-// TestStream_Emptied: writes end when somebody has purged what is there, but the process may have the only copy.
+// If another program purges the stream, writes stop. The process keeps running, because it may have the only copy.
 func TestStream_Emptied(t *testing.T) {
 	j, h := open(t, options(t))
 	before := h.Put("k", "v")
@@ -328,12 +327,12 @@ func TestStream_Emptied(t *testing.T) {
 	j.log.fetchStatus(t.Context(), nil)
 	err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
 	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "purged by another program") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrStopped with the reason", err)
 	}
 	h.Want(before)
 	select {
 	case <-j.Failed():
-		t.Error("the process is to end")
+		t.Error("Failed() is closed, but the process must keep running")
 	default:
 	}
 }

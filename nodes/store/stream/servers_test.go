@@ -22,7 +22,7 @@ import (
 	"dht/nodes/store/stream"
 )
 
-// start runs a server by options that it may be started by again.
+// start runs a server. It copies the options, so that they can be reused for a restart.
 func start(t *testing.T, o server.Options) *server.Server {
 	t.Helper()
 	s, err := server.NewServer(&o)
@@ -42,8 +42,8 @@ func stop(s *server.Server) {
 	s.WaitForShutdown()
 }
 
-// TestServers_LoseTheLastWrites: after a loss of power NATS servers may have lost what they had acknowledged. Nobody can
-// write behind that; the node says so and ends, and another process goes on from what is there.
+// After a power loss, NATS servers may have lost acknowledged messages. The journal then reports that and fails, and a
+// new process continues from the remaining messages.
 func TestServers_LoseTheLastWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -64,50 +64,50 @@ func TestServers_LoseTheLastWrites(t *testing.T) {
 	h := storetest.NewHarness(t, active)
 	kept := h.Put("kept", "1")
 	restart()
-	folder, copied := filepath.Join(o.StoreDir, "jetstream"), filepath.Join(t.TempDir(), "before")
+	dir, copied := filepath.Join(o.StoreDir, "jetstream"), filepath.Join(t.TempDir(), "before")
 	stop(s)
-	if err := os.CopyFS(copied, os.DirFS(folder)); err != nil {
+	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
 	}
 	s = start(t, o)
 	h.Put("lost", "1")
 	h.Put("lost", "2")
 	stop(s)
-	if err := errors.Join(os.RemoveAll(folder), os.CopyFS(folder, os.DirFS(copied))); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(copied))); err != nil {
 		t.Fatal(err)
 	}
 	s = start(t, o)
-	err = within(t, "behind what was lost", func() error {
+	err = within(t, "a write after the loss", func() error {
 		return h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
 	})
 	if !errors.Is(err, events.ErrStopped) || !strings.Contains(err.Error(), "has lost its last") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrStopped with the reason", err)
 	}
 	select {
 	case <-active.Failed():
 	case <-time.After(time.Minute):
-		t.Fatal("the process is not to end")
+		t.Fatal("the journal did not close Failed()")
 	}
-	_ = active.Close() // it says the same
+	_ = active.Close() // returns the same error
 	h.Store = open(t, conn, "linux", store.Options{})
 	h.Want(kept)
 	h.WantUnknown("lost")
 	h.Want(h.Put("lost", "3"))
 }
 
-// TestOpen_ReplicasOnOneServer: what cannot be is said at once.
+// Open fails at once if a standalone server cannot provide the replicas.
 func TestOpen_ReplicasOnOneServer(t *testing.T) {
 	o := options(serve(t), "linux", store.Options{})
 	o.Replicas = 3
 	if _, err := stream.Open(t.Context(), o); !errors.Is(err, events.ErrConfig) ||
 		!strings.Contains(err.Error(), "this one is standalone") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrConfig about a standalone server", err)
 	}
 }
 
-// TestOpen_OneServerAway: a first start waits for a server that is away, and later ones change the number of replicas,
-// those of the leases with it.
-func TestOpen_OneServerAway(t *testing.T) {
+// The first start waits for a server that is down. Later starts change the number of replicas of both the stream and
+// the lease bucket.
+func TestOpen_OneServerDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
@@ -126,13 +126,13 @@ func TestOpen_OneServerAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until := func(what string, succeeds bool) { // a stream of three replicas can be made, or not
+	until := func(what string, succeeds bool) { // waits until creating a stream with 3 replicas succeeds, or fails
 		t.Helper()
 		_ = within(t, what, func() error {
 			for done := !succeeds; done != succeeds; {
 				_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "another", Replicas: 3})
 				done = err == nil
-				if !succeeds { // for the same reason as the node's would
+				if !succeeds { // it must fail for the same reason as the node's stream
 					done = !strings.Contains(fmt.Sprint(err), "no suitable peers")
 				}
 				_ = js.DeleteStream(t.Context(), "another")
@@ -140,13 +140,13 @@ func TestOpen_OneServerAway(t *testing.T) {
 			return nil
 		})
 	}
-	until("they become a cluster", true)
+	until("waiting for the servers to form a cluster", true)
 	for _, s := range servers {
 		stop(s)
 	}
 	start(t, all[0])
 	start(t, all[1])
-	until("one is away, and was never heard of", false)
+	until("waiting until the third server is missed", false)
 	opened := make(chan error, 1)
 	open := func(replicas int) {
 		o := options(conn, "linux", store.Options{})
@@ -160,7 +160,7 @@ func TestOpen_OneServerAway(t *testing.T) {
 	go open(3)
 	select {
 	case err := <-opened:
-		t.Fatalf("with a server away: %v", err)
+		t.Fatalf("Open returned %v with a server down, want it to wait", err)
 	case <-time.After(3 * time.Second):
 	}
 	start(t, all[2])
@@ -175,7 +175,7 @@ func TestOpen_OneServerAway(t *testing.T) {
 	}
 }
 
-// clustered are the options of three servers that make a cluster.
+// clustered returns the options of three servers that form a cluster.
 func clustered(t *testing.T) (all [3]server.Options) {
 	t.Helper()
 	var routes []*url.URL
@@ -191,7 +191,7 @@ func clustered(t *testing.T) (all [3]server.Options) {
 	return all
 }
 
-// awaitReplicas waits until the stream of the node has so many, and the bucket of leases.
+// awaitReplicas waits until both the node's stream and the lease bucket have want replicas.
 func awaitReplicas(t *testing.T, conn *nats.Conn, want int) error {
 	js, err := jetstream.New(conn)
 	if err != nil {

@@ -17,36 +17,36 @@ import (
 	"dht/nodes/store/stream"
 )
 
-// openBy opens the journal of node linux of a cluster called three, apart from others by its prefix.
-func openBy(t *testing.T, conn *nats.Conn, prefix string) (*stream.Journal, *storetest.Harness) {
+// openWithPrefix opens the journal of node linux in the cluster "three", with the given subject prefix.
+func openWithPrefix(t *testing.T, conn *nats.Conn, prefix string) (*stream.Journal, *storetest.Harness) {
 	t.Helper()
 	o := options(conn, "linux", store.Options{})
 	o.Subjects, o.Lease = events.NewSubjects(prefix), time.Second
 	j, err := stream.Open(t.Context(), o)
 	if err != nil {
-		t.Fatalf("by prefix %q: %v", prefix, err)
+		t.Fatalf("with prefix %q: %v", prefix, err)
 	}
 	t.Cleanup(func() { j.Close() })
 	return j, storetest.NewHarness(t, j.Journal)
 }
 
-// TestNames_Prefix: clusters of one name may be on the same servers, whoever comes first.
+// Clusters with the same name but different prefixes can share servers.
 func TestNames_Prefix(t *testing.T) {
 	conn := serve(t)
 	names := []string{"dht_three_linux", "dht_mine_three_linux"}
 	for round := range 2 {
 		var all []*stream.Journal
 		for i, prefix := range []string{"", "mine"} {
-			j, h := openBy(t, conn, prefix)
+			j, h := openWithPrefix(t, conn, prefix)
 			all = append(all, j)
 			if round > 0 {
 				if r, err := j.Get([]byte("k")); err != nil || string(r.Value) != prefix {
-					t.Errorf("by prefix %q there is %q, %v", prefix, r.Value, err)
+					t.Errorf("with prefix %q: got %q, %v; want the prefix as the value", prefix, r.Value, err)
 				}
 			}
 			h.Want(h.Put("k", prefix))
 			if j.Name() != "stream "+names[i] {
-				t.Errorf("by prefix %q it is %s, want %s", prefix, j.Name(), names[i])
+				t.Errorf("with prefix %q: Name() = %s, want %s", prefix, j.Name(), names[i])
 			}
 		}
 		for _, j := range all {
@@ -57,8 +57,8 @@ func TestNames_Prefix(t *testing.T) {
 	}
 }
 
-// TestNames_Older: earlier versions left the prefix out. Their streams go on under their names, also those that somebody
-// has made by hand, and others make way.
+// Earlier versions left the prefix out of stream names. Such a stream keeps its name, even if it was created by hand,
+// and a cluster whose name would collide uses another.
 func TestNames_Older(t *testing.T) {
 	conn := serve(t)
 	js, err := jetstream.New(conn)
@@ -70,45 +70,45 @@ func TestNames_Older(t *testing.T) {
 		t.Fatal(err)
 	}
 	for prefix, want := range map[string]string{"mine": "dht_three_linux", "": "dht_dht_three_linux"} {
-		j, h := openBy(t, conn, prefix)
+		j, h := openWithPrefix(t, conn, prefix)
 		h.Want(h.Put("k", prefix))
 		if j.Name() != "stream "+want {
-			t.Errorf("by prefix %q it is %s, want %s", prefix, j.Name(), want)
+			t.Errorf("with prefix %q: Name() = %s, want %s", prefix, j.Name(), want)
 		}
 	}
 }
 
-// TestLease_NeverEnds: a lease that nobody renews is over, though the servers keep it, as when their clock was set back.
-func TestLease_NeverEnds(t *testing.T) {
+// A lease that is not renewed counts as expired even if the servers keep it, as they do after their clock is set back.
+func TestLease_KeptByServers(t *testing.T) {
 	t.Parallel()
 	conn := serve(t)
-	j, _ := openBy(t, conn, "")
+	j, _ := openWithPrefix(t, conn, "")
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
 	js, _ := jetStream(t, conn)
 	leases, err := js.KeyValue(t.Context(), "dht_three")
 	if err == nil {
-		_, err = leases.Put(t.Context(), "linux", []byte(`{"host":"gone","process":1,"id":"x"}`)) // for ever
+		_, err = leases.Put(t.Context(), "linux", []byte(`{"host":"gone","process":1,"id":"x"}`)) // without a TTL
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, h := openBy(t, conn, "")
+	_, h := openWithPrefix(t, conn, "")
 	h.Want(h.Put("k", "v"))
 }
 
-// TestLease_BucketDeleted: the bucket of leases is made again, and the node goes on.
+// If the lease bucket is deleted, the node creates it again and continues.
 func TestLease_BucketDeleted(t *testing.T) {
 	t.Parallel()
 	conn := serve(t)
-	j, h := openBy(t, conn, "")
+	j, h := openWithPrefix(t, conn, "")
 	before := h.Put("k", "v")
 	js, _ := jetStream(t, conn)
 	if err := js.DeleteKeyValue(t.Context(), "dht_three"); err != nil {
 		t.Fatal(err)
 	}
-	// The server has the new lease before the node hears so, and until then the node is ready by its old one.
+	// Ready alone is not enough: the old lease keeps the node ready until it learns of the new one.
 	isRenewed := func() bool {
 		leases, err := js.KeyValue(t.Context(), "dht_three")
 		if err != nil {
@@ -117,7 +117,7 @@ func TestLease_BucketDeleted(t *testing.T) {
 		lease, err := leases.Get(t.Context(), "linux")
 		return err == nil && lease.Revision() > 1
 	}
-	_ = within(t, "the lease is taken in a new bucket", func() error {
+	_ = within(t, "waiting for a lease in a new bucket", func() error {
 		for !isRenewed() || j.Ready() != nil {
 			<-time.After(time.Millisecond)
 		}
@@ -127,13 +127,12 @@ func TestLease_BucketDeleted(t *testing.T) {
 	h.Want(h.Put("k", "w"))
 }
 
-// TestLimits_Servers: who runs the servers may have limits for whoever reads, and for messages. Writes that share one go
-// apart then.
+// The journal works within an operator's limits on consumers and message size. Batches are split as needed.
 func TestLimits_Servers(t *testing.T) {
 	conn := serveWith(t, server.Options{JetStreamLimits: server.JSLimitOpts{MaxRequestBatch: 3}})
-	j, h := openBy(t, conn, "")
-	js, held := jetStream(t, conn)
-	config := held.CachedInfo().Config
+	j, h := openWithPrefix(t, conn, "")
+	js, natsStream := jetStream(t, conn)
+	config := natsStream.CachedInfo().Config
 	config.MaxMsgSize = 50_000
 	config.ConsumerLimits.InactiveThreshold = time.Second
 	if _, err := js.UpdateStream(t.Context(), config); err != nil {
@@ -151,7 +150,7 @@ func TestLimits_Servers(t *testing.T) {
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, h = openBy(t, conn, "")
+	_, h = openWithPrefix(t, conn, "")
 	for _, r := range want {
 		h.Want(r)
 	}

@@ -33,7 +33,7 @@ func serveWith(t testing.TB, o server.Options) *nats.Conn {
 	return conn
 }
 
-func run(t testing.TB, o server.Options, how ...nats.Option) (*server.Server, *nats.Conn) {
+func run(t testing.TB, o server.Options, opts ...nats.Option) (*server.Server, *nats.Conn) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("takes long")
@@ -49,9 +49,9 @@ func run(t testing.TB, o server.Options, how ...nats.Option) (*server.Server, *n
 		t.Fatal("the NATS server does not start")
 	}
 	if o.DontListen {
-		how = append(how, nats.InProcessServer(s))
+		opts = append(opts, nats.InProcessServer(s))
 	}
-	conn, err := nats.Connect(s.ClientURL(), how...)
+	conn, err := nats.Connect(s.ClientURL(), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}

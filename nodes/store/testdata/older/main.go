@@ -1,5 +1,5 @@
-// Command older opens a data folder with the program in whose source it is put, demands the keys that are
-// named, and adds one.
+// Command older is copied into the source of an older release. It opens a data directory, checks that the given keys
+// exist, and adds one.
 package main
 
 import (
@@ -16,7 +16,7 @@ func main() {
 		Owner: store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 1, Hash: 0xabc}}})
 	must(err)
 	if damage := j.Damage(); damage != nil {
-		must(fmt.Errorf("it is damaged: %q", damage))
+		must(fmt.Errorf("the directory is damaged: %q", damage))
 	}
 	for _, key := range os.Args[2:] {
 		if r, err := j.Get([]byte(key)); err != nil || !r.Known() {

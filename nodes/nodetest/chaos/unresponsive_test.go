@@ -14,14 +14,14 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// TestSilentOwner stops a node, as a laptop that sleeps: whoever asks another one gets what he wants, and does not
-// wait for the one that is silent, though its connections stand.
-func TestSilentOwner(t *testing.T) {
+// A node is paused, like a sleeping laptop, so its connections stay open. Requests through the other nodes succeed
+// without waiting for it.
+func TestUnresponsiveOwner(t *testing.T) {
 	needs.Time(t)
 	const keys = 100
 	c := newCluster(t, 3)
 	for i := range nodes {
-		c.redis(i, keys, "SET", "old") // and all know each other
+		c.redis(i, keys, "SET", "old") // also connects all nodes to each other
 	}
 	c.signal(nodes-1, syscall.SIGSTOP)
 	var wait sync.WaitGroup
@@ -30,14 +30,14 @@ func TestSilentOwner(t *testing.T) {
 			gets, sets := c.redis(i, keys, "GET"), c.redis(i, keys, "SET", "new")
 			t.Logf("through %s: the longest GET took %v, the longest SET %v", name(i), gets, sets)
 			if longest := max(gets, sets); longest > time.Second { // about 0.2 s unless the machine is busy
-				t.Errorf("through %s somebody waits for %v", name(i), longest)
+				t.Errorf("through %s a request took %v, want at most 1s", name(i), longest)
 			}
 		})
 	}
 	wait.Wait()
 }
 
-// redis does a command for many keys through one node, one after the other, and says how long the longest took.
+// redis sends a command for many keys through node i, one at a time, and returns the longest latency.
 func (c *cluster) redis(i, keys int, command string, value ...string) (longest time.Duration) {
 	conn, err := net.Dial("tcp", c.addr(tcp, i, i))
 	if err != nil {

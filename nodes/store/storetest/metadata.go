@@ -23,19 +23,19 @@ func testReserve(t *testing.T, h *Harness) {
 		}
 	}
 	var group sync.WaitGroup
-	answered := make([]int, 50)
-	for i := range answered {
+	calls := make([]int, 50)
+	for i := range calls {
 		group.Add(2)
 		h.Store.Reserve(h.Clock.Next(), func(err error) {
-			answered[i]++
+			calls[i]++
 			if err != nil || h.Store.Reserved() == later {
-				t.Errorf("done %d: %v stands, %v", i, h.Store.Reserved(), err)
+				t.Errorf("callback %d: Reserved() = %v, %v; want a new reservation", i, h.Store.Reserved(), err)
 			}
 			group.Done()
 		})
 		h.Store.Apply([]events.Change{appending(h, "k", "x")}, func(err error) {
 			if err != nil {
-				t.Errorf("apply beside: %v", err)
+				t.Errorf("concurrent Apply: %v", err)
 			}
 			group.Done()
 		})
@@ -44,13 +44,13 @@ func testReserve(t *testing.T, h *Harness) {
 	if err := h.Reserve(earlier); err != nil || h.Store.Reserved() != earlier {
 		t.Fatalf("at last reserved %v, %v, want %v", h.Store.Reserved(), err, earlier)
 	}
-	for i, n := range answered {
+	for i, n := range calls {
 		if n != 1 {
-			t.Errorf("reservation %d is answered %d times", i, n)
+			t.Errorf("the callback of reservation %d was called %d times, want 1", i, n)
 		}
 	}
-	if r, err := h.Store.Get([]byte("k")); err != nil || len(r.Value) != len(answered) || h.Store.Newest() != r.Version {
-		t.Fatalf("beside it %d of %d changes were made, %v", len(r.Value), len(answered), err)
+	if r, err := h.Store.Get([]byte("k")); err != nil || len(r.Value) != len(calls) || h.Store.Newest() != r.Version {
+		t.Fatalf("%d of %d concurrent changes were applied, %v", len(r.Value), len(calls), err)
 	}
 }
 
@@ -58,11 +58,11 @@ func testReserve(t *testing.T, h *Harness) {
 func testFilled(t *testing.T, h *Harness) {
 	h.Put("k", "v")
 	if !h.Store.IsNew() {
-		t.Fatal("what was empty is not new")
+		t.Fatal("IsNew() = false before MarkFilled")
 	}
 	for range 2 {
 		if err := h.Store.MarkFilled(); err != nil || h.Store.IsNew() {
-			t.Fatalf("filled: %v, new %v", err, h.Store.IsNew())
+			t.Fatalf("MarkFilled = %v, IsNew() = %v; want nil and false", err, h.Store.IsNew())
 		}
 	}
 	v := h.Clock.Next()
@@ -113,7 +113,7 @@ func testSetMaps(t *testing.T, h *Harness) {
 			t.Fatalf("step %d: the maps are %v, %v", i, h.Store.Maps(), err)
 		}
 		if got := propose(events.Version{}); (got.Version == v && string(got.Value) == `{"epoch":9}`) != step.kept {
-			t.Fatalf("step %d: %v is to follow", i, got)
+			t.Fatalf("step %d: unexpected pending map %v", i, got)
 		}
 		propose(v)
 	}

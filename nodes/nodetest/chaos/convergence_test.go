@@ -20,11 +20,11 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// awaitAlike waits until each record is on exactly its owners, in the same version, and `dht
-// status` finds no fault.
-func (c *cluster) awaitAlike(within time.Duration) {
+// awaitConvergence waits until each record is on exactly its owners, in the same version, and dht status reports no
+// fault.
+func (c *cluster) awaitConvergence(within time.Duration) {
 	c.t.Helper()
-	begun, why, said := time.Now(), "", ""
+	begun, why, output := time.Now(), "", ""
 	m, err := c.client().Map(c.t.Context())
 	if err != nil {
 		c.t.Fatal(err)
@@ -32,24 +32,24 @@ func (c *cluster) awaitAlike(within time.Duration) {
 	l := lister{cluster: c}
 	defer l.close()
 	if !eventually(c.t, within, func(ctx context.Context) bool {
-		now := l.unlike(m)
-		if ctx.Err() == nil { // else it says only that the time is over
+		now := l.divergence(m)
+		if ctx.Err() == nil { // otherwise it only reports the timeout
 			why = now
 		}
 		return now == ""
 	}) {
 		c.t.Errorf("after %v: %s", within, why)
 	}
-	c.t.Logf("all copies were alike after %v", time.Since(begun).Round(time.Millisecond))
+	c.t.Logf("all copies converged after %v", time.Since(begun).Round(time.Millisecond))
 	if !eventually(c.t, within, func(context.Context) bool {
-		said, _, err = c.dht("status")
-		lines := strings.Split(strings.TrimSpace(said), "\n") // what is wrong stands at the end
+		output, _, err = c.dht("status")
+		lines := strings.Split(strings.TrimSpace(output), "\n") // faults are printed last
 		if c.hasOldNodes && strings.Contains(lines[len(lines)-1], "an older release than") {
 			lines = lines[:len(lines)-1]
 		}
 		return err == nil && routineNote.MatchString(lines[len(lines)-1])
 	}) {
-		c.t.Errorf("dht status finds faults: %v\n%s", err, said)
+		c.t.Errorf("dht status finds faults: %v\n%s", err, output)
 	}
 }
 
@@ -57,12 +57,12 @@ func (c *cluster) awaitAlike(within time.Duration) {
 var routineNote = regexp.MustCompile(
 	`^(If .* is down, its keys|With .* if .* fails?\.|Free disk space:|History (is off|reaches))`)
 
-// unlike says which record is not where it should be, or not alike. An owner may lack a tombstone
-// that hides nothing there, when it takes nothing as old any more.
-func (l *lister) unlike(m *placement.Map) string {
-	held := map[string]map[string]events.Version{} // by key and node
+// divergence describes a record that is misplaced or whose copies differ, or returns "". An owner may lack a tombstone
+// that hides nothing there, once it no longer accepts writes that old.
+func (l *lister) divergence(m *placement.Map) string {
+	versionsByKey := map[string]map[string]events.Version{} // by key and node
 	deleted := map[string]bool{}
-	for i := range nodes { // those too that have left
+	for i := range nodes { // including those that have left
 		node := name(i)
 		for _, owner := range m.Names(nil) {
 			records, err := l.recordsOf(i, owner)
@@ -71,32 +71,32 @@ func (l *lister) unlike(m *placement.Map) string {
 				return fmt.Sprintf("%s does not list its records: %v", node, err)
 			}
 			for _, r := range records {
-				if held[string(r.Key)] == nil {
-					held[string(r.Key)] = map[string]events.Version{}
+				if versionsByKey[string(r.Key)] == nil {
+					versionsByKey[string(r.Key)] = map[string]events.Version{}
 				}
-				held[string(r.Key)][node] = r.Version
+				versionsByKey[string(r.Key)][node] = r.Version
 				deleted[string(r.Key)] = r.Status == events.StatusDeleted
 			}
 		}
 	}
-	for key, by := range held {
+	for key, byNode := range versionsByKey {
 		owners := m.Names(m.Owners([]byte(key), nil))
-		versions := slices.Collect(maps.Values(by))
-		wrong := len(by) != len(owners) && !deleted[key]
-		for node, version := range by {
+		versions := slices.Collect(maps.Values(byNode))
+		wrong := len(byNode) != len(owners) && !deleted[key]
+		for node, version := range byNode {
 			wrong = wrong || !slices.Contains(owners, node) || version != versions[0]
 		}
 		if wrong {
-			return fmt.Sprintf("%s belongs to %v, and is on %v", key, owners, by)
+			return fmt.Sprintf("%s belongs to %v, and is on %v", key, owners, byNode)
 		}
 	}
 	return ""
 }
 
-// lister asks nodes over TCP for their records, as another node does.
+// lister requests the records of nodes over TCP, as a peer does.
 type lister struct {
 	*cluster
-	conns [nodes]net.Conn // nil: none yet
+	conns [nodes]net.Conn // nil until connected
 }
 
 func (l *lister) close() {
@@ -108,7 +108,7 @@ func (l *lister) close() {
 	}
 }
 
-// greet begins a connection to node i, as the next one.
+// greet connects to node i, posing as the next node.
 func (l *lister) greet(i int) (err error) {
 	other := (i + 1) % nodes
 	k := credentials{}
@@ -128,7 +128,7 @@ func (l *lister) greet(i int) (err error) {
 	return err
 }
 
-// recordsOf are the records on node i of keys that owner owns.
+// recordsOf returns the records on node i of the keys that belong to owner.
 func (l *lister) recordsOf(i int, owner string) (records []events.Answer, err error) {
 	if l.conns[i] == nil {
 		if err := l.greet(i); err != nil {
@@ -149,20 +149,20 @@ func (l *lister) recordsOf(i int, owner string) (records []events.Answer, err er
 	}
 }
 
-// pageOf is a part of them, and the answer that says how far it goes.
+// pageOf returns one page of records, and the final answer, which tells whether there are more.
 func pageOf(conn net.Conn, r events.Request) (page []events.Answer, last events.Answer, err error) {
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(requestTimeout))
 	reply, err := resp.Once(conn, []byte("DHT"), []byte("PEER"), []byte(events.OpRecords), events.AppendRequests(nil, r))
 	if err != nil {
 		return nil, last, err
 	}
 	answers, err := events.DecodeAnswers(reply.Text)
 	if err != nil {
-		return nil, last, fmt.Errorf("it answers %.100q: %w", reply.Text, err)
+		return nil, last, fmt.Errorf("unexpected reply %.100q: %w", reply.Text, err)
 	}
 	last = answers[len(answers)-1]
 	if last.Code != "" || last.More && bytes.Equal(last.Key, r.After) {
-		return nil, last, fmt.Errorf("these are not all: %s", last.Error)
+		return nil, last, fmt.Errorf("the listing is incomplete: %s", last.Error)
 	}
 	return answers[:len(answers)-1], last, nil
 }

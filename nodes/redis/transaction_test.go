@@ -25,7 +25,7 @@ func (v *rawClient) exec(commands ...string) string {
 	v.reply()
 	for _, command := range commands {
 		if got := v.reply(); got != "+QUEUED\r\n" {
-			v.Errorf("%s is answered %q", command, got)
+			v.Errorf("%s: got %q, want QUEUED", command, got)
 		}
 	}
 	if err := <-sent; err != nil {
@@ -38,7 +38,7 @@ func (v *rawClient) exec(commands ...string) string {
 func (v *rawClient) wantExec(want string, commands ...string) {
 	v.Helper()
 	if got := strings.ReplaceAll(v.exec(commands...), "\r\n", " "); !strings.HasPrefix(got, want) {
-		v.Errorf("%.200q is answered %.300q, want %q", commands, got, want)
+		v.Errorf("%.200q: got %.300q, want %q", commands, got, want)
 	}
 }
 
@@ -50,7 +50,7 @@ func numbered(format string, n int) (texts []string) {
 	return texts
 }
 
-func TestStep_HasOneTime(t *testing.T) {
+func TestTransaction_SeesOneTime(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	var ticks atomic.Int64
@@ -68,18 +68,18 @@ func TestStep_HasOneTime(t *testing.T) {
 	v.want("EXISTS l1 l2 l3", ":0\r\n")
 }
 
-func TestStep_CountsWhatItWrites(t *testing.T) {
+func TestTransaction_LimitsBytesWritten(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	const refused = "-TOOLARGE a transaction or a script may read"
 	keys := " 70 " + strings.Join(numbered("l%d", 70), " ")
 	for _, copies := range []events.Copies{1, 3} {
-		v := connect(t, talking(t, copies).addr("linux"))
+		v := connect(t, clusterWithBus(t, copies).addr("linux"))
 		v.wantExec(refused, numbered("SETBIT l%d 8000000 1", 70)...)
 		for _, body := range []string{"redis.call('setrange',KEYS[i],999999,'x')",
 			"redis.pcall('bitfield',KEYS[i],'set','u8',8000000,1)"} {
-			if got := v.ask(`EVAL "for i=1,#KEYS do ` + body + ` end"` + keys); !strings.HasPrefix(got, refused) {
-				t.Errorf("%s is answered %q", body, got)
+			if got := v.do(`EVAL "for i=1,#KEYS do ` + body + ` end"` + keys); !strings.HasPrefix(got, refused) {
+				t.Errorf("%s: got %q, want TOOLARGE", body, got)
 			}
 		}
 		v.want("DBSIZE", ":0\r\n")
@@ -88,12 +88,12 @@ func TestStep_CountsWhatItWrites(t *testing.T) {
 }
 
 // The timer cannot stop a script within a command, so a command must not read one value without bound.
-func TestStep_CountsRepeatedKeys(t *testing.T) {
+func TestTransaction_CountsRepeatedKeys(t *testing.T) {
 	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("SETRANGE l1 999999 x", ":1000000\r\n")
-	got := v.ask(`EVAL "local t={} for i=1,100 do t[i]=KEYS[1] end return redis.call('bitop','or',unpack(t))" 1 l1`)
+	got := v.do(`EVAL "local t={} for i=1,100 do t[i]=KEYS[1] end return redis.call('bitop','or',unpack(t))" 1 l1`)
 	if !strings.HasPrefix(got, "-TOOLARGE ") {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want TOOLARGE", got)
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// change is something that somebody does to a folder while no node uses it.
-type change func(d *storetest.Disk, files []string)
+// tampering is a modification of a data directory while its node is stopped.
+type tampering func(d *storetest.Disk, files []string)
 
 func content(d *storetest.Disk, file string) []byte { return d.Content(filepath.Join("data", file)) }
 
-// without is content without its lines from the i-th to the j-th.
+// without returns b without its lines i to j-1.
 func without(b []byte, i, j int) []byte {
 	lines := bytes.SplitAfter(b, []byte("\n"))
 	return bytes.Join(slices.Delete(lines, i, j), nil)
@@ -27,8 +27,8 @@ func without(b []byte, i, j int) []byte {
 
 func lines(b []byte) int { return bytes.Count(b, []byte("\n")) }
 
-// changes is every line gone, every end gone, every segment gone, empty, or another.
-func changes(disk *storetest.Disk, files []string) (all []change) {
+// tamperings returns every way to remove a line or a tail, and to remove, empty, replace or extend a segment.
+func tamperings(disk *storetest.Disk, files []string) (all []tampering) {
 	set := func(file string, b []byte) {
 		all = append(all, func(d *storetest.Disk, _ []string) { d.SetContent(filepath.Join("data", file), b) })
 	}
@@ -59,23 +59,22 @@ func changes(disk *storetest.Disk, files []string) (all []change) {
 	return all
 }
 
-// TestEnd changes a folder after a clean stop, in every way that leaves whole lines:
-// nothing answers with an older value nor as absent, it is said that there is
-// damage, that does not go by writing, and a repair mends it.
-func TestEnd(t *testing.T) {
+// After a clean stop, every modification that leaves whole lines is reported as damage. No key returns an older value
+// or appears absent. Writes do not clear the damage, but Repair does.
+func TestTampering(t *testing.T) {
 	needs.Speed(t)
-	disk, may := segments(t)
+	disk, expected := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	files := slices.DeleteFunc(names(disk), func(name string) bool { return filepath.Ext(name) != ".jsonl" })
-	for i, change := range changes(disk, files) {
+	for i, tampering := range tamperings(disk, files) {
 		d := disk.Killed()
-		change(d, files)
+		tampering(d, files)
 		o := store.Options{Owner: owner, FS: d, Now: now}
 		if r, err := store.Check("data", o); err != nil || len(r.Damage) == 0 {
-			t.Fatalf("change %d: %+v, %v", i, r, err)
+			t.Fatalf("change %d: Check = %+v, %v; want damage", i, r, err)
 		}
 		for start := range 3 {
-			if err := intact(d, now, may); err != nil {
+			if err := checkIntact(d, now, expected); err != nil {
 				t.Fatalf("change %d, start %d: %v", i, start, err)
 			}
 			if err := stillCorrupt(d, o, string(rune('a'+start))); err != nil {
@@ -86,12 +85,12 @@ func TestEnd(t *testing.T) {
 			t.Fatalf("change %d: %v", i, err)
 		}
 		if r, err := store.Check("data", o); err != nil || len(r.Damage) > 0 {
-			t.Fatalf("change %d, repaired: %+v, %v", i, r, err)
+			t.Fatalf("change %d: Check after Repair = %+v, %v; want no damage", i, r, err)
 		}
 	}
 }
 
-// stillCorrupt writes a key, which stands, and finds that others stay corrupt.
+// stillCorrupt writes a key, and checks that it can be read while unknown keys remain corrupt.
 func stillCorrupt(d *storetest.Disk, o store.Options, key string) error {
 	j, err := store.Open("data", o)
 	if err != nil {
@@ -102,38 +101,38 @@ func stillCorrupt(d *storetest.Disk, o store.Options, key string) error {
 	r := events.Record{Key: []byte("written/" + key), Value: []byte("v"), Version: h.Clock.Next()}
 	err = h.Apply(storetest.Write(r))
 	if got, failed := j.Get(r.Key); err == nil && (failed != nil || !storetest.Same(got, r)) {
-		err = errors.New("what was written behind the damage is not there")
+		err = errors.New("a key written after the damage cannot be read")
 	}
 	if _, failed := j.Get([]byte("never there")); err == nil && !errors.Is(failed, events.ErrCorrupt) {
-		err = errors.New("an unknown key is not corrupt")
+		err = errors.New("an unknown key is not reported as corrupt")
 	}
 	return errors.Join(err, j.Close())
 }
 
-// TestEnd_Old opens a folder as it was written before the end was noted.
-func TestEnd_Old(t *testing.T) {
-	disk, may := segments(t)
+// A directory from before node.json recorded the end of the journal opens without damage.
+func TestJournalEnd_NotRecorded(t *testing.T) {
+	disk, expected := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	noted := disk.Content(ownerFile)
 	at := bytes.Index(noted, []byte(`,"end":`))
 	if at < 0 {
-		t.Fatalf("no end in %s", noted)
+		t.Fatalf("node.json lacks the end of the journal: %s", noted)
 	}
 	disk.SetContent(ownerFile, append(bytes.Clone(noted[:at]), "}\n"...))
 	r, err := store.Check("data", store.Options{FS: disk, Now: now})
 	if err != nil || len(r.Damage) > 0 {
-		t.Fatalf("check: %+v, %v", r, err)
+		t.Fatalf("Check = %+v, %v; want no damage", r, err)
 	}
-	if err := intact(disk, now, may); err != nil {
+	if err := checkIntact(disk, now, expected); err != nil {
 		t.Fatal(err)
 	}
 	if got := disk.Content(ownerFile); !bytes.Equal(got, noted) && !bytes.Contains(got, []byte(`"end"`)) {
-		t.Fatalf("after a start and a clean stop: %s", got)
+		t.Fatalf("after a start and a clean stop, node.json lacks the end: %s", got)
 	}
 }
 
-// TestEnd_GoesOn stops and starts a journal many times: that is no damage.
-func TestEnd_GoesOn(t *testing.T) {
+// Repeated clean restarts are not mistaken for damage.
+func TestJournalEnd_CleanRestarts(t *testing.T) {
 	m := newModel(t, 3)
 	for range 30 {
 		run(m, 5)
@@ -142,7 +141,7 @@ func TestEnd_GoesOn(t *testing.T) {
 		}
 		r, err := store.Check("data", store.Options{FS: m.disk, Now: m.Now})
 		if err != nil || len(r.Damage) > 0 || r.Torn > 0 {
-			t.Fatalf("check: %+v, %v", r, err)
+			t.Fatalf("Check = %+v, %v; want no damage and nothing torn", r, err)
 		}
 		m.open()
 		m.check()
