@@ -23,12 +23,12 @@ func TestAddresses(t *testing.T) {
 		"":                                      "",
 	} {
 		if got := client.Addresses(servers); got != want {
-			t.Errorf("addresses in %s are %s", servers, got)
+			t.Errorf("Addresses(%s) = %s, want the addresses without credentials", servers, got)
 		}
 	}
 }
 
-// TestDial_ShowsNoPassword writes addresses wrongly, as people do.
+// TestDial_ShowsNoPassword checks that the error for a mistyped address does not contain its password.
 func TestDial_ShowsNoPassword(t *testing.T) {
 	for _, server := range []string{"nats://me:hunter2%zz@bus:4222", "nats://me:hunter2/x@bus:4222", "nats://me:hunter2#x@bus:4222",
 		"me:hunter2 x@bus:4222", "nats://me:hunter2@bus:port", "nats:/me:hunter2@bus", "nats://me:hunter2?@bus", "nats://me:x,hunter2@bus",
@@ -36,9 +36,9 @@ func TestDial_ShowsNoPassword(t *testing.T) {
 		conn, err := client.Dial(client.Options{Servers: []string{server}})
 		if err == nil {
 			conn.Close()
-			t.Errorf("%s is reached", server)
+			t.Errorf("dialing %s succeeded, want an error", server)
 		} else if strings.Contains(err.Error(), "hunter2") || !errors.Is(err, events.ErrUsage) && !errors.Is(err, events.ErrUnreachable) {
-			t.Errorf("%s: %v", server, err)
+			t.Errorf("%s: got %v, want a usage or unreachable error without the password", server, err)
 		}
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"dht/events"
 )
 
-// TestConnectTCP_Authentication: a busy node is no reason to look for another password.
+// TestConnectTCP_Authentication checks that a busy node is not reported as a wrong password.
 func TestConnectTCP_Authentication(t *testing.T) {
-	for says, want := range map[string]error{
+	for reply, want := range map[string]error{
 		"-WRONGPASS invalid username-password pair": events.ErrPermission,
 		"-TRYAGAIN too many clients are logging in": events.ErrBusy,
 		"-TRYAGAIN the node has just started":       events.ErrBusy,
@@ -27,16 +27,16 @@ func TestConnectTCP_Authentication(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ended := make(chan struct{})
+		done := make(chan struct{})
 		go func() {
-			defer close(ended)
+			defer close(done)
 			for {
 				conn, err := l.Accept()
 				if err != nil {
 					return
 				}
 				_, _ = conn.Read(make([]byte, 100))
-				_, _ = io.WriteString(conn, says+"\r\n")
+				_, _ = io.WriteString(conn, reply+"\r\n")
 				conn.Close()
 			}
 		}()
@@ -46,17 +46,18 @@ func TestConnectTCP_Authentication(t *testing.T) {
 			c.Close()
 		}
 		if !errors.Is(err, want) {
-			t.Errorf("%s: %v", says, err)
+			t.Errorf("%s: %v", reply, err)
 		}
-		if reason, busy := strings.CutPrefix(says, "-TRYAGAIN "); busy && !strings.Contains(fmt.Sprint(err), reason) {
+		if reason, busy := strings.CutPrefix(reply, "-TRYAGAIN "); busy && !strings.Contains(fmt.Sprint(err), reason) {
 			t.Errorf("the error %q lacks the node's reason %q", err, reason)
 		}
 		l.Close()
-		<-ended
+		<-done
 	}
 }
 
-// TestConnectTCP_CancelledInHandshake: the dial ends at once, and closes its connection. The race detector watches how.
+// TestConnectTCP_CancelledInHandshake checks that the dial returns at once and closes its connection, without a data
+// race.
 func TestConnectTCP_CancelledInHandshake(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -79,6 +80,6 @@ func TestConnectTCP_CancelledInHandshake(t *testing.T) {
 	})
 	_, err = client.ConnectTCP(ctx, l.Addr().String(), client.Options{TLS: new(tls.Config), Timeout: time.Hour})
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("it ends with %v", err)
+		t.Errorf("got %v, want context.Canceled", err)
 	}
 }

@@ -14,40 +14,40 @@ import (
 )
 
 // BenchmarkClient measures one connection with 64 callers against three nodes on
-// joined servers, journals on disk, all in this process; values of 100 bytes.
+// awaitRoutes servers, journals on disk, all in this process; values of 100 bytes.
 func BenchmarkClient(b *testing.B) {
 	c := newCluster(b, example(1, 1))
 	putAndGet(b, c.client(func(o *client.Options) { o.Timeout = 10 * time.Second }))
 }
 
-// BenchmarkStraight is the same over a connection to each node.
+// BenchmarkStraight is BenchmarkClient with a direct TCP connection to each node.
 func BenchmarkStraight(b *testing.B) {
-	c := newClusterOver(b, example(1, 1))
+	c := newClusterWithTCP(b, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	putAndGet(b, cl)
 }
 
-// BenchmarkShared is the same without the bus and without disks: the client, and what three nodes decide.
+// BenchmarkShared is BenchmarkClient without the bus and disks. It measures only the client and the nodes' logic.
 func BenchmarkShared(b *testing.B) {
 	cl := client.New(&inProcess{Cluster: nodetest.NewCluster(b, nodetest.Three(1, 1))}, client.Options{})
 	defer cl.Close()
 	putAndGet(b, cl)
 }
 
-// putAndGet measures 64 callers.
+// putAndGet benchmarks puts and gets with 64 callers.
 func putAndGet(b *testing.B, cl *client.Client) {
 	value, keys := make([]byte, 100), make([][]byte, 10_000)
 	for i := range keys {
 		keys[i] = fmt.Appendf(nil, "key:%012d", i)
 	}
-	run := func(name string, ask func(key []byte) error) {
+	run := func(name string, request func(key []byte) error) {
 		b.Run(name, func(b *testing.B) {
 			b.SetParallelism(32)
 			b.ReportAllocs()
 			b.RunParallel(func(pb *testing.PB) {
 				for i := 0; pb.Next(); i++ {
-					if err := ask(keys[i%len(keys)]); err != nil {
+					if err := request(keys[i%len(keys)]); err != nil {
 						b.Error(err)
 						return
 					}
@@ -71,13 +71,12 @@ func putAndGet(b *testing.B, cl *client.Client) {
 	})
 }
 
-// BenchmarkNodeDown measures how long puts and gets of four callers take at three copies on
-// three nodes, and how long with one of them gone for some seconds: that is to be less than
-// twice as long.
+// BenchmarkNodeDown measures the latency of four callers at three copies, first with all three nodes up and then with
+// one down for several seconds. The p99 latency must not double.
 func BenchmarkNodeDown(b *testing.B) {
-	c := newClusterOver(b, example(1, 3))
+	c := newClusterWithTCP(b, example(1, 3))
 	cl := c.client(func(o *client.Options) { o.Timeout = 10 * time.Second })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	key := func() []byte { return fmt.Appendf(nil, "key:%04d", rand.N(1000)) }
 	value := make([]byte, 100)
 	ops := map[events.Op]func() error{
@@ -92,7 +91,7 @@ func BenchmarkNodeDown(b *testing.B) {
 		if name == "one is down" {
 			c.kill("linux")
 			gone := time.Now()
-			c.until(func() bool { return time.Since(gone) > 4*time.Second }, "time stands still")
+			c.until(func() bool { return time.Since(gone) > 4*time.Second }, "four seconds did not pass")
 		}
 		for _, op := range []events.Op{events.OpPut, events.OpGet} {
 			b.Run(fmt.Sprint(op, ", ", name), func(b *testing.B) {
@@ -111,7 +110,7 @@ func BenchmarkNodeDown(b *testing.B) {
 	}
 }
 
-// latencies has four callers do b.N things, and returns how long each took, in order.
+// latencies calls do b.N times from four goroutines, and returns the sorted durations.
 func latencies(b *testing.B, do func() error) (took []time.Duration) {
 	const callers = 4
 	took = make([]time.Duration, b.N)

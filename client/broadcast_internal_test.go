@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestHasSlept: only a machine that has slept for long may find that the nodes have forgotten what it has asked.
+// TestHasSlept checks the detection of a long suspend, after which the nodes may have forgotten the client's requests.
 func TestHasSlept(t *testing.T) {
 	for _, test := range []struct {
 		wall, running time.Duration

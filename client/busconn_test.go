@@ -19,15 +19,15 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// Over the bus callers share messages, and nobody waits for another one's owner.
+// Concurrent callers share messages on the bus.
 func TestClient_AddressedShareMessages(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Route = client.RouteAddressed })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	var messages atomic.Int64
 	observer := c.connect()
 	if _, err := observer.Subscribe("dht.node.*.get", func(*nats.Msg) { messages.Add(1) }); err != nil {
@@ -38,9 +38,9 @@ func TestClient_AddressedShareMessages(t *testing.T) {
 	}
 	c.put(cl, "shared", "v")
 	const callers, each = 64, 20
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range callers {
-		asking.Go(func() {
+		wg.Go(func() {
 			for range each {
 				if got, err := cl.Get(t.Context(), []byte("shared")); err != nil || string(got.Value) != "v" {
 					t.Errorf("caller %d: %q, %v", i, got.Value, err)
@@ -49,24 +49,24 @@ func TestClient_AddressedShareMessages(t *testing.T) {
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	if n := messages.Load(); n > callers*each/2 {
 		t.Errorf("%d requests took %d messages", callers*each, n)
 	}
 	if _, err := cl.Get(t.Context(), fmt.Append(nil, "absent")); err == nil {
-		t.Error("an absent key is found")
+		t.Error("get of an absent key succeeded")
 	}
 }
 
-// Gets of long values share a message, until their answers turn out not to fit one.
+// Gets of long values succeed even if their answers do not fit into one shared message.
 func TestClient_SharedGetsOfLongValues(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Route = client.RouteAddressed })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	value, keys := strings.Repeat("x", 300<<10), make([][]byte, 12)
 	for i := range keys {
 		keys[i] = []byte(c.keyOf("linux", i))
@@ -81,22 +81,22 @@ func TestClient_SharedGetsOfLongValues(t *testing.T) {
 	}
 }
 
-// deciding is a bus in virtual time on which each node finishes every request in 20 ms, and has every key.
-type deciding struct {
+// steadyBus is a bus in virtual time on which each node has every key and completes every request in 20 ms.
+type steadyBus struct {
 	*inProcess
-	frozen string        // the node that answers nothing
-	away   time.Duration // for so long there is no server to take a message
-	room   int           // bytes of a message
+	frozen     string        // the node that answers nothing
+	outage     time.Duration // how long no server is available
+	maxMessage int           // in bytes
 
 	mu       sync.Mutex // guards messages
-	messages [][]string // the keys of each one that was sent
+	messages [][]string // the keys of each message sent
 }
 
-// onDeciding runs check with a client that knows the nodes on such a bus.
-func onDeciding(t *testing.T, of events.Cluster, o client.Options, check func(*testing.T, *deciding, *client.Client)) {
+// onSteadyBus runs check with a client on a steadyBus that has already discovered the nodes.
+func onSteadyBus(t *testing.T, clusterMap events.Cluster, o client.Options, check func(*testing.T, *steadyBus, *client.Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		bus := &deciding{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, of)}, room: 1 << 20}
+		bus := &steadyBus{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, clusterMap)}, maxMessage: 1 << 20}
 		cl := client.New(bus, o)
 		defer cl.Close()
 		for _, key := range []string{"l", "m", "a"} {
@@ -110,15 +110,15 @@ func onDeciding(t *testing.T, of events.Cluster, o client.Options, check func(*t
 	})
 }
 
-func (d *deciding) MaxMessage() int { return d.room }
+func (d *steadyBus) MaxMessage() int { return d.maxMessage }
 
-func (d *deciding) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+func (d *steadyBus) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
 	if m.Op == events.OpInfo {
 		return d.inProcess.Ask(ctx, to, m, func(reply []byte) bool {
 			return take(append([]byte(`{"outcomes":true,`), reply[1:]...))
 		})
 	}
-	for back := time.Now().Add(d.away); time.Now().Before(back); time.Sleep(20 * time.Millisecond) { // of virtual time
+	for back := time.Now().Add(d.outage); time.Now().Before(back); time.Sleep(20 * time.Millisecond) { // of virtual time
 		m.Text()
 		m.Unsent()
 	}
@@ -126,7 +126,7 @@ func (d *deciding) Ask(ctx context.Context, to string, m client.Message, take fu
 	if err != nil || ctx.Err() != nil {
 		return 0, errors.Join(events.ErrUnreachable, err)
 	}
-	d.note(reqs)
+	d.record(reqs)
 	answer := events.Answer{Node: to, Status: events.StatusFound}
 	if m.Op == events.OpPut {
 		answer.Status = events.StatusStored
@@ -138,7 +138,7 @@ func (d *deciding) Ask(ctx context.Context, to string, m client.Message, take fu
 	return 1, nil
 }
 
-func (d *deciding) note(reqs []events.Request) {
+func (d *steadyBus) record(reqs []events.Request) {
 	keys := make([]string, len(reqs))
 	for i := range reqs {
 		keys[i] = string(reqs[i].Key)
@@ -148,7 +148,7 @@ func (d *deciding) note(reqs []events.Request) {
 	d.messages = append(d.messages, keys)
 }
 
-// putBehind puts a key of linux, and while that is under way so many more, each by a caller of its own.
+// putBehind puts a key of linux and, while that put is in flight, n more keys, each from its own goroutine.
 func putBehind(t *testing.T, cl *client.Client, n int) {
 	var wait sync.WaitGroup
 	for i := range 1 + n {
@@ -162,30 +162,30 @@ func putBehind(t *testing.T, cl *client.Client, n int) {
 	wait.Wait()
 }
 
-// What comes while a message is under way goes with the next one, as far as the answers fit the bus.
+// Requests made while a message is in flight share the next message, as long as their answers fit into one.
 func TestClient_CallersShareMessages(t *testing.T) {
 	for name, tt := range map[string]struct {
-		options client.Options
-		room    int
-		want    []int
+		options    client.Options
+		maxMessage int
+		want       []int
 	}{
 		"by default":      {client.Options{}, 1 << 20, []int{1, 40}},
 		"on a narrow bus": {client.Options{}, 8 << 10, []int{1, 32, 8}},
 		"unshared":        {client.Options{Unshared: true}, 1 << 20, slices.Repeat([]int{1}, 41)},
 	} {
-		onDeciding(t, nodetest.Three(1, 1), tt.options, func(t *testing.T, bus *deciding, cl *client.Client) {
-			bus.room = tt.room
+		onSteadyBus(t, nodetest.Three(1, 1), tt.options, func(t *testing.T, bus *steadyBus, cl *client.Client) {
+			bus.maxMessage = tt.maxMessage
 			putBehind(t, cl, 40)
 			if !slices.EqualFunc(bus.messages, tt.want, func(keys []string, n int) bool { return len(keys) == n }) {
-				t.Errorf("%s: messages of %v", name, bus.messages)
+				t.Errorf("%s: sent messages with the keys %v", name, bus.messages)
 			}
 		})
 	}
 }
 
-// A silent node delays nothing that is for the others.
-func TestClient_SilentOwnerHoldsUpNoOther(t *testing.T) {
-	onDeciding(t, nodetest.Three(1, 1), client.Options{}, func(t *testing.T, bus *deciding, cl *client.Client) {
+// An unresponsive node does not delay requests to other nodes.
+func TestClient_UnresponsiveOwnerDelaysNoOther(t *testing.T) {
+	onSteadyBus(t, nodetest.Three(1, 1), client.Options{}, func(t *testing.T, bus *steadyBus, cl *client.Client) {
 		bus.frozen = "mac"
 		var wait sync.WaitGroup
 		defer wait.Wait()
@@ -201,11 +201,11 @@ func TestClient_SilentOwnerHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// Who gives up before a put was sent hears that, and can be sure that it is not done later, though others still wait.
+// A put that is cancelled before it is sent fails as unreachable and is never sent, even while other callers wait.
 func TestClient_CancelledBeforeItIsSent(t *testing.T) {
 	for _, within := range []time.Duration{10 * time.Millisecond, 100 * time.Millisecond} { // in the queue, in a message
-		onDeciding(t, nodetest.Three(1, 1), client.Options{}, func(t *testing.T, bus *deciding, cl *client.Client) {
-			bus.away = 500 * time.Millisecond
+		onSteadyBus(t, nodetest.Three(1, 1), client.Options{}, func(t *testing.T, bus *steadyBus, cl *client.Client) {
+			bus.outage = 500 * time.Millisecond
 			var wait sync.WaitGroup
 			wait.Go(func() { putBehind(t, cl, 0) })
 			time.Sleep(time.Millisecond) // of virtual time
@@ -217,7 +217,7 @@ func TestClient_CancelledBeforeItIsSent(t *testing.T) {
 			wait.Wait()
 			time.Sleep(time.Second) // of virtual time
 			if got := slices.Concat(bus.messages...); !slices.Equal(got, []string{"l0"}) {
-				t.Errorf("within %v: %v were sent", within, got)
+				t.Errorf("within %v: sent %v, want only l0", within, got)
 			}
 		})
 	}

@@ -21,7 +21,7 @@ import (
 
 func TestClient_PutGetDelete(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -56,7 +56,7 @@ func TestClient_PutGetDelete(t *testing.T) {
 
 func TestClient_Share(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -67,13 +67,13 @@ func TestClient_Share(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := c.get(cl, "greeting"); got != "hello" {
-		t.Errorf("after its sharer was closed, the client got %q", got)
+		t.Errorf("after the shared client was closed, got %q, want hello", got)
 	}
 }
 
 func TestClient_RefusesBadInputAndLosesNothing(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -96,11 +96,11 @@ func TestClient_RefusesBadInputAndLosesNothing(t *testing.T) {
 	}
 }
 
-// TestClient_OwnerOffline distinguishes the four ends of a request, also while
-// somebody listens to everything, which switches NATS's "no responders" off.
+// TestClient_OwnerOffline checks the results of requests while an owner is down. It repeats them with a wildcard
+// subscriber, which disables the "no responders" reply of NATS.
 func TestClient_OwnerOffline(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -108,7 +108,7 @@ func TestClient_OwnerOffline(t *testing.T) {
 	c.put(c.client(), offline, "x")
 	c.put(c.client(), online, "x")
 	c.kill("android")
-	c.allHoldForDown("android")
+	c.awaitDown("android")
 	cl := c.client(func(o *client.Options) { o.Timeout = never })
 	check := func() {
 		t.Helper()
@@ -123,10 +123,10 @@ func TestClient_OwnerOffline(t *testing.T) {
 			t.Errorf("delete of the dead node's key: %v", err)
 		}
 		if got := c.get(cl, online); got != "x" {
-			t.Errorf("the other's key is %q", got)
+			t.Errorf("a live node's key is %q, want x", got)
 		}
 		if _, err := cl.Get(watchdog(t), []byte(c.keyOf("mac", 2))); !errors.Is(err, events.ErrNotFound) {
-			t.Errorf("get of a key that is not there: %v", err)
+			t.Errorf("get of a missing key: %v, want not-found", err)
 		}
 	}
 	check()
@@ -143,20 +143,20 @@ func TestClient_OwnerOffline(t *testing.T) {
 	}
 	check()
 	c.start("android")
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	if got := c.get(cl, offline); got != "x" {
 		t.Errorf("after the restart its key is %q", got)
 	}
 }
 
-// TestClient_AllAnswersButOne wants all answers where one node is silent: it is not
-// waited for as long as an owner would be, and not at all once it is held for down.
+// TestClient_AllAnswersButOne requests all answers while a non-owner is unresponsive. The client waits less for it than
+// for an owner, and not at all once it is marked down.
 func TestClient_AllAnswersButOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "android"}
 		put := func(want time.Duration) {
 			t.Helper()
-			cl := opened(t, p, client.Options{Timeout: 8 * time.Second})
+			cl := newClient(t, p, client.Options{Timeout: 8 * time.Second})
 			if _, err := cl.Map(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -177,10 +177,10 @@ func TestClient_AllAnswersButOne(t *testing.T) {
 	})
 }
 
-// TestClient_AnyNodeMayDie kills each node in turn, the client's server too.
+// TestClient_AnyNodeMayDie kills each node in turn, including the one whose server the client uses.
 func TestClient_AnyNodeMayDie(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -194,7 +194,7 @@ func TestClient_AnyNodeMayDie(t *testing.T) {
 			}
 			key := []byte(c.keyOf(survivor, 3))
 			_, err := cl.Put(t.Context(), key, []byte("x"))
-			if errors.Is(err, events.ErrUnknown) { // it was on its way by the server that died, and is put again
+			if errors.Is(err, events.ErrUnknown) { // it was in flight through the dead server
 				_, err = cl.Put(t.Context(), key, []byte("x"))
 			}
 			if err != nil {
@@ -202,13 +202,13 @@ func TestClient_AnyNodeMayDie(t *testing.T) {
 			}
 		}
 		c.start(victim)
-		c.eachUp(cl)
+		c.awaitReady(cl)
 	}
 }
 
 func TestClient_WrongClocksCanWrite(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -231,11 +231,11 @@ func TestClient_WrongClocksCanWrite(t *testing.T) {
 
 const nodesAhead = 500 * time.Millisecond
 
-// TestClient_NodesWithDifferentClocks has one owner an hour ahead of the others:
-// its refusal gives the client its time.
+// TestClient_NodesWithDifferentClocks sets one owner's clock an hour ahead. The client learns that owner's time from
+// its rejection.
 func TestClient_NodesWithDifferentClocks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -243,7 +243,7 @@ func TestClient_NodesWithDifferentClocks(t *testing.T) {
 	c.skew["mac"] = time.Hour
 	c.start("mac")
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for range 2 {
 		for _, owner := range []string{"linux", "mac", "android"} {
 			key := c.keyOf(owner, 1)
@@ -255,11 +255,10 @@ func TestClient_NodesWithDifferentClocks(t *testing.T) {
 	}
 }
 
-// TestClient_ManyWritersOfOneKey lets clients with clocks apart write one key:
-// each put succeeds in the end.
+// TestClient_ManyWritersOfOneKey writes one key from clients with skewed clocks. Every put must succeed.
 func TestClient_ManyWritersOfOneKey(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -278,15 +277,15 @@ func TestClient_ManyWritersOfOneKey(t *testing.T) {
 	writers.Wait()
 }
 
-// TestClient_ContextIsHonoured waits for the map of a cluster that is not there.
+// TestClient_ContextIsHonoured checks that a context ends the wait for the map when no node is running.
 func TestClient_ContextIsHonoured(t *testing.T) {
 	cl, err := client.Connect(client.Options{Servers: []string{standalone(t).URL()}, Timeout: never})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var askers sync.WaitGroup
+	var callers sync.WaitGroup
 	for range 2 {
-		askers.Go(func() {
+		callers.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if _, err := cl.Get(ctx, []byte("k")); !errors.Is(err, events.ErrUnreachable) {
@@ -295,18 +294,18 @@ func TestClient_ContextIsHonoured(t *testing.T) {
 		})
 	}
 	closed := make(chan error, 1)
-	go func() { askers.Wait(); closed <- cl.Close() }()
+	go func() { callers.Wait(); closed <- cl.Close() }()
 	needs.Until(t, "Get or Close waits for the client's timeout", func() bool { return len(closed) > 0 })
 	if err := <-closed; err != nil {
 		t.Error(err)
 	}
 }
 
-// TestClient_LastWriterWinsOverAFastClock writes with a clock that is ahead by
-// less than nodes refuse, then with a right one.
+// TestClient_LastWriterWinsOverAFastClock writes first with a clock that is ahead, within the tolerance of the nodes,
+// and then with a correct clock.
 func TestClient_LastWriterWinsOverAFastClock(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -321,7 +320,7 @@ func TestClient_LastWriterWinsOverAFastClock(t *testing.T) {
 
 func TestClient_TTL(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -332,15 +331,15 @@ func TestClient_TTL(t *testing.T) {
 	}
 	c.later.Store(int64(2 * time.Hour))
 	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("k is there after its time: %v", err)
+		t.Errorf("get after the TTL: %v, want not-found", err)
 	}
 }
 
-// TestClient_LatePutIsNotDelivered takes every server away before a put and
-// brings them back after its time: nothing may come out of a buffer.
+// TestClient_LatePutIsNotDelivered stops the server before a put and restarts it after the put has timed out. The put
+// must not be sent from a reconnect buffer.
 func TestClient_LatePutIsNotDelivered(t *testing.T) {
 	b := standalone(t)
-	heard := make(chan string, 10)
+	received := make(chan string, 10)
 	cl, err := client.Connect(client.Options{Servers: []string{b.URL()}, Timeout: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
@@ -357,7 +356,7 @@ func TestClient_LatePutIsNotDelivered(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	if _, err := nc.Subscribe("dht.>", func(m *nats.Msg) { heard <- m.Subject }); err != nil {
+	if _, err := nc.Subscribe("dht.>", func(m *nats.Msg) { received <- m.Subject }); err != nil {
 		t.Fatal(err)
 	}
 	if err := nc.Flush(); err != nil {
@@ -367,8 +366,8 @@ func TestClient_LatePutIsNotDelivered(t *testing.T) {
 	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnreachable) {
 		t.Errorf("get without a node: %v", err)
 	}
-	for len(heard) > 0 {
-		if subject := <-heard; subject != "dht.info" {
+	for len(received) > 0 {
+		if subject := <-received; subject != "dht.info" {
 			t.Errorf("after the reconnect the bus carried %s", subject)
 		}
 	}
@@ -377,7 +376,7 @@ func TestClient_LatePutIsNotDelivered(t *testing.T) {
 // TestClient_NewRules restarts everything under rules that move most keys.
 func TestClient_NewRules(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -391,7 +390,7 @@ func TestClient_NewRules(t *testing.T) {
 	moved.Nodes[2].Rule = "md5 % 3 == 1"
 	c.restart(moved)
 	cl = c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	status, err := cl.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -409,7 +408,7 @@ func TestClient_NewRules(t *testing.T) {
 		}
 	}
 	if _, err := cl.Get(t.Context(), []byte("never put")); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("a key that never was: %v", err)
+		t.Errorf("get of a key that was never put: %v, want not-found", err)
 	}
 	// A write goes to the new owner and hides the old copy; so does a delete.
 	for i := range keys {
@@ -441,20 +440,20 @@ func TestClient_NewRules(t *testing.T) {
 	if len(seen) != keys/2 {
 		t.Errorf("the dump has %d keys, want %d", len(seen), keys/2)
 	}
-	// With a node away that may hold the key from before, absent is not certain.
+	// While a possible earlier owner is down, the client may be unable to confirm that a key is absent.
 	c.restart(moved)
 	c.kill("android")
 	_, err = c.client().Get(t.Context(), []byte(c.keyOf("linux", 9)))
 	if !errors.Is(err, events.ErrOwnerOffline) && !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("absent while android is away: %v", err)
+		t.Errorf("get of an absent key while android is down: %v", err)
 	}
 }
 
-// TestClient_RulesThereAndBack changes the rules and changes them back: what was
-// written in between stands, and what was deleted in between stays deleted.
+// TestClient_RulesThereAndBack changes the rules and then restores them. Writes and deletes made in between must
+// persist.
 func TestClient_RulesThereAndBack(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -463,11 +462,11 @@ func TestClient_RulesThereAndBack(t *testing.T) {
 	for i := range keys {
 		c.put(cl, fmt.Sprint("k", i), "first")
 	}
-	away := example(2, 1)
-	away.Nodes[0].Rule = "md5 % 2 == 1"
-	c.restart(away)
+	swapped := example(2, 1)
+	swapped.Nodes[0].Rule = "md5 % 2 == 1"
+	c.restart(swapped)
 	cl = c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for i := range keys {
 		key := fmt.Sprint("k", i)
 		if i%2 == 0 {
@@ -478,7 +477,7 @@ func TestClient_RulesThereAndBack(t *testing.T) {
 	}
 	c.restart(example(3, 1))
 	cl = c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for i := range keys {
 		r, err := cl.Get(t.Context(), fmt.Append(nil, "k", i))
 		if i%2 == 0 && (err != nil || string(r.Value) != "second") {
@@ -502,10 +501,10 @@ func TestClient_RulesThereAndBack(t *testing.T) {
 	}
 }
 
-// TestClient_FollowsANewMap keeps one client across a change of rules.
-func TestClient_FollowsANewMap(t *testing.T) {
+// TestClient_AdoptsANewMap keeps one client across a change of rules.
+func TestClient_AdoptsANewMap(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
@@ -513,30 +512,30 @@ func TestClient_FollowsANewMap(t *testing.T) {
 	c.put(cl, "k", "x")
 	moved := example(2, 1)
 	moved.Nodes[0].Rule = "md5 % 2 == 1"
-	// The server goes on; the nodes on it restart under the new map.
-	c.law = moved
+	// The server keeps running while the nodes restart with the new map.
+	c.clusterMap = moved
 	for _, n := range moved.Nodes {
 		c.kill(n.Name)
 		c.start(n.Name)
 	}
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	if got := c.get(cl, "k"); got != "x" {
 		t.Errorf("k is %q", got)
 	}
 	c.put(cl, "k", "y")
 	if m, err := cl.Map(t.Context()); err != nil || m.Epoch() != 2 {
-		t.Errorf("the client still believes in epoch 1, %v", err)
+		t.Errorf("the client did not adopt epoch 2: %v", err)
 	}
 }
 
 func TestClient_EveryMatch(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, events.EveryMatch))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	twice := 0
 	for i := range 60 {
 		key := fmt.Sprint("k", i)
@@ -547,11 +546,11 @@ func TestClient_EveryMatch(t *testing.T) {
 				stored++
 			}
 		}
-		law, err := cl.Map(t.Context())
+		clusterMap, err := cl.Map(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if owners := len(law.Owners([]byte(key), nil)); stored != owners {
+		if owners := len(clusterMap.Owners([]byte(key), nil)); stored != owners {
 			t.Fatalf("%s is stored %d times, want %d", key, stored, owners)
 		}
 		if stored == 2 {
@@ -562,7 +561,7 @@ func TestClient_EveryMatch(t *testing.T) {
 		}
 	}
 	if twice == 0 {
-		t.Error("no key lives twice")
+		t.Error("no key has two owners")
 	}
 	dumped := map[string]int{}
 	for item, err := range cl.Dump(t.Context(), "", nil) {
@@ -583,20 +582,20 @@ func TestClient_EveryMatch(t *testing.T) {
 
 func TestClient_Scatter(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	steps := 0
 	var mu sync.Mutex
 	s, err := cl.Scatter(t.Context(), 100, func() { mu.Lock(); defer mu.Unlock(); steps++ })
 	if err != nil || s.Stored != 100 || s.Missing != 0 || s.Duplicates != 0 || steps != 100 {
 		t.Fatalf("%+v, %v, %d steps", s, err, steps)
 	}
-	// The nodes' own lists say the same: each key once, where the rules say.
-	law, err := cl.Map(t.Context())
+	// The nodes' listings agree: each key is stored once, on its owner.
+	clusterMap, err := cl.Map(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -609,7 +608,7 @@ func TestClient_Scatter(t *testing.T) {
 			t.Errorf("%s is kept by %s and %s", k.Key, other, k.Node)
 		}
 		kept[string(k.Key)] = k.Node
-		if owner := law.Names(law.Owners(k.Key, nil))[0]; owner != k.Node {
+		if owner := clusterMap.Names(clusterMap.Owners(k.Key, nil))[0]; owner != k.Node {
 			t.Errorf("%s is kept by %s, its owner is %s", k.Key, k.Node, owner)
 		}
 	}
@@ -617,21 +616,21 @@ func TestClient_Scatter(t *testing.T) {
 		t.Errorf("%d keys are kept, want 100", len(kept))
 	}
 	c.kill("android")
-	c.allHoldForDown("android")
+	c.awaitDown("android")
 	s, err = c.client().Scatter(t.Context(), 10, func() {})
 	if err != nil || s.Stored+s.Missing != 10 || s.Missing == 0 && s.ByNode["android"] > 0 {
-		t.Errorf("with android away: %+v, %v", s, err)
+		t.Errorf("with android down: %+v, %v", s, err)
 	}
 }
 
 func TestClient_LoadAndDumpKeepEverything(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	var in bytes.Buffer
 	for i := range 3000 {
 		fmt.Fprintf(&in, `{"key":"user/%d","value":"v%d"}`+"\n", i, i)
@@ -684,9 +683,9 @@ func TestClient_Unreachable(t *testing.T) {
 	}
 }
 
-func TestNode_SecondOfANameIsRefused(t *testing.T) {
+func TestNode_DuplicateNameIsRefused(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
@@ -703,12 +702,12 @@ func TestNode_SecondOfANameIsRefused(t *testing.T) {
 
 func TestNode_AnotherMapAtTheSameEpochIsRefused(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	c.kill("mac")
-	c.law.Nodes[1].Rule = "sha1 % 4 == 0"
+	c.clusterMap.Nodes[1].Rule = "sha1 % 4 == 0"
 	err := c.tryStart("mac", "mac-elsewhere")
 	if !errors.Is(err, events.ErrStaleMap) || !strings.Contains(err.Error(), "dht apply") {
 		t.Errorf("another map: %v", err)

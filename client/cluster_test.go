@@ -27,24 +27,24 @@ import (
 
 func TestMain(m *testing.M) {
 	needs.Overlap()
-	goleak.VerifyTestMain(beside{m})
+	goleak.VerifyTestMain(withExampleCluster{m})
 }
 
-// beside runs all tests beside the cluster that the examples find at NATS_URL.
-type beside struct{ *testing.M }
+// withExampleCluster runs the tests while a cluster for the examples is available at NATS_URL.
+type withExampleCluster struct{ *testing.M }
 
-func (m beside) Run() int {
-	folder, err := os.MkdirTemp("", "dht-examples-")
+func (m withExampleCluster) Run() int {
+	dir, err := os.MkdirTemp("", "dht-examples-")
 	if err != nil {
 		panic(err)
 	}
-	defer os.RemoveAll(folder)
+	defer os.RemoveAll(dir)
 	b, err := broker.Open(context.Background(), broker.Options{Name: "examples", Listen: "127.0.0.1:0"})
 	if err != nil {
 		panic(err)
 	}
 	defer b.Close()
-	nodes, err := hosttest.Start(context.Background(), hosttest.Config(example(1, 1), b.URL(), folder))
+	nodes, err := hosttest.Start(context.Background(), hosttest.Config(example(1, 1), b.URL(), dir))
 	if err != nil {
 		panic(err)
 	}
@@ -57,19 +57,18 @@ func (m beside) Run() int {
 	return m.M.Run()
 }
 
-// cluster is a set of whole nodes, each in its own folder and with a NATS server of
-// its own, unless there is an outside one.
+// cluster is a set of complete nodes. Each has its own data directory and, unless outside is set, its own NATS server.
 type cluster struct {
-	hosts  *hosttest.Fixture
-	t      testing.TB
-	folder string
-	law    events.Cluster
-	skew   map[string]time.Duration // of nodes' clocks
-	later  atomic.Int64             // nanoseconds that nodes believe to have passed meanwhile
-	up     map[string]*host.Node    // hosts.Nodes
-	routes map[string]string        // of those that are up
+	hosts      *hosttest.Fixture
+	t          testing.TB
+	dir        string
+	clusterMap events.Cluster
+	skew       map[string]time.Duration // each node's clock offset
+	later      atomic.Int64             // nanoseconds added to every node's clock
+	up         map[string]*host.Node    // hosts.Nodes
+	routes     map[string]string        // route addresses of the running nodes
 
-	tcp     map[string]string // where nodes listen for each other, if they do
+	tcp     map[string]string // TCP addresses of the nodes, if any
 	outside string            // URL of the NATS server of all nodes; empty: each has its own
 
 	mu      sync.Mutex // guards clients: parallel tests may share a cluster
@@ -81,33 +80,33 @@ func example(epoch uint64, copies events.Copies) events.Cluster {
 		{Name: "linux", Rule: "md5 % 2 == 0"}, {Name: "mac", Rule: "sha1 % 3 == 0"}, {Name: "android", Rule: "otherwise"}}}
 }
 
-// newCluster starts every node of law.
-func newCluster(t testing.TB, law events.Cluster) *cluster {
+// newCluster starts every node of clusterMap.
+func newCluster(t testing.TB, clusterMap events.Cluster) *cluster {
 	t.Helper()
-	return newClusterOn(t, law, "")
+	return newClusterOn(t, clusterMap, "")
 }
 
-func newClusterOn(t testing.TB, law events.Cluster, outside string) *cluster {
+func newClusterOn(t testing.TB, clusterMap events.Cluster, outside string) *cluster {
 	t.Helper()
-	c := &cluster{outside: outside, t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{},
+	c := &cluster{outside: outside, t: t, dir: t.TempDir(), clusterMap: clusterMap, skew: map[string]time.Duration{},
 		routes: map[string]string{}}
 	c.begin()
 	return c
 }
 
-// newClusterOver is newCluster of nodes that reach each other over TCP, too.
-func newClusterOver(t testing.TB, law events.Cluster) *cluster {
+// newClusterWithTCP is like newCluster, but the nodes also connect to each other over TCP.
+func newClusterWithTCP(t testing.TB, clusterMap events.Cluster) *cluster {
 	t.Helper()
-	c := &cluster{t: t, folder: t.TempDir(), law: law, skew: map[string]time.Duration{},
+	c := &cluster{t: t, dir: t.TempDir(), clusterMap: clusterMap, skew: map[string]time.Duration{},
 		routes: map[string]string{}, tcp: map[string]string{}}
-	for _, n := range law.Nodes {
+	for _, n := range clusterMap.Nodes {
 		c.tcp[n.Name] = needs.Addr(t)
 	}
 	c.begin()
 	return c
 }
 
-// begin starts all nodes, and waits until they take part.
+// begin starts all nodes and waits until they serve requests.
 func (c *cluster) begin() {
 	c.t.Helper()
 	c.hosts = hosttest.New(c.t)
@@ -123,40 +122,40 @@ func (c *cluster) start(name string) {
 	}
 }
 
-// startAll starts all nodes together, because each listens for others of its name for a quarter of a second.
+// startAll starts the nodes concurrently, because each spends 250 ms checking for a duplicate of its name.
 func (c *cluster) startAll() {
 	c.t.Helper()
 	if c.outside == "" {
-		for _, n := range c.law.Nodes {
+		for _, n := range c.clusterMap.Nodes {
 			c.routes[n.Name] = needs.Addr(c.t)
 		}
 	}
 	var opts []host.Options
-	for _, n := range c.law.Nodes {
+	for _, n := range c.clusterMap.Nodes {
 		opts = append(opts, c.options(n.Name, n.Name))
 	}
 	c.hosts.Start(opts...)
 	for _, n := range c.up {
-		c.joined(n)
+		c.awaitRoutes(n)
 	}
 }
 
-// tryStart starts the node called name; as is what this process is called here.
-func (c *cluster) tryStart(name, as string) error {
-	node, err := c.hosts.Open(c.t.Context(), c.options(name, as))
+// tryStart starts the node called name. The alias names its data directory and its entry in c.up.
+func (c *cluster) tryStart(name, alias string) error {
+	node, err := c.hosts.Open(c.t.Context(), c.options(name, alias))
 	if err != nil {
 		return err
 	}
-	c.up[as] = node
+	c.up[alias] = node
 	if c.outside == "" {
 		c.routes[name] = node.RouteAddr().String()
-		c.joined(node)
+		c.awaitRoutes(node)
 	}
 	return nil
 }
 
-func (c *cluster) options(name, as string) host.Options {
-	config := c.config(as)
+func (c *cluster) options(name, alias string) host.Options {
+	config := c.config(alias)
 	self, err := config.Node(name)
 	if err != nil {
 		c.t.Fatal(err)
@@ -166,20 +165,20 @@ func (c *cluster) options(name, as string) host.Options {
 	return host.Options{Config: config, Node: self, Now: now}
 }
 
-// config is the cluster file by which a node starts now; as is its folder.
-func (c *cluster) config(as string) *configs.Config {
-	config := hosttest.Config(c.law, c.outside, c.folder)
+// config returns the cluster file for a node that starts now. The alias names its data directory.
+func (c *cluster) config(alias string) *configs.Config {
+	config := hosttest.Config(c.clusterMap, c.outside, c.dir)
 	for i := range config.Nodes {
 		n := &config.Nodes[i]
-		n.Route, n.TCP, n.Data = c.routes[n.Name], c.tcp[n.Name], filepath.Join(c.folder, as)
+		n.Route, n.TCP, n.Data = c.routes[n.Name], c.tcp[n.Name], filepath.Join(c.dir, alias)
 	}
 	return config
 }
 
 func (c *cluster) now() time.Time { return time.Now().Add(time.Duration(c.later.Load())) }
 
-// joined waits until the server of node n has met all others.
-func (c *cluster) joined(n *host.Node) {
+// awaitRoutes waits until the server of node n is connected to all the others.
+func (c *cluster) awaitRoutes(n *host.Node) {
 	c.t.Helper()
 	c.until(func() bool {
 		return !slices.ContainsFunc(n.Info().Links, func(l events.Link) bool {
@@ -189,9 +188,9 @@ func (c *cluster) joined(n *host.Node) {
 }
 
 // until polls a condition that no channel reports.
-func (c *cluster) until(condition func() bool, otherwise string) {
+func (c *cluster) until(condition func() bool, failure string) {
 	c.t.Helper()
-	needs.Until(c.t, otherwise, condition)
+	needs.Until(c.t, failure, condition)
 }
 
 // never is a timeout that no test outlasts. A request that returns has not waited for it, or for a fraction of it.
@@ -208,16 +207,16 @@ func watchdog(t *testing.T) context.Context {
 	return ctx
 }
 
-// kill takes a node with its server away, and waits until the clients of that server have noticed: what they send
-// before is lost.
+// kill stops a node and its server, and waits until the clients of that server have noticed. Anything that they send
+// earlier is lost.
 func (c *cluster) kill(name string) {
 	c.t.Helper()
 	server := c.up[name].NATSAddr()
 	c.close(name)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isThere := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server || cl.HasTCPTo(name) }
-	c.until(func() bool { return !slices.ContainsFunc(c.clients, isThere) }, "a client stays with the server of "+name)
+	isConnected := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server || cl.HasTCPTo(name) }
+	c.until(func() bool { return !slices.ContainsFunc(c.clients, isConnected) }, "a client stays with the server of "+name)
 }
 
 // close is kill without that wait.
@@ -227,8 +226,8 @@ func (c *cluster) close(name string) {
 	delete(c.routes, name)
 }
 
-// silence kills a node, says over conn that it is up, and repeats a write to a key of it
-// until that is sent: as long as the node is held for down it is not.
+// silence kills a node and publishes heartbeats in its name on conn. It repeats write until the outcome is unknown,
+// which shows that it was sent: no write is sent to a node that is marked down.
 func (c *cluster) silence(conn *nats.Conn, name string, write func() error) {
 	c.t.Helper()
 	beat := events.Beat{Node: name, Run: events.NewClock(time.Now).Next(), Map: c.up[name].Info().Map}
@@ -247,11 +246,11 @@ func (c *cluster) stop() {
 	}
 }
 
-// restart stops everything and starts it under another law.
-func (c *cluster) restart(law events.Cluster) {
+// restart stops all nodes and starts them with another cluster map.
+func (c *cluster) restart(clusterMap events.Cluster) {
 	c.t.Helper()
 	c.stop()
-	c.law = law
+	c.clusterMap = clusterMap
 	c.startAll()
 }
 
@@ -265,7 +264,7 @@ func (c *cluster) urls() (list []string) {
 	return list
 }
 
-// connect is a connection to NATS of somebody who knows nothing else.
+// connect returns a plain NATS connection to the cluster.
 func (c *cluster) connect() *nats.Conn {
 	c.t.Helper()
 	conn, err := nats.Connect(c.urls()[0])
@@ -294,8 +293,8 @@ func (c *cluster) client(change ...func(*client.Options)) *client.Client {
 	return cl
 }
 
-// eachUp waits until every node that was started answers cl, and is ready unless it is refilling.
-func (c *cluster) eachUp(cl *client.Client) {
+// awaitReady waits until every node that was started answers cl, and is ready unless it is refilling.
+func (c *cluster) awaitReady(cl *client.Client) {
 	c.t.Helper()
 	c.until(func() bool {
 		status, err := cl.Status(c.t.Context())
@@ -312,8 +311,8 @@ func (c *cluster) eachUp(cl *client.Client) {
 	}
 }
 
-// allHoldForDown waits until all nodes that are up do.
-func (c *cluster) allHoldForDown(name string) {
+// awaitDown waits until every running node has marked the named node as down.
+func (c *cluster) awaitDown(name string) {
 	c.t.Helper()
 	c.hosts.AwaitDown(name)
 }
@@ -339,13 +338,13 @@ func (c *cluster) get(cl *client.Client, key string) string {
 // keyOf returns a key that the node called owner owns.
 func (c *cluster) keyOf(owner string, salt int) string {
 	c.t.Helper()
-	law, err := placement.New(c.law)
+	clusterMap, err := placement.New(c.clusterMap)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("key-%d-%d", salt, i)
-		if law.NodeName(law.Owners([]byte(key), nil)[0]) == owner {
+		if clusterMap.NodeName(clusterMap.Owners([]byte(key), nil)[0]) == owner {
 			return key
 		}
 	}

@@ -13,20 +13,20 @@ import (
 	"dht/events"
 )
 
-// conditions are held to on every path to the nodes.
-func conditions(t *testing.T, cl *client.Client) {
+// checkConditions checks conditional puts and deletes through cl.
+func checkConditions(t *testing.T, cl *client.Client) {
 	key := []byte("conditional")
 	put := func(value string, opts ...client.Option) (client.Result, error) {
 		return cl.Put(t.Context(), key, []byte(value), opts...)
 	}
-	unmet := func(what string, r client.Result, err error, before events.Version) {
+	wantUnmet := func(what string, r client.Result, err error, before events.Version) {
 		t.Helper()
 		if !errors.Is(err, events.ErrRefused) || !errors.Is(err, events.ErrConditionFailed) || errors.Is(err, events.ErrPermission) ||
 			r.Status != events.StatusUnchanged || r.Before != before {
 			t.Errorf("%s: %v, %+v; before should be %v", what, err, r, before)
 		}
 	}
-	done := func(what string, r client.Result, err error, status events.Status) events.Version {
+	wantStatus := func(what string, r client.Result, err error, status events.Status) events.Version {
 		t.Helper()
 		if err != nil || r.Status != status {
 			t.Fatalf("%s: %v, %s", what, err, r.Status)
@@ -35,38 +35,38 @@ func conditions(t *testing.T, cl *client.Client) {
 	}
 	none := events.Version{}
 	r, err := put("x", client.IfPresent())
-	unmet("put over nothing", r, err, none)
+	wantUnmet("replace a missing key", r, err, none)
 	r, err = put("x", client.IfVersion(events.NewClock(time.Now).Next()))
-	unmet("put over a version that is not there", r, err, none)
+	wantUnmet("put over a version that is not there", r, err, none)
 	r, err = cl.Delete(t.Context(), key, client.IfPresent())
-	unmet("delete nothing", r, err, none)
+	wantUnmet("delete a missing key if present", r, err, none)
 
 	r, err = put("one", client.IfAbsent(), client.TTL(time.Hour), client.AllAnswers())
-	first := done("put where nothing is", r, err, events.StatusStored)
+	first := wantStatus("create a missing key", r, err, events.StatusStored)
 	r, err = put("x", client.IfAbsent())
-	unmet("put where something is", r, err, first)
+	wantUnmet("create an existing key", r, err, first)
 	r, err = put("two", client.IfVersion(first))
-	second := done("put over the version seen", r, err, events.StatusStored)
+	second := wantStatus("put over the version seen", r, err, events.StatusStored)
 	r, err = put("x", client.IfVersion(first))
-	unmet("put over an older version", r, err, second)
+	wantUnmet("put over an older version", r, err, second)
 	r, err = cl.Delete(t.Context(), key, client.IfVersion(first))
-	unmet("delete an older version", r, err, second)
+	wantUnmet("delete an older version", r, err, second)
 	got, err := cl.Get(t.Context(), key)
 	if err != nil || string(got.Value) != "two" || got.Version != second || got.Expires != 0 {
-		t.Errorf("what stands is %q, version %v, until %d: %v", got.Value, got.Version, got.Expires, err)
+		t.Errorf("the current value is %q, version %v, expiry %d: %v", got.Value, got.Version, got.Expires, err)
 	}
 	r, err = put("three", client.IfPresent())
-	third := done("put over anything", r, err, events.StatusStored)
+	third := wantStatus("replace an existing key", r, err, events.StatusStored)
 	r, err = cl.Delete(t.Context(), key, client.IfAbsent())
-	unmet("delete what is not there, where something is", r, err, third)
+	wantUnmet("delete an existing key if absent", r, err, third)
 	r, err = cl.Delete(t.Context(), key, client.IfVersion(third))
-	done("delete the version seen", r, err, events.StatusDeleted)
+	wantStatus("delete the version seen", r, err, events.StatusDeleted)
 	r, err = cl.Delete(t.Context(), key, client.IfAbsent())
-	done("delete what is not there", r, err, events.StatusAbsent)
+	wantStatus("delete a missing key if absent", r, err, events.StatusAbsent)
 }
 
-// numbers are added to on every path to the nodes.
-func numbers(t *testing.T, cl *client.Client) {
+// checkAdd checks Add through cl.
+func checkAdd(t *testing.T, cl *client.Client) {
 	key := []byte("number")
 	if sum, r, err := cl.Add(t.Context(), key, 5); sum != 5 || err != nil || r.Version.IsZero() {
 		t.Errorf("5 added to nothing is %d, %v: %+v", sum, err, r)
@@ -76,7 +76,7 @@ func numbers(t *testing.T, cl *client.Client) {
 	}
 	_, r, err := cl.Add(t.Context(), key, 1, client.IfAbsent())
 	if !errors.Is(err, events.ErrRefused) || r.Status != events.StatusUnchanged {
-		t.Errorf("added to what should not be there: %v, %+v", err, r)
+		t.Errorf("Add with IfAbsent on an existing key: %v, %+v", err, r)
 	}
 	if _, _, err := cl.Add(t.Context(), key, math.MinInt64); !errors.Is(err, events.ErrNotNumber) {
 		t.Errorf("an overflow is %v", err)
@@ -85,45 +85,45 @@ func numbers(t *testing.T, cl *client.Client) {
 		t.Fatal(err)
 	}
 	if _, _, err := cl.Add(t.Context(), key, 1); !errors.Is(err, events.ErrNotNumber) {
-		t.Errorf("added to a word: %v", err)
+		t.Errorf("Add to a value that is not a number: %v", err)
 	}
 }
 
 func TestClient_Conditions(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3} {
 		t.Run(fmt.Sprintf("bus, copies = %s", copies), func(t *testing.T) {
 			c := newCluster(t, example(1, copies))
 			cl := c.client()
-			c.eachUp(cl)
-			conditions(t, cl)
-			numbers(t, cl)
+			c.awaitReady(cl)
+			checkConditions(t, cl)
+			checkAdd(t, cl)
 		})
 		t.Run(fmt.Sprintf("TCP, copies = %s", copies), func(t *testing.T) {
 			cl := newOverTCP(t, example(1, copies)).client("linux", client.Options{Timeout: 5 * time.Second})
-			conditions(t, cl)
-			numbers(t, cl)
+			checkConditions(t, cl)
+			checkAdd(t, cl)
 		})
 	}
 }
 
-// Of many who put over what they have seen, each time one wins.
-func TestClient_ConditionsAreOneStep(t *testing.T) {
+// Of several concurrent puts that are conditional on the same version, exactly one succeeds.
+func TestClient_ConditionsAreAtomic(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { oneWins(t, newCluster(t, example(1, copies))) })
+		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { checkOneWinner(t, newCluster(t, example(1, copies))) })
 	}
 }
 
-func oneWins(t *testing.T, c *cluster) {
+func checkOneWinner(t *testing.T, c *cluster) {
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	key := []byte("contended")
 	r, err := cl.Put(t.Context(), key, []byte("0"))
 	if err != nil {
@@ -152,15 +152,14 @@ func oneWins(t *testing.T, c *cluster) {
 	}
 }
 
-// The owner does not decide by what it holds alone, when an earlier map has left
-// the key elsewhere.
+// After a change of rules, a condition also takes account of the value on the earlier owner.
 func TestClient_ConditionsAfterNewRules(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	law := example(1, 1)
-	c := newCluster(t, law)
+	clusterMap := example(1, 1)
+	c := newCluster(t, clusterMap)
 	cl := c.client()
 	held, gone := c.keyOf("linux", 1), c.keyOf("linux", 2)
 	first := c.put(cl, held, "old").Version
@@ -168,54 +167,53 @@ func TestClient_ConditionsAfterNewRules(t *testing.T) {
 	if _, err := cl.Delete(t.Context(), []byte(gone)); err != nil {
 		t.Fatal(err)
 	}
-	law = example(2, 1)
-	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "nothing"`, "md5 % 2 == 0"
-	c.restart(law)
+	clusterMap = example(2, 1)
+	clusterMap.Nodes[0].Rule, clusterMap.Nodes[1].Rule = `prefix "nothing"`, "md5 % 2 == 0"
+	c.restart(clusterMap)
 	cl = c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	if r, err := cl.Put(t.Context(), []byte(held), nil, client.IfAbsent()); r.Status != events.StatusUnchanged || r.Before != first {
-		t.Errorf("put where nothing should be: %v, %+v", err, r)
+		t.Errorf("IfAbsent on a key of the earlier owner: %v, %+v; want unchanged", err, r)
 	}
 	if _, err := cl.Put(t.Context(), []byte(held), []byte("new"), client.IfVersion(first)); err != nil {
 		t.Errorf("put over the version seen: %v", err)
 	}
 	if got := c.get(cl, held); got != "new" {
-		t.Errorf("what stands is %q", got)
+		t.Errorf("the current value is %q, want new", got)
 	}
 	if _, err := cl.Put(t.Context(), []byte(gone), []byte("new"), client.IfAbsent()); err != nil {
-		t.Errorf("put where all is deleted: %v", err)
+		t.Errorf("IfAbsent on a deleted key: %v", err)
 	}
 }
 
-// A key with several owners has no one step: that is said, and nothing is done.
+// At every-match, a conditional write to a key with several owners cannot be atomic. It is refused and writes nothing.
 func TestClient_ConditionsAtEveryMatch(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	law := example(1, events.EveryMatch)
-	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "k"`, `prefix "ke"`
-	c := newCluster(t, law)
+	clusterMap := example(1, events.EveryMatch)
+	clusterMap.Nodes[0].Rule, clusterMap.Nodes[1].Rule = `prefix "k"`, `prefix "ke"`
+	c := newCluster(t, clusterMap)
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	if r, err := cl.Put(t.Context(), []byte("key"), nil, client.IfAbsent()); !errors.Is(err, events.ErrRefused) || r.Status != events.StatusError {
 		t.Errorf("%v, %+v", err, r)
 	}
 	if _, err := cl.Get(t.Context(), []byte("key")); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("it was put all the same: %v", err)
+		t.Errorf("get after the refused put: %v, want not-found", err)
 	}
 }
 
-// What depends on what stands is not sent again: the second time it would meet
-// what the first has done.
+// A conditional write is not resent, because the second attempt would see the effect of the first.
 func TestClient_ConditionsAreNotSentAgain(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	observer := c.connect()
-	heard, err := observer.SubscribeSync("dht.update")
+	received, err := observer.SubscribeSync("dht.update")
 	if err := errors.Join(err, observer.Flush()); err != nil {
 		t.Fatal(err)
 	}
@@ -228,13 +226,13 @@ func TestClient_ConditionsAreNotSentAgain(t *testing.T) {
 		_, err := cl.Put(t.Context(), key, nil, client.IfAbsent())
 		return err
 	})
-	if _, err := heard.NextMsg(time.Minute); err != nil { // on a busy machine it comes when the put is over
+	if _, err := received.NextMsg(time.Minute); err != nil { // on a busy machine it may arrive after Put returns
 		t.Fatalf("it was not sent: %v", err)
 	}
 	if err := observer.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if n, _, _ := heard.Pending(); n != 0 {
-		t.Errorf("it was sent %d times", 1+n)
+	if n, _, _ := received.Pending(); n != 0 {
+		t.Errorf("it was sent %d times, want 1", 1+n)
 	}
 }

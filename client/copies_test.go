@@ -15,24 +15,24 @@ import (
 
 func TestScatter_Copies(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for copies, each := range map[events.Copies]int{2: 200, 3: 300} {
 		c := newCluster(t, example(1, copies))
 		cl := c.client()
-		c.eachUp(cl)
+		c.awaitReady(cl)
 		s, err := cl.Scatter(t.Context(), 100, func() {})
-		if err != nil || s.Stored != 100 || s.Missing+s.Duplicates+s.Repair != 0 || held(s) != each {
+		if err != nil || s.Stored != 100 || s.Missing+s.Duplicates+s.Repair != 0 || totalCopies(s) != each {
 			t.Errorf("%d copies: %+v, %v", copies, s, err)
 		}
-		law, err := cl.Map(t.Context())
+		clusterMap, err := cl.Map(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		listed := 0
 		for k, err := range cl.Keys(t.Context(), "", nil) {
-			if err != nil || law.Ordinal(law.Index(k.Node), k.Key) == 0 {
+			if err != nil || clusterMap.Ordinal(clusterMap.Index(k.Node), k.Key) == 0 {
 				t.Errorf("%s lists %q, which it does not own: %v", k.Node, k.Key, err)
 			}
 			listed++
@@ -44,30 +44,30 @@ func TestScatter_Copies(t *testing.T) {
 	}
 }
 
-func held(s client.Scattered) (copies int) {
+func totalCopies(s client.Scattered) (copies int) {
 	for _, n := range s.ByNode {
 		copies += n
 	}
 	return copies
 }
 
-// A put is acknowledged by a majority: what the third owner has missed is not missing. The
-// keys that it would coordinate are coordinated by the next one.
+// A put needs only a majority, so a key that the third owner missed does not count as missing. The next owner
+// coordinates in place of the dead one.
 func TestScatter_NodeGoesDownHalfWay(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	put := 0
 	s, err := cl.Scatter(t.Context(), 100, func() {
 		if put++; put == 50 {
 			c.kill("android")
 		}
 	})
-	if err != nil || s.Stored != 100 || s.Missing != 0 || s.Repair == 0 || held(s)+s.Repair != 300 {
+	if err != nil || s.Stored != 100 || s.Missing != 0 || s.Repair == 0 || totalCopies(s)+s.Repair != 300 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	for range 2 {
@@ -78,24 +78,24 @@ func TestScatter_NodeGoesDownHalfWay(t *testing.T) {
 			c.start("android")
 		}
 	}
-	c.until(func() bool { return c.up["android"].Info().Keys == 100 }, "android does not get what it has missed")
+	c.until(func() bool { return c.up["android"].Info().Keys == 100 }, "android did not catch up")
 }
 
-// What each number of copies survives: a node that is away, and one whose disk is lost.
+// TestCopies_Survive checks which numbers of copies survive a node that is down, and a lost disk.
 func TestCopies_Survive(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, tt := range []struct {
-		copies     events.Copies
-		away, lost bool // all keys are there all the same
+		copies                     events.Copies
+		survivesDown, survivesLoss bool // whether all keys stay readable
 	}{{1, false, false}, {2, false, true}, {3, true, true}} {
 		t.Run(fmt.Sprint("copies = ", tt.copies), func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, example(1, tt.copies))
 			cl := c.client()
-			c.eachUp(cl)
+			c.awaitReady(cl)
 			s, err := cl.Scatter(t.Context(), 100, func() {})
 			if err != nil || s.Stored != 100 {
 				t.Fatalf("scattered %+v, %v", s, err)
@@ -107,25 +107,25 @@ func TestCopies_Survive(t *testing.T) {
 				})
 			}
 			c.kill("mac")
-			c.allHoldForDown("mac")
-			if got := readable(); got != tt.away {
-				t.Errorf("with a node away all keys are there: %v", got)
+			c.awaitDown("mac")
+			if got := readable(); got != tt.survivesDown {
+				t.Errorf("with a node down, all keys readable = %v, want the opposite", got)
 			}
-			if err := os.RemoveAll(filepath.Join(c.folder, "mac")); err != nil {
+			if err := os.RemoveAll(filepath.Join(c.dir, "mac")); err != nil {
 				t.Fatal(err)
 			}
 			c.start("mac")
 			if err := c.up["mac"].Filled(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if !tt.lost {
+			if !tt.survivesLoss {
 				c.until(func() bool { return cl.ConfirmLoss(t.Context(), "mac") == nil }, "the loss cannot be confirmed")
 			}
-			c.eachUp(cl)
-			if got := readable(); got != tt.lost {
-				t.Errorf("after a lost disk all keys are there: %v", got)
+			c.awaitReady(cl)
+			if got := readable(); got != tt.survivesLoss {
+				t.Errorf("after a lost disk, all keys readable = %v, want the opposite", got)
 			}
-			if got := c.up["mac"].Info().Keys; tt.lost && got != s.ByNode["mac"] {
+			if got := c.up["mac"].Info().Keys; tt.survivesLoss && got != s.ByNode["mac"] {
 				t.Errorf("mac has %d keys again, and had %d", got, s.ByNode["mac"])
 			}
 		})
@@ -135,20 +135,20 @@ func TestCopies_Survive(t *testing.T) {
 // While a node with a new disk copies its records, the other owners serve its keys, also for its own clients.
 func TestCopies_WhileOneIsFilled(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	law := example(1, 3)
-	law.Nodes = append(law.Nodes, events.Member{Name: "pi", Rule: `prefix "pi/"`})
+	clusterMap := example(1, 3)
+	clusterMap.Nodes = append(clusterMap.Nodes, events.Member{Name: "pi", Rule: `prefix "pi/"`})
 	t.Run("bus", func(t *testing.T) {
 		t.Parallel()
-		c := newCluster(t, law)
-		whileMacIsFilled(c, law, func() *client.Client { return c.client() })
+		c := newCluster(t, clusterMap)
+		whileMacIsFilled(c, clusterMap, func() *client.Client { return c.client() })
 	})
 	t.Run("through mac", func(t *testing.T) {
 		t.Parallel()
-		c := newClusterOver(t, law)
-		whileMacIsFilled(c, law, func() *client.Client {
+		c := newClusterWithTCP(t, clusterMap)
+		whileMacIsFilled(c, clusterMap, func() *client.Client {
 			cl, err := client.ConnectTCP(t.Context(), c.tcp["mac"], client.Options{Timeout: 20 * time.Second})
 			if err != nil {
 				t.Fatal(err)
@@ -160,16 +160,16 @@ func TestCopies_WhileOneIsFilled(t *testing.T) {
 }
 
 // whileMacIsFilled restarts mac with an empty disk, and writes and reads the keys of which it is the first owner.
-func whileMacIsFilled(c *cluster, law events.Cluster, connect func() *client.Client) {
+func whileMacIsFilled(c *cluster, clusterMap events.Cluster, connect func() *client.Client) {
 	c.kill("pi") // mac cannot finish without it
 	c.kill("mac")
-	if err := os.RemoveAll(filepath.Join(c.folder, "mac")); err != nil {
+	if err := os.RemoveAll(filepath.Join(c.dir, "mac")); err != nil {
 		c.t.Fatal(err)
 	}
 	c.start("mac")
 	cl := connect()
-	c.eachUp(cl)
-	m, err := placement.New(law)
+	c.awaitReady(cl)
+	m, err := placement.New(clusterMap)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -185,20 +185,20 @@ func whileMacIsFilled(c *cluster, law events.Cluster, connect func() *client.Cli
 		}
 	}
 	if put == 0 || !c.up["mac"].Info().Filling {
-		c.t.Errorf("%d keys were put while mac took no part: nothing was shown", put)
+		c.t.Errorf("%d keys were put; want at least one, with mac still refilling", put)
 	}
 }
 
 // However many owners answer a get, all nodes together count it once, also while one is down.
 func TestCopies_GetsCountOnce(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	const keys = 20
 	c := newCluster(t, example(1, 3))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for i := range keys {
 		c.put(cl, fmt.Sprint("k", i), "v")
 	}
@@ -212,29 +212,29 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 		}
 		return n
 	}
-	var again int64 // at most: on a busy machine a get that is late is sent to the other two nodes as well
+	var resent int64 // upper bound: on a busy machine a slow get is also sent to the other two nodes
 	for _, down := range []string{"", "linux"} {
 		if down != "" {
 			c.kill(down)
-			c.allHoldForDown(down)
+			c.awaitDown(down)
 		}
 		before := reads()
 		for i := range keys {
 			begun := time.Now()
 			if c.get(cl, fmt.Sprint("k", i)); time.Since(begun) >= 50*time.Millisecond {
-				again += 2
+				resent += 2
 			}
 		}
 		// An owner that was not waited for may be between its two counters.
-		c.until(func() bool { got := reads() - before; return keys <= got && got <= keys+again },
-			fmt.Sprintf("with %q down the nodes do not count %d gets, and at most %d for late ones", down, keys, again))
+		c.until(func() bool { got := reads() - before; return keys <= got && got <= keys+resent },
+			fmt.Sprintf("with %q down the nodes do not count %d gets, and at most %d for late ones", down, keys, resent))
 	}
 }
 
-// More copies of keys that are there already: none is missing meanwhile.
+// Raising the number of copies keeps all existing keys readable.
 func TestCopies_Raised(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))

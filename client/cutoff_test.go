@@ -62,8 +62,8 @@ func (b *lateBus) execute(name string, op events.Op, message []byte) []byte {
 	return <-reply
 }
 
-// onLateBus runs check in virtual time for each route. mac owns the key "m"; at every-match android does too, whose
-// info a new client does not wait for.
+// onLateBus runs check in virtual time for each route. mac owns the key "m". At every-match android owns it too, and a
+// new client does not wait for android's info.
 func onLateBus(t *testing.T, check func(*testing.T, *lateBus, *client.Client)) {
 	everyMatch := nodetest.Three(1, events.EveryMatch)
 	everyMatch.Nodes[0].Rule, everyMatch.Nodes[2].Rule = "otherwise", `prefix "m"`
@@ -75,7 +75,7 @@ func onLateBus(t *testing.T, check func(*testing.T, *lateBus, *client.Client)) {
 		t.Run(fmt.Sprintf("%s,copies=%s", c.route, c.cluster.Copies), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				bus := &lateBus{Cluster: nodetest.NewCluster(t, c.cluster)}
-				check(t, bus, opened(t, bus, client.Options{Route: c.route}))
+				check(t, bus, newClient(t, bus, client.Options{Route: c.route}))
 			})
 		})
 	}

@@ -12,18 +12,17 @@ import (
 	"dht/nodes/placement"
 )
 
-// eachRoute runs check on a new cluster for each way that a request can travel, with one copy and with three.
-// Clients that connect over TCP enter at linux.
+// eachRoute runs check on a new cluster for each route, with one copy and with three. TCP clients connect to linux.
 func eachRoute(t *testing.T, check func(t *testing.T, c *cluster, cl *client.Client)) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		for _, route := range []client.Route{client.RouteAuto, client.RouteAddressed, client.RouteBroadcast, "entry"} {
 			t.Run(fmt.Sprintf("copies=%d,route=%s", copies, route), func(t *testing.T) {
 				t.Parallel()
-				c := newClusterOver(t, example(1, copies))
+				c := newClusterWithTCP(t, example(1, copies))
 				var cl *client.Client
 				if route == "entry" {
 					var err error
@@ -34,7 +33,7 @@ func eachRoute(t *testing.T, check func(t *testing.T, c *cluster, cl *client.Cli
 				} else {
 					cl = c.client(func(o *client.Options) { o.Route = route })
 				}
-				c.eachUp(cl)
+				c.awaitReady(cl)
 				check(t, c, cl)
 			})
 		}
@@ -119,10 +118,10 @@ func TestClient_DeleteManyIfVersion(t *testing.T) {
 // Keys beyond the first batch are deleted too.
 func TestClient_DeleteManyBatches(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	cl := newClusterOver(t, example(1, 1)).client()
+	cl := newClusterWithTCP(t, example(1, 1)).client()
 	keys := putKeys(t, cl, "key-", events.MaxEntries+10)
 	for i, each := range cl.DeleteMany(t.Context(), keys) {
 		if !slices.Equal(each.Key, keys[i]) || each.Status != events.StatusDeleted || each.Err != nil {
@@ -137,7 +136,7 @@ func TestClient_DeleteManyBatches(t *testing.T) {
 // With one copy only the keys of the node that is down fail, and they keep their values. With three, none fails.
 func TestClient_DeleteManyNodeDown(t *testing.T) {
 	eachRoute(t, func(t *testing.T, c *cluster, cl *client.Client) {
-		m, err := placement.New(c.law)
+		m, err := placement.New(c.clusterMap)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +144,7 @@ func TestClient_DeleteManyNodeDown(t *testing.T) {
 		c.put(cl, c.keyOf("mac", 0), "value")
 		survives := func(key []byte) bool { return m.Copies() == 1 && m.NodeName(m.Owners(key, nil)[0]) == "mac" }
 		c.kill("mac")
-		c.allHoldForDown("mac")
+		c.awaitDown("mac")
 		for _, each := range cl.DeleteMany(t.Context(), keys) {
 			status, err := events.StatusDeleted, error(nil)
 			if survives(each.Key) {
@@ -156,7 +155,7 @@ func TestClient_DeleteManyNodeDown(t *testing.T) {
 			}
 		}
 		c.start("mac")
-		c.eachUp(cl)
+		c.awaitReady(cl)
 		c.until(func() bool {
 			return !slices.ContainsFunc(cl.GetMany(t.Context(), keys), func(each client.Each) bool {
 				if survives(each.Key) {

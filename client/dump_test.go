@@ -12,21 +12,20 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A dump has each key once, however many owners have it, and all of them as long as a
-// majority is up.
+// A dump contains each key once, however many owners store it. It is complete as long as a majority is up.
 func TestClient_DumpOfCopies(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	want := map[string]string{}
 	for i := range 1200 { // more than a page
 		want[fmt.Sprint("key-", i)] = fmt.Sprint("value ", i)
 	}
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(want)), 50) { // all at once take a very busy machine too long
+	for batch := range slices.Chunk(slices.Sorted(maps.Keys(want)), 50) { // a single load could time out on a very busy machine
 		items := func(yield func(client.Item, error) bool) {
-			for _, key := range some {
+			for _, key := range batch {
 				if !yield(client.Item{Key: []byte(key), Value: []byte(want[key])}, nil) {
 					return
 				}
@@ -50,7 +49,7 @@ func TestClient_DumpOfCopies(t *testing.T) {
 			}
 			key, value := string(item.Key), string(item.Value)
 			if before, twice := got[key]; twice || want[key] != value {
-				t.Errorf("with %s down %q is there as %q, before as %q", down, key, value, before)
+				t.Errorf("with %s down, %q was dumped as %q, and earlier as %q", down, key, value, before)
 			}
 			got[key] = value
 		}

@@ -95,7 +95,7 @@ func ExampleClient_Watch() {
 	// delete user/ada on linux
 }
 
-// Who wants to change what he has seen, and nothing newer, says which version that is.
+// Update writes only if the key still has the version that the caller has read.
 func ExampleClient_Update() {
 	c, err := client.Connect(client.Options{Servers: []string{os.Getenv("NATS_URL")}})
 	if err != nil {

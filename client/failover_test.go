@@ -33,7 +33,7 @@ func TestFailover_UnresponsiveServer(t *testing.T) {
 	link := c.linkTo("linux")
 	servers := via(link.Addr(), c.up["mac"].NATSAddr())
 	idle, noBeats := c.client(servers), c.client(servers, func(o *client.Options) { o.NoBeats = true })
-	c.eachUp(idle)
+	c.awaitReady(idle)
 	c.put(noBeats, "k", "v")
 	link.Freeze()
 	c.until(func() bool {
@@ -47,7 +47,7 @@ func TestFailover_UnresponsiveServer(t *testing.T) {
 	}
 }
 
-// The first server loses the nodes but still answers the client. Equal nodes stand in for them on the second.
+// The first server loses its nodes but still answers the client. An identical cluster runs on the second server.
 func TestFailover_ServerWithoutNodes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for heartbeats")
@@ -66,10 +66,10 @@ func TestFailover_ServerWithoutNodes(t *testing.T) {
 	lost := newClusterOn(t, example(1, 3), "nats://"+link.Addr())
 	c := newClusterOn(t, example(1, 3), "nats://"+addrs[1])
 	cl := c.client(via(addrs...))
-	lost.eachUp(cl)
+	lost.awaitReady(cl)
 	link.Close()
 	c.until(func() bool { return cl.ServerAddr() == addrs[1] }, "the client stays with a server that reaches no node")
-	c.eachUp(cl)
+	c.awaitReady(cl)
 }
 
 func TestFailover_TCPOutlivesTheOnlyServer(t *testing.T) {
@@ -77,10 +77,10 @@ func TestFailover_TCPOutlivesTheOnlyServer(t *testing.T) {
 		t.Skip("waits for heartbeats")
 	}
 	t.Parallel()
-	c := newClusterOver(t, example(1, 3))
+	c := newClusterWithTCP(t, example(1, 3))
 	link := c.linkTo("linux")
 	cl := c.client(via(link.Addr()))
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	c.until(cl.HasTCP, "the client does not connect over TCP")
 	link.Freeze()
 	c.until(cl.LacksHeartbeats, "heartbeats still arrive")

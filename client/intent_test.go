@@ -10,10 +10,10 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// A key that a transaction has locked is waited for, by every way of reading.
+// Get and Dump wait for a key that a transaction has locked.
 func TestClient_ReadsLockedKeys(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newOverTCP(t, example(1, 3))
@@ -23,7 +23,7 @@ func TestClient_ReadsLockedKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	lock := func() { // by an intent of no transaction, which is resolved to its own text
+	lock := func() { // writes an orphaned intent, which resolves to its own value
 		message := events.AppendRequests(nil, events.Request{Key: []byte("k"), Value: []byte("v"), Raw: true, To: "linux",
 			Level: events.LevelAll, Update: events.UpdateSet, Expires: events.IntentExpires})
 		if _, err := resp.Once(conn, []byte("DHT"), []byte("update"), message); err != nil {

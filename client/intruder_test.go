@@ -17,21 +17,21 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// inProcess is a transport to nodes of this process. What forge returns comes
-// before what they answer; nobody it names answers.
+// inProcess is a transport to nodes in this process. The replies from forge arrive before those of the nodes. The node
+// named by silent never answers.
 type inProcess struct {
 	*nodetest.Cluster
 	forge  func(op events.Op, to string) []string
 	silent string
-	other  map[string]*nodes.Node // that are there instead of the cluster's
+	other  map[string]*nodes.Node // replacements for nodes of the cluster
 
 	mu   sync.Mutex // guards sent
 	sent []events.Op
 }
 
-// opened is a client that is closed when the test ends.
-func opened(t *testing.T, by client.Transport, o client.Options) *client.Client {
-	cl := client.New(by, o)
+// newClient returns a client that is closed when the test ends.
+func newClient(t *testing.T, transport client.Transport, o client.Options) *client.Client {
+	cl := client.New(transport, o)
 	t.Cleanup(func() { cl.Close() })
 	return cl
 }
@@ -40,7 +40,7 @@ func (p *inProcess) Ask(ctx context.Context, to string, m client.Message, take f
 	if ctx.Err() != nil {
 		return 0, fmt.Errorf("%w: %w", events.ErrUnreachable, ctx.Err())
 	}
-	p.Advance(time.Since(p.Now())) // the nodes' clocks go, too
+	p.Advance(time.Since(p.Now())) // keep the nodes' clocks in step
 	p.mu.Lock()
 	p.sent = append(p.sent, m.Op)
 	p.mu.Unlock()
@@ -85,46 +85,44 @@ func (p *inProcess) reply(name string, op events.Op, message []byte) (reply []by
 func (p *inProcess) MaxMessage() int { return 1 << 20 }
 func (p *inProcess) Close() error    { return nil }
 
-// intruders are what somebody who hears everything may reply.
+// intruders are replies that an unrelated wildcard subscriber might send.
 var intruders = map[string][]string{
-	"JetStream":             {`{"stream":"X","seq":1}`},
-	"JetStream's error":     {`{"error":{"code":503,"err_code":10077,"description":"maximum bytes exceeded"},"stream":"X","seq":0}`},
-	"OK":                    {"+OK", "OK", "ok"},
-	"nothing":               {"", " ", "\n", "{}", "null", "[]", `""`},
-	"garbage":               {"\x00\xff\xfe", "{", `{"node":"linux"`, `{"node":"linux","status":"stored"`, strings.Repeat("[", 1000)},
-	"an unknown node":       {`{"node":"toaster","status":"stored","owner":1}`, `{"node":"toaster","status":"found","owner":1,"value":"hi"}`, `{"node":"toaster","status":"absent","owner":1}`, `{"node":"toaster","more":false}`, `{"node":"toaster","status":"stale-map","map":"99-0123456789abcdef"}`},
-	"nobody":                {`{"status":"stored"}`, `{"status":"absent"}`, `{"more":false}`, `{"node":"","status":"found","value":"x"}`},
-	"no status":             {`{"node":"linux"}`, `{"node":"mac"}`, `{"node":"android"}`},
-	"a status of ours":      {`{"node":"linux","status":"silent"}`, `{"node":"linux","status":"silent"}`, `{"node":"linux","status":"silent"}`, `{"node":"mac","status":"listed"}`, `{"node":"android","status":"silent"}`},
-	"two entries":           {"{\"node\":\"linux\",\"status\":\"absent\",\"size\":0}\n{\"node\":\"linux\",\"status\":\"absent\"}", "{\"node\":\"android\",\"status\":\"absent\",\"size\":0}\n{\"node\":\"mac\",\"status\":\"absent\"}"},
-	"more, but no key":      {`{"node":"linux","more":true}`, `{"node":"mac","more":true}`, `{"node":"android","more":true}`},
-	"keys out of order":     {"{\"key\":\"l2\",\"bytes\":0,\"size\":0}\n{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
-	"a key twice":           {"{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":true}"},
-	"no key":                {"{\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
-	"a key of another node": {"{\"key\":\"l0\",\"node\":\"mac\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
-	"no end":                {"{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"key\":\"l2\",\"bytes\":0}"},
-	"what was not asked":    {`{"node":"linux","rule":"otherwise","map":"1-0123456789abcdef","cluster":{"name":"three"},"keys":0,"bytes":0}`},
+	"JetStream":                  {`{"stream":"X","seq":1}`},
+	"JetStream's error":          {`{"error":{"code":503,"err_code":10077,"description":"maximum bytes exceeded"},"stream":"X","seq":0}`},
+	"OK":                         {"+OK", "OK", "ok"},
+	"nothing":                    {"", " ", "\n", "{}", "null", "[]", `""`},
+	"garbage":                    {"\x00\xff\xfe", "{", `{"node":"linux"`, `{"node":"linux","status":"stored"`, strings.Repeat("[", 1000)},
+	"an unknown node":            {`{"node":"toaster","status":"stored","owner":1}`, `{"node":"toaster","status":"found","owner":1,"value":"hi"}`, `{"node":"toaster","status":"absent","owner":1}`, `{"node":"toaster","more":false}`, `{"node":"toaster","status":"stale-map","map":"99-0123456789abcdef"}`},
+	"no node name":               {`{"status":"stored"}`, `{"status":"absent"}`, `{"more":false}`, `{"node":"","status":"found","value":"x"}`},
+	"no status":                  {`{"node":"linux"}`, `{"node":"mac"}`, `{"node":"android"}`},
+	"a client-side status":       {`{"node":"linux","status":"silent"}`, `{"node":"linux","status":"silent"}`, `{"node":"linux","status":"silent"}`, `{"node":"mac","status":"listed"}`, `{"node":"android","status":"silent"}`},
+	"two entries":                {"{\"node\":\"linux\",\"status\":\"absent\",\"size\":0}\n{\"node\":\"linux\",\"status\":\"absent\"}", "{\"node\":\"android\",\"status\":\"absent\",\"size\":0}\n{\"node\":\"mac\",\"status\":\"absent\"}"},
+	"more, but no key":           {`{"node":"linux","more":true}`, `{"node":"mac","more":true}`, `{"node":"android","more":true}`},
+	"keys out of order":          {"{\"key\":\"l2\",\"bytes\":0,\"size\":0}\n{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
+	"a key twice":                {"{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":true}"},
+	"no key":                     {"{\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
+	"a key of another node":      {"{\"key\":\"l0\",\"node\":\"mac\",\"bytes\":0,\"size\":0}\n{\"node\":\"linux\",\"more\":false}"},
+	"no final entry":             {"{\"key\":\"l1\",\"bytes\":0,\"size\":0}\n{\"key\":\"l2\",\"bytes\":0}"},
+	"a reply to another request": {`{"node":"linux","rule":"otherwise","map":"1-0123456789abcdef","cluster":{"name":"three"},"keys":0,"bytes":0}`},
 }
 
-// TestClient_WhoeverElseAnswersChangesNothing lets an intruder be faster than the
-// nodes, whatever is asked.
-func TestClient_WhoeverElseAnswersChangesNothing(t *testing.T) {
+// TestClient_IgnoresIntruders delivers an intruder's replies ahead of the nodes' for every kind of request.
+func TestClient_IgnoresIntruders(t *testing.T) {
 	t.Parallel()
 	for name, replies := range intruders {
 		t.Run(name, func(t *testing.T) {
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: func(events.Op, string) []string { return replies }}
-			cl := opened(t, p, client.Options{})
+			cl := newClient(t, p, client.Options{})
 			fill(t, cl)
 			checkAll(t, cl)
 		})
 	}
 }
 
-// TestClient_AnswersOfOthersChangeNothing has a node asked by name, and the answer
-// of another one come first.
-func TestClient_AnswersOfOthersChangeNothing(t *testing.T) {
+// TestClient_IgnoresAnswersFromOtherNodes addresses one node, and delivers an answer from another node first.
+func TestClient_IgnoresAnswersFromOtherNodes(t *testing.T) {
 	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-	cl := opened(t, p, client.Options{})
+	cl := newClient(t, p, client.Options{})
 	fill(t, cl)
 	p.forge = func(op events.Op, to string) []string {
 		switch {
@@ -151,7 +149,7 @@ func fill(t *testing.T, cl *client.Client) {
 		}
 		for _, a := range put.Answers() {
 			if a.Node != owner && a.Status != events.StatusNotStored {
-				t.Errorf("put %s: %s is said to say %s", key, a.Node, a.Status)
+				t.Errorf("put %s: %s answered %s, want not-stored", key, a.Node, a.Status)
 			}
 		}
 	}
@@ -164,16 +162,16 @@ func checkAll(t *testing.T, cl *client.Client) {
 		t.Errorf("get m2: %+v, %v", got, err)
 	}
 	if _, err := cl.Get(ctx, []byte("missing")); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("get of what is not there: %v", err)
+		t.Errorf("get of a missing key: %v, want not-found", err)
 	}
 	if deleted, err := cl.Delete(ctx, []byte("mx")); err != nil || deleted.Status != events.StatusAbsent {
-		t.Errorf("delete of what is not there: %s, %v", deleted.Status, err)
+		t.Errorf("delete of a missing key: %s, %v; want absent", deleted.Status, err)
 	}
 	if got := listed(t, cl); got != "l1 l2 l3 m1 m2 m3 a1 a2 a3" {
-		t.Errorf("listed are %s", got)
+		t.Errorf("listed %s, want all nine keys", got)
 	}
 	if got := dumped(t, cl); got != "l1 l2 l3 m1 m2 m3 a1 a2 a3" {
-		t.Errorf("dumped are %s", got)
+		t.Errorf("dumped %s, want all nine keys", got)
 	}
 	page, err := cl.Page(ctx, client.Listing{Limit: 4})
 	if err != nil || len(page.Faults) > 0 || len(page.Keys) != 4 || !page.More {
@@ -224,17 +222,17 @@ func dumped(t *testing.T, cl *client.Client) string {
 	return strings.Join(keys, " ")
 }
 
-// TestClient_WhoIsSilentIsSaid has one node silent and an intruder answer in every
-// way: a listing and a dump fail, and so does what the silent node owns.
-func TestClient_WhoIsSilentIsSaid(t *testing.T) {
+// TestClient_ReportsUnresponsiveNodeDespiteIntruder checks that an intruder cannot hide an unresponsive node. Listings,
+// dumps and requests for that node's keys still fail.
+func TestClient_ReportsUnresponsiveNodeDespiteIntruder(t *testing.T) {
 	for name, replies := range intruders {
-		if name == "keys out of order" || name == "a key of another node" { // these are of linux
+		if name == "keys out of order" || name == "a key of another node" { // these claim to come from linux
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-				cl := opened(t, p, client.Options{})
+				cl := newClient(t, p, client.Options{})
 				fill(t, cl)
 				p.silent, p.forge = "linux", func(events.Op, string) []string { return replies }
 				checkLinuxIsSilent(t, cl)
@@ -257,7 +255,7 @@ func checkLinuxIsSilent(t *testing.T, cl *client.Client) {
 		}
 	}
 	if keys != 2*7 || failed != 2 {
-		t.Errorf("keys and dump yield %d, of them %d that linux is offline; want 14 and 2", keys, failed)
+		t.Errorf("Keys and Dump yielded %d items, of which %d report linux offline; want 14 and 2", keys, failed)
 	}
 	if _, err := cl.Get(ctx, []byte("l1")); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("get: %v", err)

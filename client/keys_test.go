@@ -11,7 +11,7 @@ import (
 	"dht/events"
 )
 
-// listOnce lists the keys of the cluster, and fails where one is there twice or not in its order.
+// listOnce lists the keys of the cluster, and fails the test if a key is repeated or out of order.
 func listOnce(t *testing.T, cl *client.Client, prefix string) (keys []string, failed error) {
 	t.Helper()
 	for k, err := range cl.List(t.Context(), []byte(prefix)) {
@@ -20,23 +20,23 @@ func listOnce(t *testing.T, cl *client.Client, prefix string) (keys []string, fa
 			continue
 		}
 		if len(k.Nodes) == 0 || k.Node != k.Nodes[0] || len(keys) > 0 && string(k.Key) <= keys[len(keys)-1] {
-			t.Errorf("%q is listed on %q, %v, behind %q", k.Key, k.Node, k.Nodes, keys[max(0, len(keys)-1)])
+			t.Errorf("%q is listed on %q, %v, after %q", k.Key, k.Node, k.Nodes, keys[max(0, len(keys)-1)])
 		}
 		keys = append(keys, string(k.Key))
 	}
 	return keys, failed
 }
 
-// Each key is listed once, by pages as well, and none is missing as long as a majority of its owners is up. What was
-// deleted while an owner was down is not there, though that has it.
+// Each key is listed once, also page by page, as long as a majority of its owners is up. A key that was deleted while
+// an owner was down is not listed, although that owner still stores it.
 func TestClient_List(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	var want []string
 	for i := range 9 {
 		want = append(want, fmt.Sprint("k", i))
@@ -51,7 +51,7 @@ func TestClient_List(t *testing.T) {
 		for l, more := (client.Listing{Once: true, Limit: 2}), true; more; {
 			page, err := cl.Page(t.Context(), l)
 			if err != nil || len(page.Keys) == 0 || len(page.Keys) > 2 || (len(page.Faults) > 0) != fails {
-				t.Fatalf("with %s down, behind %q: %+v, %v", down, l.After, page, err)
+				t.Fatalf("with %s down, after %q: %+v, %v", down, l.After, page, err)
 			}
 			for _, k := range page.Keys {
 				got = append(got, string(k.Key))
@@ -62,7 +62,7 @@ func TestClient_List(t *testing.T) {
 			t.Errorf("with %s down, by pages: %v, want %v", down, got, want)
 		}
 	}
-	check("nobody", false)
+	check("no node", false)
 	c.kill("mac")
 	check("mac", false)
 	if _, err := cl.Delete(t.Context(), []byte("k4")); err != nil {
@@ -70,7 +70,7 @@ func TestClient_List(t *testing.T) {
 	}
 	want = slices.DeleteFunc(want, func(key string) bool { return key == "k4" })
 	c.start("mac")
-	check("nobody any more", false)
+	check("mac no longer", false)
 	c.kill("linux")
 	c.kill("mac")
 	check("two of three", true)

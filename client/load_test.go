@@ -18,26 +18,26 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-const crowdSize = 40
+const barrierSize = 40
 
-// crowd is a transport with one node, linux, that answers puts when so many have
-// come, refuses the key "bad", and says nothing about "silent".
-type crowd struct {
+// barrierNode is a transport to one node, linux, that holds its answers until barrierSize puts have arrived. It refuses
+// the key "bad" and never answers for "silent".
+type barrierNode struct {
 	scripted
-	together sync.WaitGroup
-	asked    atomic.Int32
+	arrived  sync.WaitGroup
+	requests atomic.Int32
 	mu       sync.Mutex
 	stored   int
 }
 
-func (s *crowd) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+func (s *barrierNode) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
 	if m.Op == events.OpInfo {
 		return s.scripted.Ask(ctx, to, m, take)
 	}
-	if s.asked.Add(1) <= crowdSize { // later ones are retries
-		s.together.Done()
+	if s.requests.Add(1) <= barrierSize { // later ones are retries
+		s.arrived.Done()
 	}
-	s.together.Wait()
+	s.arrived.Wait()
 	reqs, err := events.DecodeRequests(m.Text())
 	if err != nil {
 		return 0, err
@@ -57,22 +57,21 @@ func (s *crowd) Ask(ctx context.Context, to string, m client.Message, take func(
 	return 1, nil
 }
 
-// TestClient_LoadCountsWhatIsIn fails one of many puts that are under way at
-// once: the others go in, and are counted.
-func TestClient_LoadCountsWhatIsIn(t *testing.T) {
-	synctest.Test(t, loadCountsWhatIsIn)
+// TestClient_LoadCountsStoredItems fails one of many concurrent puts. The others are stored and counted.
+func TestClient_LoadCountsStoredItems(t *testing.T) {
+	synctest.Test(t, loadCountsStoredItems)
 }
 
-func loadCountsWhatIsIn(t *testing.T) {
-	const atOnce = crowdSize
+func loadCountsStoredItems(t *testing.T) {
+	const atOnce = barrierSize
 	for names, want := range map[string]string{"bad": "readonly", "bad silent": "; 1 more may or may not have been stored", "silent": "; 1 more may or may not have been stored"} {
-		s := &crowd{}
-		s.together.Add(atOnce)
-		odd := strings.Fields(names)
+		s := &barrierNode{}
+		s.arrived.Add(atOnce)
+		special := strings.Fields(names)
 		steps := 0
-		cl := opened(t, s, client.Options{Unshared: true})
-		loaded, err := cl.Load(t.Context(), numbered(atOnce, odd), func() { steps++ })
-		if loaded != atOnce-len(odd) || loaded != s.stored || steps != loaded {
+		cl := newClient(t, s, client.Options{Unshared: true})
+		loaded, err := cl.Load(t.Context(), numbered(atOnce, special), func() { steps++ })
+		if loaded != atOnce-len(special) || loaded != s.stored || steps != loaded {
 			t.Errorf("%s: %d are loaded, %d steps; the node stored %d", names, loaded, steps, s.stored)
 		}
 		if err == nil || want != "readonly" && !strings.HasSuffix(err.Error(), want) || want == "readonly" && (!errors.Is(err, events.ErrReadOnly) || strings.Contains(err.Error(), "more")) {
@@ -81,15 +80,15 @@ func loadCountsWhatIsIn(t *testing.T) {
 	}
 }
 
-// Items of one key are put in their order, however many are under way.
+// Items with the same key are put in order, however many puts are in flight.
 func TestClient_LoadKeepsOrder(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	items, keys := needs.Many(10_000), 700
 	last := map[string]string{}
 	n, err := cl.Load(t.Context(), func(yield func(client.Item, error) bool) {
@@ -106,19 +105,19 @@ func TestClient_LoadKeepsOrder(t *testing.T) {
 	}
 	for key, want := range last {
 		if got := c.get(cl, key); got != want {
-			t.Errorf("%s is %q, the last one was %q", key, got, want)
+			t.Errorf("%s is %q, want the last value %q", key, got, want)
 		}
 	}
 }
 
-// underWay notes how many puts, and bytes of values, nodes have before them.
-type underWay struct {
+// inFlightMeter records the peak number of puts, and of value bytes, in flight.
+type inFlightMeter struct {
 	*inProcess
-	mu                         sync.Mutex
-	puts, most, bytes, maxSize int
+	mu                            sync.Mutex
+	puts, maxPuts, bytes, maxSize int
 }
 
-func (u *underWay) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+func (u *inFlightMeter) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
 	if m.Op == events.OpPut {
 		reqs, err := events.DecodeRequests(m.Text())
 		if err != nil {
@@ -127,24 +126,24 @@ func (u *underWay) Ask(ctx context.Context, to string, m client.Message, take fu
 		size := len(reqs) * len(reqs[0].Value)
 		u.count(len(reqs), size)
 		defer u.count(-len(reqs), -size)
-		time.Sleep(100 * time.Millisecond) // of virtual time: more is read meanwhile
+		time.Sleep(100 * time.Millisecond) // of virtual time; the load reads ahead meanwhile
 	}
 	return u.inProcess.Ask(ctx, to, m, take)
 }
 
-func (u *underWay) count(puts, size int) {
+func (u *inFlightMeter) count(puts, size int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.puts, u.bytes = u.puts+puts, u.bytes+size
-	u.most, u.maxSize = max(u.most, u.puts), max(u.maxSize, u.bytes)
+	u.maxPuts, u.maxSize = max(u.maxPuts, u.puts), max(u.maxSize, u.bytes)
 }
 
-// However much there is to load, nodes get no more at once than they can store before a put's time is over.
+// A load limits the puts in flight to what the nodes can store within the timeout.
 func TestClient_LoadIsBounded(t *testing.T) {
 	needs.Speed(t)
 	for _, size := range []int{10, 4000} {
 		synctest.Test(t, func(t *testing.T) {
-			bus := &underWay{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}}
+			bus := &inFlightMeter{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}}
 			cl := client.New(bus, client.Options{})
 			defer cl.Close()
 			const items = 5000
@@ -158,21 +157,21 @@ func TestClient_LoadIsBounded(t *testing.T) {
 			if n != items || err != nil {
 				t.Errorf("values of %d bytes: %d of %d are loaded, %v", size, n, items, err)
 			}
-			_ = cl.Close() // waits for what is under way
-			if bus.most > 4*events.MaxEntries || bus.maxSize > 2<<20+size {
-				t.Errorf("values of %d bytes: %d puts of %d bytes were under way at once", size, bus.most, bus.maxSize)
+			_ = cl.Close() // waits for the puts in flight
+			if bus.maxPuts > 4*events.MaxEntries || bus.maxSize > 2<<20+size {
+				t.Errorf("values of %d bytes: %d puts of %d bytes were in flight at once", size, bus.maxPuts, bus.maxSize)
 			}
 		})
 	}
 }
 
-// numbered are n items, the first of them called as odd says.
-func numbered(n int, odd []string) iter.Seq2[client.Item, error] {
+// numbered returns n items. The first ones have the keys in special.
+func numbered(n int, special []string) iter.Seq2[client.Item, error] {
 	return func(yield func(client.Item, error) bool) {
 		for i := range n {
 			key := fmt.Sprint("key ", i)
-			if i < len(odd) {
-				key = odd[i]
+			if i < len(special) {
+				key = special[i]
 			}
 			if !yield(client.Item{Key: []byte(key)}, nil) {
 				return
@@ -187,7 +186,7 @@ func TestClient_LoadMissingIsConditional(t *testing.T) {
 	const loads, keys = 3, 20
 	c := newCluster(t, example(1, 3))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	var wg sync.WaitGroup
 	var stored atomic.Int64
 	for range loads {

@@ -12,7 +12,7 @@ import (
 
 func TestClient_Lock(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	cl, key := newCluster(t, example(1, 3)).client(), []byte("lock")

@@ -13,7 +13,7 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// narrow is a bus whose messages take a moment and carry 1 MB. On it mac is silent, or every answer to a put is lost.
+// narrow is a bus with a latency of 10 ms and a message limit of 1 MB. It can drop every answer to a put.
 type narrow struct {
 	*inProcess
 	losesPuts bool
@@ -38,7 +38,7 @@ func (n *narrow) Ask(ctx context.Context, to string, m client.Message, take func
 	})
 }
 
-// onNarrow runs check with a client on such a bus.
+// onNarrow runs check with a client on a narrow bus, on which the node named by silent never answers.
 func onNarrow(t *testing.T, silent string, check func(t *testing.T, bus *narrow, cl *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		bus := &narrow{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: silent}}
@@ -51,8 +51,8 @@ func onNarrow(t *testing.T, silent string, check func(t *testing.T, bus *narrow,
 	})
 }
 
-// Of many puts each fails as one alone does: when the caller's time is over, and when nobody answers.
-func TestClient_ManyFailAsOne(t *testing.T) {
+// Each put of PutMany fails as a single put would, both at the caller's deadline and when no node answers.
+func TestClient_PutManyFailsLikePut(t *testing.T) {
 	onNarrow(t, "mac", func(t *testing.T, bus *narrow, cl *client.Client) {
 		for _, lost := range []bool{false, true} {
 			bus.losesPuts = lost
@@ -69,20 +69,20 @@ func TestClient_ManyFailAsOne(t *testing.T) {
 	})
 }
 
-// What shares no message, as its value is long, waits for nobody whose owner is silent.
-func TestClient_ManyLongBesideSilent(t *testing.T) {
+// A long value has a message of its own, and does not wait for a put whose owner is unresponsive.
+func TestClient_PutManyLongValueIsNotDelayed(t *testing.T) {
 	onNarrow(t, "mac", func(t *testing.T, _ *narrow, cl *client.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		long := client.Item{Key: []byte("l3"), Value: make([]byte, 20_000)}
 		if each := cl.PutMany(ctx, []client.Item{{Key: []byte("m2")}, long}); each[0].Err == nil || each[1].Err != nil {
-			t.Errorf("m2, whose owner is silent: %v; l3: %v", each[0].Err, each[1].Err)
+			t.Errorf("m2, whose owner is unresponsive: %v; l3: %v; want only m2 to fail", each[0].Err, each[1].Err)
 		}
 	})
 }
 
-// Values that do not fit one message together are asked for side by side.
-func TestClient_ManyThatFitNoMessage(t *testing.T) {
+// Values that do not fit into one message together are fetched concurrently.
+func TestClient_GetManyBeyondTheMessageLimit(t *testing.T) {
 	onNarrow(t, "", func(t *testing.T, _ *narrow, cl *client.Client) {
 		items, keys := make([]client.Item, 1000), make([][]byte, 1000)
 		for i := range items {
@@ -101,14 +101,14 @@ func TestClient_ManyThatFitNoMessage(t *testing.T) {
 			}
 		}
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("it took %v, and a message 10 ms", took)
+			t.Errorf("took %v at 10 ms per message, want at most 1s", took)
 		}
 	})
 }
 
-// besideFrozen runs check with 200 keys, and a client that has yet to find out that mac is frozen.
-func besideFrozen(t *testing.T, copies events.Copies, check func(t *testing.T, cl *client.Client, keys [][]byte)) {
-	onDeciding(t, example(1, copies), client.Options{}, func(t *testing.T, bus *deciding, cl *client.Client) {
+// withFrozenNode runs check with 200 keys, and a client that has yet to find out that mac is frozen.
+func withFrozenNode(t *testing.T, copies events.Copies, check func(t *testing.T, cl *client.Client, keys [][]byte)) {
+	onSteadyBus(t, example(1, copies), client.Options{}, func(t *testing.T, bus *steadyBus, cl *client.Client) {
 		bus.frozen = "mac"
 		keys := make([][]byte, 200)
 		for i := range keys {
@@ -118,9 +118,9 @@ func besideFrozen(t *testing.T, copies events.Copies, check func(t *testing.T, c
 	})
 }
 
-// Many gets turn away from a frozen node together, not one after the other.
-func TestClient_ManyGetsBesideFrozen(t *testing.T) {
-	besideFrozen(t, 3, func(t *testing.T, cl *client.Client, keys [][]byte) {
+// The gets of GetMany fail over from a frozen node together, not one by one.
+func TestClient_GetManyWithFrozenNode(t *testing.T) {
+	withFrozenNode(t, 3, func(t *testing.T, cl *client.Client, keys [][]byte) {
 		begun := time.Now()
 		for _, each := range cl.GetMany(t.Context(), keys) {
 			if each.Err != nil {
@@ -128,14 +128,14 @@ func TestClient_ManyGetsBesideFrozen(t *testing.T) {
 			}
 		}
 		if took := time.Since(begun); took > 150*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("took %v, want at most 150ms", took)
 		}
 	})
 }
 
-// A put that was answered is done, also if one in front of it has used up the time.
-func TestClient_ManyPutsBesideFrozen(t *testing.T) {
-	besideFrozen(t, 1, func(t *testing.T, cl *client.Client, keys [][]byte) {
+// A put that was answered succeeds, even if an earlier put of the batch used up the timeout.
+func TestClient_PutManyWithFrozenNode(t *testing.T) {
+	withFrozenNode(t, 1, func(t *testing.T, cl *client.Client, keys [][]byte) {
 		m, err := cl.Map(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -66,23 +66,23 @@ func (c *cluster) delete(cl *client.Client, key string) {
 // A node is down for a while, and comes back with an older data directory.
 func TestCurrent_YieldsOnlyTheDifferences(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
+	clusterMap := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
 		Nodes: []events.Member{{Name: "linux", Rule: `prefix "k/l"`}, {Name: "mac", Rule: "otherwise"}}}
-	c := newClusterOn(t, law, standalone(t).URL())
+	c := newClusterOn(t, clusterMap, standalone(t).URL())
 	cl := c.client()
 	for _, key := range []string{"k/l1", "k/l2", "k/l3", "k/m", "other"} {
 		c.put(cl, key, "old")
 	}
 	c.close("linux")
-	data, backup := filepath.Join(c.folder, "linux"), filepath.Join(t.TempDir(), "backup")
+	data, backup := filepath.Join(c.dir, "linux"), filepath.Join(t.TempDir(), "backup")
 	if err := os.CopyFS(backup, os.DirFS(data)); err != nil {
 		t.Fatal(err)
 	}
 	c.start("linux")
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	c.put(cl, "k/l1", "new")
 	c.delete(cl, "k/l2")
 	c.put(cl, "k/l4", "longer than ten")
@@ -92,7 +92,7 @@ func TestCurrent_YieldsOnlyTheDifferences(t *testing.T) {
 	c.close("linux")
 	wantChanges(t, until(events.EventBehind))
 	c.delete(cl, "k/m")
-	wantChanges(t, until(events.EventDelete)) // it has not taken the keys of linux for deleted
+	wantChanges(t, until(events.EventDelete)) // the keys of linux are not reported as deleted
 	if err := errors.Join(os.RemoveAll(data), os.Rename(backup, data)); err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestCurrent_YieldsOnlyTheDifferences(t *testing.T) {
 
 func TestCurrent_AQuorumIsEnough(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 3), standalone(t).URL())
@@ -111,7 +111,7 @@ func TestCurrent_AQuorumIsEnough(t *testing.T) {
 	early := c.current(cl, "")
 	wantChanges(t, early(events.EventCurrent), "put a=1")
 	c.close("mac")
-	c.allHoldForDown("mac")
+	c.awaitDown("mac")
 	late := c.current(cl, "")
 	wantChanges(t, late(events.EventCurrent), "put a=1")
 	c.put(cl, "b", "2")
@@ -125,7 +125,7 @@ func TestCurrent_AQuorumIsEnough(t *testing.T) {
 func TestCurrent_SlowReaderCatchesUp(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl := c.client()
 	until := c.current(cl, "k")
 	wantChanges(t, until(events.EventCurrent))
@@ -140,10 +140,10 @@ func TestCurrent_SlowReaderCatchesUp(t *testing.T) {
 
 func TestWatch_ExpiredWhileTheOwnerWasDown(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOn(t, one(), standalone(t).URL())
+	c := newClusterOn(t, oneNodeMap(), standalone(t).URL())
 	cl := c.client()
 	next, stop := c.watch(cl, "")
 	defer stop()
@@ -164,13 +164,13 @@ func TestWatch_ExpiredWhileTheOwnerWasDown(t *testing.T) {
 
 func TestMirror_SeesItsOwnWrites(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		c := newClusterOver(t, example(1, copies))
+		c := newClusterWithTCP(t, example(1, copies))
 		cl, ctx, key := c.client(), t.Context(), []byte("m/k")
-		c.eachUp(cl)
+		c.awaitReady(cl)
 		m, err := cl.Mirror(ctx, []byte("m/"))
 		if err != nil {
 			t.Fatal(err)
@@ -200,12 +200,12 @@ func TestMirror_SeesItsOwnWrites(t *testing.T) {
 	}
 }
 
-func TestMirror_FollowsOthers(t *testing.T) {
+func TestMirror_SeesWritesOfOthers(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOn(t, one(), standalone(t).URL())
+	c := newClusterOn(t, oneNodeMap(), standalone(t).URL())
 	cl, other := c.client(), c.client()
 	c.put(other, "m/b", "1")
 	c.put(other, "n", "1")
@@ -249,7 +249,7 @@ func TestMirror_FollowsOthers(t *testing.T) {
 }
 
 func TestMirror_GetDoesNotAllocate(t *testing.T) {
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl, key := c.client(), []byte("a key that is longer than what fits into a small buffer")
 	c.put(cl, string(key), "v")
 	m, err := cl.Mirror(t.Context(), nil)
@@ -266,7 +266,7 @@ func TestMirror_CatchesUpOnTheDifferences(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	bus := standalone(t)
-	c := newClusterOn(t, one(), bus.URL())
+	c := newClusterOn(t, oneNodeMap(), bus.URL())
 	writer := c.client()
 	c.putMany(writer, "k", needs.Many(100_000))
 	dialer := &cuttingDialer{}
@@ -334,16 +334,16 @@ func (d *cuttingDialer) closeAll() {
 func TestWatch_DeleteOfAKeyThatIsYetToMove(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
+	clusterMap := events.Cluster{Name: "three", Epoch: 1, Copies: 1,
 		Nodes: []events.Member{{Name: "linux", Rule: `prefix "k"`}, {Name: "mac", Rule: "otherwise"}}}
-	c := newClusterOn(t, law, standalone(t).URL())
+	c := newClusterOn(t, clusterMap, standalone(t).URL())
 	cl := c.client()
 	const keys = 5000
 	c.putMany(cl, "k", keys)
 	next, stop := c.watch(c.client(), "k")
 	defer stop()
-	law.Epoch, law.Nodes = 2, []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}
-	if err := cl.Apply(t.Context(), law); err != nil {
+	clusterMap.Epoch, clusterMap.Nodes = 2, []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}
+	if err := cl.Apply(t.Context(), clusterMap); err != nil {
 		t.Fatal(err)
 	}
 	last := fmt.Sprintf("k%06d", keys-1) // keys move in order
@@ -367,19 +367,19 @@ func listAndDump(t *testing.T, cl *client.Client, prefix string) (n int, failure
 
 func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	law := events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
+	clusterMap := events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}}
-	c := newClusterOn(t, law, standalone(t).URL())
+	c := newClusterOn(t, clusterMap, standalone(t).URL())
 	cl := c.client()
 	c.put(cl, "l", "1")
 	c.put(cl, "x", "1")
 	early := c.current(cl, "l")
 	wantChanges(t, early(events.EventCurrent), "put l=1")
 	c.close("android")
-	c.allHoldForDown("android")
+	c.awaitDown("android")
 	check := func() {
 		t.Helper()
 		wantChanges(t, c.current(cl, "l")(events.EventCurrent), "put l=1")
@@ -391,8 +391,8 @@ func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 		}
 	}
 	check()
-	law.Epoch, law.Nodes[1].Rule = 2, `prefix "x"` // android cannot hand over its key
-	if err := cl.Apply(t.Context(), law); err != nil {
+	clusterMap.Epoch, clusterMap.Nodes[1].Rule = 2, `prefix "x"` // android cannot hand over its key
+	if err := cl.Apply(t.Context(), clusterMap); err != nil {
 		t.Fatal(err)
 	}
 	check()
@@ -402,10 +402,10 @@ func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 
 func TestMirror_ExpiresKeysWhileBehind(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOn(t, one(), standalone(t).URL())
+	c := newClusterOn(t, oneNodeMap(), standalone(t).URL())
 	cl := c.client()
 	c.put(cl, "loaded", "1", client.TTL(2*time.Second))
 	m, err := cl.Mirror(t.Context(), nil)
@@ -431,7 +431,7 @@ func TestMirror_ExpiresKeysWhileBehind(t *testing.T) {
 
 func TestMirror_ItemAndClose(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl, key := c.client(), []byte("k")
 	m, err := cl.Mirror(t.Context(), nil)
 	if err != nil {

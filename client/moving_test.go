@@ -14,18 +14,17 @@ import (
 	"dht/nodes/placement"
 )
 
-// TestClient_Apply: real nodes go by another map while they serve, and say how far they are until
-// every key is where that puts it.
+// TestClient_Apply applies a new map to running nodes. They report their progress until every key is on its new owners.
 func TestClient_Apply(t *testing.T) {
 	if testing.Short() {
-		t.Skip("nodes wait some seconds before they drop what others have")
+		t.Skip("nodes wait several seconds before they drop moved keys")
 	}
 	t.Parallel()
 	swapped := example(2, 1)
 	swapped.Nodes[0].Rule = "md5 % 2 == 1"
 	for name, test := range map[string]struct {
 		before, after events.Cluster
-		most          int // copies of 300 keys that are to move
+		total         int // number of copies that must move
 	}{
 		"another rule":             {example(1, 1), swapped, 300},
 		"from one copy to three":   {example(1, 1), example(2, 3), 600},
@@ -35,64 +34,64 @@ func TestClient_Apply(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, test.before)
 			cl := c.client()
-			c.eachUp(cl)
-			for i := range moving {
+			c.awaitReady(cl)
+			for i := range movingKeys {
 				c.put(cl, fmt.Sprint("key ", i), "x")
 			}
 			if err := cl.Apply(t.Context(), test.after); err != nil {
 				t.Fatal(err)
 			}
-			most := moved(t, cl, test.after)
-			if most != test.most {
-				t.Errorf("%d copies were said to move, want %d", most, test.most)
+			total := awaitMoves(t, cl, test.after)
+			if total != test.total {
+				t.Errorf("%d copies were reported to move, want %d", total, test.total)
 			}
-			holds(t, cl, test.after, moving)
+			checkPlacement(t, cl, test.after, movingKeys)
 		})
 	}
 }
 
-func mapOf(t *testing.T, law events.Cluster) *placement.Map {
+func mapOf(t *testing.T, clusterMap events.Cluster) *placement.Map {
 	t.Helper()
-	m, err := placement.New(law)
+	m, err := placement.New(clusterMap)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-// moving is how many keys are there while they move.
-const moving = 300
+// movingKeys is the number of keys stored before a change of map.
+const movingKeys = 300
 
-// moved waits until a change is over, and returns how many copies there were to move. Meanwhile every key is listed,
-// and once.
-func moved(t *testing.T, cl *client.Client, to events.Cluster) (most int) {
+// awaitMoves waits until a change of map is complete, and returns how many copies had to move. It checks that every key
+// is listed exactly once meanwhile.
+func awaitMoves(t *testing.T, cl *client.Client, to events.Cluster) (total int) {
 	t.Helper()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for looks := 0; ; {
+	for polls := 0; ; {
 		change, err := cl.Moving(t.Context())
 		switch {
 		case err != nil:
 			t.Fatal(err)
 		case change.Keys > change.Total || change.Keys > 0 && change.Bytes == 0:
-			t.Fatalf("what it says cannot be: %+v", change)
+			t.Fatalf("inconsistent progress: %+v", change)
 		case change.Map.Epoch == to.Epoch && len(change.Left) == 0:
-			return most
+			return total
 		}
-		most = max(most, change.Total)
-		if looks++; looks%6 == 1 { // a listing costs more than the question
-			if keys, err := listOnce(t, cl, ""); err != nil || len(keys) != moving {
-				t.Errorf("meanwhile %d keys are listed, %v; want %d", len(keys), err, moving)
+		total = max(total, change.Total)
+		if polls++; polls%6 == 1 { // a listing costs more than a progress request
+			if keys, err := listOnce(t, cl, ""); err != nil || len(keys) != movingKeys {
+				t.Errorf("meanwhile %d keys are listed, %v; want %d", len(keys), err, movingKeys)
 			}
 		}
 		<-tick.C
 	}
 }
 
-// holds checks that each owner by a map has its keys, and nobody else has them.
-func holds(t *testing.T, cl *client.Client, by events.Cluster, keys int) {
+// checkPlacement checks that each key is stored on its owners and on no other node.
+func checkPlacement(t *testing.T, cl *client.Client, clusterMap events.Cluster, keys int) {
 	t.Helper()
-	m := mapOf(t, by)
+	m := mapOf(t, clusterMap)
 	held := 0
 	for key, err := range cl.Keys(t.Context(), "", nil) {
 		if err != nil {
@@ -102,15 +101,15 @@ func holds(t *testing.T, cl *client.Client, by events.Cluster, keys int) {
 			t.Errorf("%s still holds %q", key.Node, key.Key)
 		}
 	}
-	if want := keys * int(by.Copies); held != want {
+	if want := keys * int(clusterMap.Copies); held != want {
 		t.Errorf("there are %d copies, want %d", held, want)
 	}
 }
 
-// TestClient_ApplyOnce: one map follows another, and of two that would only one does.
+// TestClient_ApplyOnce checks that epochs cannot be skipped, and that only one of two competing changes succeeds.
 func TestClient_ApplyOnce(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
@@ -122,7 +121,7 @@ func TestClient_ApplyOnce(t *testing.T) {
 	rivals, failed := []events.Cluster{example(2, 2), example(2, 3)}, make([]error, 2)
 	for i := range rivals {
 		wait.Go(func() {
-			for failed[i] = events.ErrBusy; errors.Is(failed[i], events.ErrBusy); { // with the other one
+			for failed[i] = events.ErrBusy; errors.Is(failed[i], events.ErrBusy); { // busy with the other change
 				failed[i] = cl.Apply(t.Context(), rivals[i])
 			}
 		})
@@ -130,24 +129,23 @@ func TestClient_ApplyOnce(t *testing.T) {
 	wait.Wait()
 	winner := slices.Index(failed, nil)
 	if winner < 0 {
-		t.Fatalf("none of two changes was made: %v", failed)
+		t.Fatalf("both changes failed: %v", failed)
 	}
 	if err := failed[1-winner]; !errors.Is(err, events.ErrSuperseded) && !errors.Is(err, events.ErrStaleMap) {
 		t.Errorf("the change that came too late: %v", err)
 	}
 	if err := cl.Apply(t.Context(), rivals[winner]); err != nil {
-		t.Errorf("the same once more: %v", err)
+		t.Errorf("applying the winner again: %v", err)
 	}
 	if m, err := cl.Map(t.Context()); err != nil || m.ID() != mapOf(t, rivals[winner]).ID() {
-		t.Errorf("in force is %v, %v", m, err)
+		t.Errorf("the current map is %v, %v; want the winner", m, err)
 	}
 }
 
-// TestClient_StatusAsksOnce: how the nodes are, the map that they go by and whether one is on its way is in one answer
-// of each.
-func TestClient_StatusAsksOnce(t *testing.T) {
+// TestClient_StatusSendsOneRequest checks that one info request yields both the nodes' status and the cluster map.
+func TestClient_StatusSendsOneRequest(t *testing.T) {
 	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-	cl := opened(t, p, client.Options{})
+	cl := newClient(t, p, client.Options{})
 	status, err := cl.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -157,6 +155,6 @@ func TestClient_StatusAsksOnce(t *testing.T) {
 		t.Errorf("status: %+v of map %v, %v", status, m, err)
 	}
 	if want := []events.Op{events.OpInfo}; !slices.Equal(p.sent, want) {
-		t.Errorf("the nodes were asked for %v, want %v", p.sent, want)
+		t.Errorf("sent %v, want %v", p.sent, want)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// outside starts a NATS server that is not ours.
+// outside starts an external NATS server and returns its URL.
 func outside(t *testing.T, o server.Options) string {
 	t.Helper()
 	o.Host, o.Port, o.NoSigs, o.NoLog, o.StoreDir = "127.0.0.1", server.RANDOM_PORT, true, true, t.TempDir()
@@ -33,11 +33,11 @@ func outside(t *testing.T, o server.Options) string {
 	return s.ClientURL()
 }
 
-// TestClient_JetStreamOnEverything has a stream store each message and acknowledge
-// it, as if it were an answer.
+// TestClient_JetStreamOnEverything adds a stream that captures every message. Its acknowledgements must not be mistaken
+// for answers.
 func TestClient_JetStreamOnEverything(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 1), outside(t, server.Options{JetStream: true}))
@@ -55,7 +55,7 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for i := range 30 {
 		c.put(cl, fmt.Sprint("k", i), "v")
 	}
@@ -75,24 +75,24 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 		t.Errorf("scatter: %+v, %v", s, err)
 	}
 	c.kill("android")
-	c.allHoldForDown("android")
+	c.awaitDown("android")
 	if _, _, err := count(); !errors.Is(err, events.ErrOwnerOffline) || !strings.Contains(err.Error(), "android") {
 		t.Errorf("without android: %v", err)
 	}
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < 30 {
-		t.Errorf("the stream has %+v, %v: it was not there", info, err)
+		t.Errorf("the stream has %+v, %v; want at least 30 messages", info, err)
 	}
 }
 
-// TestClient_SmallBus lists, dumps, puts and gets on a bus that carries 64 KB.
+// TestClient_SmallBus lists, dumps, puts and gets on a bus with a message limit of 64 KB.
 func TestClient_SmallBus(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
-	const carries = 65536
-	c := newClusterOn(t, example(1, 1), outside(t, server.Options{MaxPayload: carries}))
+	const maxPayload = 65536
+	c := newClusterOn(t, example(1, 1), outside(t, server.Options{MaxPayload: maxPayload}))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	want := map[string]int{}
 	for i := range 2000 {
 		want[fmt.Sprintf("key of 20 bytes %04d", i)] = 1
@@ -138,14 +138,13 @@ func TestClient_SmallBus(t *testing.T) {
 	}
 }
 
-// TestClient_DumpOfManyLongKeys asks for more keys in one message than it carries,
-// if nobody counts.
+// TestClient_DumpOfManyLongKeys dumps keys that would exceed the message limit if they were requested together.
 func TestClient_DumpOfManyLongKeys(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	const keys = 600
 	items := func(yield func(client.Item, error) bool) {
 		for i := range keys {

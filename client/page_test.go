@@ -10,16 +10,15 @@ import (
 	"dht/events"
 )
 
-// Page by page every key of every node comes once, in order, though several
-// nodes keep some of them.
+// Paging returns every key of every node once and in order, even if several nodes store it.
 func TestClient_Page(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, events.EveryMatch))
 	cl := c.client()
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	for i := range 40 {
 		c.put(cl, fmt.Sprint("key ", i), "v")
 	}
@@ -38,7 +37,7 @@ func TestClient_Page(t *testing.T) {
 		for more := true; more; {
 			page, err := cl.Page(t.Context(), client.Listing{After: after, Limit: limit})
 			if err != nil || len(page.Faults) > 0 || len(page.Keys) == 0 || len(page.Keys) > limit+2 {
-				t.Fatalf("limit %d behind %q: %d keys, faults %v, %v", limit, after, len(page.Keys), page.Faults, err)
+				t.Fatalf("limit %d after %q: %d keys, faults %v, %v", limit, after, len(page.Keys), page.Faults, err)
 			}
 			for i, k := range page.Keys {
 				if bytes.Compare(k.Key, after) <= 0 || i > 0 && bytes.Compare(k.Key, page.Keys[i-1].Key) < 0 {
@@ -56,13 +55,13 @@ func TestClient_Page(t *testing.T) {
 
 func TestClient_PageWithoutNode(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	c.put(c.client(), c.keyOf("linux", 1), "v")
 	c.kill("mac")
-	c.allHoldForDown("mac")
+	c.awaitDown("mac")
 	cl := c.client()
 	page, err := cl.Page(t.Context(), client.Listing{Limit: 10})
 	if err != nil || len(page.Keys) != 1 || page.More || len(page.Faults) != 1 ||

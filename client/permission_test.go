@@ -18,8 +18,7 @@ import (
 	"dht/events"
 )
 
-// guarded is a server without nodes: how its user "me", who may do what p says, reaches
-// it.
+// guarded starts a server without nodes, and returns the options to connect as the user "me", with permissions p.
 func guarded(t *testing.T, p *server.Permissions) client.Options {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{ServerName: "guarded", Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true,
@@ -35,11 +34,11 @@ func guarded(t *testing.T, p *server.Permissions) client.Options {
 	return client.Options{Servers: []string{s.ClientURL()}, NATS: []nats.Option{nats.UserInfo("me", "secret")}, Timeout: time.Minute}
 }
 
-// TestClient_NamesWhatItMayNot takes one permission at a time: each operation that
-// needs it ends at once and says which.
-func TestClient_NamesWhatItMayNot(t *testing.T) {
+// TestClient_NamesTheMissingPermission denies one permission at a time. Each operation that needs it fails at once, and
+// names it.
+func TestClient_NamesTheMissingPermission(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	put := func(ctx context.Context, c *client.Client, _ *nats.Conn) error {
@@ -71,7 +70,7 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 		}
 		return err
 	}
-	see := func(ctx context.Context, _ *client.Client, conn *nats.Conn) error {
+	runMonitor := func(ctx context.Context, _ *client.Client, conn *nats.Conn) error {
 		f, err := monitor.NewFilter(events.NewSubjects(""), "")
 		if err != nil {
 			return err
@@ -79,8 +78,8 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 		return monitor.Watch(ctx, conn, f, 0, func(monitor.Line) error { return nil })
 	}
 	for _, tt := range []struct {
-		what     string
-		pub, sub []string // that are denied
+		name     string
+		pub, sub []string // denied subjects
 		do       func(context.Context, *client.Client, *nats.Conn) error
 		want     string
 	}{
@@ -93,13 +92,13 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 		{"scatter", []string{"dht.put"}, nil, scatter, "publish to dht.put"},
 		{"explain", []string{"dht.get"}, nil, explain, "publish to dht.get"},
 		{"watch", nil, []string{"dht.event.>"}, watch, "subscribe to dht.event.>"},
-		{"monitor, without events", nil, []string{"dht.event.>"}, see, "subscribe to dht.event."},
-		{"monitor, without watching", []string{"dht.watch"}, nil, see, "publish to dht.watch"},
+		{"monitor, without events", nil, []string{"dht.event.>"}, runMonitor, "subscribe to dht.event."},
+		{"monitor, without watching", []string{"dht.watch"}, nil, runMonitor, "publish to dht.watch"},
 	} {
-		t.Run(tt.what, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Allow: []string{">"}, Deny: tt.pub},
 				Subscribe: &server.SubjectPermission{Allow: []string{">"}, Deny: tt.sub}})
-			hosttest.Cluster(t, one(), o.Servers[0], nats.UserInfo("node", "secret"))
+			hosttest.Cluster(t, oneNodeMap(), o.Servers[0], nats.UserInfo("node", "secret"))
 			o.Route = client.RouteBroadcast
 			c, err := client.Connect(o)
 			if err != nil {
@@ -114,10 +113,10 @@ func TestClient_NamesWhatItMayNot(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			if err := tt.do(ctx, c, conn); !errors.Is(err, events.ErrPermission) || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("it ends with %v, want a refusal to %s", err, tt.want)
+				t.Errorf("got %v, want a refusal to %s", err, tt.want)
 			}
 			if ctx.Err() != nil {
-				t.Error("it does not end before its time is over")
+				t.Error("it did not fail before the timeout")
 			}
 		})
 	}
@@ -129,20 +128,20 @@ func TestDial_WrongPasswordIsRefused(t *testing.T) {
 	if conn, err := client.Dial(o); !errors.Is(err, events.ErrPermission) || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("dial: %v, %v", conn, err)
 	}
-	for port := range 9 { // nobody listens there
+	for port := range 9 { // closed ports
 		o.Servers = append(o.Servers, fmt.Sprintf("nats://127.0.0.1:%d", port+1))
 	}
 	for range 5 {
 		if conn, err := client.Dial(o); !errors.Is(err, events.ErrPermission) {
-			t.Errorf("beside servers that are down: %v, %v", conn, err)
+			t.Errorf("with servers that are down: %v, %v", conn, err)
 		}
 	}
 }
 
-// Over a slow link a client has no verdict on its own subjects before it asks again. It must not stay there.
+// Over a slow link, the client retries before the server's permission error arrives. It must still report that error.
 func TestClient_RefusalOverASlowLink(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"dht.info"}}})
@@ -154,6 +153,6 @@ func TestClient_RefusalOverASlowLink(t *testing.T) {
 	}
 	defer c.Close()
 	if _, err := c.Map(t.Context()); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("it ends with %v, want a refusal", err)
+		t.Errorf("got %v, want a permission error", err)
 	}
 }

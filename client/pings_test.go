@@ -13,11 +13,11 @@ import (
 	"dht/client"
 )
 
-// TestPings: a connection lasts while anything comes, however long an answer to a ping takes behind that, and no
-// longer.
+// TestPings checks that a connection stays open while data arrives, however late the pongs are, and times out when the
+// data stops.
 func TestPings(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "far", Listen: "127.0.0.1:0"})
@@ -60,16 +60,16 @@ func TestPings(t *testing.T) {
 	}
 	select {
 	case err := <-lost:
-		t.Fatalf("it was lost: %v", err)
+		t.Fatalf("the connection was lost: %v", err)
 	default:
 	}
 	link.Cut()
 	select {
 	case err := <-lost:
 		if err == nil || !strings.Contains(err.Error(), "timeout") {
-			t.Errorf("it was lost for %v", err)
+			t.Errorf("disconnected with %v, want a timeout", err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("nobody notices that it is lost")
+		t.Error("the dead connection was not detected")
 	}
 }

@@ -14,11 +14,11 @@ import (
 	"dht/nodes/placement"
 )
 
-// scripted is a transport with one node, linux, that gives the answer it was made with.
+// scripted is a transport to one node, linux, that always gives the same answer.
 type scripted struct {
-	sent   int
-	answer events.Answer
-	asked  int
+	sent     int
+	answer   events.Answer
+	requests int
 }
 
 func (s *scripted) Ask(_ context.Context, _ string, m client.Message, take func([]byte) bool) (int, error) {
@@ -27,27 +27,27 @@ func (s *scripted) Ask(_ context.Context, _ string, m client.Message, take func(
 		take(message)
 		return 1, err
 	}
-	s.asked++
+	s.requests++
 	take(events.AppendAnswers(nil, s.answer))
 	return s.sent, nil
 }
 
-// infoOfLinux is what linux says that is a cluster alone.
+// infoOfLinux returns the info of linux in a one-node cluster.
 func infoOfLinux() ([]byte, error) {
-	law := events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
-	m, err := placement.New(law)
+	clusterMap := events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
+	m, err := placement.New(clusterMap)
 	if err != nil {
 		return nil, err
 	}
-	return events.EncodeInfo(events.Info{Node: "linux", Map: m.ID(), Time: time.Now().UnixMilli(), Cluster: law})
+	return events.EncodeInfo(events.Info{Node: "linux", Map: m.ID(), Time: time.Now().UnixMilli(), Cluster: clusterMap})
 }
 
 func (s *scripted) MaxMessage() int { return 1 << 20 }
 func (s *scripted) Close() error    { return nil }
 
-// TestClient_AsksAgainWhenItHasMoved: a server that stops may take with it what was asked, or
-// the answer. So the client asks once more as soon as it has found another one.
-func TestClient_AsksAgainWhenItHasMoved(t *testing.T) {
+// TestClient_ResendsAfterReconnect checks that a request is resent as soon as the client has reconnected, because the
+// request or its answer may have been lost with the old server.
+func TestClient_ResendsAfterReconnect(t *testing.T) {
 	b := standalone(t)
 	connect := func() *nats.Conn {
 		conn, err := nats.Connect(b.URL())
@@ -62,14 +62,14 @@ func TestClient_AsksAgainWhenItHasMoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := 0
+	requests := 0
 	found := events.AppendAnswers(nil, events.Answer{Node: "linux", Status: events.StatusFound, Owner: 1})
-	introduce := func(m *nats.Msg) error { return m.Respond(info) }
+	sendInfo := func(m *nats.Msg) error { return m.Respond(info) }
 	for subject, answer := range map[string]func(*nats.Msg) error{
-		"dht.info":            introduce,
-		"dht.node.linux.info": introduce,
+		"dht.info":            sendInfo,
+		"dht.node.linux.info": sendInfo,
 		"dht.get": func(m *nats.Msg) error {
-			if asked++; asked == 1 {
+			if requests++; requests == 1 {
 				return conn.ForceReconnect()
 			}
 			return m.Respond(found)
@@ -91,14 +91,13 @@ func TestClient_AsksAgainWhenItHasMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if _, err := cl.Get(watchdog(t), []byte("k")); err != nil || asked != 2 {
-		t.Errorf("%v after %d questions", err, asked)
+	if _, err := cl.Get(watchdog(t), []byte("k")); err != nil || requests != 2 {
+		t.Errorf("%v after %d requests, want success after 2", err, requests)
 	}
 }
 
-// TestClient_ResentWriteIsNotStampedAnew: a put that was sent twice may have been
-// applied the first time. Stamped anew it would undo what came in between.
-func TestClient_ResentWriteIsNotStampedAnew(t *testing.T) {
+// A put that was sent twice may have been applied the first time. With a new version it would overwrite later writes.
+func TestClient_ResentWriteKeepsItsVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refusals := map[string]events.Answer{
 			"superseded":  {Node: "linux", Status: events.StatusSuperseded, Owner: 1, Version: events.NewClock(time.Now).Next()},
@@ -108,12 +107,12 @@ func TestClient_ResentWriteIsNotStampedAnew(t *testing.T) {
 		}
 		for name, refusal := range refusals {
 			s := &scripted{sent: 2, answer: refusal}
-			cl := opened(t, s, client.Options{})
-			if _, err := cl.Put(t.Context(), []byte("k"), nil); !errors.Is(err, events.ErrUnknown) || s.asked != 1 {
-				t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.asked)
+			cl := newClient(t, s, client.Options{})
+			if _, err := cl.Put(t.Context(), []byte("k"), nil); !errors.Is(err, events.ErrUnknown) || s.requests != 1 {
+				t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.requests)
 			}
 			s = &scripted{sent: 2, answer: refusal}
-			if _, err := opened(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
+			if _, err := newClient(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
 				t.Errorf("%s: a get is %v", name, err)
 			}
 		}
@@ -130,20 +129,19 @@ func (c *interrupted) Ask(ctx context.Context, to string, m client.Message, take
 	return c.scripted.Ask(ctx, to, m, take)
 }
 
-// TestClient_DeletedAndCutOff: that another node could not be asked any more does not say that nothing
-// was done.
+// If a delete reaches the owner but an earlier owner cannot be reached afterwards, its outcome is unknown.
 func TestClient_DeletedAndCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &interrupted{scripted{sent: 1, answer: events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1,
 			AlsoAsk: []string{"mac"}}}}
-		if _, err := opened(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
+		if _, err := newClient(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
 			t.Errorf("%v, want unknown", err)
 		}
 	})
 }
 
-// twoOwners leads to three nodes, of which two own the key "k", each by itself. It gives one round of
-// answers to each attempt.
+// twoOwners is a transport to three nodes, two of which own the key "k" independently. It gives one round of answers to
+// each attempt.
 type twoOwners struct {
 	oneSilent
 	rounds [][]events.Answer
@@ -161,13 +159,12 @@ func (o *twoOwners) Ask(ctx context.Context, to string, m client.Message, take f
 	return 1, nil
 }
 
-// TestClient_PartlyDone: what one owner has done in an earlier attempt nobody calls undone, whatever all of
-// them say in the end.
+// If one owner stored a put in an earlier attempt, the outcome is unknown even if all owners refuse the last attempt.
 func TestClient_PartlyDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		law := example(1, events.EveryMatch)
-		law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "k"`, `prefix "k"`
-		m, err := placement.New(law)
+		clusterMap := example(1, events.EveryMatch)
+		clusterMap.Nodes[0].Rule, clusterMap.Nodes[1].Rule = `prefix "k"`, `prefix "k"`
+		m, err := placement.New(clusterMap)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,8 +178,8 @@ func TestClient_PartlyDone(t *testing.T) {
 			{[][]events.Answer{{{Node: "linux", Status: events.StatusStored},
 				{Node: "mac", Status: events.StatusSuperseded, Version: later}}, busy}, events.ErrUnknown},
 		} {
-			o := &twoOwners{oneSilent: oneSilent{law: m}, rounds: tt.rounds}
-			_, err := opened(t, o, client.Options{}).Put(t.Context(), []byte("k"), nil)
+			o := &twoOwners{oneSilent: oneSilent{clusterMap: m}, rounds: tt.rounds}
+			_, err := newClient(t, o, client.Options{}).Put(t.Context(), []byte("k"), nil)
 			if !errors.Is(err, tt.want) || len(o.rounds) > 0 {
 				t.Errorf("%v, want %v; %d rounds are left", err, tt.want, len(o.rounds))
 			}
@@ -190,22 +187,22 @@ func TestClient_PartlyDone(t *testing.T) {
 	})
 }
 
-// A coordinator does nothing twice: what it leaves without an answer is sent again, and said
-// to be, also what depends on what stands.
-func TestClient_CoordinatorIsAskedAgain(t *testing.T) {
+// A coordinator deduplicates requests. So an unanswered request, even a conditional one, is resent and marked as
+// resent.
+func TestClient_ResendsToTheCoordinator(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterOn(t, example(1, 3), standalone(t).URL())
 	observer := c.connect()
-	heard, err := observer.SubscribeSync("dht.update")
+	received, err := observer.SubscribeSync("dht.update")
 	if err := errors.Join(err, observer.Flush()); err != nil {
 		t.Fatal(err)
 	}
 	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = time.Second, client.RouteBroadcast })
 	key := []byte(c.keyOf("mac", 1))
-	c.until(func() bool { // on a busy machine a new client may pass over mac
+	c.until(func() bool { // on a busy machine a new client may skip mac
 		_, r, err := cl.Add(t.Context(), key, 1)
 		if err != nil {
 			t.Fatal(err)
@@ -217,7 +214,7 @@ func TestClient_CoordinatorIsAskedAgain(t *testing.T) {
 		return err
 	})
 	for again := []bool{false, false, true}; len(again) > 0; {
-		m, err := heard.NextMsg(time.Minute)
+		m, err := received.NextMsg(time.Minute)
 		if err != nil {
 			t.Fatalf("%d more should be sent: %v", len(again), err)
 		}
@@ -225,11 +222,11 @@ func TestClient_CoordinatorIsAskedAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if reqs[0].To != "mac" { // while it was held for down
+		if reqs[0].To != "mac" { // sent while mac was marked down
 			continue
 		}
 		if (reqs[0].Sent != 0) != again[0] {
-			t.Errorf("with %d to come it is %s", len(again), m.Data)
+			t.Errorf("with %d messages to come, the resent mark is wrong in %s", len(again), m.Data)
 		}
 		again = again[1:]
 	}

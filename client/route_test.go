@@ -16,16 +16,16 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// Whomever requests are sent to, the outcomes are the same, for callers who share messages as well.
+// Both routes give the same results, also for callers that share messages.
 func TestClient_Routes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3, events.EveryMatch} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {
 			t.Parallel()
-			c := newClusterOver(t, example(1, copies))
+			c := newClusterWithTCP(t, example(1, copies))
 			for _, route := range []client.Route{client.RouteAddressed, client.RouteBroadcast} {
 				useRoute(t, c, route, needs.Many(5))
 			}
@@ -33,11 +33,11 @@ func TestClient_Routes(t *testing.T) {
 	}
 }
 
-// useRoute has many callers of one client use some keys each.
+// useRoute exercises keys from many concurrent callers of one client.
 func useRoute(t *testing.T, c *cluster, route client.Route, keys int) {
 	cl := c.client(func(o *client.Options) { o.Route = route })
-	c.eachUp(cl)
-	heard, err := c.connect().SubscribeSync("dht.put")
+	c.awaitReady(cl)
+	broadcasts, err := c.connect().SubscribeSync("dht.put")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,30 +50,30 @@ func useRoute(t *testing.T, c *cluster, route client.Route, keys int) {
 		})
 	}
 	wait.Wait()
-	if n, _, err := heard.Pending(); err != nil || (n > 0) != (route == client.RouteBroadcast) {
-		t.Errorf("%s: everybody hears %d puts, %v", route, n, err)
+	if n, _, err := broadcasts.Pending(); err != nil || (n > 0) != (route == client.RouteBroadcast) {
+		t.Errorf("%s: %d puts were broadcast, %v", route, n, err)
 	}
 }
 
-// The many puts of a load go to the owners alone, also where a single one is for everybody to hear.
-func TestClient_LoadAsksOwners(t *testing.T) {
+// A load sends its puts directly to the owners, even where a single put would be broadcast.
+func TestClient_LoadAddressesOwners(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOver(t, example(1, 1))
+	c := newClusterWithTCP(t, example(1, 1))
 	cl := c.client()
-	c.eachUp(cl)
-	heard, err := c.connect().SubscribeSync("dht.put")
+	c.awaitReady(cl)
+	broadcasts, err := c.connect().SubscribeSync("dht.put")
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := c.client(func(o *client.Options) { o.Route = client.RouteBroadcast })
-	for err = nats.ErrTimeout; errors.Is(err, nats.ErrTimeout); { // until the servers know who listens
+	for err = nats.ErrTimeout; errors.Is(err, nats.ErrTimeout); { // until the subscription has propagated
 		if _, err := all.Put(t.Context(), []byte("one"), nil); err != nil {
 			t.Fatal(err)
 		}
-		_, err = heard.NextMsg(time.Second)
+		_, err = broadcasts.NextMsg(time.Second)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -82,13 +82,13 @@ func TestClient_LoadAsksOwners(t *testing.T) {
 	if n, err := cl.Load(t.Context(), numbered(many, nil), func() {}); err != nil || n != many {
 		t.Fatalf("%d of %d are loaded, %v", n, many, err)
 	}
-	if n, _, err := heard.Pending(); err != nil || n > 0 {
-		t.Errorf("everybody hears %d messages, %v", n, err)
+	if n, _, err := broadcasts.Pending(); err != nil || n > 0 {
+		t.Errorf("%d messages were broadcast, %v; want none", n, err)
 	}
 }
 
-// While the cluster map changes an owner names others that may know something newer. They are asked as soon as it
-// has answered: nobody else was asked, and so nothing more will come.
+// While the map changes, an owner names earlier owners that may have a newer value. The client queries them at once:
+// the request was not broadcast, so there are no other answers to wait for.
 func TestClient_AddressedWhileTheMapChanges(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3, events.EveryMatch} {
 		synctest.Test(t, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestClient_AddressedWhileTheMapChanges(t *testing.T) {
 				if _, err := cl.Get(t.Context(), fmt.Append(nil, "absent ", i)); !errors.Is(err, events.ErrNotFound) {
 					t.Errorf("copies = %s: %v", copies, err)
 				}
-				if copies > 1 { // nobody coordinates here
+				if copies > 1 { // this transport has no coordinators
 					continue
 				}
 				key := fmt.Append(nil, "key ", i)
@@ -115,17 +115,17 @@ func TestClient_AddressedWhileTheMapChanges(t *testing.T) {
 				}
 			}
 			if took := time.Since(begun); took > 0 {
-				t.Errorf("copies = %s: it took %v, and nobody was slow", copies, took)
+				t.Errorf("copies = %s: took %v, want no waiting", copies, took)
 			}
 		})
 	}
 }
 
-// useKey does with a key what can be done, and looks at each outcome.
+// useKey gets, puts and deletes a key, and checks each result.
 func useKey(t *testing.T, cl *client.Client, key []byte) {
 	ctx := t.Context()
 	if _, err := cl.Get(ctx, key); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("get %s before it is there: %v", key, err)
+		t.Errorf("get %s before the put: %v, want not-found", key, err)
 	}
 	put, err := cl.Put(ctx, key, key)
 	if err != nil {
@@ -139,6 +139,6 @@ func useKey(t *testing.T, cl *client.Client, key []byte) {
 		t.Errorf("delete %s: %s, %v", key, got.Status, err)
 	}
 	if _, err := cl.Get(ctx, key); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("get %s when it is deleted: %v", key, err)
+		t.Errorf("get %s after the delete: %v, want not-found", key, err)
 	}
 }

@@ -14,20 +14,20 @@ import (
 	"dht/nodes/placement"
 )
 
-// oneSilent leads to three nodes, of which one says nothing any more.
+// oneSilent is a transport to three nodes, one of which is unresponsive.
 type oneSilent struct {
-	law    *placement.Map
-	silent string
-	heard  atomic.Bool // it says who it is, until the first write
-	asked  []string    // coordinators
+	clusterMap   *placement.Map
+	silent       string
+	sendsInfo    atomic.Bool // the unresponsive node still sends its info, until the first write
+	coordinators []string    // the coordinator named by each write
 }
 
 func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take func([]byte) bool) (int, error) {
 	if m.Op == events.OpInfo {
-		for _, name := range o.law.Names(nil) {
-			info := events.Info{Node: name, Map: o.law.ID(), Time: time.Now().UnixMilli(), Cluster: o.law.Cluster()}
+		for _, name := range o.clusterMap.Names(nil) {
+			info := events.Info{Node: name, Map: o.clusterMap.ID(), Time: time.Now().UnixMilli(), Cluster: o.clusterMap.Cluster()}
 			message, err := events.EncodeInfo(info)
-			if err != nil || (name != o.silent || o.heard.Load()) && take(message) {
+			if err != nil || (name != o.silent || o.sendsInfo.Load()) && take(message) {
 				return 1, err
 			}
 		}
@@ -37,12 +37,12 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 	if err != nil {
 		return 0, err
 	}
-	o.heard.Store(false)
+	o.sendsInfo.Store(false)
 	to := reqs[0].To
-	if o.asked = append(o.asked, to); to == o.silent {
+	if o.coordinators = append(o.coordinators, to); to == o.silent {
 		<-ctx.Done()
 	} else {
-		take(events.AppendAnswers(nil, events.Answer{Node: to, Status: events.StatusStored, Owner: 1, Map: o.law.ID()}))
+		take(events.AppendAnswers(nil, events.Answer{Node: to, Status: events.StatusStored, Owner: 1, Map: o.clusterMap.ID()}))
 	}
 	return 1, nil
 }
@@ -50,45 +50,44 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 func (o *oneSilent) MaxMessage() int { return 1 << 20 }
 func (o *oneSilent) Close() error    { return nil }
 
-// A coordinator that goes down costs a client one write of unknown outcome: the next one
-// names another.
-func TestClient_SilentCoordinatorIsAskedOnce(t *testing.T) {
+// A dead coordinator costs one write with an unknown outcome. The next write names another coordinator.
+func TestClient_UnresponsiveCoordinatorIsTriedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		law, err := placement.New(example(1, 3))
+		clusterMap, err := placement.New(example(1, 3))
 		if err != nil {
 			t.Fatal(err)
 		}
-		owners := law.Names(law.Owners([]byte("k"), nil))
-		o := &oneSilent{law: law, silent: owners[0]}
-		o.heard.Store(true)
+		owners := clusterMap.Names(clusterMap.Owners([]byte("k"), nil))
+		o := &oneSilent{clusterMap: clusterMap, silent: owners[0]}
+		o.sendsInfo.Store(true)
 		cl := client.New(o, client.Options{})
 		defer cl.Close()
 		_, first := cl.Put(t.Context(), []byte("k"), nil)
 		_, second := cl.Put(t.Context(), []byte("k"), nil)
-		if !errors.Is(first, events.ErrUnknown) || second != nil || !slices.Equal(o.asked, owners[:2]) {
-			t.Errorf("%v, then %v; asked were %v of %v", first, second, o.asked, owners)
+		if !errors.Is(first, events.ErrUnknown) || second != nil || !slices.Equal(o.coordinators, owners[:2]) {
+			t.Errorf("%v, then %v; tried %v of the owners %v", first, second, o.coordinators, owners)
 		}
 	})
 }
 
-// A new client, such as dht put, names no coordinator that it has not heard.
-func TestClient_FrozenCoordinatorIsNotAsked(t *testing.T) {
+// A new client, such as dht put, chooses only a coordinator whose info it has received.
+func TestClient_FrozenCoordinatorIsNotChosen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		law, err := placement.New(example(1, 3))
+		clusterMap, err := placement.New(example(1, 3))
 		if err != nil {
 			t.Fatal(err)
 		}
-		owners := law.Names(law.Owners([]byte("k"), nil))
-		o := &oneSilent{law: law, silent: owners[0]}
+		owners := clusterMap.Names(clusterMap.Owners([]byte("k"), nil))
+		o := &oneSilent{clusterMap: clusterMap, silent: owners[0]}
 		cl := client.New(o, client.Options{Route: client.RouteBroadcast})
 		defer cl.Close()
-		if _, err := cl.Put(t.Context(), []byte("k"), nil); err != nil || !slices.Equal(o.asked, owners[1:2]) {
-			t.Errorf("%v; asked were %v of %v", err, o.asked, owners)
+		if _, err := cl.Put(t.Context(), []byte("k"), nil); err != nil || !slices.Equal(o.coordinators, owners[1:2]) {
+			t.Errorf("%v; tried %v of the owners %v", err, o.coordinators, owners)
 		}
 	})
 }
 
-// lateOwner leads to three nodes, of which the owner answers a get long after the others.
+// lateOwner is a transport to three nodes. The owner answers a get long after the others.
 type lateOwner struct {
 	oneSilent
 	owner string
@@ -98,29 +97,29 @@ func (o *lateOwner) Ask(ctx context.Context, to string, m client.Message, take f
 	if m.Op == events.OpInfo {
 		return o.oneSilent.Ask(ctx, to, m, take)
 	}
-	for _, name := range o.law.Names(nil) {
+	for _, name := range o.clusterMap.Names(nil) {
 		if name != o.owner {
-			take(events.AppendAnswers(nil, events.Answer{Node: name, Status: events.StatusNotStored, Map: o.law.ID()}))
+			take(events.AppendAnswers(nil, events.Answer{Node: name, Status: events.StatusNotStored, Map: o.clusterMap.ID()}))
 		}
 	}
 	select {
 	case <-time.After(300 * time.Millisecond):
 		take(events.AppendAnswers(nil, events.Answer{Node: o.owner, Status: events.StatusFound, Value: []byte("v"),
-			Owner: 1, Map: o.law.ID()}))
+			Owner: 1, Map: o.clusterMap.ID()}))
 	case <-ctx.Done():
 	}
 	return 1, nil
 }
 
-// An owner that is late, as all are on a busy machine, is not offline.
+// An owner that answers late, as on a busy machine, is not reported as offline.
 func TestClient_LateOwnerIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		law, err := placement.New(example(1, 1))
+		clusterMap, err := placement.New(example(1, 1))
 		if err != nil {
 			t.Fatal(err)
 		}
 		key := []byte("k")
-		bus := &lateOwner{oneSilent: oneSilent{law: law}, owner: law.Names(law.Owners(key, nil))[0]}
+		bus := &lateOwner{oneSilent: oneSilent{clusterMap: clusterMap}, owner: clusterMap.Names(clusterMap.Owners(key, nil))[0]}
 		cl := client.New(bus, client.Options{})
 		defer cl.Close()
 		if _, err := cl.Get(t.Context(), key); err != nil {

@@ -30,10 +30,10 @@ type distant struct {
 	mu       sync.Mutex // guards the fields below
 	trips    map[string]time.Duration
 	remote   string                            // the node that reports being remote
-	old      bool                              // the nodes report neither that nor far nodes
+	old      bool                              // the nodes report neither Remote nor Far
 	frozen   string                            // the node that answers nothing
-	work     time.Duration                     // until a node answers a request for a key
-	syncTime time.Duration                     // that the nodes report
+	work     time.Duration                     // processing time of a request for a key
+	syncTime time.Duration                     // the sync time that the nodes report
 	refuse   func(*events.Request) events.Code // may be nil
 	alsoAsk  []string                          // the earlier owners that an owner names
 	infos    int                               // broadcast requests for info
@@ -160,10 +160,10 @@ func (d *distant) answers(name string, op events.Op, reqs []events.Request) (tex
 
 var routes = []client.Route{client.RouteBroadcast, client.RouteAddressed}
 
-// connectTo returns a client that has heard from every node.
+// connectTo returns a client that has received the info of every node.
 func connectTo(t *testing.T, bus *distant, o client.Options) *client.Client {
 	t.Helper()
-	cl := opened(t, bus, o)
+	cl := newClient(t, bus, o)
 	if _, err := cl.Status(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func TestClient_NewClientDoesNotWaitForFarNode(t *testing.T) {
 	for _, route := range routes {
 		onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
 			bus.trips[first] = farTrip // and it does not report being remote
-			if took := timePutAndGet(t, opened(t, bus, client.Options{Route: route})); took > 5*time.Millisecond {
+			if took := timePutAndGet(t, newClient(t, bus, client.Options{Route: route})); took > 5*time.Millisecond {
 				t.Errorf("%s: discovery, a put and a get took %v", route, took)
 			}
 		})
@@ -257,8 +257,9 @@ func TestClient_MeasuresOwners(t *testing.T) {
 	})
 }
 
-// Beside a remote node, a client reads there and writes where the other nodes coordinate. Neither is sent twice.
-func TestClient_BesideRemoteNode(t *testing.T) {
+// A client next to a remote node reads from that node, and writes through a coordinator among the others. Neither
+// request is sent twice.
+func TestClient_NextToRemoteNode(t *testing.T) {
 	onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
 		owners := bus.m.Names(bus.m.Owners([]byte("k"), nil))
 		bus.remote, bus.trips[owners[1]], bus.trips[owners[2]], bus.work = first, farTrip, farTrip, farTrip
@@ -288,10 +289,10 @@ func TestClient_SlowReadOfMovingKeyIsRepeated(t *testing.T) {
 	})
 }
 
-func TestStatus_AsksFarNodeOnce(t *testing.T) {
+func TestStatus_QueriesFarNodeOnce(t *testing.T) {
 	onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
 		bus.trips[first] = 3 * time.Second
-		cl := opened(t, bus, client.Options{})
+		cl := newClient(t, bus, client.Options{})
 		list, err := cl.Status(t.Context())
 		if err != nil || bus.infos != 1 || slices.ContainsFunc(list, func(n client.NodeStatus) bool { return !n.Up }) {
 			t.Errorf("%d broadcasts: %+v, %v", bus.infos, list, err)
@@ -317,7 +318,7 @@ func TestLoad_RepeatsTransientFailures(t *testing.T) {
 			return ""
 		}
 		keys := []string{"unknown", "busy", "fine", "busy", "unknown"}
-		cl := opened(t, bus, client.Options{})
+		cl := newClient(t, bus, client.Options{})
 		loaded, err := cl.LoadItems(t.Context(), func(yield func(client.Item, error) bool) {
 			for i, key := range keys {
 				yield(client.Item{Key: []byte(key), Value: fmt.Append(nil, i)}, nil)
@@ -334,10 +335,10 @@ func TestLoad_RepeatsTransientFailures(t *testing.T) {
 	})
 }
 
-// Short requests pass a long reply, which itself outlasts the default timeout.
+// Short requests overtake a long reply, which itself takes longer than the default timeout.
 func TestTCP_LongValueDoesNotDelayShortRequests(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	narrow := network.Open(t, newOverTCP(t, example(1, 1)).peers["linux"], 300_000)
@@ -368,14 +369,14 @@ func TestTCP_LongValueDoesNotDelayShortRequests(t *testing.T) {
 	cancel()
 	others.Wait()
 	if err != nil || meanwhile < 8 {
-		t.Errorf("%v; %d short requests ended meanwhile", err, meanwhile)
+		t.Errorf("%v; %d short requests completed meanwhile, want at least 8", err, meanwhile)
 	}
 }
 
 // A new client has the infos of only two nodes. Whichever owner answers its first get, only one sends the long value.
 func TestBroadcast_NewClientReceivesALongValueOnce(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := dhttest.NewCluster(t, 5, dhttest.Copies(3))

@@ -6,7 +6,7 @@ import (
 	"dht/broker"
 )
 
-// standalone is a server without nodes.
+// standalone starts a NATS server without nodes.
 func standalone(t *testing.T) *broker.Broker { return standaloneAt(t, "127.0.0.1:0") }
 
 func standaloneAt(t *testing.T, addr string) *broker.Broker {

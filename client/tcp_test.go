@@ -30,25 +30,25 @@ type overTCP struct {
 	servers map[string]*redistest.Server
 }
 
-func newOverTCP(t *testing.T, law events.Cluster) *overTCP {
+func newOverTCP(t *testing.T, clusterMap events.Cluster) *overTCP {
 	t.Helper()
-	c := &overTCP{nodetest.NewCluster(t, law), t, map[string]string{}, map[string]*redistest.Server{}}
+	c := &overTCP{nodetest.NewCluster(t, clusterMap), t, map[string]string{}, map[string]*redistest.Server{}}
 	for _, name := range c.Map.Names(nil) {
 		c.peers[name] = needs.Addr(t)
 	}
 	for name := range c.peers {
 		c.start(name)
 	}
-	// One that began before another may have found nobody there: it hears of it in a second.
+	// A node that started before its peer may have marked it down. It retries within a second.
 	(&cluster{t: t}).until(func() bool {
 		return !slices.ContainsFunc(c.Map.Names(nil), func(name string) bool {
 			return len(c.Nodes[name].Members().Down(c.Now())) > 0
 		})
-	}, "some node still holds another one for down")
+	}, "some node still has another one marked down")
 	t.Cleanup(func() {
 		var wait sync.WaitGroup
 		for _, s := range c.servers {
-			wait.Go(func() { s.Close() }) // together: each lets the others finish first
+			wait.Go(func() { s.Close() }) // concurrently, because each waits for the others to finish
 		}
 		wait.Wait()
 	})
@@ -81,7 +81,7 @@ func (c *overTCP) client(entry string, o client.Options) *client.Client {
 	return cl
 }
 
-// clientWithMap is a client that has the cluster map. On a busy machine a short timeout may need several tries for that.
+// clientWithMap returns a client that has the cluster map. With a short timeout, a busy machine may need several tries.
 func (c *overTCP) clientWithMap(entry string, timeout time.Duration) (cl *client.Client) {
 	c.t.Helper()
 	(&cluster{t: c.t}).until(func() bool {
@@ -97,7 +97,7 @@ func (c *overTCP) clientWithMap(entry string, timeout time.Duration) (cl *client
 	return cl
 }
 
-func TestTCP_WhicheverNodeIsAsked(t *testing.T) {
+func TestTCP_AnyEntryNode(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	ctx := t.Context()
@@ -144,14 +144,14 @@ func TestTCP_WhicheverNodeIsAsked(t *testing.T) {
 	}
 }
 
-// TestTCP_StatusWithoutRoutes has the NATS servers lose each other, as behind a
-// firewall that lets only TCP clients through. The entry node says so before it
-// has asked the others over TCP, who are up.
+// TestTCP_StatusWithoutRoutes disconnects the NATS servers from each other, like a firewall that only admits TCP
+// clients. The entry node reports its routes as down before it has reached the others over TCP. They must still count
+// as up.
 func TestTCP_StatusWithoutRoutes(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	c.servers["mac"].Close()
-	var mac atomic.Pointer[redistest.Server] // the others may ask before it is known here
+	var mac atomic.Pointer[redistest.Server] // peers may call Links before this is set
 	c.Nodes["mac"].Links = func() (links []events.Link) {
 		if s := mac.Load(); s != nil {
 			links = s.Links()
@@ -169,7 +169,7 @@ func TestTCP_StatusWithoutRoutes(t *testing.T) {
 	}
 	for _, s := range status {
 		if !s.Up {
-			t.Errorf("%s is said to be down", s.Name)
+			t.Errorf("%s is reported as down", s.Name)
 		}
 	}
 }
@@ -213,8 +213,8 @@ func TestTCP_OwnerOffline(t *testing.T) {
 	}
 }
 
-// Over TCP nobody hears beats: that a node is down shows when it is to coordinate a write, and
-// then another one does.
+// A TCP client receives no heartbeats. It discovers that a coordinator is down when a write fails, and then uses
+// another.
 func TestTCP_CoordinatorDown(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 3))
@@ -225,7 +225,7 @@ func TestTCP_CoordinatorDown(t *testing.T) {
 	c.servers["linux"].Close()
 	for _, key := range []string{"l1", "l2", "m1", "a1"} {
 		_, err := cl.Put(t.Context(), []byte(key), []byte("w"))
-		if key == "l1" && errors.Is(err, events.ErrUnknown) { // it was on its way to linux when that closed
+		if key == "l1" && errors.Is(err, events.ErrUnknown) { // it was in flight when linux closed
 			_, err = cl.Put(t.Context(), []byte(key), []byte("w"))
 		}
 		if err != nil {
@@ -258,24 +258,24 @@ func TestTCP_EntryNodeGone(t *testing.T) {
 		}
 	}
 	if _, err := cl.Get(ctx, []byte("l1")); err == nil {
-		t.Error("a closed client gets")
+		t.Error("Get on a closed client succeeded")
 	}
 }
 
-// behindAValve starts linux anew so that mac reaches it only after open was
-// called: until then connections are taken, and nothing comes of them.
-func (c *overTCP) behindAValve(timeout time.Duration) (open func()) {
+// stallLinux restarts mac with a proxy in front of linux. The proxy accepts connections, but forwards nothing until
+// open is called.
+func (c *overTCP) stallLinux(timeout time.Duration) (open func()) {
 	c.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	opened := make(chan struct{})
-	open = sync.OnceFunc(func() { close(opened) })
+	released := make(chan struct{})
+	open = sync.OnceFunc(func() { close(released) })
 	var wait sync.WaitGroup
-	through := func(outer net.Conn) {
+	forward := func(outer net.Conn) {
 		defer outer.Close()
-		<-opened
+		<-released
 		inner, err := net.Dial("tcp", c.peers["linux"])
 		if err != nil {
 			return
@@ -290,7 +290,7 @@ func (c *overTCP) behindAValve(timeout time.Duration) (open func()) {
 			if err != nil {
 				return
 			}
-			wait.Go(func() { through(conn) })
+			wait.Go(func() { forward(conn) })
 		}
 	})
 	c.servers["mac"].Close()
@@ -299,26 +299,25 @@ func (c *overTCP) behindAValve(timeout time.Duration) (open func()) {
 	return open
 }
 
-// A client that waits longer than the node in between usually does is waited
-// for there as well; others get their error in the usual time.
+// The entry node honours a client timeout that is longer than its own. Other clients still time out as usual.
 func TestTCP_LongTimeout(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	if _, err := c.client("linux", client.Options{}).Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
 		t.Fatal(err)
 	}
-	open := c.behindAValve(200 * time.Millisecond)
+	open := c.stallLinux(200 * time.Millisecond)
 	cl := c.client("mac", client.Options{Timeout: 20 * time.Second})
-	var asked sync.WaitGroup
-	asked.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		if got, err := cl.Get(t.Context(), []byte("l1")); err != nil || string(got.Value) != "v" {
 			t.Errorf("get is %+v, %v", got, err)
 		}
 	})
-	asked.Go(func() {
+	wg.Go(func() {
 		if _, err := cl.Put(t.Context(), []byte("l2"), []byte("w")); err != nil {
 			t.Errorf("put is %v", err)
 		}
@@ -329,7 +328,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 	}
 	defer redis.Close()
 	replies := bufio.NewReader(redis)
-	for range 2 { // the usual time is over twice before the owner answers
+	for range 2 { // the default timeout passes twice before the owner answers
 		if _, err := io.WriteString(redis, "GET l1\r\n"); err != nil {
 			t.Fatal(err)
 		}
@@ -338,30 +337,29 @@ func TestTCP_LongTimeout(t *testing.T) {
 		}
 	}
 	open()
-	asked.Wait()
+	wg.Wait()
 }
 
-// Whatever the timeout, an owner that hangs is named, in time, and the
-// connection to the node in between serves on.
+// With any timeout, the error names the hung owner and arrives in time. The connection to the entry node stays usable.
 func TestTCP_OwnerHangs(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	for _, timeout := range []time.Duration{50 * time.Millisecond, 300 * time.Millisecond, 1500 * time.Millisecond} {
 		c := newOverTCP(t, nodetest.Three(1, 1))
-		c.behindAValve(300 * time.Millisecond)
+		c.stallLinux(300 * time.Millisecond)
 		var cl *client.Client
-		ask := map[string]func() error{
+		requests := map[string]func() error{
 			"get": func() error { _, err := cl.Get(watchdog(t), []byte("l1")); return err },
 			"put": func() error { _, err := cl.Put(watchdog(t), []byte("l1"), nil); return err },
 		}
-		// The put comes first: then mac gives up the connection, and of another put it could say that nothing was done.
+		// The put goes first. After it mac drops the connection, and could report that a later put was never sent.
 		for _, op := range []string{"put", "get"} {
-			cl = c.clientWithMap("mac", timeout) // one that does not know yet that linux hangs
+			cl = c.clientWithMap("mac", timeout) // a new client does not know that linux hangs
 			want := map[string]error{"get": events.ErrOwnerOffline, "put": events.ErrUnknown}[op]
 			began := time.Now()
-			err := ask[op]()
-			if op == "put" && errors.Is(err, events.ErrOwnerOffline) { // mac has found out before the client gave up
+			err := requests[op]()
+			if op == "put" && errors.Is(err, events.ErrOwnerOffline) { // mac noticed before the client gave up
 				if r, stored := c.Nodes["linux"].Store.Get([]byte("l1")); stored != nil || r.Known() {
 					t.Errorf("within %v put is %v, and there is %v, %v", timeout, err, r, stored)
 				}
@@ -379,7 +377,7 @@ func TestTCP_OwnerHangs(t *testing.T) {
 	}
 }
 
-// A server that is no node is recognized, in time.
+// Connecting to a server that is not a node fails within the timeout.
 func TestTCP_NotANode(t *testing.T) {
 	for name, answer := range map[string]string{"silent": "", "no node": "-ERR unknown command 'DHT'\r\n", "another protocol": "HTTP/1.1 400 Bad Request\r\n\r\n"} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -409,8 +407,8 @@ func TestTCP_NotANode(t *testing.T) {
 	}
 }
 
-// A connection may end between a read and its reply: the read is sent once more, on a
-// new one. What writes is not: it may have been done.
+// If the connection closes between a read and its reply, the read is resent on a new connection. A write is not,
+// because it may have been applied.
 func TestTCP_ReadsAreSentAgain(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
@@ -419,7 +417,7 @@ func TestTCP_ReadsAreSentAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	var wait sync.WaitGroup
-	wait.Go(func() { cutOff(l, c.peers["mac"], 0, 2) })
+	wait.Go(func() { proxyAndDrop(l, c.peers["mac"], 0, 2) })
 	defer wait.Wait()
 	defer l.Close()
 	cl, err := client.ConnectTCP(t.Context(), l.Addr().String(), client.Options{Timeout: 20 * time.Second})
@@ -434,8 +432,8 @@ func TestTCP_ReadsAreSentAgain(t *testing.T) {
 	}
 }
 
-// cutOff leads connections to addr, but some only up to the first request.
-func cutOff(l net.Listener, addr string, some ...int) {
+// proxyAndDrop proxies connections to addr. It closes those whose index is in dropped at their first byte.
+func proxyAndDrop(l net.Listener, addr string, dropped ...int) {
 	var wait sync.WaitGroup
 	defer wait.Wait()
 	for i := 0; ; i++ {
@@ -443,7 +441,7 @@ func cutOff(l net.Listener, addr string, some ...int) {
 		if err != nil {
 			return
 		}
-		if slices.Contains(some, i) {
+		if slices.Contains(dropped, i) {
 			_, _ = outer.Read(make([]byte, 1))
 			_ = outer.Close()
 			continue
@@ -461,19 +459,19 @@ func cutOff(l net.Listener, addr string, some ...int) {
 	}
 }
 
-// The entry node of a client over TCP reaches others by the bus, where a slow write is answered in parts: over
-// TCP it has one answer, and the right one.
+// The entry node forwards over the bus, where a slow write is answered in parts. The TCP client must receive a single,
+// correct answer.
 func TestTCP_SlowWritesBehindTheBus(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	addr := needs.Addr(t)
-	c := &cluster{t: t, folder: t.TempDir(), law: example(1, 3), skew: map[string]time.Duration{},
+	c := &cluster{t: t, dir: t.TempDir(), clusterMap: example(1, 3), skew: map[string]time.Duration{},
 		routes: map[string]string{}, tcp: map[string]string{"linux": addr}}
 	c.begin()
 	c.kill("android")
-	c.allHoldForDown("android")
+	c.awaitDown("android")
 	cl, err := client.ConnectTCP(t.Context(), addr, client.Options{})
 	if err != nil {
 		t.Fatal(err)

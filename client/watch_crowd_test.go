@@ -15,7 +15,7 @@ import (
 
 func TestWatch_NamesTheLimit(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	ctx, cl := t.Context(), dhttest.NewCluster(t, 1).Client()
 	mirror := must(cl.Mirror(ctx, nil))
@@ -42,10 +42,10 @@ func TestWatch_NamesTheLimit(t *testing.T) {
 
 func TestMirror_AmongManyCatchesUpByListing(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOn(t, one(), standalone(t).URL())
+	c := newClusterOn(t, oneNodeMap(), standalone(t).URL())
 	writer, dialer := c.client(), &cuttingDialer{}
 	for range 110 {
 		_ = must(writer.Watch(t.Context(), []byte("other")))

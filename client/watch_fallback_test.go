@@ -13,15 +13,15 @@ import (
 	"dht/events"
 )
 
-// An outside server may allow a user nothing but events. Its watch then uses those, as it does for older nodes.
+// An external server may permit a user only events. The watch then falls back to them, as it does for older nodes.
 func TestClient_WatchByEventsAlone(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Allow: []string{"dht.info", "dht.node.*.info"}}})
 	asNode := nats.UserInfo("node", "secret")
-	nodes := hosttest.Cluster(t, one(), o.Servers[0], asNode)
+	nodes := hosttest.Cluster(t, oneNodeMap(), o.Servers[0], asNode)
 	c := &cluster{t: t, outside: o.Servers[0]}
 	next, stop := c.watch(c.client(func(own *client.Options) { own.NATS = o.NATS }), "k")
 	defer stop()

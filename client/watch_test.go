@@ -16,7 +16,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// watch begins to watch; next waits for what it yields.
+// watch starts a watch. next waits for its next change.
 func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.Change, error), stop func()) {
 	c.t.Helper()
 	changes, err := cl.Watch(c.t.Context(), []byte(prefix))
@@ -34,13 +34,13 @@ func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.C
 	}, stop
 }
 
-func one() events.Cluster {
+func oneNodeMap() events.Cluster {
 	return events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
 }
 
 func TestClient_Watch(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl := c.client()
 	next, stop := c.watch(cl.Share(client.Options{}), "eu/")
 	defer stop()
@@ -61,25 +61,25 @@ func TestClient_Watch(t *testing.T) {
 	}
 }
 
-// Each owner publishes what it has stored; that is one change all the same.
+// Each owner publishes an event for a write, but the watch yields one change.
 func TestClient_WatchSeveralOwners(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{3, events.EveryMatch} {
 		c := newCluster(t, events.Cluster{Name: "three", Epoch: 1, Copies: copies, Nodes: []events.Member{
 			{Name: "linux", Rule: `prefix "k"`}, {Name: "mac", Rule: `prefix "k"`}, {Name: "android", Rule: "otherwise"}}})
 		cl := c.client()
-		c.eachUp(cl)
+		c.awaitReady(cl)
 		next, stop := c.watch(cl, "k")
-		heard := c.connect()
-		each, err := heard.SubscribeSync("dht.event.*.put")
+		observer := c.connect()
+		each, err := observer.SubscribeSync("dht.event.*.put")
 		if err != nil {
 			t.Fatal(err)
 		}
 		owners := map[string]bool{}
-		for i := 0; len(owners) < 2; i++ { // the interest takes a moment to reach other servers
+		for i := 0; len(owners) < 2; i++ { // the subscription takes a moment to propagate
 			c.put(cl, "k", fmt.Sprint(i), client.AllAnswers())
 			for m, err := each.NextMsg(50 * time.Millisecond); err == nil; m, err = each.NextMsg(50 * time.Millisecond) {
 				owners[m.Subject] = true
@@ -87,12 +87,12 @@ func TestClient_WatchSeveralOwners(t *testing.T) {
 		}
 		last := c.put(cl, "k last", "x")
 		seen := map[events.Version]bool{}
-		for end := false; !end; {
+		for done := false; !done; {
 			change, err := next()
 			if err != nil || seen[change.Version] {
-				t.Errorf("copies = %v: %+v comes again, or %v", copies, change, err)
+				t.Errorf("copies = %v: got %+v, %v; want each change once", copies, change, err)
 			}
-			seen[change.Version], end = true, change.Version == last.Version
+			seen[change.Version], done = true, change.Version == last.Version
 		}
 		stop()
 		c.stop()
@@ -104,7 +104,7 @@ func TestClient_WatchNeedsTheBus(t *testing.T) {
 	if _, err := client.New(overTCP, client.Options{}).Watch(t.Context(), nil); !errors.Is(err, client.ErrNoBus) {
 		t.Errorf("without a bus: %v", err)
 	}
-	cl := alone(t)
+	cl := clientWithoutNodes(t)
 	cl.Close()
 	if _, err := cl.Watch(t.Context(), nil); !errors.Is(err, events.ErrUnreachable) {
 		t.Errorf("after Close: %v", err)
@@ -113,8 +113,8 @@ func TestClient_WatchNeedsTheBus(t *testing.T) {
 
 type noTransport struct{ client.Transport }
 
-// alone is a client on a bus without nodes.
-func alone(t *testing.T) *client.Client {
+// clientWithoutNodes returns a client on a bus without nodes.
+func clientWithoutNodes(t *testing.T) *client.Client {
 	t.Helper()
 	cl, err := client.Connect(client.Options{Servers: []string{standalone(t).URL()}})
 	if err != nil {
@@ -125,10 +125,10 @@ func alone(t *testing.T) *client.Client {
 }
 
 // A watcher that does not read in time learns how many changes it has lost, and continues.
-func TestClient_WatchCountsWhatIsLost(t *testing.T) {
+func TestClient_WatchCountsLostChanges(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl := c.client()
 	next, stop := c.watch(cl, "")
 	defer stop()
@@ -177,7 +177,7 @@ func (c *cluster) putMany(cl *client.Client, prefix string, n int) {
 
 func TestClient_WatchEndsWithItsContextItsClientOrItsLoop(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl := c.client()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -206,27 +206,25 @@ func TestClient_WatchEndsWithItsContextItsClientOrItsLoop(t *testing.T) {
 	}
 }
 
-// TestClient_WatchEndsBeforeItBegins wants to hear why the context ended, and not that
-// nobody answers.
-func TestClient_WatchEndsBeforeItBegins(t *testing.T) {
-	cl := alone(t)
+// If its context is already done, Watch returns the context's error rather than unreachable.
+func TestClient_WatchWithDoneContext(t *testing.T) {
+	cl := clientWithoutNodes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	if _, err := cl.Watch(ctx, nil); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("it fails with %v", err)
+		t.Errorf("got %v, want only DeadlineExceeded", err)
 	}
 }
 
-// A watch goes on with another server when its own dies, and says that it may
-// have missed something.
+// When its server dies, a watch continues on another and reports that it may have missed changes.
 func TestClient_WatchReconnects(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Servers = []string{c.up["linux"].NATSAddr()} })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	next, stop := c.watch(cl, "")
 	defer stop()
 	c.kill("linux")
@@ -241,7 +239,7 @@ func TestClient_WatchReconnects(t *testing.T) {
 		}
 	}
 	key := c.keyOf("mac", 1)
-	for seen := false; !seen; { // the interest takes a moment to reach other servers
+	for seen := false; !seen; { // the subscription takes a moment to propagate
 		c.put(cl, key, "x")
 		change, err := next()
 		if err != nil {
@@ -251,11 +249,10 @@ func TestClient_WatchReconnects(t *testing.T) {
 	}
 }
 
-// TestClient_WatchOfForgedEvents has somebody else speak in a node's name, on the
-// subjects of another.
+// A watch ignores events whose node or type does not match their subject.
 func TestClient_WatchOfForgedEvents(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, one())
+	c := newCluster(t, oneNodeMap())
 	cl := c.client()
 	next, stop := c.watch(cl, "")
 	defer stop()
@@ -283,17 +280,17 @@ func TestClient_WatchOfForgedEvents(t *testing.T) {
 	}
 }
 
-// The value that comes with a change is that of the change, however soon it is replaced; without being asked for none
-// comes, nor one that is longer than wanted.
+// A change carries its own value, however soon that is overwritten. It carries none if the watch did not request
+// values, or if the value exceeds the limit.
 func TestClient_WatchValues(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		c := newCluster(t, example(1, copies))
 		cl := c.client()
-		c.eachUp(cl)
+		c.awaitReady(cl)
 		changes, err := cl.WatchWith(t.Context(), client.WatchOptions{Prefix: []byte("eu/"), Values: 100})
 		if err != nil {
 			t.Fatal(err)
@@ -325,7 +322,7 @@ func TestClient_WatchValues(t *testing.T) {
 				t.Fatalf("copies = %v: change %d is %s of %q, %v; want %s", copies, i, text, got.Key, err, want)
 			}
 			if without, err := plain(); err != nil || without.Value != nil {
-				t.Errorf("a value that was not asked for: %q, %v", without.Value, err)
+				t.Errorf("a watch without values got %q, %v", without.Value, err)
 			}
 		}
 		c.stop()

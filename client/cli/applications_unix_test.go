@@ -61,7 +61,7 @@ func awaitReply(t *testing.T, url, want string, command ...string) {
 
 func TestTerminal_RedisURL(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	needs.Programs(t, "redis-cli")
 	t.Parallel()
@@ -85,7 +85,7 @@ func TestTerminal_RedisURL(t *testing.T) {
 
 func TestDeploy_HAProxy(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	needs.Programs(t, "haproxy", "redis-cli")
 	t.Parallel()

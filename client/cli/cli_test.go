@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 // cluster file three.toml; see setup for what a script finds.
 func TestScripts(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	receiveHangups(t)
 	testscript.Run(t, testscript.Params{

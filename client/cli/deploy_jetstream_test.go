@@ -38,7 +38,7 @@ const inJetStream = "configs/deploy/jetstream"
 // environment and the files of one. When a node is killed, the process that stood by has its keys.
 func TestDeployJetStream_Compose(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	d := deploy(t, composed(t, inJetStream))

@@ -17,7 +17,7 @@ import (
 // command, the environment and the files that the example gives it. Any one of them may be away.
 func TestDeploy_Nodes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	t.Run("compose", func(t *testing.T) { deploy(t, composed(t, "configs/deploy")).outlivesOne() })
@@ -164,7 +164,7 @@ func TestDeploy_Unit(t *testing.T) {
 // TestDeploy_Image builds the image where something that does so answers, and runs it.
 func TestDeploy_Image(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	if out, err := exec.Command("docker", "info").CombinedOutput(); err != nil {
 		t.Skipf("there is nothing that builds images: %v %s", err, out)

@@ -23,7 +23,7 @@ import (
 // says how often, 20 times when it is not set, or 4 under the race detector.
 func TestKillNine(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	kills := needs.Many(20)

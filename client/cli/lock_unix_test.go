@@ -27,7 +27,7 @@ const lockKey = "greeting"
 func newLockCluster(t *testing.T) *clusterProcess {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	return newClusterProcess(t)

@@ -20,7 +20,7 @@ import (
 // a prompt.
 func TestShell(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -100,7 +100,7 @@ func (s *terminal) editsLines() {
 // TestShell_OverTCP runs a script through one node, with no bus to go over.
 func TestShell_OverTCP(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)

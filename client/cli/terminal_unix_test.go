@@ -15,7 +15,7 @@ import (
 // without colours.
 func TestTerminal_Looks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -66,7 +66,7 @@ func (w *workplace) shows(env string, args ...string) string {
 // terminal; a pipe gets its bytes.
 func TestTerminal_Values(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -87,7 +87,7 @@ func TestTerminal_Values(t *testing.T) {
 // TestTerminal_Dump holds that lines are not mixed with how many there were.
 func TestTerminal_Dump(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -104,7 +104,7 @@ func TestTerminal_Dump(t *testing.T) {
 // do, and never takes nothing for a value.
 func TestTerminal_PutWaitsForNobody(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -128,7 +128,7 @@ func TestTerminal_PutWaitsForNobody(t *testing.T) {
 // TestTerminal_DeleteAsks holds that a prefix is deleted only by a yes.
 func TestTerminal_DeleteAsks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -159,7 +159,7 @@ func TestTerminal_DeleteAsks(t *testing.T) {
 // TestTerminal_ApplyAsks holds that a change which others have made is undone only by a yes of its own.
 func TestTerminal_ApplyAsks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -191,7 +191,7 @@ func TestTerminal_ApplyAsks(t *testing.T) {
 
 func TestTerminal_DrainAsksAboutRule(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -213,7 +213,7 @@ func TestTerminal_DrainAsksAboutRule(t *testing.T) {
 
 func TestTerminal_EraseAsks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
@@ -235,7 +235,7 @@ func TestTerminal_EraseAsks(t *testing.T) {
 // For two machines neither number of copies is a safe default.
 func TestTerminal_InitAsks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)

@@ -16,7 +16,7 @@ import (
 // given back. Only what changes is sent to a terminal.
 func TestTop(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)

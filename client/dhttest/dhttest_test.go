@@ -43,7 +43,7 @@ func TestNewCluster_StartsWithinASecond(t *testing.T) {
 
 func TestNode_RestartsWithItsDataAndAddresses(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	cluster := dhttest.NewCluster(t, 3, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "mine/"` })

@@ -59,7 +59,7 @@ func wantCount(t *testing.T, c *client.Client, want int64) {
 
 func TestStart_KeepsDataAcrossRestarts(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	outside, err := broker.Open(t.Context(), broker.Options{Name: "outside", Listen: "127.0.0.1:0"})
 	if err != nil {

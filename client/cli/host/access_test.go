@@ -174,7 +174,7 @@ func TestAccess_Pipelined(t *testing.T) {
 // TestAccess_UserRemoved: connections that are open end, or do nothing more.
 func TestAccess_UserRemoved(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	l := newSecured(t)

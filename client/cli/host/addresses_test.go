@@ -41,7 +41,7 @@ func open(t *testing.T, c *configs.Config, i int, listener net.Listener) *host.N
 // has changed: the others, whose file names the old port, reach it over TCP all the same.
 func TestNode_MovesToAnotherPort(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})

@@ -84,7 +84,7 @@ func (p plainClient) request(subject, message string) string {
 // atOneCopyAndThree runs test on clusters in which n2 is the first owner of the keys that begin with "2".
 func atOneCopyAndThree(t *testing.T, test func(*testing.T, *dhttest.Cluster)) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, copies := range []int{1, 3} {
@@ -134,7 +134,7 @@ func TestAny_LargeValues(t *testing.T) {
 
 func TestAny_OwnerOfflineIsAFailure(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })

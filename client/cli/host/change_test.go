@@ -105,7 +105,7 @@ func (c *changing) change(first string, law events.Cluster) {
 // they belong.
 func TestNode_FollowsWhileItServes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newChanging(t)

@@ -56,7 +56,7 @@ func asking(t *testing.T, node *Node) func(method, path, body string) (status in
 // is room it is ready again, though nobody has written meanwhile.
 func TestNode_FullDisk(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	folder := t.TempDir()
 	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {

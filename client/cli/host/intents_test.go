@@ -13,7 +13,7 @@ import (
 // the change is over.
 func TestNode_IntentsAfterChangeToOneCopy(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, route := range []client.Route{client.RouteAuto, client.RouteBroadcast} {

@@ -135,7 +135,7 @@ func TestReady_NotWhileLoginsAreHeld(t *testing.T) {
 
 func TestNode_SendsNothingToAbsentLeaf(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	ms := newMachines(t)

@@ -15,7 +15,7 @@ import (
 // TestAccess_RightsChange: a client goes on when its user may use all keys from now on, and when he may use only some.
 func TestAccess_RightsChange(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	l := newSecured(t)

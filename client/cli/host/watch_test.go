@@ -17,7 +17,7 @@ import (
 // nothing that was written afterwards.
 func TestAccess_WatchEndsWithTheRight(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for what, change := range map[string]func(*access.Account){
@@ -97,7 +97,7 @@ func (l secured) connect(t *testing.T, who string) *client.Client {
 // On every route, a missing permission is not mistaken for a failed condition.
 func TestAccess_TellsRefusalsApart(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	l := newSecured(t)

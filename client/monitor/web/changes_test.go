@@ -30,7 +30,7 @@ func TestEvents_PrefixWithoutValues(t *testing.T) {
 // TestEvents_Current sends more to a reader that is not reading than its queue and its socket hold.
 func TestEvents_Current(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t)
@@ -69,7 +69,7 @@ func TestEvents_Current(t *testing.T) {
 
 func TestEvents_CurrentIsLimited(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()

@@ -75,7 +75,7 @@ func TestServer_Crowd(t *testing.T) {
 // answered all the same.
 func TestServer_AllAtWork(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	c := newCluster(t)
 	p := c.page()
@@ -99,7 +99,7 @@ func TestServer_AllAtWork(t *testing.T) {
 // The one that has waited longest makes room, and nobody else.
 func TestServer_OldestMakesRoom(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	p := listen(t)
 	conns := p.crowd("")
@@ -146,7 +146,7 @@ func TestKeys_DeafReaders(t *testing.T) {
 // A value that comes too slowly is not waited for, however it dribbles in.
 func TestKeys_SlowValue(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()

@@ -93,7 +93,7 @@ func (s *stream) find(kind string, says ...string) string {
 
 func TestEvents_StatusAndLines(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t)
@@ -140,7 +140,7 @@ func watchedPage(t *testing.T) (p *page, watching <-chan func(monitor.Line) erro
 // Who asks for values gets each change with the one that was put.
 func TestEvents_Values(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()
@@ -180,7 +180,7 @@ func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
 
 func TestEvents_NothingRunsUnseen(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	var looks, watches atomic.Int64
@@ -227,7 +227,7 @@ func TestEvents_WithoutBus(t *testing.T) {
 // A viewer that does not read holds up nobody, and is shown what it missed.
 func TestEvents_SlowViewer(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	p, watching := watchedPage(t)
 	slow := p.stream()
@@ -270,7 +270,7 @@ func (s *stream) findLoss(atLeast int64) {
 // viewer is fast; what happens to nodes is always shown.
 func TestEvents_FastBus(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p, watching := watchedPage(t)
@@ -286,7 +286,7 @@ func TestEvents_FastBus(t *testing.T) {
 
 func TestEvents_TooManyViewers(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()

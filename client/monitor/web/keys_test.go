@@ -29,7 +29,7 @@ func everyByte() (b []byte) {
 
 func TestKeys_AnyBytes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()
@@ -235,7 +235,7 @@ func TestKeys_TooLarge(t *testing.T) {
 
 func TestKeys_OwnerOffline(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t)

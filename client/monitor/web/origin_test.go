@@ -140,7 +140,7 @@ func TestServer_Assets(t *testing.T) {
 
 func TestServer_NATS(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()

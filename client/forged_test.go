@@ -17,10 +17,10 @@ import (
 	"dht/nodes/placement"
 )
 
-// once returns replies to the first question of op, and none afterwards.
+// once returns a forge function that gives these replies to the first broadcast of op, and none afterwards.
 func once(op events.Op, replies ...string) func(events.Op, string) []string {
-	return func(asked events.Op, to string) []string {
-		if asked != op || to != "" {
+	return func(gotOp events.Op, to string) []string {
+		if gotOp != op || to != "" {
 			return nil
 		}
 		defer func() { replies = nil }()
@@ -39,8 +39,8 @@ func (p *inProcess) count(op events.Op) (n int) {
 	return n
 }
 
-// TestClient_OneAnswerDoesNotMoveTheClock has answers in the owner's name say that
-// it is another time: a put is sent once, as by a clock that is right, afterwards.
+// TestClient_OneAnswerDoesNotMoveTheClock forges one answer from the owner with a wrong time. The next put must have a
+// correct timestamp and be sent only once.
 func TestClient_OneAnswerDoesNotMoveTheClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := func(d time.Duration) int64 { return time.Now().Add(d).UnixMilli() }
@@ -60,8 +60,8 @@ func TestClient_OneAnswerDoesNotMoveTheClock(t *testing.T) {
 			for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet} {
 				p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
 				p.forge = once(op, string(events.AppendAnswers(nil, forged)))
-				cl := opened(t, p, client.Options{})
-				switch op { // whether that succeeds, the forged answer may decide
+				cl := newClient(t, p, client.Options{})
+				switch op { // the forged answer may make this request fail
 				case events.OpPut:
 					_, _ = cl.Put(t.Context(), []byte("l1"), nil)
 				case events.OpDelete:
@@ -91,68 +91,67 @@ func version(t *testing.T, text string) events.Version {
 	return v
 }
 
-// info is what a node of law says of itself.
-func info(t *testing.T, node string, law events.Cluster, at time.Time) string {
+// info returns the encoded info of a node that uses clusterMap.
+func info(t *testing.T, node string, clusterMap events.Cluster, at time.Time) string {
 	t.Helper()
-	m, err := placement.New(law)
+	m, err := placement.New(clusterMap)
 	if err != nil {
 		t.Fatal(err)
 	}
-	message, err := events.EncodeInfo(events.Info{Node: node, Map: m.ID(), Cluster: law, Time: at.UnixMilli()})
+	message, err := events.EncodeInfo(events.Info{Node: node, Map: m.ID(), Cluster: clusterMap, Time: at.UnixMilli()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(message)
 }
 
-// TestClient_OneInfoDoesNotDecide has the first word that a client ever hears be
-// a forged one.
+// TestClient_OneInfoDoesNotDecide checks that a client is not misled if the first info that it receives is forged.
 func TestClient_OneInfoDoesNotDecide(t *testing.T) { synctest.Test(t, oneInfoDoesNotDecide) }
 
 func oneInfoDoesNotDecide(t *testing.T) {
 	evil := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "evil", Rule: "otherwise"}}}
 	both := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: `prefix "x"`}, {Name: "evil", Rule: "otherwise"}}}
-	unlike := nodetest.Three(1, 1)
-	unlike.Nodes[0].Rule = "otherwise"
+	conflicting := nodetest.Three(1, 1)
+	conflicting.Nodes[0].Rule = "otherwise"
 	other := nodetest.Three(1, 1)
 	other.Name = "other"
 	for name, forged := range map[string]string{
-		"a map of its own":         info(t, "evil", evil, time.Now()),
-		"a newer map":              info(t, "linux", both, time.Now()),
-		"a map of the same epoch":  info(t, "linux", unlike, time.Now()),
-		"another cluster":          info(t, "linux", other, time.Now()),
-		"no node of its map":       info(t, "toaster", nodetest.Three(1, 1), time.Now()),
-		"another time":             info(t, "linux", nodetest.Three(1, 1), time.Now().Add(-30*time.Second)),
-		"another time, far away":   info(t, "linux", nodetest.Three(1, 1), time.Now().Add(time.Hour)),
-		"a map that is none":       `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":99,"copies":1,"nodes":[]}}`,
-		"a map under another name": `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":1,"copies":1,"nodes":[{"name":"linux","rule":"otherwise"}]}}`,
+		"an unrelated map":        info(t, "evil", evil, time.Now()),
+		"a newer map":             info(t, "linux", both, time.Now()),
+		"a map of the same epoch": info(t, "linux", conflicting, time.Now()),
+		"another cluster":         info(t, "linux", other, time.Now()),
+		"a node outside its map":  info(t, "toaster", nodetest.Three(1, 1), time.Now()),
+		"another time":            info(t, "linux", nodetest.Three(1, 1), time.Now().Add(-30*time.Second)),
+		"another time, far away":  info(t, "linux", nodetest.Three(1, 1), time.Now().Add(time.Hour)),
+		"an invalid map":          `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":99,"copies":1,"nodes":[]}}`,
+		"a map with a wrong ID":   `{"node":"linux","map":"99-0123456789abcdef","cluster":{"name":"three","epoch":1,"copies":1,"nodes":[{"name":"linux","rule":"otherwise"}]}}`,
 	} {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), forge: once(events.OpInfo, forged)}
-		cl := opened(t, p, client.Options{})
+		cl := newClient(t, p, client.Options{})
 		put, err := cl.Put(t.Context(), []byte("a1"), []byte("v"))
 		if off := time.Since(put.Version.Time()); err != nil || put.Node != "android" || off.Abs() > 500*time.Millisecond {
 			t.Errorf("%s: put: %+v, %v off, %v", name, put, off, err)
 		}
 		if m, err := cl.Map(t.Context()); err != nil || m.ID() != p.Map.ID() {
-			t.Errorf("%s: the client believes in map %v, %v", name, m, err)
+			t.Errorf("%s: the client uses map %v, %v; want the real map", name, m, err)
 		}
 		if p.count(events.OpPut) != 1 {
-			t.Errorf("%s: it was sent %d times", name, p.count(events.OpPut))
+			t.Errorf("%s: the put was sent %d times, want 1", name, p.count(events.OpPut))
 		}
 	}
 }
 
-// TestClient_ComesBackFromAForgedMap has somebody forge everything for a while.
-func TestClient_ComesBackFromAForgedMap(t *testing.T) {
+// TestClient_RecoversFromAForgedMap forges every info for a while, and then stops.
+func TestClient_RecoversFromAForgedMap(t *testing.T) {
 	for _, nodes := range [][]events.Member{
 		{{Name: "evil", Rule: "otherwise"}},
 		{{Name: "linux", Rule: `prefix "x"`}, {Name: "evil", Rule: "otherwise"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			law := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: nodes}
+			clusterMap := events.Cluster{Name: "three", Epoch: 99, Copies: 1, Nodes: nodes}
 			var forged []string
 			for _, n := range nodes {
-				forged = append(forged, info(t, n.Name, law, time.Now()))
+				forged = append(forged, info(t, n.Name, clusterMap, time.Now()))
 			}
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
 			p.forge = func(op events.Op, to string) []string {
@@ -161,9 +160,9 @@ func TestClient_ComesBackFromAForgedMap(t *testing.T) {
 				}
 				return nil
 			}
-			cl := opened(t, p, client.Options{})
+			cl := newClient(t, p, client.Options{})
 			if m, err := cl.Map(t.Context()); err != nil || m.Epoch() != 99 {
-				t.Fatalf("the client is not deceived: %v, %v", m, err)
+				t.Fatalf("got map %v, %v; want the forged map", m, err)
 			}
 			p.forge = nil
 			_, _ = cl.Put(t.Context(), []byte("a1"), []byte("v"))
@@ -174,31 +173,31 @@ func TestClient_ComesBackFromAForgedMap(t *testing.T) {
 	}
 }
 
-// TestClient_OneNodeHasTheOldMap raises the epoch everywhere but at one node: a
-// get gives the value or says why it cannot, and never that there is none.
+// TestClient_OneNodeHasTheOldMap raises the epoch on all nodes but one. A get must return the value or a stale-map
+// error, never not-found.
 func TestClient_OneNodeHasTheOldMap(t *testing.T) { synctest.Test(t, oneNodeHasTheOldMap) }
 
 func oneNodeHasTheOldMap(t *testing.T) {
 	const keys = 100
-	law := example(2, 1)
-	law.Nodes = slices.Insert(law.Nodes, 2, events.Member{Name: "tablet", Rule: "sha256 % 4 == 0"})
-	before, after := nodetest.NewCluster(t, example(1, 1)), nodetest.NewCluster(t, law)
-	writer := opened(t, &inProcess{Cluster: after}, client.Options{})
+	clusterMap := example(2, 1)
+	clusterMap.Nodes = slices.Insert(clusterMap.Nodes, 2, events.Member{Name: "tablet", Rule: "sha256 % 4 == 0"})
+	before, after := nodetest.NewCluster(t, example(1, 1)), nodetest.NewCluster(t, clusterMap)
+	writer := newClient(t, &inProcess{Cluster: after}, client.Options{})
 	for i := range keys {
 		if _, err := writer.Put(t.Context(), fmt.Append(nil, i), fmt.Append(nil, "value ", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, last := range []string{"linux", "mac", "android"} {
-		mixed := &inProcess{Cluster: after, other: map[string]*nodes.Node{last: before.Nodes[last]}}
+	for _, laggard := range []string{"linux", "mac", "android"} {
+		mixed := &inProcess{Cluster: after, other: map[string]*nodes.Node{laggard: before.Nodes[laggard]}}
 		all := &inProcess{Cluster: after, other: before.Nodes, silent: "tablet"}
-		soon := client.Options{Timeout: 500 * time.Millisecond} // the node will never follow
-		old := opened(t, all, soon)                             // it has the old map
+		shortTimeout := client.Options{Timeout: 500 * time.Millisecond} // the node never adopts the new map
+		old := newClient(t, all, shortTimeout)                          // it has the old map
 		if m, err := old.Map(t.Context()); err != nil || m.Epoch() != 1 {
 			t.Fatalf("%v, %v", m, err)
 		}
 		all.other, all.silent = mixed.other, ""
-		for name, cl := range map[string]*client.Client{"new": opened(t, mixed, soon), "old": old} {
+		for name, cl := range map[string]*client.Client{"new": newClient(t, mixed, shortTimeout), "old": old} {
 			var found, stale atomic.Int64
 			var wait sync.WaitGroup
 			for i := range keys {
@@ -210,12 +209,12 @@ func oneNodeHasTheOldMap(t *testing.T) {
 					case errors.Is(err, events.ErrStaleMap):
 						stale.Add(1)
 					default:
-						t.Errorf("%s has the old map, a client that is %s gets %q, %v", last, name, got.Value, err)
+						t.Errorf("%s has the old map: the %s client got %q, %v; want the value or stale-map", laggard, name, got.Value, err)
 					}
 				})
 			}
 			if wait.Wait(); found.Load() == 0 || stale.Load() == 0 {
-				t.Errorf("%s has the old map, a client that is %s: %d found, %d stale-map", last, name, found.Load(), stale.Load())
+				t.Errorf("%s has the old map: the %s client got %d values and %d stale-map errors, want some of each", laggard, name, found.Load(), stale.Load())
 			}
 		}
 	}

@@ -12,23 +12,23 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// A connection may lead nowhere without a word: the node's process stands still, and another one has become the node,
-// or whatever is on the link has forgotten the connection. A client notices, and finds the node again.
+// A connection can die without an error: the node's process hangs and another has replaced it, or a middlebox has
+// dropped the connection's state. The client must notice, and reconnect.
 
-// elsewhere says that it listens where a link to it begins.
-type elsewhere struct {
+// proxiedListener reports the address of a proxy in front of it as its own.
+type proxiedListener struct {
 	net.Listener
 	at net.Addr
 }
 
-func (e elsewhere) Addr() net.Addr { return e.at }
+func (e proxiedListener) Addr() net.Addr { return e.at }
 
-func TestClient_ConnectionLeadsNowhere(t *testing.T) {
+func TestClient_RecoversFromDeadConnection(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	c := newClusterOver(t, example(1, 1))
+	c := newClusterWithTCP(t, example(1, 1))
 	c.kill("linux")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -44,17 +44,17 @@ func TestClient_ConnectionLeadsNowhere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	self.Data = filepath.Join(c.folder, "linux")
-	c.hosts.Start(host.Options{Config: config, Node: self, TCP: elsewhere{l, at}})
-	c.joined(c.up["linux"])
+	self.Data = filepath.Join(c.dir, "linux")
+	c.hosts.Start(host.Options{Config: config, Node: self, TCP: proxiedListener{l, at}})
+	c.awaitRoutes(c.up["linux"])
 	cl := c.client(func(o *client.Options) { o.Timeout = client.DefaultTimeout })
-	c.eachUp(cl)
+	c.awaitReady(cl)
 	cutLink(c, cl, link, c.keyOf("linux", 1))
 }
 
-func TestTCP_ConnectionLeadsNowhere(t *testing.T) {
+func TestTCP_RecoversFromDeadConnection(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))

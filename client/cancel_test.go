@@ -16,25 +16,25 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// TestClient_GoneBeforeItAsked ends the caller's context first: nothing is sent.
-func TestClient_GoneBeforeItAsked(t *testing.T) {
+// TestClient_CancelledBeforeRequest checks that nothing is sent if the caller's context is already done.
+func TestClient_CancelledBeforeRequest(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 1))
 	overBus := c.client()
-	c.eachUp(overBus)
+	c.awaitReady(overBus)
 	conn, err := nats.Connect(c.urls()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	heard := make(chan string, 100)
-	for _, subject := range []string{"dht.*", "dht.node.>"} { // and not what nodes say to each other
+	received := make(chan string, 100)
+	for _, subject := range []string{"dht.*", "dht.node.>"} { // excludes traffic between nodes
 		if _, err := conn.Subscribe(subject, func(m *nats.Msg) {
 			if bytes.Contains(m.Data, []byte("gone")) || strings.HasSuffix(m.Subject, ".put") {
-				heard <- m.Subject + " " + string(m.Data)
+				received <- m.Subject + " " + string(m.Data)
 			}
 		}); err != nil {
 			t.Fatal(err)
@@ -43,28 +43,28 @@ func TestClient_GoneBeforeItAsked(t *testing.T) {
 	if err := conn.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	gone, cancel := context.WithCancel(t.Context())
+	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
-	late, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
+	expired, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	caused, end := context.WithCancelCause(t.Context())
-	end(errors.New("the caller's reason"))
-	for _, ctx := range []context.Context{gone, late, caused} {
+	caused, cancelWithCause := context.WithCancelCause(t.Context())
+	cancelWithCause(errors.New("the caller's reason"))
+	for _, ctx := range []context.Context{cancelled, expired, caused} {
 		eachCall(ctx, overBus, func(call string, err error) {
 			if !errors.Is(err, ctx.Err()) || errors.Is(err, events.ErrOwnerOffline) || errors.Is(err, events.ErrUnknown) {
-				t.Errorf("%s after the end of its context: %v, want %v", call, err, ctx.Err())
+				t.Errorf("%s with a done context: %v, want %v", call, err, ctx.Err())
 			}
 		})
 	}
-	c.put(overBus, "k", "v") // what had been sent before would be heard by now
-	for len(heard) > 0 {     // one node may have handed it on to another
-		if message := <-heard; strings.Contains(message, "gone") {
-			t.Errorf("heard was %s", message)
+	c.put(overBus, "k", "v") // anything sent earlier has arrived by now
+	for len(received) > 0 {  // a node may have forwarded it
+		if message := <-received; strings.Contains(message, "gone") {
+			t.Errorf("a cancelled request was sent: %s", message)
 		}
 	}
 }
 
-// eachCall makes every call of the library.
+// eachCall calls every request method of the client.
 func eachCall(ctx context.Context, cl *client.Client, check func(call string, err error)) {
 	key := []byte("gone")
 	_, err := cl.Put(ctx, key, nil)
@@ -100,8 +100,8 @@ func eachCall(ctx context.Context, cl *client.Client, check func(call string, er
 	}
 }
 
-// TestTCP_GoneBeforeItAsked is the same over TCP: a put is not carried out.
-func TestTCP_GoneBeforeItAsked(t *testing.T) {
+// TestTCP_CancelledBeforeRequest is the same over TCP: the put is not executed.
+func TestTCP_CancelledBeforeRequest(t *testing.T) {
 	t.Parallel()
 	c := newOverTCP(t, nodetest.Three(1, 1))
 	cl := c.client("mac", client.Options{})
@@ -112,81 +112,81 @@ func TestTCP_GoneBeforeItAsked(t *testing.T) {
 	cancel()
 	eachCall(ctx, cl, func(call string, err error) {
 		if !errors.Is(err, context.Canceled) || errors.Is(err, events.ErrOwnerOffline) || errors.Is(err, events.ErrUnknown) {
-			t.Errorf("%s after the end of its context: %v", call, err)
+			t.Errorf("%s with a done context: %v, want context.Canceled", call, err)
 		}
 	})
 	if got, err := cl.Get(t.Context(), []byte("gone")); !errors.Is(err, events.ErrNotFound) {
-		t.Errorf("the key is there: %+v, %v", got, err)
+		t.Errorf("got %+v, %v; want not-found", got, err)
 	}
 	if _, err := client.ConnectTCP(ctx, c.peers["mac"], client.Options{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("ConnectTCP: %v", err)
 	}
 }
 
-// TestClient_GoneWhileItAsked ends the caller's context when the question is out:
-// what was written is not known, and of what was read nothing is said.
-func TestClient_GoneWhileItAsked(t *testing.T) {
+// TestClient_CancelledDuringRequest cancels the context after the request is sent. The outcome of a write is unknown,
+// and a read reports only the cancellation.
+func TestClient_CancelledDuringRequest(t *testing.T) {
 	cause := errors.New("the user went home")
 	for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet, events.OpKeys} {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-		fill(t, opened(t, p, client.Options{}))
+		fill(t, newClient(t, p, client.Options{}))
 		p.silent = "linux"
 		ctx, cancel := context.WithCancelCause(t.Context())
-		p.forge = func(asked events.Op, _ string) []string {
-			if asked == op {
+		p.forge = func(sentOp events.Op, _ string) []string {
+			if sentOp == op {
 				cancel(cause)
 			}
 			return nil
 		}
-		cl := opened(t, p, client.Options{Timeout: time.Minute})
+		cl := newClient(t, p, client.Options{Timeout: time.Minute})
 		if _, err := cl.Map(ctx); err != nil {
 			t.Fatal(err)
 		}
-		asked := 0
-		checkGone := func(call string, err error) {
+		failures := 0
+		checkCancelled := func(call string, err error) {
 			t.Helper()
-			if asked++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) || errors.Is(err, events.ErrOwnerOffline) {
+			if failures++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) || errors.Is(err, events.ErrOwnerOffline) {
 				t.Errorf("%s: %v", call, err)
 			}
 			if errors.Is(err, events.ErrUnknown) != (call == "put" || call == "delete") {
-				t.Errorf("%s: %v, is it unknown?", call, err)
+				t.Errorf("%s: %v; want unknown for writes only", call, err)
 			}
 		}
 		switch op {
 		case events.OpPut:
 			_, err := cl.Put(ctx, []byte("l1"), nil)
-			checkGone("put", err)
+			checkCancelled("put", err)
 		case events.OpDelete:
 			_, err := cl.Delete(ctx, []byte("l1"))
-			checkGone("delete", err)
+			checkCancelled("delete", err)
 		case events.OpGet:
 			_, err := cl.Get(ctx, []byte("l1"))
-			checkGone("get", err)
+			checkCancelled("get", err)
 		case events.OpKeys:
 			for _, err := range cl.Keys(ctx, "", nil) {
-				checkGone("keys", err)
+				checkCancelled("keys", err)
 			}
 		}
-		if asked != 1 {
-			t.Errorf("%s failed %d times", op, asked)
+		if failures != 1 {
+			t.Errorf("%s failed %d times, want 1", op, failures)
 		}
 		cancel(nil)
 	}
 }
 
-// TestClient_DeadlineOfTheCaller is over before the client's own timeout: that
-// nobody answered until then is true as well.
+// TestClient_DeadlineOfTheCaller sets a deadline shorter than the client's timeout. The error reports both the deadline
+// and the unresponsive owner.
 func TestClient_DeadlineOfTheCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
-		cl := opened(t, p, client.Options{Timeout: time.Minute})
-		for call, ask := range map[events.Code]func(context.Context) error{
+		cl := newClient(t, p, client.Options{Timeout: time.Minute})
+		for code, request := range map[events.Code]func(context.Context) error{
 			events.ErrOwnerOffline: func(ctx context.Context) error { _, err := cl.Get(ctx, []byte("l1")); return err },
 			events.ErrUnknown:      func(ctx context.Context) error { _, err := cl.Put(ctx, []byte("l1"), nil); return err },
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			if err := ask(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, call) {
-				t.Errorf("%v, want %s and that the deadline is over", err, call)
+			if err := request(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, code) {
+				t.Errorf("got %v, want %s and DeadlineExceeded", err, code)
 			}
 			cancel()
 		}
