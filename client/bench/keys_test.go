@@ -7,26 +7,26 @@ import (
 	"testing"
 )
 
-// slow is a store that does not answer the first puts in time.
-type slow struct {
+// slowStore is a store whose first puts time out.
+type slowStore struct {
 	Store
-	late atomic.Int64 // how many more
+	timeouts atomic.Int64 // remaining puts that time out
 }
 
-func (s *slow) Put(context.Context, []byte, []byte) error {
-	if s.late.Add(-1) >= 0 {
+func (s *slowStore) Put(context.Context, []byte, []byte) error {
+	if s.timeouts.Add(-1) >= 0 {
 		return wrapJetStream(context.DeadlineExceeded)
 	}
 	return nil
 }
 
-// A store may stand still for a while as it is filled; not for ever.
+// Fill retries puts that time out, but only a limited number of times.
 func TestKeys_FillWaits(t *testing.T) {
-	for late, want := range map[int64]error{maxTries - 1: nil, 1000: context.DeadlineExceeded} {
-		s := &slow{}
-		s.late.Store(late)
+	for timeouts, want := range map[int64]error{maxTries - 1: nil, 1000: context.DeadlineExceeded} {
+		s := &slowStore{}
+		s.timeouts.Store(timeouts)
 		if err := NewKeys(3, 10).Fill(t.Context(), s, func() {}); !errors.Is(err, want) {
-			t.Errorf("%d puts were late: %v", late, err)
+			t.Errorf("with %d timeouts: got %v", timeouts, err)
 		}
 	}
 }

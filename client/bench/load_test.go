@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// takes is a request that has its answer after a while.
+// takes returns a request function that succeeds after d.
 func takes(d time.Duration) func(context.Context, int) error {
 	return func(context.Context, int) error {
 		<-time.After(d)
@@ -16,14 +16,14 @@ func takes(d time.Duration) func(context.Context, int) error {
 	}
 }
 
-func TestLoad_CallersAskAgainAtOnce(t *testing.T) {
+func TestLoad_CallersSendBackToBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got := Load{Callers: 4, Duration: time.Second}.Run(t.Context(), takes(10*time.Millisecond), nil)
 		if n := got.Took.TotalCount(); n != 400 || got.Elapsed != time.Second || got.PerSecond() != 400 {
-			t.Errorf("4 callers had %d answers in %v, %v a second", n, got.Elapsed, got.PerSecond())
+			t.Errorf("4 callers got %d answers in %v at %v per second, want 400 in 1s", n, got.Elapsed, got.PerSecond())
 		}
 		if p50 := got.At(50); p50 < 10*time.Millisecond || p50 > 10010*time.Microsecond {
-			t.Errorf("half of them took %v", p50)
+			t.Errorf("the median is %v, want 10ms", p50)
 		}
 	})
 }
@@ -47,31 +47,30 @@ func TestLoad_Count(t *testing.T) {
 			t.Errorf("the numbers of the requests add up to %d", sum)
 		}
 		if got.Took.TotalCount() != 90 || got.Failed != 10 || got.First == nil {
-			t.Errorf("%d succeeded, %d failed, the first because of %v", got.Took.TotalCount(), got.Failed, got.First)
+			t.Errorf("%d succeeded and %d failed, first with %v; want 90 and 10", got.Took.TotalCount(), got.Failed, got.First)
 		}
 	})
 }
 
-// A store that stands still for a second makes all those late that are due meanwhile, not only the one that
-// was under way.
+// A one-second stall adds to the latency of every request that was due during it, not only the one in flight.
 func TestLoad_RateCountsFromWhenARequestWasDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		stands := func(context.Context, int) error {
+		stalls := func(context.Context, int) error {
 			if since := time.Since(start); since < time.Second {
 				<-time.After(time.Second - since)
 			}
 			return nil
 		}
-		got := Load{Callers: 1, Duration: 2 * time.Second, Rate: 100}.Run(t.Context(), stands, nil)
+		got := Load{Callers: 1, Duration: 2 * time.Second, Rate: 100}.Run(t.Context(), stalls, nil)
 		if n := got.Took.TotalCount(); n != 200 {
-			t.Errorf("%d requests in 2 s at 100 a second", n)
+			t.Errorf("%d requests in 2s at 100 per second, want 200", n)
 		}
 		if p25 := got.At(75).Round(time.Millisecond); p25 < 490*time.Millisecond || p25 > 510*time.Millisecond {
 			t.Errorf("a quarter of them took longer than %v, want half a second", p25)
 		}
 		if at := got.At(49); at > time.Millisecond {
-			t.Errorf("when it goes again a request takes %v", at)
+			t.Errorf("after the stall a request takes %v, want at most 1ms", at)
 		}
 	})
 }
@@ -80,13 +79,13 @@ func TestLoad_EndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 95*time.Millisecond)
 		defer cancel()
-		looked := 0
-		got := Load{Callers: 2, Duration: time.Hour, Rate: 50}.Run(ctx, takes(time.Millisecond), func(int) { looked++ })
+		reports := 0
+		got := Load{Callers: 2, Duration: time.Hour, Rate: 50}.Run(ctx, takes(time.Millisecond), func(int) { reports++ })
 		if n := got.Took.TotalCount(); n != 5 || got.Elapsed != 95*time.Millisecond {
-			t.Errorf("%d requests in %v", n, got.Elapsed)
+			t.Errorf("%d requests in %v, want 5 in 95ms", n, got.Elapsed)
 		}
-		if looked != 0 {
-			t.Errorf("it looked %d times in less than %v", looked, progressEvery)
+		if reports != 0 {
+			t.Errorf("progress was reported %d times in less than %v, want none", reports, progressEvery)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// measured is a second with n requests that took so long each.
+// measured returns a one-second round of n requests with the given latency.
 func measured(t *testing.T, n int, took time.Duration) Measured {
 	t.Helper()
 	m := Measured{Took: hdrhistogram.New(1, int64(maxLatency), digits), Elapsed: time.Second}
@@ -24,22 +24,22 @@ func TestSummarize_TakesMedians(t *testing.T) {
 	rounds[2].Failed, rounds[2].First = 1, errors.New("never")
 	got := Summarize(rounds)
 	if got.PerSecond != 500 || got.P50.Round(10) != 2050 || got.Failed != 3 || got.First != rounds[1].First {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want the medians of the rounds and the first failure", got)
 	}
 	if got := Summarize(rounds[:2]); got.PerSecond != 300 {
-		t.Errorf("between 500 and 100 a second is %v", got.PerSecond)
+		t.Errorf("the median of 500 and 100 per second is %v, want 300", got.PerSecond)
 	}
 }
 
-// The second round is slow for both: what they are to each other stays the same.
+// The second round is slow for both stores, which does not change their ratio.
 func TestRatio_OfPairs(t *testing.T) {
 	ours := []Measured{measured(t, 500, 2000), measured(t, 50, 20_000), measured(t, 600, 2000), measured(t, 0, 1)}
 	theirs := []Measured{measured(t, 1000, 1000), measured(t, 100, 10_000), measured(t, 1000, 1000), measured(t, 7, 1)}
 	rate, latency := Ratio(ours, theirs)
 	if rate != 0.5 || latency < 1.99 || latency > 2.01 {
-		t.Errorf("%v of the rate, %v of the latency", rate, latency)
+		t.Errorf("rate ratio %v and latency ratio %v, want 0.5 and 2", rate, latency)
 	}
 	if rate, latency := Ratio(ours[3:], theirs[3:]); rate != 0 || latency != 0 {
-		t.Errorf("beside nothing %v of the rate, %v of the latency", rate, latency)
+		t.Errorf("with no answers: rate ratio %v and latency ratio %v, want 0", rate, latency)
 	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // startSecured starts nodes with TLS and users, each with a copy of every key. redis is the --redis of the first.
-func startSecured(t *testing.T, redis string, names ...string) (*workplace, *configs.Config, *hosttest.Fixture) {
+func startSecured(t *testing.T, redis string, names ...string) (*workspace, *configs.Config, *hosttest.Fixture) {
 	t.Helper()
 	var hosts []clustersetup.Host
 	for _, name := range names {
@@ -29,8 +29,8 @@ func startSecured(t *testing.T, redis string, names ...string) (*workplace, *con
 	text := clustersetup.ClusterFile("home", len(names), hosts)
 	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
 	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
-	w := newWorkplace(t)
-	config, err := clustersetup.Create(filepath.Join(w.folder, "home"), text)
+	w := newWorkspace(t)
+	config, err := clustersetup.Create(filepath.Join(w.dir, "home"), text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,17 +67,17 @@ func TestTerminal_RedisURL(t *testing.T) {
 	t.Parallel()
 	addr := needs.Addr(t)
 	w, _, _ := startSecured(t, addr, "linux")
-	shown := w.shows("NO_COLOR=1", "users", "add", "app", "--role", "writer")
-	url := regexp.MustCompile(`redis://\S+`).FindString(shown)
+	transcript := w.terminalOutput("NO_COLOR=1", "users", "add", "app", "--role", "writer")
+	url := regexp.MustCompile(`redis://\S+`).FindString(transcript)
 	if !strings.HasSuffix(url, addr) {
-		t.Fatalf("no URL with %s in %q", addr, shown)
+		t.Fatalf("no URL with %s in %q", addr, transcript)
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
 
-	shown = w.shows("NO_COLOR=1", "users", "add", "cache", "--role", "writer", "--keys", "redis-db2/", "--keys", "news")
-	url = regexp.MustCompile(`redis://\S+`).FindString(shown)
+	transcript = w.terminalOutput("NO_COLOR=1", "users", "add", "cache", "--role", "writer", "--keys", "redis-db2/", "--keys", "news")
+	url = regexp.MustCompile(`redis://\S+`).FindString(transcript)
 	if !strings.HasSuffix(url, addr+"/2") {
-		t.Fatalf("no URL of database 2 in %q", shown)
+		t.Fatalf("no URL of database 2 in %q", transcript)
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
 	awaitReply(t, url, "0", "PUBLISH", "news", "hello")

@@ -25,9 +25,10 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestMain lets the test binary be dht itself, and the NATS server of configs/deploy: tests start it as a process.
+// TestMain lets the test binary run as dht, and as the NATS server of configs/deploy, so that tests can start both as
+// processes.
 //
-// A cluster file of this machine is none of theirs.
+// It also hides any cluster file of this machine from the tests.
 func TestMain(m *testing.M) {
 	if name := filepath.Base(os.Args[0]); strings.TrimSuffix(name, ".exe") != "dht" && os.Getenv("DHT_CONFIG") == "" {
 		if err := os.Setenv("DHT_CONFIG", "example"); err != nil {
@@ -38,8 +39,7 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
 }
 
-// TestScripts runs every script in its own folder, on its own ports, with the
-// cluster file three.toml; see setup for what a script finds.
+// TestScripts runs every script in its own directory and on its own ports. See setup for a script's environment.
 func TestScripts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -49,26 +49,26 @@ func TestScripts(t *testing.T) {
 		Dir:   filepath.Join("testdata", "script"),
 		Setup: func(env *testscript.Env) error { return setup(t, env) },
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits":   exits,
-			"ready":   ready,
-			"gone":    gone,
-			"offline": offline,
-			"listens": listens,
-			"bytes":   writeBytes,
-			"lines":   writeLines,
-			"subst":   substitute,
-			"during":  during,
-			"sees":    sees,
-			"cert":    writeCertificate,
-			"needs":   needsPrograms,
+			"exits":       exits,
+			"ready":       ready,
+			"waitgone":    waitGone,
+			"waitoffline": waitOffline,
+			"waitport":    waitPort,
+			"bytes":       writeBytes,
+			"lines":       writeLines,
+			"subst":       substitute,
+			"during":      during,
+			"waitfor":     waitFor,
+			"cert":        writeCertificate,
+			"needs":       needsPrograms,
 		},
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 	})
 }
 
-// receiveHangups has the programs of t receive SIGHUP, though nohup ran the tests:
-// what this process ignores they would ignore too, what it receives they do not.
+// receiveHangups lets child processes receive SIGHUP even if the tests run under nohup. Children inherit an ignored
+// signal, but not a handled one.
 func receiveHangups(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
@@ -92,17 +92,17 @@ func setup(t *testing.T, env *testscript.Env) error {
 	env.Setenv("XDG_DATA_HOME", filepath.Join(env.WorkDir, "data"))
 	env.Setenv("MANY", strconv.Itoa(needs.Many(10_000)))
 	env.Setenv("HOME", env.WorkDir)
-	env.Values[testItself{}] = env.T()
+	env.Values[testKey{}] = env.T()
 	env.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
 	return os.WriteFile(filepath.Join(env.WorkDir, "three.toml"), []byte(text), 0o600)
 }
 
-// testItself is where a script's environment has the test that it is.
-type testItself struct{}
+// testKey is the key under which a script's environment holds its test.
+type testKey struct{}
 
-// needs PROGRAM… skips the script where one of them is not installed.
+// needs PROGRAM… skips the script if a program is not installed.
 func needsPrograms(ts *testscript.TestScript, _ bool, names []string) {
-	needs.Programs(ts.Value(testItself{}).(testscript.T), names...)
+	needs.Programs(ts.Value(testKey{}).(testscript.T), names...)
 }
 
 // cert FILE writes a self-signed certificate for 127.0.0.1, and its key.
@@ -116,8 +116,7 @@ func writeCertificate(ts *testscript.TestScript, _ bool, args []string) {
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600))
 }
 
-// exits STATUS COMMAND… runs a command that must end with the status; stdout and
-// stderr can be looked at afterwards.
+// exits STATUS COMMAND… runs a command that must exit with STATUS. The script can then check stdout and stderr.
 func exits(ts *testscript.TestScript, _ bool, args []string) {
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
@@ -138,22 +137,21 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 // eventually reports whether cond becomes true within half a minute.
 func eventually(cond func() bool) bool { return needs.Poll(30*time.Second, cond) }
 
-// gone KEY waits until a key is not found any more.
-func gone(ts *testscript.TestScript, _ bool, args []string) {
+// waitgone KEY waits until a key is no longer found.
+func waitGone(ts *testscript.TestScript, _ bool, args []string) {
 	if !eventually(func() bool { return ts.Exec("dht", "get", args[0]) != nil }) {
-		ts.Fatalf("%s is still there", args[0])
+		ts.Fatalf("%s still exists", args[0])
 	}
 	exits(ts, false, []string{"3", "dht", "get", args[0]})
 }
 
-// offline KEY [FLAG…] waits until writes to a key are not even tried: its owner is held
-// for down.
-func offline(ts *testscript.TestScript, _ bool, args []string) {
+// waitoffline KEY [FLAG…] waits until the key's owner is marked down, so that writes to the key are not even sent.
+func waitOffline(ts *testscript.TestScript, _ bool, args []string) {
 	if !eventually(func() bool {
 		_ = ts.Exec("dht", append([]string{"delete", "--timeout", "500ms"}, args...)...)
 		return strings.Contains(ts.ReadFile("stderr"), "nothing was done")
 	}) {
-		ts.Fatalf("the owner of %s is not held for down: %s", args[0], ts.ReadFile("stderr"))
+		ts.Fatalf("the owner of %s is not marked down: %s", args[0], ts.ReadFile("stderr"))
 	}
 }
 
@@ -174,19 +172,19 @@ func areReady(status string, names ...string) bool {
 		!slices.ContainsFunc(names, isMissing)
 }
 
-// listens PORT… waits until somebody listens on each.
-func listens(ts *testscript.TestScript, _ bool, ports []string) {
+// waitport PORT… waits until each port accepts connections.
+func waitPort(ts *testscript.TestScript, _ bool, ports []string) {
 	for _, port := range ports {
 		if !eventually(func() bool {
 			conn, err := net.Dial("tcp", "127.0.0.1:"+port)
 			return err == nil && conn.Close() == nil
 		}) {
-			ts.Fatalf("nobody listens on %s", port)
+			ts.Fatalf("port %s does not accept connections", port)
 		}
 	}
 }
 
-// bytes FILE COUNT TEXT writes TEXT over and over, COUNT bytes in all.
+// bytes FILE COUNT TEXT fills FILE with COUNT bytes by repeating TEXT.
 func writeBytes(ts *testscript.TestScript, _ bool, args []string) {
 	count, err := strconv.Atoi(args[1])
 	ts.Check(err)
@@ -205,7 +203,7 @@ func writeLines(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(b.String()), 0o600))
 }
 
-// subst FILE… replaces $NAME in files by the environment.
+// subst FILE… expands environment variables in the files.
 func substitute(ts *testscript.TestScript, _ bool, files []string) {
 	for _, file := range files {
 		text := os.Expand(ts.ReadFile(file), ts.Getenv)
@@ -213,23 +211,23 @@ func substitute(ts *testscript.TestScript, _ bool, files []string) {
 	}
 }
 
-// during TIME COMMAND… runs a command over and over for that long.
+// during TIME COMMAND… repeats a command for the given time.
 func during(ts *testscript.TestScript, _ bool, args []string) {
-	lasting, err := time.ParseDuration(args[0])
+	duration, err := time.ParseDuration(args[0])
 	ts.Check(err)
-	needs.Poll(lasting, func() bool {
+	needs.Poll(duration, func() bool {
 		ts.Check(ts.Exec(args[1], args[2:]...))
 		return false
 	})
 }
 
-// sees FILE PATTERN [COMMAND…] waits until a line of the file, which something
-// in the background writes, matches; meanwhile it runs the command over and over.
-func sees(ts *testscript.TestScript, _ bool, args []string) {
+// waitfor FILE PATTERN [COMMAND…] waits until a line of FILE, which a background process writes, matches PATTERN.
+// Meanwhile it repeats COMMAND.
+func waitFor(ts *testscript.TestScript, _ bool, args []string) {
 	pattern := regexp.MustCompile("(?m)" + args[1])
 	var text []byte
 	if !eventually(func() bool {
-		text, _ = os.ReadFile(ts.MkAbs(args[0])) // not there before the other begins
+		text, _ = os.ReadFile(ts.MkAbs(args[0])) // the file may not exist yet
 		seen := pattern.Match(text)
 		if !seen && len(args) > 2 {
 			ts.Check(ts.Exec(args[2], args[3:]...))

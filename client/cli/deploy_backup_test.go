@@ -21,7 +21,7 @@ func TestDeploy_Backup(t *testing.T) {
 	command := regexp.MustCompile(`(?m)^ExecStart=(.+)$`).FindStringSubmatch(contents(t, service))[1]
 
 	r := newReader(t)
-	r.start(shown{"dht up", "Ready."})
+	r.start(transcript{"dht up", "Ready."})
 	r.run("dht put greeting hello", "stored on android")
 	r.run("STATE_DIRECTORY=. "+strings.NewReplacer("%%", "%", "$$", "$").Replace(command), "")
 	r.run("dht -q delete greeting && dht -q load ???.jsonl.gz && dht get greeting", "hello")

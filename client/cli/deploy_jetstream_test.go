@@ -16,7 +16,7 @@ import (
 	"dht/events"
 )
 
-// natsServer is the program nats-server, for as much as compose.yaml asks of it.
+// natsServer implements as much of the program nats-server as compose.yaml needs.
 func natsServer() {
 	o, err := server.ConfigureOptions(flag.NewFlagSet("nats-server", flag.ExitOnError), os.Args[1:], nil, nil, nil)
 	if err == nil {
@@ -32,18 +32,18 @@ func natsServer() {
 	os.Exit(1)
 }
 
-const inJetStream = "configs/deploy/jetstream"
+const jetStreamDir = "configs/deploy/jetstream"
 
-// TestDeployJetStream_Compose runs what compose.yaml says, without containers: each is a process with the command, the
-// environment and the files of one. When a node is killed, the process that stood by has its keys.
+// TestDeployJetStream_Compose runs compose.yaml without containers: each service is a process with the same command,
+// environment and files. When a node is killed, its standby serves its keys.
 func TestDeployJetStream_Compose(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
-	d := deploy(t, composed(t, inJetStream))
+	d := deploy(t, composeContainers(t, jetStreamDir))
 	var before map[string]events.Stream
-	d.eventually("one process of each node is active, and one stands by", func() bool {
+	d.eventually("one process of each node is active, and one is on standby", func() bool {
 		before = d.streams()
 		return len(before) == 2 && len(before["north"].Standby) == 1 && len(before["south"].Standby) == 1
 	})
@@ -56,16 +56,16 @@ func TestDeployJetStream_Compose(t *testing.T) {
 		return strings.HasSuffix(before[node].Active, fmt.Sprintf("(process %d)", p.Process.Pid))
 	})
 	if active < 0 {
-		t.Fatalf("the key is on %q, which runs on %q: none of ours", node, before[node].Active)
+		t.Fatalf("the key is on %q, which runs on %q, not on a process of this test", node, before[node].Active)
 	}
-	d.running[active].end()
-	d.eventually("the value is there again", func() bool { return d.dht("get", "greeting") == "hello" })
+	d.running[active].kill()
+	d.eventually("the value is readable again", func() bool { return d.dht("get", "greeting") == "hello" })
 	if now := d.streams()[node].Active; now != before[node].Standby[0] {
-		t.Errorf("%s runs on %s, and %s stood by", node, now, before[node].Standby[0])
+		t.Errorf("%s runs on %s, want its standby %s", node, now, before[node].Standby[0])
 	}
 }
 
-// streams are those of the nodes that are up.
+// streams returns the stream status of each node that is up.
 func (d *deployment) streams() map[string]events.Stream {
 	up := map[string]events.Stream{}
 	for _, node := range statusOf[struct {
@@ -79,18 +79,18 @@ func (d *deployment) streams() map[string]events.Stream {
 	return up
 }
 
-// TestDeployJetStream_Kubernetes holds kubernetes.yaml to the files of compose.yaml, which run: it is the same cluster
-// on other servers, by the same commands.
+// TestDeployJetStream_Kubernetes checks that kubernetes.yaml describes the same cluster, with the same commands, as
+// compose.yaml, which another test runs. Only the NATS servers differ.
 func TestDeployJetStream_Kubernetes(t *testing.T) {
-	list := manifests(t, inJetStream+"/kubernetes.yaml")
+	list := manifests(t, jetStreamDir+"/kubernetes.yaml")
 	if len(list) != 3 || list[0].Kind != "ConfigMap" {
-		t.Fatalf("it is not a ConfigMap and a Deployment for each of two nodes: %+v", list)
+		t.Fatalf("got %+v, want a ConfigMap and a Deployment for each of two nodes", list)
 	}
 	files := list[0]
 	cluster := parseCluster(t, "kubernetes.yaml", files.Data["cluster.toml"])
-	runs := parseCluster(t, "cluster.toml", contents(t, repository(t, inJetStream+"/cluster.toml")))
-	if is, want := settings(cluster), settings(runs); is != want {
-		t.Errorf("its cluster file says\n%s, and cluster.toml\n%s", is, want)
+	composeCluster := parseCluster(t, "cluster.toml", contents(t, repository(t, jetStreamDir+"/cluster.toml")))
+	if got, want := settings(cluster), settings(composeCluster); got != want {
+		t.Errorf("the settings in kubernetes.yaml are\n%s, want those of cluster.toml\n%s", got, want)
 	}
 	for i, d := range list[1:] {
 		node := cluster.Nodes[i]
@@ -105,28 +105,28 @@ func TestDeployJetStream_Kubernetes(t *testing.T) {
 	}
 }
 
-// check says where a pod does not run node as compose.yaml does, with the cluster file among files.
+// check fails the test unless the pod runs node as compose.yaml does, with its cluster file taken from files.
 func (p pod) check(t *testing.T, node configs.Node, files manifest) {
 	t.Helper()
 	c := p.Containers[0]
-	if want := composeFile(t, inJetStream)[node.Name].Command; !slices.Equal(c.Args, want) {
+	if want := composeFile(t, jetStreamDir)[node.Name].Command; !slices.Equal(c.Args, want) {
 		t.Errorf("%s runs dht %v, and dht %v in compose.yaml", node.Name, c.Args, want)
 	}
 	probe := c.LivenessProbe.HTTPGet
 	if probe.Path != "/healthz" || !strings.HasSuffix(node.HTTP, fmt.Sprint(":", probe.Port)) {
-		t.Errorf("%s is asked %+v whether it lives, and listens on %s", node.Name, probe, node.HTTP)
+		t.Errorf("%s has the liveness probe %+v, want /healthz on %s", node.Name, probe, node.HTTP)
 	}
 	if c.ReadinessProbe != nil {
-		t.Errorf("a rollout of %s would never be over: who stands by is not ready", node.Name)
+		t.Errorf("%s has a readiness probe: a rollout would hang, because a standby is never ready", node.Name)
 	}
-	folder, file := path.Split(c.Env[0].Value)
-	if c.Env[0].Name != "DHT_CONFIG" || files.Data[file] == "" || path.Clean(folder) != c.VolumeMounts[0].MountPath ||
+	dir, file := path.Split(c.Env[0].Value)
+	if c.Env[0].Name != "DHT_CONFIG" || files.Data[file] == "" || path.Clean(dir) != c.VolumeMounts[0].MountPath ||
 		c.VolumeMounts[0].Name != p.Volumes[0].Name || p.Volumes[0].ConfigMap.Name != files.Metadata.Name {
 		t.Errorf("%s does not find its cluster file: %+v", node.Name, p)
 	}
 }
 
-// settings is all that a cluster file says but for its servers.
+// settings formats the settings of a cluster file, except for its NATS servers.
 func settings(c *configs.Config) string {
 	return fmt.Sprintf("%+v prefix=%q journal=%s replicas=%d memory=%d %+v", c.Cluster(), c.Prefix, c.Journal, c.Replicas,
 		c.Memory, c.Nodes)

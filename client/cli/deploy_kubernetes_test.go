@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// manifest is one document of a kubernetes.yaml, for as much as tests look at.
+// manifest holds the fields of a kubernetes.yaml document that the tests check.
 type manifest struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string
@@ -64,7 +64,7 @@ type probe struct {
 	} `yaml:"httpGet"`
 }
 
-// stateful is what kubernetes.yaml says of nodes that keep their keys in a folder.
+// stateful holds the documents of the kubernetes.yaml for nodes with data directories.
 type stateful struct {
 	set, files, clients, peers, budget manifest
 }
@@ -88,15 +88,15 @@ func readStateful(t *testing.T) (s stateful) {
 	return s
 }
 
-// pods are the containers that Kubernetes makes of the set, each with the name that its headless service gives it. One
-// comes before them that makes the Secret by the commands of the manual.
+// pods returns the containers of the StatefulSet, named as its headless service names them. They are preceded by one
+// that creates the Secret with the commands of the manual.
 func (s stateful) pods(t *testing.T) (list []container) {
 	t.Helper()
 	commands := regexp.MustCompile(`(?s)dht init pods .*?\nkubectl apply`)
 	readme := contents(t, repository(t, "docs/guides/deploy.md"))
 	made, _, _ := strings.Cut(commands.FindString(readme), "kubectl apply")
 	list = append(list, container{host: "admin", program: "sh", args: []string{"-ec", kubectl + made}, first: true,
-		folder: "/secret", volumes: map[string]string{"/secret": "secret"}})
+		dir: "/secret", volumes: map[string]string{"/secret": "secret"}})
 	c := s.set.Spec.Template.Spec.Containers[0]
 	check := c.LivenessProbe.HTTPGet
 	for i := range s.set.Spec.Replicas {
@@ -125,12 +125,11 @@ func (s stateful) pods(t *testing.T) (list []container) {
 	return list
 }
 
-// kubectl puts the files of a Secret into the folder in which it runs.
+// kubectl is a stub that copies the files of a Secret into the current directory.
 const kubectl = `kubectl() { for arg; do case $arg in --from-file=*) cp "${arg#*=}" .;; esac; done; }
 `
 
-// TestDeploy_Kubernetes holds together what the documents of kubernetes.yaml say of each other; TestDeploy_Nodes runs
-// its pods.
+// TestDeploy_Kubernetes checks that the documents of kubernetes.yaml are consistent. TestDeploy_Nodes runs its pods.
 func TestDeploy_Kubernetes(t *testing.T) {
 	s := readStateful(t)
 	pod, labels := s.set.Spec.Template.Spec, s.set.Spec.Template.Metadata.Labels
@@ -142,7 +141,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		}
 	}
 	if s.set.Spec.ServiceName != s.peers.Metadata.Name {
-		t.Errorf("pods get their names from %s, and it is %s", s.set.Spec.ServiceName, s.peers.Metadata.Name)
+		t.Errorf("the set's service name is %s, want %s", s.set.Spec.ServiceName, s.peers.Metadata.Name)
 	}
 	from := pod.Volumes[0].Projected.Sources
 	if from[0].ConfigMap.Name != s.files.Metadata.Name || from[1].Secret.Name != "dht" {
@@ -162,7 +161,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 			t.Errorf("node %d is %s, and the pod %s of %d", i, n.Name, name, s.set.Spec.Replicas)
 		}
 		if !slices.Equal(served, []string{n.TCP, n.Bus, n.HTTP}) {
-			t.Errorf("clients are led to %v, and %+v listens elsewhere", served, n)
+			t.Errorf("the client service forwards to %v, want the addresses of %+v", served, n)
 		}
 		for path, p := range map[string]*probe{"/healthz": &c.LivenessProbe, "/readyz": c.ReadinessProbe} {
 			if p == nil || p.HTTPGet.Path != path || p.HTTPGet.Scheme != "HTTPS" ||
@@ -172,6 +171,6 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		}
 	}
 	if c.StartupProbe == nil || c.StartupProbe.HTTPGet != c.LivenessProbe.HTTPGet {
-		t.Error("a node that reads many records at its start would be killed for it")
+		t.Error("no startup probe like the liveness probe: a node that loads many records would be killed")
 	}
 }

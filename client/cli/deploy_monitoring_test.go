@@ -13,7 +13,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestDeploy_Alerts lets Prometheus' own tool check prometheus.yaml and alerts.yaml, and run the latter's tests.
+// TestDeploy_Alerts checks prometheus.yaml and alerts.yaml with promtool, and runs the tests of the alerts.
 func TestDeploy_Alerts(t *testing.T) {
 	t.Parallel()
 	needs.Programs(t, "promtool")
@@ -26,43 +26,43 @@ func TestDeploy_Alerts(t *testing.T) {
 	}
 }
 
-// TestDeploy_Prometheus runs Prometheus by prometheus.yaml beside the nodes of compose.yaml: each panel of grafana.json
-// shows something, the alerts rest on metrics that there are, and one of them notices a node that is killed.
+// TestDeploy_Prometheus runs Prometheus with prometheus.yaml against the nodes of compose.yaml. Each panel of
+// grafana.json must have data, the alerts must use existing metrics, and a killed node must trigger one.
 func TestDeploy_Prometheus(t *testing.T) {
 	t.Parallel()
 	needs.Programs(t, "prometheus")
-	d := deploy(t, composed(t, "configs/deploy"))
+	d := deploy(t, composeContainers(t, "configs/deploy"))
 	p := d.prometheus()
 	d.eventually("three nodes are ready", func() bool { return d.count("/readyz") == 3 })
 	for _, query := range panels(t) {
-		d.eventually("there is something to see of "+query, func() bool {
+		d.eventually("there is data for "+query, func() bool {
 			d.dht("put", "greeting", "hello")
 			var found struct{ Result []any }
-			return p.ask("query?query="+url.QueryEscape(query), &found) && len(found.Result) > 0
+			return p.get("query?query="+url.QueryEscape(query), &found) && len(found.Result) > 0
 		})
 	}
 	d.eventually("no alert is raised", func() bool {
 		rules := p.rules()
 		return len(rules) > 10 && !slices.ContainsFunc(rules, func(r rule) bool {
-			return r.State != "inactive" && r.Name != "DhtSlow" // as nodes may well be on a busy machine
+			return r.State != "inactive" && r.Name != "DhtSlow" // nodes may be slow on a busy machine
 		})
 	})
 	var metrics []string
-	p.ask("label/__name__/values", &metrics)
+	p.get("label/__name__/values", &metrics)
 	for _, r := range p.rules() {
 		for _, name := range regexp.MustCompile(`\b(dht|process)_\w+`).FindAllString(r.Query, -1) {
 			if !slices.Contains(metrics, name) {
-				t.Errorf("%s rests on %s, which no node has", r.Name, name)
+				t.Errorf("%s uses the metric %s, which no node exports", r.Name, name)
 			}
 		}
 	}
-	d.running[0].end()
+	d.running[0].kill()
 	d.eventually("an alert is about to be raised", func() bool {
 		return slices.ContainsFunc(p.rules(), func(r rule) bool { return r.Name == "DhtNodeDown" && r.State == "pending" })
 	})
 }
 
-// panels are the queries of grafana.json, with what Grafana puts in the place of its variables.
+// panels returns the queries of grafana.json, with Grafana's variables substituted.
 func panels(t *testing.T) (queries []string) {
 	t.Helper()
 	var dashboard struct {
@@ -83,19 +83,19 @@ func panels(t *testing.T) (queries []string) {
 	return queries
 }
 
-// prometheus is one that runs, by where its API is.
+// prometheus is the base URL of the API of a running Prometheus.
 type prometheus string
 
-// prometheus runs one on the nodes' network that asks them every second, as a user of its own.
+// prometheus starts a Prometheus that scrapes the nodes every second, with its own login.
 func (d *deployment) prometheus() prometheus {
 	d.t.Helper()
-	address, files := d.reached("prometheus", "0.0.0.0:9090"), map[string]string{}
+	address, files := d.localize("prometheus", "0.0.0.0:9090"), map[string]string{}
 	for _, name := range []string{"prometheus.yaml", "alerts.yaml"} {
 		text := contents(d.t, repository(d.t, "configs/deploy/"+name))
 		files["/etc/dht/"+name] = strings.ReplaceAll(text, "interval: 15s", "interval: 1s")
 	}
 	volumes := map[string]string{"/etc/dht": "files", "/data": "prometheus"}
-	d.start(container{host: "admin", program: "sh", first: true, folder: "/etc/dht", volumes: volumes,
+	d.start(container{host: "admin", program: "sh", first: true, dir: "/etc/dht", volumes: volumes,
 		args: []string{"-ec", "dht -c cluster.toml users add prometheus --role monitor > password; cp tls/ca.pem ."}})
 	d.start(container{host: "prometheus", program: "prometheus", files: files, volumes: volumes,
 		args: []string{"--config.file=/etc/dht/prometheus.yaml", "--storage.tsdb.path=/data",
@@ -103,8 +103,8 @@ func (d *deployment) prometheus() prometheus {
 	return prometheus("http://" + address + "/api/v1/")
 }
 
-// ask decodes an answer; it reports false while there is none.
-func (p prometheus) ask(path string, data any) bool {
+// get decodes the API's response for path into data, and reports whether that succeeded.
+func (p prometheus) get(path string, data any) bool {
 	r, err := http.Get(string(p) + path)
 	if err != nil {
 		return false
@@ -113,12 +113,12 @@ func (p prometheus) ask(path string, data any) bool {
 	return json.NewDecoder(r.Body).Decode(&struct{ Data any }{data}) == nil
 }
 
-// rule is one of alerts.yaml, as Prometheus sees it.
+// rule is an alerting rule, as Prometheus reports it.
 type rule struct{ Name, Query, State string }
 
 func (p prometheus) rules() (list []rule) {
 	var found struct{ Groups []struct{ Rules []rule } }
-	p.ask("rules", &found)
+	p.get("rules", &found)
 	for _, group := range found.Groups {
 		list = append(list, group.Rules...)
 	}

@@ -13,19 +13,19 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestDeploy_Nodes runs the three nodes of each example, without containers or systemd: each is a process with the
-// command, the environment and the files that the example gives it. Any one of them may be away.
+// TestDeploy_Nodes runs the three nodes of each example without containers or systemd: each is a process with the
+// example's command, environment and files. The cluster must survive the loss of a node.
 func TestDeploy_Nodes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
-	t.Run("compose", func(t *testing.T) { deploy(t, composed(t, "configs/deploy")).outlivesOne() })
-	t.Run("kubernetes", func(t *testing.T) { deploy(t, readStateful(t).pods(t)).outlivesOne() })
+	t.Run("compose", func(t *testing.T) { deploy(t, composeContainers(t, "configs/deploy")).checkSurvivesNodeLoss() })
+	t.Run("kubernetes", func(t *testing.T) { deploy(t, readStateful(t).pods(t)).checkSurvivesNodeLoss() })
 	t.Run("systemd", func(t *testing.T) {
 		u := readUnit(t)
 		d := deploy(t, u.hosts(t))
-		d.outlivesOne()
+		d.checkSurvivesNodeLoss()
 		for _, p := range d.running {
 			u.reload(t, p)
 		}
@@ -35,18 +35,18 @@ func TestDeploy_Nodes(t *testing.T) {
 	})
 }
 
-// outlivesOne kills a node, reads and writes, and starts it again with its volume.
-func (d *deployment) outlivesOne() {
+// checkSurvivesNodeLoss kills a node, reads and writes, and starts it again with its volume.
+func (d *deployment) checkSurvivesNodeLoss() {
 	d.t.Helper()
 	d.eventually("three nodes are ready", func() bool { return d.count("/readyz") == 3 })
 	d.eventually("a value is written", func() bool { return d.writes("greeting", "hello") })
-	away := d.running[0]
-	away.end()
+	victim := d.running[0]
+	victim.kill()
 	d.running = d.running[1:]
-	d.eventually("a value is read while "+away.host+" is away", func() bool { return d.dht("get", "greeting") == "hello" })
-	d.eventually("one is written meanwhile", func() bool { return d.writes("colour", "blue") })
-	d.start(away.container)
-	d.eventually("it is ready again, and all have both", func() bool {
+	d.eventually("a value is read while "+victim.host+" is down", func() bool { return d.dht("get", "greeting") == "hello" })
+	d.eventually("a value is written meanwhile", func() bool { return d.writes("colour", "blue") })
+	d.start(victim.container)
+	d.eventually("the node is ready again, and every node has both keys", func() bool {
 		keys := 0
 		for _, node := range statusOf[struct{ Keys int }](d) {
 			keys += node.Keys
@@ -55,13 +55,13 @@ func (d *deployment) outlivesOne() {
 	})
 }
 
-// writes reports whether a value can be read once it was put: on a busy machine either may take too long.
+// writes puts a value and reports whether it reads back. On a busy machine either request may time out.
 func (d *deployment) writes(key, value string) bool {
 	d.dht("put", key, value)
 	return d.dht("get", key) == value
 }
 
-// unit is dht@.service: what each setting says, as often as it is there.
+// unit maps each setting of dht@.service to its values.
 type unit map[string][]string
 
 const unitFile = "configs/deploy/dht@.service"
@@ -77,13 +77,13 @@ func readUnit(t *testing.T) unit {
 	return u
 }
 
-// hosts run a node each, with its folder of those that dht init writes.
+// hosts returns a container for each node, with the directory that dht init writes for it.
 func (u unit) hosts(t *testing.T) (list []container) {
 	t.Helper()
-	if !slices.Equal(u["StateDirectory"], []string{"dht"}) { // which is all that it may write of /var/lib
-		t.Errorf("it keeps %v, and a node writes to dht in its data home", u["StateDirectory"])
+	if !slices.Equal(u["StateDirectory"], []string{"dht"}) { // the only writable path in /var/lib
+		t.Errorf("StateDirectory is %v, want dht, where a node writes its data", u["StateDirectory"])
 	}
-	list = append(list, container{host: "admin", program: "dht", first: true, folder: "/home",
+	list = append(list, container{host: "admin", program: "dht", first: true, dir: "/home",
 		args: []string{"init", "home", "north=north", "east=east", "west=west"}, volumes: map[string]string{"/home": "home"}})
 	for _, node := range []string{"north", "east", "west"} {
 		specifiers := strings.NewReplacer("%i", node, "%S", "/var/lib")
@@ -100,7 +100,7 @@ func (u unit) hosts(t *testing.T) (list []container) {
 	return list
 }
 
-// reload is what systemctl reload does.
+// reload does what systemctl reload would do.
 func (u unit) reload(t *testing.T, p process) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", u["ExecReload"][0])
@@ -110,19 +110,19 @@ func (u unit) reload(t *testing.T, p process) {
 	}
 }
 
-// TestDeploy_UnitEnds checks that systemd restarts a node that crashed, and not one whose configuration is wrong.
-func TestDeploy_UnitEnds(t *testing.T) {
+// TestDeploy_UnitRestartPolicy checks that systemd restarts a node that crashed, and not one whose configuration is wrong.
+func TestDeploy_UnitRestartPolicy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
 	}
-	never := strings.Fields(strings.Join(readUnit(t)["RestartPreventExitStatus"], " "))
+	noRestart := strings.Fields(strings.Join(readUnit(t)["RestartPreventExitStatus"], " "))
 	cmd := exec.Command("dht", "node", "toaster")
 	out, err := cmd.CombinedOutput()
-	if err == nil || !slices.Contains(never, strconv.Itoa(cmd.ProcessState.ExitCode())) {
+	if err == nil || !slices.Contains(noRestart, strconv.Itoa(cmd.ProcessState.ExitCode())) {
 		t.Errorf("a node that is not in the cluster file exits with %v, and is restarted: %s", err, out)
 	}
 	const panicStatus = "2" // of the Go runtime
-	if slices.Contains(never, panicStatus) {
+	if slices.Contains(noRestart, panicStatus) {
 		t.Error("a node that panicked is not restarted")
 	}
 }
@@ -137,10 +137,10 @@ func TestDeploy_UnitPrograms(t *testing.T) {
 	}
 }
 
-// maxExposure is how much systemd-analyze security may find to say against the unit, from 0 to 100.
+// maxExposure is the highest exposure score, from 0 to 100, that systemd-analyze security may give the unit.
 const maxExposure = "15"
 
-// TestDeploy_Unit lets systemd read the unit, with this test's binary in the place of the one that is installed.
+// TestDeploy_Unit checks the unit with systemd-analyze, using the test binary in place of the installed dht.
 func TestDeploy_Unit(t *testing.T) {
 	needs.Programs(t, "systemd-analyze")
 	dht, err := exec.LookPath("dht")
@@ -161,13 +161,13 @@ func TestDeploy_Unit(t *testing.T) {
 	}
 }
 
-// TestDeploy_Image builds the image where something that does so answers, and runs it.
+// TestDeploy_Image builds and runs the image, if Docker is available.
 func TestDeploy_Image(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	if out, err := exec.Command("docker", "info").CombinedOutput(); err != nil {
-		t.Skipf("there is nothing that builds images: %v %s", err, out)
+		t.Skipf("Docker is not available: %v %s", err, out)
 	}
 	docker := func(args ...string) string {
 		t.Helper()
@@ -180,10 +180,10 @@ func TestDeploy_Image(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	image := docker("build", "-q", "-f", "configs/deploy/Dockerfile", ".")
-	if said := docker("run", "--rm", image, "--version"); !strings.HasPrefix(said, "dht ") {
-		t.Errorf("it says of itself %q", said)
+	if version := docker("run", "--rm", image, "--version"); !strings.HasPrefix(version, "dht ") {
+		t.Errorf("--version prints %q, want dht and a version", version)
 	}
 	if owner := docker("run", "--rm", "--entrypoint", "stat", image, "-c", "%u", "/data"); owner != "65532" {
-		t.Errorf("its user cannot write to a new volume at /data, which is %s's", owner)
+		t.Errorf("/data belongs to user %s, want the image's user 65532", owner)
 	}
 }

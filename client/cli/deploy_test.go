@@ -24,46 +24,46 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// container is what a file of configs/deploy says of one, or of a host: its tests run it as a process.
+// container describes a container or host from a file in configs/deploy. The tests run it as a process.
 type container struct {
-	host    string // its name in their network
+	host    string // its name in the containers' network
 	program string
 	args    []string
 	env     map[string]string
-	files   map[string]string // their text by their path
-	volumes map[string]string // which one is mounted on a path: it outlives the container, and others may have it, too
-	folder  string            // in which it runs
-	health  string            // URL that is asked whether it lives; empty: none
-	first   bool              // it prepares the others' volumes, and ends before they start
+	files   map[string]string // contents by path
+	volumes map[string]string // volume by mount path; a volume outlives its container and may be shared
+	dir     string            // working directory
+	health  string            // URL of the health check, if any
+	first   bool              // it prepares the volumes, and exits before the others start
 }
 
-// deployment is what runs of one file of configs/deploy.
+// deployment is a running instance of one file in configs/deploy.
 type deployment struct {
 	t         *testing.T
-	folder    string            // with one for each container, and for each volume
-	addresses map[string]string // on this machine, of each host:port in the containers' network, and of themselves
+	dir       string            // has a subdirectory for each container and volume
+	addresses map[string]string // maps each host:port in the containers' network to a local address, and that to itself
 	running   []process
 }
 
-// process is in the place of a container.
+// process runs in place of a container.
 type process struct {
 	*exec.Cmd
 	container
 	check string // its health check's URL on this machine
 }
 
-func (p process) end() {
+func (p process) kill() {
 	_ = p.Process.Kill()
 	_ = p.Wait()
 }
 
 func deploy(t *testing.T, containers []container) *deployment {
 	t.Helper()
-	d := &deployment{t: t, folder: t.TempDir(), addresses: map[string]string{}}
+	d := &deployment{t: t, dir: t.TempDir(), addresses: map[string]string{}}
 	needs.PrintLogFiles(t)
 	t.Cleanup(func() {
 		for _, p := range d.running {
-			p.end()
+			p.kill()
 		}
 	})
 	for _, c := range containers {
@@ -76,11 +76,11 @@ func deploy(t *testing.T, containers []container) *deployment {
 func (d *deployment) start(c container) {
 	d.t.Helper()
 	inside := d.mount(c)
-	p := process{exec.Command(c.program), c, d.reached(c.host, c.health)}
+	p := process{exec.Command(c.program), c, d.localize(c.host, c.health)}
 	for _, arg := range c.args {
 		p.Args = append(p.Args, inside.Replace(arg))
 	}
-	p.Dir = inside.Replace(c.folder)
+	p.Dir = inside.Replace(c.dir)
 	// Nothing can be written to that home, not even by root.
 	p.Env = []string{"HOME=/dev/null", "GORACE=atexit_sleep_ms=0", "PATH=" + os.Getenv("PATH")}
 	for key, value := range c.env {
@@ -93,7 +93,7 @@ func (d *deployment) start(c container) {
 	defer log.Close()
 	p.Stdout, p.Stderr = log, log
 	if c.first {
-		if err := errors.Join(p.Run(), d.readdress()); err != nil {
+		if err := errors.Join(p.Run(), d.localizeClusterFiles()); err != nil {
 			d.t.Fatalf("%v: %v", p.Args, err)
 		}
 		return
@@ -104,14 +104,14 @@ func (d *deployment) start(c container) {
 	d.running = append(d.running, p)
 }
 
-// mount writes a container's files into a folder, and returns what makes paths here of those in the container.
+// mount writes a container's files into a directory, and returns a replacer from container paths to local paths.
 func (d *deployment) mount(c container) (inside *strings.Replacer) {
 	d.t.Helper()
-	root := filepath.Join(d.folder, c.host)
+	root := filepath.Join(d.dir, c.host)
 	err := os.MkdirAll(root, 0o700)
 	var pairs []string
 	for at, volume := range c.volumes {
-		volume = filepath.Join(d.folder, "volumes", volume)
+		volume = filepath.Join(d.dir, "volumes", volume)
 		pairs, err = append(pairs, at, volume), errors.Join(err, os.MkdirAll(volume, 0o700))
 	}
 	mounted := strings.NewReplacer(pairs...)
@@ -122,7 +122,7 @@ func (d *deployment) mount(c container) (inside *strings.Replacer) {
 	}
 	inside = strings.NewReplacer(pairs...)
 	for at, text := range c.files {
-		at, text = inside.Replace(at), inside.Replace(d.reached(c.host, text))
+		at, text = inside.Replace(at), inside.Replace(d.localize(c.host, text))
 		err = errors.Join(err, os.MkdirAll(filepath.Dir(at), 0o700), safefile.Write(at, []byte(text), 0o600))
 	}
 	if err != nil {
@@ -131,9 +131,9 @@ func (d *deployment) mount(c container) (inside *strings.Replacer) {
 	return inside
 }
 
-// readdress has the cluster files that dht init wrote into volumes name addresses on this machine.
-func (d *deployment) readdress() error {
-	return filepath.WalkDir(filepath.Join(d.folder, "volumes"), func(path string, _ fs.DirEntry, err error) error {
+// localizeClusterFiles rewrites the cluster files that dht init wrote into volumes to use local addresses.
+func (d *deployment) localizeClusterFiles() error {
+	return filepath.WalkDir(filepath.Join(d.dir, "volumes"), func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Base(path) != "cluster.toml" {
 			return err
 		}
@@ -141,15 +141,16 @@ func (d *deployment) readdress() error {
 		if err != nil {
 			return err
 		}
-		return safefile.Write(path, []byte(d.reached("", string(text))), 0o600)
+		return safefile.Write(path, []byte(d.localize("", string(text))), 0o600)
 	})
 }
 
-// hostOrAddress finds the host that a [[node]] advertises, whose the addresses are that follow.
+// hostOrAddress matches a host:port, or the host that a [[node]] advertises. The addresses after it belong to that
+// host.
 var hostOrAddress = regexp.MustCompile(`\badvertise\s*=\s*"([^"]+)"|[\w.-]+:\d+`)
 
-// reached is text as it is read on host, with an address on this machine for each host:port.
-func (d *deployment) reached(host, text string) string {
+// localize replaces each host:port in text, as seen from host, with a local address.
+func (d *deployment) localize(host, text string) string {
 	return hostOrAddress.ReplaceAllStringFunc(text, func(found string) string {
 		if advertised := hostOrAddress.FindStringSubmatch(found)[1]; advertised != "" {
 			host = advertised
@@ -176,13 +177,13 @@ func (d *deployment) dht(args ...string) string {
 	cmd := exec.CommandContext(d.t.Context(), "dht", args...)
 	cmd.Env = d.running[slices.IndexFunc(d.running, func(p process) bool { return p.program == "dht" })].Env
 	out, err := cmd.Output()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) { // as it may well while nodes start
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) { // expected while nodes start
 		d.t.Logf("dht %v: %s", args, exit.Stderr)
 	}
 	return string(out)
 }
 
-// count says how many processes answer 200 on path, where their health checks ask.
+// count returns the number of processes that answer 200 for path at their health check's address.
 func (d *deployment) count(path string) (n int) {
 	web := http.Client{Timeout: 10 * time.Second,
 		Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}} // as health checks do
@@ -203,12 +204,12 @@ func (d *deployment) count(path string) (n int) {
 	return n
 }
 
-func (d *deployment) eventually(what string, holds func() bool) {
+func (d *deployment) eventually(what string, cond func() bool) {
 	d.t.Helper()
-	needs.Until(d.t, "want that "+what, holds)
+	needs.Until(d.t, "timed out waiting until "+what, cond)
 }
 
-// service is one of a compose.yaml.
+// service is a service of a compose.yaml.
 type service struct {
 	Image       string
 	Entrypoint  []string
@@ -220,27 +221,27 @@ type service struct {
 	Deploy      struct{ Replicas int }
 }
 
-// composeFile reads the services of the compose.yaml in a folder.
-func composeFile(t *testing.T, folder string) map[string]service {
+// composeFile reads the services of the compose.yaml in dir.
+func composeFile(t *testing.T, dir string) map[string]service {
 	t.Helper()
 	var file struct{ Services map[string]service }
-	text := contents(t, repository(t, filepath.Join(folder, "compose.yaml")))
+	text := contents(t, repository(t, filepath.Join(dir, "compose.yaml")))
 	if err := yaml.Unmarshal([]byte(text), &file); err != nil {
 		t.Fatal(err)
 	}
 	return file.Services
 }
 
-// composed are the containers that the compose.yaml in a folder says.
-func composed(t *testing.T, folder string) (list []container) {
+// composeContainers returns the containers that the compose.yaml in dir describes.
+func composeContainers(t *testing.T, dir string) (list []container) {
 	t.Helper()
-	for name, s := range composeFile(t, folder) {
-		c := container{host: name, program: "dht", args: s.Command, env: s.Environment, folder: s.WorkingDir,
+	for name, s := range composeFile(t, dir) {
+		c := container{host: name, program: "dht", args: s.Command, env: s.Environment, dir: s.WorkingDir,
 			files: map[string]string{}, volumes: map[string]string{}}
 		for _, volume := range s.Volumes {
 			from, to, _ := strings.Cut(strings.TrimSuffix(volume, ":ro"), ":")
 			if strings.HasPrefix(from, "./") {
-				c.files[to] = contents(t, repository(t, filepath.Join(folder, from)))
+				c.files[to] = contents(t, repository(t, filepath.Join(dir, from)))
 			} else {
 				c.volumes[to] = from
 			}
@@ -265,7 +266,7 @@ func composed(t *testing.T, folder string) (list []container) {
 	return list
 }
 
-// healthCheck is the URL that a service's own health check asks, or else that of the image.
+// healthCheck returns the URL of a service's health check, or else that of the image.
 func healthCheck(t *testing.T, s service) string {
 	t.Helper()
 	test := strings.Join(s.Healthcheck.Test, " ")
@@ -274,7 +275,7 @@ func healthCheck(t *testing.T, s service) string {
 	}
 	url := regexp.MustCompile(`https?://[^\s"]+/healthz`).FindString(test)
 	if url == "" {
-		t.Fatalf("no health check of a URL in %s", test)
+		t.Fatalf("no health check URL in %s", test)
 	}
 	return url
 }
@@ -305,7 +306,7 @@ func parseCluster(t *testing.T, name, text string) *configs.Config {
 	return c
 }
 
-// statusOf decodes what dht status --json says of each node.
+// statusOf decodes each node's entry in the output of dht status --json.
 func statusOf[T any](d *deployment) (list []T) {
 	for in := json.NewDecoder(strings.NewReader(d.dht("status", "--json"))); ; {
 		var node T

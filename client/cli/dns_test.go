@@ -9,7 +9,7 @@ import (
 	"dht/client/cli/internal/app"
 )
 
-// TestUseDNS asks a DNS server that knows one address for every name.
+// TestUseDNS points --dns at a server that resolves every name to one address.
 func TestUseDNS(t *testing.T) {
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -29,11 +29,11 @@ func TestUseDNS(t *testing.T) {
 	}
 	addrs, err := net.LookupHost("node.dht.example")
 	if err != nil || len(addrs) != 1 || addrs[0] != "192.0.2.7" {
-		t.Errorf("it is at %v, %v", addrs, err)
+		t.Errorf("resolved to %v, %v; want 192.0.2.7", addrs, err)
 	}
 }
 
-// answerDNS answers 192.0.2.7 to who asks for an IPv4 address, else nothing, until the server is closed.
+// answerDNS answers A queries with 192.0.2.7 and other queries with no records, until the server is closed.
 func answerDNS(server net.PacketConn) {
 	buffer := make([]byte, 1500)
 	for {

@@ -33,7 +33,7 @@ func TestManual_Console(t *testing.T) {
 		t.Run(page, func(t *testing.T) {
 			r := newReader(t)
 			if !isUp(commands[0].line) {
-				r.start(shown{"dht up", "Ready."})
+				r.start(transcript{"dht up", "Ready."})
 			}
 			for _, c := range commands {
 				r.run(c.line, c.output)
@@ -47,7 +47,7 @@ func TestManual_Console(t *testing.T) {
 
 func isUp(command string) bool { return strings.HasPrefix(command, "dht up") }
 
-// blocks are the fenced blocks of a language.
+// blocks returns a page's fenced code blocks in the given language.
 func blocks(t *testing.T, path, language string) (list []string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -61,12 +61,12 @@ func blocks(t *testing.T, path, language string) (list []string) {
 	return list
 }
 
-type shown struct{ line, output string }
+type transcript struct{ line, output string }
 
-func commandsOf(block string) (list []shown) {
+func commandsOf(block string) (list []transcript) {
 	for line := range strings.Lines(block) {
 		if command, ok := strings.CutPrefix(line, "$ "); ok {
-			list = append(list, shown{line: strings.TrimSpace(command)})
+			list = append(list, transcript{line: strings.TrimSpace(command)})
 		} else if len(list) > 0 {
 			list[len(list)-1].output += line
 		}
@@ -77,18 +77,18 @@ func commandsOf(block string) (list []shown) {
 // reader follows the manual in a directory like a fresh clone, with the test binary as dht.
 type reader struct {
 	t       *testing.T
-	folder  string
+	dir     string
 	env     []string
-	ports   *strings.Replacer // the built-in file's ports by this test's
+	ports   *strings.Replacer // maps the ports of the built-in cluster file to this test's
 	up      *exec.Cmd
-	upOut   string         // what it has printed until it was ready
-	rest    sync.WaitGroup // for what it prints from then on
-	cluster shown          // that is up
+	upOut   string         // the output of up until it was ready
+	rest    sync.WaitGroup // drains the later output of up
+	cluster transcript     // the command that started the cluster
 }
 
 func newReader(t *testing.T) *reader {
 	t.Helper()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -99,17 +99,17 @@ func newReader(t *testing.T) *reader {
 			t.Fatal(err)
 		}
 	}
-	bin := filepath.Join(folder, "bin")
+	bin := filepath.Join(dir, "bin")
 	must(os.Mkdir(bin, 0o700))
 	must(os.Symlink(self, filepath.Join(bin, "dht")))
 	root := repository(t, ".")
-	must(os.Mkdir(filepath.Join(folder, ".ci"), 0o700))
-	must(os.WriteFile(filepath.Join(folder, ".ci", "run"), []byte("#!/bin/sh\nexec '"+root+"/.ci/run' \"$@\"\n"), 0o700))
-	must(os.Symlink(repository(t, "Procfile"), filepath.Join(folder, "Procfile")))
-	config, ports := clusterFiles(t, folder)
-	r := &reader{t: t, folder: folder, ports: ports, env: append(os.Environ(),
+	must(os.Mkdir(filepath.Join(dir, ".ci"), 0o700))
+	must(os.WriteFile(filepath.Join(dir, ".ci", "run"), []byte("#!/bin/sh\nexec '"+root+"/.ci/run' \"$@\"\n"), 0o700))
+	must(os.Symlink(repository(t, "Procfile"), filepath.Join(dir, "Procfile")))
+	config, ports := clusterFiles(t, dir)
+	r := &reader{t: t, dir: dir, ports: ports, env: append(os.Environ(),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"),
-		"XDG_DATA_HOME="+filepath.Join(folder, "data"),
+		"XDG_DATA_HOME="+filepath.Join(dir, "data"),
 		"DHT_CONFIG="+config, "DHT_LOG=terminal", "GORACE=atexit_sleep_ms=0")}
 	t.Cleanup(r.stop)
 	return r
@@ -124,8 +124,8 @@ func repository(t *testing.T, name string) string {
 	return path
 }
 
-// clusterFiles writes all of configs, on free ports, and returns the path of the built-in one.
-func clusterFiles(t *testing.T, folder string) (path string, ports *strings.Replacer) {
+// clusterFiles copies the cluster files of configs, with free ports, and returns the path of the built-in one.
+func clusterFiles(t *testing.T, dir string) (path string, ports *strings.Replacer) {
 	t.Helper()
 	text, err := os.ReadFile(repository(t, "configs/three.toml"))
 	if err != nil {
@@ -140,28 +140,28 @@ func clusterFiles(t *testing.T, folder string) (path string, ports *strings.Repl
 	ports = strings.NewReplacer(pairs...)
 	files, err := filepath.Glob(repository(t, "configs/*.toml"))
 	if err == nil {
-		err = os.Mkdir(filepath.Join(folder, "configs"), 0o700)
+		err = os.Mkdir(filepath.Join(dir, "configs"), 0o700)
 	}
 	for _, file := range files {
-		copied := filepath.Join(folder, "configs", filepath.Base(file))
+		copied := filepath.Join(dir, "configs", filepath.Base(file))
 		err = errors.Join(err, os.WriteFile(copied, []byte(ports.Replace(contents(t, file))), 0o600))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(folder, "configs", "three.toml"), ports
+	return filepath.Join(dir, "configs", "three.toml"), ports
 }
 
 func (r *reader) command(line string) *exec.Cmd {
 	cmd := exec.Command("sh", "-c", r.ports.Replace(line))
-	cmd.Dir, cmd.Env = r.folder, r.env
+	cmd.Dir, cmd.Env = r.dir, r.env
 	return cmd
 }
 
 func (r *reader) run(line, want string) {
 	r.t.Helper()
 	if isUp(line) {
-		r.start(shown{line, want})
+		r.start(transcript{line, want})
 		return
 	}
 	out, err := r.command(line).CombinedOutput()
@@ -171,9 +171,8 @@ func (r *reader) run(line, want string) {
 	r.compare(line, string(out), want)
 }
 
-// start leaves the cluster running, in the place of another one, when it has said what the
-// manual shows of it: that it is ready.
-func (r *reader) start(c shown) {
+// start replaces any running cluster with the one that c starts, and waits until it prints that it is ready.
+func (r *reader) start(c transcript) {
 	r.t.Helper()
 	r.stop()
 	r.up, r.cluster = r.command("exec "+c.line), c
@@ -216,7 +215,7 @@ var (
 	blanks  = regexp.MustCompile(`[ \t]+`)
 )
 
-// compare holds output to what is shown, line by line.
+// compare checks a command's output against the manual, line by line.
 func (r *reader) compare(line, got, want string) {
 	r.t.Helper()
 	normal := func(s string) []string {
@@ -235,5 +234,5 @@ func (r *reader) compare(line, got, want string) {
 	}
 }
 
-// trim drops a bar at the end: a small share has none.
+// trim drops a trailing bar, because a small share has none.
 func trim(s string) string { return strings.TrimRight(s, " #") }

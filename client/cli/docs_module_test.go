@@ -10,14 +10,14 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestManual_OtherModule does what docs/guides/go.md begins with: another module imports the library from a
-// repository, here one that git finds in a folder, and its program puts a key.
+// TestManual_OtherModule follows the start of docs/guides/go.md: another module imports the library from a Git
+// repository, here a local one, and its program puts a key.
 func TestManual_OtherModule(t *testing.T) {
 	needs.Speed(t)
 	needs.Time(t)
 	t.Parallel()
 	r := newReader(t)
-	r.start(shown{"dht up", "Ready."})
+	r.start(transcript{"dht up", "Ready."})
 	home := t.TempDir()
 	run := otherModules(t, home)
 	run(repository(t, "."), `export GIT_DIR="$HOME/dht.git" GIT_WORK_TREE=.
@@ -27,14 +27,14 @@ git init -q -b main && git add . && git commit -q -m "the tree as it is"`)
 	steps, program := blocks(t, readme, "sh"), blocks(t, readme, "go")[0]
 	run(home, strings.NewReplacer("HOST/PATH", "git.example/dht.git", "VERSION", "main").Replace(steps[0]))
 	write(t, filepath.Join(home, "hello", "main.go"), r.ports.Replace(program))
-	if said := run(filepath.Join(home, "hello"), steps[1]); !strings.HasSuffix(said, "stored on android\n") {
-		t.Errorf("the program says %q", said)
+	if out := run(filepath.Join(home, "hello"), steps[1]); !strings.HasSuffix(out, "stored on android\n") {
+		t.Errorf("the program prints %q, want stored on android", out)
 	}
 }
 
-// otherModules returns what runs a script for somebody whose modules and settings are in a folder of their own. Git finds
-// the repositories of git.example in it, and the go command takes other modules from where this machine has them.
-func otherModules(t *testing.T, home string) (run func(folder, script string) string) {
+// otherModules returns a function that runs a script with its own home directory and module cache. Git finds the
+// repositories of git.example there, and the go command takes other modules from this machine's cache.
+func otherModules(t *testing.T, home string) (run func(dir, script string) string) {
 	t.Helper()
 	write(t, filepath.Join(home, ".gitconfig"), "[url \"file://"+home+"/\"]\ninsteadOf = https://git.example/\n"+
 		"[user]\nname = test\nemail = test@git.example\n")
@@ -42,10 +42,10 @@ func otherModules(t *testing.T, home string) (run func(folder, script string) st
 		"GOCACHE="+goEnv(t, "GOCACHE"), "GOMODCACHE="+filepath.Join(home, "modules"),
 		"GOFLAGS="+goEnv(t, "GOFLAGS")+" -modcacherw", // the same flags find the standard library in the cache
 		"GOPROXY=file://"+goEnv(t, "GOMODCACHE")+"/cache/download,"+goEnv(t, "GOPROXY"))
-	return func(folder, script string) string {
+	return func(dir, script string) string {
 		t.Helper()
 		cmd := exec.Command("sh", "-ec", script)
-		cmd.Dir, cmd.Env = folder, env
+		cmd.Dir, cmd.Env = dir, env
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s\n%v\n%s", script, err, out)
@@ -54,7 +54,7 @@ func otherModules(t *testing.T, home string) (run func(folder, script string) st
 	}
 }
 
-// goEnv is a setting of the go command.
+// goEnv returns a setting of the go command.
 func goEnv(t *testing.T, name string) string {
 	t.Helper()
 	out, err := exec.Command("go", "env", name).Output()

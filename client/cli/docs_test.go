@@ -100,7 +100,7 @@ func TestManual_NamesTests(t *testing.T) {
 	}
 }
 
-// testNames are those of all test functions and scripts of the tree.
+// testNames returns the names of all test functions and scripts in the repository.
 func testNames(t *testing.T) map[string]bool {
 	t.Helper()
 	known := make(map[string]bool)
@@ -124,7 +124,7 @@ func testNames(t *testing.T) map[string]bool {
 	return known
 }
 
-// TestManual_Links wants a file or folder behind every link into this tree, and the heading that it names.
+// TestManual_Links checks that every relative link leads to an existing path and heading.
 func TestManual_Links(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
 	found := 0
@@ -148,7 +148,7 @@ func TestManual_Links(t *testing.T) {
 	}
 }
 
-// headings are those of a page, as links name them.
+// headings returns the anchors of a page's headings.
 func headings(t *testing.T, page string) (list []string) {
 	t.Helper()
 	heading, dropped := regexp.MustCompile(`(?m)^#+ (.+)$`), regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
@@ -223,7 +223,7 @@ func TestManual_RedisCommands(t *testing.T) {
 	needs.Programs(t, "redis-cli")
 	t.Parallel()
 	r := newReader(t)
-	r.start(shown{"dht up", "Ready."})
+	r.start(transcript{"dht up", "Ready."})
 	out, err := r.command("redis-cli -p 7401 COMMAND LIST").Output()
 	if err != nil {
 		t.Fatal(err)

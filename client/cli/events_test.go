@@ -21,21 +21,20 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// watched is a cluster of one node, a real process on an outside NATS server,
-// and a listener that was there before it.
+// watched is a one-node cluster, running as a real process on an external NATS server, with a subscription to its
+// events that precedes its start.
 type watched struct {
-	t    *testing.T
-	url  string
-	file string
-	cmd  *exec.Cmd
-	sub  *nats.Subscription
-	seen map[events.EventType]int
-	kept []events.Event // read, and not awaited so far
+	t         *testing.T
+	url       string
+	file      string
+	cmd       *exec.Cmd
+	sub       *nats.Subscription
+	seen      map[events.EventType]int
+	unclaimed []events.Event // received, but not yet awaited
 }
 
-// TestEvents_OfARealNode has a node process report everything that it can report.
-// Each event is a CloudEvent to the official SDK, and names its key in its data
-// only.
+// TestEvents_OfARealNode makes a node process publish every event type that one node can. Each event must be a valid
+// CloudEvent for the official SDK, and name its key only in its data.
 func TestEvents_OfARealNode(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -47,50 +46,50 @@ func TestEvents_OfARealNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	w.ask("dht.watch", `{"limit":1}`)
+	w.request("dht.watch", `{"limit":1}`)
 	w.put(c, "lamp", []byte("hello"))
 	if e := w.await(events.EventPut, "lamp"); e.Bytes != 5 || e.Version.IsZero() {
-		t.Errorf("of the put it reports %+v", e)
+		t.Errorf("the put event is %+v, want 5 bytes and a version", e)
 	}
 	if e := w.await(events.EventAnswer, "lamp"); e.Op != events.OpPut || e.Status != events.StatusStored {
-		t.Errorf("of the answer it reports %+v", e)
+		t.Errorf("the answer event is %+v, want a stored put", e)
 	}
 	w.put(c, "candle", []byte("burns"), client.TTL(200*time.Millisecond))
 	if e := w.await(events.EventExpire, "candle"); e.Expires == 0 || e.ID.Time().UnixMilli() > e.Expires+1000 {
-		t.Errorf("of the expiry at %d it reports at %d", e.Expires, e.ID.Time().UnixMilli())
+		t.Errorf("the key expired at %d, but the event is from %d", e.Expires, e.ID.Time().UnixMilli())
 	}
 	if _, err := c.Delete(t.Context(), []byte("lamp")); err != nil {
 		t.Fatal(err)
 	}
 	w.await(events.EventDelete, "lamp")
-	w.ask("dht.get", `{"key":"lamp","map":"7-0123456789abcdef"}`)
+	w.request("dht.get", `{"key":"lamp","map":"7-0123456789abcdef"}`)
 	if e := w.await(events.EventMapMismatch, ""); !strings.Contains(e.Detail, "7-0123456789abcdef") {
-		t.Errorf("of the other map it reports %q", e.Detail)
+		t.Errorf("the mismatch event has the detail %q, want the other map's ID", e.Detail)
 	}
 	w.put(c, "treasure", []byte("gold"))
-	w.ask("dht.watch", `{"limit":1}`) // fewer than now come
-	for i := range 250 {              // 25 MB of which 100 KB are still good for something
+	w.request("dht.watch", `{"limit":1}`) // fewer than the events that follow
+	for i := range 250 {                  // 25 MB, of which 100 KB stay live
 		w.put(c, "big", bytes.Repeat([]byte{byte(i)}, 100<<10))
 	}
 	if e := w.await(events.EventMerge, ""); e.Bytes <= 0 {
-		t.Errorf("of the merge it reports %+v", e)
+		t.Errorf("the merge event is %+v, want a byte count", e)
 	}
 	if e := w.await(events.EventLost, ""); e.Lost == 0 {
-		t.Errorf("of what it did not report it reports %+v", e)
+		t.Errorf("the lost event is %+v, want a count", e)
 	}
 	w.stop()
 	w.await(events.EventDrain, "")
 	w.await(events.EventDown, "")
-	w.spoil("gold", "lead")
+	w.corrupt("gold", "lead")
 	w.start()
 	if e := w.await(events.EventCorrupt, ""); !strings.Contains(e.Detail, ".jsonl, line ") {
-		t.Errorf("of the damage it reports %q", e.Detail)
+		t.Errorf("the corrupt event has the detail %q, want a file and line", e.Detail)
 	}
 	w.stop()
 	for _, kind := range events.EventTypes() {
 		// These take several nodes: TestRepair_BothDirections, TestNode_ANewerMapInForce.
 		if w.seen[kind] == 0 && kind != events.EventRepair && kind != events.EventMap {
-			t.Errorf("it reported nothing of type %s", kind)
+			t.Errorf("no event of type %s was published", kind)
 		}
 	}
 }
@@ -128,7 +127,7 @@ func (w *watched) start() {
 		w.t.Fatal(err)
 	}
 	w.cmd = exec.Command(binary, "-c", w.file, "node", "one")
-	w.cmd.Args[0] = "dht" // what the test binary is, see TestMain
+	w.cmd.Args[0] = "dht" // makes the test binary run as dht; see TestMain
 	if err := w.cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -145,7 +144,7 @@ func (w *watched) stop() {
 	w.t.Helper()
 	_ = w.cmd.Process.Signal(os.Interrupt)
 	if err := w.cmd.Wait(); err != nil {
-		w.t.Fatalf("the node ends with %v", err)
+		w.t.Fatalf("the node exited with %v", err)
 	}
 }
 
@@ -156,7 +155,7 @@ func (w *watched) put(c *client.Client, key string, value []byte, opts ...client
 	}
 }
 
-func (w *watched) ask(subject, text string) {
+func (w *watched) request(subject, text string) {
 	w.t.Helper()
 	conn, err := nats.Connect(w.url)
 	if err != nil {
@@ -168,39 +167,39 @@ func (w *watched) ask(subject, text string) {
 	}
 }
 
-// spoil changes a value on disk.
-func (w *watched) spoil(from, to string) {
+// corrupt changes a value on disk.
+func (w *watched) corrupt(from, to string) {
 	w.t.Helper()
-	spoilt := 0
+	replaced := 0
 	files, _ := filepath.Glob(filepath.Join(filepath.Dir(w.file), "data", "*.jsonl"))
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		spoilt += bytes.Count(text, []byte(from))
+		replaced += bytes.Count(text, []byte(from))
 		if err := os.WriteFile(name, bytes.ReplaceAll(text, []byte(from), []byte(to)), 0o600); err != nil {
 			w.t.Fatal(err)
 		}
 	}
-	if spoilt == 0 {
+	if replaced == 0 {
 		w.t.Fatalf("%s is in none of %v", from, files)
 	}
 }
 
-// await reads events until one of a type, about key, has come.
+// await reads events until one of the given type and key arrives.
 func (w *watched) await(kind events.EventType, key string) events.Event {
 	w.t.Helper()
 	for i := 0; ; i++ {
-		if i == len(w.kept) {
+		if i == len(w.unclaimed) {
 			m, err := w.sub.NextMsg(20 * time.Second)
 			if err != nil {
 				w.t.Fatalf("no %s of %q was reported: %v", kind, key, err)
 			}
-			w.kept = append(w.kept, w.check(m))
+			w.unclaimed = append(w.unclaimed, w.check(m))
 		}
-		if e := w.kept[i]; e.Type == kind && string(e.Key) == key {
-			w.kept = slices.Delete(w.kept, i, i+1)
+		if e := w.unclaimed[i]; e.Type == kind && string(e.Key) == key {
+			w.unclaimed = slices.Delete(w.unclaimed, i, i+1)
 			return e
 		}
 	}
@@ -221,7 +220,7 @@ func (w *watched) check(m *nats.Msg) events.Event {
 	}
 	if m.Subject != "dht.event.one."+ce.Type() || ce.Type() != string(e.Type) || ce.Subject() != "" ||
 		ce.Source() != "/one/one" {
-		w.t.Errorf("on %s comes %s", m.Subject, m.Data)
+		w.t.Errorf("the subject %s does not match the event %s", m.Subject, m.Data)
 	}
 	w.seen[e.Type]++
 	return e

@@ -30,7 +30,7 @@ func TestNoFlag(t *testing.T) {
 		_, err := execute(t.Context(), a, newRoot(a, commandGroups(a)), args)
 		const advice = " is not a flag; to use it as a key or value, put it last, after --: "
 		if err == nil || !strings.HasSuffix(err.Error(), advice+want) {
-			t.Errorf("dht %s says %v, want %s", line, err, want)
+			t.Errorf("dht %s: got %v, want %s", line, err, want)
 		}
 	}
 }

@@ -24,19 +24,19 @@ import (
 func TestForeman(t *testing.T) {
 	t.Parallel()
 	needs.Programs(t, "foreman")
-	w := newWorkplace(t)
-	if err := os.Symlink(repository(t, "Procfile"), filepath.Join(w.folder, "Procfile")); err != nil {
+	w := newWorkspace(t)
+	if err := os.Symlink(repository(t, "Procfile"), filepath.Join(w.dir, "Procfile")); err != nil {
 		t.Fatal(err)
 	}
 	port := needs.Ports(t, 1)
 	var out bytes.Buffer
 	cmd := exec.Command("foreman", "start", "--port", strconv.Itoa(port))
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = w.folder, w.env, &out, &out
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = w.dir, w.env, &out, &out
 	cmd.WaitDelay = 20 * time.Second
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer cmd.Process.Kill() // when the test fails before its end
+	defer cmd.Process.Kill() // in case the test fails early
 	w.ready()
 	w.dht("put", "greeting", "hello")
 	if got := w.dht("get", "greeting"); got != "hello" {
@@ -53,13 +53,13 @@ func TestForeman(t *testing.T) {
 		t.Errorf("foreman: %v", err)
 	}
 	if n := strings.Count(out.String(), "exited with code 0"); n != 3 || strings.Contains(out.String(), "SIGKILL") {
-		t.Errorf("%d nodes ended well: %s", n, &out)
+		t.Errorf("%d nodes exited cleanly, want 3: %s", n, &out)
 	}
-	allGone(t, out.String())
+	checkAllExited(t, out.String())
 }
 
-// allGone holds that no process that foreman started is left.
-func allGone(t *testing.T, log string) {
+// checkAllExited checks that every process that foreman started has exited.
+func checkAllExited(t *testing.T, log string) {
 	t.Helper()
 	started := regexp.MustCompile(`started with pid (\d+)`).FindAllStringSubmatch(log, -1)
 	if len(started) != 3 {
@@ -71,7 +71,7 @@ func allGone(t *testing.T, log string) {
 			t.Fatal(err)
 		}
 		if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
-			t.Errorf("process %d is still there: %v", pid, err)
+			t.Errorf("process %d is still running: %v", pid, err)
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A small process has some room for garbage, more when it is filled fast; a large one has as much as it scans, or a
-// quarter of what lives in it.
+// A small heap gets a fixed allowance for garbage, and more if it allocates fast. A large heap gets as much as the
+// collector scans, or a quarter of its live data.
 func TestGCPercent(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
@@ -19,7 +19,7 @@ func TestGCPercent(t *testing.T) {
 		{128 * mib, mib, 1 << 40, 25},
 	} {
 		if got := gcPercent(c.live, c.scanned, c.soon); got != c.want {
-			t.Errorf("%+v: %d %%", c, got)
+			t.Errorf("%+v: got %d %%", c, got)
 		}
 	}
 }
@@ -31,6 +31,6 @@ func TestGCCycle_ProjectedAlloc(t *testing.T) {
 		t.Errorf("2000 bytes in a quarter of the time: %d in all of it, want 8000", got)
 	}
 	if got := last.projectedAlloc(last); got != 0 {
-		t.Errorf("nothing in no time: %d, want 0", got)
+		t.Errorf("no allocation in no time: got %d, want 0", got)
 	}
 }

@@ -18,9 +18,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestKillNine kills a real node process under load, over and over, at random
-// moments: no write that was acknowledged is lost, no start fails. DHT_KILLS
-// says how often, 20 times when it is not set, or 4 under the race detector.
+// TestKillNine repeatedly kills a real node process under load, at random moments. No acknowledged write may be lost,
+// and no start may fail. DHT_KILLS sets the number of kills: by default 20, or 4 under the race detector.
 func TestKillNine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -54,9 +53,9 @@ type killer struct {
 	config string
 	self   string
 
-	mu      sync.Mutex     // guards what follows
+	mu      sync.Mutex     // guards the fields below
 	acked   map[string]int // newest acknowledged value of each key
-	pending map[string]int // newest value sent: it may stand as well
+	pending map[string]int // newest value sent, which may also have been stored
 	writes  int
 }
 
@@ -67,11 +66,11 @@ const (
 
 func newKiller(t *testing.T) *killer {
 	t.Helper()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	port := needs.Ports(t, 2)
 	k := &killer{t: t, acked: map[string]int{}, pending: map[string]int{},
 		server: fmt.Sprint("nats://127.0.0.1:", port),
-		config: filepath.Join(folder, "one.toml"), self: filepath.Join(folder, "dht")}
+		config: filepath.Join(dir, "one.toml"), self: filepath.Join(dir, "dht")}
 	text := fmt.Sprintf("name = \"one\"\nepoch = 1\n[[node]]\nname = \"one\"\nrule = \"otherwise\"\nbus = \"127.0.0.1:%d\"\ndata = \"data\"\n", port)
 	if err := os.WriteFile(k.config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -124,7 +123,7 @@ func (k *killer) verify(round int) {
 		}
 		got, err := strconv.Atoi(string(r.Value))
 		if err != nil || got < acked || got > k.pending[key] {
-			k.t.Fatalf("round %d: %s is %q, acknowledged was %d, sent %d", round, key, r.Value, acked, k.pending[key])
+			k.t.Fatalf("round %d: %s is %q, want between the acknowledged %d and the sent %d", round, key, r.Value, acked, k.pending[key])
 		}
 		k.acked[key] = got
 	}
@@ -136,24 +135,24 @@ func (k *killer) loadAndKill(round int) {
 	enough := k.writes + 1 + rand.IntN(2000)
 	ctx, cancel := context.WithCancel(k.t.Context())
 	defer cancel()
-	reached := make(chan struct{})
+	localize := make(chan struct{})
 	var once sync.Once
 	var writers sync.WaitGroup
 	for w := range killWriters {
 		writers.Go(func() {
 			for i := w; ctx.Err() == nil; i += killWriters {
 				if k.put(ctx, fmt.Sprint("key ", i%killKeys)) >= enough {
-					once.Do(func() { close(reached) })
+					once.Do(func() { close(localize) })
 				}
 			}
 		})
 	}
 	select {
-	case <-reached:
+	case <-localize:
 	case <-time.After(30 * time.Second):
 		k.t.Errorf("round %d: the node answers too few writes", round)
 	}
-	_ = k.cmd.Process.Kill() // SIGKILL, with writes under way
+	_ = k.cmd.Process.Kill() // SIGKILL, with writes in flight
 	cancel()
 	writers.Wait()
 	k.kill()

@@ -34,7 +34,7 @@ func newLockCluster(t *testing.T) *clusterProcess {
 }
 
 // exits runs dht, checks its exit status, and returns its output.
-func (w *workplace) exits(status int, args ...string) string {
+func (w *workspace) exits(status int, args ...string) string {
 	w.t.Helper()
 	cmd := w.command(args...)
 	out, _ := cmd.CombinedOutput()
@@ -44,14 +44,14 @@ func (w *workplace) exits(status int, args ...string) string {
 	return string(out)
 }
 
-func (w *workplace) file(name string) string {
-	text, _ := os.ReadFile(filepath.Join(w.folder, name))
+func (w *workspace) file(name string) string {
+	text, _ := os.ReadFile(filepath.Join(w.dir, name))
 	return string(text)
 }
 
 // holder is a dht lock whose command appends to the file log.
 type holder struct {
-	*workplace
+	*workspace
 	cmd    *exec.Cmd
 	stderr bytes.Buffer
 }
@@ -61,9 +61,9 @@ const stubborn = `(trap '' TERM; while echo first >> log; do sleep 0.05; done) &
 trap 'echo term >> log' TERM; wait; wait; wait`
 
 // hold starts a holder, and returns when its command has logged something and the lock has been renewed.
-func (w *workplace) hold(script string, flags ...string) *holder {
+func (w *workspace) hold(script string, flags ...string) *holder {
 	w.t.Helper()
-	h := &holder{workplace: w}
+	h := &holder{workspace: w}
 	h.cmd = w.command(slices.Concat([]string{"lock", lockKey, "--ttl", "6s"}, flags,
 		[]string{"--", "sh", "-c", "echo $DHT_LOCK_TOKEN > token; " + script})...)
 	h.cmd.Stderr, h.cmd.WaitDelay = &h.stderr, 20*time.Second
@@ -88,7 +88,7 @@ func (h *holder) signal(sig os.Signal) {
 	}
 }
 
-func (h *holder) ends(status int, message string) {
+func (h *holder) wantExit(status int, message string) {
 	h.t.Helper()
 	_ = h.cmd.Wait()
 	if got := h.cmd.ProcessState.ExitCode(); got != status || !strings.Contains(h.stderr.String(), message) {
@@ -126,23 +126,23 @@ func TestLock_RunsCommand(t *testing.T) {
 
 	c.dht("put", "k", "data")
 	if out := c.exits(4, "lock", "k", "--wait", "0", "--", "true"); !strings.Contains(out, "never expires") {
-		t.Errorf("it prints %q", out)
+		t.Errorf("got %q, want a note that the key never expires", out)
 	}
 	if got := c.dht("get", "k"); got != "data" {
-		t.Errorf("the value is %q", got)
+		t.Errorf("the value is %q, want data", got)
 	}
 
 	h := c.hold(`trap 'exit 9' TERM; trap 'echo usr1 >> log' USR1; echo first >> log; while :; do sleep 0.05; done`)
 	if out := c.exits(4, "lock", lockKey, "--wait", "300ms", "--", "true"); !strings.Contains(out,
 		fmt.Sprint("held by process ", h.cmd.Process.Pid)) {
-		t.Errorf("it prints %q", out)
+		t.Errorf("got %q, want the holder's process ID", out)
 	}
 	h.signal(syscall.SIGUSR1)
 	if !eventually(func() bool { return strings.Contains(c.file("log"), "usr1") }) {
 		t.Error("SIGUSR1 is not passed on")
 	}
 	h.signal(syscall.SIGTERM)
-	h.ends(9, "")
+	h.wantExit(9, "")
 	c.exits(3, "get", lockKey)
 }
 
@@ -161,7 +161,7 @@ func TestLock_MutualExclusion(t *testing.T) {
 	wg.Wait()
 	tokens := strings.Fields(c.file("tokens"))
 	if !slices.IsSorted(tokens) || len(slices.Compact(tokens)) != contenders*rounds {
-		t.Errorf("the tokens are %q", tokens)
+		t.Errorf("the tokens are %q, want one for each run, in increasing order", tokens)
 	}
 }
 
@@ -177,9 +177,9 @@ func TestLock_HolderIsStopped(t *testing.T) {
 	h.takeOver()
 	h.dht("put", lockKey, "someone else")
 	h.signal(syscall.SIGCONT)
-	h.ends(5, "lost the lock")
+	h.wantExit(5, "lost the lock")
 	if got := h.dht("get", lockKey); got != "someone else" {
-		t.Errorf("the value is %q", got)
+		t.Errorf("the value is %q, want someone else", got)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestLock_StopsDescendants(t *testing.T) {
 		out := c.exits(0, "lock", "k", "--", "sh", "-c", `timeout 600 sh -c 'touch step; sleep 600' &
 			setsid sh -c 'touch daemon; while test -e daemon; do sleep 0.05; done; echo alive > log' > /dev/null 2>&1 &
 			until test -e daemon -a -e step; do sleep 0.05; done`)
-		_ = os.Remove(filepath.Join(c.folder, "daemon"))
+		_ = os.Remove(filepath.Join(c.dir, "daemon"))
 		if !strings.Contains(out, "in another session") || !eventually(func() bool { return c.file("log") != "" }) {
 			t.Errorf("the daemon was stopped or not named: %q", out)
 		}
@@ -220,7 +220,7 @@ func TestLock_NodeIsKilled(t *testing.T) {
 	_ = c.nodes["android"].Process.Kill()
 	_ = c.nodes["android"].Wait()
 	delete(c.nodes, "android")
-	h.ends(5, "not renewed in time")
+	h.wantExit(5, "not renewed in time")
 	if log := c.file("log"); strings.Count(log, "term\n") != 1 {
 		t.Errorf("the command logged %q, want one SIGTERM", log)
 	}
@@ -230,9 +230,9 @@ func TestLock_NodeIsKilled(t *testing.T) {
 func TestLock_IsTakenAway(t *testing.T) {
 	h := newLockCluster(t).hold(stubborn)
 	h.dht("put", lockKey, "someone else")
-	h.ends(4, "lost the lock")
+	h.wantExit(4, "lost the lock")
 	if got := h.dht("get", lockKey); got != "someone else" {
-		t.Errorf("the value is %q", got)
+		t.Errorf("the value is %q, want someone else", got)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestLock_HolderIsCutOff(t *testing.T) {
 	h := c.hold(stubborn, "-s", "nats://"+link.addr, "--timeout", "1s")
 	link.cut.Store(true)
 	h.takeOver()
-	h.ends(5, "not renewed in time")
+	h.wantExit(5, "not renewed in time")
 }
 
 // TestLock_UnknownOutcome loses the replies to the write that takes the lock, and to one that renews it.
@@ -332,25 +332,25 @@ func TestLock_UnknownOutcome(t *testing.T) {
 	if !eventually(func() bool { return c.dht("get", lockKey, "--json") != before }) {
 		t.Error("the lock is no longer renewed")
 	}
-	if err := os.WriteFile(filepath.Join(c.folder, "done"), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(c.dir, "done"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.ends(0, "")
+	h.wantExit(0, "")
 	c.exits(3, "get", lockKey)
 }
 
 // TestLock_Terminal checks that the command can read the terminal, is not suspended, and gives the terminal back.
 func TestLock_Terminal(t *testing.T) {
 	c := newLockCluster(t)
-	s := c.at("NO_COLOR=1", "lock", "outer", "--", "sh", "-c",
+	s := c.startInTerminal("NO_COLOR=1", "lock", "outer", "--", "sh", "-c",
 		`read z; dht lock k -- sh -c 'read a; echo "got $a"; read b; echo "got $b"'; read c; echo "then $c"; exec cat`)
-	s.types("zero\rone\r")
+	s.typeKeys("zero\rone\r")
 	s.expect("got one")
-	s.types("\x1atwo\r") // Ctrl-Z
+	s.typeKeys("\x1atwo\r") // Ctrl-Z
 	s.expect("got two")
-	s.types("three\r")
+	s.typeKeys("three\r")
 	s.expect("then three")
-	s.types("\x03")
-	s.ends(128 + int(syscall.SIGINT))
+	s.typeKeys("\x03")
+	s.wantExit(128 + int(syscall.SIGINT))
 	c.exits(3, "get", "outer")
 }

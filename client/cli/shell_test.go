@@ -16,8 +16,7 @@ import (
 	"github.com/creack/pty"
 )
 
-// TestShell holds a real dht shell at a real terminal to what a person expects of
-// a prompt.
+// TestShell drives a real dht shell through a pseudo-terminal.
 func TestShell(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -31,73 +30,73 @@ func TestShell(t *testing.T) {
 	s := c.shell("three: 3 nodes, all up.  Type help")
 	t.Logf("prompt after %v", time.Since(began))
 
-	s.editsLines()
-	s.types("put secret topsecret\r") // its value is not kept
+	s.checkLineEditing()
+	s.typeKeys("put secret topsecret\r") // the history omits the value
 	s.expect("stored on", "three> ")
-	s.types(" get secret\r") // begins with a blank: not kept
+	s.typeKeys(" get secret\r") // a leading space keeps it out of the history
 	s.expect("topsecret", "three> ")
-	s.types("monitor\r")
+	s.typeKeys("monitor\r")
 	s.expect("watching dht.>")
-	s.types("\x03") // ends the command, not the shell
+	s.typeKeys("\x03") // ends the command, not the shell
 	s.expect("three> ")
-	s.types("exlpain greeting\r")
+	s.typeKeys("exlpain greeting\r")
 	s.expect(`unknown command "exlpain": did you mean explain?`, "three> ")
-	s.types("\x04") // Ctrl-D
-	s.ends(0)
-	c.holdsHistory("explain greeting\nget 'greek fire'\nkeys --node mac\nget 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
+	s.typeKeys("\x04") // Ctrl-D
+	s.wantExit(0)
+	c.wantHistory("explain greeting\nget 'greek fire'\nkeys --node mac\nget 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
 
 	s = c.shell("all up")
-	s.types("\x1b[A\x1b[A") // of the shell before
+	s.typeKeys("\x1b[A\x1b[A") // the history of the previous shell
 	s.expect("put secret")
-	s.types("\x15") // Ctrl-U
+	s.typeKeys("\x15") // Ctrl-U
 	c.stop("linux")
-	s.types("status --timeout 500ms\r")
+	s.typeKeys("status --timeout 500ms\r")
 	s.expect("down", "three> ")
-	s.types("get greeting\r") // android's
+	s.typeKeys("get greeting\r") // a key of android
 	s.expect("hello\r\n", "three> ")
-	s.types("exit\r")
-	s.ends(0)
+	s.typeKeys("exit\r")
+	s.wantExit(0)
 
 	s = c.shell("3 nodes, no answer from linux")
 	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	s.ends(130)
+	s.wantExit(130)
 }
 
-// editsLines completes and brings back lines with the keys that a person uses.
-func (s *terminal) editsLines() {
+// checkLineEditing checks tab completion and the history keys.
+func (s *terminal) checkLineEditing() {
 	s.t.Helper()
-	s.types("exp\t") // verbs
+	s.typeKeys("exp\t") // commands
 	s.expect("explain ")
-	s.types("greeti")
-	s.completes("explain greeting ") // keys
-	s.types("\r")
+	s.typeKeys("greeti")
+	s.wantCompletion("explain greeting ") // keys
+	s.typeKeys("\r")
 	s.expect("The key greeting has these hashes")
 	s.expect("three> ")
-	s.types("get gr")
-	s.completes("get 'gree") // what they have in common
-	s.types("\t")            // all
+	s.typeKeys("get gr")
+	s.wantCompletion("get 'gree") // the common prefix
+	s.typeKeys("\t")              // lists all candidates
 	s.expect("'greek fire'", "'greeting'")
-	s.types("\x03") // Ctrl-C drops the line
+	s.typeKeys("\x03") // Ctrl-C drops the line
 	s.expect("^C", "three> ")
-	s.types("get 'greek")
-	s.completes("get 'greek fire' ")
-	s.types("\r")
+	s.typeKeys("get 'greek")
+	s.wantCompletion("get 'greek fire' ")
+	s.typeKeys("\r")
 	s.expect("hot\r\n", "three> ")
-	s.types("keys --no\t") // flags
+	s.typeKeys("keys --no\t") // flags
 	s.expect("keys --node ")
-	s.types("ma")
-	s.completes("keys --node mac ") // nodes
-	s.types("\r")
+	s.typeKeys("ma")
+	s.wantCompletion("keys --node mac ") // nodes
+	s.typeKeys("\r")
 	s.expect("three> ")
-	s.types("\x1b[A\x1b[A\r") // up, up
+	s.typeKeys("\x1b[A\x1b[A\r") // up, up
 	s.expect("hot\r\n", "three> ")
-	s.types("\x12explain\r") // Ctrl-R
+	s.typeKeys("\x12explain\r") // Ctrl-R
 	s.expect("The key greeting has these hashes", "three> ")
 }
 
-// TestShell_OverTCP runs a script through one node, with no bus to go over.
+// TestShell_OverTCP runs a script through one node, without access to the bus.
 func TestShell_OverTCP(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -112,39 +111,38 @@ func TestShell_OverTCP(t *testing.T) {
 	}
 }
 
-// workplace is a folder with dht in it, a cluster file on free ports, and an
-// environment that keeps everything else there too.
-type workplace struct {
-	t      *testing.T
-	folder string
-	env    []string
-	ports  *strings.Replacer // the built-in file's ports by this test's
+// workspace is a directory with dht and a cluster file on free ports, and an environment that keeps all state there.
+type workspace struct {
+	t     *testing.T
+	dir   string
+	env   []string
+	ports *strings.Replacer // maps the ports of the built-in cluster file to this test's
 }
 
-func newWorkplace(t *testing.T) *workplace {
+func newWorkspace(t *testing.T) *workspace {
 	t.Helper()
-	folder := t.TempDir()
-	config, ports := clusterFiles(t, folder)
+	dir := t.TempDir()
+	config, ports := clusterFiles(t, dir)
 	self, err := os.Executable()
 	if err == nil {
-		err = os.Symlink(self, filepath.Join(folder, "dht"))
+		err = os.Symlink(self, filepath.Join(dir, "dht"))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &workplace{t, folder, append(os.Environ(), "DHT_CONFIG="+config,
-		"PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"),
-		"XDG_DATA_HOME="+filepath.Join(folder, "data"), "XDG_STATE_HOME="+filepath.Join(folder, "state"),
+	return &workspace{t, dir, append(os.Environ(), "DHT_CONFIG="+config,
+		"PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"),
+		"XDG_DATA_HOME="+filepath.Join(dir, "data"), "XDG_STATE_HOME="+filepath.Join(dir, "state"),
 		"TERM=xterm", "NO_COLOR=", "GORACE=atexit_sleep_ms=0"), ports}
 }
 
-func (w *workplace) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(filepath.Join(w.folder, "dht"), args...)
-	cmd.Dir, cmd.Env = w.folder, w.env
+func (w *workspace) command(args ...string) *exec.Cmd {
+	cmd := exec.Command(filepath.Join(w.dir, "dht"), args...)
+	cmd.Dir, cmd.Env = w.dir, w.env
 	return cmd
 }
 
-func (w *workplace) dht(args ...string) string {
+func (w *workspace) dht(args ...string) string {
 	w.t.Helper()
 	out, err := w.command(args...).CombinedOutput()
 	if err != nil {
@@ -154,7 +152,7 @@ func (w *workplace) dht(args ...string) string {
 }
 
 // ready waits until all three nodes are up.
-func (w *workplace) ready() {
+func (w *workspace) ready() {
 	w.t.Helper()
 	var status []byte
 	if !eventually(func() bool {
@@ -165,15 +163,15 @@ func (w *workplace) ready() {
 	}
 }
 
-// clusterProcess is three nodes, a process each.
+// clusterProcess is a cluster of three nodes, each in its own process.
 type clusterProcess struct {
-	*workplace
+	*workspace
 	nodes map[string]*exec.Cmd
 }
 
 func newClusterProcess(t *testing.T) *clusterProcess {
 	t.Helper()
-	c := &clusterProcess{newWorkplace(t), map[string]*exec.Cmd{}}
+	c := &clusterProcess{newWorkspace(t), map[string]*exec.Cmd{}}
 	needs.PrintLogFiles(t)
 	for _, name := range []string{"linux", "mac", "android"} {
 		log := needs.LogFile(t, name)
@@ -202,9 +200,9 @@ func (c *clusterProcess) stop(node string) {
 	}
 }
 
-func (c *clusterProcess) holdsHistory(want string) {
+func (c *clusterProcess) wantHistory(want string) {
 	c.t.Helper()
-	path := filepath.Join(c.folder, "state", "dht", "history")
+	path := filepath.Join(c.dir, "state", "dht", "history")
 	got, err := os.ReadFile(path)
 	if err != nil || string(got) != want {
 		c.t.Errorf("history is\n%s\n%v, want\n%s", got, err, want)
@@ -214,36 +212,36 @@ func (c *clusterProcess) holdsHistory(want string) {
 	}
 }
 
-// shell is a dht shell that greets so. On a machine that has much to do it may
-// know too little when it greets.
+// shell starts a dht shell that prints the given greeting. It retries, because on a busy machine the shell may greet
+// before all nodes have answered.
 func (c *clusterProcess) shell(greeting string) *terminal {
 	c.t.Helper()
 	for limit := time.Now().Add(30 * time.Second); ; {
-		s := c.at("NO_COLOR=1", "shell")
+		s := c.startInTerminal("NO_COLOR=1", "shell")
 		s.expect("Type help", "> ")
 		if strings.Contains(s.all, greeting) {
 			return s
 		}
-		s.types(" exit\r") // begins with a blank: not kept
-		s.ends(0)
+		s.typeKeys(" exit\r") // a leading space keeps it out of the history
+		s.wantExit(0)
 		if time.Now().After(limit) {
-			c.t.Fatalf("it greets %q, want %q", s.all, greeting)
+			c.t.Fatalf("the greeting is %q, want %q", s.all, greeting)
 		}
 	}
 }
 
-// terminal is a program at a pseudo-terminal of 80 columns.
+// terminal is a program running in a pseudo-terminal of 80 columns.
 type terminal struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	tty    *os.File
 	output chan string
-	shown  string // since what was expected last
+	unread string // =
 	all    string
 }
 
-// at starts a command at a terminal.
-func (w *workplace) at(env string, args ...string) *terminal {
+// startInTerminal starts a command in a pseudo-terminal.
+func (w *workspace) startInTerminal(env string, args ...string) *terminal {
 	w.t.Helper()
 	s := &terminal{t: w.t, cmd: w.command(args...), output: make(chan string)}
 	s.cmd.Env = append(w.env, env)
@@ -255,7 +253,7 @@ func (w *workplace) at(env string, args ...string) *terminal {
 		defer close(s.output)
 		for buffer := make([]byte, 4096); ; {
 			n, err := s.tty.Read(buffer)
-			if err != nil { // the program has ended
+			if err != nil { // the program has exited
 				return
 			}
 			s.output <- string(buffer[:n])
@@ -264,24 +262,24 @@ func (w *workplace) at(env string, args ...string) *terminal {
 	return s
 }
 
-func (s *terminal) types(keys string) {
+func (s *terminal) typeKeys(keys string) {
 	s.t.Helper()
 	if _, err := s.tty.WriteString(keys); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// completes presses Tab until text is shown: it offers nothing when nodes take
-// too long to answer, as they may on a machine that is busy.
-func (s *terminal) completes(text string) {
+// wantCompletion presses Tab until text is shown. Completion offers nothing if the nodes answer too slowly, as they may
+// on a busy machine.
+func (s *terminal) wantCompletion(text string) {
 	s.t.Helper()
 	for range 20 {
-		s.types("\t")
+		s.typeKeys("\t")
 		if s.shows(text, time.After(time.Second)) {
 			return
 		}
 	}
-	s.t.Fatalf("not completed to %q: %q", text, s.shown)
+	s.t.Fatalf("not completed to %q: %q", text, s.unread)
 }
 
 // expect waits until each text is shown, in this order.
@@ -290,7 +288,7 @@ func (s *terminal) expect(texts ...string) {
 	limit := time.After(20 * time.Second)
 	for _, text := range texts {
 		if !s.shows(text, limit) {
-			s.t.Fatalf("no %q in %q", text, s.shown)
+			s.t.Fatalf("no %q in %q", text, s.unread)
 		}
 	}
 }
@@ -298,23 +296,23 @@ func (s *terminal) expect(texts ...string) {
 // shows reports whether text is shown before limit.
 func (s *terminal) shows(text string, limit <-chan time.Time) bool {
 	s.t.Helper()
-	for !strings.Contains(s.shown, text) {
+	for !strings.Contains(s.unread, text) {
 		select {
 		case more, ok := <-s.output:
 			if !ok {
-				s.t.Fatalf("it ended, without %q: %q", text, s.shown)
+				s.t.Fatalf("the program exited without printing %q: %q", text, s.unread)
 			}
-			s.shown += more
+			s.unread += more
 			s.all += more
 		case <-limit:
 			return false
 		}
 	}
-	s.shown = s.shown[strings.Index(s.shown, text)+len(text):]
+	s.unread = s.unread[strings.Index(s.unread, text)+len(text):]
 	return true
 }
 
-func (s *terminal) ends(status int) {
+func (s *terminal) wantExit(status int) {
 	s.t.Helper()
 	for more := range s.output {
 		s.all += more

@@ -11,8 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// TestTerminal_Looks runs what draws bars at a terminal of 80 columns, with and
-// without colours.
+// TestTerminal_Looks runs the commands that draw bars in a terminal of 80 columns, with and without colours.
 func TestTerminal_Looks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -20,11 +19,11 @@ func TestTerminal_Looks(t *testing.T) {
 	t.Parallel()
 	c := newClusterProcess(t)
 	for _, args := range [][]string{{"rules"}, {"scatter", "--count", "200"}, {"demo"}} {
-		plain := c.shows("NO_COLOR=1", args...)
+		plain := c.terminalOutput("NO_COLOR=1", args...)
 		if strings.Contains(plain, "\x1b[3") || strings.Contains(plain, "\x1b[1m") {
-			t.Errorf("dht %v colours in spite of NO_COLOR: %q", args, plain)
+			t.Errorf("dht %v uses colours despite NO_COLOR: %q", args, plain)
 		}
-		if coloured := c.shows("NO_COLOR=", args...); !strings.Contains(coloured, "\x1b[32m█") {
+		if coloured := c.terminalOutput("NO_COLOR=", args...); !strings.Contains(coloured, "\x1b[32m█") {
 			t.Errorf("dht %v has no green bar at a terminal: %q", args, coloured)
 		}
 		table, _, _ := strings.Cut(plain[strings.Index(plain, "NODE "):], "\r\n\r\n")
@@ -39,31 +38,31 @@ func TestTerminal_Looks(t *testing.T) {
 	}
 }
 
-// TestTerminal_Logs holds that a node at a terminal logs for people.
+// TestTerminal_Logs checks that a node logs readable text when it runs in a terminal.
 func TestTerminal_Logs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")
 	}
-	w := newWorkplace(t)
-	node := w.at("NO_COLOR=1", "node", "linux")
+	w := newWorkspace(t)
+	node := w.startInTerminal("NO_COLOR=1", "node", "linux")
 	node.expect("ready")
-	node.types("\x03")
-	node.ends(0)
+	node.typeKeys("\x03")
+	node.wantExit(0)
 	if !regexp.MustCompile(`(?m)^\d\d:\d\d:\d\d INF ready node=linux rule="md5 % 2 == 0" data=\S+/linux`).MatchString(node.all) {
-		t.Errorf("it logs %q", node.all)
+		t.Errorf("the log is %q, want a text line for ready", node.all)
 	}
 }
 
-// shows is what a command prints at a terminal.
-func (w *workplace) shows(env string, args ...string) string {
+// terminalOutput returns what a command prints in a terminal.
+func (w *workspace) terminalOutput(env string, args ...string) string {
 	w.t.Helper()
-	s := w.at(env, args...)
-	s.ends(0)
+	s := w.startInTerminal(env, args...)
+	s.wantExit(0)
 	return s.all
 }
 
-// TestTerminal_Values holds that a value is shown to a person, not obeyed by the
-// terminal; a pipe gets its bytes.
+// TestTerminal_Values checks that control characters in a value are escaped for a terminal, and passed unchanged to a
+// pipe.
 func TestTerminal_Values(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -72,19 +71,19 @@ func TestTerminal_Values(t *testing.T) {
 	c := newClusterProcess(t)
 	const value = "one\n\ttwo\x1b]0;title\a\xff\r\n"
 	c.dht("put", "odd", value)
-	if got := c.shows("NO_COLOR=1", "get", "odd"); !strings.Contains(got, "one\r\n\ttwo\\x1b]0;title\\a\\xff\\r\r\n\r\n") || strings.Contains(got, "\x1b") {
-		t.Errorf("it shows %q", got)
+	if got := c.terminalOutput("NO_COLOR=1", "get", "odd"); !strings.Contains(got, "one\r\n\ttwo\\x1b]0;title\\a\\xff\\r\r\n\r\n") || strings.Contains(got, "\x1b") {
+		t.Errorf("the terminal got %q, want escaped controls", got)
 	}
 	if got := c.dht("get", "odd"); got != value {
-		t.Errorf("a pipe gets %q", got)
+		t.Errorf("a pipe got %q, want the exact value", got)
 	}
 	c.dht("put", "even", "one\n\ttwo")
-	if got := c.shows("NO_COLOR=1", "get", "even"); got != "one\r\n\ttwo\r\n" {
-		t.Errorf("it shows %q", got)
+	if got := c.terminalOutput("NO_COLOR=1", "get", "even"); got != "one\r\n\ttwo\r\n" {
+		t.Errorf("the terminal got %q, want the newline and tab unescaped", got)
 	}
 }
 
-// TestTerminal_Dump holds that lines are not mixed with how many there were.
+// TestTerminal_Dump checks that the lines of a dump are not mixed with its progress count.
 func TestTerminal_Dump(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -93,16 +92,15 @@ func TestTerminal_Dump(t *testing.T) {
 	c := newClusterProcess(t)
 	c.dht("put", "a", "1")
 	c.dht("put", "b", "2")
-	got := c.shows("NO_COLOR=1", "dump")
+	got := c.terminalOutput("NO_COLOR=1", "dump")
 	if lines := strings.Split(got, "\r\n"); len(lines) != 3 || !strings.HasPrefix(lines[0], "{") ||
 		!strings.HasPrefix(lines[1], "{") {
-		t.Errorf("it shows %q", got)
+		t.Errorf("got %q, want two JSON lines", got)
 	}
 }
 
-// TestTerminal_PutWaitsForNobody holds that a put without a value says what to
-// do, and never takes nothing for a value.
-func TestTerminal_PutWaitsForNobody(t *testing.T) {
+// TestTerminal_PutWithoutValue checks that a put without a value explains what to do, and never stores empty input.
+func TestTerminal_PutWithoutValue(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -110,22 +108,22 @@ func TestTerminal_PutWaitsForNobody(t *testing.T) {
 	c := newClusterProcess(t)
 	c.dht("put", "k", "kept")
 	for _, flag := range []string{"--json", "-q"} {
-		s := c.at("NO_COLOR=1", "put", "k", flag)
-		s.ends(2)
+		s := c.startInTerminal("NO_COLOR=1", "put", "k", flag)
+		s.wantExit(2)
 		if !strings.Contains(s.all, "write the value after the key") {
-			t.Errorf("put k %s says %q", flag, s.all)
+			t.Errorf("put k %s printed %q, want advice to give a value", flag, s.all)
 		}
 	}
-	s := c.at("NO_COLOR=1", "put", "k")
+	s := c.startInTerminal("NO_COLOR=1", "put", "k")
 	s.expect("reading the value from the terminal; press Ctrl-D to finish")
-	s.types("\x04")
-	s.ends(2)
+	s.typeKeys("\x04")
+	s.wantExit(2)
 	if got := c.dht("get", "k"); got != "kept" {
-		t.Errorf("k is %q", got)
+		t.Errorf("k is %q, want kept", got)
 	}
 }
 
-// TestTerminal_DeleteAsks holds that a prefix is deleted only by a yes.
+// TestTerminal_DeleteAsks checks that a prefix is deleted only after confirmation.
 func TestTerminal_DeleteAsks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -135,57 +133,57 @@ func TestTerminal_DeleteAsks(t *testing.T) {
 	c.dht("put", "user/a", "1")
 	c.dht("put", "user/b", "2")
 	for answer, status := range map[string]int{"\r": 4, "n\r": 4, "\x04": 4, "yes, but\r": 4} {
-		s := c.at("NO_COLOR=1", "delete", "--prefix", "user/")
+		s := c.startInTerminal("NO_COLOR=1", "delete", "--prefix", "user/")
 		s.expect("delete 2 keys, from user/a to user/b? [y/N]")
-		s.types(answer)
-		s.ends(status)
+		s.typeKeys(answer)
+		s.wantExit(status)
 	}
 	if got := c.dht("get", "user/a"); got != "1" {
-		t.Errorf("it is %q", got)
+		t.Errorf("user/a is %q, want 1", got)
 	}
-	s := c.at("NO_COLOR=1", "delete", "--prefix", "user/")
+	s := c.startInTerminal("NO_COLOR=1", "delete", "--prefix", "user/")
 	s.expect("[y/N]")
-	s.types("\x03")
-	s.ends(130)
-	s = c.at("NO_COLOR=1", "delete", "--prefix", "user/")
+	s.typeKeys("\x03")
+	s.wantExit(130)
+	s = c.startInTerminal("NO_COLOR=1", "delete", "--prefix", "user/")
 	s.expect("[y/N]")
-	s.types("Y\r")
-	s.ends(0)
+	s.typeKeys("Y\r")
+	s.wantExit(0)
 	if got := c.dht("keys"); got != "no keys\n" {
-		t.Errorf("there is still %s", got)
+		t.Errorf("keys remain after the delete: %s", got)
 	}
 }
 
-// TestTerminal_ApplyAsks holds that a change which others have made is undone only by a yes of its own.
+// TestTerminal_ApplyAsks checks that undoing someone else's change needs a separate confirmation.
 func TestTerminal_ApplyAsks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newClusterProcess(t)
-	first := filepath.Join(c.folder, "first.toml")
+	first := filepath.Join(c.dir, "first.toml")
 	if err := os.WriteFile(first, []byte(c.dht("rules", "--live")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	changed := strings.Replace(c.dht("rules", "--live"), "sha1 % 3 == 0", "sha1 % 4 == 0", 1)
-	second := filepath.Join(c.folder, "second.toml")
+	second := filepath.Join(c.dir, "second.toml")
 	if err := os.WriteFile(second, []byte(changed), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c.dht("apply", second, "--yes")
-	s := c.at("NO_COLOR=1", "apply", first)
+	s := c.startInTerminal("NO_COLOR=1", "apply", first)
 	s.expect("the rule of mac became sha1 % 4 == 0 at epoch 2")
 	s.expect("undo it? [y/N]")
-	s.types("\r")
-	s.ends(4)
-	s = c.at("NO_COLOR=1", "apply", first)
+	s.typeKeys("\r")
+	s.wantExit(4)
+	s = c.startInTerminal("NO_COLOR=1", "apply", first)
 	s.expect("undo it? [y/N]")
-	s.types("y\r")
+	s.typeKeys("y\r")
 	s.expect("change the cluster? [y/N]")
-	s.types("y\r")
-	s.ends(0)
+	s.typeKeys("y\r")
+	s.wantExit(0)
 	if got := c.dht("rules", "--live"); !strings.Contains(got, "epoch = 3\n") || !strings.Contains(got, "sha1 % 3 == 0") {
-		t.Errorf("in force is %s", got)
+		t.Errorf("the live cluster file is %s, want epoch 3 with the first rule", got)
 	}
 }
 
@@ -196,16 +194,16 @@ func TestTerminal_DrainAsksAboutRule(t *testing.T) {
 	t.Parallel()
 	c := newClusterProcess(t)
 	text := strings.NewReplacer("sha1 % 3 == 0", "nothing", "copies = 1", "copies = 2").Replace(c.dht("rules", "--live"))
-	file := filepath.Join(c.folder, "nothing.toml")
+	file := filepath.Join(c.dir, "nothing.toml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c.dht("apply", file, "--yes")
-	s := c.at("NO_COLOR=1", "drain", "linux")
+	s := c.startInTerminal("NO_COLOR=1", "drain", "linux")
 	s.expect("mac will store a copy of all keys although its rule is `nothing`")
 	s.expect("copy all keys to mac? [y/N]")
-	s.types("\r")
-	s.ends(4)
+	s.typeKeys("\r")
+	s.wantExit(4)
 	if got := c.dht("rules", "--live"); !strings.Contains(got, "epoch = 2\n") {
 		t.Errorf("the cluster has changed: %s", got)
 	}
@@ -222,10 +220,10 @@ func TestTerminal_EraseAsks(t *testing.T) {
 		if err := os.CopyFS(dir, os.DirFS(repository(t, "nodes/store/testdata/cluster/8b0147d"))); err != nil {
 			t.Fatal(err)
 		}
-		s := c.at("NO_COLOR=1", "fsck", "--erase", dir)
+		s := c.startInTerminal("NO_COLOR=1", "fsck", "--erase", dir)
 		s.expect("erase them? [y/N]")
-		s.types(answer)
-		s.ends(status)
+		s.typeKeys(answer)
+		s.wantExit(status)
 		if _, err := os.Stat(filepath.Join(dir, "history")); os.IsNotExist(err) != (status == 0) {
 			t.Errorf("the history after the answer %q: %v", answer, err)
 		}
@@ -241,11 +239,11 @@ func TestTerminal_InitAsks(t *testing.T) {
 	c := newClusterProcess(t)
 	for answer, want := range map[string]string{"\r": "copies = 2", "y\r": "copies = 1"} {
 		dir := t.TempDir()
-		s := c.at("XDG_CONFIG_HOME="+t.TempDir(), "init", "home", "linux=192.0.2.1", "phone", "--folder", dir)
+		s := c.startInTerminal("XDG_CONFIG_HOME="+t.TempDir(), "init", "home", "linux=192.0.2.1", "phone", "--folder", dir)
 		s.expect("every key is unavailable while")
 		s.expect("keep one copy instead of two? [y/N]")
-		s.types(answer)
-		s.ends(0)
+		s.typeKeys(answer)
+		s.wantExit(0)
 		if text, err := os.ReadFile(filepath.Join(dir, "cluster.toml")); !strings.Contains(string(text), want) {
 			t.Errorf("after the answer %q the file lacks %q: %v", answer, want, err)
 		}

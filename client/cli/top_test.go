@@ -11,9 +11,8 @@ import (
 	"github.com/creack/pty"
 )
 
-// TestTop holds a real dht top at a real terminal to what shows only there: it
-// draws, a node that is killed strikes, a new size is taken, and the terminal is
-// given back. Only what changes is sent to a terminal.
+// TestTop runs a real dht top in a pseudo-terminal. It must draw, highlight a killed node, adapt to a new size and
+// restore the terminal. The terminal receives only what has changed.
 func TestTop(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -21,36 +20,36 @@ func TestTop(t *testing.T) {
 	t.Parallel()
 	c := newClusterProcess(t)
 	c.dht("put", "greeting", "hello")
-	s := c.at("TERM=xterm-256color", "top", "--every", "200ms")
+	s := c.startInTerminal("TERM=xterm-256color", "top", "--every", "200ms")
 	s.expect("\x1b[?1049h")
-	s.draws(80, "epoch 1", "3 of 3 nodes up", "All is well.", "NODE", "linux", "md5 % 2 == 0", "android", "── ")
+	s.awaitDrawn(80, "epoch 1", "3 of 3 nodes up", "All is well.", "NODE", "linux", "md5 % 2 == 0", "android", "── ")
 	c.kill("mac")
 	s.expect("\x1b[31m", "keys stored only there are unavailable.", "down for")
-	s.types("/mac\r")
+	s.typeKeys("/mac\r")
 	s.expect("(1 of 3)")
-	s.draws(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE", "sha1 % 3 == 0", "down for")
-	s.types("q")
-	s.ends(0)
-	for _, restored := range []string{"\x1b[?1049l", "\x1b[?25h"} { // the screen before, the cursor
+	s.awaitDrawn(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE", "sha1 % 3 == 0", "down for")
+	s.typeKeys("q")
+	s.wantExit(0)
+	for _, restored := range []string{"\x1b[?1049l", "\x1b[?25h"} { // the previous screen and the cursor
 		if !strings.Contains(s.all, restored) {
 			t.Errorf("no %q in %q", restored, s.all)
 		}
 	}
 }
 
-func TestTop_NobodyAnswers(t *testing.T) {
-	w := newWorkplace(t)
-	s := w.at("NO_COLOR=yes", "top", "--every", "200ms")
+func TestTop_NoServer(t *testing.T) {
+	w := newWorkspace(t)
+	s := w.startInTerminal("NO_COLOR=yes", "top", "--every", "200ms")
 	s.expect("Trying again: no answer from any NATS server")
-	s.types("\x03")
-	s.ends(0)
+	s.typeKeys("\x03")
+	s.wantExit(0)
 	if strings.Contains(s.all, "\x1b[31m") {
-		t.Errorf("colours in spite of NO_COLOR: %q", s.all)
+		t.Errorf("colours despite NO_COLOR: %q", s.all)
 	}
 }
 
 func TestTop_WithoutTerminal(t *testing.T) {
-	w := newWorkplace(t)
+	w := newWorkspace(t)
 	for _, args := range [][]string{{"top"}, {"top", "--json"}} {
 		cmd := w.command(args...)
 		out, _ := cmd.CombinedOutput()
@@ -60,24 +59,24 @@ func TestTop_WithoutTerminal(t *testing.T) {
 	}
 }
 
-// draws gives the terminal another size, for which all is drawn again, until the texts stand
-// there in this order: a dht top that begins before it has heard all nodes draws these later.
-func (s *terminal) draws(columns uint16, texts ...string) {
+// awaitDrawn resizes the terminal, which forces a full redraw, until the texts appear in this order. If top starts
+// before all nodes have answered, it draws some of them later.
+func (s *terminal) awaitDrawn(columns uint16, texts ...string) {
 	s.t.Helper()
 	for try := range uint16(20) {
 		if err := pty.Setsize(s.tty, &pty.Winsize{Rows: 25 + try%2, Cols: columns}); err != nil {
 			s.t.Fatal(err)
 		}
-		s.shown = ""
+		s.unread = ""
 		limit := time.After(time.Second)
 		if !slices.ContainsFunc(texts, func(text string) bool { return !s.shows(text, limit) }) {
 			return
 		}
 	}
-	s.t.Fatalf("not drawn: %q, but %q", texts, s.shown)
+	s.t.Fatalf("%q was not drawn; got %q", texts, s.unread)
 }
 
-// kill ends a node without a word.
+// kill stops a node with SIGKILL.
 func (c *clusterProcess) kill(node string) {
 	c.t.Helper()
 	cmd := c.nodes[node]

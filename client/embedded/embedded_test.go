@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// alone is a cluster of one node with all its addresses.
-func alone(t *testing.T) *configs.Config {
+// oneNode returns the configuration of a one-node cluster with all listeners.
+func oneNode(t *testing.T) *configs.Config {
 	return &configs.Config{Name: "app", Nodes: []configs.Node{{Name: "a", Rule: "otherwise", Data: t.TempDir(),
 		Bus: needs.Addr(t), TCP: needs.Addr(t), HTTP: needs.Addr(t)}}}
 }
@@ -72,7 +72,7 @@ func TestStart_KeepsDataAcrossRestarts(t *testing.T) {
 		"no NATS":       func(c *configs.Config) { c.Nodes[0].Bus = "" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := alone(t)
+			c := oneNode(t)
 			change(c)
 			for run := range int64(2) {
 				n := start(t, embedded.Options{Config: c})
@@ -130,7 +130,7 @@ func TestStart_RejectsBadOptions(t *testing.T) {
 		"bad rule":          func(o *embedded.Options) { o.Config.Nodes[0].Rule = "sometimes" },
 		"users without TLS": func(o *embedded.Options) { o.Config.Users = "users.toml" },
 	} {
-		o := embedded.Options{Config: alone(t)}
+		o := embedded.Options{Config: oneNode(t)}
 		change(&o)
 		if _, err := embedded.Start(t.Context(), o); !errors.Is(err, events.ErrConfig) {
 			t.Errorf("%s: %v", name, err)

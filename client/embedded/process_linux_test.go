@@ -41,7 +41,7 @@ func TestStart_LeavesTheProcessAlone(t *testing.T) {
 	const variable = "DHT_TEST_SIGNAL"
 	signals := map[string]syscall.Signal{"TERM": syscall.SIGTERM, "none": 0}
 	if name := os.Getenv(variable); name != "" {
-		before, c := processState(t), alone(t)
+		before, c := processState(t), oneNode(t)
 		c.Nodes[0].Data = os.Getenv("DHT_TEST_DATA") // a killed process removes nothing
 		n := start(t, embedded.Options{Config: c})
 		wantCount(t, n.Client(), 1)

@@ -12,21 +12,21 @@ import (
 	"dht/events"
 )
 
-// bench feeds a correlator by hand: at is the time since the start.
-type bench struct {
+// harness feeds messages to a correlator. Times are milliseconds since start.
+type harness struct {
 	t          *testing.T
 	correlator *monitor.Correlator
 	subjects   events.Subjects
-	id         string // of requests and answers without a version: which names the others here
+	id         string // request ID for the next messages; if empty, their version is used
 	shown      []string
 	lost       int64
 }
 
 var start = time.UnixMilli(1_790_000_000_000)
 
-func newBench(t *testing.T, pattern string) *bench {
+func newHarness(t *testing.T, pattern string) *harness {
 	t.Helper()
-	b := &bench{t: t, subjects: events.NewSubjects("")}
+	b := &harness{t: t, subjects: events.NewSubjects("")}
 	f, err := monitor.NewFilter(b.subjects, pattern)
 	if err != nil {
 		t.Fatal(err)
@@ -38,15 +38,15 @@ func newBench(t *testing.T, pattern string) *bench {
 	return b
 }
 
-// leased lets nodes say that they publish their answers, long enough ago to be believed.
-func (b *bench) leased(names ...string) *bench {
+// leased reports that the nodes publish their answers, and have done so long enough to be relied on.
+func (b *harness) leased(names ...string) *harness {
 	for _, name := range names {
 		b.correlator.Leased(events.Info{Node: name, Cluster: events.Cluster{Nodes: []events.Member{{Name: "linux"}, {Name: "mac"}, {Name: "android"}}}}, start.Add(-time.Second))
 	}
 	return b
 }
 
-func (b *bench) request(ms int, node string, op events.Op, key string, v events.Version) {
+func (b *harness) request(ms int, node string, op events.Op, key string, v events.Version) {
 	subject := b.subjects.Broadcast(op)
 	if node != "" {
 		subject = b.subjects.Node(node, op)
@@ -54,34 +54,34 @@ func (b *bench) request(ms int, node string, op events.Op, key string, v events.
 	b.correlator.Add(monitor.Sight{Time: at(ms), Subject: subject, ID: b.idOf(v), Op: op, Node: node, Key: []byte(key), Version: v, Bytes: 5})
 }
 
-func (b *bench) answer(ms int, node string, op events.Op, key string, s events.Status, v events.Version) {
+func (b *harness) answer(ms int, node string, op events.Op, key string, s events.Status, v events.Version) {
 	b.event(ms, events.Event{Type: events.EventAnswer, Node: node, Op: op, Key: []byte(key), Status: s, Version: v, Took: time.Millisecond, Request: b.idOf(v)})
 }
 
-func (b *bench) idOf(v events.Version) []byte {
+func (b *harness) idOf(v events.Version) []byte {
 	if b.id != "" || v.IsZero() {
 		return []byte(b.id)
 	}
 	return v[:]
 }
 
-// of is the bench for what has that id.
-func (b *bench) of(id string) *bench {
+// withID sets the request ID for the next messages.
+func (b *harness) withID(id string) *harness {
 	b.id = id
 	return b
 }
 
-func (b *bench) event(ms int, e events.Event) {
+func (b *harness) event(ms int, e events.Event) {
 	b.correlator.Add(monitor.Sight{Time: at(ms), Subject: b.subjects.Event(e.Node, e.Type), Event: e})
 }
 
 func at(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
 
-// is compares what was shown since the last time.
-func (b *bench) is(want ...string) {
+// wantLines checks the lines shown since the last call.
+func (b *harness) wantLines(want ...string) {
 	b.t.Helper()
 	if !slices.Equal(b.shown, want) {
-		b.t.Errorf("shown:\n%s\nwant:\n%s", strings.Join(b.shown, "\n"), strings.Join(want, "\n"))
+		b.t.Errorf("got:\n%s\nwant:\n%s", strings.Join(b.shown, "\n"), strings.Join(want, "\n"))
 	}
 	b.shown = nil
 }
@@ -116,158 +116,157 @@ func versions(n int) (list []events.Version) {
 }
 
 const (
-	stored = events.StatusStored
-	no     = events.StatusNotStored
-	found  = events.StatusFound
+	stored    = events.StatusStored
+	notStored = events.StatusNotStored
+	found     = events.StatusFound
 )
 
-// Several owners answer a write and publish what they have stored: that is one line.
+// The answers and events of several owners for one write form a single line.
 func TestCorrelator_Copies(t *testing.T) {
 	v := versions(1)[0]
 	nodes := []string{"linux", "mac", "android"}
-	publish := func(b *bench) {
+	publish := func(b *harness) {
 		for _, node := range nodes {
 			b.event(3, events.Event{Type: events.EventPut, Node: node, Key: []byte("k"), Version: v})
 		}
 	}
-	b := newBench(t, "").leased(nodes...)
+	b := newHarness(t, "").leased(nodes...)
 	b.request(0, "", events.OpPut, "k", v)
 	b.answer(1, "linux", events.OpPut, "k", events.StatusLeft, v)
 	b.answer(1, "android", events.OpPut, "k", events.StatusLeft, v)
 	b.event(2, events.Event{Type: events.EventAnswer, Node: "mac", Op: events.OpPut, Key: []byte("k"), Status: stored,
 		Version: v, Owners: []string{"mac", "linux"}, Request: b.idOf(v)})
 	publish(b)
-	b.is("0 dht.put put k linux:stored mac:stored android:left 2ms")
-	b = newBench(t, "dht.event.*.put")
+	b.wantLines("0 dht.put put k linux:stored mac:stored android:left 2ms")
+	b = newHarness(t, "dht.event.*.put")
 	publish(b)
-	b.is("3 dht.event.linux.put put@linux k")
+	b.wantLines("3 dht.event.linux.put put@linux k")
 }
 
 func TestCorrelator_OneLineWhenAllHaveAnswered(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac", "android"), versions(1)[0]
+	b, v := newHarness(t, "").leased("linux", "mac", "android"), versions(1)[0]
 	b.request(0, "", events.OpPut, "k", v)
-	b.answer(1, "android", events.OpPut, "k", no, v)
+	b.answer(1, "android", events.OpPut, "k", notStored, v)
 	b.event(2, events.Event{Type: events.EventPut, Node: "linux", Key: []byte("k"), Version: v})
 	b.answer(2, "linux", events.OpPut, "k", stored, v)
-	b.is()
-	b.answer(3, "mac", events.OpPut, "k", no, v)
-	b.is("0 dht.put put k linux:stored mac:not-stored android:not-stored 3ms")
+	b.wantLines()
+	b.answer(3, "mac", events.OpPut, "k", notStored, v)
+	b.wantLines("0 dht.put put k linux:stored mac:not-stored android:not-stored 3ms")
 	b.correlator.Tick(at(2000))
-	b.is()
+	b.wantLines()
 }
 
 func TestCorrelator_ResentAndConcurrent(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac", "android"), versions(2)
+	b, v := newHarness(t, "").leased("linux", "mac", "android"), versions(2)
 	b.request(0, "", events.OpPut, "k", v[0])
 	b.request(1, "", events.OpPut, "k", v[1])
 	for _, node := range []string{"linux", "mac", "android"} {
 		b.answer(2, node, events.OpPut, "k", stored, v[1]) // the later one first
 	}
-	b.is("1 dht.put put k linux:stored mac:stored android:stored 1ms")
+	b.wantLines("1 dht.put put k linux:stored mac:stored android:stored 1ms")
 	b.request(3, "", events.OpPut, "k", v[0]) // sent again
 	for range 2 {
 		for _, node := range []string{"linux", "mac", "android"} {
 			b.answer(4, node, events.OpPut, "k", stored, v[0])
 		}
 	}
-	b.is("0 dht.put put k linux:stored mac:stored android:stored 4ms", "3 dht.put put k linux:stored mac:stored android:stored 1ms")
-	b.of("first").request(5, "", events.OpGet, "k", events.Version{})
-	b.of("second").request(6, "", events.OpGet, "k", events.Version{})
-	for ms, node := range []string{"mac", "linux", "android"} { // each the later one first
-		b.of("second").answer(10+ms, node, events.OpGet, "k", found, v[0])
-		b.of("first").answer(10+ms, node, events.OpGet, "k", no, v[0])
+	b.wantLines("0 dht.put put k linux:stored mac:stored android:stored 4ms", "3 dht.put put k linux:stored mac:stored android:stored 1ms")
+	b.withID("first").request(5, "", events.OpGet, "k", events.Version{})
+	b.withID("second").request(6, "", events.OpGet, "k", events.Version{})
+	for ms, node := range []string{"mac", "linux", "android"} { // each node answers the later request first
+		b.withID("second").answer(10+ms, node, events.OpGet, "k", found, v[0])
+		b.withID("first").answer(10+ms, node, events.OpGet, "k", notStored, v[0])
 	}
-	b.is("6 dht.get get k linux:found mac:found android:found 6ms", "5 dht.get get k linux:not-stored mac:not-stored android:not-stored 7ms")
+	b.wantLines("6 dht.get get k linux:found mac:found android:found 6ms", "5 dht.get get k linux:not-stored mac:not-stored android:not-stored 7ms")
 }
 
 func TestCorrelator_Silence(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac", "android"), versions(3)
+	b, v := newHarness(t, "").leased("linux", "mac", "android"), versions(3)
 	b.request(0, "", events.OpPut, "k", v[0])
 	b.answer(1, "linux", events.OpPut, "k", stored, v[0])
-	b.answer(1, "mac", events.OpPut, "k", no, v[0])
+	b.answer(1, "mac", events.OpPut, "k", notStored, v[0])
 	b.correlator.Tick(at(999))
-	b.is()
+	b.wantLines()
 	b.correlator.Tick(at(1000))
-	b.is("0 dht.put put k linux:stored mac:not-stored android:silent 1ms")
-	// Who has said goodbye is not waited for.
+	b.wantLines("0 dht.put put k linux:stored mac:not-stored android:silent 1ms")
+	// A node that has announced its shutdown is not waited for.
 	b.event(1100, events.Event{Type: events.EventDown, Node: "android"})
 	b.request(1200, "", events.OpPut, "k", v[1])
 	b.answer(1201, "linux", events.OpPut, "k", stored, v[1])
-	b.answer(1202, "mac", events.OpPut, "k", no, v[1])
-	b.is("1100 dht.event.android.down down@android ", "1200 dht.put put k linux:stored mac:not-stored android:silent 2ms")
-	// Of an addressed request only that node's answer is expected.
-	b.of("a").request(1300, "android", events.OpGet, "k", events.Version{})
-	b.of("l").request(1300, "linux", events.OpGet, "k", events.Version{})
-	b.of("l").answer(1301, "linux", events.OpGet, "k", found, v[1])
+	b.answer(1202, "mac", events.OpPut, "k", notStored, v[1])
+	b.wantLines("1100 dht.event.android.down down@android ", "1200 dht.put put k linux:stored mac:not-stored android:silent 2ms")
+	// For an addressed request, only that node's answer is expected.
+	b.withID("a").request(1300, "android", events.OpGet, "k", events.Version{})
+	b.withID("l").request(1300, "linux", events.OpGet, "k", events.Version{})
+	b.withID("l").answer(1301, "linux", events.OpGet, "k", found, v[1])
 	b.correlator.Tick(at(2300))
-	b.is("1300 dht.node.linux.get get@linux k linux:found 1ms", "1300 dht.node.android.get get@android k android:silent")
+	b.wantLines("1300 dht.node.linux.get get@linux k linux:found 1ms", "1300 dht.node.android.get get@android k android:silent")
 }
 
-// Nobody is called silent who perhaps does not publish yet.
-func TestCorrelator_SilenceThatMeansNothing(t *testing.T) {
-	b, v := newBench(t, ""), versions(3)
+// A node is not shown as silent unless it is known to publish its answers.
+func TestCorrelator_NotSilentWithoutALease(t *testing.T) {
+	b, v := newHarness(t, ""), versions(3)
 	b.request(0, "", events.OpPut, "a", v[0])
 	b.correlator.Tick(at(1000))
-	b.is("0 dht.put put a")
+	b.wantLines("0 dht.put put a")
 	b.leased("linux", "mac", "android")
 	b.correlator.Missed()
 	b.request(2000, "", events.OpPut, "b", v[1])
 	b.answer(2001, "linux", events.OpPut, "b", stored, v[1])
 	b.correlator.Tick(at(3000))
-	b.is("2000 dht.put put b linux:stored 1ms")
+	b.wantLines("2000 dht.put put b linux:stored 1ms")
 	b.request(3000, "", events.OpPut, "c", v[2])
-	b.answer(3001, "mac", events.OpPut, "c", no, v[2])
+	b.answer(3001, "mac", events.OpPut, "c", notStored, v[2])
 	b.correlator.Close(at(3100))
-	b.is("3000 dht.put put c mac:not-stored 1ms")
+	b.wantLines("3000 dht.put put c mac:not-stored 1ms")
 }
 
-// A node that has not said yet that it publishes may only be late.
+// A node that has not yet confirmed the lease is given time before it is shown as silent.
 func TestCorrelator_LateNode(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac"), versions(2)
-	for i, ms := range []int{0, 1000} { // a second later than they were heard, and two
+	b, v := newHarness(t, "").leased("linux", "mac"), versions(2)
+	for i, ms := range []int{0, 1000} { // one and two seconds after the others confirmed
 		b.request(ms, "", events.OpPut, "k", v[i])
 		b.answer(ms+1, "linux", events.OpPut, "k", stored, v[i])
-		b.answer(ms+1, "mac", events.OpPut, "k", no, v[i])
+		b.answer(ms+1, "mac", events.OpPut, "k", notStored, v[i])
 		b.correlator.Tick(at(ms + 1000))
 	}
-	b.is("0 dht.put put k linux:stored mac:not-stored 1ms", "1000 dht.put put k linux:stored mac:not-stored android:silent 1ms")
+	b.wantLines("0 dht.put put k linux:stored mac:not-stored 1ms", "1000 dht.put put k linux:stored mac:not-stored android:silent 1ms")
 }
 
 func TestCorrelator_AnswersThatOvertakeTheirRequest(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac", "android"), versions(2)
-	b.answer(0, "mac", events.OpPut, "k", no, v[0])
+	b, v := newHarness(t, "").leased("linux", "mac", "android"), versions(2)
+	b.answer(0, "mac", events.OpPut, "k", notStored, v[0])
 	b.answer(1, "linux", events.OpPut, "k", stored, v[0])
 	b.correlator.Tick(at(40))
 	b.request(45, "", events.OpPut, "k", v[0])
-	b.answer(46, "android", events.OpPut, "k", no, v[0])
-	b.is("45 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
+	b.answer(46, "android", events.OpPut, "k", notStored, v[0])
+	b.wantLines("45 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
 	b.id = "that its owner stamps"
 	b.answer(50, "linux", events.OpPut, "k", stored, v[1])
-	b.answer(51, "mac", events.OpPut, "k", no, events.Version{})
+	b.answer(51, "mac", events.OpPut, "k", notStored, events.Version{})
 	b.request(52, "", events.OpPut, "k", events.Version{})
-	b.answer(53, "android", events.OpPut, "k", no, events.Version{})
-	b.is("52 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
+	b.answer(53, "android", events.OpPut, "k", notStored, events.Version{})
+	b.wantLines("52 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
 }
 
-// What has no id belongs together by operation and key, each node once.
+// Messages without an ID are matched by operation and key, with one answer per node.
 func TestCorrelator_WithoutID(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android")
+	b := newHarness(t, "").leased("linux", "mac", "android")
 	b.request(0, "", events.OpDelete, "k", events.Version{})
 	for ms, node := range []string{"mac", "linux", "android"} {
 		b.answer(ms, node, events.OpDelete, "k", events.StatusAbsent, events.Version{})
 	}
-	b.is("0 dht.delete delete k linux:absent mac:absent android:absent 2ms")
+	b.wantLines("0 dht.delete delete k linux:absent mac:absent android:absent 2ms")
 	for ms, node := range []string{"mac", "linux", "linux"} { // over TCP, at every-match
 		b.answer(10+ms, node, events.OpGet, "k", found, events.Version{})
 	}
 	b.correlator.Tick(at(100))
-	b.is("10  get k linux:found mac:found 1ms", "12  get k linux:found 1ms")
+	b.wantLines("10  get k linux:found mac:found 1ms", "12  get k linux:found 1ms")
 }
 
-// Entries of one message have one id, and each its own line; so has a key that
-// stands in it twice.
+// The entries of one message share an ID, but each gets its own line, even if a key is repeated.
 func TestCorrelator_EntriesOfOneMessage(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android").of("one")
+	b := newHarness(t, "").leased("linux", "mac", "android").withID("one")
 	keys := []string{"a", "b", "a"}
 	for _, key := range keys {
 		b.request(0, "", events.OpGet, key, events.Version{})
@@ -277,49 +276,49 @@ func TestCorrelator_EntriesOfOneMessage(t *testing.T) {
 			b.answer(ms, node, events.OpGet, key, found, events.Version{})
 		}
 	}
-	b.is("0 dht.get get a linux:found mac:found android:found 2ms", "0 dht.get get b linux:found mac:found android:found 2ms",
+	b.wantLines("0 dht.get get a linux:found mac:found android:found 2ms", "0 dht.get get b linux:found mac:found android:found 2ms",
 		"0 dht.get get a linux:found mac:found android:found 2ms")
 }
 
 func TestCorrelator_OverTCP(t *testing.T) {
-	b, v := newBench(t, "").leased("linux", "mac", "android"), versions(2)
+	b, v := newHarness(t, "").leased("linux", "mac", "android"), versions(2)
 	b.event(0, events.Event{Type: events.EventPut, Node: "linux", Key: []byte("k"), Version: v[0]})
 	b.answer(0, "linux", events.OpUpdate, "k", stored, v[0])
 	b.answer(1, "linux", events.OpUpdate, "k", stored, v[1])
 	b.correlator.Tick(at(49))
-	b.is()
+	b.wantLines()
 	b.correlator.Tick(at(60))
-	b.is("0  update k linux:stored 1ms", "1  update k linux:stored 1ms")
+	b.wantLines("0  update k linux:stored 1ms", "1  update k linux:stored 1ms")
 }
 
-// A request from before this monitor listened did not come over TCP.
+// An answer to a request from before the monitor subscribed is not mistaken for a request over TCP.
 func TestCorrelator_AnswersToRequestsFromBefore(t *testing.T) {
-	b, v := newBench(t, ""), versions(3)
+	b, v := newHarness(t, ""), versions(3)
 	b.answer(0, "linux", events.OpPut, "before", stored, v[0])
 	b.correlator.Tick(at(60))
 	b.leased("linux", "mac", "android")
 	b.correlator.Missed()
 	b.answer(100, "linux", events.OpPut, "away", stored, v[1])
 	b.correlator.Tick(at(160))
-	b.is()
+	b.wantLines()
 	b.leased("linux")
 	b.answer(200, "linux", events.OpPut, "after", stored, v[2])
 	b.correlator.Tick(at(260))
-	b.is("200  put after linux:stored 1ms")
+	b.wantLines("200  put after linux:stored 1ms")
 }
 
-// Where answers are heard they say what was stored and deleted.
-func TestCorrelator_ChangesOnlyWhereNoAnswersAre(t *testing.T) {
+// Put and delete events are hidden if answers are shown, because those carry the same information.
+func TestCorrelator_ShowsChangesOnlyWithoutAnswers(t *testing.T) {
 	for pattern, want := range map[string][]string{
 		"":                   {"1 dht.event.mac.expire expire@mac k"},
 		"dht.event.*.*":      {"1 dht.event.mac.expire expire@mac k"},
 		"dht.event.*.delete": {"0 dht.event.mac.delete delete@mac k"},
 	} {
-		b, v := newBench(t, pattern), versions(1)[0]
+		b, v := newHarness(t, pattern), versions(1)[0]
 		b.event(0, events.Event{Type: events.EventDelete, Node: "mac", Key: []byte("k"), Version: v})
 		b.event(1, events.Event{Type: events.EventExpire, Node: "mac", Key: []byte("k"), Version: v})
 		b.correlator.Tick(at(50))
-		b.is(want...)
+		b.wantLines(want...)
 	}
 }
 
@@ -338,52 +337,50 @@ func TestCorrelator_Patterns(t *testing.T) {
 		"dht.event.android.expire": nil,
 	} {
 		t.Run(pattern, func(t *testing.T) {
-			b, v := newBench(t, pattern).leased("linux", "mac", "android"), versions(1)[0]
+			b, v := newHarness(t, pattern).leased("linux", "mac", "android"), versions(1)[0]
 			b.request(0, "", events.OpPut, "k", v)
 			b.event(0, events.Event{Type: events.EventPut, Node: "linux", Key: []byte("k"), Version: v})
 			b.answer(0, "linux", events.OpPut, "k", stored, v)
-			b.answer(1, "mac", events.OpPut, "k", no, v)
-			b.answer(1, "android", events.OpPut, "k", no, v)
+			b.answer(1, "mac", events.OpPut, "k", notStored, v)
+			b.answer(1, "android", events.OpPut, "k", notStored, v)
 			b.request(2, "", events.OpInfo, "", events.Version{})
 			b.event(2, events.Event{Type: events.EventMerge, Node: "linux"})
 			b.answer(3, "linux", events.OpGet, "tcp", found, v)
 			b.correlator.Tick(at(1500))
-			b.is(want...)
+			b.wantLines(want...)
 		})
 	}
 }
 
-// An answer that is here before the requests goes to the one that its node was
-// asked.
+// An answer that overtakes several requests is matched to the request for its node.
 func TestCorrelator_OvertakesAnotherNodesRequest(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android")
-	b.of("a").answer(0, "android", events.OpKeys, "", "", events.Version{})
-	b.of("l").request(1, "linux", events.OpKeys, "", events.Version{})
-	b.of("a").request(2, "android", events.OpKeys, "", events.Version{})
-	b.of("l").answer(3, "linux", events.OpKeys, "", "", events.Version{})
+	b := newHarness(t, "").leased("linux", "mac", "android")
+	b.withID("a").answer(0, "android", events.OpKeys, "", "", events.Version{})
+	b.withID("l").request(1, "linux", events.OpKeys, "", events.Version{})
+	b.withID("a").request(2, "android", events.OpKeys, "", events.Version{})
+	b.withID("l").answer(3, "linux", events.OpKeys, "", "", events.Version{})
 	b.correlator.Tick(at(3000))
-	b.is("2 dht.node.android.keys keys@android  android:listed 1ms", "1 dht.node.linux.keys keys@linux  linux:listed 2ms")
+	b.wantLines("2 dht.node.android.keys keys@android  android:listed 1ms", "1 dht.node.linux.keys keys@linux  linux:listed 2ms")
 }
 
-// Answers of several nodes that are here before the requests are no answers to one
-// request, when each was asked for itself.
+// Answers from several nodes that overtake their addressed requests are not merged into one line.
 func TestCorrelator_OvertakeSeveralRequests(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android")
+	b := newHarness(t, "").leased("linux", "mac", "android")
 	for ms := 0; ms < 200; ms += 10 {
 		l, m := fmt.Sprint("l", ms), fmt.Sprint("m", ms)
-		b.of(l).answer(ms, "linux", events.OpKeys, "", "", events.Version{})
-		b.of(m).answer(ms, "mac", events.OpKeys, "", "", events.Version{})
-		b.of(l).request(ms+1, "linux", events.OpKeys, "", events.Version{})
-		b.of(m).request(ms+1, "mac", events.OpKeys, "", events.Version{})
-		b.is(fmt.Sprintf("%d dht.node.linux.keys keys@linux  linux:listed 1ms", ms+1), fmt.Sprintf("%d dht.node.mac.keys keys@mac  mac:listed 1ms", ms+1))
+		b.withID(l).answer(ms, "linux", events.OpKeys, "", "", events.Version{})
+		b.withID(m).answer(ms, "mac", events.OpKeys, "", "", events.Version{})
+		b.withID(l).request(ms+1, "linux", events.OpKeys, "", events.Version{})
+		b.withID(m).request(ms+1, "mac", events.OpKeys, "", events.Version{})
+		b.wantLines(fmt.Sprintf("%d dht.node.linux.keys keys@linux  linux:listed 1ms", ms+1), fmt.Sprintf("%d dht.node.mac.keys keys@mac  mac:listed 1ms", ms+1))
 	}
 	b.correlator.Tick(at(3000))
-	b.is()
+	b.wantLines()
 }
 
 // Thousands of requests for one key are all shown.
 func TestCorrelator_ManyOfOneKey(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android")
+	b := newHarness(t, "").leased("linux", "mac", "android")
 	for ms := range 10 {
 		for range 1500 {
 			b.answer(ms, "linux", events.OpGet, "k", found, events.Version{})
@@ -391,17 +388,16 @@ func TestCorrelator_ManyOfOneKey(t *testing.T) {
 	}
 	b.correlator.Tick(at(1000))
 	if len(b.shown) != 15_000 {
-		t.Errorf("%d lines", len(b.shown))
+		t.Errorf("got %d lines, want 15000", len(b.shown))
 	}
 }
 
-// TestCorrelator_AnyOrder lets everything that nodes publish of some requests arrive
-// in any order, within the time by which messages may pass each other: the lines
-// are the same.
+// TestCorrelator_AnyOrder shuffles the messages of several requests within the reordering window. The lines must be the
+// same.
 func TestCorrelator_AnyOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		b := newBench(t, "").leased("linux", "mac", "android")
+		b := newHarness(t, "").leased("linux", "mac", "android")
 		var steps []func(ms int)
 		var want []string
 		for i, v := range versions(8) {
@@ -409,8 +405,8 @@ func TestCorrelator_AnyOrder(t *testing.T) {
 			steps = append(steps,
 				func(ms int) { b.request(ms, "", events.OpPut, key, v) },
 				func(ms int) { b.answer(ms, "linux", events.OpPut, key, stored, v) },
-				func(ms int) { b.answer(ms, "mac", events.OpPut, key, no, v) },
-				func(ms int) { b.answer(ms, "android", events.OpPut, key, no, v) },
+				func(ms int) { b.answer(ms, "mac", events.OpPut, key, notStored, v) },
+				func(ms int) { b.answer(ms, "android", events.OpPut, key, notStored, v) },
 				func(ms int) {
 					b.event(ms, events.Event{Type: events.EventPut, Node: "linux", Key: []byte(key), Version: v})
 				})
@@ -428,23 +424,23 @@ func TestCorrelator_AnyOrder(t *testing.T) {
 		}
 		slices.Sort(b.shown)
 		slices.Sort(want)
-		b.is(want...)
+		b.wantLines(want...)
 		if t.Failed() {
 			t.Fatalf("with seed %d", seed)
 		}
 	}
 }
 
-// What the library asks of one node over the bus is one line, and nobody is silent, whichever owner answers it.
+// A request that the library addresses to one node is one line with no silent node, whichever owner answers it.
 func TestCorrelator_Outcome(t *testing.T) {
 	for _, owner := range []string{"linux", "mac"} {
-		b := newBench(t, "").leased("linux", "mac", "android")
+		b := newHarness(t, "").leased("linux", "mac", "android")
 		message := events.AppendRequests(nil, events.Request{Key: []byte("k"), Outcome: true})
 		for _, s := range monitor.NewReader(b.subjects).Read("dht.node.mac.get", "_INBOX.a.1", message, at(0)) {
 			b.correlator.Add(s)
 		}
 		b.answer(1, owner, events.OpGet, "k", events.StatusFound, events.Version{})
 		b.correlator.Tick(at(5000))
-		b.is("0 dht.node.mac.get get@mac k " + owner + ":found 1ms")
+		b.wantLines("0 dht.node.mac.get get@mac k " + owner + ":found 1ms")
 	}
 }

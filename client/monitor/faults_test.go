@@ -27,11 +27,11 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	for _, tt := range []struct {
-		what   string
+		name   string
 		change func(linux, mac, android *monitor.Card)
 		want   []string
 	}{
-		{"certificates end", func(linux, mac, android *monitor.Card) {
+		{"an expired certificate", func(linux, mac, android *monitor.Card) {
 			linux.CertificateEnds = time.Date(2001, 2, 3, 0, 0, 0, 0, time.UTC)
 			mac.CertificateEnds = time.Now().Add(monitor.EndsSoon + time.Hour)
 		}, []string{"The certificate of linux expired on 2001-02-03: renew it with dht certs."}},
@@ -55,7 +55,7 @@ func TestFaults(t *testing.T) {
 				"If a node is gone for good, give its place to a new machine with dht invite, or remove it with dht drain."}},
 		{"two nodes are down", func(linux, mac, _ *monitor.Card) { down(linux, mac) },
 			[]string{"linux and mac are down: keys stored only there are unavailable."}},
-		{"a route, as both its ends report", func(linux, mac, _ *monitor.Card) {
+		{"a route reported by both ends", func(linux, mac, _ *monitor.Card) {
 			linux.Links, mac.Links = link("mac", events.PathRoute, events.LinkDown), link("linux", events.PathRoute, events.LinkDown)
 		}, []string{"The route between linux and mac is down."}},
 		{"other links", func(linux, mac, _ *monitor.Card) {
@@ -65,13 +65,13 @@ func TestFaults(t *testing.T) {
 			[]string{"mac is not ready: read-only: no space left on device."}},
 		{"misplaced keys", func(_, _, android *monitor.Card) { android.Misplaced = 3 },
 			[]string{"android is moving 3 keys to their new owners."}},
-		{"keys on their way", func(_, _, android *monitor.Card) { android.Misplaced, android.Repair.Left = 3, 2 },
+		{"keys that are moving", func(_, _, android *monitor.Card) { android.Misplaced, android.Repair.Left = 3, 2 },
 			[]string{"android is moving 3 keys to their new owners: 2 are left."}},
 		{"another map, another build", func(_, _, android *monitor.Card) {
 			android.Map.Epoch, android.Build = 2, "v2 go1.26 android/arm64"
 		}, []string{"android has a different cluster map from most nodes: 2-0000000000000001, not 1-0000000000000001.",
 			"android has a different build from most nodes: v2, not v1."}},
-		{"builds of one commit, and one that does not say", func(linux, mac, android *monitor.Card) {
+		{"builds of one commit, and an unknown build", func(linux, mac, android *monitor.Card) {
 			linux.Build = "v0.0.0-20261128124513-0123456789ab go1.26.8 linux/amd64"
 			mac.Build = "v0.0.0-20261128124513-0123456789ab+dirty go1.27.0 darwin/arm64"
 			android.Build = "(devel) go1.26.8 android/arm64"
@@ -109,7 +109,7 @@ func TestFaults(t *testing.T) {
 			[]string{"linux, mac and android are down: keys stored only there are unavailable."}},
 	} {
 		if got := monitor.Faults(cards(tt.change)); !slices.Equal(got, tt.want) {
-			t.Errorf("%s: %q, want %q", tt.what, got, tt.want)
+			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
@@ -121,6 +121,6 @@ func TestFaults_NamesFew(t *testing.T) {
 	}
 	want := []string{"a, b and 3 more are down: keys stored only there are unavailable."}
 	if got := monitor.Faults(cards); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestReader_IDs wants the id of each entry, by the reply subject where it has none.
+// TestReader_IDs checks the ID of each entry. An entry without one is identified by its reply subject.
 func TestReader_IDs(t *testing.T) {
 	reader := monitor.NewReader(events.NewSubjects(""))
 	byReply := string(events.ReplyID("_INBOX.a.1"))

@@ -14,13 +14,13 @@ func TestPace(t *testing.T) {
 		return client.Moving{Map: events.MapID{Epoch: 2}, Left: left, Keys: keys, Total: total, Bytes: int64(keys) * 100}
 	}
 	type step struct {
-		after time.Duration
-		said  client.Moving
-		want  string
-		bar   string
+		after  time.Duration
+		report client.Moving
+		want   string
+		bar    string
 	}
 	for name, steps := range map[string][]step{
-		"to its end": {
+		"to completion": {
 			{0, moving(0, 0), "Checking the placement of keys", ""},
 			{time.Second, moving(12000, 14000), "12,000 of 14,000 keys are still to move, 1.2 MB", "░░░░"},
 			{11 * time.Second, moving(9000, 14000), "9,000 of 14,000 keys are still to move, 900 kB, about 30s left", "█░░░"},
@@ -54,10 +54,10 @@ func TestPace(t *testing.T) {
 		var pace Pace
 		begun := time.Now()
 		for _, s := range steps {
-			var is Progress
-			is, pace = pace.Next(s.said, begun.Add(s.after))
-			if is.Text != s.want || is.Bar(4) != s.bar {
-				t.Errorf("%s: after %v it says %q and draws %q, want %q and %q", name, s.after, is.Text, is.Bar(4), s.want, s.bar)
+			var got Progress
+			got, pace = pace.Next(s.report, begun.Add(s.after))
+			if got.Text != s.want || got.Bar(4) != s.bar {
+				t.Errorf("%s: after %v got %q with the bar %q, want %q and %q", name, s.after, got.Text, got.Bar(4), s.want, s.bar)
 			}
 		}
 	}

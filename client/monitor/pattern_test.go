@@ -11,7 +11,7 @@ import (
 )
 
 func TestNewFilter(t *testing.T) {
-	for pattern, want := range map[string]string{ // what is subscribed to, or what is wrong
+	for pattern, want := range map[string]string{ // the expected subscriptions, or the expected error
 		"":                      "dht.put dht.event.*.answer",
 		">":                     "dht.put dht.event.*.answer",
 		"dht.put":               "dht.put dht.event.*.answer",
@@ -39,16 +39,18 @@ func TestNewFilter(t *testing.T) {
 		case err == nil && !contains(f.Subjects(), strings.Fields(want)):
 			t.Errorf("%q subscribes to %s, want %s", pattern, f.Subjects(), want)
 		case err == nil && len(f.Subjects()) > 1 && contains(f.Subjects(), []string{"dht.event.*.put"}):
-			t.Errorf("%q subscribes to %s: answers say so of puts", pattern, f.Subjects())
-		case err == nil && slices.ContainsFunc(f.Subjects(), bringsBeats):
-			t.Errorf("%q subscribes to %s: each second to what each node says", pattern, f.Subjects())
+			t.Errorf("%q subscribes to %s, but the answers already report puts", pattern, f.Subjects())
+		case err == nil && slices.ContainsFunc(f.Subjects(), includesHeartbeats):
+			t.Errorf("%q subscribes to %s, which includes heartbeats", pattern, f.Subjects())
 		case err != nil && (!errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), want)):
 			t.Errorf("%q: %v, want %q", pattern, err, want)
 		}
 	}
 }
 
-func bringsBeats(subject string) bool { return strings.Contains(subject, "beat") || subject == "dht.>" }
+func includesHeartbeats(subject string) bool {
+	return strings.Contains(subject, "beat") || subject == "dht.>"
+}
 
 func contains(list, wanted []string) bool {
 	return !slices.ContainsFunc(wanted, func(s string) bool { return !slices.Contains(list, s) })

@@ -7,10 +7,9 @@ import (
 	"dht/events"
 )
 
-// TestPublishers_WhoIsNoNodeChangesNothing has somebody say that he is a node, that
-// the nodes are others, and what he answers.
-func TestPublishers_WhoIsNoNodeChangesNothing(t *testing.T) {
-	b := newBench(t, "").leased("linux", "mac", "android")
+// TestPublishers_IgnoresNonMembers sends forged infos and answers from a publisher that is not a node.
+func TestPublishers_IgnoresNonMembers(t *testing.T) {
+	b := newHarness(t, "").leased("linux", "mac", "android")
 	for _, forged := range []events.Info{
 		{Node: "toaster", Cluster: events.Cluster{Nodes: []events.Member{{Name: "linux"}}}},
 		{Node: "toaster"},
@@ -23,15 +22,15 @@ func TestPublishers_WhoIsNoNodeChangesNothing(t *testing.T) {
 	b.answer(1, "toaster", events.OpPut, "k", stored, v)
 	b.answer(1, "toaster", events.OpPut, "of nobody", stored, v)
 	b.answer(1, "linux", events.OpPut, "k", stored, v)
-	b.answer(1, "mac", events.OpPut, "k", no, v)
-	b.answer(1, "android", events.OpPut, "k", no, v)
-	b.is("0 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
+	b.answer(1, "mac", events.OpPut, "k", notStored, v)
+	b.answer(1, "android", events.OpPut, "k", notStored, v)
+	b.wantLines("0 dht.put put k linux:stored mac:not-stored android:not-stored 1ms")
 	b.correlator.Tick(at(3000))
-	b.is()
+	b.wantLines()
 }
 
-// TestReader_EventsOfSomebodyElse has events whose subject names another node.
-func TestReader_EventsOfSomebodyElse(t *testing.T) {
+// TestReader_IgnoresMismatchedEvents reads events whose subject names another node or type.
+func TestReader_IgnoresMismatchedEvents(t *testing.T) {
 	subjects := events.NewSubjects("")
 	e := events.Event{ID: versions(1)[0], Type: events.EventPut, Node: "linux", Key: []byte("k")}
 	text := e.AppendTo(nil)

@@ -9,7 +9,7 @@ import (
 	"dht/events"
 )
 
-// status is a node that has put and got so often since its start.
+// status returns a node that has served the given numbers of puts and gets since it started.
 func status(id events.Version, uptime time.Duration, puts, gets int64) client.NodeStatus {
 	histogram := func(n int64, took time.Duration) events.Histogram {
 		h := events.Histogram{Counts: make([]int64, events.Buckets)}
@@ -29,26 +29,26 @@ func TestSnapshot_Next(t *testing.T) {
 	full := client.NodeStatus{Name: "android", Up: true, Expected: 0.25, Info: events.Info{ID: first, Keys: 1}}
 	var snapshot monitor.Snapshot
 	for _, step := range []struct {
-		what          string
+		name          string
 		node          client.NodeStatus
 		reads, writes float64
-		slow          bool // the median
+		slow          bool // whether the median is slow
 	}{
 		{"since its start", status(first, 10*time.Second, 20, 100), 10, 2, false},
 		{"two seconds later", status(first, 12*time.Second, 30, 100), 0, 5, true},
-		{"started anew", status(second, time.Second, 1, 4), 4, 1, false},
+		{"after a restart", status(second, time.Second, 1, 4), 4, 1, false},
 	} {
 		snapshot = snapshot.Next([]client.NodeStatus{step.node, down, full})
 		cards := snapshot.Cards
 		linux, mac := cards[0], cards[1]
 		if linux.Reads != step.reads || linux.Writes != step.writes {
-			t.Errorf("%s: %v reads and %v writes a second", step.what, linux.Reads, linux.Writes)
+			t.Errorf("%s: %v reads and %v writes a second", step.name, linux.Reads, linux.Writes)
 		}
 		if slow := linux.P50US > 1000; slow != step.slow || linux.P99US < 5000 && linux.Writes > 1 {
-			t.Errorf("%s: median %v µs, p99 %v µs", step.what, linux.P50US, linux.P99US)
+			t.Errorf("%s: median %v µs, p99 %v µs", step.name, linux.P50US, linux.P99US)
 		}
 		if linux.Share != 0.5625 || linux.Expected != 0.5 || mac.Up || mac.Share != 0 || mac.Expected != 0.25 {
-			t.Errorf("%s: cards %+v", step.what, cards)
+			t.Errorf("%s: cards %+v", step.name, cards)
 		}
 	}
 }

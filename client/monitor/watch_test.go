@@ -22,7 +22,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// cluster is linux and mac on one real server.
+// cluster runs the nodes linux and mac on one real NATS server.
 type cluster struct {
 	t      *testing.T
 	broker *broker.Broker
@@ -47,7 +47,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// connect is quiet about slow consumers.
+// connect returns a connection that does not log slow-consumer errors.
 func (c *cluster) connect(opts ...nats.Option) *nats.Conn {
 	c.t.Helper()
 	conn, err := nats.Connect(c.broker.URL(), append(opts, nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))...)
@@ -58,7 +58,7 @@ func (c *cluster) connect(opts ...nats.Option) *nats.Conn {
 	return conn
 }
 
-// put returns how long it took.
+// put stores a key and returns how long that took.
 func (c *cluster) put(key string, value string) time.Duration {
 	c.t.Helper()
 	began := time.Now()
@@ -99,16 +99,16 @@ func TestWatch(t *testing.T) {
 			got := text(l)
 			complete = strings.Contains(got, "dht.put put lamp linux:stored mac:not-stored")
 			if !complete && (len(l.Answers) > 1 || strings.Contains(got, "silent")) {
-				t.Errorf("shown %s", got)
+				t.Errorf("unexpected line %s", got)
 			}
 			if complete && (l.Bytes != 5 || l.Version.IsZero() || l.Answers[1].Detail != "linux comes first") {
-				t.Errorf("shown %+v", l)
+				t.Errorf("the put's line is %+v, want its size, version and mac's reason", l)
 			}
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
 	if err := stop(); err != nil {
-		t.Errorf("a watch that was ended fails: %v", err)
+		t.Errorf("a cancelled watch returned %v, want nil", err)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestWatch_EndsWithItsViewerOrItsConnection(t *testing.T) {
 		}
 	}
 	if err := stop(); !errors.Is(err, full) {
-		t.Errorf("ended with %v", err)
+		t.Errorf("got %v, want the viewer's error", err)
 	}
 	conn := c.connect()
 	conn.Close()
@@ -143,11 +143,11 @@ func TestWatch_EndsWithItsViewerOrItsConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := monitor.Watch(t.Context(), conn, f, 0, func(monitor.Line) error { return nil }); err == nil {
-		t.Error("a closed connection is watched")
+		t.Error("Watch on a closed connection succeeded")
 	}
 }
 
-// A connection that was away is shown to be, and nobody is called silent for it.
+// A disconnect is shown, and no node is shown as silent because of it.
 func TestWatch_Reconnects(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -163,7 +163,7 @@ func TestWatch_Reconnects(t *testing.T) {
 			select {
 			case got := <-seen:
 				if strings.Contains(got, "silent") {
-					t.Errorf("shown %s", got)
+					t.Errorf("a node is shown as silent: %s", got)
 				}
 				if strings.Contains(got, want) {
 					return
@@ -186,19 +186,18 @@ func TestWatch_Reconnects(t *testing.T) {
 	}
 }
 
-// TestWatch_SlowViewer stops looking while much happens: what was not shown is
-// counted.
+// TestWatch_SlowViewer blocks the viewer during a flood of events. The events that are not shown must be counted.
 func TestWatch_SlowViewer(t *testing.T) {
 	needs.Speed(t)
 	c := newCluster(t)
-	looks, goOn := make(chan struct{}), make(chan struct{})
-	var looked sync.Once
+	blocked, resume := make(chan struct{}), make(chan struct{})
+	var blockOnce sync.Once
 	var shown, lost atomic.Int64
 	viewer := c.connect()
 	stop := c.watch(viewer, "dht.event.*.expire", func(l monitor.Line) error {
-		looked.Do(func() {
-			close(looks)
-			<-goOn
+		blockOnce.Do(func() {
+			close(blocked)
+			<-resume
 		})
 		if l.Lost == 0 {
 			shown.Add(1)
@@ -216,15 +215,15 @@ func TestWatch_SlowViewer(t *testing.T) {
 		}
 	}
 	published := int64(0)
-	for looking := false; !looking; published++ {
+	for isBlocked := false; !isBlocked; published++ {
 		publish()
 		select {
-		case <-looks:
-			looking = true
+		case <-blocked:
+			isBlocked = true
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	const flood = 100_000 // more than may wait
+	const flood = 100_000 // more than the queue holds
 	for range flood {
 		publish()
 	}
@@ -237,7 +236,7 @@ func TestWatch_SlowViewer(t *testing.T) {
 		}
 	}
 	until(func() bool { return viewer.Stats().InMsgs > flood })
-	close(goOn)
+	close(resume)
 	until(func() bool { return lost.Load() > 0 && shown.Load()+lost.Load() > flood })
 	if err := stop(); err != nil {
 		t.Fatal(err)
@@ -247,10 +246,9 @@ func TestWatch_SlowViewer(t *testing.T) {
 	}
 }
 
-// TestWatch_StoppedMonitorSlowsNobody lets a monitor stop reading altogether, as
-// its process does when it is suspended: puts go on. A NATS server holds senders
-// back a little until it gives the monitor up.
-func TestWatch_StoppedMonitorSlowsNobody(t *testing.T) {
+// TestWatch_StoppedMonitorDoesNotSlowPuts stops a monitor from reading, as if its process were suspended. The NATS
+// server slows senders only a little before it drops the monitor.
+func TestWatch_StoppedMonitorDoesNotSlowPuts(t *testing.T) {
 	needs.Time(t)
 	needs.Speed(t)
 	c := newCluster(t)

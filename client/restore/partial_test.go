@@ -144,7 +144,7 @@ func TestPrepareRevision(t *testing.T) {
 	f := start(t, 3)
 	key := []byte("k")
 	f.put("k", "expired", client.TTL(100*time.Millisecond))
-	needs.Until(t, "the value has expired", func() bool { return len(f.dump("")) == 0 })
+	needs.Until(t, "the value does not expire", func() bool { return len(f.dump("")) == 0 })
 	for i := range 17 { // more than the first search reads
 		f.put("k", fmt.Sprint(i))
 	}

@@ -169,7 +169,7 @@ func TestRestore_DoesNotDeleteUncertainKeys(t *testing.T) {
 	f.Nodes[2].Stop()
 	needs.Eventually(t, func() error { _, err := f.c.Put(t.Context(), []byte("k"), []byte("v")); return err })
 	to := f.checkpoint().Add(2500 * time.Millisecond)
-	needs.Until(t, "the write is due", func() bool { return f.checkpoint().After(to) })
+	needs.Until(t, "the checkpoint does not pass the restore time", func() bool { return f.checkpoint().After(to) })
 	f.Nodes[2].Start()
 	f.delete("certain")
 	f.Nodes[1].Stop()

@@ -26,7 +26,7 @@ import (
 
 var (
 	keyCount  = flag.Int("keys", 1000, "number of keys to delete and restore; measure with -parallel 1")
-	dumpCount = flag.Int("dumps", 10, "number of dumps beside transfers")
+	dumpCount = flag.Int("dumps", 10, "number of dumps during transfers")
 )
 
 // lose stores n keys with the prefix k/ and deletes them. It returns them, and a time at which they existed.
@@ -53,7 +53,7 @@ func (f *fixture) lose(n int) (want map[string]string, to time.Time) {
 // garbage are not merged, so some remain.
 func (f *fixture) mergeAway(copies int) {
 	left := 0
-	needs.Until(f, "the values are merged away", func() bool {
+	needs.Until(f, "the values are not merged away", func() bool {
 		for i := range 16 {
 			f.put(fmt.Sprint("garbage/", i), strings.Repeat("x", 256<<10))
 		}
@@ -78,7 +78,7 @@ func (f *fixture) changeRules() {
 	next.Nodes = slices.Clone(next.Nodes)
 	next.Nodes[0].Rule, next.Epoch = `prefix "k/"`, next.Epoch+1
 	f.check(nil, f.c.Apply(f.Context(), next))
-	needs.Until(f, "the keys have moved", func() bool {
+	needs.Until(f, "the keys do not move", func() bool {
 		moving, err := f.c.Moving(f.Context())
 		return err == nil && moving.Map.Epoch == next.Epoch && len(moving.Left) == 0
 	})
@@ -154,7 +154,7 @@ func transfer(ctx context.Context, addr string) error {
 	return err
 }
 
-func TestDumpAt_BesideTransfers(t *testing.T) {
+func TestDumpAt_DuringTransfers(t *testing.T) {
 	f := start(t, 3)
 	for i := range accounts {
 		f.put(fmt.Sprint("bank/", i), "100")

@@ -23,10 +23,10 @@ type signer struct {
 	pem  []byte
 }
 
-func newAuthority(t *testing.T, end time.Time) signer {
+func newAuthority(t *testing.T, expiry time.Time) signer {
 	s := signer{T: t}
 	s.pem, s.key = s.issue(&x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign}, end)
+		KeyUsage: x509.KeyUsageCertSign}, expiry)
 	list, err := parse(s.pem)
 	if err != nil {
 		t.Fatal(err)
@@ -35,30 +35,30 @@ func newAuthority(t *testing.T, end time.Time) signer {
 	return s
 }
 
-var begin = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+var validFrom = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// issue signs a certificate, by itself where there is no authority yet.
-func (s signer) issue(c *x509.Certificate, end time.Time) (text []byte, key *ecdsa.PrivateKey) {
+// issue signs a certificate. It is self-signed if s has no certificate yet.
+func (s signer) issue(c *x509.Certificate, expiry time.Time) (text []byte, key *ecdsa.PrivateKey) {
 	s.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		s.Fatal(err)
 	}
-	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(1), begin, end
-	by, with := s.cert, s.key
-	if by == nil {
-		by, with = c, key
+	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(1), validFrom, expiry
+	parent, parentKey := s.cert, s.key
+	if parent == nil {
+		parent, parentKey = c, key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, c, by, &key.PublicKey, with)
+	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, parentKey)
 	if err != nil {
 		s.Fatal(err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), key
 }
 
-func (s signer) pair(name string, end time.Time) pair {
+func (s signer) pair(name string, expiry time.Time) pair {
 	s.Helper()
-	cert, key := s.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name}}, end)
+	cert, key := s.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name}}, expiry)
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		s.Fatal(err)
@@ -66,7 +66,7 @@ func (s signer) pair(name string, end time.Time) pair {
 	return pair{name: name, cert: cert, key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), mode: 0o600}
 }
 
-// renewed is the same authority with a certificate that begins later.
+// renewed returns the same CA with a certificate that is valid from a later time.
 func (s signer) renewed(at time.Time) signer {
 	s.Helper()
 	c := *s.cert
@@ -81,17 +81,17 @@ func (s signer) renewed(at time.Time) signer {
 
 func TestCertified(t *testing.T) {
 	day := 24 * time.Hour
-	ca, other := newAuthority(t, begin.Add(3650*day)), newAuthority(t, begin.Add(3650*day))
-	brief := newAuthority(t, begin.Add(50*day))
-	renewed := ca.renewed(begin.Add(day))
-	year := begin.Add(365 * day)
+	ca, other := newAuthority(t, validFrom.Add(3650*day)), newAuthority(t, validFrom.Add(3650*day))
+	shortLived := newAuthority(t, validFrom.Add(50*day))
+	renewed := ca.renewed(validFrom.Add(day))
+	year := validFrom.Add(365 * day)
 	linux, mixed := ca.pair("linux", year), ca.pair("linux", year)
 	readable := linux
 	readable.mode, mixed.key = 0o640, linux.key
 	for _, test := range []struct {
 		ca    signer
 		pair  pair
-		after time.Duration // its begin
+		after time.Duration // since validFrom
 		want  string
 	}{
 		{ca, linux, day, "ok: the certificate of linux is valid until 2027-01-01"},
@@ -102,17 +102,17 @@ func TestCertified(t *testing.T) {
 		{other, linux, day, "bad: the certificate of linux is not signed by ca.pem"},
 		{ca, readable, day, "bad: other users of this machine can read linux.key"},
 		{ca, mixed, day, "bad: linux.key does not belong to linux.pem"},
-		{brief, brief.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
+		{shortLived, shortLived.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
 		{signer{pem: []byte("no")}, linux, day, "bad: ca.pem: no certificate in PEM"},
 	} {
-		got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, begin.Add(test.after), standing{})})
+		got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, validFrom.Add(test.after), standing{})})
 		if got != test.want {
-			t.Errorf("%s, want %s", got, test.want)
+			t.Errorf("got %s, want %s", got, test.want)
 		}
 	}
 }
 
-// TestMachine_Certificates finds them beside the cluster file.
+// TestMachine_Certificates checks the certificates next to the cluster file.
 func TestMachine_Certificates(t *testing.T) {
 	c := load(t, 1, oneMachine)
 	dir := t.TempDir()
@@ -121,9 +121,9 @@ func TestMachine_Certificates(t *testing.T) {
 	if got := lines(m.certificates(standing{})); got != "bad: there is no "+filepath.Join(dir, "tls", "ca.pem") {
 		t.Error(got)
 	}
-	end := time.Now().Add(365 * 24 * time.Hour)
-	ca := newAuthority(t, end)
-	linux := ca.pair("linux", end)
+	expiry := time.Now().Add(365 * 24 * time.Hour)
+	ca := newAuthority(t, expiry)
+	linux := ca.pair("linux", expiry)
 	if err := os.Mkdir(filepath.Join(dir, "tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -132,9 +132,9 @@ func TestMachine_Certificates(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := "ok: the certificate of linux is valid until " + end.UTC().Format(time.DateOnly)
+	want := "ok: the certificate of linux is valid until " + expiry.UTC().Format(time.DateOnly)
 	if got := lines(m.certificates(standing{})); got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("got %s, want %s", got, want)
 	}
 	if err := os.Chmod(filepath.Join(dir, "tls", "linux.key"), 0o644); err != nil {
 		t.Fatal(err)
@@ -144,6 +144,6 @@ func TestMachine_Certificates(t *testing.T) {
 		t.Error(got)
 	}
 	if !HasKey(c, "linux") || HasKey(c, "mac") {
-		t.Error("the folder has the key of linux alone")
+		t.Error("HasKey should be true for linux only")
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"dht/events"
 )
 
-// lines writes findings as "level: what it says", without what to do.
+// lines formats findings as "level: message", without their advice.
 func lines(list []Finding) string {
 	var all []string
 	for _, f := range list {
@@ -69,8 +69,8 @@ rule = "otherwise"
 bus = "127.0.0.1:4223"
 `
 
-// ownPage is a file whose nodes show their pages to their own machines only.
-const ownPage = `
+// loopbackWebUI is a cluster file whose nodes serve their web UIs on loopback only.
+const loopbackWebUI = `
 [[node]]
 name = "linux"
 rule = "otherwise"
@@ -89,22 +89,22 @@ func TestHere(t *testing.T) {
 		{hosts, "10.0.0.2 127.0.0.1", "", "mac"},
 		{hosts, "127.0.0.1 10.0.0.3", "", ""},
 		{hosts, "127.0.0.1 10.0.0.3", "phone", "phone"},
-		{hosts, "10.0.0.2", "linux mac phone", "mac"}, // where all certificates were made
+		{hosts, "10.0.0.2", "linux mac phone", "mac"}, // the machine that created all certificates
 		{oneMachine, "127.0.0.1", "", "linux mac"},
-		{ownPage, "192.0.2.1", "", "linux"},
+		{loopbackWebUI, "192.0.2.1", "", "linux"},
 	} {
 		in := func(words string) func(string) bool {
 			return func(word string) bool { return slices.Contains(strings.Fields(words), word) }
 		}
 		if got := strings.Join(names(Here(load(t, 1, test.file), in(test.keys), in(test.local))), " "); got != test.want {
-			t.Errorf("with the addresses %s and keys of %q it is %q, want %q", test.local, test.keys, got, test.want)
+			t.Errorf("with the addresses %s and the keys of %q, got %q, want %q", test.local, test.keys, got, test.want)
 		}
 	}
 }
 
 func TestLocal(t *testing.T) {
 	if !Local(t.Context(), "127.0.0.1") || Local(t.Context(), "192.0.2.1") {
-		t.Error("127.0.0.1 is this machine, 192.0.2.1 is none")
+		t.Error("Local should be true for 127.0.0.1 and false for 192.0.2.1")
 	}
 }
 
@@ -124,7 +124,7 @@ func TestCluster(t *testing.T) {
 		linux     events.MapID
 		mac       events.MapID
 		statusErr error
-		contains  string // all that is wrong
+		want      string // the complete findings
 	}{
 		{2, id, id, nil, "ok: 2 of 2 nodes are up and match the file"},
 		{2, id, events.MapID{}, nil, "warn: mac does not answer"},
@@ -137,7 +137,7 @@ func TestCluster(t *testing.T) {
 		{2, id, id, fmt.Errorf("%w: x", events.ErrWrongCluster), "bad: wrong cluster: x"},
 	} {
 		status := []client.NodeStatus{node("linux", test.linux), node("mac", test.mac)}
-		if got := lines(cluster(load(t, test.epoch, hosts), nil, status, test.statusErr)); got != test.contains {
+		if got := lines(cluster(load(t, test.epoch, hosts), nil, status, test.statusErr)); got != test.want {
 			t.Errorf("%+v:\n%s", test, got)
 		}
 	}
@@ -157,12 +157,12 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// TestClocks: only what a slow network cannot explain counts.
+// TestClocks checks that only an offset that network delay cannot explain is reported.
 func TestClocks(t *testing.T) {
-	asked := time.UnixMilli(1_700_000_000_000)
+	sent := time.UnixMilli(1_700_000_000_000)
 	for _, test := range []struct {
-		reported, heard time.Duration // after asked
-		want            string
+		reported, received time.Duration // since the request was sent
+		want               string
 	}{
 		{20 * time.Millisecond, 40 * time.Millisecond, "ok: "},
 		{0, 900 * time.Millisecond, "ok: "},
@@ -172,23 +172,23 @@ func TestClocks(t *testing.T) {
 		{700 * time.Millisecond, 10 * time.Millisecond, "warn: the clock of mac is 690ms ahead of this machine's"},
 		{-time.Hour, time.Second, "warn: the clock of mac is 1h0m0s behind this machine's"},
 	} {
-		mac := client.NodeStatus{Name: "mac", Up: true, Info: events.Info{Time: asked.Add(test.reported).UnixMilli()},
-			Asked: asked, Heard: asked.Add(test.heard)}
+		mac := client.NodeStatus{Name: "mac", Up: true, Info: events.Info{Time: sent.Add(test.reported).UnixMilli()},
+			Asked: sent, Heard: sent.Add(test.received)}
 		if got := lines(clocks([]client.NodeStatus{mac, {Name: "down"}})); !strings.HasPrefix(got, test.want) {
-			t.Errorf("%v, heard after %v: %s, want %s", test.reported, test.heard, got, test.want)
+			t.Errorf("%v, received after %v: got %s, want %s", test.reported, test.received, got, test.want)
 		}
 	}
 	at := func(name string, off time.Duration) client.NodeStatus {
-		return client.NodeStatus{Name: name, Up: true, Info: events.Info{Time: asked.Add(off).UnixMilli()},
-			Asked: asked, Heard: asked}
+		return client.NodeStatus{Name: name, Up: true, Info: events.Info{Time: sent.Add(off).UnixMilli()},
+			Asked: sent, Heard: sent}
 	}
 	here, mac, pi := at("here", 0), at("mac", -2*time.Hour), at("pi", -2*time.Hour)
 	if got := lines(clocks([]client.NodeStatus{here, mac, pi})); got !=
 		"warn: this machine's clock is 2h0m0s ahead of those of most nodes" {
-		t.Errorf("this machine's is wrong: %s", got)
+		t.Errorf("with a wrong local clock, got %s", got)
 	}
 	if got := clocks([]client.NodeStatus{{Name: "down"}}); got != nil {
-		t.Errorf("a node that is down has a clock: %v", got)
+		t.Errorf("got %v for a node that is down, want no findings", got)
 	}
 }
 
@@ -197,14 +197,14 @@ func TestNames(t *testing.T) {
 	c.NATS = []string{"nats://me:secret@bus.lan:4222", "nats://10.0.0.1:4222"}
 	names := hostsOf(c)
 	if got := strings.Join(names, " "); got != "bus.lan linux.lan" {
-		t.Fatalf("the file has the names %s", got)
+		t.Fatalf("the host names are %s, want bus.lan and linux.lan", got)
 	}
 	list := checkLookups(names, []error{nil, &net.DNSError{}}, true)
 	if got := lines(list); got != "bad: cannot resolve the host linux.lan" || !strings.Contains(list[0].Do, "--dns") {
-		t.Errorf("%+v", list)
+		t.Errorf("got %+v, want a failed lookup and advice about --dns", list)
 	}
 	if list = checkLookups(names, []error{nil, &net.DNSError{}}, false); strings.Contains(list[0].Do, "--dns") {
-		t.Errorf("where the system has a DNS server: %+v", list)
+		t.Errorf("with a system DNS server, got %+v, want no advice about --dns", list)
 	}
 	if got := lines(checkLookups(names, []error{nil, nil}, false)); got != "ok: bus.lan and linux.lan can be resolved" {
 		t.Error(got)
@@ -250,7 +250,7 @@ func TestDialled(t *testing.T) {
 	}
 }
 
-// TestMachine_Peers dials those that are elsewhere, at what they advertise.
+// TestMachine_Peers checks that remote nodes are dialed at their advertised addresses.
 func TestMachine_Peers(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -271,24 +271,24 @@ func TestMachine_Peers(t *testing.T) {
 	c.Nodes[0].Leaf, c.Nodes[1].Hub = true, "ws://127.0.0.1:1"
 	m.Nodes = c.Nodes[:1]
 	if got := lines(m.peers(t.Context())); got != "warn: mac cannot be reached at 127.0.0.1:1: connection refused" {
-		t.Errorf("a leaf dials hubs only: %s", got)
+		t.Errorf("a leaf should dial only hubs, got %s", got)
 	}
 	m.Nodes = c.Nodes
 	if got := m.peers(t.Context()); got != nil {
-		t.Errorf("without others it finds %v", got)
+		t.Errorf("without remote nodes, got %v, want no findings", got)
 	}
 }
 
-// TestMachine_PeersElsewhere: what another machine serves itself is not dialled here.
+// TestMachine_PeersElsewhere checks that the loopback addresses of another machine are not dialed.
 func TestMachine_PeersElsewhere(t *testing.T) {
-	c := load(t, 1, ownPage)
+	c := load(t, 1, loopbackWebUI)
 	m := Machine{Config: c, Nodes: c.Nodes[:1], Within: 10 * time.Second}
 	if got := m.peers(t.Context()); got != nil {
-		t.Errorf("it dials the pages of others: %v", got)
+		t.Errorf("got %v, want no findings for another machine's web UI", got)
 	}
 }
 
-// TestMachine_Ports: where nodes answer users only, a port in use is no sign of another process.
+// TestMachine_Ports checks that a port in use is not blamed on another process if the node merely refused the login.
 func TestMachine_Ports(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -328,20 +328,20 @@ func TestKept(t *testing.T) {
 			"check its permissions and those of its directories"},
 	} {
 		if got := lines([]Finding{checkDisk("linux", "x", test.disk, test.err)}); got != test.want {
-			t.Errorf("%s, want %s", got, test.want)
+			t.Errorf("got %s, want %s", got, test.want)
 		}
 	}
 }
 
-// TestMeasure: a data folder is left as it was, also where there is none yet.
+// TestMeasure checks that measuring leaves nothing behind, even if the data directory does not exist yet.
 func TestMeasure(t *testing.T) {
 	dir := t.TempDir()
 	d, err := measure(filepath.Join(dir, "x", "linux"))
 	if err != nil || d.synced <= 0 {
-		t.Errorf("%+v, %v", d, err)
+		t.Errorf("got %+v, %v; want a sync time", d, err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("it leaves %v, %v", left, err)
+		t.Errorf("measure left %v behind, %v", left, err)
 	}
 	file := filepath.Join(dir, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -363,6 +363,6 @@ func TestSystem(t *testing.T) {
 		return slices.ContainsFunc(list, func(f Finding) bool { return f.Check == "battery" })
 	}
 	if onPhone("") || !onPhone("0.118") {
-		t.Error("the battery matters in Termux, and there only")
+		t.Error("the battery check should run in Termux, and only there")
 	}
 }

@@ -32,14 +32,14 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// secured is a cluster of one node that speaks TLS and has users.
-type secured struct {
+// securedNode is a one-node cluster with TLS and users.
+type securedNode struct {
 	*host.Node
 	config *configs.Config
 	tls    *tls.Config
 }
 
-func newSecured(t testing.TB) secured {
+func newSecured(t testing.TB) securedNode {
 	t.Helper()
 	text := setup.ClusterFile("secured", 1, []setup.Host{{Node: "linux", Address: "127.0.0.1"}})
 	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
@@ -74,24 +74,24 @@ func newSecured(t testing.TB) secured {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { hosttest.Close(t, n) })
-	return secured{n, c, files.Client()}
+	return securedNode{n, c, files.Client()}
 }
 
-func passwordOf(who string) string {
-	if who == "wrong" {
+func passwordOf(user string) string {
+	if user == "wrong" {
 		return "x"
 	}
 	return "secret"
 }
 
-// dialTCP is a connection on which who has tried to log in.
-func (l secured) dialTCP(t *testing.T, who string) (ask func(words ...string) string, end func()) {
+// dialTCP opens a connection and tries to log in as user.
+func (l securedNode) dialTCP(t *testing.T, user string) (send func(words ...string) string, closeConn func()) {
 	t.Helper()
 	conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ask = func(words ...string) string {
+	send = func(words ...string) string {
 		var args [][]byte
 		for _, word := range words {
 			args = append(args, []byte(word))
@@ -103,13 +103,13 @@ func (l secured) dialTCP(t *testing.T, who string) (ask func(words ...string) st
 		}
 		return string(reply.Kind) + string(reply.Text)
 	}
-	if who != "nobody" {
-		ask("AUTH", who, passwordOf(who))
+	if user != "nobody" {
+		send("AUTH", user, passwordOf(user))
 	}
-	return ask, func() { _ = conn.Close() }
+	return send, func() { _ = conn.Close() }
 }
 
-// TestOpen_RunsElsewhere: a folder that was brought to two machines does not make one node of both.
+// TestOpen_RunsElsewhere checks that a cluster directory copied to a second machine cannot start the same node twice.
 func TestOpen_RunsElsewhere(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
@@ -117,11 +117,11 @@ func TestOpen_RunsElsewhere(t *testing.T) {
 	second.Data = t.TempDir()
 	n, err := host.Open(t.Context(), host.Options{Config: l.config, Node: second})
 	if !errors.Is(err, events.ErrNameTaken) {
-		t.Errorf("a second process: %v, %v", n, err)
+		t.Errorf("a second process: got %v, %v; want name-taken", n, err)
 	}
 }
 
-// TestAccess_OrdinaryTLS: a program needs ca.pem and a password, and no word of ours about names in certificates.
+// TestAccess_OrdinaryTLS checks that a program needs only ca.pem and a password, with standard host name verification.
 func TestAccess_OrdinaryTLS(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
@@ -150,7 +150,7 @@ func TestAccess_OrdinaryTLS(t *testing.T) {
 	}
 }
 
-// TestAccess_Pipelined: what is sent before, or without, a right password is not carried out.
+// TestAccess_Pipelined checks that commands sent before a successful login are not executed.
 func TestAccess_Pipelined(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
@@ -160,28 +160,28 @@ func TestAccess_Pipelined(t *testing.T) {
 	}
 	defer conn.Close()
 	_, _ = io.WriteString(conn, "SET x 1\r\nAUTH writer wrong\r\nSET x 2\r\nAUTH writer secret\r\nGET x\r\nQUIT\r\n")
-	said, err := io.ReadAll(conn)
+	got, err := io.ReadAll(conn)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := "-NOAUTH Authentication required.\r\n-WRONGPASS invalid username-password pair or user is disabled.\r\n" +
 		"-NOAUTH Authentication required.\r\n+OK\r\n$-1\r\n+OK\r\n"
-	if string(said) != want {
-		t.Errorf("got %q", said)
+	if string(got) != want {
+		t.Errorf("got %q, want the SETs to be rejected", got)
 	}
 }
 
-// TestAccess_UserRemoved: connections that are open end, or do nothing more.
+// TestAccess_UserRemoved checks that a removed user's open connections are closed or lose their rights.
 func TestAccess_UserRemoved(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
 	l := newSecured(t)
-	ask, end := l.dialTCP(t, "writer")
-	defer end()
-	if said := ask("SET", "x", "1"); said != "+OK" {
-		t.Fatalf("before: %s", said)
+	send, closeConn := l.dialTCP(t, "writer")
+	defer closeConn()
+	if got := send("SET", "x", "1"); got != "+OK" {
+		t.Fatalf("before the removal: got %s, want +OK", got)
 	}
 	closed := make(chan struct{})
 	nc, err := nats.Connect(l.NATSAddr(), nats.Secure(l.tls), nats.UserInfo("writer", "secret"),
@@ -198,13 +198,13 @@ func TestAccess_UserRemoved(t *testing.T) {
 	if err := os.Chtimes(l.config.UsersFile(), later, later); err != nil {
 		t.Fatal(err)
 	}
-	<-closed // it tries to come back, and is not let in
-	if said := ask("SET", "x", "2"); !strings.HasPrefix(said, "-NOAUTH") {
-		t.Errorf("afterwards: %s", said)
+	<-closed // its reconnect is rejected
+	if got := send("SET", "x", "2"); !strings.HasPrefix(got, "-NOAUTH") {
+		t.Errorf("after the removal: got %s, want -NOAUTH", got)
 	}
 }
 
-// TestAccess_Monitor: who may not hear requests sees them by what nodes say of their answers.
+// TestAccess_Monitor checks that a monitor, which may not subscribe to requests, sees them through the answer events.
 func TestAccess_Monitor(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
@@ -218,13 +218,13 @@ func TestAccess_Monitor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ask, end := l.dialTCP(t, "writer")
-	defer end()
+	send, closeConn := l.dialTCP(t, "writer")
+	defer closeConn()
 	ctx, stop := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	writing.Go(func() {
-		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C { // nodes publish a moment later
-			ask("SET", "x", "1")
+		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C { // nodes start publishing after a moment
+			send("SET", "x", "1")
 		}
 	})
 	seen := errors.New("seen")
@@ -237,7 +237,7 @@ func TestAccess_Monitor(t *testing.T) {
 	stop()
 	writing.Wait()
 	if !errors.Is(err, seen) {
-		t.Errorf("no put is seen: %v", err)
+		t.Errorf("the monitor showed no put: %v", err)
 	}
 }
 
@@ -256,19 +256,19 @@ func TestAccess_PlainPage(t *testing.T) {
 	if to := answer.Header.Get("Location"); answer.StatusCode != http.StatusTemporaryRedirect || to != l.PageURL() {
 		t.Errorf("%s to %q", answer.Status, to)
 	}
-	var said struct{ Error, Code string }
-	err = json.NewDecoder(answer.Body).Decode(&said)
-	if err != nil || !strings.Contains(said.Error, "TLS") || said.Code != "bad-request" {
-		t.Errorf("%s: %+v, %v", answer.Status, said, err)
+	var got struct{ Error, Code string }
+	err = json.NewDecoder(answer.Body).Decode(&got)
+	if err != nil || !strings.Contains(got.Error, "TLS") || got.Code != "bad-request" {
+		t.Errorf("%s: %+v, %v", answer.Status, got, err)
 	}
 }
 
-// TestAccess_WatchValues: values come with changes to those alone who may read them.
+// TestAccess_WatchValues checks that changes carry values only for users that may read them.
 func TestAccess_WatchValues(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	if _, err := l.connect(t, "monitor").WatchWith(t.Context(), client.WatchOptions{Values: 10}); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("a monitor, which may see no value: %v", err)
+		t.Errorf("a monitor watches values: got %v, want a permission error", err)
 	}
 	changes, err := l.connect(t, "alice").WatchWith(t.Context(), client.WatchOptions{Values: 10})
 	if err != nil {
@@ -291,9 +291,9 @@ func TestAccess_WatchValues(t *testing.T) {
 	}
 }
 
-// TestAccess_SaysNoSecrets: a page in plain, to which a link leads, would let others ask for the password; and by the
-// subject on which somebody waits for an answer he could be given a wrong one.
-func TestAccess_SaysNoSecrets(t *testing.T) {
+// TestAccess_LeaksNoSecrets checks that the status has no http:// link, through which an attacker could prompt for the
+// password, and that the connection list has no inbox subject, to which forged answers could be sent.
+func TestAccess_LeaksNoSecrets(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: l.tls}}

@@ -37,8 +37,8 @@ func open(t *testing.T, c *configs.Config, i int, listener net.Listener) *host.N
 	return n
 }
 
-// A node comes back on another port, by a file of the same epoch in which nothing else
-// has changed: the others, whose file names the old port, reach it over TCP all the same.
+// A node restarts on another port, with a cluster file that is otherwise unchanged. The others still reach it over TCP,
+// although their files name the old port.
 func TestNode_MovesToAnotherPort(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -58,7 +58,7 @@ func TestNode_MovesToAnotherPort(t *testing.T) {
 	before := older.Nodes[1].TCP
 	hosttest.Close(t, mac)
 
-	occupied, err := net.Listen("tcp", before) // whoever else is there now is no node
+	occupied, err := net.Listen("tcp", before) // something other than a node takes the old port
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,8 +66,8 @@ func TestNode_MovesToAnotherPort(t *testing.T) {
 	newer := *older
 	newer.Nodes = slices.Clone(older.Nodes)
 	mac = open(t, &newer, 1, listen(t, &newer, 1))
-	if said := mac.Info().Addresses.TCP; said != mac.TCPAddr().String() || said == before {
-		t.Errorf("it says that it is at %s, and is at %s", said, mac.TCPAddr())
+	if got := mac.Info().Addresses.TCP; got != mac.TCPAddr().String() || got == before {
+		t.Errorf("the node reports the address %s, want %s", got, mac.TCPAddr())
 	}
 	for _, n := range others {
 		c, err := client.ConnectTCP(t.Context(), n.TCPAddr().String(), client.Options{Timeout: 5 * time.Second})

@@ -46,8 +46,8 @@ func plainClientOf(t *testing.T, n *dhttest.Node) plainClient {
 	return newPlainClient(t, client.Options{Servers: []string{n.NATS}})
 }
 
-// want sends a request, and compares the next reply: the error header's code, then each entry's status or code, and
-// value. A second reply to one request would be taken for that to the next.
+// want sends a request and compares a summary of the next reply: the error header's code, then each entry's status or
+// code, and its value. A duplicate reply would fail the next call.
 func (p plainClient) want(subject, message, want string) {
 	p.t.Helper()
 	if got := p.request(subject, message); got != want {
@@ -224,7 +224,7 @@ func watchLines(t *testing.T, p plainClient, pattern string) <-chan monitor.Line
 	wg.Go(func() {
 		_ = monitor.Watch(ctx, p.conn, filter, 0, func(l monitor.Line) error { lines <- l; return nil })
 	})
-	for range 2 { // the nodes have had the first one for a while by then
+	for range 2 { // by the second lease, the nodes have received the first
 		if _, err := leases.NextMsg(20 * time.Second); err != nil {
 			t.Fatal(err)
 		}

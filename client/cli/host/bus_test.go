@@ -18,7 +18,7 @@ import (
 	"dht/events"
 )
 
-// TestNode_WrongPassword: a node waits for servers that do not let it in, and says why.
+// TestNode_WrongPassword checks that a node keeps waiting for servers that reject its login, and logs the reason.
 func TestNode_WrongPassword(t *testing.T) {
 	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "theirs", Listen: "127.0.0.1:0",
@@ -43,15 +43,15 @@ func TestNode_WrongPassword(t *testing.T) {
 			}
 		}), nil))})
 	if text := log.String(); !errors.Is(err, context.Canceled) || !strings.Contains(text, "Authorization Violation") {
-		t.Errorf("it ended with %v, and its log says:\n%s", err, text)
+		t.Errorf("Open returned %v, want cancellation and a logged rejection:\n%s", err, text)
 	}
 	if strings.Contains(log.String(), "secret") {
-		t.Errorf("the password stands in the log:\n%s", &log)
+		t.Errorf("the log contains the password:\n%s", &log)
 	}
 }
 
-// TestNode_RouteIsLost: a write is not sent to an owner whose only path has just ended. It would be waited for, and its
-// outcome would be unknown.
+// TestNode_RouteIsLost checks that a write is not sent to an owner whose only route has just closed. It would time out,
+// with an unknown outcome.
 func TestNode_RouteIsLost(t *testing.T) {
 	t.Parallel()
 	config := routed(t)
@@ -81,7 +81,7 @@ func TestNode_RouteIsLost(t *testing.T) {
 	hosttest.Close(t, mac)
 	<-lost.Done()
 	if _, err := c.Put(t.Context(), []byte("m"), nil); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("the put of a key of mac: %v", err)
+		t.Errorf("put of a key of mac: got %v, want owner-offline", err)
 	}
 }
 

@@ -10,34 +10,35 @@ import (
 	"dht/configs/certs"
 )
 
-// TestNode_CertificateEnds: a node whose certificate ends soon is ready, and its log says so; then it is not.
-func TestNode_CertificateEnds(t *testing.T) {
-	folder := t.TempDir()
-	authority, err := certs.OpenAuthority(folder, "test")
+// TestNode_CertificateExpires checks that a node logs a warning when its certificate is about to expire, and is no
+// longer ready once it has.
+func TestNode_CertificateExpires(t *testing.T) {
+	dir := t.TempDir()
+	authority, err := certs.OpenAuthority(dir, "test")
 	if err == nil {
 		_, err = authority.Issue("linux", nil)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := certs.Open(folder, "linux")
+	files, err := certs.Open(dir, "linux")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for left, want := range map[time.Duration]struct{ says, ended bool }{
+	for left, want := range map[time.Duration]struct{ warns, expired bool }{
 		40 * 24 * time.Hour: {false, false}, 10 * 24 * time.Hour: {true, false}, -time.Hour: {true, true}} {
 		var log strings.Builder
 		c := &ownCertificate{node: "linux", files: files,
 			log: slog.New(slog.NewTextHandler(&log, nil)),
 			now: func() time.Time { return files.Ends().Add(-left) }}
-		if err := c.check(); (err != nil) != want.ended {
-			t.Errorf("%v before its end it is not ready for: %v", left, err)
+		if err := c.check(); (err != nil) != want.expired {
+			t.Errorf("%v before expiry, the readiness error is %v", left, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		c.watch(ctx)
-		if strings.Contains(log.String(), "dht certs") != want.says {
-			t.Errorf("%v before its end the log says %q", left, &log)
+		if strings.Contains(log.String(), "dht certs") != want.warns {
+			t.Errorf("%v before expiry, the log is %q", left, &log)
 		}
 	}
 }

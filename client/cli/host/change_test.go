@@ -20,10 +20,10 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// changing is a cluster of whole nodes whose map changes.
+// changing is a cluster of complete nodes whose map changes.
 type changing struct {
 	*testing.T
-	file      *configs.Config // of the last one that has joined
+	file      *configs.Config // the settings that all cluster files share
 	listeners map[string]net.Listener
 	nodes     map[string]*Node
 }
@@ -46,24 +46,24 @@ func newChanging(t *testing.T) *changing {
 	return c
 }
 
-// law is the map of an epoch for the nodes in the file.
-func (c *changing) law(epoch uint64, copies events.Copies, rules ...string) events.Cluster {
-	law := events.Cluster{Name: "changing", Epoch: epoch, Copies: copies}
+// clusterMap returns a map that gives the rules to linux, mac, android and pi, in this order.
+func (c *changing) clusterMap(epoch uint64, copies events.Copies, rules ...string) events.Cluster {
+	clusterMap := events.Cluster{Name: "changing", Epoch: epoch, Copies: copies}
 	for i, rule := range rules {
-		law.Nodes = append(law.Nodes, events.Member{Name: []string{"linux", "mac", "android", "pi"}[i], Rule: rule})
+		clusterMap.Nodes = append(clusterMap.Nodes, events.Member{Name: []string{"linux", "mac", "android", "pi"}[i], Rule: rule})
 	}
-	return law
+	return clusterMap
 }
 
-// join starts a node by a file that says what law does.
-func (c *changing) join(name string, law events.Cluster, folder string) {
+// join starts a node with a cluster file that matches clusterMap.
+func (c *changing) join(name string, clusterMap events.Cluster, dir string) {
 	c.Helper()
 	file := *c.file
-	file.Epoch, file.Copies, file.Nodes = law.Epoch, law.Copies, nil
+	file.Epoch, file.Copies, file.Nodes = clusterMap.Epoch, clusterMap.Copies, nil
 	var self configs.Node
-	for _, m := range law.Nodes {
+	for _, m := range clusterMap.Nodes {
 		n := configs.Node{Name: m.Name, Rule: m.Rule, TCP: c.listeners[m.Name].Addr().String(),
-			Data: filepath.Join(folder, m.Name)}
+			Data: filepath.Join(dir, m.Name)}
 		if file.Nodes = append(file.Nodes, n); m.Name == name {
 			self = n
 		}
@@ -80,10 +80,10 @@ func (c *changing) join(name string, law events.Cluster, folder string) {
 	c.nodes[name] = n
 }
 
-// change lets one node follow law, and waits until the change is over at all of them.
-func (c *changing) change(first string, law events.Cluster) {
+// change makes the node first adopt clusterMap, and waits until the change is complete on all nodes.
+func (c *changing) change(first string, clusterMap events.Cluster) {
 	c.Helper()
-	m, err := placement.New(law)
+	m, err := placement.New(clusterMap)
 	if err == nil {
 		err = c.nodes[first].node.AdoptMap(m, []*placement.Map{})
 	}
@@ -100,18 +100,17 @@ func (c *changing) change(first string, law events.Cluster) {
 	})
 }
 
-// TestNode_FollowsWhileItServes changes the rules, lets a node join, raises the copies, and
-// lets another node leave: clients of every node notice nothing, and all records end where
-// they belong.
-func TestNode_FollowsWhileItServes(t *testing.T) {
+// TestNode_AdoptsMapsWhileServing changes the rules, adds a node, raises the number of copies and removes a node.
+// Clients of every node must see no errors, and all records must end up on their owners.
+func TestNode_AdoptsMapsWhileServing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
 	c := newChanging(t)
-	folder, law := t.TempDir(), c.law(1, 1, `prefix "l"`, `prefix "m"`, "otherwise")
-	for _, m := range law.Nodes {
-		c.join(m.Name, law, folder)
+	dir, clusterMap := t.TempDir(), c.clusterMap(1, 1, `prefix "l"`, `prefix "m"`, "otherwise")
+	for _, m := range clusterMap.Nodes {
+		c.join(m.Name, clusterMap, dir)
 	}
 	var counted atomic.Int64
 	var clients sync.WaitGroup
@@ -119,23 +118,23 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	for name := range c.nodes {
 		clients.Go(func() { count(t, c.listeners[name].Addr().String(), name, &counted, stop) })
 	}
-	c.change("linux", c.law(2, 1, `prefix "m"`, `prefix "l"`, "otherwise"))
+	c.change("linux", c.clusterMap(2, 1, `prefix "m"`, `prefix "l"`, "otherwise"))
 	four := []string{`prefix "m"`, `prefix "l"`, "otherwise", `prefix "p"`}
-	c.join("pi", c.law(3, 1, four...), folder)
-	c.change("android", c.law(3, 1, four...))
-	c.change("pi", c.law(4, 3, four...))
-	three := c.law(5, 2, four...)
+	c.join("pi", c.clusterMap(3, 1, four...), dir)
+	c.change("android", c.clusterMap(3, 1, four...))
+	c.change("pi", c.clusterMap(4, 3, four...))
+	three := c.clusterMap(5, 2, four...)
 	three.Nodes = three.Nodes[1:] // without linux
 	c.change("mac", three)
-	for name, n := range c.nodes { // who has left still answers, but nobody should begin to ask it
+	for name, n := range c.nodes { // a node that has left still answers, but is not ready for new clients
 		if left := errors.Is(n.Ready(), events.ErrStaleMap); left != (name == "linux") {
-			t.Errorf("%s is ready: %v", name, n.Ready())
+			t.Errorf("%s: Ready() = %v, want stale-map only for linux", name, n.Ready())
 		}
 	}
 	close(stop)
 	clients.Wait()
 	needs.Eventually(t, func() error { // a node.json that is rebuilt from earlier maps would wait for linux
-		if saved, err := remembered.Load(filepath.Join(folder, "mac")); len(saved.Maps) != 1 {
+		if saved, err := remembered.Load(filepath.Join(dir, "mac")); len(saved.Maps) != 1 {
 			return fmt.Errorf("the settings of mac have %d maps, want 1: %v", len(saved.Maps), err)
 		}
 		return nil
@@ -144,12 +143,12 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	for name, n := range c.nodes {
 		keys += n.Info().Keys
 		if n.Info().Misplaced > 0 {
-			t.Errorf("%s holds %d keys of others", name, n.Info().Misplaced)
+			t.Errorf("%s holds %d misplaced keys, want none", name, n.Info().Misplaced)
 		}
 	}
 	left := c.nodes["linux"].Info().Keys
 	if want := 2 * (1 + 3*4*keysEach); keys != want || left > 0 {
-		t.Errorf("the nodes hold %d copies, want %d; linux, which has left, %d", keys, want, left)
+		t.Errorf("the nodes hold %d copies, want %d; linux holds %d, want none", keys, want, left)
 	}
 	conn, err := net.Dial("tcp", c.listeners["mac"].Addr().String())
 	if err != nil {
@@ -158,13 +157,13 @@ func TestNode_FollowsWhileItServes(t *testing.T) {
 	defer conn.Close()
 	got, err := resp.Once(conn, []byte("GET"), []byte("p"))
 	if err != nil || string(got.Text) != fmt.Sprint(counted.Load()) {
-		t.Errorf("p is %s, %v, and was counted up %d times", got.Text, err, counted.Load())
+		t.Errorf("p is %s, %v, but was incremented %d times", got.Text, err, counted.Load())
 	}
 }
 
-const keysEach = 25 // that a client of each node writes, of each owner
+const keysEach = 25 // keys per client and owner
 
-// count counts up keys of its own and one that all clients share.
+// count increments its own keys, and one key that all clients share, until stop is closed.
 func count(t *testing.T, addr, name string, counted *atomic.Int64, stop <-chan struct{}) {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -172,8 +171,8 @@ func count(t *testing.T, addr, name string, counted *atomic.Int64, stop <-chan s
 		return
 	}
 	defer conn.Close()
-	pace := time.Tick(5 * time.Millisecond) // the changes wait for timers, so more only keeps the machine busy
-	ask := func(words ...string) string {
+	pace := time.Tick(5 * time.Millisecond) // the changes wait for timers, so a higher rate would only add load
+	send := func(words ...string) string {
 		<-pace
 		args := make([][]byte, len(words))
 		for i, word := range words {
@@ -188,13 +187,13 @@ func count(t *testing.T, addr, name string, counted *atomic.Int64, stop <-chan s
 	for n := 1; ; n++ {
 		for i := range 4 * keysEach {
 			key := fmt.Sprintf("%c-%s-%d", "lmap"[i%4], name, i)
-			if got := ask("INCR", key); got != fmt.Sprint(n) {
-				t.Errorf("%s, round %d: INCR %s is answered %q", name, n, key, got)
+			if got := send("INCR", key); got != fmt.Sprint(n) {
+				t.Errorf("%s, round %d: INCR %s returned %q", name, n, key, got)
 				return
 			}
 		}
-		if got := ask("INCR", "p"); strings.Trim(got, "0123456789") != "" {
-			t.Errorf("%s, round %d: INCR p is answered %q", name, n, got)
+		if got := send("INCR", "p"); strings.Trim(got, "0123456789") != "" {
+			t.Errorf("%s, round %d: INCR p returned %q", name, n, got)
 			return
 		}
 		counted.Add(1)

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestRemarkClock: the log says once that a clock is wrong, and once that it is right again.
-func TestRemarkClock(t *testing.T) {
-	said := time.Duration(0)
+// TestLogClockOffset checks that a wrong clock is logged once, and its correction once.
+func TestLogClockOffset(t *testing.T) {
+	logged := time.Duration(0)
 	for _, step := range []struct {
 		off  time.Duration
 		want string
@@ -22,7 +22,7 @@ func TestRemarkClock(t *testing.T) {
 		{0, ""},
 	} {
 		var log strings.Builder
-		said = logClockOffset(slog.New(slog.NewTextHandler(&log, nil)), step.off, said)
+		logged = logClockOffset(slog.New(slog.NewTextHandler(&log, nil)), step.off, logged)
 		if got := log.String(); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
 			t.Errorf("off by %v: %q, want %q", step.off, got, step.want)
 		}

@@ -11,14 +11,14 @@ import (
 	"dht/configs"
 )
 
-// TestDials: of two nodes that dial each other at the same time one refuses, always the same.
+// TestDials checks that when two nodes dial each other at the same time, the same one always refuses.
 func TestDials(t *testing.T) {
 	certified := func(name string) tls.ConnectionState {
 		return tls.ConnectionState{PeerCertificates: []*x509.Certificate{{Subject: pkix.Name{CommonName: name}}}}
 	}
 	for _, test := range []struct {
 		self, other string
-		dialed      time.Duration // so long ago; 0: not at all
+		dialed      time.Duration // how long ago; 0 means never
 		refuses     bool
 	}{
 		{"a", "b", 0, false},
@@ -39,7 +39,7 @@ func TestDials(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := accepting.VerifyConnection(certified(test.other)); (err != nil) != test.refuses {
-			t.Errorf("%s, which dialed %s %v ago, is dialed by it: %v", test.self, test.other, test.dialed, err)
+			t.Errorf("%s dialed %s %v ago, and its check of the reverse dial returned %v", test.self, test.other, test.dialed, err)
 		}
 	}
 }

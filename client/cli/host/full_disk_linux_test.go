@@ -31,8 +31,8 @@ func openOne(t *testing.T, data string) *Node {
 	return node
 }
 
-// asking returns what sends an HTTP request to a node.
-func asking(t *testing.T, node *Node) func(method, path, body string) (status int, answer string) {
+// httpCaller returns a function that sends an HTTP request to the node.
+func httpCaller(t *testing.T, node *Node) func(method, path, body string) (status int, answer string) {
 	return func(method, path, body string) (status int, answer string) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), method, node.PageURL()+path, strings.NewReader(body))
@@ -52,86 +52,86 @@ func asking(t *testing.T, node *Node) func(method, path, body string) (status in
 	}
 }
 
-// While a node's disk is full it says that it is not ready, and why; once there
-// is room it is ready again, though nobody has written meanwhile.
+// A node with a full disk reports that it is not ready, and why. Once space is freed it becomes ready again, even
+// without a write.
 func TestNode_FullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	folder := t.TempDir()
-	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {
+	dir := t.TempDir()
+	if err := syscall.Mount("none", dir, "tmpfs", 0, "size=4m"); err != nil {
 		t.Skipf("a small disk cannot be mounted here: %v", err)
 	}
-	defer syscall.Unmount(folder, 0)
-	node := openOne(t, filepath.Join(folder, "linux"))
+	defer syscall.Unmount(dir, 0)
+	node := openOne(t, filepath.Join(dir, "linux"))
 	defer node.Close()
-	ask := asking(t, node)
+	send := httpCaller(t, node)
 	defer http.DefaultClient.CloseIdleConnections()
-	if status, text := ask("GET", "readyz", ""); status != 200 {
+	if status, text := send("GET", "readyz", ""); status != 200 {
 		t.Fatalf("before: %d %s", status, text)
 	}
-	filler := filepath.Join(folder, "filler")
+	filler := filepath.Join(dir, "filler")
 	if err := os.WriteFile(filler, make([]byte, 4<<20), 0o600); err == nil {
 		t.Error("the disk is not full")
 	}
 	for i, status := 0, 200; status == 200; i++ {
 		var text string
-		if status, text = ask("PUT", fmt.Sprint("v1/keys/", i), strings.Repeat("v", 100_000)); status != 200 &&
+		if status, text = send("PUT", fmt.Sprint("v1/keys/", i), strings.Repeat("v", 100_000)); status != 200 &&
 			(status != 503 || !strings.Contains(text, "readonly")) {
 			t.Fatalf("a put on a full disk: %d %s", status, text)
 		}
 	}
-	if status, text := ask("GET", "readyz", ""); status != 503 || !strings.Contains(text, "read-only") {
+	if status, text := send("GET", "readyz", ""); status != 503 || !strings.Contains(text, "read-only") {
 		t.Errorf("on a full disk: %d %s", status, text)
 	}
-	if status, text := ask("GET", "v1/status", ""); status != 200 ||
+	if status, text := send("GET", "v1/status", ""); status != 200 ||
 		!strings.Contains(text, `"unready":"node is read-only`) {
-		t.Errorf("the node says of itself: %d %s", status, text)
+		t.Errorf("status on a full disk: %d %s; want read-only", status, text)
 	}
-	if status, text := ask("GET", "healthz", ""); status != 200 {
-		t.Errorf("it lives: %d %s", status, text)
+	if status, text := send("GET", "healthz", ""); status != 200 {
+		t.Errorf("healthz on a full disk: %d %s; want 200", status, text)
 	}
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
 	needs.Eventually(t, func() error {
-		if status, text := ask("GET", "readyz", ""); status != 200 {
+		if status, text := send("GET", "readyz", ""); status != 200 {
 			return fmt.Errorf("with free space again: %d %s", status, text)
 		}
 		return nil
 	})
-	if status, text := ask("PUT", "v1/keys/k", "v"); status != 200 {
-		t.Errorf("a put with room again: %d %s", status, text)
+	if status, text := send("PUT", "v1/keys/k", "v"); status != 200 {
+		t.Errorf("a put with free space again: %d %s", status, text)
 	}
 }
 
 // A node that has filled its disk can delete its keys, also after a restart, and then accepts values again.
 func TestNode_DeleteOnFullDisk(t *testing.T) {
-	folder := t.TempDir()
-	if err := syscall.Mount("none", folder, "tmpfs", 0, "size=4m"); err != nil {
+	dir := t.TempDir()
+	if err := syscall.Mount("none", dir, "tmpfs", 0, "size=4m"); err != nil {
 		t.Skipf("a small disk cannot be mounted here: %v", err)
 	}
-	defer syscall.Unmount(folder, 0)
+	defer syscall.Unmount(dir, 0)
 	defer http.DefaultClient.CloseIdleConnections()
-	node := openOne(t, filepath.Join(folder, "linux"))
+	node := openOne(t, filepath.Join(dir, "linux"))
 	defer func() { node.Close() }()
-	ask, value, keys := asking(t, node), strings.Repeat("v", 20_000), 0
+	send, value, keys := httpCaller(t, node), strings.Repeat("v", 20_000), 0
 	for status := 200; status == 200; keys++ {
-		status, _ = ask("PUT", fmt.Sprint("v1/keys/", keys), value)
+		status, _ = send("PUT", fmt.Sprint("v1/keys/", keys), value)
 	}
 	node.Close()
-	if err := os.WriteFile(filepath.Join(folder, "filler"), make([]byte, 4<<20), 0o600); err == nil {
+	if err := os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 4<<20), 0o600); err == nil {
 		t.Fatal("the disk is not full")
 	}
-	node = openOne(t, filepath.Join(folder, "linux"))
-	ask = asking(t, node)
+	node = openOne(t, filepath.Join(dir, "linux"))
+	send = httpCaller(t, node)
 	for i := range keys - 1 {
-		if status, text := ask("DELETE", fmt.Sprint("v1/keys/", i), ""); status != 200 {
+		if status, text := send("DELETE", fmt.Sprint("v1/keys/", i), ""); status != 200 {
 			t.Fatalf("delete %d of %d: %d %s", i, keys, status, text)
 		}
 	}
 	for i := range keys / 2 {
-		if status, text := ask("PUT", fmt.Sprint("v1/keys/", i), value); status != 200 {
+		if status, text := send("PUT", fmt.Sprint("v1/keys/", i), value); status != 200 {
 			t.Fatalf("put %d after the deletes: %d %s", i, status, text)
 		}
 	}

@@ -23,9 +23,9 @@ func TestNode_IntentsAfterChangeToOneCopy(t *testing.T) {
 
 func testLeftoverIntents(t *testing.T, route client.Route) {
 	c := newChanging(t)
-	dir, law := t.TempDir(), c.law(1, 3, `prefix "l"`, `prefix "m"`, "otherwise")
-	for _, m := range law.Nodes {
-		c.join(m.Name, law, dir)
+	dir, clusterMap := t.TempDir(), c.clusterMap(1, 3, `prefix "l"`, `prefix "m"`, "otherwise")
+	for _, m := range clusterMap.Nodes {
+		c.join(m.Name, clusterMap, dir)
 	}
 	for _, n := range c.nodes {
 		if err := n.Filled(t.Context()); err != nil {
@@ -45,8 +45,8 @@ func testLeftoverIntents(t *testing.T, route client.Route) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	law.Epoch, law.Copies = 2, 1
-	if err := cl.Apply(t.Context(), law); err != nil {
+	clusterMap.Epoch, clusterMap.Copies = 2, 1
+	if err := cl.Apply(t.Context(), clusterMap); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := cl.Put(t.Context(), []byte("m"), []byte("new")); err != nil {

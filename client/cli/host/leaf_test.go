@@ -16,8 +16,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestNode_Leaf: at rest a leaf sends and hears something each ten seconds, and not in between. The others hold it for
-// up. When its link to the hub ends without a word it finds another one.
+// TestNode_Leaf checks that an idle leaf uses its link only every ten seconds, and still counts as up. When its link to
+// the hub dies silently, it reconnects.
 func TestNode_Leaf(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -36,16 +36,16 @@ func TestNode_Leaf(t *testing.T) {
 		}
 		nodes[self.Name] = start(t, &c, self)
 	}
-	const starts, rest = 15 * time.Second, 20 * time.Second // by then the others seldom ask each other, too
-	<-time.After(starts)
+	const warmUp, idle = 15 * time.Second, 20 * time.Second // after the warm-up, the others probe rarely too
+	<-time.After(warmUp)
 	link.busy()
-	<-time.After(rest)
-	if busy := link.busy(); busy == 0 || busy > 9 { // questions and answers may take until the third second
-		t.Errorf("in %v there was something on the link in %d seconds", rest, busy)
+	<-time.After(idle)
+	if busy := link.busy(); busy == 0 || busy > 9 { // each exchange may spread over three seconds
+		t.Errorf("in %v the link was used during %d seconds, want 1 to 9", idle, busy)
 	}
 	for name, n := range nodes {
 		if down := n.Info().Down; len(down) > 0 {
-			t.Errorf("%s holds %v for down", name, down)
+			t.Errorf("%s has marked %v as down", name, down)
 		}
 	}
 	c, err := client.Connect(client.Options{Servers: []string{nodes["linux"].NATSAddr()}, Timeout: time.Second})
@@ -55,12 +55,12 @@ func TestNode_Leaf(t *testing.T) {
 	defer c.Close()
 	link.cut()
 	if answers(t, c, "phone") {
-		t.Error("the link is cut, and the leaf answers")
+		t.Error("the leaf answers although its link is cut")
 	}
-	needs.Until(t, "a leaf whose link is cut does not find another one", func() bool { return answers(t, c, "phone") })
+	needs.Until(t, "a leaf whose link is cut does not reconnect", func() bool { return answers(t, c, "phone") })
 }
 
-// answers reports whether a node does, asked now.
+// answers reports whether the named node answers a status request.
 func answers(t *testing.T, c *client.Client, name string) bool {
 	t.Helper()
 	status, err := c.Status(t.Context())
@@ -80,14 +80,14 @@ func start(t *testing.T, c *configs.Config, self configs.Node) *host.Node {
 	return n
 }
 
-// radio is what leads to a hub, and counts when it is used.
+// radio is a proxy to a hub that records in which seconds it carries traffic.
 type radio struct {
 	listener net.Listener
 	hub      string
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	conns   []net.Conn
-	lost    int // of these, the first ones carry nothing any more
+	lost    int // how many of conns, from the first, are cut
 	seconds map[int64]bool
 }
 
@@ -155,7 +155,7 @@ func (r *radio) carry(n int, from, to net.Conn) {
 	}
 }
 
-// busy returns in how many seconds something was carried, since it was called last.
+// busy returns the number of seconds with traffic since its last call.
 func (r *radio) busy() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,7 +164,7 @@ func (r *radio) busy() int {
 	return n
 }
 
-// cut has all connections so far carry nothing any more, without a word.
+// cut makes all existing connections drop their traffic silently.
 func (r *radio) cut() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -23,7 +23,7 @@ import (
 // credentials are the columns of the matrix. Each password is "secret".
 var credentials = []string{"nobody", "wrong", "reader", "writer", "monitor", "admin", "alice"}
 
-// classes say who may do what; alice is a writer who may use only keys that begin with alice/.
+// classes lists the users of each permission class. alice is a writer limited to keys that begin with alice/.
 var classes = map[string]string{
 	"anybody": "nobody wrong reader writer monitor admin alice",
 	"user":    "reader writer monitor admin alice",
@@ -38,8 +38,8 @@ var classes = map[string]string{
 	"node":    "",
 }
 
-// TestAccess_Matrix asks for everything, everywhere, as everybody. What a listener can be asked for is taken from
-// the program: something new without a row fails.
+// TestAccess_Matrix tries every operation on every listener with every login. The operations are taken from the
+// program, so a new one without a row fails the test.
 func TestAccess_Matrix(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
@@ -47,22 +47,22 @@ func TestAccess_Matrix(t *testing.T) {
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "\t"+strings.Join(credentials, "\t"))
-	asked, bypasses := 0, 0
-	row := func(what, class string, may func(who string) (bool, string)) {
+	checks, bypasses := 0, 0
+	row := func(what, class string, may func(user string) (bool, string)) {
 		allowed, known := classes[class]
 		if !known {
 			t.Errorf("%s has no row in this matrix", what)
 			return
 		}
 		fmt.Fprint(table, what)
-		for _, who := range credentials {
-			got, said := may(who)
-			want := slices.Contains(strings.Fields(allowed), who)
+		for _, user := range credentials {
+			got, reply := may(user)
+			want := slices.Contains(strings.Fields(allowed), user)
 			mark := map[bool]string{true: "yes", false: "–"}[got]
-			if asked++; got != want {
+			if checks++; got != want {
 				bypasses++
 				mark += " !"
-				t.Errorf("%s as %s: %s", what, who, said)
+				t.Errorf("%s as %s: %s", what, user, reply)
 			}
 			fmt.Fprint(table, "\t"+mark)
 		}
@@ -72,13 +72,13 @@ func TestAccess_Matrix(t *testing.T) {
 	l.overBus(t, row)
 	l.overHTTP(t, row)
 	_ = table.Flush()
-	t.Logf("%d questions, %d answered otherwise than they should be\n%s", asked, bypasses, text.String())
+	t.Logf("%d checks, %d with the wrong result\n%s", checks, bypasses, text.String())
 }
 
-type rows func(what, class string, may func(who string) (bool, string))
+type rows func(what, class string, may func(user string) (bool, string))
 
-// tcpClasses are the commands and subcommands that do not ask for keys one by one. A container such as CLIENT counts as
-// a command, too.
+// tcpClasses are the classes of the commands and subcommands that are not authorized key by key. A container such as
+// CLIENT also counts as a command.
 var tcpClasses = map[string]string{
 	"auth": "anybody", "hello": "user", "quit": "anybody", "reset": "anybody",
 	"ping": "user", "echo": "user", "select": "user", "time": "user", "info": "user", "dht": "user",
@@ -86,7 +86,7 @@ var tcpClasses = map[string]string{
 	"keys": "read", "scan": "own", "randomkey": "own", "dbsize": "read",
 	"monitor": "manage", "flushdb": "manage", "flushall": "manage",
 	"publish": "write", "subscribe": "read", "psubscribe": "read", "unsubscribe": "user", "punsubscribe": "user",
-	"eval": "user", "evalsha": "user", "eval_ro": "user", "evalsha_ro": "user", // about no key
+	"eval": "user", "evalsha": "user", "eval_ro": "user", "evalsha_ro": "user", // with no keys
 
 	"client": "user", "client|caching": "user", "client|getname": "user", "client|getredir": "user", "client|id": "user",
 	"client|info": "user", "client|kill": "manage", "client|list": "see", "client|no-evict": "user",
@@ -103,7 +103,7 @@ var tcpClasses = map[string]string{
 	"script|help": "user",
 }
 
-func (l secured) overTCP(t *testing.T, row rows) {
+func (l securedNode) overTCP(t *testing.T, row rows) {
 	conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
 	if err != nil {
 		t.Fatal(err)
@@ -117,67 +117,67 @@ func (l secured) overTCP(t *testing.T, row rows) {
 		if class == "" && flags.keys {
 			class = map[bool]string{true: "write", false: "read"}[flags.write]
 		}
-		row("tcp "+strings.ToUpper(name), class, func(who string) (bool, string) {
-			ask, end := l.dialTCP(t, who)
-			defer end()
+		row("tcp "+strings.ToUpper(name), class, func(user string) (bool, string) {
+			send, closeConn := l.dialTCP(t, user)
+			defer closeConn()
 			words := strings.Split(name, "|")
-			for len(words) < flags.least {
+			for len(words) < flags.minArgs {
 				words = append(words, "1")
 			}
 			if name == "hello" {
 				words = []string{"hello", "3"}
 			}
-			said := ask(words...)
-			return !refusedWord(said), said
+			reply := send(words...)
+			return !isRefusal(reply), reply
 		})
 	}
 	for _, test := range []struct{ what, class, line string }{
 		{"own key, SET", "change", "SET alice/x 1"},
 		{"own key, GET", "own", "GET alice/x"},
-		{"all keys that he may see, KEYS", "own", "KEYS *"},
-		{"how a value is kept", "read", "OBJECT ENCODING x"},
+		{"all permitted keys, KEYS", "own", "KEYS *"},
+		{"the encoding of a value", "read", "OBJECT ENCODING x"},
 		{"own key, WATCH", "own", "WATCH alice/x"},
 		{"own channel, NUMSUB", "user", "PUBSUB NUMSUB alice/x"},
 		{"another channel, NUMSUB", "look", "PUBSUB NUMSUB x"},
 		{"client list", "see", "CLIENT LIST"},
-		{"forget what was counted", "manage", "CONFIG RESETSTAT"},
+		{"reset the statistics", "manage", "CONFIG RESETSTAT"},
 		{"a message, put", "write", `DHT put {"key":"x","value":"1"}`},
 		{"a message, get", "read", `DHT get {"key":"x"}`},
 		{"a message, apply", "manage", `DHT apply {}`},
-		{"a message of nodes, accept", "node", `DHT PEER accept {"key":"x"}`},
-		{"a message of nodes, beat", "node", `DHT BEAT {}`},
+		{"a peer message, accept", "node", `DHT PEER accept {"key":"x"}`},
+		{"a peer message, heartbeat", "node", `DHT BEAT {}`},
 		{"to a node, put", "write", `DHT NODE linux put {"key":"x","value":"1"}`},
-		{"a node's hello, said again", "node", `DHT HELLO {"cluster":"secured","node":"mac","to":"linux","asked":"x"}`},
-		{"two keys, one of them alice", "read", "MGET alice/x x"},
+		{"a replayed peer hello", "node", `DHT HELLO {"cluster":"secured","node":"mac","to":"linux","asked":"x"}`},
+		{"two keys, one of them alice's", "read", "MGET alice/x x"},
 		{"a script", "write", "EVAL x 1 x"},
 		{"a script that reads", "read", "EVAL_RO x 1 x"},
 		{"a script of an own key", "change", "EVAL x 1 alice/x"},
 		{"a script that publishes", "write", "EVAL redis.call('publish','x','x') 0"},
-		{"forget all scripts", "write", "SCRIPT FLUSH"},
+		{"flush all scripts", "write", "SCRIPT FLUSH"},
 		{"a message of several updates", "write", `DHT update {"key":"alice/x","update":"step"}`},
 	} {
-		row("tcp "+test.what, test.class, func(who string) (bool, string) {
-			ask, end := l.dialTCP(t, who)
-			defer end()
-			said := ask(strings.Fields(test.line)...)
-			if strings.Contains(test.line, "HELLO") { // it says who is here, and serves nothing else
-				said = ask("DHT", "PEER", "accept", `{"key":"x"}`)
+		row("tcp "+test.what, test.class, func(user string) (bool, string) {
+			send, closeConn := l.dialTCP(t, user)
+			defer closeConn()
+			reply := send(strings.Fields(test.line)...)
+			if strings.Contains(test.line, "HELLO") { // HELLO only identifies the node, and must grant nothing
+				reply = send("DHT", "PEER", "accept", `{"key":"x"}`)
 			}
-			return !refusedWord(said), said
+			return !isRefusal(reply), reply
 		})
 	}
 }
 
-func refusedWord(reply string) bool {
+func isRefusal(reply string) bool {
 	return strings.HasPrefix(reply, "-NOAUTH") || strings.HasPrefix(reply, "-NOPERM") || strings.HasPrefix(reply, "-REFUSED")
 }
 
 type flags struct {
-	least       int
+	minArgs     int
 	write, keys bool
 }
 
-// commandsOf reads what COMMAND answers, behind the reply to AUTH.
+// commandsOf skips the reply to AUTH and parses the reply to COMMAND.
 func commandsOf(t *testing.T, in *bufio.Reader) map[string]flags {
 	t.Helper()
 	line := func() string {
@@ -212,29 +212,29 @@ func commandsOf(t *testing.T, in *bufio.Reader) map[string]flags {
 		command := entries[0].([]any)
 		entries = append(entries, command[9].([]any)...) // its subcommands
 		arity := command[1].(int)
-		found[command[0].(string)] = flags{least: max(arity, -arity),
+		found[command[0].(string)] = flags{minArgs: max(arity, -arity),
 			write: slices.Contains(command[2].([]any), any("write")), keys: command[3].(int) > 0}
 	}
 	return found
 }
 
-func (l secured) overBus(t *testing.T, row rows) {
+func (l securedNode) overBus(t *testing.T, row rows) {
 	conns := map[string]*nats.Conn{}
-	for _, who := range credentials {
+	for _, user := range credentials {
 		opts := []nats.Option{nats.Secure(l.tls), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})}
-		if who != "nobody" {
-			opts = append(opts, nats.UserInfo(who, passwordOf(who)))
+		if user != "nobody" {
+			opts = append(opts, nats.UserInfo(user, passwordOf(user)))
 		}
 		if nc, err := nats.Connect(l.NATSAddr(), opts...); err == nil {
-			conns[who] = nc
+			conns[user] = nc
 			defer nc.Close()
 		}
 	}
 	try := func(subject string, subscribe bool) func(string) (bool, string) {
-		return func(who string) (bool, string) {
-			nc := conns[who]
+		return func(user string) (bool, string) {
+			nc := conns[user]
 			if nc == nil {
-				return false, "not let in"
+				return false, "login rejected"
 			}
 			if subscribe {
 				sub, err := nc.SubscribeSync(subject)
@@ -246,20 +246,20 @@ func (l secured) overBus(t *testing.T, row rows) {
 				return false, err.Error()
 			}
 			_ = nc.Flush()
-			said := fmt.Sprint(nc.LastError())
-			return !strings.Contains(said, `"`+subject+`"`), said
+			reply := fmt.Sprint(nc.LastError())
+			return !strings.Contains(reply, `"`+subject+`"`), reply
 		}
 	}
 	s := events.NewSubjects("")
-	asked := map[events.Op]string{events.OpPut: "write", events.OpDelete: "write", events.OpUpdate: "write",
+	classOf := map[events.Op]string{events.OpPut: "write", events.OpDelete: "write", events.OpUpdate: "write",
 		events.OpGet: "read", events.OpKeys: "read", events.OpInfo: "look", events.OpWatch: "see",
 		events.OpApply: "manage"}
 	for _, op := range append(events.Ops(), events.OpApply) {
-		row("bus, publish "+s.Node("linux", op), asked[op], try(s.Node("linux", op), false))
+		row("bus, publish "+s.Node("linux", op), classOf[op], try(s.Node("linux", op), false))
 		if op != events.OpApply {
-			row("bus, publish "+s.Broadcast(op), asked[op], try(s.Broadcast(op), false))
+			row("bus, publish "+s.Broadcast(op), classOf[op], try(s.Broadcast(op), false))
 		}
-		row("bus, hear "+s.Broadcast(op), "node", try(s.Broadcast(op), true))
+		row("bus, subscribe "+s.Broadcast(op), "node", try(s.Broadcast(op), true))
 	}
 	for _, op := range events.PeerOps() {
 		row("bus, publish "+s.Peer("linux", op), "node", try(s.Peer("linux", op), false))
@@ -278,11 +278,11 @@ func (l secured) overBus(t *testing.T, row rows) {
 		s.Beats(): "user", s.Events(): "look", s.Of("alice").Events(): "alice", s.Of("*").Events(): "node",
 		s.Of("alice").Broadcast(events.OpPut): "node",
 	}) {
-		row("bus, hear "+subject, class, try(subject, true))
+		row("bus, subscribe "+subject, class, try(subject, true))
 	}
 }
 
-func (l secured) overHTTP(t *testing.T, row rows) {
+func (l securedNode) overHTTP(t *testing.T, row rows) {
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: l.tls}}
 	defer browser.CloseIdleConnections()
 	for line, class := range sorted(map[string]string{
@@ -293,13 +293,13 @@ func (l secured) overHTTP(t *testing.T, row rows) {
 		"GET v1/explain/x": "read", "GET v1/keys": "own", "GET v1/keys?prefix=x": "read",
 	}) {
 		method, path, _ := strings.Cut(line, " ")
-		row("http "+method+" /"+path, class, func(who string) (bool, string) {
+		row("http "+method+" /"+path, class, func(user string) (bool, string) {
 			r, err := http.NewRequestWithContext(t.Context(), method, l.PageURL()+path, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if who != "nobody" {
-				r.SetBasicAuth(who, passwordOf(who))
+			if user != "nobody" {
+				r.SetBasicAuth(user, passwordOf(user))
 			}
 			answer, err := browser.Do(r)
 			if err != nil {

@@ -37,7 +37,7 @@ func TestSetAside_InPlace(t *testing.T) {
 				t.Fatal(err)
 			}
 			node := openOne(t, dir)
-			asking(t, node)("PUT", "v1/keys/k", "v")
+			httpCaller(t, node)("PUT", "v1/keys/k", "v")
 			node.Close()
 			kept, err := SetAside(node.config, node.self)
 			if err != nil || filepath.Dir(kept) != dir {
@@ -45,7 +45,7 @@ func TestSetAside_InPlace(t *testing.T) {
 			}
 			for data, want := range map[string]int{dir: http.StatusNotFound, kept: http.StatusOK} {
 				node := openOne(t, data)
-				if status, text := asking(t, node)("GET", "v1/keys/k", ""); status != want {
+				if status, text := httpCaller(t, node)("GET", "v1/keys/k", ""); status != want {
 					t.Errorf("a node on %s answers %d %s, want %d", data, status, text, want)
 				}
 				node.Close()

@@ -14,9 +14,9 @@ import (
 	"dht/events"
 )
 
-// A Redis client reaches the keys of nodes that have no tcp address of their own, such
-// as a phone: the node that it talks to asks them over the bus.
-func TestNode_AsksOverTheBus(t *testing.T) {
+// A Redis client can reach the keys of a node without a TCP address, such as a phone. Its entry node forwards requests
+// over the bus.
+func TestNode_ForwardsOverTheBus(t *testing.T) {
 	t.Parallel()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
 	if err != nil {
@@ -51,12 +51,11 @@ func TestNode_AsksOverTheBus(t *testing.T) {
 	if _, err := io.ReadFull(bufio.NewReader(conn), got); err != nil || string(got) != want {
 		t.Errorf("answers %q (%v), want %q", got, err, want)
 	}
-	asksEachNode(t, c.Nodes[0].TCP)
+	checkForwarding(t, c.Nodes[0].TCP)
 }
 
-// asksEachNode has a client put, list and ask for the state through the node at addr,
-// which hands on what is meant for the other one.
-func asksEachNode(t *testing.T, addr string) {
+// checkForwarding puts, lists and requests the status through the node at addr, which forwards to the other node.
+func checkForwarding(t *testing.T, addr string) {
 	t.Helper()
 	c, err := client.ConnectTCP(t.Context(), addr, client.Options{})
 	if err != nil {

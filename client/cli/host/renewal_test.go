@@ -217,10 +217,10 @@ func TestCertificates_ExpiredWhileOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if reply, err := ask(ms.all["a"].TCPAddr(), expired.Client(), "GET", "a"); err == nil {
+	if reply, err := sendCommand(ms.all["a"].TCPAddr(), expired.Client(), "GET", "a"); err == nil {
 		t.Errorf("an expired certificate gets %q", reply.Text)
 	}
-	if reply, err := ask(ms.all["a"].TCPAddr(), expired.RenewalClient(), "GET", "a"); err == nil {
+	if reply, err := sendCommand(ms.all["a"].TCPAddr(), expired.RenewalClient(), "GET", "a"); err == nil {
 		t.Errorf("the renewal service answers a command with %q", reply.Text)
 	}
 	ms.start("c", "phone")
@@ -228,8 +228,8 @@ func TestCertificates_ExpiredWhileOff(t *testing.T) {
 	ms.use("c")
 }
 
-// ask sends one Redis command on a new connection.
-func ask(addr net.Addr, config *tls.Config, command, key string) (resp.Reply, error) {
+// sendCommand sends one Redis command on a new connection.
+func sendCommand(addr net.Addr, config *tls.Config, command, key string) (resp.Reply, error) {
 	conn, err := tls.Dial("tcp", addr.String(), config)
 	if err != nil {
 		return resp.Reply{}, err
@@ -300,10 +300,10 @@ func TestRevoke_ClosesConnections(t *testing.T) {
 	ms.start("a", "b")
 	ms.advance(15 * time.Second) // they hold logins until they give up on the revoked nodes
 	needs.Eventually(ms.t, alone)
-	if reply, err := ask(ms.all["b"].TCPAddr(), stolen.Client(), "GET", "a"); err == nil {
+	if reply, err := sendCommand(ms.all["b"].TCPAddr(), stolen.Client(), "GET", "a"); err == nil {
 		t.Errorf("after a restart the key gets %q", reply.Text)
 	}
 	if ms.all["a"].Info().CAKey != events.CAKeyPresent || ms.all["b"].Info().CAKey != events.CAKeyAbsent {
-		t.Error("the nodes do not report who has the CA key")
+		t.Error("CAKey should be present on a and absent on b")
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"dht/client/cli/host/hosttest"
 )
 
-// BenchmarkRest counts how often the threads of three joined nodes wake while nobody asks anything.
+// BenchmarkRest counts how often the threads of three connected, idle nodes wake up.
 func BenchmarkRest(b *testing.B) {
 	const (
-		calmAfter = 7 * time.Second // from then on they ask each other seldom
+		calmAfter = 7 * time.Second // after this they probe each other rarely
 		rest      = 5 * time.Second
 	)
 	nodes, err := hosttest.Start(b.Context(), routed(b))
@@ -32,7 +32,7 @@ func BenchmarkRest(b *testing.B) {
 	b.ReportMetric(float64(wakes(b)-before)/each, "wakes/s")
 }
 
-// wakes are how often a thread of this process has slept, and was woken.
+// wakes returns the number of voluntary context switches of this process.
 func wakes(b *testing.B) int64 {
 	b.Helper()
 	var used syscall.Rusage

@@ -13,7 +13,7 @@ import (
 	"dht/events"
 )
 
-// increment adds one to a counter, by a request that says it was sent before.
+// increment adds one to a counter, with a request that is marked as resent.
 func increment(t *testing.T, n *host.Node, id string) events.Answer {
 	t.Helper()
 	conn, err := nats.Connect(n.NATSAddr())
@@ -33,7 +33,8 @@ func increment(t *testing.T, n *host.Node, id string) events.Answer {
 	return answers[0]
 }
 
-// After a clean stop a node knows what became of writes that are sent again. After a crash it says that it does not.
+// After a clean stop, a node remembers the outcomes of earlier writes. After a crash, it answers a resent write with
+// unknown.
 func TestRestart_RemembersWrites(t *testing.T) {
 	t.Parallel()
 	config := hosttest.Config(events.Cluster{Name: "one", Epoch: 1, Copies: 1,
@@ -49,7 +50,7 @@ func TestRestart_RemembersWrites(t *testing.T) {
 	n := start()
 	first := increment(t, n, "first")
 	if string(first.Value) != "1" {
-		t.Fatalf("a write whose first message has missed a new node: %+v", first)
+		t.Fatalf("a resent write on a new node: got %+v, want 1", first)
 	}
 	hosttest.Close(t, n)
 
@@ -68,6 +69,6 @@ func TestRestart_RemembersWrites(t *testing.T) {
 
 	config.Nodes[0].Data = crashed
 	if a := increment(t, start(), "second"); a.Code != events.ErrUnknown {
-		t.Errorf("after a crash: %+v", a)
+		t.Errorf("after a crash: got %+v, want unknown", a)
 	}
 }

@@ -66,7 +66,7 @@ func TestRevoke_ConnectedClientLearnsTheKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]error{"b": nil, "c": certs.ErrRevoked} {
-		if _, err := ask(ms.all[name].TCPAddr(), reconnects, "GET", "k"); !errors.Is(err, want) {
+		if _, err := sendCommand(ms.all[name].TCPAddr(), reconnects, "GET", "k"); !errors.Is(err, want) {
 			t.Errorf("connecting to %s: %v, want %v", name, err, want)
 		}
 	}

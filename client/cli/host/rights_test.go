@@ -12,7 +12,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestAccess_RightsChange: a client goes on when its user may use all keys from now on, and when he may use only some.
+// TestAccess_RightsChange checks that a connected client keeps working when its user's key prefixes are removed or
+// changed.
 func TestAccess_RightsChange(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -54,7 +55,7 @@ func TestAccess_RightsChange(t *testing.T) {
 	}
 }
 
-// On the bus, too, a user with some keys does not learn how many others there are.
+// On the bus too, a user limited to some prefixes does not learn how many other keys exist.
 func TestAccess_CountsOnTheBus(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)

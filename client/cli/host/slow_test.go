@@ -20,13 +20,13 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// slowClient connects, and then sends a text, a byte a second.
+// slowClient connects and then sends its text at one byte per second.
 type slowClient struct {
-	dial      func(context.Context, string, string) (net.Conn, error)
-	addr, say string
+	dial       func(context.Context, string, string) (net.Conn, error)
+	addr, text string
 }
 
-func (l secured) slowClients(t testing.TB) []slowClient {
+func (l securedNode) slowClients(t testing.TB) []slowClient {
 	t.Helper()
 	page, errPage := url.Parse(l.PageURL())
 	bus, errBus := url.Parse(l.NATSAddr())
@@ -44,23 +44,23 @@ func (l secured) slowClients(t testing.TB) []slowClient {
 	}
 }
 
-// stayConnected connects, and again whenever the node closes the connection, until ctx is done. It calls there after
-// the first connection is made, and closed after each has ended.
-func (c slowClient) stayConnected(ctx context.Context, there, closed func()) {
+// stayConnected reconnects whenever the node closes the connection, until ctx is done. It calls connected after the
+// first connection is made, and closed after each one ends.
+func (c slowClient) stayConnected(ctx context.Context, connected, closed func()) {
 	for ctx.Err() == nil {
 		if conn, err := c.dial(ctx, "tcp", c.addr); err == nil {
-			there()
-			there = func() {}
-			c.dribble(ctx, conn)
+			connected()
+			connected = func() {}
+			c.trickle(ctx, conn)
 			_ = conn.Close()
 			closed()
 		}
 	}
 }
 
-func (c slowClient) dribble(ctx context.Context, conn net.Conn) {
+func (c slowClient) trickle(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	for rest := c.say; ; {
+	for rest := c.text; ; {
 		_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 		switch _, err := conn.Read(make([]byte, 64)); {
 		case err == nil:
@@ -77,17 +77,17 @@ func (c slowClient) dribble(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// visits are what somebody honest does.
-func (l secured) visits(t testing.TB) map[string]func() error {
+// visits returns the requests of a well-behaved client.
+func (l securedNode) visits(t testing.TB) map[string]func() error {
 	t.Helper()
-	begin := func() (net.Conn, error) {
+	login := func() (net.Conn, error) {
 		conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
 		if err == nil {
 			_, err = resp.Once(conn, []byte("AUTH"), []byte("writer"), []byte("secret"))
 		}
 		return conn, err
 	}
-	ask := func(conn net.Conn, words ...string) error {
+	send := func(conn net.Conn, words ...string) error {
 		var args [][]byte
 		for _, word := range words {
 			args = append(args, []byte(word))
@@ -98,14 +98,14 @@ func (l secured) visits(t testing.TB) map[string]func() error {
 		}
 		return err
 	}
-	afresh := func(words ...string) func() error {
+	onNewConn := func(words ...string) func() error {
 		return func() error {
-			conn, err := begin()
+			conn, err := login()
 			if err != nil {
 				return err
 			}
 			defer conn.Close()
-			return ask(conn, words...)
+			return send(conn, words...)
 		}
 	}
 	get := func(reuse bool) func() error {
@@ -128,39 +128,39 @@ func (l secured) visits(t testing.TB) map[string]func() error {
 			return err
 		}
 	}
-	conn, err := begin()
+	conn, err := login()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
 	return map[string]func() error{
-		"GET": func() error { return ask(conn, "GET", "x") }, "GET on a new connection": afresh("GET", "x"),
-		"SET": func() error { return ask(conn, "SET", "x", "1") }, "SET on a new connection": afresh("SET", "x", "1"),
+		"GET": func() error { return send(conn, "GET", "x") }, "GET on a new connection": onNewConn("GET", "x"),
+		"SET": func() error { return send(conn, "SET", "x", "1") }, "SET on a new connection": onNewConn("SET", "x", "1"),
 		"HTTP": get(true), "HTTP on a new connection": get(false),
 	}
 }
 
-// crowd opens 1,000 connections that take their time, and come back when they are cut off. cutOff counts how often
-// that has happened on the ports that the visits use.
-func (l secured) crowd(t testing.TB, cutOff *atomic.Int64) (leave func()) {
+// openSlowConns opens 1,000 slow connections, which reconnect when they are dropped. dropped counts the drops on the
+// ports that the visits use.
+func (l securedNode) openSlowConns(t testing.TB, dropped *atomic.Int64) (closeAll func()) {
 	const slow = 1000
 	clients := l.slowClients(t)
 	ctx, stop := context.WithCancel(t.Context())
-	var there, gone sync.WaitGroup
-	there.Add(slow)
+	var connected, stopped sync.WaitGroup
+	connected.Add(slow)
 	for i := range slow {
-		c, closed := clients[i%len(clients)], func() { cutOff.Add(1) }
+		c, closed := clients[i%len(clients)], func() { dropped.Add(1) }
 		if strings.HasSuffix(l.NATSAddr(), c.addr) {
 			closed = func() {}
 		}
-		gone.Go(func() { c.stayConnected(ctx, there.Done, closed) })
+		stopped.Go(func() { c.stayConnected(ctx, connected.Done, closed) })
 	}
-	there.Wait()
-	return func() { stop(); gone.Wait() }
+	connected.Wait()
+	return func() { stop(); stopped.Wait() }
 }
 
-// cutOffAfter is when the first slow connections were cut off, and are there again.
-const cutOffAfter = 11 * time.Second
+// droppedAfter is the time by which the first slow connections have been dropped and have reconnected.
+const droppedAfter = 11 * time.Second
 
 // p99s repeats the visits for a while, none of which may fail, and returns the 99th percentile of each.
 func p99s(t testing.TB, visits map[string]func() error) map[string]time.Duration {
@@ -168,7 +168,7 @@ func p99s(t testing.TB, visits map[string]func() error) map[string]time.Duration
 		t.Fatal(err)
 	}
 	all := map[string][]time.Duration{}
-	for first := time.Now(); time.Since(first) < cutOffAfter; {
+	for first := time.Now(); time.Since(first) < droppedAfter; {
 		for name, visit := range visits {
 			began := time.Now()
 			if err := visit(); err != nil {
@@ -185,42 +185,42 @@ func p99s(t testing.TB, visits map[string]func() error) map[string]time.Duration
 	return p99
 }
 
-// TestAccess_SlowConnections: honest clients are served beside the crowd, and need not wait until it is cut off. They
-// are also served while it comes back, but its handshakes may then keep a busy machine for seconds.
+// TestAccess_SlowConnections checks that well-behaved clients are served without waiting for slow connections to be
+// dropped. They are also served while those reconnect, although the handshakes may take seconds on a busy machine.
 func TestAccess_SlowConnections(t *testing.T) {
 	needs.Speed(t)
 	needs.Time(t)
 	l := newSecured(t)
-	var cutOff atomic.Int64
-	defer l.crowd(t, &cutOff)()
+	var dropped atomic.Int64
+	defer l.openSlowConns(t, &dropped)()
 	began := time.Now()
 	visits := l.visits(t)
 	if err := visits["SET"](); err != nil {
 		t.Fatal(err)
 	}
-	for round := 0; time.Since(began) < cutOffAfter; round++ {
+	for round := 0; time.Since(began) < droppedAfter; round++ {
 		for name, visit := range visits {
 			if err := visit(); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 		}
-		if n := cutOff.Load(); round == 0 && n > 0 {
-			t.Errorf("the first visits ended only after %d slow connections were cut off", n)
+		if n := dropped.Load(); round == 0 && n > 0 {
+			t.Errorf("the first visits completed only after %d slow connections were dropped", n)
 		}
 		<-time.After(100 * time.Millisecond)
 	}
 }
 
-// BenchmarkSlowConnections reports the 99th percentiles beside the crowd, as multiples of those without it.
+// BenchmarkSlowConnections reports the p99 latencies with slow connections, as multiples of those without.
 func BenchmarkSlowConnections(b *testing.B) {
 	l := newSecured(b)
 	visits := l.visits(b)
 	for b.Loop() {
 		alone := p99s(b, visits)
-		leave := l.crowd(b, new(atomic.Int64))
-		for name, beside := range p99s(b, visits) {
-			b.ReportMetric(float64(beside)/float64(alone[name]), strings.ReplaceAll(name, " ", "-")+"/alone")
+		closeAll := l.openSlowConns(b, new(atomic.Int64))
+		for name, loaded := range p99s(b, visits) {
+			b.ReportMetric(float64(loaded)/float64(alone[name]), strings.ReplaceAll(name, " ", "-")+"/alone")
 		}
-		leave()
+		closeAll()
 	}
 }

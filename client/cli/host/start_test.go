@@ -11,8 +11,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// routed is a cluster file of three nodes that each bring a NATS server, to be joined where
-// nobody listens yet.
+// routed returns a cluster file of three nodes, each with its own NATS server and an unused route address.
 func routed(tb testing.TB) *configs.Config {
 	tb.Helper()
 	c := hosttest.Config(events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
@@ -24,7 +23,7 @@ func routed(tb testing.TB) *configs.Config {
 	return c
 }
 
-// startAlone is how long the first of three nodes takes until it answers.
+// startAlone returns how long the first of three nodes takes to open.
 func startAlone(tb testing.TB, c *configs.Config) time.Duration {
 	tb.Helper()
 	begun := time.Now()
@@ -39,17 +38,17 @@ func startAlone(tb testing.TB, c *configs.Config) time.Duration {
 
 // A node recognizes the peers whose routes refuse connections. The tests of package bus show that it then does not wait
 // for them.
-func TestOpen_WaitsForNobodyWhoIsAbsent(t *testing.T) {
+func TestOpen_DetectsAbsentPeers(t *testing.T) {
 	t.Parallel()
 	c := routed(t)
 	f := hosttest.New(t)
 	f.Start(host.Options{Config: c, Node: c.Nodes[0]})
 	for _, peer := range c.Nodes[1:] {
-		needs.Until(t, "it awaits "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
+		needs.Until(t, "linux still waits for "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
 	}
 }
 
-// BenchmarkOpen starts a node whose peers are not there.
+// BenchmarkOpen starts a node whose peers are down.
 func BenchmarkOpen(b *testing.B) {
 	c, took := routed(b), time.Duration(0)
 	for b.Loop() {

@@ -13,9 +13,9 @@ import (
 	"dht/nodes/access"
 )
 
-// TestAccess_WatchEndsWithTheRight changes a user while it watches. The watch must end with a refusal, and deliver
+// TestAccess_WatchEndsWhenPermissionIsLost changes a user while it watches. The watch must end with a refusal, and deliver
 // nothing that was written afterwards.
-func TestAccess_WatchEndsWithTheRight(t *testing.T) {
+func TestAccess_WatchEndsWhenPermissionIsLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -50,11 +50,11 @@ func TestAccess_WatchEndsWithTheRight(t *testing.T) {
 			var last error
 			for change, err := range changes {
 				if last = err; change.Value != nil {
-					t.Errorf("it still gets %q", change.Value)
+					t.Errorf("the watch still delivers %q", change.Value)
 				}
 			}
 			if !errors.Is(last, events.ErrPermission) {
-				t.Errorf("the watch ends with %v", last)
+				t.Errorf("the watch ended with %v, want a permission error", last)
 			}
 		})
 	}
@@ -65,8 +65,8 @@ func TestAccess_WatchByRole(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	writer := l.connect(t, "writer")
-	for who, want := range map[string]string{"monitor": "bob/k", "alice": "alice/k"} {
-		changes, err := l.connect(t, who).Watch(t.Context(), nil)
+	for user, want := range map[string]string{"monitor": "bob/k", "alice": "alice/k"} {
+		changes, err := l.connect(t, user).Watch(t.Context(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,16 +77,16 @@ func TestAccess_WatchByRole(t *testing.T) {
 		}
 		for change, err := range changes {
 			if err != nil || string(change.Key) != want {
-				t.Errorf("the first change for %s is %q, %v", who, change.Key, err)
+				t.Errorf("the first change for %s is %q, %v", user, change.Key, err)
 			}
 			break
 		}
 	}
 }
 
-func (l secured) connect(t *testing.T, who string) *client.Client {
+func (l securedNode) connect(t *testing.T, user string) *client.Client {
 	t.Helper()
-	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: who, Password: "secret"})
+	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,9 @@ func TestTerminal_Bars(t *testing.T) {
 		rule string
 		want int // cells of the longest bar
 	}{
-		"room enough":    {"md5 % 2 == 0", 32},
-		"a long rule":    {strings.Repeat("x", 50), 21},
-		"no room at all": {strings.Repeat("x", 90), 8},
+		"enough width":  {"md5 % 2 == 0", 32},
+		"a long rule":   {strings.Repeat("x", 50), 21},
+		"no width left": {strings.Repeat("x", 90), 8},
 	} {
 		var out bytes.Buffer
 		New(&out).Bars([]string{"NODE", "RULE"}, [][]string{{"linux", c.rule}, {"mac", "otherwise"}, {"eu", "prefix"}},
@@ -37,7 +37,7 @@ func TestBar(t *testing.T) {
 	for share, want := range map[float64]string{0: "", 0.001: "", 1.0 / 64: "▌", 0.5: "████████████████",
 		1: strings.Repeat("█", 32)} {
 		if got := bar(share, 32); got != want {
-			t.Errorf("bar of %v is %s, want %s", share, got, want)
+			t.Errorf("bar(%v) = %s, want %s", share, got, want)
 		}
 	}
 }
@@ -51,6 +51,6 @@ func TestTerminal_Redraw(t *testing.T) {
 	const clear = "\x1b[K"
 	want := "\rone\\x1b[2J" + clear + "\r" + strings.Repeat("x", 78) + "…" + clear + "\r" + clear
 	if out.String() != want {
-		t.Errorf("it writes %q, want %q", &out, want)
+		t.Errorf("wrote %q, want %q", &out, want)
 	}
 }

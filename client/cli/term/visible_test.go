@@ -9,13 +9,12 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// hostile sets a window's title, then turns to red in the 8-bit way, turns
-// writing round, and begins a line of its own.
+// hostile sets the window title, switches to red with an 8-bit escape, reverses the text direction and starts a new
+// line.
 const hostile = "\x1b]0;title\a\u009b31m\u202e\x7f\n\r"
 
-// obeys reports whether a terminal would do something other than show out's
-// lines and colours.
-func obeys(out string) bool {
+// hasControls reports whether out contains terminal controls other than newlines and colours.
+func hasControls(out string) bool {
 	return strings.ContainsFunc(strings.ReplaceAll(ansi.Strip(out), "\n", ""), hidden) ||
 		strings.Contains(out, "\x1b]") || strings.Contains(out, "\u009b")
 }
@@ -32,12 +31,11 @@ func TestEscaped(t *testing.T) {
 		}
 	}
 	if got := Escaped("a\n\tb\r\n", "\n\t"); got != "a\n\tb\\r\n" {
-		t.Errorf("kept: %q", got)
+		t.Errorf("got %q, want newlines and tabs to be kept", got)
 	}
 }
 
-// TestWriteJSON holds that JSON lines are the same text, and one that can be
-// shown.
+// TestWriteJSON checks that a JSON line decodes to the original text and is safe to show in a terminal.
 func TestWriteJSON(t *testing.T) {
 	for _, text := range []string{"plain <b> 日本", hostile, "\U000e0001 a tag \U0001f600"} {
 		var out bytes.Buffer
@@ -48,13 +46,13 @@ func TestWriteJSON(t *testing.T) {
 		if err := json.Unmarshal(out.Bytes(), &back); err != nil || back["key"] != text {
 			t.Errorf("%s is read back as %q: %v", &out, back, err)
 		}
-		if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) {
-			t.Errorf("a terminal would obey %q", &out)
+		if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) {
+			t.Errorf("the output has terminal controls: %q", &out)
 		}
 	}
 }
 
-// TestEscapedJSON_ForPowerShell holds that a line which any code page has is the same text.
+// TestEscapedJSON_ForPowerShell checks that JSON escaped for any code page decodes to the original text.
 func TestEscapedJSON_ForPowerShell(t *testing.T) {
 	got, back := escapedJSON([]byte(`"Zürich 日本 😀"`), isForeign), ""
 	if err := json.Unmarshal(got, &back); err != nil || back != "Zürich 日本 😀" || strings.ContainsFunc(string(got), isForeign) {

@@ -101,12 +101,12 @@ func TestReadItems_Refuses(t *testing.T) {
 			t.Errorf("%.99s: %v, want %s", text, failed, want)
 		}
 		if first := `{"a":"1"}`; items > 0 != (strings.HasPrefix(text, first)) {
-			t.Errorf("%.99s: %d items are read of what is refused", text, items)
+			t.Errorf("%.99s: %d items were read from rejected input", text, items)
 		}
 	}
 }
 
-// endless is a text that is never closed.
+// endless is a reader of a JSON string that is never closed.
 type endless struct{ read int }
 
 func (e *endless) Read(b []byte) (int, error) {
@@ -125,11 +125,11 @@ func TestReadItems_IsBounded(t *testing.T) {
 	in := &endless{}
 	for _, err := range client.ReadItems(in) {
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), "at most 16 MiB long") {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the 16 MiB limit", err)
 		}
 	}
 	if in.read > 17<<20 {
-		t.Errorf("%d bytes were read", in.read)
+		t.Errorf("%d bytes were read, want at most 17 MiB", in.read)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestReadItems_BrokenFile(t *testing.T) {
 	torn := errors.New("disk gone")
 	for _, err := range client.ReadItems(io.MultiReader(strings.NewReader("{\"a\":"), iotest.ErrReader(torn))) {
 		if !errors.Is(err, torn) || errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the read error and not bad-request", err)
 		}
 	}
 }
@@ -174,8 +174,7 @@ func TestReadObjects(t *testing.T) {
 	}
 }
 
-// FuzzReadItems holds keys to their bounds, and what is read of a dictionary to
-// what the standard library reads.
+// FuzzReadItems checks that all keys are valid, and that a dictionary is read as the standard library reads it.
 func FuzzReadItems(f *testing.F) {
 	f.Add(`{"key":"a","value":"1"}`)
 	f.Add(`{"a":"1","\ud83d\ude00":"2"}`)

@@ -14,14 +14,14 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// summary is what is read of a text, and the error that ends it behind !.
+// summary formats the items read from a text, followed by any error after a "!".
 func summary(items iter.Seq2[client.Item, error]) string {
 	var got []string
 	for item, err := range items {
 		if err != nil {
 			got = append(got, "!"+err.Error())
 			if !errors.Is(err, events.ErrBadRequest) {
-				got = append(got, "which is no bad request")
+				got = append(got, "which is not a bad request")
 			}
 			continue
 		}
@@ -30,9 +30,9 @@ func summary(items iter.Seq2[client.Item, error]) string {
 	return strings.Join(got, " ")
 }
 
-// TestReadItems_AsPeopleBringThem: what other programs write is read as it is meant, or refused by what it is. Nothing
-// is read of it then.
-func TestReadItems_AsPeopleBringThem(t *testing.T) {
+// TestReadItems_ForeignFormats checks that the output of other programs is read correctly, or rejected with an error
+// that names the problem.
+func TestReadItems_ForeignFormats(t *testing.T) {
 	for text, want := range map[string]string{
 		// Arrays.
 		`[{"a":"1"},` + "\n" + `{"b":"2","c":"3"}]` + "\n":  "a=1 b=2 c=3",
@@ -58,10 +58,10 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 		`{"key":"a","value":"b","expires":1798000000000000}`:                                                  "!bad request: line 1: .* 1798000000000000 looks like a smaller unit",
 		`{"key":"a","value":"b","expires":1798000000000000,"version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`: "a=b",
 
-		// Objects in objects.
+		// Nested objects.
 		`{"count":1,"rows":[{"a":"1"}]}`: `!bad request: .* --flatten stores its values under keys such as "rows/0/a"`,
 
-		// What other stores export.
+		// Exports of other stores.
 		`[{"key":"greeting","flags":0,"value":"aGVsbG8="}]`:                                                              "greeting=hello",
 		`[{"LockIndex":0,"Key":"a/","Flags":0,"Value":null,"CreateIndex":5,"ModifyIndex":5}]`:                            "a/=",
 		`{"header":{"revision":5},"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}`:                       "a=1 b=",
@@ -111,7 +111,7 @@ func TestReadItems_AsPeopleBringThem(t *testing.T) {
 	}
 }
 
-// matches reports whether got begins as want, in which .* stands for any text.
+// matches reports whether got matches want, in which .* matches any text. If want has an error, a prefix is enough.
 func matches(want, got string) bool {
 	exact := !strings.Contains(want, "!")
 	for i, part := range strings.Split(want, ".*") {
@@ -124,7 +124,7 @@ func matches(want, got string) bool {
 	return !exact || got == ""
 }
 
-// TestReadObjects_Table: each row is an object, its cells are texts.
+// TestReadObjects_Table checks that each row becomes an object whose cells are strings.
 func TestReadObjects_Table(t *testing.T) {
 	for text, want := range map[string]string{
 		"name;city;born\nAnn;Rome;0042\nBob;\"a \"\"b\"\"\"\n": `Ann={"name":"Ann","city":"Rome","born":"0042"} ` +
@@ -139,7 +139,7 @@ func TestReadObjects_Table(t *testing.T) {
 	}
 }
 
-// TestReadItems_DoesNotWait yields an object as soon as it is written, though the next one could show what it is.
+// TestReadItems_DoesNotWait checks that an object is yielded as soon as it is written, without looking ahead.
 func TestReadItems_DoesNotWait(t *testing.T) {
 	out, in := io.Pipe()
 	written := make(chan string)
@@ -162,7 +162,7 @@ func TestReadItems_DoesNotWait(t *testing.T) {
 	}
 }
 
-// TestReadItems_LongRow: a table that never ends is not read to its end.
+// TestReadItems_LongRow checks that reading an endless row stops at the size limit.
 func TestReadItems_LongRow(t *testing.T) {
 	needs.Speed(t)
 	in := &endless{}
@@ -171,6 +171,6 @@ func TestReadItems_LongRow(t *testing.T) {
 		t.Error(got)
 	}
 	if in.read > 17<<20 {
-		t.Errorf("%d bytes were read", in.read)
+		t.Errorf("%d bytes were read, want at most 17 MiB", in.read)
 	}
 }

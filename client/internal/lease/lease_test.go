@@ -63,7 +63,7 @@ func TestLease_EndsAtOnceAfterSleep(t *testing.T) {
 		synctest.Wait()
 		slept.Store(int64(time.Minute))
 		if ctx.Err() == nil {
-			t.Error("the context is active")
+			t.Error("the lease's context is not done after the sleep")
 		}
 	})
 }

@@ -62,7 +62,7 @@ func TestAbsences(t *testing.T) {
 		t.Error("want an absence to count for ten seconds")
 	}
 	if a.Note("x", true, now); a.Down("x", nil, now) {
-		t.Error("a node that has responded is down")
+		t.Error("a node that has responded still counts as down")
 	}
 }
 

@@ -18,8 +18,7 @@ import (
 
 var start = time.Date(2026, 11, 22, 10, 3, 46, 0, time.UTC)
 
-// node is one that has put and got so often, in the first so many seconds of its
-// life.
+// node returns a node that has served the given numbers of puts and gets in uptime seconds.
 func node(name, rule string, expected float64, keys, uptime int, puts, gets int64) client.NodeStatus {
 	histogram := func(n int64, took time.Duration) events.Histogram {
 		h := events.Histogram{Counts: make([]int64, events.Buckets)}
@@ -39,7 +38,7 @@ func node(name, rule string, expected float64, keys, uptime int, puts, gets int6
 	return client.NodeStatus{Name: name, Rule: rule, Up: true, Expected: expected, Info: i}
 }
 
-// three is the example cluster after so many seconds.
+// three returns the example cluster after uptime seconds.
 func three(uptime int) []client.NodeStatus {
 	n := int64(uptime)
 	list := []client.NodeStatus{
@@ -68,7 +67,7 @@ func without(list []client.NodeStatus, name string) []client.NodeStatus {
 	return list
 }
 
-// viewer is who sits in front of the screen.
+// viewer simulates a user in front of the screen.
 type viewer struct {
 	t     *testing.T
 	model tea.Model
@@ -91,12 +90,12 @@ func (v *viewer) resize(width, height int) {
 	v.send(v.size)
 }
 
-// look lets the nodes say something so many seconds after the start.
-func (v *viewer) look(seconds int, nodes []client.NodeStatus) {
+// poll delivers the nodes' status at the given number of seconds after start.
+func (v *viewer) poll(seconds int, nodes []client.NodeStatus) {
 	v.send(top.Look{At: start.Add(time.Duration(seconds) * time.Second), Nodes: nodes})
 }
 
-// press types keys: one of each rune, or one that has a name.
+// press types keys, each given as a character or by name.
 func (v *viewer) press(keys ...string) (cmd tea.Cmd) {
 	named := map[string]rune{"enter": tea.KeyEnter, "esc": tea.KeyEscape, "down": tea.KeyDown, "up": tea.KeyUp,
 		"end": tea.KeyEnd, "home": tea.KeyHome, "pgdown": tea.KeyPgDown, "backspace": tea.KeyBackspace}
@@ -110,8 +109,7 @@ func (v *viewer) press(keys ...string) (cmd tea.Cmd) {
 	return cmd
 }
 
-// screen is what is seen, without colours: as many lines as there are, none too
-// wide.
+// screen returns the screen's text without colours, and checks that it has the window's height and fits its width.
 func (v *viewer) screen() string {
 	v.t.Helper()
 	text := ansi.Strip(v.model.View().Content)
@@ -128,33 +126,33 @@ func (v *viewer) screen() string {
 	return strings.Join(lines, "\n")
 }
 
-func (v *viewer) sees(texts ...string) {
+func (v *viewer) wantShown(texts ...string) {
 	v.t.Helper()
 	rest := v.screen()
 	for _, text := range texts {
 		_, after, found := strings.Cut(rest, text)
 		if !found {
-			v.t.Errorf("%q is not seen, or not in this order, on\n%s", text, v.screen())
+			v.t.Errorf("%q is missing or out of order on\n%s", text, v.screen())
 			return
 		}
 		rest = after
 	}
 }
 
-func (v *viewer) misses(text string) {
+func (v *viewer) wantHidden(text string) {
 	v.t.Helper()
 	if strings.Contains(v.screen(), text) {
-		v.t.Errorf("%q is seen on\n%s", text, v.screen())
+		v.t.Errorf("%q should not be on\n%s", text, v.screen())
 	}
 }
 
 func TestView_80x24(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.sees("dht top", "querying the nodes", "q quit")
-	v.look(0, three(100))
-	v.sees("since the nodes' start")
+	v.wantShown("dht top", "querying the nodes", "q quit")
+	v.poll(0, three(100))
+	v.wantShown("since the nodes' start")
 	for i := 1; i <= 3; i++ {
-		v.look(i, three(100+i))
+		v.poll(i, three(100+i))
 	}
 	want := `three  epoch 1, one copy of each key                   3 of 3 nodes up  10:03:49
 reads/s  17.5k ███                      writes/s  2400 ███
@@ -189,18 +187,18 @@ func TestView_Wide(t *testing.T) {
 	v := newViewer(t, 120, 40)
 	list := three(100)
 	list[1].Info.Misplaced = 12
-	v.look(0, list)
-	v.sees("mac is moving 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
+	v.poll(0, list)
+	v.wantShown("mac is moving 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
 }
 
-func TestView_MisplacedStrikes(t *testing.T) {
+func TestView_ShowsMisplacedKeys(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, three(100))
-	v.misses("MISPLACED")
+	v.poll(0, three(100))
+	v.wantHidden("MISPLACED")
 	list := three(101)
 	list[2].Info.Misplaced = 7
-	v.look(1, list)
-	v.sees("android is moving 7 keys to their new owners", "MISPLACED", "android", "33300", "7\n")
+	v.poll(1, list)
+	v.wantShown("android is moving 7 keys to their new owners", "MISPLACED", "android", "33300", "7\n")
 }
 
 func TestView_Copies(t *testing.T) {
@@ -209,14 +207,14 @@ func TestView_Copies(t *testing.T) {
 	for i := range list {
 		list[i].Expected, list[i].Info.Keys, list[i].Info.Cluster.Copies = 1, 500, 3
 	}
-	v.look(0, list)
-	v.sees("3 copies of each key", "copies    1500", "All is well.", "COPIES", "500 100% (100%)")
-	v.misses("REPAIR")
+	v.poll(0, list)
+	v.wantShown("3 copies of each key", "copies    1500", "All is well.", "COPIES", "500 100% (100%)")
+	v.wantHidden("REPAIR")
 	list[2].Info.Keys, list[2].Info.Repair = 100, events.Repair{Left: 400, Done: 20}
-	v.look(1, list)
-	v.sees("Copies to be repaired by android: 400.", "REPAIR", "500 100% (100%)", "100  20% (100%)", "400\n")
+	v.poll(1, list)
+	v.wantShown("Copies to be repaired by android: 400.", "REPAIR", "500 100% (100%)", "100  20% (100%)", "400\n")
 	v.press("end")
-	v.sees("holds     100 keys", "400 copies to be repaired")
+	v.wantShown("holds     100 keys", "400 copies to be repaired")
 }
 
 func TestView_Moving(t *testing.T) {
@@ -226,19 +224,19 @@ func TestView_Moving(t *testing.T) {
 			Map: events.MapID{Epoch: 2}, Left: []client.Leaving{{Node: "mac", Up: true}}, Keys: keys, Total: 4000, Bytes: 2000}})
 	}
 	moving(0, 4000)
-	v.sees("░░░░ 4,000 of 4,000 keys are still to move", "NODE")
+	v.wantShown("░░░░ 4,000 of 4,000 keys are still to move", "NODE")
 	moving(10, 2000)
-	v.sees("██░░", " 2,000 of 4,000 keys are still to move, 2.0 kB, about 10s", "NODE")
-	v.look(11, three(111))
-	v.misses("still to move")
+	v.wantShown("██░░", " 2,000 of 4,000 keys are still to move, 2.0 kB, about 10s", "NODE")
+	v.poll(11, three(111))
+	v.wantHidden("still to move")
 }
 
 func TestView_SmallerThanUsual(t *testing.T) {
 	for _, size := range [][2]int{{79, 24}, {60, 16}, {40, 10}, {20, 5}, {10, 3}, {5, 2}, {1, 1}} {
 		v := newViewer(t, size[0], size[1])
 		v.screen()
-		v.look(0, three(100))
-		v.look(1, without(three(101), "mac"))
+		v.poll(0, three(100))
+		v.poll(1, without(three(101), "mac"))
 		v.screen()
 		v.press("/", "m", "a", "c")
 		v.screen()
@@ -248,49 +246,49 @@ func TestView_SmallerThanUsual(t *testing.T) {
 		v.screen()
 	}
 	v := newViewer(t, 40, 12)
-	v.look(0, three(100))
-	v.sees("three", "3 of 3 nodes up", "NODE", "KEYS", "linux", "50000", "q quit  s sort")
+	v.poll(0, three(100))
+	v.wantShown("three", "3 of 3 nodes up", "NODE", "KEYS", "linux", "50000", "q quit  s sort")
 	v.resize(80, 24)
-	v.sees("epoch 1", "SHARE", "── linux", "q quit  ↑↓ select")
+	v.wantShown("epoch 1", "SHARE", "── linux", "q quit  ↑↓ select")
 }
 
 func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, three(100))
-	v.look(2, without(three(102), "mac"))
-	v.sees("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "mac      down sha1 % 3 == 0  down for 2s")
+	v.poll(0, three(100))
+	v.poll(2, without(three(102), "mac"))
+	v.wantShown("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "mac      down sha1 % 3 == 0  down for 2s")
 	if content := v.model.View().Content; !strings.Contains(content, "\x1b[31mmac      down") {
-		t.Errorf("it is not red in %q", content)
+		t.Errorf("mac is not red in %q", content)
 	}
 	v.press("down")
-	v.sees("── mac ── down for 2s", "had       16,700 keys in 334 kB, none misplaced, at 10:03:46")
-	v.look(63, without(three(163), "mac"))
-	v.sees("down for 1m3s")
-	v.look(64, three(3))
-	v.sees("3 of 3 nodes up", "All is well.", "mac      up   sha1")
+	v.wantShown("── mac ── down for 2s", "had       16,700 keys in 334 kB, none misplaced, at 10:03:46")
+	v.poll(63, without(three(163), "mac"))
+	v.wantShown("down for 1m3s")
+	v.poll(64, three(3))
+	v.wantShown("3 of 3 nodes up", "All is well.", "mac      up   sha1")
 }
 
 func TestView_DownSinceBefore(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, without(three(100), "mac"))
-	v.sees("mac      down sha1 % 3 == 0  does not answer")
+	v.poll(0, without(three(100), "mac"))
+	v.wantShown("mac      down sha1 % 3 == 0  does not answer")
 }
 
 func TestView_Unreachable(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.send(top.Look{At: start, Err: errors.New("no answer from any NATS server")})
-	v.sees("Trying again: no answer from any NATS server")
-	v.look(1, three(100))
-	v.sees("All is well.")
+	v.wantShown("Trying again: no answer from any NATS server")
+	v.poll(1, three(100))
+	v.wantShown("All is well.")
 	v.send(top.Look{At: start.Add(6 * time.Second), Err: errors.New("no answer from any node")})
-	v.sees("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node", "linux    down md5 % 2 == 0   down for 5s")
-	v.misses("17.5k")
+	v.wantShown("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node", "linux    down md5 % 2 == 0   down for 5s")
+	v.wantHidden("17.5k")
 }
 
 func TestModel_Sort(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, three(100))
-	v.sees("sort: map order")
+	v.poll(0, three(100))
+	v.wantShown("sort: map order")
 	for _, step := range []struct{ order, arrow, first, second, third string }{
 		{"name", "NODE▲", "android", "linux", "mac"},
 		{"keys", "▼KEYS", "linux", "android", "mac"},
@@ -300,83 +298,83 @@ func TestModel_Sort(t *testing.T) {
 		{"misplaced", "▼MISPLACED", "linux", "mac", "android"},
 	} {
 		v.press("s")
-		v.sees(step.arrow, "\n"+step.first, "\n"+step.second, "\n"+step.third, "sort: "+step.order)
+		v.wantShown(step.arrow, "\n"+step.first, "\n"+step.second, "\n"+step.third, "sort: "+step.order)
 		v.press("r")
-		v.sees(strings.NewReplacer("▲", "▼", "▼", "▲").Replace(step.arrow), "\n"+step.third, "\n"+step.second, "\n"+step.first)
+		v.wantShown(strings.NewReplacer("▲", "▼", "▼", "▲").Replace(step.arrow), "\n"+step.third, "\n"+step.second, "\n"+step.first)
 	}
 	v.press("s")
-	v.sees("sort: map order")
+	v.wantShown("sort: map order")
 	v.press("S")
-	v.sees("sort: misplaced")
+	v.wantShown("sort: misplaced")
 }
 
 func TestModel_SelectionStaysWithTheNode(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, three(100))
+	v.poll(0, three(100))
 	v.press("down")
-	v.sees("── mac ──")
+	v.wantShown("── mac ──")
 	v.press("s") // by name: it moves to the end
-	v.sees("── mac ──", "3/3")
+	v.wantShown("── mac ──", "3/3")
 	v.press("down", "down")
-	v.sees("── mac ──")
+	v.wantShown("── mac ──")
 	v.press("up")
-	v.sees("── linux ──", "2/3")
+	v.wantShown("── linux ──", "2/3")
 	v.press("home")
-	v.sees("── android ──")
+	v.wantShown("── android ──")
 	if content := v.model.View().Content; !strings.Contains(content, "\x1b[7mandroid") {
-		t.Errorf("it is not marked in %q", content)
+		t.Errorf("android is not highlighted in %q", content)
 	}
 	v.press("enter")
-	v.misses("── android ──")
+	v.wantHidden("── android ──")
 }
 
 func TestModel_Filter(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, without(three(100), "mac"))
+	v.poll(0, without(three(100), "mac"))
 	v.press("/", "S", "H", "A", "q")
-	v.sees(`No node matches "SHAq".`, "filter: SHAq")
+	v.wantShown(`No node matches "SHAq".`, "filter: SHAq")
 	v.press("backspace")
-	v.sees("mac      down", "── mac ──", "filter: SHA")
-	v.misses("md5")
+	v.wantShown("mac      down", "── mac ──", "filter: SHA")
+	v.wantHidden("md5")
 	v.press("enter")
-	v.sees("q quit  filter: SHA (1 of 3)")
+	v.wantShown("q quit  filter: SHA (1 of 3)")
 	v.press("esc")
-	v.sees("linux    up", "android  up")
+	v.wantShown("linux    up", "android  up")
 	v.press("/", "d", "o", "w", "n")
-	v.sees("mac      down")
-	v.misses("android  up")
+	v.wantShown("mac      down")
+	v.wantHidden("android  up")
 	v.press("esc")
-	v.sees("android  up", "/ filter")
+	v.wantShown("android  up", "/ filter")
 }
 
 func TestModel_PastedFilter(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	v.look(0, three(100))
+	v.poll(0, three(100))
 	v.send(tea.PasteMsg{Content: "unasked"})
-	v.misses("unasked")
+	v.wantHidden("unasked")
 	v.press("/")
 	v.send(tea.PasteMsg{Content: "m\r\n\x1b[2Ja\tc"})
-	v.sees(`No node matches "m[2Jac".`, "filter: m[2Jac")
+	v.wantShown(`No node matches "m[2Jac".`, "filter: m[2Jac")
 }
 
-func TestModel_Leave(t *testing.T) {
+func TestModel_Quit(t *testing.T) {
 	v := newViewer(t, 80, 24)
-	leaves := func(cmd tea.Cmd) bool {
+	quits := func(cmd tea.Cmd) bool {
 		if cmd == nil {
 			return false
 		}
 		_, quit := cmd().(tea.QuitMsg)
 		return quit
 	}
-	if !leaves(v.press("q")) {
-		t.Error("q does not leave")
+	if !quits(v.press("q")) {
+		t.Error("q does not quit")
 	}
 	v.press("/")
-	if leaves(v.press("q")) {
-		t.Error("a q in the filter leaves")
+	if quits(v.press("q")) {
+		t.Error("q quits while a filter is being typed")
 	}
-	if !leaves(v.send(tea.KeyPressMsg{Code: 'c', Mod: tea.ModCtrl})) {
-		t.Error("Ctrl-C does not leave")
+	if !quits(v.send(tea.KeyPressMsg{Code: 'c', Mod: tea.ModCtrl})) {
+		t.Error("Ctrl-C does not quit")
 	}
 }
 
@@ -393,21 +391,21 @@ func TestView_ManyNodes(t *testing.T) {
 		list = append(list, n)
 	}
 	v := newViewer(t, 80, 24)
-	v.look(0, list)
-	v.sees("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up", "1.6% (2.0%)", "48/49", "node-07")
-	v.sees("routes    node-41 down, node-01 up", " more\n", "1/50")
-	v.misses("node-20  up")
+	v.poll(0, list)
+	v.wantShown("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up", "1.6% (2.0%)", "48/49", "node-07")
+	v.wantShown("routes    node-41 down, node-01 up", " more\n", "1/50")
+	v.wantHidden("node-20  up")
 	v.press("end")
-	v.sees("node-43", "node-49", "── node-49 ──", "50/50")
+	v.wantShown("node-43", "node-49", "── node-49 ──", "50/50")
 	v.press("home", "pgdown", "pgdown")
-	v.sees("node-20", "── node-20 ──")
+	v.wantShown("node-20", "── node-20 ──")
 	v.press("enter")
-	v.sees("node-11", "node-20", "node-28")
+	v.wantShown("node-11", "node-20", "node-28")
 }
 
-func TestModel_AsksOnceAtATime(t *testing.T) {
-	asked := 0
-	var m tea.Model = top.New(func() top.Look { asked++; return top.Look{At: start, Nodes: three(100)} }, time.Millisecond)
+func TestModel_PollsOneAtATime(t *testing.T) {
+	polls := 0
+	var m tea.Model = top.New(func() top.Look { polls++; return top.Look{At: start, Nodes: three(100)} }, time.Millisecond)
 	run := func(cmd tea.Cmd) (messages []tea.Msg) {
 		for _, cmd := range cmd().(tea.BatchMsg) {
 			messages = append(messages, cmd())
@@ -415,18 +413,18 @@ func TestModel_AsksOnceAtATime(t *testing.T) {
 		return messages
 	}
 	first := run(m.Init())
-	if asked != 1 || len(first) != 2 {
-		t.Fatalf("asked %d times, %d messages", asked, len(first))
+	if polls != 1 || len(first) != 2 {
+		t.Fatalf("%d polls and %d messages, want 1 and 2", polls, len(first))
 	}
-	look, tick := first[0], first[1]
-	m, cmd := m.Update(tick) // the answer is not there yet
-	if _, batch := cmd().(tea.BatchMsg); batch || asked != 1 {
-		t.Errorf("asked %d times while it was being asked", asked)
+	poll, tick := first[0], first[1]
+	m, cmd := m.Update(tick) // the first poll has not returned yet
+	if _, batch := cmd().(tea.BatchMsg); batch || polls != 1 {
+		t.Errorf("%d polls while one was in flight, want 1", polls)
 	}
-	m, _ = m.Update(look)
+	m, _ = m.Update(poll)
 	_, cmd = m.Update(tick)
-	if run(cmd); asked != 2 {
-		t.Errorf("asked %d times, want 2", asked)
+	if run(cmd); polls != 2 {
+		t.Errorf("%d polls, want 2", polls)
 	}
 }
 

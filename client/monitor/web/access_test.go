@@ -18,20 +18,20 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestServer_PasswordsTried: a crowd that waits until its passwords are found to be wrong takes no place of those who
-// are let in.
-func TestServer_PasswordsTried(t *testing.T) {
+// TestServer_PendingLoginsDoNotBlockUsers checks that many connections waiting for their password checks do not lock
+// out a logged-in user.
+func TestServer_PendingLoginsDoNotBlockUsers(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	const slow = 12 // a third of a second for each
-	hash, err := bcrypt.GenerateFromPassword([]byte("right"), slow)
+	const bcryptCost = 12 // a third of a second per check
+	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcryptCost)
 	must(t, err)
 	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
 	s, err := web.Listen("127.0.0.1:0", web.Options{Users: access.NewUsers([]access.Account{bob}),
 		Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
-	ask := func() string {
+	get := func() string {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL(), nil)
 		must(t, err)
 		r.SetBasicAuth("bob", "right")
@@ -42,11 +42,11 @@ func TestServer_PasswordsTried(t *testing.T) {
 		must(t, err)
 		return string(text)
 	}
-	const in = "the node is starting"
-	if said := ask(); !strings.Contains(said, in) {
-		t.Fatal(said)
+	const loggedIn = "the node is starting"
+	if body := get(); !strings.Contains(body, loggedIn) {
+		t.Fatal(body)
 	}
-	several := make(chan error, 1)
+	sixthAnswered := make(chan error, 1)
 	for i := range 1000 {
 		conn, err := net.Dial("tcp", strings.Trim(s.URL(), "htp:/"))
 		must(t, err)
@@ -55,18 +55,18 @@ func TestServer_PasswordsTried(t *testing.T) {
 		if i == 5 {
 			go func() {
 				_, err := bufio.NewReader(conn).ReadString('\n')
-				several <- err
+				sixthAnswered <- err
 			}()
 		}
 	}
 	for {
 		select {
-		case err := <-several:
+		case err := <-sixthAnswered:
 			must(t, err)
 			return
 		case <-time.After(20 * time.Millisecond):
-			if said := ask(); !strings.Contains(said, in) {
-				t.Fatal(said)
+			if body := get(); !strings.Contains(body, loggedIn) {
+				t.Fatal(body)
 			}
 		}
 	}

@@ -19,9 +19,9 @@ import (
 func TestEvents_PrefixWithoutValues(t *testing.T) {
 	t.Parallel()
 	p := newCluster(t).page()
-	s := p.streamOf("?prefix=lamp", "")
-	p.ask("PUT", "/v1/keys/light", []byte("on"))
-	p.ask("PUT", "/v1/keys/lamp", []byte("on"))
+	s := p.openStream("?prefix=lamp", "")
+	p.request("PUT", "/v1/keys/light", []byte("on"))
+	p.request("PUT", "/v1/keys/lamp", []byte("on"))
 	if got := s.find("change"); !strings.Contains(got, `"key":"lamp"`) || !strings.HasSuffix(got, `"bytes":2}`) {
 		t.Errorf("the change is %s", got)
 	}
@@ -38,11 +38,11 @@ func TestEvents_Current(t *testing.T) {
 	const keys = 600
 	value := []byte(strings.Repeat("x", 20_000))
 	for i := range keys / 2 {
-		p.ask("PUT", fmt.Sprint("/v1/keys/lamp", i), value)
+		p.request("PUT", fmt.Sprint("/v1/keys/lamp", i), value)
 	}
-	s := p.streamOf("?prefix=lamp&values=20000&current=true", "")
+	s := p.openStream("?prefix=lamp&values=20000&current=true", "")
 	for i := keys / 2; i < keys; i++ {
-		p.ask("PUT", fmt.Sprint("/v1/keys/lamp", i), value)
+		p.request("PUT", fmt.Sprint("/v1/keys/lamp", i), value)
 	}
 	seen, current := map[string]bool{}, false
 	for len(seen) < keys || !current {
@@ -74,26 +74,26 @@ func TestEvents_CurrentIsLimited(t *testing.T) {
 	t.Parallel()
 	p := newCluster(t).page()
 	for range 16 {
-		p.streamOf("?current", "").find("current")
+		p.openStream("?current", "").find("current")
 	}
-	if g := p.ask("GET", "/v1/events?current", nil); g.status != http.StatusServiceUnavailable {
-		t.Errorf("one more: %d %s", g.status, g.body)
+	if g := p.request("GET", "/v1/events?current", nil); g.status != http.StatusServiceUnavailable {
+		t.Errorf("the 17th stream: %d %s, want 503", g.status, g.body)
 	}
-	p.streamOf("?prefix=", "").find("status")
+	p.openStream("?prefix=", "").find("status")
 }
 
 func (s *stream) endsWith(code string) {
 	s.t.Helper()
 	s.find("error", `"code":"`+code+`"`)
 	if event, data, ok := s.next(); ok {
-		s.t.Errorf("after the error comes %s %s", event, data)
+		s.t.Errorf("the error is followed by %s %s, want the end of the stream", event, data)
 	}
 }
 
 func TestEvents_WatchEndsWithError(t *testing.T) {
 	t.Parallel()
 	var c *client.Client
-	s := newCluster(t).page(func(b *web.Backend) { c = b.Client }).streamOf("?current", "")
+	s := newCluster(t).page(func(b *web.Backend) { c = b.Client }).openStream("?current", "")
 	s.find("current")
 	must(t, c.Close())
 	s.endsWith("unreachable")
@@ -129,10 +129,10 @@ func TestEvents_UserIsRemoved(t *testing.T) {
 	p.Transport = &loginTransport{login: url.UserPassword("bob", "right")}
 	defer p.CloseIdleConnections()
 
-	s := p.streamOf("?current", "")
+	s := p.openStream("?current", "")
 	s.find("current")
 	users.Replace([]access.Account{bob})
-	open.ask("PUT", "/v1/keys/lamp", []byte("on"))
+	open.request("PUT", "/v1/keys/lamp", []byte("on"))
 	s.find("change", `"key":"lamp"`)
 	users.Replace(nil)
 	s.endsWith("refused")

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// cluster is nodes on one bus.
+// cluster is a set of nodes on one bus.
 type cluster struct {
 	t      *testing.T
 	broker *broker.Broker
@@ -45,12 +45,12 @@ func newCluster(t *testing.T) *cluster {
 	return newClusterOf(t, nodetest.Three(1, 1))
 }
 
-func newClusterOf(t *testing.T, law events.Cluster) *cluster {
+func newClusterOf(t *testing.T, clusterMap events.Cluster) *cluster {
 	t.Helper()
 	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
 	must(t, err)
 	t.Cleanup(func() { b.Close() })
-	return &cluster{t, b, hosttest.Cluster(t, law, b.URL())}
+	return &cluster{t, b, hosttest.Cluster(t, clusterMap, b.URL())}
 }
 
 func must(t testing.TB, err error) {
@@ -63,7 +63,7 @@ func must(t testing.TB, err error) {
 // stop takes a node off the bus.
 func (c *cluster) stop(name string) { hosttest.Close(c.t, c.nodes[name]) }
 
-// page is linux's server, and a browser of it.
+// page is the web server of the node linux, with an HTTP client for it.
 type page struct {
 	*web.Server
 	http.Client
@@ -92,22 +92,22 @@ func (c *cluster) page(change ...func(*web.Backend)) *page {
 	return p
 }
 
-// newPage is the page of a node without a bus, over nodes in memory: unlike those of a
-// cluster on a bus, they need not look for each other first.
+// newPage returns the web server of a node in an in-memory cluster without a bus. Such nodes start faster, because they
+// need not discover each other.
 func newPage(t *testing.T, change ...func(*web.Backend)) *page {
 	t.Helper()
 	return newPageOf(t, nodetest.Three(1, 1), change...)
 }
 
-func newPageOf(t *testing.T, law events.Cluster, change ...func(*web.Backend)) *page {
+func newPageOf(t *testing.T, clusterMap events.Cluster, change ...func(*web.Backend)) *page {
 	t.Helper()
-	c, listeners, peers := nodetest.NewCluster(t, law), map[string]net.Listener{}, map[string]string{}
+	c, listeners, peers := nodetest.NewCluster(t, clusterMap), map[string]net.Listener{}, map[string]string{}
 	for name := range c.Nodes {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		listeners[name], peers[name] = l, l.Addr().String()
 	}
-	for _, name := range []string{"mac", "android", "linux"} { // which asks the others, and so closes first
+	for _, name := range []string{"mac", "android", "linux"} { // linux connects to the others, so it must close first
 		s := redistest.New(listeners[name], c.Nodes[name], redistest.Options{Peers: peers})
 		s.Serve()
 		t.Cleanup(func() { s.Close() })
@@ -124,7 +124,7 @@ func newPageOf(t *testing.T, law events.Cluster, change ...func(*web.Backend)) *
 	return p
 }
 
-// listen begins a server that shows nothing yet.
+// listen starts a server that has no backend yet.
 func listen(t *testing.T) *page {
 	t.Helper()
 	return listenOn(t, "127.0.0.1:0")
@@ -142,29 +142,29 @@ func listenOn(t *testing.T, addr string) *page {
 	return p
 }
 
-// got is a response that was read.
-type got struct {
+// result is an HTTP response with its body read.
+type result struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-func (g got) json(t *testing.T, v any) {
+func (g result) json(t *testing.T, v any) {
 	t.Helper()
 	if err := json.Unmarshal(g.body, v); err != nil {
 		t.Fatalf("%v: %s", err, g.body)
 	}
 }
 
-// code is the code of a failure.
-func (g got) code() events.Code {
+// code returns the error code in the body.
+func (g result) code() events.Code {
 	var f web.Failure
 	_ = json.Unmarshal(g.body, &f)
 	return f.Code
 }
 
-// ask sends one request. The path is sent as it is; headers come in pairs.
-func (p *page) ask(method, path string, body []byte, headers ...string) got {
+// request sends one request. The path is sent unchanged; headers are name and value pairs.
+func (p *page) request(method, path string, body []byte, headers ...string) result {
 	p.t.Helper()
 	raw, query, _ := cut(path)
 	unescaped, err := url.PathUnescape(raw)
@@ -183,7 +183,7 @@ func (p *page) ask(method, path string, body []byte, headers ...string) got {
 	defer response.Body.Close()
 	content, err := io.ReadAll(response.Body)
 	must(p.t, err)
-	return got{response.StatusCode, response.Header, content}
+	return result{response.StatusCode, response.Header, content}
 }
 
 func cut(path string) (raw, query string, found bool) {

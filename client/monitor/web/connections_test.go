@@ -16,49 +16,49 @@ import (
 	"dht/configs/certs"
 )
 
-// certificates are those of one node.
+// certificates creates the certificates of one node.
 func certificates(t *testing.T) *certs.Files {
 	t.Helper()
-	folder := t.TempDir()
-	authority, err := certs.OpenAuthority(folder, "test")
+	dir := t.TempDir()
+	authority, err := certs.OpenAuthority(dir, "test")
 	if err == nil {
 		_, err = authority.Issue("linux", nil)
 	}
-	files, errFiles := certs.Open(folder, "linux")
+	files, errFiles := certs.Open(dir, "linux")
 	if err := errors.Join(err, errFiles); err != nil {
 		t.Fatal(err)
 	}
 	return files
 }
 
-// TestConnections_CutsOff: a client that takes nothing makes room at once. TLS would first write to it, and wait for 5
-// s.
-func TestConnections_CutsOff(t *testing.T) {
+// TestConnections_EvictsWithoutWaiting checks that a client that does not read is evicted at once. Closing a TLS
+// connection would first write to it, and block for 5 s.
+func TestConnections_EvictsWithoutWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := certificates(t)
 		here, there := net.Pipe()
 		defer there.Close()
-		deaf := tls.Server(here, files.Site())
-		shaken := make(chan error, 1)
-		go func() { shaken <- deaf.Handshake() }()
+		stalled := tls.Server(here, files.Site())
+		handshake := make(chan error, 1)
+		go func() { handshake <- stalled.Handshake() }()
 		client := tls.Client(there, files.Client())
-		if err := errors.Join(client.Handshake(), <-shaken); err != nil {
+		if err := errors.Join(client.Handshake(), <-handshake); err != nil {
 			t.Fatal(err)
 		}
 		c := newConnections(minConns * filesShare)
-		c.register(t.Context(), deaf)
+		c.register(t.Context(), stalled)
 		began := time.Now()
 		c.evict()
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("everybody waits for it for %v", took)
+			t.Errorf("eviction took %v, want at most 3s", took)
 		}
-		if _, err := deaf.Write([]byte("x")); err == nil {
-			t.Error("it stays")
+		if _, err := stalled.Write([]byte("x")); err == nil {
+			t.Error("the evicted connection is still open")
 		}
 	})
 }
 
-// TestServer_LogStaysShort: nobody fills the disk with failed handshakes.
+// TestServer_LogStaysShort checks that failed handshakes cannot flood the log.
 func TestServer_LogStaysShort(t *testing.T) {
 	var log bytes.Buffer
 	s, err := Listen("127.0.0.1:0", Options{TLS: certificates(t).Site(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -73,7 +73,7 @@ func TestServer_LogStaysShort(t *testing.T) {
 		}
 		clients.Go(func() {
 			_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n\r\n")
-			_, _ = io.Copy(io.Discard, conn) // until it is left
+			_, _ = io.Copy(io.Discard, conn) // until the server closes the connection
 			conn.Close()
 		})
 	}
@@ -82,6 +82,6 @@ func TestServer_LogStaysShort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if lines := strings.Count(log.String(), "\n"); lines > 1 {
-		t.Errorf("%d lines:\n%s", lines, log.String())
+		t.Errorf("%d log lines, want at most 1:\n%s", lines, log.String())
 	}
 }

@@ -18,22 +18,21 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// crowd opens as many connections as there may be, and some more, and sends what
-// each of them says. They are left open.
-func (p *page) crowd(says string) (conns []net.Conn) {
+// flood opens more connections than the server allows, sends text on each, and leaves them open.
+func (p *page) flood(text string) (conns []net.Conn) {
 	p.t.Helper()
 	for range 1100 {
 		conn, err := net.Dial("tcp", p.addr())
 		must(p.t, err)
 		p.t.Cleanup(func() { conn.Close() })
-		_, _ = io.WriteString(conn, says) // some are closed by now
+		_, _ = io.WriteString(conn, text) // some are closed by now
 		conns = append(conns, conn)
 	}
 	return conns
 }
 
-// answers asks over connections of their own, as supervisors do.
-func (p *page) answers(paths ...string) {
+// wantOK requests each path on a new connection, as a supervisor does, and expects 200.
+func (p *page) wantOK(paths ...string) {
 	p.t.Helper()
 	for _, path := range paths {
 		conn, err := net.Dial("tcp", p.addr())
@@ -48,38 +47,36 @@ func (p *page) answers(paths ...string) {
 	}
 }
 
-// Whatever a crowd does with its connections, whether the process lives can be
-// seen, and mostly all else.
-func TestServer_Crowd(t *testing.T) {
+// Health checks, and most other requests, are answered whatever a flood of connections does.
+func TestServer_ConnectionFlood(t *testing.T) {
 	needs.Time(t)
 	needs.Speed(t)
-	for name, says := range map[string]string{
-		"says nothing":       "",
-		"begins a request":   "GET /v1/keys/lamp HTTP/1.1\r\nHost:",
-		"asked and stays":    "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
-		"sends no value":     "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n",
-		"sends a bit of it":  "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nabc",
-		"sends a bad body":   "DELETE /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n",
-		"sends it in chunks": "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n",
+	for name, text := range map[string]string{
+		"sends nothing":                     "",
+		"begins a request":                  "GET /v1/keys/lamp HTTP/1.1\r\nHost:",
+		"idles after a request":             "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
+		"sends no value":                    "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n",
+		"sends part of a value":             "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nabc",
+		"sends a bad body":                  "DELETE /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n",
+		"sends an unfinished chunked value": "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newCluster(t).page()
-			p.ask("PUT", "/v1/keys/lamp", []byte("on"))
-			p.crowd(says)
-			p.answers("/healthz", "/readyz", "/metrics", "/v1/keys/lamp", "/v1/status")
+			p.request("PUT", "/v1/keys/lamp", []byte("on"))
+			p.flood(text)
+			p.wantOK("/healthz", "/readyz", "/metrics", "/v1/keys/lamp", "/v1/status")
 		})
 	}
 }
 
-// Requests that are being answered give way to nobody; health and metrics are
-// answered all the same.
-func TestServer_AllAtWork(t *testing.T) {
+// Requests in progress are never evicted, and health and metrics are still answered.
+func TestServer_AllConnectionsBusy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	c := newCluster(t)
 	p := c.page()
-	events := p.crowd("GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	events := p.flood("GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	served := 0
 	for _, conn := range events {
 		must(t, conn.SetReadDeadline(time.Now().Add(5*time.Second)))
@@ -88,62 +85,62 @@ func TestServer_AllAtWork(t *testing.T) {
 		}
 	}
 	if served == 0 || served > 100 {
-		t.Errorf("%d of a crowd look on", served)
+		t.Errorf("%d event streams were served, want 1 to 100", served)
 	}
-	p.ask("GET", "/v1/keys/mirror", nil)
-	c.stop("mac") // for which requests wait from now on
-	p.crowd("GET /v1/keys/mirror HTTP/1.1\r\nHost: localhost\r\n\r\n")
-	p.answers("/healthz", "/readyz", "/metrics")
+	p.request("GET", "/v1/keys/mirror", nil)
+	c.stop("mac") // requests for its keys now block
+	p.flood("GET /v1/keys/mirror HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	p.wantOK("/healthz", "/readyz", "/metrics")
 }
 
-// The one that has waited longest makes room, and nobody else.
-func TestServer_OldestMakesRoom(t *testing.T) {
+// Only the connection that has waited longest is evicted.
+func TestServer_EvictsOldestConnection(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	p := listen(t)
-	conns := p.crowd("")
-	p.answers("/healthz")
+	conns := p.flood("")
+	p.wantOK("/healthz")
 	closed := func(conn net.Conn) bool {
 		must(t, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
 		_, err := conn.Read(make([]byte, 1))
 		return err == io.EOF || err != nil && !err.(net.Error).Timeout()
 	}
 	if !closed(conns[0]) {
-		t.Error("the oldest stays")
+		t.Error("the oldest connection is still open")
 	}
 	if closed(conns[len(conns)-1]) {
-		t.Error("the newest is closed")
+		t.Error("the newest connection was closed")
 	}
 }
 
-// Those who ask for large values and take nothing do not keep others from theirs.
-func TestKeys_DeafReaders(t *testing.T) {
+// Clients that request large values and never read them do not starve other clients.
+func TestKeys_StalledReaders(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	p := newCluster(t).page()
-	most := bytes.Repeat([]byte("v"), events.MaxValue)
-	p.ask("PUT", "/v1/keys/lamp", most)
+	large := bytes.Repeat([]byte("v"), events.MaxValue)
+	p.request("PUT", "/v1/keys/lamp", large)
 	for range 300 {
 		conn, err := net.Dial("tcp", p.addr())
 		must(t, err)
 		defer conn.Close()
 		must(t, conn.(*net.TCPConn).SetReadBuffer(4096))
-		for range 20 { // so much that no socket has room for it
+		for range 20 { // more than the socket buffers hold
 			fmt.Fprint(conn, "GET /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		}
 	}
-	p.answers("/healthz", "/metrics")
+	p.wantOK("/healthz", "/metrics")
 	const limit = 10 * needs.Patience   // the race detector makes large values slow
-	if !needs.Poll(limit, func() bool { // in turn, each is cut off within a second or two
-		g := p.ask("GET", "/v1/keys/lamp", nil)
-		return g.status == http.StatusOK && bytes.Equal(g.body, most)
+	if !needs.Poll(limit, func() bool { // each stalled reader is dropped within a second or two
+		g := p.request("GET", "/v1/keys/lamp", nil)
+		return g.status == http.StatusOK && bytes.Equal(g.body, large)
 	}) {
-		t.Fatal("they hold all there is")
+		t.Fatal("the stalled readers still hold all the memory")
 	}
 }
 
-// A value that comes too slowly is not waited for, however it dribbles in.
+// A value that arrives too slowly times out, even if bytes keep trickling in.
 func TestKeys_SlowValue(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -171,43 +168,42 @@ func TestKeys_SlowValue(t *testing.T) {
 	must(t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if !strings.Contains(line, " 408 ") {
-		t.Errorf("%q, %v", line, err)
+		t.Errorf("got %q, %v; want 408", line, err)
 	}
-	if g := p.ask("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
-		t.Errorf("what came is stored: %d", g.status)
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
+		t.Errorf("get after the timeout: %d, want 404", g.status)
 	}
 }
 
-// All values that are on their way in may take so much memory together; whoever
-// comes late waits, then is refused, and nothing of it is stored.
+// Incoming values share a memory limit. A request beyond it waits and is then rejected, and nothing of it is stored.
 func TestKeys_ManyLargeValues(t *testing.T) {
 	needs.Speed(t)
 	p := newCluster(t).page()
-	most := strings.Repeat("v", events.MaxValue-1)
+	large := strings.Repeat("v", events.MaxValue-1)
 	var conns []net.Conn
-	for range 80 { // 64 of them fill what there is
+	for range 80 { // 64 of them reach the limit
 		conn, err := net.Dial("tcp", p.addr())
 		must(t, err)
 		defer conn.Close()
 		conns = append(conns, conn)
 		go func() {
-			_, _ = fmt.Fprintf(conn, "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(most)+1, most)
+			_, _ = fmt.Fprintf(conn, "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(large)+1, large)
 		}()
 	}
 	var wait sync.WaitGroup
-	var away atomic.Int64
+	var rejected atomic.Int64
 	for _, conn := range conns {
 		wait.Go(func() {
 			if _, err := bufio.NewReader(conn).ReadString('\n'); !errors.Is(err, net.ErrClosed) {
-				away.Add(1) // refused, or cut off while it was still sending
+				rejected.Add(1) // refused, or cut off while it was still sending
 			}
 		})
 	}
-	p.answers("/healthz", "/v1/status", "/v1/keys")
-	needs.Until(t, "all have room", func() bool { return away.Load() >= 80-64 })
-	for _, conn := range conns { // whoever has room waits for its last byte
+	p.wantOK("/healthz", "/v1/status", "/v1/keys")
+	needs.Until(t, "no request beyond the limit is rejected", func() bool { return rejected.Load() >= 80-64 })
+	for _, conn := range conns { // the admitted requests still wait for their last byte
 		conn.Close()
 	}
 	wait.Wait()
-	needs.Until(t, "there is no room again", func() bool { return p.ask("PUT", "/v1/keys/lamp", []byte(most)).status == http.StatusOK })
+	needs.Until(t, "the memory is not released", func() bool { return p.request("PUT", "/v1/keys/lamp", []byte(large)).status == http.StatusOK })
 }

@@ -44,7 +44,7 @@ func servePipe(t *testing.T) (*Server, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.listener.Close() // virtual time stands still while a goroutine waits for a socket
+	s.listener.Close() // virtual time cannot advance while a goroutine waits for a socket
 	cl := client.New(noNodes{}, client.Options{})
 	here, there := net.Pipe()
 	t.Cleanup(func() { here.Close(); s.Close(); cl.Close() })

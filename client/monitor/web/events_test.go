@@ -30,13 +30,13 @@ type stream struct {
 
 func (p *page) stream() *stream {
 	p.t.Helper()
-	return p.streamOf("", "")
+	return p.openStream("", "")
 }
 
-// streamAfter is a stream of who has seen the event with an id.
-func (p *page) streamAfter(id string) *stream { return p.streamOf("", id) }
+// streamAfter opens a stream that resumes after the event with the given ID.
+func (p *page) streamAfter(id string) *stream { return p.openStream("", id) }
 
-func (p *page) streamOf(query, id string) *stream {
+func (p *page) openStream(query, id string) *stream {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
 	p.t.Cleanup(cancel)
@@ -56,7 +56,7 @@ func (p *page) streamOf(query, id string) *stream {
 	return &stream{p.t, response.Body, lines, id}
 }
 
-// next is the next event; ok is false when the stream has ended.
+// next returns the next event. ok is false at the end of the stream.
 func (s *stream) next() (event string, data []byte, ok bool) {
 	for s.lines.Scan() {
 		if rest, found := strings.CutPrefix(s.lines.Text(), "id: "); found {
@@ -72,22 +72,23 @@ func (s *stream) next() (event string, data []byte, ok bool) {
 	return "", nil, false
 }
 
-// find waits for an event of a kind that says so. Its data must be JSON.
-func (s *stream) find(kind string, says ...string) string {
+// find waits for an event of the given kind that contains all the texts. It checks that the data of every event is
+// JSON.
+func (s *stream) find(kind string, texts ...string) string {
 	s.t.Helper()
 	for event, data, ok := s.next(); ok; event, data, ok = s.next() {
 		if !json.Valid(data) {
-			s.t.Errorf("%s is no JSON: %s", event, data)
+			s.t.Errorf("the data of %s is not JSON: %s", event, data)
 		}
 		all := event == kind
-		for _, text := range says {
+		for _, text := range texts {
 			all = all && strings.Contains(string(data), text)
 		}
 		if all {
 			return string(data)
 		}
 	}
-	s.t.Errorf("the stream ended without %s %q", kind, says)
+	s.t.Errorf("the stream ended without %s %q", kind, texts)
 	return ""
 }
 
@@ -104,13 +105,13 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	if status.Cluster != "three" || status.Node != "linux" || status.Tail != "" || status.Error != "" || len(status.Nodes) != 3 || !status.Nodes[2].Up {
 		t.Errorf("the status is %+v", status)
 	}
-	// Putting goes on until the watch has begun.
+	// Keep putting until the watch has started.
 	seen := make(chan string, 1)
 	go func() {
 		seen <- s.find("line", `"op":"put"`, `"key":"lamp\u003cb\u003e"`, `"node":"linux","status":"stored"`, `"status":"not-stored"`)
 	}()
 	needs.Until(t, "no put is shown", func() bool {
-		p.ask("PUT", "/v1/keys/"+escape("lamp<b>"), []byte("on"))
+		p.request("PUT", "/v1/keys/"+escape("lamp<b>"), []byte("on"))
 		return len(seen) > 0
 	})
 	<-seen
@@ -118,13 +119,13 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
 	s.find("status", `{"name":"mac","up":false`, `"faults":["mac is down: keys stored only there are unavailable."`)
-	if g := p.ask("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) || g.status != http.StatusOK {
+	if g := p.request("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) || g.status != http.StatusOK {
 		t.Errorf("/v1/status: %d %s", g.status, g.body)
 	}
 }
 
-// watchedPage is a page to which the test shows what happens: once somebody looks,
-// with what comes over watching.
+// watchedPage returns a server whose monitor lines come from the test. Once a viewer connects, watching yields the
+// function that shows a line.
 func watchedPage(t *testing.T) (p *page, watching <-chan func(monitor.Line) error) {
 	t.Helper()
 	shows := make(chan func(monitor.Line) error)
@@ -137,17 +138,17 @@ func watchedPage(t *testing.T) (p *page, watching <-chan func(monitor.Line) erro
 	}), shows
 }
 
-// Who asks for values gets each change with the one that was put.
+// With the values parameter, each change carries its value.
 func TestEvents_Values(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
 	p := newCluster(t).page()
-	s := p.streamOf("?prefix=lamp&values=5", "")
+	s := p.openStream("?prefix=lamp&values=5", "")
 	for _, value := range []string{"on", "off", "dimmed", ""} {
-		p.ask("PUT", "/v1/keys/lamp", []byte(value))
-		p.ask("PUT", "/v1/keys/light", []byte(value))
+		p.request("PUT", "/v1/keys/lamp", []byte(value))
+		p.request("PUT", "/v1/keys/light", []byte(value))
 	}
 	for _, want := range []string{`"bytes":2,"value":"on"}`, `"bytes":3,"value":"off"}`, `"bytes":6}`, `"bytes":0,"value":""}`} {
 		if got := s.find("change"); !strings.Contains(got, `"event":"put","key":"lamp"`) || !strings.HasSuffix(got, want) {
@@ -155,7 +156,7 @@ func TestEvents_Values(t *testing.T) {
 		}
 	}
 	for _, query := range []string{"values=0", "values=many", "values=1000000", "current=maybe"} {
-		if g := p.ask("GET", "/v1/events?"+query, nil); g.status != http.StatusBadRequest {
+		if g := p.request("GET", "/v1/events?"+query, nil); g.status != http.StatusBadRequest {
 			t.Errorf("%s: %d %s", query, g.status, g.body)
 		}
 	}
@@ -166,8 +167,8 @@ func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
 	s := p.stream()
 	show := <-watching
 	s.find("status")
-	// In this test it still answers: the next look, which may come before the
-	// viewer was sent, says so.
+	// The node is in fact still up, so the next poll reports it as up again. That may happen before the viewer has been
+	// sent the down status, hence the loop.
 	seen := make(chan string, 1)
 	go func() { seen <- s.find("status", `{"name":"android","up":false`) }()
 	needs.Until(t, "android is not shown as down", func() bool {
@@ -178,15 +179,15 @@ func TestEvents_NodeGoesDownAtOnce(t *testing.T) {
 	s.find("status", `{"name":"android","up":true`)
 }
 
-func TestEvents_NothingRunsUnseen(t *testing.T) {
+func TestEvents_NothingRunsWithoutViewers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
-	var looks, watches atomic.Int64
+	var polls, watches atomic.Int64
 	p := newCluster(t).page(func(b *web.Backend) {
 		info := b.Info
-		b.Info = func() events.Info { looks.Add(1); return info() }
+		b.Info = func() events.Info { polls.Add(1); return info() }
 		b.Watch = func(ctx context.Context, _ func(monitor.Line) error) error {
 			watches.Add(1)
 			<-ctx.Done()
@@ -194,17 +195,17 @@ func TestEvents_NothingRunsUnseen(t *testing.T) {
 			return nil
 		}
 	})
-	if looks.Load() > 0 || watches.Load() > 0 {
-		t.Errorf("unseen: %d looks, %d watches", looks.Load(), watches.Load())
+	if polls.Load() > 0 || watches.Load() > 0 {
+		t.Errorf("without viewers: %d polls and %d watches, want none", polls.Load(), watches.Load())
 	}
 	first, second := p.stream(), p.stream()
 	first.find("status")
 	second.find("status")
-	needs.Until(t, "one watch does for two viewers", func() bool { return watches.Load() == 1 })
+	needs.Until(t, "two viewers do not share one watch", func() bool { return watches.Load() == 1 })
 	first.body.Close()
 	second.find("status")
 	second.body.Close()
-	needs.Until(t, "the watch goes on unseen", func() bool { return watches.Load() == 0 })
+	needs.Until(t, "the watch continues without viewers", func() bool { return watches.Load() == 0 })
 	p.stream().find("status")
 	needs.Until(t, "the watch does not begin again", func() bool { return watches.Load() == 1 })
 }
@@ -219,12 +220,12 @@ func TestEvents_WatchFails(t *testing.T) {
 func TestEvents_WithoutBus(t *testing.T) {
 	p := newPage(t, func(b *web.Backend) { b.Watch, b.NATS = nil, nil })
 	p.stream().find("status", `"tail":"the live tail comes over the bus`)
-	if g := p.ask("GET", "/nats/varz", nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
+	if g := p.request("GET", "/nats/varz", nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
 		t.Errorf("/nats/varz: %d %s", g.status, g.body)
 	}
 }
 
-// A viewer that does not read holds up nobody, and is shown what it missed.
+// A viewer that does not read delays no other viewer, and is told how much it missed.
 func TestEvents_SlowViewer(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -232,12 +233,12 @@ func TestEvents_SlowViewer(t *testing.T) {
 	p, watching := watchedPage(t)
 	slow := p.stream()
 	show := <-watching
-	brisk := p.stream()
+	fast := p.stream()
 	got := make(chan string)
-	go func() { got <- brisk.find("line", `"key":"the last one"`) }()
-	happening := monitor.Line{Time: time.Now(), Event: events.EventMerge, Node: "mac", Detail: strings.Repeat("d", 10_000)}
-	for range 1500 { // far more than queues hold: it ends although one viewer takes nothing
-		must(t, show(happening))
+	go func() { got <- fast.find("line", `"key":"the last one"`) }()
+	line := monitor.Line{Time: time.Now(), Event: events.EventMerge, Node: "mac", Detail: strings.Repeat("d", 10_000)}
+	for range 1500 { // far more than the queues hold; must not block on the slow viewer
+		must(t, show(line))
 	}
 	for delivered := false; !delivered; {
 		must(t, show(monitor.Line{Time: time.Now(), Event: events.EventMerge, Node: "mac", Key: []byte("the last one")}))
@@ -250,7 +251,7 @@ func TestEvents_SlowViewer(t *testing.T) {
 	slow.findLoss(1)
 }
 
-// findLoss waits until at least so many lines are said to be lost.
+// findLoss waits until at least atLeast lines are reported as lost.
 func (s *stream) findLoss(atLeast int64) {
 	s.t.Helper()
 	for lost := int64(0); lost < atLeast; {
@@ -266,8 +267,7 @@ func (s *stream) findLoss(atLeast int64) {
 	}
 }
 
-// More requests than anybody reads are counted rather than shown, though the
-// viewer is fast; what happens to nodes is always shown.
+// Beyond a readable rate, requests are counted instead of shown, even for a fast viewer. Node events are always shown.
 func TestEvents_FastBus(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -293,22 +293,22 @@ func TestEvents_TooManyViewers(t *testing.T) {
 	for range 100 {
 		p.stream()
 	}
-	g := p.ask("GET", "/v1/events", nil)
+	g := p.request("GET", "/v1/events", nil)
 	if g.status != http.StatusServiceUnavailable || g.code() != events.ErrBusy || g.header.Get("Retry-After") != "1" {
-		t.Errorf("one more than there may be: %d %s", g.status, g.body)
+		t.Errorf("the 101st viewer: %d %s, want 503 busy", g.status, g.body)
 	}
 }
 
-// Closing ends streams that would never end, and one that nobody reads.
+// Close ends all event streams, including one that is not being read.
 func TestEvents_CloseEndsStreams(t *testing.T) {
 	p := newPage(t)
 	for range 3 {
 		p.stream().find("status")
 	}
-	deaf, err := net.Dial("tcp", strings.TrimSuffix(strings.TrimPrefix(p.URL(), "http://"), "/"))
+	stalled, err := net.Dial("tcp", strings.TrimSuffix(strings.TrimPrefix(p.URL(), "http://"), "/"))
 	must(t, err)
-	defer deaf.Close()
-	fmt.Fprint(deaf, "GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	defer stalled.Close()
+	fmt.Fprint(stalled, "GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	last := p.stream()
 	must(t, p.Close())
 	for ok := true; ok; {
@@ -317,57 +317,57 @@ func TestEvents_CloseEndsStreams(t *testing.T) {
 }
 
 func TestEvents_AreNotBufferedByProxies(t *testing.T) {
-	if got := newPage(t).ask("HEAD", "/v1/events", nil).header.Get("X-Accel-Buffering"); got != "no" {
+	if got := newPage(t).request("HEAD", "/v1/events", nil).header.Get("X-Accel-Buffering"); got != "no" {
 		t.Errorf("X-Accel-Buffering is %q", got)
 	}
 }
 
 func TestEvents_HeadEnds(t *testing.T) {
 	p := newPage(t)
-	if g := p.ask("HEAD", "/v1/events", nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "text/event-stream" {
-		t.Errorf("%d %v", g.status, g.header)
+	if g := p.request("HEAD", "/v1/events", nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "text/event-stream" {
+		t.Errorf("HEAD: %d %v, want 200 and an event stream", g.status, g.header)
 	}
-	if g := p.ask("GET", "/healthz", nil); g.status != http.StatusOK {
+	if g := p.request("GET", "/healthz", nil); g.status != http.StatusOK {
 		t.Errorf("on the same connection: %d", g.status)
 	}
 }
 
-// A stream goes on behind the last event that was seen, also where nobody looked meanwhile; and says when that is not
-// known any more.
-func TestEvents_GoOn(t *testing.T) {
+// A stream resumes after the last event that the client saw, even if there was no viewer meanwhile. It reports events
+// that are no longer available.
+func TestEvents_Resume(t *testing.T) {
 	t.Parallel()
 	p, watching := watchedPage(t)
 	s := p.stream()
 	show := <-watching
-	happens := func(detail string) {
+	emit := func(detail string) {
 		must(t, show(monitor.Line{Time: time.Now(), Event: events.EventMerge, Node: "mac", Detail: detail}))
 	}
 	s.find("status")
 	first := s.id
-	happens("one")
+	emit("one")
 	s.find("line", `"detail":"one"`)
 	second := s.id
 	s.body.Close()
-	happens("two")
-	happens("three")
+	emit("two")
+	emit("three")
 	for id, want := range map[string]string{first: "one two three", second: "two three"} {
-		s, got := p.streamOf("?after="+id, ""), []string(nil) // as the page does; the header does the same
+		s, got := p.openStream("?after="+id, ""), []string(nil) // as the web UI does; the header is equivalent
 		for len(got) < len(strings.Fields(want)) {
 			var line struct{ Detail string }
 			must(t, json.Unmarshal([]byte(s.find("line")), &line))
 			got = append(got, line.Detail)
 		}
 		if strings.Join(got, " ") != want {
-			t.Errorf("behind %s: %q, want %q", id, got, want)
+			t.Errorf("after %s: got %q, want %q", id, got, want)
 		}
 	}
 	for range 5000 { // more than are kept
-		happens("more")
+		emit("more")
 	}
 	var gone struct{ Lost int }
 	must(t, json.Unmarshal([]byte(p.streamAfter(second).find("lost", "no longer available")), &gone))
 	if gone.Lost != 2+5000-4096 {
-		t.Errorf("%d lines are said to be gone", gone.Lost)
+		t.Errorf("%d lines are reported as lost", gone.Lost)
 	}
 	for _, id := range []string{"another-7", "nonsense"} {
 		p.streamAfter(id).find("lost", "no longer available")

@@ -12,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// What waits for all viewers together has a bound, and what is taken, or waits for
-// one who leaves, does not count any more.
+// The bytes queued for all viewers together are bounded. Lines that were sent, or whose viewer has left, no longer
+// count.
 func TestHub_WaitingIsBounded(t *testing.T) {
 	t.Parallel()
 	h := &hub{fetchStatus: func(context.Context, seen) (Status, seen) {
@@ -40,7 +40,7 @@ func TestHub_WaitingIsBounded(t *testing.T) {
 		lost += v.lost.Load()
 	}
 	if waiting > maxWaiting || waiting < maxWaiting/2 || int64(held)+lost != maxViewers*queue || lost == 0 {
-		t.Errorf("%d bytes in %d lines wait, %d are not shown", waiting, held, lost)
+		t.Errorf("%d bytes in %d lines are queued, and %d lines were dropped", waiting, held, lost)
 	}
 	if err := viewers[0].write(io.Discard, nil, h.release); err != nil || viewers[0].lost.Load() != 0 {
 		t.Errorf("%v, %d lines still count as lost", err, viewers[0].lost.Load())
@@ -49,6 +49,6 @@ func TestHub_WaitingIsBounded(t *testing.T) {
 		h.leave(v)
 	}
 	if h.waiting.Load() != 0 {
-		t.Errorf("%d bytes wait for nobody", h.waiting.Load())
+		t.Errorf("%d bytes are still queued without viewers", h.waiting.Load())
 	}
 }

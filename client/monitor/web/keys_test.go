@@ -38,27 +38,27 @@ func TestKeys_AnyBytes(t *testing.T) {
 		`<script>alert("x")</script>`, "\r\nSet-Cookie: x=1", strings.Repeat("k", events.MaxKey), strings.Repeat("\xff", events.MaxKey)} {
 		path := "/v1/keys/" + escape(key)
 		var wrote client.WriteReport
-		if g := p.ask("PUT", path, value); g.status != http.StatusOK {
+		if g := p.request("PUT", path, value); g.status != http.StatusOK {
 			t.Fatalf("put %q: %d %s", key, g.status, g.body)
 		} else if g.json(t, &wrote); wrote.Status != events.StatusStored || len(wrote.Answers) != 3 || !same(wrote.KeyText, key) {
 			t.Errorf("put %q answers %s", key, g.body)
 		}
 		for _, way := range []string{path, "/v1/keys/?key64=" + url.QueryEscape(base64.StdEncoding.EncodeToString([]byte(key)))} {
-			if g := p.ask("GET", way, nil); g.status != http.StatusOK || !bytes.Equal(g.body, value) {
+			if g := p.request("GET", way, nil); g.status != http.StatusOK || !bytes.Equal(g.body, value) {
 				t.Errorf("get %q by %s: %d %q", key, way, g.status, g.body)
 			}
 		}
-		if g := p.ask("HEAD", path, nil); g.status != http.StatusOK || len(g.body) > 0 || g.header.Get("Content-Length") != strconv.Itoa(len(value)) {
+		if g := p.request("HEAD", path, nil); g.status != http.StatusOK || len(g.body) > 0 || g.header.Get("Content-Length") != strconv.Itoa(len(value)) {
 			t.Errorf("head %q: %d, %s bytes", key, g.status, g.header.Get("Content-Length"))
 		}
 		var explanation client.ExplainReport
-		if p.ask("GET", "/v1/explain/"+escape(key), nil).json(t, &explanation); len(explanation.Rules) != 3 || !same(explanation.KeyText, key) || explanation.Source != client.FromCluster {
+		if p.request("GET", "/v1/explain/"+escape(key), nil).json(t, &explanation); len(explanation.Rules) != 3 || !same(explanation.KeyText, key) || explanation.Source != client.FromCluster {
 			t.Errorf("explain %q answers %+v", key, explanation)
 		}
-		if g := p.ask("DELETE", path, nil); g.status != http.StatusOK {
+		if g := p.request("DELETE", path, nil); g.status != http.StatusOK {
 			t.Errorf("delete %q: %d %s", key, g.status, g.body)
 		}
-		if g := p.ask("GET", path, nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
+		if g := p.request("GET", path, nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
 			t.Errorf("get %q after the delete: %d %s", key, g.status, g.body)
 		}
 	}
@@ -68,16 +68,16 @@ func same(got client.KeyText, want string) bool { return got.Key+string(got.Key6
 
 func TestKeys_PlainPathsWork(t *testing.T) {
 	p := newPage(t)
-	p.ask("PUT", "/v1/keys/eu/berlin", []byte("1"))
-	if g := p.ask("GET", "/v1/keys/eu%2Fberlin", nil); string(g.body) != "1" {
-		t.Errorf("a slash as itself is not the same key: %d %s", g.status, g.body)
+	p.request("PUT", "/v1/keys/eu/berlin", []byte("1"))
+	if g := p.request("GET", "/v1/keys/eu%2Fberlin", nil); string(g.body) != "1" {
+		t.Errorf("a literal slash names another key than an escaped one: %d %s", g.status, g.body)
 	}
 }
 
 func TestKeys_TTLInDays(t *testing.T) {
 	p := newPage(t)
-	p.ask("PUT", "/v1/keys/lamp?ttl=7d", []byte("on"))
-	expires, err := strconv.ParseInt(p.ask("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"), 10, 64)
+	p.request("PUT", "/v1/keys/lamp?ttl=7d", []byte("on"))
+	expires, err := strconv.ParseInt(p.request("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"), 10, 64)
 	if left := time.Until(time.UnixMilli(expires)); err != nil || left.Round(time.Hour) != 7*24*time.Hour {
 		t.Errorf("it expires in %v, %v", left, err)
 	}
@@ -86,10 +86,10 @@ func TestKeys_TTLInDays(t *testing.T) {
 func TestKeys_Headers(t *testing.T) {
 	p := newPage(t)
 	before := time.Now().Add(time.Hour).UnixMilli()
-	p.ask("PUT", "/v1/keys/lamp?ttl=1h", []byte("<script>alert(1)</script>"))
-	g := p.ask("GET", "/v1/keys/lamp", nil)
-	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before-1000 || expires > before+10_000 { // by the node's calendar
-		t.Errorf("it expires %q, about %d", g.header.Get("Dht-Expires"), before)
+	p.request("PUT", "/v1/keys/lamp?ttl=1h", []byte("<script>alert(1)</script>"))
+	g := p.request("GET", "/v1/keys/lamp", nil)
+	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before-1000 || expires > before+10_000 { // by the node's expiry clock
+		t.Errorf("Dht-Expires is %q, want about %d", g.header.Get("Dht-Expires"), before)
 	}
 	if _, err := events.ParseVersion([]byte(g.header.Get("Dht-Version"))); err != nil || g.header.Get("Dht-Node") != "linux" {
 		t.Errorf("node %q, version %q: %v", g.header.Get("Dht-Node"), g.header.Get("Dht-Version"), err)
@@ -105,8 +105,8 @@ func TestKeys_Headers(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, g.header.Get(name), want)
 		}
 	}
-	p.ask("PUT", "/v1/keys/lamp", nil)
-	if g := p.ask("GET", "/v1/keys/lamp", nil); g.status != http.StatusOK || len(g.body) != 0 || g.header.Get("Dht-Expires") != "" {
+	p.request("PUT", "/v1/keys/lamp", nil)
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusOK || len(g.body) != 0 || g.header.Get("Dht-Expires") != "" {
 		t.Errorf("an empty value that never expires: %d %q %v", g.status, g.body, g.header)
 	}
 }
@@ -140,7 +140,7 @@ func TestKeys_Mistakes(t *testing.T) {
 		{"POST", "/v1/keys", 405, events.ErrBadRequest},
 		{"GET", "/assets/", 404, events.ErrBadRequest},
 	} {
-		g := p.ask(tt.method, tt.path, nil)
+		g := p.request(tt.method, tt.path, nil)
 		if g.status != tt.status || g.code() != tt.code {
 			t.Errorf("%s %.40s: %d %s, want %d %s", tt.method, tt.path, g.status, g.body, tt.status, tt.code)
 		}
@@ -150,7 +150,7 @@ func TestKeys_Mistakes(t *testing.T) {
 	}
 }
 
-// What is no HTTP, or a % that stands for nothing, is refused in JSON, too; and base64 is read as anybody writes it.
+// Malformed HTTP and invalid percent escapes are also rejected in JSON. key64 accepts every common variant of base64.
 func TestKeys_OddRequests(t *testing.T) {
 	t.Parallel()
 	p := newPage(t)
@@ -179,21 +179,21 @@ func TestKeys_OddRequests(t *testing.T) {
 		conn.Close()
 	}
 	refusal := "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
-	value := strings.Repeat("x", 64<<10) + refusal // which is sent by itself
-	p.ask("PUT", "/v1/keys/recorded", []byte(value))
-	if g := p.ask("GET", "/v1/keys/recorded", nil); string(g.body) != value {
+	value := strings.Repeat("x", 64<<10) + refusal // the refusal is sent in a write of its own
+	p.request("PUT", "/v1/keys/recorded", []byte(value))
+	if g := p.request("GET", "/v1/keys/recorded", nil); string(g.body) != value {
 		t.Errorf("a value that looks like a refusal comes back with %d bytes, not %d", len(g.body), len(value))
 	}
-	key := "\xfb\xff\xfe?" // has + and / in it, and is padded
-	p.ask("PUT", "/v1/keys/"+escape(key), []byte("v"))
+	key := "\xfb\xff\xfe?" // its base64 has +, / and padding
+	p.request("PUT", "/v1/keys/"+escape(key), []byte("v"))
 	for _, text := range []string{"+//+Pw==", "%2B%2F%2F%2BPw%3D%3D", "-__-Pw==", "-__-Pw", "+//+Pw"} {
-		if g := p.ask("GET", "/v1/keys/?key64="+text, nil); string(g.body) != "v" {
+		if g := p.request("GET", "/v1/keys/?key64="+text, nil); string(g.body) != "v" {
 			t.Errorf("key64=%s: %d %s", text, g.status, g.body)
 		}
 	}
 }
 
-// unread is a body that is too large to be sent.
+// unread is a request body that must not be read.
 type unread struct{ t *testing.T }
 
 func (u unread) Read([]byte) (int, error) {
@@ -205,13 +205,13 @@ func TestKeys_TooLarge(t *testing.T) {
 	t.Parallel()
 	p := newPage(t)
 	largest := bytes.Repeat([]byte("v"), events.MaxValue)
-	if g := p.ask("PUT", "/v1/keys/k", largest); g.status != http.StatusOK {
+	if g := p.request("PUT", "/v1/keys/k", largest); g.status != http.StatusOK {
 		t.Errorf("the largest value: %d %s", g.status, g.body)
 	}
-	if g := p.ask("GET", "/v1/keys/k", nil); !bytes.Equal(g.body, largest) {
+	if g := p.request("GET", "/v1/keys/k", nil); !bytes.Equal(g.body, largest) {
 		t.Errorf("the largest value comes back as %d bytes", len(g.body))
 	}
-	p.Transport.(*http.Transport).ExpectContinueTimeout = time.Minute // without a word, the body stays here
+	p.Transport.(*http.Transport).ExpectContinueTimeout = time.Minute // hold the body back until the server asks for it
 	for name, body := range map[string]io.Reader{"announced": unread{t}, "not announced": bytes.NewReader(append(largest, 'v'))} {
 		t.Run(name, func(t *testing.T) {
 			r, err := http.NewRequestWithContext(t.Context(), "PUT", p.URL()+"v1/keys/k", io.NopCloser(body))
@@ -225,9 +225,9 @@ func TestKeys_TooLarge(t *testing.T) {
 			defer response.Body.Close()
 			answer, err := io.ReadAll(response.Body)
 			must(t, err)
-			g := got{response.StatusCode, response.Header, answer}
+			g := result{response.StatusCode, response.Header, answer}
 			if g.status != http.StatusRequestEntityTooLarge || g.code() != events.ErrTooLarge {
-				t.Errorf("%d %s", g.status, g.body)
+				t.Errorf("got %d %s, want 413", g.status, g.body)
 			}
 		})
 	}
@@ -240,7 +240,7 @@ func TestKeys_OwnerOffline(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	p := c.page()
-	p.ask("PUT", "/v1/keys/mirror", []byte("v"))
+	p.request("PUT", "/v1/keys/mirror", []byte("v"))
 	c.stop("mac")
 	for _, tt := range []struct {
 		method, path string
@@ -254,12 +254,12 @@ func TestKeys_OwnerOffline(t *testing.T) {
 		{"GET", "/v1/keys?node=mac", 503, events.ErrOwnerOffline},
 		{"PUT", "/v1/keys/lamp", 200, ""},
 	} {
-		if g := p.ask(tt.method, tt.path, nil); g.status != tt.status || g.code() != tt.code {
+		if g := p.request(tt.method, tt.path, nil); g.status != tt.status || g.code() != tt.code {
 			t.Errorf("%s %s: %d %s, want %d %s", tt.method, tt.path, g.status, g.body, tt.status, tt.code)
 		}
 	}
 	var list web.Listing
-	p.ask("GET", "/v1/keys", nil).json(t, &list)
+	p.request("GET", "/v1/keys", nil).json(t, &list)
 	if len(list.Keys) != 1 || len(list.Silent) != 1 || list.Silent[0].Node != "mac" || list.Silent[0].Code != events.ErrOwnerOffline {
 		t.Errorf("the listing is %+v", list)
 	}
@@ -269,11 +269,11 @@ func TestKeys_List(t *testing.T) {
 	p := newPage(t)
 	want := []string{"a%", "a/1", "a/2", "l/1", "l/2", "m/1", "m\xff"}
 	for _, key := range want {
-		p.ask("PUT", "/v1/keys/"+escape(key), []byte(key))
+		p.request("PUT", "/v1/keys/"+escape(key), []byte(key))
 	}
 	list := func(query string) (keys []string, more bool) {
 		var list web.Listing
-		p.ask("GET", "/v1/keys?"+query, nil).json(t, &list)
+		p.request("GET", "/v1/keys?"+query, nil).json(t, &list)
 		for _, k := range list.Keys {
 			keys = append(keys, k.Key+string(k.Key64))
 		}
@@ -284,7 +284,7 @@ func TestKeys_List(t *testing.T) {
 		var part []string
 		part, more = list("limit=3&after=" + url.QueryEscape(after))
 		if len(part) == 0 || len(part) > 3 {
-			t.Fatalf("behind %q: %q, more: %v", after, part, more)
+			t.Fatalf("after %q: %q, more: %v", after, part, more)
 		}
 		all, after = append(all, part...), part[len(part)-1]
 	}
@@ -292,17 +292,17 @@ func TestKeys_List(t *testing.T) {
 		t.Errorf("page by page: %q, want %q", all, want)
 	}
 	if keys, more := list("prefix=l/&node=linux"); !slices.Equal(keys, []string{"l/1", "l/2"}) || more {
-		t.Errorf("linux's: %q, more: %v", keys, more)
+		t.Errorf("the keys of linux: %q, more: %v", keys, more)
 	}
 	if keys, more := list("prefix=nothing"); len(keys) > 0 || more {
-		t.Errorf("nothing's: %q, more: %v", keys, more)
+		t.Errorf("with an unused prefix: %q, more: %v", keys, more)
 	}
 }
 
 func TestKeys_ListWithDelimiter(t *testing.T) {
 	p := newPage(t)
 	for _, key := range []string{"a", "l/1", "l/x/1", "m/1", "m/2", "\xff/1"} {
-		p.ask("PUT", "/v1/keys/"+escape(key), nil)
+		p.request("PUT", "/v1/keys/"+escape(key), nil)
 	}
 	for query, want := range map[string]string{
 		"":                 "a | l/ m/ \xff/ false",
@@ -312,7 +312,7 @@ func TestKeys_ListWithDelimiter(t *testing.T) {
 		"node=mac":         "| m/ false",
 	} {
 		var list web.Listing
-		p.ask("GET", "/v1/keys?delimiter=/&"+query, nil).json(t, &list)
+		p.request("GET", "/v1/keys?delimiter=/&"+query, nil).json(t, &list)
 		var got string
 		for _, k := range list.Keys {
 			got += k.Key + " "
@@ -330,7 +330,7 @@ func TestKeys_ListWithDelimiter(t *testing.T) {
 // The web UI rejects a file that is too large before it sends it.
 func TestKeys_WebUIKnowsTheLimit(t *testing.T) {
 	want := "MAX_VALUE = " + strconv.Itoa(events.MaxValue) + " "
-	if g := newPage(t).ask("GET", "/assets/api.js", nil); !bytes.Contains(g.body, []byte(want)) {
+	if g := newPage(t).request("GET", "/assets/api.js", nil); !bytes.Contains(g.body, []byte(want)) {
 		t.Errorf("api.js lacks %q", want)
 	}
 }
@@ -350,7 +350,7 @@ func TestKeys_PreferMinimal(t *testing.T) {
 		{"DELETE", []string{"Prefer", `wait=5, Return="minimal"; x=y`}, http.StatusNoContent},
 		{"GET", nil, http.StatusNotFound},
 	} {
-		if g := p.ask(step.method, "/v1/keys/lamp", nil, step.headers...); g.status != step.want {
+		if g := p.request(step.method, "/v1/keys/lamp", nil, step.headers...); g.status != step.want {
 			t.Errorf("%s with %q: %d %s, want %d", step.method, step.headers, g.status, g.body, step.want)
 		}
 	}

@@ -53,7 +53,7 @@ func fetchOpenAPI(t *testing.T) (p *page, doc apiDocument) {
 		mux.HandleFunc("GET /varz", func(http.ResponseWriter, *http.Request) {})
 		b.NATS = mux
 	})
-	g := p.ask("GET", "/v1/openapi.json", nil)
+	g := p.request("GET", "/v1/openapi.json", nil)
 	if g.json(t, &doc); doc.OpenAPI != "3.1.0" || g.header.Get("Content-Type") != "application/json" {
 		t.Fatalf("version %q, headers %v", doc.OpenAPI, g.header)
 	}
@@ -100,7 +100,7 @@ func TestOpenAPI_MethodsAndParameters(t *testing.T) {
 		url := strings.NewReplacer("{key}", "k", "{report}", "varz").Replace(route)
 		for _, method := range []string{"GET", "PUT", "DELETE", "POST", "PATCH"} {
 			op, documented := doc.operation(t, route, method)
-			g := p.ask(method, url+"?undocumented=1", nil)
+			g := p.request(method, url+"?undocumented=1", nil)
 			switch {
 			case !documented:
 				if g.status != http.StatusMethodNotAllowed && route != "/healthz" && route != "/readyz" {

@@ -13,48 +13,48 @@ func TestServer_OnlyItsOwnPages(t *testing.T) {
 	own := strings.TrimSuffix(p.URL(), "/")
 	port := own[strings.LastIndex(own, ":"):]
 	for _, tt := range []struct {
-		what, method, path string
+		name, method, path string
 		headers            []string
 		refused            bool
 	}{
 		{"curl writes", "PUT", "/v1/keys/k", nil, false},
-		{"our page writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-origin", "Origin", own}, false},
-		{"an old browser's our page", "PUT", "/v1/keys/k", []string{"Origin", own}, false},
+		{"the web UI writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-origin", "Origin", own}, false},
+		{"the web UI in an old browser", "PUT", "/v1/keys/k", []string{"Origin", own}, false},
 		{"typed by a person", "GET", "/v1/keys/k", []string{"Sec-Fetch-Site", "none"}, false},
-		{"a link elsewhere to the page", "GET", "/", []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"}, false},
+		{"a link from another site to the web UI", "GET", "/", []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"}, false},
 		{"by name", "GET", "/v1/keys/k", []string{"Host", "localhost" + port}, false},
 		{"by IPv6", "GET", "/v1/keys/k", []string{"Host", "[::1]" + port}, false},
 		{"through a tunnel", "GET", "/v1/keys/k", []string{"Host", "localhost:9999"}, false},
 		{"without a port", "GET", "/v1/keys/k", []string{"Host", "127.0.0.1"}, false},
 
-		{"a page from elsewhere writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example"}, true},
-		{"the port next door writes", "DELETE", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-site"}, true},
-		{"an old browser's page from elsewhere", "PUT", "/v1/keys/k", []string{"Origin", "https://evil.example"}, true},
+		{"another site writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example"}, true},
+		{"another port writes", "DELETE", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-site"}, true},
+		{"another site in an old browser", "PUT", "/v1/keys/k", []string{"Origin", "https://evil.example"}, true},
 		{"a page without an origin", "PUT", "/v1/keys/k", []string{"Origin", "null"}, true},
-		{"a page from elsewhere reads", "GET", "/v1/keys/k", []string{"Sec-Fetch-Site", "cross-site"}, true},
-		{"the port next door looks on", "GET", "/v1/events", []string{"Sec-Fetch-Site", "same-site"}, true},
-		{"a name rebound to us", "GET", "/v1/keys/k", []string{"Host", "evil.example" + port}, true},
-		{"that begins like ours", "GET", "/", []string{"Host", "localhost.evil.example" + port}, true},
-		{"or like an address", "GET", "/", []string{"Host", "127.0.0.1.evil.example"}, true},
+		{"another site reads", "GET", "/v1/keys/k", []string{"Sec-Fetch-Site", "cross-site"}, true},
+		{"another port reads events", "GET", "/v1/events", []string{"Sec-Fetch-Site", "same-site"}, true},
+		{"DNS rebinding", "GET", "/v1/keys/k", []string{"Host", "evil.example" + port}, true},
+		{"a name that begins with localhost", "GET", "/", []string{"Host", "localhost.evil.example" + port}, true},
+		{"a name that begins with an address", "GET", "/", []string{"Host", "127.0.0.1.evil.example"}, true},
 		{"another address", "GET", "/healthz", []string{"Host", "10.0.0.1" + port}, true},
 	} {
-		g := p.ask(tt.method, tt.path, []byte("v"), tt.headers...)
+		g := p.request(tt.method, tt.path, []byte("v"), tt.headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused || refused && g.code() != events.ErrRefused {
-			t.Errorf("%s: %d %s", tt.what, g.status, g.body)
+			t.Errorf("%s: %d %s", tt.name, g.status, g.body)
 		}
 		for _, header := range []string{"Access-Control-Allow-Origin", "Access-Control-Allow-Methods"} {
 			if g.header.Get(header) != "" {
-				t.Errorf("%s: %s is %q", tt.what, header, g.header.Get(header))
+				t.Errorf("%s: %s is %q", tt.name, header, g.header.Get(header))
 			}
 		}
 	}
-	if g := p.ask("GET", "/v1/keys/k", nil); string(g.body) != "v" {
+	if g := p.request("GET", "/v1/keys/k", nil); string(g.body) != "v" {
 		t.Errorf("after all that the value is %q", g.body)
 	}
 }
 
-// Beyond this machine, browsers say less, and names are as many as there are
-// networks: none of them may be one that somebody else can register.
+// On a non-loopback address, browsers send fewer headers and many host names are legitimate. Only names that nobody
+// else can register are accepted.
 func TestServer_BeyondThisMachine(t *testing.T) {
 	p := listenOn(t, "0.0.0.0:0")
 	for _, tt := range []struct {
@@ -81,14 +81,14 @@ func TestServer_BeyondThisMachine(t *testing.T) {
 		if tt.origin != "" {
 			headers = append(headers, "Origin", tt.origin)
 		}
-		g := p.ask("GET", tt.path, nil, headers...)
+		g := p.request("GET", tt.path, nil, headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
 			t.Errorf("%s as %s for %q: %d %s", tt.path, tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }
 
-// TestServer_BehindProxy: a proxy hands on the name by which browsers know it.
+// TestServer_BehindProxy checks the host names that a reverse proxy forwards.
 func TestServer_BehindProxy(t *testing.T) {
 	p := newPage(t)
 	p.Hosts = []string{"dht.example"}
@@ -112,7 +112,7 @@ func TestServer_BehindProxy(t *testing.T) {
 		if tt.origin != "" {
 			headers = append(headers, "Origin", tt.origin)
 		}
-		g := p.ask("PUT", "/v1/keys/k", []byte("v"), headers...)
+		g := p.request("PUT", "/v1/keys/k", []byte("v"), headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
 			t.Errorf("as %s for %q: %d %s", tt.host, tt.origin, g.status, g.body)
 		}
@@ -121,7 +121,7 @@ func TestServer_BehindProxy(t *testing.T) {
 
 func TestServer_Assets(t *testing.T) {
 	p := newPage(t)
-	g := p.ask("GET", "/", nil)
+	g := p.request("GET", "/", nil)
 	if g.status != http.StatusOK || !strings.HasPrefix(g.header.Get("Content-Type"), "text/html") || !strings.HasPrefix(string(g.body), "<!doctype html>") {
 		t.Errorf("the page: %d %v %.60s", g.status, g.header, g.body)
 	}
@@ -130,10 +130,10 @@ func TestServer_Assets(t *testing.T) {
 		t.Errorf("its policy is %s", policy)
 	}
 	tag := g.header.Get("ETag")
-	if again := p.ask("GET", "/", nil, "If-None-Match", tag); tag == "" || again.status != http.StatusNotModified || len(again.body) > 0 {
+	if again := p.request("GET", "/", nil, "If-None-Match", tag); tag == "" || again.status != http.StatusNotModified || len(again.body) > 0 {
 		t.Errorf("with the tag %s: %d, %d bytes", tag, again.status, len(again.body))
 	}
-	if direct := p.ask("HEAD", "/assets/index.html", nil); direct.status != http.StatusOK || direct.header.Get("ETag") != tag {
+	if direct := p.request("HEAD", "/assets/index.html", nil); direct.status != http.StatusOK || direct.header.Get("ETag") != tag {
 		t.Errorf("below /assets/: %d %v", direct.status, direct.header)
 	}
 }
@@ -147,27 +147,27 @@ func TestServer_NATS(t *testing.T) {
 	var varz struct {
 		Connections int `json:"connections"`
 	}
-	p.ask("GET", "/nats/varz", nil).json(t, &varz)
+	p.request("GET", "/nats/varz", nil).json(t, &varz)
 	if varz.Connections != 7 {
-		t.Errorf("varz counts %d connections, not two of each of three nodes, and the page's", varz.Connections)
+		t.Errorf("varz counts %d connections, want 7: two for each node and one for the web UI", varz.Connections)
 	}
 	var connz struct {
 		Limit       int              `json:"limit"`
 		Connections []map[string]any `json:"connections"`
 	}
-	p.ask("GET", "/nats/connz?limit=1&auth=1", nil).json(t, &connz)
+	p.request("GET", "/nats/connz?limit=1&auth=1", nil).json(t, &connz)
 	if connz.Limit != 1 || len(connz.Connections) != 1 || connz.Connections[0]["authorized_user"] != nil || connz.Connections[0]["account"] != nil {
 		t.Errorf("connz: %+v", connz)
 	}
-	g := p.ask("GET", "/nats/connz?limit=<script>", nil)
+	g := p.request("GET", "/nats/connz?limit=<script>", nil)
 	if g.status != http.StatusBadRequest || !strings.HasPrefix(g.header.Get("Content-Type"), "text/plain") {
 		t.Errorf("a mistake in a parameter: %d %v", g.status, g.header)
 	}
-	if g := p.ask("GET", "/nats/jsz", nil); g.status != http.StatusNotFound {
+	if g := p.request("GET", "/nats/jsz", nil); g.status != http.StatusNotFound {
 		t.Errorf("/nats/jsz: %d %s", g.status, g.body)
 	}
 	for _, path := range []string{"/nats/varz", "/nats/connz", "/nats/routez"} {
-		if g := p.ask("GET", path, nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "application/json" || g.header.Get("Access-Control-Allow-Origin") != "" {
+		if g := p.request("GET", path, nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "application/json" || g.header.Get("Access-Control-Allow-Origin") != "" {
 			t.Errorf("%s: %d %v", path, g.status, g.header)
 		}
 	}

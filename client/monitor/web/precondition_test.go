@@ -16,15 +16,15 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// At copies = 1 a precondition is checked where the key is kept, in the step that
-// writes: it holds, or nothing is done and what stands is said.
+// At one copy, the owner checks a precondition atomically with the write. If it fails, nothing is written and the
+// response has the current ETag.
 func TestKeys_Preconditions(t *testing.T) {
 	t.Parallel()
 	p := newPage(t)
 	other := `"` + events.NewClock(time.Now).Next().String() + `"`
-	// In the tables NOW is the tag of what stands.
+	// In the table, NOW is the current ETag, and BARE is the same without quotes.
 	for _, tt := range []struct {
-		stands  bool
+		exists  bool
 		method  string
 		headers string // "NAME: VALUE; …"
 		status  int
@@ -40,7 +40,7 @@ func TestKeys_Preconditions(t *testing.T) {
 		{true, "PUT", `If-Match: "no-version-at-all"`, 412},
 		{true, "PUT", "If-Match: " + other + " , NOW", 200},
 		{true, "PUT", "If-Match: " + other + "; If-Match: NOW", 200},
-		{true, "PUT", "If-Match: W/NOW", 412}, // a weak tag is never the same
+		{true, "PUT", "If-Match: W/NOW", 412}, // a weak tag never matches
 		{true, "PUT", "If-Match: W/NOW, NOW", 200},
 		{true, "PUT", "If-None-Match: NOW", 412},
 		{true, "PUT", "If-None-Match: W/NOW", 412},
@@ -83,24 +83,24 @@ func TestKeys_Preconditions(t *testing.T) {
 		{true, "GET", "Range: bytes=0-0", 200}, // the whole value
 		{true, "GET", "If-Modified-Since: Mon, 02 Jan 2006 15:04:05 GMT", 200},
 	} {
-		p.ask("DELETE", "/v1/keys/lamp", nil)
+		p.request("DELETE", "/v1/keys/lamp", nil)
 		now := `"none"`
-		if tt.stands {
-			now = p.ask("PUT", "/v1/keys/lamp", []byte("old")).header.Get("ETag")
+		if tt.exists {
+			now = p.request("PUT", "/v1/keys/lamp", []byte("old")).header.Get("ETag")
 		}
 		bare := strings.Trim(now, `"`)
-		g := p.ask(tt.method, "/v1/keys/lamp", bodyOf(tt.method), headers(strings.NewReplacer("NOW", now, "BARE", bare).Replace(tt.headers))...)
-		what := fmt.Sprintf("%s with %s (something stands: %v)", tt.method, tt.headers, tt.stands)
+		g := p.request(tt.method, "/v1/keys/lamp", bodyOf(tt.method), headers(strings.NewReplacer("NOW", now, "BARE", bare).Replace(tt.headers))...)
+		what := fmt.Sprintf("%s with %s (key exists: %v)", tt.method, tt.headers, tt.exists)
 		if g.status != tt.status {
 			t.Errorf("%s: %d %s, want %d", what, g.status, g.body, tt.status)
 		}
-		if g.status == 412 && (tt.stands != (g.header.Get("ETag") == now) || tt.method != "HEAD" && g.code() != events.ErrRefused) {
-			t.Errorf("%s: what stands is given as %q, %s", what, g.header.Get("ETag"), g.body)
+		if g.status == 412 && (tt.exists != (g.header.Get("ETag") == now) || tt.method != "HEAD" && g.code() != events.ErrRefused) {
+			t.Errorf("%s: the current ETag is given as %q, %s", what, g.header.Get("ETag"), g.body)
 		}
 		if g.status == 304 && (g.header.Get("ETag") != now || len(g.body) > 0) {
 			t.Errorf("%s: %v %q", what, g.header, g.body)
 		}
-		p.wantAfter(what, tt.method, g.status, tt.stands)
+		p.wantAfter(what, tt.method, g.status, tt.exists)
 	}
 }
 
@@ -120,32 +120,32 @@ func headers(text string) (pairs []string) {
 	return pairs
 }
 
-// wantAfter checks what stands after a request was answered so.
-func (p *page) wantAfter(what, method string, status int, stood bool) {
+// wantAfter checks the current value after a request was answered with the given status.
+func (p *page) wantAfter(what, method string, status int, existed bool) {
 	p.t.Helper()
-	want := map[bool]string{true: "old", false: ""}[stood]
+	want := map[bool]string{true: "old", false: ""}[existed]
 	if status == 200 && method == "PUT" {
 		want = "new"
 	} else if status == 200 && method == "DELETE" {
 		want = ""
 	}
-	g := p.ask("GET", "/v1/keys/lamp", nil)
+	g := p.request("GET", "/v1/keys/lamp", nil)
 	if g.status == http.StatusNotFound {
 		g.body = nil
 	} else if tag := g.header.Get("ETag"); tag != `"`+g.header.Get("Dht-Version")+`"` {
-		p.t.Errorf("%s: the tag of what stands is %s, its version %s", what, tag, g.header.Get("Dht-Version"))
+		p.t.Errorf("%s: the ETag is %s, want the quoted version %s", what, tag, g.header.Get("Dht-Version"))
 	}
 	if string(g.body) != want {
-		p.t.Errorf("%s: %q stands, want %q", what, g.body, want)
+		p.t.Errorf("%s: the value is %q, want %q", what, g.body, want)
 	}
 }
 
-// A put answers with the tag that the next one wants.
-func TestKeys_TagsFollowOnAnother(t *testing.T) {
+// A put returns the ETag for the next conditional put.
+func TestKeys_PutReturnsTheNewETag(t *testing.T) {
 	p := newPage(t)
-	tag := p.ask("PUT", "/v1/keys/lamp", []byte("0"), "If-None-Match", "*").header.Get("ETag")
+	tag := p.request("PUT", "/v1/keys/lamp", []byte("0"), "If-None-Match", "*").header.Get("ETag")
 	for i := range 5 {
-		g := p.ask("PUT", "/v1/keys/lamp?ttl=1h", []byte("v"), "If-Match", tag)
+		g := p.request("PUT", "/v1/keys/lamp?ttl=1h", []byte("v"), "If-Match", tag)
 		next := g.header.Get("ETag")
 		if g.status != http.StatusOK || next == tag || next == "" {
 			t.Fatalf("put %d over %s: %d, %s", i, tag, g.status, next)
@@ -154,21 +154,21 @@ func TestKeys_TagsFollowOnAnother(t *testing.T) {
 	}
 }
 
-// Of many who put at once what none of them has seen, one does.
-func TestKeys_PreconditionIsOneStep(t *testing.T) {
+// Of many concurrent puts with the same precondition, exactly one succeeds.
+func TestKeys_PreconditionIsAtomic(t *testing.T) {
 	t.Parallel()
 	p := newPage(t)
 	for _, condition := range []string{"If-None-Match: *", "If-Match: NOW", `If-Match: "x", NOW`, `If-None-Match: "x"; If-Match: NOW`} {
-		p.ask("DELETE", "/v1/keys/lamp", nil)
+		p.request("DELETE", "/v1/keys/lamp", nil)
 		tag := ""
 		if strings.Contains(condition, "NOW") {
-			tag = p.ask("PUT", "/v1/keys/lamp", []byte("0")).header.Get("ETag")
+			tag = p.request("PUT", "/v1/keys/lamp", []byte("0")).header.Get("ETag")
 		}
 		var wait sync.WaitGroup
 		var won, lost atomic.Int64
 		for range 16 {
 			wait.Go(func() {
-				switch g := p.ask("PUT", "/v1/keys/lamp", []byte("v"), headers(strings.ReplaceAll(condition, "NOW", tag))...); g.status {
+				switch g := p.request("PUT", "/v1/keys/lamp", []byte("v"), headers(strings.ReplaceAll(condition, "NOW", tag))...); g.status {
 				case 200:
 					won.Add(1)
 				case 412:
@@ -179,18 +179,18 @@ func TestKeys_PreconditionIsOneStep(t *testing.T) {
 			})
 		}
 		if wait.Wait(); won.Load() != 1 || lost.Load() != 15 {
-			t.Errorf("%s: %d won, %d lost", condition, won.Load(), lost.Load())
+			t.Errorf("%s: %d won and %d lost, want 1 and 15", condition, won.Load(), lost.Load())
 		}
 	}
 }
 
-// Where a key has several owners, no step is one: it is said, nothing is done.
+// At every-match, a conditional put to a key with several owners cannot be atomic. It is refused and writes nothing.
 func TestKeys_PreconditionAtEveryMatch(t *testing.T) {
-	law := nodetest.Three(1, events.EveryMatch)
-	law.Nodes[1].Rule = `prefix "la"`
-	p := newPageOf(t, law)
+	clusterMap := nodetest.Three(1, events.EveryMatch)
+	clusterMap.Nodes[1].Rule = `prefix "la"`
+	p := newPageOf(t, clusterMap)
 	for _, condition := range []string{"If-None-Match: *", "If-Match: *", `If-None-Match: "x"`} {
-		g := p.ask("PUT", "/v1/keys/lamp", []byte("v"), headers(condition)...)
+		g := p.request("PUT", "/v1/keys/lamp", []byte("v"), headers(condition)...)
 		if condition == "If-Match: *" && g.status == 412 {
 			continue
 		}
@@ -198,16 +198,15 @@ func TestKeys_PreconditionAtEveryMatch(t *testing.T) {
 			t.Errorf("%s: %d %s", condition, g.status, g.body)
 		}
 	}
-	if g := p.ask("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
-		t.Errorf("it was put all the same: %d %s", g.status, g.body)
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
+		t.Errorf("get after the refused puts: %d %s, want 404", g.status, g.body)
 	}
 }
 
-// What would change what a request means, and is not known, is refused by name,
-// and nothing is done.
-func TestKeys_NotUnderstood(t *testing.T) {
+// An unsupported header or parameter that would change a request's meaning is rejected by name, and nothing is written.
+func TestKeys_RejectsUnsupportedRequests(t *testing.T) {
 	p := newPage(t)
-	p.ask("PUT", "/v1/keys/lamp", []byte("old"))
+	p.request("PUT", "/v1/keys/lamp", []byte("old"))
 	for _, tt := range []struct {
 		method, path, headers string
 		status                int
@@ -249,21 +248,21 @@ func TestKeys_NotUnderstood(t *testing.T) {
 		} else if tt.headers != "" {
 			pairs = headers(tt.headers)
 		}
-		g := p.ask(tt.method, "/v1/keys/"+tt.path, bodyOf(tt.method), pairs...)
+		g := p.request(tt.method, "/v1/keys/"+tt.path, bodyOf(tt.method), pairs...)
 		if g.status != tt.status || !strings.Contains(string(g.body), tt.names) || tt.status != 417 && g.code() != events.ErrBadRequest {
 			t.Errorf("%s %s with %s: %d %s, want %d that names %q", tt.method, tt.path, tt.headers, g.status, g.body, tt.status, tt.names)
 		}
 	}
 	for _, method := range []string{"GET", "DELETE"} {
-		if g := p.ask(method, "/v1/keys/lamp", []byte("a body")); g.status != http.StatusBadRequest {
+		if g := p.request(method, "/v1/keys/lamp", []byte("a body")); g.status != http.StatusBadRequest {
 			t.Errorf("%s with a body: %d %s", method, g.status, g.body)
 		}
 	}
-	if g := p.ask("GET", "/v1/keys/lamp", nil); string(g.body) != "old" || g.header.Get("Dht-Expires") != "" {
-		t.Errorf("after all that %q stands, until %q", g.body, g.header.Get("Dht-Expires"))
+	if g := p.request("GET", "/v1/keys/lamp", nil); string(g.body) != "old" || g.header.Get("Dht-Expires") != "" {
+		t.Errorf("after the rejected requests the value is %q with the expiry %q, want it unchanged", g.body, g.header.Get("Dht-Expires"))
 	}
-	if g := p.ask("PUT", "/v1/keys/lamp", []byte("new"), "Content-Encoding", "identity", "Content-Type", "text/plain"); g.status != http.StatusOK {
-		t.Errorf("as it is: %d %s", g.status, g.body)
+	if g := p.request("PUT", "/v1/keys/lamp", []byte("new"), "Content-Encoding", "identity", "Content-Type", "text/plain"); g.status != http.StatusOK {
+		t.Errorf("with the identity encoding: %d %s", g.status, g.body)
 	}
 }
 
@@ -295,35 +294,34 @@ func TestKeys_OddEncodings(t *testing.T) {
 			t.Errorf("%q: %s, want %s", request, line, want)
 		}
 	}
-	if g := p.ask("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
-		t.Errorf("after all that: %d %q", g.status, g.body)
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
+		t.Errorf("get after the rejected puts: %d %q, want 404", g.status, g.body)
 	}
 }
 
-// A value put back keeps the moment at which it expires.
+// The expires parameter sets an absolute expiry time, so that a value can be put back with its original one.
 func TestKeys_Expires(t *testing.T) {
 	p := newPage(t)
 	at := time.Now().Add(time.Hour).UnixMilli()
-	if g := p.ask("PUT", fmt.Sprintf("/v1/keys/lamp?expires=%d", at), []byte("v")); g.status != http.StatusOK {
-		t.Fatalf("%d %s", g.status, g.body)
+	if g := p.request("PUT", fmt.Sprintf("/v1/keys/lamp?expires=%d", at), []byte("v")); g.status != http.StatusOK {
+		t.Fatalf("put: %d %s", g.status, g.body)
 	}
-	if got := p.ask("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"); got != fmt.Sprint(at) {
+	if got := p.request("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"); got != fmt.Sprint(at) {
 		t.Errorf("it expires at %s, want %d", got, at)
 	}
 }
 
-// At several copies a precondition is one step, too; and ?level says how many owners must
-// agree.
+// Preconditions are also atomic with several copies. The level parameter sets how many owners must acknowledge.
 func TestKeys_SeveralCopies(t *testing.T) {
 	if testing.Short() {
-		t.Skip("a coordinator waits for who is down")
+		t.Skip("a coordinator waits for the stopped node")
 	}
 	t.Parallel()
 	c := newClusterOf(t, nodetest.Three(1, 3))
 	p := c.page()
-	want := func(status int, method, path string, headers ...string) got {
+	want := func(status int, method, path string, headers ...string) result {
 		t.Helper()
-		g := p.ask(method, "/v1/keys/"+path, nil, headers...)
+		g := p.request(method, "/v1/keys/"+path, nil, headers...)
 		if g.status != status {
 			t.Errorf("%s %s %v: %d %s, want %d", method, path, headers, g.status, g.body, status)
 		}

@@ -47,7 +47,7 @@ func TestServer_RedirectsPlainHTTP(t *testing.T) {
 		}
 	}
 	p := &page{Server: s, Client: *certified.Client(), t: t}
-	if g := p.ask("GET", "/v1/keys/lamp", nil); g.code() != events.ErrNotFound {
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.code() != events.ErrNotFound {
 		t.Errorf("the plain PUT was executed: %d", g.status)
 	}
 	response, err := p.Get("http://" + addr + "/healthz")
@@ -58,7 +58,7 @@ func TestServer_RedirectsPlainHTTP(t *testing.T) {
 	}
 }
 
-func sendPlain(t *testing.T, addr, request string) got {
+func sendPlain(t *testing.T, addr, request string) result {
 	conn, err := net.Dial("tcp", addr)
 	must(t, err)
 	defer conn.Close()
@@ -69,5 +69,5 @@ func sendPlain(t *testing.T, addr, request string) got {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	must(t, err)
-	return got{response.StatusCode, response.Header, body}
+	return result{response.StatusCode, response.Header, body}
 }

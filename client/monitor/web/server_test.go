@@ -22,27 +22,27 @@ func TestServer_Ready(t *testing.T) {
 	p := listen(t)
 	health := func(want int, word string) {
 		t.Helper()
-		if g := p.ask("GET", "/healthz", nil); g.status != http.StatusOK || string(g.body) != "ok\n" {
+		if g := p.request("GET", "/healthz", nil); g.status != http.StatusOK || string(g.body) != "ok\n" {
 			t.Errorf("/healthz: %d %s", g.status, g.body)
 		}
-		if g := p.ask("GET", "/readyz", nil); g.status != want || !strings.Contains(string(g.body), word) {
+		if g := p.request("GET", "/readyz", nil); g.status != want || !strings.Contains(string(g.body), word) {
 			t.Errorf("/readyz: %d %s, want %d %s", g.status, g.body, want, word)
 		}
 	}
 	health(503, "starting")
-	if g := p.ask("GET", "/v1/status", nil); g.status != http.StatusServiceUnavailable || g.code() != events.ErrUnreachable {
+	if g := p.request("GET", "/v1/status", nil); g.status != http.StatusServiceUnavailable || g.code() != events.ErrUnreachable {
 		t.Errorf("/v1/status while the node starts: %d %s", g.status, g.body)
 	}
-	var trouble error
-	must(t, p.Serve(web.Backend{Ready: func() error { return trouble }, Info: func() events.Info { return events.Info{} }}))
+	var unready error
+	must(t, p.Serve(web.Backend{Ready: func() error { return unready }, Info: func() events.Info { return events.Info{} }}))
 	health(200, "ready")
-	trouble = errors.New("the disk is gone")
+	unready = errors.New("the disk is gone")
 	health(503, "the disk is gone")
-	trouble = events.ErrUnreachable // others, so that what they are asked is lost
-	if g := p.ask("GET", "/v1/keys/greeting", nil); g.status != http.StatusServiceUnavailable || g.code() != trouble {
+	unready = events.ErrUnreachable // the node cannot reach its peers
+	if g := p.request("GET", "/v1/keys/greeting", nil); g.status != http.StatusServiceUnavailable || g.code() != unready {
 		t.Errorf("a key while the node cannot reach the others: %d %s", g.status, g.body)
 	}
-	trouble = nil
+	unready = nil
 	health(200, "ready")
 }
 
@@ -62,7 +62,7 @@ func TestServer_CloseTwice(t *testing.T) {
 		must(t, err)
 		defer conn.Close()
 	}
-	p.ask("GET", "/healthz", nil) // the ones before it were accepted, then
+	p.request("GET", "/healthz", nil) // ensures that the earlier connections were accepted
 	must(t, p.Close())
 	must(t, p.Close())
 	if _, err := p.Get(p.URL() + "healthz"); err == nil {
@@ -82,11 +82,11 @@ func TestMetrics(t *testing.T) {
 		b.Ready = func() error { return unready }
 		b.Damage = 2
 	})
-	p.ask("PUT", "/v1/keys/lamp", []byte("on"))
-	p.ask("GET", "/v1/keys/lamp", nil)
-	p.ask("GET", "/v1/keys/lost", nil)
-	p.ask("GET", "/v1/keys/mirror", nil)
-	text := string(p.ask("GET", "/metrics", nil).body)
+	p.request("PUT", "/v1/keys/lamp", []byte("on"))
+	p.request("GET", "/v1/keys/lamp", nil)
+	p.request("GET", "/v1/keys/lost", nil)
+	p.request("GET", "/v1/keys/mirror", nil)
+	text := string(p.request("GET", "/metrics", nil).body)
 
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
 	if err != nil || len(problems) > 0 {
@@ -98,7 +98,7 @@ func TestMetrics(t *testing.T) {
 	for _, name := range []string{"go_goroutines", "process_start_time_seconds", "dht_misplaced_keys", "dht_store_bytes",
 		"dht_clock_off_seconds"} {
 		if families[name] == nil {
-			t.Errorf("there is no %s", name)
+			t.Errorf("the metric %s is missing", name)
 		}
 	}
 	started := families["dht_start_time_seconds"].GetMetric()[0].GetGauge().GetValue()
@@ -124,17 +124,17 @@ func TestMetrics(t *testing.T) {
 		`dht_build_info{version="test"} 1`,
 	} {
 		if !strings.Contains(text, line+"\n") {
-			t.Errorf("there is no %s in\n%s", line, text)
+			t.Errorf("%s is missing from\n%s", line, text)
 		}
 	}
 	unready = fmt.Errorf("%w: no space left", events.ErrReadOnly)
-	if text := string(p.ask("GET", "/metrics", nil).body); !strings.Contains(text, `dht_ready{reason="readonly"} 0`+"\n") {
-		t.Errorf("it does not say that the node only reads:\n%s", text)
+	if text := string(p.request("GET", "/metrics", nil).body); !strings.Contains(text, `dht_ready{reason="readonly"} 0`+"\n") {
+		t.Errorf("the metrics do not report read-only:\n%s", text)
 	}
 	if strings.Contains(text, "lamp") {
-		t.Error("a key is a label")
+		t.Error("a key appears as a label")
 	}
 	if buckets := families["dht_request_duration_seconds"].GetMetric()[0].GetHistogram().GetBucket(); len(buckets) > 15 {
-		t.Errorf("%d buckets an operation", len(buckets))
+		t.Errorf("%d buckets per operation, want at most 15", len(buckets))
 	}
 }

@@ -19,16 +19,16 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// Config is a cluster file of the nodes of law on the NATS server at url. Where
-// there is none, each node brings its own, on a free port.
-func Config(law events.Cluster, url, folder string) *configs.Config {
-	c := &configs.Config{File: "the test", Name: law.Name, Epoch: law.Epoch, Copies: law.Copies}
+// Config returns a cluster file for the nodes of clusterMap on the NATS server at url. If url is empty, each node runs
+// its own server on a free port.
+func Config(clusterMap events.Cluster, url, dir string) *configs.Config {
+	c := &configs.Config{File: "the test", Name: clusterMap.Name, Epoch: clusterMap.Epoch, Copies: clusterMap.Copies}
 	if url != "" {
 		c.NATS = []string{url}
 	}
-	for _, n := range law.Nodes {
+	for _, n := range clusterMap.Nodes {
 		c.Nodes = append(c.Nodes, configs.Node{Name: n.Name, Rule: n.Rule, Bus: "127.0.0.1:0",
-			Data: filepath.Join(folder, n.Name)})
+			Data: filepath.Join(dir, n.Name)})
 	}
 	return c
 }
@@ -94,10 +94,11 @@ func (f *Fixture) AwaitDown(name string) {
 	}
 }
 
-// Cluster starts all nodes of law in a new [Fixture]. They connect to the NATS server at url with the given options.
-func Cluster(tb testing.TB, law events.Cluster, url string, opts ...nats.Option) map[string]*host.Node {
+// Cluster starts all nodes of clusterMap in a new [Fixture]. They connect to the NATS server at url with the given
+// options.
+func Cluster(tb testing.TB, clusterMap events.Cluster, url string, opts ...nats.Option) map[string]*host.Node {
 	tb.Helper()
-	config := Config(law, url, tb.TempDir())
+	config := Config(clusterMap, url, tb.TempDir())
 	f := New(tb)
 	f.Start(options(config, opts)...)
 	f.AwaitFilled()
@@ -148,7 +149,7 @@ func awaitFilled(ctx context.Context, nodes map[string]*host.Node) (err error) {
 	return err
 }
 
-// Close ends a node before the test does.
+// Close stops a node, and fails the test on an error.
 func Close(tb testing.TB, n *host.Node) {
 	tb.Helper()
 	if err := n.Close(); err != nil {

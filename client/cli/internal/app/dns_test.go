@@ -10,23 +10,23 @@ func TestDNSServer(t *testing.T) {
 	for text, want := range map[string]string{"192.168.1.1": "192.168.1.1:53", "127.0.0.1:5353": "127.0.0.1:5353",
 		"fd00::1": "[fd00::1]:53", "[fd00::1]": "[fd00::1]:53", "[fd00::1]:54": "[fd00::1]:54", "router": "", "": ""} {
 		if got, err := dnsServer(text); got != want || (err == nil) != (want != "") {
-			t.Errorf("%q is %q, %v, want %q", text, got, err, want)
+			t.Errorf("dnsServer(%q) = %q, %v, want %q", text, got, err, want)
 		}
 	}
 }
 
 func TestTermuxDNS(t *testing.T) {
-	const theirs = "/termux/etc/resolv.conf"
+	const termuxConf = "/termux/etc/resolv.conf"
 	for _, test := range []struct {
 		files map[string]string
 		want  string
 	}{
-		{map[string]string{theirs: "# none\nnameserver\nnameserver 8.8.8.8\nnameserver 8.8.4.4\n"}, "8.8.8.8:53"},
-		{map[string]string{theirs: "nameserver 8.8.8.8", resolvConf: "nameserver 10.0.0.1"}, ""},
+		{map[string]string{termuxConf: "# none\nnameserver\nnameserver 8.8.8.8\nnameserver 8.8.4.4\n"}, "8.8.8.8:53"},
+		{map[string]string{termuxConf: "nameserver 8.8.8.8", resolvConf: "nameserver 10.0.0.1"}, ""},
 		{nil, ""},
 	} {
 		read := func(path string) ([]byte, error) {
-			if text, there := test.files[path]; there {
+			if text, exists := test.files[path]; exists {
 				return []byte(text), nil
 			}
 			return nil, os.ErrNotExist
@@ -37,6 +37,6 @@ func TestTermuxDNS(t *testing.T) {
 	}
 	unreadable := func(string) ([]byte, error) { return nil, errors.New("no") }
 	if got := termuxDNS(unreadable, "/termux"); got != "" {
-		t.Errorf("the system has a file, and %s is asked", got)
+		t.Errorf("got %s, want none, because the system has its own resolv.conf", got)
 	}
 }

@@ -14,18 +14,18 @@ import (
 	"testing"
 )
 
-// TestUserMessage holds that no call of the system is named where we have words.
+// TestUserMessage checks that system errors are reported in plain words, without the name of the system call.
 func TestUserMessage(t *testing.T) {
-	folder := t.TempDir()
-	_, missing := os.Open(filepath.Join(folder, "none"))
-	long := os.Mkdir(filepath.Join(folder, strings.Repeat("x", 300)), 0o700)
+	dir := t.TempDir()
+	_, missing := os.Open(filepath.Join(dir, "none"))
+	long := os.Mkdir(filepath.Join(dir, strings.Repeat("x", 300)), 0o700)
 	_, address := net.Dial("tcp", "nowhere")
 	_, foreign := net.Listen("tcp", "192.0.2.1:1")
 	const noAddress = "nats://me:secret@host:x"
 	parse := &url.Error{Op: "parse", URL: noAddress, Err: errors.New("invalid port")}
 	addr := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
 	for err, want := range map[error]string{
-		missing: "there is no " + filepath.Join(folder, "none"),
+		missing: "there is no " + filepath.Join(dir, "none"),
 		long:    "file name too long: ",
 		address: `"nowhere" is not of the form host:port`,
 		foreign: "this machine has no such address, 192.0.2.1:1",
@@ -42,10 +42,10 @@ func TestUserMessage(t *testing.T) {
 	} {
 		got := UserMessage(fmt.Errorf("start: %w", errors.Join(err)))
 		if !strings.HasPrefix(got, "start: "+want) || strings.Contains(got, "secret") {
-			t.Errorf("%v is said as %q, want %q", err, got, want)
+			t.Errorf("%v is reported as %q, want %q", err, got, want)
 		}
 	}
 	if got := UserMessage(context.Canceled); got != "context canceled" {
-		t.Errorf("what needs no words is said as %q", got)
+		t.Errorf("context.Canceled is reported as %q, want its own text", got)
 	}
 }

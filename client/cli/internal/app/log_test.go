@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestRepeatLimiter_ShowsAWarningOnceAMinute counts those that were kept back; another
-// peer's, and news that are none, are shown.
+// TestRepeatLimiter_ShowsAWarningOnceAMinute checks that repeats are suppressed and counted. Warnings about another
+// peer, and info messages, are still shown.
 func TestRepeatLimiter_ShowsAWarningOnceAMinute(t *testing.T) {
 	var out strings.Builder
 	now := time.Unix(1000, 0)
@@ -26,11 +26,11 @@ func TestRepeatLimiter_ShowsAWarningOnceAMinute(t *testing.T) {
 	log.Info("ready")
 	if got := shown(); strings.Count(got, "\n") != 4 || strings.Contains(got, "second") ||
 		strings.Count(got, "ready") != 2 {
-		t.Errorf("at first it shows\n%s", got)
+		t.Errorf("at first the log is\n%s\nwant two warnings and two info lines", got)
 	}
 	now = now.Add(repeatInterval)
 	log.Warn("lost", "peer", "mac", "err", errors.New("third"))
 	if got := shown(); !strings.Contains(got, "third") || !strings.Contains(got, "repeated=2") {
-		t.Errorf("a minute later it shows %q", got)
+		t.Errorf("a minute later the log is %q, want the third warning with repeated=2", got)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"dht/client/cli/term"
 )
 
-// TestStatusLine_NoTerminal: what cannot be redrawn is printed now and then only.
+// TestStatusLine_NoTerminal checks that a status line that cannot be redrawn is printed only occasionally.
 func TestStatusLine_NoTerminal(t *testing.T) {
 	var out bytes.Buffer
 	a := &App{Err: term.New(&out)}
@@ -16,12 +16,12 @@ func TestStatusLine_NoTerminal(t *testing.T) {
 		show(text)
 	}
 	if out.String() != "one\n" {
-		t.Errorf("it prints %q", &out)
+		t.Errorf("printed %q, want only the first status", &out)
 	}
 	out.Reset()
 	a.Quiet = true
 	a.StatusLine()("one")
 	if out.Len() > 0 {
-		t.Errorf("in spite of --quiet it prints %q", &out)
+		t.Errorf("printed %q despite --quiet", &out)
 	}
 }

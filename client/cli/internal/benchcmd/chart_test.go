@@ -13,7 +13,7 @@ import (
 	"dht/client/bench"
 )
 
-// slowAtTimes is a store that takes a millisecond, and each hundredth time ten.
+// slowAtTimes simulates a request that takes 1 ms, or 10 ms every hundredth time.
 func slowAtTimes(_ context.Context, i int) error {
 	took := time.Millisecond
 	if i%100 == 99 {
@@ -73,9 +73,9 @@ func TestWriteLatencies(t *testing.T) {
 func TestLatencyTicks(t *testing.T) {
 	got := latencyTicks(150*time.Microsecond, 3*time.Millisecond)
 	if want := []time.Duration{200_000, 500_000, 1_000_000, 2_000_000}; !slices.Equal(got, want) {
-		t.Errorf("%v", got)
+		t.Errorf("got the ticks %v", got)
 	}
 	if got := latencyTicks(time.Microsecond, time.Second); len(got) != 7 {
-		t.Errorf("over six powers of ten %v", got)
+		t.Errorf("over six powers of ten, got the ticks %v, want 7", got)
 	}
 }

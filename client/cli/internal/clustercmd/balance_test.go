@@ -12,7 +12,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// sized returns a map with the given rules, and nodes that have so many GB free and store 1 GB each.
+// sized returns a map with the given rules, and nodes that each store 1 GB and have the given free space in GB.
 func sized(t *testing.T, copies events.Copies, rules []string, free ...int64) (*placement.Map, []client.NodeStatus) {
 	t.Helper()
 	c := events.Cluster{Name: "home", Epoch: 1, Copies: copies}

@@ -14,27 +14,25 @@ import (
 	"dht/events"
 )
 
-// TestLines_NotShownIsNotLost holds that what a monitor leaves out does not read
-// as if keys were gone.
+// TestLines_NotShownIsNotLost checks that the note about skipped messages does not suggest that keys were lost.
 func TestLines_NotShownIsNotLost(t *testing.T) {
 	line := linePrinter{term.New(&strings.Builder{})}.format(monitor.Line{Lost: 9615, Detail: "this monitor is too slow"}, 0)
 	if !strings.HasSuffix(line, " 9615 messages not shown: this monitor is too slow") || strings.Contains(line, "lost") {
-		t.Errorf("it says %q", line)
+		t.Errorf("got %q, want a note about messages not shown", line)
 	}
 }
 
-// hostile sets a window's title, then turns to red in the 8-bit way, turns
-// writing round, and begins a line of its own.
+// hostile sets the window title, switches to red with an 8-bit escape, reverses the text direction and starts a new
+// line.
 const hostile = "\x1b]0;title\a\u009b31m\u202e\x7f\n\r"
 
-// obeys reports whether a terminal would do something other than show out's
-// lines and colours.
-func obeys(out string) bool {
+// hasControls reports whether out contains terminal controls other than newlines and colours.
+func hasControls(out string) bool {
 	text := strings.ReplaceAll(ansi.Strip(out), "\n", "")
 	return term.Visible(text) != text || strings.Contains(out, "\x1b]") || strings.Contains(out, "\u009b")
 }
 
-// TestLines_Hostile shows what anybody can publish on the bus.
+// TestLines_Hostile prints lines with hostile text, which any publisher on the bus could send.
 func TestLines_Hostile(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	t.Setenv("NO_COLOR", "")
@@ -60,8 +58,8 @@ func TestLines_Hostile(t *testing.T) {
 			if err := (linePrinter{to}).show(l); err != nil {
 				t.Fatal(err)
 			}
-			if strings.Count(out.String(), "\n") != 1 || obeys(out.String()) {
-				t.Errorf("a terminal would obey %q", &out)
+			if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) {
+				t.Errorf("the output has terminal controls: %q", &out)
 			}
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"dht/events"
 )
 
-// TestWrittenAt: nobody is told a date that some wrong clock has made up.
+// TestWrittenAt checks that a timestamp from a wrong clock is not shown as a date.
 func TestWrittenAt(t *testing.T) {
 	now := time.Date(2026, 12, 23, 12, 0, 0, 0, time.Local)
 	for stamped, want := range map[time.Time]string{

@@ -15,7 +15,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// drawn is what a test looks for in a chart.
+// drawn holds the parts of an SVG chart that the tests check.
 type drawn struct {
 	Role  string `xml:"role,attr"`
 	Width string `xml:"width,attr"`
@@ -58,7 +58,7 @@ func draw(t *testing.T, m *placement.Map, s client.Scattered) (text string, d dr
 		if start, ok := token.(xml.StartElement); ok {
 			for _, a := range start.Attr {
 				if start.Name.Local == "script" || strings.HasPrefix(a.Name.Local, "on") || a.Name.Local == "href" {
-					t.Errorf("<%s %s=…> has no place in a picture", start.Name.Local, a.Name.Local)
+					t.Errorf("the SVG has active content: <%s %s=…>", start.Name.Local, a.Name.Local)
 				}
 			}
 		}
@@ -95,14 +95,14 @@ func TestWriteSVG(t *testing.T) {
 		ByNode: map[string]int{"linux": 498, "mac": 160, "android": 342}})
 	if d.Role != "img" || d.Title != "Where 1000 random keys went" ||
 		!strings.HasPrefix(d.Desc, "linux (md5 % 2 == 0) keeps 498 keys, 49.8%, expected 50.0%. mac (sha1 % 3 == 0) keeps 160 keys, 16.0%, expected 16.7%.") {
-		t.Errorf("it says %s: %s", d.Title, d.Desc)
+		t.Errorf("unexpected title %s or description %s", d.Title, d.Desc)
 	}
 	if !strings.Contains(d.Style, "prefers-color-scheme: dark") || !strings.Contains(d.Style, "system-ui") ||
 		strings.Contains(d.Style, "url(") {
-		t.Errorf("its style is %s", d.Style)
+		t.Errorf("the style is %s, want a dark mode, a system font and no URL", d.Style)
 	}
 	if len(d.Groups) != 3 {
-		t.Fatalf("%d nodes are drawn", len(d.Groups))
+		t.Fatalf("%d nodes are drawn, want 3", len(d.Groups))
 	}
 	// The axis goes from 32 to 688 and ends at 60 %.
 	if bar, mark := d.Groups[0].Bar.Width, d.Groups[0].Mark.X; bar != "544.5" || mark != "578.7" {
@@ -152,9 +152,9 @@ bus = "127.0.0.1:3"
 }
 
 func TestTickStep(t *testing.T) {
-	for most, want := range map[float64]float64{0.01: 0.01, 0.06: 0.02, 0.17: 0.05, 0.5: 0.1, 0.6: 0.2, 1: 0.2} {
-		if got := tickStep(most); got != want {
-			t.Errorf("an axis up to %v has a tick each %v, want %v", most, got, want)
+	for limit, want := range map[float64]float64{0.01: 0.01, 0.06: 0.02, 0.17: 0.05, 0.5: 0.1, 0.6: 0.2, 1: 0.2} {
+		if got := tickStep(limit); got != want {
+			t.Errorf("an axis up to %v has a tick each %v, want %v", limit, got, want)
 		}
 	}
 }

@@ -22,16 +22,16 @@ import (
 	"dht/configs"
 )
 
-// written is a file of a kind that people write, and what reads it. Editors and web pages may make another blank of its
-// ~, and other quotes of its ^.
-type written struct {
+// fileKind is a sample of a hand-written file, and its reader. In the text, ~ marks a space and ^ a quote that an
+// editor or a web page might replace with a typographic one.
+type fileKind struct {
 	text string
 	read func(path string) (any, error)
 }
 
 const hashOfSecret = "$2a$04$cjbLxqXwgzDXNUYg2mYhtOq2whZ.yEgYTUlF7Q2Kq3oBbFWLJYrOi"
 
-var kinds = map[string]written{
+var kinds = map[string]fileKind{
 	"cluster file": {"# Zürich\nname~=~^x^\nepoch = 1\n[[node]]\nname = 'a'\nrule = 'md5~% 1 == 0'\nbus = '127.0.0.1:1'\n",
 		func(path string) (any, error) {
 			c, err := configs.Load(path)
@@ -48,24 +48,24 @@ var kinds = map[string]written{
 	}},
 	"Procfile":   {"# Zürich\none:~echo~^a b^\n", func(path string) (any, error) { return upcmd.ReadProcfile(path, nil) }},
 	".env":       {"# Zürich\nA~=~^a b^\nexport B=c\n", func(path string) (any, error) { return upcmd.ReadEnvironment(path) }},
-	"dump":       {"{^key^:~^a^,^value^:^Zürich^}\n{^key^:^b^,^value^:^c^}\n", each(client.ReadItems)},
-	"dictionary": {"{^a^:~^Zürich^,\n~^b^:~^c^\n}\n", each(client.ReadItems)},
-	"table":      {"key;value\na;Zürich\n\"b;b\";c\n", each(client.ReadItems)},
+	"dump":       {"{^key^:~^a^,^value^:^Zürich^}\n{^key^:^b^,^value^:^c^}\n", itemReader(client.ReadItems)},
+	"dictionary": {"{^a^:~^Zürich^,\n~^b^:~^c^\n}\n", itemReader(client.ReadItems)},
+	"table":      {"key;value\na;Zürich\n\"b;b\";c\n", itemReader(client.ReadItems)},
 	"shell": {"rules~^Zürich.toml^\n", func(path string) (any, error) {
 		in, err := os.Open(path)
 		if err != nil {
 			return nil, err
 		}
 		defer in.Close()
-		var out, says bytes.Buffer
-		if status := cli.Run(context.Background(), []string{"shell"}, in, &out, &says); status != 0 {
-			return nil, errors.New(says.String())
+		var out, stderr bytes.Buffer
+		if status := cli.Run(context.Background(), []string{"shell"}, in, &out, &stderr); status != 0 {
+			return nil, errors.New(stderr.String())
 		}
 		return out.String(), nil
 	}},
 }
 
-func each(read func(io.Reader) iter.Seq2[client.Item, error]) func(path string) (any, error) {
+func itemReader(read func(io.Reader) iter.Seq2[client.Item, error]) func(path string) (any, error) {
 	return func(path string) (any, error) {
 		in, err := os.Open(path)
 		if err != nil {
@@ -83,10 +83,10 @@ func each(read func(io.Reader) iter.Seq2[client.Item, error]) func(path string) 
 	}
 }
 
-// forms are the ways in which a text is saved or typed, and what the error names where it is not taken as it was meant.
+// forms are ways to save or type a text. wantErr is the error to expect if a reader rejects the form.
 var forms = map[string]struct {
-	save func(text string) string
-	says string
+	save    func(text string) string
+	wantErr string
 }{
 	"byte order mark": {func(text string) string { return "\ufeff" + text }, ""},
 	"UTF-16": {func(text string) string {
@@ -118,14 +118,15 @@ func encoded(text string, err error) string {
 	return text
 }
 
-// TestSaved gives every form to every file that people write: it is read as it was meant, or refused by what is wrong.
+// TestSaved reads every kind of file in every form. It must be read correctly, or rejected with an error that names the
+// problem.
 func TestSaved(t *testing.T) {
 	t.Chdir(t.TempDir())
 	cluster := "name = 'x'\nepoch = 1\n[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:1'\n"
 	if err := os.WriteFile("Zürich.toml", []byte(cluster), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	read := func(kind written, text string) (any, error) {
+	read := func(kind fileKind, text string) (any, error) {
 		path := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -148,7 +149,7 @@ func TestSaved(t *testing.T) {
 			}
 			got, err := read(kind, form.save(typed.Replace(kind.text)))
 			switch {
-			case err != nil && (form.says == "" || !strings.Contains(err.Error(), form.says)):
+			case err != nil && (form.wantErr == "" || !strings.Contains(err.Error(), form.wantErr)):
 				t.Errorf("%s, %s: %v", kindName, formName, err)
 			case err == nil && !reflect.DeepEqual(got, want):
 				t.Errorf("%s, %s: %v, want %v", kindName, formName, got, want)

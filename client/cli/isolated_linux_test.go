@@ -9,9 +9,9 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// besideNATS starts the example on a machine where a NATS server has the port of its first node. The network is one of
-// its own, for the example has fixed ports.
-const besideNATS = `
+// occupiedPort starts the example while another NATS server has the port of its first node. It needs its own network
+// namespace, because the example has fixed ports.
+const occupiedPort = `
 ip link set lo up
 dht broker --listen 127.0.0.1:4222 2>broker.log & nats=$!
 until grep -qs ready broker.log; do sleep 0.05; done
@@ -30,12 +30,12 @@ dht get greeting; echo " $?"
 kill -INT $up; wait $up
 `
 
-func TestUp_BesideANATSServer(t *testing.T) {
+func TestUp_PortInUse(t *testing.T) {
 	t.Parallel()
-	runIsolated(t, besideNATS,
+	runIsolated(t, occupiedPort,
 		"127.0.0.1:4222 is in use, so all ports are raised by 100. Your commands will use the new ports.\n",
 		"Ready.", "http://127.0.0.1:8501/", `"name":"linux","up":true`, `"name":"android","up":true`, "hello 0\n",
-		"no answer", "5\n", // they have gone, and so have their ports
+		"no answer", "5\n", // the nodes have stopped, and the raised ports are forgotten
 		"Ready.", "http://127.0.0.1:8401/", "hello 0\n",
 	)
 }
@@ -83,7 +83,7 @@ func runIsolated(t *testing.T, script string, wanted ...string) {
 	t.Helper()
 	needs.Programs(t, "unshare", "ip")
 	if out, err := exec.Command("unshare", "-rn", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
-		t.Skipf("it needs a network of its own, by unshare and ip: %v: %s", err, out)
+		t.Skipf("cannot create a network namespace with unshare and ip: %v: %s", err, out)
 	}
 	cmd := exec.Command("unshare", "-rn", "sh", "-c", script)
 	cmd.Dir = t.TempDir()
@@ -93,7 +93,7 @@ func runIsolated(t *testing.T, script string, wanted ...string) {
 	for _, want := range wanted {
 		_, after, found := strings.Cut(rest, want)
 		if !found {
-			t.Fatalf("%v, it says\n%s\nand not behind that: %s", err, out, want)
+			t.Fatalf("%v; the output\n%s\nlacks, in order: %s", err, out, want)
 		}
 		rest = after
 	}
