@@ -1,4 +1,4 @@
-// Does before the page what a person does, and holds it to what it should show.
+// Drives the web UI as a user would, and checks what it shows.
 import assert from 'node:assert/strict'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
@@ -6,7 +6,7 @@ import { changedElsewhere, exactBytes, unsaved, uploadBeside } from './editing.m
 import { Screen, launch } from './screen.mjs'
 import { collections, files, images, linkOnPhone, links, neverScript, search, tree } from './values.mjs'
 
-const MARKED_WITHIN = 3000 // milliseconds from a death to the card that says so
+const MARKED_WITHIN = 3000 // milliseconds from killing a node until its card shows it as down
 
 async function cards(screen) {
   for (const name of names) await screen.card(name, 'up')
@@ -16,7 +16,7 @@ async function cards(screen) {
   await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
 }
 
-// firstScreen has what a person comes for, without scrolling: how the nodes are, keys, a large editor, the outcome.
+// firstScreen checks that the nodes, the keys, a large editor and the outcome are visible without scrolling.
 async function firstScreen(screen) {
   await screen.page.setViewportSize({ width: 1280, height: 800 })
   for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#outcome']) {
@@ -29,17 +29,17 @@ async function firstScreen(screen) {
 }
 
 async function putGetExplain(screen) {
-  await screen.ask('put', 'greeting', 'hello')
+  await screen.submit('put', 'greeting', 'hello')
   await screen.shows('#outcome', 'greeting is stored on android')
-  assert.equal(await screen.page.textContent('#announce'), 'greeting is stored on android') // read aloud
+  assert.equal(await screen.page.textContent('#announce'), 'greeting is stored on android') // for screen readers
   await screen.card('android', /1 key(?!s)/)
-  await screen.shows('#browse-list li', /greeting.*on android/) // without being asked for
+  await screen.shows('#browse-list li', /greeting.*on android/) // the list updates by itself
   await screen.shows('#tail li', /update *greeting.*android *stored/)
-  await screen.ask('get', 'greeting')
+  await screen.submit('get', 'greeting')
   await screen.edits('hello')
   await screen.shows('#outcome', '5 bytes')
-  await screen.ask('explain', 'greeting')
-  await screen.shows('#outcome .said', 'greeting belongs to android: no other rule claims it')
+  await screen.submit('explain', 'greeting')
+  await screen.shows('#outcome .headline', 'greeting belongs to android: no other rule claims it')
   await screen.shows('.stop:nth-child(1)', '% 2 = 1 → no')
   await screen.shows('.stop:nth-child(2)', '% 3 = 2 → no')
   await screen.shows('.stop.owner', 'found')
@@ -50,37 +50,37 @@ async function forms(screen, cluster) {
   const raw = Uint8Array.from([0, 255, 254, 65])
   await fetch(`${cluster.pages.mac}v1/keys/%00%FF`, { method: 'PUT', body: raw })
   await screen.page.selectOption('#key-as', 'hex')
-  await screen.ask('get', '00 ff')
+  await screen.submit('get', '00 ff')
   await screen.shows('#preview .dump', '00 ff fe 41')
   await screen.page.selectOption('#key-as', 'text')
   for (const key of ['..', 'a/b?c#d%', 'grün/😀']) {
-    await screen.ask('put', key, `value of ${key}`)
+    await screen.submit('put', key, `value of ${key}`)
     await screen.shows('#outcome', `${key} is stored on`)
-    await screen.ask('get', key)
+    await screen.submit('get', key)
     await screen.edits(`value of ${key}`)
   }
   await screen.page.fill('#ttl', 'soon')
-  await screen.ask('put', 'greeting')
+  await screen.submit('put', 'greeting')
   await screen.shows('#outcome', 'Invalid request')
   await screen.page.fill('#ttl', '10m')
-  await screen.ask('put', 'short', 'lived')
+  await screen.submit('put', 'short', 'lived')
   await screen.shows('#outcome', 'is stored on')
-  await screen.ask('get', 'short')
+  await screen.submit('get', 'short')
   await screen.shows('#outcome', 'expires')
 }
 
-// hostile keys and values are text, wherever they stand.
+// hostile checks that markup in keys and values is shown as text everywhere.
 async function hostile(screen) {
   const key = '<img src=x onerror="document.title=\'owned\'">'
   const value = '</script></pre><script>document.title="owned"</script><b>bold</b>'
-  await screen.ask('put', key, value)
+  await screen.submit('put', key, value)
   await screen.shows('#outcome', `${key} is stored on`)
-  const said = await screen.page.textContent('#announce')
-  const owner = names.find(name => said.endsWith(`stored on ${name}`))
+  const message = await screen.page.textContent('#announce')
+  const owner = names.find(name => message.endsWith(`stored on ${name}`))
   await screen.shows('#tail li', key)
-  await screen.ask('get', key)
+  await screen.submit('get', key)
   await screen.edits(value)
-  await screen.ask('explain', key)
+  await screen.submit('explain', key)
   await screen.shows('.explanation-key', key)
   await screen.page.click(`[data-node=${owner}] button`)
   await screen.shows('#browse-list', key)
@@ -91,7 +91,7 @@ async function hostile(screen) {
 async function browse(screen) {
   await screen.page.click('[data-node=android] button')
   await screen.page.locator('#browse-list a', { hasText: /^greeting$/ }).click()
-  await screen.shows('#outcome .said', 'greeting is on android')
+  await screen.shows('#outcome .headline', 'greeting is on android')
   await screen.edits('hello')
   assert.equal(await screen.page.inputValue('#key'), 'greeting')
   assert.equal(await screen.page.inputValue('#value'), 'hello')
@@ -100,7 +100,7 @@ async function browse(screen) {
   await screen.shows('#browse-note', 'No keys on android contain this text')
 }
 
-// browseAll: the keys of all nodes in one list, with how many there are.
+// browseAll checks the list of all nodes' keys, and their count.
 async function browseAll(screen) {
   await screen.page.fill('#browse-prefix', '')
   await screen.page.selectOption('#browse-node', '')
@@ -118,15 +118,14 @@ async function browseAll(screen) {
   await screen.shows('#browse-list li', /short.*expires/)
 }
 
-const other = (cluster, key, value, method = 'PUT') => fetch(`${cluster.pages.mac}v1/keys/${encodeURIComponent(key)}`, { method, body: value })
+const otherClient = (cluster, key, value, method = 'PUT') => fetch(`${cluster.pages.mac}v1/keys/${encodeURIComponent(key)}`, { method, body: value })
 const box = screen => Promise.all(['#key', '#value', '#ttl'].map(s => screen.page.inputValue(s)))
 
-// boxFollowsKey: what the page wrote into the box goes when another key is chosen;
-// what was typed stays.
+// boxFollowsKey checks that choosing another key clears a loaded value, but keeps a typed one.
 async function boxFollowsKey(screen, cluster) {
-  await other(cluster, 'first', 'one')
-  await other(cluster, 'second', 'two')
-  await screen.ask('get', 'first')
+  await otherClient(cluster, 'first', 'one')
+  await otherClient(cluster, 'second', 'two')
+  await screen.submit('get', 'first')
   await screen.edits('one')
   assert.deepEqual(await box(screen), ['first', 'one', ''])
   await screen.page.fill('#key', 'second')
@@ -137,13 +136,13 @@ async function boxFollowsKey(screen, cluster) {
   await screen.page.click('#put')
   await screen.shows('#outcome', 'third is stored on')
   await screen.page.fill('#key', 'second')
-  assert.deepEqual(await box(screen), ['second', '', '']) // a put's value, too, was for its key
+  assert.deepEqual(await box(screen), ['second', '', '']) // a stored value is cleared too
   await screen.page.press('#key', 'Enter')
   await screen.edits('two')
   assert.deepEqual(await box(screen), ['second', 'two', ''])
   const raw = Uint8Array.from([0, 255])
-  await other(cluster, 'binary', raw)
-  await screen.ask('get', 'binary')
+  await otherClient(cluster, 'binary', raw)
+  await screen.submit('get', 'binary')
   await screen.shows('#preview .dump', '00 ff')
   await screen.page.click('#put') // must not store the hidden text area
   await screen.shows('#outcome', 'binary is stored on')
@@ -152,60 +151,60 @@ async function boxFollowsKey(screen, cluster) {
 
 const read = async (cluster, key) => (await fetch(`${cluster.pages.mac}v1/keys/${key}`)).text()
 
-// onlyWhatWasSeen: a put changes the version that was seen, or nothing.
-async function onlyWhatWasSeen(screen, cluster) {
-  await other(cluster, 'shared', 'before')
-  await screen.ask('get', 'shared')
+// conditionalWrites checks that a put replaces only the version that the user has seen.
+async function conditionalWrites(screen, cluster) {
+  await otherClient(cluster, 'shared', 'before')
+  await screen.submit('get', 'shared')
   await screen.edits('before')
-  await screen.ask('put', 'shared', 'mine')
+  await screen.submit('put', 'shared', 'mine')
   await screen.shows('#outcome', 'shared is stored on')
-  await screen.ask('put', 'shared', 'mine again') // over its own put
-  await screen.shows('#outcome .said', 'shared is stored on')
-  await other(cluster, 'shared', 'theirs')
-  await screen.ask('put', 'shared', 'mine at last')
-  await screen.shows('#outcome .said', 'Another client has changed shared')
+  await screen.submit('put', 'shared', 'mine again') // over its own put
+  await screen.shows('#outcome .headline', 'shared is stored on')
+  await otherClient(cluster, 'shared', 'theirs')
+  await screen.submit('put', 'shared', 'mine at last')
+  await screen.shows('#outcome .headline', 'Another client has changed shared')
   await screen.shows('.versus > :nth-child(1)', /Yours.*mine at last/)
   await screen.shows('.versus > :nth-child(2)', /Theirs.*theirs/)
   assert.equal(await read(cluster, 'shared'), 'theirs')
   await screen.accessible()
   await screen.page.click('text=Overwrite with mine')
-  await screen.shows('#outcome .said', 'shared is stored on')
+  await screen.shows('#outcome .headline', 'shared is stored on')
   assert.equal(await read(cluster, 'shared'), 'mine at last')
-  await other(cluster, 'shared', 'theirs again')
-  await screen.ask('put', 'shared', 'mine once more')
+  await otherClient(cluster, 'shared', 'theirs again')
+  await screen.submit('put', 'shared', 'mine once more')
   await screen.page.click('text=Keep theirs')
   await screen.page.waitForFunction(() => document.querySelector('#value').value === 'theirs again')
-  await other(cluster, 'shared', undefined, 'DELETE')
+  await otherClient(cluster, 'shared', undefined, 'DELETE')
   await screen.page.click('#put')
-  await screen.shows('#outcome .said', 'Another client has deleted shared')
+  await screen.shows('#outcome .headline', 'Another client has deleted shared')
   await screen.page.click('text=Put mine anyway')
-  await screen.shows('#outcome .said', 'shared is stored on')
-  await screen.ask('get', 'not-there')
+  await screen.shows('#outcome .headline', 'shared is stored on')
+  await screen.submit('get', 'not-there')
   await screen.shows('#outcome', 'Nothing is stored under this key')
-  await other(cluster, 'not-there', 'theirs')
-  await screen.ask('put', 'not-there', 'mine')
-  await screen.shows('#outcome .said', 'Another client has changed not-there')
+  await otherClient(cluster, 'not-there', 'theirs')
+  await screen.submit('put', 'not-there', 'mine')
+  await screen.shows('#outcome .headline', 'Another client has changed not-there')
   assert.equal(await read(cluster, 'not-there'), 'theirs')
-  await screen.ask('put', 'first', 'unread')
-  await screen.shows('#outcome .said', 'first already exists')
+  await screen.submit('put', 'first', 'unread')
+  await screen.shows('#outcome .headline', 'first already exists')
   await screen.page.click('#put') // only the offered button overwrites
-  await screen.shows('#outcome .said', 'first already exists')
+  await screen.shows('#outcome .headline', 'first already exists')
   assert.equal(await read(cluster, 'first'), 'one')
   await screen.page.click('#discard')
 }
 
-// timeToLive is shown, and a put that leaves it alone keeps it.
+// timeToLive checks that the TTL is shown, and that a put keeps it unless it was edited.
 async function timeToLive(screen, cluster) {
   const expires = async () => Number((await fetch(`${cluster.pages.mac}v1/keys/brief`)).headers.get('Dht-Expires'))
   await fetch(`${cluster.pages.mac}v1/keys/brief?ttl=10m`, { method: 'PUT', body: 'x' })
   const at = await expires()
-  await screen.ask('get', 'brief')
+  await screen.submit('get', 'brief')
   await screen.shows('#outcome', /expires in (9 min \d+ s|10 min)/)
   assert.match(await screen.page.inputValue('#ttl'), /^(10m|9m\d+s)$/)
-  await screen.ask('put', 'brief', 'y')
+  await screen.submit('put', 'brief', 'y')
   await screen.shows('#outcome', 'brief is stored on')
   assert.equal(await expires(), at)
-  await screen.ask('get', 'brief')
+  await screen.submit('get', 'brief')
   await screen.edits('y')
   await screen.page.fill('#ttl', '1h')
   await screen.page.click('#put')
@@ -216,12 +215,12 @@ async function timeToLive(screen, cluster) {
 }
 
 async function json(screen, cluster) {
-  await other(cluster, 'doc', '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}')
-  await screen.ask('get', 'doc')
+  await otherClient(cluster, 'doc', '{"b":[1,12345678901234567890],"a":{},"s":"a\\"{,"}')
+  await screen.submit('get', 'doc')
   await screen.edits(await read(cluster, 'doc'))
   await screen.page.click('#format')
   await screen.edits('{\n  "b": [\n    1,\n    12345678901234567890\n  ],\n  "a": {},\n  "s": "a\\"{,"\n}')
-  await other(cluster, 'doc', 'theirs')
+  await otherClient(cluster, 'doc', 'theirs')
   await screen.page.click('#put')
   await screen.shows('.versus', 'JSON')
   assert.deepEqual(await screen.page.locator('.json-name').allTextContents(), ['"b"', '"a"', '"s"'])
@@ -231,31 +230,31 @@ async function json(screen, cluster) {
 async function undo(screen, cluster) {
   await fetch(`${cluster.pages.mac}v1/keys/precious?ttl=1h`, { method: 'PUT', body: 'kept' })
   const expires = (await fetch(`${cluster.pages.mac}v1/keys/precious`)).headers.get('Dht-Expires')
-  await screen.ask('delete', 'precious')
-  await screen.shows('#outcome .said', 'precious is deleted from')
+  await screen.submit('delete', 'precious')
+  await screen.shows('#outcome .headline', 'precious is deleted from')
   assert.equal((await fetch(`${cluster.pages.mac}v1/keys/precious`)).status, 404)
   await screen.page.click('text=Undo')
-  await screen.shows('#outcome .said', 'precious is stored on')
+  await screen.shows('#outcome .headline', 'precious is stored on')
   const back = await fetch(`${cluster.pages.mac}v1/keys/precious`)
   assert.deepEqual([await back.text(), back.headers.get('Dht-Expires')], ['kept', expires])
-  await screen.ask('delete', 'precious')
-  await screen.shows('#outcome .said', 'precious is deleted from')
-  await other(cluster, 'precious', 'theirs')
+  await screen.submit('delete', 'precious')
+  await screen.shows('#outcome .headline', 'precious is deleted from')
+  await otherClient(cluster, 'precious', 'theirs')
   await screen.page.click('text=Undo')
-  await screen.shows('#outcome .said', 'Another client has changed precious')
+  await screen.shows('#outcome .headline', 'Another client has changed precious')
   assert.equal(await read(cluster, 'precious'), 'theirs')
-  await screen.ask('delete', 'never-there')
-  await screen.shows('#outcome .said', 'Nothing to delete: never-there does not exist')
+  await screen.submit('delete', 'never-there')
+  await screen.shows('#outcome .headline', 'Nothing to delete: never-there does not exist')
   assert.equal(await screen.count('text=Undo'), 0)
-  await screen.shows('#tail li', /update *never-there/) // or it would come while the next step has paused
+  await screen.shows('#tail li', /update *never-there/) // otherwise it would arrive during the next step's pause
 }
 
 async function pauseAndFilter(screen) {
   await screen.page.click('#tail-pause')
-  await screen.ask('put', 'while-paused', 'x')
+  await screen.submit('put', 'while-paused', 'x')
   await screen.shows('#tail-sum', 'paused, 1 waiting')
   assert.equal(await screen.page.locator('#tail', { hasText: 'while-paused' }).count(), 0)
-  await screen.page.fill('#tail-text', 'paused') // which does not let it go on
+  await screen.page.fill('#tail-text', 'paused') // filtering does not resume the tail
   await screen.page.fill('#tail-text', '')
   await screen.shows('#tail-sum', 'paused, 1 waiting')
   assert.equal(await screen.page.locator('#tail', { hasText: 'while-paused' }).count(), 0)
@@ -273,30 +272,30 @@ async function pauseAndFilter(screen) {
 
 async function nodeDies(screen, cluster) {
   const key = keyOf('mac')
-  await screen.ask('put', key, 'kept')
+  await screen.submit('put', key, 'kept')
   await screen.shows('#outcome', 'is stored on mac')
   await cluster.kill('mac')
   const died = Date.now()
   await screen.card('mac', /down.*127\.0\.0\.1:\d+last seen \d s ago/)
   const took = Date.now() - died
-  assert.ok(took < MARKED_WITHIN, `the card said so after ${took} ms`)
+  assert.ok(took < MARKED_WITHIN, `the card changed after ${took} ms`)
   await screen.shows('#nodes-sum', '2 of 3 up')
   assert.equal(await screen.page.textContent('#link'), 'mac is down')
-  await screen.ask('get', key)
+  await screen.submit('get', key)
   await screen.shows('#outcome', 'This key is offline')
-  // In the first seconds the put may be sent; then its owner is known to be down, and it is not.
+  // In the first seconds the put may still be sent. Once its owner is known to be down, it is not.
   const failed = screen.page.waitForResponse(r => r.request().method() === 'PUT' && r.status() > 500)
-  await screen.ask('put', key, 'changed')
+  await screen.submit('put', key, 'changed')
   const { code } = await (await failed).json()
   await screen.shows('#outcome', code === 'unknown' ? 'The outcome is not known' : 'Nothing was done')
-  await screen.answer('accept', () => screen.ask('get', keyOf('linux')))
+  await screen.answer('accept', () => screen.submit('get', keyOf('linux')))
   await screen.shows('#outcome', 'Nothing is stored under this key')
   await screen.page.click('[data-node=mac] button')
   await screen.shows('#browse-note', 'mac is down')
   await cluster.up('mac')
   await screen.card('mac', /up/)
   await screen.shows('#nodes-sum', 'all 3 up')
-  await screen.ask('get', key)
+  await screen.submit('get', key)
   await screen.edits('kept')
 }
 
@@ -304,14 +303,14 @@ async function serverDies(screen, cluster) {
   await cluster.kill('linux')
   await screen.shows('#link', 'disconnected')
   await screen.shows('#banner', 'linux has not responded since')
-  await screen.ask('get', 'greeting')
+  await screen.submit('get', 'greeting')
   await screen.shows('#outcome', 'Not sent')
   assert.deepEqual(await screen.page.locator('#banner a').evaluateAll(links => links.map(a => [a.textContent, a.href])),
     [['mac', cluster.pages.mac], ['android', cluster.pages.android]])
   await screen.accessible()
-  const [away] = await Promise.all([screen.page.context().waitForEvent('page'), screen.page.click('#banner a', { modifiers: ['Control'] })])
-  await away.locator('#facts', { hasText: 'served by mac' }).waitFor()
-  await away.close()
+  const [tab] = await Promise.all([screen.page.context().waitForEvent('page'), screen.page.click('#banner a', { modifiers: ['Control'] })])
+  await tab.locator('#facts', { hasText: 'served by mac' }).waitFor()
+  await tab.close()
   await cluster.up('linux')
   await screen.shows('#link', 'live')
   await screen.card('linux', 'up')
@@ -331,7 +330,7 @@ async function keyboardOnly(screen, cluster) {
   await keyboard.type('typed')
   await keyboard.press('Control+Enter')
   await screen.shows('#outcome', 'by-hand is stored on')
-  for (const seen of ['#outcome .said', 'label[for=key]']) {
+  for (const seen of ['#outcome .headline', 'label[for=key]']) {
     const [header, top] = await screen.page.evaluate(s => [document.querySelector('header').getBoundingClientRect().bottom, document.querySelector(s).getBoundingClientRect().top], seen)
     assert.ok(top >= header, `${seen} begins at ${top}, below the header that ends at ${header}`)
   }
@@ -343,29 +342,28 @@ async function keyboardOnly(screen, cluster) {
 }
 
 async function deletes(screen) {
-  await screen.ask('delete', 'greeting')
+  await screen.submit('delete', 'greeting')
   await screen.shows('#outcome', 'greeting is deleted from android')
-  await screen.ask('get', 'greeting')
+  await screen.submit('get', 'greeting')
   await screen.shows('#outcome', 'Nothing is stored under this key')
 }
 
-// phone: nothing is wider than the screen, whatever there is to show, and what
-// scrolls by itself does not make the page longer.
+// phone checks that long keys and values do not widen the page, and that scrolling panels do not lengthen it.
 async function phone(screen, cluster) {
   await Promise.all(Array.from({ length: 100 }, (_, i) => fetch(`${cluster.pages.linux}v1/keys/${i}`, { method: 'PUT', body: 'x' })))
-  await screen.ask('put', 'k'.repeat(1000), 'v'.repeat(5000))
+  await screen.submit('put', 'k'.repeat(1000), 'v'.repeat(5000))
   await screen.shows('#outcome', 'is stored on')
   await screen.shows('#tail li', 'kkkk')
-  for (const [verb, said] of [['get', 'is on'], ['explain', 'belongs to']]) {
+  for (const [verb, message] of [['get', 'is on'], ['explain', 'belongs to']]) {
     await screen.page.click(`#${verb}`)
-    await screen.shows('#outcome .said', said)
+    await screen.shows('#outcome .headline', message)
     const [width, height] = await screen.size()
     assert.equal(width, 390)
     assert.ok(height < 6000, `${height} pixels long`)
   }
 }
 
-// notShown: lines that the page could not show are not lost data.
+// notShown checks that skipped lines are not described as lost data.
 async function notShown(screen) {
   const loss = { time: new Date().toISOString(), lost: 9615, detail: 'too many events to show' }
   await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body: `event: lost\ndata: ${JSON.stringify(loss)}\n\n` }))
@@ -376,8 +374,8 @@ async function notShown(screen) {
   await screen.page.unroute('**/v1/events')
 }
 
-// crowd: many nodes, with names and rules as long as they may be.
-async function crowd(screen) {
+// manyNodes checks the layout with many nodes whose names and rules have the maximum length.
+async function manyNodes(screen) {
   const node = i => ({ name: `node-${i}-`.padEnd(63, 'n'), rule: `prefix "${'p'.repeat(120)}${i}"`, up: i > 2, pinned: true, keys: i, misplaced: 0, share: 0.1, expected: 0.1, bytes: 1, reads_per_s: 0, writes_per_s: 0, p50_us: 0, p99_us: 0 })
   const status = { cluster: 'c'.repeat(63), epoch: 1, copies: 1, node: node(0).name, nodes: Array.from({ length: 12 }, (_, i) => node(i)) }
   await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body: `event: status\ndata: ${JSON.stringify(status)}\n\n` }))
@@ -390,33 +388,33 @@ async function crowd(screen) {
 }
 
 async function accessible(screen) {
-  await screen.ask('explain', 'greeting')
+  await screen.submit('explain', 'greeting')
   await screen.shows('.stops', 'android')
   await screen.accessible()
 }
 
-const [folder] = process.argv.slice(2)
-const cluster = await Cluster.start(`${folder}/dht`, folder)
+const [dir] = process.argv.slice(2)
+const cluster = await Cluster.start(`${dir}/dht`, dir)
 const browser = await launch()
 try {
-  // Less motion: where things stand is measured, and a smooth scroll takes its time.
-  const desk = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, onlyWhatWasSeen, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search]) {
+  // Reduced motion, because the checks measure positions and smooth scrolling takes time.
+  const desktop = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search]) {
     console.time(step.name)
-    await step(desk, cluster)
+    await step(desktop, cluster)
     console.timeEnd(step.name)
   }
   const small = await Screen.open(browser, cluster.pages.mac, { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, colorScheme: 'dark' })
   await linkOnPhone(small, cluster) // first, because phone fills the first page of the tree
   await phone(small, cluster)
-  assert.deepEqual([...desk.problems, ...small.problems], [])
-  for (const screen of [desk, small]) {
+  assert.deepEqual([...desktop.problems, ...small.problems], [])
+  for (const screen of [desktop, small]) {
     await accessible(screen)
     await notShown(screen)
-    await crowd(screen)
+    await manyNodes(screen)
   }
-  await copies(browser, `${folder}/dht`, `${folder}/copies`)
-  console.log('the page: all is shown as it should be, at a desk and on a phone')
+  await copies(browser, `${dir}/dht`, `${dir}/copies`)
+  console.log('web UI: all checks passed on the desktop and the phone')
 } finally {
   await browser.close()
   cluster.stop()

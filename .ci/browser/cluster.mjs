@@ -1,4 +1,4 @@
-// Three nodes as processes of their own, with their data in FOLDER.
+// A cluster of three node processes, with their data in one directory.
 import { execFile, spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -18,12 +18,12 @@ async function freePorts(count) {
 }
 
 export class Cluster {
-  static async start(binary, folder, copies = 1) {
+  static async start(binary, dir, copies = 1) {
     const cluster = new Cluster()
     cluster.binary = binary
     const ports = await freePorts(4 * names.length)
     const at = () => `"127.0.0.1:${ports.pop()}"`
-    cluster.folder = folder
+    cluster.dir = dir
     cluster.pages = {}
     cluster.nodes = {}
     let text = `name = "three"\nepoch = 1\nhistory = "1h"\ncopies = ${copies}\n`
@@ -32,14 +32,14 @@ export class Cluster {
       cluster.pages[name] = `http://${JSON.parse(http)}/`
       text += `[[node]]\nname = "${name}"\nrule = "${rules[name]}"\ntcp = ${at()}\nbus = ${at()}\nroute = ${at()}\nhttp = ${http}\ndata = "${name}"\n`
     }
-    writeFileSync(`${folder}/three.toml`, text)
+    writeFileSync(`${dir}/three.toml`, text)
     await Promise.all(names.map(name => cluster.up(name)))
     return cluster
   }
 
   // up returns when the node answers requests.
   async up(name) {
-    this.nodes[name] = spawn(this.binary, ['-c', `${this.folder}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'inherit'] })
+    this.nodes[name] = spawn(this.binary, ['-c', `${this.dir}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'inherit'] })
     while (!(await fetch(`${this.pages[name]}readyz`).catch(() => ({}))).ok) await new Promise(done => setTimeout(done, 50))
   }
 
@@ -48,25 +48,25 @@ export class Cluster {
     await once(this.nodes[name], 'exit')
   }
 
-  // apply lets the cluster go by a file in which some words are others, and returns when that is over.
-  async apply(words) {
-    const file = `${this.folder}/three.toml`
+  // apply makes the given replacements in the cluster file, applies it, and waits until the change is complete.
+  async apply(replacements) {
+    const file = `${this.dir}/three.toml`
     let text = readFileSync(file, 'utf8')
-    for (const [before, after] of Object.entries(words)) text = text.replace(before, after)
-    writeFileSync(`${this.folder}/next.toml`, text)
-    await this.run('apply', `${this.folder}/next.toml`, '--yes')
+    for (const [before, after] of Object.entries(replacements)) text = text.replace(before, after)
+    writeFileSync(`${this.dir}/next.toml`, text)
+    await this.run('apply', `${this.dir}/next.toml`, '--yes')
   }
 
   // load stores [key, value] pairs of text.
   async load(pairs) {
-    const file = `${this.folder}/load.jsonl`
+    const file = `${this.dir}/load.jsonl`
     writeFileSync(file, pairs.map(([key, value]) => `${JSON.stringify({ key, value })}\n`).join(''))
     await this.run('load', file)
   }
 
   // run executes a dht command.
   run(...args) {
-    return promisify(execFile)(this.binary, ['-c', `${this.folder}/three.toml`, ...args])
+    return promisify(execFile)(this.binary, ['-c', `${this.dir}/three.toml`, ...args])
   }
 
   stop() {

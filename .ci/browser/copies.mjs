@@ -1,4 +1,4 @@
-// What the page shows where each key has three copies, and a node is away for a while.
+// Checks of the web UI with three copies of each key, and a node that is down for a while.
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { Cluster, names } from './cluster.mjs'
@@ -6,21 +6,21 @@ import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
 import { limitedUser, restoreFolder, undoPrefix } from './undo.mjs'
 
-const KEY = 'greeting' // which belongs to android first
+const KEY = 'greeting' // its first owner is android
 
-export async function copies(browser, binary, folder) {
-  mkdirSync(folder)
-  const cluster = await Cluster.start(binary, folder, 3)
+export async function copies(browser, binary, dir) {
+  mkdirSync(dir)
+  const cluster = await Cluster.start(binary, dir, 3)
   try {
     const screen = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 } })
     await screen.shows('#facts', '3 copies of each key')
     await screen.shows('#details thead', 'Free')
     await screen.shows('#details td:nth-child(8)', /^[\d.,]+\s[kMGT]i?B$/)
-    await screen.ask('put', KEY, 'before')
+    await screen.submit('put', KEY, 'before')
     await screen.shows('#outcome', /greeting is stored on .* and /)
     await screen.shows('#tail li', /update *greeting.*android *stored/)
     for (const name of names) await screen.card(name, /Holds a copy of every key1 key$/)
-    await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // once, and without being asked for
+    await screen.shows('#browse-list li', /greeting.*on android, linux and mac/) // listed once, without a reload
     await screen.shows('#keys-sum', '1 key in all')
     await cluster.kill('mac')
     await screen.card('mac', 'other nodes have copies')
@@ -29,23 +29,23 @@ export async function copies(browser, binary, folder) {
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android and linux/)
     assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
-    await screen.ask('get', KEY)
+    await screen.submit('get', KEY)
     await screen.edits('before')
     await screen.shows('#outcome', 'greeting was found. The cluster keeps 3 copies of each key')
-    await screen.ask('put', KEY, 'after')
+    await screen.submit('put', KEY, 'after')
     await screen.shows('#outcome', /greeting is stored on linux and android/)
     await cluster.up('mac')
     await screen.card('mac', '1 key')
-    await screen.ask('explain', KEY)
-    await screen.shows('#outcome .said', 'greeting belongs to android, then linux, then mac')
-    await screen.shows('.stop.owner', /mac/) // it may have the older version still, or the new one already
+    await screen.submit('explain', KEY)
+    await screen.shows('#outcome .headline', 'greeting belongs to android, then linux, then mac')
+    await screen.shows('.stop.owner', /mac/) // it may have either version by now
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
     await screen.shows('#keys-sum', '1 key in all')
     await history(screen, cluster)
     await undoPrefix(screen, cluster)
     await restoreFolder(screen, cluster)
-    await changes(screen, cluster)
+    await mapChange(screen, cluster)
     await limitedUser(screen, cluster)
     assert.deepEqual(screen.problems, [])
   } finally {
@@ -53,12 +53,12 @@ export async function copies(browser, binary, folder) {
   }
 }
 
-// changes of the cluster map show how far the nodes are with them.
-async function changes(screen, cluster) {
-  const over = cluster.apply({ 'copies = 3': 'copies = 1', 'md5 % 2 == 0': 'md5 % 2 == 1' })
+// mapChange checks that a change of the cluster map shows its progress.
+async function mapChange(screen, cluster) {
+  const applied = cluster.apply({ 'copies = 3': 'copies = 1', 'md5 % 2 == 0': 'md5 % 2 == 1' })
   await screen.shows('#moving', /Keys are moving.*%.*All keys have moved; deleting the old copies/)
   assert.equal(await screen.page.getAttribute('#moving [role=progressbar]', 'aria-valuenow'), '100')
-  await over
+  await applied
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
   await screen.shows('#facts', 'epoch 2 · served by linux')
   await screen.card('linux', 'MD5 is odd')

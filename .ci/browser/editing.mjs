@@ -8,7 +8,7 @@ const putFor = (cluster, key, body, ttl) => fetch(`${url(cluster, key)}?ttl=${tt
 export async function unsaved(screen) {
   const { page } = screen
   const another = () => page.click('#browse-list a[href="#key=first"]')
-  await screen.ask('get', 'second')
+  await screen.submit('get', 'second')
   await screen.edits('two')
   await page.fill('#value', 'draft')
   const clicks = ['#get', '#delete', '#upload'].map(id => () => page.click(id))
@@ -41,7 +41,7 @@ export async function exactBytes(screen, cluster) {
   ]) {
     await putFor(cluster, key, before, '1h')
     const expires = await expiry(cluster, key)
-    await screen.ask('get', key)
+    await screen.submit('get', key)
     await screen.shows('#outcome', `${key} is on`)
     if (typed) {
       await screen.page.press('#value', 'Control+End')
@@ -53,11 +53,11 @@ export async function exactBytes(screen, cluster) {
   }
 }
 
-// uploadBeside: a file replaces the open key only on request, and does not inherit its TTL.
+// uploadBeside checks that a file replaces the open key only on request, and does not inherit its TTL.
 export async function uploadBeside(screen, cluster) {
   const file = Buffer.from([137, 0, 255])
   const stage = async () => {
-    await screen.ask('get', 'up/open')
+    await screen.submit('get', 'up/open')
     await screen.edits('precious')
     await upload(screen, 'small.png', file)
     await screen.shows('#outcome', 'Put creates the key up/small.png')
@@ -84,7 +84,7 @@ export async function history(screen, cluster) {
   const expires = await expiry(cluster, 'past')
   for (const text of ['a\r\nsame\nb', '<b>a</b>\nsame\nb', '<b>a</b>\nsame\nc']) await put(cluster, 'past', text)
   await fetch(url(cluster, 'past'), { method: 'DELETE' })
-  await screen.ask('history', 'past')
+  await screen.submit('history', 'past')
   await screen.shows('#outcome', '5 versions of past')
   await screen.shows('#revisions li:first-child', /deleted$/)
   await row(1).locator('.revision').click()

@@ -1,10 +1,10 @@
-// A browser window on the page of one node.
+// A browser window that shows the web UI of one node.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
-const PATIENCE = 8000 // milliseconds that anything may take
+const PATIENCE = 8000 // milliseconds that any step may take
 
 // launch starts the chromium on PATH. Playwright passes --no-sandbox unless options.chromiumSandbox is set.
 export function launch(options) {
@@ -13,7 +13,7 @@ export function launch(options) {
 }
 
 export class Screen {
-  problems = [] // what no page may do: errors, dialogs, breaches of its policy
+  problems = [] // errors, unexpected dialogs and violations of the content security policy
   failedLoads = [] // expected while a node is down, so only shown when a check fails
 
   static async open(browser, url, options) {
@@ -29,20 +29,20 @@ export class Screen {
       screen.problems.push(`dialog: ${dialog.message()}`)
       dialog.dismiss()
     })
-    screen.page.on('console', message => screen.heard(message))
+    screen.page.on('console', message => screen.onConsole(message))
     screen.page.on('requestfailed', request => screen.failedLoads.push(`${request.url()}: ${request.failure().errorText}`))
     await screen.page.goto(url)
     await screen.shows('#link', 'live')
     return screen
   }
 
-  // That an answer was 404, or that a node is away, the browser calls an error
-  // of its own accord.
-  heard(message) {
+  // onConsole records console errors. It ignores failed loads, which the browser also logs for a 404 or a stopped node.
+  onConsole(message) {
     if (message.type() === 'error' && !message.text().startsWith('Failed to load resource')) this.problems.push(message.text())
   }
 
-  // shows waits until an element with text is seen. If none is, the error says what the page shows in its place.
+  // shows waits until a matching element with the text is visible. Otherwise it throws, with what the page shows
+  // instead.
   async shows(selector, text) {
     try {
       await this.page.locator('#outcome[aria-busy]').waitFor({ state: 'detached' }) // it shows the previous request
@@ -61,7 +61,7 @@ export class Screen {
     assert.equal(await this.page.inputValue('#value'), text)
   }
 
-  // answer expects that act asks about unsaved changes. choice is accept or dismiss.
+  // answer runs act, expects a dialog about unsaved changes, and answers it. choice is accept or dismiss.
   async answer(choice, act) {
     this.expectsDialog = true
     await Promise.all([this.page.waitForEvent('dialog').then(dialog => dialog[choice]()), act()])
@@ -72,8 +72,8 @@ export class Screen {
     return this.shows(`[data-node=${name}]`, text)
   }
 
-  // ask fills the key box and presses a button of it.
-  async ask(verb, key, value) {
+  // submit fills in the key box and presses the button for verb.
+  async submit(verb, key, value) {
     await this.page.fill('#key', key)
     if (value !== undefined) await this.page.fill('#value', value)
     await this.page.click(`#${verb}`)

@@ -54,7 +54,7 @@ export async function restoreFolder(screen, cluster) {
   await page.click('#restore-close')
 }
 
-// limitedUser: such a user's status has a scope, and zeros in place of the counts.
+// limitedUser checks the view of a user who is limited to some prefixes, whose status has a scope and no counts.
 export async function limitedUser(screen, cluster) {
   const { page } = screen
   const status = await (await fetch(`${cluster.pages.linux}v1/status`)).json()

@@ -31,7 +31,7 @@ export async function tree(screen, cluster) {
   await screen.shows('#browse-list ol ol a', '009957')
   assert.deepEqual(await names('ol ol a'), Array.from({ length: 200 }, (_, i) => String(7 + 50 * i).padStart(6, '0')))
   await page.click('#browse-list a[title="big/7/000057"]')
-  await screen.shows('#outcome .said', 'big/7/000057 is on')
+  await screen.shows('#outcome .headline', 'big/7/000057 is on')
   await put(cluster, 'big/new', 'x') // an open level follows changes, and those below it stay open
   await screen.shows('#browse-list ol a', /^new$/)
   assert.equal((await names('ol ol a')).length, 200)
@@ -51,7 +51,7 @@ export async function search(screen, cluster) {
   await screen.shows('#keys-sum', /^found 1 folder and 2 keys$/)
   assert.deepEqual(await page.locator('#browse-scroll bdi').allTextContents(), ['needles/', 'a/Needle/1', 'z/a-needle'])
   await page.click('#browse-matches a')
-  await screen.shows('#outcome .said', 'a/Needle/1 is on')
+  await screen.shows('#outcome .headline', 'a/Needle/1 is on')
   await page.fill('#browse-prefix', '/0/')
   await screen.shows('#keys-sum', 'found 100 keys so far')
   await page.click('#browse-matches .more button')
@@ -74,7 +74,7 @@ export async function collections(screen, cluster) {
   ]) {
     const text = `{"$dht":"${type}","value":${elements}}`
     await put(cluster, 'collection', text)
-    await screen.ask('get', 'collection')
+    await screen.submit('get', 'collection')
     await screen.edits(text)
     assert.deepEqual(await cells(), want)
   }
@@ -95,7 +95,7 @@ export async function links(screen, cluster) {
   await put(cluster, 'docs/a b/100%#é', 'first')
   await put(cluster, 'docs/two', 'second')
   await page.goto(cluster.pages.linux)
-  await screen.ask('get', 'docs/a b/100%#é')
+  await screen.submit('get', 'docs/a b/100%#é')
   await screen.edits('first')
   assert.equal(fragment(screen), '#key=docs/a%20b/100%25%23%c3%a9')
   assert.equal(await page.getAttribute('#key-link', 'href'), fragment(screen))
@@ -119,7 +119,7 @@ export async function links(screen, cluster) {
   assert.equal(await page.inputValue('#key'), '%zz%')
 }
 
-// linkOnPhone: a link shows its value without scrolling, although the nodes and the tree come first.
+// linkOnPhone checks that a link shows its value without scrolling, although the nodes and the tree come first.
 export async function linkOnPhone(screen, cluster) {
   await screen.page.goto(`${cluster.pages.linux}#key=docs/two`)
   await screen.shows('#browse-list [aria-current=true]', 'two')
@@ -154,7 +154,7 @@ export async function files(screen, cluster) {
   await screen.shows('#outcome', /film.mp4 is too large.*1,040,385 bytes.*at most 1,040,384 bytes/)
   await upload(screen, 'note.txt', Buffer.from('unwanted'))
   await page.click('#discard')
-  await screen.ask('put', 'files/typed', 'typed')
+  await screen.submit('put', 'files/typed', 'typed')
   await screen.shows('#outcome', 'files/typed is stored on')
   assert.deepEqual([puts.length, String(await stored(cluster, 'files/typed'))], [1, 'typed'])
 }
@@ -167,7 +167,7 @@ export async function images(screen, cluster) {
       return canvas.toDataURL(type).split(',')[1]
     }, `image/${format.toLowerCase()}`)
     await put(cluster, format, Buffer.from(data, 'base64'))
-    await screen.ask('get', format)
+    await screen.submit('get', format)
     await screen.shows('#value-kind', `${format} image, 3000 × 200`)
     const [red, green] = await screen.page.$eval('#preview canvas', c => [...c.getContext('2d').getImageData(9, 9, 1, 1).data])
     assert.ok(red > 240 && green < 16, `${format} is drawn with red ${red}, green ${green}`)
@@ -175,12 +175,12 @@ export async function images(screen, cluster) {
   }
   await screen.accessible()
   await put(cluster, 'broken', (await stored(cluster, 'PNG')).subarray(0, 20))
-  await screen.ask('get', 'broken')
+  await screen.submit('get', 'broken')
   await screen.shows('#preview .dump', '89 50 4e 47')
   await screen.shows('#value-kind', 'cannot be decoded')
 }
 
-// neverScript: a value that is a document does not run, whether it is previewed, uploaded or opened by its URL.
+// neverScript checks that scripts in a value never run, whether it is previewed, uploaded or opened by its URL.
 export async function neverScript(screen, cluster) {
   const { page } = screen
   const script = 'localStorage.ran = 1; alert(1)'

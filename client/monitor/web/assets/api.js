@@ -2,7 +2,7 @@
 
 import { fromBase64, keyOf, sameBytes } from './words.js'
 
-// Failure is an error in the API's words, or that the node was not reached.
+// Failure is an error from the API, or a failure to reach the node.
 export class Failure extends Error {
   constructor(code, message, status) {
     super(message)
@@ -18,7 +18,7 @@ export const MAX_REVISIONS = 50
 
 export const escape = bytes => Array.from(bytes, b => (/[\w-]/.test(String.fromCharCode(b)) ? String.fromCharCode(b) : `%${b.toString(16).padStart(2, '0')}`)).join('')
 
-async function ask(path, options) {
+async function request(path, options) {
   let response
   try {
     response = await fetch(`v1/${path}`, { cache: 'no-store', ...options })
@@ -30,27 +30,26 @@ async function ask(path, options) {
   throw new Failure(body.code ?? 'internal', body.error ?? `the node returned ${response.status} ${response.statusText}`, response.status)
 }
 
-// path is where a key is asked for. A browser takes "." and ".." in an address
-// for folders, however they are written.
-function path(folder, key, parameters = {}) {
-  const folderLike = key.length < 3 && key.every(b => b === 0x2e)
-  const query = new URLSearchParams(folderLike ? { key64: btoa('.'.repeat(key.length)), ...parameters } : parameters)
-  return `${folder}/${folderLike ? '' : escape(key)}${`?${query}`.replace(/\?$/, '')}`
+// path returns the URL path of a key. Browsers treat "." and ".." as path segments even when escaped, so those keys are
+// sent as key64.
+function path(resource, key, parameters = {}) {
+  const isDotSegment = key.length < 3 && key.every(b => b === 0x2e)
+  const query = new URLSearchParams(isDotSegment ? { key64: btoa('.'.repeat(key.length)), ...parameters } : parameters)
+  return `${resource}/${isDotSegment ? '' : escape(key)}${`?${query}`.replace(/\?$/, '')}`
 }
 
 // unchanged returns the condition that a key still has the value that get found, or none.
 export const unchanged = found => (found ? { 'If-Match': `"${found.version}"` } : { 'If-None-Match': '*' })
 
-// put stores a value, for as long as life says: {ttl}, a time like 10m, or
-// {expires}, unix milliseconds.
-export async function put(key, value, life, condition) {
-  const parameters = Object.fromEntries(Object.entries(life).filter(([, v]) => v))
-  return (await ask(path('keys', key, parameters), { method: 'PUT', body: value, headers: { ...condition } })).json()
+// put stores a value. expiry is {ttl}, a duration such as 10m, or {expires}, in Unix milliseconds.
+export async function put(key, value, expiry, condition) {
+  const parameters = Object.fromEntries(Object.entries(expiry).filter(([, v]) => v))
+  return (await request(path('keys', key, parameters), { method: 'PUT', body: value, headers: { ...condition } })).json()
 }
 
 // get returns null if the key does not exist.
 export async function get(key) {
-  const response = await ask(path('keys', key)).catch(err => (err.code === 'not-found' ? null : Promise.reject(err)))
+  const response = await request(path('keys', key)).catch(err => (err.code === 'not-found' ? null : Promise.reject(err)))
   return response && {
     value: new Uint8Array(await response.arrayBuffer()),
     node: response.headers.get('Dht-Node'),
@@ -68,14 +67,14 @@ export async function changed(key, found) {
 }
 
 export async function history(key, limit) {
-  const log = await (await ask(path('history', key, { limit }))).json()
+  const log = await (await request(path('history', key, { limit }))).json()
   return { ...log, revisions: log.revisions.map(({ value64 = '', ...r }) => ({ ...r, value: fromBase64(value64) })) }
 }
 
 export const valueURL = key => `v1/${path('keys', key)}`
 
-export const remove = async (key, condition) => (await ask(path('keys', key), { method: 'DELETE', headers: { ...condition } })).json()
-export const explain = async key => (await ask(path('explain', key))).json()
+export const remove = async (key, condition) => (await request(path('keys', key), { method: 'DELETE', headers: { ...condition } })).json()
+export const explain = async key => (await request(path('explain', key))).json()
 
 // queryOf encodes parameters, which may be bytes. It omits those that are empty, false or undefined.
 function queryOf(parameters) {
@@ -86,16 +85,16 @@ function queryOf(parameters) {
     .join('&')
 }
 
-export const list = async parameters => (await ask(`keys?${queryOf(parameters)}`)).json()
+export const list = async parameters => (await request(`keys?${queryOf(parameters)}`)).json()
 
-export const recentChanges = async (parameters, signal) => (await ask(`changes?${queryOf(parameters)}`, { signal })).json()
+export const recentChanges = async (parameters, signal) => (await request(`changes?${queryOf(parameters)}`, { signal })).json()
 
 // previewRestore adds the field skew: the difference between the node's clock and the browser's, in milliseconds.
 export async function previewRestore(selection, signal) {
   const headers = { 'Content-Type': 'application/json' }
-  const response = await ask('restore/preview', { method: 'POST', headers, body: JSON.stringify(selection), signal })
+  const response = await request('restore/preview', { method: 'POST', headers, body: JSON.stringify(selection), signal })
   const skew = Math.abs(Date.parse(response.headers.get('Date')) - Date.now())
   return { ...await response.json(), skew }
 }
 
-export const applyRestore = async id => (await ask(`restore/apply?${queryOf({ id })}`, { method: 'POST' })).json()
+export const applyRestore = async id => (await request(`restore/apply?${queryOf({ id })}`, { method: 'POST' })).json()

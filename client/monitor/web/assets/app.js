@@ -1,4 +1,4 @@
-// The page: what the feed brings goes to the parts, and nothing else is kept.
+// The entry point. It creates the parts of the web UI, and passes the feed's events to them.
 
 import { linkedKey } from './address.js'
 import { browse } from './browse.js'
@@ -32,8 +32,8 @@ const drawCharts = charts()
 const drawMoving = moving(byId('moving'), { announce })
 
 let server = '' // the node that serves this page
-let others = [] // {name, page, up}: the nodes that serve such a page as well
-let gone // since when the feed is
+let others = [] // {name, page, up} of the other nodes that serve a web UI
+let disconnectedAt // the time at which the feed was lost
 let first // whether the next status is the first of a connection
 
 // wrote updates the views after a write by this user.
@@ -48,7 +48,7 @@ function browseNode(name) {
   keys.open(name)
 }
 
-// link says in the header whether all is well.
+// link shows the cluster's health in the header.
 function link(state, word) {
   byId('link').dataset.state = state
   setText(byId('link-word'), word)
@@ -89,8 +89,8 @@ function status({ cluster, epoch, copies, node, build, nodes, pages = {}, contac
 }
 
 function live() {
-  if (gone) announce('connected again')
-  gone = undefined
+  if (disconnectedAt) announce('connected again')
+  disconnectedAt = undefined
   first = true
   link('wait', 'connected')
   byId('banner').hidden = true
@@ -98,17 +98,17 @@ function live() {
 }
 
 function dead() {
-  if (gone) return
-  gone = Date.now()
+  if (disconnectedAt) return
+  disconnectedAt = Date.now()
   link('down', 'disconnected')
   byId('banner').hidden = false
   document.body.classList.add('stale')
-  const sentence = `${server || 'The node'} has not responded since ${timeOfDay(gone)}. This view is out of date. Reconnecting …`
+  const sentence = `${server || 'The node'} has not responded since ${timeOfDay(disconnectedAt)}. This view is out of date. Reconnecting …`
   byId('banner').replaceChildren(sentence, ...elsewhere())
   announce(sentence)
 }
 
-// elsewhere is where the other nodes show this page, those first that were up.
+// elsewhere returns links to the other nodes' web UIs, with the nodes that were up first.
 function elsewhere() {
   const links = others.toSorted((a, b) => b.up - a.up).map(({ name, page }) => el('a', { href: page }, name))
   return links.length ? [el('span', { class: 'elsewhere' }, 'Open the web UI on ', ...links)] : []
@@ -116,9 +116,9 @@ function elsewhere() {
 
 const writes = ['put', 'delete', 'update', 'expire']
 
-function line(happened) {
-  lines.add(happened)
-  if (!happened.lost && !writes.includes(happened.op ?? happened.event)) return
+function line(entry) {
+  lines.add(entry)
+  if (!entry.lost && !writes.includes(entry.op ?? entry.event)) return
   keys.changed()
   recent.changed()
   box.check()

@@ -7,13 +7,13 @@ import { Level } from './tree.js'
 import { legible, listed, plural, toBytes, toHex } from './words.js'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
-const REST = 2000 // milliseconds between two refreshes
+const REFRESH_EVERY = 2000 // milliseconds between two refreshes
 const REVEALED = 8 // levels that open by themselves to show the selected key
 const SLASH = 0x2f
 
-// browse returns nodes, which takes the current nodes; open, which lists one node's keys; select, which
-// marks a key; changed, to be called after any write; and wrote, after one of this user.
-// show is called with the key that the user chose, and restore with a folder.
+// browse creates the key browser. It calls show with the key that the user chose, and restore with a folder. It returns
+// these functions: nodes takes the current nodes, open lists one node's keys, select marks a key, changed is to be
+// called after any write, and wrote after a write by this user.
 export function browse({ show, restore }) {
   const node = byId('browse-node')
   const prefix = byId('browse-prefix')
@@ -32,14 +32,14 @@ export function browse({ show, restore }) {
     loading = false
     const levels = [...root.levels(), ...search?.levels() ?? []]
     const silent = new Map(levels.flatMap(level => level.silent).map(s => [s.node, reason(s.node, s)]))
-    say([...silent.values(), levels.some(level => level.rows.size) ? '' : nothing()].filter(Boolean).join(' '))
+    showNote([...silent.values(), levels.some(level => level.rows.size) ? '' : nothing()].filter(Boolean).join(' '))
     summary()
     stops.refresh()
   }
 
   function failed(err, level) {
     if (loading) list.replaceChildren()
-    if (!level.rows.size || err.code !== 'offline') say(reason(tree.node, err)) // the banner reports a lost connection
+    if (!level.rows.size || err.code !== 'offline') showNote(reason(tree.node, err)) // the banner reports a lost connection
     loading = false
   }
 
@@ -50,7 +50,7 @@ export function browse({ show, restore }) {
     return `No keys${tree.node ? ` on ${tree.node}` : ''}${search ? ' contain this text' : ''}.`
   }
 
-  function say(sentence) {
+  function showNote(sentence) {
     note.hidden = !sentence
     setText(note, sentence)
   }
@@ -106,7 +106,7 @@ export function browse({ show, restore }) {
   }
 
   function changed() {
-    refreshing ??= setTimeout(refresh, REST)
+    refreshing ??= setTimeout(refresh, REFRESH_EVERY)
   }
 
   byId('browse').addEventListener('submit', event => {

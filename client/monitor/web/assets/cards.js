@@ -1,4 +1,4 @@
-// A card for each node: whether it is up, what it keeps and by which rule. Its figures stand in a table.
+// A card for each node, with its state, its keys and its rule, and a table of the nodes' statistics.
 
 import { el, setText } from './dom.js'
 import { holding, holdsAll, storesNothing } from './holdings.js'
@@ -6,8 +6,8 @@ import { NONE, bytes, micros, number, percent, plural, rate, span, system } from
 
 const FAR_MS = 50 // a shorter round trip is not worth showing
 
-// cards draws into list; browse is called with the name of a node whose keys are
-// asked for, announce with a sentence when a node goes or comes.
+// cards draws the cards into list. It calls browse with a node's name when the user opens its keys, and announce with a
+// sentence when a node goes down or comes back.
 export function cards(list, { browse, announce }) {
   const shown = new Map() // by name
 
@@ -103,7 +103,7 @@ const figures = {
   Links: linksNote,
 }
 
-// details draws what the nodes say of themselves into a table.
+// details returns a function that draws the nodes' statistics into table.
 export function details(table) {
   const names = Object.keys(figures)
   const body = el('tbody')
@@ -116,12 +116,12 @@ export function details(table) {
 
 function linksNote({ links = [], stream }) {
   const count = state => links.filter(link => link.state === state).length
-  const well = ['up', 'idle'].filter(count).map(state => `${count(state)} ${state}`).join(', ')
+  const working = ['up', 'idle'].filter(count).map(state => `${count(state)} ${state}`).join(', ')
   const down = links.filter(link => link.state === 'down').map(link => `✕ ${link.to} ${link.path}`)
-  return [`${well || 'none'} `, el('span', { class: 'bad' }, down.join(', ')), ...journalNote(stream)]
+  return [`${working || 'none'} `, el('span', { class: 'bad' }, down.join(', ')), ...journalNote(stream)]
 }
 
-// journalNote says who is a node whose journal is in a stream, and who stands by.
+// journalNote describes the active and standby processes of a node whose journal is in a stream.
 function journalNote(stream) {
   if (!stream) return []
   const standby = stream.standby?.length ? `standby: ${stream.standby.join(', ')}` : 'no standby'

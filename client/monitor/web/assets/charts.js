@@ -7,8 +7,8 @@ const LENGTH = 120_000 // milliseconds shown
 const HEIGHT = 176
 const EDGE = { left: 56, right: 8, top: 8, bottom: 24 }
 
-// charts returns what takes each status; the first of a connection gives rates
-// since the nodes' start, and is left out.
+// charts returns a function that adds a status to the charts. It skips the first status of a connection, whose rates
+// are averages since the nodes started.
 export function charts() {
   const samples = [] // {at, byNode}
   const node = byId('charts-node')
@@ -40,17 +40,17 @@ function total(byNode, name, field) {
   return nodes.length ? nodes.reduce((sum, n) => sum + n[field], 0) : null
 }
 
-// slowest is null without any request: no latency is not a latency of 0.
+// slowest returns null if there were no requests, so that the chart shows a gap instead of a latency of 0.
 const slowest = (byNode, name, field) => Math.max(0, ...chosen(byNode, name).map(n => n[field])) || null
 
-// niceTop is the first of 1, 2, 5, 10, 20 … that is not below most.
-function niceTop(most, least) {
-  const unit = 10 ** Math.floor(Math.log10(Math.max(most, least)))
-  return [1, 2, 5, 10].map(n => n * unit).find(n => n >= most * 0.999 && n >= least)
+// niceTop returns the first of 1, 2, 5, 10, 20 … that is at least peak and minTop.
+function niceTop(peak, minTop) {
+  const unit = 10 ** Math.floor(Math.log10(Math.max(peak, minTop)))
+  return [1, 2, 5, 10].map(n => n * unit).find(n => n >= peak * 0.999 && n >= minTop)
 }
 
-// lineChart draws series with names into root; least is the least top of its axis.
-function lineChart(root, names, words, least) {
+// lineChart draws the named series into root. format formats a value, and the axis reaches at least minTop.
+function lineChart(root, names, format, minTop) {
   const values = names.map(() => el('output', null, NONE))
   const legend = el('p', { class: 'legend' }, names.map((name, i) => el('span', { class: `series series-${i}` }, el('i'), `${name} `, values[i])))
   const paths = names.map((_, i) => svg('path', { class: `line-${i}` }))
@@ -65,7 +65,7 @@ function lineChart(root, names, words, least) {
     if (!samples) return
     last = { now, samples }
     const width = picture.clientWidth
-    const top = niceTop(Math.max(0, ...samples.flatMap(s => s.values)), least)
+    const top = niceTop(Math.max(0, ...samples.flatMap(s => s.values)), minTop)
     const x = at => EDGE.left + (width - EDGE.left - EDGE.right) * (1 - (now - at) / LENGTH)
     const y = v => HEIGHT - EDGE.bottom - (HEIGHT - EDGE.top - EDGE.bottom) * (v / top)
     const inside = samples.filter(s => now - s.at <= LENGTH)
@@ -77,10 +77,10 @@ function lineChart(root, names, words, least) {
       grid[i].setAttribute('d', `M${EDGE.left} ${y(v)}H${width - EDGE.right}`)
       ticks[i].setAttribute('x', EDGE.left - 8)
       ticks[i].setAttribute('y', y(v) + 4)
-      setText(ticks[i], v === 0 ? '0' : words(v).replace(/\.0\b/, ''))
+      setText(ticks[i], v === 0 ? '0' : format(v).replace(/\.0\b/, ''))
     })
     times.forEach((text, i) => text.setAttribute('x', x(now - LENGTH * (1 - i / 2))))
-    const latest = names.map((_, i) => (samples.at(-1).values[i] === null ? NONE : words(samples.at(-1).values[i])))
+    const latest = names.map((_, i) => (samples.at(-1).values[i] === null ? NONE : format(samples.at(-1).values[i])))
     latest.forEach((text, i) => setText(values[i], text))
     picture.setAttribute('aria-label', names.map((name, i) => `${name} ${latest[i]}`).join(', '))
   }
@@ -89,7 +89,7 @@ function lineChart(root, names, words, least) {
   return draw
 }
 
-// runsOf is the points between those that are missing.
+// runsOf splits points into runs at the missing ones.
 function runsOf(points) {
   const runs = [[]]
   for (const point of points) {

@@ -1,5 +1,4 @@
-// Elements. A string only ever becomes a text node or an attribute: keys and
-// values come from anybody, and none of them is markup.
+// DOM helpers. A string only ever becomes a text node or an attribute, because keys and values are untrusted.
 
 import { keyText, shortKey } from './words.js'
 
@@ -8,7 +7,7 @@ const SVG = 'http://www.w3.org/2000/svg'
 /** @type {(id: string) => any} The page determines the element's type. */
 export const byId = id => document.getElementById(id)
 
-// el makes <name class=…> with children; null, false and '' are left out.
+// el creates an element with attributes and children. It skips children that are null, false or ''.
 export function el(name, attributes, ...children) {
   return fill(document.createElement(name), attributes, children)
 }
@@ -19,7 +18,7 @@ export function button(label, act, className) {
   return element
 }
 
-// keyName is a key in running text.
+// keyName returns an element that shows a key within a sentence.
 export const keyName = key => el('bdi', { class: 'key', title: keyText(key) }, shortKey(key))
 
 export function svg(name, attributes, ...children) {
@@ -34,13 +33,12 @@ function fill(element, attributes, children) {
   return element
 }
 
-// setText leaves the document alone where nothing changed.
+// setText sets an element's text, unless it is unchanged.
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text
 }
 
-// setOptions fills a <select> with names after its fixed options, and keeps what
-// is chosen.
+// setOptions replaces the options of a <select> after the first fixed ones, and keeps the selection.
 export function setOptions(select, names, fixed = 0) {
   const have = [...select.options].slice(fixed).map(option => option.value)
   if (have.join() === names.join()) return
@@ -50,7 +48,7 @@ export function setOptions(select, names, fixed = 0) {
   if ([...select.options].some(option => option.value === chosen)) select.value = chosen
 }
 
-// arrows makes a list of buttons and links one stop of the Tab key: the arrow keys move in it.
+// arrows makes a list of buttons and links a single tab stop, which the arrow keys navigate.
 export function arrows(list) {
   const buttons = () => [...list.querySelectorAll('button, a')]
   const enter = button => {

@@ -63,8 +63,8 @@ export class Editor {
     this.#draw()
   }
 
-  // life is the expiry for api.put. A TTL that was not edited keeps its expiry time, unless that has passed.
-  get life() {
+  // expiry is the argument for api.put. A TTL that was not edited keeps its expiry time, unless that has passed.
+  get expiry() {
     const { ttl, expires } = this.#saved
     return expires > Date.now() && this.#ttl.value === ttl ? { expires } : { ttl: this.#ttl.value.trim() }
   }

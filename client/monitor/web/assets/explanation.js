@@ -1,10 +1,9 @@
-// The explanation of one key, drawn: from the key down the rules in their order, and
-// from its owner to what that answers.
+// A diagram that explains one key: the rules in their order, and each owner's answer.
 
 import { el, keyName, svg } from './dom.js'
 import { hashName, listed, look, whenWritten } from './words.js'
 
-// explanation is the elements that show what the API explains of key.
+// explanation returns the elements that show the API's explanation of key.
 export function explanation(key, { hashes, rules, owners, copies, answers, tag, tag64 }) {
   const root = el('div', { class: 'explanation' })
   const start = el('p', { class: 'explanation-key' }, el('span', { class: 'hint' }, 'key'), keyName(key))
@@ -18,11 +17,11 @@ export function explanation(key, { hashes, rules, owners, copies, answers, tag, 
 
 function sentence(key, rules, owners) {
   const first = rules.find(rule => rule.node === owners[0])
-  return el('p', { class: 'said' }, el('span', null, keyName(key), ' belongs to ', el('b', null, owners.join(', then ')),
+  return el('p', { class: 'headline' }, el('span', null, keyName(key), ' belongs to ', el('b', null, owners.join(', then ')),
     owners.length === 1 && first ? `: ${first.why}` : ''))
 }
 
-// digit is the last one of a hash, marked where it alone decides the rule.
+// digit returns the last digit of a hash, highlighted if it alone decides a rule.
 function digit(hash, hex, rules) {
   const decides = rules.some(({ rule }) => new RegExp(`^${hash} % (2|4|8|16) `).test(rule))
   return el(decides ? 'mark' : 'span', null, hex.slice(-1))
@@ -40,7 +39,7 @@ function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, statu
   const station = el('span', { class: 'station', 'aria-hidden': true }, mark)
   const box = el('div', { class: 'stop-rule' },
     el('p', null, el('b', null, rule.node), el('code', null, rule.rule)),
-    el('p', null, sum(rule, hashes), el('b', { class: rule.claims ? 'good' : 'hint' }, rule.claims ? 'yes' : 'no')),
+    el('p', null, computation(rule, hashes), el('b', { class: rule.claims ? 'good' : 'hint' }, rule.claims ? 'yes' : 'no')),
     owns || !rule.claims ? '' : el('p', { class: 'hint' }, `but ${listed(owners)} ${owners.length > 1 ? 'come' : 'comes'} first`),
     owns && !rule.claims && copies > 1 ? el('p', { class: 'hint' }, 'stores a copy anyway') : '')
   const [tone, sign] = answer.behind ? ['warn', '!'] : look(answer.status)
@@ -48,8 +47,8 @@ function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, statu
   return { owns, station, box, reply, root: el('li', { class: owns ? 'stop owner' : 'stop' }, station, box, reply) }
 }
 
-// sum is the computation that decides a rule, on this key.
-function sum(rule, hashes) {
+// computation shows the calculation that decides a rule for this key.
+function computation(rule, hashes) {
   const residue = rule.why.match(/^(\w+) % (\d+) == (\d+)$/)
   const hex = residue && hashes[residue[1]]
   if (!hex) return `${rule.why} → `
@@ -70,8 +69,7 @@ function meaning(answer, owns, owners) {
   return answer.error ?? answer.reason ?? ''
 }
 
-// draw lays the key's way over the boxes: past the rules that refuse it to each
-// owner, and on to what that answers.
+// draw overlays the key's path: past the rules that do not claim it to each owner, and on to that owner's answer.
 function draw(lines, root, start, stops) {
   const origin = root.getBoundingClientRect()
   const at = element => {

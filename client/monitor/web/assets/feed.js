@@ -1,18 +1,17 @@
-// The node's server-sent events, for as long as the page is open: when the node
-// goes away, asked for again until it is back.
+// The node's server-sent events. The connection is reopened whenever it is lost.
 
 const FIRST_WAIT = 500 // milliseconds, doubled with each failure
-const LONGEST_WAIT = 4000
-const SILENCE = 5000 // a status comes each second: after this the connection is dead
+const MAX_WAIT = 4000
+const DEAD_AFTER = 5000 // milliseconds without an event after which the connection is dead; a status arrives every second
 
-// follow calls on.status, on.line and on.lost with what comes, on.live and
-// on.dead when the connection does.
+// follow calls on.status, on.line and on.lost with each event. It calls on.live when the connection opens, and on.dead
+// when it is lost.
 export function follow(url, on) {
-  let source, heard, retry, last = '', wait = FIRST_WAIT
+  let source, lastEventAt, retry, last = '', wait = FIRST_WAIT
 
   function open() {
     clearTimeout(retry)
-    heard = performance.now()
+    lastEventAt = performance.now()
     source = new EventSource(last ? `${url}?after=${last}` : url)
     source.onopen = () => {
       wait = FIRST_WAIT
@@ -21,7 +20,7 @@ export function follow(url, on) {
     source.onerror = fail
     for (const type of ['status', 'line', 'lost']) {
       source.addEventListener(type, event => {
-        heard = performance.now()
+        lastEventAt = performance.now()
         last = event.lastEventId
         on[type](JSON.parse(event.data))
       })
@@ -33,13 +32,13 @@ export function follow(url, on) {
     on.dead()
     clearTimeout(retry)
     retry = setTimeout(open, wait)
-    wait = Math.min(LONGEST_WAIT, wait * 2)
+    wait = Math.min(MAX_WAIT, wait * 2)
   }
 
   const alive = () => source.readyState !== EventSource.CLOSED
-  setInterval(() => alive() && performance.now() - heard > SILENCE && fail(), 1000)
-  const again = () => alive() || open()
-  document.addEventListener('visibilitychange', () => document.hidden || again())
-  addEventListener('online', again)
+  setInterval(() => alive() && performance.now() - lastEventAt > DEAD_AFTER && fail(), 1000)
+  const reconnect = () => alive() || open()
+  document.addEventListener('visibilitychange', () => document.hidden || reconnect())
+  addEventListener('online', reconnect)
   open()
 }

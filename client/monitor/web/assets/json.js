@@ -1,15 +1,13 @@
-// JSON, laid out for the eye. Nothing but blanks is changed: numbers keep all
-// their digits, and keys their order.
+// JSON formatting that changes only whitespace: numbers keep all their digits, and keys their order.
 
 import { el } from './dom.js'
 
-const COLOURED = 20_000 // characters; longer text is not worth an element per token
-const LONGEST = 200_000 // characters; beyond that nobody reads it
+const MAX_COLOURED = 20_000 // characters; longer text is not worth an element per token
+const MAX_FORMATTED = 200_000 // characters; longer text is not formatted
 
-// pretty is the text with line breaks and indents, or null where it is no JSON
-// object or list.
+// pretty returns the text with line breaks and indentation, or null if it is not a JSON object or array.
 export function pretty(text) {
-  if (text.length > LONGEST || !/^\s*[[{]/.test(text) || !valid(text)) return null
+  if (text.length > MAX_FORMATTED || !/^\s*[[{]/.test(text) || !valid(text)) return null
   const tokens = text.match(/"(?:[^"\\]|\\.)*"|[[\]{}:,]|[^\s[\]{}:,"]+/g)
   let depth = 0
   const indent = by => `\n${'  '.repeat(depth += by)}`
@@ -27,7 +25,7 @@ export function pretty(text) {
 
 // coloured splits the result of pretty into text and elements that mark names, strings and literals.
 export function coloured(json) {
-  if (json.length > COLOURED) return [json]
+  if (json.length > MAX_COLOURED) return [json]
   const parts = json.split(/("(?:[^"\\]|\\.)*"|[^\s[\]{}:,"]+)/) // every second part is a token
   const kind = i => (parts[i + 1].startsWith(':') ? 'name' : parts[i].startsWith('"') ? 'string' : 'literal')
   return parts.map((part, i) => (i % 2 ? el('span', { class: `json-${kind(i)}` }, part) : part))

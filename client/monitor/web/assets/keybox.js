@@ -76,7 +76,7 @@ export class KeyBox {
     if (top < 0 || top > innerHeight / 2) byId('box-title').scrollIntoView({ block: 'start' })
   }
 
-  // check soon warns if another client has changed the open key.
+  // check schedules a check, which warns if another client has changed the open key.
   check() {
     if (this.#checking) return
     this.#checking = setTimeout(async () => {
@@ -190,11 +190,11 @@ export class KeyBox {
   }
 
   async #put(key, wanted, condition = api.unchanged(this.#known())) {
-    const [{ value, life }, sent] = [this.#editor, this.#editor.snapshot()]
+    const [{ value, expiry }, sent] = [this.#editor, this.#editor.snapshot()]
     const retry = next => () => this.#run('put', this.#put, next)
     try {
-      const result = await api.put(key, value, life, condition)
-      const { expires } = life.ttl ? await api.get(key).catch(() => null) ?? {} : life
+      const result = await api.put(key, value, expiry, condition)
+      const { expires } = expiry.ttl ? await api.get(key).catch(() => null) ?? {} : expiry
       if (wanted()) {
         this.#see({ key, found: { value, expires, version: result.version } })
         this.#editor.markSaved(sent, expires)
@@ -207,7 +207,7 @@ export class KeyBox {
         if (!condition || !uncheckable) throw theirs
         return [...failed('put', theirs), choices({ 'Put unconditionally': retry(null) })]
       }
-      const done = theirs && sameBytes(theirs.value, value) && !life.ttl && theirs.expires === (life.expires ?? 0)
+      const done = theirs && sameBytes(theirs.value, value) && !expiry.ttl && theirs.expires === (expiry.expires ?? 0)
       if (done && !this.#editor.changedSince(sent)) return this.#get(key, wanted) // as after an unknown outcome
       const acts = { [theirs ? 'Overwrite with mine' : 'Put mine anyway']: retry(api.unchanged(theirs)) }
       if (theirs) acts['Keep theirs'] = () => this.#run('get', this.#get)

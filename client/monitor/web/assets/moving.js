@@ -1,9 +1,9 @@
-// How far the nodes are with bringing keys to each other, after a change of the cluster map.
+// The progress of moving keys after a change of the cluster map.
 
 import { el, setText } from './dom.js'
 
-// moving draws into panel, which is hidden while nothing moves; announce is called with a sentence
-// when that begins and ends.
+// moving draws into panel, which is hidden while no keys move. It calls announce with a sentence when moving starts or
+// ends.
 export function moving(panel, { announce }) {
   const title = el('h3', { id: 'moving-title' }, 'Keys are moving')
   const share = el('strong')
@@ -18,7 +18,7 @@ export function moving(panel, { announce }) {
     if (!progress) return
     const { keys, total, text: words } = progress
     const part = total > 0 ? 1 - keys / total : 0
-    const percent = Math.floor(part * 100) // never all before it is all
+    const percent = Math.floor(part * 100) // never shows 100 % early
     setText(share, total > 0 ? `${percent} %` : '')
     setText(text, words)
     fill.style.setProperty('--part', part)

@@ -1,4 +1,4 @@
-// What came of a request, in plain words: elements for the outcome of the key box.
+// Elements that describe the outcome of a request in the key box.
 
 import { linkTo } from './address.js'
 import { valueURL } from './api.js'
@@ -8,7 +8,7 @@ import { drawImage, imageFormat } from './image.js'
 import { coloured, pretty } from './json.js'
 import { date, hexDump, inAll, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
 
-// What a failure means for the person before the page: a headline, and what to do.
+// The tone, headline and advice for each error code.
 const failures = {
   'owner-offline': ['bad', 'This key is offline', 'Nothing was done. The data is not lost: the key is available again when enough of its owners are back.'],
   unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. It is safe to retry.'],
@@ -24,11 +24,11 @@ const failures = {
 
 const marks = { good: '✓', calm: '∅', warn: '!', bad: '✕' }
 
-export const headline = (tone, ...text) => el('p', { class: 'said' }, el('b', { class: tone, 'aria-hidden': true }, marks[tone]), el('span', null, text))
+export const headline = (tone, ...text) => el('p', { class: 'headline' }, el('b', { class: tone, 'aria-hidden': true }, marks[tone]), el('span', null, text))
 
 const about = (...facts) => el('p', { class: 'hint facts' }, facts.filter(Boolean).map(fact => el('span', null, fact)))
 
-// choices are buttons for what can be done next: name to what it does.
+// choices returns a row of buttons. acts maps each label to its action.
 export const choices = acts => el('p', { class: 'choices' }, Object.entries(acts).map(([name, act]) => button(name, act)))
 
 export function failed(verb, err) {
@@ -42,13 +42,13 @@ export function failed(verb, err) {
 
 export function wrote(verb, key, result) {
   const nodes = listed(result.answers.filter(a => a.status === result.status).map(a => a.node))
-  const said = {
+  const sentence = {
     stored: [keyName(key), ` is stored on ${nodes}`],
     deleted: [keyName(key), ` is deleted from ${nodes}`],
     absent: ['Nothing to delete: ', keyName(key), ' does not exist'],
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
-    headline(look(result.status, verb)[0], ...said),
+    headline(look(result.status, verb)[0], ...headline),
     el('ul', { class: 'chips' }, result.answers.map(a => writeChip(a, verb)),
       result.version && el('li', { class: 'hint' }, `version ${result.version}`))]
 }
@@ -61,7 +61,7 @@ function writeChip(answer, verb) {
   return answerChip(answer, verb, answer.reason ?? answer.error)
 }
 
-// answerChip says in a few words what a node answered to op; note says more.
+// answerChip summarizes a node's answer to op, with an optional note.
 export function answerChip({ node, status, reason, error, detail }, op, note) {
   const [tone, mark] = look(status, op)
   return el('li', { class: `chip ${tone} ${status}`, title: reason ?? error ?? detail },
@@ -84,11 +84,11 @@ function origin(node, copies) {
   return copies === 1 ? ` is on ${node}` : ` was found. The cluster keeps ${inAll(copies)}`
 }
 
-// staged says what Put will do with an uploaded file. current is the value that it would replace, if any.
+// staged describes what Put will do with an uploaded file. current is the value that it would replace, if any.
 export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm', el('bdi', { class: 'key' }, legible(name)),
   ' is not stored yet. Put ', current ? 'replaces the value of ' : 'creates the key ', keyName(key))]
 
-// recorded says how complete a key's history is.
+// recorded describes how complete a key's history is.
 export const recorded = (key, { revisions, more, since, silent = [] }) => [
   headline(silent.length ? 'warn' : 'good', more && 'The last ', plural(revisions.length, 'version'), ' of ', keyName(key)),
   about(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : legible(s.error)}`)),
@@ -142,8 +142,8 @@ const describe = ({ value: bytes, version, expires }, caption) => about(
   version && whenWritten(version),
   expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)
 
-// conflict shows what the person wanted beside what somebody else made of the key
-// meanwhile: theirs is null where that is nothing. unread means that the user had not opened the key.
+// conflict shows the user's value next to the one that another client has stored meanwhile. theirs is null if the key
+// was deleted. unread means that the user had not opened the key.
 export function conflict(key, mine, theirs, acts, unread) {
   const side = (title, parts) => el('div', { role: 'group', 'aria-label': title }, el('h3', null, title), parts)
   return [

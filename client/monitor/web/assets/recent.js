@@ -102,7 +102,7 @@ export class RecentChanges {
   }
 }
 
-// coverage says how complete a list is.
+// coverage describes how complete a list is.
 function coverage({ changes, more, since, silent = [], truncated = [] }) {
   const warning = text => el('p', { class: 'warn' }, legible(text))
   return [

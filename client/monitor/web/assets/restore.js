@@ -162,7 +162,7 @@ function previewed(preview) {
   const empty = !id && !skipped.length && !incomplete
   const nothing = incomplete ? 'Nothing can be restored right now.' : 'There is nothing to restore.'
   return [
-    el('p', { class: 'said' }, id ? `This will ${listed(planned)}.` : nothing),
+    el('p', { class: 'headline' }, id ? `This will ${listed(planned)}.` : nothing),
     skipped.length && el('p', { class: 'hint' }, `Left alone: ${listed(skipped)}.`),
     empty && el('p', { class: 'hint' }, 'No such keys existed at that time, and none exist now.'),
     incomplete && el('p', { class: 'notice' }, `Some keys cannot be restored: ${legible(incomplete)}`),

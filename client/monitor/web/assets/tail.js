@@ -1,4 +1,4 @@
-// The live tail: lines as they come, newest first, no more than are of use.
+// The live tail: the most recent lines, newest first.
 
 import { arrows, byId, el, setOptions, setText } from './dom.js'
 import { answerChip } from './outcome.js'
@@ -7,12 +7,12 @@ import { bytes, keyOf, keyText, legible, micros, number, plural, stamp } from '.
 const KEPT = 2000 // lines remembered, for a filter that is set later
 const SHOWN = 300
 const DRAWN_EVERY = 200 // milliseconds
-const AT_ONCE = 25 // lines drawn then
+const MAX_PER_DRAW = 25 // lines drawn per update
 
 const kinds = ['put', 'get', 'delete', 'update', 'keys', 'up', 'down', 'drain', 'expire', 'merge', 'corrupt', 'repair', 'map', 'map-mismatch']
 
-// tail returns what takes a line, the names of the nodes, and why there are no
-// lines; show is called with a key that was chosen.
+// tail creates the live tail, and calls show with a key that the user chose. It returns these functions: add takes a
+// line, nodes takes the node names, and without takes the reason why there are no lines.
 export function tail({ show, announce }) {
   const list = byId('tail')
   const filter = { text: byId('tail-text'), op: byId('tail-op'), node: byId('tail-node') }
@@ -25,7 +25,7 @@ export function tail({ show, announce }) {
   const held = () => paused() || list.contains(document.activeElement)
   const matches = entry => matching(entry, filter.text.value.toLowerCase(), filter.op.value, filter.node.value)
 
-  // Listings, as this page makes one after each change, show only where they are asked for.
+  // Listings are shown only if the filter selects them, because the web UI itself makes one after each change.
   function add(line) {
     if (line.op === 'keys' && filter.op.value !== 'keys') return
     const entry = { line, key: keyOf(line) }
@@ -49,13 +49,13 @@ export function tail({ show, announce }) {
     }, DRAWN_EVERY)
   }
 
-  function flush(most = AT_ONCE) {
-    draw(fresh.filter(matches), most)
+  function flush(limit = MAX_PER_DRAW) {
+    draw(fresh.filter(matches), limit)
     fresh = []
   }
 
-  function draw(fitting, most) {
-    const drawn = fitting.slice(-most)
+  function draw(fitting, limit) {
+    const drawn = fitting.slice(-limit)
     const more = fitting.length - drawn.length
     if (more) drawn.unshift({ line: { time: drawn[0].line.time, detail: `${plural(more, 'line')} skipped: use a filter to find them` } })
     list.prepend(...drawn.map(row).reverse())

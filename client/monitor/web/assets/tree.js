@@ -55,7 +55,7 @@ export class Level {
     }
   }
 
-  // close discards responses that are still on their way.
+  // close discards responses that are still in flight.
   close() {
     for (const level of this.levels()) level.#closed = true
   }

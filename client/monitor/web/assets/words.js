@@ -1,4 +1,4 @@
-// Numbers, times, keys and rules in words that people read.
+// Formatting of numbers, times, keys and rules for display.
 
 const group = new Intl.NumberFormat('en-GB')
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' })
@@ -37,14 +37,15 @@ export function span(ms) {
   return first < 0 ? '0 s' : parts.slice(first, first + 2).map(([n, unit]) => `${n} ${unit}`).join(' ')
 }
 
-// duration is a time to live as the box and the API write it, 1h2m3s.
+// duration formats a TTL as the key box and the API accept it, such as 1h2m3s.
 export function duration(ms) {
   const s = Math.max(1, Math.round(ms / 1000))
   const parts = [[Math.floor(s / 86400), 'd'], [Math.floor(s / 3600) % 24, 'h'], [Math.floor(s / 60) % 60, 'm'], [s % 60, 's']]
   return parts.filter(([n]) => n).map(part => part.join('')).join('')
 }
 
-// whenWritten says when a version was made: a UUIDv7 begins with it. Versions stay ahead after a clock was ahead.
+// whenWritten formats the time at the start of a version, which is a UUIDv7. After a clock was ahead, versions stay
+// ahead.
 export function whenWritten(version) {
   const at = parseInt(version.replace('-', '').slice(0, 12), 16)
   return at > Date.now() + 60_000 ? 'write time unknown: a clock was ahead' : `written ${date(at)}`
@@ -73,7 +74,7 @@ function residueInWords(name, modulus, from, to) {
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-// asText is the text that bytes are, or null.
+// asText decodes bytes as UTF-8, or returns null if they are invalid.
 export function asText(bytes) {
   try {
     return utf8.decode(bytes)
@@ -95,20 +96,20 @@ export const toBase64 = bytes => btoa(String.fromCharCode(...bytes))
 export const toBytes = text => new TextEncoder().encode(text)
 export const toHex = (bytes, between = '') => Array.from(bytes, b => b.toString(16).padStart(2, '0')).join(between)
 
-// fromHex reads hexadecimal digits, with or without spaces; null when they are none.
+// fromHex parses hexadecimal digits, with or without spaces. It returns null if they are invalid.
 export function fromHex(text) {
   const digits = text.replace(/\s|^0x/g, '')
   if (!/^([0-9a-f]{2})+$/i.test(digits)) return null
   return Uint8Array.from(digits.match(/../g), pair => parseInt(pair, 16))
 }
 
-// keyOf is the key of what the API answers: key64 stands for key where it is no text.
+// keyOf returns the key of an API object, which has key64 instead of key if the key is not text.
 export function keyOf({ key, key64 }) {
   if (key64 !== undefined) return fromBase64(key64)
   return key === undefined ? null : toBytes(key)
 }
 
-// legible shows what would not show, or would turn the text around, as an escape.
+// legible escapes control characters and characters that change the text direction.
 export function legible(text) {
   return text.replace(/[\p{Cc}\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, c =>
     ({ '\n': '\\n', '\t': '\\t', '\r': '\\r' })[c] ?? `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`)
@@ -119,30 +120,28 @@ export function keyText(bytes) {
   return text === null ? `0x${toHex(bytes)}` : legible(text)
 }
 
-// shortKey is a key's text, cut in its middle where it would fill the page.
-export function shortKey(bytes, most = 160) {
-  const signs = [...keyText(bytes)]
-  return signs.length > most ? `${signs.slice(0, most - 40).join('')} … ${signs.slice(-20).join('')}` : signs.join('')
+// shortKey returns a key's text, with its middle cut out if it is too long.
+export function shortKey(bytes, limit = 160) {
+  const chars = [...keyText(bytes)]
+  return chars.length > limit ? `${chars.slice(0, limit - 40).join('')} … ${chars.slice(-20).join('')}` : chars.join('')
 }
 
-// hexDump is bytes as hexdump -C shows them, the first of them.
-export function hexDump(bytes, most = 256) {
+// hexDump formats the first limit bytes as hexdump -C does.
+export function hexDump(bytes, limit = 256) {
   const lines = []
-  for (let at = 0; at < Math.min(bytes.length, most); at += 16) {
-    const row = bytes.subarray(at, Math.min(at + 16, most))
+  for (let at = 0; at < Math.min(bytes.length, limit); at += 16) {
+    const row = bytes.subarray(at, Math.min(at + 16, limit))
     const text = String.fromCharCode(...row).replace(/[^ -~]/g, '.')
     lines.push(`${at.toString(16).padStart(4, '0')}  ${toHex(row, ' ').padEnd(47)}  ${text}`)
   }
   return lines.join('\n')
 }
 
-// What a status means for the eye: a class, and a mark for those who do not see
-// colours.
+// The CSS class of each status, and a mark for users who cannot distinguish colours.
 const looks = {
   stored: ['good', '✓'], found: ['good', '✓'], listed: ['good', '✓'],
   'not-stored': ['calm', '–'], left: ['calm', '…'], absent: ['calm', '∅'], deleted: ['calm', '∅'], unchanged: ['calm', '='], superseded: ['warn', '!'], busy: ['warn', '!'],
 }
-// inWords is a status where it is read: an owner that has left a write to another one
-// gets its copy from that.
+// inWords returns the label of a status. An owner that has left a write to another owner gets its copy later.
 export const inWords = status => (status === 'left' ? 'later' : status)
 export const look = (status, op) => looks[op === 'delete' && status === 'deleted' ? 'stored' : status] ?? ['bad', '✕']
