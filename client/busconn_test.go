@@ -43,7 +43,7 @@ func TestClient_AddressedShareMessages(t *testing.T) {
 		wg.Go(func() {
 			for range each {
 				if got, err := cl.Get(t.Context(), []byte("shared")); err != nil || string(got.Value) != "v" {
-					t.Errorf("caller %d: %q, %v", i, got.Value, err)
+					t.Errorf("caller %d: %q, %v; want v", i, got.Value, err)
 					return
 				}
 			}
@@ -51,7 +51,7 @@ func TestClient_AddressedShareMessages(t *testing.T) {
 	}
 	wg.Wait()
 	if n := messages.Load(); n > callers*each/2 {
-		t.Errorf("%d requests took %d messages", callers*each, n)
+		t.Errorf("%d requests took %d messages, want at most half as many", callers*each, n)
 	}
 	if _, err := cl.Get(t.Context(), fmt.Append(nil, "absent")); err == nil {
 		t.Error("get of an absent key succeeded")
@@ -75,7 +75,7 @@ func TestClient_SharedGetsOfLongValues(t *testing.T) {
 	for range 2 {
 		for _, got := range cl.GetMany(t.Context(), keys) {
 			if got.Err != nil || string(got.Value) != value {
-				t.Errorf("get %s: %d bytes, %v", got.Key, len(got.Value), got.Err)
+				t.Errorf("get %s: %d bytes, %v; want the whole value", got.Key, len(got.Value), got.Err)
 			}
 		}
 	}
@@ -93,7 +93,8 @@ type steadyBus struct {
 }
 
 // onSteadyBus runs check with a client on a steadyBus that has already discovered the nodes.
-func onSteadyBus(t *testing.T, clusterMap events.Cluster, o client.Options, check func(*testing.T, *steadyBus, *client.Client)) {
+func onSteadyBus(t *testing.T, clusterMap events.Cluster, o client.Options,
+	check func(*testing.T, *steadyBus, *client.Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		bus := &steadyBus{inProcess: &inProcess{Cluster: nodetest.NewCluster(t, clusterMap)}, maxMessage: 1 << 20}
@@ -118,7 +119,8 @@ func (d *steadyBus) Ask(ctx context.Context, to string, m client.Message, take f
 			return take(append([]byte(`{"outcomes":true,`), reply[1:]...))
 		})
 	}
-	for back := time.Now().Add(d.outage); time.Now().Before(back); time.Sleep(20 * time.Millisecond) { // of virtual time
+	// Of virtual time.
+	for back := time.Now().Add(d.outage); time.Now().Before(back); time.Sleep(20 * time.Millisecond) {
 		m.Text()
 		m.Unsent()
 	}
@@ -191,12 +193,12 @@ func TestClient_UnresponsiveOwnerDelaysNoOther(t *testing.T) {
 		defer wait.Wait()
 		wait.Go(func() {
 			if _, err := cl.Put(t.Context(), []byte("m"), nil); !errors.Is(err, events.ErrUnknown) {
-				t.Errorf("put m: %v", err)
+				t.Errorf("put m: %v, want unknown", err)
 			}
 		})
 		begun := time.Now()
 		if putBehind(t, cl, 20); time.Since(begun) > 40*time.Millisecond {
-			t.Errorf("the other keys took %v", time.Since(begun))
+			t.Errorf("the other keys took %v, want at most 40ms", time.Since(begun))
 		}
 	})
 }
@@ -212,7 +214,7 @@ func TestClient_CancelledBeforeItIsSent(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
 			if _, err := cl.Put(ctx, []byte("late"), nil); !errors.Is(err, events.ErrUnreachable) {
-				t.Errorf("within %v: %v", within, err)
+				t.Errorf("within %v: %v, want unreachable", within, err)
 			}
 			wait.Wait()
 			time.Sleep(time.Second) // of virtual time

@@ -119,7 +119,7 @@ func TestTCP_CancelledBeforeRequest(t *testing.T) {
 		t.Errorf("got %+v, %v; want not-found", got, err)
 	}
 	if _, err := client.ConnectTCP(ctx, c.peers["mac"], client.Options{}); !errors.Is(err, context.Canceled) {
-		t.Errorf("ConnectTCP: %v", err)
+		t.Errorf("ConnectTCP: %v, want context.Canceled", err)
 	}
 }
 
@@ -145,8 +145,9 @@ func TestClient_CancelledDuringRequest(t *testing.T) {
 		failures := 0
 		checkCancelled := func(call string, err error) {
 			t.Helper()
-			if failures++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) || errors.Is(err, events.ErrOwnerOffline) {
-				t.Errorf("%s: %v", call, err)
+			if failures++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) ||
+				errors.Is(err, events.ErrOwnerOffline) {
+				t.Errorf("%s: %v, want the cancellation and its cause", call, err)
 			}
 			if errors.Is(err, events.ErrUnknown) != (call == "put" || call == "delete") {
 				t.Errorf("%s: %v; want unknown for writes only", call, err)

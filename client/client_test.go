@@ -43,13 +43,13 @@ func TestClient_PutGetDelete(t *testing.T) {
 			t.Fatalf("get %.20q: %d bytes, %v", name, len(got.Value), err)
 		}
 		if deleted, err := cl.Delete(ctx, []byte(name)); err != nil || deleted.Status != events.StatusDeleted {
-			t.Fatalf("delete %.20q: %s, %v", name, deleted.Status, err)
+			t.Fatalf("delete %.20q: %s, %v; want deleted", name, deleted.Status, err)
 		}
 		if _, err := cl.Get(ctx, []byte(name)); !errors.Is(err, events.ErrNotFound) {
-			t.Fatalf("get of the deleted %.20q: %v", name, err)
+			t.Fatalf("get of the deleted %.20q: %v, want not-found", name, err)
 		}
 		if again, err := cl.Delete(ctx, []byte(name)); err != nil || again.Status != events.StatusAbsent {
-			t.Fatalf("second delete of %.20q: %s, %v", name, again.Status, err)
+			t.Fatalf("second delete of %.20q: %s, %v; want absent", name, again.Status, err)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func TestClient_RefusesBadInputAndLosesNothing(t *testing.T) {
 	}
 	c.put(cl, "k", "still works")
 	if got := c.get(cl, "k"); got != "still works" {
-		t.Errorf("k is %q", got)
+		t.Errorf("k is %q, want still works", got)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestClient_AllAnswersButOne(t *testing.T) {
 				t.Errorf("it took %v, want %v, %v", took, want, err)
 			}
 			if last := r.Answers()[2]; last.Node != "android" || last.Status != events.StatusSilent {
-				t.Errorf("the dead node: %v", last)
+				t.Errorf("the dead node: %v, want android, silent", last)
 			}
 		}
 		put(2 * time.Second)
@@ -249,7 +249,7 @@ func TestClient_NodesWithDifferentClocks(t *testing.T) {
 			key := c.keyOf(owner, 1)
 			c.put(cl, key, owner)
 			if got := c.get(cl, key); got != owner {
-				t.Errorf("%s has %q", key, got)
+				t.Errorf("%s has %q, want the owner's name", key, got)
 			}
 		}
 	}
@@ -289,7 +289,7 @@ func TestClient_ContextIsHonoured(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if _, err := cl.Get(ctx, []byte("k")); !errors.Is(err, events.ErrUnreachable) {
-				t.Errorf("get: %v", err)
+				t.Errorf("get: %v, want unreachable", err)
 			}
 		})
 	}
@@ -327,7 +327,7 @@ func TestClient_TTL(t *testing.T) {
 	cl := c.client(func(o *client.Options) { o.Now = c.now })
 	c.put(cl, "k", "x", client.TTL(time.Hour))
 	if got := c.get(cl, "k"); got != "x" {
-		t.Errorf("k is %q", got)
+		t.Errorf("k is %q, want x", got)
 	}
 	c.later.Store(int64(2 * time.Hour))
 	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrNotFound) {
@@ -364,7 +364,7 @@ func TestClient_LatePutIsNotDelivered(t *testing.T) {
 	}
 	// The client's next request shows that its connection is back.
 	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("get without a node: %v", err)
+		t.Errorf("get without a node: %v, want unreachable", err)
 	}
 	for len(received) > 0 {
 		if subject := <-received; subject != "dht.info" {
@@ -416,7 +416,7 @@ func TestClient_NewRules(t *testing.T) {
 		if i%2 == 0 {
 			c.put(cl, key, "new")
 			if got := c.get(cl, key); got != "new" {
-				t.Fatalf("%s is %q after a put", key, got)
+				t.Fatalf("%s is %q after a put, want new", key, got)
 			}
 			continue
 		}
@@ -434,7 +434,7 @@ func TestClient_NewRules(t *testing.T) {
 		}
 		seen[string(item.Key)]++
 		if string(item.Value) != "new" {
-			t.Errorf("the dump has %s = %q", item.Key, item.Value)
+			t.Errorf("the dump has %s = %q, want new", item.Key, item.Value)
 		}
 	}
 	if len(seen) != keys/2 {
@@ -493,7 +493,7 @@ func TestClient_RulesThereAndBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if dumped++; string(item.Value) != "second" {
-			t.Errorf("the dump has %s = %q", item.Key, item.Value)
+			t.Errorf("the dump has %s = %q, want second", item.Key, item.Value)
 		}
 	}
 	if dumped != keys/2 {
@@ -520,7 +520,7 @@ func TestClient_AdoptsANewMap(t *testing.T) {
 	}
 	c.awaitReady(cl)
 	if got := c.get(cl, "k"); got != "x" {
-		t.Errorf("k is %q", got)
+		t.Errorf("k is %q, want x", got)
 	}
 	c.put(cl, "k", "y")
 	if m, err := cl.Map(t.Context()); err != nil || m.Epoch() != 2 {
@@ -557,7 +557,7 @@ func TestClient_EveryMatch(t *testing.T) {
 			twice++
 		}
 		if got := c.get(cl, key); got != "v" {
-			t.Fatalf("%s is %q", key, got)
+			t.Fatalf("%s is %q, want v", key, got)
 		}
 	}
 	if twice == 0 {
@@ -572,7 +572,7 @@ func TestClient_EveryMatch(t *testing.T) {
 	}
 	for key, times := range dumped {
 		if times != 1 {
-			t.Errorf("%s is dumped %d times", key, times)
+			t.Errorf("%s is dumped %d times, want once", key, times)
 		}
 	}
 	if len(dumped) != 60 {
@@ -592,7 +592,7 @@ func TestClient_Scatter(t *testing.T) {
 	var mu sync.Mutex
 	s, err := cl.Scatter(t.Context(), 100, func() { mu.Lock(); defer mu.Unlock(); steps++ })
 	if err != nil || s.Stored != 100 || s.Missing != 0 || s.Duplicates != 0 || steps != 100 {
-		t.Fatalf("%+v, %v, %d steps", s, err, steps)
+		t.Fatalf("%+v, %v, %d steps; want 100 stored", s, err, steps)
 	}
 	// The nodes' listings agree: each key is stored once, on its owner.
 	clusterMap, err := cl.Map(t.Context())
@@ -637,7 +637,7 @@ func TestClient_LoadAndDumpKeepEverything(t *testing.T) {
 	}
 	in.WriteString(`{"key64":"//8=","value64":"AAE="}`)
 	if n, err := cl.Load(t.Context(), client.ReadItems(&in), func() {}); err != nil || n != 3001 {
-		t.Fatalf("loaded %d, %v", n, err)
+		t.Fatalf("loaded %d, %v; want 3001", n, err)
 	}
 	dumped := map[string]string{}
 	for item, err := range cl.Dump(t.Context(), "", nil) {
@@ -650,7 +650,7 @@ func TestClient_LoadAndDumpKeepEverything(t *testing.T) {
 		dumped[string(item.Key)] = string(item.Value)
 	}
 	if len(dumped) != 3001 || dumped["user/2999"] != "v2999" || dumped["\xff\xff"] != "\x00\x01" {
-		t.Errorf("%d keys are dumped", len(dumped))
+		t.Errorf("%d keys are dumped, want 3001", len(dumped))
 	}
 	prefixed := 0
 	for _, err := range cl.Keys(t.Context(), "linux", []byte("user/1")) {
@@ -666,7 +666,7 @@ func TestClient_LoadAndDumpKeepEverything(t *testing.T) {
 
 func TestClient_Unreachable(t *testing.T) {
 	if _, err := client.Connect(client.Options{Servers: []string{"nats://127.0.0.1:1"}}); !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("no server: %v", err)
+		t.Errorf("no server: %v, want unreachable", err)
 	}
 	cl, err := client.Connect(client.Options{Servers: []string{standalone(t).URL()}, Timeout: 100 * time.Millisecond})
 	if err != nil {
@@ -674,7 +674,7 @@ func TestClient_Unreachable(t *testing.T) {
 	}
 	defer cl.Close()
 	if _, err := cl.Get(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("a server without nodes: %v", err)
+		t.Errorf("a server without nodes: %v, want unreachable", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -693,10 +693,10 @@ func TestNode_DuplicateNameIsRefused(t *testing.T) {
 	key := c.keyOf("linux", 1)
 	c.put(cl, key, "x")
 	if err := c.tryStart("linux", "linux-again"); !errors.Is(err, events.ErrNameTaken) || !strings.Contains(err.Error(), `"linux"`) {
-		t.Errorf("a second linux: %v", err)
+		t.Errorf("a second linux: %v, want name-taken", err)
 	}
 	if got := c.get(cl, key); got != "x" {
-		t.Errorf("afterwards %s is %q", key, got)
+		t.Errorf("afterwards %s is %q, want x", key, got)
 	}
 }
 
@@ -710,6 +710,6 @@ func TestNode_AnotherMapAtTheSameEpochIsRefused(t *testing.T) {
 	c.clusterMap.Nodes[1].Rule = "sha1 % 4 == 0"
 	err := c.tryStart("mac", "mac-elsewhere")
 	if !errors.Is(err, events.ErrStaleMap) || !strings.Contains(err.Error(), "dht apply") {
-		t.Errorf("another map: %v", err)
+		t.Errorf("another map: %v, want stale-map and advice to run dht apply", err)
 	}
 }

@@ -216,7 +216,8 @@ func (c *cluster) kill(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	isConnected := func(cl *client.Client) bool { return "nats://"+cl.ServerAddr() == server || cl.HasTCPTo(name) }
-	c.until(func() bool { return !slices.ContainsFunc(c.clients, isConnected) }, "a client stays with the server of "+name)
+	c.until(func() bool { return !slices.ContainsFunc(c.clients, isConnected) },
+		"a client stays with the server of "+name)
 }
 
 // close is kill without that wait.

@@ -69,17 +69,17 @@ func checkConditions(t *testing.T, cl *client.Client) {
 func checkAdd(t *testing.T, cl *client.Client) {
 	key := []byte("number")
 	if sum, r, err := cl.Add(t.Context(), key, 5); sum != 5 || err != nil || r.Version.IsZero() {
-		t.Errorf("5 added to nothing is %d, %v: %+v", sum, err, r)
+		t.Errorf("5 added to nothing is %d, %v: %+v; want 5", sum, err, r)
 	}
 	if sum, _, err := cl.Add(t.Context(), key, -7, client.IfPresent()); sum != -2 || err != nil {
-		t.Errorf("5 - 7 is %d, %v", sum, err)
+		t.Errorf("5 - 7 is %d, %v; want -2", sum, err)
 	}
 	_, r, err := cl.Add(t.Context(), key, 1, client.IfAbsent())
 	if !errors.Is(err, events.ErrRefused) || r.Status != events.StatusUnchanged {
 		t.Errorf("Add with IfAbsent on an existing key: %v, %+v", err, r)
 	}
 	if _, _, err := cl.Add(t.Context(), key, math.MinInt64); !errors.Is(err, events.ErrNotNumber) {
-		t.Errorf("an overflow is %v", err)
+		t.Errorf("an overflow is %v, want not-number", err)
 	}
 	if _, err := cl.Put(t.Context(), key, []byte("many")); err != nil {
 		t.Fatal(err)
@@ -117,7 +117,8 @@ func TestClient_ConditionsAreAtomic(t *testing.T) {
 	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) { checkOneWinner(t, newCluster(t, example(1, copies))) })
+		t.Run(fmt.Sprint("copies = ", copies),
+			func(t *testing.T) { checkOneWinner(t, newCluster(t, example(1, copies))) })
 	}
 }
 
@@ -146,7 +147,7 @@ func checkOneWinner(t *testing.T, c *cluster) {
 		}
 		wait.Wait()
 		if won.Load() != 1 {
-			t.Fatalf("round %d has %d winners", round, won.Load())
+			t.Fatalf("round %d has %d winners, want 1", round, won.Load())
 		}
 		r = <-winner
 	}
@@ -198,7 +199,7 @@ func TestClient_ConditionsAtEveryMatch(t *testing.T) {
 	cl := c.client()
 	c.awaitReady(cl)
 	if r, err := cl.Put(t.Context(), []byte("key"), nil, client.IfAbsent()); !errors.Is(err, events.ErrRefused) || r.Status != events.StatusError {
-		t.Errorf("%v, %+v", err, r)
+		t.Errorf("got %v, %+v; want refused", err, r)
 	}
 	if _, err := cl.Get(t.Context(), []byte("key")); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get after the refused put: %v, want not-found", err)

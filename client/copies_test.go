@@ -24,7 +24,7 @@ func TestScatter_Copies(t *testing.T) {
 		c.awaitReady(cl)
 		s, err := cl.Scatter(t.Context(), 100, func() {})
 		if err != nil || s.Stored != 100 || s.Missing+s.Duplicates+s.Repair != 0 || totalCopies(s) != each {
-			t.Errorf("%d copies: %+v, %v", copies, s, err)
+			t.Errorf("%d copies: %+v, %v; want 100 keys on all their owners", copies, s, err)
 		}
 		clusterMap, err := cl.Map(t.Context())
 		if err != nil {
@@ -38,7 +38,7 @@ func TestScatter_Copies(t *testing.T) {
 			listed++
 		}
 		if listed != each {
-			t.Errorf("%d copies: the nodes list %d", copies, listed)
+			t.Errorf("%d copies: the nodes list %d, want every copy", copies, listed)
 		}
 		c.stop()
 	}
@@ -68,11 +68,11 @@ func TestScatter_NodeGoesDownHalfWay(t *testing.T) {
 		}
 	})
 	if err != nil || s.Stored != 100 || s.Missing != 0 || s.Repair == 0 || totalCopies(s)+s.Repair != 300 {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("got %+v, %v; want 100 stored, with some copies to repair", s, err)
 	}
 	for range 2 {
 		if found, err := cl.ReadBack(t.Context(), s.Names, func() {}); err != nil || found != 100 {
-			t.Errorf("%d keys read back, %v", found, err)
+			t.Errorf("%d keys read back, %v; want 100", found, err)
 		}
 		if c.up["android"] == nil {
 			c.start("android")
@@ -98,7 +98,7 @@ func TestCopies_Survive(t *testing.T) {
 			c.awaitReady(cl)
 			s, err := cl.Scatter(t.Context(), 100, func() {})
 			if err != nil || s.Stored != 100 {
-				t.Fatalf("scattered %+v, %v", s, err)
+				t.Fatalf("scattered %+v, %v; want 100 stored", s, err)
 			}
 			readable := func() bool {
 				return !slices.ContainsFunc(s.Names, func(key []byte) bool {
@@ -179,7 +179,7 @@ func whileMacIsFilled(c *cluster, clusterMap events.Cluster, connect func() *cli
 		if owners := m.Names(m.Owners([]byte(key), nil)); owners[0] == "mac" && !slices.Contains(owners, "pi") {
 			c.put(cl, key, "v")
 			if got := c.get(cl, key); got != "v" {
-				c.t.Errorf("get of %s: %q", key, got)
+				c.t.Errorf("get of %s: %q, want v", key, got)
 			}
 			put++
 		}
@@ -227,7 +227,8 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 		}
 		// An owner that was not waited for may be between its two counters.
 		c.until(func() bool { got := reads() - before; return keys <= got && got <= keys+resent },
-			fmt.Sprintf("with %q down the nodes do not count %d gets, and at most %d for late ones", down, keys, resent))
+			fmt.Sprintf("with %q down the nodes do not count %d gets, and at most %d for late ones", down, keys,
+				resent))
 	}
 }
 
@@ -241,12 +242,12 @@ func TestCopies_Raised(t *testing.T) {
 	cl := c.client()
 	s, err := cl.Scatter(t.Context(), 100, func() {})
 	if err != nil || s.Stored != 100 {
-		t.Fatalf("scattered %+v, %v", s, err)
+		t.Fatalf("scattered %+v, %v; want 100 stored", s, err)
 	}
 	c.restart(example(2, 3))
 	cl = c.client()
 	if found, err := cl.ReadBack(t.Context(), s.Names, func() {}); err != nil || found != 100 {
-		t.Errorf("%d keys read back, %v", found, err)
+		t.Errorf("%d keys read back, %v; want 100", found, err)
 	}
 	c.until(func() bool {
 		for _, n := range c.up {

@@ -60,7 +60,7 @@ func putKeys(t *testing.T, cl *client.Client, prefix string, n int) (keys [][]by
 func TestClient_DeleteMany(t *testing.T) {
 	eachRoute(t, func(t *testing.T, c *cluster, cl *client.Client) {
 		if results := cl.DeleteMany(t.Context(), nil); len(results) != 0 {
-			t.Errorf("no keys: %v", results)
+			t.Errorf("no keys: %v, want no results", results)
 		}
 		c.put(cl, "kept", "value")
 		present := putKeys(t, cl, "present-", 30)
@@ -88,7 +88,7 @@ func TestClient_DeleteMany(t *testing.T) {
 		}
 		for _, each := range cl.DeleteMany(t.Context(), present) {
 			if each.Status != events.StatusAbsent || each.Err != nil {
-				t.Errorf("delete %s again: %s, %v", each.Key, each.Status, each.Err)
+				t.Errorf("delete %s again: %s, %v; want absent", each.Key, each.Status, each.Err)
 			}
 		}
 		if got := c.get(cl, "kept"); got != "value" {
@@ -104,13 +104,13 @@ func TestClient_DeleteManyIfVersion(t *testing.T) {
 		c.put(cl, "b", "2")
 		results := cl.DeleteMany(t.Context(), [][]byte{[]byte("a"), []byte("b")}, client.IfVersion(version))
 		if a := results[0]; a.Status != events.StatusDeleted || a.Err != nil {
-			t.Errorf("a, which has the version: %s, %v", a.Status, a.Err)
+			t.Errorf("a, which has the version: %s, %v; want deleted", a.Status, a.Err)
 		}
 		if b := results[1]; b.Status != events.StatusUnchanged || !errors.Is(b.Err, events.ErrRefused) {
-			t.Errorf("b, which has another: %s, %v", b.Status, b.Err)
+			t.Errorf("b, which has another: %s, %v; want unchanged", b.Status, b.Err)
 		}
 		if got := c.get(cl, "b"); got != "2" {
-			t.Errorf("b is %q", got)
+			t.Errorf("b is %q, want 2", got)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestClient_DeleteManyBatches(t *testing.T) {
 	keys := putKeys(t, cl, "key-", events.MaxEntries+10)
 	for i, each := range cl.DeleteMany(t.Context(), keys) {
 		if !slices.Equal(each.Key, keys[i]) || each.Status != events.StatusDeleted || each.Err != nil {
-			t.Fatalf("delete %s: %s is %s, %v", keys[i], each.Key, each.Status, each.Err)
+			t.Fatalf("delete %s: %s is %s, %v; want deleted", keys[i], each.Key, each.Status, each.Err)
 		}
 	}
 	for key, err := range cl.List(t.Context(), nil) {

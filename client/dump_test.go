@@ -23,7 +23,8 @@ func TestClient_DumpOfCopies(t *testing.T) {
 	for i := range 1200 { // more than a page
 		want[fmt.Sprint("key-", i)] = fmt.Sprint("value ", i)
 	}
-	for batch := range slices.Chunk(slices.Sorted(maps.Keys(want)), 50) { // a single load could time out on a very busy machine
+	// A single load could time out on a very busy machine.
+	for batch := range slices.Chunk(slices.Sorted(maps.Keys(want)), 50) {
 		items := func(yield func(client.Item, error) bool) {
 			for _, key := range batch {
 				if !yield(client.Item{Key: []byte(key), Value: []byte(want[key])}, nil) {
@@ -58,7 +59,7 @@ func TestClient_DumpOfCopies(t *testing.T) {
 		}
 		return failed
 	}
-	if err := dump("nobody"); err != nil {
+	if err := dump("no node"); err != nil {
 		t.Error(err)
 	}
 	c.kill("linux")
@@ -67,6 +68,6 @@ func TestClient_DumpOfCopies(t *testing.T) {
 	}
 	c.kill("mac")
 	if err := dump("linux and mac"); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("without a majority: %v", err)
+		t.Errorf("without a majority: %v, want owner-offline", err)
 	}
 }

@@ -130,7 +130,7 @@ func oneInfoDoesNotDecide(t *testing.T) {
 		cl := newClient(t, p, client.Options{})
 		put, err := cl.Put(t.Context(), []byte("a1"), []byte("v"))
 		if off := time.Since(put.Version.Time()); err != nil || put.Node != "android" || off.Abs() > 500*time.Millisecond {
-			t.Errorf("%s: put: %+v, %v off, %v", name, put, off, err)
+			t.Errorf("%s: put: %+v, %v off, %v; want stored on android", name, put, off, err)
 		}
 		if m, err := cl.Map(t.Context()); err != nil || m.ID() != p.Map.ID() {
 			t.Errorf("%s: the client uses map %v, %v; want the real map", name, m, err)
@@ -167,7 +167,7 @@ func TestClient_RecoversFromAForgedMap(t *testing.T) {
 			p.forge = nil
 			_, _ = cl.Put(t.Context(), []byte("a1"), []byte("v"))
 			if put, err := cl.Put(t.Context(), []byte("a1"), []byte("v")); err != nil || put.Node != "android" {
-				t.Errorf("the second put afterwards: %+v, %v", put, err)
+				t.Errorf("the second put afterwards: %+v, %v; want stored on android", put, err)
 			}
 		})
 	}
@@ -194,7 +194,7 @@ func oneNodeHasTheOldMap(t *testing.T) {
 		shortTimeout := client.Options{Timeout: 500 * time.Millisecond} // the node never adopts the new map
 		old := newClient(t, all, shortTimeout)                          // it has the old map
 		if m, err := old.Map(t.Context()); err != nil || m.Epoch() != 1 {
-			t.Fatalf("%v, %v", m, err)
+			t.Fatalf("got %v, %v; want epoch 1", m, err)
 		}
 		all.other, all.silent = mixed.other, ""
 		for name, cl := range map[string]*client.Client{"new": newClient(t, mixed, shortTimeout), "old": old} {
@@ -209,12 +209,14 @@ func oneNodeHasTheOldMap(t *testing.T) {
 					case errors.Is(err, events.ErrStaleMap):
 						stale.Add(1)
 					default:
-						t.Errorf("%s has the old map: the %s client got %q, %v; want the value or stale-map", laggard, name, got.Value, err)
+						t.Errorf("%s has the old map: the %s client got %q, %v; want the value or stale-map",
+							laggard, name, got.Value, err)
 					}
 				})
 			}
 			if wait.Wait(); found.Load() == 0 || stale.Load() == 0 {
-				t.Errorf("%s has the old map: the %s client got %d values and %d stale-map errors, want some of each", laggard, name, found.Load(), stale.Load())
+				t.Errorf("%s has the old map: the %s client got %d values and %d stale-map errors, want some of each",
+					laggard, name, found.Load(), stale.Load())
 			}
 		}
 	}

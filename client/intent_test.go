@@ -32,7 +32,7 @@ func TestClient_ReadsLockedKeys(t *testing.T) {
 	}
 	lock()
 	if r, err := cl.Get(t.Context(), []byte("k")); err != nil || string(r.Value) != "v" || r.Expires != 0 {
-		t.Errorf("get: %+v, %v", r, err)
+		t.Errorf("get: %+v, %v; want v", r, err)
 	}
 	for _, node := range []string{"", "mac"} {
 		lock()
@@ -43,7 +43,7 @@ func TestClient_ReadsLockedKeys(t *testing.T) {
 			}
 		}
 		if values != "v" {
-			t.Errorf("dump of %q has %q", node, values)
+			t.Errorf("dump of %q has %q, want v", node, values)
 		}
 	}
 }

@@ -145,7 +145,7 @@ func fill(t *testing.T, cl *client.Client) {
 		put, err := cl.Put(t.Context(), []byte(key), []byte("value of "+key), client.AllAnswers())
 		owner := map[byte]string{'l': "linux", 'm': "mac", 'a': "android"}[key[0]]
 		if err != nil || put.Status != events.StatusStored || put.Node != owner || len(put.Answers()) != 3 {
-			t.Fatalf("put %s: %+v, %v", key, put, err)
+			t.Fatalf("put %s: %+v, %v; want stored, with three answers", key, put, err)
 		}
 		for _, a := range put.Answers() {
 			if a.Node != owner && a.Status != events.StatusNotStored {
@@ -159,7 +159,7 @@ func checkAll(t *testing.T, cl *client.Client) {
 	t.Helper()
 	ctx := t.Context()
 	if got, err := cl.Get(ctx, []byte("m2")); err != nil || string(got.Value) != "value of m2" || got.Node != "mac" {
-		t.Errorf("get m2: %+v, %v", got, err)
+		t.Errorf("get m2: %+v, %v; want its value from mac", got, err)
 	}
 	if _, err := cl.Get(ctx, []byte("missing")); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get of a missing key: %v, want not-found", err)
@@ -175,23 +175,23 @@ func checkAll(t *testing.T, cl *client.Client) {
 	}
 	page, err := cl.Page(ctx, client.Listing{Limit: 4})
 	if err != nil || len(page.Faults) > 0 || len(page.Keys) != 4 || !page.More {
-		t.Errorf("a page: %+v, %v", page, err)
+		t.Errorf("a page: %+v, %v; want 4 keys and more", page, err)
 	}
 	explained, err := cl.Explain(ctx, []byte("a1"))
 	if err != nil || explained.Node != "android" || len(explained.Answers) != 3 {
-		t.Errorf("explain: %+v, %v", explained, err)
+		t.Errorf("explain: %+v, %v; want android and three answers", explained, err)
 	}
 	status, err := cl.Status(ctx)
 	if err != nil || len(status) != 3 {
-		t.Fatalf("status: %+v, %v", status, err)
+		t.Fatalf("status: %+v, %v; want three nodes", status, err)
 	}
 	for _, s := range status {
 		if !s.Up || s.Info.Keys != 3 {
-			t.Errorf("status of %s: up %v, %d keys", s.Name, s.Up, s.Info.Keys)
+			t.Errorf("status of %s: up %v, %d keys; want up with 3 keys", s.Name, s.Up, s.Info.Keys)
 		}
 	}
 	if s, err := cl.Scatter(ctx, 3, func() {}); err != nil || s.Stored != 3 || s.Duplicates != 0 {
-		t.Errorf("scatter: %+v, %v", s, err)
+		t.Errorf("scatter: %+v, %v; want 3 stored", s, err)
 	}
 }
 
@@ -258,12 +258,12 @@ func checkLinuxIsSilent(t *testing.T, cl *client.Client) {
 		t.Errorf("Keys and Dump yielded %d items, of which %d report linux offline; want 14 and 2", keys, failed)
 	}
 	if _, err := cl.Get(ctx, []byte("l1")); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("get: %v", err)
+		t.Errorf("get: %v, want owner-offline", err)
 	}
 	if _, err := cl.Put(ctx, []byte("l1"), nil); !errors.Is(err, events.ErrUnknown) {
-		t.Errorf("put: %v", err)
+		t.Errorf("put: %v, want unknown", err)
 	}
 	if status, err := cl.Status(ctx); err != nil || status[0].Up || !status[1].Up {
-		t.Errorf("status: %+v, %v", status, err)
+		t.Errorf("status: %+v, %v; want only linux down", status, err)
 	}
 }

@@ -28,10 +28,10 @@ func TestClient_LearnsThatANodeIsDown(t *testing.T) {
 		return errors.Is(err, events.ErrOwnerOffline)
 	}, "android is still marked up")
 	if _, err := patient.Get(watchdog(t), []byte(key)); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("get: %v", err)
+		t.Errorf("get: %v, want owner-offline", err)
 	}
 	if _, err := patient.Put(watchdog(t), []byte(key), nil); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("put: %v", err)
+		t.Errorf("put: %v, want owner-offline", err)
 	}
 	if _, err := patient.Get(watchdog(t), []byte(c.keyOf("linux", 1))); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get of a missing key: %v, want not-found", err)
@@ -55,12 +55,12 @@ func TestClient_OneOfAllOwnersIsDown(t *testing.T) {
 	c.awaitReady(cl)
 	key := "k9" // owned by linux and mac
 	if r := c.put(cl, key, "v"); len(r.Holders()) != 2 {
-		t.Fatalf("%s is stored by %v", key, r.Holders())
+		t.Fatalf("%s is stored by %v, want two nodes", key, r.Holders())
 	}
 	c.kill("mac")
 	c.awaitDown("mac")
 	if _, err := cl.Put(t.Context(), []byte(key), []byte("w")); !errors.Is(err, events.ErrUnknown) {
-		t.Errorf("put: %v", err)
+		t.Errorf("put: %v, want unknown", err)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestClient_NodeWronglyMarkedDown(t *testing.T) {
 			current = b.Run.String()
 			done++
 		case !errors.Is(err, events.ErrOwnerOffline):
-			t.Fatalf("put: %v", err)
+			t.Fatalf("put: %v, want success or owner-offline", err)
 		}
 		switch got, err := cl.Get(t.Context(), []byte(key)); {
 		case errors.Is(err, events.ErrOwnerOffline):

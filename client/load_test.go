@@ -159,7 +159,8 @@ func TestClient_LoadIsBounded(t *testing.T) {
 			}
 			_ = cl.Close() // waits for the puts in flight
 			if bus.maxPuts > 4*events.MaxEntries || bus.maxSize > 2<<20+size {
-				t.Errorf("values of %d bytes: %d puts of %d bytes were in flight at once", size, bus.maxPuts, bus.maxSize)
+				t.Errorf("values of %d bytes: %d puts of %d bytes were in flight at once",
+					size, bus.maxPuts, bus.maxSize)
 			}
 		})
 	}
@@ -199,7 +200,7 @@ func TestClient_LoadMissingIsConditional(t *testing.T) {
 				}
 			}, func() {})
 			if err != nil || loaded.Keys+loaded.Kept != keys {
-				t.Errorf("%+v, %v", loaded, err)
+				t.Errorf("got %+v, %v; want every key stored or kept", loaded, err)
 			}
 			stored.Add(int64(loaded.Keys))
 		})

@@ -23,10 +23,10 @@ func TestClient_Lock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := cl.Lock(ctx, key, client.LockOptions{Wait: -1}); !errors.Is(err, events.ErrConditionFailed) {
-		t.Errorf("without waiting: %v", err)
+		t.Errorf("without waiting: %v, want a failed condition", err)
 	}
 	if _, err := cl.Lock(ctx, key, client.LockOptions{TTL: 15}); !errors.Is(err, events.ErrBadRequest) {
-		t.Errorf("with a TTL of 15 ns: %v", err)
+		t.Errorf("with a TTL of 15 ns: %v, want bad-request", err)
 	}
 	_, err = cl.Lock(ctx, key, client.LockOptions{Waiting: func(error) { cancel() }})
 	if !errors.Is(err, context.Canceled) || first.Context().Err() != nil {

@@ -61,7 +61,8 @@ func TestClient_PutManyFailsLikePut(t *testing.T) {
 				defer cancel()
 				for _, each := range cl.PutMany(ctx, []client.Item{{Key: []byte("m2")}, {Key: []byte("m3")}}) {
 					if !errors.Is(each.Err, events.ErrUnknown) {
-						t.Errorf("within %v, all answers lost: %v: %s: %v", within, lost, each.Key, each.Err)
+						t.Errorf("within %v, all answers lost: %v: %s: %v; want unknown",
+							within, lost, each.Key, each.Err)
 					}
 				}
 			}
@@ -97,7 +98,7 @@ func TestClient_GetManyBeyondTheMessageLimit(t *testing.T) {
 		begun := time.Now()
 		for _, each := range cl.GetMany(t.Context(), keys) {
 			if each.Err != nil || len(each.Value) != 5000 {
-				t.Errorf("get %s: %d bytes, %v", each.Key, len(each.Value), each.Err)
+				t.Errorf("get %s: %d bytes, %v; want the whole value", each.Key, len(each.Value), each.Err)
 			}
 		}
 		if took := time.Since(begun); took > time.Second {

@@ -158,7 +158,7 @@ func TestWatch_ExpiredWhileTheOwnerWasDown(t *testing.T) {
 		}
 	}
 	if !slices.Equal(got, []events.EventType{events.EventPut, events.EventExpire}) {
-		t.Errorf("the watch yields %q", got)
+		t.Errorf("the watch yields %q, want put and expire", got)
 	}
 }
 
@@ -257,7 +257,7 @@ func TestMirror_GetDoesNotAllocate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if allocs := testing.AllocsPerRun(100_000, func() { m.Get(key) }); allocs > 0 {
-		t.Errorf("Get allocates %v times", allocs)
+		t.Errorf("Get allocates %v times, want 0", allocs)
 	}
 }
 
@@ -342,7 +342,8 @@ func TestWatch_DeleteOfAKeyThatIsYetToMove(t *testing.T) {
 	c.putMany(cl, "k", keys)
 	next, stop := c.watch(c.client(), "k")
 	defer stop()
-	clusterMap.Epoch, clusterMap.Nodes = 2, []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}
+	clusterMap.Epoch, clusterMap.Nodes = 2, []events.Member{{Name: "linux", Rule: `prefix "l"`},
+		{Name: "mac", Rule: "otherwise"}}
 	if err := cl.Apply(t.Context(), clusterMap); err != nil {
 		t.Fatal(err)
 	}
@@ -350,7 +351,7 @@ func TestWatch_DeleteOfAKeyThatIsYetToMove(t *testing.T) {
 	c.until(func() bool { _, err := cl.Delete(t.Context(), []byte(last)); return err == nil }, "the key is not deleted")
 	c.put(cl, "k end", "v")
 	if change, err := next(); err != nil || change.Type != events.EventDelete || string(change.Key) != last {
-		t.Errorf("the first change is %s %s, %v", change.Type, change.Key, err)
+		t.Errorf("the first change is %s %s, %v; want the delete", change.Type, change.Key, err)
 	}
 }
 
@@ -384,10 +385,10 @@ func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 		t.Helper()
 		wantChanges(t, c.current(cl, "l")(events.EventCurrent), "put l=1")
 		if n, err := listAndDump(t, cl, "l"); n != 2 || err != nil {
-			t.Errorf("the keys of linux: %d, %v", n, err)
+			t.Errorf("the keys of linux: %d, %v; want 2", n, err)
 		}
 		if _, err := listAndDump(t, cl, "x"); !errors.Is(err, events.ErrOwnerOffline) {
-			t.Errorf("the keys of android: %v", err)
+			t.Errorf("the keys of android: %v, want owner-offline", err)
 		}
 	}
 	check()
@@ -425,7 +426,7 @@ func TestMirror_ExpiresKeysWhileBehind(t *testing.T) {
 		t.Errorf("%s has not expired", key)
 	}
 	if why := fmt.Sprint(m.Behind()); ctx.Err() != nil || !strings.Contains(why, "linux") {
-		t.Errorf("it is behind because %s; waiting: %v", why, ctx.Err())
+		t.Errorf("it is behind because %s; waiting: %v, want a reason that names linux", why, ctx.Err())
 	}
 }
 
@@ -447,6 +448,6 @@ func TestMirror_ItemAndClose(t *testing.T) {
 	}
 	c.put(cl, "k", "2", client.IfVersion(item.Version))
 	if value, _ := m.Get(key); string(value) != "1" {
-		t.Errorf("after Close it has %q", value)
+		t.Errorf("after Close it has %q, want 1", value)
 	}
 }

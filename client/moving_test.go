@@ -115,7 +115,7 @@ func TestClient_ApplyOnce(t *testing.T) {
 	c := newCluster(t, example(1, 1))
 	cl := c.client()
 	if err := cl.Apply(t.Context(), example(3, 1)); !errors.Is(err, events.ErrStaleMap) {
-		t.Errorf("epoch 3 after 1: %v", err)
+		t.Errorf("epoch 3 after 1: %v, want stale-map", err)
 	}
 	var wait sync.WaitGroup
 	rivals, failed := []events.Cluster{example(2, 2), example(2, 3)}, make([]error, 2)
@@ -152,7 +152,7 @@ func TestClient_StatusSendsOneRequest(t *testing.T) {
 	}
 	m, err := cl.Map(t.Context())
 	if err != nil || len(status) != 3 || !status[2].Up || m.ID() != p.Map.ID() {
-		t.Errorf("status: %+v of map %v, %v", status, m, err)
+		t.Errorf("status: %+v of map %v, %v; want three nodes", status, m, err)
 	}
 	if want := []events.Op{events.OpInfo}; !slices.Equal(p.sent, want) {
 		t.Errorf("sent %v, want %v", p.sent, want)

@@ -69,15 +69,15 @@ func TestClient_JetStreamOnEverything(t *testing.T) {
 		return keys, dumped, failed
 	}
 	if keys, dumped, err := count(); keys != 30 || dumped != 30 || err != nil {
-		t.Errorf("%d keys, %d dumped, %v", keys, dumped, err)
+		t.Errorf("%d keys, %d dumped, %v; want 30 of each", keys, dumped, err)
 	}
 	if s, err := cl.Scatter(t.Context(), 10, func() {}); err != nil || s.Stored != 10 {
-		t.Errorf("scatter: %+v, %v", s, err)
+		t.Errorf("scatter: %+v, %v; want 10 stored", s, err)
 	}
 	c.kill("android")
 	c.awaitDown("android")
 	if _, _, err := count(); !errors.Is(err, events.ErrOwnerOffline) || !strings.Contains(err.Error(), "android") {
-		t.Errorf("without android: %v", err)
+		t.Errorf("without android: %v, want owner-offline", err)
 	}
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < 30 {
 		t.Errorf("the stream has %+v, %v; want at least 30 messages", info, err)

@@ -66,9 +66,9 @@ func TestClient_PageWithoutNode(t *testing.T) {
 	page, err := cl.Page(t.Context(), client.Listing{Limit: 10})
 	if err != nil || len(page.Keys) != 1 || page.More || len(page.Faults) != 1 ||
 		page.Faults[0].Node != "mac" || !errors.Is(page.Faults[0].Err, events.ErrOwnerOffline) {
-		t.Errorf("without mac: %+v, %v", page, err)
+		t.Errorf("without mac: %+v, %v; want one key, and mac offline", page, err)
 	}
 	if _, err := cl.Page(t.Context(), client.Listing{Node: "mac"}); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("of mac alone: %v", err)
+		t.Errorf("of mac alone: %v, want owner-offline", err)
 	}
 }

@@ -126,7 +126,7 @@ func TestDial_WrongPasswordIsRefused(t *testing.T) {
 	o := guarded(t, nil)
 	o.NATS = []nats.Option{nats.UserInfo("me", "hunter2")}
 	if conn, err := client.Dial(o); !errors.Is(err, events.ErrPermission) || strings.Contains(err.Error(), "hunter2") {
-		t.Errorf("dial: %v, %v", conn, err)
+		t.Errorf("dial: %v, %v; want a permission error without the password", conn, err)
 	}
 	for port := range 9 { // closed ports
 		o.Servers = append(o.Servers, fmt.Sprintf("nats://127.0.0.1:%d", port+1))

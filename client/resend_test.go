@@ -34,7 +34,8 @@ func (s *scripted) Ask(_ context.Context, _ string, m client.Message, take func(
 
 // infoOfLinux returns the info of linux in a one-node cluster.
 func infoOfLinux() ([]byte, error) {
-	clusterMap := events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
+	clusterMap := events.Cluster{Name: "one", Epoch: 1, Copies: 1,
+		Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
 	m, err := placement.New(clusterMap)
 	if err != nil {
 		return nil, err
@@ -112,7 +113,8 @@ func TestClient_ResentWriteKeepsItsVersion(t *testing.T) {
 				t.Errorf("%s: %v after %d requests, want unknown after one", name, err, s.requests)
 			}
 			s = &scripted{sent: 2, answer: refusal}
-			if _, err := newClient(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err, events.ErrUnknown) {
+			if _, err := newClient(t, s, client.Options{}).Get(t.Context(), []byte("k")); errors.Is(err,
+				events.ErrUnknown) {
 				t.Errorf("%s: a get is %v", name, err)
 			}
 		}
@@ -134,7 +136,8 @@ func TestClient_DeletedAndCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &interrupted{scripted{sent: 1, answer: events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1,
 			AlsoAsk: []string{"mac"}}}}
-		if _, err := newClient(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err, events.ErrUnknown) {
+		if _, err := newClient(t, c, client.Options{}).Delete(t.Context(), []byte("k")); !errors.Is(err,
+			events.ErrUnknown) {
 			t.Errorf("%v, want unknown", err)
 		}
 	})

@@ -101,7 +101,7 @@ func TestClient_AddressedWhileTheMapChanges(t *testing.T) {
 			begun := time.Now()
 			for i := range 3 {
 				if _, err := cl.Get(t.Context(), fmt.Append(nil, "absent ", i)); !errors.Is(err, events.ErrNotFound) {
-					t.Errorf("copies = %s: %v", copies, err)
+					t.Errorf("copies = %s: %v, want not-found", copies, err)
 				}
 				if copies > 1 { // this transport has no coordinators
 					continue
@@ -136,7 +136,7 @@ func useKey(t *testing.T, cl *client.Client, key []byte) {
 		t.Errorf("get %s: %q, %s, %v; put was %s", key, got.Value, got.Version, err, put.Version)
 	}
 	if got, err := cl.Delete(ctx, key); err != nil || got.Status != events.StatusDeleted {
-		t.Errorf("delete %s: %s, %v", key, got.Status, err)
+		t.Errorf("delete %s: %s, %v; want deleted", key, got.Status, err)
 	}
 	if _, err := cl.Get(ctx, key); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get %s after the delete: %v, want not-found", key, err)

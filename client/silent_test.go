@@ -25,7 +25,8 @@ type oneSilent struct {
 func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take func([]byte) bool) (int, error) {
 	if m.Op == events.OpInfo {
 		for _, name := range o.clusterMap.Names(nil) {
-			info := events.Info{Node: name, Map: o.clusterMap.ID(), Time: time.Now().UnixMilli(), Cluster: o.clusterMap.Cluster()}
+			info := events.Info{Node: name, Map: o.clusterMap.ID(), Time: time.Now().UnixMilli(),
+				Cluster: o.clusterMap.Cluster()}
 			message, err := events.EncodeInfo(info)
 			if err != nil || (name != o.silent || o.sendsInfo.Load()) && take(message) {
 				return 1, err
@@ -42,7 +43,8 @@ func (o *oneSilent) Ask(ctx context.Context, _ string, m client.Message, take fu
 	if o.coordinators = append(o.coordinators, to); to == o.silent {
 		<-ctx.Done()
 	} else {
-		take(events.AppendAnswers(nil, events.Answer{Node: to, Status: events.StatusStored, Owner: 1, Map: o.clusterMap.ID()}))
+		take(events.AppendAnswers(nil, events.Answer{Node: to, Status: events.StatusStored, Owner: 1,
+			Map: o.clusterMap.ID()}))
 	}
 	return 1, nil
 }
@@ -99,7 +101,8 @@ func (o *lateOwner) Ask(ctx context.Context, to string, m client.Message, take f
 	}
 	for _, name := range o.clusterMap.Names(nil) {
 		if name != o.owner {
-			take(events.AppendAnswers(nil, events.Answer{Node: name, Status: events.StatusNotStored, Map: o.clusterMap.ID()}))
+			take(events.AppendAnswers(nil,
+				events.Answer{Node: name, Status: events.StatusNotStored, Map: o.clusterMap.ID()}))
 		}
 	}
 	select {
@@ -119,7 +122,8 @@ func TestClient_LateOwnerIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		key := []byte("k")
-		bus := &lateOwner{oneSilent: oneSilent{clusterMap: clusterMap}, owner: clusterMap.Names(clusterMap.Owners(key, nil))[0]}
+		bus := &lateOwner{oneSilent: oneSilent{clusterMap: clusterMap},
+			owner: clusterMap.Names(clusterMap.Owners(key, nil))[0]}
 		cl := client.New(bus, client.Options{})
 		defer cl.Close()
 		if _, err := cl.Get(t.Context(), key); err != nil {
@@ -128,7 +132,7 @@ func TestClient_LateOwnerIsWaitedFor(t *testing.T) {
 		defer cl.Doubt(bus.owner)()
 		time.Sleep(100 * time.Millisecond) // of virtual time
 		if got, err := cl.Get(t.Context(), key); err != nil || string(got.Value) != "v" {
-			t.Errorf("%q, %v", got.Value, err)
+			t.Errorf("got %q, %v; want v", got.Value, err)
 		}
 	})
 }

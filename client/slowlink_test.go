@@ -295,7 +295,7 @@ func TestStatus_QueriesFarNodeOnce(t *testing.T) {
 		cl := newClient(t, bus, client.Options{})
 		list, err := cl.Status(t.Context())
 		if err != nil || bus.infos != 1 || slices.ContainsFunc(list, func(n client.NodeStatus) bool { return !n.Up }) {
-			t.Errorf("%d broadcasts: %+v, %v", bus.infos, list, err)
+			t.Errorf("%d broadcasts: %+v, %v; want one, and all nodes up", bus.infos, list, err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -325,7 +325,7 @@ func TestLoad_RepeatsTransientFailures(t *testing.T) {
 			}
 		}, func() {})
 		if err != nil || loaded != (client.Loaded{Keys: 3, Again: 2}) {
-			t.Fatalf("%+v, %v", loaded, err)
+			t.Fatalf("got %+v, %v; want 3 keys and 2 repeats", loaded, err)
 		}
 		for _, r := range bus.take() {
 			if waited := r.at.Sub(recovered) > link.MaxWait/2; waited != (string(r.Value) == "4") {
@@ -396,7 +396,7 @@ func TestBroadcast_NewClientReceivesALongValueOnce(t *testing.T) {
 		}
 		got, err := cl.Get(t.Context(), key)
 		if err := errors.Join(err, cl.Close()); err != nil || len(got.Value) != len(value) {
-			t.Fatalf("got %d bytes, %v", len(got.Value), err)
+			t.Fatalf("got %d bytes, %v; want the whole value", len(got.Value), err)
 		}
 		if received := conn.Stats().InBytes; received >= uint64(2*len(value)) {
 			t.Fatalf("client %d received %d bytes for a value of %d", i, received, len(value))

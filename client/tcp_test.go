@@ -106,7 +106,7 @@ func TestTCP_AnyEntryNode(t *testing.T) {
 		for _, key := range []string{"l1", "m1", "a1", "\x00\xff", strings.Repeat("\xff", events.MaxKey)} {
 			put, err := cl.Put(ctx, []byte(key), []byte(entry), client.AllAnswers())
 			if err != nil || put.Status != events.StatusStored || len(put.Answers()) != 3 {
-				t.Fatalf("put %.10q through %s: %+v, %v", key, entry, put, err)
+				t.Fatalf("put %.10q through %s: %+v, %v; want stored, with three answers", key, entry, put, err)
 			}
 			got, err := cl.Get(ctx, []byte(key))
 			if err != nil || string(got.Value) != entry || got.Version != put.Version || got.Node != put.Node {
@@ -114,17 +114,17 @@ func TestTCP_AnyEntryNode(t *testing.T) {
 			}
 		}
 		if _, err := cl.Get(ctx, []byte("nothing")); !errors.Is(err, events.ErrNotFound) {
-			t.Errorf("a missing key is %v", err)
+			t.Errorf("a missing key is %v, want not-found", err)
 		}
 		if _, err := cl.Put(ctx, []byte("l1"), make([]byte, 1<<20)); !errors.Is(err, events.ErrTooLarge) {
-			t.Errorf("a value too large is %v", err)
+			t.Errorf("a value too large is %v, want too-large", err)
 		}
 		scattered, err := cl.Scatter(ctx, 30, func() {})
 		if err != nil || scattered.Stored != 30 || scattered.Duplicates != 0 {
-			t.Errorf("scattered %+v, %v", scattered, err)
+			t.Errorf("scattered %+v, %v; want 30 stored", scattered, err)
 		}
 		if deleted, err := cl.Delete(ctx, []byte("a1")); err != nil || deleted.Status != events.StatusDeleted {
-			t.Errorf("deleted %+v, %v", deleted, err)
+			t.Errorf("deleted %+v, %v; want deleted", deleted, err)
 		}
 	}
 	cl := c.client("mac", client.Options{})
@@ -136,11 +136,11 @@ func TestTCP_AnyEntryNode(t *testing.T) {
 		listed = append(listed, fmt.Sprintf("%s on %s", k.Key, k.Node))
 	}
 	if fmt.Sprint(listed) != "[l1 on linux]" {
-		t.Errorf("listed %s", listed)
+		t.Errorf("listed %s, want l1 on linux", listed)
 	}
 	status, err := cl.Status(ctx)
 	if err != nil || len(status) != 3 || !status[0].Up || !status[2].Up {
-		t.Errorf("status %+v, %v", status, err)
+		t.Errorf("status %+v, %v; want three nodes", status, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestTCP_ClockAnHourAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := cl.Get(t.Context(), []byte("l1")); err != nil || time.Until(time.UnixMilli(got.Expires)) > time.Minute {
-		t.Errorf("get %+v, %v", got, err)
+		t.Errorf("get %+v, %v; want a TTL of at most a minute", got, err)
 	}
 }
 
@@ -195,10 +195,10 @@ func TestTCP_OwnerOffline(t *testing.T) {
 	}
 	c.servers["linux"].Close()
 	if _, err := cl.Get(ctx, []byte("l1")); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("get is %v", err)
+		t.Errorf("get: %v, want owner-offline", err)
 	}
 	if _, err := cl.Put(ctx, []byte("l1"), []byte("w")); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("put is %v", err)
+		t.Errorf("put: %v, want owner-offline", err)
 	}
 	if _, err := cl.Put(ctx, []byte("m1"), []byte("w")); err != nil {
 		t.Errorf("put on another node: %v", err)
@@ -243,10 +243,10 @@ func TestTCP_EntryNodeGone(t *testing.T) {
 	}
 	c.servers["mac"].Close()
 	if _, err := cl.Get(ctx, []byte("l1")); !errors.Is(err, events.ErrUnreachable) && !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("get is %v", err)
+		t.Errorf("get: %v, want unreachable or owner-offline", err)
 	}
 	if _, err := client.ConnectTCP(ctx, c.peers["mac"], client.Options{}); !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("connect is %v", err)
+		t.Errorf("connect: %v, want unreachable", err)
 	}
 	c.start("mac")
 	if got, err := cl.Get(ctx, []byte("l1")); err != nil || string(got.Value) != "v" {
@@ -314,7 +314,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if got, err := cl.Get(t.Context(), []byte("l1")); err != nil || string(got.Value) != "v" {
-			t.Errorf("get is %+v, %v", got, err)
+			t.Errorf("get: %+v, %v; want v", got, err)
 		}
 	})
 	wg.Go(func() {
@@ -333,7 +333,7 @@ func TestTCP_LongTimeout(t *testing.T) {
 			t.Fatal(err)
 		}
 		if reply, err := replies.ReadString('\n'); err != nil || !strings.HasPrefix(reply, "-OWNEROFFLINE linux ") {
-			t.Errorf("over Redis it is %q, %v", reply, err)
+			t.Errorf("over Redis it is %q, %v; want OWNEROFFLINE", reply, err)
 		}
 	}
 	open()
@@ -399,7 +399,7 @@ func TestTCP_NotANode(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		_, err = client.ConnectTCP(ctx, l.Addr().String(), client.Options{Timeout: 100 * time.Millisecond})
 		if !errors.Is(err, events.ErrUnreachable) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want unreachable", name, err)
 		}
 		cancel()
 		l.Close()

@@ -29,7 +29,7 @@ func TestClient_WatchByEventsAlone(t *testing.T) {
 	c.put(writer, "other", "v")
 	put := c.put(writer, "k", "v")
 	if got, err := next(); err != nil || got.Version != put.Version {
-		t.Fatalf("the first change is %+v, %v", got, err)
+		t.Fatalf("the first change is %+v, %v; want the put of k", got, err)
 	}
 
 	conn, err := nats.Connect(o.Servers[0], asNode)

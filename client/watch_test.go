@@ -102,12 +102,12 @@ func TestClient_WatchSeveralOwners(t *testing.T) {
 func TestClient_WatchNeedsTheBus(t *testing.T) {
 	var overTCP noTransport
 	if _, err := client.New(overTCP, client.Options{}).Watch(t.Context(), nil); !errors.Is(err, client.ErrNoBus) {
-		t.Errorf("without a bus: %v", err)
+		t.Errorf("without a bus: %v, want ErrNoBus", err)
 	}
 	cl := clientWithoutNodes(t)
 	cl.Close()
 	if _, err := cl.Watch(t.Context(), nil); !errors.Is(err, events.ErrUnreachable) {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("after Close: %v, want unreachable", err)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestClient_WatchCountsLostChanges(t *testing.T) {
 	}
 	c.put(cl, "after", "x")
 	if change, err := next(); err != nil || string(change.Key) != "after" {
-		t.Errorf("after the loss: %+v, %v", change, err)
+		t.Errorf("after the loss: %+v, %v; want the put of after", change, err)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestClient_WatchEndsWithItsContextItsClientOrItsLoop(t *testing.T) {
 	c.put(cl, "k", "v")
 	for change, err := range changes {
 		if err != nil || string(change.Key) != "k" {
-			t.Errorf("%+v, %v", change, err)
+			t.Errorf("got %+v, %v; want the put of k", change, err)
 		}
 		cancel()
 	}
@@ -202,7 +202,7 @@ func TestClient_WatchEndsWithItsContextItsClientOrItsLoop(t *testing.T) {
 		last = err
 	}
 	if !errors.Is(last, events.ErrUnreachable) {
-		t.Errorf("after Close: %v", last)
+		t.Errorf("after Close: %v, want unreachable", last)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestClient_WatchOfForgedEvents(t *testing.T) {
 	}
 	c.put(cl, "k", "v")
 	if got, err := next(); err != nil || string(got.Key) != "k" || got.Type != events.EventPut {
-		t.Errorf("the first change is %+v, %v", got, err)
+		t.Errorf("the first change is %+v, %v; want the put of k", got, err)
 	}
 }
 

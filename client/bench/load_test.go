@@ -47,7 +47,8 @@ func TestLoad_Count(t *testing.T) {
 			t.Errorf("the numbers of the requests add up to %d", sum)
 		}
 		if got.Took.TotalCount() != 90 || got.Failed != 10 || got.First == nil {
-			t.Errorf("%d succeeded and %d failed, first with %v; want 90 and 10", got.Took.TotalCount(), got.Failed, got.First)
+			t.Errorf("%d succeeded and %d failed, first with %v; want 90 and 10",
+				got.Took.TotalCount(), got.Failed, got.First)
 		}
 	})
 }
@@ -80,7 +81,8 @@ func TestLoad_EndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 95*time.Millisecond)
 		defer cancel()
 		reports := 0
-		got := Load{Callers: 2, Duration: time.Hour, Rate: 50}.Run(ctx, takes(time.Millisecond), func(int) { reports++ })
+		got := Load{Callers: 2, Duration: time.Hour, Rate: 50}.Run(ctx, takes(time.Millisecond),
+			func(int) { reports++ })
 		if n := got.Took.TotalCount(); n != 5 || got.Elapsed != 95*time.Millisecond {
 			t.Errorf("%d requests in %v, want 5 in 95ms", n, got.Elapsed)
 		}

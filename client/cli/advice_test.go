@@ -20,7 +20,7 @@ func TestAdvice_NoNodeAnswers(t *testing.T) {
 		args := append([]string{"-c", "example", "-s", b.URL(), "--timeout", "100ms"}, strings.Fields(line)...)
 		status := cli.Run(t.Context(), args, nil, &stdout, &stderr)
 		if status != 5 || !strings.Contains(stderr.String(), ": is the cluster up? run dht doctor to diagnose") {
-			t.Errorf("dht %s: status %d, stderr %q", line, status, &stderr)
+			t.Errorf("dht %s: status %d, stderr %q; want status 5 and advice to run dht doctor", line, status, &stderr)
 		}
 	}
 }

@@ -67,17 +67,18 @@ func TestTerminal_RedisURL(t *testing.T) {
 	t.Parallel()
 	addr := needs.Addr(t)
 	w, _, _ := startSecured(t, addr, "linux")
-	transcript := w.terminalOutput("NO_COLOR=1", "users", "add", "app", "--role", "writer")
-	url := regexp.MustCompile(`redis://\S+`).FindString(transcript)
+	output := w.terminalOutput("NO_COLOR=1", "users", "add", "app", "--role", "writer")
+	url := regexp.MustCompile(`redis://\S+`).FindString(output)
 	if !strings.HasSuffix(url, addr) {
-		t.Fatalf("no URL with %s in %q", addr, transcript)
+		t.Fatalf("no URL with %s in %q", addr, output)
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
 
-	transcript = w.terminalOutput("NO_COLOR=1", "users", "add", "cache", "--role", "writer", "--keys", "redis-db2/", "--keys", "news")
-	url = regexp.MustCompile(`redis://\S+`).FindString(transcript)
+	output = w.terminalOutput("NO_COLOR=1", "users", "add", "cache", "--role", "writer", "--keys", "redis-db2/",
+		"--keys", "news")
+	url = regexp.MustCompile(`redis://\S+`).FindString(output)
 	if !strings.HasSuffix(url, addr+"/2") {
-		t.Fatalf("no URL of database 2 in %q", transcript)
+		t.Fatalf("no URL of database 2 in %q", output)
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
 	awaitReply(t, url, "0", "PUBLISH", "news", "hello")

@@ -43,7 +43,8 @@ func (d *deployment) checkSurvivesNodeLoss() {
 	victim := d.running[0]
 	victim.kill()
 	d.running = d.running[1:]
-	d.eventually("a value is read while "+victim.host+" is down", func() bool { return d.dht("get", "greeting") == "hello" })
+	d.eventually("a value is read while "+victim.host+" is down",
+		func() bool { return d.dht("get", "greeting") == "hello" })
 	d.eventually("a value is written meanwhile", func() bool { return d.writes("colour", "blue") })
 	d.start(victim.container)
 	d.eventually("the node is ready again, and every node has both keys", func() bool {
@@ -110,7 +111,8 @@ func (u unit) reload(t *testing.T, p process) {
 	}
 }
 
-// TestDeploy_UnitRestartPolicy checks that systemd restarts a node that crashed, and not one whose configuration is wrong.
+// TestDeploy_UnitRestartPolicy checks that systemd restarts a node that crashed, and not one whose configuration is
+// wrong.
 func TestDeploy_UnitRestartPolicy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs another program")

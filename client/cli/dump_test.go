@@ -26,10 +26,10 @@ func TestDump_Intents(t *testing.T) {
 	}
 	const from, to = `{"key":"from","value":"100","version"`, `{"key":"to","value":"0","version"`
 	if status, out, errs := dump(); status != 0 || !strings.Contains(out, from) || !strings.Contains(out, to) {
-		t.Errorf("exit status %d: %s%s", status, out, errs)
+		t.Errorf("exit status %d: %s%s, want status 0 and the values before the transfer", status, out, errs)
 	}
 	if status, out, errs := dump("--prefix", "to"); status != 0 || !strings.HasPrefix(out, to) {
-		t.Errorf("with a prefix: exit status %d: %s%s", status, out, errs)
+		t.Errorf("with a prefix: exit status %d: %s%s, want status 0", status, out, errs)
 	}
 
 	forget(t, dir, "from") // as on a node that does not own the primary key
@@ -74,7 +74,7 @@ func TestDump_Killed(t *testing.T) {
 	}
 	outputs := snapshots{""}
 	if status := cli.Run(t.Context(), []string{"dump", "--data", dir}, nil, &outputs, t.Output()); status != 0 {
-		t.Fatalf("exit status %d", status)
+		t.Fatalf("exit status %d, want status 0", status)
 	}
 	read := func(text string, o client.ReadOptions) (keys int, _ error) {
 		for _, err := range client.Read(strings.NewReader(text), o) {
@@ -93,12 +93,12 @@ func TestDump_Killed(t *testing.T) {
 	}
 	for _, text := range outputs[1:last] {
 		if _, err := read(text, client.ReadOptions{}); err == nil || !strings.Contains(err.Error(), "--allow-incomplete") {
-			t.Errorf("got %v for:\n%s", err, text)
+			t.Errorf("got %v for:\n%s, want an error that suggests --allow-incomplete", err, text)
 		}
 		warned := false
 		keys, err := read(text, client.ReadOptions{AllowIncomplete: true, Warn: func(string) { warned = true }})
 		if keys != strings.Count(text, "\n") || err != nil || !warned {
-			t.Errorf("got %d keys, %v, warned %v for:\n%s", keys, err, warned, text)
+			t.Errorf("got %d keys, %v, warned %v for:\n%s; want every line and a warning", keys, err, warned, text)
 		}
 	}
 }

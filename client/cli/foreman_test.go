@@ -40,7 +40,7 @@ func TestForeman(t *testing.T) {
 	w.ready()
 	w.dht("put", "greeting", "hello")
 	if got := w.dht("get", "greeting"); got != "hello" {
-		t.Errorf("get greeting: %q", got)
+		t.Errorf("get greeting: %q, want hello", got)
 	}
 	if conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 		conn.Close()

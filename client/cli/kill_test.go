@@ -123,7 +123,8 @@ func (k *killer) verify(round int) {
 		}
 		got, err := strconv.Atoi(string(r.Value))
 		if err != nil || got < acked || got > k.pending[key] {
-			k.t.Fatalf("round %d: %s is %q, want between the acknowledged %d and the sent %d", round, key, r.Value, acked, k.pending[key])
+			k.t.Fatalf("round %d: %s is %q, want between the acknowledged %d and the sent %d",
+				round, key, r.Value, acked, k.pending[key])
 		}
 		k.acked[key] = got
 	}

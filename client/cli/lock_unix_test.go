@@ -101,7 +101,7 @@ func (h *holder) takeOver() {
 	h.t.Helper()
 	h.dht("lock", lockKey, "--wait", "1m", "--", "sh", "-c", "echo second >> log; sleep 0.3; echo $DHT_LOCK_TOKEN > next")
 	if log := h.file("log"); !strings.Contains(log, "term\n") || !strings.HasSuffix(log, "second\n") {
-		h.t.Errorf("the commands logged %q", log)
+		h.t.Errorf("the commands logged %q, want SIGTERM before the second holder", log)
 	}
 	if first, second := h.file("token"), h.file("next"); first >= second {
 		h.t.Errorf("the token %s follows %s", second, first)
@@ -113,7 +113,7 @@ func TestLock_RunsCommand(t *testing.T) {
 	cmd := c.command("lock", "k", "--", "sh", "-c", `cat; echo " $DHT_LOCK_KEY $1"; exit 42`, "sh", "--json")
 	cmd.Stdin = strings.NewReader("input")
 	if out, _ := cmd.CombinedOutput(); string(out) != "input k --json\n" || cmd.ProcessState.ExitCode() != 42 {
-		t.Errorf("exit status %d: %q", cmd.ProcessState.ExitCode(), out)
+		t.Errorf("exit status %d: %q, want 42 and the echoed input", cmd.ProcessState.ExitCode(), out)
 	}
 	c.exits(3, "get", "k")
 	c.exits(128+9, "lock", "k", "--", "sh", "-c", "kill -9 $$")

@@ -29,7 +29,7 @@ exit 7
 	out, _ := cmd.CombinedOutput()
 	if !strings.Contains(string(out), "none is left") || !strings.Contains(string(out), "dht: one: exit status 7") ||
 		cmd.ProcessState.ExitCode() != 1 {
-		t.Errorf("exit status %d, %s", cmd.ProcessState.ExitCode(), out)
+		t.Errorf("exit status %d, %s; want 1, with all orphans reaped", cmd.ProcessState.ExitCode(), out)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 func TestShell_HelpIsAligned(t *testing.T) {
 	var out strings.Builder
 	if status := Run(t.Context(), []string{"shell"}, strings.NewReader("help\n"), &out, &out); status != 0 {
-		t.Fatalf("exit status %d: %s", status, &out)
+		t.Fatalf("exit status %d: %s, want status 0", status, &out)
 	}
 	columns := map[int]bool{}
 	for line := range strings.SplitSeq(strings.TrimRight(out.String(), "\n"), "\n") {

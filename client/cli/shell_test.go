@@ -107,7 +107,7 @@ func TestShell_OverTCP(t *testing.T) {
 	cmd.Stdin = strings.NewReader("put greeting hello\nget greeting\nkeys android\nget nothing\nget greeting -s nats://127.0.0.1:1 --tcp 127.0.0.1:1\n")
 	out, _ := cmd.CombinedOutput()
 	if want := "stored on android\nhello\nandroid\tgreeting\t5\ndht: line 4: key not found\ndht: line 5: no answer from"; !strings.HasPrefix(string(out), want) || cmd.ProcessState.ExitCode() != 3 {
-		t.Errorf("exit status %d, %s", cmd.ProcessState.ExitCode(), out)
+		t.Errorf("exit status %d, %s; want 3 and the script's output", cmd.ProcessState.ExitCode(), out)
 	}
 }
 
@@ -208,7 +208,7 @@ func (c *clusterProcess) wantHistory(want string) {
 		c.t.Errorf("history is\n%s\n%v, want\n%s", got, err, want)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		c.t.Errorf("history has mode %v, %v", info.Mode(), err)
+		c.t.Errorf("history has mode %v, %v; want 0600", info.Mode(), err)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestTerminal_Looks(t *testing.T) {
 		}
 		for line := range strings.Lines(table) {
 			if width := utf8.RuneCountInString(strings.TrimRight(line, "\r\n")); width > 80 {
-				t.Errorf("dht %v: a line of %d columns: %s", args, width, line)
+				t.Errorf("dht %v: a line of %d columns: %s, want at most 80", args, width, line)
 			}
 		}
 	}
@@ -71,7 +71,8 @@ func TestTerminal_Values(t *testing.T) {
 	c := newClusterProcess(t)
 	const value = "one\n\ttwo\x1b]0;title\a\xff\r\n"
 	c.dht("put", "odd", value)
-	if got := c.terminalOutput("NO_COLOR=1", "get", "odd"); !strings.Contains(got, "one\r\n\ttwo\\x1b]0;title\\a\\xff\\r\r\n\r\n") || strings.Contains(got, "\x1b") {
+	if got := c.terminalOutput("NO_COLOR=1", "get", "odd"); !strings.Contains(got,
+		"one\r\n\ttwo\\x1b]0;title\\a\\xff\\r\r\n\r\n") || strings.Contains(got, "\x1b") {
 		t.Errorf("the terminal got %q, want escaped controls", got)
 	}
 	if got := c.dht("get", "odd"); got != value {
@@ -239,7 +240,8 @@ func TestTerminal_InitAsks(t *testing.T) {
 	c := newClusterProcess(t)
 	for answer, want := range map[string]string{"\r": "copies = 2", "y\r": "copies = 1"} {
 		dir := t.TempDir()
-		s := c.startInTerminal("XDG_CONFIG_HOME="+t.TempDir(), "init", "home", "linux=192.0.2.1", "phone", "--folder", dir)
+		s := c.startInTerminal("XDG_CONFIG_HOME="+t.TempDir(), "init", "home", "linux=192.0.2.1", "phone", "--folder",
+			dir)
 		s.expect("every key is unavailable while")
 		s.expect("keep one copy instead of two? [y/N]")
 		s.typeKeys(answer)

@@ -27,7 +27,8 @@ func TestTop(t *testing.T) {
 	s.expect("\x1b[31m", "keys stored only there are unavailable.", "down for")
 	s.typeKeys("/mac\r")
 	s.expect("(1 of 3)")
-	s.awaitDrawn(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE", "sha1 % 3 == 0", "down for")
+	s.awaitDrawn(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE",
+		"sha1 % 3 == 0", "down for")
 	s.typeKeys("q")
 	s.wantExit(0)
 	for _, restored := range []string{"\x1b[?1049l", "\x1b[?25h"} { // the previous screen and the cursor
@@ -54,7 +55,7 @@ func TestTop_WithoutTerminal(t *testing.T) {
 		cmd := w.command(args...)
 		out, _ := cmd.CombinedOutput()
 		if code := cmd.ProcessState.ExitCode(); code != 2 || !strings.Contains(string(out), "dht status --json") {
-			t.Errorf("%v: exit status %d, %s", args, code, out)
+			t.Errorf("%v: exit status %d, %s; want 2 and advice", args, code, out)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func TestNode_RestartsWithItsDataAndAddresses(t *testing.T) {
 	defer overTCP.Close()
 	for name, c := range map[string]*client.Client{"old": c, "NATS": overNATS, "TCP": overTCP} {
 		if r, err := c.Get(t.Context(), key); err != nil || string(r.Value) != "v" {
-			t.Errorf("%s client: got %q, %v", name, r.Value, err)
+			t.Errorf("%s client: got %q, %v; want v", name, r.Value, err)
 		}
 	}
 	defer http.DefaultClient.CloseIdleConnections()
@@ -83,7 +83,7 @@ func TestNode_RestartsWithItsDataAndAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
-		t.Errorf("HTTP: %s", resp.Status)
+		t.Errorf("HTTP: %s, want 200", resp.Status)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestNewCluster_ParallelTestsAreSeparate(t *testing.T) {
 			t.Parallel()
 			sum, _, err := dhttest.NewCluster(t, size).Client().Add(t.Context(), []byte("count"), 1)
 			if sum != 1 || err != nil {
-				t.Errorf("got %d, %v", sum, err)
+				t.Errorf("got %d, %v; want 1", sum, err)
 			}
 		})
 	}

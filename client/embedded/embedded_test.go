@@ -107,7 +107,7 @@ func TestStart_TLSAndUsers(t *testing.T) {
 	}
 	o := client.Options{Servers: c.Servers(), TLS: files.Client()}
 	if _, err := client.Connect(o); !errors.Is(err, events.ErrRefused) {
-		t.Errorf("a client without a login: %v", err)
+		t.Errorf("a client without a login: %v, want refused", err)
 	}
 	if o.User, o.Password, err = configs.LoadLogin(c.LoginFile()); err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestStart_RejectsBadOptions(t *testing.T) {
 		o := embedded.Options{Config: oneNode(t)}
 		change(&o)
 		if _, err := embedded.Start(t.Context(), o); !errors.Is(err, events.ErrConfig) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want a config error", name, err)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestStart_GivesUpWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		_, err := embedded.Start(ctx, embedded.Options{Config: c, Node: "a"})
 		if cancel(); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("without the other node: %v", err)
+			t.Errorf("without the other node: %v, want DeadlineExceeded", err)
 		}
 	}
 }
@@ -185,6 +185,6 @@ func TestStart_SetsAnOlderCopyAside(t *testing.T) {
 	}
 	wantCount(t, start(t, o).Client(), 3)
 	if kept, _ := filepath.Glob(dir + ".older-*"); len(kept) != 1 {
-		t.Errorf("set aside: %v", kept)
+		t.Errorf("set aside: %v, want one directory", kept)
 	}
 }

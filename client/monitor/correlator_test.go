@@ -170,14 +170,16 @@ func TestCorrelator_ResentAndConcurrent(t *testing.T) {
 			b.answer(4, node, events.OpPut, "k", stored, v[0])
 		}
 	}
-	b.wantLines("0 dht.put put k linux:stored mac:stored android:stored 4ms", "3 dht.put put k linux:stored mac:stored android:stored 1ms")
+	b.wantLines("0 dht.put put k linux:stored mac:stored android:stored 4ms",
+		"3 dht.put put k linux:stored mac:stored android:stored 1ms")
 	b.withID("first").request(5, "", events.OpGet, "k", events.Version{})
 	b.withID("second").request(6, "", events.OpGet, "k", events.Version{})
 	for ms, node := range []string{"mac", "linux", "android"} { // each node answers the later request first
 		b.withID("second").answer(10+ms, node, events.OpGet, "k", found, v[0])
 		b.withID("first").answer(10+ms, node, events.OpGet, "k", notStored, v[0])
 	}
-	b.wantLines("6 dht.get get k linux:found mac:found android:found 6ms", "5 dht.get get k linux:not-stored mac:not-stored android:not-stored 7ms")
+	b.wantLines("6 dht.get get k linux:found mac:found android:found 6ms",
+		"5 dht.get get k linux:not-stored mac:not-stored android:not-stored 7ms")
 }
 
 func TestCorrelator_Silence(t *testing.T) {
@@ -194,13 +196,15 @@ func TestCorrelator_Silence(t *testing.T) {
 	b.request(1200, "", events.OpPut, "k", v[1])
 	b.answer(1201, "linux", events.OpPut, "k", stored, v[1])
 	b.answer(1202, "mac", events.OpPut, "k", notStored, v[1])
-	b.wantLines("1100 dht.event.android.down down@android ", "1200 dht.put put k linux:stored mac:not-stored android:silent 2ms")
+	b.wantLines("1100 dht.event.android.down down@android ",
+		"1200 dht.put put k linux:stored mac:not-stored android:silent 2ms")
 	// For an addressed request, only that node's answer is expected.
 	b.withID("a").request(1300, "android", events.OpGet, "k", events.Version{})
 	b.withID("l").request(1300, "linux", events.OpGet, "k", events.Version{})
 	b.withID("l").answer(1301, "linux", events.OpGet, "k", found, v[1])
 	b.correlator.Tick(at(2300))
-	b.wantLines("1300 dht.node.linux.get get@linux k linux:found 1ms", "1300 dht.node.android.get get@android k android:silent")
+	b.wantLines("1300 dht.node.linux.get get@linux k linux:found 1ms",
+		"1300 dht.node.android.get get@android k android:silent")
 }
 
 // A node is not shown as silent unless it is known to publish its answers.
@@ -230,7 +234,8 @@ func TestCorrelator_LateNode(t *testing.T) {
 		b.answer(ms+1, "mac", events.OpPut, "k", notStored, v[i])
 		b.correlator.Tick(at(ms + 1000))
 	}
-	b.wantLines("0 dht.put put k linux:stored mac:not-stored 1ms", "1000 dht.put put k linux:stored mac:not-stored android:silent 1ms")
+	b.wantLines("0 dht.put put k linux:stored mac:not-stored 1ms",
+		"1000 dht.put put k linux:stored mac:not-stored android:silent 1ms")
 }
 
 func TestCorrelator_AnswersThatOvertakeTheirRequest(t *testing.T) {
@@ -276,7 +281,8 @@ func TestCorrelator_EntriesOfOneMessage(t *testing.T) {
 			b.answer(ms, node, events.OpGet, key, found, events.Version{})
 		}
 	}
-	b.wantLines("0 dht.get get a linux:found mac:found android:found 2ms", "0 dht.get get b linux:found mac:found android:found 2ms",
+	b.wantLines("0 dht.get get a linux:found mac:found android:found 2ms",
+		"0 dht.get get b linux:found mac:found android:found 2ms",
 		"0 dht.get get a linux:found mac:found android:found 2ms")
 }
 
@@ -360,7 +366,8 @@ func TestCorrelator_OvertakesAnotherNodesRequest(t *testing.T) {
 	b.withID("a").request(2, "android", events.OpKeys, "", events.Version{})
 	b.withID("l").answer(3, "linux", events.OpKeys, "", "", events.Version{})
 	b.correlator.Tick(at(3000))
-	b.wantLines("2 dht.node.android.keys keys@android  android:listed 1ms", "1 dht.node.linux.keys keys@linux  linux:listed 2ms")
+	b.wantLines("2 dht.node.android.keys keys@android  android:listed 1ms",
+		"1 dht.node.linux.keys keys@linux  linux:listed 2ms")
 }
 
 // Answers from several nodes that overtake their addressed requests are not merged into one line.
@@ -372,7 +379,8 @@ func TestCorrelator_OvertakeSeveralRequests(t *testing.T) {
 		b.withID(m).answer(ms, "mac", events.OpKeys, "", "", events.Version{})
 		b.withID(l).request(ms+1, "linux", events.OpKeys, "", events.Version{})
 		b.withID(m).request(ms+1, "mac", events.OpKeys, "", events.Version{})
-		b.wantLines(fmt.Sprintf("%d dht.node.linux.keys keys@linux  linux:listed 1ms", ms+1), fmt.Sprintf("%d dht.node.mac.keys keys@mac  mac:listed 1ms", ms+1))
+		b.wantLines(fmt.Sprintf("%d dht.node.linux.keys keys@linux  linux:listed 1ms", ms+1),
+			fmt.Sprintf("%d dht.node.mac.keys keys@mac  mac:listed 1ms", ms+1))
 	}
 	b.correlator.Tick(at(3000))
 	b.wantLines()

@@ -30,7 +30,8 @@ func TestCorrelator_LossIsCountedAndMemoryBounded(t *testing.T) {
 	b.correlator.Tick(at(2900))
 	b.wantLines("2100 dht.event.mac.expire expire@mac ")
 	b.correlator.Tick(at(3200)) // linux's unpublished answer is counted as lost, not shown as silence
-	b.wantLines("3200    lost 2 (linux answered more requests than it could report)", "3200    lost 10 (mac answered more requests than it could report)")
+	b.wantLines("3200    lost 2 (linux answered more requests than it could report)",
+		"3200    lost 10 (mac answered more requests than it could report)")
 }
 
 // A broadcast request is shown only if every node has published its answer, whatever else they have dropped.
@@ -70,6 +71,7 @@ func TestCorrelator_LossElsewhere(t *testing.T) {
 	b.event(3, events.Event{Type: events.EventLost, Node: "mac", Lost: 1})
 	b.answer(4, "mac", events.OpPut, "k", notStored, v[0])
 	b.correlator.Tick(at(1500))
-	b.wantLines("0 dht.node.linux.get get@linux k linux:silent", "1 dht.put put k linux:stored mac:not-stored android:silent 3ms",
+	b.wantLines("0 dht.node.linux.get get@linux k linux:silent",
+		"1 dht.put put k linux:stored mac:not-stored android:silent 3ms",
 		"1500    lost 1 (mac answered more requests than it could report)")
 }

@@ -57,7 +57,8 @@ func TestPace(t *testing.T) {
 			var got Progress
 			got, pace = pace.Next(s.report, begun.Add(s.after))
 			if got.Text != s.want || got.Bar(4) != s.bar {
-				t.Errorf("%s: after %v got %q with the bar %q, want %q and %q", name, s.after, got.Text, got.Bar(4), s.want, s.bar)
+				t.Errorf("%s: after %v got %q with the bar %q, want %q and %q",
+					name, s.after, got.Text, got.Bar(4), s.want, s.bar)
 			}
 		}
 	}

@@ -70,7 +70,7 @@ func TestRestore_Gap(t *testing.T) {
 		p := f.prepare(to, restore.Options{Delete: true, Unconfirmed: unconfirmed})
 		r, err := p.Apply(t.Context(), nil)
 		if !errors.As(err, new(*client.GapError)) {
-			t.Fatalf("Apply: %v", err)
+			t.Fatalf("Apply: %v, want a GapError", err)
 		}
 		f.expect("", want)
 		f.restore(r.Undo, p.UndoOptions(r))
@@ -94,7 +94,7 @@ func TestRestore_OwnerDown(t *testing.T) {
 	f.c = f.Client()
 	_, err := f.prepare(to, restore.Options{Delete: true}).Apply(t.Context(), nil)
 	if !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("Apply: %v", err)
+		t.Errorf("Apply: %v, want owner-offline", err)
 	}
 	f.restartLast()
 	f.expect("", want)
@@ -111,11 +111,11 @@ func TestRestore_Unconfirmed(t *testing.T) {
 
 	p := f.prepare(to, restore.Options{Delete: true})
 	if p.Gap == nil || !p.Gap.Uncertain.Unconfirmed || len(p.Steps())+len(p.Uncertain.Keys) != len(old) {
-		t.Fatalf("%d steps, %v", len(p.Steps()), p.Err())
+		t.Fatalf("%d steps, %v; want an unconfirmed gap", len(p.Steps()), p.Err())
 	}
 	for _, s := range p.Steps() {
 		if s.Action != restore.Change {
-			t.Errorf("the plan would %s %s", s.Action, s.Key)
+			t.Errorf("the plan would %s %s, want only changes", s.Action, s.Key)
 		}
 	}
 	p = f.prepare(to, restore.Options{Unconfirmed: true})
@@ -152,7 +152,7 @@ func TestPrepareRevision(t *testing.T) {
 	f.put("k", "last")
 	h, err := f.c.History(t.Context(), key, 0)
 	if err != nil || len(h.Revisions) != 20 {
-		t.Fatalf("%d revisions, %v", len(h.Revisions), err)
+		t.Fatalf("%d revisions, %v; want 20", len(h.Revisions), err)
 	}
 	for _, listed := range h.Revisions[1:] {
 		revision, err := f.c.Revision(t.Context(), key, listed.Version)

@@ -125,7 +125,7 @@ func TestRestore_OptionsAndUndo(t *testing.T) {
 	after := f.dump("")
 
 	if p := f.prepare(to, restore.Options{}); len(p.Steps()) != 2 || p.Unchanged != 1 || p.Newer != 1 || p.Expiring != 2 {
-		t.Errorf("plan: %+v", p)
+		t.Errorf("plan: %+v, want 2 steps, 1 unchanged, 1 newer and 2 expiring", p)
 	}
 	first := f.restore(to, restore.Options{})
 	f.expect("", map[string]string{"same": "old", "changed": "old", "deleted": "old", "created": "new",
@@ -155,7 +155,7 @@ func TestRestore_LeavesConflictsAlone(t *testing.T) {
 	for range 2 {
 		r, err := p.Apply(t.Context(), nil)
 		if !errors.Is(err, events.ErrConditionFailed) || fmt.Sprintf("%s", r.Conflicts) != "[a b c]" || r.Restored != 1 {
-			t.Errorf("Apply = %+v, %v", r, err)
+			t.Errorf("Apply = %+v, %v; want three conflicts and one restored", r, err)
 		}
 		f.expect("", map[string]string{"a": "theirs", "b": "theirs", "c": "theirs", "d": "old"})
 	}
@@ -176,7 +176,7 @@ func TestRestore_DoesNotDeleteUncertainKeys(t *testing.T) {
 	f.c = f.Client()
 	_, err := f.prepare(to, restore.Options{Delete: true}).Apply(t.Context(), nil)
 	if u := (*client.UncertainError)(nil); !errors.As(err, &u) || fmt.Sprintf("%s", u.Keys) != "[k]" {
-		t.Errorf("Apply: %v", err)
+		t.Errorf("Apply: %v, want k to be uncertain", err)
 	}
 	f.expect("", map[string]string{"certain": "old", "k": "v"})
 }
@@ -203,7 +203,8 @@ func TestRestore_ExtremeKeysAndValues(t *testing.T) {
 			f.delete(key)
 			h, err := f.c.History(t.Context(), []byte(key), 2)
 			if err != nil || len(h.Revisions) != 2 || !h.Revisions[0].Deleted || string(h.Revisions[1].Value) != value {
-				t.Fatalf("history of %.10q: %d revisions, %v", key, len(h.Revisions), err)
+				t.Fatalf("history of %.10q: %d revisions, %v; want the delete and the value",
+					key, len(h.Revisions), err)
 			}
 		}
 		f.restore(to, restore.Options{})
@@ -221,7 +222,7 @@ func TestCheckpoint_SeparatesAdjacentWrites(t *testing.T) {
 	}
 	h, err := f.c.History(t.Context(), []byte("k"), 0)
 	if err != nil || len(h.Revisions) != len(times) {
-		t.Fatalf("%d revisions, %v", len(h.Revisions), err)
+		t.Fatalf("%d revisions, %v; want one for each put", len(h.Revisions), err)
 	}
 	slices.Reverse(h.Revisions)
 	for i := range times {
@@ -242,11 +243,11 @@ func TestHistory_OwnerDown(t *testing.T) {
 	f.Nodes[slices.IndexFunc(f.Nodes, func(n *dhttest.Node) bool { return n.Name == r.Node })].Stop()
 	c := f.Client()
 	if _, err := c.History(t.Context(), r.Key, 0); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("History: %v", err)
+		t.Errorf("History: %v, want owner-offline", err)
 	}
 	for _, err = range c.DumpAt(t.Context(), to, client.DumpAtOptions{}) {
 	}
 	if !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("DumpAt: %v", err)
+		t.Errorf("DumpAt: %v, want owner-offline", err)
 	}
 }

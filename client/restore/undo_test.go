@@ -37,7 +37,7 @@ func testUndoSparesOtherWrites(f *fixture) {
 		}
 	}))
 	if len(r.Conflicts) != 1 {
-		f.Fatalf("Apply = %+v, %v", r, err)
+		f.Fatalf("Apply = %+v, %v; want one conflict", r, err)
 	}
 	for _, key := range []string{"after", "created after", "deleted twice"} {
 		f.put(key, "theirs")
@@ -70,7 +70,7 @@ func TestResume_SparesOtherWrites(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	r, err := p.Apply(ctx, interrupt)
 	if !errors.Is(err, context.Canceled) || r.Restored != 1 {
-		t.Fatalf("Apply = %+v, %v", r, err)
+		t.Fatalf("Apply = %+v, %v; want cancellation after one key", r, err)
 	}
 	f.put("b", "theirs")
 	f.put("created", "theirs")

@@ -37,6 +37,6 @@ func TestDifferentUsers(t *testing.T) {
 	}
 	got := differentUsers(status)
 	if len(got) != 1 || got[0].Level != Warn || got[0].Says != "n1 has different users from most nodes: 2, not 1" {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want one warning about n1", got)
 	}
 }

@@ -149,7 +149,7 @@ func TestCluster(t *testing.T) {
 	}
 	joining := []client.NodeStatus{node("linux", other)}
 	if got := lines(cluster(second, []string{"mac"}, joining, nil)); got != "warn: the cluster map does not yet include mac" {
-		t.Errorf("a node that joins: %s", got)
+		t.Errorf("a node that joins: %s, want a warning that the map lacks mac", got)
 	}
 	got := lines(cluster(second, nil, []client.NodeStatus{full}, nil))
 	if got != "bad: linux is up, but not ready: its disk is full" {
@@ -348,7 +348,7 @@ func TestMeasure(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := measure(filepath.Join(file, "linux")); !errors.Is(err, syscall.ENOTDIR) {
-		t.Errorf("below a file: %v", err)
+		t.Errorf("below a file: %v, want ENOTDIR", err)
 	}
 }
 

@@ -13,7 +13,7 @@ func TestDisk_HungDiskDoesNotHangDoctor(t *testing.T) {
 			return disk{}, nil
 		})
 		if f := checkDisk("pi", "data", d, err); f.Level != Bad || !strings.Contains(f.Says, "has not completed") {
-			t.Errorf("got %+v", f)
+			t.Errorf("got %+v, want a finding that the disk hangs", f)
 		}
 	})
 }

@@ -223,7 +223,8 @@ func TestAccess_Monitor(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	writing.Go(func() {
-		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C { // nodes start publishing after a moment
+		// Nodes start publishing after a moment.
+		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C {
 			send("SET", "x", "1")
 		}
 	})
@@ -254,7 +255,7 @@ func TestAccess_PlainPage(t *testing.T) {
 	}
 	defer answer.Body.Close()
 	if to := answer.Header.Get("Location"); answer.StatusCode != http.StatusTemporaryRedirect || to != l.PageURL() {
-		t.Errorf("%s to %q", answer.Status, to)
+		t.Errorf("%s to %q, want a redirect to HTTPS", answer.Status, to)
 	}
 	var got struct{ Error, Code string }
 	err = json.NewDecoder(answer.Body).Decode(&got)
@@ -283,7 +284,7 @@ func TestAccess_WatchValues(t *testing.T) {
 	seen := 0
 	for change, err := range changes {
 		if err != nil || string(change.Value) != "of alice/x" {
-			t.Errorf("alice sees %q of %q, %v", change.Value, change.Key, err)
+			t.Errorf("alice sees %q of %q, %v; want only her own key", change.Value, change.Key, err)
 		}
 		if seen++; seen == 2 {
 			break

@@ -125,7 +125,7 @@ func TestAny_LargeValues(t *testing.T) {
 		p, value := plainClientOf(t, cluster.Nodes[0]), strings.Repeat("v", events.MaxValue)
 		p.want("dht.any.put", `{"key":"2"}`+"\n"+value, "stored")
 		if got := p.request("dht.any.get", `{"key":"2"}`); got != "found "+value {
-			t.Errorf("get: %.80s", got)
+			t.Errorf("get: %.80s, want the value", got)
 		}
 		n := int(p.conn.MaxPayload())/len(value) + 1
 		p.want("dht.any.get", strings.Repeat(`{"key":"2","size":0}`+"\n", n), "413"+strings.Repeat(", too-large", n))
@@ -143,7 +143,7 @@ func TestAny_OwnerOfflineIsAFailure(t *testing.T) {
 	cluster.Nodes[1].Stop()
 	p.want("dht.any.get", `{"key":"2"}`, "503, owner-offline")
 	if l := <-lines; len(l.Answers) != 1 || !strings.Contains(l.Answers[0].Detail, "offline") {
-		t.Errorf("a monitor shows %+v", l)
+		t.Errorf("a monitor shows %+v, want an offline owner", l)
 	}
 	p.want("dht.any.put", `{"key":"1","value":"x"}`+"\n"+`{"key":"2","value":"x"}`, "503, stored, owner-offline")
 }
@@ -172,7 +172,7 @@ func TestAny_RolesAndPrefixes(t *testing.T) {
 			p := as(user)
 			err := errors.Join(p.conn.Publish(subject, []byte(`{"key":"k"}`)), p.conn.Flush(), p.conn.LastError())
 			if !errors.Is(err, nats.ErrPermissionViolation) {
-				t.Errorf("%s publishes to %s: %v", user, subject, err)
+				t.Errorf("%s publishes to %s: %v, want a permission violation", user, subject, err)
 			}
 		}
 	}

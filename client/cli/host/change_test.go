@@ -50,7 +50,8 @@ func newChanging(t *testing.T) *changing {
 func (c *changing) clusterMap(epoch uint64, copies events.Copies, rules ...string) events.Cluster {
 	clusterMap := events.Cluster{Name: "changing", Epoch: epoch, Copies: copies}
 	for i, rule := range rules {
-		clusterMap.Nodes = append(clusterMap.Nodes, events.Member{Name: []string{"linux", "mac", "android", "pi"}[i], Rule: rule})
+		clusterMap.Nodes = append(clusterMap.Nodes,
+			events.Member{Name: []string{"linux", "mac", "android", "pi"}[i], Rule: rule})
 	}
 	return clusterMap
 }

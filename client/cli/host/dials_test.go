@@ -39,7 +39,8 @@ func TestDials(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := accepting.VerifyConnection(certified(test.other)); (err != nil) != test.refuses {
-			t.Errorf("%s dialed %s %v ago, and its check of the reverse dial returned %v", test.self, test.other, test.dialed, err)
+			t.Errorf("%s dialed %s %v ago, and its check of the reverse dial returned %v",
+				test.self, test.other, test.dialed, err)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func TestNode_FullDisk(t *testing.T) {
 	send := httpCaller(t, node)
 	defer http.DefaultClient.CloseIdleConnections()
 	if status, text := send("GET", "readyz", ""); status != 200 {
-		t.Fatalf("before: %d %s", status, text)
+		t.Fatalf("before: %d %s, want 200", status, text)
 	}
 	filler := filepath.Join(dir, "filler")
 	if err := os.WriteFile(filler, make([]byte, 4<<20), 0o600); err == nil {
@@ -78,11 +78,11 @@ func TestNode_FullDisk(t *testing.T) {
 		var text string
 		if status, text = send("PUT", fmt.Sprint("v1/keys/", i), strings.Repeat("v", 100_000)); status != 200 &&
 			(status != 503 || !strings.Contains(text, "readonly")) {
-			t.Fatalf("a put on a full disk: %d %s", status, text)
+			t.Fatalf("a put on a full disk: %d %s, want 503 read-only", status, text)
 		}
 	}
 	if status, text := send("GET", "readyz", ""); status != 503 || !strings.Contains(text, "read-only") {
-		t.Errorf("on a full disk: %d %s", status, text)
+		t.Errorf("on a full disk: %d %s, want 503 read-only", status, text)
 	}
 	if status, text := send("GET", "v1/status", ""); status != 200 ||
 		!strings.Contains(text, `"unready":"node is read-only`) {
@@ -127,12 +127,12 @@ func TestNode_DeleteOnFullDisk(t *testing.T) {
 	send = httpCaller(t, node)
 	for i := range keys - 1 {
 		if status, text := send("DELETE", fmt.Sprint("v1/keys/", i), ""); status != 200 {
-			t.Fatalf("delete %d of %d: %d %s", i, keys, status, text)
+			t.Fatalf("delete %d of %d: %d %s, want 200", i, keys, status, text)
 		}
 	}
 	for i := range keys / 2 {
 		if status, text := send("PUT", fmt.Sprint("v1/keys/", i), value); status != 200 {
-			t.Fatalf("put %d after the deletes: %d %s", i, status, text)
+			t.Fatalf("put %d after the deletes: %d %s, want 200", i, status, text)
 		}
 	}
 }

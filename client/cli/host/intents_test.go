@@ -37,7 +37,7 @@ func testLeftoverIntents(t *testing.T, route client.Route) {
 			Expires: events.IntentExpires, To: "linux", Level: events.LevelAll, Left: 30_000}
 		a, err := c.nodes["linux"].request(t.Context(), "linux", events.OpUpdate, []events.Request{lock})
 		if err != nil || a[0].Status != events.StatusStored {
-			t.Fatalf("lock %s: %+v, %v", key, a, err)
+			t.Fatalf("lock %s: %+v, %v; want stored", key, a, err)
 		}
 	}
 	cl, err := client.Connect(client.Options{Servers: c.file.NATS, Route: route, Timeout: time.Minute})
@@ -54,10 +54,10 @@ func testLeftoverIntents(t *testing.T, route client.Route) {
 	}
 	for key, want := range map[string]string{"a": "old", "l": "old", "m": "new"} {
 		if r, err := cl.Get(t.Context(), []byte(key)); err != nil || string(r.Value) != want {
-			t.Errorf("%s is %q, %v", key, r.Value, err)
+			t.Errorf("%s is %q, %v; want the resolved value", key, r.Value, err)
 		}
 		if r, err := cl.Delete(t.Context(), []byte(key)); err != nil || r.Status != events.StatusDeleted {
-			t.Errorf("delete %s: %s, %v", key, r.Status, err)
+			t.Errorf("delete %s: %s, %v; want deleted", key, r.Status, err)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func meetsTheOthers(t *testing.T, copies events.Copies) {
 		t.Fatalf("alone, Ready() = %v, want %v", err, events.ErrUnreachable)
 	}
 	if why := linux.Info().Unready; !strings.HasPrefix(why, "it has just started") {
-		t.Errorf("alone, the reason is %q", why)
+		t.Errorf("alone, the reason is %q; want that it has just started", why)
 	}
 	needs.Eventually(t, start("mac").Ready)
 	needs.Eventually(t, linux.Ready)

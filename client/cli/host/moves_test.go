@@ -40,6 +40,6 @@ func TestHubSupervisor_FollowsHubs(t *testing.T) {
 	b.joined = nil
 	s.followHubs()
 	if s.followHubs(); fmt.Sprint(b.calls) != "[hubs [new old]]" {
-		t.Errorf("calls = %v", b.calls)
+		t.Errorf("calls = %v, want one change of hubs", b.calls)
 	}
 }

@@ -17,6 +17,6 @@ func TestSetAside_KeepsOwnAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, err := remembered.Load(node.Data); err != nil || s.OwnAddress != "10.0.0.7" || s.Epoch != 0 {
-		t.Errorf("the new directory has %+v, %v", s, err)
+		t.Errorf("the new directory has %+v, %v; want only its own address", s, err)
 	}
 }

@@ -64,13 +64,13 @@ func checkForwarding(t *testing.T, addr string) {
 	defer c.Close()
 	put, err := c.Put(t.Context(), []byte("p"), []byte("again"), client.AllAnswers())
 	if err != nil || put.Node != "phone" || len(put.Answers()) != 2 {
-		t.Errorf("put: %+v, %v", put, err)
+		t.Errorf("put: %+v, %v; want stored on phone, with two answers", put, err)
 	}
 	if page, err := c.Page(t.Context(), client.Listing{}); err != nil || len(page.Keys) != 2 || len(page.Faults) > 0 {
-		t.Errorf("list: %+v, %v", page, err)
+		t.Errorf("list: %+v, %v; want two keys", page, err)
 	}
 	status, err := c.Status(t.Context())
 	if err != nil || len(status) != 2 || !status[0].Up || !status[1].Up {
-		t.Errorf("status: %+v, %v", status, err)
+		t.Errorf("status: %+v, %v; want two nodes up", status, err)
 	}
 }

@@ -21,7 +21,7 @@ func TestNode_ReadOnlyDisk(t *testing.T) {
 	node := openOne(t, dir)
 	defer http.DefaultClient.CloseIdleConnections()
 	if status, text := httpCaller(t, node)("PUT", "v1/keys/k", "v"); status != 200 {
-		t.Fatalf("a put: %d %s", status, text)
+		t.Fatalf("a put: %d %s, want 200", status, text)
 	}
 	if out, err := exec.Command("mount", "-o", "remount,abort", mounted).CombinedOutput(); err != nil {
 		t.Fatalf("let the disk fail: %v, %s", err, out)
@@ -31,16 +31,17 @@ func TestNode_ReadOnlyDisk(t *testing.T) {
 		send := httpCaller(t, node)
 		for range 2 {
 			if status, text := send("PUT", "v1/keys/k", "new"); status != 503 || !strings.Contains(text, "readonly") {
-				t.Errorf("a put: %d %s", status, text)
+				t.Errorf("a put: %d %s, want 503 read-only", status, text)
 			}
 		}
 		if status, text := send("GET", "v1/keys/k", ""); status != 200 || !strings.Contains(text, "v") {
-			t.Errorf("a get: %d %s", status, text)
+			t.Errorf("a get: %d %s, want 200", status, text)
 		}
 		if status, text := send("GET", "readyz", ""); status != 503 || !strings.Contains(text, "node is read-only") {
-			t.Errorf("readyz: %d %s", status, text)
+			t.Errorf("readyz: %d %s, want 503 read-only", status, text)
 		}
-		if status, text := send("GET", "v1/status", ""); status != 200 || !strings.Contains(text, `"unready":"node is read-only`) {
+		if status, text := send("GET", "v1/status", ""); status != 200 ||
+			!strings.Contains(text, `"unready":"node is read-only`) {
 			t.Errorf("status: %d %s; want read-only", status, text)
 		}
 		select {
@@ -67,7 +68,8 @@ func mountDisk(t *testing.T) string {
 	if err := os.Truncate(image, 16<<20); err != nil {
 		t.Fatal(err)
 	}
-	for _, command := range [][]string{{"mkfs.ext4", "-q", image}, {"mount", "-o", "loop,errors=remount-ro", image, dir}} {
+	for _, command := range [][]string{{"mkfs.ext4", "-q", image},
+		{"mount", "-o", "loop,errors=remount-ro", image, dir}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Skipf("a disk cannot be made here: %s: %v, %s", command[0], err, out)
 		}

@@ -278,7 +278,7 @@ func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
 			cache, key := dialRedis(t, nodes["mac"]), fmt.Sprint("l", i)
 			cache.do("SET "+key+" 1", "CLIENT TRACKING ON", "GET "+key)
 			if got := cache.do(fmt.Sprintf(write, key)); got != "invalidate "+key {
-				t.Errorf("after %s it first receives %q", write, got)
+				t.Errorf("after %s it first receives %q, want an invalidation", write, got)
 			}
 		}
 	})

@@ -59,7 +59,7 @@ func TestRestart_RemembersWrites(t *testing.T) {
 		t.Errorf("a write from before the stop: %+v, want %+v", a, first)
 	}
 	if a := increment(t, n, "second"); string(a.Value) != "2" {
-		t.Errorf("a write that never arrived: %+v", a)
+		t.Errorf("a write that never arrived: %+v, want 2", a)
 	}
 	crashed := filepath.Join(t.TempDir(), "linux")
 	if err := os.CopyFS(crashed, os.DirFS(n.Journal())); err != nil {

@@ -41,7 +41,7 @@ func TestRevoke_StopsTheNode(t *testing.T) {
 	leaf := ms.all["phone"]
 	leaf.Node, err = host.Open(t.Context(), host.Options{Config: leaf.config, Node: leaf.self})
 	if !errors.Is(err, certs.ErrRevoked) {
-		t.Errorf("opening a revoked leaf: %v", err)
+		t.Errorf("opening a revoked leaf: %v, want ErrRevoked", err)
 	}
 }
 

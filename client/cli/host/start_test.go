@@ -44,7 +44,8 @@ func TestOpen_DetectsAbsentPeers(t *testing.T) {
 	f := hosttest.New(t)
 	f.Start(host.Options{Config: c, Node: c.Nodes[0]})
 	for _, peer := range c.Nodes[1:] {
-		needs.Until(t, "linux still waits for "+peer.Name, func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
+		needs.Until(t, "linux still waits for "+peer.Name,
+			func() bool { return host.KnownAbsent(f.Nodes["linux"], peer.Name) })
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 	"dht/nodes/access"
 )
 
-// TestAccess_WatchEndsWhenPermissionIsLost changes a user while it watches. The watch must end with a refusal, and deliver
+// TestAccess_WatchEndsWhenPermissionIsLost changes a user while it watches. The watch must end with a refusal, and
+// deliver
 // nothing that was written afterwards.
 func TestAccess_WatchEndsWhenPermissionIsLost(t *testing.T) {
 	if testing.Short() {
@@ -86,7 +87,8 @@ func TestAccess_WatchByRole(t *testing.T) {
 
 func (l securedNode) connect(t *testing.T, user string) *client.Client {
 	t.Helper()
-	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user,
+		Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}

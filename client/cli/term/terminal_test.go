@@ -28,7 +28,7 @@ func TestTerminal_Bars(t *testing.T) {
 			t.Errorf("%s: the longest bar has %d cells, want %d:\n%s", name, got, c.want, &out)
 		}
 		if width := utf8.RuneCountInString(lines[1]); width > 80 && c.want > barLeast {
-			t.Errorf("%s: a line of %d columns", name, width)
+			t.Errorf("%s: a line of %d columns, want at most 80", name, width)
 		}
 	}
 }

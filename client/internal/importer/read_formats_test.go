@@ -136,7 +136,7 @@ func TestRead_TTLColumn(t *testing.T) {
 			}
 		}
 		if count != 1 {
-			t.Errorf("ttl %q: %d items", cell, count)
+			t.Errorf("ttl %q: %d items, want 1", cell, count)
 		}
 	}
 }

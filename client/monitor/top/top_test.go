@@ -188,7 +188,8 @@ func TestView_Wide(t *testing.T) {
 	list := three(100)
 	list[1].Info.Misplaced = 12
 	v.poll(0, list)
-	v.wantShown("mac is moving 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ", "4/4        12  334 kB  1m40s", "── linux")
+	v.wantShown("mac is moving 12 keys to their new owners", "LINKS MISPLACED    DATA UP FOR", "mac ",
+		"4/4        12  334 kB  1m40s", "── linux")
 }
 
 func TestView_ShowsMisplacedKeys(t *testing.T) {
@@ -256,7 +257,8 @@ func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.poll(0, three(100))
 	v.poll(2, without(three(102), "mac"))
-	v.wantShown("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "mac      down sha1 % 3 == 0  down for 2s")
+	v.wantShown("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.",
+		"mac      down sha1 % 3 == 0  down for 2s")
 	if content := v.model.View().Content; !strings.Contains(content, "\x1b[31mmac      down") {
 		t.Errorf("mac is not red in %q", content)
 	}
@@ -281,7 +283,8 @@ func TestView_Unreachable(t *testing.T) {
 	v.poll(1, three(100))
 	v.wantShown("All is well.")
 	v.send(top.Look{At: start.Add(6 * time.Second), Err: errors.New("no answer from any node")})
-	v.wantShown("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node", "linux    down md5 % 2 == 0   down for 5s")
+	v.wantShown("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node",
+		"linux    down md5 % 2 == 0   down for 5s")
 	v.wantHidden("17.5k")
 }
 
@@ -300,7 +303,8 @@ func TestModel_Sort(t *testing.T) {
 		v.press("s")
 		v.wantShown(step.arrow, "\n"+step.first, "\n"+step.second, "\n"+step.third, "sort: "+step.order)
 		v.press("r")
-		v.wantShown(strings.NewReplacer("▲", "▼", "▼", "▲").Replace(step.arrow), "\n"+step.third, "\n"+step.second, "\n"+step.first)
+		v.wantShown(strings.NewReplacer("▲", "▼", "▼", "▲").Replace(step.arrow), "\n"+step.third, "\n"+step.second,
+			"\n"+step.first)
 	}
 	v.press("s")
 	v.wantShown("sort: map order")
@@ -392,7 +396,8 @@ func TestView_ManyNodes(t *testing.T) {
 	}
 	v := newViewer(t, 80, 24)
 	v.poll(0, list)
-	v.wantShown("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up", "1.6% (2.0%)", "48/49", "node-07")
+	v.wantShown("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up",
+		"1.6% (2.0%)", "48/49", "node-07")
 	v.wantShown("routes    node-41 down, node-01 up", " more\n", "1/50")
 	v.wantHidden("node-20  up")
 	v.press("end")
@@ -405,7 +410,8 @@ func TestView_ManyNodes(t *testing.T) {
 
 func TestModel_PollsOneAtATime(t *testing.T) {
 	polls := 0
-	var m tea.Model = top.New(func() top.Look { polls++; return top.Look{At: start, Nodes: three(100)} }, time.Millisecond)
+	var m tea.Model = top.New(func() top.Look { polls++; return top.Look{At: start, Nodes: three(100)} },
+		time.Millisecond)
 	run := func(cmd tea.Cmd) (messages []tea.Msg) {
 		for _, cmd := range cmd().(tea.BatchMsg) {
 			messages = append(messages, cmd())
@@ -448,10 +454,10 @@ func TestTable(t *testing.T) {
 			}
 		}
 		if mac := ansi.Strip(lines[2]); !strings.HasPrefix(mac, "mac ") || !strings.Contains(mac, "down") {
-			t.Errorf("in %d cells: %s", width, mac)
+			t.Errorf("in %d cells: %s, want mac shown as down", width, mac)
 		}
 		if name := ansi.Strip(lines[4]); !strings.HasPrefix(name, "a-node-with-") || !strings.Contains(name, " up ") {
-			t.Errorf("in %d cells: %s", width, name)
+			t.Errorf("in %d cells: %s, want the long name shortened", width, name)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestEvents_PrefixWithoutValues(t *testing.T) {
 	p.request("PUT", "/v1/keys/light", []byte("on"))
 	p.request("PUT", "/v1/keys/lamp", []byte("on"))
 	if got := s.find("change"); !strings.Contains(got, `"key":"lamp"`) || !strings.HasSuffix(got, `"bytes":2}`) {
-		t.Errorf("the change is %s", got)
+		t.Errorf("the change is %s, want the put of lamp without its value", got)
 	}
 }
 

@@ -41,7 +41,7 @@ func (p *page) wantOK(paths ...string) {
 		fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path)
 		line, err := bufio.NewReader(conn).ReadString('\n')
 		if !strings.Contains(line, " 200 ") {
-			p.t.Errorf("%s: %q, %v", path, line, err)
+			p.t.Errorf("%s: %q, %v; want 200", path, line, err)
 		}
 		conn.Close()
 	}
@@ -187,7 +187,8 @@ func TestKeys_ManyLargeValues(t *testing.T) {
 		defer conn.Close()
 		conns = append(conns, conn)
 		go func() {
-			_, _ = fmt.Fprintf(conn, "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(large)+1, large)
+			_, _ = fmt.Fprintf(conn, "PUT /v1/keys/lamp HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s",
+				len(large)+1, large)
 		}()
 	}
 	var wait sync.WaitGroup
@@ -205,5 +206,6 @@ func TestKeys_ManyLargeValues(t *testing.T) {
 		conn.Close()
 	}
 	wait.Wait()
-	needs.Until(t, "the memory is not released", func() bool { return p.request("PUT", "/v1/keys/lamp", []byte(large)).status == http.StatusOK })
+	needs.Until(t, "the memory is not released",
+		func() bool { return p.request("PUT", "/v1/keys/lamp", []byte(large)).status == http.StatusOK })
 }

@@ -49,7 +49,7 @@ func (p *page) openStream(query, id string) *stream {
 	must(p.t, err)
 	p.t.Cleanup(func() { response.Body.Close() })
 	if kind := response.Header.Get("Content-Type"); response.StatusCode != http.StatusOK || kind != "text/event-stream" {
-		p.t.Fatalf("/v1/events: %d %s", response.StatusCode, kind)
+		p.t.Fatalf("/v1/events: %d %s, want an event stream", response.StatusCode, kind)
 	}
 	lines := bufio.NewScanner(response.Body)
 	lines.Buffer(nil, 1<<20)
@@ -103,7 +103,7 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	var status web.Status
 	must(t, json.Unmarshal([]byte(s.find("status")), &status))
 	if status.Cluster != "three" || status.Node != "linux" || status.Tail != "" || status.Error != "" || len(status.Nodes) != 3 || !status.Nodes[2].Up {
-		t.Errorf("the status is %+v", status)
+		t.Errorf("the status is %+v, want that of three healthy nodes", status)
 	}
 	// Keep putting until the watch has started.
 	seen := make(chan string, 1)
@@ -119,8 +119,9 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
 	s.find("status", `{"name":"mac","up":false`, `"faults":["mac is down: keys stored only there are unavailable."`)
-	if g := p.request("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) || g.status != http.StatusOK {
-		t.Errorf("/v1/status: %d %s", g.status, g.body)
+	if g := p.request("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) ||
+		g.status != http.StatusOK {
+		t.Errorf("/v1/status: %d %s, want mac down", g.status, g.body)
 	}
 }
 
@@ -157,7 +158,7 @@ func TestEvents_Values(t *testing.T) {
 	}
 	for _, query := range []string{"values=0", "values=many", "values=1000000", "current=maybe"} {
 		if g := p.request("GET", "/v1/events?"+query, nil); g.status != http.StatusBadRequest {
-			t.Errorf("%s: %d %s", query, g.status, g.body)
+			t.Errorf("%s: %d %s, want 400", query, g.status, g.body)
 		}
 	}
 }
@@ -221,7 +222,7 @@ func TestEvents_WithoutBus(t *testing.T) {
 	p := newPage(t, func(b *web.Backend) { b.Watch, b.NATS = nil, nil })
 	p.stream().find("status", `"tail":"the live tail comes over the bus`)
 	if g := p.request("GET", "/nats/varz", nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
-		t.Errorf("/nats/varz: %d %s", g.status, g.body)
+		t.Errorf("/nats/varz: %d %s, want 404", g.status, g.body)
 	}
 }
 
@@ -318,17 +319,18 @@ func TestEvents_CloseEndsStreams(t *testing.T) {
 
 func TestEvents_AreNotBufferedByProxies(t *testing.T) {
 	if got := newPage(t).request("HEAD", "/v1/events", nil).header.Get("X-Accel-Buffering"); got != "no" {
-		t.Errorf("X-Accel-Buffering is %q", got)
+		t.Errorf("X-Accel-Buffering is %q, want no", got)
 	}
 }
 
 func TestEvents_HeadEnds(t *testing.T) {
 	p := newPage(t)
-	if g := p.request("HEAD", "/v1/events", nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "text/event-stream" {
+	if g := p.request("HEAD", "/v1/events", nil); g.status != http.StatusOK ||
+		g.header.Get("Content-Type") != "text/event-stream" {
 		t.Errorf("HEAD: %d %v, want 200 and an event stream", g.status, g.header)
 	}
 	if g := p.request("GET", "/healthz", nil); g.status != http.StatusOK {
-		t.Errorf("on the same connection: %d", g.status)
+		t.Errorf("on the same connection: %d, want 200", g.status)
 	}
 }
 

@@ -39,27 +39,29 @@ func TestKeys_AnyBytes(t *testing.T) {
 		path := "/v1/keys/" + escape(key)
 		var wrote client.WriteReport
 		if g := p.request("PUT", path, value); g.status != http.StatusOK {
-			t.Fatalf("put %q: %d %s", key, g.status, g.body)
+			t.Fatalf("put %q: %d %s, want 200", key, g.status, g.body)
 		} else if g.json(t, &wrote); wrote.Status != events.StatusStored || len(wrote.Answers) != 3 || !same(wrote.KeyText, key) {
-			t.Errorf("put %q answers %s", key, g.body)
+			t.Errorf("put %q answers %s, want stored, with three answers", key, g.body)
 		}
 		for _, way := range []string{path, "/v1/keys/?key64=" + url.QueryEscape(base64.StdEncoding.EncodeToString([]byte(key)))} {
 			if g := p.request("GET", way, nil); g.status != http.StatusOK || !bytes.Equal(g.body, value) {
 				t.Errorf("get %q by %s: %d %q", key, way, g.status, g.body)
 			}
 		}
-		if g := p.request("HEAD", path, nil); g.status != http.StatusOK || len(g.body) > 0 || g.header.Get("Content-Length") != strconv.Itoa(len(value)) {
+		if g := p.request("HEAD", path, nil); g.status != http.StatusOK || len(g.body) > 0 ||
+			g.header.Get("Content-Length") != strconv.Itoa(len(value)) {
 			t.Errorf("head %q: %d, %s bytes", key, g.status, g.header.Get("Content-Length"))
 		}
 		var explanation client.ExplainReport
-		if p.request("GET", "/v1/explain/"+escape(key), nil).json(t, &explanation); len(explanation.Rules) != 3 || !same(explanation.KeyText, key) || explanation.Source != client.FromCluster {
+		if p.request("GET", "/v1/explain/"+escape(key), nil).json(t, &explanation); len(explanation.Rules) != 3 ||
+			!same(explanation.KeyText, key) || explanation.Source != client.FromCluster {
 			t.Errorf("explain %q answers %+v", key, explanation)
 		}
 		if g := p.request("DELETE", path, nil); g.status != http.StatusOK {
-			t.Errorf("delete %q: %d %s", key, g.status, g.body)
+			t.Errorf("delete %q: %d %s, want 200", key, g.status, g.body)
 		}
 		if g := p.request("GET", path, nil); g.status != http.StatusNotFound || g.code() != events.ErrNotFound {
-			t.Errorf("get %q after the delete: %d %s", key, g.status, g.body)
+			t.Errorf("get %q after the delete: %d %s, want 404", key, g.status, g.body)
 		}
 	}
 }
@@ -79,7 +81,7 @@ func TestKeys_TTLInDays(t *testing.T) {
 	p.request("PUT", "/v1/keys/lamp?ttl=7d", []byte("on"))
 	expires, err := strconv.ParseInt(p.request("GET", "/v1/keys/lamp", nil).header.Get("Dht-Expires"), 10, 64)
 	if left := time.Until(time.UnixMilli(expires)); err != nil || left.Round(time.Hour) != 7*24*time.Hour {
-		t.Errorf("it expires in %v, %v", left, err)
+		t.Errorf("it expires in %v, %v; want 7 days", left, err)
 	}
 }
 
@@ -88,7 +90,9 @@ func TestKeys_Headers(t *testing.T) {
 	before := time.Now().Add(time.Hour).UnixMilli()
 	p.request("PUT", "/v1/keys/lamp?ttl=1h", []byte("<script>alert(1)</script>"))
 	g := p.request("GET", "/v1/keys/lamp", nil)
-	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before-1000 || expires > before+10_000 { // by the node's expiry clock
+	// By the node's expiry clock.
+	if expires, err := strconv.ParseInt(g.header.Get("Dht-Expires"), 10, 64); err != nil || expires < before-1000 ||
+		expires > before+10_000 {
 		t.Errorf("Dht-Expires is %q, want about %d", g.header.Get("Dht-Expires"), before)
 	}
 	if _, err := events.ParseVersion([]byte(g.header.Get("Dht-Version"))); err != nil || g.header.Get("Dht-Node") != "linux" {
@@ -106,7 +110,8 @@ func TestKeys_Headers(t *testing.T) {
 		}
 	}
 	p.request("PUT", "/v1/keys/lamp", nil)
-	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusOK || len(g.body) != 0 || g.header.Get("Dht-Expires") != "" {
+	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusOK || len(g.body) != 0 ||
+		g.header.Get("Dht-Expires") != "" {
 		t.Errorf("an empty value that never expires: %d %q %v", g.status, g.body, g.header)
 	}
 }
@@ -188,7 +193,7 @@ func TestKeys_OddRequests(t *testing.T) {
 	p.request("PUT", "/v1/keys/"+escape(key), []byte("v"))
 	for _, text := range []string{"+//+Pw==", "%2B%2F%2F%2BPw%3D%3D", "-__-Pw==", "-__-Pw", "+//+Pw"} {
 		if g := p.request("GET", "/v1/keys/?key64="+text, nil); string(g.body) != "v" {
-			t.Errorf("key64=%s: %d %s", text, g.status, g.body)
+			t.Errorf("key64=%s: %d %s, want v", text, g.status, g.body)
 		}
 	}
 }
@@ -206,7 +211,7 @@ func TestKeys_TooLarge(t *testing.T) {
 	p := newPage(t)
 	largest := bytes.Repeat([]byte("v"), events.MaxValue)
 	if g := p.request("PUT", "/v1/keys/k", largest); g.status != http.StatusOK {
-		t.Errorf("the largest value: %d %s", g.status, g.body)
+		t.Errorf("the largest value: %d %s, want 200", g.status, g.body)
 	}
 	if g := p.request("GET", "/v1/keys/k", nil); !bytes.Equal(g.body, largest) {
 		t.Errorf("the largest value comes back as %d bytes", len(g.body))
@@ -261,7 +266,7 @@ func TestKeys_OwnerOffline(t *testing.T) {
 	var list web.Listing
 	p.request("GET", "/v1/keys", nil).json(t, &list)
 	if len(list.Keys) != 1 || len(list.Silent) != 1 || list.Silent[0].Node != "mac" || list.Silent[0].Code != events.ErrOwnerOffline {
-		t.Errorf("the listing is %+v", list)
+		t.Errorf("the listing is %+v, want one key, and mac offline", list)
 	}
 }
 

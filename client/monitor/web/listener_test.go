@@ -34,7 +34,8 @@ func TestListener_OutOfFiles(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	evictions := 0
-	l := &listener{Listener: &exhaustedListener{left: 3}, evict: func() { evictions++ }, log: slog.New(slog.NewTextHandler(&log, nil)),
+	l := &listener{Listener: &exhaustedListener{left: 3}, evict: func() { evictions++ },
+		log:  slog.New(slog.NewTextHandler(&log, nil)),
 		done: make(chan struct{}), logging: rate.Sometimes{Interval: time.Minute}}
 	if _, err := l.Accept(); !errors.Is(err, errDone) {
 		t.Errorf("Accept returned %v, want errDone", err)

@@ -108,7 +108,7 @@ func TestOpenAPI_MethodsAndParameters(t *testing.T) {
 				}
 			case !strings.HasPrefix(route, "/v1/"):
 				if g.status != http.StatusOK {
-					t.Errorf("%s %s: %d %s", method, route, g.status, g.body)
+					t.Errorf("%s %s: %d %s, want 200", method, route, g.status, g.body)
 				}
 			default:
 				var f web.Failure

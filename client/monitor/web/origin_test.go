@@ -21,13 +21,15 @@ func TestServer_OnlyItsOwnPages(t *testing.T) {
 		{"the web UI writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-origin", "Origin", own}, false},
 		{"the web UI in an old browser", "PUT", "/v1/keys/k", []string{"Origin", own}, false},
 		{"typed by a person", "GET", "/v1/keys/k", []string{"Sec-Fetch-Site", "none"}, false},
-		{"a link from another site to the web UI", "GET", "/", []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"}, false},
+		{"a link from another site to the web UI", "GET", "/",
+			[]string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"}, false},
 		{"by name", "GET", "/v1/keys/k", []string{"Host", "localhost" + port}, false},
 		{"by IPv6", "GET", "/v1/keys/k", []string{"Host", "[::1]" + port}, false},
 		{"through a tunnel", "GET", "/v1/keys/k", []string{"Host", "localhost:9999"}, false},
 		{"without a port", "GET", "/v1/keys/k", []string{"Host", "127.0.0.1"}, false},
 
-		{"another site writes", "PUT", "/v1/keys/k", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example"}, true},
+		{"another site writes", "PUT", "/v1/keys/k",
+			[]string{"Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example"}, true},
 		{"another port writes", "DELETE", "/v1/keys/k", []string{"Sec-Fetch-Site", "same-site"}, true},
 		{"another site in an old browser", "PUT", "/v1/keys/k", []string{"Origin", "https://evil.example"}, true},
 		{"a page without an origin", "PUT", "/v1/keys/k", []string{"Origin", "null"}, true},
@@ -83,7 +85,7 @@ func TestServer_BeyondThisMachine(t *testing.T) {
 		}
 		g := p.request("GET", tt.path, nil, headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
-			t.Errorf("%s as %s for %q: %d %s", tt.path, tt.host, tt.origin, g.status, g.body)
+			t.Errorf("%s as %s for %q: %d %s, want the opposite verdict", tt.path, tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }
@@ -114,7 +116,7 @@ func TestServer_BehindProxy(t *testing.T) {
 		}
 		g := p.request("PUT", "/v1/keys/k", []byte("v"), headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
-			t.Errorf("as %s for %q: %d %s", tt.host, tt.origin, g.status, g.body)
+			t.Errorf("as %s for %q: %d %s, want the opposite verdict", tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }
@@ -130,11 +132,13 @@ func TestServer_Assets(t *testing.T) {
 		t.Errorf("its policy is %s", policy)
 	}
 	tag := g.header.Get("ETag")
-	if again := p.request("GET", "/", nil, "If-None-Match", tag); tag == "" || again.status != http.StatusNotModified || len(again.body) > 0 {
-		t.Errorf("with the tag %s: %d, %d bytes", tag, again.status, len(again.body))
+	if again := p.request("GET", "/", nil, "If-None-Match", tag); tag == "" || again.status != http.StatusNotModified ||
+		len(again.body) > 0 {
+		t.Errorf("with the tag %s: %d, %d bytes; want 304", tag, again.status, len(again.body))
 	}
-	if direct := p.request("HEAD", "/assets/index.html", nil); direct.status != http.StatusOK || direct.header.Get("ETag") != tag {
-		t.Errorf("below /assets/: %d %v", direct.status, direct.header)
+	if direct := p.request("HEAD", "/assets/index.html", nil); direct.status != http.StatusOK ||
+		direct.header.Get("ETag") != tag {
+		t.Errorf("below /assets/: %d %v, want 200", direct.status, direct.header)
 	}
 }
 
@@ -161,13 +165,14 @@ func TestServer_NATS(t *testing.T) {
 	}
 	g := p.request("GET", "/nats/connz?limit=<script>", nil)
 	if g.status != http.StatusBadRequest || !strings.HasPrefix(g.header.Get("Content-Type"), "text/plain") {
-		t.Errorf("a mistake in a parameter: %d %v", g.status, g.header)
+		t.Errorf("a mistake in a parameter: %d %v, want 400", g.status, g.header)
 	}
 	if g := p.request("GET", "/nats/jsz", nil); g.status != http.StatusNotFound {
-		t.Errorf("/nats/jsz: %d %s", g.status, g.body)
+		t.Errorf("/nats/jsz: %d %s, want 404", g.status, g.body)
 	}
 	for _, path := range []string{"/nats/varz", "/nats/connz", "/nats/routez"} {
-		if g := p.request("GET", path, nil); g.status != http.StatusOK || g.header.Get("Content-Type") != "application/json" || g.header.Get("Access-Control-Allow-Origin") != "" {
+		if g := p.request("GET", path, nil); g.status != http.StatusOK ||
+			g.header.Get("Content-Type") != "application/json" || g.header.Get("Access-Control-Allow-Origin") != "" {
 			t.Errorf("%s: %d %v", path, g.status, g.header)
 		}
 	}

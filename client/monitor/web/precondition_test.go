@@ -89,16 +89,18 @@ func TestKeys_Preconditions(t *testing.T) {
 			now = p.request("PUT", "/v1/keys/lamp", []byte("old")).header.Get("ETag")
 		}
 		bare := strings.Trim(now, `"`)
-		g := p.request(tt.method, "/v1/keys/lamp", bodyOf(tt.method), headers(strings.NewReplacer("NOW", now, "BARE", bare).Replace(tt.headers))...)
+		g := p.request(tt.method, "/v1/keys/lamp", bodyOf(tt.method),
+			headers(strings.NewReplacer("NOW", now, "BARE", bare).Replace(tt.headers))...)
 		what := fmt.Sprintf("%s with %s (key exists: %v)", tt.method, tt.headers, tt.exists)
 		if g.status != tt.status {
 			t.Errorf("%s: %d %s, want %d", what, g.status, g.body, tt.status)
 		}
-		if g.status == 412 && (tt.exists != (g.header.Get("ETag") == now) || tt.method != "HEAD" && g.code() != events.ErrRefused) {
+		if g.status == 412 && (tt.exists != (g.header.Get("ETag") == now) || tt.method != "HEAD" &&
+			g.code() != events.ErrRefused) {
 			t.Errorf("%s: the current ETag is given as %q, %s", what, g.header.Get("ETag"), g.body)
 		}
 		if g.status == 304 && (g.header.Get("ETag") != now || len(g.body) > 0) {
-			t.Errorf("%s: %v %q", what, g.header, g.body)
+			t.Errorf("%s: %v %q, want the ETag and no body", what, g.header, g.body)
 		}
 		p.wantAfter(what, tt.method, g.status, tt.exists)
 	}
@@ -148,7 +150,7 @@ func TestKeys_PutReturnsTheNewETag(t *testing.T) {
 		g := p.request("PUT", "/v1/keys/lamp?ttl=1h", []byte("v"), "If-Match", tag)
 		next := g.header.Get("ETag")
 		if g.status != http.StatusOK || next == tag || next == "" {
-			t.Fatalf("put %d over %s: %d, %s", i, tag, g.status, next)
+			t.Fatalf("put %d over %s: %d, %s; want 200 and a new ETag", i, tag, g.status, next)
 		}
 		tag = next
 	}
@@ -168,13 +170,14 @@ func TestKeys_PreconditionIsAtomic(t *testing.T) {
 		var won, lost atomic.Int64
 		for range 16 {
 			wait.Go(func() {
-				switch g := p.request("PUT", "/v1/keys/lamp", []byte("v"), headers(strings.ReplaceAll(condition, "NOW", tag))...); g.status {
+				switch g := p.request("PUT", "/v1/keys/lamp", []byte("v"),
+					headers(strings.ReplaceAll(condition, "NOW", tag))...); g.status {
 				case 200:
 					won.Add(1)
 				case 412:
 					lost.Add(1)
 				default:
-					t.Errorf("%s: %d %s", condition, g.status, g.body)
+					t.Errorf("%s: %d %s, want 200 or 412", condition, g.status, g.body)
 				}
 			})
 		}
@@ -195,7 +198,7 @@ func TestKeys_PreconditionAtEveryMatch(t *testing.T) {
 			continue
 		}
 		if g.status != http.StatusConflict || g.code() != events.ErrRefused || !strings.Contains(string(g.body), "2 nodes") {
-			t.Errorf("%s: %d %s", condition, g.status, g.body)
+			t.Errorf("%s: %d %s, want 409", condition, g.status, g.body)
 		}
 	}
 	if g := p.request("GET", "/v1/keys/lamp", nil); g.status != http.StatusNotFound {
@@ -255,13 +258,15 @@ func TestKeys_RejectsUnsupportedRequests(t *testing.T) {
 	}
 	for _, method := range []string{"GET", "DELETE"} {
 		if g := p.request(method, "/v1/keys/lamp", []byte("a body")); g.status != http.StatusBadRequest {
-			t.Errorf("%s with a body: %d %s", method, g.status, g.body)
+			t.Errorf("%s with a body: %d %s, want 400", method, g.status, g.body)
 		}
 	}
 	if g := p.request("GET", "/v1/keys/lamp", nil); string(g.body) != "old" || g.header.Get("Dht-Expires") != "" {
-		t.Errorf("after the rejected requests the value is %q with the expiry %q, want it unchanged", g.body, g.header.Get("Dht-Expires"))
+		t.Errorf("after the rejected requests the value is %q with the expiry %q, want it unchanged",
+			g.body, g.header.Get("Dht-Expires"))
 	}
-	if g := p.request("PUT", "/v1/keys/lamp", []byte("new"), "Content-Encoding", "identity", "Content-Type", "text/plain"); g.status != http.StatusOK {
+	if g := p.request("PUT", "/v1/keys/lamp", []byte("new"), "Content-Encoding", "identity", "Content-Type",
+		"text/plain"); g.status != http.StatusOK {
 		t.Errorf("with the identity encoding: %d %s", g.status, g.body)
 	}
 }
@@ -335,7 +340,7 @@ func TestKeys_SeveralCopies(t *testing.T) {
 	want(200, "PUT", "lamp")
 	g := want(503, "PUT", "light?level=all")
 	if g.code() != events.ErrOwnerOffline || !strings.Contains(string(g.body), "nothing was done") {
-		t.Errorf("with one owner down: %s", g.body)
+		t.Errorf("with one owner down: %s, want owner-offline", g.body)
 	}
 	want(200, "GET", "lamp?level=one")
 }

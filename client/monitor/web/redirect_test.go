@@ -54,7 +54,7 @@ func TestServer_RedirectsPlainHTTP(t *testing.T) {
 	must(t, err)
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK || response.TLS == nil {
-		t.Errorf("following the redirect: %+v", response)
+		t.Errorf("following the redirect: %+v, want 200 over TLS", response)
 	}
 }
 

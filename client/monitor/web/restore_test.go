@@ -31,14 +31,14 @@ func TestRestore_WritesOnlyWhatWasPreviewed(t *testing.T) {
 	var preview web.RestorePreview
 	p.request("POST", "/v1/restore/preview", request).json(t, &preview)
 	if len(preview.Steps) != 2 || string(preview.Steps[0].Current) != "mistake" || preview.Unchanged != 1 {
-		t.Fatalf("preview: %+v", preview)
+		t.Fatalf("preview: %+v, want two steps and one unchanged key", preview)
 	}
 	apply := "/v1/restore/apply?id=" + preview.ID
 	if g := p.request("POST", apply, nil, "Sec-Fetch-Site", "cross-site"); g.status != http.StatusForbidden {
-		t.Errorf("from another site: %d %s", g.status, g.body)
+		t.Errorf("from another site: %d %s, want 403", g.status, g.body)
 	}
 	if g := p.request("GET", "/v1/keys/n/deleted", nil); g.status != http.StatusNotFound {
-		t.Errorf("before the confirmation: %d %s", g.status, g.body)
+		t.Errorf("before the confirmation: %d %s, want 404", g.status, g.body)
 	}
 
 	want := map[string]string{"n/deleted": "old"}
@@ -49,7 +49,7 @@ func TestRestore_WritesOnlyWhatWasPreviewed(t *testing.T) {
 	var result web.RestoreResult
 	p.request("POST", apply, nil).json(t, &result)
 	if result.Restored != 1 || result.Conflicts != 1 || result.Error == "" {
-		t.Errorf("result: %+v", result)
+		t.Errorf("result: %+v, want one restored and one conflict", result)
 	}
 	for key, value := range want {
 		if g := p.request("GET", "/v1/keys/"+key, nil); string(g.body) != value {
@@ -57,7 +57,7 @@ func TestRestore_WritesOnlyWhatWasPreviewed(t *testing.T) {
 		}
 	}
 	if g := p.request("POST", apply, nil); g.code() != events.ErrRefused {
-		t.Errorf("a second time: %d %s", g.status, g.body)
+		t.Errorf("a second time: %d %s, want refused", g.status, g.body)
 	}
 }
 
@@ -72,12 +72,12 @@ func TestRestore_BadRequests(t *testing.T) {
 		`{"undo":{"action":"deleted","restore_to":1,"end":2},"delete":true}`,
 	} {
 		if g := p.request("POST", "/v1/restore/preview", []byte(body)); g.status != http.StatusBadRequest {
-			t.Errorf("%s: %d %s", body, g.status, g.body)
+			t.Errorf("%s: %d %s, want 400", body, g.status, g.body)
 		}
 	}
 	for _, query := range []string{"since=1h", "limit=0", "expiring=maybe"} {
 		if g := p.request("GET", "/v1/changes?"+query, nil); g.status != http.StatusBadRequest {
-			t.Errorf("%s: %d %s", query, g.status, g.body)
+			t.Errorf("%s: %d %s, want 400", query, g.status, g.body)
 		}
 	}
 }

@@ -23,23 +23,26 @@ func TestServer_Ready(t *testing.T) {
 	health := func(want int, word string) {
 		t.Helper()
 		if g := p.request("GET", "/healthz", nil); g.status != http.StatusOK || string(g.body) != "ok\n" {
-			t.Errorf("/healthz: %d %s", g.status, g.body)
+			t.Errorf("/healthz: %d %s, want 200", g.status, g.body)
 		}
 		if g := p.request("GET", "/readyz", nil); g.status != want || !strings.Contains(string(g.body), word) {
 			t.Errorf("/readyz: %d %s, want %d %s", g.status, g.body, want, word)
 		}
 	}
 	health(503, "starting")
-	if g := p.request("GET", "/v1/status", nil); g.status != http.StatusServiceUnavailable || g.code() != events.ErrUnreachable {
+	if g := p.request("GET", "/v1/status", nil); g.status != http.StatusServiceUnavailable ||
+		g.code() != events.ErrUnreachable {
 		t.Errorf("/v1/status while the node starts: %d %s", g.status, g.body)
 	}
 	var unready error
-	must(t, p.Serve(web.Backend{Ready: func() error { return unready }, Info: func() events.Info { return events.Info{} }}))
+	must(t, p.Serve(web.Backend{Ready: func() error { return unready },
+		Info: func() events.Info { return events.Info{} }}))
 	health(200, "ready")
 	unready = errors.New("the disk is gone")
 	health(503, "the disk is gone")
 	unready = events.ErrUnreachable // the node cannot reach its peers
-	if g := p.request("GET", "/v1/keys/greeting", nil); g.status != http.StatusServiceUnavailable || g.code() != unready {
+	if g := p.request("GET", "/v1/keys/greeting", nil); g.status != http.StatusServiceUnavailable ||
+		g.code() != unready {
 		t.Errorf("a key while the node cannot reach the others: %d %s", g.status, g.body)
 	}
 	unready = nil
@@ -51,7 +54,7 @@ func TestListen_TakenAddress(t *testing.T) {
 	addr := strings.TrimSuffix(strings.TrimPrefix(taken.URL(), "http://"), "/")
 	_, err := web.Listen(addr, web.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err == nil || !strings.Contains(err.Error(), addr) {
-		t.Errorf("listening twice: %v", err)
+		t.Errorf("listening twice: %v, want an error with the address", err)
 	}
 }
 
@@ -103,7 +106,7 @@ func TestMetrics(t *testing.T) {
 	}
 	started := families["dht_start_time_seconds"].GetMetric()[0].GetGauge().GetValue()
 	if age := time.Since(time.UnixMilli(int64(started * 1000))); age < 0 || age > time.Minute {
-		t.Errorf("it started %v ago", age)
+		t.Errorf("it started %v ago, want less than a minute", age)
 	}
 	for _, line := range []string{
 		`dht_requests_total{op="put",status="stored"} 1`,
@@ -128,7 +131,8 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	unready = fmt.Errorf("%w: no space left", events.ErrReadOnly)
-	if text := string(p.request("GET", "/metrics", nil).body); !strings.Contains(text, `dht_ready{reason="readonly"} 0`+"\n") {
+	if text := string(p.request("GET", "/metrics", nil).body); !strings.Contains(text,
+		`dht_ready{reason="readonly"} 0`+"\n") {
 		t.Errorf("the metrics do not report read-only:\n%s", text)
 	}
 	if strings.Contains(text, "lamp") {

@@ -21,9 +21,9 @@ func TestStatus_RedactedForLimitedUsers(t *testing.T) {
 	if got := string(<-limited.status); strings.Contains(got, "777") || strings.Contains(got, "moving") ||
 		!strings.Contains(got, `"scope":["alice/"]`) ||
 		!strings.Contains(got, `"name":"linux","up":true`) {
-		t.Errorf("alice sees %s", got)
+		t.Errorf("alice sees %s, want no counts", got)
 	}
 	if got := string(<-unlimited.status); !strings.Contains(got, `"keys":777`) || status.Nodes[0].Keys != 777 {
-		t.Errorf("bob sees %s", got)
+		t.Errorf("bob sees %s, want the counts", got)
 	}
 }

@@ -31,7 +31,8 @@ func TestPrintError_Hostile(t *testing.T) {
 		a := &App{Err: term.New(&out)}
 		a.JSON = asJSON
 		a.PrintError(context.Background(), errors.New("linux reports: "+strings.ReplaceAll(hostile, "\n", "")))
-		if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) || !strings.Contains(out.String(), "linux reports") {
+		if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) ||
+			!strings.Contains(out.String(), "linux reports") {
 			t.Errorf("the output has terminal controls: %q", &out)
 		}
 	}
@@ -43,7 +44,8 @@ func TestTextLogger_Hostile(t *testing.T) {
 		var out bytes.Buffer
 		log := textLogger(&out, slog.LevelInfo, noColour, timeOfDay)
 		log.Warn("heard: "+hostile, "key", hostile, "err", errors.New(hostile), "damage", fmt.Sprintf("%q", hostile), "n", 7)
-		if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) || !strings.Contains(out.String(), "␛]0;title") {
+		if strings.Count(out.String(), "\n") != 1 || hasControls(out.String()) ||
+			!strings.Contains(out.String(), "␛]0;title") {
 			t.Errorf("the output has terminal controls: %q", &out)
 		}
 	}

@@ -23,7 +23,7 @@ func TestParseTime(t *testing.T) {
 	}
 	for _, text := range []string{"", "10", "-5m", "ago", "2 months ago", "25:00", "2026-02-30", "14:30 PST"} {
 		if got, err := parseTime(text, now); err == nil {
-			t.Errorf("parseTime(%q) = %v", text, got)
+			t.Errorf("parseTime(%q) = %v, want an error", text, got)
 		}
 	}
 }
