@@ -1,2 +1,3 @@
-// Package keycmd implements the commands that read and write keys.
+// Package keycmd implements the commands that read and write keys: put, get, incr, delete, keys, explain, history,
+// restore, dump, load, run, scatter and demo.
 package keycmd

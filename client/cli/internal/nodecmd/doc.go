@@ -1,3 +1,3 @@
-// Package nodecmd implements the commands that set up, run and check nodes: node, broker, init, certs, users, doctor,
-// fsck and journal.
+// Package nodecmd implements the commands that set up, run and check nodes: node, broker, init, join, reconnect,
+// certs, revoke, recover, users, doctor, fsck and journal.
 package nodecmd
