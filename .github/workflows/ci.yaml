@@ -1,4 +1,4 @@
-# What must hold before a change lands: .ci/run, on a clean Debian.
+# Runs the parts of .ci/run as parallel jobs on a clean Debian, and the short tests on macOS.
 name: ci
 on:
   push:
@@ -6,20 +6,46 @@ on:
   pull_request:
 permissions:
   contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
-  run:
+  linux:
+    name: ${{ matrix.parts }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        parts: [quick, race, chaos, sim, api systems, unit 386 fuzz, clients browser windows, packages]
     container:
       image: golang:1.26-bookworm
-      options: --privileged # tests make networks and a disk of their own
+      options: --privileged # tests create their own networks and disks
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # tests build the last release
+          fetch-depth: 0 # tests build the earlier releases
       - uses: actions/setup-node@v4
         with:
           node-version: 20
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/staticcheck
+            ~/.npm
+          key: ${{ matrix.parts }}-${{ hashFiles('**/go.sum') }}-${{ github.sha }}
+          restore-keys: ${{ matrix.parts }}-${{ hashFiles('**/go.sum') }}-
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
-      - run: .ci/run packages
+      - run: .ci/run ${{ matrix.parts }}
+  macos:
+    name: short tests on macOS
+    runs-on: macos-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5 # it caches modules and builds
+        with:
+          go-version-file: go.mod
+      - run: go test -short ./...
