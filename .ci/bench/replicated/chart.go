@@ -12,10 +12,12 @@ import (
 //go:embed chart.svg.tmpl
 var chartTemplate string
 
-// Sizes in pixels. The template has room for two by two panels of five rows.
+// Sizes in pixels. The template has room for two by two panels of six rows.
 const (
-	panelWidth, panelHeight = 425, 200
-	rowHeight, longestBar   = 32, 190
+	panelWidth  = 435
+	panelHeight = 232
+	rowHeight   = 32
+	longestBar  = 170
 )
 
 func writeChart(path string, panels []panel) error {

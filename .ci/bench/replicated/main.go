@@ -1,4 +1,4 @@
-// Command replicated measures running stores in interleaved rounds, and compares each with dht at the same number of
+// Command replicated measures running stores in interleaved rounds, and compares each with the first at the same number of
 // copies. The script ../peers starts them.
 //
 //	replicated [flags] STORE/COPIES=ADDRESS...
@@ -86,7 +86,7 @@ type row struct {
 	bench.Summary
 	Name, Label string
 	Caveat      string
-	Ratio       float64 // of the rate of the panel's first store, which is dht, to this one
+	Ratio       float64 // of the rate of the panel's first store to this one
 }
 
 func summarize(stores []*store, ops []bench.Op) (panels []panel) {
@@ -119,7 +119,7 @@ func printPanels(panels []panel) (err error) {
 	for _, p := range panels {
 		fmt.Printf("\n%s\n", p.Title)
 		for _, r := range p.Rows {
-			fmt.Printf("%-14s %6.0f %ss/s  p50 %4.1fms  %d errors  dht / this: %5.2f  %s\n", r.Name, r.PerSecond, p.Op,
+			fmt.Printf("%-14s %6.0f %ss/s  p50 %4.1fms  %d errors  first / this: %5.2f  %s\n", r.Name, r.PerSecond, p.Op,
 				r.P50.Seconds()*1000, r.Failed, r.Ratio, r.Caveat)
 			if r.First != nil {
 				err = fmt.Errorf("a %s of %s failed: %w", p.Op, r.Name, r.First)

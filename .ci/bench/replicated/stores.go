@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -12,12 +16,20 @@ import (
 
 	"dht/client"
 	"dht/client/bench"
+	"dht/configs"
 )
 
 const timeout = 10 * time.Second
 
-var labels = map[string]string{"dht": "dht", "jetstream-sync": "JetStream KV, syncing",
-	"jetstream": "JetStream KV, default", "etcd": "etcd", "redis": "Redis, syncing"}
+// labels name each store in the chart, and say what it runs with. Only dht-init has TLS and users.
+var labels = map[string]string{
+	"dht-init":       "dht with TLS, users, history",
+	"dht":            "dht without those",
+	"jetstream-sync": "JetStream KV, syncing",
+	"jetstream":      "JetStream KV, default",
+	"etcd":           "etcd",
+	"valkey":         "Valkey, syncing",
+}
 
 type store struct {
 	bench.Store
@@ -32,9 +44,9 @@ func (s *store) caveat(op bench.Op) string {
 	case op == bench.Put && s.name == "jetstream":
 		return "replies before syncing"
 	case s.copies == 1:
-	case op == bench.Put && s.name == "redis":
+	case op == bench.Put && s.name == "valkey":
 		return "replies before replicating"
-	case op == bench.Get && s.name == "redis":
+	case op == bench.Get && s.name == "valkey":
 		return "may be stale after failover"
 	case op == bench.Get && strings.HasPrefix(s.name, "jetstream"): // any replica answers a bucket's gets
 		return "may be stale"
@@ -55,18 +67,42 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		var c bench.Cluster
 		c.Client, err = client.Connect(client.Options{Servers: []string{"nats://" + addr}})
 		s.Store = c
+	case "dht-init":
+		var c bench.Cluster
+		c.Client, err = connectSecured(addr)
+		s.Store = c
 	case "jetstream", "jetstream-sync":
 		s.Store, err = openBucket(ctx, addr, s.copies)
 	case "etcd":
 		var e etcdStore
 		e.kv, err = etcd.NewFromURLs(strings.Split(addr, ","))
 		s.Store = e
-	case "redis":
+	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, jetstream, jetstream-sync, etcd or redis")
+		err = errors.New("unknown store: use dht, dht-init, jetstream, jetstream-sync, etcd or valkey")
 	}
 	return s, err
+}
+
+// connectSecured connects to the cluster in a file of dht init, with the admin's login.
+func connectSecured(file string) (*client.Client, error) {
+	c, err := configs.Load(file)
+	if err != nil {
+		return nil, err
+	}
+	ca, err := os.ReadFile(filepath.Join(c.TLSFolder(), "ca.pem"))
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	o := client.Options{Servers: []string{"nats://" + c.Nodes[0].Bus}, TLS: &tls.Config{RootCAs: roots}}
+	o.User, o.Password, err = configs.LoadLogin(c.LoginFile())
+	if err != nil {
+		return nil, err
+	}
+	return client.Connect(o)
 }
 
 func openBucket(ctx context.Context, addr string, replicas int) (bench.Store, error) {
