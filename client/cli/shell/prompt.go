@@ -1,9 +1,5 @@
-// Package shell is what a prompt needs that does not depend on its commands: it
-// edits lines on a terminal, remembers them, and cuts them into words as a shell
-// does.
-//
-// It knows nothing of keys or nodes, and runs nothing. It imports none of our
-// packages.
+// Package shell implements the parts of a prompt that do not depend on its commands: line editing, the history, and
+// splitting a line into words as a POSIX shell does.
 package shell
 
 import (
