@@ -7,13 +7,13 @@ import (
 	"dht/events"
 )
 
-// machine is a clock that a test advances. Its times have no monotonic reading.
-type machine struct {
+// fakeClock is a manually advanced clock. Its times have no monotonic reading.
+type fakeClock struct {
 	now   time.Time
 	slept time.Duration
 }
 
-func (m *machine) calendar() *events.Calendar {
+func (m *fakeClock) calendar() *events.Calendar {
 	c := events.NewCalendarWithSleep(func() time.Time { return m.now }, func() time.Duration { return m.slept })
 	c.BeginAt(m.now)
 	return c
@@ -22,7 +22,7 @@ func (m *machine) calendar() *events.Calendar {
 // A small difference to the wall clocks is corrected slowly in both directions, so that no TTL is cut short.
 func TestCalendar_Slews(t *testing.T) {
 	for _, off := range []time.Duration{900 * time.Millisecond, -900 * time.Millisecond, -3 * time.Second} {
-		m := &machine{now: time.UnixMilli(1_790_000_000_000)}
+		m := &fakeClock{now: time.UnixMilli(1_790_000_000_000)}
 		c := m.calendar()
 		c.Follow(m.now.Add(-min(off, 0)), time.Time{}) // ahead of the wall clock where off is negative
 		for range 2 * 3600 {
@@ -40,14 +40,14 @@ func TestCalendar_Slews(t *testing.T) {
 }
 
 func TestCalendar_Follow(t *testing.T) {
-	m := &machine{now: time.UnixMilli(1_790_000_000_000)}
+	m := &fakeClock{now: time.UnixMilli(1_790_000_000_000)}
 	c, start := m.calendar(), m.now
 	want := func(now, latest, agreed time.Duration) {
 		t.Helper()
 		date, bound := c.Bounds()
 		got := [3]time.Duration{date.Sub(start), bound.Sub(start), c.Agreed().Sub(start)}
 		if got != [3]time.Duration{now, latest, agreed} {
-			t.Errorf("date, latest, agreed = %v, want %v, %v, %v", got, now, latest, agreed)
+			t.Errorf("now, latest, agreed = %v, want %v, %v, %v", got, now, latest, agreed)
 		}
 	}
 	c.Follow(start.Add(-time.Hour), start.Add(time.Minute))
@@ -61,25 +61,25 @@ func TestCalendar_Follow(t *testing.T) {
 	want(62*time.Minute, 62*time.Minute, 62*time.Minute)
 }
 
-// TestCalendar sets wall clocks of three nodes: one alone changes no date, two do after a while, and back it never goes.
+// The expiry clock ignores one wrong wall clock of three, follows a majority after a while, and never goes back.
 func TestCalendar(t *testing.T) {
-	begun := time.Now()
-	now, noon := begun, time.UnixMilli(1_790_000_000_000)
+	start := time.Now()
+	now, noon := start, time.UnixMilli(1_790_000_000_000)
 	c := events.NewCalendar(func() time.Time { return now })
 	if c.Now().After(noon) {
-		t.Error("something has ended before it has begun")
+		t.Error("the expiry clock is past the start time before Begin, so values could expire early")
 	}
 	c.Begin([]time.Time{noon.Add(time.Hour), noon, noon}, noon.Add(-time.Hour))
-	pass := func(seconds int, clocks ...time.Duration) time.Duration {
+	advance := func(seconds int, clocks ...time.Duration) time.Duration {
 		for range seconds {
 			now = now.Add(time.Second)
-			var said []time.Time
+			var readings []time.Time
 			for _, off := range clocks {
-				said = append(said, noon.Add(now.Sub(begun)+off))
+				readings = append(readings, noon.Add(now.Sub(start)+off))
 			}
-			c.Hear(said, 3)
+			c.Hear(readings, 3)
 		}
-		return c.Now().Sub(noon.Add(now.Sub(begun))).Round(time.Second)
+		return c.Now().Sub(noon.Add(now.Sub(start))).Round(time.Second)
 	}
 	const decades = 70 * 365 * 24 * time.Hour
 	for _, test := range []struct {
@@ -94,8 +94,9 @@ func TestCalendar(t *testing.T) {
 		{20, []time.Duration{0, time.Hour, 2 * time.Hour}, time.Hour},
 		{60, []time.Duration{-time.Hour, -time.Hour, -time.Hour}, time.Hour},
 	} {
-		if got := pass(test.seconds, test.clocks...); got != test.ahead {
-			t.Errorf("for %d s clocks are ahead by %v: it is by %v, want %v", test.seconds, test.clocks, got, test.ahead)
+		if got := advance(test.seconds, test.clocks...); got != test.ahead {
+			t.Errorf("after %d s with wall clocks ahead by %v: the expiry clock is ahead by %v, want %v",
+				test.seconds, test.clocks, got, test.ahead)
 		}
 	}
 }

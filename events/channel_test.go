@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// Every channel has a subject of its own that NATS takes, and is found by it.
+// Every channel name maps to a distinct, valid NATS subject, and back.
 func TestSubjects_Channel(t *testing.T) {
 	s := events.NewSubjects("")
 	for name, want := range map[string]string{
@@ -26,7 +26,7 @@ func TestSubjects_Channel(t *testing.T) {
 		}
 	}
 	if got := string(s.ChannelOf("dht.channel.büro")); got != "büro" {
-		t.Errorf("what a NATS client has named itself is %q", got)
+		t.Errorf("channel of an unescaped subject = %q, want büro", got)
 	}
 }
 
@@ -39,7 +39,7 @@ func FuzzSubjects_Channel(f *testing.F) {
 			t.Errorf("the subject of %q is %q, which NATS refuses", name, got)
 		}
 		if back := s.ChannelOf(got); string(back) != string(name) {
-			t.Errorf("by its subject %q is %q", name, back)
+			t.Errorf("round trip of channel %q = %q", name, back)
 		}
 	})
 }

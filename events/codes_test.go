@@ -14,7 +14,7 @@ import (
 	"dht/events"
 )
 
-// Others rest on all of this: scripts on exit statuses, programs on the rest.
+// wantCodes is a compatibility promise: scripts depend on the exit statuses, and programs on the other columns.
 const wantCodes = `
 not-found      3   404  NOTFOUND      error       key not found
 refused        4   409  REFUSED       error       refused
@@ -43,7 +43,7 @@ internal       1   500  ERR           error       internal
 of-tomorrow    1   500  OFTOMORROW    error       of-tomorrow
 `
 
-func TestCode_IsCalledTheSameEverywhere(t *testing.T) {
+func TestCode_Mappings(t *testing.T) {
 	got := "\n"
 	for _, name := range append(constants(t, "errors.go", "Code"), "of-tomorrow") {
 		c := events.Code(name)
@@ -54,23 +54,23 @@ func TestCode_IsCalledTheSameEverywhere(t *testing.T) {
 	}
 }
 
-func TestCode_OfEveryStatusThatIsAnError(t *testing.T) {
-	fine := []events.Status{events.StatusStored, events.StatusNotStored, events.StatusFound, events.StatusAbsent, events.StatusDeleted,
+func TestCode_OfErrorStatuses(t *testing.T) {
+	notErrors := []events.Status{events.StatusStored, events.StatusNotStored, events.StatusFound, events.StatusAbsent, events.StatusDeleted,
 		events.StatusUnchanged, events.StatusLeft, events.StatusListed, events.StatusSilent,
-		events.StatusError} // the last one comes with a code
+		events.StatusError} // StatusError carries its code separately
 	for _, name := range constants(t, "op.go", "Status") {
 		s := events.Status(name)
 		code := s.Code()
 		switch {
-		case slices.Contains(fine, s) && code != "":
-			t.Errorf("status %s means %s", s, code)
-		case !slices.Contains(fine, s) && code.Status() != s:
-			t.Errorf("status %s means %q, whose status is %s", s, code, code.Status())
+		case slices.Contains(notErrors, s) && code != "":
+			t.Errorf("status %s has code %s, want none", s, code)
+		case !slices.Contains(notErrors, s) && code.Status() != s:
+			t.Errorf("status %s has code %q, which maps back to status %s", s, code, code.Status())
 		}
 	}
 }
 
-// constants are the values of all constants of a type that a file declares.
+// constants returns the values of all constants of the given type that file declares.
 func constants(t *testing.T, file, kind string) (values []string) {
 	t.Helper()
 	f, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
@@ -97,16 +97,16 @@ func constants(t *testing.T, file, kind string) (values []string) {
 	return values
 }
 
-// TestAnswer_Err: nodes send the whole text of an error, or only what follows its condition.
+// A node may send the full text of an error, or only the part after the code's own text. Err accepts both.
 func TestAnswer_Err(t *testing.T) {
 	const want = "owner offline: mac did not answer"
 	for _, text := range []string{want, "mac did not answer"} {
 		a := events.Answer{Code: events.ErrOwnerOffline, Error: text}
 		if err := a.Err(); !errors.Is(err, events.ErrOwnerOffline) || err.Error() != want {
-			t.Errorf("of %q: %v", text, err)
+			t.Errorf("Err() with text %q = %v, want ErrOwnerOffline with its text exactly once", text, err)
 		}
 	}
 	if err := new(events.Answer).Err(); err != nil {
-		t.Errorf("without a code: %v", err)
+		t.Errorf("Err() without a code = %v, want nil", err)
 	}
 }

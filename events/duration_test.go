@@ -14,12 +14,12 @@ func TestParseDuration(t *testing.T) {
 		"90s": 90 * time.Second, "0": 0, "106751d": 106751 * day,
 	} {
 		if got, err := events.ParseDuration(text); err != nil || got != want {
-			t.Errorf("%s is %v, %v; want %v", text, got, err, want)
+			t.Errorf("ParseDuration(%s) = %v, %v; want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "7", "d", "1d2", "1d-1h", "1h1d", "1d1d", "1..d", "7days", "106752d", "106751d24h"} {
 		if got, err := events.ParseDuration(text); err == nil {
-			t.Errorf("%q is accepted as %v", text, got)
+			t.Errorf("ParseDuration(%q) = %v, want an error", text, got)
 		}
 	}
 }

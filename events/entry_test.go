@@ -43,10 +43,10 @@ func TestRequests_RoundTrip(t *testing.T) {
 
 // sameRequest compares requests; nil and empty values are the same.
 func sameRequest(a, b events.Request) bool {
-	return reflect.DeepEqual(emptied(a), emptied(b))
+	return reflect.DeepEqual(normalize(a), normalize(b))
 }
 
-func emptied(r events.Request) events.Request {
+func normalize(r events.Request) events.Request {
 	for _, b := range []*[]byte{&r.Key, &r.Value, &r.Prefix, &r.After} {
 		if len(*b) == 0 {
 			*b = nil
@@ -83,7 +83,7 @@ func TestDecodeRequests_WrittenByHand(t *testing.T) {
 	}
 }
 
-func TestDecodeRequests_Refuses(t *testing.T) {
+func TestDecodeRequests_RejectsMalformed(t *testing.T) {
 	deep := `{"x-deep":` + strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + `}`
 	for message, want := range map[string]string{
 		"hello":                         `the head: column 1 is 'h', not '{'`,
@@ -116,27 +116,27 @@ func TestDecodeRequests_Refuses(t *testing.T) {
 	}
 }
 
-// TestDecodeRequests_CostsLittleMemory reads the message of most entries for its
-// size.
-func TestDecodeRequests_CostsLittleMemory(t *testing.T) {
+// Memory use is bounded for a message with the highest possible number of entries per byte.
+func TestDecodeRequests_BoundsMemory(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	entry := []byte("{\"size\":0}\n")
 	if reqs, err := events.DecodeRequests(bytes.Repeat(entry, events.MaxEntries)); err != nil || len(reqs) != events.MaxEntries {
-		t.Errorf("%d entries are read as %d, %v", events.MaxEntries, len(reqs), err)
+		t.Errorf("%d entries: decoded %d, %v", events.MaxEntries, len(reqs), err)
 	}
 	message := bytes.Repeat(entry, 100_000)
 	if _, err := events.DecodeRequests(message); !errors.Is(err, events.ErrTooLarge) {
-		t.Errorf("100,000 entries: %v", err)
+		t.Errorf("100,000 entries: got %v, want ErrTooLarge", err)
 	}
 	result := testing.Benchmark(func(b *testing.B) {
 		for b.Loop() {
 			_, _ = events.DecodeRequests(message)
 		}
 	})
-	if most := int64(4*len(message) + 64<<10); result.AllocedBytesPerOp() > most {
-		t.Errorf("a message of %d bytes takes %d bytes of memory, at most %d", len(message), result.AllocedBytesPerOp(), most)
+	if limit := int64(4*len(message) + 64<<10); result.AllocedBytesPerOp() > limit {
+		t.Errorf("a message of %d bytes allocates %d bytes, want at most %d",
+			len(message), result.AllocedBytesPerOp(), limit)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestAnswers_RoundTrip(t *testing.T) {
 	}
 }
 
-// TestHead_IsJSON holds the hand-written encoder to encoding/json.
+// The output of the hand-written encoder must be readable by encoding/json.
 func TestHead_IsJSON(t *testing.T) {
 	key := "quote\" back\\ nul\x00 tab\t del\x7f é 日本 </script> \u2028"
 	message := events.AppendAnswers(nil, events.Answer{Node: "n", Status: events.StatusNotStored, Key: []byte(key),
@@ -187,7 +187,7 @@ func TestHead_IsJSON(t *testing.T) {
 		t.Fatalf("%s: %v", message, err)
 	}
 	if head.Key != key || head.Version != version.String() || head.Owners[0] != "a\nb" || head.Map != "3-0123456789abcdef" || !head.More {
-		t.Errorf("%s is read as %+v", message, head)
+		t.Errorf("encoding/json decodes %s as %+v", message, head)
 	}
 }
 
@@ -203,11 +203,11 @@ func FuzzDecodeRequests(f *testing.F) {
 		}
 		second, err := events.DecodeRequests(events.AppendRequests(nil, first...))
 		if err != nil || len(first) != len(second) {
-			t.Fatalf("%q: encoded again it is %d entries, %v, was %d", message, len(second), err, len(first))
+			t.Fatalf("round trip of %q: got %d entries, %v; want %d", message, len(second), err, len(first))
 		}
 		for i := range first {
 			if !sameRequest(first[i], second[i]) {
-				t.Fatalf("%q: entry %d was %+v, is %+v", message, i, first[i], second[i])
+				t.Fatalf("round trip of %q: entry %d changed from %+v to %+v", message, i, first[i], second[i])
 			}
 		}
 	})
@@ -223,7 +223,7 @@ func FuzzDecodeAnswers(f *testing.F) {
 		again := events.AppendAnswers(nil, first...)
 		second, err := events.DecodeAnswers(again)
 		if err != nil || !bytes.Equal(again, events.AppendAnswers(nil, second...)) {
-			t.Fatalf("%q: encoded again it is %q, %v", message, again, err)
+			t.Fatalf("round trip of %q: encoded as %q, %v; want a stable encoding", message, again, err)
 		}
 	})
 }

@@ -22,12 +22,12 @@ func TestEvent_RoundTrip(t *testing.T) {
 		}
 		b := want.AppendTo(nil)
 		if got, err := events.DecodeEvent(b); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s\n is read as %+v, %v\n want %+v", b, got, err, want)
+			t.Errorf("DecodeEvent(%s)\n got %+v, %v\nwant %+v", b, got, err, want)
 		}
 	}
 }
 
-// samples are events of every type, as nodes tell of them.
+// samples returns one event of every type, as nodes publish them.
 func samples() map[events.EventType]events.Event {
 	record := events.Record{Key: []byte("greeting"), Value: []byte("hello"), Version: version, Expires: 1_790_000_000_000}
 	return map[events.EventType]events.Event{
@@ -48,9 +48,8 @@ func samples() map[events.EventType]events.Event {
 	}
 }
 
-// TestEvent_IsACloudEvent reads events of every type with the official SDK. The
-// key is in the data; neither the event's attributes nor its subject on the bus
-// have it.
+// The official CloudEvents SDK can read every type of event. The key appears only in the data, never in the event's
+// attributes or in its NATS subject.
 func TestEvent_IsACloudEvent(t *testing.T) {
 	all := samples()
 	for _, kind := range events.EventTypes() {
@@ -69,16 +68,16 @@ func TestEvent_IsACloudEvent(t *testing.T) {
 		}
 		if ce.SpecVersion() != cloudevents.CloudEventsVersionV1 || ce.Type() != string(kind) || ce.Source() != "/three/linux" || ce.Subject() != "" ||
 			ce.ID() != version.String() || !ce.Time().Equal(version.Time()) || ce.DataContentType() != cloudevents.ApplicationJSON || len(ce.Extensions()) > 0 {
-			t.Errorf("%s is read as %s", kind, ce)
+			t.Errorf("%s: the SDK decoded the wrong attributes: %s", kind, ce)
 		}
 		checkData(t, &ce, &e)
 		if subject := events.NewSubjects("").Event("linux", kind); subject != "dht.event.linux."+string(kind) {
-			t.Errorf("%s is told on %s", kind, subject)
+			t.Errorf("%s is published on %s, want dht.event.linux.<type>", kind, subject)
 		}
 	}
 }
 
-// checkData wants what e says in the data of ce.
+// checkData checks that the data of ce matches e.
 func checkData(t *testing.T, ce *cloudevents.Event, e *events.Event) {
 	t.Helper()
 	var data struct {
@@ -103,22 +102,22 @@ func checkData(t *testing.T, ce *cloudevents.Event, e *events.Event) {
 	}
 }
 
-// TestReplyID wants an id that fits a request, that differs where the reply subject
-// does, and that stays when NATS puts tokens in front of it.
+// The ID derived from a reply subject fits into a request, differs between subjects, and does not change when NATS adds
+// a prefix to the subject.
 func TestReplyID(t *testing.T) {
 	seen := map[string]string{}
 	for _, reply := range []string{"_INBOX.Zm9v.1", "_INBOX.Zm9v.2", "_INBOX.YmFy.1", "_INBOX.Zm9v", "mine", "a.mine"} {
 		id := string(events.ReplyID(reply))
 		if other, known := seen[id]; known || id == "" || len(id) > events.MaxID || strings.Contains(id, "Zm9v") {
-			t.Errorf("the id of %s is %q, that of %q as well", reply, id, other)
+			t.Errorf("ReplyID(%s) = %q, want a short, opaque and unique ID (same ID: %q)", reply, id, other)
 		}
 		seen[id] = reply
 	}
 	if direct, remote := events.ReplyID("_INBOX.Zm9v.1"), events.ReplyID("_GR_.cluster.server._INBOX.Zm9v.1"); string(direct) != string(remote) {
-		t.Errorf("the id is %s here and %s in another cluster of NATS", direct, remote)
+		t.Errorf("got ID %s locally and %s through a NATS gateway, want them equal", direct, remote)
 	}
 	if id := events.ReplyID(""); id != nil {
-		t.Errorf("a request without reply has the id %q", id)
+		t.Errorf("ReplyID of an empty subject = %q, want nil", id)
 	}
 }
 
@@ -129,10 +128,10 @@ func BenchmarkReplyID(b *testing.B) {
 	}
 }
 
-func TestDecodeEvent_Refuses(t *testing.T) {
+func TestDecodeEvent_RejectsMalformed(t *testing.T) {
 	for _, text := range []string{"", "{}", "[]", `{"specversion":"0.3"}`, `{"specversion":"1.0","id":"x"}`} {
 		if _, err := events.DecodeEvent([]byte(text)); !errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("DecodeEvent(%s) = %v, want ErrBadRequest", text, err)
 		}
 	}
 }
@@ -148,14 +147,14 @@ func BenchmarkEvent(b *testing.B) {
 	}
 }
 
-// FuzzEvent reads what is written, whatever stands in it, and refuses the rest.
+// FuzzEvent checks that any event survives a round trip, and that invalid input is rejected as a bad request.
 func FuzzEvent(f *testing.F) {
 	for kind, e := range samples() {
 		f.Add(e.Key, string(kind), e.Detail, e.Expires, e.Bytes, e.Took.Microseconds(), e.AppendTo(nil))
 	}
 	f.Fuzz(func(t *testing.T, key []byte, kind, detail string, expires, size, us int64, text []byte) {
 		if _, err := events.DecodeEvent(text); err != nil && !errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("DecodeEvent(%q) = %v, want nil or ErrBadRequest", text, err)
 		}
 		us %= 1 << 40
 		e := events.Event{Type: events.EventType(strings.ToValidUTF8(kind, "")), Key: key, Version: version, Expires: expires, Bytes: size,
@@ -165,11 +164,11 @@ func FuzzEvent(f *testing.F) {
 		}
 		b := e.AppendTo(nil)
 		if got, err := events.DecodeEvent(b); err != nil || !reflect.DeepEqual(got, e) {
-			t.Errorf("%s\n is read as %+v, %v\n want %+v", b, got, err, e)
+			t.Errorf("DecodeEvent(%s)\n got %+v, %v\nwant %+v", b, got, err, e)
 		}
-		e.Detail, e.Type = detail, events.EventType(kind) // even when it is no UTF-8
+		e.Detail, e.Type = detail, events.EventType(kind) // the output must be JSON even for invalid UTF-8
 		if b := e.AppendTo(nil); !json.Valid(b) {
-			t.Errorf("%q is no JSON", b)
+			t.Errorf("%q is not valid JSON", b)
 		}
 	})
 }

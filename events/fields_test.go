@@ -9,8 +9,8 @@ import (
 	"dht/events"
 )
 
-// What is not understood is refused, and the refusal names the field.
-func TestDecodeRequests_RefusesByName(t *testing.T) {
+// An unknown or invalid field is rejected with an error that names it.
+func TestDecodeRequests_ErrorNamesField(t *testing.T) {
 	for head, field := range map[string]string{
 		`{"key":"a","ttl":60}`:                               "ttl",
 		`{"key":"a","nx":true}`:                              "nx",
@@ -54,41 +54,41 @@ func TestDecodeRequests_RefusesByName(t *testing.T) {
 	} {
 		reqs, err := events.DecodeRequests([]byte(head))
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), fmt.Sprintf("field %q", field)) || reqs != nil || len(err.Error()) > 300 {
-			t.Errorf("%.80s: %v, want field %q named", head, err, field)
+			t.Errorf("%.80s: got %v, want an error that names field %q", head, err, field)
 		}
 	}
 	if reqs, err := events.DecodeRequests([]byte(`{"key":"a","deadline":-1}`)); err != nil || len(reqs) != 1 {
-		t.Errorf("a moment by somebody's clock is looked at: %v", err)
+		t.Errorf("a negative deadline: got %v, want it ignored", err)
 	}
 	long := `{"` + strings.Repeat("n", 10_000) + `":1}`
 	if _, err := events.DecodeRequests([]byte(long)); !errors.Is(err, events.ErrBadRequest) || len(err.Error()) > 300 {
-		t.Errorf("a long name: %.400v", err)
+		t.Errorf("a long field name: got %.400v, want a short ErrBadRequest", err)
 	}
 }
 
-func TestDecodeRequests_RefusesASecondTime(t *testing.T) {
+func TestDecodeRequests_RejectsDuplicateFields(t *testing.T) {
 	for _, head := range []string{
 		`"key":"a","key":"a"`, `"key":"a","key64":"YQ=="`, `"expires":1,"expires":1`, `"value":"v","value64":"dg=="`, `"size":0,"size":0`,
 		`"version":"` + version.String() + `","version":"` + version.String() + `"`, `"id":"a","id":"b"`, `"limit":1,"limit":2`,
 		`"if":"absent","if":"present"`, `"keep":true,"keep":true`, `"prefix":"a","prefix64":"YQ=="`, `"map":"1-0123456789abcdef","map":"1-0123456789abcdef"`,
 	} {
 		if _, err := events.DecodeRequests([]byte("{" + head + "}")); !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), "more than one") {
-			t.Errorf("%s: %v", head, err)
+			t.Errorf("%s: got %v, want a duplicate field error", head, err)
 		}
 	}
 	if _, err := events.DecodeRequests([]byte(`{"key":null,"key":"a","x-a":1,"x-a":2}`)); err != nil {
-		t.Errorf("what counts for nothing may stand twice: %v", err)
+		t.Errorf("duplicate null and x- fields: got %v, want them ignored", err)
 	}
 }
 
-// TestDecodeRequestsOf knows which fields an operation takes.
+// Each operation accepts only its own fields.
 func TestDecodeRequestsOf(t *testing.T) {
 	v := `"version":"` + version.String() + `"`
 	common := `"map":"1-0123456789abcdef","deadline":1,"id":"r1","sent":1,"brief":true,"x-trace":{"a":[1]}`
 	for _, tt := range []struct {
-		op    events.Op
-		head  string
-		alien string // "": it is taken
+		op       events.Op
+		head     string
+		rejected string // the field named in the error; empty if the request is valid
 	}{
 		{events.OpPut, `"key":"a","value":"v","expires":1,"level":"all",` + v + "," + common, ""},
 		{events.OpPut, `"key":"a","to":"mac","quiet":true`, ""},
@@ -148,19 +148,19 @@ func TestDecodeRequestsOf(t *testing.T) {
 	} {
 		reqs, err := events.DecodeRequestsOf(tt.op, []byte("{"+tt.head+"}"))
 		switch {
-		case tt.alien == "" && (err != nil || len(reqs) != 1):
+		case tt.rejected == "" && (err != nil || len(reqs) != 1):
 			t.Errorf("%s {%s}: %v", tt.op, tt.head, err)
-		case tt.alien != "" && (!errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), fmt.Sprintf("field %q", tt.alien))):
-			t.Errorf("%s {%s}: %v, want field %q refused", tt.op, tt.head, err, tt.alien)
+		case tt.rejected != "" && (!errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), fmt.Sprintf("field %q", tt.rejected))):
+			t.Errorf("%s {%s}: got %v, want field %q rejected", tt.op, tt.head, err, tt.rejected)
 		}
 	}
 	second := "{\"key\":\"a\",\"size\":0}\n{\"key\":\"b\",\"prefix\":\"c\"}"
 	if reqs, err := events.DecodeRequestsOf(events.OpGet, []byte(second)); err == nil || reqs != nil {
-		t.Errorf("an entry behind the first is not looked at: %+v", reqs)
+		t.Errorf("got %+v, want an error for the invalid second entry", reqs)
 	}
 }
 
-// TestListedSize bounds what the encoder writes.
+// ListedSize is a tight upper bound on the encoded size of a listed key.
 func TestListedSize(t *testing.T) {
 	for _, key := range []string{"k", strings.Repeat("\x01", events.MaxKey), strings.Repeat("\n\"\\\t", 256), strings.Repeat("é", 512),
 		strings.Repeat("\xff", events.MaxKey), "\x7f\u2028</", strings.Repeat("a", events.MaxKey)} {
@@ -172,20 +172,20 @@ func TestListedSize(t *testing.T) {
 	}
 }
 
-func TestEvent_NamesItsRequest(t *testing.T) {
+func TestEvent_RequestIDRoundTrip(t *testing.T) {
 	for _, id := range []string{"r1", "\xff"} {
 		e := events.Event{Type: events.EventAnswer, Request: []byte(id)}.From("three", "linux", version)
 		if got, err := events.DecodeEvent(e.AppendTo(nil)); err != nil || string(got.Request) != id {
-			t.Errorf("%q is read as %q, %v", id, got.Request, err)
+			t.Errorf("round trip of request ID %q = %q, %v", id, got.Request, err)
 		}
 	}
 }
 
-// TestDecodeInfo_IsOfANode: neither a refusal nor what a stream answers is one.
-func TestDecodeInfo_IsOfANode(t *testing.T) {
+// Neither an error reply nor a JetStream acknowledgement is mistaken for a node's info.
+func TestDecodeInfo_RejectsOtherMessages(t *testing.T) {
 	for _, message := range []string{"", "{}", `{"stream":"S","seq":1}`, `{"node":"linux","status":"error","code":"bad-request"}`, `{"cluster":{"name":"three"}}`} {
 		if info, err := events.DecodeInfo([]byte(message)); !errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("%s is read as %+v, %v", message, info, err)
+			t.Errorf("DecodeInfo(%s) = %+v, %v; want ErrBadRequest", message, info, err)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestSubjects_Own(t *testing.T) {
 	s := events.NewSubjects("dht")
 	for subject, want := range map[string]bool{"dht.put": true, "dht.": true, "dht.node.linux.keys": true, "dht": false, "dhtx.put": false, "_INBOX.dht.put": false, "": false} {
 		if s.Own(subject) != want {
-			t.Errorf("Own(%q) is %v", subject, !want)
+			t.Errorf("Own(%q) = %v, want the opposite", subject, !want)
 		}
 	}
 }

@@ -7,18 +7,17 @@ import (
 	"dht/events"
 )
 
-// TestBucketOf demands that every duration lies below its bucket's bound, and
-// not below the one before.
+// Every duration is below the bound of its bucket, and not below the bound of the previous bucket.
 func TestBucketOf(t *testing.T) {
 	for d := time.Duration(0); d < 40*time.Second; d = d*9/8 + 1 {
 		i := events.BucketOf(d)
 		last := i == events.Buckets-1
 		if i < 0 || i >= events.Buckets || d >= events.BucketBound(i) && !last || i > 0 && d < events.BucketBound(i-1) {
-			t.Fatalf("%v is in bucket %d, below %v", d, i, events.BucketBound(i))
+			t.Fatalf("%v is in the wrong bucket %d, whose bound is %v", d, i, events.BucketBound(i))
 		}
 	}
 	if events.BucketOf(-1) != 0 {
-		t.Error("a clock that is set back finds no bucket")
+		t.Error("a negative duration is not in bucket 0")
 	}
 }
 
@@ -43,7 +42,7 @@ func TestHistogram_Quantile(t *testing.T) {
 		}
 	}
 	if got := (events.Histogram{}).Quantile(0.5); got != 0 {
-		t.Errorf("the median of nothing is %v", got)
+		t.Errorf("median of an empty histogram = %v, want 0", got)
 	}
 }
 
@@ -58,14 +57,14 @@ func TestLoad_Since(t *testing.T) {
 	both := one.Plus(histogram(time.Second))
 	since := load(5, both).Since(load(3, one))
 	if n := since.Requests[events.OpPut][events.StatusStored]; n != 2 {
-		t.Errorf("from 3 to 5 puts are %d", n)
+		t.Errorf("difference between 3 and 5 puts = %d, want 2", n)
 	}
 	if h := since.Took[events.OpPut]; h.Count() != 1 || h.SumNS != time.Second.Nanoseconds() || h.Quantile(1) < 900*time.Millisecond {
-		t.Errorf("what came in between is %+v", h)
+		t.Errorf("difference of the histograms = %+v, want one sample of 1s", h)
 	}
-	// A node that was started anew counts from zero.
+	// A restarted node counts from zero.
 	since = load(1, one).Since(load(9, both))
 	if since.Requests[events.OpPut][events.StatusStored] != 1 || since.Took[events.OpPut].Count() != 1 {
-		t.Errorf("after a restart: %+v", since)
+		t.Errorf("after a restart: got %+v, want one put", since)
 	}
 }

@@ -11,18 +11,17 @@ import (
 	"dht/events"
 )
 
-// TestDecode_OfANewerVersion adds a field to what nodes say. It is read as if it were not there,
-// so that nodes of two versions work together.
-func TestDecode_OfANewerVersion(t *testing.T) {
+// Decoders ignore unknown fields, so that nodes of different releases can work together.
+func TestDecode_UnknownFields(t *testing.T) {
 	info, err := events.EncodeInfo(events.Info{Node: "linux", ID: version, Map: mapID,
 		Cluster: events.Cluster{Name: "one", Copies: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	event := events.Event{ID: version, Type: events.EventPut, Node: "linux", Key: []byte("a")}
-	for what, said := range map[string]struct {
+	for name, tt := range map[string]struct {
 		message []byte
-		read    func([]byte) (any, error)
+		decode  func([]byte) (any, error)
 	}{
 		"answer": {events.AppendAnswers(nil, events.Answer{Node: "linux", Status: events.StatusFound, Value: []byte("v")}),
 			func(b []byte) (any, error) { return events.DecodeAnswers(b) }},
@@ -33,22 +32,22 @@ func TestDecode_OfANewerVersion(t *testing.T) {
 		"request": {events.AppendRequests(nil, events.Request{Key: []byte("a"), Value: []byte("v")}),
 			func(b []byte) (any, error) { return events.DecodeRequests(b) }},
 	} {
-		want, err := said.read(said.message)
+		want, err := tt.decode(tt.message)
 		if err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatalf("%s: %v", name, err)
 		}
 		field := "newer"
-		if what == "request" { // it may be skipped only where its name says so
+		if name == "request" { // a request may have unknown fields only with the prefix x-
 			field = "x-newer"
 		}
-		newer := bytes.Replace(said.message, []byte("{"), fmt.Appendf(nil, `{%q:{"than":["this",1]},`, field), 1)
-		if got, err := said.read(newer); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: %s is read as %+v, %v, want %+v", what, newer, got, err, want)
+		newer := bytes.Replace(tt.message, []byte("{"), fmt.Appendf(nil, `{%q:{"than":["this",1]},`, field), 1)
+		if got, err := tt.decode(newer); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %s is decoded as %+v, %v; want %+v", name, newer, got, err, want)
 		}
 	}
-	// What a request wants would be left undone: that is for its sender to know.
+	// Ignoring a request's field would silently skip what it requests, so the sender gets an error.
 	_, err = events.DecodeRequests([]byte(`{"newer":true,"key":"a"}`))
 	if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), `"newer"`) {
-		t.Errorf("a request that needs a newer version: %v", err)
+		t.Errorf("a request with an unknown field: got %v, want ErrBadRequest that names it", err)
 	}
 }

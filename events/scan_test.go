@@ -7,12 +7,13 @@ import (
 	"dht/events"
 )
 
-// Nodes of several versions must agree on the places, and scans go on where few keys are.
+// Scan positions must be the same in every release. They must also be spread evenly, so that a scan makes progress when
+// there are few keys.
 func TestScanPlace(t *testing.T) {
 	for key, want := range map[string]uint32{"": 1, "a": 331334691, "user:1": 2937243634,
 		"session:0123456789abcdef": 1569224428} {
 		if got := events.ScanPlace([]byte(key)); got != want {
-			t.Errorf("the place of %q is %d, want %d", key, got, want)
+			t.Errorf("ScanPlace(%q) = %d, want %d", key, got, want)
 		}
 	}
 	const keys, parts = 100_000, 1024
@@ -23,7 +24,7 @@ func TestScanPlace(t *testing.T) {
 		}
 		for part, n := range counts {
 			if n < keys/parts/2 || n > keys/parts*2 {
-				t.Errorf("of %s %d keys are in part %d, want about %d", form, n, part, keys/parts)
+				t.Errorf("pattern %s: %d keys are in part %d, want about %d", form, n, part, keys/parts)
 			}
 		}
 	}

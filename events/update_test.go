@@ -18,19 +18,19 @@ func TestUpdate_RoundTrip(t *testing.T) {
 	}
 	got, err := events.DecodeRequests(events.AppendRequests(nil, want...))
 	if err != nil || len(got) != len(want) {
-		t.Fatalf("%d requests, %v", len(got), err)
+		t.Fatalf("got %d requests, %v; want all of them", len(got), err)
 	}
 	for i := range want {
 		if len(got[i].Value) == 0 {
 			got[i].Value = nil
 		}
 		if !reflect.DeepEqual(got[i], want[i]) {
-			t.Errorf("read %+v, want %+v", got[i], want[i])
+			t.Errorf("got %+v, want %+v", got[i], want[i])
 		}
 	}
 	answer := events.Answer{Node: "linux", Status: events.StatusUnchanged, Before: events.NewClock(time.Now).Next()}
 	answers, err := events.DecodeAnswers(events.AppendAnswers(nil, answer))
 	if err != nil || answers[0].Before != answer.Before || answers[0].Status != answer.Status {
-		t.Errorf("read %+v, %v", answers, err)
+		t.Errorf("got %+v, %v; want the original answer", answers, err)
 	}
 }

@@ -20,17 +20,17 @@ func TestClock_StampsUUIDv7(t *testing.T) {
 	v := events.NewClock(fixed(1_790_000_000_123)).Next()
 	u, err := uuid.Parse(v.String())
 	if err != nil || u.Version() != 7 || u.Variant() != uuid.RFC4122 {
-		t.Fatalf("%s is no UUIDv7: version %d, %v", v, u.Version(), err)
+		t.Fatalf("%s is not a UUIDv7: version %d, %v", v, u.Version(), err)
 	}
 	if v.Time().UnixMilli() != 1_790_000_000_123 {
-		t.Errorf("%s was stamped at %v", v, v.Time())
+		t.Errorf("%s has the time %v, want that of the clock", v, v.Time())
 	}
 	if back, err := events.ParseVersion([]byte(v.String())); err != nil || back != v {
 		t.Errorf("ParseVersion(%s) = %s, %v", v, back, err)
 	}
 }
 
-func TestClock_CounterOverflowMovesMillisecondsOn(t *testing.T) {
+func TestClock_CounterOverflowAdvancesMilliseconds(t *testing.T) {
 	clock := events.NewClock(fixed(1000))
 	last := clock.Next()
 	for range 10_000 {
@@ -41,7 +41,7 @@ func TestClock_CounterOverflowMovesMillisecondsOn(t *testing.T) {
 		last = next
 	}
 	if got := last.Time().UnixMilli(); got != 1002 {
-		t.Errorf("after 10,001 versions the clock stands at %d ms, want 1002", got)
+		t.Errorf("after 10,001 versions the clock is at %d ms, want 1002", got)
 	}
 }
 
@@ -58,75 +58,75 @@ func TestClock_NeverBehindWhatItObserved(t *testing.T) {
 	}
 }
 
-// TestClock_GoesOnFromAnyOther: a version stamped by a clock that is wrong by decades is continued, and the wall clock
-// waited for by nobody. What no clock stamps for thousands of years is made up: it moves nothing, and so uses nothing up.
-func TestClock_GoesOnFromAnyOther(t *testing.T) {
+// The clock continues after any version, even one from a clock that is wrong by decades, without waiting for the wall
+// clock. A version thousands of years ahead is implausible: it does not advance the clock, so it cannot exhaust the
+// range of versions.
+func TestClock_ContinuesAfterAnyVersion(t *testing.T) {
 	const wall = 1_790_000_000_000
 	clock, last := events.NewClock(fixed(wall)), events.Version{}
 	for _, at := range []int64{0, wall, wall + 400, 4_102_444_800_000, wall - 1} {
 		v := events.NewClock(fixed(at)).Next()
 		next, err := clock.NextAfter(v)
 		if err != nil || next.Compare(v) <= 0 || next.Compare(last) <= 0 || uuid.UUID(next).Version() != 7 {
-			t.Errorf("after %s and %s comes %s, %v", v, last, next, err)
+			t.Errorf("NextAfter(%s) with previous version %s = %s, %v; want a UUIDv7 after both", v, last, next, err)
 		}
 		last = next
 	}
-	madeUp := events.NewClock(fixed(1<<47 + 1)).Next()
-	if err := clock.Admit(time.Time{}, madeUp); !errors.Is(err, events.ErrClockAhead) {
-		t.Errorf("%s is taken: %v", madeUp, err)
+	implausible := events.NewClock(fixed(1<<47 + 1)).Next()
+	if err := clock.Admit(time.Time{}, implausible); !errors.Is(err, events.ErrClockAhead) {
+		t.Errorf("Admit(%s) = %v, want ErrClockAhead", implausible, err)
 	}
-	if next, err := clock.NextAfter(madeUp); err != nil || next.Compare(madeUp) <= 0 {
-		t.Errorf("what replaces %s is stamped %s, %v", madeUp, next, err)
+	if next, err := clock.NextAfter(implausible); err != nil || next.Compare(implausible) <= 0 {
+		t.Errorf("NextAfter(%s) = %s, %v; want a later version", implausible, next, err)
 	}
 	if next := clock.Next(); next.Time() != last.Time() {
-		t.Errorf("after %s the clock stamps %s", madeUp, next)
+		t.Errorf("%s advanced the clock to %s", implausible, next)
 	}
 	end, err := events.ParseVersion([]byte("ffffffff-ffff-7fff-bfff-ffffffffffff"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if v, err := clock.NextAfter(end); !errors.Is(err, events.ErrClockAhead) {
-		t.Errorf("after the last version comes %s, %v", v, err)
+		t.Errorf("NextAfter(maximum) = %s, %v; want ErrClockAhead", v, err)
 	}
 }
 
-// TestClock_BeforeTime: a machine whose clock says nothing still stamps in order.
-func TestClock_BeforeTime(t *testing.T) {
+// Versions stay ordered even if the wall clock is out of range.
+func TestClock_WallClockOutOfRange(t *testing.T) {
 	for _, wall := range []time.Time{{}, time.UnixMilli(-1), time.UnixMilli(1 << 60)} {
 		clock := events.NewClock(func() time.Time { return wall })
 		if a, b := clock.Next(), clock.Next(); a.Compare(b) >= 0 || uuid.UUID(a).Version() != 7 {
-			t.Errorf("at %v: %s, then %s", wall, a, b)
+			t.Errorf("wall clock %v: got %s, then %s; want increasing UUIDv7s", wall, a, b)
 		}
 	}
 }
 
-// TestClock_AClientsMovesWithinBounds: an answer that is made up does not set it to
-// another year.
-func TestClock_AClientsMovesWithinBounds(t *testing.T) {
+// A bogus answer must not move a client's clock by more than MaxSkew.
+func TestClock_ClientAdjustmentIsBounded(t *testing.T) {
 	const wall = 1_790_000_000_000
 	clock := events.NewClock(fixed(wall))
 	for _, to := range []int64{0, wall + 2*events.MaxSkew.Milliseconds(), 1<<48 - 1} {
 		if clock.Sync(time.UnixMilli(to)) || clock.Now().UnixMilli() != wall {
-			t.Errorf("a node's time of %d sets the clock to %v", to, clock.Now())
+			t.Errorf("Sync(%d) set the clock to %v, want it rejected", to, clock.Now())
 		}
 		if to > wall && clock.Overtake(events.NewClock(fixed(to)).Next()) {
-			t.Errorf("a version of %d is overtaken", to)
+			t.Errorf("Overtake accepted a version of time %d", to)
 		}
 		if got := clock.Next().Time().UnixMilli(); got != wall {
-			t.Errorf("the clock stamps %d", got)
+			t.Errorf("the next version has time %d, want the wall clock's", got)
 		}
 	}
 	if !clock.Sync(time.UnixMilli(wall+3_600_000)) || clock.Now().UnixMilli() != wall+3_600_000 {
-		t.Errorf("an hour off is not taken: %v", clock.Now())
+		t.Errorf("after a Sync by one hour, Now() = %v; want it one hour ahead", clock.Now())
 	}
 }
 
-func TestClock_SyncTakesAnotherClocksTime(t *testing.T) {
+func TestClock_SyncAdoptsTheGivenTime(t *testing.T) {
 	clock := events.NewClock(fixed(9_000_000))
 	clock.Next()
 	clock.Sync(time.UnixMilli(1000))
 	if got := clock.Next().Time().UnixMilli(); got != 1000 {
-		t.Errorf("after Sync the clock stamps %d ms, want 1000", got)
+		t.Errorf("after Sync the next version has time %d ms, want 1000", got)
 	}
 }
 
@@ -181,10 +181,11 @@ func TestClock_EventsKeepTheirTime(t *testing.T) {
 	now := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	c := events.NewClock(func() time.Time { return now })
 	if first, second := c.EventID(now), c.EventID(now); first.Compare(second) >= 0 {
-		t.Errorf("%s is followed by %s", first, second)
+		t.Errorf("got event IDs %s, then %s; want them to increase", first, second)
 	}
 	c.Observe(events.LastAt(now.AddDate(73, 0, 0)))
 	if first, second := c.EventID(now), c.EventID(now); !first.Time().Equal(now) || first == second {
-		t.Errorf("after a clock was wrong: %s of %v, then %s", first, first.Time(), second)
+		t.Errorf("after a version from the future: got %s at %v, then %s; want distinct IDs at the current time",
+			first, first.Time(), second)
 	}
 }

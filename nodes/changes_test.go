@@ -16,7 +16,7 @@ func TestExpired_WhileKeysMove(t *testing.T) {
 		kind     feed.Kind
 		notified bool
 	}{{1, "l", feed.Write, true}, {2, "l", feed.Unsure, true}, {2, "m", feed.Unsure, false}} {
-		b := newBench(t, "linux", cluster(tt.epoch, 1))
+		b := newFixture(t, "linux", cluster(tt.epoch, 1))
 		b.Feed = &feed.Source{Node: "linux", NewID: b.Clock.Next, Wake: func() {}}
 		all := func([]byte) bool { return true }
 		b.Feed.Subscribe(feed.Request{Authorize: func() (func([]byte) bool, error) { return all, nil }}, b.now)

@@ -21,8 +21,8 @@ func (s leadingStore) AdvanceExpiryWatermark(t time.Time, done func(error)) {
 	s.Memory.AdvanceExpiryWatermark(t, done)
 }
 
-// start is like restart, but the node's expiry clock has yet to begin.
-func (b *bench) start(name string, c events.Cluster) {
+// start is like restart, but does not start the node's expiry clock.
+func (b *fixture) start(name string, c events.Cluster) {
 	b.t.Helper()
 	m, err := placement.New(c)
 	if err != nil {
@@ -36,21 +36,21 @@ func (b *bench) start(name string, c events.Cluster) {
 	}
 }
 
-func (b *bench) hear(other *bench) {
+func (b *fixture) receiveInfo(other *fixture) {
 	b.t.Helper()
 	if err := b.HandlePeerInfo(other.Info(), events.PathNATS); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-func (b *bench) putFor(k string, ttl time.Duration) {
+func (b *fixture) putFor(k string, ttl time.Duration) {
 	b.t.Helper()
 	b.want(b.one(events.OpPut, events.Request{Key: []byte(k), Value: []byte("v"), TTL: ttl.Milliseconds()}),
 		events.StatusStored, "")
 }
 
 func TestExpiry_QuickRestart(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
+	b := newFixture(t, "linux", cluster(1, 1))
 	for range 5 {
 		b.start("linux", cluster(1, 1))
 		if wait := b.StartExpiryClock(); wait != 0 || !b.ExpiryNow().Equal(b.now) {
@@ -63,11 +63,11 @@ func TestExpiry_QuickRestart(t *testing.T) {
 	b.now = b.now.Add(500 * time.Millisecond)
 	b.want(b.one(events.OpGet, key("l1")), events.StatusDeleted, "")
 
-	b.now = b.now.Add(-time.Hour) // the wall clock is of no help
+	b.now = b.now.Add(-time.Hour) // the node cannot rely on the wall clock
 	b.start("linux", cluster(1, 1))
 	wait := b.StartExpiryClock()
 	if wait != 900*time.Millisecond {
-		t.Errorf("waits for %v, want until the last expiry below the watermark", wait)
+		t.Errorf("StartExpiryClock() = %v, want the time until the last expiry below the watermark", wait)
 	}
 	b.now = b.now.Add(wait)
 	b.want(b.one(events.OpGet, key("l1")), events.StatusDeleted, "")
@@ -77,9 +77,9 @@ func TestExpiry_QuickRestart(t *testing.T) {
 // A paused virtual machine has no clock that shows the pause.
 func TestExpiry_AfterAPause(t *testing.T) {
 	c := cluster(1, 1)
-	vm, mac, android := newBench(t, "linux", c), newBench(t, "mac", c), newBench(t, "android", c)
-	vm.hear(mac)
-	vm.hear(android)
+	vm, mac, android := newFixture(t, "linux", c), newFixture(t, "mac", c), newFixture(t, "android", c)
+	vm.receiveInfo(mac)
+	vm.receiveInfo(android)
 	vm.Heartbeat()
 	vm.putFor("l1", 30*time.Second)
 
@@ -98,11 +98,11 @@ func TestExpiry_AfterAPause(t *testing.T) {
 
 func TestExpiry_AheadOfOtherNodes(t *testing.T) {
 	c := cluster(1, 1)
-	linux, mac, android := newBench(t, "linux", c), newBench(t, "mac", c), newBench(t, "android", c)
+	linux, mac, android := newFixture(t, "linux", c), newFixture(t, "mac", c), newFixture(t, "android", c)
 	want := func(when string, ahead time.Duration) {
 		t.Helper()
-		linux.hear(mac)
-		linux.hear(android)
+		linux.receiveInfo(mac)
+		linux.receiveInfo(android)
 		if linux.Heartbeat(); linux.Calendar.Ahead().Round(time.Second) != ahead {
 			t.Errorf("%s: ahead by %v, want %v", when, linux.Calendar.Ahead(), ahead)
 		}
@@ -126,7 +126,7 @@ func TestExpiry_AheadOfOtherNodes(t *testing.T) {
 // With several copies, one wrong wall clock must not expire the values of the whole cluster.
 func TestExpiry_StartsAlone(t *testing.T) {
 	c := cluster(1, 3)
-	b, mac := newBench(t, "linux", c), newBench(t, "mac", c)
+	b, mac := newFixture(t, "linux", c), newFixture(t, "mac", c)
 	if err := b.FinishRefill(events.Version{}); err != nil {
 		t.Fatal(err)
 	}
@@ -138,11 +138,11 @@ func TestExpiry_StartsAlone(t *testing.T) {
 	b.want(b.one(events.OpGet, key("k")), events.StatusError, events.ErrOwnerOffline)
 	b.want(b.one(events.OpGet, events.Request{Key: []byte("k"), Level: events.LevelOne}), events.StatusDeleted, "")
 	if err := b.Admit(events.OpPut, &events.Request{Key: []byte("k"), TTL: 1000}); !errors.Is(err, events.ErrOwnerOffline) {
-		t.Errorf("a put with a TTL: %v", err)
+		t.Errorf("a put with a TTL: got %v, want ErrOwnerOffline", err)
 	}
 	if err := b.Admit(events.OpPut, &events.Request{Key: []byte("k")}); err != nil {
 		t.Errorf("a put without a TTL: %v", err)
 	}
-	b.hear(mac)
+	b.receiveInfo(mac)
 	b.want(b.one(events.OpGet, key("k")), events.StatusFound, "")
 }

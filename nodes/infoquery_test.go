@@ -8,16 +8,16 @@ import (
 	"dht/nodes"
 )
 
-// TestNode_InfoFor: only a node with the same map gets the brief answer, which has what it needs to know about itself.
+// Only a node with the same map gets the brief reply, which includes what the replying node remembers about it.
 func TestNode_InfoFor(t *testing.T) {
-	linux, mac := newBench(t, "linux", cluster(1, 1)), newBench(t, "mac", cluster(1, 1))
-	android := newBench(t, "android", cluster(1, 1))
-	for _, other := range []*bench{mac, android} {
-		beat := other.Heartbeat()
-		beat.Newest = beat.Run
-		linux.HandleHeartbeat(beat, events.PathNATS)
+	linux, mac := newFixture(t, "linux", cluster(1, 1)), newFixture(t, "mac", cluster(1, 1))
+	android := newFixture(t, "android", cluster(1, 1))
+	for _, other := range []*fixture{mac, android} {
+		heartbeat := other.Heartbeat()
+		heartbeat.Newest = heartbeat.Run
+		linux.HandleHeartbeat(heartbeat, events.PathNATS)
 	}
-	ask := func(q nodes.InfoQuery, message []byte) (sent, decoded events.Info) {
+	query := func(q nodes.InfoQuery, message []byte) (sent, decoded events.Info) {
 		t.Helper()
 		sent = linux.InfoFor(nodes.ParseInfoQuery(message))
 		reply, err := events.EncodeInfo(sent)
@@ -30,18 +30,19 @@ func TestNode_InfoFor(t *testing.T) {
 		return sent, decoded
 	}
 	q, full := mac.NewInfoQuery(), linux.Info()
-	sent, got := ask(q, q.Message())
+	sent, got := query(q, q.Message())
 	if len(sent.Cluster.Nodes) > 0 || !reflect.DeepEqual(got.Cluster, full.Cluster) {
-		t.Errorf("the map is sent as %+v, and decoded as %+v", sent.Cluster, got.Cluster)
+		t.Errorf("the map was sent as %+v and decoded as %+v; want it omitted, then filled in",
+			sent.Cluster, got.Cluster)
 	}
 	if len(got.Remembers) != 1 || got.Remembers["mac"] != mac.Info().ID || got.Origins["mac"] != full.Origins["mac"] {
-		t.Errorf("it remembers %v in %v", got.Remembers, got.Origins)
+		t.Errorf("Remembers = %v, Origins = %v; want only those of mac", got.Remembers, got.Origins)
 	}
-	newer, old := newBench(t, "mac", cluster(2, 1)).NewInfoQuery(), q
+	newer, old := newFixture(t, "mac", cluster(2, 1)).NewInfoQuery(), q
 	old.Brief = false
 	for _, message := range [][]byte{newer.Message(), old.Message(), []byte("{}"), nil} {
-		if sent, _ := ask(newer, message); len(sent.Cluster.Nodes) != 3 || len(sent.Remembers) != 2 {
-			t.Errorf("%s is answered with %+v", message, sent)
+		if sent, _ := query(newer, message); len(sent.Cluster.Nodes) != 3 || len(sent.Remembers) != 2 {
+			t.Errorf("query %s: got %+v, want the full info", message, sent)
 		}
 	}
 }

@@ -12,18 +12,17 @@ import (
 	"dht/nodes/placement"
 )
 
-// TestNode_WaitsForTheOwnerBefore: a new owner writes nothing under a key as long as the one
-// before it may still decide about that key by an earlier map. That one may serve clients whom this
-// one's own questions do not reach.
-func TestNode_WaitsForTheOwnerBefore(t *testing.T) {
+// A new owner does not write a key while the previous owner may still be writing it under the earlier map. The previous
+// owner may be serving clients even if the new one cannot reach it.
+func TestNode_WaitsForPreviousOwner(t *testing.T) {
 	swapped := cluster(2, 1)
 	swapped.Nodes[0].Rule, swapped.Nodes[1].Rule = swapped.Nodes[1].Rule, swapped.Nodes[0].Rule
 	m, err := placement.New(swapped)
 	if err != nil {
 		t.Fatal(err)
 	}
-	mac, linux := newBench(t, "mac", cluster(1, 1)), newBench(t, "linux", cluster(1, 1))
-	hear := func() {
+	mac, linux := newFixture(t, "mac", cluster(1, 1)), newFixture(t, "linux", cluster(1, 1))
+	receiveInfo := func() {
 		t.Helper()
 		if err := mac.HandlePeerInfo(linux.Info(), events.PathTCP); err != nil {
 			t.Fatal(err)
@@ -33,7 +32,7 @@ func TestNode_WaitsForTheOwnerBefore(t *testing.T) {
 		t.Fatal(err)
 	}
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusStaleMap, events.ErrStaleMap)
-	hear()
+	receiveInfo()
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusStaleMap, events.ErrStaleMap)
 	mac.Members().Gone("linux", mac.Clock.Now(), mac.Clock.Now())
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusError, events.ErrOwnerOffline)
@@ -41,22 +40,21 @@ func TestNode_WaitsForTheOwnerBefore(t *testing.T) {
 	if err := linux.AdoptMap(m, []*placement.Map{}); err != nil {
 		t.Fatal(err)
 	}
-	hear()
+	receiveInfo()
 	mac.want(mac.put("l1", "x", events.Version{}), events.StatusStored, "")
 	linux.want(linux.put("l1", "x", events.Version{}), events.StatusNotStored, "")
 }
 
-// TestNode_FollowsAtOnce: from the first answer by a newer map on a node names who may know
-// something newer by the one before.
-func TestNode_FollowsAtOnce(t *testing.T) {
-	mac := newBench(t, "mac", cluster(1, 1))
+// From its very first answer under a new map, a node names the previous owners, which may hold a newer value.
+func TestNode_NamesPreviousOwnersAtOnce(t *testing.T) {
+	mac := newFixture(t, "mac", cluster(1, 1))
 	stop := make(chan struct{})
 	var reader sync.WaitGroup
 	reader.Go(func() {
 		for {
 			mac.Do(events.OpGet, []events.Request{{Key: []byte("l1")}}, func(answers []events.Answer) {
 				if a := answers[0]; a.Status == events.StatusAbsent && len(a.AlsoAsk) == 0 {
-					t.Errorf("by map %s it asks nobody", a.Map)
+					t.Errorf("map %s: AlsoAsk is empty, want the previous owner", a.Map)
 				}
 			})
 			select {
@@ -66,11 +64,11 @@ func TestNode_FollowsAtOnce(t *testing.T) {
 			}
 		}
 	})
-	law := cluster(1, 1)
+	next := cluster(1, 1)
 	for range 300 {
-		law.Epoch++
-		law.Nodes[0].Rule, law.Nodes[1].Rule = law.Nodes[1].Rule, law.Nodes[0].Rule
-		m, err := placement.New(law)
+		next.Epoch++
+		next.Nodes[0].Rule, next.Nodes[1].Rule = next.Nodes[1].Rule, next.Nodes[0].Rule
+		m, err := placement.New(next)
 		if err == nil {
 			err = mac.AdoptMap(m, []*placement.Map{})
 		}
@@ -82,7 +80,7 @@ func TestNode_FollowsAtOnce(t *testing.T) {
 	reader.Wait()
 }
 
-// atBarrier is a store that calls during where a node waits for all that it has decided so far.
+// atBarrier is a store that calls during whenever the node waits for its pending writes to finish.
 type atBarrier struct {
 	nodes.Store
 	during func()
@@ -95,17 +93,16 @@ func (s *atBarrier) Apply(changes []events.Change, done func(error)) {
 	s.Store.Apply(changes, done)
 }
 
-// TestNode_DecidesNothingByTheMapBefore: as a node begins to follow another map it refuses all writes
-// by the one before, and what a pipeline reads behind them: that would miss what is written when they
-// come again.
-func TestNode_DecidesNothingByTheMapBefore(t *testing.T) {
-	mac := newBench(t, "mac", cluster(1, 1))
+// While a node adopts a new map, it rejects all writes under the previous one. It also rejects reads pipelined behind
+// them, which would otherwise miss those writes when they are retried.
+func TestNode_RejectsWritesWhileAdoptingMap(t *testing.T) {
+	mac := newFixture(t, "mac", cluster(1, 1))
 	mac.want(mac.put("m1", "1", events.Version{}), events.StatusStored, "")
 	m, err := placement.New(cluster(2, 1))
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, asked := []byte("m1"), 0
+	key, answered := []byte("m1"), 0
 	updates := []events.Request{
 		{Key: key, Update: events.UpdateAdd, Value: []byte("1")},
 		{Key: key, Update: events.UpdateRead},
@@ -114,33 +111,33 @@ func TestNode_DecidesNothingByTheMapBefore(t *testing.T) {
 	mac.Store = &atBarrier{Store: mac.Store, during: func() {
 		for _, a := range mac.do(events.OpUpdate, updates...) {
 			mac.want(a, events.StatusStaleMap, events.ErrStaleMap)
-			asked++
+			answered++
 		}
 	}}
 	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil {
 		t.Fatal(err)
 	}
-	if asked != len(updates) {
-		t.Errorf("%d requests were answered while the node began to follow, want %d", asked, len(updates))
+	if answered != len(updates) {
+		t.Errorf("%d requests were answered while the node adopted the map, want %d", answered, len(updates))
 	}
 }
 
-// onceMapped is a store that calls during when it has another map, and the node does not go by that yet.
-type onceMapped struct {
+// afterSetMaps is a store that calls during after it has stored a new map, but before the node uses that map.
+type afterSetMaps struct {
 	nodes.Store
 	during func()
 }
 
-func (s *onceMapped) SetMaps(m events.MapID, all []events.Cluster) error {
+func (s *afterSetMaps) SetMaps(m events.MapID, all []events.Cluster) error {
 	err := s.Store.SetMaps(m, all)
 	s.during()
 	return err
 }
 
-// TestNode_VotesForNoSecondMap: what a node has voted for is forgotten as it begins to follow that. It
-// must not promise another coordinator then, by the map before, that it has voted for nothing.
-func TestNode_VotesForNoSecondMap(t *testing.T) {
-	mac := newBench(t, "mac", cluster(1, 1))
+// A node forgets its vote for a map when it adopts that map. At that point it must not promise another coordinator,
+// under the previous map, that it has not voted.
+func TestNode_DoesNotVoteForSecondMap(t *testing.T) {
+	mac := newFixture(t, "mac", cluster(1, 1))
 	before := mac.Map().ID()
 	m, err := placement.New(cluster(2, 1))
 	if err != nil {
@@ -152,42 +149,42 @@ func TestNode_VotesForNoSecondMap(t *testing.T) {
 	}
 	vote := events.Request{Map: before, Version: mac.Clock.Next(), Value: value}
 	mac.want(mac.one(events.OpAccept, vote), events.StatusStored, "")
-	asked := false
-	mac.Store = &onceMapped{mac.Store, func() {
-		asked = true
+	answered := false
+	mac.Store = &afterSetMaps{mac.Store, func() {
+		answered = true
 		mac.want(mac.do(events.OpPrepare, events.Request{Map: before, Version: mac.Clock.Next()})[0],
 			events.StatusStaleMap, events.ErrStaleMap)
 	}}
-	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil || !asked {
-		t.Error(asked, err)
+	if err := mac.AdoptMap(m, []*placement.Map{}); err != nil || !answered {
+		t.Error(answered, err)
 	}
 }
 
-// TestNode_KnowsItsOwnMap: who has just joined names a map, and none before it; a node that went by
-// that one knows who may still hold records by it, also when he has left.
-func TestNode_KnowsItsOwnMap(t *testing.T) {
+// A node that has just joined reports a map without its predecessors. A node that used the previous map still knows
+// which nodes may hold records under it, including those that have left.
+func TestNode_RemembersItsPreviousMap(t *testing.T) {
 	left := cluster(2, 1)
 	left.Nodes[0].Name = "pi"
 	m, err := placement.New(left)
 	if err != nil {
 		t.Fatal(err)
 	}
-	mac := newBench(t, "mac", cluster(1, 1))
+	mac := newFixture(t, "mac", cluster(1, 1))
 	if err := mac.AdoptMap(m, nil); err != nil {
 		t.Fatal(err)
 	}
-	if asked := mac.Members().View().AlsoAsk([]byte("l1")); len(asked) != 1 || asked[0] != "linux" {
-		t.Errorf("for a key of linux, which has left, it asks %v", asked)
+	if got := mac.Members().View().AlsoAsk([]byte("l1")); len(got) != 1 || got[0] != "linux" {
+		t.Errorf("AlsoAsk = %v, want linux, the owner that has left", got)
 	}
 }
 
-// TestNode_HearsWhileItFollows: a node hears of a newer map by one path while it begins to go by it,
-// having heard of it by another. That is no reason to leave the bus.
-func TestNode_HearsWhileItFollows(t *testing.T) {
+// A node may learn of a newer map over one transport while it is adopting that map from another. This is not a
+// conflict, so the node must not disconnect.
+func TestNode_LearnsOfMapConcurrently(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
-	linux, mac := newBench(t, "linux", cluster(1, 1)), newBench(t, "mac", cluster(1, 1))
+	linux, mac := newFixture(t, "linux", cluster(1, 1)), newFixture(t, "mac", cluster(1, 1))
 	for epoch := uint64(2); epoch < uint64(needs.Many(400)); epoch++ {
 		m, err := placement.New(cluster(epoch, 1))
 		if err == nil {
@@ -196,13 +193,13 @@ func TestNode_HearsWhileItFollows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := linux.Info()
-		said.UptimeMS = 3_600_000 // of two in conflict the other one would stay
+		info := linux.Info()
+		info.UptimeMS = 3_600_000 // in a conflict, the node with the shorter uptime would stop
 		var paths sync.WaitGroup
 		for _, path := range []events.LinkPath{events.PathNATS, events.PathTCP} {
 			paths.Go(func() {
-				if err := mac.HandlePeerInfo(said, path); err != nil {
-					t.Errorf("epoch %d by %s: %v", epoch, path, err)
+				if err := mac.HandlePeerInfo(info, path); err != nil {
+					t.Errorf("epoch %d over %s: %v", epoch, path, err)
 				}
 			})
 		}
@@ -210,20 +207,20 @@ func TestNode_HearsWhileItFollows(t *testing.T) {
 	}
 }
 
-// A node that joins goes by the cluster's map until it has a place. From then on a node that is behind does not take
-// it back there.
-func TestNode_AttendsUntilItHasAPlace(t *testing.T) {
+// A joining node uses the cluster's current map until it becomes a member. After that, a node with an older map cannot
+// make it go back.
+func TestNode_UsesClusterMapUntilItIsAMember(t *testing.T) {
 	without := cluster(1, 1)
 	without.Nodes = slices.DeleteFunc(without.Nodes, func(n events.Member) bool { return n.Name == "mac" })
-	mac, linux := newBench(t, "mac", cluster(2, 1)), newBench(t, "linux", without)
-	withPlace := mac.Map()
+	mac, linux := newFixture(t, "mac", cluster(2, 1)), newFixture(t, "linux", without)
+	asMember := mac.Map()
 	if !mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != linux.Map().ID() {
-		t.Fatalf("with a file that is ahead it goes by map %s", mac.Map().ID())
+		t.Fatalf("with a config file ahead of the cluster, the node uses map %s; want the cluster's", mac.Map().ID())
 	}
-	if err := mac.AdoptMap(withPlace, nil); err != nil {
+	if err := mac.AdoptMap(asMember, nil); err != nil {
 		t.Fatal(err)
 	}
-	if mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != withPlace.ID() {
-		t.Errorf("it had a place, and is back at map %s", mac.Map().ID())
+	if mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != asMember.ID() {
+		t.Errorf("the node was a member, but went back to map %s", mac.Map().ID())
 	}
 }

@@ -9,43 +9,43 @@ import (
 	"dht/nodes/placement"
 )
 
-// inline is a store that finds nothing, and counts every change as done.
-type inline struct{ Store }
+// nopStore is a store that finds nothing and completes every change at once.
+type nopStore struct{ Store }
 
-func (inline) Apply(changes []events.Change, done func(error)) {
+func (nopStore) Apply(changes []events.Change, done func(error)) {
 	for _, c := range changes {
 		c.Decide(events.Record{})
 	}
 	done(nil)
 }
 
-func (inline) GetAll(keys [][]byte, _ func(i, size int) bool, each func(int, events.Record, error)) {
+func (nopStore) GetAll(keys [][]byte, _ func(i, size int) bool, each func(int, events.Record, error)) {
 	for i := range keys {
 		each(i, events.Record{}, nil)
 	}
 }
 
-func (inline) Scan([]byte, int) ([]events.Record, bool, error) { return nil, false, nil }
-func (inline) Forget(events.Version)                           {}
-func (inline) Stats() events.StoreStats                        { return events.StoreStats{} }
-func (inline) Newest() events.Version                          { return events.Version{} }
-func (inline) PeerVersions() map[string]events.Version         { return nil }
-func (inline) Origin() events.Origin                           { return events.Origin{} }
-func (inline) Reserved() events.Version                        { return events.Version{} }
-func (inline) ExpiryWatermark() time.Time                      { return time.Time{} }
-func (inline) IsNew() bool                                     { return false }
-func (inline) Maps() []events.Cluster                          { return nil }
-func (inline) SetMaps(events.MapID, []events.Cluster) error    { return nil }
+func (nopStore) Scan([]byte, int) ([]events.Record, bool, error) { return nil, false, nil }
+func (nopStore) Forget(events.Version)                           {}
+func (nopStore) Stats() events.StoreStats                        { return events.StoreStats{} }
+func (nopStore) Newest() events.Version                          { return events.Version{} }
+func (nopStore) PeerVersions() map[string]events.Version         { return nil }
+func (nopStore) Origin() events.Origin                           { return events.Origin{} }
+func (nopStore) Reserved() events.Version                        { return events.Version{} }
+func (nopStore) ExpiryWatermark() time.Time                      { return time.Time{} }
+func (nopStore) IsNew() bool                                     { return false }
+func (nopStore) Maps() []events.Cluster                          { return nil }
+func (nopStore) SetMaps(events.MapID, []events.Cluster) error    { return nil }
 
-// lone is the only node of its cluster, on a store that keeps nothing.
-func lone(tb testing.TB, o Options) *Node {
+// singleNode returns the only node of a cluster, on a nopStore.
+func singleNode(tb testing.TB, o Options) *Node {
 	tb.Helper()
 	m, err := placement.New(events.Cluster{Name: "one", Epoch: 1, Copies: 1,
 		Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	o.Map, o.Name, o.Store = m, "linux", inline{}
+	o.Map, o.Name, o.Store = m, "linux", nopStore{}
 	n, err := New(o)
 	if err != nil {
 		tb.Fatal(err)
@@ -53,10 +53,9 @@ func lone(tb testing.TB, o Options) *Node {
 	return n
 }
 
-// BenchmarkMeter measures what it costs to time and count a put, which a node
-// always does, beside the whole put without its disk and its way there.
+// BenchmarkMeter compares the cost of timing and counting a put with that of the whole put, excluding disk and network.
 func BenchmarkMeter(b *testing.B) {
-	n := lone(b, Options{Clock: events.NewClock(time.Now)})
+	n := singleNode(b, Options{Clock: events.NewClock(time.Now)})
 	reqs := []events.Request{{Key: []byte("key:000000123456"), Value: make([]byte, 100)}}
 	b.Run("put", func(b *testing.B) {
 		b.ReportAllocs()
@@ -75,7 +74,7 @@ func BenchmarkMeter(b *testing.B) {
 
 func TestMeter_CountsEveryPut(t *testing.T) {
 	now := time.UnixMilli(1_790_000_000_000)
-	n := lone(t, Options{Clock: events.NewClock(func() time.Time {
+	n := singleNode(t, Options{Clock: events.NewClock(func() time.Time {
 		now = now.Add(time.Millisecond)
 		return now
 	})})
@@ -85,18 +84,18 @@ func TestMeter_CountsEveryPut(t *testing.T) {
 	}
 	load := n.meter.load()
 	if r := load.Requests[events.OpPut]; r[events.StatusStored] != puts || r[events.StatusError] != puts {
-		t.Errorf("counted %v", r)
+		t.Errorf("got counts %v, want 100 stored and 100 errors", r)
 	}
 	if h := load.Took[events.OpPut]; h.Count() != 2*puts || h.Quantile(0.5) < time.Millisecond ||
 		h.Quantile(0.5) > 20*time.Millisecond {
-		t.Errorf("took %v, half of them less than %v", h, h.Quantile(0.5))
+		t.Errorf("got histogram %v with median %v, want 200 samples and a median of 1 to 20ms", h, h.Quantile(0.5))
 	}
 }
 
-// Nodes ping each other. That is not to show as reads of clients, in metrics or in a monitor.
-func TestMeter_LeavesOutPings(t *testing.T) {
+// Pings between nodes must not appear as client reads in metrics or in a monitor.
+func TestMeter_ExcludesPings(t *testing.T) {
 	var observed []string
-	n := lone(t, Options{Clock: events.NewClock(time.Now),
+	n := singleNode(t, Options{Clock: events.NewClock(time.Now),
 		Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
 			for i := range reqs {
 				observed = append(observed, string(reqs[i].Key))

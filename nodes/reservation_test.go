@@ -11,18 +11,18 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// pausing is a node with a manual clock, and its store, which counts the writes of metadata.
-type pausing struct {
+// reservationFixture is a node with a manual clock, and a store that counts the writes of its reservation.
+type reservationFixture struct {
 	*storetest.Memory
-	t      *testing.T
-	node   *nodes.Node
-	copies events.Copies
-	now    time.Time
-	notes  int
+	t            *testing.T
+	node         *nodes.Node
+	copies       events.Copies
+	now          time.Time
+	reservations int
 }
 
-func newPausing(t *testing.T, copies events.Copies) *pausing {
-	p := &pausing{t: t, copies: copies, now: time.Now()}
+func newReservationFixture(t *testing.T, copies events.Copies) *reservationFixture {
+	p := &reservationFixture{t: t, copies: copies, now: time.Now()}
 	p.Memory = storetest.NewMemory(p.clock)
 	t.Cleanup(func() { p.Close() })
 	if err := p.MarkFilled(); err != nil {
@@ -32,16 +32,16 @@ func newPausing(t *testing.T, copies events.Copies) *pausing {
 	return p
 }
 
-func (p *pausing) clock() time.Time { return p.now }
+func (p *reservationFixture) clock() time.Time { return p.now }
 
-func (p *pausing) Reserve(v events.Version, done func(error)) {
-	p.notes++
+func (p *reservationFixture) Reserve(v events.Version, done func(error)) {
+	p.reservations++
 	written := make(chan error)
 	p.Memory.Reserve(v, func(err error) { written <- err })
 	done(<-written)
 }
 
-func (p *pausing) start() {
+func (p *reservationFixture) start() {
 	m, err := placement.New(nodetest.Three(1, p.copies))
 	if err == nil {
 		p.node, err = nodes.New(nodes.Options{Map: m, Name: "linux", Store: p, Clock: events.NewClock(p.clock)})
@@ -51,34 +51,34 @@ func (p *pausing) start() {
 	}
 }
 
-func (p *pausing) pause(d time.Duration) {
+func (p *reservationFixture) pause(d time.Duration) {
 	for range d / time.Second {
 		p.now = p.now.Add(time.Second)
 		p.node.Heartbeat()
 	}
 }
 
-func (p *pausing) do(op events.Op, r events.Request) events.Answer {
+func (p *reservationFixture) do(op events.Op, r events.Request) events.Answer {
 	r.Key, r.Version = []byte("l1"), p.node.Clock.Next()
 	answer := make(chan events.Answer, 1)
 	p.node.Do(op, []events.Request{r}, func(a []events.Answer) { answer <- a[0] })
 	return <-answer
 }
 
-// write accepts a record, and reports whether that has waited for the reservation.
-func (p *pausing) write() (waited bool) {
-	before := p.notes
+// write accepts a record, and reports whether it had to wait for a new reservation.
+func (p *reservationFixture) write() (waited bool) {
+	before := p.reservations
 	a := p.do(events.OpAccept, events.Request{})
 	if a.Status != events.StatusStored || a.Version.Compare(p.Reserved()) > 0 {
-		p.t.Fatalf("with %s reserved: %+v", p.Reserved(), a)
+		p.t.Fatalf("with %s reserved: got %+v, want it stored within the reservation", p.Reserved(), a)
 	}
-	return p.notes > before
+	return p.reservations > before
 }
 
-func (p *pausing) lead() time.Duration { return p.Reserved().Time().Sub(p.now) }
+func (p *reservationFixture) lead() time.Duration { return p.Reserved().Time().Sub(p.now) }
 
 func TestReservation_FollowsPauses(t *testing.T) {
-	p := newPausing(t, 3)
+	p := newReservationFixture(t, 3)
 	for _, pause := range []time.Duration{time.Second, 10 * time.Second, time.Minute, time.Second} {
 		for i := range 150 {
 			if p.pause(pause); p.write() && i > 0 {
@@ -93,7 +93,7 @@ func TestReservation_FollowsPauses(t *testing.T) {
 
 func TestReservation_CrashesDoNotAddUp(t *testing.T) {
 	for _, uptime := range []time.Duration{10 * time.Millisecond, time.Second, 40 * time.Second} {
-		p := newPausing(t, 3)
+		p := newReservationFixture(t, 3)
 		for range 1000 {
 			for range 2 {
 				p.write()
@@ -109,12 +109,12 @@ func TestReservation_CrashesDoNotAddUp(t *testing.T) {
 }
 
 func TestReservation_CleanStop(t *testing.T) {
-	p := newPausing(t, 3)
+	p := newReservationFixture(t, 3)
 	p.do(events.OpPrepare, events.Request{})
 	promised := p.node.Promised([]byte("l1"))
 	p.node.ReleaseReservation()
 	if a := p.do(events.OpPrepare, events.Request{}); a.Code != events.ErrStopped {
-		t.Errorf("a prepare after the release: %+v", a)
+		t.Errorf("prepare after the release: got %+v, want ErrStopped", a)
 	}
 	if p.start(); p.lead() > 0 || promised.IsZero() || p.node.Promised([]byte("l1")).Compare(promised) < 0 {
 		t.Errorf("promised %s, and reserved %s, which is %v ahead", promised, p.Reserved(), p.lead())
@@ -123,7 +123,7 @@ func TestReservation_CleanStop(t *testing.T) {
 
 // Release 0.1.0 rejects versions that are further ahead than events.MaxAhead.
 func TestReservation_OlderPeer(t *testing.T) {
-	p := newPausing(t, 3)
+	p := newReservationFixture(t, 3)
 	info := p.node.Info()
 	info.Node, info.ID, info.Intents = "mac", p.node.Clock.Next(), false
 	if err := p.node.HandlePeerInfo(info, events.PathNATS); err != nil {
@@ -136,7 +136,7 @@ func TestReservation_OlderPeer(t *testing.T) {
 }
 
 func TestExpiry_WatermarkIsWrittenOnce(t *testing.T) {
-	p := newPausing(t, 1)
+	p := newReservationFixture(t, 1)
 	p.do(events.OpPut, events.Request{TTL: 1000})
 	expires := p.now.Add(time.Second)
 	p.pause(2 * time.Second)

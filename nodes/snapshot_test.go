@@ -9,11 +9,10 @@ import (
 	"dht/nodes/placement"
 )
 
-// TestNode_AnOperationGoesByOneMap has the node follow one map after the other while
-// requests are answered: each message is answered by one of them throughout, or refused as
-// far as a newer one was in force before it was decided.
-func TestNode_AnOperationGoesByOneMap(t *testing.T) {
-	law := func(epoch uint64, linux, mac string) *placement.Map {
+// The node adopts one map after another while it answers requests. All entries of a message are answered under the same
+// map, or rejected as stale if a newer map was adopted before they were applied.
+func TestNode_MessageUsesOneMap(t *testing.T) {
+	newMap := func(epoch uint64, linux, mac string) *placement.Map {
 		m, err := placement.New(events.Cluster{Name: "two", Epoch: epoch, Copies: 1,
 			Nodes: []events.Member{{Name: "mac", Rule: mac}, {Name: "linux", Rule: linux}}})
 		if err != nil {
@@ -21,14 +20,14 @@ func TestNode_AnOperationGoesByOneMap(t *testing.T) {
 		}
 		return m
 	}
-	const first = 3 // by odd epochs the keys are this node's
+	const first = 3 // in odd epochs, this node owns the keys
 	next := func(epoch uint64) *placement.Map {
 		if epoch%2 == 1 {
-			return law(epoch, `otherwise`, `prefix "m"`)
+			return newMap(epoch, `otherwise`, `prefix "m"`)
 		}
-		return law(epoch, `prefix "l"`, `otherwise`)
+		return newMap(epoch, `prefix "l"`, `otherwise`)
 	}
-	n, err := New(Options{Map: next(first), Name: "linux", Store: inline{}, Clock: events.NewClock(time.Now)})
+	n, err := New(Options{Map: next(first), Name: "linux", Store: nopStore{}, Clock: events.NewClock(time.Now)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +55,7 @@ func TestNode_AnOperationGoesByOneMap(t *testing.T) {
 			}
 			for _, a := range answers {
 				if a.Map != answers[0].Map || a.Status != want[a.Map.Epoch%2] && a.Status != events.StatusStaleMap {
-					t.Errorf("one message is answered %s by map %s and %s by map %s",
+					t.Errorf("one message got %s under map %s and %s under map %s",
 						answers[0].Status, answers[0].Map, a.Status, a.Map)
 				}
 			}
@@ -69,15 +68,14 @@ func TestNode_AnOperationGoesByOneMap(t *testing.T) {
 	all.Wait()
 }
 
-// TestNode_LeavesTheMap: a node without a place in the newer map follows it all the same, and
-// owns nothing; but nobody starts one that was in no map.
+// A node that is not in the newer map still adopts it, and owns nothing. A node that was never in any map cannot start.
 func TestNode_LeavesTheMap(t *testing.T) {
 	c := events.Cluster{Name: "two", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}}
 	m, err := placement.New(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := Options{Map: m, Name: "linux", Store: inline{}, Clock: events.NewClock(time.Now)}
+	o := Options{Map: m, Name: "linux", Store: nopStore{}, Clock: events.NewClock(time.Now)}
 	n, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -88,19 +86,19 @@ func TestNode_LeavesTheMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := n.AdoptMap(other, []*placement.Map{}); err != nil || n.Info().Map != other.ID() || n.Info().Rule != "" {
-		t.Errorf("%v, and it says %+v", err, n.Info())
+		t.Errorf("AdoptMap() = %v, info %+v; want the new map and no rule", err, n.Info())
 	}
 	n.Do(events.OpPut, []events.Request{{Key: []byte("k")}}, func(answers []events.Answer) {
 		if a := answers[0]; a.Status != events.StatusNotStored || a.Reason != "mac comes first" {
-			t.Errorf("it answers %+v", a)
+			t.Errorf("put: got %+v, want not-stored because mac comes first", a)
 		}
 	})
 	o.Map = other
 	if _, err := New(o); events.CodeOf(err) != events.ErrConfig {
-		t.Errorf("one that was in no map is started: %v", err)
+		t.Errorf("New for a node that was never in a map: got %v, want ErrConfig", err)
 	}
 	o.Earlier = []*placement.Map{}
 	if _, err := New(o); err != nil {
-		t.Errorf("one that has left, or waits for a place, is not started: %v", err)
+		t.Errorf("New for a node that has left or is joining: %v", err)
 	}
 }

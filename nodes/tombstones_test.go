@@ -12,7 +12,7 @@ import (
 	"dht/nodes/store/storetest"
 )
 
-// purgeRecorder notes whether its node allows tombstones to be purged.
+// purgeRecorder records whether its node allows tombstones to be purged.
 type purgeRecorder struct {
 	*storetest.Memory
 	allowed bool
@@ -37,7 +37,7 @@ func TestNode_KeepsTombstonesAfterAMove(t *testing.T) {
 	defer s.Close()
 	n, err := nodes.New(nodes.Options{Map: alone(1), Name: "android", Store: s, Clock: events.NewClock(clock)})
 	if err != nil || !s.allowed {
-		t.Fatalf("a new node purges: %t (%v)", s.allowed, err)
+		t.Fatalf("new node: purging allowed = %t (%v), want true", s.allowed, err)
 	}
 	if err := n.AdoptMap(alone(2), []*placement.Map{}); err != nil {
 		t.Fatal(err)

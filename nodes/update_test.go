@@ -10,27 +10,27 @@ import (
 	"dht/events"
 )
 
-// step is one update, and what it makes of what stands.
+// step is one update and its expected result.
 type step struct {
 	name   string
 	r      events.Request
 	status events.Status
 	code   events.Code
-	value  string // what stands afterwards; "-" for nothing
+	value  string // the value afterwards; "-" if the key is absent
 	ttl    time.Duration
 }
 
-func (b *bench) at(d time.Duration) int64 { return b.now.Add(d).UnixMilli() }
+func (b *fixture) at(d time.Duration) int64 { return b.now.Add(d).UnixMilli() }
 
 func TestUpdate_Conditions(t *testing.T) {
 	set := func(c events.Condition) events.Request {
 		return events.Request{Value: []byte("new"), Update: events.UpdateSet, If: c}
 	}
-	b := newBench(t, "linux", cluster(1, 1))
+	b := newFixture(t, "linux", cluster(1, 1))
 	touch := func(c events.Condition, d time.Duration) events.Request {
 		return events.Request{Update: events.UpdateTouch, If: c, Expires: b.at(d)}
 	}
-	// before is what stands: nothing, a value, or one that expires in a minute.
+	// before is the initial state of the key: absent, a value, or a value that expires in a minute.
 	for before, steps := range map[string][]step{
 		"nothing": {
 			{"set if absent", set(events.IfAbsent), events.StatusStored, "", "new", 0},
@@ -71,13 +71,13 @@ func TestUpdate_Conditions(t *testing.T) {
 				b.prepare(before)
 				s.r.Key = []byte("l1")
 				b.want(b.one(events.OpUpdate, s.r), s.status, s.code)
-				b.stands(s)
+				b.wantState(s)
 			})
 		}
 	}
 }
 
-func (b *bench) prepare(before string) {
+func (b *fixture) prepare(before string) {
 	b.t.Helper()
 	b.one(events.OpDelete, key("l1"))
 	r := key("l1")
@@ -91,7 +91,7 @@ func (b *bench) prepare(before string) {
 	}
 }
 
-func (b *bench) stands(s step) {
+func (b *fixture) wantState(s step) {
 	b.t.Helper()
 	a := b.one(events.OpGet, key("l1"))
 	got := "-"
@@ -103,39 +103,39 @@ func (b *bench) stands(s step) {
 		expires = b.at(s.ttl)
 	}
 	if got != s.value || a.Expires != expires {
-		b.t.Errorf("%q stands until %d, want %q until %d", got, a.Expires, s.value, expires)
+		b.t.Errorf("got %q expiring at %d, want %q expiring at %d", got, a.Expires, s.value, expires)
 	}
 }
 
-// An expired value is none, whatever the store still holds.
+// An update treats an expired value as absent, even if the store still holds it.
 func TestUpdate_AfterExpiry(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
+	b := newFixture(t, "linux", cluster(1, 1))
 	b.prepare("expiring")
 	b.now = b.now.Add(time.Hour)
 	a := b.one(events.OpUpdate, events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("5")})
 	b.want(a, events.StatusStored, "")
 	if string(a.Value) != "5" || a.Expires != 0 || !a.Before.IsZero() {
-		t.Errorf("answer %+v", a)
+		t.Errorf("got %+v, want value 5 without an expiry time or a previous version", a)
 	}
 }
 
-func TestUpdate_RefusesWhereThereIsNoSingleOwner(t *testing.T) {
+func TestUpdate_RequiresSingleOwner(t *testing.T) {
 	c := cluster(1, events.EveryMatch)
 	c.Nodes[1].Rule = `prefix "l1"`
-	b := newBench(t, "linux", c)
+	b := newFixture(t, "linux", c)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1")}
 	b.want(b.one(events.OpUpdate, add), events.StatusError, events.ErrRefused)
 	add.Key = []byte("l2")
 	b.want(b.one(events.OpUpdate, add), events.StatusStored, "")
 	b.want(b.one(events.OpUpdate, events.Request{Key: []byte("l2"), Other: []byte("l1"), Update: events.UpdateRename}),
 		events.StatusError, events.ErrRefused)
-	add.Version = b.stampedAt(0)
+	add.Version = b.versionAt(0)
 	b.want(b.one(events.OpUpdate, add), events.StatusError, events.ErrBadRequest)
 }
 
-// Events say what updates did, and only that.
+// Only updates that change something publish events.
 func TestUpdate_Events(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
+	b := newFixture(t, "linux", cluster(1, 1))
 	for _, r := range []events.Request{
 		{Update: events.UpdateSet, Value: []byte("v")},
 		{Update: events.UpdateSet, Value: []byte("w"), If: events.IfAbsent},
@@ -146,13 +146,13 @@ func TestUpdate_Events(t *testing.T) {
 		b.one(events.OpUpdate, r)
 	}
 	if got := strings.Join(b.notified, ", "); got != "put l1, put l2, delete l1" {
-		t.Errorf("notified of %s", got)
+		t.Errorf("got events %s, want put l1, put l2, delete l1", got)
 	}
 }
 
 // Every one of many concurrent increments counts, and no two see the same sum.
-func TestUpdate_IsOneStep(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
+func TestUpdate_IsAtomic(t *testing.T) {
+	b := newFixture(t, "linux", cluster(1, 1))
 	const callers, each = 16, 50
 	var wait sync.WaitGroup
 	var mu sync.Mutex
@@ -176,10 +176,10 @@ func TestUpdate_IsOneStep(t *testing.T) {
 	}
 }
 
-// A step does all its updates, or none.
-func TestUpdate_Step(t *testing.T) {
-	b := newBench(t, "linux", cluster(1, 1))
-	ask := func(updates ...events.Request) events.Answer {
+// A transaction applies all of its updates or none.
+func TestUpdate_Transaction(t *testing.T) {
+	b := newFixture(t, "linux", cluster(1, 1))
+	transact := func(updates ...events.Request) events.Answer {
 		return b.one(events.OpUpdate, events.Request{Key: updates[0].Key, Update: events.UpdateStep,
 			Value: events.AppendRequests(nil, updates...)})
 	}
@@ -199,11 +199,11 @@ func TestUpdate_Step(t *testing.T) {
 		{[]events.Request{set("l3", "3"), {Key: []byte("l2"), Update: events.UpdateAppend, Value: []byte("x")}},
 			events.StatusError, events.ErrBadRequest},
 	} {
-		if a := ask(c.updates...); a.Status != c.status || a.Code != c.code {
-			t.Errorf("%q is answered %s %s %s", c.updates[1].Key, a.Status, a.Code, a.Error)
+		if a := transact(c.updates...); a.Status != c.status || a.Code != c.code {
+			t.Errorf("transaction with %q: unexpected answer %s %s %s", c.updates[1].Key, a.Status, a.Code, a.Error)
 		}
 		if a := b.one(events.OpGet, events.Request{Key: []byte("l3")}); a.Status != events.StatusAbsent {
-			t.Errorf("half of a step is done: %s", a.Status)
+			t.Errorf("l3 is %s, want absent: the transaction was applied in part", a.Status)
 		}
 	}
 }

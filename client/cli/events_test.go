@@ -87,7 +87,7 @@ func TestEvents_OfARealNode(t *testing.T) {
 	}
 	w.stop()
 	for _, kind := range events.EventTypes() {
-		// These take several nodes: TestRepair_BothDirections, TestNode_ANewerMapInForce.
+		// These take several nodes: TestRepair_BothDirections, TestNode_AdoptsNewerMap.
 		if w.seen[kind] == 0 && kind != events.EventRepair && kind != events.EventMap {
 			t.Errorf("no event of type %s was published", kind)
 		}

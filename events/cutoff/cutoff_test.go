@@ -55,7 +55,7 @@ func TestRemote_OtherProcess(t *testing.T) {
 			t.Errorf("origin %d: a cutoff without a reading of this clock is allowed", origin)
 		}
 		remote.Observe(receiver.Now(), sender.Now())
-		remote.Observe(receiver.Now().Add(-time.Minute), sender.Now()) // a delayed one changes nothing
+		remote.Observe(receiver.Now().Add(-time.Minute), sender.Now()) // a delayed reading changes nothing
 		if !receiver.Allows(remote.Translate(sender.Limit(0, time.Second))) {
 			t.Errorf("origin %d: a cutoff is refused after a reading", origin)
 		}
@@ -66,7 +66,7 @@ func TestClock_UntilPause(t *testing.T) {
 	var now time.Duration
 	c := newClock(&now, 1, 0)
 	before := c.UntilPause()
-	now += time.Hour // without a tick, idleness is no pause
+	now += time.Hour // without ticks, idle time does not count as a pause
 	for range 3 {
 		c.Tick(time.Second)
 		now += 1900 * time.Millisecond

@@ -45,14 +45,14 @@ func TestScanner_WalksAnObject(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.EndOfLine(); err != nil || string(s.Rest()) != "rest" {
-		t.Errorf("behind the line stands %q, %v", s.Rest(), err)
+		t.Errorf("Rest() = %q, %v; want rest", s.Rest(), err)
 	}
 	if string(text) != "aé" || strings.Join(list, " ") != "a b" || n != -7 || !yes || string(b) != "\x00\x01" {
-		t.Errorf("read are %q, %q, %d, %v, %q", text, list, n, yes, b)
+		t.Errorf("got %q, %q, %d, %v, %q; want the values of the input", text, list, n, yes, b)
 	}
 }
 
-// TestScanner_NamesTheColumn: an error says where, and what was wanted.
+// An error gives the column and what was expected there.
 func TestScanner_NamesTheColumn(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"a" 1}`:               "column 6 is '1', not ':'",
@@ -73,20 +73,20 @@ func TestScanner_NamesTheColumn(t *testing.T) {
 	}
 }
 
-// TestScanner_Aliases: text without escapes is not copied.
+// Text without escapes is not copied.
 func TestScanner_Aliases(t *testing.T) {
 	buf := []byte(`"plain"`)
 	s := jsontext.NewScanner(buf)
 	if text, err := s.Text(); err != nil || &text[0] != &buf[1] {
-		t.Errorf("%q is a copy, %v", text, err)
+		t.Errorf("Text() = %q, %v; want a slice of the input", text, err)
 	}
 	if text, _, ok := jsontext.CutReadable(buf); !ok || &text[0] != &buf[1] || cap(text) != len(text) {
-		t.Errorf("%q is a copy, or what is appended to it overwrites what follows", text)
+		t.Errorf("CutReadable() = %q, want a slice of the input without spare capacity", text)
 	}
 }
 
-// FuzzScanner holds the scanner to encoding/json: what one takes, the other takes,
-// but for what the package says; and texts and numbers are the same.
+// FuzzScanner compares the scanner with encoding/json. Apart from the documented differences, both accept the same
+// input and return the same strings and numbers.
 func FuzzScanner(f *testing.F) {
 	for _, seed := range []string{
 		`{"key":"a\"\\\/\b\f\n\r\t\u0000\u00e9\ud83d\ude00","n":-12,"x":[1.5e-3,true,null,{}],"y":{"a":[]}}`,
@@ -109,14 +109,14 @@ func checkValue(t *testing.T, text []byte) {
 	read := text[:len(text)-len(s.Rest())]
 	switch trimmed := bytes.Trim(text, " \t\r\n"); {
 	case err == nil && !json.Valid(read):
-		t.Errorf("%q is taken for a value", read)
+		t.Errorf("Skip accepted %q, which is not valid JSON", read)
 	case err != nil && json.Valid(text) && len(trimmed) == len(text) && depth(text) <= jsontext.MaxDepth &&
 		utf8.Valid(text) && !bytes.Contains(text, []byte(`\u`)):
-		t.Errorf("%q is refused: %v", text, err)
+		t.Errorf("Skip rejected the valid JSON %q: %v", text, err)
 	}
 }
 
-// depth bounds how deep a value nests.
+// depth returns an upper bound on the nesting depth of a value.
 func depth(text []byte) int { return bytes.Count(text, []byte("[")) + bytes.Count(text, []byte("{")) }
 
 func checkText(t *testing.T, text []byte) {
@@ -128,7 +128,7 @@ func checkText(t *testing.T, text []byte) {
 	read := text[:len(text)-len(s.Rest())]
 	var want string
 	if err := json.Unmarshal(read, &want); err != nil || string(got) != want {
-		t.Errorf("%q is read as %q, %v, is %q", read, got, err, want)
+		t.Errorf("Text(%q) = %q, %v; want %q", read, got, err, want)
 	}
 }
 
@@ -141,11 +141,11 @@ func checkInteger(t *testing.T, text []byte) {
 	read := text[:len(text)-len(s.Rest())]
 	var want int64
 	if err := json.Unmarshal(read, &want); err != nil || got != want {
-		t.Errorf("%q is read as %d, %v, is %d", read, got, err, want)
+		t.Errorf("Integer(%q) = %d, %v; want %d", read, got, err, want)
 	}
 }
 
-// FuzzString writes any text, and reads it again: here and with encoding/json.
+// FuzzString encodes any text, and decodes it with both this package and encoding/json.
 func FuzzString(f *testing.F) {
 	for _, seed := range []string{
 		"", "plain", "a\"\\/\b\f\n\r\t\x00\x1f\x7f", "é😀\u2028</script>", "\xff", "\xed\xa0\x80",
@@ -155,16 +155,16 @@ func FuzzString(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		written := jsontext.AppendString([]byte("x"), text)[1:]
 		if len(written) != jsontext.StringSize(text) {
-			t.Errorf("%q takes %d bytes, not %d", text, len(written), jsontext.StringSize(text))
+			t.Errorf("%q is encoded in %d bytes, but StringSize = %d", text, len(written), jsontext.StringSize(text))
 		}
 		s := jsontext.NewScanner(written)
 		got, err := s.Text()
 		if utf8.Valid(text) != (err == nil) || !utf8.Valid(text) && !errors.Is(err, jsontext.ErrNotUTF8) {
-			t.Fatalf("%q is written as %s, and read as %q, %v", text, written, got, err)
+			t.Fatalf("%q is encoded as %s and decoded as %q, %v", text, written, got, err)
 		}
 		var want string
 		if err == nil && (json.Unmarshal(written, &want) != nil || want != string(text) || string(got) != want) {
-			t.Errorf("%q is written as %s, and read as %q", text, written, got)
+			t.Errorf("%q is encoded as %s and decoded as %q", text, written, got)
 		}
 		checkReadable(t, text, written)
 	})
@@ -176,22 +176,22 @@ func checkReadable(t *testing.T, text, written []byte) {
 	dst := []byte("in front ")
 	out, ok := jsontext.AppendReadable(dst, text)
 	if ok != readable || !ok && !bytes.Equal(out, dst) {
-		t.Fatalf("%q is written as %q, %v", text, out, ok)
+		t.Fatalf("AppendReadable(%q) = %q, %v", text, out, ok)
 	}
 	if !ok {
 		return
 	}
 	if string(out) != string(dst)+string(written) {
-		t.Errorf("%q is written as %s and %s", text, written, out)
+		t.Errorf("%q: AppendString wrote %s, but AppendReadable wrote %s", text, written, out)
 	}
 	got, rest, ok := jsontext.CutReadable(append(out[len(dst):], " behind"...))
 	if !ok || !bytes.Equal(got, text) || string(rest) != " behind" {
-		t.Errorf("%s is cut into %q and %q, %v", written, got, rest, ok)
+		t.Errorf("CutReadable(%s) = %q, %q, %v; want the original text and the rest", written, got, rest, ok)
 	}
 }
 
-// FuzzCutReadable cuts any bytes: where they are JSON, encoding/json reads the
-// same, and what is cut and can be written is cut from that again.
+// FuzzCutReadable checks that CutReadable agrees with encoding/json on valid JSON, and that its result survives a round
+// trip through AppendReadable.
 func FuzzCutReadable(f *testing.F) {
 	for _, seed := range []string{
 		`"a\"b" rest`, `"\n\r\t\\"`, `"a\u0041"`, `"\/"`, `"a`, `"\"`, `"\`, "", "a",
@@ -207,11 +207,11 @@ func FuzzCutReadable(f *testing.F) {
 		read := b[:len(b)-len(rest)]
 		var want string
 		if utf8.Valid(read) && json.Unmarshal(read, &want) == nil && want != string(text) {
-			t.Errorf("%q is cut as %q, is %q", read, text, want)
+			t.Errorf("CutReadable(%q) = %q, want %q", read, text, want)
 		}
 		again, ok := jsontext.AppendReadable(nil, text)
 		if same, _, good := jsontext.CutReadable(again); ok && (!good || !bytes.Equal(same, text)) {
-			t.Errorf("%q is cut as %q, written as %q, cut as %q", read, text, again, same)
+			t.Errorf("CutReadable(%q) = %q, which is encoded as %q and decoded as %q", read, text, again, same)
 		}
 	})
 }
@@ -219,7 +219,7 @@ func FuzzCutReadable(f *testing.F) {
 const benchHead = `{"key":"key:000000123456","version":"01a3185d-3f76-700e-8842-d8243616cdb4",` +
 	`"map":"3-0123456789abcdef","deadline":1790000002000,"size":100}`
 
-// BenchmarkScanner reads a head of five fields, beside encoding/json.
+// BenchmarkScanner compares the scanner with encoding/json on a head of five fields.
 func BenchmarkScanner(b *testing.B) {
 	head := []byte(benchHead)
 	b.Run("jsontext", func(b *testing.B) {

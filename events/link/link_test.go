@@ -9,7 +9,7 @@ import (
 
 const ms = time.Millisecond
 
-// path reports consecutive exchanges to an estimate.
+// path feeds consecutive round trips into an estimate.
 type path struct {
 	link.Estimate
 	now time.Time
@@ -69,14 +69,14 @@ func TestEstimate_SteadyDistance(t *testing.T) {
 		busy.exchange(1, took*ms)
 		far.exchange(1, (150+took/30)*ms)
 		if d := busy.SteadyDistance(); d != 0 {
-			t.Fatalf("an overloaded peer is %s away", d)
+			t.Fatalf("SteadyDistance of an overloaded peer = %s, want 0", d)
 		}
 	}
 	if d := far.SteadyDistance(); d != 151*ms {
-		t.Errorf("a far peer is %s away, want 151ms", d)
+		t.Errorf("SteadyDistance of a distant peer = %s, want 151ms", d)
 	}
 	if far.exchange(1, ms); far.SteadyDistance() != ms {
-		t.Errorf("a peer that has come near is %s away", far.SteadyDistance())
+		t.Errorf("SteadyDistance after a fast round trip = %s, want 1ms", far.SteadyDistance())
 	}
 }
 
@@ -88,7 +88,7 @@ func TestEstimate_FirstSampleIsAPause(t *testing.T) {
 	p.now = p.now.Add(20 * time.Second)
 	p.exchange(1, ms)
 	if hedge := p.HedgeDelay(); hedge != link.MinHedgeDelay {
-		t.Errorf("hedge delay %s", hedge)
+		t.Errorf("hedge delay %s, want the minimum", hedge)
 	}
 }
 

@@ -19,46 +19,46 @@ var (
 
 func after(ms int) time.Time { return noon.Add(time.Duration(ms) * time.Millisecond) }
 
-// word is something that is heard, so many milliseconds after the start.
-type word struct {
-	ms   int
-	take func(p *presence.Nodes, now time.Time)
+// observation is something that the tracker learns, ms milliseconds after the start.
+type observation struct {
+	ms    int
+	apply func(p *presence.Nodes, now time.Time)
 }
 
-func listens(ms int) word { return word{ms, (*presence.Nodes).Listen} }
+func listen(ms int) observation { return observation{ms, (*presence.Nodes).Listen} }
 
-func hears(ms int, name string, run events.Version) word {
-	return word{ms, func(p *presence.Nodes, now time.Time) { p.Heard(name, run, 0, now) }}
+func heartbeat(ms int, name string, run events.Version) observation {
+	return observation{ms, func(p *presence.Nodes, now time.Time) { p.Heard(name, run, 0, now) }}
 }
 
-func goes(ms int, name string, run events.Version) word {
-	return word{ms, func(p *presence.Nodes, now time.Time) { p.Going(name, run, now) }}
+func goodbye(ms int, name string, run events.Version) observation {
+	return observation{ms, func(p *presence.Nodes, now time.Time) { p.Going(name, run, now) }}
 }
 
-// goesOn is that it listens all the time until then.
-func goesOn(ms int) word {
-	return word{ms, func(p *presence.Nodes, _ time.Time) {
+// listenUntil reports that the tracker listens continuously until ms.
+func listenUntil(ms int) observation {
+	return observation{ms, func(p *presence.Nodes, _ time.Time) {
 		for at := 0; at <= ms; at += 1000 {
 			p.Listen(after(at))
 		}
 	}}
 }
 
-func hearsSeldom(ms int, name string, r events.BeatInterval) word {
-	return word{ms, func(p *presence.Nodes, now time.Time) { p.Heard(name, first, r, now) }}
+func slowHeartbeat(ms int, name string, r events.BeatInterval) observation {
+	return observation{ms, func(p *presence.Nodes, now time.Time) { p.Heard(name, first, r, now) }}
 }
 
-// misses is that mac has not answered what it was asked so long after the start.
-func misses(asked, ms int) word {
-	return word{ms, func(p *presence.Nodes, now time.Time) { p.Unanswered("mac", after(asked), now) }}
+// noAnswer reports that mac did not answer a request sent at the given time.
+func noAnswer(sent, ms int) observation {
+	return observation{ms, func(p *presence.Nodes, now time.Time) { p.Unanswered("mac", after(sent), now) }}
 }
 
-// refuses is that nobody listened for mac, as it was seen so long after the start.
-func refuses(seen, ms int) word {
-	return word{ms, func(p *presence.Nodes, now time.Time) { p.Gone("mac", after(seen), now) }}
+// refused reports that mac refused a connection at the given time.
+func refused(seen, ms int) observation {
+	return observation{ms, func(p *presence.Nodes, now time.Time) { p.Gone("mac", after(seen), now) }}
 }
 
-// Who has just refused may be back, and refuses again at once if not.
+// A refused connection is remembered only briefly: the node may be back, and a new attempt fails fast if it is not.
 func TestNodes_Refuses(t *testing.T) {
 	nodes := presence.New(noon, presence.UpFor(0))
 	nodes.SetNames([]string{"mac", "android"})
@@ -69,77 +69,77 @@ func TestNodes_Refuses(t *testing.T) {
 		}
 	}
 	if nodes.Refuses("android", after(110)) {
-		t.Error("android refuses, though nobody has tried it")
+		t.Error("Refuses(android) = true before any attempt to connect")
 	}
 }
 
-// TestNodes_Down says who is down after what was heard.
+// TestNodes_Down checks which nodes count as down after a sequence of observations.
 func TestNodes_Down(t *testing.T) {
 	const mac, android = "mac", "android"
-	met := hears(0, mac, first)
+	macUp := heartbeat(0, mac, first)
 	for name, tt := range map[string]struct {
-		heard []word
-		at    int
-		want  string
+		history []observation
+		at      int
+		want    string
 	}{
-		"nobody was listening":              {nil, 60_000, ""},
-		"it listens for less than 3 s":      {[]word{listens(9000)}, 11_999, ""},
-		"it listens for 3 s":                {[]word{listens(9000), listens(11_000)}, 12_000, "mac android"},
-		"it was stopped itself":             {[]word{listens(0), listens(2000)}, 5000, ""},
-		"it was stopped, and listens again": {[]word{met, listens(9000)}, 11_999, ""},
+		"never listened":                      {nil, 60_000, ""},
+		"listening for less than 3 s":         {[]observation{listen(9000)}, 11_999, ""},
+		"listening for 3 s":                   {[]observation{listen(9000), listen(11_000)}, 12_000, "mac android"},
+		"the observer was paused":             {[]observation{listen(0), listen(2000)}, 5000, ""},
+		"the observer was paused and resumed": {[]observation{macUp, listen(9000)}, 11_999, ""},
 
-		"one was heard":          {[]word{listens(0), hears(2500, mac, first)}, 5499, "android"},
-		"silent for 3 s":         {[]word{met, hears(2000, android, first)}, 3000, "mac"},
-		"somebody else is heard": {[]word{listens(0), hears(2000, "pi", first)}, 3000, "mac android"},
+		"heartbeat from one node":        {[]observation{listen(0), heartbeat(2500, mac, first)}, 5499, "android"},
+		"no heartbeat for 3 s":           {[]observation{macUp, heartbeat(2000, android, first)}, 3000, "mac"},
+		"heartbeat from an unknown node": {[]observation{listen(0), heartbeat(2000, "pi", first)}, 3000, "mac android"},
 
-		"it beats seldom": {[]word{hearsSeldom(0, mac, events.LeafInterval), goesOn(29_000)}, 29_999, "android"},
-		"it beats seldom, and is silent for 30 s": {[]word{hearsSeldom(0, mac, events.LeafInterval), goesOn(29_000)}, 30_000,
+		"long interval": {[]observation{slowHeartbeat(0, mac, events.LeafInterval), listenUntil(29_000)}, 29_999, "android"},
+		"long interval, no heartbeat for 30 s": {[]observation{slowHeartbeat(0, mac, events.LeafInterval), listenUntil(29_000)}, 30_000,
 			"mac android"},
-		"it says that it never beats": {[]word{hearsSeldom(0, mac, math.MaxInt), goesOn(29_000)}, 30_000, "mac android"},
-		"it beats often again": {[]word{hearsSeldom(0, mac, events.LeafInterval), hears(1000, mac, first),
-			listens(3000)}, 4000, "mac android"},
+		"the interval is capped": {[]observation{slowHeartbeat(0, mac, math.MaxInt), listenUntil(29_000)}, 30_000, "mac android"},
+		"back to the short interval": {[]observation{slowHeartbeat(0, mac, events.LeafInterval), heartbeat(1000, mac, first),
+			listen(3000)}, 4000, "mac android"},
 
-		"it does not answer":              {[]word{met, misses(100, 2100)}, 2100, "mac"},
-		"it did not, and is heard again":  {[]word{met, misses(100, 2100), hears(2200, mac, first)}, 2200, ""},
-		"it did not, and was heard since": {[]word{met, hears(1000, mac, first), misses(100, 2100)}, 2100, ""},
-		"it does not answer once more": {[]word{met, misses(100, 2100), hears(2200, mac, first), misses(2300, 2500)}, 2500,
+		"no answer":                    {[]observation{macUp, noAnswer(100, 2100)}, 2100, "mac"},
+		"no answer, then a heartbeat":  {[]observation{macUp, noAnswer(100, 2100), heartbeat(2200, mac, first)}, 2200, ""},
+		"heartbeat during the request": {[]observation{macUp, heartbeat(1000, mac, first), noAnswer(100, 2100)}, 2100, ""},
+		"no answer for the second time": {[]observation{macUp, noAnswer(100, 2100), heartbeat(2200, mac, first), noAnswer(2300, 2500)}, 2500,
 			"mac"},
 
-		"it goes":                    {[]word{met, goes(100, mac, first)}, 100, "mac"},
-		"it goes, and still answers": {[]word{met, goes(100, mac, first), hears(150, mac, first)}, 150, "mac"},
-		"it goes, and is back":       {[]word{met, goes(100, mac, first), hears(150, mac, second)}, 150, ""},
-		"another run of it goes":     {[]word{met, goes(100, mac, second)}, 100, ""},
-		"one goes that nobody met":   {[]word{listens(0), goes(100, mac, second)}, 100, "mac"},
-		"it does not go":             {[]word{met, goes(100, mac, first), hears(1000, mac, first)}, 1000, ""},
-		"nor when that is said again": {[]word{met, goes(100, mac, first), hears(1000, mac, first),
-			goes(1100, mac, first)}, 1100, ""},
-		"its next run goes": {[]word{met, goes(100, mac, first), hears(1000, mac, second),
-			goes(1100, mac, second)}, 1100, "mac"},
+		"goodbye":                          {[]observation{macUp, goodbye(100, mac, first)}, 100, "mac"},
+		"goodbye, then a late heartbeat":   {[]observation{macUp, goodbye(100, mac, first), heartbeat(150, mac, first)}, 150, "mac"},
+		"goodbye, then a restart":          {[]observation{macUp, goodbye(100, mac, first), heartbeat(150, mac, second)}, 150, ""},
+		"goodbye from another run":         {[]observation{macUp, goodbye(100, mac, second)}, 100, ""},
+		"goodbye without any heartbeat":    {[]observation{listen(0), goodbye(100, mac, second)}, 100, "mac"},
+		"goodbye, but heartbeats continue": {[]observation{macUp, goodbye(100, mac, first), heartbeat(1000, mac, first)}, 1000, ""},
+		"a disproved goodbye is repeated": {[]observation{macUp, goodbye(100, mac, first), heartbeat(1000, mac, first),
+			goodbye(1100, mac, first)}, 1100, ""},
+		"goodbye from the next run": {[]observation{macUp, goodbye(100, mac, first), heartbeat(1000, mac, second),
+			goodbye(1100, mac, second)}, 1100, "mac"},
 
-		"it refuses":                    {[]word{met, refuses(100, 101)}, 101, "mac"},
-		"it refuses, and was never met": {[]word{refuses(100, 101)}, 101, "mac"},
-		"it refused before it was met":  {[]word{hears(100, mac, first), refuses(99, 101)}, 101, ""},
-		"it refuses, and is there": {[]word{met, refuses(1, 2), hears(1000, mac, first),
-			refuses(1100, 1101)}, 1101, ""},
+		"refused":                       {[]observation{macUp, refused(100, 101)}, 101, "mac"},
+		"refused without any heartbeat": {[]observation{refused(100, 101)}, 101, "mac"},
+		"refused before the heartbeat":  {[]observation{heartbeat(100, mac, first), refused(99, 101)}, 101, ""},
+		"refused, but heartbeats continue": {[]observation{macUp, refused(1, 2), heartbeat(1000, mac, first),
+			refused(1100, 1101)}, 1101, ""},
 	} {
 		nodes := presence.New(noon, presence.UpFor(0))
 		nodes.SetNames([]string{mac, android})
-		for _, w := range tt.heard {
-			w.take(nodes, after(w.ms))
+		for _, w := range tt.history {
+			w.apply(nodes, after(w.ms))
 		}
 		now := after(tt.at)
 		if got := strings.Join(nodes.Down(now), " "); got != tt.want {
-			t.Errorf("%s: down are %q, want %q", name, got, tt.want)
+			t.Errorf("%s: Down() = %q, want %q", name, got, tt.want)
 		}
 		for _, node := range []string{mac, android, "pi"} {
 			if up := nodes.Up(node, now); up == strings.Contains(tt.want, node) {
-				t.Errorf("%s: %s is up: %v", name, node, up)
+				t.Errorf("%s: Up(%s) = %v, want the opposite", name, node, up)
 			}
 		}
 	}
 }
 
-// TestNodes_SetNames keeps what was heard, and gives who is new the time to be heard.
+// SetNames keeps the state of known nodes, and gives new nodes a grace period.
 func TestNodes_SetNames(t *testing.T) {
 	nodes := presence.New(noon, presence.UpFor(0))
 	nodes.SetNames([]string{"mac"})
@@ -147,43 +147,42 @@ func TestNodes_SetNames(t *testing.T) {
 	nodes.Going("mac", first, noon)
 	nodes.SetNames([]string{"android", "mac"})
 	if got := strings.Join(nodes.Down(after(2999)), " "); got != "mac" {
-		t.Errorf("down are %q, want mac, which has gone", got)
+		t.Errorf("Down() = %q, want mac, which has shut down", got)
 	}
 	nodes.SetNames([]string{"android"})
 	if !nodes.Up("mac", after(1)) {
-		t.Error("who is not known is down")
+		t.Error("an unknown node counts as down, want up")
 	}
 }
 
-// TestNodes_AskingCostsNothing: it is done for every request.
-func TestNodes_AskingCostsNothing(t *testing.T) {
+// Up and Down are called for every request.
+func TestNodes_QueriesDoNotAllocate(t *testing.T) {
 	nodes := presence.New(noon, presence.UpFor(0))
 	nodes.SetNames([]string{"mac"})
 	nodes.Heard("mac", first, 0, noon)
 	if n := testing.AllocsPerRun(100, func() { nodes.Up("mac", noon); nodes.Down(noon) }); n != 0 {
-		t.Errorf("with all up it allocates %v times", n)
+		t.Errorf("got %v allocations with all nodes up, want 0", n)
 	}
 }
 
-// Where there are no beats, a node that was not asked for long is not held for down; one that was not there is,
-// until it is heard again.
-func TestNodes_WithoutBeats(t *testing.T) {
+// Without heartbeats, an idle node stays up. An unreachable node is down until it responds again.
+func TestNodes_WithoutHeartbeats(t *testing.T) {
 	nodes := presence.New(noon, presence.Ever)
 	nodes.SetNames([]string{"linux", "mac"})
 	nodes.Heard("linux", events.Version{}, 0, noon)
 	later := noon.Add(time.Hour)
 	nodes.Heard("linux", events.Version{}, 0, later)
 	if down := nodes.Down(later); len(down) > 0 {
-		t.Errorf("after an hour %v are down", down)
+		t.Errorf("Down() = %v after an idle hour, want none", down)
 	}
 	for range 2 { // it may go down more than once
 		nodes.Gone("mac", later, later)
 		if nodes.Up("mac", later) {
-			t.Error("mac is up, and was not there")
+			t.Error("mac is up after Gone, want down")
 		}
 		later = later.Add(time.Hour)
 		if nodes.Heard("mac", events.Version{}, 0, later); !nodes.Up("mac", later.Add(time.Hour)) {
-			t.Error("mac is down, and was heard since")
+			t.Error("mac is down after it responded, want up")
 		}
 		later = later.Add(time.Hour)
 	}

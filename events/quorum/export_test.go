@@ -1,6 +1,6 @@
 package quorum
 
-// Decided reports whether no answer that may still come is wanted.
+// Decided reports whether the tally needs no further answers.
 func (t *Tally) Decided() bool {
 	return t.missing == 0 && t.haveAnswered(t.earlierOwners()) || !t.q.All && t.Certain()
 }

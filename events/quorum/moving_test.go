@@ -12,7 +12,7 @@ import (
 func TestTally_LateReadOfAMovingKey(t *testing.T) {
 	owner := events.Answer{Node: "linux", Status: events.StatusAbsent, Owner: 1, AlsoAsk: []string{"mac"}}
 	for _, tt := range []struct {
-		earlier events.Status // what mac answers
+		earlier events.Status // the answer of mac, the previous owner
 		late    bool
 		want    error
 	}{
@@ -33,6 +33,6 @@ func TestTally_LateReadOfAMovingKey(t *testing.T) {
 func TestIsLate(t *testing.T) {
 	begun := time.Now()
 	if quorum.IsLate(begun, begun.Add(quorum.MaxMovingRead)) || !quorum.IsLate(begun, begun.Add(5*time.Second)) {
-		t.Error("the limit is not MaxMovingRead")
+		t.Error("IsLate does not use MaxMovingRead as its limit")
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"dht/events/quorum"
 )
 
-// asked describes an ask: "get head linux+mac".
-func asked(a *quorum.Ask) string {
+// describe formats a request and its recipients, such as "get head linux+mac".
+func describe(a *quorum.Ask) string {
 	words := []string{string(a.Op)}
 	if a.Request.Head {
 		words = append(words, "head")
@@ -28,8 +28,8 @@ func asked(a *quorum.Ask) string {
 	return strings.Join(append(words, strings.Join(a.Nodes, "+")), " ")
 }
 
-// TestOperation drives operations at the owners that the first step names: each step is what is asked,
-// and behind → what is answered to it.
+// Each step has the form "expected request → answers"; see answers for the notation. The recipients of the first step
+// are the key's owners.
 func TestOperation(t *testing.T) {
 	for name, tt := range map[string]struct {
 		op        events.Op
@@ -41,14 +41,14 @@ func TestOperation(t *testing.T) {
 		"get": {events.OpGet, false, []string{
 			"get linux → linux found@1",
 		}, "found linux", nil},
-		"get, others may know": {events.OpGet, false, []string{
+		"get, another node may hold the key": {events.OpGet, false, []string{
 			"get linux → linux found@1?mac",
 			"get mac → mac found@2",
 		}, "found mac", nil},
-		"get, all have heard it": {events.OpGet, true, []string{
+		"get, broadcast": {events.OpGet, true, []string{
 			"get linux → linux found@1?mac, mac found@2",
 		}, "found mac", nil},
-		"get, another is silent": {events.OpGet, false, []string{
+		"get, the other node is unresponsive": {events.OpGet, false, []string{
 			"get linux → linux absent?mac",
 			"get mac → ",
 		}, "", events.ErrOwnerOffline},
@@ -58,74 +58,74 @@ func TestOperation(t *testing.T) {
 		"delete": {events.OpDelete, false, []string{
 			"delete linux → linux absent",
 		}, "absent linux", nil},
-		"delete, another holds it": {events.OpDelete, false, []string{
+		"delete, another node holds the key": {events.OpDelete, false, []string{
 			"delete linux → linux absent@2?mac",
 			"get head linux+mac → linux deleted@2, mac found@1",
 		}, "deleted linux", nil},
-		"delete, one left has it": {events.OpDelete, false, []string{
+		"delete, a removed node holds the key": {events.OpDelete, false, []string{
 			"delete linux → linux absent@2?pi",
 			"get head linux+pi → linux deleted@2, pi found@1",
 		}, "deleted linux", nil},
-		"delete, done before": {events.OpDelete, false, []string{
+		"delete, already deleted": {events.OpDelete, false, []string{
 			"delete linux → linux absent@2>1?mac",
 			"get head linux+mac → linux deleted@2, mac found@1",
 		}, "absent linux", nil},
-		"delete, another had done it": {events.OpDelete, false, []string{
+		"delete, already deleted on another node": {events.OpDelete, false, []string{
 			"delete linux → linux absent@3?mac+pi",
 			"get head linux+mac+pi → linux deleted@3, mac deleted@2, pi found@1",
 		}, "absent linux", nil},
-		"delete, one is silent": {events.OpDelete, false, []string{
+		"delete, one node is unresponsive": {events.OpDelete, false, []string{
 			"delete linux → linux absent@3?mac+pi",
 			"get head linux+mac+pi → linux deleted@3, pi found@1",
 		}, "", events.ErrUnknown},
-		"delete, it was an old one": {events.OpDelete, false, []string{
+		"delete, the owner's value was stale": {events.OpDelete, false, []string{
 			"delete linux → linux deleted@3>1?mac",
 			"get head linux+mac → linux deleted@3, mac deleted@2",
 		}, "absent linux", nil},
-		"delete, it was the newest": {events.OpDelete, false, []string{
+		"delete, the owner's value was current": {events.OpDelete, false, []string{
 			"delete linux → linux deleted@3>2?mac",
 			"get head linux+mac → linux deleted@3, mac found@1",
 		}, "deleted linux", nil},
-		"delete, written since": {events.OpDelete, false, []string{
+		"delete, written again meanwhile": {events.OpDelete, false, []string{
 			"delete linux → linux absent@1?mac",
 			"get head linux+mac → linux found@2, mac absent",
 		}, "absent linux", nil},
-		"delete, each owner stamps for itself": {events.OpDelete, false, []string{
+		"delete, each owner assigns a version": {events.OpDelete, false, []string{
 			"delete linux+mac → linux deleted@2>1?android, mac deleted@3>1",
 			"get head linux+mac+android → linux deleted@2, mac deleted@3, android absent",
 		}, "deleted mac", nil},
-		"delete, the second owner names who has it": {events.OpDelete, false, []string{
+		"delete, the second owner names the holder": {events.OpDelete, false, []string{
 			"delete linux+mac → linux absent@2, mac absent@2?android",
 			"get head linux+mac+android → linux deleted@2, mac deleted@2, android found@1",
 		}, "deleted linux", nil},
-		"delete, no other holds it": {events.OpDelete, true, []string{
+		"delete, no other node holds the key": {events.OpDelete, true, []string{
 			"delete linux → linux absent?mac",
 			"get head linux+mac → linux deleted@2, mac absent",
 		}, "absent linux", nil},
 		"update": {events.OpUpdate, false, []string{
 			"update add linux → linux stored@1",
 		}, "stored linux", nil},
-		"update, nothing was there": {events.OpUpdate, false, []string{
+		"update, absent key": {events.OpUpdate, false, []string{
 			"update add linux → linux absent",
 		}, "absent linux", nil},
-		"update, no other knows more": {events.OpUpdate, false, []string{
+		"update, no other node holds the key": {events.OpUpdate, false, []string{
 			"update add linux → linux absent?mac",
 			"get linux+mac → linux absent, mac absent",
 			"update add again linux → linux stored@2",
 		}, "stored linux", nil},
-		"update, the owner's is newer": {events.OpUpdate, false, []string{"update add linux → linux absent?mac", "get linux+mac → linux found@2, mac found@1",
+		"update, the owner's value is newer": {events.OpUpdate, false, []string{"update add linux → linux absent?mac", "get linux+mac → linux found@2, mac found@1",
 			"update add again linux → linux stored@2"}, "stored linux", nil},
-		"update, another's is newer": {events.OpUpdate, true, []string{"update add linux → linux absent?mac", "get linux+mac → linux absent, mac found@1",
+		"update, another node's value is newer": {events.OpUpdate, true, []string{"update add linux → linux absent?mac", "get linux+mac → linux absent, mac found@1",
 			"update adopt linux → linux stored@1", "update add again linux → linux stored@2"}, "stored linux", nil},
-		"update, another knows a delete": {events.OpUpdate, true, []string{"update add linux → linux absent?mac", "get linux+mac → linux found@1?mac, mac deleted@2",
+		"update, another node has a tombstone": {events.OpUpdate, true, []string{"update add linux → linux absent?mac", "get linux+mac → linux found@1?mac, mac deleted@2",
 			"update adopt expires=1 linux → linux stored@2", "update add again linux → linux stored@2"}, "stored linux", nil},
-		"update, something newer came": {events.OpUpdate, false, []string{"update add linux → linux absent?mac", "get linux+mac → linux absent, mac found@1",
+		"update, a newer write arrives": {events.OpUpdate, false, []string{"update add linux → linux absent?mac", "get linux+mac → linux absent, mac found@1",
 			"update adopt linux → linux superseded@2", "update add again linux → linux unchanged"}, "unchanged linux", nil},
-		"update, another is silent": {events.OpUpdate, false, []string{
+		"update, the other node is unresponsive": {events.OpUpdate, false, []string{
 			"update add linux → linux absent?mac",
 			"get linux+mac → linux absent",
 		}, "", events.ErrOwnerOffline},
-		"update, the owner goes": {events.OpUpdate, false, []string{
+		"update, the owner stops answering": {events.OpUpdate, false, []string{
 			"update add linux → linux absent?mac",
 			"get linux+mac → linux absent, mac found@1",
 			"update adopt linux → ",
@@ -141,11 +141,11 @@ func TestOperation(t *testing.T) {
 			o := quorum.Begin(quorum.Question{Op: tt.op, Nodes: nodes, Owners: owners, Broadcast: tt.broadcast}, r)
 			for i, more := 0, true; more; i, more = i+1, o.Next() {
 				if i == len(tt.steps) {
-					t.Fatalf("asks for more: %s", asked(o.Ask()))
+					t.Fatalf("unexpected request: %s", describe(o.Ask()))
 				}
 				want, reply, _ := strings.Cut(tt.steps[i], " → ")
-				if got := asked(o.Ask()); got != want {
-					t.Fatalf("step %d: asks %q, want %q", i, got, want)
+				if got := describe(o.Ask()); got != want {
+					t.Fatalf("step %d: got request %q, want %q", i, got, want)
 				}
 				for _, a := range answers(reply) {
 					o.Tally().Add(a)
@@ -153,7 +153,8 @@ func TestOperation(t *testing.T) {
 				if i == len(tt.steps)-1 {
 					defer func() {
 						if got := o.Outcome(); !errors.Is(got.Err, tt.err) || tt.err == nil && fmt.Sprint(got.Status, " ", got.Winner.Node) != tt.want {
-							t.Errorf("comes to %s of %s (%v), want %s (%v)", got.Status, got.Winner.Node, got.Err, tt.want, tt.err)
+							t.Errorf("got %s from %s (%v), want %s (%v)",
+								got.Status, got.Winner.Node, got.Err, tt.want, tt.err)
 						}
 					}()
 				}
@@ -162,20 +163,20 @@ func TestOperation(t *testing.T) {
 	}
 }
 
-// Why the only owner did not answer is the error; of several, that they did not.
+// If the only owner does not answer, the cause is returned as the error. With several owners, the error is generic.
 func TestTally_NoAnswer(t *testing.T) {
-	why := fmt.Errorf("%w: nothing was done", events.ErrOwnerOffline)
+	cause := fmt.Errorf("%w: nothing was done", events.ErrOwnerOffline)
 	for _, op := range []events.Op{events.OpPut, events.OpGet} {
 		tally := quorum.New(quorum.Question{Op: op, Nodes: nodes, Owners: []string{"linux"}})
 		tally.NoAnswer("mac", events.ErrInternal)
-		tally.NoAnswer("linux", why)
-		if err := tally.Outcome().Err; err != why {
-			t.Errorf("%s: %v, want %v", op, err, why)
+		tally.NoAnswer("linux", cause)
+		if err := tally.Outcome().Err; err != cause {
+			t.Errorf("%s: %v, want %v", op, err, cause)
 		}
 		tally = quorum.New(quorum.Question{Op: op, Nodes: nodes, Owners: []string{"linux", "mac"}})
-		tally.NoAnswer("linux", why)
-		if err := tally.Outcome().Err; errors.Is(err, why) {
-			t.Errorf("%s of two owners: %v", op, err)
+		tally.NoAnswer("linux", cause)
+		if err := tally.Outcome().Err; errors.Is(err, cause) {
+			t.Errorf("%s with two owners: got %v, want a generic error", op, err)
 		}
 	}
 }

@@ -21,8 +21,8 @@ var (
 	nodes = []string{"linux", "mac", "android"}
 )
 
-// answers reads "linux stored, mac found@2, android absent?mac": node, status,
-// version 1 or 2 behind @, nodes to ask behind ?.
+// answers parses a list such as "linux stored, mac found@2>1, android absent?mac+pi". Each answer has a node and a
+// status. The version follows "@", the previous version ">", and the other nodes to query "?".
 func answers(text string) (list []events.Answer) {
 	for _, part := range strings.Split(text, ", ") {
 		node, status, ok := strings.Cut(part, " ")
@@ -30,8 +30,8 @@ func answers(text string) (list []events.Answer) {
 			continue
 		}
 		a := events.Answer{Node: node}
-		if s, ask, ok := strings.Cut(status, "?"); ok {
-			status, a.AlsoAsk = s, strings.Split(ask, "+")
+		if s, others, ok := strings.Cut(status, "?"); ok {
+			status, a.AlsoAsk = s, strings.Split(others, "+")
 		}
 		status, version, _ := strings.Cut(status, "@")
 		version, before, _ := strings.Cut(version, ">")
@@ -50,7 +50,7 @@ func TestTally(t *testing.T) {
 		owners  string
 		answers string
 		want    string // waiting, or the outcome's status and the winner's node
-		late    error  // the outcome when waiting ends; nil: as in want
+		wantErr error  // the error if no further answer arrives
 	}{
 		{events.OpPut, "linux", "", waiting, events.ErrUnknown},
 		{events.OpPut, "linux", "mac not-stored, android not-stored", waiting, events.ErrUnknown},
@@ -75,7 +75,8 @@ func TestTally(t *testing.T) {
 		{events.OpDelete, "linux mac", "linux absent, mac deleted", "deleted mac", nil},
 		{events.OpDelete, "linux mac", "linux absent@3>1, mac deleted@3>2", "deleted mac", nil},
 		{events.OpDelete, "linux mac", "linux absent@3>2, mac deleted@3>1", "absent linux", nil}, // mac had missed a delete
-		{events.OpDelete, "linux mac", "linux absent@3>1, mac deleted@3", "deleted mac", nil},    // mac is asked again
+		// The request to mac was repeated.
+		{events.OpDelete, "linux mac", "linux absent@3>1, mac deleted@3", "deleted mac", nil},
 		{events.OpDelete, "linux mac", "linux deleted@3, mac absent@3>1", "deleted linux", nil},
 		{events.OpDelete, "linux", "mac not-stored", waiting, events.ErrUnknown},
 
@@ -115,14 +116,14 @@ func TestTally(t *testing.T) {
 		if !tally.Decided() {
 			got = waiting
 		}
-		if got != tt.want || !errors.Is(o.Err, tt.late) {
-			t.Errorf("%s\n got %s, %v\nwant %s, %v", name, got, o.Err, tt.want, tt.late)
+		if got != tt.want || !errors.Is(o.Err, tt.wantErr) {
+			t.Errorf("%s\n got %s, %v\nwant %s, %v", name, got, o.Err, tt.want, tt.wantErr)
 		}
 	}
 }
 
-// TestTally_AnotherMap: what comes under another map is no owner's answer, and no
-// conflict of maps ever makes an absent.
+// An answer based on another cluster map does not count as an owner's answer, and a conflict between maps never results
+// in "not found".
 func TestTally_AnotherMap(t *testing.T) {
 	older, mine, other, newer := events.MapID{Epoch: 1, Hash: 1}, events.MapID{Epoch: 2, Hash: 2}, events.MapID{Epoch: 2, Hash: 7}, events.MapID{Epoch: 3, Hash: 3}
 	for _, tt := range []struct {
@@ -132,7 +133,7 @@ func TestTally_AnotherMap(t *testing.T) {
 		want    error
 	}{
 		{events.OpGet, "linux absent", []events.MapID{mine}, events.ErrNotFound},
-		{events.OpGet, "linux absent", []events.MapID{{}}, events.ErrNotFound}, // it does not say
+		{events.OpGet, "linux absent", []events.MapID{{}}, events.ErrNotFound}, // the answer names no map
 		{events.OpGet, "linux absent", []events.MapID{older}, events.ErrStaleMap},
 		{events.OpGet, "linux absent", []events.MapID{other}, events.ErrStaleMap},
 		{events.OpGet, "linux absent", []events.MapID{newer}, events.ErrStaleMap},
@@ -167,8 +168,8 @@ func TestTally_AnotherMap(t *testing.T) {
 	}
 }
 
-// TestTally_SilentOwnerAndNewerMap: the owner may have done it before it went by that map.
-func TestTally_SilentOwnerAndNewerMap(t *testing.T) {
+// The outcome is unknown: the owner may have executed the update before it adopted the newer map.
+func TestTally_UnresponsiveOwnerAndNewerMap(t *testing.T) {
 	tally := quorum.New(quorum.Question{Op: events.OpUpdate, Nodes: nodes, Owners: nodes[:1], Map: events.MapID{Epoch: 1}})
 	tally.Add(events.Answer{Node: "mac", Status: events.StatusStaleMap, Map: events.MapID{Epoch: 2}})
 	if o := tally.Outcome(); !errors.Is(o.Err, events.ErrUnknown) || tally.Certain() {
@@ -189,19 +190,18 @@ func TestTally_AllWaitsForEveryNode(t *testing.T) {
 	}
 }
 
-func TestTally_IgnoresStrangersAndSecondAnswers(t *testing.T) {
+func TestTally_IgnoresUnknownNodesAndDuplicates(t *testing.T) {
 	tally := quorum.New(quorum.Question{Op: events.OpPut, Nodes: nodes, Owners: nodes[:1]})
 	for _, a := range answers("toaster stored, mac not-stored, mac stored, linux stored, linux superseded") {
 		tally.Add(a)
 	}
 	o := tally.Outcome()
 	if o.Err != nil || o.Winner.Node != "linux" || o.Answers[1].Status != events.StatusNotStored || o.Answers[2].Status != events.StatusSilent {
-		t.Errorf("%+v", o)
+		t.Errorf("got %+v, want only the first answer of each member to count", o)
 	}
 }
 
-// TestTally_DecidedIsFinal adds random answers in random order: once decided,
-// nothing that comes later changes the outcome.
+// Once a tally is decided, no later answer changes its outcome. Answers and their order are random.
 func TestTally_DecidedIsFinal(t *testing.T) {
 	statuses := []string{"stored", "superseded@2", "not-stored", "found@1", "found@2", "absent", "absent?mac", "absent?mac+android",
 		"deleted@1", "deleted@2", "found@1?mac", "deleted@1?android", "corrupt", "stale-map", "busy", "error"}
@@ -214,7 +214,7 @@ func TestTally_DecidedIsFinal(t *testing.T) {
 		for _, i := range random.Perm(len(nodes)) {
 			status := statuses[random.IntN(len(statuses))]
 			if i > 0 && !slices.Contains([]string{"not-stored", "found@1", "found@2", "deleted@1", "deleted@2"}, status) {
-				status = "not-stored" // what a node that is no owner may say
+				status = "not-stored" // a non-owner can give only the answers above
 			}
 			tally.Add(answers(nodes[i] + " " + status)[0])
 			o := tally.Outcome()

@@ -8,8 +8,9 @@ import (
 	"dht/events/quorum"
 )
 
-// A value that has ended for one owner has ended in the round that follows the read, unless a newer one is there.
-func TestWrite_EndedOutlastsTheRead(t *testing.T) {
+// A value that one owner reported as expired during the read stays expired in the prepare round, unless that round
+// finds a newer value.
+func TestWrite_ExpiryOutlastsTheRead(t *testing.T) {
 	clock := events.NewClock(time.Now)
 	old, newer, ballot := clock.Next(), clock.Next(), clock.Next()
 	for promised, want := range map[events.Version]bool{old: true, newer: false} {
@@ -21,7 +22,7 @@ func TestWrite_EndedOutlastsTheRead(t *testing.T) {
 		w.Prepare(ballot)
 		w.Add(quorum.Preparing, ballot, &events.Answer{Node: "mac", Status: events.StatusFound, Version: promised})
 		if w.Ended() != want {
-			t.Errorf("%s has ended, and %s stands: Ended is %v", old, promised, !want)
+			t.Errorf("%s expired and the current version is %s: Ended() = %v, want the opposite", old, promised, !want)
 		}
 	}
 }

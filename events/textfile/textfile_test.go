@@ -33,29 +33,29 @@ func must(text string, err error) string {
 	return text
 }
 
-func in16(order unicode.Endianness, bom unicode.BOMPolicy, text string) string {
+func toUTF16(order unicode.Endianness, bom unicode.BOMPolicy, text string) string {
 	return must(unicode.UTF16(order, bom).NewEncoder().String(text))
 }
 
-// TestNewReader gives it one text in every form, whole and byte by byte.
+// TestNewReader reads text in every supported encoding, both at once and byte by byte.
 func TestNewReader(t *testing.T) {
-	little := in16(unicode.LittleEndian, unicode.UseBOM, text)
+	little := toUTF16(unicode.LittleEndian, unicode.UseBOM, text)
 	for name, c := range map[string]struct{ saved, encoding, want string }{
-		"as it is":            {text, "", text},
+		"plain UTF-8":         {text, "", text},
 		"byte order mark":     {"\ufeff" + text, "", text},
 		"UTF-16":              {little, "", text},
-		"UTF-16, big":         {in16(unicode.BigEndian, unicode.UseBOM, text), "", text},
-		"UTF-16 without mark": {in16(unicode.LittleEndian, unicode.IgnoreBOM, text), "", text},
+		"UTF-16, big endian":  {toUTF16(unicode.BigEndian, unicode.UseBOM, text), "", text},
+		"UTF-16 without mark": {toUTF16(unicode.LittleEndian, unicode.IgnoreBOM, text), "", text},
 		"gzip":                {zipped(text), "", text},
 		"gzip of UTF-16":      {zipped(little), "", text},
-		"two of gzip":         {zipped(text) + zipped(text), "", text + text},
-		"a mark wins":         {"\ufeff" + text, "windows-1252", text},
+		"two gzip streams":    {zipped(text) + zipped(text), "", text + text},
+		"the mark overrides":  {"\ufeff" + text, "windows-1252", text},
 		"windows-1252":        {must(charmap.Windows1252.NewEncoder().String("Zürich €")), "Windows-1252", "Zürich €"},
 		"Shift JIS":           {must(japanese.ShiftJIS.NewEncoder().String("東京")), "shift_jis", "東京"},
 		"old Mac":             {"one\rtwo\r", "", "one\ntwo\n"},
 		"carriage returns":    {"a\r\nb\rc\r\n", "", "a\r\nb\rc\r\n"},
 		"other bytes":         {"Z\xfcrich", "", "Z\xfcrich"},
-		"nothing":             {"", "", ""},
+		"empty":               {"", "", ""},
 		"zeros":               {"\x00\x00", "", "\x00\x00"},
 		"one letter":          {"a", "", "a"},
 	} {
@@ -65,13 +65,13 @@ func TestNewReader(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := io.ReadAll(r); err != nil || string(got) != c.want {
-				t.Errorf("%s: %q, %v", name, got, err)
+				t.Errorf("%s: got %q, %v", name, got, err)
 			}
 		}
 	}
 }
 
-func TestNewReader_Refuses(t *testing.T) {
+func TestNewReader_RejectsInvalidInput(t *testing.T) {
 	for want, c := range map[string]struct{ saved, encoding string }{
 		"damaged or truncated":          {zipped(text)[:30], ""},
 		"half a character":              {"\xff\xfe\x00\xd8a\x00", ""},
@@ -83,19 +83,19 @@ func TestNewReader_Refuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(r); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is read as %q, %v, want %s", c.saved, got, err, want)
+			t.Errorf("reading %q: got %q, %v; want an error containing %s", c.saved, got, err, want)
 		}
 	}
 	if _, err := textfile.NewReader(strings.NewReader(""), "klingon"); err == nil {
-		t.Error("an encoding is taken that nobody knows")
+		t.Error("an unknown encoding was accepted")
 	}
 }
 
-// TestNewReader_DoesNotWait reads each line as soon as it is written.
+// Each line can be read as soon as it has been written.
 func TestNewReader_DoesNotWait(t *testing.T) {
 	for _, encode := range []func(string) string{
 		func(s string) string { return s },
-		func(s string) string { return in16(unicode.LittleEndian, unicode.IgnoreBOM, s) },
+		func(s string) string { return toUTF16(unicode.LittleEndian, unicode.IgnoreBOM, s) },
 	} {
 		out, in := io.Pipe()
 		r, err := textfile.NewReader(out, "")
@@ -106,7 +106,7 @@ func TestNewReader_DoesNotWait(t *testing.T) {
 			go func() { _, _ = io.WriteString(in, encode(line)) }()
 			got := make([]byte, len(line))
 			if _, err := io.ReadFull(r, got); err != nil || string(got) != line {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("got %q, %v; want the line just written", got, err)
 			}
 		}
 		in.Close()
@@ -115,19 +115,19 @@ func TestNewReader_DoesNotWait(t *testing.T) {
 
 func TestAll(t *testing.T) {
 	if got, err := textfile.All([]byte("\ufeffabc"), 3); err != nil || string(got) != "abc" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v; want abc", got, err)
 	}
 	if _, err := textfile.All([]byte(zipped(strings.Repeat("x", 1<<20))), 1000); err == nil {
-		t.Error("a small file is let grow beyond what is taken")
+		t.Error("a gzip file that expands beyond the limit was accepted")
 	}
 }
 
 func TestCheckUTF8(t *testing.T) {
-	const says = `it is not UTF-8, but perhaps windows-1252, in which it reads "Zürich"`
+	const hint = `it is not UTF-8, but perhaps windows-1252, in which it reads "Zürich"`
 	for text, want := range map[string]string{
 		"Zürich":                   "0 <nil>",
-		"a\nput Z\xfcrich 1\n":     "2 " + says,
-		"{\"city\":\"Z\xfcrich\"}": "1 " + says,
+		"a\nput Z\xfcrich 1\n":     "2 " + hint,
+		"{\"city\":\"Z\xfcrich\"}": "1 " + hint,
 		"\x00\x81":                 "1 it is not UTF-8",
 	} {
 		line, err := textfile.CheckUTF8([]byte(text))

@@ -18,7 +18,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestUser_May is the table of who may do what.
+// TestUser_May lists the operations that each role permits.
 func TestUser_May(t *testing.T) {
 	all := slices.Concat(events.Ops(), []events.Op{events.OpApply}, events.PeerOps())
 	for role, want := range map[access.Role]string{
@@ -34,7 +34,7 @@ func TestUser_May(t *testing.T) {
 			case err == nil:
 				may = append(may, string(op))
 			case !errors.Is(err, events.ErrPermission):
-				t.Errorf("%s is refused %s by %v", role, op, err)
+				t.Errorf("role %s, operation %s: got %v, want ErrPermission", role, op, err)
 			}
 		}
 		if got := strings.Join(may, " "); got != want {
@@ -56,12 +56,12 @@ func TestUser_OwnKeys(t *testing.T) {
 		"bob/x": false} {
 		err := alice.Check(events.OpPut, []events.Request{{Key: []byte("alice/y")}, {Key: []byte(key)}})
 		if (err == nil) != want {
-			t.Errorf("put %s: %v", key, err)
+			t.Errorf("put %s: unexpected result %v", key, err)
 		}
 	}
 	rename := []events.Request{{Key: []byte("alice/x"), Other: []byte("bob/x")}}
 	if err := alice.Check(events.OpUpdate, rename); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("a rename into another's keys: %v", err)
+		t.Errorf("rename to another user's key: got %v, want ErrPermission", err)
 	}
 	for prefix, want := range map[string]string{"alice/x": "alice/x", "al": "alice/", "team/b": "team/b/", "": "",
 		"team/": "", "bob/": ""} {
@@ -74,13 +74,13 @@ func TestUser_OwnKeys(t *testing.T) {
 	for _, op := range []events.Op{events.OpWatch, events.OpApply, events.OpRecords} {
 		admin := &access.User{Name: "eve", Role: access.Node, Keys: []string{"eve/"}}
 		if err := admin.May(op); !errors.Is(err, events.ErrPermission) {
-			t.Errorf("%s shows all keys to who may use some: %v", op, err)
+			t.Errorf("%s exposes all keys, but a user limited to a prefix got %v; want ErrPermission", op, err)
 		}
 	}
 }
 
 func TestUsers_Login(t *testing.T) {
-	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost) // others take seconds under -race
+	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost) // higher costs take seconds under -race
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,33 +90,33 @@ func TestUsers_Login(t *testing.T) {
 	for _, password := range []string{"right", "right", "wrong", ""} {
 		user, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", password)
 		if right := password == "right"; (err == nil) != right || right && user.Name != "bob" {
-			t.Errorf("%q: %v, %v", password, user, err)
+			t.Errorf("password %q: unexpected result %v, %v", password, user, err)
 		}
 	}
-	for _, who := range [][2]string{{"eve", "right"}, {"", ""}, {"robot", ""}, {"robot", "UKEY"}} {
-		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", who[0], who[1]); !errors.Is(err, events.ErrPermission) {
-			t.Errorf("%v: %v", who, err)
+	for _, credentials := range [][2]string{{"eve", "right"}, {"", ""}, {"robot", ""}, {"robot", "UKEY"}} {
+		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", credentials[0], credentials[1]); !errors.Is(err, events.ErrPermission) {
+			t.Errorf("login with %v: got %v, want ErrPermission", credentials, err)
 		}
 	}
 	if user, err := users.ByNkey("UKEY"); err != nil || user.Name != "robot" {
-		t.Errorf("by his key: %v, %v", user, err)
+		t.Errorf("ByNkey = %v, %v; want robot", user, err)
 	}
 	if _, err := users.ByNkey(""); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("without a key: %v", err)
+		t.Errorf("empty nkey: got %v, want ErrPermission", err)
 	}
 	robot, _ := users.Find("robot")
 	changed := users.Changed()
-	if gone := users.Replace([]access.Account{machine}); len(gone) != 1 || !gone["bob"] || !users.IsCurrent(robot) {
-		t.Errorf("changed are %v, and the robot is known: %v", gone, users.IsCurrent(robot))
+	if removed := users.Replace([]access.Account{machine}); len(removed) != 1 || !removed["bob"] || !users.IsCurrent(robot) {
+		t.Errorf("Replace() = %v, IsCurrent(robot) = %v; want only bob, and true", removed, users.IsCurrent(robot))
 	}
 	<-changed
 	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right"); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("bob was removed: %v", err)
+		t.Errorf("login of a removed user: got %v, want ErrPermission", err)
 	}
 }
 
-// TestUsers_NamesAndPasswordsStayApart: to bcrypt a password is the same when it is said twice with a zero between, so
-// that anybody can have one taken that looks like the end of another's name.
+// bcrypt accepts a password that is repeated with a zero byte in between. Such a login must not validate another one
+// that splits the same bytes differently into name and password.
 func TestUsers_NamesAndPasswordsStayApart(t *testing.T) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	if err != nil {
@@ -124,16 +124,16 @@ func TestUsers_NamesAndPasswordsStayApart(t *testing.T) {
 	}
 	users := access.NewUsers([]access.Account{{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}})
 	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right\x00right"); err != nil {
-		t.Fatalf("bcrypt has changed, and this test shows nothing: %v", err)
+		t.Fatalf("bcrypt no longer accepts a repeated password, which this test relies on: %v", err)
 	}
 	_, err = users.Authenticate(t.Context(), "10.0.0.5:1", "bob\x00right", "right")
 	if !errors.Is(err, events.ErrPermission) {
-		t.Errorf("somebody who does not exist: %v", err)
+		t.Errorf("login of an unknown user: got %v, want ErrPermission", err)
 	}
 }
 
-// TestUsers_ProvenStaysProven: when the users change, nobody else has to wait until a hash is computed again.
-func TestUsers_ProvenStaysProven(t *testing.T) {
+// A verified password stays cached when the list of users is replaced, unless its own account has changed.
+func TestUsers_VerifiedPasswordsStayCached(t *testing.T) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	if err != nil {
 		t.Fatal(err)
@@ -152,12 +152,13 @@ func TestUsers_ProvenStaysProven(t *testing.T) {
 		})
 	}
 	if same, another := login(false), login(true); same > another/2 {
-		t.Errorf("a login takes %v allocations where others have changed, and %v with a hash", same, another)
+		t.Errorf("a login allocates %v times with an unchanged account and %v times with a changed one, want at most half",
+			same, another)
 	}
 }
 
-// TestUsers_ManyTries: whoever tries passwords all the time holds up himself, and not who logs in from elsewhere.
-func TestUsers_ManyTries(t *testing.T) {
+// A client that keeps trying passwords does not delay logins from other addresses.
+func TestUsers_GuessingDoesNotDelayOthers(t *testing.T) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	if err != nil {
 		t.Fatal(err)
@@ -168,30 +169,30 @@ func TestUsers_ManyTries(t *testing.T) {
 	defer trying.Wait()
 	defer stop()
 	var tried atomic.Int64
-	enough := make(chan struct{})
+	saturated := make(chan struct{})
 	const tries = 100
 	for port := range tries {
 		trying.Go(func() {
 			for ctx.Err() == nil {
 				_, err := users.Authenticate(ctx, fmt.Sprintf("10.0.0.6:%d", port+1), "bob", "wrong")
 				if errors.Is(err, events.ErrPermission) && tried.Add(1) == tries {
-					close(enough)
+					close(saturated)
 				}
 			}
 		})
 	}
-	<-enough
+	<-saturated
 	before := tried.Load()
 	if _, err := users.Authenticate(ctx, "10.0.0.5:1", "bob", "right"); err != nil {
 		t.Error(err)
 	}
 	if others := tried.Load() - before; others > tries/2 {
-		t.Errorf("he waits for %d others", others)
+		t.Errorf("the login waited for %d wrong attempts from another address", others)
 	}
 }
 
-// TestUsers_SaysNotWhoThereIs: a wrong password takes as long for a user whose hash is a quick one as for nobody.
-func TestUsers_SaysNotWhoThereIs(t *testing.T) {
+// Rejecting a wrong password takes about as long for a user with a cheap hash as for an unknown user.
+func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 	slow, err := bcrypt.GenerateFromPassword([]byte("made up"), 8)
 	_, quick, errQuick := access.NewPassword()
 	if err := errors.Join(err, errQuick); err != nil {
@@ -200,18 +201,18 @@ func TestUsers_SaysNotWhoThereIs(t *testing.T) {
 	users := access.NewUsers([]access.Account{
 		{User: access.User{Name: "alice", Role: access.Reader}, Hash: string(slow)},
 		{User: access.User{Name: "bob", Role: access.Reader}, Hash: quick}})
-	least := func(name string) time.Duration {
-		least := time.Hour
+	minCPU := func(name string) time.Duration {
+		minCPU := time.Hour
 		for range 3 {
 			began := needs.CPUTime()
 			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, "wrong"); !errors.Is(err, events.ErrPermission) {
 				t.Fatalf("%s: %v", name, err)
 			}
-			least = min(least, needs.CPUTime()-began)
+			minCPU = min(minCPU, needs.CPUTime()-began)
 		}
-		return least
+		return minCPU
 	}
-	if bob, nobody := least("bob"), least("nobody"); bob < nobody/3 {
-		t.Errorf("bob is refused after %v, nobody after %v", bob, nobody)
+	if bob, unknown := minCPU("bob"), minCPU("nobody"); bob < unknown/3 {
+		t.Errorf("bob is rejected after %v and an unknown user after %v, want similar times", bob, unknown)
 	}
 }

@@ -34,7 +34,7 @@ func serveAlone(t *testing.T, conn *nats.Conn, o nodes.Options) (*bus.Server, *n
 		o.Coordinator = coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Proposer: o.Proposer})
 	})
 	t.Cleanup(func() { s.Close() })
-	begin(t, s)
+	serveAll(t, s)
 	s.UpdateQueueGroup()
 	return s, node
 }
@@ -51,7 +51,7 @@ func isMember(t *testing.T, conn *nats.Conn) bool {
 
 func TestQueueGroup_FollowsReadiness(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b := openBroker(t)
@@ -60,13 +60,13 @@ func TestQueueGroup_FollowsReadiness(t *testing.T) {
 	s, node := serveAlone(t, connect(t, b), nodes.Options{Health: func() error { return *health.Load() }})
 	conn := connect(t, b)
 	if isMember(t, conn) {
-		t.Error("a node that is not ready takes requests")
+		t.Error("a node that is not ready is in the queue group")
 	}
 	health.Store(new(error(events.ErrReadOnly)))
 	needs.Until(t, "a read-only node does not join", func() bool { return isMember(t, conn) })
 	node.FenceDuplicate(events.ErrNameTaken)
 	if s.UpdateQueueGroup(); isMember(t, conn) {
-		t.Error("a fenced node takes requests")
+		t.Error("a fenced node is in the queue group")
 	}
 }
 
@@ -75,11 +75,11 @@ func TestQueueGroup_NotForALeaf(t *testing.T) {
 	b := openBroker(t)
 	serveAlone(t, connect(t, b), nodes.Options{BeatInterval: events.LeafInterval})
 	if isMember(t, connect(t, b)) {
-		t.Error("a leaf takes requests")
+		t.Error("a leaf is in the queue group")
 	}
 }
 
-func TestQueueGroup_CloseAnswersWhatItTook(t *testing.T) {
+func TestQueueGroup_CloseAnswersAcceptedRequests(t *testing.T) {
 	t.Parallel()
 	b := openBroker(t)
 	s, _ := serveAlone(t, connect(t, b), nodes.Options{})
@@ -108,7 +108,7 @@ func TestQueueGroup_CloseAnswersWhatItTook(t *testing.T) {
 
 func TestQueueGroup_DeniedDoesNotStopANode(t *testing.T) {
 	t.Parallel()
-	outside, _ := guarded(t, &server.Permissions{Publish: all(), Subscribe: without("dht.any.>")})
+	outside, _ := restrictedServer(t, &server.Permissions{Publish: all(), Subscribe: without("dht.any.>")})
 	s, _ := serveAlone(t, login(t, outside), nodes.Options{})
 	conn := login(t, outside)
 	if got := repliesByNode(t, conn, "dht.put", `{"key":"k"}`, 1)["linux"]; got.Status != "stored" || s.Ready() != nil {

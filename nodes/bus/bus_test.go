@@ -16,7 +16,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestMain lets the test binary be a node of its own, see startProcess.
+// TestMain lets the test binary run as a node; see startProcess.
 func TestMain(m *testing.M) {
 	if text := os.Getenv("DHT_TEST_NODE"); text != "" {
 		if err := runProcess(text); err != nil {
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// head is an answer as any JSON library reads it.
+// head is an answer as decoded by a generic JSON library.
 type head struct {
 	Node, Status, Reason, Code, Error, Key, Map string
 	Owner                                       int
@@ -49,7 +49,7 @@ func read(t *testing.T, m *nats.Msg) head {
 	return h
 }
 
-// repliesByNode asks as `nats req SUBJECT TEXT --replies N` does.
+// repliesByNode sends a request like `nats req SUBJECT TEXT --replies N`, and returns the replies by node name.
 func repliesByNode(t *testing.T, conn *nats.Conn, subject, text string, n int) map[string]head {
 	t.Helper()
 	inbox := conn.NewRespInbox()
@@ -73,52 +73,52 @@ func repliesByNode(t *testing.T, conn *nats.Conn, subject, text string, n int) m
 	return answers
 }
 
-func TestServer_ByHandWithOneLineOfJSON(t *testing.T) {
+func TestServer_HandwrittenJSON(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	put := repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	if put["linux"].Status != "stored" || put["linux"].Owner != 1 {
-		t.Errorf("linux answers %+v", put["linux"])
+		t.Errorf("put: linux replied %+v, want stored as the first owner", put["linux"])
 	}
 	if mac := put["mac"]; mac.Status != "not-stored" || mac.Reason != `does not begin with "m"` ||
 		fmt.Sprint(mac.Owners) != "[linux]" {
-		t.Errorf("mac answers %+v", mac)
+		t.Errorf("put: mac replied %+v, want not-stored with its reason and the owner", mac)
 	}
 	if android := put["android"]; android.Reason != "linux comes first" || android.Owner != 0 {
-		t.Errorf("android answers %+v", android)
+		t.Errorf("put: android replied %+v, want the reason that linux comes first", android)
 	}
 	get := repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	if get["linux"].Status != "found" || get["linux"].value != "hello" || *get["linux"].Size != 5 {
-		t.Errorf("linux answers %+v", get["linux"])
+		t.Errorf("get: linux replied %+v, want hello", get["linux"])
 	}
 	if get["mac"].Status != "not-stored" {
-		t.Errorf("mac answers %+v", get["mac"])
+		t.Errorf("get: mac replied %+v, want not-stored", get["mac"])
 	}
 	keys := repliesByNode(t, conn, "dht.node.linux.keys", "", 1)
 	if keys[""].Key != "lamp" {
-		t.Errorf("keys: %+v", keys)
+		t.Errorf("keys: got %+v, want lamp", keys)
 	}
 	if deleted := repliesByNode(t, conn, "dht.delete", `{"key":"lamp"}`, 3); deleted["linux"].Status != "deleted" {
-		t.Errorf("linux answers %+v", deleted["linux"])
+		t.Errorf("delete: linux replied %+v, want deleted", deleted["linux"])
 	}
 	if addressed := repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1); addressed["linux"].Status != "deleted" {
-		t.Errorf("linux answers %+v", addressed)
+		t.Errorf("addressed get: got %+v, want deleted", addressed)
 	}
 }
 
-func TestServer_InfoOfEverybody(t *testing.T) {
+func TestServer_Info(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	for _, text := range []string{"", "{}"} {
 		for name, h := range repliesByNode(t, conn, "dht.info", text, 3) {
 			if name == "" || !strings.HasPrefix(h.Map, "1-") {
-				t.Errorf("%q is answered %+v", text, h)
+				t.Errorf("info request %q: got %+v, want a node name and a map of epoch 1", text, h)
 			}
 		}
 	}
@@ -129,35 +129,35 @@ func TestServer_InfoOfEverybody(t *testing.T) {
 	info, err := events.DecodeInfo(m.Data)
 	if err != nil || info.Rule != `prefix "m"` || len(info.Cluster.Nodes) != 3 ||
 		info.Cluster.Nodes[2].Rule != "otherwise" {
-		t.Errorf("%s: %+v, %v", m.Data, info, err)
+		t.Errorf("%s is decoded as %+v, %v; want the rule of mac and the whole map", m.Data, info, err)
 	}
 }
 
 func TestServer_MalformedIsAnsweredAndChangesNothing(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	for _, text := range []string{"", "hello", `{"key":"lamp"`, "{\"key\":\"lamp\",\"size\":3}\nab",
 		"{\"key\":\"lamp\",\"value\":\"x\"}\n{\"key\":\"light\",\"value64\":\"%\"}"} {
 		for name, h := range repliesByNode(t, conn, "dht.put", text, 3) {
 			if h.Status != "error" || h.Code != "bad-request" || h.Error == "" {
-				t.Errorf("%s answers %q with %+v", name, text, h)
+				t.Errorf("%s replied to %q with %+v, want bad-request", name, text, h)
 			}
 		}
 	}
 	if got := repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)["linux"]; got.Status != "absent" {
-		t.Errorf("lamp is %s: part of a malformed message was carried out", got.Status)
+		t.Errorf("lamp is %s, want absent: part of a malformed message was executed", got.Status)
 	}
 }
 
 func TestServer_ManyEntriesOneMessage(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	const put = "{\"key\":\"l1\",\"size\":3}\none{\"key\":\"m1\",\"size\":3}\ntwo{\"key\":\"l2\"}\nthree"
 	repliesByNode(t, conn, "dht.put", put, 3)
 	m, err := conn.Request("dht.node.linux.get",
@@ -168,41 +168,40 @@ func TestServer_ManyEntriesOneMessage(t *testing.T) {
 	answers, err := events.DecodeAnswers(m.Data)
 	if err != nil || len(answers) != 3 || string(answers[0].Value) != "one" ||
 		answers[1].Status != events.StatusNotStored || string(answers[2].Value) != "three" {
-		t.Errorf("%q: %v", m.Data, err)
+		t.Errorf("got %q, %v; want one, not-stored, three", m.Data, err)
 	}
 }
 
 func TestServer_AnswersThatDoNotFitAreRefused(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	value := strings.Repeat("x", 600<<10)
-	var ask []events.Request
+	var gets []events.Request
 	for i := range 2 {
 		key := fmt.Sprint("l", i)
 		repliesByNode(t, conn, "dht.put", `{"key":"`+key+`","value":"`+value+`"}`, 3)
-		ask = append(ask, events.Request{Key: []byte(key)})
+		gets = append(gets, events.Request{Key: []byte(key)})
 	}
-	m, err := conn.Request("dht.node.linux.get", events.AppendRequests(nil, ask...), 5*time.Second)
+	m, err := conn.Request("dht.node.linux.get", events.AppendRequests(nil, gets...), 5*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
 	answers, err := events.DecodeAnswers(m.Data)
 	if err != nil || len(answers) != 2 || answers[0].Code != events.ErrTooLarge || answers[1].Code != events.ErrTooLarge {
-		t.Errorf("%.300q: %v", m.Data, err)
+		t.Errorf("got %.300q, %v; want too-large twice", m.Data, err)
 	}
 }
 
-// What changes values and gives the old ones is refused before it is done, where
-// the answer may not fit.
+// An update that returns old values is rejected before it changes anything if the reply might not fit into a message.
 func TestServer_OldValuesAreNotLost(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	repliesByNode(t, conn, "dht.put", `{"key":"l0","value":"zero"}`, 3)
 	old := func(key string) events.Request {
 		return events.Request{Key: []byte(key), Update: events.UpdateDelete, Old: true}
@@ -218,19 +217,18 @@ func TestServer_OldValuesAreNotLost(t *testing.T) {
 		answers, err := events.DecodeAnswers(m.Data)
 		if err != nil || len(answers) != 1 || answers[0].Code != step.code ||
 			step.code == "" && string(answers[0].Value) != "zero" {
-			t.Errorf("%.300q: %v", m.Data, err)
+			t.Errorf("unexpected reply %.300q: %v", m.Data, err)
 		}
 	}
 }
 
-// TestServer_CloseAnswersWhatIsInFlight closes a server with requests under way:
-// each that was delivered gets its answer.
+// Every request that was delivered before Close gets its answer.
 func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, servers := three(t)
+	conn, servers := serveThree(t)
 	const requests = 500
 	answered := make(chan struct{}, requests)
 	inbox := conn.NewRespInbox()
@@ -261,7 +259,7 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 	}
 }
 
-// TestServer_CloseWithoutAServer: draining would wait ten seconds for it.
+// Close does not drain a disconnected connection, which would take ten seconds.
 func TestServer_CloseWithoutAServer(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
 		dial, stop := inProcess(t)
@@ -287,15 +285,15 @@ func BenchmarkServer_AddressedPut(b *testing.B) {
 }
 
 func benchmark(b *testing.B, subject, message string) {
-	server, m := one(b)
+	server, m := brokerAndMap(b)
 	serve(b, server, m, "linux")
-	asker := connect(b, server)
+	conn := connect(b, server)
 	b.SetParallelism(32)
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			if _, err := asker.Request(subject, []byte(message), 5*time.Second); err != nil {
+			if _, err := conn.Request(subject, []byte(message), 5*time.Second); err != nil {
 				b.Error(err)
 				return
 			}

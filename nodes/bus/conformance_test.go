@@ -16,12 +16,12 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// path leads over the bus, by the addressed subjects.
+// path implements [nodetest.Path] over NATS, with the subjects that address a single node.
 type path struct {
 	conn    *nats.Conn
 	broker  *broker.Broker
 	servers map[string]*bus.Server
-	conns   map[string]*nats.Conn // of the servers
+	conns   map[string]*nats.Conn // the servers' connections
 	peers   []*bus.Peers
 }
 
@@ -40,7 +40,7 @@ func openPath(t *testing.T, c *nodetest.Cluster) nodetest.Path {
 			o.Proposer = c.Rounds(name, func(other string) coordinator.Peer { return peers.Peer(other) })
 		})
 	}
-	begin(t, slices.Collect(maps.Values(p.servers))...)
+	serveAll(t, slices.Collect(maps.Values(p.servers))...)
 	return p
 }
 
@@ -66,7 +66,7 @@ func (p *path) Close() {
 
 func TestServer_SameAsEveryPath(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	nodetest.Test(t, openPath)
 }

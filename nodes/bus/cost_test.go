@@ -32,15 +32,13 @@ import (
 	"dht/nodes/store"
 )
 
-// BenchmarkCost measures what events cost while nobody watches: puts per second
-// at a node that publishes events of them, over those at one that does not, each in a
-// process of its own with a journal on disk, in interleaved rounds; and the same
-// of the processor time that a put takes at the node. The ratios are medians over
-// the rounds: say how many with -benchtime 9x.
+// BenchmarkCost measures the cost of events when no client watches. It compares a node that publishes events with one
+// that does not, by puts per second and by CPU time per put. Each node runs in its own process with a journal on disk.
+// The ratios are medians over interleaved rounds, whose number is set with -benchtime:
 //
 //	go test ./nodes/bus -run '^$' -bench Cost -benchtime 9x
 //
-// What counting costs, which is always on, is in [nodes.BenchmarkMeter].
+// [nodes.BenchmarkMeter] measures the cost of the counters, which are always on.
 func BenchmarkCost(b *testing.B) {
 	outside := startProcess(b, spec{Alone: true})
 	for _, server := range []string{"embedded", "outside"} {
@@ -48,33 +46,31 @@ func BenchmarkCost(b *testing.B) {
 		if server == "outside" {
 			url = outside.Bus
 		}
-		loud := startProcess(b, spec{NATS: url, Publish: true, Name: "loud", Folder: b.TempDir()})
-		quiet := startProcess(b, spec{NATS: url, Name: "quiet", Folder: b.TempDir()})
+		publishing := startProcess(b, spec{NATS: url, Publish: true, Name: "loud", Dir: b.TempDir()})
+		quiet := startProcess(b, spec{NATS: url, Name: "quiet", Dir: b.TempDir()})
 		for _, path := range []string{"bus", "tcp", "tcp-P16"} {
 			b.Run(server+"/"+path, func(b *testing.B) {
-				interleaved(b, func() round { return quiet.measure(b, path, 1) }, func() round { return loud.measure(b, path, 1) })
+				interleaved(b, func() round { return quiet.measure(b, path, 1) }, func() round { return publishing.measure(b, path, 1) })
 			})
 		}
 	}
 }
 
-// BenchmarkDeafReader measures what it costs that somebody has subscribed to
-// the events, has asked for answers, too, and reads nothing; otherwise
-// as BenchmarkCost.
+// BenchmarkDeafReader is like BenchmarkCost, but measures the cost of a subscriber that requests all events, including
+// those for answers, and never reads them.
 func BenchmarkDeafReader(b *testing.B) {
-	p := startProcess(b, spec{Publish: true, Name: "loud", Folder: b.TempDir()})
+	p := startProcess(b, spec{Publish: true, Name: "loud", Dir: b.TempDir()})
 	for _, path := range []string{"bus", "tcp", "tcp-P16"} {
 		b.Run(path, func(b *testing.B) {
 			interleaved(b, func() round { return p.measure(b, path, 5) }, func() round {
-				defer deafReader(b, p)()
+				defer stalledReader(b, p)()
 				return p.measure(b, path, 5)
 			})
 		})
 	}
 }
 
-// round is one measurement of the load on p, in puts a second, and what each took
-// of p's processor time.
+// round is one measurement: puts per second, and the node's CPU time per put.
 type round struct{ rate, cpu float64 }
 
 func (p process) measure(b *testing.B, path string, seconds int) round {
@@ -84,8 +80,7 @@ func (p process) measure(b *testing.B, path string, seconds int) round {
 	return round{rate, (p.cpu(b) - before) / float64(puts)}
 }
 
-// cpu is the processor time p has had, in microseconds; 0 where there is no
-// /proc.
+// cpu returns the CPU time that p has used, in microseconds, or 0 on systems without /proc.
 func (p process) cpu(tb testing.TB) float64 {
 	tb.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID))
@@ -102,14 +97,14 @@ func (p process) cpu(tb testing.TB) float64 {
 	return float64((user + system) * tick)
 }
 
-// interleaved measures the second in proportion to the first.
+// interleaved alternates between two measurements, and reports the second relative to the first.
 func interleaved(b *testing.B, without, with func() round) {
 	b.Helper()
 	var rates, cpu, base []float64
 	for i := range b.N {
 		rounds, measure := [2]round{}, [2]func() round{without, with}
 		for n := range rounds {
-			n = (n + i) % 2 // neither always comes first
+			n = (n + i) % 2 // alternate the order
 			rounds[n] = measure[n]()
 		}
 		base = append(base, rounds[0].rate)
@@ -121,9 +116,8 @@ func interleaved(b *testing.B, without, with func() round) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// deafReader subscribes to the events of p, asks for answers again and again,
-// and reads nothing, until it is ended.
-func deafReader(tb testing.TB, p process) (end func()) {
+// stalledReader subscribes to the events of p and keeps renewing its watch, but reads nothing, until stop is called.
+func stalledReader(tb testing.TB, p process) (stop func()) {
 	tb.Helper()
 	u, err := url.Parse(p.Bus)
 	if err != nil {
@@ -139,14 +133,14 @@ func deafReader(tb testing.TB, p process) (end func()) {
 	}
 	go func() {
 		defer close(done)
-		again := time.NewTicker(events.WatchFor / 2)
-		defer again.Stop()
+		renew := time.NewTicker(events.WatchFor / 2)
+		defer renew.Stop()
 		for {
 			if _, err := fmt.Fprintf(conn, "PUB %s.watch 0\r\n\r\n", p.Name); err != nil {
-				return // the server has had enough of it
+				return // the server has dropped the slow consumer
 			}
 			select {
-			case <-again.C:
+			case <-renew.C:
 			case <-gone:
 				return
 			}
@@ -164,17 +158,16 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// spec says what a process is to be: a node of a cluster of one, or a NATS server
-// alone.
+// spec describes a child process: the only node of a cluster, or just a NATS server if Alone is set.
 type spec struct {
 	Alone   bool
-	Name    string // of the node, and the first token of its subjects
-	NATS    string // outside server; without it there is one embedded
-	Publish bool   // events
-	Folder  string
+	Name    string // the node's name, and the first token of its subjects
+	NATS    string // URL of an external server; if empty, the process embeds one
+	Publish bool   // publish events
+	Dir     string
 }
 
-// process says where a process is reached.
+// process holds the addresses of a child process.
 type process struct {
 	Name, Bus, TCP string
 	PID            int
@@ -202,8 +195,7 @@ func startProcess(tb testing.TB, s spec) (p process) {
 	return p
 }
 
-// load puts for about so many seconds and returns how many a second, and how
-// many.
+// load sends puts for roughly the given number of seconds, and returns their rate and count.
 func (p process) load(b *testing.B, path string, seconds int) (rate float64, puts int) {
 	b.Helper()
 	switch path {
@@ -218,7 +210,7 @@ func (p process) load(b *testing.B, path string, seconds int) (rate float64, put
 	return p.loadTCP(b, 16, puts), puts
 }
 
-// loadBus puts over the bus with so many callers of one connection.
+// loadBus sends puts over NATS from concurrent callers that share one connection.
 func (p process) loadBus(tb testing.TB, callers, puts int) float64 {
 	tb.Helper()
 	c, err := client.Connect(client.Options{Servers: []string{p.Bus}, Prefix: p.Name, Timeout: 10 * time.Second})
@@ -259,7 +251,7 @@ func (p process) loadTCP(tb testing.TB, pipeline, puts int) float64 {
 	return rate
 }
 
-// runProcess is a process of startProcess, until stdin ends.
+// runProcess is the main function of a process started by startProcess. It runs until stdin is closed.
 func runProcess(text string) (err error) {
 	var s spec
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
@@ -298,7 +290,7 @@ func (c closers) close() (err error) {
 	return err
 }
 
-// run starts what s says.
+// run starts the components that s describes.
 func (s spec) run(parts *closers) (p process, err error) {
 	p = process{Name: s.Name, Bus: s.NATS, PID: os.Getpid()}
 	at := func(o *nats.Options) error { o.Url = s.NATS; return nil }
@@ -343,18 +335,18 @@ func (s spec) run(parts *closers) (p process, err error) {
 	return p, nil
 }
 
-// node makes the node, which owns every key.
+// node creates the node, which owns every key.
 func (s spec) node(parts *closers, publisher *bus.Publisher, clock *events.Clock) (*nodes.Node, error) {
-	law, err := placement.New(events.Cluster{Name: s.Name, Epoch: 1, Copies: 1,
+	m, err := placement.New(events.Cluster{Name: s.Name, Epoch: 1, Copies: 1,
 		Nodes: []events.Member{{Name: s.Name, Rule: "otherwise"}}})
 	if err != nil {
 		return nil, err
 	}
-	o := nodes.Options{Map: law, Name: s.Name, Clock: clock}
+	o := nodes.Options{Map: m, Name: s.Name, Clock: clock}
 	if s.Publish {
 		o.Notify, o.Observe = publisher.Notify, publisher.Observe
 	}
-	journal, err := store.Open(s.Folder, store.Options{Owner: store.Owner{Cluster: s.Name, Node: s.Name, Map: law.ID()},
+	journal, err := store.Open(s.Dir, store.Options{Owner: store.Owner{Cluster: s.Name, Node: s.Name, Map: m.ID()},
 		Notify: o.Notify})
 	if err != nil {
 		return nil, err

@@ -13,8 +13,7 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// discover asks as the nats command does, and reads as many answers as there
-// are nodes; one more would be one too many.
+// discover sends a discovery request like the nats command, and expects exactly one reply from each node.
 func discover[T any](t *testing.T, conn *nats.Conn, subject string, nodes int) (list []T) {
 	t.Helper()
 	inbox := conn.NewRespInbox()
@@ -38,50 +37,50 @@ func discover[T any](t *testing.T, conn *nats.Conn, subject string, nodes int) (
 		list = append(list, answer)
 	}
 	if m, err := sub.NextMsg(20 * time.Millisecond); err == nil {
-		t.Errorf("%s: one more answers %s", subject, m.Data)
+		t.Errorf("%s: unexpected extra reply %s", subject, m.Data)
 	}
 	return list
 }
 
 func TestServer_IsAMicroService(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	repliesByNode(t, conn, "dht.put", `{"key":""}`, 3)
 	ids := map[string]string{}
 	for _, ping := range discover[micro.Ping](t, conn, "$SRV.PING.dht", 3) {
 		if ping.Type != micro.PingResponseType || ping.Name != "dht" || ids[ping.ID] != "" {
-			t.Errorf("answers %+v", ping)
+			t.Errorf("ping reply %+v, want the service dht with a unique ID", ping)
 		}
 		ids[ping.ID] = ping.Metadata["node"]
 	}
 	for _, info := range discover[micro.Info](t, conn, "$SRV.INFO", 3) {
 		if info.Type != micro.InfoResponseType || ids[info.ID] != info.Metadata["node"] || info.Metadata["epoch"] != "1" ||
 			info.Version != "0.0.0-unreleased" {
-			t.Errorf("%s answers %+v", ids[info.ID], info)
+			t.Errorf("%s: unexpected info reply %+v", ids[info.ID], info)
 		}
 		if info.Metadata["node"] == "mac" && info.Description != `node mac of three: prefix "m"` {
-			t.Errorf("mac is described as %s", info.Description)
+			t.Errorf("description of mac = %s, want its name, cluster and rule", info.Description)
 		}
 		unqueued := func(e micro.EndpointInfo) bool { return e.Subject == "dht.put" && e.QueueGroup == "" }
 		if !slices.ContainsFunc(info.Endpoints, unqueued) {
-			t.Errorf("it has the endpoints %+v", info.Endpoints)
+			t.Errorf("endpoints = %+v, want dht.put without a queue group", info.Endpoints)
 		}
 	}
 	for id, node := range ids {
 		stats := discover[micro.Stats](t, conn, "$SRV.STATS.dht."+id, 1)[0]
 		if stats.Type != micro.StatsResponseType || stats.Metadata["node"] != node || stats.Started.IsZero() {
-			t.Errorf("%s answers %+v", node, stats)
+			t.Errorf("%s: unexpected stats reply %+v", node, stats)
 		}
 		checkStats(t, node, stats.Endpoints)
 	}
 }
 
-// checkStats wants what TestServer_IsAMicroService has asked for.
+// checkStats checks that the statistics match the requests of TestServer_IsAMicroService.
 func checkStats(t *testing.T, node string, endpoints []*micro.EndpointStats) {
 	t.Helper()
 	owner := node == "linux"
@@ -98,37 +97,36 @@ func checkStats(t *testing.T, node string, endpoints []*micro.EndpointStats) {
 		case "put":
 			requests, errors, timed = 2, 1, true
 			if (data.Answers[events.StatusStored] == 1) != owner || data.Answers[events.StatusError] != 1 {
-				t.Errorf("%s counts %v", node, data.Answers)
+				t.Errorf("%s: unexpected counts of put answers %v", node, data.Answers)
 			}
 		case "get":
 			requests, timed = 1, owner
 		case "keys":
 			if data.Keys == nil || (*data.Keys == 1) != owner {
-				t.Errorf("%s says %s", node, e.Data)
+				t.Errorf("%s: got %s, want one key on the owner only", node, e.Data)
 			}
 		}
 		if e.NumRequests != requests || e.NumErrors != errors || (e.ProcessingTime > 0) != timed ||
 			(e.AverageProcessingTime > 0) != timed {
-			t.Errorf("%s says %+v", node, e)
+			t.Errorf("%s: unexpected endpoint statistics %+v", node, e)
 		}
 	}
 }
 
-// TestServer_IsFoundAfterAnAsyncError makes a subscription of the node's own
-// connection slow, as a burst of requests does. The connection's error handler
-// hears of it, and the node still answers.
+// A burst of requests can make a subscription a slow consumer. The connection's error handler is called, and the node
+// still answers discovery requests.
 func TestServer_IsFoundAfterAnAsyncError(t *testing.T) {
 	t.Parallel()
-	b, law := one(t)
-	heard := make(chan error, 1)
+	b, m := brokerAndMap(t)
+	asyncErrs := make(chan error, 1)
 	conn := connect(t, b)
 	conn.SetErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 		select {
-		case heard <- err:
+		case asyncErrs <- err:
 		default:
 		}
 	})
-	server := serveOn(t, conn, law, "linux")
+	server := serveOn(t, conn, m, "linux")
 	slow, err := conn.SubscribeSync("slow")
 	if err != nil {
 		t.Fatal(err)
@@ -141,14 +139,14 @@ func TestServer_IsFoundAfterAnAsyncError(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := <-heard; err == nil {
-		t.Fatal("no error was heard of")
+	if err := <-asyncErrs; err == nil {
+		t.Fatal("the error handler got nil, want a slow consumer error")
 	}
 	other := connect(t, b)
 	discover[micro.Ping](t, other, "$SRV.PING.dht", 1)
 	discover[micro.Stats](t, other, "$SRV.STATS.dht", 1)
 	server.Close()
 	if _, err := other.Request("$SRV.PING.dht", nil, needs.Patience); err != nats.ErrNoResponders {
-		t.Errorf("a closed node answers, %v", err)
+		t.Errorf("ping after Close: got %v, want ErrNoResponders", err)
 	}
 }

@@ -37,16 +37,16 @@ func inProcess(t *testing.T) (dial func() *nats.Conn, stop func()) {
 	}, s.Shutdown
 }
 
-// pair is two nodes of three, the third of which is never there.
+// pair starts linux and mac, two nodes of a cluster of three. The third never starts.
 func pair(t *testing.T, dial func() *nats.Conn) (conn *nats.Conn, linux, mac *nodes.Node, stopMac func()) {
 	t.Helper()
-	law, err := placement.New(events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
+	m, err := placement.New(events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	start := func(name string) (*nodes.Node, func()) {
-		server, node := newServer(t, dial(), law, name)
+		server, node := newServer(t, dial(), m, name)
 		if err := server.Serve(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -58,19 +58,19 @@ func pair(t *testing.T, dial func() *nats.Conn) (conn *nats.Conn, linux, mac *no
 	return dial(), linux, mac, stopMac
 }
 
-// A node says each second that it is up, and that it is going when it does; who never
-// speaks is down after a while.
-func TestServer_SaysThatItIsUp(t *testing.T) {
+// A node sends a heartbeat every second, and a final one when it shuts down. A node that sends none counts as down
+// after a while.
+func TestServer_SendsHeartbeats(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
 		dial, _ := inProcess(t)
 		conn, linux, mac, stopMac := pair(t, dial)
-		heard := make(chan events.Beat, 100)
+		heartbeats := make(chan events.Beat, 100)
 		if _, err := conn.Subscribe("dht.beat.mac", func(m *nats.Msg) {
 			b, err := events.DecodeBeat(m.Data)
 			if err != nil {
 				t.Error(err)
 			}
-			heard <- b
+			heartbeats <- b
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -80,47 +80,47 @@ func TestServer_SaysThatItIsUp(t *testing.T) {
 		want := events.Beat{Node: "mac", Run: mac.Info().ID, Map: mac.Map().ID(), Clean: true,
 			Origin: mac.Store.Origin().ID}
 		for range 2 {
-			got := await(t, "a beat", heard)
+			got := await(t, "a heartbeat", heartbeats)
 			if off := time.Since(time.UnixMilli(got.Time)); off.Abs() > time.Minute {
-				t.Errorf("its clock shows %d", got.Time)
+				t.Errorf("Time = %d, want about now", got.Time)
 			}
 			if off := time.Since(time.UnixMilli(got.Date)); off.Abs() > time.Minute {
-				t.Errorf("its expiry clock shows %d", got.Date)
+				t.Errorf("Date = %d, want about now", got.Date)
 			}
 			if age := mac.Cutoffs.Now() - got.Clock; age < 0 || age > 60_000 {
-				t.Errorf("its cutoff clock shows %d", got.Clock)
+				t.Errorf("Clock = %d, want a recent reading of the cutoff clock", got.Clock)
 			}
 			if got.Time, got.Date, got.Clock = 0, 0, 0; got != want {
-				t.Errorf("it says %+v, want %+v", got, want)
+				t.Errorf("got heartbeat %+v, want %+v", got, want)
 			}
 		}
 		down := func(names ...string) func() bool {
 			return func() bool { return slices.Equal(linux.Info().Down, names) }
 		}
-		needs.Until(t, "android, which is not there, counts as up", down("android"))
+		needs.Until(t, "android never started, but counts as up", down("android"))
 		if !linux.Members().Up("mac", time.Now()) {
-			t.Error("mac is held for down")
+			t.Error("mac counts as down, want up")
 		}
 		stopMac()
 		stopped := time.Now()
-		needs.Until(t, "mac is gone, and counts as up", down("mac", "android"))
+		needs.Until(t, "mac has stopped, but counts as up", down("mac", "android"))
 		if took := time.Since(stopped); took > presence.UpFor(0)-events.BeatEvery {
-			t.Errorf("that mac goes was only noticed after %v", took)
+			t.Errorf("the shutdown of mac was noticed only after %v", took)
 		}
-		for last := await(t, "a beat", heard); !last.Going; last = await(t, "the last beat", heard) {
+		for last := await(t, "a heartbeat", heartbeats); !last.Going; last = await(t, "the last heartbeat", heartbeats) {
 		}
 	})
 }
 
-// TestServer_BeatsWithTheClock: where it always is a moment before the next second a node beats without
-// end, and not each second since its start. So nodes beat together, and wake once for all of them.
-func TestServer_BeatsWithTheClock(t *testing.T) {
+// Heartbeats are aligned with the wall clock, not with the start of the node, so that all nodes send them together and
+// wake up only once. With a clock frozen just before a full second, they therefore come in quick succession.
+func TestServer_HeartbeatsAlignWithTheClock(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
 		dial, _ := inProcess(t)
 		m := onlyLinux(t)
-		beats := make(chan *nats.Msg, 100)
+		heartbeats := make(chan *nats.Msg, 100)
 		conn := dial()
-		if _, err := conn.ChanSubscribe("dht.beat.linux", beats); err != nil {
+		if _, err := conn.ChanSubscribe("dht.beat.linux", heartbeats); err != nil {
 			t.Fatal(err)
 		}
 		if err := conn.Flush(); err != nil {
@@ -128,23 +128,23 @@ func TestServer_BeatsWithTheClock(t *testing.T) {
 		}
 		before := time.Now().Truncate(time.Second).Add(events.BeatEvery * 4 / 5)
 		server, _ := newServerAt(t, func() time.Time { return before }, dial(), m, "linux")
-		begin(t, server)
+		serveAll(t, server)
 		begun := time.Now()
 		const many = 5
 		for range many {
-			await(t, "a beat", beats)
+			await(t, "a heartbeat", heartbeats)
 		}
 		if took := time.Since(begun); took > (many-1)*events.BeatEvery*9/10 {
-			t.Errorf("%d beats took %v", many, took)
+			t.Errorf("%d heartbeats took %v, want them in quick succession", many, took)
 		}
 	})
 }
 
-// Anybody can say that a node is going: it is up again by its next beat, and from then on
-// nobody is believed who says so of that run.
-func TestServer_HearsayTakesNobodyDown(t *testing.T) {
+// Anyone can forge a node's shutdown heartbeat. The node counts as up again at its next real heartbeat, and further
+// shutdown heartbeats for that run are ignored.
+func TestServer_ForgedShutdownIsIgnored(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	server := openBroker(t)
@@ -171,9 +171,9 @@ func TestServer_HearsayTakesNobodyDown(t *testing.T) {
 	})
 }
 
-// TestServer_Rests: a node that beats seldom hears no beats. It knows who is up all the same, and hears of a newer map
-// long before it asks again.
-func TestServer_Rests(t *testing.T) {
+// A leaf does not subscribe to the heartbeats of full nodes. It still knows which nodes are up, and learns of a newer
+// map well before its next info query.
+func TestServer_LeafStaysInformed(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
 		dial, _ := inProcess(t)
 		c := nodetest.Three(1, 1)
@@ -182,27 +182,27 @@ func TestServer_Rests(t *testing.T) {
 		memory := storetest.NewMemory(time.Now)
 		t.Cleanup(func() { memory.Close() })
 		p := bus.NewPublisher(c.Name, "android", clock)
-		resting, err := nodes.New(nodes.Options{Map: older, Name: "android", Store: memory, Clock: clock, Notify: p.Notify,
+		leaf, err := nodes.New(nodes.Options{Map: older, Name: "android", Store: memory, Clock: clock, Notify: p.Notify,
 			BeatInterval: events.LeafInterval})
 		if err != nil {
 			t.Fatal(err)
 		}
-		android := serverOf(needs.Logger(t), dial(), resting, p)
+		android := serverOf(needs.Logger(t), dial(), leaf, p)
 		t.Cleanup(func() { android.Close() })
-		begin(t, mac, android)
-		const asked = 4700 * time.Millisecond // several times; the next one is two seconds later
-		<-time.After(asked)
-		if !resting.Members().Up("mac", time.Now()) || !awake.Members().Up("android", time.Now().Add(events.BeatEvery)) {
-			t.Error("one of the two is held for down")
+		serveAll(t, mac, android)
+		const warmUp = 4700 * time.Millisecond // several info queries; the next is due two seconds later
+		<-time.After(warmUp)
+		if !leaf.Members().Up("mac", time.Now()) || !awake.Members().Up("android", time.Now().Add(events.BeatEvery)) {
+			t.Error("one node counts the other as down")
 		}
 		c.Epoch = 2
 		begun := time.Now()
 		if err := awake.AdoptMap(mapOf(t, c), nil); err != nil {
 			t.Fatal(err)
 		}
-		needs.Until(t, "it does not follow the newer map", func() bool { return resting.Map().Epoch() == 2 })
+		needs.Until(t, "the leaf does not adopt the newer map", func() bool { return leaf.Map().Epoch() == 2 })
 		if took := time.Since(begun); took > 2*events.BeatEvery {
-			t.Errorf("it follows after %v", took)
+			t.Errorf("the leaf adopted the map only after %v", took)
 		}
 	})
 }

@@ -9,11 +9,10 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestServer_FollowsANewerMap: nodes that run on with an older file hear, and confirm, that a
-// newer one is in force, and go by it from then on.
-func TestServer_FollowsANewerMap(t *testing.T) {
+// Nodes that run with an older config file learn of a newer map, confirm it, and adopt it.
+func TestServer_AdoptsNewerMap(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b, c := openBroker(t), nodetest.Three(1, 1)
@@ -24,18 +23,18 @@ func TestServer_FollowsANewerMap(t *testing.T) {
 	wait("android", "absent")
 	c.Epoch, c.Nodes = 2, []events.Member{c.Nodes[0], c.Nodes[1], {Name: "pi", Rule: `prefix "p"`}, c.Nodes[2]}
 	serve(t, b, mapOf(t, c), "pi")
-	wait("pi", "not-stored") // it has no place yet, whatever its file says
+	wait("pi", "not-stored") // pi is not a member yet, although its config file lists it
 	serve(t, b, mapOf(t, c), "linux")
 	wait("android", "not-stored")
 	wait("mac", "not-stored")
 	wait("pi", "absent")
 }
 
-// TestServer_WaitsForAPlace: a node whose file is newer than the cluster's map makes room for that
-// one, too, when it has started before it could hear the others.
-func TestServer_WaitsForAPlace(t *testing.T) {
+// A joining node whose config file is ahead of the cluster falls back to the cluster's map, even if it started before
+// it could reach the other nodes.
+func TestServer_JoiningNodeUsesClusterMap(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b, c := openBroker(t), nodetest.Three(1, 1)
@@ -44,13 +43,13 @@ func TestServer_WaitsForAPlace(t *testing.T) {
 	serve(t, b, mapOf(t, c), "pi")
 	wait := waiter(t, b)
 	wait("pi", "absent")
-	serve(t, b, older, "android") // it hears of the newer map first
+	serve(t, b, older, "android") // android sees the newer map first
 	serve(t, b, older, "mac")
 	wait("pi", "not-stored")
 	wait("android", "absent")
 }
 
-// waiter waits until a node answers a get of pi's key as is wanted.
+// waiter returns a function that waits until a node answers a get of pi's key with the wanted status.
 func waiter(t *testing.T, b *broker.Broker) func(name, want string) {
 	conn := connect(t, b)
 	return func(name, want string) {

@@ -17,7 +17,7 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// peersOf is the coordinator of linux, which asks the others over the bus.
+// peersOf returns a coordinator for linux that reaches the other nodes over NATS.
 func peersOf(t *testing.T, c *nodetest.Cluster, p *path, timeout time.Duration) (*coordinator.Coordinator, *bus.Peers) {
 	t.Helper()
 	peers, err := bus.NewPeers(connect(t, p.broker), events.NewSubjects(""), c.Nodes["linux"].Clock, timeout)
@@ -34,22 +34,22 @@ func openPeers(t *testing.T, timeout time.Duration) (*coordinator.Coordinator, *
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	p := openPath(t, c).(*path)
 	t.Cleanup(p.Close)
-	asks, peers := peersOf(t, c, p, timeout)
-	return asks, p, peers
+	coord, peers := peersOf(t, c, p, timeout)
+	return coord, p, peers
 }
 
-func nothing() {}
+func noop() {}
 
-// What one caller asks of a peer is carried out in the order of asking, of whatever
-// kind it is: random pipelines against a model.
+// A peer executes one caller's requests in the order in which they were sent, whatever their operations. Random
+// pipelines are checked against a model.
 func TestPeers_KeepTheOrder(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	asks, _, _ := openPeers(t, 0)
+	coord, _, _ := openPeers(t, 0)
 	random, model := rand.New(rand.NewPCG(1, 2)), map[string]int{}
-	batch := asks.NewBatch(nothing, nothing)
+	batch := coord.NewBatch(noop, noop)
 	for range 20 {
 		var want []string
 		for range 100 {
@@ -67,13 +67,13 @@ func TestPeers_KeepTheOrder(t *testing.T) {
 				batch.Submit(events.OpUpdate, r)
 				want = append(want, fmt.Sprint("stored ", model[key]))
 			case 2:
-				_, stood := model[key]
+				_, existed := model[key]
 				delete(model, key)
 				batch.Submit(events.OpDelete, r)
-				want = append(want, map[bool]string{true: "deleted", false: "absent"}[stood])
+				want = append(want, map[bool]string{true: "deleted", false: "absent"}[existed])
 			default:
 				batch.Submit(events.OpGet, r)
-				if value, stands := model[key]; stands {
+				if value, exists := model[key]; exists {
 					want = append(want, fmt.Sprint("found ", value))
 				} else {
 					want = append(want, "")
@@ -85,24 +85,24 @@ func TestPeers_KeepTheOrder(t *testing.T) {
 			a, err := batch.Outcome(i)
 			got := strings.TrimSpace(fmt.Sprint(a.Status, " ", string(a.Value)))
 			if err != nil || got != want[i] && want[i] != "" || want[i] == "" && a.Status == events.StatusFound {
-				t.Fatalf("question %d: %s (%v), want %q", i, got, err, want[i])
+				t.Fatalf("request %d: got %s (%v), want %q", i, got, err, want[i])
 			}
 		}
 		batch.Reset()
 	}
 }
 
-// Values that do not fit one message together go in several, and come back.
+// Requests and replies that do not fit into one message are split into several.
 func TestPeers_Split(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	asks, p, _ := openPeers(t, 0)
+	coord, p, _ := openPeers(t, 0)
 	if p.conn.MaxPayload() != 1<<20 {
-		t.Fatalf("the bus carries %d bytes", p.conn.MaxPayload())
+		t.Fatalf("max payload = %d, want 1 MiB", p.conn.MaxPayload())
 	}
-	batch := asks.NewBatch(nothing, nothing)
+	batch := coord.NewBatch(noop, noop)
 	for i := range 5 {
 		batch.Submit(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i), Value: []byte(strings.Repeat(fmt.Sprint(i), 400_000))})
 	}
@@ -113,7 +113,7 @@ func TestPeers_Split(t *testing.T) {
 	for i := range 8 {
 		a, err := batch.Outcome(i)
 		if err != nil || i >= 5 && (len(a.Value) != 400_000 || a.Value[0] != byte('0'+i-5)) {
-			t.Errorf("question %d: %s, %d bytes (%v)", i, a.Status, len(a.Value), err)
+			t.Errorf("request %d: got %s with %d bytes (%v)", i, a.Status, len(a.Value), err)
 		}
 	}
 	batch.Reset()
@@ -129,10 +129,10 @@ func TestPeers_Split(t *testing.T) {
 	batch.Reset()
 }
 
-// What the bus can never carry is refused, and what stands beside it is done.
+// A request that exceeds the payload limit by itself is rejected. The others in its batch are executed.
 func TestPeers_SmallBus(t *testing.T) {
 	t.Parallel()
-	peers, err := bus.NewPeers(small(t, 16<<10, nil), events.NewSubjects(""), events.NewClock(time.Now), 0)
+	peers, err := bus.NewPeers(smallBus(t, 16<<10, nil), events.NewSubjects(""), events.NewClock(time.Now), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,11 +159,10 @@ func TestPeers_SmallBus(t *testing.T) {
 	}
 }
 
-// A message is handed on as it came, and the peer's reply as it comes, whatever others
-// reply.
+// Forward passes a message and the peer's reply on unchanged, and ignores replies from others.
 func TestPeers_Forward(t *testing.T) {
 	t.Parallel()
-	conn := small(t, 16<<10, nil)
+	conn := smallBus(t, 16<<10, nil)
 	if _, err := conn.Subscribe("dht.node.linux.>", func(m *nats.Msg) {
 		for _, other := range []string{"", "{}", `{"node":"mac","status":"stored"}`, `{"node":"mac","cluster":{"name":"one"}}`} {
 			_ = m.Respond([]byte(other))
@@ -191,19 +190,19 @@ func TestPeers_Forward(t *testing.T) {
 		done := make(chan string, 1)
 		linux.Forward(tt.op, []byte(tt.text), 0, func(reply []byte, err error) { done <- fmt.Sprint(string(reply), err) })
 		if got := <-done; !strings.Contains(got, tt.want) || !strings.Contains(got, `"node":"linux"`) {
-			t.Errorf("%s %.30q is answered %q, want %q", tt.op, tt.text, got, tt.want)
+			t.Errorf("%s %.30q: got %q, want %q", tt.op, tt.text, got, tt.want)
 		}
 	}
 }
 
-// Somebody who hears what a peer is asked, and answers first, changes nothing; that
-// nobody listens could be said by anybody.
+// A reply from another subscriber to the peer's subject is ignored, even if it arrives first. That includes an empty
+// one, since anyone can forge a "no responders" message.
 func TestPeers_OnlyThePeerAnswers(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	asks, p, _ := openPeers(t, 0)
+	coord, p, _ := openPeers(t, 0)
 	answers := []string{"", "{}", `{"node":"android","status":"stored"}`, `{"status":"stored"}`, "+OK"}
 	if _, err := p.conn.Subscribe("dht.node.mac.put", func(m *nats.Msg) {
 		for _, answer := range answers {
@@ -215,7 +214,7 @@ func TestPeers_OnlyThePeerAnswers(t *testing.T) {
 	if err := p.conn.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	batch := asks.NewBatch(nothing, nothing)
+	batch := coord.NewBatch(noop, noop)
 	for i := range 50 {
 		batch.Submit(events.OpPut, events.Request{Key: fmt.Append(nil, "m", i)})
 		batch.Wait()
@@ -226,23 +225,23 @@ func TestPeers_OnlyThePeerAnswers(t *testing.T) {
 	}
 }
 
-// A peer that does not answer may have done what it was sent; what waited behind was
-// not sent. Close ends the wait.
-func TestPeers_Silent(t *testing.T) {
+// A write sent to an unresponsive peer has an unknown outcome. A write queued behind it was never sent. Close
+// interrupts the wait.
+func TestPeers_Unresponsive(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	asks, p, peers := openPeers(t, time.Second)
-	p.conns["mac"].Close() // it says nothing any more, and not that it is going
-	batch := asks.NewBatch(nothing, nothing)
+	coord, p, peers := openPeers(t, time.Second)
+	p.conns["mac"].Close() // mac disappears without a shutdown heartbeat
+	batch := coord.NewBatch(noop, noop)
 	batch.Submit(events.OpPut, events.Request{Key: []byte("m1")})
 	batch.Submit(events.OpDelete, events.Request{Key: []byte("m1")})
 	batch.Submit(events.OpPut, events.Request{Key: []byte("a1")})
 	batch.Wait()
 	for i, want := range []error{events.ErrUnknown, events.ErrOwnerOffline, nil} {
 		if _, err := batch.Outcome(i); !errors.Is(err, want) {
-			t.Errorf("question %d: %v, want %v", i, err, want)
+			t.Errorf("request %d: got %v, want %v", i, err, want)
 		}
 	}
 	batch.Reset()
@@ -250,16 +249,16 @@ func TestPeers_Silent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard := make(chan error, 2)
-	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { heard <- err })
+	errs := make(chan error, 2)
+	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { errs <- err })
 	for range 2 {
 		if err := errors.Join(slow.Close(), peers.Close()); err != nil {
 			t.Error(err)
 		}
 	}
-	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { heard <- err })
+	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { errs <- err })
 	for _, sent := range []bool{true, false} {
-		if none := (*coordinator.NoAnswer)(nil); !errors.As(<-heard, &none) || none.Sent != sent {
+		if none := (*coordinator.NoAnswer)(nil); !errors.As(<-errs, &none) || none.Sent != sent {
 			t.Errorf("closed: %+v, want sent %t", none, sent)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// guarded is an outside server whose only user may do what p says.
-func guarded(t *testing.T, p *server.Permissions) (s *server.Server, reload func(*server.Permissions)) {
+// restrictedServer starts an external NATS server whose only user has the permissions p.
+func restrictedServer(t *testing.T, p *server.Permissions) (s *server.Server, reload func(*server.Permissions)) {
 	t.Helper()
 	options := func(p *server.Permissions) *server.Options {
 		return &server.Options{ServerName: "guarded", Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true,
@@ -57,13 +57,13 @@ func without(subjects ...string) *server.SubjectPermission {
 	return &server.SubjectPermission{Allow: []string{">"}, Deny: subjects}
 }
 
-func TestServer_NamesWhatItMayNot(t *testing.T) {
+func TestServer_ReportsMissingPermission(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	for _, tt := range []struct {
-		what            string
+		name            string
 		pub, sub        *server.SubjectPermission
 		wanted, subject string
 	}{
@@ -71,83 +71,81 @@ func TestServer_NamesWhatItMayNot(t *testing.T) {
 		{"one broadcast", all(), without("dht.put"), "subscribe to", "dht.put"},
 		{"inboxes", all(), without("_INBOX.>"), "subscribe to", "_INBOX."},
 		{"answers", without("_INBOX.>"), all(), "publish to", "_INBOX."},
-		{"questions", without("dht.info"), all(), "publish to", "dht.info"},
+		{"queries", without("dht.info"), all(), "publish to", "dht.info"},
 	} {
-		t.Run(tt.what, func(t *testing.T) {
-			s, _ := guarded(t, &server.Permissions{Publish: tt.pub, Subscribe: tt.sub})
+		t.Run(tt.name, func(t *testing.T) {
+			s, _ := restrictedServer(t, &server.Permissions{Publish: tt.pub, Subscribe: tt.sub})
 			node, _ := newServer(t, login(t, s), onlyLinux(t), "linux")
 			err := node.Serve(t.Context())
 			if !errors.Is(err, events.ErrRefused) || !strings.Contains(err.Error(), tt.wanted+" "+tt.subject) {
-				t.Errorf("it starts with %v, want a refusal to %s %s", err, tt.wanted, tt.subject)
+				t.Errorf("Serve() = %v, want an error that it may not %s %s", err, tt.wanted, tt.subject)
 			}
 		})
 	}
 }
 
-// TestServer_NeedsNotAll starts a node that NATS tools do not find.
-func TestServer_NeedsNotAll(t *testing.T) {
+// A node works without permission for the subjects of NATS service discovery.
+func TestServer_DiscoveryPermissionIsOptional(t *testing.T) {
 	t.Parallel()
-	s, _ := guarded(t, &server.Permissions{Publish: all(),
+	s, _ := restrictedServer(t, &server.Permissions{Publish: all(),
 		Subscribe: &server.SubjectPermission{Allow: []string{"dht.>", "_INBOX.>"}}})
 	node := serveOn(t, login(t, s), onlyLinux(t), "linux")
 	got := repliesByNode(t, login(t, s), "dht.node.linux.put", `{"key":"lamp","value":"x"}`, 1)["linux"]
 	if got.Status != "stored" {
-		t.Errorf("it answers %+v", got)
+		t.Errorf("put: got %+v, want stored", got)
 	}
 	if err := node.Ready(); err != nil {
-		t.Errorf("it is not ready: %v", err)
+		t.Errorf("Ready() = %v, want nil", err)
 	}
 }
 
-// TestServer_NotReadyWhileDenied takes a permission from a node that serves, and
-// gives it back.
+// A running node is not ready while a permission is revoked, and recovers when it is restored.
 func TestServer_NotReadyWhileDenied(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	s, reload := guarded(t, &server.Permissions{Publish: all(), Subscribe: all()})
+	s, reload := restrictedServer(t, &server.Permissions{Publish: all(), Subscribe: all()})
 	node := serveOn(t, login(t, s), onlyLinux(t), "linux")
 	if err := node.Ready(); err != nil {
-		t.Fatalf("it is not ready: %v", err)
+		t.Fatalf("Ready() = %v, want nil", err)
 	}
 	reload(&server.Permissions{Publish: all(), Subscribe: without("dht.put")})
-	needs.Until(t, "it is ready without dht.put", func() bool {
+	needs.Until(t, "the node is ready without permission for dht.put", func() bool {
 		err := node.Ready()
 		return errors.Is(err, events.ErrRefused) && strings.Contains(err.Error(), "subscribe to dht.put")
 	})
 	reload(&server.Permissions{Publish: all(), Subscribe: all()})
-	needs.Until(t, "it does not become ready again", func() bool {
+	needs.Until(t, "the node does not become ready again", func() bool {
 		node.ProbeAll()
 		return node.Ready() == nil
 	})
 	if got := repliesByNode(t, login(t, s), "dht.put", `{"key":"lamp","value":"x"}`, 1)["linux"]; got.Status != "stored" {
-		t.Errorf("it answers %+v", got)
+		t.Errorf("put: got %+v, want stored", got)
 	}
 }
 
-// TestServer_NobodyMutesEvents forges what a server says when nobody listens:
-// events ask nobody, so that there is nothing to answer; with a server of its own
-// a node sends those to which somebody listens.
-func TestServer_NobodyMutesEvents(t *testing.T) {
+// Events have no reply subject, so they cannot be suppressed with a forged "no responders" message. With an embedded
+// server, a node publishes the events that have a subscriber.
+func TestServer_EventsCannotBeSuppressed(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	b, law := one(t)
+	b, layout := brokerAndMap(t)
 	conn := connect(t, b)
 	for _, interest := range []func(string) bool{nil, b.Interest} {
-		server, node := newServer(t, connect(t, b), law, "linux", func(o *bus.Options) { o.Interest = interest })
-		begin(t, server)
+		server, node := newServer(t, connect(t, b), layout, "linux", func(o *bus.Options) { o.Interest = interest })
+		serveAll(t, server)
 		forger, err := conn.Subscribe("dht.event.>", func(m *nats.Msg) {
 			if m.Reply != "" {
-				t.Errorf("an event can be answered, at %s", m.Reply)
+				t.Errorf("an event has the reply subject %s, want none", m.Reply)
 			}
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		heard(t, conn, b, node)
+		wantEventsDelivered(t, conn, b, node)
 		if err := forger.Unsubscribe(); err != nil {
 			t.Fatal(err)
 		}
@@ -155,15 +153,15 @@ func TestServer_NobodyMutesEvents(t *testing.T) {
 	}
 }
 
-func heard(t *testing.T, conn *nats.Conn, b *broker.Broker, node *nodes.Node) {
+func wantEventsDelivered(t *testing.T, conn *nats.Conn, b *broker.Broker, node *nodes.Node) {
 	t.Helper()
-	heard := listen(t, connect(t, b))
-	heard.ups = true
+	stream := listen(t, connect(t, b))
+	stream.ups = true
 	repliesByNode(t, conn, "dht.node.linux.get", `{"key":"lamp"}`, 1)
-	if err := heard.sub.SetPendingLimits(-1, -1); err != nil {
+	if err := stream.sub.SetPendingLimits(-1, -1); err != nil {
 		t.Fatal(err)
 	}
 	node.Notify(events.Event{Type: events.EventMerge})
-	for _, e := heard.next(); e.Type != events.EventMerge; _, e = heard.next() {
+	for _, e := stream.next(); e.Type != events.EventMerge; _, e = stream.next() {
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// alone is a server whose peers surely are not there, and the beats and questions to all that it sends.
+// alone returns a server whose peers are known to be absent, and a channel with its heartbeats and broadcasts.
 func alone(t *testing.T) (*bus.Server, chan *nats.Msg) {
 	t.Helper()
-	b, _ := one(t)
-	said := make(chan *nats.Msg, 100)
+	b, _ := brokerAndMap(t)
+	sent := make(chan *nats.Msg, 100)
 	conn := connect(t, b)
 	for _, subject := range []string{"dht.*", "dht.beat.*"} {
-		if _, err := conn.ChanSubscribe(subject, said); err != nil {
+		if _, err := conn.ChanSubscribe(subject, sent); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -29,53 +29,52 @@ func alone(t *testing.T) (*bus.Server, chan *nats.Msg) {
 	}
 	server, _ := newServer(t, connect(t, b), mapOf(t, nodetest.Three(1, 1)), "linux",
 		func(o *bus.Options) { o.Absent = func(string) bool { return true } })
-	return server, said
+	return server, sent
 }
 
-// TestServer_WaitsForNobodyWhoIsAbsent: a node whose peers surely are not there asks once, and serves.
-func TestServer_WaitsForNobodyWhoIsAbsent(t *testing.T) {
+// A node whose peers are known to be absent sends one info query and then starts serving.
+func TestServer_DoesNotWaitForAbsentPeers(t *testing.T) {
 	t.Parallel()
-	server, said := alone(t)
-	begin(t, server)
+	server, sent := alone(t)
+	serveAll(t, server)
 	for _, want := range []string{"dht.info", "dht.beat.linux"} {
-		if got := await(t, want, said).Subject; got != want {
-			t.Errorf("it says %s, want %s", got, want)
+		if got := await(t, want, sent).Subject; got != want {
+			t.Errorf("got a message on %s, want %s", got, want)
 		}
 	}
 }
 
-// Nodes that start together do not hear each other before they serve. So each asks again as soon as it does, though
-// it has had news: that puts off other questions for a second.
-func TestServer_AsksAsSoonAsItServes(t *testing.T) {
+// Nodes that start together cannot see each other until they serve. So each repeats its info query as soon as it
+// serves, even if a recent probe would otherwise delay that by a second.
+func TestServer_QueriesAsSoonAsItServes(t *testing.T) {
 	t.Parallel()
-	server, said := alone(t)
+	server, sent := alone(t)
 	server.ProbeAll()
-	begin(t, server)
+	serveAll(t, server)
 	server.Close()
-	for asked := 0; asked < 2; {
-		m := await(t, "a question or a beat", said)
+	for queries := 0; queries < 2; {
+		m := await(t, "an info query or a heartbeat", sent)
 		if m.Subject == "dht.info" {
-			asked++
-		} else if beat, _ := events.DecodeBeat(m.Data); beat.Going {
-			t.Fatal("it stops, and has not asked since it began to serve")
+			queries++
+		} else if heartbeat, _ := events.DecodeBeat(m.Data); heartbeat.Going {
+			t.Fatal("the node stopped without an info query since it began to serve")
 		}
 	}
 }
 
-// TestServer_SecondIsKeptOutBesideOthers: that all others have spoken is no reason to begin, as one of
-// this name may speak last.
-func TestServer_SecondIsKeptOutBesideOthers(t *testing.T) {
+// A starting node keeps waiting after all other members have replied, because a duplicate of itself may reply last.
+func TestServer_RejectsDuplicateAmongOtherNodes(t *testing.T) {
 	t.Parallel()
 	b, m := openBroker(t), mapOf(t, nodetest.Three(1, 1))
-	elder, _ := newServer(t, connect(t, b), m, "linux")
+	incumbent, _ := newServer(t, connect(t, b), m, "linux")
 	mac, _ := newServer(t, connect(t, b), m, "mac")
 	android, _ := newServer(t, connect(t, b), m, "android")
-	begin(t, elder, mac, android)
+	serveAll(t, incumbent, mac, android)
 	newcomer, _ := newServer(t, connect(t, b), m, "linux")
-	wantKeptOut(t, newcomer)
+	wantNameTaken(t, newcomer)
 }
 
-// slowConn delays what is written to it.
+// slowConn delays every write.
 type slowConn struct {
 	net.Conn
 	delay time.Duration
@@ -96,12 +95,12 @@ func (c slowConn) Dial(network, address string) (net.Conn, error) {
 // A node that is far from its NATS server waits longer for conflicts before it serves.
 func TestServer_ProbesLongerOverASlowLink(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	b, m := openBroker(t), mapOf(t, nodetest.Three(1, 1))
-	elder, _ := newServer(t, connect(t, b), m, "linux")
-	begin(t, elder)
+	incumbent, _ := newServer(t, connect(t, b), m, "linux")
+	serveAll(t, incumbent)
 	far, err := nats.Connect(b.URL(), nats.SetCustomDialer(slowConn{delay: 400 * time.Millisecond}))
 	if err != nil {
 		t.Fatal(err)
@@ -109,21 +108,21 @@ func TestServer_ProbesLongerOverASlowLink(t *testing.T) {
 	t.Cleanup(far.Close)
 	newcomer, _ := newServer(t, far, m, "linux")
 	if err := newcomer.Serve(t.Context()); !errors.Is(err, events.ErrNameTaken) {
-		t.Errorf("Serve of a second linux returned %v", err)
+		t.Errorf("Serve of a second linux = %v, want ErrNameTaken", err)
 	}
 }
 
-// wantKeptOut starts the second process of a name. On a busy machine the first one may answer after the second has
-// listened for as long as it does. Then the second leaves a moment later.
-func wantKeptOut(t *testing.T, newcomer *bus.Server) {
+// wantNameTaken starts a second process under a name that is in use. On a busy machine, the first one may reply only
+// after the probe has ended. The second then fails shortly after its start.
+func wantNameTaken(t *testing.T, newcomer *bus.Server) {
 	t.Helper()
-	const listens = 250 * time.Millisecond
+	const probeTime = 250 * time.Millisecond
 	began := time.Now()
 	err := newcomer.Serve(t.Context())
-	if err == nil && time.Since(began) >= listens {
-		err = await(t, "the newcomer's end", newcomer.Failed())
+	if err == nil && time.Since(began) >= probeTime {
+		err = await(t, "the newcomer to fail", newcomer.Failed())
 	}
 	if !errors.Is(err, events.ErrNameTaken) {
-		t.Errorf("a second linux: %v", err)
+		t.Errorf("a second linux: got %v, want ErrNameTaken", err)
 	}
 }

@@ -11,11 +11,11 @@ import (
 	"dht/nodes"
 )
 
-// listener hears the events of a bus.
+// listener receives the events published on a bus.
 type listener struct {
 	t   *testing.T
 	sub *nats.Subscription
-	ups bool // are of interest
+	ups bool // if false, next skips "up" events
 }
 
 func listen(t *testing.T, conn *nats.Conn) listener {
@@ -24,7 +24,7 @@ func listen(t *testing.T, conn *nats.Conn) listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := conn.Flush(); err != nil { // others may ask before, on connections of their own
+	if err := conn.Flush(); err != nil { // subscribe before other connections send requests
 		t.Fatal(err)
 	}
 	return listener{t: t, sub: sub}
@@ -39,7 +39,7 @@ func (l listener) next() (subject string, e events.Event) {
 	if e, err = events.DecodeEvent(m.Data); err != nil {
 		l.t.Fatal(err)
 	}
-	if e.Type == events.EventUp && !l.ups { // from just before it listened
+	if e.Type == events.EventUp && !l.ups { // published just before the subscription
 		return l.next()
 	}
 	return m.Subject, e
@@ -47,11 +47,11 @@ func (l listener) next() (subject string, e events.Event) {
 
 func TestServer_PublishesChanges(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, servers := three(t)
-	heard := listen(t, conn)
+	conn, servers := serveThree(t)
+	stream := listen(t, conn)
 	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	repliesByNode(t, conn, "dht.get", `{"key":"lamp","map":"7-0123456789abcdef"}`, 3)
@@ -59,43 +59,42 @@ func TestServer_PublishesChanges(t *testing.T) {
 	servers[0].Close()
 	mismatches := map[string]bool{}
 	for _, want := range []string{"put lamp 5", "delete lamp 0", "drain  0", "down  0"} {
-		subject, e := heard.next()
-		for ; e.Type == events.EventMapMismatch; subject, e = heard.next() {
+		subject, e := stream.next()
+		for ; e.Type == events.EventMapMismatch; subject, e = stream.next() {
 			mismatches[e.Node] = true
 		}
 		if got := fmt.Sprintf("%s %s %d", e.Type, e.Key, e.Bytes); got != want ||
 			subject != "dht.event.linux."+string(e.Type) {
-			t.Errorf("%s heard of %s, want %s", subject, got, want)
+			t.Errorf("on %s: got event %s, want %s", subject, got, want)
 		}
 	}
 	for len(mismatches) < 3 {
-		_, e := heard.next()
+		_, e := stream.next()
 		if e.Type != events.EventMapMismatch {
-			t.Fatalf("heard of %+v", e)
+			t.Fatalf("got event %+v, want a map mismatch", e)
 		}
 		mismatches[e.Node] = true
 	}
 }
 
-// TestServer_PublishesAnswersWhileWatched demands one event for every node's
-// answer while somebody watches, and none before or after.
+// Each node publishes one event per answer while a client watches, and none otherwise.
 func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
-	heard := listen(t, conn)
+	conn, _ := serveThree(t)
+	stream := listen(t, conn)
 	repliesByNode(t, conn, "dht.get", `{"key":"before"}`, 3)
 	repliesByNode(t, conn, "dht.watch", "", 3)
-	repliesByNode(t, conn, "dht.get", string(events.AppendRequests(nil, nodes.Ping())), 3) // which nobody is to hear of
+	repliesByNode(t, conn, "dht.get", string(events.AppendRequests(nil, nodes.Ping())), 3) // pings are not published
 	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
 	seen := map[string]string{}
 	for range 3 {
-		_, e := heard.next()
+		_, e := stream.next()
 		if e.Type != events.EventAnswer || e.Op != events.OpGet || string(e.Key) != "lamp" || e.Took < 0 ||
 			e.Took > time.Minute {
-			t.Errorf("heard of %+v", e)
+			t.Errorf("got event %+v, want the answer to a get of lamp", e)
 		}
 		seen[e.Node] = fmt.Sprint(e.Status, " ", e.Detail)
 	}
@@ -103,20 +102,20 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 		"android": "not-stored linux claims it"}
 	for node := range want {
 		if _, ok := seen[node]; !ok {
-			t.Errorf("nothing heard of the answer of %s, but of %v", node, seen)
+			t.Errorf("no event for the answer of %s; got %v", node, seen)
 		}
 	}
 	if seen["linux"] != want["linux"] {
-		t.Errorf("linux is said to have answered %q", seen["linux"])
+		t.Errorf("the event of linux has status %q, want absent", seen["linux"])
 	}
 	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello","version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`, 3)
-	var stored, answered events.Version // as its owner has stamped it
+	var stored, answered events.Version // the version that the owner assigned
 	for range 4 {
-		switch _, e := heard.next(); {
+		switch _, e := stream.next(); {
 		case e.Type == events.EventPut:
 			stored = e.Version
 		case e.Op != events.OpPut || e.Bytes != 5 || (e.Status == events.StatusStored) != (e.Detail == ""):
-			t.Errorf("heard of %+v", e)
+			t.Errorf("unexpected event %+v", e)
 		case e.Status == events.StatusStored:
 			answered = e.Version
 		}
@@ -129,11 +128,11 @@ func TestServer_PublishesAnswersWhileWatched(t *testing.T) {
 // A get whose owners disagree goes to a coordinator, which reads them again. A monitor must show it only once.
 func TestServer_PublishesOnlyTheFirstRoundOfAGet(t *testing.T) {
 	t.Parallel()
-	b, m := one(t)
+	b, m := brokerAndMap(t)
 	conn := connect(t, b)
 	server, node := newServer(t, connect(t, b), m, "linux")
-	begin(t, server)
-	heard := listen(t, conn)
+	serveAll(t, server)
+	stream := listen(t, conn)
 	repliesByNode(t, conn, "dht.watch", "", 1)
 	node.Do(events.OpGet, []events.Request{
 		{Key: []byte("coordinated"), To: "linux"},
@@ -142,7 +141,7 @@ func TestServer_PublishesOnlyTheFirstRoundOfAGet(t *testing.T) {
 		{Key: []byte("on the bus"), Raw: true, ID: []byte("1")},
 	}, func([]events.Answer) {})
 	for _, want := range []string{"first round", "on the bus"} {
-		if _, e := heard.next(); e.Type != events.EventAnswer || string(e.Key) != want {
+		if _, e := stream.next(); e.Type != events.EventAnswer || string(e.Key) != want {
 			t.Errorf("got event %s for key %q, want an answer for %q", e.Type, e.Key, want)
 		}
 	}

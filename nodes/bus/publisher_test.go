@@ -12,14 +12,13 @@ import (
 	"dht/events"
 )
 
-// TestServer_PublishesToWhoComesLater has nobody listen for a while. Who subscribes
-// then gets every event from then on.
-func TestServer_PublishesToWhoComesLater(t *testing.T) {
+// After a period without subscribers, a new subscriber gets every event from then on.
+func TestServer_PublishesToLateSubscriber(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	conn, _ := three(t)
+	conn, _ := serveThree(t)
 	for round := range 5 {
 		repliesByNode(t, conn, "dht.put", `{"key":"l nobody hears"}`, 3)
 		sub, err := conn.SubscribeSync("dht.event.linux.put")
@@ -31,11 +30,11 @@ func TestServer_PublishesToWhoComesLater(t *testing.T) {
 		}
 		for i := range 20 {
 			e := next(t, sub)
-			for string(e.Key) == "l nobody hears" { // it may have waited for somebody
+			for string(e.Key) == "l nobody hears" { // the earlier event may still have been queued
 				e = next(t, sub)
 			}
 			if want := fmt.Sprintf("l%d %d", round, i); string(e.Key) != want || e.Lost != 0 {
-				t.Fatalf("heard of %q after %d lost, want %q", e.Key, e.Lost, want)
+				t.Fatalf("got key %q after %d lost events, want %q and none lost", e.Key, e.Lost, want)
 			}
 		}
 		if err := sub.Unsubscribe(); err != nil {
@@ -50,8 +49,7 @@ func next(t *testing.T, sub *nats.Subscription) events.Event {
 	return e
 }
 
-// gate is a dialer whose connections but the first do not send while it is
-// shut.
+// gate is a dialer. Writes on all its connections but the first block while shut is locked.
 type gate struct {
 	dialed atomic.Int32
 	shut   sync.RWMutex
@@ -76,15 +74,14 @@ func (c gated) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// TestServer_PublishesWhatWasLost has the bus take no events for a while, as it
-// does not when a reader lags behind. Requests are answered meanwhile; what is
-// published then says how many events were lost.
-func TestServer_PublishesWhatWasLost(t *testing.T) {
+// The event connection is blocked for a while, as by a slow subscriber. Requests are still answered, and the events
+// published afterwards report how many were lost.
+func TestServer_ReportsLostEvents(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
-	b, m := one(t)
+	b, m := brokerAndMap(t)
 	var g gate
 	conn, err := nats.Connect(b.URL(), nats.SetCustomDialer(&g))
 	if err != nil {
@@ -92,12 +89,12 @@ func TestServer_PublishesWhatWasLost(t *testing.T) {
 	}
 	t.Cleanup(conn.Close)
 	server, node := newServer(t, conn, m, "linux")
-	begin(t, server)
+	serveAll(t, server)
 	other := connect(t, b)
-	heard := listen(t, other)
+	stream := listen(t, other)
 	repliesByNode(t, other, "dht.put", `{"key":"first"}`, 1)
-	if _, e := heard.next(); string(e.Key) != "first" {
-		t.Fatalf("heard of %q", e.Key)
+	if _, e := stream.next(); string(e.Key) != "first" {
+		t.Fatalf("got key %q, want first", e.Key)
 	}
 	g.shut.Lock()
 	const many, waiting = 100_000, 16_384
@@ -108,41 +105,41 @@ func TestServer_PublishesWhatWasLost(t *testing.T) {
 	g.shut.Unlock()
 	count, lost := 0, 0
 	for done := false; !done; {
-		_, e := heard.next()
+		_, e := stream.next()
 		done = e.Type == events.EventMerge
 		count++
 		lost += int(e.Lost)
-		if count == waiting { // those that waited are on their way: there is room again
+		if count == waiting { // the queue has drained
 			node.Notify(events.Event{Type: events.EventMerge})
 		}
 	}
 	if count+lost != many+2 || lost == 0 {
-		t.Errorf("%d heard and %d lost of %d", count, lost, many+2)
+		t.Errorf("got %d events and %d reported lost, want %d in total and some lost", count, lost, many+2)
 	}
 }
 
-// TestServer_PublishesWhatCameTooEarly notifies before the node is on the bus.
-func TestServer_PublishesWhatCameTooEarly(t *testing.T) {
+// Events from before the server starts are published once it does.
+func TestServer_PublishesEventsFromBeforeStart(t *testing.T) {
 	t.Parallel()
-	b, m := one(t)
-	heard := listen(t, connect(t, b))
-	heard.ups = true
+	b, m := brokerAndMap(t)
+	stream := listen(t, connect(t, b))
+	stream.ups = true
 	server, node := newServer(t, connect(t, b), m, "linux")
 	key := []byte("early")
 	for range 2000 {
 		node.Notify(events.Event{Type: events.EventExpire, Key: key})
 	}
 	copy(key, "other")
-	begin(t, server)
+	serveAll(t, server)
 	count, lost := 0, 0
-	for _, e := heard.next(); e.Type != events.EventUp; _, e = heard.next() {
+	for _, e := stream.next(); e.Type != events.EventUp; _, e = stream.next() {
 		if e.Type != events.EventExpire || string(e.Key) != "early" || e.Node != "linux" {
-			t.Fatalf("heard of %+v", e)
+			t.Fatalf("got event %+v, want the expiry of early", e)
 		}
 		count++
 		lost += int(e.Lost)
 	}
 	if count != 2000 || lost > 0 {
-		t.Errorf("%d heard and %d lost of 2000", count, lost)
+		t.Errorf("got %d events and %d reported lost, want 2000 and none", count, lost)
 	}
 }

@@ -32,11 +32,10 @@ func tap(t *testing.T, b *broker.Broker) chan *nats.Msg {
 	return all
 }
 
-// TestServer_RestartCostsLinearTraffic: only the node that has restarted queries all others, and no message grows with
-// the cluster.
+// After a restart, only the restarted node queries all others, and no message grows with the size of the cluster.
 func TestServer_RestartCostsLinearTraffic(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	const size, largestMessage = 20, 700
@@ -50,7 +49,7 @@ func TestServer_RestartCostsLinearTraffic(t *testing.T) {
 	for i, name := range m.Names(nil) {
 		servers[i], all[i] = newServer(t, connect(t, b), m, name)
 	}
-	begin(t, servers...)
+	serveAll(t, servers...)
 	// The start is over when each node has sent three broadcasts since its first heartbeat.
 	for broadcasts, done := map[string]int{}, 0; done < size; {
 		msg := await(t, "the end of the start", messages)
@@ -64,7 +63,7 @@ func TestServer_RestartCostsLinearTraffic(t *testing.T) {
 	}
 	servers[0].Close()
 	server, restarted := newServer(t, connect(t, b), m, "node0")
-	begin(t, server)
+	serveAll(t, server)
 	run := restarted.Info().ID
 	needs.Until(t, "a node has not met the new process", func() bool {
 		return !slices.ContainsFunc(all[1:], func(n *nodes.Node) bool { return !n.Members().HasMet("node0", run) })
@@ -77,13 +76,13 @@ func TestServer_RestartCostsLinearTraffic(t *testing.T) {
 		if len(msg.Data) > largestMessage {
 			t.Fatalf("a message on %s has %d bytes: %s", msg.Subject, len(msg.Data), msg.Data)
 		}
-		if beat, _ := events.DecodeBeat(msg.Data); beat.Run == run {
+		if heartbeat, _ := events.DecodeBeat(msg.Data); heartbeat.Run == run {
 			heartbeats++
 		}
 	}
 }
 
-// newLeaf serves a leaf whose clock stands just before a heartbeat, so that it sends five a second.
+// newLeaf serves a leaf whose clock is frozen just before a heartbeat, so that it sends five per second.
 func newLeaf(t *testing.T, b *broker.Broker, m *placement.Map, name string) *nodes.Node {
 	t.Helper()
 	at := time.Now().Truncate(events.LeafInterval.Duration()).Add(-events.BeatEvery / 5)
@@ -98,15 +97,15 @@ func newLeaf(t *testing.T, b *broker.Broker, m *placement.Map, name string) *nod
 	}
 	server := serverOf(needs.Logger(t), connect(t, b), node, p)
 	t.Cleanup(func() { server.Close() })
-	begin(t, server)
+	serveAll(t, server)
 	return node
 }
 
-// TestServer_LeafHearsEveryKindOfNode: a node replies to a leaf's heartbeat, and another leaf's heartbeats are
-// subscribed to. Only a node of an earlier release has to be queried each time.
-func TestServer_LeafHearsEveryKindOfNode(t *testing.T) {
+// A leaf learns that a full node is up from the reply to its own heartbeat, and that another leaf is up from that
+// leaf's heartbeats. Only a node of an earlier release has to be queried each time.
+func TestServer_LeafTracksEveryKindOfNode(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	t.Parallel()
 	c := nodetest.Three(1, 1)
@@ -137,15 +136,15 @@ func TestServer_LeafHearsEveryKindOfNode(t *testing.T) {
 	}
 }
 
-// TestServer_HeartbeatReplyIsNoRequest: a node does not reply to a heartbeat on a subject of the cluster.
-func TestServer_HeartbeatReplyIsNoRequest(t *testing.T) {
+// A node does not reply to a heartbeat whose reply subject is one of the cluster's own subjects.
+func TestServer_HeartbeatReplyCannotBecomeARequest(t *testing.T) {
 	t.Parallel()
-	b, m := one(t)
+	b, m := brokerAndMap(t)
 	serve(t, b, m, "linux")
 	messages, conn := tap(t, b), connect(t, b)
-	beat := events.Beat{Node: "phone", Run: events.NewClock(time.Now).Next(), Map: m.ID()}
+	heartbeat := events.Beat{Node: "phone", Run: events.NewClock(time.Now).Next(), Map: m.ID()}
 	for _, reply := range []string{"dht.put", "_INBOX.phone"} {
-		if err := conn.PublishRequest("dht.beat.phone", reply, beat.Message()); err != nil {
+		if err := conn.PublishRequest("dht.beat.phone", reply, heartbeat.Message()); err != nil {
 			t.Fatal(err)
 		}
 	}

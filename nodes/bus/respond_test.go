@@ -20,7 +20,7 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// safeBuffer may be read while it is written.
+// safeBuffer is a buffer that is safe for concurrent use.
 type safeBuffer struct {
 	mu   sync.Mutex // guards text
 	text bytes.Buffer
@@ -38,8 +38,8 @@ func (b *safeBuffer) String() string {
 	return b.text.String()
 }
 
-// small is a bus that carries messages of so many bytes, with one node on it.
-func small(t *testing.T, payload int32, logs *safeBuffer) *nats.Conn {
+// smallBus starts a NATS server with the given payload limit and one node, and returns a client connection.
+func smallBus(t *testing.T, payload int32, logs *safeBuffer) *nats.Conn {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, MaxPayload: payload,
 		NoSigs: true, NoLog: true})
@@ -63,11 +63,11 @@ func small(t *testing.T, payload int32, logs *safeBuffer) *nats.Conn {
 			o.Logger = slog.New(slog.NewTextHandler(logs, nil))
 		}
 	})
-	begin(t, server)
+	serveAll(t, server)
 	return conns[1]
 }
 
-func ask(t *testing.T, conn *nats.Conn, op events.Op, reqs ...events.Request) []events.Answer {
+func request(t *testing.T, conn *nats.Conn, op events.Op, reqs ...events.Request) []events.Answer {
 	t.Helper()
 	m, err := conn.Request("dht."+string(op), events.AppendRequests(nil, reqs...), 5*time.Second)
 	if err != nil {
@@ -80,11 +80,11 @@ func ask(t *testing.T, conn *nats.Conn, op events.Op, reqs ...events.Request) []
 	return answers
 }
 
-// TestServer_ListsOnASmallBus: two thousand keys, and keys that take six times
-// their length on the wire, come in pages that the bus carries.
+// A listing comes in pages that fit the payload limit, even with 2,000 keys and with keys that JSON escaping makes six
+// times as long.
 func TestServer_ListsOnASmallBus(t *testing.T) {
 	t.Parallel()
-	conn := small(t, 64<<10, nil)
+	conn := smallBus(t, 64<<10, nil)
 	var keys []string
 	for i := range 2000 {
 		keys = append(keys, fmt.Sprintf("key-of-20-bytes-%04d", i))
@@ -96,21 +96,21 @@ func TestServer_ListsOnASmallBus(t *testing.T) {
 		var puts []events.Request
 		for _, key := range batch[:min(40, len(batch))] {
 			if puts = append(puts, events.Request{Key: []byte(key)}); len(key) > 100 {
-				ask(t, conn, events.OpPut, puts...)
+				request(t, conn, events.OpPut, puts...)
 				puts = nil
 			}
 		}
 		if len(puts) > 0 {
-			ask(t, conn, events.OpPut, puts...)
+			request(t, conn, events.OpPut, puts...)
 		}
 	}
 	var listed []string
 	r := events.Request{}
 	for more := true; more; {
-		answers := ask(t, conn, events.OpKeys, r)
+		answers := request(t, conn, events.OpKeys, r)
 		last := answers[len(answers)-1]
 		if last.Code != "" || last.More && len(answers) == 1 {
-			t.Fatalf("after %d keys: %+v", len(listed), last)
+			t.Fatalf("after %d keys the page ends with %+v, want progress and no error", len(listed), last)
 		}
 		for _, a := range answers[:len(answers)-1] {
 			r.After = a.Key
@@ -123,17 +123,16 @@ func TestServer_ListsOnASmallBus(t *testing.T) {
 	}
 }
 
-// TestServer_TooLargeIsSaid on a bus that is smaller than what is stored, and never
-// kept silent.
-func TestServer_TooLargeIsSaid(t *testing.T) {
+// An answer that exceeds the payload limit is replaced by an error, never dropped.
+func TestServer_ReportsTooLarge(t *testing.T) {
 	t.Parallel()
-	conn := small(t, 8<<10, nil)
+	conn := smallBus(t, 8<<10, nil)
 	value := []byte(strings.Repeat("x", 4<<10))
 	for _, key := range []string{"a", "b", "c"} {
-		ask(t, conn, events.OpPut, events.Request{Key: []byte(key), Value: value})
+		request(t, conn, events.OpPut, events.Request{Key: []byte(key), Value: value})
 	}
-	for range 2 { // what was appended is nowhere sent back
-		ask(t, conn, events.OpUpdate, events.Request{Key: []byte("a"), Value: value, Update: events.UpdateAppend})
+	for range 2 { // the replies to appends do not contain the value
+		request(t, conn, events.OpUpdate, events.Request{Key: []byte("a"), Value: value, Update: events.UpdateAppend})
 	}
 	get := func(keys ...string) (reqs []events.Request) {
 		for _, key := range keys {
@@ -141,40 +140,40 @@ func TestServer_TooLargeIsSaid(t *testing.T) {
 		}
 		return reqs
 	}
-	if a := ask(t, conn, events.OpGet, get("a")...); a[0].Code != events.ErrTooLarge ||
+	if a := request(t, conn, events.OpGet, get("a")...); a[0].Code != events.ErrTooLarge ||
 		!strings.Contains(a[0].Error, "12288") {
-		t.Errorf("a value of 12 KB is answered %+v", a[0])
+		t.Errorf("get of a 12 KB value: got %+v, want too-large with the size", a[0])
 	}
-	for i, a := range ask(t, conn, events.OpGet, get("a", "b", "c", "none")...) {
+	for i, a := range request(t, conn, events.OpGet, get("a", "b", "c", "none")...) {
 		if want := map[bool]events.Code{true: events.ErrTooLarge}[i < 3]; a.Code != want {
-			t.Errorf("entry %d is answered %s %s", i, a.Status, a.Code)
+			t.Errorf("entry %d: got %s %s, want too-large for the first three only", i, a.Status, a.Code)
 		}
 	}
 	r := events.Request{Key: []byte("a"), Update: events.UpdateDelete, Old: true}
-	if a := ask(t, conn, events.OpUpdate, r); a[0].Code != events.ErrTooLarge {
-		t.Errorf("an old value of 12 KB is answered %+v", a[0])
+	if a := request(t, conn, events.OpUpdate, r); a[0].Code != events.ErrTooLarge {
+		t.Errorf("delete that returns a 12 KB value: got %+v, want too-large", a[0])
 	}
-	// It stands.
+	// The rejected delete has left the value in place.
 	r.Old = false
-	if a := ask(t, conn, events.OpUpdate, r); a[0].Status != events.StatusDeleted {
-		t.Errorf("deleted as %+v", a[0])
+	if a := request(t, conn, events.OpUpdate, r); a[0].Status != events.StatusDeleted {
+		t.Errorf("delete: got %+v, want deleted", a[0])
 	}
 	many := make([]events.Request, events.MaxEntries)
 	for i := range many {
 		many[i].Key = []byte("k")
 	}
-	if answers := ask(t, conn, events.OpPut, many...); len(answers) != 1 || answers[0].Code != events.ErrTooLarge {
-		t.Errorf("%d answers do not fit, and %d came: %+v", len(many), len(answers), answers[0])
+	if answers := request(t, conn, events.OpPut, many...); len(answers) != 1 || answers[0].Code != events.ErrTooLarge {
+		t.Errorf("%d puts whose answers do not fit: got %d answers, the first %+v; want one too-large",
+			len(many), len(answers), answers[0])
 	}
 }
 
-// TestServer_AnswersAreNobodysRequests: a node publishes nothing where others would
-// take it for a request.
-func TestServer_AnswersAreNobodysRequests(t *testing.T) {
+// A node never replies on a subject on which the reply would be taken for a request.
+func TestServer_RepliesCannotBecomeRequests(t *testing.T) {
 	t.Parallel()
 	var logs safeBuffer
-	conn := small(t, 1<<20, &logs)
-	ask(t, conn, events.OpPut, events.Request{Key: []byte("k"), Value: []byte("precious")})
+	conn := smallBus(t, 1<<20, &logs)
+	request(t, conn, events.OpPut, events.Request{Key: []byte("k"), Value: []byte("precious")})
 	inbox := conn.NewRespInbox()
 	var seen []*nats.Subscription
 	for _, subject := range []string{"dht.put", "dht.node.linux.delete", "dht.event.linux.put", "$JS.API.STREAM.DELETE.S",
@@ -184,9 +183,9 @@ func TestServer_AnswersAreNobodysRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		seen = append(seen, sub)
-		for _, asked := range []string{"dht.keys", "dht.node.linux.keys", "dht.get", "dht.info", "dht.watch", "$SRV.INFO",
+		for _, target := range []string{"dht.keys", "dht.node.linux.keys", "dht.get", "dht.info", "dht.watch", "$SRV.INFO",
 			"$SRV.PING.dht"} {
-			if err := conn.PublishRequest(asked, subject, nil); err != nil {
+			if err := conn.PublishRequest(target, subject, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -198,8 +197,8 @@ func TestServer_AnswersAreNobodysRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each subscription of the node is served in order: an answer to a later request
-	// says that the earlier ones are through.
+	// Each subscription of the node is served in order, so a reply to a later request shows that the earlier ones have
+	// been handled.
 	for _, subject := range []string{"dht.keys", "dht.node.linux.keys", "dht.get", "dht.info", "dht.watch", "dht.put",
 		"$SRV.INFO", "$SRV.PING.dht"} {
 		if err := conn.PublishRequest(subject, inbox, nil); err != nil {
@@ -219,23 +218,22 @@ func TestServer_AnswersAreNobodysRequests(t *testing.T) {
 				t.Fatal(err)
 			}
 			if bytes.Contains(m.Data, []byte(`"node":"linux"`)) && !strings.HasPrefix(m.Subject, "dht.event.") {
-				t.Errorf("on %s the node says %.100q", m.Subject, m.Data)
+				t.Errorf("the node replied on %s: %.100q", m.Subject, m.Data)
 			}
 		}
 	}
-	if a := ask(t, conn, events.OpGet, events.Request{Key: []byte("k")}); string(a[0].Value) != "precious" {
-		t.Errorf("what was asked with such a reply was done: %+v", a[0])
+	if a := request(t, conn, events.OpGet, events.Request{Key: []byte("k")}); string(a[0].Value) != "precious" {
+		t.Errorf("a put with such a reply subject was executed: %+v", a[0])
 	}
 	if n := strings.Count(logs.String(), "would be a request"); n != 1 {
-		t.Errorf("it is logged %d times, want once a minute:\n%s", n, logs.String())
+		t.Errorf("the warning is logged %d times, want once a minute:\n%s", n, logs.String())
 	}
 }
 
-// TestServer_InfoIsStrict, too: an empty message and {} ask, what is not understood
-// is refused by name.
+// Info and watch requests may be empty or {}. An unknown field is rejected with an error that names it.
 func TestServer_InfoIsStrict(t *testing.T) {
 	t.Parallel()
-	conn := small(t, 1<<20, nil)
+	conn := smallBus(t, 1<<20, nil)
 	for message, want := range map[string]string{
 		"":                          `"cluster"`,
 		"{}":                        `"cluster"`,
@@ -247,13 +245,13 @@ func TestServer_InfoIsStrict(t *testing.T) {
 		for _, op := range []string{"info", "watch"} {
 			m, err := conn.Request("dht."+op, []byte(message), 5*time.Second)
 			if err != nil || !strings.Contains(string(m.Data), want) || !json.Valid(m.Data) {
-				t.Errorf("%s %q is answered %.200s, %v", op, message, m.Data, err)
+				t.Errorf("%s %q: unexpected reply %.200s, %v", op, message, m.Data, err)
 			}
 		}
 	}
 }
 
-// Who only leaves a quiet write to its coordinator sends nothing; what it refuses it says.
+// Only the coordinator answers a quiet write. The other nodes reply only if they reject it.
 func TestServer_QuietWrites(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
@@ -264,15 +262,15 @@ func TestServer_QuietWrites(t *testing.T) {
 	if _, err := p.conn.ChanSubscribe(inbox+".*", replies); err != nil {
 		t.Fatal(err)
 	}
-	put := func(as string, r events.Request) {
+	put := func(suffix string, r events.Request) {
 		r.Key, r.To = []byte("key"), "mac"
 		message := events.AppendRequests(nil, r)
-		if err := p.conn.PublishRequest("dht.put", inbox+"."+as, message); err != nil {
+		if err := p.conn.PublishRequest("dht.put", inbox+"."+suffix, message); err != nil {
 			t.Fatal(err)
 		}
 	}
 	put("quiet", events.Request{Quiet: true})
-	put("usual", events.Request{}) // a node answers one after the other
+	put("usual", events.Request{}) // each node answers in order
 	put("stale", events.Request{Quiet: true, Map: events.MapID{Epoch: 7}})
 	count := map[string]int{}
 	for range 1 + 3 + 3 {
@@ -280,46 +278,47 @@ func TestServer_QuietWrites(t *testing.T) {
 		case m := <-replies:
 			count[strings.TrimPrefix(m.Subject, inbox+".")]++
 		case <-time.After(10 * time.Second):
-			t.Fatalf("answers: %v", count)
+			t.Fatalf("timed out with these reply counts: %v", count)
 		}
 	}
 	if count["quiet"] != 1 || count["usual"] != 3 || count["stale"] != 3 {
-		t.Errorf("answers: %v", count)
+		t.Errorf("got reply counts %v, want 1 quiet, 3 usual and 3 stale", count)
 	}
 }
 
-// TestServer_InDoubt: where another process may be the node, this one leaves requests to it, and still says how it is.
+// While another process may be running as the same node, this one ignores requests for keys, but still answers info
+// queries.
 func TestServer_InDoubt(t *testing.T) {
 	t.Parallel()
 	b := openBroker(t)
 	conn := connect(t, b)
-	var doubt atomic.Bool
-	asked := make(chan struct{}, 100)
+	var inDoubt atomic.Bool
+	checked := make(chan struct{}, 100)
 	server, node := newServer(t, connect(t, b), onlyLinux(t), "linux", func(o *bus.Options) {
-		o.InDoubt = func() bool { asked <- struct{}{}; return doubt.Load() }
+		o.InDoubt = func() bool { checked <- struct{}{}; return inDoubt.Load() }
 	})
-	begin(t, server)
+	serveAll(t, server)
 	for _, op := range []events.Op{events.OpPut, events.OpGet, events.OpDelete} {
 		replies, err := conn.SubscribeSync(events.NewInbox("") + ".*")
 		if err != nil {
 			t.Fatal(err)
 		}
 		inbox := strings.TrimSuffix(replies.Subject, "*")
-		question := events.AppendRequests(nil, events.Request{Key: []byte("k")})
-		doubt.Store(true)
-		for _, to := range []string{"first", "second"} { // they are taken in order
-			if err := conn.PublishRequest("dht."+string(op), inbox+to, question); err != nil {
+		message := events.AppendRequests(nil, events.Request{Key: []byte("k")})
+		inDoubt.Store(true)
+		for _, to := range []string{"first", "second"} { // handled in order
+			if err := conn.PublishRequest("dht."+string(op), inbox+to, message); err != nil {
 				t.Fatal(err)
 			}
-			<-asked
+			<-checked
 			m, err := conn.Request("dht.info", nil, 20*time.Second)
 			if err != nil || !bytes.Contains(m.Data, []byte(node.Name)) {
-				t.Errorf("in doubt it does not say how it is: %v", err)
+				t.Errorf("no info reply while in doubt: %v", err)
 			}
-			doubt.Store(false)
+			inDoubt.Store(false)
 		}
 		if m, err := replies.NextMsg(20 * time.Second); err != nil || m.Subject != inbox+"second" {
-			t.Errorf("%s: what came in doubt is answered %s, %v", op, m.Data, err)
+			t.Errorf("%s: got reply %s, %v; want one to the second request only", op, m.Data, err)
 		}
 	}
 }

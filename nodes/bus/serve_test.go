@@ -23,21 +23,22 @@ import (
 func serverOf(log *slog.Logger, conn *nats.Conn, node *nodes.Node, p *bus.Publisher,
 	change ...func(*bus.Options)) *bus.Server {
 	o := bus.Options{Subjects: events.NewSubjects(""), Logger: log,
-		Proposer: coordinator.NewProposer(coordinator.ProposerOptions{Node: node})} // at one copy they ask nobody
+		// With one copy, it contacts no peers.
+		Proposer: coordinator.NewProposer(coordinator.ProposerOptions{Node: node})}
 	for _, f := range change {
 		f(&o)
 	}
 	return bus.New(conn, node, p, o)
 }
 
-// newServer makes a node in memory, and its server on conn, which does not serve yet.
-// They end with the test.
+// newServer returns an in-memory node and its server on conn, which does not serve yet. Both are closed when the test
+// ends.
 func newServer(t testing.TB, conn *nats.Conn, m *placement.Map, name string, change ...func(*bus.Options)) (*bus.Server, *nodes.Node) {
 	t.Helper()
 	return newServerAt(t, time.Now, conn, m, name, change...)
 }
 
-// newServerAt is the same by another clock.
+// newServerAt is like newServer, with the given clock.
 func newServerAt(t testing.TB, now func() time.Time, conn *nats.Conn, m *placement.Map, name string,
 	change ...func(*bus.Options)) (*bus.Server, *nodes.Node) {
 	t.Helper()
@@ -54,8 +55,8 @@ func newServerAt(t testing.TB, now func() time.Time, conn *nats.Conn, m *placeme
 	return server, node
 }
 
-// begin lets servers serve together: each looks for the others first.
-func begin(t testing.TB, servers ...*bus.Server) {
+// serveAll starts the servers concurrently, because each one first probes for the others.
+func serveAll(t testing.TB, servers ...*bus.Server) {
 	t.Helper()
 	var wait sync.WaitGroup
 	for _, server := range servers {
@@ -74,7 +75,7 @@ func begin(t testing.TB, servers ...*bus.Server) {
 func serveOn(t testing.TB, conn *nats.Conn, m *placement.Map, name string) *bus.Server {
 	t.Helper()
 	server, _ := newServer(t, conn, m, name)
-	begin(t, server)
+	serveAll(t, server)
 	return server
 }
 
@@ -113,27 +114,26 @@ func mapOf(t testing.TB, c events.Cluster) *placement.Map {
 	return m
 }
 
-// onlyLinux is the map of a cluster of one node.
+// onlyLinux returns the map of a cluster of one node.
 func onlyLinux(t testing.TB) *placement.Map {
 	t.Helper()
 	return mapOf(t, events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "linux", Rule: "otherwise"}}})
 }
 
-// one is a bus, and the map of the only node that is to come there.
-func one(t testing.TB) (*broker.Broker, *placement.Map) {
+// brokerAndMap returns a new broker and the map of a cluster of one node.
+func brokerAndMap(t testing.TB) (*broker.Broker, *placement.Map) {
 	t.Helper()
 	return openBroker(t), onlyLinux(t)
 }
 
-// three serves linux, mac and android on one bus, and returns a connection of
-// somebody who knows nothing but NATS.
-func three(t testing.TB) (other *nats.Conn, servers []*bus.Server) {
+// serveThree serves linux, mac and android on one bus, and returns a plain NATS client connection.
+func serveThree(t testing.TB) (other *nats.Conn, servers []*bus.Server) {
 	t.Helper()
 	b, m := openBroker(t), mapOf(t, nodetest.Three(1, 1))
 	for _, name := range m.Names(nil) {
 		server, _ := newServer(t, connect(t, b), m, name)
 		servers = append(servers, server)
 	}
-	begin(t, servers...)
+	serveAll(t, servers...)
 	return connect(t, b), servers
 }

@@ -13,7 +13,7 @@ func TestServiceVersion(t *testing.T) {
 		"":                                                                "0.0.0-unreleased",
 	} {
 		if got := serviceVersion(build); got != want {
-			t.Errorf("%q is version %s, want %s", build, got, want)
+			t.Errorf("serviceVersion(%q) = %s, want %s", build, got, want)
 		}
 	}
 }

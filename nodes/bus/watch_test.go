@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A watch ends by itself, and lasts as long as somebody asks again in time.
-func TestWatch_EndsByItself(t *testing.T) {
+// A watch expires unless it is renewed in time.
+func TestWatch_ExpiresUnlessRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w watch
 		for _, step := range []struct {
@@ -22,23 +22,23 @@ func TestWatch_EndsByItself(t *testing.T) {
 			if step.begin {
 				w.enable(10, 5*time.Second, time.Now())
 			}
-			time.Sleep(step.after) // of the bubble's clock
+			time.Sleep(step.after) // virtual time
 			synctest.Wait()
 			if w.on.Load() != step.on {
-				t.Fatalf("after %+v it is %v", step, w.on.Load())
+				t.Fatalf("after step %+v: on = %v", step, w.on.Load())
 			}
 		}
 		w.enable(10, time.Second, time.Now())
 		w.stop()
 		if w.on.Load() {
-			t.Error("it is on after its end")
+			t.Error("the watch is on after stop")
 		}
 	})
 }
 
-// Of several who watch the one who wants most counts, as long as he goes on; and
-// what is not published is said to be lost. A second's worth was saved up for a burst.
-func TestWatch_AdmitsSoManyASecond(t *testing.T) {
+// The highest rate that any watcher requests applies for as long as that watcher renews it. Events beyond the rate are
+// reported as lost. The first burst may be one second's worth.
+func TestWatch_LimitsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var losses atomic.Int64
 		w := watch{lost: func(n int64) { losses.Add(n) }}
@@ -54,30 +54,31 @@ func TestWatch_AdmitsSoManyASecond(t *testing.T) {
 			losses.Store(0)
 			w.enable(step.rate, 5*time.Second, time.Now())
 			if admitted := second(1000); admitted != step.admitted {
-				t.Errorf("after %d a second were asked for, %d of 10000 are admitted", step.rate, admitted)
+				t.Errorf("rate %d: %d of 10000 events were admitted", step.rate, admitted)
 			}
-			time.Sleep(time.Second) // of the bubble's clock, as all of them here
+			time.Sleep(time.Second) // virtual time
 			synctest.Wait()
 			if n := int(losses.Load()); n != 10_000-step.admitted {
-				t.Errorf("%d answers are said to be lost, want %d", n, 10_000-step.admitted)
+				t.Errorf("%d events were reported lost, want %d", n, 10_000-step.admitted)
 			}
 		}
 		time.Sleep(5 * time.Second)
 		w.enable(20, 5*time.Second, time.Now())
 		if admitted := second(1000); admitted != 20+18 {
-			t.Errorf("after he who wanted more has gone, %d are admitted", admitted)
+			t.Errorf("after the faster watch expired, %d events were admitted, want 38", admitted)
 		}
 		time.Sleep(time.Second)
 		losses.Store(0)
 		if admitted := second(1); admitted != 10 || losses.Load() != 0 {
-			t.Errorf("of ten answers in a second %d are admitted, and %d are said to be lost", admitted, losses.Load())
+			t.Errorf("of ten events in a second, %d were admitted and %d reported lost; want 10 and 0",
+				admitted, losses.Load())
 		}
 	})
 }
 
-// What is asked for a second is given in tenths, without loss where a tenth's share
-// cannot be written exactly as a binary fraction.
-func TestWatch_GivesWholeShares(t *testing.T) {
+// The rate is granted in tenths of a second. No event is lost to rounding, even if a tenth of the rate has no exact
+// binary representation.
+func TestWatch_RateHasNoRoundingError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, perSecond := range []int{10, 90, 170, 350, 670, 1900, 99_990, 100_000} {
 			w := watch{lost: func(int64) {}}
@@ -85,9 +86,9 @@ func TestWatch_GivesWholeShares(t *testing.T) {
 			w.admit(perSecond, time.Now())
 			for i := range 1000 {
 				tenths := i%10 + 1
-				time.Sleep(time.Duration(tenths) * 100 * time.Millisecond) // of the bubble's clock
+				time.Sleep(time.Duration(tenths) * 100 * time.Millisecond) // virtual time
 				if got := w.admit(1_000_000, time.Now()); got != tenths*perSecond/10 {
-					t.Fatalf("of %d a second %d tenths give %d", perSecond, tenths, got)
+					t.Fatalf("rate %d: after %d tenths of a second, %d events were admitted", perSecond, tenths, got)
 				}
 			}
 			w.stop()

@@ -7,11 +7,11 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// BenchmarkBatch is what a pipeline of 16 costs that is for two nodes.
+// BenchmarkBatch measures a pipeline of 16 requests for two nodes.
 //
 //	go test ./nodes/coordinator -run '^$' -bench Batch -benchmem
 func BenchmarkBatch(b *testing.B) {
-	batch := newBench(b, nodetest.NewCluster(b, nodetest.Three(1, 1))).batch()
+	batch := newFixture(b, nodetest.NewCluster(b, nodetest.Three(1, 1))).batch()
 	for _, op := range []events.Op{events.OpPut, events.OpGet} {
 		b.Run(string(op), func(b *testing.B) {
 			b.ReportAllocs()

@@ -11,8 +11,9 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// One entry of a message cannot be done, as mac is cut off: the other's answer does not wait for it.
-func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
+// One entry of a message cannot complete because mac is unreachable. The answer to the other entry does not wait for
+// it.
+func TestRounds_SlowEntryDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
 		cut := map[string]*atomic.Bool{"linux": {}, "mac": {}, "android": {}}
@@ -20,26 +21,26 @@ func TestRounds_OneSlowEntryHoldsUpNoOther(t *testing.T) {
 		rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: c.Nodes["android"], Timeout: 500 * time.Millisecond,
 			Peer: func(name string) coordinator.Peer { return direct{c.Nodes[name], cut[name]} }})
 		reqs := []events.Request{
-			{Key: []byte("m"), To: "android"}, // mac's, too
-			{Key: []byte("l"), To: "android"}, // linux's, too
+			{Key: []byte("m"), To: "android"}, // also owned by mac
+			{Key: []byte("l"), To: "android"}, // also owned by linux
 		}
 		parts, whole := make(chan []events.Answer, 100), make(chan []events.Answer, 1)
 		rounds.DoInParts(events.OpPut, reqs, "", func(a []events.Answer) { parts <- a }, func(a []events.Answer) { whole <- a })
 		select {
 		case a := <-parts:
 			if a[0].Status != events.StatusLeft || a[0].To != "android" || a[1].Status != events.StatusStored {
-				t.Errorf("after a while: %+v", a)
+				t.Errorf("partial answers = %+v, want the first pending and the second stored", a)
 			}
 		case a := <-whole:
-			t.Errorf("all at once: %+v", a)
+			t.Errorf("got final answers %+v without partial ones", a)
 		}
 		if a := <-whole; a[0].Code != events.ErrOwnerOffline || a[1].Status != events.StatusStored {
-			t.Errorf("in the end: %+v", a)
+			t.Errorf("final answers = %+v, want owner-offline and stored", a)
 		}
 	})
 }
 
-// An owner without which there are too few is known to be down: nobody waits for it as long as for others.
+// A write that needs an owner known to be down fails without waiting for the full timeout.
 func TestRounds_KnownToBeDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
@@ -53,14 +54,14 @@ func TestRounds_KnownToBeDown(t *testing.T) {
 			return (<-answers)[0]
 		}
 		if a := put(); a.Status != events.StatusStored {
-			t.Fatalf("with all up: %+v", a)
+			t.Fatalf("with all nodes up: got %+v, want stored", a)
 		}
 		cut.Store(true)
 		now := c.Nodes["android"].Clock.Now()
 		c.Nodes["android"].Members().Gone("mac", now, now)
 		begun := time.Now()
 		if a := put(); a.Code != events.ErrOwnerOffline || time.Since(begun) > 5*time.Second {
-			t.Errorf("with mac down, after %v: %+v", time.Since(begun), a)
+			t.Errorf("with mac down: after %v got %+v, want owner-offline within 5s", time.Since(begun), a)
 		}
 	})
 }

@@ -20,11 +20,11 @@ type ledger struct {
 	*nodetest.Cluster
 	t       *testing.T
 	engines map[string]*coordinator.Coordinator
-	writes  atomic.Int64 // that android can still send
+	writes  atomic.Int64 // how many more writes android can send
 }
 
 const (
-	commitWrites = 5 // of two keys: two locks, the commit, two releases
+	commitWrites = 5 // for two keys: two locks, the commit and two releases
 	decidedAfter = 3
 )
 
@@ -57,7 +57,7 @@ func (l ledgerLink) Send(op events.Op, reqs []events.Request, done func([]events
 	l.engines[l.to].Proposer.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
 }
 
-// send asks linux, and returns what waits for the answer.
+// send starts a request at linux, and returns a function that waits for the answer.
 func (l *ledger) send(op events.Op, r events.Request) (await func() events.Answer) {
 	done := make(chan events.Answer, 1)
 	l.engines["linux"].Do(op, r, 0, func(a events.Answer, err error) {
@@ -80,7 +80,7 @@ func (l *ledger) want(values string) {
 	}
 }
 
-// changes set both keys to "new".
+// changes returns changes that set both keys to "new".
 func (l *ledger) changes() (all []coordinator.Change) {
 	for _, key := range []string{"m1", "l1"} {
 		c := coordinator.Change{Read: l.get(key), Write: put(key, "new")}
@@ -90,7 +90,7 @@ func (l *ledger) changes() (all []coordinator.Change) {
 	return all
 }
 
-// commit has android stop after so many writes.
+// commit commits the changes at android, which stops after the given number of writes.
 func (l *ledger) commit(changes []coordinator.Change, writes int) error {
 	l.writes.Store(int64(writes))
 	done := make(chan error, 1)
@@ -120,19 +120,19 @@ func TestCommit_NodeStops(t *testing.T) {
 	}
 }
 
-// A conflict leaves no trace: versions are as before, and watchers hear nothing.
+// A conflict leaves no trace: versions are unchanged, and watchers get no events.
 func TestCommit_Conflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t)
 		changes, before := l.changes(), l.get("l1").Version
 		l.do(events.OpPut, put("m1", "other"))
 		synctest.Wait()
-		l.Notify = func(e events.Event) { t.Errorf("watchers hear %s of %s", e.Type, e.Key) }
+		l.Notify = func(e events.Event) { t.Errorf("watchers got a %s event for %s", e.Type, e.Key) }
 		if err := l.commit(changes, commitWrites); !errors.Is(err, coordinator.ErrConflict) {
-			t.Errorf("the commit ends with %v", err)
+			t.Errorf("commit returned %v, want ErrConflict", err)
 		}
 		if l.want("old other"); l.get("l1").Version != before {
-			t.Error("the key that was locked in vain has another version")
+			t.Error("the aborted commit changed the version of l1")
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestCommit_BlockedWritesKeepTheirOrder(t *testing.T) {
 	})
 }
 
-// Intents are found after a restart, and resolved also if the keys have no coordinator any more.
+// Intents are found after a restart, and resolved even if their keys no longer have a coordinator.
 func TestCommit_LeftToOneCopy(t *testing.T) {
 	for _, copies := range []events.Copies{1, events.EveryMatch} {
 		for _, writes := range []int{decidedAfter - 1, decidedAfter} {
@@ -165,7 +165,7 @@ func TestCommit_LeftToOneCopy(t *testing.T) {
 				for _, op := range []events.Op{events.OpPut, events.OpGet} {
 					l.Nodes["linux"].Do(op, []events.Request{put("l1", "")}, func(a []events.Answer) {
 						if !a[0].HasLeftoverIntent() {
-							t.Errorf("%s of a locked key: %+v", op, a[0])
+							t.Errorf("%s of a locked key: got %+v, want a leftover intent", op, a[0])
 						}
 					})
 				}
@@ -177,7 +177,7 @@ func TestCommit_LeftToOneCopy(t *testing.T) {
 				l.engines["linux"].Proposer.Resolve(l.Nodes["linux"].StaleIntents()...)
 				synctest.Wait()
 				if r, err := l.Nodes["mac"].Store.Get([]byte("m1")); err != nil || r.IsIntent() {
-					t.Errorf("the owner of m1 holds %+v, %v", r, err)
+					t.Errorf("the owner of m1 holds %+v, %v; want the intent resolved", r, err)
 				}
 				l.want(valuesAfter(writes)) // the earlier owners still hold their intents
 				l.dropMisplaced()
@@ -187,7 +187,7 @@ func TestCommit_LeftToOneCopy(t *testing.T) {
 	}
 }
 
-// dropMisplaced does what repair does at the end of a change.
+// dropMisplaced drops the records that nodes no longer own, as repair does at the end of a map change.
 func (l *ledger) dropMisplaced() {
 	for name, n := range l.Nodes {
 		records, _, _ := n.Store.Scan(nil, 2)
@@ -198,14 +198,14 @@ func (l *ledger) dropMisplaced() {
 	}
 }
 
-// No value of a user is taken for an intent, and a malformed intent blocks its key for a moment only.
+// A user's value is never mistaken for an intent, and a malformed intent blocks its key only briefly.
 func TestCommit_FalseIntents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t)
 		r := put("l1", "value")
 		r.Update, r.Expires = events.UpdateSet, events.IntentExpires
 		if l.do(events.OpUpdate, r); l.get("l1").Expires != events.IntentExpires+1 {
-			t.Errorf("it ends at %d", l.get("l1").Expires)
+			t.Errorf("Expires = %d, want IntentExpires+1", l.get("l1").Expires)
 		}
 		r.Key, r.Raw = []byte("m1"), true
 		l.do(events.OpUpdate, r)

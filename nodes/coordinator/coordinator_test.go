@@ -17,14 +17,13 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// peer is another node in the same process. It notes what it is asked, and can be
-// made silent.
+// peer is another node in the same process. It records the messages that it receives, and can be made to fail.
 type peer struct {
 	node *nodes.Node
 
-	mu    sync.Mutex // guards what follows
-	asked []string   // the operation and the keys of each message
-	fails error
+	mu       sync.Mutex // guards what follows
+	received []string   // the operation and the keys of each message
+	fails    error
 }
 
 func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
@@ -33,7 +32,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	for i := range reqs {
 		text += " " + string(reqs[i].Key)
 	}
-	p.asked = append(p.asked, text)
+	p.received = append(p.received, text)
 	err := p.fails
 	p.mu.Unlock()
 	if err != nil {
@@ -43,12 +42,12 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	p.node.Do(op, slices.Clone(reqs), func(answers []events.Answer) { done(answers, nil) })
 }
 
-// seen is what was asked since the last time.
+// seen returns the messages received since the last call.
 func (p *peer) seen() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	defer func() { p.asked = nil }()
-	return strings.Join(p.asked, ", ")
+	defer func() { p.received = nil }()
+	return strings.Join(p.received, ", ")
 }
 
 func (p *peer) fail(err error) {
@@ -57,16 +56,16 @@ func (p *peer) fail(err error) {
 	p.fails = err
 }
 
-// bench is the node linux, which coordinates, and the peers mac and android.
-type bench struct {
+// fixture is the coordinating node linux and its peers mac and android.
+type fixture struct {
 	t            testing.TB
 	cluster      *nodetest.Cluster
 	mac, android *peer
 	coordinator  *coordinator.Coordinator
 }
 
-func newBench(t testing.TB, c *nodetest.Cluster) *bench {
-	b := &bench{t: t, cluster: c, mac: &peer{node: c.Nodes["mac"]}, android: &peer{node: c.Nodes["android"]}}
+func newFixture(t testing.TB, c *nodetest.Cluster) *fixture {
+	b := &fixture{t: t, cluster: c, mac: &peer{node: c.Nodes["mac"]}, android: &peer{node: c.Nodes["android"]}}
 	b.coordinator = coordinator.New(coordinator.Options{Context: t.Context(), Node: c.Nodes["linux"],
 		Peer: func(name string) coordinator.Peer {
 			return map[string]*peer{"mac": b.mac, "android": b.android}[name]
@@ -74,10 +73,10 @@ func newBench(t testing.TB, c *nodetest.Cluster) *bench {
 	return b
 }
 
-func (b *bench) batch() *coordinator.Batch { return b.coordinator.NewBatch(func() {}, func() {}) }
+func (b *fixture) batch() *coordinator.Batch { return b.coordinator.NewBatch(func() {}, func() {}) }
 
-// dedupCache waits, and gives each outcome as "stored mac" or as the code of its error.
-func dedupCache(batch *coordinator.Batch) string {
+// outcomes waits for the batch, and formats each outcome as "stored mac", "mac=value" or an error code.
+func outcomes(batch *coordinator.Batch) string {
 	batch.Wait()
 	var list []string
 	for i := range batch.Len() {
@@ -100,32 +99,32 @@ func put(key, value string) events.Request {
 	return events.Request{Key: []byte(key), Value: []byte(value)}
 }
 
-func (b *bench) want(what, got, want string) {
+func (b *fixture) want(what, got, want string) {
 	b.t.Helper()
 	if got != want {
-		b.t.Errorf("%s: %s, want %s", what, got, want)
+		b.t.Errorf("%s: got %s, want %s", what, got, want)
 	}
 }
 
-// What arrived together makes one message for each node, and is answered in order.
+// A batch sends one message to each node, and returns the outcomes in order.
 func TestBatch_OneMessageForEachNode(t *testing.T) {
-	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+	b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	batch := b.batch()
 	for _, key := range []string{"l1", "m1", "a1", "m2", "l2", "a2"} {
 		batch.Submit(events.OpPut, put(key, "v"+key))
 	}
-	b.want("puts", dedupCache(batch), "stored linux, stored mac, stored android, stored mac, stored linux, stored android")
-	b.want("mac was asked", b.mac.seen(), "put m1 m2")
-	b.want("android was asked", b.android.seen(), "put a1 a2")
+	b.want("puts", outcomes(batch), "stored linux, stored mac, stored android, stored mac, stored linux, stored android")
+	b.want("messages to mac", b.mac.seen(), "put m1 m2")
+	b.want("messages to android", b.android.seen(), "put a1 a2")
 	for _, key := range []string{"m2", "l1", "a3"} {
 		batch.Submit(events.OpGet, put(key, ""))
 	}
-	b.want("gets", dedupCache(batch), "mac=vm2, linux=vl1, absent android")
+	b.want("gets", outcomes(batch), "mac=vm2, linux=vl1, absent android")
 }
 
-// A get behind a put of the same key goes the way of the writes: one message.
+// A get that follows a write of the same key travels in the same message as that write.
 func TestBatch_SeesWhatItWrote(t *testing.T) {
-	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+	b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	for key, node := range map[string]string{"l1": "linux", "m1": "mac"} {
 		batch := b.batch()
 		for _, value := range []string{"one", "two"} {
@@ -134,93 +133,92 @@ func TestBatch_SeesWhatItWrote(t *testing.T) {
 		}
 		batch.Submit(events.OpDelete, put(key, ""))
 		batch.Submit(events.OpGet, put(key, ""))
-		got := dedupCache(batch)
+		got := outcomes(batch)
 		b.want(key, got, strings.ReplaceAll("stored NODE, NODE=one, stored NODE, NODE=two, deleted NODE, deleted NODE", "NODE", node))
 	}
-	b.want("mac was asked", b.mac.seen(), "put m1 m1 m1 m1, delete m1 m1")
+	b.want("messages to mac", b.mac.seen(), "put m1 m1 m1 m1, delete m1 m1")
 }
 
-// What a silent peer means depends on what it was asked, and on whether it may have
-// received that. One that had its time is not waited for again by the same batch.
-func TestBatch_SilentPeer(t *testing.T) {
+// The error for an unresponsive peer depends on the operation, and on whether the request was sent. After a peer has
+// timed out, the same batch does not wait for it again.
+func TestBatch_UnresponsivePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		for _, tt := range []struct {
-			why      coordinator.NoAnswer
+			noAnswer coordinator.NoAnswer
 			get, put events.Code
 		}{
 			{coordinator.NoAnswer{Cause: errors.New("refused")}, events.ErrOwnerOffline, events.ErrOwnerOffline},
 			{coordinator.NoAnswer{Sent: true, Overdue: true, Cause: errors.New("late")}, events.ErrOwnerOffline, events.ErrUnknown},
 			{coordinator.NoAnswer{Cause: events.ErrStaleMap}, events.ErrStaleMap, events.ErrStaleMap},
 		} {
-			b.mac.fail(&tt.why)
+			b.mac.fail(&tt.noAnswer)
 			batch := b.batch()
 			batch.Submit(events.OpGet, put("m1", ""))
 			batch.Submit(events.OpPut, put("l1", "v"))
-			b.want("get", dedupCache(batch), string(tt.get)+", stored linux")
+			b.want("get", outcomes(batch), string(tt.get)+", stored linux")
 			batch.Submit(events.OpPut, put("m1", "v"))
-			b.want("put", dedupCache(batch), string(tt.put))
+			b.want("put", outcomes(batch), string(tt.put))
 			b.mac.seen()
 			batch.Submit(events.OpPut, put("m1", "v"))
-			dedupCache(batch)
-			again := map[bool]string{false: "put m1", true: ""}[tt.why.Overdue]
-			b.want("asked again", b.mac.seen(), again)
+			outcomes(batch)
+			again := map[bool]string{false: "put m1", true: ""}[tt.noAnswer.Overdue]
+			b.want("messages of an immediate retry", b.mac.seen(), again)
 			batch.RetryUnresponsive()
 			batch.Submit(events.OpPut, put("m1", "v"))
-			dedupCache(batch)
-			b.want("asked later", b.mac.seen(), "put m1")
+			outcomes(batch)
+			b.want("messages after RetryUnresponsive", b.mac.seen(), "put m1")
 		}
 		b.mac.fail(errors.New("nonsense"))
 		batch := b.batch()
 		batch.Submit(events.OpGet, put("m1", ""))
-		b.want("a peer that says something else", dedupCache(batch), string(events.ErrInternal))
+		b.want("an unexpected error from the peer", outcomes(batch), string(events.ErrInternal))
 	})
 }
 
-// After a change of rules the owner is brought what another node still holds before
-// an update is done; a get asks that node, too.
-func TestBatch_BringsHome(t *testing.T) {
+// After a change of rules, a value that is still on the previous owner is moved to the new one before an update. A get
+// queries the previous owner too.
+func TestBatch_FetchesFromPreviousOwner(t *testing.T) {
 	cluster := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	b := newBench(t, cluster)
+	b := newFixture(t, cluster)
 	batch := b.batch()
 	batch.Submit(events.OpPut, put("l1", "41"))
 	batch.Submit(events.OpPut, put("l2", "old"))
-	b.want("before", dedupCache(batch), "stored linux, stored linux")
+	b.want("before", outcomes(batch), "stored linux, stored linux")
 	cluster.Change(nodetest.Swapped(2))
-	b = newBench(t, cluster)
+	b = newFixture(t, cluster)
 	batch = b.batch()
 	batch.Submit(events.OpGet, put("l1", ""))
 	batch.Submit(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("1"), Update: events.UpdateAdd})
 	batch.Submit(events.OpDelete, put("l2", ""))
-	b.want("after", dedupCache(batch), "linux=41, stored mac, deleted mac")
+	b.want("after", outcomes(batch), "linux=41, stored mac, deleted mac")
 	batch.Submit(events.OpGet, put("l1", ""))
 	batch.Submit(events.OpGet, put("l2", ""))
-	b.want("then", dedupCache(batch), "mac=42, deleted mac")
+	b.want("then", outcomes(batch), "mac=42, deleted mac")
 }
 
-// What awaits a way of the caller's own counts like any message; a closing
-// coordinator sends no writes that would wait.
+// A request that the caller sends by itself, with Await, is waited for and fails like any other message.
 func TestBatch_Await(t *testing.T) {
-	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+	b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	batch := b.batch()
 	batch.Await("mac", events.OpPut, 1, func(done func(error)) { done(nil) })
 	batch.Await("mac", events.OpGet, 0, func(done func(error)) { done(&coordinator.NoAnswer{Cause: context.Canceled}) })
 	batch.Wait()
 	if err := batch.Failure(0); err != nil {
-		t.Errorf("what was answered has failed: %v", err)
+		t.Errorf("answered request: got %v, want nil", err)
 	}
 	if err := batch.Failure(1); !errors.Is(err, events.ErrOwnerOffline) || !errors.Is(err, context.Canceled) {
-		t.Errorf("what was not answered: %v", err)
+		t.Errorf("unanswered request: got %v, want ErrOwnerOffline that wraps the cause", err)
 	}
 	batch.Reset()
 }
 
-// Nodes refuse what they would refuse anyway without being asked.
-func TestBatch_Refuses(t *testing.T) {
-	b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+// Invalid requests are rejected locally, without a message to their owner.
+func TestBatch_RejectsInvalidRequestsLocally(t *testing.T) {
+	b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 	batch := b.batch()
 	batch.Submit(events.OpPut, put("", "v"))
 	batch.Submit(events.OpPut, events.Request{Key: []byte("m"), Value: make([]byte, events.MaxValue+1)})
-	b.want("refused", dedupCache(batch), "bad-request, too-large")
-	b.want("mac was asked", b.mac.seen(), "")
+	b.want("refused", outcomes(batch), "bad-request, too-large")
+	b.want("messages to mac", b.mac.seen(), "")
 }

@@ -66,10 +66,10 @@ func TestSlowDisks_DeadlineStaysAndErrorNamesTheDisk(t *testing.T) {
 		begun := time.Now()
 		err := w.putWithin("linux", "l", time.Second)
 		if !errors.Is(err, events.ErrUnknown) || !strings.Contains(err.Error(), "is slow: a sync takes 3s") {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrUnknown that names the slow disk", err)
 		}
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("the put took %v, want at most 1s", took)
 		}
 	})
 }

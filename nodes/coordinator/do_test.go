@@ -14,16 +14,16 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// engines are the nodes of a cluster, each with the coordinator that finishes what it is asked.
+// engines is a cluster in which every node has a coordinator.
 type engines struct {
 	*nodetest.Cluster
-	byName map[string]*coordinator.Coordinator
-	silent atomic.Pointer[string] // the node that hears everything and answers nothing
-	delay  atomic.Int64           // nanoseconds that every answer takes
+	byName       map[string]*coordinator.Coordinator
+	unresponsive atomic.Pointer[string] // the name of the node that never answers
+	delay        atomic.Int64           // the delay of every answer, in nanoseconds
 }
 
-func newEngines(tb testing.TB, of events.Cluster) *engines {
-	e := &engines{Cluster: nodetest.NewCluster(tb, of), byName: map[string]*coordinator.Coordinator{}}
+func newEngines(tb testing.TB, layout events.Cluster) *engines {
+	e := &engines{Cluster: nodetest.NewCluster(tb, layout), byName: map[string]*coordinator.Coordinator{}}
 	e.stop("")
 	for name, node := range e.Nodes {
 		peer := func(name string) coordinator.Peer { return engine{e, name} }
@@ -33,16 +33,16 @@ func newEngines(tb testing.TB, of events.Cluster) *engines {
 	return e
 }
 
-func (e *engines) stop(name string) { e.silent.Store(&name) }
+func (e *engines) stop(name string) { e.unresponsive.Store(&name) }
 
-// engine is one of them, as the others ask it.
+// engine is one node of engines, as a peer of the others.
 type engine struct {
 	all  *engines
 	name string
 }
 
 func (p engine) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	if *p.all.silent.Load() == p.name {
+	if *p.all.unresponsive.Load() == p.name {
 		return
 	}
 	reply := func(a []events.Answer) { done(a, nil) }
@@ -52,7 +52,7 @@ func (p engine) Send(op events.Op, reqs []events.Request, done func([]events.Ans
 	p.all.byName[p.name].Proposer.Do(op, append([]events.Request(nil), reqs...), reply)
 }
 
-// do asks a node for one request, and gives its outcome in words.
+// do executes one request at a node, and formats its outcome.
 func (e *engines) do(tb testing.TB, at string, op events.Op, r events.Request) string {
 	tb.Helper()
 	outcome := make(chan string, 1)
@@ -78,11 +78,11 @@ func (e *engines) do(tb testing.TB, at string, op events.Op, r events.Request) s
 func (e *engines) want(t *testing.T, at string, op events.Op, r events.Request, want string) {
 	t.Helper()
 	if got := e.do(t, at, op, r); got != want {
-		t.Errorf("%s %q at %s: %s, want %s", op, r.Key, at, got, want)
+		t.Errorf("%s %q at %s: got %s, want %s", op, r.Key, at, got, want)
 	}
 }
 
-// Whichever node is asked, the outcome is the same, at every number of copies.
+// The outcome does not depend on which node receives the request, for any number of copies.
 func TestDo(t *testing.T) {
 	for _, copies := range []events.Copies{1, 2, 3, events.EveryMatch} {
 		e := newEngines(t, nodetest.Three(1, copies))
@@ -93,8 +93,8 @@ func TestDo(t *testing.T) {
 				e.want(t, at, events.OpGet, put(key, ""), "absent")
 				e.want(t, at, events.OpPut, put(key, value), "stored")
 				e.want(t, "linux", events.OpGet, put(key, ""), "found "+value)
-				taken := events.Request{Key: []byte(key), Value: []byte("x"), Update: events.UpdateSet, If: events.IfAbsent}
-				e.want(t, at, events.OpUpdate, taken, "unchanged")
+				setIfAbsent := events.Request{Key: []byte(key), Value: []byte("x"), Update: events.UpdateSet, If: events.IfAbsent}
+				e.want(t, at, events.OpUpdate, setIfAbsent, "unchanged")
 				e.want(t, at, events.OpDelete, put(key, ""), "deleted")
 				e.want(t, "mac", events.OpGet, put(key, ""), "deleted")
 				e.want(t, at, events.OpDelete, put(key, ""), "absent")
@@ -104,17 +104,16 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// A node that hears everything and answers nothing is nobody's trouble but that of who needs
-// it: where others have the key they are asked, and one of them coordinates.
-func TestDo_SilentNode(t *testing.T) {
+// An unresponsive node does not affect keys that have other owners. One of those coordinates instead.
+func TestDo_UnresponsiveNode(t *testing.T) {
 	t.Parallel()
 	e := newEngines(t, nodetest.Three(1, 3))
 	for _, key := range []string{"l", "m", "a"} {
 		e.want(t, "linux", events.OpPut, put(key, "old"), "stored")
 	}
-	for _, silent := range []string{"mac", "android"} {
-		e.stop(silent)
-		e.Advance(time.Minute) // since it was heard
+	for _, unresponsive := range []string{"mac", "android"} {
+		e.stop(unresponsive)
+		e.Advance(time.Minute) // since its last heartbeat
 		for _, key := range []string{"l", "m", "a"} {
 			e.want(t, "linux", events.OpGet, put(key, ""), "found old")
 			e.want(t, "linux", events.OpPut, put(key, "new"), "stored")
@@ -128,40 +127,40 @@ func TestDo_SilentNode(t *testing.T) {
 	}
 }
 
-// A coordinator asks the third owner for its promise as soon as the second one counts as silent.
-func TestDo_SilentOwnerOfAWrite(t *testing.T) {
-	for _, silent := range []string{"mac", "android"} {
+// A coordinator sends its prepare to the third owner as soon as the second one counts as unresponsive.
+func TestDo_UnresponsiveOwnerOfAWrite(t *testing.T) {
+	for _, unresponsive := range []string{"mac", "android"} {
 		synctest.Test(t, func(t *testing.T) {
 			e := newEngines(t, nodetest.Three(1, 3))
-			e.stop(silent)
+			e.stop(unresponsive)
 			begun := time.Now()
 			e.want(t, "linux", events.OpPut, put("l", "v"), "stored")
 			if took := time.Since(begun); took > 60*time.Millisecond {
-				t.Errorf("while %s is silent it takes %v", silent, took)
+				t.Errorf("with %s unresponsive, the put took %v, want at most 60ms", unresponsive, took)
 			}
 		})
 	}
 }
 
-// A node that has paused before is not waited for any longer when it pauses again.
+// An earlier pause of a node does not lengthen the wait for it when it pauses again.
 func TestDo_PausesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEngines(t, nodetest.Three(1, 3))
 		e.want(t, "linux", events.OpPut, put("m", "v"), "stored")
 		e.delay.Store(int64(1500 * time.Millisecond))
 		e.want(t, "linux", events.OpGet, put("m", ""), "found v")
-		time.Sleep(2 * time.Second) // of virtual time, until all have answered
+		time.Sleep(2 * time.Second) // virtual time, until all nodes have answered
 		e.delay.Store(0)
 		e.stop("mac")
 		begun := time.Now()
 		e.want(t, "linux", events.OpGet, put("m", ""), "found v")
 		if took := time.Since(begun); took > 200*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("the get took %v, want at most 200ms", took)
 		}
 	})
 }
 
-// A node that takes long is waited for where nobody can take its place, for as long as the request has time.
+// If no other owner can replace a slow node, a request waits for it until its deadline.
 func TestDo_SlowNodes(t *testing.T) {
 	for _, copies := range []events.Copies{2, 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -179,14 +178,14 @@ func TestDo_SlowNodes(t *testing.T) {
 	}
 }
 
-// No request waits for the owner of another one.
-func TestDo_NeighboursOfTheSilent(t *testing.T) {
+// An unresponsive owner does not delay requests for other owners.
+func TestDo_UnresponsiveOwnerDoesNotDelayOthers(t *testing.T) {
 	e := newEngines(t, nodetest.Three(1, 1))
 	e.stop("mac")
 	var others sync.WaitGroup
 	for i := range 64 {
 		e.byName["linux"].Do(events.OpPut, put(fmt.Sprint("m", i), "v"), 0, func(events.Answer, error) {
-			t.Error("who is silent has answered")
+			t.Error("a put to the unresponsive node completed")
 		})
 		others.Add(1)
 		e.byName["linux"].Do(events.OpPut, put(fmt.Sprint("a", i), "v"), 0, func(a events.Answer, err error) {
@@ -199,12 +198,12 @@ func TestDo_NeighboursOfTheSilent(t *testing.T) {
 	others.Wait()
 }
 
-// All who claim a key have a write at every-match, and are named.
+// With every-match, a write goes to all nodes whose rule matches, and the answer names them.
 func TestDo_EveryMatch(t *testing.T) {
 	t.Parallel()
-	of := nodetest.Three(1, events.EveryMatch)
-	of.Nodes[1].Rule = `prefix "l1"`
-	e := newEngines(t, of)
+	layout := nodetest.Three(1, events.EveryMatch)
+	layout.Nodes[1].Rule = `prefix "l1"`
+	e := newEngines(t, layout)
 	var got events.Answer
 	answered := make(chan error, 1)
 	e.byName["android"].Do(events.OpPut, put("l1", "v"), 0, func(a events.Answer, err error) {
@@ -212,38 +211,38 @@ func TestDo_EveryMatch(t *testing.T) {
 		answered <- err
 	})
 	if err := <-answered; err != nil || fmt.Sprint(got.Owners) != "[linux mac]" {
-		t.Errorf("put: by %v, %v", got.Owners, err)
+		t.Errorf("put: got owners %v, %v; want [linux mac]", got.Owners, err)
 	}
-	for _, silent := range []string{"linux", "mac"} {
-		e.stop(silent)
+	for _, unresponsive := range []string{"linux", "mac"} {
+		e.stop(unresponsive)
 		e.want(t, "android", events.OpGet, put("l1", ""), "found v")
 	}
 }
 
-// What a node refuses because the cluster has a newer map is asked again by that.
+// A request that is rejected because of a newer map is retried under that map.
 func TestDo_NewerMap(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {
 		e := newEngines(t, nodetest.Three(1, copies))
 		e.want(t, "linux", events.OpPut, put("m1", "5"), "stored")
 		next := nodetest.Swapped(2)
 		next.Copies = copies
-		b := &bench{t: t, cluster: e.Cluster}
-		b.follow(next, "mac", "android")
+		b := &fixture{t: t, cluster: e.Cluster}
+		b.adopt(next, "mac", "android")
 		outcome := make(chan error, 1)
 		e.byName["linux"].Do(events.OpGet, put("m1", ""), 0, func(a events.Answer, err error) {
 			if string(a.Value) != "5" {
-				t.Errorf("copies = %s: get: %+v", copies, a)
+				t.Errorf("copies = %s: get returned %+v, want 5", copies, a)
 			}
 			outcome <- err
 		})
-		b.follow(next, "linux")
+		b.adopt(next, "linux")
 		if err := <-outcome; err != nil {
 			t.Errorf("copies = %s: %v", copies, err)
 		}
 	}
 }
 
-// A pipeline that had others answer in place of a node which took long still waits for that node where it needs it.
+// A pipeline that has bypassed a slow node once still waits for that node when it needs it.
 func TestBatch_SlowNode(t *testing.T) { synctest.Test(t, slowNode) }
 
 func slowNode(t *testing.T) {
@@ -255,12 +254,12 @@ func slowNode(t *testing.T) {
 	e.delay.Store(int64(200 * time.Millisecond))
 	batch := e.byName["mac"].NewBatch(func() {}, func() {})
 	batch.Submit(events.OpGet, put("l2", ""))
-	if got := dedupCache(batch); got != "mac=2" {
-		t.Errorf("a get beside a node that takes long: %s", got)
+	if got := outcomes(batch); got != "mac=2" {
+		t.Errorf("get with a slow owner: got %s, want mac=2", got)
 	}
 	batch.Submit(events.OpUpdate, events.Request{Key: []byte("l1"), Value: []byte("tail"), Update: events.UpdateAppend})
-	batch.Submit(events.OpGet, put("l1", "")) // behind that, and too long to come with it
-	if got := dedupCache(batch); got != "stored linux, linux="+long+"tail" {
-		t.Errorf("a long value behind a write: %.100s", got)
+	batch.Submit(events.OpGet, put("l1", "")) // the value is too long to return with the update
+	if got := outcomes(batch); got != "stored linux, linux="+long+"tail" {
+		t.Errorf("get of a long value after a write: got %.100s", got)
 	}
 }

@@ -20,15 +20,16 @@ func (f peerFunc) Send(op events.Op, reqs []events.Request, done func([]events.A
 }
 
 // reach makes linux send all its messages through send.
-func (b *bench) reach(send peerFunc) {
+func (b *fixture) reach(send peerFunc) {
 	b.coordinator = coordinator.New(coordinator.Options{Context: b.t.Context(), Node: b.cluster.Nodes["linux"],
 		Peer: func(string) coordinator.Peer { return send }, Patience: time.Second})
 }
 
-// When one request times out, its connection fails the younger ones too. They must be invalid before the client hears.
+// When one request times out, its connection fails the later ones too. Their cutoffs must have passed before the client
+// gets the error.
 func TestForward_TimeoutOutlastsTheCutoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		var held []events.Request
 		b.reach(func(_ events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 			held = reqs
@@ -36,20 +37,20 @@ func TestForward_TimeoutOutlastsTheCutoff(t *testing.T) {
 		})
 		batch := b.batch()
 		batch.Submit(events.OpPut, put("m", "old"))
-		b.want("the put", dedupCache(batch), "unknown")
+		b.want("the put", outcomes(batch), "unknown")
 		b.mac.node.Do(events.OpPut, held, func(a []events.Answer) { b.want("its delivery", string(a[0].Code), "late") })
 		synctest.Wait()
 	})
 }
 
-// A pipeline resends what has missed its cutoff, in order, unless a later request for the key has been executed.
+// A pipeline resends requests that missed their cutoff, in order, unless a later request for the key has been executed.
 func TestForward_ResendsInOrder(t *testing.T) {
 	for lateMessages, want := range map[int]string{
 		1:  "late, stored mac, late, stored mac, mac=b",
 		2:  "stored mac, stored mac, mac=a, stored mac, mac=ab",
 		99: "late, late, late, late, late",
 	} {
-		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		b.reach(func(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 			for i := 0; lateMessages > 0 && i < len(reqs); i++ {
 				reqs[i].Cutoff = reqs[i].Cutoff.Add(-time.Hour)
@@ -63,7 +64,7 @@ func TestForward_ResendsInOrder(t *testing.T) {
 		batch.Submit(events.OpGet, put("m", ""))
 		batch.Submit(events.OpUpdate, events.Request{Key: []byte("m"), Value: []byte("b"), Update: events.UpdateAppend})
 		batch.Submit(events.OpGet, put("m", ""))
-		b.want("the pipeline", dedupCache(batch), want)
+		b.want("the pipeline", outcomes(batch), want)
 	}
 }
 
@@ -72,7 +73,7 @@ func TestForward_ResendsInOrder(t *testing.T) {
 func TestForward_Recovers(t *testing.T) {
 	for _, delay := range []time.Duration{0, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+			b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 			linux := b.cluster.Nodes["linux"]
 			linux.Members().Link("mac").Clock.Set(12345, linux.Cutoffs.Now())
 			b.reach(func(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
@@ -93,13 +94,13 @@ func TestForward_Recovers(t *testing.T) {
 // The first message of a pipeline has no usable cutoff, and its refusal arrives before the second is sent.
 func TestForward_PipelineSharesItsCutoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		linux := b.cluster.Nodes["linux"]
 		linux.Members().Link("mac").Clock.Set(12345, linux.Cutoffs.Now())
 		batch := b.batch()
 		batch.Submit(events.OpPut, put("m", "a"))
 		batch.Submit(events.OpDelete, put("m", ""))
 		synctest.Wait()
-		b.want("the pipeline", dedupCache(batch), "stored mac, deleted mac")
+		b.want("the pipeline", outcomes(batch), "stored mac, deleted mac")
 	})
 }

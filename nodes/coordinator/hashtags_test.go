@@ -9,10 +9,10 @@ import (
 	"dht/events"
 )
 
-// TestRounds_ChangeToHashTags is refused until every node has reported that it supports hash tags.
+// A change to hash tags is rejected until every node has reported that it supports them.
 func TestRounds_ChangeToHashTags(t *testing.T) {
 	r := newReplicas(t, 1)
-	hear := func(older string) {
+	exchangeInfo := func(older string) {
 		for name, n := range r.Nodes {
 			info := n.Info()
 			info.HashTags = info.HashTags && name != older
@@ -23,14 +23,14 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 	}
 	next := r.Map.Cluster()
 	next.Epoch, next.HashTags = 2, true
-	hear("mac")
+	exchangeInfo("mac")
 	if m, err := r.rounds["linux"].ChangeMap(next); !errors.Is(err, events.ErrRefused) ||
 		!strings.Contains(err.Error(), "mac") || m.ID() != r.Map.ID() {
-		t.Errorf("beside an older node: map %s, %v", m.ID(), err)
+		t.Errorf("with an older node: got map %s, %v; want ErrRefused that names mac", m.ID(), err)
 	}
-	hear("")
+	exchangeInfo("")
 	if m, err := r.rounds["linux"].ChangeMap(next); err != nil || !m.HashTags() {
-		t.Errorf("after its upgrade: map %s, %v", m.ID(), err)
+		t.Errorf("after its upgrade: got map %s, %v; want hash tags", m.ID(), err)
 	}
 }
 

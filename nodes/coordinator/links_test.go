@@ -149,7 +149,7 @@ func TestLinks_NearDoesNotWaitForFar(t *testing.T) {
 	})
 }
 
-// A get that passes over the key's first owner still counts once in the cluster's statistics.
+// A get that bypasses the key's first owner still counts once in the cluster's statistics.
 func TestLinks_GetBesideFarOwnerCountsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t, 150*time.Millisecond, 0, true)
@@ -172,7 +172,7 @@ func TestLinks_GetBesideFarOwnerCountsOnce(t *testing.T) {
 	})
 }
 
-// Gets that a node has lost, as by a restart, do not hold up later ones once it responds again.
+// Gets that a node has lost, for example in a restart, do not delay later ones once it responds again.
 func TestLinks_LostGetsDoNotBlockTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t, 150*time.Millisecond, 0, false)
@@ -193,8 +193,8 @@ func TestLinks_LostGetsDoNotBlockTheQueue(t *testing.T) {
 	})
 }
 
-// All nodes choose the same coordinator for a key of the far node, and return to the order of the map when that has
-// come near.
+// All nodes choose the same coordinator for a key of the distant node, and return to the order of the map once its link
+// is fast again.
 func TestLinks_NodesAgreeOnTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t, 150*time.Millisecond, 0, true)
@@ -241,7 +241,7 @@ func TestLinks_FarRequestForAHotKey(t *testing.T) {
 			})
 			defer near.Wait()
 			time.Sleep(w.roundTrip)
-			for _, name := range []string{"linux", "mac"} { // as by a dial
+			for _, name := range []string{"linux", "mac"} { // as a dial would
 				w.Nodes["android"].Members().Link(name).Observe(w.Now().Add(-w.roundTrip), w.Now())
 			}
 			r := events.Request{Key: []byte("a")}
@@ -336,7 +336,7 @@ func TestLinks_LongValueIsSentOnce(t *testing.T) {
 	}
 }
 
-// An explicit timeout is a deadline: a long one is used up, and a short one is not extended for a slow transfer.
+// An explicit timeout is a deadline: a long one is used in full, and a short one is not extended for a slow transfer.
 func TestLinks_Deadlines(t *testing.T) {
 	for _, tt := range []struct {
 		roundTrip, within time.Duration

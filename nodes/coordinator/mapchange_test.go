@@ -15,8 +15,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// TestRounds_Change has every node ask for another map at once, again and again: one of them
-// wins, and all learn which.
+// In each epoch, all nodes propose different maps at the same time. Exactly one wins, and all learn which.
 func TestRounds_Change(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {
 		r := newReplicas(t, copies)
@@ -34,7 +33,7 @@ func TestRounds_Change(t *testing.T) {
 					c.Nodes[1].Rule = fmt.Sprintf("prefix %q", name)
 					m, err := rounds.ChangeMap(c)
 					for m.Epoch() < epoch {
-						for _, other := range r.Nodes { // which may go by the next map already
+						for _, other := range r.Nodes { // another node may have adopted the next map already
 							_ = r.Nodes[name].HandlePeerInfo(other.Info(), events.PathNATS)
 						}
 						m, err = rounds.ChangeMap(c)
@@ -49,17 +48,18 @@ func TestRounds_Change(t *testing.T) {
 				})
 			}
 			if wait.Wait(); won != 1 || len(maps) != 1 {
-				t.Fatalf("copies = %s, epoch %d: %d have won, maps %v", copies, epoch, won, maps)
+				t.Fatalf("copies = %s, epoch %d: got %d winners and maps %v, want one of each",
+					copies, epoch, won, maps)
 			}
 		}
 	}
 }
 
-// TestRounds_ChangeMissed: a node that has missed the decision on the next map lacks no record.
+// A node that missed the vote on the next map is not scheduled for repair: it lacks no record.
 func TestRounds_ChangeMissed(t *testing.T) {
 	r := newReplicas(t, 3)
 	rounds := coordinator.NewProposer(coordinator.ProposerOptions{Node: r.Nodes["linux"],
-		Missed: func(key []byte) { t.Errorf("%q is to be repaired", key) },
+		Missed: func(key []byte) { t.Errorf("key %q was scheduled for repair", key) },
 		Peer: func(name string) coordinator.Peer {
 			away := new(atomic.Bool)
 			away.Store(name == "mac")
@@ -72,8 +72,7 @@ func TestRounds_ChangeMissed(t *testing.T) {
 	}
 }
 
-// TestRounds_ChangeAfterALateVote: votes for the map in force, which came late, are no votes for the
-// one that is to follow.
+// Late votes for the current map do not count as votes for the next one.
 func TestRounds_ChangeAfterALateVote(t *testing.T) {
 	r := newReplicas(t, 3)
 	value, err := json.Marshal(r.Map.Cluster())
@@ -92,12 +91,12 @@ func TestRounds_ChangeAfterALateVote(t *testing.T) {
 	c := r.Map.Cluster()
 	c.Epoch, c.Nodes[1].Rule = 2, "otherwise"
 	if m, err := r.rounds["linux"].ChangeMap(c); err != nil || m.Epoch() != 2 {
-		t.Errorf("map %s, %v", m.ID(), err)
+		t.Errorf("got map %s, %v; want epoch 2", m.ID(), err)
 	}
 }
 
-// TestRounds_ChangeRefuses what cannot follow.
-func TestRounds_ChangeRefuses(t *testing.T) {
+// ChangeMap rejects a map that is not a valid successor of the current one.
+func TestRounds_ChangeRejectsInvalidMaps(t *testing.T) {
 	r := newReplicas(t, 1)
 	change := func(f func(*events.Cluster)) (*placement.Map, error) {
 		c := r.Map.Cluster()
@@ -109,23 +108,22 @@ func TestRounds_ChangeRefuses(t *testing.T) {
 		change func(*events.Cluster)
 		want   error
 	}{
-		"a gap":           {func(c *events.Cluster) { c.Nodes = c.Nodes[:2] }, events.ErrConfig},
-		"another cluster": {func(c *events.Cluster) { c.Name = "else" }, events.ErrWrongCluster},
-		"a later epoch":   {func(c *events.Cluster) { c.Epoch = 3 }, events.ErrStaleMap},
-		"the same epoch":  {func(c *events.Cluster) { c.Epoch, c.Copies = 1, 2 }, events.ErrStaleMap},
+		"keys without an owner": {func(c *events.Cluster) { c.Nodes = c.Nodes[:2] }, events.ErrConfig},
+		"another cluster":       {func(c *events.Cluster) { c.Name = "else" }, events.ErrWrongCluster},
+		"a later epoch":         {func(c *events.Cluster) { c.Epoch = 3 }, events.ErrStaleMap},
+		"the same epoch":        {func(c *events.Cluster) { c.Epoch, c.Copies = 1, 2 }, events.ErrStaleMap},
 	} {
 		if m, err := change(tt.change); !errors.Is(err, tt.want) || m.ID() != r.Map.ID() {
-			t.Errorf("%s: %v, and map %s", name, err, m.ID())
+			t.Errorf("%s: unexpected result %v, with map %s", name, err, m.ID())
 		}
 	}
 	if m, err := change(func(c *events.Cluster) { c.Epoch = 1 }); err != nil || m.ID() != r.Map.ID() {
-		t.Errorf("what is in force already: %v, %s", err, m.ID())
+		t.Errorf("proposing the current map: got %v, %s; want no error and no change", err, m.ID())
 	}
 }
 
-// TestRounds_SentAgainAtOneCopy: what became of a write is known, also when keys have one copy by the
-// time at which it is sent again.
-func TestRounds_SentAgainAtOneCopy(t *testing.T) {
+// A resent write gets its original outcome, even if the cluster has changed to one copy meanwhile.
+func TestRounds_ResendAtOneCopy(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte("one"),
 		Map: r.Map.ID()}
@@ -141,19 +139,19 @@ func TestRounds_SentAgainAtOneCopy(t *testing.T) {
 	}
 	add.Sent = 1
 	if got := r.do(t, "linux", events.OpUpdate, add); want.Status != events.StatusStored || got.Version != want.Version {
-		t.Errorf("%+v, and again %+v", want, got)
+		t.Errorf("got %+v, then %+v for the resend; want the same stored version", want, got)
 	}
 	add.ID = []byte("other")
 	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrUnknown {
-		t.Errorf("what an earlier life of the node may have heard of: %+v", got)
+		t.Errorf("a resend that the node may have seen before its start: got %+v, want ErrUnknown", got)
 	}
 	r.Advance(2 * time.Minute)
 	if got := r.do(t, "linux", events.OpUpdate, add); got.Code != events.ErrStaleMap {
-		t.Errorf("what was never heard of: %+v", got)
+		t.Errorf("a resend that the node has never seen: got %+v, want ErrStaleMap", got)
 	}
 }
 
-// voter is a node that takes announcements, too.
+// voter is a peer that also handles announcements of a new map.
 type voter struct {
 	direct
 	rounds *coordinator.Proposer
@@ -167,8 +165,9 @@ func (v voter) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 	v.direct.Send(op, reqs, done)
 }
 
-// TestRounds_VotersFollow has no beats. A node that has voted follows the map; one that has not takes nobody's word.
-func TestRounds_VotersFollow(t *testing.T) {
+// Without heartbeats, a node that has voted for a map adopts it when it is announced. A node that has not voted ignores
+// the announcement.
+func TestRounds_VotersAdoptTheMap(t *testing.T) {
 	r := newReplicas(t, 1)
 	rounds := r.Rounds("linux", func(name string) coordinator.Peer {
 		missesVote := new(atomic.Bool)
@@ -206,12 +205,12 @@ func TestChangeMap_RejoinWaitsForRemoval(t *testing.T) {
 	forgotten.Epoch, forgotten.Lost = 3, nil
 	for _, next := range []events.Cluster{back, forgotten} {
 		if _, err := r.rounds["mac"].ChangeMap(next); !errors.Is(err, events.ErrBusy) {
-			t.Fatalf("proposing %+v returned %v", next, err)
+			t.Fatalf("proposing %+v returned %v, want ErrBusy", next, err)
 		}
 		value, _ := json.Marshal(next)
 		accept := events.Request{Map: m.ID(), Version: mac.Clock.Next(), Value: value} // as from an older proposer
 		if a := r.do(t, "android", events.OpAccept, accept); a.Code != events.ErrBusy {
-			t.Fatalf("the vote on %+v is %+v", next, a)
+			t.Fatalf("the vote on %+v is %+v, want ErrBusy", next, a)
 		}
 	}
 	for n, peer := range map[*nodes.Node]*nodes.Node{mac: android, android: mac} {

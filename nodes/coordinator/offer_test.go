@@ -61,7 +61,7 @@ func (p refusing) Send(op events.Op, reqs []events.Request, done func([]events.A
 	})
 }
 
-// An offer that has reached no store leaves no doubt about the outcome.
+// An offer that no store has accepted does not make the outcome unknown.
 func TestOffer_RefusedIsNotUnknown(t *testing.T) {
 	codes := []events.Code{"", events.ErrStaleMap, events.ErrBusy, events.ErrBadRequest, events.ErrReadOnly}
 	for _, code := range codes {
@@ -74,7 +74,7 @@ func TestOffer_RefusedIsNotUnknown(t *testing.T) {
 			*refusal = code
 			r.cut.Store(true)
 			if a := r.do(t, "linux", events.OpPut, put("l", "v")); a.Code != events.ErrOwnerOffline {
-				t.Errorf("refused with %q: %s", code, a.Error)
+				t.Errorf("rejected with %q: got %s, want ErrOwnerOffline", code, a.Error)
 			}
 		})
 	}

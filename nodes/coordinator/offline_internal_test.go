@@ -34,11 +34,11 @@ func TestResolveLocally(t *testing.T) {
 	} {
 		r, ok := ResolveLocally(record("b", this, false, tc.redo), tc.primary)
 		if !ok || string(r.Value) != tc.want || r.Deleted != (tc.want == "") || !r.Deleted && r.Expires != 5 {
-			t.Errorf("%s: %+v, %v", name, r, ok)
+			t.Errorf("%s: unexpected result %+v, %v", name, r, ok)
 		}
 	}
 	garbled := events.Record{Key: []byte("b"), Value: []byte("?"), Expires: events.IntentExpires}
 	if r, ok := ResolveLocally(garbled, garbled); ok {
-		t.Errorf("a garbled intent: %+v", r)
+		t.Errorf("a garbled intent was resolved to %+v", r)
 	}
 }

@@ -17,7 +17,8 @@ const (
 
 func keyOfMany(i int) string { return fmt.Sprint("a", i) }
 
-// withManyKeys has three copies of keys whose first owner is android. Each key is its own value.
+// withManyKeys returns a cluster with three copies of many keys whose first owner is android. Each key is its own
+// value.
 func withManyKeys(t *testing.T) *engines {
 	e := newEngines(t, nodetest.Three(1, 3))
 	for i := range manyKeys {
@@ -28,7 +29,8 @@ func withManyKeys(t *testing.T) *engines {
 	return e
 }
 
-// getManyKeys wants the keys with a suffix as their values, after more than one round trip but far fewer than one each.
+// getManyKeys gets all keys in one batch, and checks that each value is the key plus suffix. The batch must take more
+// than one round trip, but far fewer than one per key.
 func getManyKeys(t *testing.T, e *engines, suffix string) {
 	t.Helper()
 	batch, begun := e.byName["linux"].NewBatch(func() {}, func() {}), time.Now()
@@ -47,7 +49,7 @@ func getManyKeys(t *testing.T, e *engines, suffix string) {
 	}
 }
 
-func TestBatch_GetsBesideASilentOwner(t *testing.T) {
+func TestBatch_GetsWithUnresponsiveOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := withManyKeys(t)
 		e.stop("android")
@@ -58,7 +60,8 @@ func TestBatch_GetsBesideASilentOwner(t *testing.T) {
 func TestBatch_GetsWhereOwnersDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := withManyKeys(t)
-		for _, suffix := range []string{" once", " twice", " thrice"} { // the room for values comes back each time
+		// Each round must get the memory for values back.
+		for _, suffix := range []string{" once", " twice", " thrice"} {
 			e.Advance(time.Second) // so that versions are above all promises
 			for i := range manyKeys {
 				newer := put(keyOfMany(i), keyOfMany(i)+suffix)

@@ -18,7 +18,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// direct asks a node in the same process, unless that is cut off.
+// direct is a peer in the same process. It is unreachable while cut is set.
 type direct struct {
 	node *nodes.Node
 	cut  *atomic.Bool
@@ -32,11 +32,11 @@ func (d direct) Send(op events.Op, reqs []events.Request, done func([]events.Ans
 	d.node.Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
 }
 
-// replicas are the nodes of a cluster whose keys have several copies, each with its rounds.
+// replicas is a cluster with several copies of each key, and a proposer on each node.
 type replicas struct {
 	*nodetest.Cluster
 	rounds map[string]*coordinator.Proposer
-	cut    atomic.Bool // no node reaches another
+	cut    atomic.Bool // if set, no node can reach another
 }
 
 func newReplicas(tb testing.TB, copies events.Copies) *replicas {
@@ -49,7 +49,7 @@ func newReplicas(tb testing.TB, copies events.Copies) *replicas {
 	return r
 }
 
-// do asks the node called to for one request, and waits.
+// do executes one request at the named node.
 func (r *replicas) do(tb testing.TB, to string, op events.Op, q events.Request) events.Answer {
 	tb.Helper()
 	q.To = to
@@ -69,7 +69,7 @@ func TestRounds_AllOwnersStore(t *testing.T) {
 	key := []byte("l1")
 	a := r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: []byte("v")})
 	if a.Status != events.StatusStored || a.Version.IsZero() || a.Owner != 1 {
-		t.Fatalf("put: %+v", a)
+		t.Fatalf("put: got %+v, want stored with a version", a)
 	}
 	for name := range r.Nodes {
 		got := r.do(t, name, events.OpGet, events.Request{Key: key})
@@ -79,52 +79,52 @@ func TestRounds_AllOwnersStore(t *testing.T) {
 	}
 }
 
-// asked notes what is asked of a node.
-type asked struct {
+// recordingPeer records the operations that are sent to a peer.
+type recordingPeer struct {
 	coordinator.Peer
 	ops *[]events.Op
 }
 
-func (a asked) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+func (a recordingPeer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	*a.ops = append(*a.ops, op)
 	a.Peer.Send(op, reqs, done)
 }
 
-// The first write of a key takes two rounds between its owners, the next one by the same
-// coordinator one; a read one.
+// The first write of a key takes two round trips between its owners. Later writes by the same coordinator take one, as
+// does a read.
 func TestRounds_RoundTrips(t *testing.T) {
 	r := newReplicas(t, 2)
 	var ops []events.Op
-	r.rounds["linux"].Peer = func(name string) coordinator.Peer { return asked{direct{r.Nodes[name], &r.cut}, &ops} }
+	r.rounds["linux"].Peer = func(name string) coordinator.Peer { return recordingPeer{direct{r.Nodes[name], &r.cut}, &ops} }
 	key := []byte("l1")
 	for i, want := range []string{"[prepare accept]", "[accept]", "[accept]"} {
 		ops = nil
 		r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: []byte("v")})
 		if got := fmt.Sprint(ops); got != want {
-			t.Errorf("put %d: the other owner is asked to %s, want %s", i, got, want)
+			t.Errorf("put %d: the other owner received %s, want %s", i, got, want)
 		}
 	}
 	ops = nil
 	if r.do(t, "linux", events.OpGet, events.Request{Key: key}); fmt.Sprint(ops) != "[get]" {
-		t.Errorf("a get asks for %s", ops)
+		t.Errorf("get: the other owner received %s, want [get]", ops)
 	}
 }
 
-// A version says when its record was written, and not when the key was written before.
-func TestRounds_StampedWhenWritten(t *testing.T) {
+// A version has the time of its own write, not that of the previous write of the key.
+func TestRounds_VersionHasTimeOfWrite(t *testing.T) {
 	r := newReplicas(t, 3)
 	for range 3 {
 		a := r.do(t, "linux", events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v")})
 		if ago := r.Now().Sub(a.Version.Time()); ago > 3*time.Second {
-			t.Errorf("it was stamped %v ago", ago)
+			t.Errorf("the version is %v old, want at most 3s", ago)
 		}
 		r.Advance(time.Hour)
 	}
 }
 
-// Who sees that another node has coordinated meanwhile asks for promises again, instead of
-// building on old ones in vain.
-func TestRounds_InTurn(t *testing.T) {
+// A node that sees that another one has coordinated the key meanwhile sends a new prepare, instead of relying on
+// obsolete promises.
+func TestRounds_CoordinatorsTakeTurns(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), Level: events.LevelAll}
 	for i := range 30 {
@@ -135,25 +135,25 @@ func TestRounds_InTurn(t *testing.T) {
 	}
 }
 
-// What only this node has is brought to the others as it is, though the request that
-// finds it needs no value.
-func TestRounds_BringsTheValue(t *testing.T) {
+// A record that only the coordinator has is copied to the other owners with its value, even if the request that finds
+// it does not need the value.
+func TestRounds_WriteBackIncludesTheValue(t *testing.T) {
 	r := newReplicas(t, 3)
-	for i, size := range []int{3, 100_000} { // the others leave out a long one
+	for i, size := range []int{3, 100_000} { // the other owners omit a long value from their answers
 		key, value := fmt.Appendf(nil, "l%d", i), bytes.Repeat([]byte("v"), size)
 		r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: []byte("old"), Level: events.LevelAll})
 		r.cut.Store(true)
 		r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: value, Level: events.LevelOne})
 		r.cut.Store(false)
-		taken := events.Request{Key: key, Value: []byte("x"), Update: events.UpdateSet, If: events.IfAbsent,
+		setIfAbsent := events.Request{Key: key, Value: []byte("x"), Update: events.UpdateSet, If: events.IfAbsent,
 			Level: events.LevelAll}
 		for _, name := range []string{"linux", "mac"} {
-			if a := r.do(t, name, events.OpUpdate, taken); a.Status != events.StatusUnchanged {
-				t.Errorf("put where something is, at %s: %+v", name, a)
+			if a := r.do(t, name, events.OpUpdate, setIfAbsent); a.Status != events.StatusUnchanged {
+				t.Errorf("set if absent at %s: got %+v, want unchanged", name, a)
 			}
 		}
 		if got := r.do(t, "android", events.OpGet, events.Request{Key: key}); !bytes.Equal(got.Value, value) {
-			t.Errorf("%d bytes are left of %d", len(got.Value), size)
+			t.Errorf("the value has %d bytes, want %d", len(got.Value), size)
 		}
 	}
 }
@@ -180,7 +180,7 @@ func TestRounds_CoordinatorLacksTheValue(t *testing.T) {
 	}
 }
 
-// count adds one so many times, from each of several callers, at the node that to names.
+// count increments a counter from concurrent callers, each times per caller, at the node that to returns.
 func (r *replicas) count(t *testing.T, callers, each int, to func(caller int) string) (done, unknown int) {
 	var (
 		wait sync.WaitGroup
@@ -196,7 +196,8 @@ func (r *replicas) count(t *testing.T, callers, each int, to func(caller int) st
 				case a.Code == events.ErrUnknown:
 					unknown++
 				case a.Status != events.StatusStored || seen[string(a.Value)]:
-					t.Errorf("add at %s: %s %s %q, which others have counted", a.Node, a.Status, a.Error, a.Value)
+					t.Errorf("add at %s: got %s %s %q, want a sum that no other add returned",
+						a.Node, a.Status, a.Error, a.Value)
 				default:
 					seen[string(a.Value)] = true
 					done++
@@ -218,7 +219,7 @@ func (r *replicas) counted(t *testing.T) int {
 	return n
 }
 
-// What comes together is folded, and each request counts once.
+// Concurrent updates of a key are combined into one round, and each counts exactly once.
 func TestRounds_Count(t *testing.T) {
 	r := newReplicas(t, 3)
 	done, unknown := r.count(t, 16, 50, func(int) string { return "linux" })
@@ -227,9 +228,9 @@ func TestRounds_Count(t *testing.T) {
 	}
 }
 
-// Nothing depends on all naming the same coordinator: where several disturb each other,
-// no number is given twice, and what is unknown counts once or not at all.
-func TestRounds_SeveralCoordinate(t *testing.T) {
+// Correctness does not depend on a single coordinator. When several compete, no sum is returned twice, and an update
+// with an unknown outcome counts at most once.
+func TestRounds_CompetingCoordinators(t *testing.T) {
 	r := newReplicas(t, 3)
 	names := r.Map.Names(nil)
 	done, unknown := r.count(t, 6, 50, func(caller int) string { return names[caller%len(names)] })
@@ -238,7 +239,7 @@ func TestRounds_SeveralCoordinate(t *testing.T) {
 	}
 }
 
-// A condition that does not hold may still bring what stands to other owners: value and all.
+// An update whose condition fails may still copy the current record to other owners. That copy must include the value.
 func TestRounds_FailedConditionKeepsTheValue(t *testing.T) {
 	r := newReplicas(t, 3)
 	key := []byte("l1")
@@ -246,18 +247,19 @@ func TestRounds_FailedConditionKeepsTheValue(t *testing.T) {
 	a := r.do(t, "linux", events.OpUpdate,
 		events.Request{Key: key, Update: events.UpdateSet, If: events.IfAbsent, Value: []byte("w")})
 	if got := r.do(t, "mac", events.OpGet, events.Request{Key: key}); a.Status != events.StatusUnchanged || string(got.Value) != "v" {
-		t.Errorf("put if absent: %s; then a get: %s %q", a.Status, got.Status, got.Value)
+		t.Errorf("set if absent returned %s, then get returned %s %q; want unchanged and v",
+			a.Status, got.Status, got.Value)
 	}
 }
 
-// What became of a write is what its first copy did, however late another one comes.
-func TestRounds_LateCopy(t *testing.T) {
+// A duplicate of a write gets the outcome of the original, however late it arrives.
+func TestRounds_LateDuplicate(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte("once")}
 	first := r.do(t, "linux", events.OpUpdate, add)
 	add.Left = 1
 	if again := r.do(t, "linux", events.OpUpdate, add); again.Version != first.Version || first.Status != events.StatusStored {
-		t.Errorf("first %+v, again %+v", first, again)
+		t.Errorf("got %+v, then %+v for the duplicate; want the same stored version", first, again)
 	}
 }
 
@@ -275,9 +277,9 @@ func BenchmarkRounds(b *testing.B) {
 	}
 }
 
-// TestRounds_LateCopyOfARefusal: who reads that nothing was done asks anew under another id. A
-// copy of the refused message that comes when the node has caught up must do nothing.
-func TestRounds_LateCopyOfARefusal(t *testing.T) {
+// A client whose write was rejected retries it under a new ID. A duplicate of the rejected message must therefore have
+// no effect, even if it arrives after the node has adopted the new map.
+func TestRounds_LateDuplicateOfARejectedWrite(t *testing.T) {
 	r := newReplicas(t, 3)
 	c := r.Map.Cluster()
 	c.Epoch = 2
@@ -287,7 +289,7 @@ func TestRounds_LateCopyOfARefusal(t *testing.T) {
 	}
 	put := events.Request{Key: []byte("k"), Value: []byte("v"), ID: []byte("once"), Map: next.ID()}
 	if a := r.do(t, "mac", events.OpPut, put); a.Code != events.ErrStaleMap {
-		t.Fatalf("mac, which has yet to follow, answers %+v", a)
+		t.Fatalf("before mac adopts the map: got %+v, want ErrStaleMap", a)
 	}
 	for _, node := range r.Nodes {
 		if err := node.AdoptMap(next, []*placement.Map{}); err != nil {
@@ -295,15 +297,15 @@ func TestRounds_LateCopyOfARefusal(t *testing.T) {
 		}
 	}
 	if a := r.do(t, "mac", events.OpPut, put); a.Code != events.ErrStaleMap {
-		t.Errorf("the late copy is answered %+v", a)
+		t.Errorf("the late duplicate got %+v, want ErrStaleMap", a)
 	}
 	put.ID = []byte("anew")
 	if a := r.do(t, "mac", events.OpPut, put); a.Status != events.StatusStored {
-		t.Errorf("a new request is answered %+v", a)
+		t.Errorf("a new request got %+v, want stored", a)
 	}
 }
 
-// A proposal that has time for one round only still learns the ballot that has beaten it, for the next proposal.
+// A proposal with time for only one round still learns the ballot that superseded it, so the next proposal succeeds.
 func TestProposer_LearnsFromItsLastRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplicas(t, 3)

@@ -11,14 +11,15 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// A get that is sent twice, here for want of room, does not return something newer than a get behind it.
+// A get that is sent twice, here because of the memory limit, does not return a newer value than a later get in the
+// same pipeline.
 func TestBatch_GetsNeverGoBack(t *testing.T) {
 	for _, newer := range []string{"new", strings.Repeat("new", 10_000)} {
-		b := newBench(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
+		b := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1)))
 		set := func(key, value string) {
 			other := b.batch()
 			other.Submit(events.OpPut, put(key, value))
-			b.want("put", dedupCache(other), "stored mac")
+			b.want("put", outcomes(other), "stored mac")
 		}
 		set("m1", strings.Repeat("x", 600_000))
 		set("m2", strings.Repeat("x", 600_000))
@@ -39,7 +40,7 @@ func TestBatch_GetsNeverGoBack(t *testing.T) {
 	}
 }
 
-// At one copy nobody waits for an intent that a map with several copies has left.
+// With one copy, requests do not wait for an intent left over from a map with several copies.
 func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 	for _, writes := range []int{decidedAfter - 1, decidedAfter} {
 		synctest.Test(t, func(t *testing.T) {
@@ -49,7 +50,7 @@ func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 			l.start()
 			l.dropMisplaced()
 			if stale := l.Nodes["mac"].StaleIntents(); len(stale) != 1 {
-				t.Errorf("stale at once: %q", stale)
+				t.Errorf("StaleIntents() = %q, want one without any wait", stale)
 			}
 			batch := l.engines["linux"].NewBatch(func() {}, func() {})
 			batch.Submit(events.OpGet, put("l1", ""))
@@ -57,19 +58,19 @@ func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 			batch.Submit(events.OpPut, put("m1", "second"))
 			batch.Submit(events.OpGet, put("m1", ""))
 			want := "linux=" + valuesAfter(writes)[:3] + ", stored mac, stored mac, mac=second"
-			if got := dedupCache(batch); got != want {
+			if got := outcomes(batch); got != want {
 				t.Errorf("outcomes: %s, want %s", got, want)
 			}
 		})
 	}
 }
 
-// A lock that is not confirmed is no conflict with another client.
+// A lock that times out aborts the transaction. It is not reported as a conflict with another client.
 func TestCommit_LockTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t)
 		if err := l.commit(l.changes(), 1); !errors.Is(err, coordinator.ErrAborted) {
-			t.Errorf("the commit ends with %v", err)
+			t.Errorf("commit returned %v, want ErrAborted", err)
 		}
 	})
 }

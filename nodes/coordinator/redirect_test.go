@@ -33,7 +33,7 @@ func TestRedirect_NextOwnerCoordinates(t *testing.T) {
 			w.want(t, at, events.OpGet, put("a", ""), "found "+at)
 		}
 		if err := w.putWithin("android", "a", 0); !errors.Is(err, events.ErrOwnerOffline) {
-			t.Errorf("without another owner: %v", err)
+			t.Errorf("without another owner: got %v, want ErrOwnerOffline", err)
 		}
 	})
 }

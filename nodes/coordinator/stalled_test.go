@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A committed transaction whose node has stopped is completed within the watchers' 5 s, although no request meets its
-// keys. One that has not committed is left alone, because it may only be slow.
+// A committed transaction whose node has stopped is completed within the 5 s that watchers wait, even if no request
+// touches its keys. One that has not committed is left alone, because it may only be slow.
 func TestCommit_FinishedWithoutARequest(t *testing.T) {
 	for writes := decidedAfter - 1; writes < commitWrites; writes++ {
 		synctest.Test(t, func(t *testing.T) {

@@ -88,7 +88,7 @@ func TestSource_WaitsForAcknowledgments(t *testing.T) {
 			}})
 		}
 		if got != want {
-			t.Errorf("%s it sends %d bursts, want %d", when, got, want)
+			t.Errorf("%s: sent %d bursts, want %d", when, got, want)
 		}
 	}
 	wantBursts("at first", 4)
@@ -103,7 +103,7 @@ func TestSource_WaitsForAcknowledgments(t *testing.T) {
 
 func TestFollower_WaitsForLateVotes(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
-		w := newWorld(t, 3)
+		w := newHarness(t, 3)
 		for _, m := range w.streams {
 			m.Streams = 1000
 		}
@@ -111,11 +111,11 @@ func TestFollower_WaitsForLateVotes(t *testing.T) {
 		w.send("abc")
 		w.now += 250 * time.Millisecond
 		w.send("a", put(2))
-		w.pass(2*time.Second, "a")
+		w.advance(2*time.Second, "a")
 		if keys, probes := w.Undecided(w.now), w.Tick(w.now+750*time.Millisecond); len(keys)+len(probes) > 0 {
 			t.Errorf("it reads %q and probes %q, which adds to the load of late nodes", keys, probes)
 		}
-		w.pass(20*time.Second, "a")
+		w.advance(20*time.Second, "a")
 		w.want("behind 0")
 		want := []string{"lost 0", "put k 2"}
 		if restarted {

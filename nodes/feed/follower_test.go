@@ -13,8 +13,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// world is a follower with scripted nodes.
-type world struct {
+// harness is a follower with scripted nodes.
+type harness struct {
 	*feed.Follower
 	t       *testing.T
 	now     time.Duration
@@ -23,7 +23,7 @@ type world struct {
 	got     []string
 }
 
-// settled says that no change of the map is in progress.
+// settled is the list of earlier maps when no map change is in progress.
 var settled = []*placement.Map{}
 
 func version(n int) (v events.Version) {
@@ -44,9 +44,9 @@ func mapOf(t *testing.T, epoch uint64, copies int, names ...string) *placement.M
 	return m
 }
 
-// newWorld starts a follower of the nodes a, b and c.
-func newWorld(t *testing.T, copies int, lacks ...func(*feed.Change) bool) *world {
-	w := &world{t: t, copies: copies, streams: map[string]*feed.Message{}}
+// newHarness starts a follower of the nodes a, b and c.
+func newHarness(t *testing.T, copies int, lacks ...func(*feed.Change) bool) *harness {
+	w := &harness{t: t, copies: copies, streams: map[string]*feed.Message{}}
 	h := feed.Handler{
 		Change: func(c feed.Change) { w.got = append(w.got, fmt.Sprintf("%s %s %d", c.Type, c.Key, c.Version[15])) },
 		Behind: func(l feed.Loss) {
@@ -59,11 +59,11 @@ func newWorld(t *testing.T, copies int, lacks ...func(*feed.Change) bool) *world
 	w.SetMap(mapOf(t, 1, copies, "a", "b", "c"), settled, 0)
 	w.send("abc")
 	w.Start()
-	w.pass(5*time.Second, "abc")
+	w.advance(5*time.Second, "abc")
 	return w
 }
 
-func (w *world) stream(node string) *feed.Message {
+func (w *harness) stream(node string) *feed.Message {
 	if w.streams[node] == nil {
 		w.streams[node] = &feed.Message{Node: node, Stream: version(1), Epoch: 1}
 	}
@@ -71,7 +71,7 @@ func (w *world) stream(node string) *feed.Message {
 }
 
 // send delivers one message from each of the nodes, whose names are single letters.
-func (w *world) send(nodes string, votes ...feed.Vote) {
+func (w *harness) send(nodes string, votes ...feed.Vote) {
 	for _, node := range strings.Split(nodes, "") {
 		m := *w.stream(node)
 		for _, v := range votes {
@@ -85,8 +85,8 @@ func (w *world) send(nodes string, votes ...feed.Vote) {
 	}
 }
 
-// pass lets time pass while the given nodes send markers.
-func (w *world) pass(d time.Duration, nodes string) {
+// advance moves the time forward while the given nodes send markers.
+func (w *harness) advance(d time.Duration, nodes string) {
 	for end := w.now + d; w.now < end; {
 		w.now += 250 * time.Millisecond
 		if w.now%time.Second == 0 {
@@ -96,7 +96,7 @@ func (w *world) pass(d time.Duration, nodes string) {
 	}
 }
 
-func (w *world) want(reports ...string) {
+func (w *harness) want(reports ...string) {
 	w.t.Helper()
 	if !slices.Equal(w.got, reports) {
 		w.t.Errorf("at %v the follower reports %q, want %q", w.now, w.got, reports)
@@ -105,7 +105,7 @@ func (w *world) want(reports ...string) {
 }
 
 // read answers the follower's request to read key k.
-func (w *world) read(state feed.State) {
+func (w *harness) read(state feed.State) {
 	w.t.Helper()
 	keys := w.Undecided(w.now)
 	if len(keys) != 1 || string(keys[0]) != "k" {
@@ -126,7 +126,7 @@ func under(ballot int, v feed.Vote) feed.Vote {
 }
 
 func TestFollower_OneCopy(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newHarness(t, 1)
 	w.send("a", put(1), vote(feed.Write, events.EventDelete, 2), put(3), vote(feed.Write, events.EventExpire, 3))
 	w.want("put k 1", "delete k 2", "put k 3", "expire k 3")
 
@@ -138,12 +138,12 @@ func TestFollower_OneCopy(t *testing.T) {
 	w.send("b")
 	w.want("lost 0")
 
-	w.pass(3750*time.Millisecond, "ab")
+	w.advance(3750*time.Millisecond, "ab")
 	w.want()
 	if until := w.CompleteUntil(); until != w.now+250*time.Millisecond {
 		t.Errorf("complete until %v at %v", until, w.now)
 	}
-	w.pass(time.Minute, "ab")
+	w.advance(time.Minute, "ab")
 	w.want("behind 0")
 	w.send("c")
 	w.want("lost 0")
@@ -154,33 +154,33 @@ func TestFollower_OneCopy(t *testing.T) {
 }
 
 func TestFollower_LateMessagesProveNothing(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newHarness(t, 1)
 	for sent := w.now; w.now < time.Minute; sent += 100 * time.Millisecond { // the link falls further and further behind
-		w.pass(time.Second, "ab")
+		w.advance(time.Second, "ab")
 		w.Receive(w.stream("c"), sent, w.now)
 	}
 	w.want("behind 0")
 }
 
 func TestFollower_LeafMaySleepLonger(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newHarness(t, 1)
 	w.stream("c").Interval = events.LeafInterval
 	w.send("c")
-	if w.pass(10*time.Second, "ab"); len(w.Tick(w.now)) > 0 {
+	if w.advance(10*time.Second, "ab"); len(w.Tick(w.now)) > 0 {
 		t.Error("a leaf is woken between its markers")
 	}
-	w.pass(14*time.Second, "ab")
+	w.advance(14*time.Second, "ab")
 	w.want()
-	w.pass(5*time.Second, "ab")
+	w.advance(5*time.Second, "ab")
 	w.want("behind 0")
 }
 
 func TestFollower_ThreeCopiesNeedTwoStreams(t *testing.T) {
-	w := newWorld(t, 3)
-	w.pass(time.Minute, "ab")
+	w := newHarness(t, 3)
+	w.advance(time.Minute, "ab")
 	w.send("ab", put(1))
-	w.pass(time.Minute, "abc")
-	w.pass(time.Minute, "bc")
+	w.advance(time.Minute, "abc")
+	w.advance(time.Minute, "bc")
 	w.want("put k 1")
 
 	w.send("a") // a write may have reached a and b just now, and be in neither stream
@@ -188,16 +188,16 @@ func TestFollower_ThreeCopiesNeedTwoStreams(t *testing.T) {
 	w.send("b")
 	w.want("lost 0")
 
-	w.pass(time.Minute, "abc")
-	w.pass(time.Minute, "a")
+	w.advance(time.Minute, "abc")
+	w.advance(time.Minute, "a")
 	w.want("behind 0")
 	w.send("b")
 	w.want("lost 0")
 }
 
 func TestFollower_MapChanges(t *testing.T) {
-	w := newWorld(t, 1)
-	w.send("d") // it waits for its place
+	w := newHarness(t, 1)
+	w.send("d") // d is joining, and not in the map yet
 	w.stream("a").Epoch = 2
 	w.send("a")
 	if epoch, needed := w.NeedsMap(); epoch != 2 || !needed {
@@ -206,25 +206,25 @@ func TestFollower_MapChanges(t *testing.T) {
 	w.SetMap(mapOf(t, 2, 1, "a", "b", "d"), settled, w.now)
 	w.stream("c").Epoch = 2
 	w.send("c")
-	w.pass(time.Minute, "abd")
+	w.advance(time.Minute, "abd")
 	w.want()
 
-	w.stream("e").Epoch = 3 // it has owned keys since before its stream began
+	w.stream("e").Epoch = 3 // e has owned keys since before its stream began
 	w.send("e")
 	w.SetMap(mapOf(t, 3, 1, "a", "b", "d", "e"), settled, w.now)
 	w.want("lost 0")
 
-	w.SetMap(mapOf(t, 4, 1, "a", "b", "d"), settled, w.now+time.Minute) // e dies without having heard that it has left
-	w.pass(time.Minute, "abd")
+	w.SetMap(mapOf(t, 4, 1, "a", "b", "d"), settled, w.now+time.Minute) // e dies before it learns that it has left
+	w.advance(time.Minute, "abd")
 	w.want("lost 0")
 
 	w.stream("a").Epoch = 5 // and that map cannot be fetched
-	w.pass(4*time.Second, "abd")
+	w.advance(4*time.Second, "abd")
 	w.want("behind 0")
 }
 
 func TestLearner_WaitsForAQuorum(t *testing.T) {
-	w := newWorld(t, 3)
+	w := newHarness(t, 3)
 	w.send("a", put(1), put(1))
 	w.want()
 	w.send("b", put(1))
@@ -240,44 +240,44 @@ func TestLearner_WaitsForAQuorum(t *testing.T) {
 
 	w.send("a", put(4)) // it never gets a quorum
 	w.send("bc", put(5))
-	w.pass(time.Minute, "abc")
+	w.advance(time.Minute, "abc")
 	w.want("put k 5")
 }
 
-func TestLearner_ReadsWhatVotesDoNotDecide(t *testing.T) {
-	w := newWorld(t, 3)
+func TestLearner_ReadsKeysThatVotesLeaveUndecided(t *testing.T) {
+	w := newHarness(t, 3)
 	w.send("a", put(2))
 	if keys := w.Undecided(w.now); len(keys) > 0 {
 		t.Errorf("it reads %q without waiting for votes", keys)
 	}
-	w.pass(time.Second, "ab")
+	w.advance(time.Second, "ab")
 	w.read(feed.State{Version: version(1), Live: true})
 	w.want()
-	w.pass(time.Second, "ab")
+	w.advance(time.Second, "ab")
 	w.read(feed.State{Version: version(2), Live: true})
 	w.want("put k 2")
 
 	w.send("a", vote(feed.Write, events.EventDelete, 3))
-	w.pass(time.Second, "ab")
+	w.advance(time.Second, "ab")
 	w.read(feed.State{Version: version(4)})
 	w.want("delete k 3")
 
 	w.send("a", put(5))
-	w.pass(time.Second, "ab")
+	w.advance(time.Second, "ab")
 	w.read(feed.State{Err: errors.New("offline")})
 	w.want("lost 0")
 
 	w.send("a", put(6))
-	w.pass(11*time.Second, "ab")
+	w.advance(11*time.Second, "ab")
 	w.want("lost 0")
 }
 
-func TestLearner_CopiesAreNoChanges(t *testing.T) {
-	w := newWorld(t, 3)
+func TestLearner_CopiesAreNotChanges(t *testing.T) {
+	w := newHarness(t, 3)
 	w.send("c", vote(feed.Copy, events.EventPut, 1)) // c catches up
 	w.send("ab", vote(feed.Held, events.EventPut, 1))
 	w.send("abc", under(3, vote(feed.Held, events.EventDelete, 3)))
-	w.pass(time.Minute, "abc")
+	w.advance(time.Minute, "abc")
 	w.want()
 
 	w.send("ab", vote(feed.Held, events.EventPut, 4)) // new owners report it before the old ones
@@ -290,13 +290,13 @@ func TestLearner_CopiesAreNoChanges(t *testing.T) {
 
 func TestLearner_CopyThatMayHideAWrite(t *testing.T) {
 	for _, knowsVersions := range []bool{false, true} {
-		w := newWorld(t, 3)
+		w := newHarness(t, 3)
 		if knowsVersions {
-			w = newWorld(t, 3, func(*feed.Change) bool { return true })
+			w = newHarness(t, 3, func(*feed.Change) bool { return true })
 		}
-		w.pass(time.Minute, "ab")
+		w.advance(time.Minute, "ab")
 		w.send("a", vote(feed.Copy, events.EventPut, 1)) // from c, which is out of reach
-		w.pass(4*time.Second, "ab")
+		w.advance(4*time.Second, "ab")
 		if !knowsVersions {
 			w.want("lost 0")
 			continue
@@ -307,16 +307,16 @@ func TestLearner_CopyThatMayHideAWrite(t *testing.T) {
 }
 
 func TestLearner_ExpiresOnce(t *testing.T) {
-	w := newWorld(t, 3)
+	w := newHarness(t, 3)
 	w.send("abc", put(1))
 	w.send("aabc", vote(feed.Write, events.EventExpire, 1))
 	w.send("abc", vote(feed.Write, events.EventExpire, 1), vote(feed.Held, events.EventDelete, 2))
-	w.pass(time.Minute, "abc")
+	w.advance(time.Minute, "abc")
 	w.want("put k 1", "expire k 1")
 }
 
-func TestLearner_ReportsWhatItMustForget(t *testing.T) {
-	w := newWorld(t, 3)
+func TestLearner_ReportsLossOnOverflow(t *testing.T) {
+	w := newHarness(t, 3)
 	v := put(1)
 	for i := range 70_000 {
 		v.Key = fmt.Append(nil, i)
@@ -325,7 +325,7 @@ func TestLearner_ReportsWhatItMustForget(t *testing.T) {
 	w.want("lost 0")
 }
 
-// TestFollower_DistantNodeIsNotProbed: markers that take 400 ms are not late, but missing ones are.
+// Markers that take 400 ms to arrive are not late, but missing ones are.
 func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 	const trip, tick = 400 * time.Millisecond, 100 * time.Millisecond
 	f := feed.NewFollower(feed.Handler{Behind: func(l feed.Loss) { t.Errorf("a loss: %+v", l) }}, nil)
@@ -345,7 +345,7 @@ func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 	}
 }
 
-// pinnedTo returns a map of a, b and c in which one node owns the keys that a world follows.
+// pinnedTo returns a map of a, b and c in which one node owns all keys that the harness follows.
 func pinnedTo(t *testing.T, epoch uint64, owner string) *placement.Map {
 	t.Helper()
 	c := mapOf(t, epoch, 1, "a", "b", "c").Cluster()
@@ -357,7 +357,7 @@ func pinnedTo(t *testing.T, epoch uint64, owner string) *placement.Map {
 	return m
 }
 
-func (w *world) adopt(nodes string, m *placement.Map) {
+func (w *harness) adopt(nodes string, m *placement.Map) {
 	w.SetMap(m, settled, w.now)
 	for _, node := range strings.Split(nodes, "") {
 		w.stream(node).Epoch = m.Epoch()
@@ -366,21 +366,21 @@ func (w *world) adopt(nodes string, m *placement.Map) {
 }
 
 func TestFollower_NeedsOnlyTheOwnersOfItsPrefix(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newHarness(t, 1)
 	w.adopt("abc", pinnedTo(t, 2, "a"))
-	w.pass(time.Minute, "a")
+	w.advance(time.Minute, "a")
 	w.adopt("a", pinnedTo(t, 3, "a"))
-	w.pass(time.Minute, "ab")
+	w.advance(time.Minute, "ab")
 	w.want()
 	if w.CompleteUntil() <= w.now {
 		t.Errorf("complete until %v at %v", w.CompleteUntil(), w.now)
 	}
 
 	w.adopt("b", pinnedTo(t, 4, "b")) // a may go on writing under the old map
-	w.pass(time.Minute, "b")
+	w.advance(time.Minute, "b")
 	w.want("behind 0")
 	w.adopt("a", pinnedTo(t, 4, "b"))
-	w.pass(time.Minute, "b")
+	w.advance(time.Minute, "b")
 	w.want("lost 0")
 
 	w.adopt("b", pinnedTo(t, 6, "b")) // map 5 may have had another owner
@@ -406,12 +406,12 @@ func TestLearner_ConfirmsTheExpiryOfAMovingKey(t *testing.T) {
 		{Version: version(2)}:             nil, // deleted before the subscription
 		{Version: version(1)}:             {"expire k 1"},
 	} {
-		w := newWorld(t, 1)
+		w := newHarness(t, 1)
 		w.send("a", vote(feed.Unsure, events.EventExpire, 1))
-		w.pass(time.Second, "abc")
+		w.advance(time.Second, "abc")
 		w.want()
 		w.read(state)
-		w.pass(time.Minute, "abc")
+		w.advance(time.Minute, "abc")
 		w.want(want...)
 	}
 }

@@ -117,7 +117,7 @@ func TestSource_DropsStreams(t *testing.T) {
 		s.subscribe(fmt.Sprint(i, ".1"), "", 0)
 	}
 	if m := s.flush(true)[fmt.Sprint(feed.MaxStreams-1, ".1")]; len(m) != 1 || m[0].Code != events.ErrBusy {
-		t.Errorf("one stream too many gets %+v", m)
+		t.Errorf("the stream beyond the limit got %+v, want ErrBusy", m)
 	}
 	if sent := s.flush(true); len(sent) != feed.MaxStreams-1 || sent["gone.1"] != nil {
 		t.Errorf("%d streams are left, want all that have a listener", len(sent))

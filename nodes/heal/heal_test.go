@@ -15,9 +15,9 @@ func TestDowntime(t *testing.T) {
 	now := time.Unix(0, 0)
 	d := downtime{since: now}
 	for i, step := range []struct {
-		seconds int
-		silent  string // of five nodes
-		want    int    // seconds for a
+		seconds      int
+		unresponsive string // among five nodes
+		want         int    // expected downtime of a, in seconds
 	}{
 		{1, "a", 0},
 		{1, "a", 1},
@@ -28,26 +28,26 @@ func TestDowntime(t *testing.T) {
 		{2, "abcd", 4},
 		{2, "abcd", 4}, // cut off
 		{1, "a", 5},
-		{3600, "b", 0}, // heard, if only once
+		{3600, "b", 0}, // a single heartbeat resets the count
 	} {
 		now = now.Add(time.Duration(step.seconds) * time.Second)
-		d.advance(now, strings.Split(step.silent, ""), 5, 3*time.Second)
+		d.advance(now, strings.Split(step.unresponsive, ""), 5, 3*time.Second)
 		if got := d.counts["a"]; got != time.Duration(step.want)*time.Second {
 			t.Fatalf("step %d: a is down for %v, want %d s", i, got, step.want)
 		}
 	}
 }
 
-// scene is a cluster of five nodes in which everything allows the removal of b.
-type scene struct {
+// scenario is a cluster of five nodes that meets all conditions for removing b.
+type scenario struct {
 	cluster events.Cluster
 	leaves  []string
 	down    []string
 	survey
 }
 
-func newScene() *scene {
-	s := &scene{cluster: events.Cluster{Name: "home", Epoch: 4, Copies: 3}, down: []string{"b"}}
+func newScenario() *scenario {
+	s := &scenario{cluster: events.Cluster{Name: "home", Epoch: 4, Copies: 3}, down: []string{"b"}}
 	for _, name := range strings.Split("abcde", "") {
 		s.cluster.Nodes = append(s.cluster.Nodes, events.Member{Name: name, Rule: "otherwise"})
 		if name != "b" {
@@ -59,7 +59,7 @@ func newScene() *scene {
 	return s
 }
 
-func (s *scene) parse(t *testing.T) {
+func (s *scenario) parse(t *testing.T) {
 	t.Helper()
 	var err error
 	if s.m, err = placement.New(s.cluster); err != nil {
@@ -73,30 +73,30 @@ func (s *scene) parse(t *testing.T) {
 func TestRemovalConditions(t *testing.T) {
 	for _, c := range []struct {
 		want   string
-		change func(*scene)
+		change func(*scenario)
 	}{
-		{"<nil>", func(*scene) {}},
-		{"<nil>", func(s *scene) { s.infos[0].Healing.DownMS = nil }},
-		{"<nil>", func(s *scene) { s.leaves, s.absent, s.infos = []string{"e"}, []string{"e"}, s.infos[:3] }},
-		{"at least 3 copies", func(s *scene) { s.cluster.Copies = 2 }},
-		{"at least 3 copies", func(s *scene) { s.cluster.Copies = events.EveryMatch }},
-		{"is a leaf", func(s *scene) { s.leaves = []string{"b"} }},
-		{"2 would remain", func(s *scene) { s.leaves = []string{"d", "e"} }},
-		{"c is down too", func(s *scene) { s.down = []string{"b", "c"} }},
-		{"e is down too", func(s *scene) { s.absent, s.infos = []string{"e"}, s.infos[:3] }},
-		{"cover every key", func(s *scene) {
+		{"<nil>", func(*scenario) {}},
+		{"<nil>", func(s *scenario) { s.infos[0].Healing.DownMS = nil }},
+		{"<nil>", func(s *scenario) { s.leaves, s.absent, s.infos = []string{"e"}, []string{"e"}, s.infos[:3] }},
+		{"at least 3 copies", func(s *scenario) { s.cluster.Copies = 2 }},
+		{"at least 3 copies", func(s *scenario) { s.cluster.Copies = events.EveryMatch }},
+		{"is a leaf", func(s *scenario) { s.leaves = []string{"b"} }},
+		{"2 would remain", func(s *scenario) { s.leaves = []string{"d", "e"} }},
+		{"c is down too", func(s *scenario) { s.down = []string{"b", "c"} }},
+		{"e is down too", func(s *scenario) { s.absent, s.infos = []string{"e"}, s.infos[:3] }},
+		{"cover every key", func(s *scenario) {
 			for _, i := range []int{0, 2, 3, 4} {
 				s.cluster.Nodes[i].Rule = "md5 % 2 == 0"
 			}
 		}},
-		{"only 2 of 5", func(s *scene) { s.infos[0].Healing.DownMS["b"], s.infos[1].Healing.AfterMS = 8999, 0 }},
-		{"e runs an older release", func(s *scene) { s.older, s.infos = []string{"e"}, s.infos[:3] }},
-		{"c has not finished", func(s *scene) { s.infos[1].Earlier = []events.Cluster{{}} }},
-		{"c does not have its data", func(s *scene) { s.infos[1].Filling = true }},
-		{"c does not report", func(s *scene) { s.infos[1].Disk = events.Disk{} }},
-		{"c would need about 1067 MB", func(s *scene) { s.infos[1].Disk.Free = 1e9 }},
+		{"only 2 of 5", func(s *scenario) { s.infos[0].Healing.DownMS["b"], s.infos[1].Healing.AfterMS = 8999, 0 }},
+		{"e runs an older release", func(s *scenario) { s.older, s.infos = []string{"e"}, s.infos[:3] }},
+		{"c has not finished", func(s *scenario) { s.infos[1].Earlier = []events.Cluster{{}} }},
+		{"c does not have its data", func(s *scenario) { s.infos[1].Filling = true }},
+		{"c does not report", func(s *scenario) { s.infos[1].Disk = events.Disk{} }},
+		{"c would need about 1067 MB", func(s *scenario) { s.infos[1].Disk.Free = 1e9 }},
 	} {
-		s := newScene()
+		s := newScenario()
 		c.change(s)
 		s.parse(t)
 		listens := func(name string) bool { return !slices.Contains(s.leaves, name) }
@@ -114,17 +114,17 @@ func TestRemovalConditions(t *testing.T) {
 }
 
 func TestRejoinConditions(t *testing.T) {
-	for name, change := range map[string]func(*scene, *events.Removal){
-		"healed":             func(*scene, *events.Removal) {},
-		"drained":            func(_ *scene, r *events.Removal) { r.Node = "other" },
-		"record never used":  func(_ *scene, r *events.Removal) { r.Epoch = 1 },
-		"kept out":           func(_ *scene, r *events.Removal) { r.Closed = true },
-		"removal incomplete": func(s *scene, _ *events.Removal) { s.infos[2].Earlier = []events.Cluster{{}} },
-		"rejoined, then drained": func(s *scene, _ *events.Removal) {
+	for name, change := range map[string]func(*scenario, *events.Removal){
+		"healed":             func(*scenario, *events.Removal) {},
+		"drained":            func(_ *scenario, r *events.Removal) { r.Node = "other" },
+		"record never used":  func(_ *scenario, r *events.Removal) { r.Epoch = 1 },
+		"kept out":           func(_ *scenario, r *events.Removal) { r.Closed = true },
+		"removal incomplete": func(s *scenario, _ *events.Removal) { s.infos[2].Earlier = []events.Cluster{{}} },
+		"rejoined, then drained": func(s *scenario, _ *events.Removal) {
 			s.cluster.Changes = []events.MapChange{{Epoch: 3, Kind: events.NodeJoined, Node: "b"}}
 		},
 	} {
-		s, r := newScene(), events.Removal{Node: "b", Rule: "otherwise weight 2", Position: 1, Epoch: 2}
+		s, r := newScenario(), events.Removal{Node: "b", Rule: "otherwise weight 2", Position: 1, Epoch: 2}
 		s.cluster.Nodes, s.cluster.Lost = slices.Delete(s.cluster.Nodes, 1, 2), map[string]uint64{"b": 2}
 		change(s, &r)
 		s.parse(t)

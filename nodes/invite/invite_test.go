@@ -34,9 +34,9 @@ func newToken(t *testing.T, caPEM []byte) Token {
 func newCluster(t *testing.T) (caPEM []byte, node *tls.Config) {
 	t.Helper()
 	dir := t.TempDir()
-	authority, err := certs.OpenAuthority(dir, "home")
+	ca, err := certs.OpenAuthority(dir, "home")
 	if err == nil {
-		_, err = authority.Issue("linux", nil)
+		_, err = ca.Issue("linux", nil)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -57,13 +57,13 @@ func TestToken_DetectsDamage(t *testing.T) {
 	text := token.Encode()
 	for _, pasted := range []string{text, "dht join " + text[:30] + "\r\n " + text[30:] + "\n", strings.ToUpper(text)} {
 		if got, err := ParseToken(pasted); err != nil || !reflect.DeepEqual(got, token) {
-			t.Errorf("ParseToken(%q) = %v, %v", pasted, got, err)
+			t.Errorf("ParseToken(%q) = %v, %v; want the original token", pasted, got, err)
 		}
 	}
 	for i := range len(text) - 1 {
 		for _, damaged := range []string{text[:i], text[:i] + string(text[i]^1) + text[i+1:]} {
 			if _, err := ParseToken(damaged); !errors.Is(err, events.ErrUsage) {
-				t.Errorf("ParseToken(%q) = %v", damaged, err)
+				t.Errorf("ParseToken(%q) = %v, want ErrUsage", damaged, err)
 			}
 		}
 	}
@@ -141,22 +141,22 @@ func TestRelay_CannotUseTheToken(t *testing.T) {
 	reply, err := forward(request)
 	var g Grant
 	if err != nil || token.open(replyPurpose(request), reply, &g) != nil || string(g.CA) != string(ca) {
-		t.Fatalf("the reply is %s, %v", reply, err)
+		t.Fatalf("got reply %s, %v; want a grant with the CA", reply, err)
 	}
 	var e envelope
 	_ = json.Unmarshal(request, &e)
 	e.Body, _ = json.Marshal(Request{Key: []byte("other")})
 	forged, _ := json.Marshal(e)
 	if _, err := forward(forged); !errors.Is(err, events.ErrRefused) || granted != 1 {
-		t.Errorf("a changed request: %v, with %d grants", err, granted)
+		t.Errorf("a modified request: got %v with %d grants, want ErrRefused and 1", err, granted)
 	}
 	if token.open(replyPurpose(forged), reply, &g) == nil {
 		t.Error("a reply is valid for another request")
 	}
 	poll(t, relay, Poll{ID: token.ID(), Close: true})
-	poll(t, relay, Poll{ID: token.ID()}) // an earlier one that the close has overtaken
+	poll(t, relay, Poll{ID: token.ID()}) // an earlier poll that arrives after the close
 	if _, err := relay.Forward(t.Context(), "192.0.2.7:1", request); !errors.Is(err, errNoInvitation) {
-		t.Errorf("after the end of the invitation: %v", err)
+		t.Errorf("after the invitation was closed: got %v, want errNoInvitation", err)
 	}
 }
 

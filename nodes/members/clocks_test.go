@@ -7,23 +7,23 @@ import (
 	"dht/events"
 )
 
-// TestTable_ClockOff: a clock is wrong that differs from those of most others; one other wrong clock, or a night's sleep,
-// makes no wrong one of this.
+// A clock is wrong if it differs from those of most other nodes. A single wrong peer, or readings from long ago, do not
+// make this node's clock look wrong.
 func TestTable_ClockOff(t *testing.T) {
 	const ahead, behind = 2 * time.Hour, -2 * time.Hour
 	for name, tt := range map[string]struct {
-		others []time.Duration // ahead of this one
+		others []time.Duration // offsets from this node's clock
 		later  time.Duration
 		want   time.Duration
 	}{
-		"nobody was heard":        {nil, 0, 0},
-		"the only other differs":  {[]time.Duration{ahead}, time.Second, behind},
-		"both others do":          {[]time.Duration{behind, behind - time.Second}, time.Second, ahead},
-		"one other is ahead":      {[]time.Duration{ahead, 0}, time.Second, 0},
-		"one other is behind":     {[]time.Duration{0, behind}, time.Second, 0},
-		"it was long ago":         {[]time.Duration{ahead, ahead}, time.Hour, 0},
-		"by a little, both ways":  {[]time.Duration{-time.Second, time.Second}, time.Second, 0},
-		"the others differ a lot": {[]time.Duration{ahead, ahead * 1000}, time.Second, behind},
+		"no heartbeats":                       {nil, 0, 0},
+		"the only other differs":              {[]time.Duration{ahead}, time.Second, behind},
+		"both others differ":                  {[]time.Duration{behind, behind - time.Second}, time.Second, ahead},
+		"one other is ahead":                  {[]time.Duration{ahead, 0}, time.Second, 0},
+		"one other is behind":                 {[]time.Duration{0, behind}, time.Second, 0},
+		"the readings are old":                {[]time.Duration{ahead, ahead}, time.Hour, 0},
+		"small offsets in both directions":    {[]time.Duration{-time.Second, time.Second}, time.Second, 0},
+		"the others disagree with each other": {[]time.Duration{ahead, ahead * 1000}, time.Second, behind},
 	} {
 		table := table(t, cluster(1))
 		for i, off := range tt.others {

@@ -21,10 +21,10 @@ func TestTable_CheckQuorum(t *testing.T) {
 	now := time.Now()
 	table := members.New(members.Self{Name: "a", Started: now}, m, nil)
 	for _, step := range []struct {
-		name     string
-		beat     events.Beat
-		quorum   bool
-		impaired []string
+		name      string
+		heartbeat events.Beat
+		quorum    bool
+		impaired  []string
 	}{
 		{"alone", events.Beat{Node: "a"}, false, nil},
 		{"a phone does not vote", events.Beat{Node: "phone"}, false, nil},
@@ -34,9 +34,9 @@ func TestTable_CheckQuorum(t *testing.T) {
 		{"it recovers", events.Beat{Node: "b"}, true, nil},
 		{"it stops", events.Beat{Node: "b", Going: true}, false, nil},
 	} {
-		table.Beat(step.beat, events.PathNATS, now)
+		table.Beat(step.heartbeat, events.PathNATS, now)
 		if err := table.CheckQuorum(now); (err == nil) != step.quorum {
-			t.Errorf("%s: CheckQuorum returns %v", step.name, err)
+			t.Errorf("%s: CheckQuorum() = %v", step.name, err)
 		}
 		if got := table.View().Impaired; !slices.Equal(got, step.impaired) {
 			t.Errorf("%s: %v are impaired, want %v", step.name, got, step.impaired)

@@ -24,7 +24,7 @@ func TestIntroduction(t *testing.T) {
 				Connecting: func(string) bool { return false }}
 			in.Greet = func(names []string) {
 				if in.Err() == nil || !slices.Equal(names, []string{"mac"}) {
-					t.Errorf("it greets %v while its error is %v", names, in.Err())
+					t.Errorf("greeted %v with Err() = %v, want [mac] and an error", names, in.Err())
 				}
 				if greetings++; greetings == greetingsNeeded {
 					mac.Members().Hear(linux.Info(), events.PathNATS, mac.Clock.Now())

@@ -28,22 +28,23 @@ func TestTable_NeedsQuery(t *testing.T) {
 	want("a later one", true, "stranger", other, 5000)
 }
 
-// TestTable_DistantNodeStaysUpLonger: TCP needs several round trips to recover from lost packets.
+// A distant node stays up longer without heartbeats, because TCP needs several round trips to recover from lost
+// packets.
 func TestTable_DistantNodeStaysUpLonger(t *testing.T) {
 	for trip, upFor := range map[int]int{1: 3000, 150: 3000, 400: 8000, 5000: 30_000} {
 		table := table(t, cluster(1))
 		table.Link("mac").Observe(after(-trip), noon)
-		beats(0, "mac", first).say(table, noon)
+		heartbeatAt(0, "mac", first).apply(table, noon)
 		for ms := 1000; ms <= upFor; ms += 1000 {
 			table.Beat(events.Beat{Node: "linux"}, events.PathNATS, after(ms))
 			if got := table.Up("mac", after(ms)); got != (ms < upFor) {
-				t.Errorf("at a round trip of %d ms, after %d ms of silence: up is %v", trip, ms, got)
+				t.Errorf("round trip %d ms, %d ms after the last heartbeat: Up() = %v", trip, ms, got)
 			}
 		}
 	}
 }
 
-// TestTable_ClaimBesideManyAnswers: the ordinary answers of a large cluster displace no claim.
+// The ordinary answers of a large cluster do not evict a pending claim.
 func TestTable_ClaimBesideManyAnswers(t *testing.T) {
 	table := table(t, cluster(1))
 	for i := range 1000 {
@@ -51,6 +52,6 @@ func TestTable_ClaimBesideManyAnswers(t *testing.T) {
 	}
 	table.Claim("q", info(t, "mac", cluster(2), true), noon)
 	if got, _ := table.Undenied(noon.Add(members.ClaimFor + time.Millisecond)); len(got) != 1 {
-		t.Errorf("%d claims stand, want 1", len(got))
+		t.Errorf("got %d undenied claims, want 1", len(got))
 	}
 }

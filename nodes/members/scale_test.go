@@ -20,14 +20,14 @@ func BenchmarkScale(b *testing.B) {
 		b.Run(fmt.Sprintf("nodes=%d/beat", n), func(b *testing.B) {
 			var messages [][]byte
 			for _, info := range infos {
-				beat := events.Beat{Node: info.Node, Run: info.ID, Map: info.Map, Clean: true,
+				heartbeat := events.Beat{Node: info.Node, Run: info.ID, Map: info.Map, Clean: true,
 					Time: noon.UnixMilli(), Date: noon.UnixMilli(), Newest: info.ID, Origin: info.ID,
 					Settings: "0123456789abcdef"}
-				messages = append(messages, beat.Message())
+				messages = append(messages, heartbeat.Message())
 			}
 			for i := 0; b.Loop(); i++ {
-				if beat, err := events.DecodeBeat(messages[i%n]); err != nil || table.Beat(beat, events.PathNATS, noon) {
-					b.Fatalf("%s: %v, or something is new", messages[i%n], err)
+				if heartbeat, err := events.DecodeBeat(messages[i%n]); err != nil || table.Beat(heartbeat, events.PathNATS, noon) {
+					b.Fatalf("%s: got %v or a request for a query, want neither", messages[i%n], err)
 				}
 			}
 			report(b, n, len(messages[0]), events.BeatEvery)
@@ -51,8 +51,7 @@ func BenchmarkScale(b *testing.B) {
 	}
 }
 
-// report says what a message of so many bytes comes to that each of n nodes gets from
-// each, so often.
+// report reports the cost to one node of receiving a message of the given size from each of n nodes, once per interval.
 func report(b *testing.B, n, size int, every time.Duration) {
 	took := b.Elapsed() / time.Duration(b.N)
 	b.ReportMetric(float64(size), "B")
@@ -60,8 +59,7 @@ func report(b *testing.B, n, size int, every time.Duration) {
 	b.ReportMetric(100*float64(n)*took.Seconds()/every.Seconds(), "%core")
 }
 
-// crowd is what n nodes say of themselves that embed their NATS servers, and the table
-// of one more that has heard them all.
+// crowd returns the infos of n nodes with embedded NATS servers, and the table of another node that has received them.
 func crowd(b *testing.B, n int) (infos []events.Info, table *members.Table) {
 	c := events.Cluster{Name: "crowd", Epoch: 2, Copies: 3}
 	var links []events.Link

@@ -17,7 +17,7 @@ import (
 
 var noon = time.UnixMilli(1_790_000_000_000)
 
-// cluster has three nodes; with more of them the map is another one.
+// cluster returns a map of three nodes, plus those in more.
 func cluster(epoch uint64, more ...string) events.Cluster {
 	c := events.Cluster{Name: "three", Epoch: epoch, Copies: 1}
 	for _, name := range append([]string{"linux", "mac", "android"}, more...) {
@@ -26,7 +26,7 @@ func cluster(epoch uint64, more ...string) events.Cluster {
 	return c
 }
 
-func law(t *testing.T, c events.Cluster) *placement.Map {
+func mustMap(t *testing.T, c events.Cluster) *placement.Map {
 	t.Helper()
 	m, err := placement.New(c)
 	if err != nil {
@@ -39,56 +39,56 @@ func version(at time.Time) events.Version {
 	return events.NewClock(func() time.Time { return at }).Next()
 }
 
-// info is what a node says that holds that map.
+// info returns the info of a node that uses the map c.
 func info(t *testing.T, name string, c events.Cluster, clean bool) events.Info {
 	t.Helper()
-	return events.Info{Node: name, ID: version(noon), Map: law(t, c).ID(), Cluster: c, Clean: clean,
+	return events.Info{Node: name, ID: version(noon), Map: mustMap(t, c).ID(), Cluster: c, Clean: clean,
 		Newest: version(noon), Started: noon}
 }
 
 func table(t *testing.T, c events.Cluster) *members.Table {
 	t.Helper()
 	return members.New(members.Self{Name: "linux", Run: version(noon.Add(-time.Minute)), Started: noon.Add(-time.Minute)},
-		law(t, c), nil)
+		mustMap(t, c), nil)
 }
 
-// TestTable_WhoIsClean has each node's last word count, by the map in force.
-func TestTable_WhoIsClean(t *testing.T) {
+// A node is clean if its latest info reports so under the current map.
+func TestTable_Unclean(t *testing.T) {
 	older, now, newer := cluster(2), cluster(3), cluster(4, "pi")
-	type word struct {
-		node  string
-		by    events.Cluster
-		clean bool
+	type report struct {
+		node   string
+		layout events.Cluster
+		clean  bool
 	}
 	for name, tt := range map[string]struct {
-		words []word
-		want  string
+		reports []report
+		want    string
 	}{
-		"nobody was heard":         {nil, "mac android"},
-		"one":                      {[]word{{"mac", now, true}}, "android"},
-		"all":                      {[]word{{"mac", now, true}, {"android", now, true}}, ""},
-		"not clean":                {[]word{{"mac", now, false}, {"android", now, true}}, "mac"},
-		"not clean any more":       {[]word{{"mac", now, true}, {"mac", now, false}}, "mac android"},
-		"clean by an older map":    {[]word{{"mac", older, true}}, "mac android"},
-		"back with an older map":   {[]word{{"mac", now, true}, {"mac", older, true}}, "mac android"},
-		"itself":                   {[]word{{"linux", now, false}}, "mac android"},
-		"who is not in the map":    {[]word{{"pi", newer, true}}, "mac android"},
-		"who holds keys elsewhere": {[]word{{"pi", now, false}, {"mac", now, true}, {"android", now, true}}, ""},
+		"no reports":               {nil, "mac android"},
+		"one":                      {[]report{{"mac", now, true}}, "android"},
+		"all":                      {[]report{{"mac", now, true}, {"android", now, true}}, ""},
+		"not clean":                {[]report{{"mac", now, false}, {"android", now, true}}, "mac"},
+		"not clean any more":       {[]report{{"mac", now, true}, {"mac", now, false}}, "mac android"},
+		"clean under an older map": {[]report{{"mac", older, true}}, "mac android"},
+		"back with an older map":   {[]report{{"mac", now, true}, {"mac", older, true}}, "mac android"},
+		"itself":                   {[]report{{"linux", now, false}}, "mac android"},
+		"a node of a newer map":    {[]report{{"pi", newer, true}}, "mac android"},
+		"an unclean non-member":    {[]report{{"pi", now, false}, {"mac", now, true}, {"android", now, true}}, ""},
 	} {
 		table := table(t, now)
-		for _, w := range tt.words {
-			table.Hear(info(t, w.node, w.by, w.clean), events.PathNATS, noon)
+		for _, w := range tt.reports {
+			table.Hear(info(t, w.node, w.layout, w.clean), events.PathNATS, noon)
 		}
 		if got := strings.Join(table.View().Unclean, " "); got != tt.want {
-			t.Errorf("%s: not clean are %q, want %q", name, got, tt.want)
+			t.Errorf("%s: Unclean = %q, want %q", name, got, tt.want)
 		}
 	}
 	if first := table(t, cluster(1)).View(); len(first.Unclean) != 0 {
-		t.Errorf("at the first epoch %v may hold keys of an earlier map", first.Unclean)
+		t.Errorf("in the first epoch, Unclean = %v; want none", first.Unclean)
 	}
 }
 
-// TestTable_Silent counts who has spoken on that path since then.
+// Silent returns the nodes from which no info has arrived on a path since the given time.
 func TestTable_Silent(t *testing.T) {
 	table, c := table(t, cluster(2)), cluster(2)
 	table.Hear(info(t, "mac", c, true), events.PathNATS, noon)
@@ -104,45 +104,44 @@ func TestTable_Silent(t *testing.T) {
 		{events.PathRoute, -time.Hour, "mac android"},
 	} {
 		if got := strings.Join(table.Silent(tt.path, noon.Add(tt.since)), " "); got != tt.want {
-			t.Errorf("silent on %s since %v: %q, want %q", tt.path, tt.since, got, tt.want)
+			t.Errorf("Silent(%s, %v) = %q, want %q", tt.path, tt.since, got, tt.want)
 		}
 	}
 }
 
-// TestTable_Conflict only says what the matter is.
 func TestTable_Conflict(t *testing.T) {
-	foreign, lying := cluster(2), info(t, "mac", cluster(9), true)
-	foreign.Name, lying.Cluster.Epoch = "else", 2
+	foreign, inconsistent := cluster(2), info(t, "mac", cluster(9), true)
+	foreign.Name, inconsistent.Cluster.Epoch = "else", 2
 	self := info(t, "linux", cluster(2), true)
 	self.ID = version(noon.Add(-time.Minute))
-	table := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon}, law(t, cluster(2)), nil)
+	table := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon}, mustMap(t, cluster(2)), nil)
 	for name, tt := range map[string]struct {
 		info events.Info
 		want error
 	}{
-		"member":               {info(t, "mac", cluster(2), true), nil},
-		"itself":               {self, nil},
-		"older":                {info(t, "mac", cluster(1), true), nil},
-		"newer":                {info(t, "mac", cluster(3), true), events.ErrStaleMap},
-		"differs":              {info(t, "mac", cluster(2, "pi"), true), events.ErrStaleMap},
-		"name":                 {info(t, "linux", cluster(2), true), events.ErrNameTaken},
-		"cluster":              {info(t, "mac", foreign, true), events.ErrConfig},
-		"what no node can say": {lying, nil},
+		"member":            {info(t, "mac", cluster(2), true), nil},
+		"itself":            {self, nil},
+		"older":             {info(t, "mac", cluster(1), true), nil},
+		"newer":             {info(t, "mac", cluster(3), true), events.ErrStaleMap},
+		"differs":           {info(t, "mac", cluster(2, "pi"), true), events.ErrStaleMap},
+		"name":              {info(t, "linux", cluster(2), true), events.ErrNameTaken},
+		"cluster":           {info(t, "mac", foreign, true), events.ErrConfig},
+		"inconsistent info": {inconsistent, nil},
 	} {
 		if err := table.Conflict(tt.info); !errors.Is(err, tt.want) {
 			t.Errorf("%s: %v, want %v", name, err, tt.want)
 		}
 	}
-	leased := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon, Leased: true}, law(t, cluster(2)), nil)
+	leased := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon, Leased: true}, mustMap(t, cluster(2)), nil)
 	if err := leased.Conflict(info(t, "linux", cluster(2), true)); err != nil {
-		t.Errorf("another process, where a lease says which one is the node: %v", err)
+		t.Errorf("a duplicate name under a lease: got %v, want nil because the lease decides", err)
 	}
 }
 
-// TestTable_Younger compares uptimes, then runs.
+// Younger compares uptimes, and breaks a tie by run ID.
 func TestTable_Younger(t *testing.T) {
 	self := members.Self{Name: "linux", Run: version(noon), Started: noon.Add(-time.Minute)}
-	table := members.New(self, law(t, cluster(1)), nil)
+	table := members.New(self, mustMap(t, cluster(1)), nil)
 	for _, tt := range []struct {
 		uptime time.Duration
 		run    events.Version
@@ -155,29 +154,29 @@ func TestTable_Younger(t *testing.T) {
 	} {
 		other := events.Info{ID: tt.run, UptimeMS: tt.uptime.Milliseconds()}
 		if got := table.Younger(other, noon); got != tt.want {
-			t.Errorf("beside a run of %v it is the younger one: %v, want %v", tt.uptime, got, tt.want)
+			t.Errorf("other uptime %v: Younger() = %v, want %v", tt.uptime, got, tt.want)
 		}
 	}
 }
 
-// TestTable_Yield says what a newer map means, by who names it.
+// The effect of a newer map depends on which node reports it.
 func TestTable_Yield(t *testing.T) {
-	foreign, unlike := cluster(9), info(t, "mac", cluster(9), true)
-	foreign.Name, unlike.Cluster.Epoch = "else", 8
+	foreign, inconsistent := cluster(9), info(t, "mac", cluster(9), true)
+	foreign.Name, inconsistent.Cluster.Epoch = "else", 8
 	for name, tt := range map[string]struct {
 		info   events.Info
 		effect members.Effect
 	}{
-		"a member":             {info(t, "mac", cluster(3), true), members.Superseded},
-		"a newcomer":           {info(t, "pi", cluster(3, "pi"), true), members.Doubted},
-		"one it does not name": {info(t, "pi", cluster(3), true), members.Unchanged},
-		"in its own name":      {info(t, "linux", cluster(3), true), members.Unchanged},
-		"the same":             {info(t, "mac", cluster(2), true), members.Unchanged},
-		"another, same epoch":  {info(t, "mac", cluster(2, "pi"), true), members.Unchanged},
-		"older":                {info(t, "mac", cluster(1), true), members.Unchanged},
-		"another cluster":      {info(t, "mac", foreign, true), members.Unchanged},
-		"not what it names":    {unlike, members.Unchanged},
-		"nothing at all":       {events.Info{}, members.Unchanged},
+		"a member":                          {info(t, "mac", cluster(3), true), members.Superseded},
+		"a newcomer":                        {info(t, "pi", cluster(3, "pi"), true), members.Doubted},
+		"a node that is not in its own map": {info(t, "pi", cluster(3), true), members.Unchanged},
+		"a process with this node's name":   {info(t, "linux", cluster(3), true), members.Unchanged},
+		"the same map":                      {info(t, "mac", cluster(2), true), members.Unchanged},
+		"another map of the same epoch":     {info(t, "mac", cluster(2, "pi"), true), members.Unchanged},
+		"older":                             {info(t, "mac", cluster(1), true), members.Unchanged},
+		"another cluster":                   {info(t, "mac", foreign, true), members.Unchanged},
+		"inconsistent info":                 {inconsistent, members.Unchanged},
+		"empty info":                        {events.Info{}, members.Unchanged},
 	} {
 		table := table(t, cluster(2))
 		if got := table.Yield(tt.info, noon); got != tt.effect {
@@ -193,51 +192,49 @@ func TestTable_Yield(t *testing.T) {
 	}
 }
 
-// TestTable_SetMap ends what spoke against the map before, and asks nobody again who
-// has spoken by the new one.
+// SetMap clears the doubts about the previous map, and keeps the reports that were made under the new one.
 func TestTable_SetMap(t *testing.T) {
 	table := table(t, cluster(2))
 	table.Hear(info(t, "android", cluster(2), true), events.PathNATS, noon)
 	table.Yield(info(t, "pi", cluster(3, "pi"), true), noon)
 	if got := table.Yield(info(t, "mac", cluster(3, "pi"), true), noon); got != members.Superseded {
-		t.Fatalf("effect %d", got)
+		t.Fatalf("effect %d, want Superseded", got)
 	}
 	if got := table.Yield(info(t, "mac", cluster(3, "pi"), true), noon); got != members.Unchanged {
-		t.Errorf("said again it has effect %d", got)
+		t.Errorf("a repeated report has effect %d, want Unchanged", got)
 	}
-	table.SetMap(law(t, cluster(3, "pi")), nil, false)
+	table.SetMap(mustMap(t, cluster(3, "pi")), nil, false)
 	v := table.View()
 	if v.Newer != nil || v.Doubted(noon) || v.Map.Epoch() != 3 || fmt.Sprint(v.Unclean) != "[android pi]" {
 		t.Errorf("after the newer map was set: %+v", v)
 	}
 	table.Yield(info(t, "android", cluster(9), true), noon)
-	table.SetMap(law(t, cluster(4)), nil, false)
+	table.SetMap(mustMap(t, cluster(4)), nil, false)
 	if v := table.View(); v.Newer == nil || v.Newer.Epoch != 9 {
-		t.Errorf("a map newer still is forgotten: %+v", v)
+		t.Errorf("SetMap forgot an even newer map: %+v", v)
 	}
 }
 
-// TestTable_Properties has nodes say and take anything, in any order: the table is
-// always what a simple model says.
+// After any random sequence of reports and map changes, the table agrees with a simple model.
 func TestTable_Properties(t *testing.T) {
-	var laws []events.Cluster
+	var layouts []events.Cluster
 	for epoch := range uint64(5) {
-		laws = append(laws, cluster(epoch+1), cluster(epoch+1, "pi"))
+		layouts = append(layouts, cluster(epoch+1), cluster(epoch+1, "pi"))
 	}
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		mine := laws[r.IntN(len(laws))]
+		mine := layouts[r.IntN(len(layouts))]
 		table, clean := table(t, mine), map[string]events.MapID{}
 		var before *members.View
 		for range 60 {
-			by, now := laws[r.IntN(len(laws))], noon.Add(time.Duration(r.IntN(1e6)))
-			i := info(t, []string{"linux", "mac", "android", "pi"}[r.IntN(4)], by, r.IntN(2) == 0)
+			layout, now := layouts[r.IntN(len(layouts))], noon.Add(time.Duration(r.IntN(1e6)))
+			i := info(t, []string{"linux", "mac", "android", "pi"}[r.IntN(4)], layout, r.IntN(2) == 0)
 			i.Newest = version(now)
 			known := slices.ContainsFunc(mine.Nodes, func(m events.Member) bool { return m.Name == i.Node }) && i.Node != "linux"
 			switch r.IntN(8) {
 			case 0:
-				mine = by
-				table.SetMap(law(t, by), nil, false)
+				mine = layout
+				table.SetMap(mustMap(t, layout), nil, false)
 				for name := range clean {
 					if table.View().Map.Index(name) < 0 {
 						delete(clean, name)
@@ -260,14 +257,14 @@ func TestTable_Properties(t *testing.T) {
 				}
 			}
 			if !slices.Equal(v.Unclean, want) {
-				t.Fatalf("seed %d: not clean are %v, want %v", seed, v.Unclean, want)
+				t.Fatalf("seed %d: Unclean = %v, want %v", seed, v.Unclean, want)
 			}
 			if before != nil && before.Map == v.Map && before.Newer != nil &&
 				(v.Newer == nil || v.Newer.Epoch < before.Newer.Epoch) {
 				t.Fatalf("seed %d: the newer map went from %v to %v", seed, before.Newer, v.Newer)
 			}
 			if v.Newer != nil && v.Newer.Epoch <= v.Map.Epoch() {
-				t.Fatalf("seed %d: %v is said to be newer than %v", seed, v.Newer, v.Map.ID())
+				t.Fatalf("seed %d: Newer = %v, which is not newer than %v", seed, v.Newer, v.Map.ID())
 			}
 			before = v
 		}
@@ -281,78 +278,78 @@ func cleanBy(i events.Info) events.MapID {
 	return events.MapID{}
 }
 
-// TestTable_Claims believes what nobody denies in time, in whatever order both come.
+// A claim is accepted unless it is denied in time. The denial may arrive before or after it.
 func TestTable_Claims(t *testing.T) {
 	mac := info(t, "mac", cluster(9), true)
 	at := func(ms int) time.Time { return noon.Add(time.Duration(ms) * time.Millisecond) }
 	for name, tt := range map[string]struct {
-		say  func(*members.Table)
+		run  func(*members.Table)
 		want int
 	}{
-		"nobody denies":    {func(m *members.Table) { m.Claim("q", mac, at(0)) }, 1},
-		"claimed twice":    {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Claim("q", mac, at(100)) }, 1},
-		"two questions":    {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Claim("p", mac, at(0)) }, 2},
-		"denied":           {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Deny("q", at(100)) }, 0},
-		"denied before":    {func(m *members.Table) { m.Deny("q", at(0)); m.Claim("q", mac, at(100)) }, 0},
-		"another's denial": {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Deny("p", at(0)) }, 1},
-		"claimed in anger": {func(m *members.Table) {
+		"not denied":              {func(m *members.Table) { m.Claim("q", mac, at(0)) }, 1},
+		"claimed twice":           {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Claim("q", mac, at(100)) }, 1},
+		"two queries":             {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Claim("p", mac, at(0)) }, 2},
+		"denied":                  {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Deny("q", at(100)) }, 0},
+		"denied before":           {func(m *members.Table) { m.Deny("q", at(0)); m.Claim("q", mac, at(100)) }, 0},
+		"another query is denied": {func(m *members.Table) { m.Claim("q", mac, at(0)); m.Deny("p", at(0)) }, 1},
+		"the number of claims is limited": {func(m *members.Table) {
 			for i := range 1000 {
 				m.Claim(fmt.Sprint(i), mac, at(0))
 			}
 		}, 16},
 	} {
 		table := table(t, cluster(2))
-		tt.say(table)
+		tt.run(table)
 		if early, waiting := table.Undenied(at(199)); len(early) != 0 || !waiting {
-			t.Errorf("%s: %d believed too early, waiting %v", name, len(early), waiting)
+			t.Errorf("%s: %d accepted too early, waiting %v", name, len(early), waiting)
 		}
 		if got, waiting := table.Undenied(at(200)); len(got) != tt.want || waiting {
-			t.Errorf("%s: %d believed, waiting %v, want %d", name, len(got), waiting, tt.want)
+			t.Errorf("%s: %d accepted, waiting %v; want %d", name, len(got), waiting, tt.want)
 		}
 		if again, _ := table.Undenied(at(900)); len(again) != 0 {
-			t.Errorf("%s: %d believed again", name, len(again))
+			t.Errorf("%s: %d accepted a second time", name, len(again))
 		}
 	}
 }
 
-// TestTable_Lately forgets what was met after a minute, and all when it is too much.
-func TestTable_Lately(t *testing.T) {
+// The table remembers recent queries and reports for a minute, and forgets them earlier if there are too many.
+func TestTable_RecentEntriesExpire(t *testing.T) {
 	table, run := table(t, cluster(2)), version(noon)
 	later := func(d time.Duration) time.Time { return noon.Add(d) }
 	if table.HasAsked(run, noon) || !table.NoteAsker(run, noon) || table.NoteAsker(run, later(50*time.Second)) {
-		t.Error("a run that asks is new once")
+		t.Error("a run must count as new at its first query only")
 	}
 	if !table.HasAsked(run, later(109*time.Second)) || table.HasAsked(run, later(110*time.Second)) {
-		t.Error("it is forgotten a minute after it has asked last")
+		t.Error("a run must be forgotten one minute after its last query")
 	}
 	if !table.Report(run, noon) || table.Report(run, later(59*time.Second)) || !table.Report(run, later(time.Minute)) {
-		t.Error("a run in conflict is reported once a minute")
+		t.Error("a conflicting run must be reported once a minute")
 	}
 	other := events.MapID{Epoch: 7}
 	if !table.Mismatch(other, noon) || table.Mismatch(other, later(time.Second)) {
-		t.Error("another map is reported once")
+		t.Error("a mismatched map must be reported only once")
 	}
 	for i := range uint64(64) {
 		table.Mismatch(events.MapID{Epoch: 7, Hash: i + 1}, noon)
 	}
 	if !table.Mismatch(other, later(time.Second)) {
-		t.Error("after many others it is not reported again")
+		t.Error("a mismatched map must be reported again after many others")
 	}
 }
 
-// TestBackoff_Doubles up to a bound, however many tries there were.
+// The backoff doubles up to a limit, for any number of tries.
 func TestBackoff_Doubles(t *testing.T) {
 	for tries, want := range map[int]time.Duration{
 		-1: 100 * time.Millisecond, 0: 100 * time.Millisecond, 1: 100 * time.Millisecond, 2: 200 * time.Millisecond,
 		8: 12800 * time.Millisecond, 9: 15 * time.Second, 10: 15 * time.Second, math.MaxInt: 15 * time.Second,
 	} {
 		if got := members.Backoff(tries); got != want {
-			t.Errorf("after %d tries it waits %v, want %v", tries, got, want)
+			t.Errorf("Backoff(%d) = %v, want %v", tries, got, want)
 		}
 	}
 }
 
-// TestTable_Unaware are those that go by an older map, and hear no beats.
+// Unaware returns the leaves that use an older map, since leaves do not learn of a new one from heartbeats.
 func TestTable_Unaware(t *testing.T) {
 	table := table(t, cluster(2))
 	for _, tt := range []struct {
@@ -360,27 +357,27 @@ func TestTable_Unaware(t *testing.T) {
 		interval events.BeatInterval
 		want     string
 	}{{1, 0, ""}, {1, events.LeafInterval, "mac"}, {2, events.LeafInterval, ""}} {
-		said := info(t, "mac", cluster(tt.held), false)
-		said.BeatInterval = tt.interval
-		table.Hear(said, events.PathNATS, noon)
+		peerInfo := info(t, "mac", cluster(tt.held), false)
+		peerInfo.BeatInterval = tt.interval
+		table.Hear(peerInfo, events.PathNATS, noon)
 		if got := strings.Join(table.Unaware(), " "); got != tt.want {
-			t.Errorf("mac holds epoch %d with interval %d: unaware are %q, want %q", tt.held, tt.interval, got, tt.want)
+			t.Errorf("mac has epoch %d and interval %d: Unaware() = %q, want %q", tt.held, tt.interval, got, tt.want)
 		}
 	}
 }
 
-// TestTable_Behind are those that have not said that they go by this map.
+// Behind lists the nodes that have not reported using the current map.
 func TestTable_Behind(t *testing.T) {
 	table := table(t, cluster(2))
 	for _, tt := range []struct {
-		held uint64 // by mac, as it says
+		held uint64 // the epoch that mac reports
 		want string
 	}{{0, "mac android"}, {1, "mac android"}, {2, "android"}, {1, "mac android"}, {2, "android"}} {
 		if tt.held > 0 {
 			table.Hear(info(t, "mac", cluster(tt.held), false), events.PathTCP, noon)
 		}
 		if got := strings.Join(table.View().Behind, " "); got != tt.want {
-			t.Errorf("mac holds epoch %d: behind are %q, want %q", tt.held, got, tt.want)
+			t.Errorf("mac has epoch %d: Behind = %q, want %q", tt.held, got, tt.want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// moved prints moves as "from>to share", with the prefix in front where there is one.
+// moved formats moves as "from>to share", preceded by the prefix if there is one.
 func moved(c placement.Change) string {
 	var list []string
 	for _, m := range c.Moves {
@@ -56,7 +56,7 @@ func TestCompare_Exact(t *testing.T) {
 
 func others(int) string { return "otherwise" }
 
-// changes are pairs of maps of every kind.
+// changes returns pairs of maps of every kind.
 func changes() map[string][2]events.Cluster {
 	return map[string][2]events.Cluster{
 		"one copy": {
@@ -82,8 +82,7 @@ func changes() map[string][2]events.Cluster {
 	}
 }
 
-// TestCompare_AgainstCounting holds what moves to the owners of 100,000 keys in both maps,
-// and to the nodes' shares.
+// The moves that Compare predicts match the owners of 100,000 keys in both maps, and the nodes' shares.
 func TestCompare_AgainstCounting(t *testing.T) {
 	needs.Time(t)
 	needs.Speed(t)
@@ -95,19 +94,19 @@ func TestCompare_AgainstCounting(t *testing.T) {
 		}
 		checkSums(t, name, c)
 		const keys = 100_000
-		begins := []string{""}
+		prefixes := []string{""}
 		if strings.Contains(name, "prefixes") {
-			begins = []string{"", "eu/", "eu/x", "us/"}
+			prefixes = []string{"", "eu/", "eu/x", "us/"}
 		}
 		counts := map[string]float64{}
 		for i := range keys {
-			begin := begins[i%len(begins)]
-			key := []byte(begin + fmt.Sprint(i))
-			said := c.Of(key)
+			prefix := prefixes[i%len(prefixes)]
+			key := []byte(prefix + fmt.Sprint(i))
+			predicted := c.Of(key)
 			for i, m := range movesOf(before.Names(before.Owners(key, nil)), after.Names(after.Owners(key, nil))) {
-				counts[begin+" "+m] += float64(len(begins)) / keys
-				if len(said) <= i || said[i].From+">"+said[i].To != m || said[i].Prefix != begin && len(begins) > 1 {
-					t.Fatalf("%s: of %q it says %v, want %s as number %d", name, key, said, m, i)
+				counts[prefix+" "+m] += float64(len(prefixes)) / keys
+				if len(predicted) <= i || predicted[i].From+">"+predicted[i].To != m || predicted[i].Prefix != prefix && len(prefixes) > 1 {
+					t.Fatalf("%s: Of(%q) = %v, want %s at index %d", name, key, predicted, m, i)
 				}
 			}
 		}
@@ -117,24 +116,25 @@ func TestCompare_AgainstCounting(t *testing.T) {
 		}
 		for move, difference := range counts {
 			if math.Abs(difference) > 0.01 {
-				t.Errorf("%s: %s is %.4f more than Compare says: %s", name, move, difference, moved(c))
+				t.Errorf("%s: the counted share of %s differs by %.4f from Compare: %s",
+					name, move, difference, moved(c))
 			}
 		}
 	}
 }
 
-// movesOf pairs the owners that a key loses with those that it gets.
+// movesOf pairs the owners that a key loses with those that it gains.
 func movesOf(before, after []string) (list []string) {
-	gone := slices.DeleteFunc(slices.Clone(before), func(n string) bool { return slices.Contains(after, n) })
-	come := slices.DeleteFunc(slices.Clone(after), func(n string) bool { return slices.Contains(before, n) })
-	for i := range max(len(gone), len(come)) {
-		list = append(list, strings.Join(gone[min(i, len(gone)):min(i+1, len(gone))], "")+">"+
-			strings.Join(come[min(i, len(come)):min(i+1, len(come))], ""))
+	lost := slices.DeleteFunc(slices.Clone(before), func(n string) bool { return slices.Contains(after, n) })
+	gained := slices.DeleteFunc(slices.Clone(after), func(n string) bool { return slices.Contains(before, n) })
+	for i := range max(len(lost), len(gained)) {
+		list = append(list, strings.Join(lost[min(i, len(lost)):min(i+1, len(lost))], "")+">"+
+			strings.Join(gained[min(i, len(gained)):min(i+1, len(gained))], ""))
 	}
 	return list
 }
 
-// checkSums holds what each node gets and gives up to the difference of its shares.
+// checkSums checks that the moves to and from each node add up to the change of its share.
 func checkSums(t *testing.T, name string, c placement.Change) {
 	t.Helper()
 	for _, n := range c.Nodes {
@@ -160,7 +160,7 @@ func checkSums(t *testing.T, name string, c placement.Change) {
 	}
 }
 
-// TestCompare_Stranded: who leaves may have the only copy.
+// A leaving node is stranded if the leaving nodes may hold a quorum of some key's copies.
 func TestCompare_Stranded(t *testing.T) {
 	for name, tt := range map[string]struct {
 		copies  events.Copies
@@ -168,7 +168,7 @@ func TestCompare_Stranded(t *testing.T) {
 		want    int
 	}{
 		"one copy": {1, 1, 1}, "two copies": {2, 1, 0}, "both of two copies": {2, 2, 2}, "three copies": {3, 1, 0},
-		"two of three copies": {3, 2, 2}, "every match": {events.EveryMatch, 1, 1}, "nobody": {1, 0, 0},
+		"two of three copies": {3, 2, 2}, "every match": {events.EveryMatch, 1, 1}, "no node leaves": {1, 0, 0},
 	} {
 		c := placement.Compare(mustMap(t, many(6, tt.copies, others)), mustMap(t, many(6-tt.leaving, tt.copies, others)))
 		if len(c.Stranded) != tt.want || len(c.Nodes) != 6 || c.Nodes[5].After == nil != (tt.leaving > 0) {

@@ -8,7 +8,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// TestMap_Undone: nas joins and another rule is edited; who edits an older file is told what that takes back.
+// Undone lists the changes of the map that applying an outdated config file would revert.
 func TestMap_Undone(t *testing.T) {
 	at := func(epoch uint64, c events.Cluster) *placement.Map {
 		c.Epoch = epoch
@@ -23,34 +23,35 @@ func TestMap_Undone(t *testing.T) {
 	joined := at(2, cluster(1, linux, mac, nas)).After(first)
 	edited := at(3, cluster(1, "linux: md5 % 4 == 0", mac, nas)).After(joined)
 	copied := at(4, cluster(2, "linux: md5 % 4 == 0", nas)).After(edited)
-	travelled, err := placement.New(copied.Cluster())
-	if err != nil || travelled.ID() != copied.ID() {
-		t.Fatal(travelled, err)
+	decoded, err := placement.New(copied.Cluster())
+	if err != nil || decoded.ID() != copied.ID() {
+		t.Fatal(decoded, err)
 	}
 	for _, c := range []struct {
-		in    *placement.Map
-		by    events.Cluster
-		since uint64
-		want  string
+		current *placement.Map
+		file    events.Cluster
+		since   uint64
+		want    string
 	}{
 		{joined, cluster(1, linux, mac), 1, "[{2 joined nas}]"},
-		{joined, cluster(1, linux, mac), 2, "[]"}, // he has seen it
+		{joined, cluster(1, linux, mac), 2, "[]"}, // the file's author has seen the change
 		{joined, cluster(1, linux, mac, nas), 1, "[]"},
-		{joined, cluster(1, linux, nas), 1, "[]"}, // mac was there all the time
+		{joined, cluster(1, linux, nas), 1, "[]"}, // mac did not join after epoch 1
 		{edited, cluster(1, linux, mac), 1, "[{2 joined nas} {3 rule linux}]"},
 		{edited, cluster(1, linux, mac, nas), 1, "[{3 rule linux}]"},
-		{at(7, cluster(1, linux, mac, nas)), cluster(1, linux, mac), 3, "[{0 joined nas}]"}, // nobody knows when
+		// The epoch of the join is unknown.
+		{at(7, cluster(1, linux, mac, nas)), cluster(1, linux, mac), 3, "[{0 joined nas}]"},
 		{at(7, cluster(1, linux, mac, nas)), cluster(1, linux, mac), 7, "[]"},
-		{travelled, cluster(1, "linux: md5 % 4 == 0", mac, nas), 3, "[{4 copies } {4 left mac}]"},
+		{decoded, cluster(1, "linux: md5 % 4 == 0", mac, nas), 3, "[{4 copies } {4 left mac}]"},
 	} {
-		if got := fmt.Sprint(c.in.Undone(at(1, c.by), c.since)); got != c.want {
-			t.Errorf("epoch %d, by a file of %d: %s, want %s", c.in.Epoch(), c.since, got, c.want)
+		if got := fmt.Sprint(c.current.Undone(at(1, c.file), c.since)); got != c.want {
+			t.Errorf("epoch %d, file of epoch %d: got %s, want %s", c.current.Epoch(), c.since, got, c.want)
 		}
 	}
 	for epoch := range uint64(100) {
 		copied = at(5+epoch, cluster(events.Copies(1+epoch%2), linux, nas)).After(copied)
 	}
 	if n := len(copied.Cluster().Changes); n != 32 {
-		t.Errorf("%d changes are remembered", n)
+		t.Errorf("%d changes are remembered, want 32", n)
 	}
 }

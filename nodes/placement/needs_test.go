@@ -55,8 +55,8 @@ func TestNeeds_Blocking(t *testing.T) {
 	}
 }
 
-// For random maps and every set of nodes that are down, Needs agrees with the owners of many keys. With moduli that are
-// too large to enumerate, it may only need more nodes.
+// For random maps and every set of nodes that are down, Needs agrees with the owners of many keys. If the moduli are
+// too large to enumerate, it may only err towards needing more nodes.
 func TestNeeds_AgreesWithBruteForce(t *testing.T) {
 	stems := []string{"", "a", "ab", "abc", "b", "a{", "a{t}", "a{t}x", "{}"}
 	for seed := range uint64(needs.Many(400)) {

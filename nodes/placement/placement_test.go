@@ -85,7 +85,7 @@ func FuzzParseRule(f *testing.F) {
 	})
 }
 
-// three is the cluster of the example: linux, mac and android.
+// three returns the example cluster of linux, mac and android.
 func three(copies events.Copies) events.Cluster {
 	return cluster(copies, "linux: md5 % 2 == 0", "mac: sha1 % 3 == 0", "android: otherwise")
 }
@@ -155,8 +155,7 @@ func mustParse(t testing.TB, c events.Cluster) *placement.Map {
 	return m
 }
 
-// TestHash_KnownAnswers holds the hashes to values from md5sum, sha1sum,
-// sha256sum, sha512sum and xxhsum -H3.
+// The expected values come from md5sum, sha1sum, sha256sum, sha512sum and xxhsum -H3.
 func TestHash_KnownAnswers(t *testing.T) {
 	for h, want := range map[placement.Hash]string{
 		placement.MD5:    "5d41402abc4b2a76b9719d911017c592",
@@ -236,7 +235,7 @@ func TestOwners_EveryMatch(t *testing.T) {
 		}
 	}
 	if twice < 900 || twice > 1100 {
-		t.Errorf("%d of 6000 keys live twice, want about 1000", twice)
+		t.Errorf("%d of 6000 keys have two owners, want about 1000", twice)
 	}
 }
 
@@ -266,7 +265,7 @@ func TestRendezvous_WeightsAndStability(t *testing.T) {
 	}
 }
 
-func TestJudge_EveryNodeKnowsWhy(t *testing.T) {
+func TestJudge_GivesEachNodeAReason(t *testing.T) {
 	m := mustMap(t, three(1))
 	for i := range 200 {
 		key := []byte(fmt.Sprint(i))
@@ -330,7 +329,7 @@ func TestMap_IDChangesWithContent(t *testing.T) {
 		t.Errorf("the same map has ids %s and %s", base, again)
 	}
 	if spelt := mustMap(t, cluster(1, "linux: md5%2==0", "mac: sha1 % 3 == 0", "android: otherwise weight 1")).ID(); spelt != base {
-		t.Errorf("blanks change the id: %s and %s", base, spelt)
+		t.Errorf("spacing changes the ID: %s and %s", base, spelt)
 	}
 	for _, other := range []events.Cluster{
 		three(2),
@@ -352,9 +351,9 @@ func BenchmarkOwners(b *testing.B) {
 	for i := range keys {
 		keys[i] = []byte(fmt.Sprintf("key:%012d", i*7919))
 	}
-	var room [4]int
+	var buf [4]int
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		m.Owners(keys[i%len(keys)], room[:0])
+		m.Owners(keys[i%len(keys)], buf[:0])
 	}
 }

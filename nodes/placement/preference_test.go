@@ -10,11 +10,11 @@ import (
 	"dht/events"
 )
 
-// TestPreference_StaysTheSame holds owners to those that earlier builds found: records
-// lie there, and the nodes of a cluster may run several builds.
+// Every release must compute the same owners: existing records are stored there, and a cluster may run several
+// releases.
 func TestPreference_StaysTheSame(t *testing.T) {
 	random, all := rand.New(rand.NewPCG(1, 2)), fnv.New64a()
-	note := func(places []int) {
+	record := func(places []int) {
 		for _, place := range places {
 			all.Write(binary.BigEndian.AppendUint16(nil, uint16(place)))
 		}
@@ -30,8 +30,8 @@ func TestPreference_StaysTheSame(t *testing.T) {
 		m := mustParse(t, many(n, events.Copies(1+random.IntN(min(n, 12))),
 			func(int) string { return rules[random.IntN(len(rules))]() }))
 		for key := range 100 {
-			note(m.Preference(fmt.Append(nil, key)))
-			note(m.Owners(fmt.Append(nil, key), nil))
+			record(m.Preference(fmt.Append(nil, key)))
+			record(m.Owners(fmt.Append(nil, key), nil))
 		}
 	}
 	if got, want := all.Sum64(), uint64(0x6767aafa8771c350); got != want {

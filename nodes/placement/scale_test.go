@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	placed = 1_000_000     // keys, a tenth of them on 10,000 nodes
-	stored = 1_000_000_000 // keys for which the fullest node is computed
+	placed = 1_000_000     // keys in the sample; a tenth as many for 10,000 nodes
+	stored = 1_000_000_000 // keys for which the fullest node is estimated
 )
 
-// BenchmarkScale says how n otherwise nodes share keys, and what moves when one more
-// joins. It times one decision. All else is counted over a sample, but for fullest-of-1e9,
-// which is computed: as chance has it, which spread/chance holds the sample to.
+// BenchmarkScale times one placement decision among n nodes with the rule otherwise. It also reports how evenly they
+// share a sample of keys, and how many keys move when a node joins. fullest-of-1e9 is computed on the assumption that
+// placement is random, which spread/chance checks against the sample.
 //
 //	go test ./nodes/placement -run '^$' -bench Scale
 func BenchmarkScale(b *testing.B) {
@@ -38,22 +38,22 @@ func BenchmarkScale(b *testing.B) {
 	})
 }
 
-// measure places keys by a map, and by the next one, which has one more node.
+// measure places keys under m and under next, which has one more node.
 func measure(b *testing.B, m, next *placement.Map) {
-	var room, more [4]int
+	var buf, nextBuf [4]int
 	for i := 0; b.Loop(); i++ {
-		m.Owners(fmt.Appendf(nil, "key:%d", i), room[:0])
+		m.Owners(fmt.Appendf(nil, "key:%d", i), buf[:0])
 	}
 	n, copies := float64(m.Len()), float64(m.Copies())
 	sample := min(placed, placed*1000/m.Len())
 	kept, moved, joined := make([]float64, m.Len()), 0, 0
 	for i := range sample {
 		key := fmt.Appendf(nil, "key:%d", i)
-		before := m.Owners(key, room[:0])
+		before := m.Owners(key, buf[:0])
 		for _, owner := range before {
 			kept[owner]++
 		}
-		for _, owner := range next.Owners(key, more[:0]) {
+		for _, owner := range next.Owners(key, nextBuf[:0]) {
 			if !slices.Contains(before, owner) {
 				moved++
 			}
@@ -71,7 +71,8 @@ func measure(b *testing.B, m, next *placement.Map) {
 	for _, keys := range kept {
 		squares += (keys - average) * (keys - average)
 	}
-	chance := func(keys float64) float64 { return math.Sqrt((1 - copies/n) * n / copies / keys) } // of the average
+	// Relative to the average.
+	chance := func(keys float64) float64 { return math.Sqrt((1 - copies/n) * n / copies / keys) }
 	b.ReportMetric(slices.Max(kept)/average, "fullest")
 	if copies < n {
 		b.ReportMetric(math.Sqrt(squares/(n-1))/average/chance(float64(sample)), "spread/chance")
@@ -81,6 +82,5 @@ func measure(b *testing.B, m, next *placement.Map) {
 	b.ReportMetric(float64(moved)/float64(joined), "moved/least")
 }
 
-// highest is how far the highest of n draws lies above the mean, in standard deviations
-// (Blom, 1958).
+// highest returns the expected maximum of n standard normal samples (Blom, 1958).
 func highest(n float64) float64 { return math.Sqrt2 * math.Erfinv(2*(n-0.375)/(n+0.25)-1) }

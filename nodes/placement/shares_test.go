@@ -11,7 +11,7 @@ import (
 	"dht/nodes/placement"
 )
 
-// summary prints shares as "name claims share" lines and overlaps.
+// summary formats the shares as "name claims share" entries, followed by the overlaps.
 func summary(s placement.Shares) string {
 	var b strings.Builder
 	for _, n := range s.Nodes {
@@ -55,12 +55,11 @@ func TestShares_ManyEqualNodesAreExact(t *testing.T) {
 	}
 }
 
-// TestShares_SampledWhereNotExact counts rules whose moduli have too large a
-// common multiple.
+// Shares are sampled if the common multiple of the moduli is too large to enumerate.
 func TestShares_SampledWhereNotExact(t *testing.T) {
 	s := mustMap(t, cluster(1, "a: md5 % 99991 in 0..49994", "b: md5 % 99989 in 0..33329", "c: otherwise")).Shares()
 	if s.Exact {
-		t.Fatal("these shares are not exact")
+		t.Fatal("Exact = true, want sampled shares")
 	}
 	for i, want := range []float64{1.0 / 2, 1.0 / 6, 1.0 / 3} {
 		if got, _ := s.Nodes[i].Share.Float64(); math.Abs(got-want) > 0.01 {
@@ -69,9 +68,8 @@ func TestShares_SampledWhereNotExact(t *testing.T) {
 	}
 }
 
-// TestShares_LeaveOutWhatAPrefixClaims: how many keys begin so is not up to the
-// rules.
-func TestShares_LeaveOutWhatAPrefixClaims(t *testing.T) {
+// Shares exclude the keys that a prefix rule claims, because their number does not depend on the rules.
+func TestShares_ExcludePrefixRules(t *testing.T) {
 	for name, big := range map[string]string{"exact": "md5 % 2 == 0", "sampled": "md5 % 99991 in 0..49994"} {
 		s := mustMap(t, cluster(1, `p: prefix "3"`, "a: "+big, "b: sha1 % 99989 == 0", "c: md5 % 99989 == 1", "z: otherwise")).Shares()
 		if got, _ := s.Nodes[1].Share.Float64(); math.Abs(got-0.5) > 0.01 || s.Nodes[0].Share.Sign() != 0 || !s.Nodes[0].Prefix {
@@ -80,7 +78,7 @@ func TestShares_LeaveOutWhatAPrefixClaims(t *testing.T) {
 	}
 }
 
-// TestShares_AgainstCounting holds the exact shares to what Owners really does.
+// The exact shares match what Owners returns for many keys.
 func TestShares_AgainstCounting(t *testing.T) {
 	for _, c := range []events.Cluster{
 		three(2), three(3), three(events.EveryMatch),
@@ -98,7 +96,7 @@ func TestShares_AgainstCounting(t *testing.T) {
 		for i, n := range m.Shares().Nodes {
 			want, _ := n.Share.Float64()
 			if got := float64(counts[i]) / keys; math.Abs(got-want) > 0.01 {
-				t.Errorf("%v: %s owns %.4f of the keys, Shares says %.4f", c, n.Name, got, want)
+				t.Errorf("%v: %s owns %.4f of the keys, but Shares reports %.4f", c, n.Name, got, want)
 			}
 		}
 	}
@@ -114,11 +112,11 @@ func TestShares_Gap(t *testing.T) {
 	}
 	key, gap := m.Gap()
 	if !gap || bigResidue(placement.MD5, []byte(key), 2) == 0 || bigResidue(placement.SHA1, []byte(key), 3) == 0 {
-		t.Errorf("Gap() = %q, %v: somebody keeps that key", key, gap)
+		t.Errorf("Gap() = %q, %v; want a key that no rule claims", key, gap)
 	}
 }
 
-// many is a map of n nodes with rules of one kind.
+// many returns a map of n nodes with the given rules.
 func many(n int, copies events.Copies, rule func(i int) string) events.Cluster {
 	c := cluster(copies)
 	for i := range n {
@@ -129,26 +127,25 @@ func many(n int, copies events.Copies, rule func(i int) string) events.Cluster {
 
 var hashes = []string{"md5", "sha1", "sha256", "sha512", "xxh3"}
 
-// TestGap_OfManyRules: three hundred rules cost no search through all residues, nor
-// through all keys.
+// Gap handles 300 rules without enumerating all residues or keys.
 func TestGap_OfManyRules(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c   events.Cluster
 		gap bool
 	}{
-		"one modulus, all of it":      {many(300, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), false},
-		"one modulus, but for one":    {many(299, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), true},
-		"five hashes, many moduli":    {many(300, 1, func(i int) string { return fmt.Sprintf("%s %% %d == %d", hashes[i%5], 300+i, i) }), true},
-		"huge moduli":                 {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+uint64(i), uint64(1<<53)) }), true},
-		"halves of halves, not all":   {many(20, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) }), true},
-		"halves of halves, and zero":  {halves(19), false},
-		"one hash covers, another no": {many(301, 1, func(i int) string { return fmt.Sprintf("%s %% 300 == %d", hashes[min(i/300, 1)], i%300) }), false},
-		"by two coprime moduli":       {cluster(1, "a: md5 % 1000003 in 0..500000", "b: md5 % 1000033 in 0..500000", "c: md5 % 1000003 in 500001..1000002"), false},
-		"by a common multiple":        {cluster(1, "a: md5 % 2 == 0", "b: md5 % 3 == 0", "c: md5 % 6 == 1", "d: md5 % 6 == 5"), false},
-		"all first bytes":             {many(256, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), false},
-		"all first bytes but one":     {many(255, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), true},
-		"all digits":                  {many(10, 1, func(i int) string { return fmt.Sprintf(`prefix "%d"`, i) }), true},
-		"prefixes of prefixes":        {many(300, 1, func(i int) string { return fmt.Sprintf(`prefix "%c%d"`, 'a'+i%26, i) }), true},
+		"one modulus, covered":              {many(300, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), false},
+		"one modulus, one uncovered":        {many(299, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), true},
+		"five hashes, many moduli":          {many(300, 1, func(i int) string { return fmt.Sprintf("%s %% %d == %d", hashes[i%5], 300+i, i) }), true},
+		"huge moduli":                       {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+uint64(i), uint64(1<<53)) }), true},
+		"halves of halves, not all":         {many(20, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) }), true},
+		"halves of halves, and zero":        {halves(19), false},
+		"one hash covers, another does not": {many(301, 1, func(i int) string { return fmt.Sprintf("%s %% 300 == %d", hashes[min(i/300, 1)], i%300) }), false},
+		"by two coprime moduli":             {cluster(1, "a: md5 % 1000003 in 0..500000", "b: md5 % 1000033 in 0..500000", "c: md5 % 1000003 in 500001..1000002"), false},
+		"by a common multiple":              {cluster(1, "a: md5 % 2 == 0", "b: md5 % 3 == 0", "c: md5 % 6 == 1", "d: md5 % 6 == 5"), false},
+		"all first bytes":                   {many(256, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), false},
+		"all first bytes but one":           {many(255, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), true},
+		"all digits":                        {many(10, 1, func(i int) string { return fmt.Sprintf(`prefix "%d"`, i) }), true},
+		"prefixes of prefixes":              {many(300, 1, func(i int) string { return fmt.Sprintf(`prefix "%c%d"`, 'a'+i%26, i) }), true},
 	} {
 		m := mustParse(t, tt.c)
 		key, gap := m.Gap()
@@ -164,15 +161,14 @@ func TestGap_OfManyRules(t *testing.T) {
 	}
 }
 
-// halves claims the odd numbers, the odd doubles, and so on n times, and what is
-// left.
+// halves returns a map whose n rules claim the odd numbers, their doubles, and so on. A last rule claims the rest.
 func halves(n int) events.Cluster {
 	c := many(n, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) })
 	c.Nodes = append(c.Nodes, events.Member{Name: "rest", Rule: fmt.Sprintf("md5 %% %d == 0", 1<<n)})
 	return c
 }
 
-// TestShares_OfManyRules holds three hundred rules to what Owners does.
+// The shares of up to 300 rules match what Owners returns for many keys.
 func TestShares_OfManyRules(t *testing.T) {
 	needs.Speed(t)
 	for name, c := range map[string]events.Cluster{
@@ -196,7 +192,7 @@ func TestShares_OfManyRules(t *testing.T) {
 		for i, n := range m.Shares().Nodes {
 			want, _ := n.Share.Float64()
 			if got := float64(counts[i]) / keys; math.Abs(got-want) > 0.03 {
-				t.Errorf("%s: %s owns %.4f of the keys, Shares says %.4f", name, n.Name, got, want)
+				t.Errorf("%s: %s owns %.4f of the keys, but Shares reports %.4f", name, n.Name, got, want)
 			}
 		}
 	}

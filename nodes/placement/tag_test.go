@@ -34,7 +34,7 @@ func TestTag(t *testing.T) {
 	}
 }
 
-// A tagged key goes where its bare tag goes without the setting. Other keys stay where they are.
+// With hash tags, a tagged key has the owners that its bare tag would have without them. Other keys do not move.
 func TestHashTags_Owners(t *testing.T) {
 	rules := []string{"md5 % 4 == 0", "sha1 % 3 == 0", "otherwise", "otherwise weight 2", "xxh3 % 5 == 1"}
 	for _, copies := range []events.Copies{1, 2, 4, events.EveryMatch} {
@@ -76,10 +76,10 @@ func TestHashTags_Explain(t *testing.T) {
 	key := []byte("cart:{u1}")
 	e := tagMap(t, true, 1, "md5 % 2 == 0", "otherwise").Explain(key)
 	if string(e.Tag) != "u1" || e.Hashes[placement.MD5] != placement.MD5.Hex([]byte("u1")) {
-		t.Errorf("with hash tags: %+v", e)
+		t.Errorf("with hash tags: got %+v, want the hash of tag u1", e)
 	}
 	if e := tagMap(t, false, 1, "md5 % 2 == 0", "otherwise").Explain(key); e.Tag != nil {
-		t.Errorf("without hash tags: %+v", e)
+		t.Errorf("without hash tags: got %+v, want no tag", e)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestHashTags_Compare(t *testing.T) {
 	before, after := tagMap(t, false, 1, "otherwise", "otherwise"), tagMap(t, true, 1, "otherwise", "otherwise")
 	c := placement.Compare(before, after)
 	if !c.Tagged || len(c.Moves) != 2 {
-		t.Fatalf("%+v", c)
+		t.Fatalf("got %+v, want two moves of tagged keys", c)
 	}
 	for _, m := range c.Moves {
 		if share, _ := m.Share.Float64(); !m.Tagged || math.Abs(share-0.25) > 0.02 {
@@ -102,7 +102,7 @@ func TestHashTags_Compare(t *testing.T) {
 		}
 	}
 	if c := placement.Compare(after, after); c.Tagged || len(c.Moves) > 0 {
-		t.Errorf("without a change: %+v", c)
+		t.Errorf("without a change: got %+v, want no moves", c)
 	}
 }
 

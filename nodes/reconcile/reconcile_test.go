@@ -14,7 +14,8 @@ import (
 
 func version(i int) events.Version { return events.LastAt(time.UnixMilli(int64(1 + i))) }
 
-// summaries returns those of two sets that share 2,000 records and differ in n keys, and the places of these.
+// summaries returns the summaries of two sets that share 2,000 records and differ in n keys, and the scan positions of
+// those keys.
 func summaries(n, cells int) (a, b reconcile.Summary, places []uint32) {
 	a.Sketch, b.Sketch = reconcile.NewSketch(cells), reconcile.NewSketch(cells)
 	for i := range 2000 + n {
@@ -88,20 +89,20 @@ func TestEncoding(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", got, err, reply)
 	}
 	if !reconcile.IsRequest((&reconcile.Request{}).Encode()) || reconcile.IsRequest(make([]byte, 16)) {
-		t.Error("requests cannot be told from the digests of release 0.2.0")
+		t.Error("IsRequest does not distinguish requests from the digests of release 0.2.0")
 	}
 	for whole, n := request.Encode(), 0; n < len(whole); n++ {
 		if _, err := reconcile.DecodeRequest(whole[:n]); !errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("the first %d bytes of a request: %v", n, err)
+			t.Errorf("the first %d bytes of a request: got %v, want ErrBadRequest", n, err)
 		}
 	}
 	request.Entries[0].Version = events.Version{1}
 	if _, err := reconcile.DecodeRequest(request.Encode()); !errors.Is(err, events.ErrBadRequest) {
-		t.Errorf("a version that is no UUIDv7: %v", err)
+		t.Errorf("a version that is not a UUIDv7: got %v, want ErrBadRequest", err)
 	}
 }
 
-// Nodes of different releases must compute the same.
+// Every release must compute the same summary.
 func TestSummary_IsStable(t *testing.T) {
 	s := reconcile.Summary{Sketch: reconcile.NewSketch(6)}
 	s.Add([]byte("key"), version(0))
@@ -109,7 +110,7 @@ func TestSummary_IsStable(t *testing.T) {
 		"0b9a2e724a7b5993d79eca4b37251b5a0000000000000000000000000000000000000000000000000000000000000000" +
 		"0b9a2e724a7b5993d79eca4b37251b5a00"
 	if got := fmt.Sprintf("%x", (&reconcile.Reply{Summary: s}).Encode()); got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("the encoded summary has changed to %s", got)
 	}
 }
 

@@ -13,13 +13,13 @@ import (
 
 var benchKeys = flag.Int("keys", 20_000, "how many keys two nodes compare")
 
-// BenchmarkRound is what it costs that a node compares all its keys with two others that
-// hold the same: CPU of all three, and bytes between them.
+// BenchmarkRound measures a node comparing all its keys with two identical peers: the CPU time of all three, and the
+// bytes between them.
 func BenchmarkRound(b *testing.B) {
 	j := openJournals(b, nodetest.Three(1, 3))
 	j.fill(*benchKeys)
 	r := j.repair("linux", time.Nanosecond)
-	r.Round(b.Context()) // it takes what is new, too
+	r.Round(b.Context()) // the first round also covers the recent writes
 	j.bytes = 0
 	before := cpu(b)
 	b.ResetTimer()

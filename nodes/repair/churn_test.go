@@ -29,7 +29,7 @@ func (c *running) openSessions(first, n int, ttl time.Duration) {
 			if name == c.set(func(*path) {}).cut {
 				continue
 			}
-			if a, _ := c.ask(name, name, events.OpAccept, some); a[0].Status != events.StatusStored {
+			if a, _ := c.request(name, name, events.OpAccept, some); a[0].Status != events.StatusStored {
 				c.t.Fatalf("%s: %+v", name, a[0])
 			}
 		}
@@ -39,7 +39,7 @@ func (c *running) openSessions(first, n int, ttl time.Duration) {
 // files returns the files of a node's data directory, and their total size.
 func (j *journals) files(name string) (modified map[string]time.Time, size int64) {
 	synctest.Wait()
-	entries, err := os.ReadDir(filepath.Join(j.folder, name))
+	entries, err := os.ReadDir(filepath.Join(j.dir, name))
 	if err != nil {
 		j.tb.Fatal(err)
 	}
@@ -67,10 +67,10 @@ func (j *journals) indexed(name string, keys int) (n int) {
 // leftover is the garbage that is not worth a merge, plus the active segment.
 const leftover = 3 << 20
 
-// A node holds the sessions of the last 15 minutes at most, however long they have come and gone.
+// A node holds at most the sessions of the last 15 minutes, however long the churn has lasted.
 func TestChurn_LevelsOff(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const lineSize, tombstoneSize = 160, 90
@@ -92,7 +92,7 @@ func TestChurn_LevelsOff(t *testing.T) {
 			t.Logf("hour %d: %d keys so far; %d KB on disk, %d index entries, %d KB of heap",
 				hour+1, keys, disk/1000, entries, memory.HeapAlloc/1000)
 			if disk > int64(15*perMinute*lineSize+leftover) || entries > 15*perMinute+leftover/tombstoneSize {
-				t.Fatal("that is more than the sessions of 15 minutes")
+				t.Fatal("the node holds more than the sessions of 15 minutes")
 			}
 		}
 	})
@@ -101,7 +101,7 @@ func TestChurn_LevelsOff(t *testing.T) {
 // The purge waits for an absent node, completes without further writes, and then leaves the disk alone.
 func TestChurn_PurgesWhenIdle(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 50_000

@@ -10,7 +10,7 @@ import (
 	"dht/nodes/repair"
 )
 
-// While d is away, changes of the map and purges complete exactly if it can have no copies.
+// While d is down, map changes and purges complete if and only if its rule gives it no copies.
 func TestConfined_ChangeAndPurge(t *testing.T) {
 	for rule, completes := range map[string]bool{"nothing": true, `prefix "p/" only`: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestConfined_ChangeAndPurge(t *testing.T) {
 			}
 			c.set(func(p *path) { p.cut = "" })
 			time.Sleep(2 * time.Minute)
-			c.wantAlike(20)
+			c.wantConverged(20)
 		})
 	}
 }
@@ -42,7 +42,7 @@ func TestConfined_Refill(t *testing.T) {
 					if to == "d" {
 						return nil, events.ErrUnreachable
 					}
-					return j.ask("a", to, op, reqs)
+					return j.request("a", to, op, reqs)
 				}})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

@@ -16,7 +16,7 @@ const (
 	recordSize = 16 + 100
 )
 
-// inBubble runs a test of costs in virtual time.
+// inBubble runs a subtest in virtual time.
 func inBubble(t *testing.T, name string, test func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		needs.Speed(t)
@@ -25,7 +25,7 @@ func inBubble(t *testing.T, name string, test func(t *testing.T)) {
 	})
 }
 
-func three(t *testing.T, keys int) *journals {
+func threeNodes(t *testing.T, keys int) *journals {
 	j := openJournals(t, clusterOf(1, 3, share, share, share))
 	j.write(0, keys, 100, "")
 	return j
@@ -65,9 +65,9 @@ func TestRepair_CostOfAJoin(t *testing.T) {
 			}
 			cluster.adopt(clusterOf(2, c.copies, c.after...))
 			time.Sleep(2 * time.Minute)
-			cluster.wantAlike(keys)
+			cluster.wantConverged(keys)
 			spent, log := cluster.measure()
-			moved := float64(j.stores[j.law.NodeName(len(c.after)-1)].Stats().Keys)
+			moved := float64(j.stores[j.layout.NodeName(len(c.after)-1)].Stats().Keys)
 			perByte, perRecord := float64(spent.bytes)/moved/recordSize, float64(spent.requests)/moved
 			t.Logf("%.0f records: %.2f bytes per byte, %.4f requests per record", moved, perByte, perRecord)
 			if moved < keys/5 || perByte > c.perByte || perRecord > c.perRecord || len(log) > 0 {
@@ -78,14 +78,14 @@ func TestRepair_CostOfAJoin(t *testing.T) {
 	}
 }
 
-// The keys that a node has missed lie scattered among many that were written just before it left.
+// The keys that a node has missed are scattered among many that were written just before it went down.
 func TestRepair_CostOfCatchingUp(t *testing.T) {
 	t.Parallel()
 	keys := needs.Many(40_000)
 	missed := keys / 20
 	for name, first := range map[string]int{"new keys": keys, "overwritten keys": 0} {
 		inBubble(t, name, func(t *testing.T) {
-			c := run(t, three(t, 0), path{})
+			c := run(t, threeNodes(t, 0), path{})
 			c.write(0, keys, 100, "")
 			c.set(func(p *path) { p.cut = "c" })
 			time.Sleep(time.Second)
@@ -97,7 +97,7 @@ func TestRepair_CostOfCatchingUp(t *testing.T) {
 			c.measure()
 			c.set(func(p *path) { p.cut = "" })
 			time.Sleep(time.Minute)
-			c.wantAlike(max(keys, first+missed))
+			c.wantConverged(max(keys, first+missed))
 			spent, _ := c.measure()
 			t.Logf("%d bytes in %d requests for %d bytes", spent.bytes, spent.requests, missed*recordSize)
 			if spent.bytes > 4*missed*recordSize {
@@ -111,7 +111,7 @@ func TestRepair_CostOfEqualStores(t *testing.T) {
 	t.Parallel()
 	for name, keys := range map[string]int{"empty": 0, "full": needs.Many(40_000)} {
 		inBubble(t, name, func(t *testing.T) {
-			c := run(t, three(t, keys), path{})
+			c := run(t, threeNodes(t, keys), path{})
 			time.Sleep(17 * time.Minute)
 			if spent, _ := c.measure(); spent.requests != 6 || spent.bytes > 6*400 {
 				t.Errorf("six comparisons take %d requests and %d bytes", spent.requests, spent.bytes)
@@ -120,10 +120,10 @@ func TestRepair_CostOfEqualStores(t *testing.T) {
 	}
 }
 
-// A link that loses long messages is tried ever more rarely, and logged once. The other node is not held up.
+// Repair backs off from a link that loses long messages, and logs that once. Repair with the other node is not delayed.
 func TestRepair_BacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := run(t, three(t, 0), path{})
+		c := run(t, threeNodes(t, 0), path{})
 		c.set(func(p *path) { p.lose = func(_, to string, bytes int) bool { return to == "c" && bytes > 10_000 } })
 		write := func(i, size int) {
 			c.vote("a", events.OpAccept,
@@ -135,29 +135,29 @@ func TestRepair_BacksOff(t *testing.T) {
 		write(1, 1)
 		time.Sleep(2 * time.Second)
 		if a := c.get("b", string(keyAt(1))); a.Status != events.StatusFound {
-			t.Errorf("b has not got a record while c fails: %s", a.Status)
+			t.Errorf("while c fails, the record on b is %s; want found", a.Status)
 		}
 		spent, log := c.measure()
 		if n := len(spent.lost); n < 5 || n > 12 || spent.lost[n-1].Sub(spent.lost[n-2]) < time.Minute {
-			t.Errorf("attempts at %v", spent.lost)
+			t.Errorf("attempts at %v, want 5 to 12 with growing intervals", spent.lost)
 		}
 		if len(log) != 1 || !strings.HasPrefix(log[0], "a: repair with c cannot finish: ") {
-			t.Errorf("logged %q", log)
+			t.Errorf("logged %q, want one failure", log)
 		}
 		c.set(func(p *path) { p.lose = nil })
 		time.Sleep(2 * time.Minute)
-		c.wantAlike(2)
+		c.wantConverged(2)
 		if _, log := c.measure(); len(log) != 1 || log[0] != "a: repair with c has recovered" {
-			t.Errorf("logged %q", log)
+			t.Errorf("logged %q, want one recovery", log)
 		}
 	})
 }
 
-// A long value is not sent while its coordinator is delivering it, neither by that node nor by another.
+// No node's repair sends a long value while the value's coordinator is still delivering it.
 func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1_000_000
-		c := run(t, three(t, 0), path{})
+		c := run(t, threeNodes(t, 0), path{})
 		c.set(func(p *path) { p.cut = "c" }) // so that all nodes compare afterwards
 		time.Sleep(10 * time.Second)
 		c.set(func(p *path) { p.cut = "" })
@@ -169,7 +169,7 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 		if spent, _ := c.measure(); spent.longest >= size {
 			t.Errorf("the value is sent while it is in flight")
 		}
-		delivery.AddInFlight(-size) // it has failed
+		delivery.AddInFlight(-size) // the delivery has failed
 		time.Sleep(3 * time.Second)
 		if a := c.get("c", string(keyAt(0))); len(a.Value) != size {
 			t.Errorf("the coordinator has not sent it again: %s", a.Status)
@@ -184,12 +184,12 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 // On a slow link a batch takes a fraction of a second, so that clients' requests do not wait long behind it.
 func TestRepair_SizesBatchesToTheLink(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ rate, least, most int }{
+	for name, c := range map[string]struct{ rate, minBytes, maxBytes int }{
 		"1 Mbit per second": {125_000, 16_000, 64_000}, "unlimited": {0, 200_000, 600_000},
 	} {
 		inBubble(t, name, func(t *testing.T) {
 			const keys = 12_000
-			cluster := run(t, three(t, 0), path{rate: c.rate})
+			cluster := run(t, threeNodes(t, 0), path{rate: c.rate})
 			for half := range 2 { // the first batch is sent before anything is measured
 				cluster.set(func(p *path) { p.cut = "c" })
 				time.Sleep(10 * time.Second)
@@ -198,9 +198,9 @@ func TestRepair_SizesBatchesToTheLink(t *testing.T) {
 				cluster.set(func(p *path) { p.cut = "" })
 				time.Sleep(time.Minute)
 			}
-			cluster.wantAlike(keys)
-			if spent, _ := cluster.measure(); spent.longest < c.least || spent.longest > c.most {
-				t.Errorf("the longest message has %d bytes, want %d to %d", spent.longest, c.least, c.most)
+			cluster.wantConverged(keys)
+			if spent, _ := cluster.measure(); spent.longest < c.minBytes || spent.longest > c.maxBytes {
+				t.Errorf("the longest message has %d bytes, want %d to %d", spent.longest, c.minBytes, c.maxBytes)
 			}
 		})
 	}

@@ -13,8 +13,8 @@ import (
 	"dht/nodes/repair"
 )
 
-// TestRepair_SaysWhatIsLeft: all that belongs elsewhere is left in the beginning, then ever less.
-func TestRepair_SaysWhatIsLeft(t *testing.T) {
+// The reported backlog starts at the number of misplaced records, and only decreases.
+func TestRepair_ReportsBacklog(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 1))
 	const moves = 1000
@@ -23,7 +23,7 @@ func TestRepair_SaysWhatIsLeft(t *testing.T) {
 		puts[i] = events.Request{Key: fmt.Appendf(nil, "%c%d", "ab"[i%2], i)}
 	}
 	for some := range slices.Chunk(puts, events.MaxEntries) {
-		if _, err := j.ask("android", "android", events.OpPut, some); err != nil {
+		if _, err := j.request("android", "android", events.OpPut, some); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,48 +35,48 @@ func TestRepair_SaysWhatIsLeft(t *testing.T) {
 	r := repair.New(repair.Options{Node: android,
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 			left = append(left, android.Info().Repair.Left)
-			return j.ask("android", to, op, reqs)
+			return j.request("android", to, op, reqs)
 		},
 		Failed: func(err error) { t.Error(err) },
 		Wait:   func(context.Context, time.Duration) error { return nil }})
 	r.Round(t.Context())
 	if len(left) == 0 || left[0] != moves || !slices.IsSortedFunc(left, func(a, b int) int { return b - a }) {
-		t.Errorf("of %d records these are left, one moment after the other: %v", moves, left)
+		t.Errorf("the backlog of %d records was reported as %v, want it to decrease from the total", moves, left)
 	}
-	if said := android.Info().Repair; said.Left != 0 || said.Done != moves || android.MisplacedRecords() != 0 {
-		t.Errorf("in the end it says %+v, and %d belong elsewhere", said, android.MisplacedRecords())
+	if status := android.Info().Repair; status.Left != 0 || status.Done != moves || android.MisplacedRecords() != 0 {
+		t.Errorf("final status %+v with %d misplaced records, want all done", status, android.MisplacedRecords())
 	}
 }
 
-// TestRepair_EveryMatch: where each rule acts alone, a node that claims a key since the last change of the
-// map gets it from those that claimed it before. Until then these are not clean: they are asked as well.
+// With every-match, a node that newly claims a key gets it from the previous owners. Until then those are not clean, so
+// requests query them too.
 func TestRepair_EveryMatch(t *testing.T) {
-	law := nodetest.Three(1, events.EveryMatch)
-	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "a"`, `prefix "b"`
-	j := openJournals(t, law)
-	put, err := j.ask("linux", "linux", events.OpPut, []events.Request{{Key: []byte("a1")}})
+	layout := nodetest.Three(1, events.EveryMatch)
+	layout.Nodes[0].Rule, layout.Nodes[1].Rule = `prefix "a"`, `prefix "b"`
+	j := openJournals(t, layout)
+	put, err := j.request("linux", "linux", events.OpPut, []events.Request{{Key: []byte("a1")}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	law = nodetest.Three(2, events.EveryMatch)
-	law.Nodes[0].Rule, law.Nodes[1].Rule = `prefix "a"`, `prefix "a1"`
-	j.change(law)
+	layout = nodetest.Three(2, events.EveryMatch)
+	layout.Nodes[0].Rule, layout.Nodes[1].Rule = `prefix "a"`, `prefix "a1"`
+	j.change(layout)
 	if j.nodes["linux"].Clean() {
-		t.Error("linux is clean, and mac has nothing")
+		t.Error("linux is clean before mac has the key")
 	}
-	for _, name := range j.law.Names(nil) {
+	for _, name := range j.layout.Names(nil) {
 		if j.repair(name, 0).Round(t.Context()); !j.nodes[name].Clean() {
 			t.Errorf("%s is not clean", name)
 		}
 	}
 	for _, name := range []string{"linux", "mac"} {
 		if a := j.get(name, "a1"); a.Version != put[0].Version {
-			t.Errorf("%s has %+v", name, a)
+			t.Errorf("%s has %+v, want the version of the put", name, a)
 		}
 	}
 }
 
-// An owner that has purged the tombstone of a key rejects its expired value, which must be dropped all the same.
+// An owner that has purged the tombstone of a key rejects its expired value. The sender must still drop that value.
 func TestRepair_DropsAnExpiredValueThatIsRejected(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 2))
@@ -86,7 +86,7 @@ func TestRepair_DropsAnExpiredValueThatIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, from, to := moved(t, j.law, after)
+	key, from, to := moved(t, j.layout, after)
 	j.vote(from, events.OpAccept, events.Request{Key: []byte(key), Value: []byte("v"),
 		Version: events.NewClock(time.Now).Next(), Expires: time.Now().Add(-time.Hour).UnixMilli()})
 	j.change(swapped)

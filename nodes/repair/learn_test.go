@@ -21,7 +21,7 @@ func (j *journals) promiseAhead() {
 func TestRepair_CostAfterACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 4000
-		c := run(t, three(t, 0), path{})
+		c := run(t, threeNodes(t, 0), path{})
 		c.set(func(p *path) { p.cut = "c" })
 		c.promiseAhead()
 		time.Sleep(10 * time.Second)
@@ -29,7 +29,7 @@ func TestRepair_CostAfterACrash(t *testing.T) {
 		newest := c.stores["a"].Newest()
 		c.set(func(p *path) { p.cut = "" })
 		time.Sleep(time.Minute)
-		c.wantAlike(keys)
+		c.wantConverged(keys)
 		if c.stores["a"].Newest() != newest {
 			t.Error("records were rewritten under new ballots")
 		}
@@ -46,13 +46,13 @@ func TestRepair_Learns(t *testing.T) {
 		holders []string
 		want    bool
 	}{
-		"a chosen value":        {events.Request{}, []string{"a", "b"}, true},
-		"no value of one owner": {events.Request{}, []string{"a"}, false},
-		"no tombstone":          {events.Request{Deleted: true}, []string{"a", "b"}, false},
-		"no value that expires": {events.Request{Expires: time.Now().UnixMilli()}, []string{"a", "b"}, false},
+		"a chosen value":           {events.Request{}, []string{"a", "b"}, true},
+		"not a value on one owner": {events.Request{}, []string{"a"}, false},
+		"not a tombstone":          {events.Request{Deleted: true}, []string{"a", "b"}, false},
+		"not a value that expires": {events.Request{Expires: time.Now().UnixMilli()}, []string{"a", "b"}, false},
 	} {
 		inBubble(t, name, func(t *testing.T) {
-			j, learned := three(t, keys), false
+			j, learned := threeNodes(t, keys), false
 			j.promiseAhead()
 			c.record.Version = j.nodes["a"].Clock.Next()
 			for _, name := range c.holders {
@@ -61,18 +61,18 @@ func TestRepair_Learns(t *testing.T) {
 					j.vote(name, events.OpAccept, c.record)
 				}
 			}
-			ask := func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+			request := func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				if reqs[0].Chosen {
 					learned = true
 					q := reconcile.Request{Kind: reconcile.Summarize}
-					answers, _ := j.ask("a", "c", events.OpDigest, []events.Request{{To: "a", Value: q.Encode()}})
+					answers, _ := j.request("a", "c", events.OpDigest, []events.Request{{To: "a", Value: q.Encode()}})
 					if reply, err := reconcile.DecodeReply(answers[0].Value); err != nil || !reply.Declined {
 						t.Errorf("a comparison is not declined: %v", err)
 					}
 				}
-				return j.ask("c", to, op, reqs)
+				return j.request("c", to, op, reqs)
 			}
-			repair.New(repair.Options{Node: j.nodes["c"], Ask: ask, Wait: sleep,
+			repair.New(repair.Options{Node: j.nodes["c"], Ask: request, Wait: sleep,
 				Failed: func(err error) { t.Error(err) }}).Round(t.Context())
 			if got, _ := j.stores["c"].Get(keyAt(0)); learned != c.want || got.Version.Compare(c.record.Version) < 0 {
 				t.Errorf("learned: %t, version %s; want %t, at least %s", learned, got.Version, c.want, c.record.Version)

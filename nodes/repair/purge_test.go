@@ -9,42 +9,42 @@ import (
 	"dht/nodes/repair"
 )
 
-// A tombstone stays as long as one owner lacks it. Once it is purged, nothing older is accepted.
-func TestRepair_ForgetsTombstones(t *testing.T) {
+// A tombstone is kept as long as one owner lacks it. Once it is purged, nothing older is accepted.
+func TestRepair_PurgesTombstones(t *testing.T) {
 	n := newNetwork(t, nil)
 	linux, key := n.Nodes["linux"], []byte("l1")
-	r := repair.New(repair.Options{Node: linux, Ask: n.ask, Every: time.Nanosecond, Failed: func(error) {},
+	r := repair.New(repair.Options{Node: linux, Ask: n.request, Every: time.Nanosecond, Failed: func(error) {},
 		Wait: func(context.Context, time.Duration) error { return nil }})
 	n.one(t, "mac", events.OpAccept, events.Request{Key: key, Value: []byte("v"), Version: linux.Clock.Next()})
 	deleted := linux.Clock.Next()
 	for _, name := range []string{"linux", "android"} {
 		n.one(t, name, events.OpAccept, events.Request{Key: key, Deleted: true, Version: deleted})
 	}
-	forgets := func(rounds int) bool {
+	purgedAfter := func(rounds int) bool {
 		for range rounds {
 			n.Advance(5 * time.Second)
 			r.Round(t.Context())
 		}
-		// What it has promised is durable first; the store does one thing after the other.
+		// The store works in order, so the node's promise is durable once this write returns.
 		n.one(t, "linux", events.OpAccept, events.Request{Key: []byte("l2"), Version: linux.Clock.Next()})
 		return linux.PurgedUpTo().Compare(deleted) >= 0
 	}
-	n.away.Store(true)
-	if forgets(20) {
-		t.Error("it is forgotten though mac was away")
+	n.macDown.Store(true)
+	if purgedAfter(20) {
+		t.Error("the tombstone was purged while mac was down")
 	}
-	n.away.Store(false)
-	if forgets(2) {
-		t.Error("it is forgotten at once")
+	n.macDown.Store(false)
+	if purgedAfter(2) {
+		t.Error("the tombstone was purged too soon")
 	}
 	if a := n.one(t, "mac", events.OpGet, events.Request{Key: key}); a.Status != events.StatusDeleted {
-		t.Errorf("mac says %s", a.Status)
+		t.Errorf("mac answers %s, want deleted", a.Status)
 	}
-	if !forgets(10) {
-		t.Error("it is never forgotten")
+	if !purgedAfter(10) {
+		t.Error("the tombstone is never purged")
 	}
 	if promised := linux.Promised([]byte("l3")); promised.Compare(deleted) < 0 {
-		t.Errorf("promised for every key is only %s", promised)
+		t.Errorf("the promise for all keys is %s, want at least the purged version", promised)
 	}
 }
 
@@ -53,7 +53,7 @@ func TestRepair_ForgetsTombstones(t *testing.T) {
 func TestRepair_FencesBeforeItPurges(t *testing.T) {
 	n := newNetwork(t, nil)
 	linux, purges := n.Nodes["linux"], 0
-	r := repair.New(repair.Options{Node: linux, Ask: n.ask, Every: time.Nanosecond, Failed: func(error) {},
+	r := repair.New(repair.Options{Node: linux, Ask: n.request, Every: time.Nanosecond, Failed: func(error) {},
 		Wait: func(context.Context, time.Duration) error { return nil }})
 	for range 30 {
 		n.Advance(5 * time.Second)

@@ -17,39 +17,39 @@ import (
 	"dht/nodes/repair"
 )
 
-// lose has a node begin anew over an empty folder.
+// lose restarts a node with an empty data directory.
 func (j *journals) lose(name string) {
 	j.tb.Helper()
-	if err := errors.Join(j.stores[name].Close(), os.RemoveAll(filepath.Join(j.folder, name))); err != nil {
+	if err := errors.Join(j.stores[name].Close(), os.RemoveAll(filepath.Join(j.dir, name))); err != nil {
 		j.tb.Fatal(err)
 	}
 	j.open(name)
 }
 
-// refill lets a node take over what the others hold, and returns what it has waited for.
+// refill runs a node's repair until it has copied its data from the others, and returns the pauses that it made.
 func (j *journals) refill(name string) (waits []time.Duration) {
 	j.tb.Helper()
-	taken := context.Canceled
+	errRefilled := context.Canceled
 	r := repair.New(repair.Options{Node: j.nodes[name],
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-			return j.ask(name, to, op, reqs)
+			return j.request(name, to, op, reqs)
 		},
 		Wait: func(_ context.Context, d time.Duration) error {
 			if !j.nodes[name].Refilling() {
-				return taken
+				return errRefilled
 			}
 			waits = append(waits, d)
 			return nil
 		},
 		Failed: func(err error) { j.tb.Errorf("refill of %s: %v", name, err) }})
-	if err := r.Run(j.tb.Context()); err != taken {
+	if err := r.Run(j.tb.Context()); err != errRefilled {
 		j.tb.Fatal(err)
 	}
 	return waits
 }
 
-// A node that has lost its disk ends the rounds in which it may have voted, however young the cluster is. Then it holds
-// what it held, and has promised what it may have promised.
+// A node that has lost its disk fences off the rounds in which it may have voted, however new the cluster is.
+// Afterwards it has all its records again, and a promise at least as high as any that it may have lost.
 func TestRefill_LostDisk(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
@@ -63,7 +63,7 @@ func TestRefill_LostDisk(t *testing.T) {
 	j.lose("mac")
 	j.refill("mac")
 	for _, name := range []string{"linux", "android"} { // together with mac's lost vote, one would be a quorum
-		answers, _ := j.ask(name, name, events.OpAccept, []events.Request{{Key: []byte("k"), Version: late}})
+		answers, _ := j.request(name, name, events.OpAccept, []events.Request{{Key: []byte("k"), Version: late}})
 		if answers[0].Status != events.StatusSuperseded {
 			t.Errorf("%s answers a delayed accept with %s", name, answers[0].Status)
 		}
@@ -75,7 +75,7 @@ func TestRefill_LostDisk(t *testing.T) {
 	}
 	for range 2 { // and after a crash
 		if promised := j.nodes["mac"].Promised([]byte("k")); promised.Compare(late) < 0 {
-			t.Errorf("it has promised %s, and maybe %s before", promised, late)
+			t.Errorf("the promise is %s, want at least %s", promised, late)
 		}
 		if err := j.stores["mac"].Close(); err != nil {
 			t.Fatal(err)
@@ -97,7 +97,7 @@ func TestRefill_BesideNodesWithoutFences(t *testing.T) {
 		r := repair.New(repair.Options{Node: j.nodes["mac"], Failed: func(error) { failures++ },
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				reqs[0].Since = events.Version{}
-				return j.ask("mac", to, op, reqs)
+				return j.request("mac", to, op, reqs)
 			},
 			Wait: sleep})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -132,7 +132,7 @@ func TestRefill_TwoNodesAtOnce(t *testing.T) {
 	for _, name := range refilling {
 		r := repair.New(repair.Options{Node: j.nodes[name], Failed: func(err error) { t.Fatal(err) },
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-				return j.ask(name, to, op, reqs)
+				return j.request(name, to, op, reqs)
 			},
 			Wait: func(context.Context, time.Duration) error { return nil }})
 		if err := r.Refill(t.Context()); err != nil {
@@ -146,8 +146,8 @@ func TestRefill_TwoNodesAtOnce(t *testing.T) {
 	}
 }
 
-// A node that stops while it is being refilled takes the older half afterwards: as it is, and
-// not in a write of its own when it takes part already.
+// A node that restarts during a refill resumes it, and copies the older records with their original versions instead of
+// rewriting them as a full member would.
 func TestRefill_Restart(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
@@ -155,8 +155,8 @@ func TestRefill_Restart(t *testing.T) {
 	j.lose("mac")
 	oldest, newest := fmt.Sprintf("key%013d", 0), fmt.Sprintf("key%013d", 299)
 	want := j.get("linux", oldest).Version
-	taken := events.Request{Key: []byte(newest), Version: j.get("linux", newest).Version, Repair: true}
-	j.vote("mac", events.OpAccept, taken)
+	copied := events.Request{Key: []byte(newest), Version: j.get("linux", newest).Version, Repair: true}
+	j.vote("mac", events.OpAccept, copied)
 	if err := j.stores["mac"].Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -167,24 +167,24 @@ func TestRefill_Restart(t *testing.T) {
 	}
 }
 
-// TestRefill_SaysWhatIsMissing: all of it from before the first record is copied, then ever less.
-func TestRefill_SaysWhatIsMissing(t *testing.T) {
+// The reported backlog is complete before the first record is copied, and then only decreases.
+func TestRefill_ReportsBacklog(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	for _, copies := range []events.Copies{2, 3} {
 		j := openJournals(t, nodetest.Three(1, copies))
 		j.fill(5000)
 		want := j.stores["mac"].Stats().Keys
 		j.lose("mac")
-		mac, most := j.nodes["mac"], 0
+		mac, initial := j.nodes["mac"], 0
 		var left []int
 		r := repair.New(repair.Options{Node: mac,
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				if op == events.OpAccept {
 					left = append(left, mac.Info().Repair.Left)
 				}
-				return j.ask("mac", to, op, reqs)
+				return j.request("mac", to, op, reqs)
 			},
 			Wait:   func(context.Context, time.Duration) error { return nil },
 			Failed: func(err error) { t.Error(err) }})
@@ -192,37 +192,39 @@ func TestRefill_SaysWhatIsMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(left) > 0 {
-			most = left[0]
+			initial = left[0]
 		}
-		if most != want || want < 1000 || !slices.IsSortedFunc(left, func(a, b int) int { return b - a }) {
-			t.Errorf("copies = %s: of %d records these are missing, one moment after the other: %v", copies, want, left)
+		if initial != want || want < 1000 || !slices.IsSortedFunc(left, func(a, b int) int { return b - a }) {
+			t.Errorf("copies = %s: the backlog of %d records was reported as %v, want it to decrease from the total",
+				copies, want, left)
 		}
-		if said := mac.Info().Repair; said.Left != 0 || said.Done != want {
-			t.Errorf("copies = %s: in the end it says %+v, want %d", copies, said, want)
+		if status := mac.Info().Repair; status.Left != 0 || status.Done != want {
+			t.Errorf("copies = %s: final status %+v, want %d done", copies, status, want)
 		}
 	}
 }
 
-// TestRefill_OlderFolders: two nodes had older copies of their folders at once. What only these two can have is brought
-// back, and nothing that a third node would have if it had not been deleted.
-func TestRefill_OlderFolders(t *testing.T) {
-	law := nodetest.Three(1, 2)
-	for i := range law.Nodes {
-		law.Nodes[i].Rule = "otherwise"
+// Two nodes start from older copies of their data directories at the same time. Records that only these two own are
+// restored from the copies. Records that a third owner lacks are not, because they must have been deleted.
+func TestRefill_OlderDataDirectories(t *testing.T) {
+	layout := nodetest.Three(1, 2)
+	for i := range layout.Nodes {
+		layout.Nodes[i].Rule = "otherwise"
 	}
-	j := openJournals(t, law)
+	j := openJournals(t, layout)
 	clock := events.NewClock(time.Now)
 	older := []events.Record{}
 	for i := range 100 {
 		older = append(older, events.Record{Key: fmt.Append(nil, "key", i), Value: []byte("v"), Version: clock.Next()})
 	}
-	j.vote("android", events.OpPrepare, events.Request{Key: []byte("k"), Version: clock.Next()}) // it is not new
+	// The cluster is not new.
+	j.vote("android", events.OpPrepare, events.Request{Key: []byte("k"), Version: clock.Next()})
 	j.lose("linux")
 	j.lose("mac")
 	for _, name := range []string{"linux", "mac"} {
 		r := repair.New(repair.Options{Node: j.nodes[name],
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-				return j.ask(name, to, op, reqs)
+				return j.request(name, to, op, reqs)
 			},
 			Wait:   func(context.Context, time.Duration) error { return nil },
 			Failed: func(err error) { t.Error(err) },
@@ -238,7 +240,7 @@ func TestRefill_OlderFolders(t *testing.T) {
 	}
 	back := 0
 	for i := range older {
-		owners := j.law.Names(j.law.Owners(older[i].Key, nil))
+		owners := j.layout.Names(j.layout.Owners(older[i].Key, nil))
 		for _, name := range owners {
 			if name == "android" {
 				continue
@@ -252,7 +254,7 @@ func TestRefill_OlderFolders(t *testing.T) {
 		}
 	}
 	if back == 0 || back == 2*len(older) {
-		t.Errorf("%d records are back: that shows nothing", back)
+		t.Errorf("%d records were restored, want some but not all", back)
 	}
 }
 

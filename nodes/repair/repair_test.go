@@ -22,27 +22,27 @@ import (
 	"dht/nodes/store"
 )
 
-// journals are nodes over real journals that ask each other in this process.
+// journals is a cluster of nodes with real journals, which call each other in this process.
 type journals struct {
 	tb     testing.TB
-	law    *placement.Map
-	folder string
+	layout *placement.Map
+	dir    string
 	stores map[string]*store.Journal
 	nodes  map[string]*nodes.Node
 	rounds map[string]*coordinator.Proposer
-	bytes  int // of messages between two nodes
+	bytes  int // total size of the messages between nodes
 
 	mu       sync.Mutex // guards repaired
-	repaired []string   // what events say of it
+	repaired []string   // the details of repair events
 }
 
-func openJournals(tb testing.TB, law events.Cluster) *journals {
+func openJournals(tb testing.TB, layout events.Cluster) *journals {
 	tb.Helper()
-	m, err := placement.New(law)
+	m, err := placement.New(layout)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	j := &journals{tb: tb, law: m, folder: tb.TempDir(),
+	j := &journals{tb: tb, layout: m, dir: tb.TempDir(),
 		stores: map[string]*store.Journal{}, nodes: map[string]*nodes.Node{}, rounds: map[string]*coordinator.Proposer{}}
 	for _, name := range m.Names(nil) {
 		j.open(name)
@@ -58,31 +58,31 @@ func openJournals(tb testing.TB, law events.Cluster) *journals {
 	return j
 }
 
-// open makes a node anew, over what its folder has.
+// open starts a node on its data directory.
 func (j *journals) open(name string) {
 	j.tb.Helper()
-	s, err := store.Open(filepath.Join(j.folder, name),
-		store.Options{Owner: store.Owner{Cluster: j.law.Name(), Node: name, Map: j.law.ID()}})
+	s, err := store.Open(filepath.Join(j.dir, name),
+		store.Options{Owner: store.Owner{Cluster: j.layout.Name(), Node: name, Map: j.layout.ID()}})
 	if err != nil {
 		j.tb.Fatal(err)
 	}
 	j.stores[name] = s
-	j.nodes[name], err = nodes.New(nodes.Options{Map: j.law, Name: name, Store: s, Clock: events.NewClock(time.Now),
+	j.nodes[name], err = nodes.New(nodes.Options{Map: j.layout, Name: name, Store: s, Clock: events.NewClock(time.Now),
 		Notify: j.notify})
 	if err != nil {
 		j.tb.Fatal(err)
 	}
 	j.rounds[name] = coordinator.NewProposer(coordinator.ProposerOptions{Node: j.nodes[name],
-		Peer: func(name string) coordinator.Peer { return neighbour{j, name} }})
+		Peer: func(name string) coordinator.Peer { return journalPeer{j, name} }})
 }
 
-// neighbour is one of them, as another one coordinates.
-type neighbour struct {
+// journalPeer is one node of journals, as a peer of a coordinator.
+type journalPeer struct {
 	*journals
 	name string
 }
 
-func (n neighbour) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+func (n journalPeer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	n.rounds[n.name].Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
 }
 
@@ -91,20 +91,20 @@ func (j *journals) notify(e events.Event) {
 	defer j.mu.Unlock()
 	if e.Type == events.EventRepair {
 		if e.Bytes == 0 {
-			j.tb.Errorf("%s, and no bytes", e.Detail)
+			j.tb.Errorf("repair event %s has no byte count", e.Detail)
 		}
 		j.repaired = append(j.repaired, e.Detail)
 	}
 }
 
-// change makes all nodes anew, by another map.
-func (j *journals) change(law events.Cluster) {
+// change restarts all nodes with another map.
+func (j *journals) change(layout events.Cluster) {
 	j.tb.Helper()
-	m, err := placement.New(law)
+	m, err := placement.New(layout)
 	if err != nil {
 		j.tb.Fatal(err)
 	}
-	j.law = m
+	j.layout = m
 	for name, s := range j.stores {
 		if err := s.Close(); err != nil {
 			j.tb.Fatal(err)
@@ -120,11 +120,11 @@ func (j *journals) change(law events.Cluster) {
 	}
 }
 
-// repair returns that of a node; it waits for nothing.
+// repair returns a repair for the named node that never pauses.
 func (j *journals) repair(name string, every time.Duration) *repair.Repair {
 	return repair.New(repair.Options{Node: j.nodes[name], Every: every,
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-			return j.ask(name, to, op, reqs)
+			return j.request(name, to, op, reqs)
 		},
 		Failed: func(err error) { j.tb.Errorf("repair of %s: %v", name, err) },
 		Wait:   func(context.Context, time.Duration) error { return nil }})
@@ -155,9 +155,9 @@ func (j *journals) fill(keys int) {
 	wait.Wait()
 }
 
-// ask asks a node for another one.
-func (j *journals) ask(self, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-	if to != self { // only what is encoded arrives
+// request sends requests from one node to another.
+func (j *journals) request(self, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+	if to != self { // go through the wire format
 		var err error
 		if reqs, err = events.DecodeRequestsOf(op, events.AppendRequests(nil, reqs...)); err != nil {
 			return nil, err
@@ -172,7 +172,7 @@ func (j *journals) ask(self, to string, op events.Op, reqs []events.Request) ([]
 	return got, nil
 }
 
-// vote has a node promise or accept something, as coordinators do.
+// vote sends a prepare or an accept to a node, as a coordinator does.
 func (j *journals) vote(name string, op events.Op, r events.Request) {
 	j.tb.Helper()
 	done := make(chan []events.Answer, 1)
@@ -182,22 +182,22 @@ func (j *journals) vote(name string, op events.Op, r events.Request) {
 	}
 }
 
-// get is what a node has of a key by itself.
+// get reads a key from a node's own store.
 func (j *journals) get(name, key string) events.Answer {
 	answers := make(chan []events.Answer, 1)
 	j.nodes[name].DoUnbounded(events.OpGet, []events.Request{{Key: []byte(key)}}, nil, func(a []events.Answer) { answers <- a })
 	return (<-answers)[0]
 }
 
-// A record that damage hides comes back from the other owners while the node runs.
-func TestRepair_HealsWhatIsCorrupt(t *testing.T) {
+// A corrupt record is restored from the other owners while the node runs.
+func TestRepair_RestoresCorruptRecord(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 3))
 	j.fill(300)
 	if err := j.stores["mac"].Close(); err != nil {
 		t.Fatal(err)
 	}
-	segments, err := filepath.Glob(filepath.Join(j.folder, "mac", "*.jsonl"))
+	segments, err := filepath.Glob(filepath.Join(j.dir, "mac", "*.jsonl"))
 	if err != nil || len(segments) == 0 {
 		t.Fatal(segments, err)
 	}
@@ -212,7 +212,7 @@ func TestRepair_HealsWhatIsCorrupt(t *testing.T) {
 	}
 	j.open("mac")
 	if a := j.get("mac", damaged); a.Status != events.StatusCorrupt {
-		t.Fatalf("after the damage: %+v", a)
+		t.Fatalf("after the damage: got %+v, want corrupt", a)
 	}
 	j.repair("mac", 0).Round(t.Context())
 	j.repair("linux", 0).Round(t.Context())
@@ -222,10 +222,10 @@ func TestRepair_HealsWhatIsCorrupt(t *testing.T) {
 	}
 }
 
-// Two nodes that differ hold the same afterwards: values and tombstones, in both directions.
+// Repair copies values and tombstones in both directions, until the nodes hold the same records.
 func TestRepair_BothDirections(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	j := openJournals(t, nodetest.Three(1, 3))
 	j.fill(5000)
@@ -245,7 +245,7 @@ func TestRepair_BothDirections(t *testing.T) {
 	first := fmt.Sprintf("key%013d", 1)
 	want := map[string]events.Version{"a": accept("linux", "a", false), "z": accept("mac", "z", false),
 		first: accept("android", first, true), "key5": accept("linux", "key5", false)}
-	for range 2 { // what linux learns from android it has for mac in the next round
+	for range 2 { // linux passes android's records on to mac in the second round
 		j.repair("linux", 0).Round(t.Context())
 		j.repair("mac", 0).Round(t.Context())
 	}
@@ -256,25 +256,25 @@ func TestRepair_BothDirections(t *testing.T) {
 			}
 		}
 	}
-	if !slices.ContainsFunc(j.repaired, func(said string) bool { return strings.HasSuffix(said, "copied from linux to mac") }) {
-		t.Errorf("events say of it %q", j.repaired)
+	if !slices.ContainsFunc(j.repaired, func(detail string) bool { return strings.HasSuffix(detail, "copied from linux to mac") }) {
+		t.Errorf("got repair events %q, want one for a copy from linux to mac", j.repaired)
 	}
 }
 
-// New rules bring every record to its new owners, though these have promised later versions
-// for all keys when they start again, and leave none elsewhere.
+// After a change of rules, every record moves to its new owners and is dropped elsewhere, although the restarted owners
+// have promised later versions for all keys.
 func TestRepair_ToNewOwners(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 2))
 	j.fill(300)
-	for _, name := range j.law.Names(nil) { // a record of its own, newer than all
+	for _, name := range j.layout.Names(nil) { // give each node a record newer than all others
 		j.vote(name, events.OpAccept, events.Request{Key: []byte(name), Version: events.NewClock(time.Now).Next()})
 	}
 	swapped := nodetest.Three(2, 2)
 	swapped.Nodes[0].Rule, swapped.Nodes[2].Rule = swapped.Nodes[2].Rule, swapped.Nodes[0].Rule
 	j.change(swapped)
 	for range 3 {
-		for _, name := range j.law.Names(nil) {
+		for _, name := range j.layout.Names(nil) {
 			j.repair(name, 0).Round(t.Context())
 		}
 	}
@@ -285,38 +285,37 @@ func TestRepair_ToNewOwners(t *testing.T) {
 	}
 	for i := range 300 {
 		key := fmt.Sprintf("key%013d", i)
-		for _, owner := range j.law.Names(j.law.Owners([]byte(key), nil)) {
+		for _, owner := range j.layout.Names(j.layout.Owners([]byte(key), nil)) {
 			if a := j.get(owner, key); a.Status != events.StatusFound {
-				t.Fatalf("%s owns %s and says %s", owner, key, a.Status)
+				t.Fatalf("the owner %s of %s answers %s, want found", owner, key, a.Status)
 			}
 		}
 	}
 }
 
-// TestRepair_OneOwnerLacksARecord: what an owner does not take stays where it is, and does not
-// keep the others from being dropped.
+// A record that its new owner rejects stays on the old one. It does not keep the other records from being dropped.
 func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 	t.Parallel()
 	j := openJournals(t, nodetest.Three(1, 2))
 	j.fill(300)
 	swapped := nodetest.Three(2, 2)
 	swapped.Nodes[0].Rule, swapped.Nodes[2].Rule = swapped.Nodes[2].Rule, swapped.Nodes[0].Rule
-	before := j.law
+	before := j.layout
 	j.change(swapped)
-	key, from, lacks := moved(t, before, j.law)
+	key, from, target := moved(t, before, j.layout)
 	if n := j.nodes[from].MisplacedRecords(); n < 10 {
 		t.Fatalf("only %d records of %s belong elsewhere", n, from)
 	}
-	promised := events.LastAt(j.nodes[lacks].Clock.Next().Time().Add(time.Second))
-	j.vote(lacks, events.OpPrepare, events.Request{Key: []byte(key), Version: promised})
+	promised := events.LastAt(j.nodes[target].Clock.Next().Time().Add(time.Second))
+	j.vote(target, events.OpPrepare, events.Request{Key: []byte(key), Version: promised})
 	r := repair.New(repair.Options{Node: j.nodes[from],
 		Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-			for i := range reqs { // no coordinator brings it there either
+			for i := range reqs { // keep coordinators from copying it too
 				if op == events.OpGet && string(reqs[i].Key) == key {
 					reqs[i].Key, reqs[i].To = []byte("another"), ""
 				}
 			}
-			return j.ask(from, to, op, reqs)
+			return j.request(from, to, op, reqs)
 		},
 		Failed: func(err error) { t.Errorf("repair of %s: %v", from, err) },
 		Wait:   func(context.Context, time.Duration) error { return nil }})
@@ -324,14 +323,14 @@ func TestRepair_OneOwnerLacksARecord(t *testing.T) {
 		r.Round(t.Context())
 	}
 	if n := j.nodes[from].MisplacedRecords(); n != 1 {
-		t.Errorf("%d records are left, want the one that %s does not take", n, lacks)
+		t.Errorf("%d misplaced records are left, want the one that %s rejects", n, target)
 	}
 	if a := j.get(from, key); a.Status != events.StatusFound {
-		t.Errorf("%s, the last to have it, says %s", from, a.Status)
+		t.Errorf("%s holds the last copy, but answers %s", from, a.Status)
 	}
 }
 
-// moved is a key that one node has to bring to another.
+// moved returns a key that must move from one node to another.
 func moved(t *testing.T, before, after *placement.Map) (key, from, to string) {
 	for i := range 300 {
 		key = fmt.Sprintf("key%013d", i)
@@ -348,9 +347,9 @@ func moved(t *testing.T, before, after *placement.Map) (key, from, to string) {
 	return "", "", ""
 }
 
-// While clients are active on either node, a repair rests eight times as long as it works, unless records have too few
+// While clients are active on either node, repair pauses eight times as long as it works, unless records have too few
 // copies.
-func TestRepair_RestsForClients(t *testing.T) {
+func TestRepair_PausesForClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const work = 5 * time.Millisecond
 		j := openJournals(t, nodetest.Three(1, 3))
@@ -358,9 +357,9 @@ func TestRepair_RestsForClients(t *testing.T) {
 		var done []string
 		r := repair.New(repair.Options{Node: j.nodes["linux"], Every: time.Nanosecond,
 			Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
-				time.Sleep(work) // of the bubble's clock
+				time.Sleep(work) // virtual time
 				done = append(done, to)
-				return j.ask("linux", to, op, reqs)
+				return j.request("linux", to, op, reqs)
 			},
 			Failed: func(err error) { t.Error(err) },
 			Wait: func(_ context.Context, d time.Duration) error {
@@ -386,7 +385,7 @@ func TestRepair_RestsForClients(t *testing.T) {
 			}
 			r.Round(t.Context())
 			if got := strings.Join(done, " "); got != round.want {
-				t.Errorf("with clients at %q it did %q, want %q", round.busy, got, round.want)
+				t.Errorf("with clients at %q: got requests and pauses %q, want %q", round.busy, got, round.want)
 			}
 		}
 	})

@@ -22,10 +22,10 @@ type running struct {
 	t       *testing.T
 	repairs map[string]*repair.Repair
 
-	lock sync.Mutex // guards what follows
+	lock sync.Mutex // guards the fields below
 	path path
 	cost cost
-	log  []string // of failures and recoveries
+	log  []string // failures and recoveries
 }
 
 // path is the network between the nodes.
@@ -37,10 +37,10 @@ type path struct {
 	lose    func(from, to string, bytes int) bool // may be nil
 }
 
-// cost is what repair has sent.
+// cost is the traffic of repair.
 type cost struct {
 	bytes, requests int
-	longest         int // message
+	longest         int // size of the longest message
 	lost            []time.Time
 }
 
@@ -57,14 +57,14 @@ func run(t *testing.T, j *journals, p path) *running {
 			Ask: func(ctx context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 				return c.send(ctx, name, to, op, reqs)
 			},
-			Failed:    func(err error) { c.note(name + ": " + err.Error()) },
-			Recovered: func(what string) { c.note(name + ": " + what + " has recovered") }})
+			Failed:    func(err error) { c.logLine(name + ": " + err.Error()) },
+			Recovered: func(what string) { c.logLine(name + ": " + what + " has recovered") }})
 		c.repairs[name] = r
 		group.Go(func() { _ = r.Run(ctx) })
 	}
 	group.Go(func() {
-		for c.beat(); sleep(ctx, time.Second) == nil; {
-			c.beat()
+		for c.exchangeHeartbeats(); sleep(ctx, time.Second) == nil; {
+			c.exchangeHeartbeats()
 		}
 	})
 	time.Sleep(time.Minute)
@@ -81,7 +81,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func (c *running) note(line string) {
+func (c *running) logLine(line string) {
 	c.lock.Lock()
 	defer c.lock.Unlock()
 	c.log = append(c.log, line)
@@ -102,13 +102,13 @@ func (c *running) measure() (spent cost, log []string) {
 	return spent, log
 }
 
-func (c *running) beat() {
+func (c *running) exchangeHeartbeats() {
 	p := c.set(func(*path) {})
 	for from, sender := range c.nodes {
-		beat, info := sender.Heartbeat(), sender.Info()
+		heartbeat, info := sender.Heartbeat(), sender.Info()
 		info.HashTags = !slices.Contains(p.legacy, from)
 		for to, n := range c.nodes {
-			if (from == to || p.cut != from && p.cut != to) && n.HandleHeartbeat(beat, events.PathNATS) && from != to {
+			if (from == to || p.cut != from && p.cut != to) && n.HandleHeartbeat(heartbeat, events.PathNATS) && from != to {
 				if err := n.HandlePeerInfo(info, events.PathNATS); err != nil {
 					c.t.Error(err)
 				}
@@ -120,7 +120,7 @@ func (c *running) beat() {
 func (c *running) send(ctx context.Context, from, to string, op events.Op, reqs []events.Request) (
 	[]events.Answer, error) {
 	if from == to {
-		return c.journals.ask(from, to, op, reqs)
+		return c.journals.request(from, to, op, reqs)
 	}
 	p := c.set(func(*path) {})
 	if slices.Contains(p.legacy, to) && op == events.OpDigest && reconcile.IsRequest(reqs[0].Value) {
@@ -130,7 +130,7 @@ func (c *running) send(ctx context.Context, from, to string, op events.Op, reqs 
 	if p.payload > 0 && len(message) > p.payload {
 		return []events.Answer{c.nodes[to].Refuse(events.ErrTooLarge)}, nil
 	}
-	if err := c.carry(ctx, from, to, message, 1); err != nil {
+	if err := c.transmit(ctx, from, to, message, 1); err != nil {
 		return nil, err
 	}
 	received, err := events.DecodeRequestsOf(op, message)
@@ -140,17 +140,17 @@ func (c *running) send(ctx context.Context, from, to string, op events.Op, reqs 
 	for i := range received {
 		received[i].Room = int32(p.payload)
 	}
-	answers, _ := c.journals.ask(to, to, op, received)
+	answers, _ := c.journals.request(to, to, op, received)
 	if message = events.AppendAnswers(nil, answers...); p.payload > 0 && len(message) > p.payload {
 		c.t.Errorf("a reply has %d bytes, and the limit is %d", len(message), p.payload)
 	}
-	if err := c.carry(ctx, to, from, message, 0); err != nil {
+	if err := c.transmit(ctx, to, from, message, 0); err != nil {
 		return nil, err
 	}
 	return events.AnswersOf(to, op, message, len(reqs))
 }
 
-func (c *running) carry(ctx context.Context, from, to string, message []byte, requests int) (err error) {
+func (c *running) transmit(ctx context.Context, from, to string, message []byte, requests int) (err error) {
 	c.lock.Lock()
 	p, took := c.path, roundTrip/2
 	c.cost.bytes += len(message)
@@ -177,8 +177,8 @@ func (j *journals) write(first, end, valueSize int, except string) {
 		entries[i].Record = events.Record{Key: keyAt(first + i), Value: make([]byte, valueSize), Version: clock.Next()}
 	}
 	for name := range j.nodes {
-		if op, reqs := reconcile.Writes(entries, j.law.Copies()); name != except {
-			_, _ = j.ask(name, name, op, reqs)
+		if op, reqs := reconcile.Writes(entries, j.layout.Copies()); name != except {
+			_, _ = j.request(name, name, op, reqs)
 		}
 	}
 }
@@ -190,19 +190,19 @@ func (c *running) adopt(cluster events.Cluster) {
 		c.t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		if err := n.AdoptMap(m, []*placement.Map{c.law}); err != nil {
+		if err := n.AdoptMap(m, []*placement.Map{c.layout}); err != nil {
 			c.t.Fatal(err)
 		}
 	}
-	c.law = m
+	c.layout = m
 }
 
-// wantAlike checks that each of the first keys is on exactly its owners, in one version.
-func (c *running) wantAlike(keys int) {
+// wantConverged checks that each of the first keys is on exactly its owners, in one version.
+func (c *running) wantConverged(keys int) {
 	c.t.Helper()
 	for i := range keys {
 		key := keyAt(i)
-		owners := c.law.Names(c.law.Owners(key, nil))
+		owners := c.layout.Names(c.layout.Owners(key, nil))
 		want, _ := c.stores[owners[0]].Get(key)
 		for name, s := range c.stores {
 			got, _ := s.Get(key)

@@ -12,7 +12,7 @@ import (
 	"dht/nodes/settings"
 )
 
-// storeAt returns a store whose clock stands at the given Unix second.
+// storeAt returns a store whose clock is frozen at the given Unix second.
 func storeAt(second int64) *settings.Store {
 	return settings.New(func() time.Time { return time.Unix(second, 0) })
 }
@@ -82,7 +82,7 @@ func TestStore_LaterChangeWinsWithSlowClock(t *testing.T) {
 	behind.SetUser(file("alice:reader:1")[0])
 	exchange(t, ahead, behind)
 	if got := usersOf(ahead); got != "alice:reader:1" {
-		t.Errorf("users = %s", got)
+		t.Errorf("users = %s, want alice:reader:1", got)
 	}
 }
 
@@ -111,19 +111,19 @@ func TestImportUsers(t *testing.T) {
 		importFile(t, s, settings.UsersFile{Accounts: file(strings.Fields(users)...)})
 	}
 	for name, test := range map[string]struct {
-		story func(a, b *settings.Store, sync func()) // b's clock is ahead, so its changes win by version
+		steps func(a, b *settings.Store, sync func()) // b's clock is ahead, so its changes win by version
 		want  string
 	}{
 		"an edit spreads": {func(a, _ *settings.Store, _ func()) {
 			imports(a, "admin:admin:0 alice:reader:1 bob:reader:2")
 		}, "admin:admin:0 alice:reader:1 bob:reader:2"},
 		"a removal spreads": {func(a, _ *settings.Store, _ func()) { imports(a, "admin:admin:0") }, "admin:admin:0"},
-		"an unchanged file removes nobody": {func(a, b *settings.Store, sync func()) {
+		"an unchanged file removes no user": {func(a, b *settings.Store, sync func()) {
 			a.SetUser(file("bob:reader:2")[0])
 			sync()
 			imports(b, both)
 		}, both + " bob:reader:2"},
-		"an edit of a stale file brings nobody back": {func(a, b *settings.Store, sync func()) {
+		"an edit of a stale file restores no user": {func(a, b *settings.Store, sync func()) {
 			a.RemoveUser("alice")
 			sync()
 			imports(b, both+" bob:reader:2")
@@ -167,7 +167,7 @@ func TestImportUsers(t *testing.T) {
 			a, b := storeAt(1), storeAt(2)
 			imports(a, both)
 			imports(b, both)
-			test.story(a, b, func() { exchange(t, a, b) })
+			test.steps(a, b, func() { exchange(t, a, b) })
 			exchange(t, a, b)
 			if usersOf(a) != test.want || usersOf(b) != test.want {
 				t.Errorf("a has %q, b has %q; want %q", usersOf(a), usersOf(b), test.want)
@@ -193,7 +193,7 @@ func TestImportUsers_FirstImportStaysLocal(t *testing.T) {
 	}
 }
 
-// TestStore_KeysNeedNoMessages: nodes that see the same key at different times agree without an exchange.
+// Nodes that see the same key at different times agree without exchanging messages.
 func TestStore_KeysNeedNoMessages(t *testing.T) {
 	a, b := settings.New(time.Now), settings.New(func() time.Time { return time.Unix(1, 0) })
 	a.AddKey("mac", "1234", true)

@@ -44,12 +44,12 @@ func TestImportUsers_OldCopy(t *testing.T) {
 	importFile(t, s, revision(3, current))
 	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1 bob:admin:2"))
 	if got := usersOf(s); got != current {
-		t.Errorf("users = %s", got)
+		t.Errorf("users = %s, want those of revision 3", got)
 	}
 	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1")) // later edits count
 	s.SetUser(file("alice:reader:8")[0])
 	if got := s.RemovedByFiles(); len(got) != 1 || got[0].User != "bob" || got[0].Node != "pi" {
-		t.Errorf("removed by files: %v", got)
+		t.Errorf("RemovedByFiles() = %v, want bob, removed by pi", got)
 	}
 }
 

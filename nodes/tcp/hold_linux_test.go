@@ -12,32 +12,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestHold_EndBehindTheLastBytes reads what comes in one piece with the end: the system reports
-// of that once only.
-func TestHold_EndBehindTheLastBytes(t *testing.T) {
+// Hold sees an EOF that arrives together with the last bytes, although the kernel signals readiness only once.
+func TestHold_EOFWithLastBytes(t *testing.T) {
 	near, far := sockets(t)
 	if err := near.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	var got string
-	var ended error
+	var readErr error
 	err := near.(*socket).Hold(func() (more bool) {
 		b := make([]byte, 16)
 		n, err := near.Read(b)
 		got += string(b[:n])
 		if errors.Is(err, ErrNoData) && got == "" {
-			err = sendWithEnd(far.(*net.TCPConn), "last")
+			err = sendWithEOF(far.(*net.TCPConn), "last")
 		}
-		ended = err
+		readErr = err
 		return err == nil
 	})
-	if got != "last" || ended != io.EOF || err != nil {
-		t.Errorf("read %q, %v, %v", got, ended, err)
+	if got != "last" || readErr != io.EOF || err != nil {
+		t.Errorf("got %q, %v, %v; want last, EOF, nil", got, readErr, err)
 	}
 }
 
-// sendWithEnd sends text and the end of the stream in one segment.
-func sendWithEnd(conn *net.TCPConn, text string) error {
+// sendWithEOF sends text and the FIN in one segment.
+func sendWithEOF(conn *net.TCPConn, text string) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
@@ -52,7 +51,7 @@ func sendWithEnd(conn *net.TCPConn, text string) error {
 	return conn.CloseWrite()
 }
 
-// TestHold_Close closes a socket while its reader is busy: nobody waits for that one.
+// Close does not wait for a reader that is inside Hold.
 func TestHold_Close(t *testing.T) {
 	near, far := sockets(t)
 	err := near.(*socket).Hold(func() (more bool) {
@@ -60,7 +59,7 @@ func TestHold_Close(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := far.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("the other end reads: %v", err)
+			t.Errorf("read at the other end: got %v, want EOF", err)
 		}
 		return false
 	})
@@ -68,6 +67,6 @@ func TestHold_Close(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := near.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("read after it: %v", err)
+		t.Errorf("read after Close: got %v, want ErrClosed", err)
 	}
 }

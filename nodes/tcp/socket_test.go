@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// sockets returns both ends of a connection, the first one quick.
+// sockets returns both ends of a TCP connection. The first is wrapped by wrapRawSocket.
 func sockets(t *testing.T) (near, far net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -34,9 +34,8 @@ func sockets(t *testing.T) (near, far net.Conn) {
 	return near, far
 }
 
-// TestQuick_Echo sends more than a socket holds, in both directions at once: every
-// byte comes, in order, and then the end.
-func TestQuick_Echo(t *testing.T) {
+// More data than the socket buffers hold is sent in both directions at once. It arrives in order, followed by EOF.
+func TestRawSocket_Echo(t *testing.T) {
 	t.Parallel()
 	near, far := sockets(t)
 	sent := make([]byte, 20<<20)
@@ -49,7 +48,7 @@ func TestQuick_Echo(t *testing.T) {
 			t.Errorf("echoed %d bytes, %v", n, err)
 		}
 		if n, err := near.Read(make([]byte, 1)); n != 0 || err != io.EOF {
-			t.Errorf("behind the end came %d bytes, %v", n, err)
+			t.Errorf("read after the last byte: got %d bytes, %v; want EOF", n, err)
 		}
 	})
 	group.Go(func() {
@@ -62,13 +61,13 @@ func TestQuick_Echo(t *testing.T) {
 	})
 	got := make([]byte, len(sent))
 	if _, err := io.ReadFull(far, got); err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("what came back differs, %v", err)
+		t.Errorf("the echo differs from the data sent: %v", err)
 	}
 	group.Wait()
 }
 
-// TestQuick_WritersTakeTurns writes from several goroutines: no message is torn.
-func TestQuick_WritersTakeTurns(t *testing.T) {
+// Concurrent writes are not interleaved.
+func TestRawSocket_ConcurrentWrites(t *testing.T) {
 	t.Parallel()
 	const writers, size, times = 8, 100_000, 20
 	near, far := sockets(t)
@@ -88,30 +87,30 @@ func TestQuick_WritersTakeTurns(t *testing.T) {
 			t.Fatal(err)
 		}
 		if bytes.Count(message, message[:1]) != size {
-			t.Fatal("a message is torn")
+			t.Fatal("two messages are interleaved")
 		}
 	}
 	group.Wait()
 }
 
-// TestQuick_Deadlines ends what waits, and what begins too late.
-func TestQuick_Deadlines(t *testing.T) {
+// A deadline interrupts blocked calls, and fails calls that start after it.
+func TestRawSocket_Deadlines(t *testing.T) {
 	near, _ := sockets(t)
 	for _, until := range []time.Time{time.Now().Add(20 * time.Millisecond), time.Unix(1, 0)} {
 		if err := near.SetDeadline(until); err != nil {
 			t.Fatal(err)
 		}
 		if n, err := near.Read(make([]byte, 1)); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("read %d bytes, %v", n, err)
+			t.Errorf("read %d bytes, %v; want ErrDeadlineExceeded", n, err)
 		}
 		if n, err := near.Write(make([]byte, 64<<20)); n == 64<<20 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("wrote %d bytes, %v", n, err)
+			t.Errorf("wrote %d bytes, %v; want ErrDeadlineExceeded", n, err)
 		}
 	}
 }
 
-// TestQuick_Close ends what waits on either side.
-func TestQuick_Close(t *testing.T) {
+// Close interrupts reads at both ends.
+func TestRawSocket_Close(t *testing.T) {
 	near, far := sockets(t)
 	read := make(chan error, 1)
 	go func() {
@@ -122,18 +121,18 @@ func TestQuick_Close(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-read; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("read: %v", err)
+		t.Errorf("read: got %v, want ErrClosed", err)
 	}
 	if _, err := near.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("write: %v", err)
+		t.Errorf("write: got %v, want ErrClosed", err)
 	}
 	if _, err := far.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("the other end reads: %v", err)
+		t.Errorf("read at the other end: got %v, want EOF", err)
 	}
 }
 
-// TestQuick_Gone writes to a client that has gone: an error, and no signal.
-func TestQuick_Gone(t *testing.T) {
+// Writing to a reset connection returns an error, and raises no signal.
+func TestRawSocket_Reset(t *testing.T) {
 	near, far := sockets(t)
 	if err := far.(*net.TCPConn).SetLinger(0); err != nil {
 		t.Fatal(err)
@@ -145,14 +144,14 @@ func TestQuick_Gone(t *testing.T) {
 		t.Errorf("read: %v, want a reset connection", err)
 	}
 	if n, err := near.Write([]byte("x")); n != 0 || err == nil {
-		t.Errorf("wrote %d bytes, %v", n, err)
+		t.Errorf("wrote %d bytes, %v; want an error", n, err)
 	}
 }
 
-func TestClientsOf_KeepsSomeBack(t *testing.T) {
+func TestClientLimit(t *testing.T) {
 	for descriptors, want := range map[uint64]int{64: 32, 256: 128, 1024: 704, 20_000: 14_936, 1 << 40: 1 << 20, 10: 5} {
 		if got := clientLimit(descriptors); got != want {
-			t.Errorf("of %d descriptors clients get %d, want %d", descriptors, got, want)
+			t.Errorf("clientLimit(%d) = %d, want %d", descriptors, got, want)
 		}
 	}
 }

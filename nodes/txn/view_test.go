@@ -14,12 +14,12 @@ func TestFootprint_SharedByAllClients(t *testing.T) {
 		t.Fatalf("the largest transaction: %v", err)
 	}
 	if err := second.add(0, maxBytes); !errors.Is(err, errNoMemory) {
-		t.Errorf("a large transaction beside it: %v", err)
+		t.Errorf("a concurrent large transaction: got %v, want errNoMemory", err)
 	}
 	if err := third.add(0, freeBytes); err != nil {
-		t.Errorf("a small transaction beside it: %v", err)
+		t.Errorf("a concurrent small transaction: %v", err)
 	}
 	if first.release(); third.add(0, maxBytes/2) != nil {
-		t.Errorf("after it has ended: %v", third.err)
+		t.Errorf("after the first released its memory: %v", third.err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"dht/nodes/history/replay"
 )
 
-// describeGap is like describeState, and tells whether a gap hides a key that no node has reported.
+// describeGap is like describeState, and also reports whether a gap hides a key that no node has reported.
 func describeGap(c replay.Cluster, unconfirmed bool) string {
 	var parts []string
 	for r, err := range c.StateAt(at, replay.Selection{Unconfirmed: unconfirmed}) {

@@ -49,7 +49,7 @@ func describeRecent(t *testing.T, c replay.Cluster) string {
 	return strings.Join(parts, ", ")
 }
 
-func TestRecent_TellsChangesFromCopies(t *testing.T) {
+func TestRecent_DistinguishesChangesFromCopies(t *testing.T) {
 	old := existing("k")
 	write := put("k", "new", 2, 0)
 	proposedAgain := with(put("k", "old", 3, 0), func(l *history.Line) { l.Written = old.Version })
@@ -165,7 +165,7 @@ func TestRecent_RestoreTimePrecedesTheBurst(t *testing.T) {
 	}
 }
 
-// A node of release 0.4.0 reads forward, and so meets the oldest history just as it is trimmed.
+// A node of release 0.4.0 reads forward, so it may reach the oldest history just as that is trimmed.
 func TestRevisions_ForwardSkipsTrimmedHistory(t *testing.T) {
 	c := journals{"a": {put("k", "v", 1, 0)}}.cluster(1)
 	query := c.Query

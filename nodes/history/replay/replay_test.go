@@ -16,7 +16,7 @@ import (
 	"dht/nodes/history/replay"
 )
 
-// at is the time in question. The tests give all other times relative to it.
+// at is the point in time that the tests query. All other times are relative to it.
 const at = 1_000_000
 
 // journals holds the lines of each node. A node with a nil journal is down.
@@ -126,7 +126,7 @@ func lock(ballot byte, committed bool) history.Line {
 	return with(put("k", string(in.Encode()), ballot, 0), func(l *history.Line) { l.Expires = events.IntentExpires })
 }
 
-func TestStateAt_CommitOnItsWay(t *testing.T) {
+func TestStateAt_CommitInFlight(t *testing.T) {
 	pending := lock(1, false)
 	if got := describeState(journals{"a": {pending, lock(2, true)}, "b": {pending}, "c": {}}.cluster(3)); got != "k=old" {
 		t.Errorf("got %q, want k=old", got)

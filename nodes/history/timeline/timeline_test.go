@@ -15,7 +15,7 @@ const (
 
 type reading = history.ClockReading
 
-// In each case a node has started at noon with a right clock. Times are relative to that.
+// In each case a node has started at noon with a correct clock. Times are relative to that.
 func TestTimeline(t *testing.T) {
 	type mark struct{ expiry, earliest, latest int64 }
 	for _, tt := range []struct {

@@ -20,16 +20,16 @@ func TestConn_RefusedDialSparesLaterRequests(t *testing.T) {
 		t.Fatal("the refusal must fail exactly the earlier request")
 	}
 	ours, theirs := net.Pipe()
-	n, ended := &node{Conn: theirs, asked: make(chan mux.Request, 2)}, make(chan error)
+	n, ended := &node{Conn: theirs, received: make(chan mux.Request, 2)}, make(chan error)
 	go n.run()
 	go func() { ended <- c.Run(ours, false) }()
-	n.reply(t, number, string((<-n.asked).Message))
+	n.reply(t, number, string((<-n.received).Message))
 	if got := <-later; got.reply != "later" {
-		t.Errorf("got %+v", got)
+		t.Errorf("the later request got %+v, want its reply", got)
 	}
 	c.Fail(net.ErrClosed)
 	<-ended
 	if mux.New().BeginDial()(syscall.ECONNREFUSED) {
-		t.Error("it dials again without a request")
+		t.Error("BeginDial requests another dial although no request is waiting")
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// outcome is what a receiver got.
+// outcome is the result of a request.
 type outcome struct {
 	reply string
 	err   error
@@ -37,16 +37,16 @@ func send(t *testing.T, c *mux.Conn, r mux.Request) (uint64, receiver) {
 	return number, to
 }
 
-// node is the other end of a connection: it notes what it is asked, and answers what it is told to.
+// node is the remote end of a connection. It records the requests, and replies only when the test calls reply.
 type node struct {
 	net.Conn
-	asked chan mux.Request
-	err   error // why nothing more is read
+	received chan mux.Request
+	err      error // the error that stopped reading
 }
 
 // run reads requests until the connection ends.
 func (n *node) run() {
-	defer close(n.asked)
+	defer close(n.received)
 	in := resp.NewReader(n.Conn, resp.Limits{Args: 4, Bulk: 1 << 20, Command: 1 << 20})
 	for {
 		for {
@@ -61,7 +61,7 @@ func (n *node) run() {
 				return
 			}
 			r.Message = slices.Clone(r.Message)
-			n.asked <- r
+			n.received <- r
 		}
 		if err := in.Fill(); err != nil {
 			return
@@ -81,7 +81,7 @@ func connected(t *testing.T, check func(t *testing.T, c *mux.Conn, n *node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		c, n := mux.New(), &node{Conn: far, asked: make(chan mux.Request, 100)}
+		c, n := mux.New(), &node{Conn: far, received: make(chan mux.Request, 100)}
 		var running sync.WaitGroup
 		running.Go(n.run)
 		running.Go(func() { _ = c.Run(near, false) })
@@ -95,7 +95,7 @@ func connected(t *testing.T, check func(t *testing.T, c *mux.Conn, n *node)) {
 	})
 }
 
-// Nobody waits for what somebody else has asked.
+// A reply does not wait for the replies to earlier requests.
 func TestConn_RepliesInAnyOrder(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 		numbers, replies := make([]uint64, 10), make([]receiver, 10)
@@ -103,7 +103,7 @@ func TestConn_RepliesInAnyOrder(t *testing.T) {
 			numbers[i], replies[i] = send(t, c, mux.Request{Op: events.OpGet, Message: fmt.Append(nil, i)})
 		}
 		for i := range replies {
-			if r := <-n.asked; string(r.Message) != fmt.Sprint(i) || r.Op != events.OpGet {
+			if r := <-n.received; string(r.Message) != fmt.Sprint(i) || r.Op != events.OpGet {
 				t.Errorf("request %d is %+v", i, r)
 			}
 		}
@@ -116,7 +116,7 @@ func TestConn_RepliesInAnyOrder(t *testing.T) {
 	})
 }
 
-// Who gives up hears of that at the time, others go on; a late reply is nobody's.
+// A request times out at its own deadline without affecting others. Its late reply is discarded.
 func TestConn_Overdue(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 		begun := time.Now()
@@ -124,35 +124,35 @@ func TestConn_Overdue(t *testing.T) {
 		patient, second := send(t, c, mux.Request{Op: events.OpPut, Until: begun.Add(time.Minute)})
 		got := <-first
 		if none := (*mux.Error)(nil); !errors.As(got.err, &none) || !none.Sent || !errors.Is(got.err, mux.ErrOverdue) {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want ErrOverdue for a sent request", got)
 		}
 		if took := time.Since(begun); took != time.Second/5 {
-			t.Errorf("it took %v", took)
+			t.Errorf("timed out after %v, want 200ms", took)
 		}
 		n.reply(t, hasty, "late")
 		n.reply(t, patient, "stored")
 		if got := <-second; got.reply != "stored" || got.err != nil {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want stored", got)
 		}
 	})
 }
 
-// A connection on which nothing comes any more ends, and whoever waits on it with it.
-func TestConn_LeadsNowhere(t *testing.T) {
+// A connection on which nothing arrives any more is closed, which fails all its pending requests.
+func TestConn_ClosesWhenUnresponsive(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
 		_, first := send(t, c, mux.Request{Op: events.OpGet, Until: time.Now().Add(time.Second)})
 		_, second := send(t, c, mux.Request{Op: events.OpPut, Until: time.Now().Add(time.Hour)})
 		<-first
 		if got := <-second; !errors.Is(got.err, mux.ErrOverdue) {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want ErrOverdue", got)
 		}
 		if _, err := c.Send(mux.Request{Op: events.OpGet}, make(receiver, 1)); !errors.Is(err, mux.ErrOverdue) {
-			t.Errorf("it takes requests: %v", err)
+			t.Errorf("Send on the closed connection = %v, want ErrOverdue", err)
 		}
 	})
 }
 
-// retrier sends another request as soon as it gets an outcome, and passes on the error of that.
+// retrier sends another request as soon as it gets an outcome, and reports the error of that Send.
 type retrier struct {
 	conn *mux.Conn
 	sent chan error
@@ -163,21 +163,21 @@ func (r retrier) Receive([]byte, error) {
 	r.sent <- err
 }
 
-// A dead connection has ended before anybody hears of the timeout, so the next request is not lost on it, too.
-func TestConn_EndsBeforeItSaysOverdue(t *testing.T) {
+// A dead connection is closed before the timeout is reported, so that a retry is not lost on it too.
+func TestConn_ClosesBeforeReportingOverdue(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
 		next := retrier{c, make(chan error, 1)}
 		if _, err := c.Send(mux.Request{Op: events.OpPut, Until: time.Now().Add(time.Second)}, next); err != nil {
 			t.Fatal(err)
 		}
 		if err, none := <-next.sent, (*mux.Error)(nil); !errors.As(err, &none) || none.Sent {
-			t.Errorf("the next request: %v", err)
+			t.Errorf("the retry: got %v, want an error for an unsent request", err)
 		}
 	})
 }
 
-// What was given up before the connection ran is never sent: its sender knows that nothing was done.
-func TestConn_GivenUpBeforeItRuns(t *testing.T) {
+// A request that is abandoned before the connection runs is never sent, so its sender knows that it had no effect.
+func TestConn_AbandonedBeforeRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := mux.New()
 		_, overdue := send(t, c, mux.Request{Op: events.OpPut, Message: []byte("a"), Until: time.Now().Add(time.Second)})
@@ -185,29 +185,29 @@ func TestConn_GivenUpBeforeItRuns(t *testing.T) {
 		wanted, reply := send(t, c, mux.Request{Op: events.OpPut, Message: []byte("c")})
 		got := <-overdue
 		if none := (*mux.Error)(nil); !errors.As(got.err, &none) || none.Sent {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want an error for an unsent request", got)
 		}
 		if !c.Forget(forgotten) {
-			t.Error("it had a reply")
+			t.Error("Forget() = false, want true")
 		}
 		near, far := net.Pipe()
-		n := &node{Conn: far, asked: make(chan mux.Request, 10)}
+		n := &node{Conn: far, received: make(chan mux.Request, 10)}
 		var running sync.WaitGroup
 		running.Go(n.run)
 		running.Go(func() { _ = c.Run(near, false) })
-		if r := <-n.asked; string(r.Message) != "c" {
-			t.Errorf("%q was sent", r.Message)
+		if r := <-n.received; string(r.Message) != "c" {
+			t.Errorf("%q was sent, want only c", r.Message)
 		}
 		n.reply(t, wanted, "stored")
 		if got := <-reply; got.reply != "stored" {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want stored", got)
 		}
 		c.Fail(io.EOF)
 		running.Wait()
 	})
 }
 
-// A node that knows no numbers answers in the order of asking.
+// A node that does not support request numbers replies in the order of the requests.
 func TestConn_Ordered(t *testing.T) {
 	near, far := net.Pipe()
 	c := mux.New()
@@ -217,7 +217,7 @@ func TestConn_Ordered(t *testing.T) {
 	defer c.Fail(net.ErrClosed)
 	in := resp.NewReader(far, resp.Limits{Args: 8, Bulk: 1 << 10, Command: 1 << 10})
 	for i, tt := range []struct {
-		ask         mux.Request
+		request     mux.Request
 		want, reply string
 	}{
 		{mux.Request{Op: events.OpGet, Message: []byte("m")}, `["DHT" "get" "m"]`, "$1\r\n1\r\n"},
@@ -225,8 +225,8 @@ func TestConn_Ordered(t *testing.T) {
 		{mux.Request{Op: events.OpKeys, Node: "mac", Message: []byte("m")}, `["DHT" "NODE" "mac" "keys" "m"]`, "-ERR no\r\n"},
 	} {
 		reply := make(receiver, 1)
-		running.Go(func() { // which waits until that is read
-			if _, err := c.Send(tt.ask, reply); err != nil {
+		running.Go(func() { // Send blocks until the request is read
+			if _, err := c.Send(tt.request, reply); err != nil {
 				t.Error(err)
 			}
 		})
@@ -250,11 +250,11 @@ func TestConn_Ordered(t *testing.T) {
 	}
 }
 
-// Nobody keeps a connection that is not used.
+// An idle connection is closed.
 func TestConn_Idle(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 		for range 3 {
-			time.Sleep(40 * time.Second) // of virtual time
+			time.Sleep(40 * time.Second) // virtual time
 			number, reply := send(t, c, mux.Request{Op: mux.OpPing})
 			n.reply(t, number, "")
 			if got := <-reply; got.err != nil {
@@ -263,7 +263,7 @@ func TestConn_Idle(t *testing.T) {
 		}
 		time.Sleep(3 * time.Minute)
 		if _, err := c.Send(mux.Request{Op: mux.OpPing}, make(receiver, 1)); err == nil {
-			t.Error("it is still there")
+			t.Error("the connection is still open after three idle minutes")
 		}
 	})
 }

@@ -13,12 +13,12 @@ import (
 
 const timeout = 2 * time.Second
 
-// wantOverdue checks that a request times out so long after begun.
-func wantOverdue(t *testing.T, to receiver, begun time.Time, least, most time.Duration) {
+// wantOverdue checks that a request times out between earliest and latest after begun.
+func wantOverdue(t *testing.T, to receiver, begun time.Time, earliest, latest time.Duration) {
 	t.Helper()
 	got := <-to
-	if took := time.Since(begun); !errors.Is(got.err, mux.ErrOverdue) || took < least || took > most {
-		t.Errorf("%v after %s, want a timeout after %s to %s", got.err, took, least, most)
+	if took := time.Since(begun); !errors.Is(got.err, mux.ErrOverdue) || took < earliest || took > latest {
+		t.Errorf("%v after %s, want a timeout after %s to %s", got.err, took, earliest, latest)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestConn_TimeoutFollowsTheDiskOnlyIfTheRequestWaitsForIt(t *testing.T) {
 	}
 }
 
-// A long request extends its own timeout and those of the requests beside it, but only until it is answered.
+// A long request extends its own timeout and those of concurrent requests, but only until it is answered.
 func TestConn_LongRequest(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 		begun := time.Now()
@@ -63,7 +63,7 @@ func TestConn_LongRequest(t *testing.T) {
 func TestConn_LongReplyCongests(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 		number, to := send(t, c, mux.Request{Op: events.OpGet, Timeout: timeout})
-		<-n.asked
+		<-n.received
 		reply := mux.AppendReply(nil, number, make([]byte, 100_000))
 		for i, part := range [][]byte{reply[:50_000], reply[50_000:]} {
 			if _, err := n.Write(part); err != nil {
@@ -85,10 +85,10 @@ func TestConn_Patient(t *testing.T) {
 		connected(t, func(t *testing.T, c *mux.Conn, n *node) {
 			begun := time.Now()
 			number, to := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, Patient: true})
-			<-n.asked
+			<-n.received
 			for range pongs {
-				if r := <-n.asked; r.Op != mux.OpPing {
-					t.Fatalf("the node gets %s", r.Op)
+				if r := <-n.received; r.Op != mux.OpPing {
+					t.Fatalf("the node received %s, want a ping", r.Op)
 				}
 				number++
 				n.reply(t, number, "")

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// ask sends a request that may take two seconds, and returns its reply.
-func ask(p *Pipe) (reply Reply, err error) {
+// roundTrip sends a request with a timeout of two seconds, and returns its reply.
+func roundTrip(p *Pipe) (reply Reply, err error) {
 	done := make(chan struct{})
 	p.Send(time.Now().Add(2*time.Second), func(r Reply, e error) {
 		reply, err = r, e
@@ -20,9 +20,9 @@ func ask(p *Pipe) (reply Reply, err error) {
 	return reply, err
 }
 
-// TestPipe_SlowIsNotSilent lets a peer take six seconds for one reply, sending a
-// part of it each half second; then it falls silent in the middle of another.
-func TestPipe_SlowIsNotSilent(t *testing.T) {
+// A reply that takes six seconds does not time out if a part of it arrives every half second. One that stops halfway
+// does.
+func TestPipe_SlowReplyDoesNotTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		pipe := NewPipe()
@@ -31,49 +31,49 @@ func TestPipe_SlowIsNotSilent(t *testing.T) {
 			defer close(ended)
 			pipe.Run(near)
 		}()
-		heard := make(chan struct{})
+		requests := make(chan struct{})
 		go func() {
-			defer close(heard)
+			defer close(requests)
 			buf := make([]byte, 1024)
 			for { // requests
 				if _, err := far.Read(buf); err != nil {
 					return
 				}
-				heard <- struct{}{}
+				requests <- struct{}{}
 			}
 		}()
 		go func() {
-			<-heard
+			<-requests
 			_, _ = far.Write([]byte("$12\r\n"))
 			for range 12 {
-				time.Sleep(500 * time.Millisecond) // of the bubble's clock
+				time.Sleep(500 * time.Millisecond) // virtual time
 				_, _ = far.Write([]byte("x"))
 			}
 			_, _ = far.Write([]byte("\r\n"))
-			<-heard
+			<-requests
 			_, _ = far.Write([]byte("$12\r\nxxx"))
 		}()
 		begun := time.Now()
-		if reply, err := ask(pipe); err != nil || string(reply.Text) != strings.Repeat("x", 12) || time.Since(begun) != 6*time.Second {
-			t.Errorf("after %v: %q, %v", time.Since(begun), reply.Text, err)
+		if reply, err := roundTrip(pipe); err != nil || string(reply.Text) != strings.Repeat("x", 12) || time.Since(begun) != 6*time.Second {
+			t.Errorf("after %v: got %q, %v; want the whole reply after 6s", time.Since(begun), reply.Text, err)
 		}
 		begun = time.Now()
-		if _, err := ask(pipe); !errors.Is(err, ErrOverdue) || time.Since(begun) != 2*time.Second {
-			t.Errorf("after %v: %v", time.Since(begun), err)
+		if _, err := roundTrip(pipe); !errors.Is(err, ErrOverdue) || time.Since(begun) != 2*time.Second {
+			t.Errorf("after %v: got %v, want ErrOverdue after 2s", time.Since(begun), err)
 		}
 		<-ended
 		far.Close()
-		<-heard
+		<-requests
 	})
 }
 
 func TestOverdue(t *testing.T) {
 	until := time.Unix(1000, 0)
-	for _, test := range []struct{ came, want time.Duration }{
+	for _, test := range []struct{ arrival, want time.Duration }{
 		{-time.Hour, 0}, {-time.Second, 0}, {-time.Second / 2, time.Second / 2}, {10 * time.Second, 11 * time.Second}, {time.Hour, maxLate},
 	} {
-		if got := overdue(until, until.Add(test.came)); got.Sub(until) != test.want {
-			t.Errorf("bytes came %v after: %v late, want %v", test.came, got.Sub(until), test.want)
+		if got := overdue(until, until.Add(test.arrival)); got.Sub(until) != test.want {
+			t.Errorf("last bytes %v after the deadline: extended by %v, want %v", test.arrival, got.Sub(until), test.want)
 		}
 	}
 }

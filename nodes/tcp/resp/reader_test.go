@@ -15,7 +15,7 @@ import (
 
 func limits() resp.Limits { return resp.Limits{Args: 1024, Bulk: 1 << 20, Command: 4 << 20} }
 
-// commands reads all of src and prints each command as [a b].
+// commands reads all of src, and formats each command as ["a" "b"].
 func commands(src io.Reader, l resp.Limits) (list []string, err error) {
 	in := resp.NewReader(src, l)
 	for {
@@ -61,7 +61,7 @@ func TestReader_Commands(t *testing.T) {
 	}
 }
 
-func TestReader_RefusesWhatBreaksTheProtocol(t *testing.T) {
+func TestReader_RejectsProtocolErrors(t *testing.T) {
 	for in, want := range map[string]string{
 		"*1025\r\n":                          "invalid multibulk length",
 		"*99999999999999999999\r\n":          "invalid multibulk length",
@@ -97,13 +97,12 @@ func TestReader_RefusesWhatBreaksTheProtocol(t *testing.T) {
 	}
 }
 
-// An argument that is too long is passed over, and takes no memory; what follows
-// is read on, in whatever pieces it comes.
-func TestReader_PassesOverWhatIsTooLong(t *testing.T) {
+// An oversized argument is skipped without being buffered. Parsing continues after it, however the input is split.
+func TestReader_SkipsOversizedArguments(t *testing.T) {
 	bulk := func(size int) string { return fmt.Sprintf("$%d\r\n%s\r\n", size, strings.Repeat("x", size)) }
 	in := "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n" + bulk(200_000) + "*1\r\n$4\r\nPING\r\n" + // one argument
 		"*1\r\n" + bulk(101) + "*3\r\n$1\r\na\r\n" + bulk(101) + "$1\r\nb\r\n" + // the name; one in the middle
-		"*5\r\n$1\r\nc\r\n" + strings.Repeat(bulk(100), 4) + "QUIT\r\n" // together
+		"*5\r\n$1\r\nc\r\n" + strings.Repeat(bulk(100), 4) + "QUIT\r\n" // too long in total
 	want := `["SET" "k" ""] 200000 ["PING"] 0 [""] 101 ["a" "" "b"] 101 ["c" "X" "X" "" ""] 100 ["QUIT"] 0`
 	l := resp.Limits{Args: 10, Bulk: 100, Command: 300, Skip: 1 << 20}
 	for _, src := range []io.Reader{strings.NewReader(in), iotest.OneByteReader(strings.NewReader(in)), iotest.HalfReader(strings.NewReader(in))} {
@@ -131,12 +130,11 @@ func TestReader_PassesOverWhatIsTooLong(t *testing.T) {
 	}
 	l.Skip = 100_000
 	if _, err := commands(strings.NewReader(in), l); !errors.Is(err, resp.ErrProtocol) {
-		t.Errorf("what is too long to be passed over gives %v", err)
+		t.Errorf("an argument beyond the skip limit: got %v, want ErrProtocol", err)
 	}
 }
 
-// A declared length alone costs nothing: a thousand clients that promise a
-// gigabyte hold a thousand small buffers.
+// Memory is allocated as data arrives, so clients that only declare huge lengths hold small buffers.
 func TestReader_AllocatesNothingForADeclaredLength(t *testing.T) {
 	l := resp.Limits{Args: 1 << 20, Bulk: 512 << 20, Command: 1 << 30}
 	for _, in := range []string{"*1048576\r\n", "*2\r\n$3\r\nSET\r\n$536870912\r\n"} {
@@ -160,7 +158,7 @@ func TestReader_AllocatesNothingForADeclaredLength(t *testing.T) {
 	}
 }
 
-func TestReader_GivesBackALargeBuffer(t *testing.T) {
+func TestReader_ReleasesLargeBuffer(t *testing.T) {
 	big := "*2\r\n$3\r\nGET\r\n$1000000\r\n" + strings.Repeat("x", 1_000_000) + "\r\n"
 	src := io.MultiReader(strings.NewReader(big), strings.NewReader("PING\r\n"))
 	got, err := commands(src, limits())
@@ -197,7 +195,7 @@ func TestNextReply(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, err := r.NextReply(); !errors.Is(err, resp.ErrProtocol) {
-			t.Errorf("%.20q: %v", in, err)
+			t.Errorf("%.20q: got %v, want ErrProtocol", in, err)
 		}
 	}
 }
@@ -224,9 +222,8 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// FuzzReader holds three things: no panic; what arrives in pieces reads as what
-// arrives at once; and what was read, written anew, reads the same. Memory stays
-// below four times the input and 64 KiB.
+// FuzzReader checks that the reader does not panic, that the result does not depend on how the input is split, and that
+// commands survive a round trip. Allocations stay below 16 times the input plus 64 KiB.
 func FuzzReader(f *testing.F) {
 	for _, seed := range []string{"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "PING\r\n", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n*1\r\n",
 		"set \"a\\x00\" 'b'\r\n", "*-1\r\n*0\r\n$", "*1\r\n$9223372036854775808\r\n", strings.Repeat("*1\r\n", 50)} {
@@ -256,12 +253,12 @@ func FuzzReader(f *testing.F) {
 		}
 		again := rewrite(in)
 		if got, err := commands(bytes.NewReader(again), limits()); fmt.Sprint(got) != fmt.Sprint(whole) || err != io.EOF {
-			t.Fatalf("%s written anew reads %s, %v", whole, got, err)
+			t.Fatalf("round trip of %s = %s, %v", whole, got, err)
 		}
 	})
 }
 
-// rewrite reads commands and writes them anew.
+// rewrite decodes commands and encodes them again.
 func rewrite(in []byte) []byte {
 	var w resp.Writer
 	r := resp.NewReader(bytes.NewReader(in), limits())

@@ -14,11 +14,11 @@ import (
 	"dht/nodes/repair"
 )
 
-// network leads to nodes in this process; mac may be out of reach.
+// network connects nodes in this process. mac is unreachable while macDown is set.
 type network struct {
 	*nodetest.Cluster
-	rounds map[string]*coordinator.Proposer
-	away   atomic.Bool
+	rounds  map[string]*coordinator.Proposer
+	macDown atomic.Bool
 }
 
 type peer struct {
@@ -27,15 +27,15 @@ type peer struct {
 }
 
 func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
-	if p.name == "mac" && p.away.Load() {
+	if p.name == "mac" && p.macDown.Load() {
 		done(nil, &coordinator.NoAnswer{Cause: errors.New("it is out of reach")})
 		return
 	}
 	p.rounds[p.name].Do(op, reqs, func(answers []events.Answer) { done(answers, nil) })
 }
 
-// ask is for repair, and for the test.
-func (n *network) ask(_ context.Context, name string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+// request sends requests to a node, on behalf of repair or of the test.
+func (n *network) request(_ context.Context, name string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 	type reply struct {
 		answers []events.Answer
 		err     error
@@ -55,50 +55,50 @@ func newNetwork(t *testing.T, missed func(key []byte)) *network {
 	return n
 }
 
-// one asks a node for one thing.
+// one sends one request to a node, and requires it to succeed.
 func (n *network) one(t *testing.T, name string, op events.Op, r events.Request) events.Answer {
 	t.Helper()
-	answers, err := n.ask(t.Context(), name, op, []events.Request{r})
+	answers, err := n.request(t.Context(), name, op, []events.Request{r})
 	if err != nil || answers[0].Code != "" {
 		t.Fatalf("%s at %s: %+v, %v", op, name, answers, err)
 	}
 	return answers[0]
 }
 
-// An owner that has missed a write gets it with the next round of repair, though it was
-// never held for down, and though it has promised somebody to take nothing so old.
+// An owner that missed a write gets it in the next repair round, even if it never counted as down, and even if it has
+// promised a later ballot.
 func TestRepair_OwnerHasMissedAWrite(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	missed := make(chan []byte, 1)
 	n := newNetwork(t, func(key []byte) {
 		select {
 		case missed <- key:
-		default: // that one is enough: it is sent again on a busy machine
+		default: // one is enough; a busy machine may report it again
 		}
 	})
 	round := 0
 	miss := func() (key []byte) {
-		n.away.Store(true)
-		defer n.away.Store(false)
+		n.macDown.Store(true)
+		defer n.macDown.Store(false)
 		n.one(t, "android", events.OpPut, events.Request{Key: []byte("k"), Value: fmt.Append(nil, round), To: "android"})
 		return <-missed
 	}
-	miss() // in an earlier life of android: it has forgotten
+	miss() // before repair starts, as if android had restarted and forgotten it
 
 	var r *repair.Repair
-	over := errors.New("enough")
-	r = repair.New(repair.Options{Node: n.Nodes["android"], Ask: n.ask, Failed: func(err error) { t.Error(err) },
+	errDone := errors.New("enough")
+	r = repair.New(repair.Options{Node: n.Nodes["android"], Ask: n.request, Failed: func(err error) { t.Error(err) },
 		Wait: func(_ context.Context, d time.Duration) error {
-			if d < events.BeatEvery/10 { // it only goes slowly
+			if d < events.BeatEvery/10 { // only pacing, not the end of a round
 				return nil
 			}
 			if a := n.one(t, "mac", events.OpGet, events.Request{Key: []byte("k")}); string(a.Value) != fmt.Sprint(round) {
-				t.Errorf("after round %d of repair mac has %q", round, a.Value)
+				t.Errorf("after repair round %d, mac has the stale value %q", round, a.Value)
 			}
 			if round++; round == 3 {
-				return over
+				return errDone
 			}
 			r.Disagree(miss())
 			if round == 2 {
@@ -107,7 +107,7 @@ func TestRepair_OwnerHasMissedAWrite(t *testing.T) {
 			}
 			return nil
 		}})
-	if err := r.Run(t.Context()); !errors.Is(err, over) {
+	if err := r.Run(t.Context()); !errors.Is(err, errDone) {
 		t.Error(err)
 	}
 }
