@@ -30,13 +30,13 @@ func notTheOwner(p *probe) {
 	p.want(events.OpDelete, request("l1"), events.StatusDeleted, "")
 	a := p.one("linux", events.OpPut, request("m1"), events.StatusNotStored, "")
 	if a.Reason != `does not begin with "l"` || !slices.Equal(a.Owners, []string{"mac"}) || a.Owner != 0 {
-		p.Errorf("linux refuses with %+v", a)
+		p.Errorf("linux answered %+v, want its reason and the owner mac", a)
 	}
 	p.one("linux", events.OpGet, request("l1"), events.StatusDeleted, "")
 	p.one("linux", events.OpGet, request("l2"), events.StatusAbsent, "")
 	p.update("linux", events.Request{Key: []byte("m1"), Update: events.UpdateDelete}, events.StatusNotStored, "")
 	if got := listed(p.send("android", events.OpKeys, events.Request{})); got != "" {
-		p.Errorf("android lists %s", got)
+		p.Errorf("android lists %s, want nothing", got)
 	}
 }
 
@@ -57,7 +57,7 @@ func limits(p *probe) {
 	p.one("linux", events.OpPut, large, events.StatusStored, "")
 	got := p.one("linux", events.OpGet, p.coordinated("l"), events.StatusFound, "")
 	if len(got.Value) != events.MaxValue {
-		p.Errorf("%d bytes came back", len(got.Value))
+		p.Errorf("got %d bytes, want MaxValue", len(got.Value))
 	}
 	large.Value = append(large.Value, 'v')
 	p.one("linux", events.OpPut, large, events.StatusError, events.ErrTooLarge)
@@ -67,15 +67,16 @@ func limits(p *probe) {
 func versions(p *probe) {
 	var last events.Version
 	for _, off := range []time.Duration{time.Hour, 0, -time.Hour, 50 * 365 * 24 * time.Hour} {
-		write := events.Request{Key: []byte("l1"), Value: []byte(off.String()), Version: p.stamped(off)}
+		write := events.Request{Key: []byte("l1"), Value: []byte(off.String()), Version: p.versionAt(off)}
 		a := p.one("linux", events.OpPut, write, events.StatusStored, "")
 		if a.Version == write.Version || a.Version.Compare(last) <= 0 || a.Version.Time().After(p.cluster.Now()) {
-			p.Errorf("what was stamped %v ahead is stored as %s, after %s", off, a.Version, last)
+			p.Errorf("a write with a version %v ahead is stored as %s; want a current version after %s",
+				off, a.Version, last)
 		}
 		last = a.Version
 		p.get("l1", string(write.Value))
 	}
-	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.stamped(-time.Hour)}, events.StatusDeleted, "")
+	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.versionAt(-time.Hour)}, events.StatusDeleted, "")
 	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 }
 
@@ -96,7 +97,7 @@ func deadlineAndMap(p *probe) {
 	for _, deadline := range []int64{1, p.cluster.Now().Add(time.Minute).UnixMilli(), -7_425_375_391_950} {
 		reply, err := p.path.Ask(p.Context(), "android", events.OpPut, fmt.Appendf(nil, `{"key":"a1","deadline":%d}`, deadline))
 		if err != nil || !strings.Contains(string(reply), `"stored"`) {
-			p.Errorf("a put with deadline %d is answered %q, %v", deadline, reply, err)
+			p.Errorf("put with deadline %d: got %q, %v; want stored", deadline, reply, err)
 		}
 	}
 	r := request("a1")
@@ -142,19 +143,19 @@ func listing(p *probe) {
 	everywhere(events.OpDelete, "l2", "", events.StatusDeleted)
 	page := p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Limit: 3})
 	if got := listed(page); got != "l0:0 l1:1 l3:3 more" {
-		p.Errorf("first page %s", got)
+		p.Errorf("first page = %s, want l0:0 l1:1 l3:3 more", got)
 	}
 	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), After: []byte("l3")})
 	if got := listed(page); got != "l4:4" {
-		p.Errorf("second page %s", got)
+		p.Errorf("second page = %s, want l4:4", got)
 	}
 	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Scan: events.ScanPlace([]byte("l1"))})
 	if got := listed(page); !strings.HasPrefix(got, "l1:1") {
-		p.Errorf("from the place of l1 on it lists %s", got)
+		p.Errorf("scan from l1 = %s, want l1 first", got)
 	}
 	page = p.send("linux", events.OpKeys, events.Request{Head: true})
 	if got := page[len(page)-1].Bytes; len(page) != 1 || got < 4 {
-		p.Errorf("%d keys are counted in %d answers", got, len(page))
+		p.Errorf("got a count of %d keys in %d answers, want at least 4 in one", got, len(page))
 	}
 }
 
@@ -179,7 +180,7 @@ func garbage(p *probe) {
 		}
 		answers, err := events.DecodeAnswers(reply)
 		if err != nil || len(answers) != 1 || answers[0].Code != events.ErrBadRequest || answers[0].Node != "linux" {
-			p.Errorf("%q is answered %q, %v", message, reply, err)
+			p.Errorf("%q: got %q, %v; want bad-request", message, reply, err)
 		}
 	}
 }
@@ -203,7 +204,7 @@ func unsupportedFields(p *probe) {
 		`info {"verbose":true}`:                                                           "verbose",
 		`update {"key":"l1","update":"set","value":"v","xx":true}`:                        "xx",
 		`update {"key":"l1","update":"touch","value":"v","expires":1}`:                    "value",
-		`update {"key":"l1","update":"delete","version":"` + p.stamped(0).String() + `"}`: "version",
+		`update {"key":"l1","update":"delete","version":"` + p.versionAt(0).String() + `"}`: "version",
 	} {
 		op, message, _ := strings.Cut(message, " ")
 		reply, err := p.path.Ask(p.Context(), "linux", events.Op(op), []byte(message))
@@ -212,7 +213,7 @@ func unsupportedFields(p *probe) {
 		}
 		answers, err := events.DecodeAnswers(reply)
 		if err != nil || len(answers) != 1 || answers[0].Code != events.ErrBadRequest || !strings.Contains(answers[0].Error, fmt.Sprintf("field %q", field)) {
-			p.Errorf("%s %s is answered %q, %v", op, message, reply, err)
+			p.Errorf("%s %s: got %q, %v; want bad-request that names the field", op, message, reply, err)
 		}
 	}
 	p.get("l1", "stays")
@@ -220,7 +221,7 @@ func unsupportedFields(p *probe) {
 	own := []byte(`{"key":"l1","value":"new","x-trace":{"a":[1]},"limit":null,"id":"r1","brief":true}`)
 	reply, err := p.path.Ask(p.Context(), "linux", events.OpPut, own)
 	if err != nil || !strings.Contains(string(reply), `"stored"`) {
-		p.Errorf("a put with fields of the sender's own is answered %q, %v", reply, err)
+		p.Errorf("put with x- fields: got %q, %v; want stored", reply, err)
 	}
 	p.get("l1", "new")
 }
@@ -236,9 +237,9 @@ func clocks(p *probe) {
 	p.one("linux", events.OpUpdate, install, events.StatusError, events.ErrClockAhead)
 	p.put("l2", "2")
 	if a := p.one("linux", events.OpGet, request("l2"), events.StatusFound, ""); a.Version.Time().After(p.cluster.Now()) {
-		p.Errorf("after %s a write is stamped %s", last, a.Version)
+		p.Errorf("after %s a write got version %s, want one at the current time", last, a.Version)
 	}
-	install.Version = p.stamped(50 * 365 * 24 * time.Hour)
+	install.Version = p.versionAt(50 * 365 * 24 * time.Hour)
 	p.one("linux", events.OpUpdate, install, events.StatusStored, "")
 	for _, key := range []string{"l1", "l2"} {
 		p.put(key, "new")
@@ -264,7 +265,7 @@ func newerMap(p *probe) {
 	p.cluster.Nodes["linux"].AdoptNewerMap(info)
 	for name, want := range map[string]error{"linux": events.ErrStaleMap, "mac": nil} {
 		if err := p.cluster.Nodes[name].Ready(); !errors.Is(err, want) {
-			p.Errorf("whether %s is ready: %v", name, err)
+			p.Errorf("%s: unexpected Ready() = %v", name, err)
 		}
 	}
 	for _, key := range []string{"l1", "l2"} {
@@ -276,6 +277,6 @@ func newerMap(p *probe) {
 	}
 	p.get("m1", "two")
 	if got := listed(p.send("linux", events.OpKeys, events.Request{})); got != "l1:3" {
-		p.Errorf("linux lists %s", got)
+		p.Errorf("linux lists %s, want l1:3", got)
 	}
 }

@@ -15,16 +15,16 @@ import (
 // replicatedCases returns the cases for keys with several copies.
 func replicatedCases() map[string]func(*probe) {
 	return map[string]func(*probe){
-		"who coordinates":    choiceOfCoordinator,
-		"not to be asked":    misaddressed,
-		"sent again":         resend,
-		"sent to two lives":  resendAfterRestart,
-		"level one":          levelOne,
-		"levels":             levels,
-		"too few owners":     tooFewOwners,
-		"reads among writes": readsAmongWrites,
-		"conditions at once": concurrentIfAbsent,
-		"other coordinators": otherCoordinators,
+		"choice of coordinator": choiceOfCoordinator,
+		"misaddressed":          misaddressed,
+		"resend":                resend,
+		"resend after restart":  resendAfterRestart,
+		"level one":             levelOne,
+		"levels":                levels,
+		"too few owners":        tooFewOwners,
+		"reads among writes":    readsAmongWrites,
+		"concurrent if absent":  concurrentIfAbsent,
+		"other coordinators":    otherCoordinators,
 	}
 }
 
@@ -36,9 +36,9 @@ func add(key, id string) events.Request {
 func choiceOfCoordinator(p *probe) {
 	owners := p.cluster.Map.Names(p.cluster.Map.Owners([]byte("l1"), nil))
 	for _, to := range append([]string{""}, owners...) {
-		runs := owners[0]
+		executor := owners[0]
 		if to != "" {
-			runs = to
+			executor = to
 		}
 		for _, op := range []events.Op{events.OpPut, events.OpDelete} {
 			r := events.Request{Key: []byte("l1"), To: to}
@@ -47,14 +47,14 @@ func choiceOfCoordinator(p *probe) {
 				done = events.StatusDeleted
 			}
 			for i, name := range owners {
-				if name == runs {
+				if name == executor {
 					if a := p.one(name, op, r, done, ""); a.Owner != i+1 || a.Version.IsZero() || len(a.Owners) < 2 {
-						p.Errorf("%s of %s, owner %d, is answered %+v", op, name, i+1, a)
+						p.Errorf("%s at %s (owner %d): unexpected answer %+v", op, name, i+1, a)
 					}
 					continue
 				}
-				if a := p.one(name, op, r, events.StatusLeft, ""); a.To != runs || a.Owner != i+1 {
-					p.Errorf("%s leaves it to %q as owner %d, want %q and %d", name, a.To, a.Owner, runs, i+1)
+				if a := p.one(name, op, r, events.StatusLeft, ""); a.To != executor || a.Owner != i+1 {
+					p.Errorf("%s defers to %q as owner %d, want %q and %d", name, a.To, a.Owner, executor, i+1)
 				}
 			}
 		}
@@ -67,7 +67,7 @@ func misaddressed(p *probe) {
 	to := events.Request{Key: []byte("l1"), Value: []byte("x"), To: "windows"}
 	a := p.one("linux", events.OpPut, to, events.StatusError, events.ErrBadRequest)
 	if !strings.Contains(a.Error, `"windows"`) {
-		p.Errorf("refused with %q", a.Error)
+		p.Errorf("got error %q, want it to name the unknown node", a.Error)
 	}
 	p.one("mac", events.OpGet, events.Request{Key: to.Key, To: to.To}, events.StatusError, events.ErrBadRequest)
 	p.get("l1", "stays")
@@ -92,16 +92,16 @@ func resend(p *probe) {
 	r.Sent = p.cluster.Now().UnixMilli()
 	for range 3 {
 		if a := p.update("linux", r, events.StatusStored, ""); string(a.Value) != "1" || a.Version != first.Version {
-			p.Errorf("sent again it is answered %+v, not %+v", a, first)
+			p.Errorf("the resend got %+v, want %+v", a, first)
 		}
 	}
 	if a := p.update("linux", add("l1", "r2"), events.StatusStored, ""); string(a.Value) != "2" {
-		p.Errorf("another one makes it %s", a.Value)
+		p.Errorf("a second add returned %s, want 2", a.Value)
 	}
 	late := add("l1", "r3") // a resend whose first message was lost
 	late.Sent = p.cluster.Now().UnixMilli()
 	if a := p.update("linux", late, events.StatusStored, ""); string(a.Value) != "3" {
-		p.Errorf("one whose first message was lost makes it %s", a.Value)
+		p.Errorf("a resend whose original was lost returned %s, want 3", a.Value)
 	}
 }
 
@@ -120,10 +120,10 @@ func levelOne(p *probe) {
 	r := events.Request{Key: []byte("l1"), Value: []byte("v"), Level: events.LevelOne}
 	stored := p.one("linux", events.OpPut, r, events.StatusStored, "")
 	if !slices.Equal(stored.Owners, []string{"linux"}) {
-		p.Errorf("stored by %v", stored.Owners)
+		p.Errorf("stored by %v, want [linux]", stored.Owners)
 	}
 	for _, name := range []string{"mac", "android"} {
-		needs.Until(p, name+" did not get it", func() bool {
+		needs.Until(p, name+" did not get the write", func() bool {
 			a := p.send(name, events.OpGet, request("l1"))
 			return len(a) == 1 && a[0].Version == stored.Version && string(a[0].Value) == "v"
 		})
@@ -141,7 +141,7 @@ func levelOne(p *probe) {
 func (p *probe) shortenTimeout() {
 	p.Helper()
 	if testing.Short() {
-		p.Skip("a coordinator waits for who is down")
+		p.Skip("slow: waits for a node that is down")
 	}
 	p.cluster.Patience = 2 * time.Second
 	p.change(Three(1, 3))
@@ -161,7 +161,7 @@ func levels(p *probe) {
 		get.Value = nil
 		o := p.want(events.OpGet, get, events.StatusFound, "")
 		if string(o.Winner.Value) != string(level) && level != events.LevelOne {
-			p.Errorf("at level %q it is %q", level, o.Winner.Value)
+			p.Errorf("get at level %q = %q, want the value just written", level, o.Winner.Value)
 		}
 	}
 	all := at(events.LevelAll)
@@ -178,14 +178,14 @@ func tooFewOwners(p *probe) {
 	p.path.Stop("android")
 	a := p.one("linux", events.OpPut, request("l2"), events.StatusError, events.ErrOwnerOffline)
 	if !strings.Contains(a.Error, "nothing was done") {
-		p.Errorf("refused with %q", a.Error)
+		p.Errorf("got error %q, want it to report that nothing was done", a.Error)
 	}
 	p.want(events.OpGet, request("l1"), "", events.ErrOwnerOffline)
 	one := events.Request{Key: []byte("l1"), Value: []byte("new"), Level: events.LevelOne}
 	p.want(events.OpPut, one, events.StatusStored, "")
 	one.Value = nil
 	if o := p.want(events.OpGet, one, events.StatusFound, ""); string(o.Winner.Value) != "new" {
-		p.Errorf("at level one it is %q", o.Winner.Value)
+		p.Errorf("get at level one = %q, want new", o.Winner.Value)
 	}
 }
 
@@ -200,7 +200,7 @@ func readsAmongWrites(p *probe) {
 		got += fmt.Sprintf("%s %s, ", a.Status, a.Value)
 	}
 	if want := "absent , stored 1, found 1, stored 2, stored , deleted , found 2, stored 1, found 1, "; got != want {
-		p.Errorf("answered %s want %s", got, want)
+		p.Errorf("got %s want %s", got, want)
 	}
 }
 
@@ -229,7 +229,8 @@ func concurrentIfAbsent(p *probe) {
 			}
 		}
 		if won > 1 || won+unknown == 0 {
-			p.Errorf("round %d: %d have won, of %d nobody knows", round, won, unknown)
+			p.Errorf("round %d: %d winners and %d unknown outcomes, want exactly one possible winner",
+				round, won, unknown)
 		}
 	}
 }
@@ -265,7 +266,7 @@ func otherCoordinators(p *probe) {
 			certain = false
 			return
 		case len(a) != 1 || a[0].Status != events.StatusStored:
-			p.Fatalf("renamed with %+v", a)
+			p.Fatalf("rename: got %+v, want stored", a)
 		}
 		o := p.want(events.OpGet, request("m1"), events.StatusFound, "")
 		n, err := strconv.Atoi(string(o.Winner.Value))
@@ -279,7 +280,7 @@ func otherCoordinators(p *probe) {
 		case n := <-done:
 			take()
 			if certain && (moved < n || moved > n+unknown) {
-				p.Errorf("%d were counted, of %d nobody knows, and %d were moved", n, unknown, moved)
+				p.Errorf("%d adds succeeded and %d are unknown, but %d were moved", n, unknown, moved)
 			}
 			return
 		default:

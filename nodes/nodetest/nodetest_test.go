@@ -11,7 +11,7 @@ import (
 	"dht/nodes/nodetest"
 )
 
-// direct calls the nodes: the path that the others are held to.
+// direct is a path that calls the nodes in the same process. It is the reference for the other paths.
 type direct struct {
 	cluster *nodetest.Cluster
 	rounds  map[string]*coordinator.Proposer
@@ -53,7 +53,7 @@ func (d *direct) isStopped(name string) bool {
 	return d.stopped[name]
 }
 
-// peer is a node, as others in the same process ask it.
+// peer is one node of direct, as a peer of the others.
 type peer struct {
 	path *direct
 	name string

@@ -50,7 +50,7 @@ func commonCases() map[string]func(*probe) {
 		"garbage":          garbage,
 		"fields":           unsupportedFields,
 		"updates":          updates,
-		"version seen":     versionSeen,
+		"if version":       ifVersion,
 		"rename":           rename,
 	}
 }
@@ -58,14 +58,14 @@ func commonCases() map[string]func(*probe) {
 // singleOwnerCases returns the cases in which an owner decides without a quorum.
 func singleOwnerCases() map[string]func(*probe) {
 	return map[string]func(*probe){
-		"not the owner":            notTheOwner,
-		"versions":                 versions,
-		"clocks":                   clocks,
-		"newer map":                newerMap,
-		"every match":              everyMatch,
-		"misplaced":                misplaced,
-		"owner offline":            ownerOffline,
-		"updates of the misplaced": misplacedUpdate,
+		"not the owner":    notTheOwner,
+		"versions":         versions,
+		"clocks":           clocks,
+		"newer map":        newerMap,
+		"every match":      everyMatch,
+		"misplaced":        misplaced,
+		"owner offline":    ownerOffline,
+		"misplaced update": misplacedUpdate,
 	}
 }
 
@@ -105,7 +105,7 @@ func (p *probe) send(node string, op events.Op, reqs ...events.Request) []events
 	}
 	answers, err := events.DecodeAnswers(reply)
 	if err != nil {
-		p.Fatalf("%s of %s answers %q: %v", op, node, reply, err)
+		p.Fatalf("%s at %s: cannot decode %q: %v", op, node, reply, err)
 	}
 	return answers
 }
@@ -155,7 +155,7 @@ func (p *probe) want(op events.Op, r events.Request, status events.Status, code 
 	p.Helper()
 	o := p.all(op, r)
 	if code == "" && o.Err != nil || code != "" && !errors.Is(o.Err, code) || code == "" && o.Status != status {
-		p.Fatalf("%s of %q comes out as %s, %v; want %s %q", op, r.Key, o.Status, o.Err, status, code)
+		p.Fatalf("%s of %q: got %s, %v; want %s %q", op, r.Key, o.Status, o.Err, status, code)
 	}
 	return o
 }
@@ -184,7 +184,7 @@ func (p *probe) coordinated(key string) events.Request {
 	return r
 }
 
-// stamped returns a version from a writer whose clock is ahead by d.
-func (p *probe) stamped(d time.Duration) events.Version {
+// versionAt returns a version from a writer whose clock is ahead by d.
+func (p *probe) versionAt(d time.Duration) events.Version {
 	return events.NewClock(func() time.Time { return p.cluster.Now().Add(d) }).Next()
 }

@@ -17,20 +17,20 @@ func updates(p *probe) {
 	key := []byte("l1")
 	set := events.Request{Key: key, Value: []byte("7"), Update: events.UpdateSet, If: events.IfAbsent, Old: true}
 	if a := p.update("linux", set, events.StatusStored, ""); !a.Before.IsZero() {
-		p.Errorf("something stood before: %+v", a)
+		p.Errorf("set of an absent key: got %+v, want no previous version", a)
 	}
 	if a := p.update("linux", set, events.StatusUnchanged, ""); string(a.Value) != "7" || a.Before.IsZero() {
-		p.Errorf("what stands is given as %+v", a)
+		p.Errorf("second set: got %+v, want the current value 7 and its version", a)
 	}
 	at := p.cluster.Now().Add(time.Minute).UnixMilli()
 	p.update("linux", events.Request{Key: key, Update: events.UpdateTouch, Expires: at}, events.StatusStored, "")
 	if a := p.update("linux", events.Request{Key: key, Value: []byte("35"), Update: events.UpdateAdd},
 		events.StatusStored, ""); string(a.Value) != "42" || a.Expires != at {
-		p.Errorf("the sum is given as %+v", a)
+		p.Errorf("add: got %+v, want 42 with the same expiry time", a)
 	}
 	if a := p.update("linux", events.Request{Key: key, Value: []byte("!"), Update: events.UpdateAppend},
 		events.StatusStored, ""); a.Bytes != 3 {
-		p.Errorf("the length is given as %+v", a)
+		p.Errorf("append: got %+v, want a length of 3", a)
 	}
 	p.update("linux", events.Request{Key: key, Value: []byte("1"), Update: events.UpdateAdd}, events.StatusError,
 		events.ErrNotNumber)
@@ -54,7 +54,7 @@ func rename(p *probe) {
 	p.get("l2", "v")
 	a := p.one("linux", events.OpGet, p.coordinated("l2"), events.StatusFound, "")
 	if a.Expires != at || a.Version != moved.Version {
-		p.Errorf("moved as %+v, said to be %+v", a, moved)
+		p.Errorf("the target is %+v, want the same expiry time and the version of %+v", a, moved)
 	}
 	to("l1", "l3", events.StatusAbsent, "")
 	to("l2", "l2", events.StatusStored, "")
@@ -64,21 +64,21 @@ func rename(p *probe) {
 	to("l2", "", events.StatusError, events.ErrBadRequest)
 	p.get("l2", "v")
 	if a := p.update("linux", events.Request{Key: []byte("l2"), Other: []byte("l4"), Update: events.UpdateRename,
-		If: events.IfVersion, Before: p.stamped(0)}, events.StatusUnchanged, ""); a.Before != moved.Version {
-		p.Errorf("what stands is said to be %+v", a)
+		If: events.IfVersion, Before: p.versionAt(0)}, events.StatusUnchanged, ""); a.Before != moved.Version {
+		p.Errorf("failed rename: got %+v, want the current version", a)
 	}
 	p.want(events.OpGet, request("l4"), "", events.ErrNotFound)
 }
 
-// versionSeen checks that an IfVersion write succeeds only against that version.
-func versionSeen(p *probe) {
+// ifVersion checks that an IfVersion write succeeds only against that version.
+func ifVersion(p *probe) {
 	key := []byte("l3")
 	p.put("l3", "one")
 	seen := p.one("linux", events.OpGet, p.coordinated("l3"), events.StatusFound, "").Version
 	set := events.Request{Key: key, Value: []byte("two"), Update: events.UpdateSet, If: events.IfVersion, Before: seen}
 	now := p.update("linux", set, events.StatusStored, "").Version
 	if a := p.update("linux", set, events.StatusUnchanged, ""); a.Before != now {
-		p.Errorf("what stands is given as %+v, not %v", a, now)
+		p.Errorf("failed set: got %+v, want the current version %v", a, now)
 	}
 	gone := events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion, Before: seen}
 	p.update("linux", gone, events.StatusUnchanged, "")
@@ -88,7 +88,7 @@ func versionSeen(p *probe) {
 	p.update("linux", gone, events.StatusAbsent, "")
 	set.Before = now
 	if a := p.update("linux", set, events.StatusUnchanged, ""); !a.Before.IsZero() {
-		p.Errorf("nothing stands, and it is given as %+v", a)
+		p.Errorf("set of a deleted key: got %+v, want no previous version", a)
 	}
 	set.Before = events.Version{}
 	p.update("linux", set, events.StatusError, events.ErrBadRequest)
@@ -141,29 +141,29 @@ func misplacedUpdate(p *probe) {
 	p.change(Swapped(2))
 	add := events.Request{Key: []byte("l1"), Value: []byte("1"), Update: events.UpdateAdd}
 	if a := p.update("mac", add, events.StatusAbsent, ""); !slices.Contains(a.AlsoAsk, "linux") {
-		p.Fatalf("the new owner decides alone: %+v", a)
+		p.Fatalf("got %+v, want the previous owner in AlsoAsk", a)
 	}
 	held := p.one("linux", events.OpGet, request("l1"), events.StatusFound, "")
 	install := events.Request{Key: held.Key, Value: held.Value, Version: held.Version, Update: events.UpdateInstall}
 	install.Key = []byte("l1")
 	p.cluster.Advance(time.Hour) // the record's age does not matter
 	if a := p.update("mac", install, events.StatusStored, ""); a.Version != held.Version {
-		p.Errorf("installed as %+v", a)
+		p.Errorf("install: got %+v, want the original version", a)
 	}
 	p.update("mac", install, events.StatusUnchanged, "")
 	add.AlsoAsked = true
 	if a := p.update("mac", add, events.StatusStored, ""); string(a.Value) != "42" {
-		p.Errorf("the sum is given as %+v", a)
+		p.Errorf("add: got %+v, want 42", a)
 	}
 	add.Key = []byte("l2")
 	p.update("mac", add, events.StatusStored, "")
 	// A tombstone is installed as well.
 	p.cluster.Advance(time.Second)
-	gone := events.Request{Key: []byte("l1"), Version: p.stamped(0), Update: events.UpdateInstall, Expires: 1}
+	gone := events.Request{Key: []byte("l1"), Version: p.versionAt(0), Update: events.UpdateInstall, Expires: 1}
 	p.update("mac", gone, events.StatusStored, "")
 	add.Key = []byte("l1")
 	if a := p.update("mac", add, events.StatusStored, ""); string(a.Value) != "1" {
-		p.Errorf("the sum is given as %+v", a)
+		p.Errorf("add after the tombstone: got %+v, want 1", a)
 	}
 }
 

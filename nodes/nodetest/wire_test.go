@@ -13,7 +13,7 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// An encoder that is written by hand may omit a field unless another one is set. So each field travels alone here.
+// A hand-written encoder may omit a field unless another one is set. So each field is encoded by itself here.
 func TestWire_EachFieldAlone(t *testing.T) {
 	id := events.NewClock(time.Now).Next()
 	eachFieldAlone(t, events.Request{}, func(r *events.Request) (got events.Request, err error) {

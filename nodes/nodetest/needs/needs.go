@@ -24,14 +24,14 @@ import (
 	"testing"
 )
 
-// T is a test, or a script of one.
+// T is the part of a test that this package needs. Test scripts implement it too.
 type T interface {
 	Skip(args ...any)
 	Fatal(args ...any)
 }
 
-// Programs skips a test where one of the programs is not installed, and names it. Where DHT_NEED_PROGRAMS is set, as in
-// .ci/run, the test fails instead. Short tests do without other programs.
+// Programs skips the test if one of the programs is not installed. If DHT_NEED_PROGRAMS is set, as in .ci/run, the test
+// fails instead. With -short, the test is always skipped.
 func Programs(t T, names ...string) {
 	if testing.Short() {
 		t.Skip("needs other programs:", names)
@@ -47,17 +47,17 @@ func Programs(t T, names ...string) {
 	}
 }
 
-// Time skips a long test unless tests are chosen by name, as by -run . for all. So a plain go test ends in a few
-// minutes. In .ci/run it always runs.
+// Time skips a long test unless tests are selected with -run, so that a plain go test finishes in a few minutes. In
+// .ci/run the test always runs.
 func Time(t T) {
 	if testing.Short() || !chosen() && os.Getenv("DHT_NEED_PROGRAMS") == "" {
 		t.Skip("takes long: go test -run . runs it")
 	}
 }
 
-// Speed marks a test that computes for seconds, or moves many megabytes. The race detector makes such a test ten
-// times slower, and so it starves the tests beside it: there it is skipped unless tests are chosen by name.
-// .ci/run runs it without the detector.
+// Speed marks a test that computes for seconds, or moves many megabytes. The race detector makes such a test ten times
+// slower, which starves concurrent tests, so under -race it is skipped unless tests are selected with -run. .ci/run
+// runs it without the detector.
 func Speed(t T) {
 	if testing.Short() {
 		t.Skip("takes long")
@@ -67,8 +67,8 @@ func Speed(t T) {
 	}
 }
 
-// Many is n, or a fifth of it under the race detector and in the short tests. It is for a busy test that finds most of
-// its faults at a smaller size, too. .ci/run also runs that test at its full size.
+// Many returns n, or a fifth of it with -race or -short. It suits a CPU-heavy test that finds most faults at a smaller
+// size too. .ci/run also runs such tests at their full size.
 func Many(n int) int {
 	if race || testing.Short() {
 		return max(1, n/5)
@@ -77,16 +77,16 @@ func Many(n int) int {
 }
 
 // Overlap lets more parallel tests run at once than a small machine has processors, because most of them wait for
-// timers. TestMain calls it; -parallel still has the last word.
+// timers. Call it from TestMain. An explicit -parallel flag overrides it.
 func Overlap() {
-	most := 8
+	limit := 8
 	if race {
-		most = 3 // more nodes than that would not answer in time
+		limit = 3 // with more, nodes would not answer in time
 	}
-	if err := flag.Set("test.parallel", strconv.Itoa(max(most, runtime.GOMAXPROCS(0)))); err != nil {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(limit, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}
 }
 
-// chosen reports whether -run names the tests.
+// chosen reports whether tests are selected with -run.
 func chosen() bool { return flag.Lookup("test.run").Value.String() != "" }

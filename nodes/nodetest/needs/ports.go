@@ -8,15 +8,15 @@ import (
 	"testing"
 )
 
-// Addr is an address on which nobody listens, and which stays the test's own until it ends.
+// Addr returns a free loopback address that is reserved until the test ends.
 func Addr(tb testing.TB) string {
 	tb.Helper()
 	return loopback(Ports(tb, 1))
 }
 
-// Ports returns the first of n free ports in a row, which stay the test's own until it ends. So a node that starts
-// later, or again, finds them free. They are below the ports that the system gives to outgoing connections. Other
-// tests, also those of other processes, pass over them because this one holds the UDP ports of the same numbers.
+// Ports returns the first of n consecutive free ports. They are reserved until the test ends, so a node can start or
+// restart on them later. They lie below the ephemeral range. Other tests, including those in other processes, skip them
+// because this test holds the UDP ports with the same numbers.
 func Ports(tb testing.TB, n int) (first int) {
 	tb.Helper()
 	const lowest, many, tries = 10_000, 20_000, 1000
@@ -38,7 +38,7 @@ func Ports(tb testing.TB, n int) (first int) {
 	return 0
 }
 
-// lockPorts takes ports up to the first one that is in use.
+// lockPorts reserves up to n ports, and stops at the first one that is in use.
 func lockPorts(first, n int) (locks []io.Closer) {
 	for port := first; port < first+n; port++ {
 		lock, err := net.ListenPacket("udp", loopback(port))

@@ -33,13 +33,13 @@ func (c *client) getMany(then func()) {
 		return
 	}
 	gets := make([]Operation, 2+c.IntN(3))
-	waits := true
+	pending := true
 	for i := range gets {
 		gets[i] = Operation{Client: c.number, Key: c.key(), Kind: Get, Call: c.steps}
 	}
 	end := func(answers []*events.Answer) {
-		if waits {
-			waits = false
+		if pending {
+			pending = false
 			c.noteGets(gets, answers)
 			then()
 		}

@@ -104,7 +104,7 @@ func (s *Simulation) accept(c events.Cluster) bool {
 	return true
 }
 
-// join starts a new machine with the newest file.
+// join starts a new machine whose config file has the map c.
 func (s *Simulation) join(c events.Cluster) {
 	name := c.Nodes[len(c.Nodes)-1].Name
 	m := &machine{Simulation: s, name: name, disk: newDisk(false, c), sysClock: s.newSysClock(name, true)}

@@ -15,15 +15,15 @@ import (
 // client sends requests one at a time, and records them in the history.
 type client struct {
 	*Simulation
-	name       string
-	number     int
-	sysClock   *sysClock
-	left       int // requests left to send
-	lastID     int
-	lost       int                    // writes with an unknown outcome
-	seen       map[string]observation // by key
-	clusterMap *placement.Map
-	clock      *events.Clock // generates versions for keys with one copy
+	name          string
+	number        int
+	sysClock      *sysClock
+	remaining     int // requests left to send
+	lastID        int
+	unknownWrites int                    // writes with an unknown outcome
+	seen          map[string]observation // by key
+	clusterMap    *placement.Map
+	clock         *events.Clock // generates versions for keys with one copy
 
 	cutoffs *cutoff.Clock
 	clocks  map[string]*cutoff.Remote // of the nodes
@@ -59,8 +59,8 @@ const (
 func (s *Simulation) newClient(number int) *client {
 	name := fmt.Sprint("c", number+1)
 	c := &client{Simulation: s, name: name, number: number + 1, sysClock: s.newSysClock(name, false),
-		left: s.params.requests,
-		seen: map[string]observation{}, clusterMap: s.latestMap}
+		remaining: s.params.requests,
+		seen:      map[string]observation{}, clusterMap: s.latestMap}
 	c.clock, c.legacy = events.NewSeededClock(c.sysClock.time, c.Uint64), c.chance(s.params.legacy)
 	c.cutoffs = c.sysClock.newCutoffClock()
 	c.clocks = map[string]*cutoff.Remote{}
@@ -70,10 +70,10 @@ func (s *Simulation) newClient(number int) *client {
 
 // next sends a random request, and schedules the next one when it completes.
 func (c *client) next() {
-	if c.left == 0 || c.now >= faultPeriod {
+	if c.remaining == 0 || c.now >= faultPeriod {
 		return
 	}
-	c.left--
+	c.remaining--
 	if c.chance(c.params.transactions) {
 		c.transact(func() { c.after(c.about(c.params.think), c.next) })
 		return
@@ -83,7 +83,7 @@ func (c *client) next() {
 		return
 	}
 	o := Operation{Client: c.number, Key: c.key(), Kind: c.kind(), Value: 1 + c.Int64N(1e9), Old: c.chance(0.5)}
-	if c.lost >= c.params.unknown {
+	if c.unknownWrites >= c.params.unknown {
 		o.Kind = Get
 	}
 	if c.params.oneWriterUntil > 0 && (c.writing[o.Key] || c.now > c.params.oneWriterUntil) {
@@ -99,7 +99,7 @@ func (c *client) next() {
 
 // readAll ends the random requests and reads every key.
 func (c *client) readAll() {
-	c.left = 0
+	c.remaining = 0
 	for k := range c.params.keys {
 		again := finalReads
 		var next func()
@@ -186,13 +186,13 @@ func (c *client) do(o Operation, then func()) {
 	}
 	o.Call = c.steps
 	begun := c.now
-	waits := true
-	well := c.isHealthy() && c.clusterMap.ID() == c.latestMap.ID()
+	pending := true
+	wasHealthy := c.isHealthy() && c.clusterMap.ID() == c.latestMap.ID()
 	end := func(a *events.Answer) {
-		if waits {
-			waits = false
+		if pending {
+			pending = false
 			o.Return = c.steps
-			if well && c.isHealthy() && (c.now-begun > time.Second || isRefused(a)) {
+			if wasHealthy && c.isHealthy() && (c.now-begun > time.Second || isRefused(a)) {
 				c.log(c.name, "is blocked: %v", &o)
 				c.blocked = append(c.blocked, fmt.Sprintf("%v after %v: %s %s", &o, c.now-begun, a.Code, a.Error))
 			}
@@ -223,7 +223,7 @@ func (c *client) do(o Operation, then func()) {
 	c.send(op, r, end)
 	c.after(timeout/2, func() {
 		r.Sent = sent
-		if waits {
+		if pending {
 			c.send(op, r, end)
 		}
 	})
@@ -304,7 +304,7 @@ func (c *client) note(o *Operation, a *events.Answer) {
 	}
 	c.history = append(c.history, *o)
 	if o.Unknown {
-		c.lost++
+		c.unknownWrites++
 		i := len(c.history) - 1
 		c.after(settled+3*c.params.stall, func() { c.history[i].Settled = c.steps })
 	}

@@ -88,18 +88,18 @@ const (
 	year = 365*day + 6*time.Hour
 )
 
-// offsetClocks gives some wall clocks the same random offset, and corrects them later with probability rightAgain.
-func (s *Simulation) offsetClocks(clocks []*sysClock, rightAgain float64, within time.Duration) {
+// offsetClocks gives some wall clocks the same random offset, and corrects them later with probability pCorrected.
+func (s *Simulation) offsetClocks(clocks []*sysClock, pCorrected float64, within time.Duration) {
 	off := pick(s, time.Second, 3*time.Second, 30*time.Second, 2*time.Hour, 90*day, 73*year)
 	if s.chance(0.5) {
 		off = -min(off, startMS*time.Millisecond-time.Minute) // to 1970 at the earliest
 	}
-	right := s.upTo(within)
-	isSetRight := s.chance(rightAgain)
+	correctAfter := s.upTo(within)
+	isCorrected := s.chance(pCorrected)
 	for _, c := range clocks {
 		c.setOff(off)
-		if turn := c.turn; isSetRight {
-			s.after(right, func() {
+		if turn := c.turn; isCorrected {
+			s.after(correctAfter, func() {
 				if turn == c.turn {
 					c.setOff(0)
 				}

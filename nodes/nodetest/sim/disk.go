@@ -14,18 +14,18 @@ import (
 
 // disk is the state that survives a restart of a node.
 type disk struct {
-	records  map[string]events.Record
-	newest   events.Version
-	reserved events.Version
-	ended    time.Time
-	filled   bool
-	others   map[string]events.Version
-	origin   events.Origin
-	maps     []events.Cluster
-	next     events.Record
-	journal  journal
-	removals map[string]events.Removal
-	file     events.Cluster // the map in the machine's cluster file
+	records      map[string]events.Record
+	newest       events.Version
+	reserved     events.Version
+	watermark    time.Time
+	filled       bool
+	peerVersions map[string]events.Version
+	origin       events.Origin
+	maps         []events.Cluster
+	next         events.Record
+	journal      journal
+	removals     map[string]events.Removal
+	file         events.Cluster // the map in the machine's cluster file
 }
 
 func newDisk(filled bool, file events.Cluster) *disk {
@@ -59,18 +59,18 @@ func (d *disk) storedMaps() (m *placement.Map, earlier []*placement.Map) {
 type store struct {
 	nodes.Store // nil; the simulation does not call the remaining methods
 	*disk
-	process  *process
-	waiting  []request
-	batch    []entry // being written
-	next     func()  // runs when the pending disk operation completes; nil if idle
-	turn     int     // changes with next, to invalidate its timer
-	closing  bool
-	forgets  events.Version         // tombstones up to this version may be dropped
-	past     *events.Past           // history of newest
-	readings []history.ClockReading // not yet in a mark
-	shift    int64                  // of the last reading
-	marking  bool                   // a mark is scheduled
-	marked   bool                   // nothing has changed since this process's last mark
+	process   *process
+	waiting   []request
+	batch     []entry // being written
+	next      func()  // runs when the pending disk operation completes; nil if idle
+	turn      int     // changes with next, to invalidate its timer
+	closing   bool
+	purgeUpTo events.Version         // tombstones up to this version may be dropped
+	past      *events.Past           // history of newest
+	readings  []history.ClockReading // not yet in a mark
+	shift     int64                  // of the last reading
+	marking   bool                   // a mark is scheduled
+	marked    bool                   // nothing has changed since this process's last mark
 
 	syncBegun time.Duration // of the batch
 	lastSync  time.Duration // how long the last successful one took
@@ -82,18 +82,18 @@ func newStore(d *disk, p *process) *store {
 
 // request is one queued call.
 type request struct {
-	changes []events.Change
-	reserve *events.Version
-	ended   time.Time
-	done    func(error)
+	changes   []events.Change
+	reserve   *events.Version
+	watermark time.Time
+	done      func(error)
 }
 
 // entry is one item of a batch: a record, a version reservation or an expiry watermark.
 type entry struct {
-	record  events.Record
-	atomic  bool
-	reserve *events.Version
-	ended   time.Time
+	record    events.Record
+	atomic    bool
+	reserve   *events.Version
+	watermark time.Time
 }
 
 func (s *store) Apply(changes []events.Change, done func(error)) {
@@ -166,8 +166,8 @@ func (s *store) commit() {
 		if r.reserve != nil {
 			s.batch = append(s.batch, entry{reserve: r.reserve})
 		}
-		if !r.ended.IsZero() {
-			s.batch = append(s.batch, entry{ended: r.ended})
+		if !r.watermark.IsZero() {
+			s.batch = append(s.batch, entry{watermark: r.watermark})
 		}
 		for i := range r.changes {
 			s.decide(&r.changes[i])
@@ -237,8 +237,8 @@ func (s *store) write(n int) {
 			s.reserved = *e.reserve
 			continue
 		}
-		if !e.ended.IsZero() {
-			s.ended = slices.MaxFunc([]time.Time{s.ended, e.ended}, time.Time.Compare)
+		if !e.watermark.IsZero() {
+			s.watermark = slices.MaxFunc([]time.Time{s.watermark, e.watermark}, time.Time.Compare)
 			continue
 		}
 		s.beforeChange()
@@ -297,23 +297,23 @@ func (s *store) Scan(after []byte, limit int) (records []events.Record, more boo
 
 // AdvanceExpiryWatermark takes as long as a batch.
 func (s *store) AdvanceExpiryWatermark(t time.Time, done func(error)) {
-	if !t.After(s.ended) || s.closing {
+	if !t.After(s.watermark) || s.closing {
 		done(nil)
 		return
 	}
-	s.add(request{ended: t.Add(nodes.WatermarkLead), done: done})
+	s.add(request{watermark: t.Add(nodes.WatermarkLead), done: done})
 }
 
-func (s *store) ExpiryWatermark() time.Time { return s.ended }
+func (s *store) ExpiryWatermark() time.Time { return s.watermark }
 
 func (s *store) Newest() events.Version { return s.newest }
 
 func (s *store) SavePeerVersions(newest map[string]events.Version, done func(error)) {
-	s.others = newest
+	s.peerVersions = newest
 	done(nil)
 }
 
-func (s *store) PeerVersions() map[string]events.Version { return s.others }
+func (s *store) PeerVersions() map[string]events.Version { return s.peerVersions }
 
 func (s *store) ChangeOrigin(change func(*events.Origin), done func(error)) {
 	change(&s.origin)
@@ -329,14 +329,14 @@ const keepDeleted = 5 * time.Second
 
 // Forget immediately drops the tombstones that a journal would drop in its next merge.
 func (s *store) Forget(v events.Version) {
-	s.forgets = v
+	s.purgeUpTo = v
 	s.merge()
 }
 
 // merge drops the tombstones and expired records that are no longer needed.
 func (s *store) merge() {
 	now := s.process.clock.Now()
-	upTo := s.forgets
+	upTo := s.purgeUpTo
 	if oldest := s.past.At(now.Add(-s.process.machine.params.keepDeleted())); oldest.Compare(upTo) < 0 {
 		upTo = oldest
 	}
@@ -345,7 +345,7 @@ func (s *store) merge() {
 		r := s.records[key]
 		if r.Gone(upTo, s.process.expiryClock.Agreed()) {
 			s.process.machine.log(s.process.machine.name, "forgets the tombstone %s of %s", r.Version, key)
-			s.process.machine.forgotten++
+			s.process.machine.purged++
 			delete(s.records, key)
 		}
 	}

@@ -23,11 +23,11 @@ func RunDisks(seed uint64, trace io.Writer) Result {
 		s.injectDiskFault()
 	})
 	result := s.simulate()
-	result.Wronged = s.wronged
+	result.Violations = s.violations
 	return result
 }
 
-// diskFaults says until when a machine's disk misbehaves. The faults outlast a restart.
+// diskFaults holds the times until which a machine's disk misbehaves. The faults outlast a restart.
 type diskFaults struct {
 	failsUntil  time.Duration // writes fail without effect, as on a full disk
 	stallsUntil time.Duration // no sync completes
@@ -84,7 +84,7 @@ func (s *Simulation) checkVotes(l link, op events.Op, request, reply []byte) {
 	for i, a := range answers {
 		voted := a.Code == "" && a.Owner > 0 && a.Status != events.StatusSuperseded
 		if voted && reqs[i].Version.Compare(reserved) > 0 {
-			s.wronged = append(s.wronged,
+			s.violations = append(s.violations,
 				fmt.Sprintf("%s has voted for %s, but its disk reserves only %s", l.from, reqs[i].Version, reserved))
 		}
 	}

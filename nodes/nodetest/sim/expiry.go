@@ -71,7 +71,7 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 		}
 	case v.stored == 0 || o.Call < v.stored: // the put may still have been in flight
 	case a.Status == events.StatusFound && v.gone > 0 && o.Call > v.gone:
-		s.again = append(s.again, v.key)
+		s.revived = append(s.revived, v.key)
 	case a.Status == events.StatusFound:
 		if called := s.now - timeout; called > v.acked+v.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
 			s.late = append(s.late, v.key)

@@ -38,7 +38,7 @@ func newGateway(p *process) *gateway {
 }
 
 // errEnded unwinds the routines of a process that has stopped.
-var errEnded = errors.New("the life has ended")
+var errEnded = errors.New("the process has stopped")
 
 // serve completes one request from the Go client or from a Redis client.
 func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*events.Answer)) {
@@ -135,21 +135,21 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 		return false
 	}
 	c.after(c.params.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
-	asked := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
+	forwarded := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
 	p.gateway.served++
 	redis := p.gateway.served%2 == 1
 	if !redis && r.Cutoff != 0 {
-		asked.Cutoff = c.withCutoffs(r, m.name).Cutoff
+		forwarded.Cutoff = c.withCutoffs(r, m.name).Cutoff
 		c.after(c.params.timeout(), passDeadline)
 	}
 	c.network.deliver(c.name, m.name, func() {
-		if asked.Cutoff == 0 && m.willNoticePause() {
+		if forwarded.Cutoff == 0 && m.willNoticePause() {
 			passDeadline()
 		}
 		p.do(func() {
-			p.gateway.serve(op, asked, redis, func(a *events.Answer) {
+			p.gateway.serve(op, forwarded, redis, func(a *events.Answer) {
 				passDeadline() // the requests that the node forwarded are over too
 				c.network.deliver(m.name, c.name, func() { end(a) })
 			})

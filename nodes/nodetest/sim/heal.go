@@ -40,10 +40,10 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	s.after(0, s.observe)
 	r := s.simulate()
 	r.Removed = s.removed
-	r.Wronged = s.wronged
+	r.Violations = s.violations
 	for _, m := range s.machines {
 		if s.latestMap.Index(m.name) < 0 {
-			r.Wronged = append(r.Wronged, m.name+" has not rejoined")
+			r.Violations = append(r.Violations, m.name+" has not rejoined")
 		}
 	}
 	return r
@@ -95,16 +95,16 @@ func (s *Simulation) partition(some, others []int, d time.Duration) {
 
 // witness is the ground truth about which nodes a process could reach. The healer's decisions are checked against it.
 type witness struct {
-	heard  map[string]time.Duration // when a message from each node last arrived
-	silent map[string]time.Duration // for how long it has been awake and in a majority since then
+	lastSeen map[string]time.Duration // when a message from each node last arrived
+	downtime map[string]time.Duration // for how long it has been awake and in a majority since then
 	// agreed holds, for each queried node, the nodes that were really overdue for it at the last query.
 	agreed map[string][]string
 }
 
 func (w *witness) received(from string, now time.Duration) {
-	if w.heard != nil {
-		w.heard[from] = now
-		w.silent[from] = 0
+	if w.lastSeen != nil {
+		w.lastSeen[from] = now
+		w.downtime[from] = 0
 	}
 }
 
@@ -118,24 +118,24 @@ func (s *Simulation) observe() {
 			continue
 		}
 		names := p.node.Map().Names(nil)
-		heard := 0
+		lastSeen := 0
 		for _, name := range names {
-			if at, ever := p.witness.heard[name]; name == m.name || ever && s.now-at <= recently {
-				heard++
+			if at, ever := p.witness.lastSeen[name]; name == m.name || ever && s.now-at <= recently {
+				lastSeen++
 			}
 		}
-		if heard > len(names)/2 {
+		if lastSeen > len(names)/2 {
 			for _, name := range names {
-				p.witness.silent[name] += every
+				p.witness.downtime[name] += every
 			}
 		}
 	}
 }
 
-// overdue lists the nodes that the process may agree to remove. The margin allows for one tick of the healer's count
-// to overlap a period of isolation.
+// overdue lists the nodes that the process may agree to remove. The margin allows for one tick of the healer's count to
+// overlap a period of isolation.
 func (p *process) overdue() (names []string) {
-	for name, d := range p.witness.silent {
+	for name, d := range p.witness.downtime {
 		if name != p.machine.name && d >= p.machine.params.healAfter-3*time.Second {
 			names = append(names, name)
 		}
@@ -177,10 +177,10 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 	}
 	err = errors.New("no answer in time")
 	ended := p.heals.await(func(then func()) {
-		waits := true
+		pending := true
 		end := func(f func()) {
-			if waits {
-				waits = false
+			if pending {
+				pending = false
 				f()
 				then()
 			}
@@ -229,7 +229,7 @@ func (p *process) proposeMap(_ context.Context, member string, next events.Clust
 			return !slices.Contains(p.witness.agreed[n], name)
 		})
 		if len(agreed) <= before.Len()/2 {
-			s.wronged = append(s.wronged, fmt.Sprintf("%s was removed, but only %v had missed it", name, agreed))
+			s.violations = append(s.violations, fmt.Sprintf("%s was removed, but only %v had missed it", name, agreed))
 		}
 	}
 	return via.node.AdoptMap(s.latestMap, []*placement.Map{})

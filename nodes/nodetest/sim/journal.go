@@ -32,7 +32,7 @@ type mark struct {
 	readings    []history.ClockReading
 }
 
-// mark notes where the journal ends now. It reports false if the node cannot mark yet.
+// mark records where the journal ends now. It reports false if the node cannot mark yet.
 func (s *store) mark() bool {
 	p := s.process
 	j := &s.journal

@@ -147,9 +147,9 @@ func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 // judgeWithin is the timeout for checking a history. Most take a few milliseconds.
 const judgeWithin = 5 * time.Minute
 
-// Judge checks whether a history is linearizable. If not, it writes an explanation to why, which may be nil. An
-// unknown write may take effect at any later time or never, but not after a write that was called after its deadline.
-func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
+// Judge checks whether a history is linearizable. If not, it writes an explanation to out, which may be nil. An unknown
+// write may take effect at any later time or never, but not after a write that was called after its deadline.
+func Judge(history []Operation, out io.Writer) porcupine.CheckResult {
 	history = withEnds(withoutImpliedGets(history))
 	operations := make([]porcupine.Operation, len(history))
 	for i := range history {
@@ -164,19 +164,19 @@ func Judge(history []Operation, why io.Writer) porcupine.CheckResult {
 		model = oneTable()
 	}
 	verdict := porcupine.CheckOperationsTimeout(model, operations, judgeWithin)
-	if verdict == porcupine.Ok || why == nil {
+	if verdict == porcupine.Ok || out == nil {
 		return verdict
 	}
 	for _, part := range model.Partition(operations) {
 		if verdict, info := porcupine.CheckOperationsVerbose(model, part, judgeWithin); verdict != porcupine.Ok {
-			explain(part, &info, why)
+			explain(part, &info, out)
 		}
 	}
 	return verdict
 }
 
 // explain prints the longest partial linearization, and the operations that do not fit it.
-func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, why io.Writer) {
+func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, out io.Writer) {
 	var longest []porcupine.Operation
 	for _, orders := range info.PartialLinearizationsOperations() {
 		for _, order := range orders {
@@ -186,15 +186,15 @@ func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, why 
 		}
 	}
 	placed := map[any]bool{}
-	fmt.Fprintln(why, "\nOne copy could have answered so, in this order:")
+	fmt.Fprintln(out, "\nThe longest linearizable order:")
 	for _, o := range longest {
 		placed[o.Input] = true
-		fmt.Fprintln(why, o.Input)
+		fmt.Fprintln(out, o.Input)
 	}
-	fmt.Fprintln(why, "\nbut then not so:")
+	fmt.Fprintln(out, "\nOperations that do not fit it:")
 	for _, o := range part {
 		if !placed[o.Input] {
-			fmt.Fprintln(why, o.Input)
+			fmt.Fprintln(out, o.Input)
 		}
 	}
 }
@@ -207,13 +207,13 @@ func Outdated(history []Operation) (old []Operation) {
 		if get.Kind != Get {
 			continue
 		}
-		made := func(o *Operation) bool { // o could have produced the result
+		produced := func(o *Operation) bool { // o could have produced the result
 			return o.Key == get.Key && o.Call < get.Return && (o.Kind == Put && get.Status == events.StatusFound &&
 				o.Value == get.Answer.Value || o.Kind == Delete && get.Status == events.StatusAbsent)
 		}
 		valid := get.Status == events.StatusAbsent && !replaced(history, &Operation{Key: get.Key}, get.Call)
 		for i := range history {
-			valid = valid || made(&history[i]) && !replaced(history, &history[i], get.Call)
+			valid = valid || produced(&history[i]) && !replaced(history, &history[i], get.Call)
 		}
 		if !valid {
 			old = append(old, get)

@@ -112,7 +112,7 @@ func (p *process) heartbeat() {
 	p.node.Cutoffs.Tick(events.BeatEvery)
 	p.machine.sendClockToClients(b.Clock)
 	for _, m := range p.machine.machines {
-		hear := func() {
+		receive := func() {
 			if other := m.process; other != nil {
 				other.do(func() {
 					m.disk.saveRemovals(removals...)
@@ -121,9 +121,9 @@ func (p *process) heartbeat() {
 			}
 		}
 		if m == p.machine {
-			hear()
+			receive()
 		} else {
-			p.machine.network.deliver(p.machine.name, m.name, hear)
+			p.machine.network.deliver(p.machine.name, m.name, receive)
 		}
 	}
 	p.after(events.BeatEvery, p.heartbeat)
@@ -143,7 +143,7 @@ func (p *process) handleHeartbeat(b events.Beat, from *machine) {
 // identify requests and handles another node's info.
 func (p *process) identify(from *machine) {
 	network := p.machine.network
-	asked := p.clock.Now()
+	sentAt := p.clock.Now()
 	network.deliver(p.machine.name, from.name, func() {
 		if other := from.process; other != nil {
 			other.do(func() {
@@ -152,7 +152,7 @@ func (p *process) identify(from *machine) {
 				network.deliver(from.name, p.machine.name, func() {
 					p.do(func() {
 						var err error
-						p.node.Members().Link(info.Node).Observe(asked, p.clock.Now())
+						p.node.Members().Link(info.Node).Observe(sentAt, p.clock.Now())
 						p.sawExpiryClock = p.sawExpiryClock || info.Date != 0
 						p.trackExpiryStart(func() { err = p.node.HandlePeerInfo(info, events.PathNATS) })
 						p.handleError(err)

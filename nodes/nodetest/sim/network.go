@@ -26,7 +26,7 @@ type link struct{ from, to string }
 // maxDelay is the maximum delay of a message, unless it stalls.
 const maxDelay = 3 * time.Second
 
-// deliver sends a message, and calls bring for each copy that arrives.
+// deliver sends a message, and calls arrive for each copy that arrives.
 func (n *network) deliver(from, to string, arrive func()) {
 	w := &n.params
 	if n.cuts[link{from, to}] || n.chance(w.loss) {
@@ -115,10 +115,10 @@ func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 	if isLegacy && op == events.OpAccept && nodes.IsOffer(&reqs[0]) {
 		panic("an offer was sent without a ticket")
 	}
-	waits := true
+	pending := true
 	end := func(answers []events.Answer, err error) {
-		if waits {
-			waits = false
+		if pending {
+			pending = false
 			done(answers, err)
 		}
 	}

@@ -2,5 +2,5 @@
 
 package sim_test
 
-// usualSeeds are judged unless DHT_SEEDS says how many.
-const usualSeeds = 40
+// defaultSeeds is the number of seeds that run unless DHT_SEEDS is set.
+const defaultSeeds = 40

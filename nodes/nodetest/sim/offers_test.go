@@ -28,7 +28,7 @@ func (s *scenario) strandOffer(t *testing.T) (offer events.Request) {
 	s.isolate("n1")
 	s.add("n1", "1")
 	if !nodes.IsOffer(&offer) || s.stored("n1") != "100" {
-		t.Fatalf("n1 has sent %+v, and holds %s", offer, s.stored("n1"))
+		t.Fatalf("n1 sent %+v and holds %s, want an offer and 100", offer, s.stored("n1"))
 	}
 	clear(s.network.cuts)
 	s.network.tap, offer.Cutoff = nil, 0 // a refill may be quicker than a timeout
@@ -78,10 +78,10 @@ func TestScenario_NoTicketBeforeAPromise(t *testing.T) {
 	s := newScenario(t, 3, 3)
 	clock := s.machine("n1").process.clock
 	if a := s.do("n2", events.OpAccept, events.Request{Version: clock.Next()}); a.Ticket != 0 {
-		t.Errorf("before a promise: %+v", a)
+		t.Errorf("before a promise: got %+v, want no ticket", a)
 	}
 	if a := s.do("n2", events.OpPrepare, events.Request{Version: clock.Next()}); a.Ticket == 0 {
-		t.Errorf("after a promise: %+v", a)
+		t.Errorf("after a promise: got %+v, want a ticket", a)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestScenario_LateOffer(t *testing.T) {
 			put.Cutoff = s.machine("n1").process.node.Cutoffs.Now().Add(tt.cutoff)
 		}
 		if a := s.do("n1", events.OpPut, put); a.Code != tt.want {
-			t.Errorf("%+v: got %+v", tt, a)
+			t.Errorf("%+v: unexpected answer %+v", tt, a)
 		}
 		s.wantEverywhere(t, "100")
 	}
@@ -116,7 +116,7 @@ func TestScenario_OutdatedOffer(t *testing.T) {
 		s.machine("n3").suspend(frozen)
 		s.after(200*time.Millisecond, func() {
 			if got := s.stored("n1"); got != "111" {
-				t.Errorf("n3 is frozen for %v: n1 holds %s after 200 ms", frozen, got)
+				t.Errorf("with n3 frozen for %v, n1 holds %s after 200 ms; want 111", frozen, got)
 			}
 		})
 		if a := s.add("n1", "1"); a.Status != events.StatusStored {
@@ -167,7 +167,7 @@ func TestScenario_OfferWithOldTicket(t *testing.T) {
 	begun := s.now
 	s.network.tap = func(l link, _ events.Op, _, _ []byte) {
 		if took := s.now - begun; l.to == "c1" && took > 100*time.Millisecond {
-			t.Errorf("the write took %v", took)
+			t.Errorf("the write took %v, want at most 100ms", took)
 		}
 	}
 	s.add("n1", "1")
@@ -185,7 +185,7 @@ func (s *scenario) plant(r events.Record, names ...string) {
 	}
 }
 
-// An owner refuses an offer if it cannot vouch for the record from which that was computed.
+// An owner rejects an offer if its copy of the record that the offer is based on is expired or damaged.
 func TestScenario_OfferMeetsSameVersion(t *testing.T) {
 	for name, tt := range map[string]struct {
 		record events.Record
@@ -242,7 +242,7 @@ func putNewKeys(t *testing.T, busyFrom int, syncs [3]time.Duration) (puts, prepa
 // A busy proposer omits the prepare if the other owners' disks are fast, but not if it would wait for a slow one.
 func TestOffers_Busy(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	if puts, prepares := putNewKeys(t, 0, [3]time.Duration{0, 0, 0}); prepares > puts/4 {
 		t.Errorf("fast disks: %d prepares for %d puts", prepares, puts)

@@ -109,7 +109,7 @@ func (s *Simulation) checkPast() (r Result) {
 		past.due, past.last = s.stepsAround(at)
 		r.PastValues += len(past.values)
 		if fault := past.check(s.history); fault != "" {
-			r.Wronged = append(r.Wronged, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
+			r.Violations = append(r.Violations, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
 				at-startMS, past.due, past.last, missing, fault))
 		}
 	}

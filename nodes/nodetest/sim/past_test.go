@@ -24,7 +24,7 @@ func simulatePast(t *testing.T, run func(seed uint64, trace io.Writer) sim.Resul
 		return r
 	})
 	t.Logf("%d past values were checked", values.Load())
-	if runs.Load() >= 20 && values.Load() < 100*runs.Load() { // a run asks for about 230
+	if runs.Load() >= 20 && values.Load() < 100*runs.Load() { // a run queries about 230
 		t.Errorf("only %d past values could be determined in %d runs", values.Load(), runs.Load())
 	}
 }

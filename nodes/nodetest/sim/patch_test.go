@@ -29,10 +29,10 @@ func buildVariants(t *testing.T, all []variant) (program string) {
 	}
 	replaced := map[string]string{}
 	for path, variants := range byFile {
-		folder := filepath.Dir(path)
+		dir := filepath.Dir(path)
 		replaced[path] = tempFile(t, patch(t, path, variants))
-		replaced[filepath.Join(folder, "variant.go")] = tempFile(t,
-			"package "+filepath.Base(folder)+`; import "os"; var activeVariant = os.Getenv("DHT_VARIANT")`)
+		replaced[filepath.Join(dir, "variant.go")] = tempFile(t,
+			"package "+filepath.Base(dir)+`; import "os"; var activeVariant = os.Getenv("DHT_VARIANT")`)
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replaced})
 	if err != nil {
@@ -74,13 +74,13 @@ func patch(t *testing.T, path string, variants []variant) string {
 	}
 	for _, v := range variants {
 		if n := found[v.name]; n != 1 {
-			t.Errorf("the functions of %s have %q %d times, want 1: say anew how this rule is left out", v.file, v.old, n)
+			t.Errorf("the functions of %s contain %q %d times, want 1: update the variant's pattern", v.file, v.old, n)
 		}
 	}
 	return string(source)
 }
 
-// branch is the statement that runs the variant of a function's body.
+// branch returns the statement that runs the variant of a function's body.
 func (v *variant) branch(body string, hasResults bool) []byte {
 	if body = strings.Replace(body, v.old, v.new, 1); !hasResults {
 		body += "\nreturn"

@@ -2,6 +2,5 @@
 
 package sim_test
 
-// usualSeeds are judged. The race detector makes them slow, and has nothing to see in one
-// thread.
-const usualSeeds = 5
+// defaultSeeds is lower under the race detector, which makes runs slow and cannot find races in a single thread.
+const defaultSeeds = 5

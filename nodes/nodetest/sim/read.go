@@ -38,17 +38,17 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 	begun := c.now
 	ask := *o.Ask()
 	tally := o.Tally()
-	waits := true
+	pending := true
 	end := func() {
-		if waits {
-			waits = false
+		if pending {
+			pending = false
 			next()
 		}
 	}
 	r := *ask.Request
 	sent := false
 	send := func() bool {
-		if !waits {
+		if !pending {
 			return false
 		}
 		if sent && ask.Op.Writes() && !c.legacy {
@@ -58,7 +58,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 		message := c.message(c.withCutoffs(r, ask.Nodes...))
 		for _, m := range c.machines {
 			c.network.request(c.name, m, ask.Op, message, func(reply []byte) {
-				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && waits {
+				if answers, err := events.AnswersOf(m.name, ask.Op, reply, 1); err == nil && pending {
 					tally.Add(answers[0])
 					if enough(tally) {
 						end()

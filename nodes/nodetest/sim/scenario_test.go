@@ -15,7 +15,7 @@ import (
 // scenario is a cluster without random faults, for a sequence of events that seeds rarely produce.
 type scenario struct {
 	*Simulation
-	key, other []byte // their owners are the first nodes, in order
+	key, other []byte // keys whose owners are the first nodes, in order
 }
 
 func newScenario(t *testing.T, nodes, copies int) *scenario {
@@ -94,14 +94,15 @@ func TestScenario_StrandedAccept(t *testing.T) {
 			synced := n1.disk.records[string(s.key)]
 			s.after(0, func() {
 				n1.crash()
-				n1.disk.records[string(s.key)], n1.disk.newest = synced, synced.Version // a crash keeps the rest by chance
+				// A crash may have kept the unsynced write.
+				n1.disk.records[string(s.key)], n1.disk.newest = synced, synced.Version
 				s.isolate("n2")
 			})
 		}
 	}
 	s.add("n1", "1")
 	if s.stored("n1") != "100" || s.stored("n2") != "101" {
-		t.Fatalf("n1 and n2 hold %s and %s", s.stored("n1"), s.stored("n2"))
+		t.Fatalf("n1 and n2 hold %s and %s, want 100 and 101", s.stored("n1"), s.stored("n2"))
 	}
 	delete(s.network.cuts, link{"n1", "n3"})
 	n1.start()
@@ -117,8 +118,8 @@ func TestScenario_StrandedAccept(t *testing.T) {
 	}
 }
 
-// A promise outlasts a change of the map in two ways: the earlier owner keeps it while it is asked, and the other nodes
-// move their clocks past it for afterwards.
+// A promise survives a change of the map in two ways. The previous owner honors it for as long as it gets requests, and
+// the other nodes advance their clocks past it.
 func TestScenario_PromiseOfEarlierOwner(t *testing.T) {
 	s := newScenario(t, 4, 3)
 	promised := events.LastAt(s.trueTime().Add(time.Hour))
@@ -165,7 +166,7 @@ func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
 		}
 	}
 	if a := s.add("n1", "1"); a.Code != events.ErrUnknown || s.stored("n1") != "1" {
-		t.Fatalf("got %+v, and n1 holds %q", a, s.stored("n1"))
+		t.Fatalf("got %+v and n1 holds %q, want ErrUnknown and 1", a, s.stored("n1"))
 	}
 	s.network.tap = nil
 	transaction := &txn.Txn{Do: func(v *txn.View) error {
@@ -190,7 +191,7 @@ func TestScenario_NextBallotIsPromised(t *testing.T) {
 		return events.LastAt(s.trueTime().Add(minutes * time.Minute))
 	}
 	if a := s.do("n2", events.OpAccept, events.Request{Version: ballot(1), Next: ballot(3)}); !a.Next {
-		t.Fatalf("got %+v", a)
+		t.Fatalf("got %+v, want the next ballot confirmed", a)
 	}
 	if a := s.do("n2", events.OpPrepare, events.Request{Version: ballot(2)}); a.Status != events.StatusSuperseded {
 		t.Errorf("n2 answers a lower ballot with %s", a.Status)
@@ -206,7 +207,7 @@ func TestScenario_EarlierOwnerIsNotClean(t *testing.T) {
 	n1 := s.machine("n1").process
 	n1.handleError(n1.node.AdoptMap(s.latestMap, []*placement.Map{}))
 	if s.run(s.now + 10*time.Second); s.stored("n1") != "1" || n1.node.Clean() {
-		t.Errorf("n1 holds %q, and is clean: %v", s.stored("n1"), n1.node.Clean())
+		t.Errorf("n1 holds %q and Clean() = %v, want 1 and false", s.stored("n1"), n1.node.Clean())
 	}
 }
 
@@ -219,7 +220,7 @@ func TestScenario_UnchosenRecordIsNoPastValue(t *testing.T) {
 	s.do("n1", events.OpAccept, events.Request{Version: events.LastAt(s.trueTime()), Value: []byte("7")})
 	past := s.stateAt(s.trueTime().UnixMilli(), "", "")[string(s.key)]
 	if s.stored("n1") != "7" || past.Value != 100 {
-		t.Errorf("n1 holds %q, and the past value is %v", s.stored("n1"), past)
+		t.Errorf("n1 holds %q and the past value is %v, want 7 and 100", s.stored("n1"), past)
 	}
 }
 

@@ -40,12 +40,12 @@ type Simulation struct {
 	samples    []clockSample // see [RunPast]
 	byTrueTime bool          // see [RunPastTrueTime]
 
-	removed int      // nodes removed by healing
-	wronged []string // see [Result]
+	removed    int      // nodes removed by healing
+	violations []string // see [Result]
 
-	forgotten   int // tombstones dropped
+	purged      int // tombstones dropped
 	ttlValues   []*expiring
-	again       []string      // keys read after they were found expired
+	revived     []string      // keys read after they were found expired
 	early       []string      // keys that expired too soon
 	late        []string      // keys read long after their expiry time
 	misled      bool          // wrong wall clocks influenced the expiry clock; see noteWrongClocks
@@ -66,26 +66,26 @@ const (
 
 // Result is the outcome of a run.
 type Result struct {
-	History []Operation // the clients' requests and answers
-	Blocked []string    // requests that failed or were slow although all nodes and links were healthy
-	Again   []string    // keys that were read after they had been found expired
-	Lent    int         // number of values with a TTL
-	Early   []string    // those that expired before their TTL had passed, though most clocks were right
-	Late    []string    // those that were read after it had passed, though most clocks were right
-	Apart   []string    // keys that are misplaced at the end, or whose owners disagree
-	Unclean []string    // nodes that have not completed the last change of the map
+	History  []Operation // the clients' requests and answers
+	Blocked  []string    // requests that failed or were slow although all nodes and links were healthy
+	Revived  []string    // keys that were read after they had been found expired
+	Expiring int         // number of values with a TTL
+	Early    []string    // those that expired before their TTL had passed, though most clocks were right
+	Late     []string    // those that were read after it had passed, though most clocks were right
+	Diverged []string    // keys that are misplaced at the end, or whose owners disagree
+	Unclean  []string    // nodes that have not completed the last change of the map
 
 	Reordered []string // keys for which a pipeline returned a newer version before an older one
 
-	Removed int      // nodes removed by healing
-	Wronged []string // broken invariants of healing, of past states and of votes
+	Removed    int      // nodes removed by healing
+	Violations []string // broken invariants of healing, of past states and of votes
 
 	PastValues int // number of past values that were checked
 
-	Apiece    bool // owners decided independently under faults, so check with [Outdated]
-	Forgotten int  // tombstones that nodes have dropped
-	Intents   int  // intents left after the quiet period
-	Left      int  // tombstones left after the quiet period
+	Independent bool // owners decided independently under faults, so check with [Outdated]
+	Purged      int  // tombstones that nodes have dropped
+	Intents     int  // intents left after the quiet period
+	Tombstones  int  // tombstones left after the quiet period
 }
 
 // Run simulates a cluster with the workload and faults that seed selects. It logs every event to trace, if not nil.
@@ -138,7 +138,7 @@ func RunEveryMatch(seed uint64, trace io.Writer) Result {
 	s.params = s.drawParams()
 	s.everyMatch(&s.params)
 	r := s.simulate()
-	r.Apiece = !s.params.faultless
+	r.Independent = !s.params.faultless
 	return r
 }
 
@@ -183,9 +183,9 @@ func (s *Simulation) simulate() Result {
 	for i, o := range s.history {
 		s.history[i].Deadline = s.deadlines[operationID{o.Client, o.Call}]
 	}
-	return Result{History: s.history, Blocked: s.blocked, Again: s.again, Lent: len(s.ttlValues),
-		Early: s.early, Late: s.late, Apart: slices.Concat(s.diverged(), s.misplaced()), Unclean: unclean,
-		Reordered: s.reordered, Forgotten: s.forgotten, Left: left, Intents: intents}
+	return Result{History: s.history, Blocked: s.blocked, Revived: s.revived, Expiring: len(s.ttlValues),
+		Early: s.early, Late: s.late, Diverged: slices.Concat(s.diverged(), s.misplaced()), Unclean: unclean,
+		Reordered: s.reordered, Purged: s.purged, Tombstones: left, Intents: intents}
 }
 
 // isHealthy reports whether the cluster is healthy apart from its clocks: all nodes have been up long enough for the

@@ -17,18 +17,18 @@ import (
 	"dht/nodes/nodetest/sim"
 )
 
-// A run keeps little memory and makes much garbage: to collect it less often saves a third of the time.
+// A run keeps little memory but produces much garbage. Collecting less often saves a third of the time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800)
 	m.Run()
 }
 
-// number is what an environment variable says, or else otherwise.
-func number(t *testing.T, name string, otherwise uint64) uint64 {
+// envUint returns the value of an environment variable, or fallback if it is not set.
+func envUint(t *testing.T, name string, fallback uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
 	if text == "" {
-		return otherwise
+		return fallback
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
@@ -37,20 +37,21 @@ func number(t *testing.T, name string, otherwise uint64) uint64 {
 	return n
 }
 
-// TestSimulation lets clusters live through what seeds say, and has each history judged.
-// DHT_SEEDS says up to which seed, DHT_FIRST from which one, DHT_SEED replays one.
+// TestSimulation runs a cluster under random faults for many seeds, and checks each history. DHT_FIRST and DHT_SEEDS
+// set the first and last seed. DHT_SEED replays one seed with its trace. The tests below do the same with other
+// workloads.
 func TestSimulation(t *testing.T) { simulate(t, sim.Run) }
 
-// TestSimulation_OneCopy is the same where each key has one owner, and the cluster map changes.
+// Each key has one owner, and the cluster map changes.
 func TestSimulation_OneCopy(t *testing.T) { simulate(t, sim.RunOneCopy) }
 
-// TestSimulation_Confined has nodes that refills, purges and changes of the map do not wait for.
+// Some nodes are confined, so refills, purges and changes of the map do not wait for them.
 func TestSimulation_Confined(t *testing.T) { simulate(t, sim.RunConfined) }
 
-// TestSimulation_EveryMatch is the same where each rule acts alone, and so a key has one, two or more owners.
+// With every-match, a key has one or more independent owners.
 func TestSimulation_EveryMatch(t *testing.T) { simulate(t, sim.RunEveryMatch) }
 
-// TestSimulation_HardSeeds has runs beyond the usual seeds, each of which has shown a fault.
+// These seeds, beyond the default range, have each revealed a bug.
 func TestSimulation_HardSeeds(t *testing.T) {
 	for _, seed := range []uint64{1257, 8280, 13658, 18960} {
 		if fault := faultOf(sim.RunEveryMatch(seed, nil), nil); fault != "" {
@@ -72,34 +73,34 @@ func TestSimulation_HardSeeds(t *testing.T) {
 	}
 }
 
-// TestSimulation_Clocks is the same where nothing is wrong but clocks.
+// Wrong clocks are the only fault.
 func TestSimulation_Clocks(t *testing.T) { simulate(t, sim.RunClocks) }
 
-// TestSimulation_Sleep is the same where machines sleep, are paused and restart quickly, while many values expire.
+// Machines sleep, are paused and restart quickly, while many values expire.
 func TestSimulation_Sleep(t *testing.T) { simulate(t, sim.RunSleep) }
 
-// TestSimulation_Freezes is the same where nodes freeze for longer than clients wait.
+// Nodes freeze for longer than clients wait.
 func TestSimulation_Freezes(t *testing.T) { simulate(t, sim.RunFreezes) }
 
-// TestSimulation_Batches is the same where clients also send pipelines of gets.
+// Clients also send pipelines of gets.
 func TestSimulation_Batches(t *testing.T) { simulate(t, sim.RunBatches) }
 
-// TestSimulation_Stalls is the same where messages are delayed by up to a minute.
+// Messages are delayed by up to a minute.
 func TestSimulation_Stalls(t *testing.T) { simulate(t, sim.RunStalls) }
 
-// TestSimulation_Disks is the same where disks fail writes, stall and are slow.
+// Disks fail writes, stall and are slow.
 func TestSimulation_Disks(t *testing.T) { simulate(t, sim.RunDisks) }
 
-// TestSimulation_Offers is the same where coordinators often make offers on outdated records.
+// Coordinators often make offers based on outdated records.
 func TestSimulation_Offers(t *testing.T) { simulate(t, sim.RunOffers) }
 
-// TestSimulation_OldFolder is the same where nothing goes wrong, but that a folder is put back from an older copy.
+// The only fault is that a data directory is restored from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 
-// TestSimulation_Transactions is the same where clients also change several keys in one step.
+// Clients also run transactions on several keys.
 func TestSimulation_Transactions(t *testing.T) { simulate(t, sim.RunTransactions) }
 
-// TestSimulation_Healing is the same where nodes that stay down or are partitioned are removed, and rejoin.
+// Nodes that stay down or are partitioned are removed, and rejoin.
 func TestSimulation_Healing(t *testing.T) {
 	var runs, removed atomic.Int64
 	simulate(t, func(seed uint64, trace io.Writer) sim.Result {
@@ -115,30 +116,30 @@ func TestSimulation_Healing(t *testing.T) {
 }
 
 func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
-	if seed := number(t, "DHT_SEED", 0); seed > 0 {
+	if seed := envUint(t, "DHT_SEED", 0); seed > 0 {
 		result := run(seed, os.Stdout)
 		if fault := faultOf(result, os.Stdout); fault != "" {
 			t.Errorf("seed %d: %s", seed, fault)
 		}
 		return
 	}
-	seeds := uint64(usualSeeds)
+	seeds := uint64(defaultSeeds)
 	if testing.Short() {
 		seeds = min(seeds, 3)
 	}
-	seeds = number(t, "DHT_SEEDS", seeds)
+	seeds = envUint(t, "DHT_SEEDS", seeds)
 	var (
-		wait                                  sync.WaitGroup
-		next, known, unknown, forgotten, lent atomic.Uint64
-		faulty                                atomic.Bool
+		wait                                   sync.WaitGroup
+		next, known, unknown, purged, expiring atomic.Uint64
+		faulty                                 atomic.Bool
 	)
-	next.Store(number(t, "DHT_FIRST", 1) - 1)
+	next.Store(envUint(t, "DHT_FIRST", 1) - 1)
 	for range runtime.GOMAXPROCS(0) {
 		wait.Go(func() {
 			for seed := next.Add(1); seed <= seeds && !faulty.Load(); seed = next.Add(1) {
 				result := run(seed, nil)
-				forgotten.Add(uint64(result.Forgotten))
-				lent.Add(uint64(result.Lent))
+				purged.Add(uint64(result.Purged))
+				expiring.Add(uint64(result.Expiring))
 				for i := range result.History {
 					if result.History[i].Unknown {
 						unknown.Add(1)
@@ -155,39 +156,39 @@ func simulate(t *testing.T, run func(seed uint64, trace io.Writer) sim.Result) {
 		})
 	}
 	wait.Wait()
-	t.Logf("%d answers, %d unknown outcomes, %d forgotten tombstones, %d values that were to end, in %d seeds",
-		known.Load(), unknown.Load(), forgotten.Load(), lent.Load(), min(next.Load(), seeds))
+	t.Logf("%d answers, %d unknown outcomes, %d purged tombstones, %d values with a TTL, in %d seeds",
+		known.Load(), unknown.Load(), purged.Load(), expiring.Load(), min(next.Load(), seeds))
 }
 
-// faultOf says what is wrong with a run; nothing mostly.
-func faultOf(r sim.Result, why io.Writer) string {
+// faultOf describes the first violation in a run, or returns "" if there is none.
+func faultOf(r sim.Result, out io.Writer) string {
 	if len(r.Blocked) > 0 { // first, because many unknown outcomes make a history slow to judge
-		return "a clock was in the way of " + r.Blocked[0]
+		return "a request was blocked in a healthy cluster: " + r.Blocked[0]
 	}
-	if r.Apiece {
+	if r.Independent {
 		if old := sim.Outdated(r.History); len(old) > 0 {
-			return fmt.Sprintf("what was replaced is read: %v", old[0])
+			return fmt.Sprintf("a get returned a replaced value: %v", old[0])
 		}
-	} else if verdict := sim.Judge(r.History, why); verdict != porcupine.Ok {
-		return "its history is " + string(verdict)
+	} else if verdict := sim.Judge(r.History, out); verdict != porcupine.Ok {
+		return "the linearizability check returned " + string(verdict)
 	}
-	if len(r.Wronged) > 0 {
-		return r.Wronged[0]
+	if len(r.Violations) > 0 {
+		return r.Violations[0]
 	}
 	if len(r.Reordered) > 0 {
 		return fmt.Sprintf("pipelined gets went back in time: %v", r.Reordered)
 	}
-	if len(r.Again) > 0 {
-		return fmt.Sprintf("what had ended was seen again: %v", r.Again)
+	if len(r.Revived) > 0 {
+		return fmt.Sprintf("expired values came back: %v", r.Revived)
 	}
 	if len(r.Early) > 0 {
-		return fmt.Sprintf("what was to stay has ended: %v", r.Early)
+		return fmt.Sprintf("values expired too early: %v", r.Early)
 	}
 	if len(r.Late) > 0 {
 		return fmt.Sprintf("expired values were read: %v", r.Late)
 	}
-	if len(r.Apart) > 0 {
-		return fmt.Sprintf("owners hold different records of %v in the end", r.Apart)
+	if len(r.Diverged) > 0 {
+		return fmt.Sprintf("at the end, keys are misplaced or their owners disagree: %v", r.Diverged)
 	}
 	if len(r.Unclean) > 0 {
 		return fmt.Sprintf("the change of the map is not over for %v", r.Unclean)
@@ -195,16 +196,16 @@ func faultOf(r sim.Result, why io.Writer) string {
 	if r.Intents > 0 {
 		return "a transaction has left keys locked"
 	}
-	if r.Left > 0 {
-		return "what was deleted long ago still takes room"
+	if r.Tombstones > 0 {
+		return "old tombstones were not purged"
 	}
 	return ""
 }
 
-// TestSimulation_Replays: what a seed says happens again to the last byte.
+// Two runs with the same seed produce identical traces.
 func TestSimulation_Replays(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long")
+		t.Skip("slow")
 	}
 	for seed := range uint64(20) {
 		var first, second bytes.Buffer

@@ -131,7 +131,7 @@ type tracer struct {
 	*Simulation
 	t        *testing.T
 	lines    []string
-	versions map[string]bool // that occur in the lines
+	versions map[string]bool // the versions that occur in lines
 	// crashBefore, if set, crashes the sender of the first request for which it is true.
 	crashBefore func(*events.Request) bool
 }

@@ -60,19 +60,19 @@ func (c *client) transact(then func()) {
 		return
 	}
 	o := Operation{Client: c.number, Kind: Transact, Call: c.steps}
-	waits := true
+	pending := true
 	end := func(err error) {
-		if !waits {
+		if !pending {
 			return
 		}
-		waits = false
+		pending = false
 		if o.Parts != nil {
 			c.noteTransaction(o, err)
 		}
 		then()
 	}
 	t.Do = func(v *txn.View) error {
-		if !waits {
+		if !pending {
 			return errEnded // the history already has the previous attempt
 		}
 		o.Parts = nil
@@ -103,7 +103,7 @@ func (c *client) change(v *txn.View, key []byte) Part {
 		part.Before = State{true, value}
 	}
 	switch {
-	case c.lost >= c.params.unknown || c.chance(0.3):
+	case c.unknownWrites >= c.params.unknown || c.chance(0.3):
 		part.After = part.Before
 		return part
 	case c.chance(0.2):
@@ -120,11 +120,11 @@ func (c *client) change(v *txn.View, key []byte) Part {
 func (c *client) noteTransaction(o Operation, err error) {
 	o.Return, o.Unknown = c.steps, err != nil && events.CodeOf(err) == events.ErrUnknown
 	c.log(c.name, "%v: %v", o, err)
-	if err == nil || o.Unknown && c.lost < c.params.unknown {
+	if err == nil || o.Unknown && c.unknownWrites < c.params.unknown {
 		c.history = append(c.history, o)
 	}
 	if o.Unknown {
-		c.lost++
+		c.unknownWrites++
 	}
 }
 

@@ -11,21 +11,21 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// variant is the code without one of its rules.
+// variant is a patch that removes one rule from the code.
 type variant struct {
 	name     string
-	file     string // below the module's folder
+	file     string // relative to the module root
 	old, new string
-	seed     string // that caught it last, and is tried first: a change of the code may change every run
+	seed     string // the last seed that caught it, tried first; any code change may alter every run
 }
 
-// maxSeeds are searched for one that catches a variant.
+// maxSeeds is how many seeds are searched for one that catches a variant.
 const maxSeeds = "5000"
 
 var variants = []variant{
 	{"a get returns what one owner holds", "nodes/coordinator/proposal.go",
 		"if r.write.Agreed() {", "if true {", "19"},
-	{"an owner stores less than it has promised", "nodes/vote.go",
+	{"an owner accepts a ballot below its promise", "nodes/vote.go",
 		"\tnewest := later(promised, current.Version)\n", "\tnewest := current.Version\n", "150"},
 	{"an owner promises nothing", "nodes/vote.go",
 		"n.promises.promise(r.Key, r.Version)", "_ = promised", "150"},
@@ -36,23 +36,23 @@ var variants = []variant{
 		"case len(w.attempts) == 0 ||", "case true ||", "90"},
 	{"one rejection withdraws an attempt", "nodes/coordinator/phase.go",
 		"r.rejected == r.mayStore {", "true {", "102"},
-	{"what stands above an attempt is taken for older", "events/quorum/write.go",
+	{"a record newer than an attempt counts as older", "events/quorum/write.go",
 		"return w.newest, Overtaken", "return w.newest, Untouched", "102"},
-	{"a write that is sent again is run again", "nodes/coordinator/dedup.go",
+	{"a resent write is executed again", "nodes/coordinator/dedup.go",
 		"known := o.find(id)", `known := o.find("")`, "3"},
-	{"a write that is sent again is run again after a restart", "nodes/coordinator/dedup.go",
+	{"a resent write is executed again after a restart", "nodes/coordinator/dedup.go",
 		"case again && ", "case false && ", "86"},
-	{"a copy that comes too late is not known", "nodes/coordinator/proposer.go",
+	{"a late duplicate is not recognized", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
 			"if op.Writes() && len(r.ID) > 0 {", "160"},
-	{"every owner that hears a write runs it", "nodes/coordinator/proposer.go",
+	{"every owner that receives a write executes it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "29"},
-	{"a condition that does not hold asks nobody", "nodes/coordinator/proposal.go",
+	{"a failed condition needs no quorum", "nodes/coordinator/proposal.go",
 		"&& !r.write.Attempted() && r.write.Agreed():", "&& !r.write.Attempted():", "52"},
-	{"a condition does without the value that stands", "nodes/coordinator/proposal.go",
+	{"a condition is checked without the current value", "nodes/coordinator/proposal.go",
 		"case r.blind() && !r.current.record.Deleted:", "case false:", "59"},
-	{"whoever brings a record to others counts as its writer", "nodes/update.go",
+	{"a write-back counts as a new write", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "35"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
 		"t.countMatching(a) < t.q.Need", "t.countMatching(a) < 1", "9"},
@@ -62,27 +62,27 @@ var variants = []variant{
 	{"a node that has lost its disk answers at once", "nodes/repair/refill.go",
 		"others := anew{}",
 		"others := anew{}\n if r.Node.Refilling() {\n return r.Node.FinishRefill(events.Version{})\n}", "43"},
-	{"nodes do not compare what they hold", "nodes/repair/repair.go",
+	{"nodes do not compare their records", "nodes/repair/repair.go",
 		"return r.compare(ctx, o, bothWays)", "o.due, o.compared = false, now\n return nil", "1"},
 	{"the keys that a sketch yields are not copied", "nodes/reconcile/message.go",
 		"\treturn found\n", "\treturn found && false\n", "97"},
-	{"an owner that has promised more is left behind", "nodes/repair/copy.go",
+	{"repair skips an owner with a later promise", "nodes/repair/copy.go",
 		"return r.settleLater(ctx, record.Key)", "return nil", "69"},
-	{"a tombstone goes when it is old", "nodes/repair/repair.go",
+	{"tombstones are purged by age alone", "nodes/repair/repair.go",
 		"if whole {", "if r.Node.PurgeTombstones(events.LastAt(r.Node.Clock.Now().Add(-slack))); whole {", "30"},
-	{"a change of the map asks only the new owners", "nodes/members/change.go",
+	{"only the new owners are queried during a map change", "nodes/members/change.go",
 		"case v.Over():", "case true:", "679"},
-	{"who follows a map forgets the ones before", "nodes/mapchange.go",
+	{"adopting a map forgets the earlier ones", "nodes/mapchange.go",
 		"	all := slices.Clone(earlier)\n", "	all := slices.Clone(earlier)\n	if all != nil {\n		return all\n	}\n", "658"},
 }
 
-// apiece are rules for owners that decide each for itself.
-var apiece = []variant{
-	{"a new owner gets nothing from those before", "nodes/repair/handover.go",
+// everyMatch are rules for owners that decide independently.
+var everyMatch = []variant{
+	{"a new owner gets nothing from the previous ones", "nodes/repair/handover.go",
 		"return len(owners) > 1 && slices.Contains(owners, self)", "return false && slices.Contains(owners, self)", "102"},
-	{"a write is undone where one owner refuses it", "events/quorum/quorum.go",
+	{"a write counts as not executed if one owner rejects it", "events/quorum/quorum.go",
 		"case done.Status != \"\" && done.Status != events.StatusUnchanged:", "case false:", "568"},
-	{"a delete hides nothing that another owner had", "events/quorum/operation.go",
+	{"a delete ignores the values of other owners", "events/quorum/operation.go",
 		"slices.Contains(o.q.Owners, a.Node) {\n\t\t\tbefore", "false {\n\t\t\tbefore", "28"},
 }
 
@@ -90,14 +90,14 @@ var apiece = []variant{
 var clocks = []variant{
 	{"a version far ahead of the wall clock is refused", "events/version.go",
 		"if v.tick() > maxAdmittedTick {", "if v.Time().Sub(c.Now().Round(0)) > MaxAhead {", "20"},
-	{"a write is stamped by its sender", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
+	{"the sender assigns a write's version", "nodes/write.go", "version, ok := b.stamp(i, &current)\n",
 		"version, ok := b.stamp(i, &current)\n if !r.Version.IsZero() {\n version = r.Version\n" +
 			" if version.Compare(current.Version) <= 0 {\n a.Status = events.StatusSuperseded\n return events.Record{}, false\n }\n }\n", "62"},
 	{"time is measured by the wall clock", "events/version.go",
 		"return c.wall().Add(time.Duration(c.offset.Load()))",
 		"return c.wall().Round(0).Add(time.Duration(c.offset.Load()))", "7"},
-	{"a time to live is a moment", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
-	{"values end by the wall clock", "events/calendar.go",
+	{"a TTL is replaced by the sender's expiry time", "nodes/expiry.go", "if r.TTL > 0 {", "if false {", "1"},
+	{"values expire by the wall clock", "events/calendar.go",
 		"return a.date.Add(elapsed + a.slew*elapsed/slewRate)", "return now.Round(0).Add(0 * elapsed)", "14"},
 }
 
@@ -109,46 +109,47 @@ var sleeping = []variant{
 		"n.Store.ExpiryWatermark().Add(-WatermarkLead)", "n.Store.ExpiryWatermark()", "149"},
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
 		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "556"},
-	{"that a value has ended is not written", "events/answer.go",
+	{"the expiry of a value is not written", "events/answer.go",
 		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "24"},
 }
 
-// ages are rules for what "a while ago" means then.
+// ages are rules for measuring the age of a tombstone when wall clocks are wrong.
 var ages = []variant{
-	{"a tombstone's age is that by the wall clock", "nodes/repair/purge.go",
+	{"a tombstone's age is measured by the wall clock", "nodes/repair/purge.go",
 		"p.upTo = r.passed.At(first.Add(-slack))", "p.upTo = events.LastAt(first.Add(-slack))", "14"},
 	{"a store keeps tombstones by the wall clock", "nodes/nodetest/sim/disk.go",
 		"oldest := s.past.At(now.Add(", "oldest := events.LastAt(now.Add(", "29"},
 }
 
-// single are rules for keys that have one copy.
-var single = []variant{
+// oneCopy are rules for keys that have one copy.
+var oneCopy = []variant{
 	{"an old copy is dropped before its owner has it", "nodes/repair/handover.go",
 		"if !ok {", "if !ok && false {", "43"},
-	{"an owner knows no write again", "nodes/coordinator/dedup.go",
+	{"an owner does not deduplicate writes", "nodes/coordinator/dedup.go",
 		"if reply, run := c.dedup.begin(id, len(reqs), from.deliveryOf(op, reqs), reply); run {", "if true {", "64"},
 }
 
-// folders are rules for a data folder that was put back from a copy, and so counts as lost.
-var folders = []variant{
-	{"an older folder votes", "nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "3"},
+// restored are rules for a data directory that was restored from a copy, and so counts as lost.
+var restored = []variant{
+	{"a node with an older data directory votes",
+		"nodes/members/conflict.go", "case current.Copies() > 1:", "case false:", "3"},
 	{"a lost disk is filled from one other node", "nodes/repair/refill.go",
 		"range partners {\n\t\tlast, failed", "range partners[:1] {\n\t\tlast, failed", "10"},
 }
 
-// transactions are rules by which several keys change in one step.
+// transactions are rules that make changes of several keys atomic.
 var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If = t.changes[i].Write.If\n\tr.Before = t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
 		"forEach(len(changes), t.validate, done)", "done(nil)", "3"},
-	{"the primary goes before a secondary", "nodes/coordinator/commit.go",
+	{"the primary is released before a secondary", "nodes/coordinator/commit.go",
 		"if err != nil && committed {", "if false {", "64"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "360"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "367"},
-	{"intents stay until somebody meets them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "54"},
+	{"intents stay until a request finds them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "54"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -201,9 +202,9 @@ var offers = []variant{
 
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
 var scenarios = []variant{
-	{"another owner does not promise the next stamp", "nodes/vote.go", // the first owner usually coordinates
+	{"another owner does not promise the next ballot", "nodes/vote.go", // the first owner usually coordinates
 		"n.promises.promise(r.Key, r.Next)", "if a.Owner == 1 {\n n.promises.promise(r.Key, r.Next)\n}", ""},
-	{"a node is clean before it has brought its records to their owners", "nodes/snapshot.go",
+	{"a node is clean before it has handed over its records", "nodes/snapshot.go",
 		"n.clean = n.misplacedRecords == 0 && !n.damaged &&", "n.clean = true ||", ""},
 	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "&& !r.current.deletes", "", ""},
 	{"one owner's record is a past value", "nodes/history/replay/state.go",
@@ -261,12 +262,12 @@ var trueTime = []variant{
 		"shift - p.Shift - p.Offset", "-p.Offset", "4"},
 }
 
-// TestVariants shows that each rule matters, and that the simulation would find it out:
-// without any one of them some history is illegal, or owners differ in the end.
+// TestVariants shows that each rule is necessary, and that the simulation would detect its absence: without any one of
+// them, some history is not linearizable, or owners disagree in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
-	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": apiece, "_OneCopy": single,
-		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": folders, "_Transactions": transactions, "_Batches": batches,
+	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": everyMatch, "_OneCopy": oneCopy,
+		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": restored, "_Transactions": transactions, "_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
 		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
@@ -301,7 +302,7 @@ func (v *variant) wantCaught(t *testing.T, program, test string) {
 	}
 	var out []byte
 	for _, seeds := range [][2]string{{v.seed, v.seed}, {"1", maxSeeds}} {
-		out, _ = run(v.name, seeds[0], seeds[1]) // it is meant to fail
+		out, _ = run(v.name, seeds[0], seeds[1]) // expected to fail
 		if _, replay, caught := strings.Cut(string(out), "See what happened: DHT_SEED="); caught {
 			seed := strings.Fields(replay)[0]
 			t.Logf("%q is caught by seed %s", v.name, seed)
