@@ -113,7 +113,9 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 	now := c.now()
 	slept := max(a.slept, c.slept())
 	a.lag += slept - a.slept
-	a.at, a.date, a.slept = now, a.dateAt(now).Add(slept-a.slept), slept
+	a.date = a.dateAt(now).Add(slept - a.slept)
+	a.at = now
+	a.slept = slept
 	change(&a)
 	c.anchor.Store(&a)
 	return a

@@ -66,13 +66,18 @@ type Event struct {
 
 // About returns e with the key, version, expiry time and size of r.
 func (e Event) About(r Record) Event {
-	e.Key, e.Version, e.Expires, e.Bytes = r.Key, r.Writing(), r.Expires, int64(len(r.Value))
+	e.Key = r.Key
+	e.Version = r.Writing()
+	e.Expires = r.Expires
+	e.Bytes = int64(len(r.Value))
 	return e
 }
 
 // From returns e with its source and ID set.
 func (e Event) From(cluster, node string, id Version) Event {
-	e.ID, e.Node, e.Source = id, node, Source(cluster, node)
+	e.ID = id
+	e.Node = node
+	e.Source = Source(cluster, node)
 	return e
 }
 

@@ -267,6 +267,7 @@ func (in *requestReader) unknown(name []byte) error {
 	return fmt.Errorf("%w: field %q is not known; custom fields must begin with x-", ErrBadRequest, clip(name))
 }
 
+// read decodes one field. It is one long switch so that the decoder dispatches only once.
 func (in *requestReader) read(f field, name []byte) (err error) {
 	r := in.r
 	s := &in.s

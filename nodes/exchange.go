@@ -130,7 +130,8 @@ func (x *exchange) summarize(requester int) error {
 		return err
 	}
 	a := x.answerWith(&r)
-	a.Version, a.Before = purged, x.ClockWatermark()
+	a.Version = purged
+	a.Before = x.ClockWatermark()
 	x.reply([]events.Answer{a})
 	return nil
 }
@@ -206,7 +207,9 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 	}
 	begun := x.Clock.Now()
 	limit := cmp.Or(x.q.Scan, math.MaxInt32)
-	for r.End, r.More = x.q.After, true; r.More && !stopped && r.Scanned < limit; {
+	r.End = x.q.After
+	r.More = true
+	for r.More && !stopped && r.Scanned < limit {
 		r.End, r.More, err = x.walkKeys(r.End, x.q.UpTo, min(scanStep, limit-r.Scanned), wanted, visit)
 		if err != nil {
 			return err
@@ -249,12 +252,16 @@ func (x *exchange) plan(keys []reconcile.Entry) []reconcile.Entry {
 	sizes := make([]int, len(keys))
 	entries := make([]reconcile.Entry, len(keys))
 	for i := range keys {
-		all[i], entries[i].Key = keys[i].Key, keys[i].Key
+		all[i] = keys[i].Key
+		entries[i].Key = keys[i].Key
 	}
 	if x.q.Values {
 		versions := make([]events.Version, len(keys))
-		x.Store.GetAll(all, func(i, size int) bool { sizes[i] = size; return false },
-			func(i int, r events.Record, _ error) { versions[i] = r.Version })
+		noteSize := func(i, size int) bool {
+			sizes[i] = size
+			return false
+		}
+		x.Store.GetAll(all, noteSize, func(i int, r events.Record, _ error) { versions[i] = r.Version })
 		for i, size := range sizes {
 			switch {
 			case size > x.space():

@@ -205,7 +205,10 @@ func (o *Options) setDefaults() {
 		o.Observe = func(events.Op, []events.Request, []events.Answer, time.Duration) {}
 	}
 	if o.Background == nil {
-		o.Background = func(task func()) bool { task(); return true }
+		o.Background = func(task func()) bool {
+			task()
+			return true
+		}
 	}
 	if o.Health == nil {
 		o.Health = func() error { return nil }
@@ -374,7 +377,9 @@ func (n *Node) Info() events.Info { return n.current.Load().Info() }
 func (n *snapshot) Refuse(err error) events.Answer {
 	code := events.CodeOf(err)
 	a := n.answer(code.Status())
-	a.Error, a.Code, a.Time = err.Error(), code, n.Clock.Now().UnixMilli()
+	a.Error = err.Error()
+	a.Code = code
+	a.Time = n.Clock.Now().UnixMilli()
 	if reason, ok := errors.AsType[events.Refusal](err); ok {
 		a.Reason = string(reason)
 	}

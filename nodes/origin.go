@@ -102,7 +102,10 @@ func (n *Node) markRestored(peer string, held events.Version) {
 	_ = n.Clock.Admit(time.Time{}, held) // new writes must replace those of the original, should it return
 	// The zero version means no mark, so an empty copy gets one below those of all writes.
 	upTo := cmp.Or(n.restoredUpTo(), n.Store.Newest(), events.LastAt(time.UnixMilli(1)))
-	_ = n.changeOrigin(func(o *events.Origin) { o.RestoredUpTo, o.RestoredAt = upTo, later(n.id, held) })
+	_ = n.changeOrigin(func(o *events.Origin) {
+		o.RestoredUpTo = upTo
+		o.RestoredAt = later(n.id, held)
+	})
 	n.suspendPurge()
 }
 

@@ -78,7 +78,8 @@ func (p *promises) promise(key []byte, v events.Version) {
 func (p *promises) raise(v events.Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.floor, p.newest = later(p.floor, v), later(p.newest, v)
+	p.floor = later(p.floor, v)
+	p.newest = later(p.newest, v)
 	if p.sinceMap != nil {
 		p.sinceMap.floor = later(p.sinceMap.floor, v)
 	}

@@ -40,7 +40,8 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time) []events.Answer {
 	date := n.Calendar.At(now)
 	answers := answersIn(buf, len(reqs))
-	if r, a := &reqs[0], &answers[0]; len(reqs) == 1 && !r.Head {
+	if r := &reqs[0]; len(reqs) == 1 && !r.Head {
+		a := &answers[0]
 		if verdict, may := n.needsStoreLookup(r, a, now); may {
 			record, err := n.Store.Get(r.Key)
 			*a = n.answerRecord(&record, err, r, verdict, now, date)

@@ -104,7 +104,9 @@ func (n *Node) Drop(m *placement.Map, records []events.Record) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("drop records that belong elsewhere: %w", err)
 	}
-	if s, now := n.current.Load(), n.ExpiryNow(); s.Map == m {
+	s := n.current.Load()
+	now := n.ExpiryNow()
+	if s.Map == m {
 		for i := range records {
 			if records[i].Live(now) {
 				s.dropped.Add(1)
@@ -158,7 +160,8 @@ func (n *snapshot) compareDigest(r *events.Request) []events.Answer {
 	if !more && bytes.Equal(sum, r.Value) {
 		a.Status = events.StatusUnchanged
 	}
-	a.Version, a.Before = forgotten, n.ClockWatermark()
+	a.Version = forgotten
+	a.Before = n.ClockWatermark()
 	return []events.Answer{a}
 }
 
@@ -195,7 +198,9 @@ func (n *snapshot) records(r *events.Request) []events.Answer {
 	if err != nil {
 		last = n.Refuse(err)
 	}
-	last.Key, last.More, last.Before = upTo, more, n.Clock.Next()
+	last.Key = upTo
+	last.More = more
+	last.Before = n.Clock.Next()
 	if at := n.refilled.Load(); at != nil {
 		last.Version = *at
 	}

@@ -76,7 +76,8 @@ func (n *snapshot) countRecords(rest func() error) error {
 	now := n.ExpiryNow()
 	before := n.previousMap()
 	watermark := n.Store.ExpiryWatermark().UnixMilli()
-	for after, more := []byte(nil), true; more; {
+	var after []byte
+	for more := true; more; {
 		records, left, err := n.Store.Scan(after, countPage)
 		if errors.Is(err, events.ErrCorrupt) { // the node still serves what is certain
 			n.damaged = true

@@ -141,7 +141,8 @@ func erases(r *events.Request) bool {
 func stamp(a *events.Answer, r *events.Request, next *events.Record, v events.Version) {
 	a.Version = v
 	a.Expires = next.Expires
-	next.Version, next.Deleted = v, a.Status == events.StatusDeleted || erases(r)
+	next.Version = v
+	next.Deleted = a.Status == events.StatusDeleted || erases(r)
 	switch r.Update {
 	case events.UpdateAdd:
 		a.Value = next.Value

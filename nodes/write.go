@@ -13,7 +13,8 @@ import (
 func (n *snapshot) write(op events.Op, reqs []events.Request, buf []events.Answer, begun time.Time, bound int64,
 	reply func([]events.Answer)) {
 	w := n.newBatch(op, reqs, begun, reply)
-	w.bounded, w.answers = bound < math.MaxInt64, answersIn(buf, len(reqs))
+	w.bounded = bound < math.MaxInt64
+	w.answers = answersIn(buf, len(reqs))
 	for i := range reqs {
 		w.entry(i, &reqs[i])
 	}

@@ -176,7 +176,8 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 		case at < n.going:
 			return
 		}
-		n.heard, n.upFor = at, int64(max(p.upFor, UpFor(interval), n.minUpFor))
+		n.heard = at
+		n.upFor = int64(max(p.upFor, UpFor(interval), n.minUpFor))
 		n.until.Store(at + n.upFor)
 	}
 }

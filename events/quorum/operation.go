@@ -54,7 +54,9 @@ func (o *Operation) begin(s step, ask Ask) bool {
 	q := o.q
 	q.Op = ask.Op
 	q.All = q.All && s == stepRequest
-	o.step, o.ask, o.tally = s, ask, New(q)
+	o.step = s
+	o.ask = ask
+	o.tally = New(q)
 	return true
 }
 

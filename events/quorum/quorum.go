@@ -229,7 +229,8 @@ func (t *Tally) judgeWrite() (o Outcome) {
 				a.Before = events.Version{}
 			}
 			if o.Status == "" || storedNewer(a, &o.Winner) || deletedNewer(a, &o.Winner) {
-				o.Status, o.Winner = a.Status, *a
+				o.Status = a.Status
+				o.Winner = *a
 			}
 		case events.StatusSilent:
 		default:
@@ -294,7 +295,8 @@ func (t *Tally) judgeGet() (o Outcome) {
 			order := a.Under().Compare(o.Winner.Under())
 			// On a tie, expiry wins: a client may already have observed it.
 			if o.Status == "" || order > 0 || order == 0 && a.Status == events.StatusDeleted {
-				o.Status, o.Winner = a.Status, *a
+				o.Status = a.Status
+				o.Winner = *a
 			}
 		case events.StatusAbsent, events.StatusNotStored, events.StatusSilent:
 		default:

@@ -234,7 +234,8 @@ func (s *Server) handle(op events.Op, m *nats.Msg) {
 		return
 	}
 	name := s.assignIDs(reqs, m.Reply)
-	for i, limit := 0, int32(min(s.conn.MaxPayload(), math.MaxInt32)); i < len(reqs); i++ {
+	limit := int32(min(s.conn.MaxPayload(), math.MaxInt32))
+	for i := range reqs {
 		reqs[i].Room = limit
 	}
 	if op == events.OpGet {

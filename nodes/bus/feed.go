@@ -80,7 +80,9 @@ func (s *Server) runFeed() {
 		case <-s.done:
 			flush.Stopping = true
 		}
-		flush.Now, flush.Epoch, flush.MaxPayload = time.Now(), s.node.Map().Epoch(), int(p.conn.MaxPayload())
+		flush.Now = time.Now()
+		flush.Epoch = s.node.Map().Epoch()
+		flush.MaxPayload = int(p.conn.MaxPayload())
 		// While the node is in doubt, another process may be writing, and a marker would claim too much.
 		if !s.InDoubt() && p.feed.Flush(flush) {
 			time.Sleep(feedPause)

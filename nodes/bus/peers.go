@@ -267,7 +267,10 @@ func (p *Peers) publish(m *message) {
 	}
 	call, err := p.inbox.Open(inbox.Request{Subject: subject, Timeout: m.timeout(), Extend: m.extension,
 		OnNotice: m.addLong,
-		Take:     func(text []byte) (ok bool) { got, ok = m.parseReply(text); return ok },
+		Take: func(text []byte) (ok bool) {
+			got, ok = m.parseReply(text)
+			return ok
+		},
 		Done: func(err error) {
 			if err == nil {
 				m.finish(got, nil)

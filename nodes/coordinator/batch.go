@@ -485,7 +485,8 @@ func (b *Batch) initRoster() {
 
 // useRoster switches the batch to another map. No group may be open.
 func (b *Batch) useRoster(r *roster) {
-	b.roster, b.changing = r, !b.coord.Node.Members().View().Over()
+	b.roster = r
+	b.changing = !b.coord.Node.Members().View().Over()
 	if len(b.open) != len(r.nodes) {
 		b.open = make([]*group, len(r.nodes))
 	}

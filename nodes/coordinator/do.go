@@ -443,7 +443,10 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		h = &localRequest{coord: c}
 		h.onAnswer = h.complete
 	}
-	h.op, h.within, h.reply, h.request[0] = op, within, reply, *r
+	h.op = op
+	h.within = within
+	h.reply = reply
+	h.request[0] = *r
 	if within > 0 {
 		h.begun = c.Node.Clock.Now()
 	}
@@ -548,7 +551,8 @@ func (g *collector) add(i int, a events.Answer) {
 	case whole && g.stop != nil:
 		g.stop()
 	case !whole && g.part != nil && !g.unflushed:
-		g.unflushed, g.stop = true, g.proposer.After(partAfter, g.flush)
+		g.unflushed = true
+		g.stop = g.proposer.After(partAfter, g.flush)
 	}
 	g.mu.Unlock()
 	if whole {

@@ -123,7 +123,8 @@ func (b *Batch) resendLate(resends int) bool {
 	}
 	for _, g := range b.used {
 		if g.missedCutoff {
-			g.missedCutoff, b.waited = false, max(b.waited, b.coord.Node.Clock.Now().Sub(g.sent))
+			g.missedCutoff = false
+			b.waited = max(b.waited, b.coord.Node.Clock.Now().Sub(g.sent))
 		}
 	}
 	if resends == cutoff.MaxResends || !b.coord.Node.Cutoffs.Allows(b.Cutoff) {

@@ -112,7 +112,9 @@ func (o *offer) send() {
 		r.next = c.Node.Clock.Next()
 	}
 	q := r.beginAccept(b, true)
-	q.If, q.Before, q.Cutoff = events.IfVersion, base.Version, o.cutoff()
+	q.If = events.IfVersion
+	q.Before = base.Version
+	q.Cutoff = o.cutoff()
 	if base.Deleted || !base.Known() {
 		q.If = events.IfAbsent
 	}
@@ -207,7 +209,8 @@ func (n *node) takesOffers() bool {
 func (n *node) addressOffers(accepts []events.Request) {
 	for i := range accepts {
 		if r := &accepts[i]; nodes.IsOffer(r) {
-			r.Ticket, r.Cutoff = n.ticket.Load(), n.link().Clock.Translate(r.Cutoff)
+			r.Ticket = n.ticket.Load()
+			r.Cutoff = n.link().Clock.Translate(r.Cutoff)
 		}
 	}
 }

@@ -40,7 +40,8 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	}
 	if op != events.OpGet {
 		b.orderWrite(t.hash, remote)
-		t.write, t.size = true, sizeAfterWrite(op, r)
+		t.write = true
+		t.size = sizeAfterWrite(op, r)
 		b.trackKey(t)
 		return op
 	}

@@ -320,7 +320,8 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
 			a = earlier.answer
 			if r.Head {
-				a.Value, a.Bytes = nil, int64(len(a.Value))
+				a.Bytes = int64(len(a.Value))
+				a.Value = nil
 			}
 			return a, nil
 		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):

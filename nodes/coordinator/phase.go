@@ -40,7 +40,8 @@ const (
 
 // send starts a phase, and repeats it for the owners whose message may have been lost.
 func (r *proposal) send(op events.Op, q events.Request) {
-	q.Key, q.Map = r.register.key, r.m.ID()
+	q.Key = r.register.key
+	q.Map = r.m.ID()
 	r.message = &phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
 		needValue: r.needValue, localLast: op == events.OpAccept && r.isQuorumFar()}
 	r.sends = 0
@@ -267,7 +268,8 @@ func (r *proposal) startTimer(d time.Duration) {
 	r.timerID++
 	id := r.timerID
 	g := r.register
-	r.timerAt, r.stop = r.stepAt, g.proposer.After(d, func() {
+	r.timerAt = r.stepAt
+	r.stop = g.proposer.After(d, func() {
 		g.mu.Lock()
 		switch {
 		case g.current != r || r.timerID != id || r.done:

@@ -215,7 +215,8 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 	q.r.Key = bytes.Clone(r.Key)
 	q.r.Value = bytes.Clone(r.Value)
 	q.r.Other = bytes.Clone(r.Other)
-	q.r.Level, q.r.Expires = cmp.Or(r.Level, events.LevelQuorum), c.Node.Expires(r)
+	q.r.Expires = c.Node.Expires(r)
+	q.r.Level = cmp.Or(r.Level, events.LevelQuorum)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
 		(&rename{proposer: c, m: m, q: q}).read()
 		return
@@ -320,7 +321,8 @@ func (c *Proposer) release(g *register, requests []*request, keep bool) {
 	}
 	for len(c.idle) > maxIdle {
 		last := c.idle[0]
-		c.idle[0], c.idle = nil, c.idle[1:]
+		c.idle[0] = nil
+		c.idle = c.idle[1:]
 		last.idle = false
 		if last.users == 0 {
 			delete(c.registers, string(last.key))

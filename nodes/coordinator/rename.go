@@ -72,7 +72,8 @@ func (n *rename) write(base events.Answer) {
 		n.runLocally(events.OpPut, put, n.remove)
 		return
 	}
-	put.To, put.Map = to, n.m.ID()
+	put.To = to
+	put.Map = n.m.ID()
 	n.proposer.send(to, &entry{op: events.OpPut, request: &put, done: func(_ string, a *events.Answer, err error) {
 		if err != nil {
 			n.remove(n.proposer.Node.Refuse(NoAnswerError(to, events.OpPut, err)))

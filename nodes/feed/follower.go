@@ -216,7 +216,8 @@ func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.D
 	f.m = m
 	f.mapOverdue = false
 	f.staleSince = now
-	f.earlier, f.needs = earlier, m.Needs(f.prefix, earlier)
+	f.earlier = earlier
+	f.needs = m.Needs(f.prefix, earlier)
 	for name, n := range f.nodes {
 		n.member = n.member && (n.intact || m.Index(name) >= 0)
 	}

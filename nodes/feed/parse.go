@@ -44,9 +44,12 @@ func (p *parser) vote() (v Vote) {
 	var err error
 	v.Key, err = base64.StdEncoding.AppendDecode(nil, p.text(`,"key64":"`))
 	p.check(err == nil && v.Key != nil && v.Version.UnmarshalText(p.text(`,"version":"`)) == nil)
-	v.Expires, v.Bytes, v.Touch = p.number(`,"expires":`), p.number(`,"bytes":`), p.skip(`,"touch":true`)
+	v.Expires = p.number(`,"expires":`)
+	v.Bytes = p.number(`,"bytes":`)
+	v.Touch = p.skip(`,"touch":true`)
 	p.check(v.Ballot.UnmarshalText(p.text(`,"ballot":"`)) == nil)
-	v.Owners, v.Sent = int(p.number(`,"owners":`)), p.skip(`,"value":true`)
+	v.Owners = int(p.number(`,"owners":`))
+	v.Sent = p.skip(`,"value":true`)
 	p.check(p.skip("}"))
 	return v
 }

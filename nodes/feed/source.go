@@ -343,7 +343,9 @@ func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end 
 		f.Publish(d.Reply, s.buf)
 		st.seq += uint64(len(m.Votes))
 		clear(m.Votes)
-		m.Votes, s.batch, size = m.Votes[:0], m.Votes[:0], voteOverhead
+		m.Votes = m.Votes[:0]
+		s.batch = m.Votes
+		size = voteOverhead
 	}
 	for _, queued := range d.queue {
 		if !allowed(queued.Key) {
@@ -367,7 +369,8 @@ func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end 
 	st.seq += d.dropped
 	m.Ack = s.needsAck(f, d)
 	if end != nil {
-		m.Code, m.Error = events.CodeOf(end), end.Error()
+		m.Code = events.CodeOf(end)
+		m.Error = end.Error()
 	}
 	publish()
 }

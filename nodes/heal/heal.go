@@ -139,7 +139,9 @@ func (h *Healer) check(ctx context.Context, m *placement.Map) {
 		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After()/10, maxPause) {
 		return
 	}
-	h.checked, h.subject, h.down = now, m.ID(), down
+	h.checked = now
+	h.subject = m.ID()
+	h.down = down
 	blocked := map[string]string{}
 	for _, name := range down {
 		next, err := without(m, name, down, h.Listens)

@@ -22,7 +22,8 @@ func (h *Healer) rejoin(ctx context.Context, m *placement.Map) {
 		now.Sub(h.checked) < min(max(minPause, waited/10), maxPause) {
 		return
 	}
-	h.checked, h.subject = now, m.ID()
+	h.checked = now
+	h.subject = m.ID()
 	s := h.survey(ctx, m, name)
 	next, ok := s.with(name)
 	if !ok {

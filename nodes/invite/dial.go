@@ -75,7 +75,7 @@ func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
 					results <- result{conn, err}
 				}(addrs[0])
 				addrs = addrs[1:]
-				running = running + 1
+				running++
 			}
 			select {
 			case <-time.After(headStart):
@@ -83,7 +83,10 @@ func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
 				running--
 				if !wanted && r.err == nil {
 					r.conn.Close()
-				} else if wanted = wanted && yield(r.conn, r.err); !wanted {
+					continue
+				}
+				wanted = wanted && yield(r.conn, r.err)
+				if !wanted {
 					cancel()
 				}
 			}

@@ -71,7 +71,11 @@ func ServeProbes(addrs []string, nonce string) (stop func(), err error) {
 		}
 		listeners = append(listeners, l)
 		wg.Go(func() {
-			for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			for {
+				conn, err := l.Accept()
+				if err != nil {
+					return
+				}
 				_, _ = io.WriteString(conn, nonce) // fits the socket's buffer
 				conn.Close()
 			}

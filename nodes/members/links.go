@@ -44,7 +44,8 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 	}
 	t.links.Range(func(name, e any) bool {
 		if e := e.(*link.Estimate); t.Up(name.(string), now) {
-			s.timeout, s.distance = max(s.timeout, e.Timeout(0)), max(s.distance, e.Distance())
+			s.timeout = max(s.timeout, e.Timeout(0))
+			s.distance = max(s.distance, e.Distance())
 			s.syncTime = max(s.syncTime, e.SyncTime())
 		}
 		return true

@@ -155,7 +155,8 @@ type hashClasses struct {
 func (m *Map) hashClasses() *hashClasses {
 	h := m.classCache
 	h.once.Do(func() {
-		h.takers, h.all = m.sortedNames(m.takers), m.sortedNames(slices.Concat(m.takers, m.fillers))
+		h.takers = m.sortedNames(m.takers)
+		h.all = m.sortedNames(slices.Concat(m.takers, m.fillers))
 		cells, exact := m.count()
 		if !exact {
 			return

@@ -134,7 +134,8 @@ func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 		t.ranked[group] = zeros(len(t.m.nodes))
 	}
 	times := new(big.Int).Mul(keys, big.NewInt(int64(min(n, group))))
-	for i, next := 0, 0; i < len(t.m.nodes); i++ {
+	next := 0 // index in claimants
+	for i := range t.m.nodes {
 		switch {
 		case next < len(claimants) && claimants[next] == i:
 			next++

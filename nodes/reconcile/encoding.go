@@ -33,9 +33,13 @@ func DecodeRequest(b []byte) (*Request, error) {
 	d.flags(&r.IfFree, &r.Values, &r.Misplaced)
 	r.Delay = Delay(d.byte())
 	copy(r.Since[:], d.take(len(r.Since)))
-	r.Bytes, r.Scan, r.Cells = d.int(math.MaxInt32), d.int(math.MaxInt32), d.int(MaxCells)
-	r.After, r.UpTo = d.bytes(), d.bytes()
-	r.Places, r.Counted = d.ascending(), d.ascending()
+	r.Bytes = d.int(math.MaxInt32)
+	r.Scan = d.int(math.MaxInt32)
+	r.Cells = d.int(MaxCells)
+	r.After = d.bytes()
+	r.UpTo = d.bytes()
+	r.Places = d.ascending()
+	r.Counted = d.ascending()
 	r.Entries = d.entries()
 	return r, d.err
 }
@@ -56,8 +60,11 @@ func DecodeReply(b []byte) (*Reply, error) {
 	d := decoder{rest: b}
 	r := &Reply{}
 	d.flags(&r.Declined, &r.Busy, &r.More)
-	r.End, r.Summary.Sum = d.bytes(), d.uint()
-	r.Scanned, r.Summary.Count, r.Summary.Recent = d.int(math.MaxInt32), d.int(math.MaxInt32), d.int(math.MaxInt32)
+	r.End = d.bytes()
+	r.Summary.Sum = d.uint()
+	r.Scanned = d.int(math.MaxInt32)
+	r.Summary.Count = d.int(math.MaxInt32)
+	r.Summary.Recent = d.int(math.MaxInt32)
 	for cells := d.take(d.int(MaxCells) * CellSize); len(cells) > 0; cells = cells[CellSize:] {
 		r.Summary.Sketch = append(r.Summary.Sketch, cell{binary.LittleEndian.Uint64(cells),
 			binary.LittleEndian.Uint32(cells[8:]), binary.LittleEndian.Uint32(cells[12:])})

@@ -47,7 +47,8 @@ func (r *Repair) catchUp(ctx context.Context) {
 			return err
 		})
 	}
-	r.hurry, r.pace.rested = false, r.Node.Clock.Now()
+	r.hurry = false
+	r.pace.rested = r.Node.Clock.Now()
 	if !paused {
 		r.expectNothing()
 	}

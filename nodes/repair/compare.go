@@ -123,7 +123,8 @@ func (r *Repair) comparePage(ctx context.Context, p *pass) (end []byte, err erro
 		}
 		page.Places, _ = mine.Sketch.Diff(theirs.Sketch)
 		if len(page.Places) > 0 {
-			p.scan, p.cells = q.Scan, min(q.Cells, reconcile.CellsFor(4*len(page.Places)))
+			p.scan = q.Scan
+			p.cells = min(q.Cells, reconcile.CellsFor(4*len(page.Places)))
 			if p.cells < q.Cells {
 				p.scan = 0
 			}
@@ -189,7 +190,8 @@ func (r *Repair) walkShared(ctx context.Context, o *other, after, upTo []byte, e
 func (r *Repair) reconcile(ctx context.Context, p *pass, q reconcile.Request) error {
 	o := p.with
 	for q.Kind = reconcile.List; ; {
-		q.Bytes, q.Delay = r.batch(o), r.delay(reconcile.DelayRecent)
+		q.Bytes = r.batch(o)
+		q.Delay = r.delay(reconcile.DelayRecent)
 		if p.direction == fetchOnly && len(r.delayed) == 0 { // after an absence most deliveries have failed
 			q.Delay = r.delay(reconcile.DelayInFlight)
 		}

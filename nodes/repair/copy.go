@@ -64,7 +64,8 @@ func (r *Repair) copy(ctx context.Context, t transfer, keys [][]byte) (total out
 		if err != nil {
 			return total, err
 		}
-		keys, remote.batch.perRecord = keys[len(entries):], reconcile.Size(int(done.bytes)/len(entries), 0)
+		keys = keys[len(entries):]
+		remote.batch.perRecord = reconcile.Size(int(done.bytes)/len(entries), 0)
 	}
 	return total, nil
 }

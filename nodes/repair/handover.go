@@ -85,7 +85,8 @@ func (r *Repair) belongsElsewhere(owners []int) bool {
 // eachPage calls do with pages of the records whose owners satisfy which, until it returns false.
 func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
 	do func(records []events.Record, byOwner map[*other][]events.Record) (goOn bool, err error)) (err error) {
-	for after, more := []byte(nil), true; more; {
+	var after []byte
+	for more := true; more; {
 		var records []events.Record
 		byOwner := map[*other][]events.Record{}
 		owners := []*other(nil)
@@ -93,7 +94,8 @@ func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
 			if len(records) == sweepPage || r.Page > 0 && len(records) == r.Page {
 				return false
 			}
-			records, owners = append(records, *record), r.otherOwners(record.Key, owners[:0])
+			records = append(records, *record)
+			owners = r.otherOwners(record.Key, owners[:0])
 			for _, o := range owners {
 				byOwner[o] = append(byOwner[o], *record)
 			}

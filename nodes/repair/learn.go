@@ -18,7 +18,8 @@ func (r *Repair) learn(ctx context.Context, records, states []reconcile.Entry) {
 		// A record that can be purged might vanish before a promised round sees it.
 		if states[i].State == reconcile.Superseded && !e.Deleted && e.Expires == 0 {
 			for _, o := range r.otherOwners(e.Key, nil) {
-				keys[o], asked[o] = append(keys[o], e.Key), append(asked[o], i)
+				keys[o] = append(keys[o], e.Key)
+				asked[o] = append(asked[o], i)
 			}
 		}
 	}

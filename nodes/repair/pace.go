@@ -86,7 +86,9 @@ func (r *Repair) measure(o *other, bytes int, took time.Duration) {
 		target = busyBatchTime
 	}
 	target = max(target, 2*distance)
-	switch size, took := cmp.Or(o.batch.bytes, firstBatch), took-distance; {
+	size := cmp.Or(o.batch.bytes, firstBatch)
+	took -= distance
+	switch {
 	case took > target && bytes >= minBatch:
 		o.batch.bytes = max(minBatch, min(size, int(int64(bytes)*int64(target)/int64(took))))
 	case took < target/2 && bytes >= size/2:

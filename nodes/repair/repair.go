@@ -120,7 +120,8 @@ func (r *Repair) useMap(m *placement.Map) {
 	r.by = m
 	r.nodes = map[string]*other{}
 	r.purge = purge{}
-	r.sharing, r.moving = newHandover(), newHandover()
+	r.sharing = newHandover()
+	r.moving = newHandover()
 	r.passed = events.NewPast(2 * (r.every() + slack))
 	for _, name := range r.others() {
 		o := &other{name: name, missed: true, retries: retries{what: "repair with " + name}}
@@ -192,7 +193,9 @@ func (r *Repair) Run(ctx context.Context) error {
 
 // Round does the work that is due. What fails is retried in a later round.
 func (r *Repair) Round(ctx context.Context) {
-	r.wakeAt, r.pace.peerBusy, r.pace.rested = time.Time{}, false, r.Node.Clock.Now()
+	r.wakeAt = time.Time{}
+	r.pace.peerBusy = false
+	r.pace.rested = r.Node.Clock.Now()
 	if stale := r.Node.StaleIntents(); len(stale) > 0 { // first, because requests wait for these
 		r.Resolve(stale...)
 	}

@@ -36,7 +36,10 @@ var ErrNoAdmin = errors.New("it has no admin")
 func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	wasImported := func(a access.Account) bool { _, ok := s.imported[a.Name]; return ok }
+	wasImported := func(a access.Account) bool {
+		_, ok := s.imported[a.Name]
+		return ok
+	}
 	if len(s.imported) > 0 && !HasAdmin(f.Accounts) && !slices.ContainsFunc(f.Accounts, wasImported) {
 		return nil, ErrNoAdmin // it was emptied, though an admin from another file might remain
 	}

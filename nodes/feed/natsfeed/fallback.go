@@ -59,7 +59,8 @@ func (f *fallback) add(name string, epoch uint64) {
 		_ = n.beats.Unsubscribe()
 		return
 	}
-	f.nodes[name], f.reconnects = n, s.o.Conn.Stats().Reconnects
+	f.nodes[name] = n
+	f.reconnects = s.o.Conn.Stats().Reconnects
 	s.flush()
 	s.follower.Receive(&n.last, n.heardAt, n.heardAt)
 }

@@ -145,7 +145,9 @@ func (s *Subscription) run() {
 	s.flush()
 	ticker := time.NewTicker(startGrace / 4)
 	defer ticker.Stop()
-	for starting, deadline := true, s.o.Timeout; ; {
+	starting := true
+	deadline := s.o.Timeout
+	for {
 		select {
 		case m := <-s.messages:
 			s.receive(m)
@@ -201,7 +203,8 @@ func (s *Subscription) request(node string, seconds uint8) {
 	now := s.clock.Elapsed()
 	subject := s.o.Subjects.Node(node, s.ops[0])
 	if node == "" {
-		s.renewed, subject = now, s.o.Subjects.Broadcast(s.ops[0])
+		s.renewed = now
+		subject = s.o.Subjects.Broadcast(s.ops[0])
 	}
 	// A node without a feed takes this for a listing of one key.
 	r := events.Request{Prefix: s.o.Prefix, Limit: 1, Values: int32(s.o.Values), Feed: seconds}

@@ -123,9 +123,13 @@ func (s *scan) run(nodes []string) bool {
 	var wg sync.WaitGroup
 	for _, node := range nodes {
 		wg.Go(func() {
-			for q, more := s.query, true; more; {
+			q := s.query
+			for {
 				page, err := s.Query(node, q)
-				q.Cursor, more = page.Next, s.receive(node, &page, err)
+				if more := s.receive(node, &page, err); !more {
+					return
+				}
+				q.Cursor = page.Next
 			}
 		})
 	}

@@ -36,7 +36,11 @@ func Until(tb testing.TB, msg string, cond func() bool) {
 func Eventually(tb testing.TB, check func() error) {
 	tb.Helper()
 	var err error
-	if !Poll(Patience, func() bool { err = check(); return err == nil }) {
+	succeeds := func() bool {
+		err = check()
+		return err == nil
+	}
+	if !Poll(Patience, succeeds) {
 		tb.Fatalf("timed out after %v: %v", Patience, err)
 	}
 }

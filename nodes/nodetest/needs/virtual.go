@@ -10,7 +10,10 @@ import (
 // VirtualTime is [synctest.Test] for a test that uses NATS in process. nats.go pools timers globally, and a timer must
 // not enter or leave a bubble. So the test must not be parallel, and nothing else may use NATS while it runs.
 func VirtualTime(t *testing.T, test func(*testing.T)) {
-	emptyPools := func() { runtime.GC(); runtime.GC() } // a sync.Pool survives one collection
+	emptyPools := func() {
+		runtime.GC()
+		runtime.GC() // a sync.Pool survives one collection
+	}
 	emptyPools()
 	defer emptyPools()
 	synctest.Test(t, func(t *testing.T) {

@@ -61,7 +61,8 @@ func (s *Simulation) newClient(number int) *client {
 	c := &client{Simulation: s, name: name, number: number + 1, sysClock: s.newSysClock(name, false),
 		remaining: s.params.requests,
 		seen:      map[string]observation{}, clusterMap: s.latestMap}
-	c.clock, c.legacy = events.NewSeededClock(c.sysClock.time, c.Uint64), c.chance(s.params.legacy)
+	c.clock = events.NewSeededClock(c.sysClock.time, c.Uint64)
+	c.legacy = c.chance(s.params.legacy)
 	c.cutoffs = c.sysClock.newCutoffClock()
 	c.clocks = map[string]*cutoff.Remote{}
 	c.after(c.about(c.params.think), c.next)
@@ -146,7 +147,8 @@ func (c *client) request(o *Operation) (events.Op, events.Request) {
 		r.Value = value
 		if strings.HasPrefix(o.Key, expiringPrefix) {
 			ttl := c.expiringByKey(o.Key).ttl
-			r.TTL, r.Expires = ttl.Milliseconds(), c.sysClock.time().Add(ttl).UnixMilli()
+			r.TTL = ttl.Milliseconds()
+			r.Expires = c.sysClock.time().Add(ttl).UnixMilli()
 		}
 		return events.OpPut, r
 	case Get:
@@ -182,7 +184,8 @@ func (c *client) do(o Operation, then func()) {
 	sent := int64(1) // any nonzero time marks a resend
 	r.Left = c.params.timeout().Milliseconds()
 	if c.legacy {
-		r.Left, sent = 0, c.sysClock.time().UnixMilli()
+		r.Left = 0
+		sent = c.sysClock.time().UnixMilli()
 	}
 	o.Call = c.steps
 	begun := c.now

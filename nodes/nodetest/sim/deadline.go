@@ -31,7 +31,10 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	p.legacy = 0
 	p.expiring = 0
 	p.viaEntry = 0.6
-	p.clients, p.requests, p.think, p.overtakes = 3, 60, pick(s, 50*time.Millisecond, faultPeriod/60), true
+	p.clients = 3
+	p.requests = 60
+	p.think = pick(s, 50*time.Millisecond, faultPeriod/60)
+	p.overtakes = true
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
 	s.after(time.Second, s.freeze)
 	return s.simulate()

@@ -53,7 +53,11 @@ func RunStalls(seed uint64, trace io.Writer) Result {
 	if s.chance(0.4) {
 		s.oneCopy(p)
 	}
-	p.stall, p.late, p.loss, p.expiring, p.viaEntry = netlink.MaxWait, pick(s, 0.01, 0.03, 0.1), 0, 0, 0.5
+	p.stall = netlink.MaxWait
+	p.late = pick(s, 0.01, 0.03, 0.1)
+	p.loss = 0
+	p.expiring = 0
+	p.viaEntry = 0.5
 	p.duplicate = 0 // an entry node does not deduplicate requests
 	p.clients = 8
 	p.keys = 3

@@ -25,7 +25,9 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
 	w := &s.params
-	w.nodes, w.copies, w.keys = 4+s.IntN(2), 3, 1+s.IntN(3)
+	w.nodes = 4 + s.IntN(2)
+	w.copies = 3
+	w.keys = 1 + s.IntN(3)
 	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
 	w.changes = 0
 	w.diskLoss = 0
@@ -151,7 +153,10 @@ func (p *process) startHealer() {
 		After:   func() time.Duration { return m.params.healAfter },
 		Listens: func(string) bool { return true }, Ask: p.askInfo, Propose: p.proposeMap,
 		Removals: m.disk.listRemovals,
-		Save:     func(r events.Removal) error { m.disk.saveRemovals(r); return nil },
+		Save: func(r events.Removal) error {
+			m.disk.saveRemovals(r)
+			return nil
+		},
 		Wait: func(context.Context) error {
 			return p.heals.await(func(then func()) { p.after(events.BeatEvery, then) })
 		}})

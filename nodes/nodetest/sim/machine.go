@@ -61,8 +61,8 @@ func (m *machine) start() {
 		m.offsetClocks([]*sysClock{m.sysClock}, 3./4, 20*time.Second)
 	}
 	p := &process{machine: m, begun: m.now, resumes: m.now}
-	p.clock, p.expiryClock = events.NewSeededClock(m.sysClock.time, m.Uint64),
-		events.NewCalendarWithSleep(m.sysClock.time, m.sysClock.sleep)
+	p.clock = events.NewSeededClock(m.sysClock.time, m.Uint64)
+	p.expiryClock = events.NewCalendarWithSleep(m.sysClock.time, m.sysClock.sleep)
 	p.store = newStore(m.disk, p)
 	m.process = p
 	current, earlier := m.disk.storedMaps()

@@ -90,7 +90,9 @@ const peerTimeout = 2 * time.Second
 
 // timeout returns how long a node waits for the answer to reqs, as package bus does.
 func (p peer) timeout(reqs []events.Request) time.Duration {
-	switch w, members := coordinator.WaitFor(reqs), p.process.node.Members(); {
+	w := coordinator.WaitFor(reqs)
+	members := p.process.node.Members()
+	switch {
 	case w.HasDeadlines:
 		return w.Longest
 	case p.process.machine.params.stall > 0: // as if queued behind a large message

@@ -32,10 +32,17 @@ func RunOffers(seed uint64, trace io.Writer) Result {
 	p.offers.hotFor = -1
 	p.expiring = 0
 	p.absence = 0
-	p.wrong, p.loss, p.late = 0.5, pick(s, 0, 0, 0.02), pick(s, 0, 0.01)
-	p.delay, p.sync = pick(s, 200*time.Microsecond, 2*time.Millisecond), pick(s, time.Millisecond, 5*time.Millisecond)
-	p.keys, p.requests, p.unknown, p.think = 3, 100, 4, pick(s, 10*time.Millisecond, 100*time.Millisecond)
-	p.within, p.faultEvery = 100*p.think, pick(s, 0, 500*time.Millisecond, 2*time.Second)
+	p.wrong = 0.5
+	p.loss = pick(s, 0, 0, 0.02)
+	p.late = pick(s, 0, 0.01)
+	p.delay = pick(s, 200*time.Microsecond, 2*time.Millisecond)
+	p.sync = pick(s, time.Millisecond, 5*time.Millisecond)
+	p.keys = 3
+	p.requests = 100
+	p.unknown = 4
+	p.think = pick(s, 10*time.Millisecond, 100*time.Millisecond)
+	p.within = 100 * p.think
+	p.faultEvery = pick(s, 0, 500*time.Millisecond, 2*time.Second)
 	p.mix = pick(s, mixes[0], mix{add: 70, get: 30})
 	return s.simulate()
 }

@@ -68,7 +68,10 @@ func (c *call) allowRepetition(firstSent time.Duration) {
 	resend := *c.operation
 	owners := c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil))
 	c.after(max(maxDelay, c.params.stall), func() {
-		restarted := func(name string) bool { p := c.machine(name).process; return p == nil || p.begun > firstSent }
+		restarted := func(name string) bool {
+			p := c.machine(name).process
+			return p == nil || p.begun > firstSent
+		}
 		if slices.ContainsFunc(owners, restarted) {
 			c.note(&resend, &events.Answer{Status: events.StatusError, Code: events.ErrUnknown})
 		}

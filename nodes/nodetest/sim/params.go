@@ -67,7 +67,9 @@ func (s *Simulation) drawParams() (p params) {
 	p = params{nodes: 3 + s.IntN(3), clients: 2 + s.IntN(3), keys: 1, mix: mixes[s.IntN(len(mixes))]}
 	p.requests = 20
 	p.unknown = 2
-	p.within, p.rules, p.cutFor = faultPeriod, weights(1, 2, 3, 4, 5), time.Second
+	p.within = faultPeriod
+	p.rules = weights(1, 2, 3, 4, 5)
+	p.cutFor = time.Second
 	p.minCopies = 2
 	p.maxCopies = math.MaxInt
 	p.copies = min(p.nodes, []int{2, 3, 3, 3, 3, 4, 5}[s.IntN(7)])
@@ -92,8 +94,10 @@ func (s *Simulation) drawParams() (p params) {
 	}
 	p.compare = pick(s, time.Second, 5*time.Second)
 	p.changes = pick(s, 0, 0, 1, 3)
-	p.steps, p.legacy = pick(s, 0, time.Second, 5*time.Second, 20*time.Second), pick(s, 0, 0, 0.5)
-	p.clientJumpsOnly, p.expiring = s.chance(0.2), pick(s, 0, 0, 3, 6)
+	p.steps = pick(s, 0, time.Second, 5*time.Second, 20*time.Second)
+	p.legacy = pick(s, 0, 0, 0.5)
+	p.clientJumpsOnly = s.chance(0.2)
+	p.expiring = pick(s, 0, 0, 3, 6)
 	p.offers = offerParamsOf(s.seed)
 	return p
 }
@@ -105,12 +109,15 @@ func (s *Simulation) oneCopy(p *params) {
 	p.copies = 1
 	p.diskLoss = 0  // a lost disk would lose data
 	p.duplicate = 0 // connections do not duplicate messages, and an owner executes all that it receives
-	p.changes, p.within = 1+s.IntN(5), pick(s, time.Second, 5*time.Second)
+	p.changes = 1 + s.IntN(5)
+	p.within = pick(s, time.Second, 5*time.Second)
 	p.keys = 1 + s.IntN(3)
 	p.requests = 60
 	p.think = p.within / 60
-	p.rules, p.cutFor = weights(1, 100), pick(s, time.Second, 5*time.Second)
-	p.minCopies, p.maxCopies = 1, pick(s, 1, 3)
+	p.rules = weights(1, 100)
+	p.cutFor = pick(s, time.Second, 5*time.Second)
+	p.minCopies = 1
+	p.maxCopies = pick(s, 1, 3)
 	p.viaEntry = 0.5
 }
 

@@ -29,7 +29,10 @@ func RunPastClocks(seed uint64, trace io.Writer) Result {
 	p := &s.params
 	p.think = faultPeriod / time.Duration(p.requests)
 	if p.copies > 1 { // many transactions, on keys with different owners
-		p.nodes, p.copies, p.faultEvery, p.absence = 5, pick(s, 2, 3), pick(s, 0, p.faultEvery), 0
+		p.nodes = 5
+		p.copies = pick(s, 2, 3)
+		p.faultEvery = pick(s, 0, p.faultEvery)
+		p.absence = 0
 	}
 	for range 1 + s.IntN(4) {
 		s.after(s.upTo(faultPeriod), s.splitClocks)
@@ -61,7 +64,9 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 		s.oneCopy(p)
 	}
 	s.withTransactions(p)
-	p.history, p.merges, p.trims = true, pick(s, 0.1, 0.5), pick(s, 0, 0, 0.02)
+	p.history = true
+	p.merges = pick(s, 0.1, 0.5)
+	p.trims = pick(s, 0, 0, 0.02)
 	p.requests = 60
 	p.unknown = math.MaxInt
 	p.within = faultPeriod
@@ -228,11 +233,16 @@ func (p *pastState) check(operations []Operation) string {
 	for i := range operations {
 		var has, lacks bool
 		for _, part := range operations[i].Parts {
-			if from, write := sources[part.Key], (effect{&operations[i], part}); part.Written && len(from) > 0 {
-				has = has || !slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
-				lacks = lacks || part.After != p.values[part.Key] &&
-					!slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
+			from := sources[part.Key]
+			if !part.Written || len(from) == 0 {
+				continue
 			}
+			write := effect{&operations[i], part}
+			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
+			mayHave := part.After == p.values[part.Key] ||
+				slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
+			has = has || !mayLack
+			lacks = lacks || !mayHave
 		}
 		if has && lacks {
 			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])

@@ -25,7 +25,8 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	p.fresh = false
 	p.delay = min(p.delay, 2*time.Millisecond)
 	p.sync = min(p.sync, time.Millisecond)
-	p.skew, p.steps = s.chance(0.2), pick(s, 0, 0, 20*time.Second)
+	p.skew = s.chance(0.2)
+	p.steps = pick(s, 0, 0, 20*time.Second)
 	p.requests = 60
 	p.think = faultPeriod / 60
 	p.expiring = 20

@@ -34,7 +34,8 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 }
 
 func (s *Simulation) withTransactions(w *params) {
-	w.keys, w.transactions = maxKeys, pick(s, 0.3, 0.7)
+	w.keys = maxKeys
+	w.transactions = pick(s, 0.3, 0.7)
 	w.duplicate = 0 // connections do not duplicate messages
 	w.expiring = 0
 	w.unknown = 1
@@ -118,7 +119,8 @@ func (c *client) change(v *txn.View, key []byte) Part {
 
 // noteTransaction adds a transaction to the history, unless it surely had no effect.
 func (c *client) noteTransaction(o Operation, err error) {
-	o.Return, o.Unknown = c.steps, err != nil && events.CodeOf(err) == events.ErrUnknown
+	o.Return = c.steps
+	o.Unknown = err != nil && events.CodeOf(err) == events.ErrUnknown
 	c.log(c.name, "%v: %v", o, err)
 	if err == nil || o.Unknown && c.unknownWrites < c.params.unknown {
 		c.history = append(c.history, o)
