@@ -11,8 +11,9 @@ func (s Subjects) Channel(name []byte) string {
 		return string(append(b, '%'))
 	}
 	for i, c := range name {
-		between := i > 0 && b[len(b)-1] != '.' && i+1 < len(name) && name[i+1] != '.'
-		if c <= ' ' || c >= 0x7f || c == '%' || c == '*' || c == '>' || c == '.' && !between {
+		separates := i > 0 && b[len(b)-1] != '.' && i+1 < len(name) && name[i+1] != '.'
+		strayDot := c == '.' && !separates
+		if c <= ' ' || c >= 0x7f || c == '%' || c == '*' || c == '>' || strayDot {
 			b = append(b, '%', hex[c>>4], hex[c&15])
 		} else {
 			b = append(b, c)

@@ -41,7 +41,8 @@ func (b *batch) recordAccept(next, current *events.Record, r *events.Request) {
 		return
 	}
 	w := written{Record: *next, request: r.ID, touch: r.Cause == events.CauseTouch}
-	isWrite := r.Cause == events.CauseWrite && !r.Repair || w.touch
+	byClient := r.Cause == events.CauseWrite && !r.Repair
+	isWrite := byClient || w.touch
 	switch now := n.ExpiryNow(); {
 	case isWrite:
 	case r.Cause == events.CauseExpiry:
@@ -87,7 +88,8 @@ func (n *Node) Expired(e events.Event) {
 	if isOwner {
 		n.Notify(e)
 	}
-	if !isOwner || !s.replicated() && len(n.members.View().AlsoAsk(e.Key)) > 0 {
+	isMoving := isOwner && !s.replicated() && len(n.members.View().AlsoAsk(e.Key)) > 0
+	if !isOwner || isMoving {
 		w.kind = feed.Unsure
 	}
 	s.publishVote(e, &w)

@@ -160,7 +160,8 @@ func (x *exchange) list(requester int) error {
 	left := min(x.q.Bytes, x.space())
 	err := x.walk(requester, r, func(record *events.Record) bool {
 		left -= reconcile.Size(len(record.Key), 0)
-		if len(r.Entries) == reconcile.MaxEntries || left < 0 && len(r.Entries) > 0 {
+		outOfSpace := left < 0 && len(r.Entries) > 0
+		if len(r.Entries) == reconcile.MaxEntries || outOfSpace {
 			return false
 		}
 		r.Entries = append(r.Entries, reconcile.Entry{Record: *record})
@@ -214,7 +215,9 @@ func (x *exchange) walk(requester int, r *reconcile.Reply, each func(*events.Rec
 		if err != nil {
 			return err
 		}
-		if took := x.Clock.Now().Sub(begun); took > idleScanTime || took > busyScanTime && x.ServesClients() {
+		took := x.Clock.Now().Sub(begun)
+		delaysClients := took > busyScanTime && x.ServesClients()
+		if took > idleScanTime || delaysClients {
 			break
 		}
 	}
@@ -293,8 +296,10 @@ func (x *exchange) mayBeInFlight(v events.Version, size int) bool {
 		return false
 	}
 	age := x.Clock.Now().Sub(v.Time()).Abs()
-	return age < link.MaxWait && x.members.Link(x.outer.To).InFlight() >= link.LongMessage ||
-		age < link.TransferTime(size) && x.q.Delay == reconcile.DelayRecent
+	if age < link.MaxWait && x.members.Link(x.outer.To).InFlight() >= link.LongMessage {
+		return true
+	}
+	return age < link.TransferTime(size) && x.q.Delay == reconcile.DelayRecent
 }
 
 // put stores the entries of the request.

@@ -113,7 +113,9 @@ func (n *snapshot) checkEarlierOwners(r *events.Request, now time.Time) error {
 func (n *Node) earlierMaps(m *placement.Map, earlier []*placement.Map) []*placement.Map {
 	v := n.members.View()
 	isNext := m.Epoch() == v.Map.Epoch()+1
-	if earlier == nil && !isNext || v.Earlier == nil && !v.Over() {
+	gapUnknown := earlier == nil && !isNext
+	ownUnknown := v.Earlier == nil && !v.Over()
+	if gapUnknown || ownUnknown {
 		return nil
 	}
 	all := slices.Clone(earlier)

@@ -74,7 +74,10 @@ func (n *Node) countSecondaryGets(gets []events.Request, answers []events.Answer
 	beside := int64(0)
 	down := n.members.Down(now)
 	for i := range gets {
-		if gets[i].To != "" || !gets[i].Alone && answers[i].Owner > 1 && n.hasEarlierOwnerUp(gets[i].Key, down) {
+		switch {
+		case gets[i].To != "":
+			beside++
+		case !gets[i].Alone && answers[i].Owner > 1 && n.hasEarlierOwnerUp(gets[i].Key, down):
 			beside++
 		}
 	}

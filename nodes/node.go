@@ -357,7 +357,8 @@ func (n *Node) Admit(op events.Op, r *events.Request) error {
 	if err := n.current.Load().admit(op, r); err != nil {
 		return err
 	}
-	if (r.TTL > 0 || r.Expires != 0 && !r.Raw) && !n.KnowsTime(r.Level) {
+	setsExpiryTime := r.Expires != 0 && !r.Raw
+	if (r.TTL > 0 || setsExpiryTime) && !n.KnowsTime(r.Level) {
 		return n.errProvisional()
 	}
 	return n.CheckCutoff(r.Cutoff)

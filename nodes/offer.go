@@ -15,8 +15,10 @@ func IsOffer(r *events.Request) bool { return r.If != "" }
 // OfferCovers reports whether an owner's record is no newer than the one from which the offer r was computed. A
 // tombstone with the version of a value counts as newer, because it proves that the value has expired.
 func OfferCovers(r *events.Request, record *events.Record) bool {
-	order := record.Version.Compare(r.Before)
-	return order < 0 || order == 0 && (r.If == events.IfAbsent || !record.Deleted)
+	if order := record.Version.Compare(r.Before); order != 0 {
+		return order < 0
+	}
+	return r.If == events.IfAbsent || !record.Deleted
 }
 
 // admitsOffer reports whether the offer r may be treated as an accept. It is called while the store decides, which is

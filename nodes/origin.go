@@ -52,10 +52,14 @@ const (
 func compareStore(name string, origin events.Origin, newest events.Version, peer *events.Info) storeState {
 	held := peer.Remembers[name]
 	id, known := peer.Origins[name] // a node of an earlier release does not know
+	isAnother := newest.IsZero()
+	if known {
+		isAnother = id != origin.ID
+	}
 	switch {
 	case held.IsZero():
 		return storeCurrent
-	case !origin.ID.IsZero() && (known && id != origin.ID || !known && newest.IsZero()):
+	case !origin.ID.IsZero() && isAnother:
 		return storeMissing
 	case held.Compare(later(newest, origin.Missing)) > 0:
 		return storeOlder

@@ -231,7 +231,7 @@ func (b *batch) read(i int, r *events.Request) {
 		}
 		switch size := len(current.Value); {
 		case a.Status != events.StatusFound:
-		case r.Head || r.Limit > 0 && size > r.Limit:
+		case r.Head, r.Limit > 0 && size > r.Limit:
 			b.node.omitValue(a, size, r)
 		default:
 			// The value may be in the buffer of an earlier write of this batch, which is answered first.

@@ -105,8 +105,9 @@ func (n *snapshot) countRecords(rest func() error) error {
 		}
 	}
 	repaired := n.repaired.Load()
-	n.clean = n.misplacedRecords == 0 && !n.damaged && !n.missing.Load() &&
-		(n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1 || repaired != nil && *repaired == n.Map.ID())
+	isRepaired := repaired != nil && *repaired == n.Map.ID()
+	needsNoRepair := n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1
+	n.clean = n.misplacedRecords == 0 && !n.damaged && !n.missing.Load() && (needsNoRepair || isRepaired)
 	return nil
 }
 

@@ -159,8 +159,10 @@ func (b *batch) refuse(owner int, err error) events.Answer {
 
 // checkPrecondition describes the current record in the answer, and reports whether the update is to be applied.
 func (b *batch) checkPrecondition(a *events.Answer, r *events.Request, current *events.Record) bool {
-	if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) ||
-		r.Update != events.UpdateInstall && b.refuseIfLocked(a, r, current) {
+	if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) {
+		return false
+	}
+	if r.Update != events.UpdateInstall && b.refuseIfLocked(a, r, current) {
 		return false
 	}
 	n := b.node

@@ -110,7 +110,10 @@ func (c *Clock) allowsAt(t, now events.Instant) bool {
 	if t < 0 {
 		return int64(-t) > c.backlogEnd.Load()
 	}
-	return t == 0 || now < t && t <= now.Add(maxAhead)
+	if t == 0 {
+		return true
+	}
+	return now < t && t <= now.Add(maxAhead)
 }
 
 // Limit returns the time d from now, or the cutoff t if that is earlier.

@@ -244,7 +244,7 @@ func (s *Scanner) skip(depth int) error {
 		return s.Object(func([]byte) error { return s.skip(depth + 1) })
 	case c == '[' && depth < MaxDepth:
 		return s.Array(func() error { return s.skip(depth + 1) })
-	case c == '-' || '0' <= c && c <= '9':
+	case c == '-', '0' <= c && c <= '9':
 		return s.skipNumber()
 	case s.Literal("true"), s.Literal("false"), s.Literal("null"):
 		return nil

@@ -66,7 +66,8 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 		return
 	}
 	e.samples++
-	if e.samples == 1 || e.samples <= 3 && took < e.RoundTrip() { // the first may have met a pause
+	improvesEarly := e.samples <= 3 && took < e.RoundTrip() // the first sample may have met a pause
+	if e.samples == 1 || improvesEarly {
 		if took > MinHedgeDelay {
 			e.lastLate = answered
 		}
@@ -87,7 +88,7 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) {
 	last := len(e.shortest) - 1
 	switch {
-	case last < 0 || !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
+	case last < 0, !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
 		e.shortest = append(e.shortest[max(0, last+2-periods):], took)
 		e.period = answered
 	case took < e.shortest[last]:

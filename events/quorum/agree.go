@@ -64,8 +64,10 @@ func (t *Tally) countMatching(a *events.Answer) (n int) {
 // recorded reports whether an answer describes the owner's record. An expired value does not count: clients must not
 // observe the expiry before the coordinator has written it.
 func recorded(a *events.Answer) bool {
-	return a.Status == events.StatusFound || a.Status == events.StatusDeleted && !a.HasEnded() ||
-		a.Status == events.StatusAbsent
+	if a.Status == events.StatusDeleted {
+		return !a.HasEnded()
+	}
+	return a.Status == events.StatusFound || a.Status == events.StatusAbsent
 }
 
 // mayAgree reports whether the outstanding answers can still complete a quorum.
@@ -80,8 +82,13 @@ func (t *Tally) mayAgree() bool {
 			most = max(most, t.countMatching(a))
 		}
 	}
-	waits := open > 0 || t.q.Broadcast && !t.haveAnswered(t.earlierOwners())
-	return waits && most+open >= t.q.Need
+	if most+open < t.q.Need {
+		return false
+	}
+	if open > 0 {
+		return true
+	}
+	return t.q.Broadcast && !t.haveAnswered(t.earlierOwners())
 }
 
 // Coordinated reports whether the get can fall back to a coordinator. If so, the caller need not wait the full timeout

@@ -294,7 +294,8 @@ func (t *Tally) judgeGet() (o Outcome) {
 		case events.StatusFound, events.StatusDeleted:
 			order := a.Under().Compare(o.Winner.Under())
 			// On a tie, expiry wins: a client may already have observed it.
-			if o.Status == "" || order > 0 || order == 0 && a.Status == events.StatusDeleted {
+			winsTie := order == 0 && a.Status == events.StatusDeleted
+			if o.Status == "" || order > 0 || winsTie {
 				o.Status = a.Status
 				o.Winner = *a
 			}

@@ -212,10 +212,12 @@ func (w *Write) keepNewest(a *events.Answer) {
 	if order < 0 || !record.Known() {
 		return
 	}
-	if a.HasEnded() || order == 0 && record.Deleted != w.newest.Deleted {
+	oneHasExpired := order == 0 && record.Deleted != w.newest.Deleted
+	if a.HasEnded() || oneHasExpired {
 		w.expired = record.Version
 	}
-	if order > 0 || w.noValue && !lacks {
+	suppliesValue := w.noValue && !lacks
+	if order > 0 || suppliesValue {
 		w.newest = record
 		w.noValue = lacks
 	}
@@ -234,8 +236,11 @@ func (w *Write) judge(a *events.Answer) Verdict {
 			return Won
 		}
 	case events.StatusFound, events.StatusDeleted, events.StatusAbsent:
+		if w.phase == Reading {
+			return Won
+		}
 		// A node that makes no promises may hold a record at or above the ballot, which would hide the proposal.
-		if w.phase == Reading || w.phase == Preparing && a.Under().Compare(w.ballot) < 0 {
+		if w.phase == Preparing && a.Under().Compare(w.ballot) < 0 {
 			return Won
 		}
 	case events.StatusNotStored:

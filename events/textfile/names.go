@@ -69,7 +69,7 @@ func Meant(r rune) string {
 	switch {
 	case r == '\u00a0' || r == '\u202f':
 		return "found a no-break space, expected a plain one"
-	case r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u3000':
+	case r > unicode.MaxASCII && unicode.IsSpace(r), r == '\u3000':
 		return fmt.Sprintf("found the space U+%04X, expected a plain one", r)
 	case unicode.Is(unicode.Cf, r):
 		return fmt.Sprintf("found the invisible character U+%04X: delete it", r)

@@ -89,7 +89,11 @@ func (u *User) May(op events.Op) error {
 // Require returns nil if the user has the role or is an admin, and may use all keys. what names the command for the
 // error.
 func (u *User) Require(role Role, what string) error {
-	if u == nil || (u.Role == role || u.Role == Admin || u.Role == Node) && len(u.Keys) == 0 {
+	if u == nil {
+		return nil
+	}
+	hasRole := u.Role == role || u.Role == Admin || u.Role == Node
+	if hasRole && len(u.Keys) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%w: %s requires %s with access to all keys, which %s is not",

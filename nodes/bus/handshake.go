@@ -313,8 +313,10 @@ func (s *Server) recordSender(q nodes.InfoQuery, subject string) {
 	}
 	table := s.node.Members()
 	table.NoteAsker(q.Run, time.Now())
-	isNew := s.isLeaf() && (table.Overlooks(q.From, q.Run) ||
-		subject == s.Subjects.Broadcast(events.OpInfo) && !table.HasMet(q.From, q.Run))
+	isNew := s.isLeaf() && table.Overlooks(q.From, q.Run)
+	if s.isLeaf() && !isNew && subject == s.Subjects.Broadcast(events.OpInfo) {
+		isNew = !table.HasMet(q.From, q.Run)
+	}
 	if isName(q.From) && (isNew || q.From == s.node.Name || q.Map.Epoch > s.node.Map().Epoch()) {
 		s.scheduleProbe(q.From)
 	}

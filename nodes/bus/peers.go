@@ -151,7 +151,8 @@ func split(reqs []events.Request, limit int) (parts [][]events.Request) {
 	for i := range reqs {
 		entry = events.AppendRequests(entry[:0], reqs[i])
 		n := len(entry) + sizeFieldLen
-		if i > from && (size+n > limit || reqs[i].Old && old > 0) {
+		secondOld := reqs[i].Old && old > 0
+		if i > from && (size+n > limit || secondOld) {
 			parts = append(parts, reqs[from:i])
 			from = i
 			size = 0
@@ -205,7 +206,8 @@ func (m *message) ordered() bool {
 func (p *Peer) enqueue(m *message) {
 	if m.ordered() {
 		p.mu.Lock()
-		if len(p.queue) > 0 || p.inFlight > 0 && p.op != m.op {
+		otherInFlight := p.inFlight > 0 && p.op != m.op
+		if len(p.queue) > 0 || otherInFlight {
 			p.queue = append(p.queue, m)
 			p.mu.Unlock()
 			return

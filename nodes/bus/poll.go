@@ -47,8 +47,10 @@ func (h *handshake) querySome() {
 	h.polls++
 	withLeaves := h.polls%leafPollRatio == 0 || view.Newer != nil || len(view.Earlier) > 0
 	names := slices.DeleteFunc(view.Names(), func(name string) bool {
-		return name == s.node.Name || !h.members.Up(name, s.node.Clock.Now()) ||
-			!withLeaves && (s.isLeaf() || slices.Contains(leaves, name))
+		if name == s.node.Name || !h.members.Up(name, s.node.Clock.Now()) {
+			return true
+		}
+		return !withLeaves && (s.isLeaf() || slices.Contains(leaves, name))
 	})
 	if h.polls == 1 {
 		h.next = rand.N(len(names) + 1) // or all nodes would query the same ones

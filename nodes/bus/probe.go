@@ -46,7 +46,10 @@ func (h *handshake) probe(ctx context.Context) error {
 	defer timer.Stop()
 	complete := false
 	done := false
-	for !done || h.awaitsConfirmation(time.Now(), confirmWithin) && time.Since(begun) < timeout+confirmWithin {
+	isConfirming := func() bool {
+		return h.awaitsConfirmation(time.Now(), confirmWithin) && time.Since(begun) < timeout+confirmWithin
+	}
+	for !done || isConfirming() {
 		select {
 		case msg := <-h.answers:
 			if err := p.handleAnswer(msg); err != nil {

@@ -17,7 +17,10 @@ import (
 // respond sends answers if m has a reply subject. Values that do not fit in the reply are refused entry by entry, and
 // the client then requests them singly.
 func (s *Server) respond(m *nats.Msg, answers []events.Answer) {
-	if m.Reply == "" || slices.ContainsFunc(answers, isRefusal) && s.InDoubt() {
+	if m.Reply == "" {
+		return
+	}
+	if slices.ContainsFunc(answers, isRefusal) && s.InDoubt() {
 		return
 	}
 	buf, _ := s.buffers.Get().(*[]byte)

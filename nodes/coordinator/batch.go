@@ -263,7 +263,8 @@ func (b *Batch) addItem(op events.Op, answer slot) {
 // enqueue adds r to the message for a node.
 func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 	g := b.open[node]
-	joins := g != nil && (g.op == op || r.Update == events.UpdateRead && g.op.Writes())
+	readsAmongWrites := g != nil && r.Update == events.UpdateRead && g.op.Writes()
+	joins := g != nil && (g.op == op || readsAmongWrites)
 	if g != nil && (!joins || len(g.reqs) >= maxGroup || g.bytes > maxGroupBytes || g.values >= MaxValues) {
 		b.send(g)
 		g = nil
@@ -505,7 +506,10 @@ func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request,
 			copy(owners[1:], owners[:i])
 			owners[0] = b.roster.self
 		}
-		r.Alone = q.n == 1 || !slices.Contains(owners[:q.n], first) && b.coord.countsGets(b.roster.names[first])
+		r.Alone = q.n == 1
+		if !r.Alone && !slices.Contains(owners[:q.n], first) {
+			r.Alone = b.coord.countsGets(b.roster.names[first])
+		}
 	} else {
 		r.To = b.roster.names[owners[0]]
 		q.req.To = r.To

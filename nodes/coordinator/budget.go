@@ -164,7 +164,9 @@ func (b *Batch) refetch(q *batchItem) error {
 		}
 		b.fetching = true
 		*at = b.enqueue(b.roster.index(at.group.node.name), events.OpGet, &q.req)
-		at.group.required = at.group.required || q.n == 1 && q.need == 0
+		if q.n == 1 && q.need == 0 {
+			at.group.required = true
+		}
 		b.Wait()
 		b.fetching = false
 	}

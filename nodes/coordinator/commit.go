@@ -181,7 +181,8 @@ func (k rawKeys) do(op events.Op, r events.Request, reply func(events.Answer, er
 // update passes the version that r has written to done, or [ErrConflict] if its condition does not hold.
 func (k rawKeys) update(r events.Request, done func(events.Version, error)) {
 	k.do(events.OpUpdate, r, func(a events.Answer, err error) {
-		if err != nil || a.Status != events.StatusStored && a.Status != events.StatusDeleted {
+		applied := a.Status == events.StatusStored || a.Status == events.StatusDeleted
+		if err != nil || !applied {
 			done(events.Version{}, cmp.Or(err, ErrConflict))
 			return
 		}

@@ -108,7 +108,11 @@ func (p *pending) start() {
 			p.owners[0] = c.Node.Name
 		}
 		asked := p.owners[:p.need]
-		p.sendToOwners(asked, p.need == 1 || !slices.Contains(asked, first) && c.countsGets(first))
+		alone := p.need == 1
+		if !alone && !slices.Contains(asked, first) {
+			alone = c.countsGets(first)
+		}
+		p.sendToOwners(asked, alone)
 	default:
 		p.owners = p.m.Names(c.preferred(p.m, owners, kindWrite))
 		p.coordinate(0)
@@ -125,7 +129,9 @@ func (p *pending) sendToOwners(owners []string, alone bool) {
 		if p.need == 0 {
 			r.Owner = int32(i + 1)
 		}
-		r.Head = r.Head || p.need > 0 && i > 0 // one copy of the value is enough
+		if p.need > 0 && i > 0 {
+			r.Head = true // one copy of the value is enough
+		}
 		r.Alone = alone && i == 0
 		p.send(name, p.op, &r, p.handleAnswer)
 	}
@@ -274,7 +280,9 @@ func (p *pending) agreed() (first *events.Answer) {
 		if s.err != nil {
 			continue
 		}
-		if !isFinal(&s.answer) || p.need > 0 && s.answer.HasEnded() || first != nil && s.answer.Under() != first.Under() {
+		expired := p.need > 0 && s.answer.HasEnded()
+		differs := first != nil && s.answer.Under() != first.Under()
+		if !isFinal(&s.answer) || expired || differs {
 			return nil
 		}
 		given++
@@ -282,7 +290,8 @@ func (p *pending) agreed() (first *events.Answer) {
 			first = &s.answer
 		}
 	}
-	if given < max(p.need, 1) || p.need == 0 && len(p.answers) > 1 {
+	severalIndependent := p.need == 0 && len(p.answers) > 1
+	if given < max(p.need, 1) || severalIndependent {
 		return nil
 	}
 	return first
@@ -428,7 +437,8 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 	var buf [8]int
 	m := c.Node.Map()
 	replicated := m.Copies() > 1
-	if m.Copies() == events.EveryMatch || replicated && op == events.OpGet {
+	quorumRead := replicated && op == events.OpGet
+	if m.Copies() == events.EveryMatch || quorumRead {
 		return false
 	}
 	owners := m.Owners(r.Key, buf[:0])

@@ -38,7 +38,8 @@ func (b *Batch) translateCutoffs(g *group) events.Instant {
 		b.cutoffs = append(b.cutoffs, sharedCutoff{node: g.node})
 	}
 	c := &b.cutoffs[at]
-	if c.remote == 0 || g.bytes >= link.LongMessage && c.remote != cutoff.Passed {
+	getsMoreTime := g.bytes >= link.LongMessage && c.remote != cutoff.Passed
+	if c.remote == 0 || getsMoreTime {
 		c.local = b.coord.Node.Cutoffs.Limit(b.Cutoff, g.node.validity(g.reqs, b.waited))
 		c.remote = g.node.link().Clock.Translate(c.local)
 	}

@@ -95,7 +95,10 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 	}
 	for i := len(b.keys) - 1; i >= 0; i-- {
 		t := &b.keys[i]
-		if t.write || t.hash != hash || !remote && !t.mayOmitValue && !b.valueOmitted(&b.items[t.item]) {
+		if t.write || t.hash != hash {
+			continue
+		}
+		if !remote && !t.mayOmitValue && !b.valueOmitted(&b.items[t.item]) {
 			continue
 		}
 		b.mixed = b.mixed || remote

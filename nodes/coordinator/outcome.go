@@ -281,7 +281,8 @@ func (b *Batch) isRetryable(q *batchItem) bool {
 		some = some || stale
 		all = all && stale
 	}
-	return q.owned && some && (all || q.op == events.OpGet) || b.isUnsent(q)
+	refused := q.owned && some && (all || q.op == events.OpGet)
+	return refused || b.isUnsent(q)
 }
 
 // mustSerialize reports whether a request has to wait for earlier ones for its key because the map is changing: a node
@@ -346,8 +347,10 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 
 // isOlder reports whether a get has read an earlier state than another. An expired value keeps its version.
 func isOlder(a, other *events.Answer) bool {
-	order := a.Version.Compare(other.Version)
-	return order < 0 || order == 0 && a.Status == events.StatusFound && other.Status != events.StatusFound
+	if order := a.Version.Compare(other.Version); order != 0 {
+		return order < 0
+	}
+	return a.Status == events.StatusFound && other.Status != events.StatusFound
 }
 
 // resolveLeftoverIntent resolves the intent that item i has met, if it is left from a map with several copies, so that
@@ -447,7 +450,9 @@ func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
 		found := q.need > 0
 		for _, at := range b.slots[q.first : q.first+q.n] {
 			asked = asked || at.group == g
-			found = found || waited >= everyMatchHedgeDelay && at.group != g && at.group.hasValue(at.index)
+			if !found && waited >= everyMatchHedgeDelay && at.group != g {
+				found = at.group.hasValue(at.index)
+			}
 		}
 		if asked && !found {
 			return false

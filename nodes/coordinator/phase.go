@@ -77,8 +77,13 @@ func (r *proposal) resend() {
 		wait = max(minResendDelay, min(2*wait, c.defaultTimeout(c.Node.Clock.Now())/2))
 	}
 	r.transmit(slices.DeleteFunc(nodes, func(name string) bool {
-		return r.isInFlight(name) || a.localLast && name == r.register.proposer.Node.Name ||
-			r.offer.isUnconfirmed() && !r.offer.goesTo(name)
+		if r.isInFlight(name) {
+			return true
+		}
+		if a.localLast && name == r.register.proposer.Node.Name {
+			return true
+		}
+		return r.offer.isUnconfirmed() && !r.offer.goesTo(name)
 	}))
 	r.after(wait, (*proposal).resend)
 }
@@ -136,12 +141,16 @@ func (r *proposal) isTransferring() bool {
 // isStuck reports whether a new round could do better than the current one. Owners that are merely slow would miss each
 // new round too, so the current one continues.
 func (r *proposal) isStuck() bool {
-	return r.write.Refused() && !r.isTransferring() || r.m.ID() != r.register.proposer.Node.Map().ID()
+	refused := r.write.Refused() && !r.isTransferring()
+	return refused || r.m.ID() != r.register.proposer.Node.Map().ID()
 }
 
 // isUp reports whether a node seems to be up and responsive to requests of kind k.
 func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
-	return name == c.Node.Name || c.Node.Members().Up(name, now) && !c.router.health(name).failsOver(k)
+	if name == c.Node.Name {
+		return true
+	}
+	return c.Node.Members().Up(name, now) && !c.router.health(name).failsOver(k)
 }
 
 // quorumIsUp reports whether a quorum seems to be up. That may be wrong, so owners that seem down are still sent the
@@ -336,7 +345,9 @@ func (a *phaseMessage) hedge() {
 	g.mu.Lock()
 	isPresent := g.current == r && !r.done && r.sends == 1 && a == r.message
 	isLeftOut := func(name string) bool { return !r.wasSent(name) }
-	if isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut) || !r.done && r.offer.omitsOwner() {
+	prepareOmitsOwner := isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut)
+	offerOmitsOwner := !r.done && r.offer.omitsOwner()
+	if prepareOmitsOwner || offerOmitsOwner {
 		r.resend()
 	}
 	g.unlockAndRun()
@@ -357,7 +368,9 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 		if readOnly {
 			r.mayStore--
 		}
-		if to.op == events.OpAccept && a.Status == events.StatusSuperseded || to.isOffer() && missedStore(a, err) {
+		acceptRejected := to.op == events.OpAccept && a.Status == events.StatusSuperseded
+		offerNotStored := to.isOffer() && missedStore(a, err)
+		if acceptRejected || offerNotStored {
 			r.countRejection(a.Node)
 		}
 		switch verdict := r.verdict(); {

@@ -153,8 +153,11 @@ func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source, 
 	if op == events.OpAccept {
 		c.router.remeasure(c.Node.Clock.Now())
 	}
-	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") || !op.Writes() && op != events.OpGet ||
-		!c.coordinatesAny(m, op, reqs) {
+	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") {
+		return false
+	}
+	needsQuorum := op.Writes() || op == events.OpGet
+	if !needsQuorum || !c.coordinatesAny(m, op, reqs) {
 		return false
 	}
 	begun := c.Node.Clock.Now()
@@ -404,7 +407,10 @@ func (q *request) reads() bool {
 
 // deletes reports whether the key is absent afterwards, whichever earlier write takes effect.
 func (q *request) deletes() bool {
-	return q.op == events.OpDelete && !q.reads() || q.r.Update == events.UpdateDelete && q.r.If != events.IfVersion
+	if q.op == events.OpDelete && !q.reads() {
+		return true
+	}
+	return q.r.Update == events.UpdateDelete && q.r.If != events.IfVersion
 }
 
 // register holds the proposer's state for one key.
@@ -589,5 +595,6 @@ func (o origin) of(r *events.Record) events.Version {
 
 // isBookkeeping reports whether a request that has made next only locks a key, or unlocks one that was absent.
 func isBookkeeping(r *events.Request, next *events.Record) bool {
-	return next.IsIntent() || r.Restores() && r.Update == events.UpdateDelete
+	unlocksAbsent := r.Restores() && r.Update == events.UpdateDelete
+	return next.IsIntent() || unlocksAbsent
 }

@@ -162,7 +162,10 @@ func (q *queue) flush() {
 // next removes the entries of the next message from the queue. It returns nil if there are none or too many messages
 // are in flight. The caller holds mu.
 func (q *queue) next() *message {
-	if len(q.waiting) == 0 || len(q.inFlight) >= maxInFlight && len(q.inFlight) >= q.window() {
+	if len(q.waiting) == 0 {
+		return nil
+	}
+	if len(q.inFlight) >= maxInFlight && len(q.inFlight) >= q.window() {
 		return nil
 	}
 	first := q.waiting[0]
@@ -192,8 +195,10 @@ func (q *queue) next() *message {
 
 // window returns how many messages may be in flight. The caller holds mu.
 func (q *queue) window() int {
-	isSlow := q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw
-	if isSlow || q.kind != kindLongAccept && link.IsFar(q.node.link().Distance(), 0) {
+	if q.kind == kindWrite || q.kind == kindCoordinated || q.kind == kindRaw {
+		return maxSlowInFlight
+	}
+	if q.kind != kindLongAccept && link.IsFar(q.node.link().Distance(), 0) {
 		return maxSlowInFlight
 	}
 	window := maxInFlight

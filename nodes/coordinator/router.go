@@ -89,7 +89,10 @@ const (
 
 // failsOver reports whether requests of kind k go to other nodes.
 func (s peerHealth) failsOver(k kind) bool {
-	return s == unresponsive || s == slow && k != kindWrite && k != kindRaw
+	if s == slow {
+		return k != kindWrite && k != kindRaw
+	}
+	return s == unresponsive
 }
 
 // node is a member of the current map or of an earlier one.
@@ -186,8 +189,11 @@ func (n *node) answersPromptly() bool {
 
 // isReliable reports whether messages to the node are neither duplicated nor lost silently.
 func (n *node) isReliable() bool {
+	if n.name == n.router.self {
+		return true
+	}
 	p, ok := n.peer.(Reliable)
-	return n.name == n.router.self || ok && p.Reliable()
+	return ok && p.Reliable()
 }
 
 // mayHaveLost reports whether an unanswered request of kind k may never arrive, so that it is worth sending again.
@@ -216,8 +222,11 @@ func (n *node) markUnresponsive(to peerHealth) {
 
 // isResponsive reports whether the node is healthy and has answered within its hedge delay.
 func (n *node) isResponsive() bool {
+	if n.name == n.router.self {
+		return true
+	}
 	since := n.router.clock.Now().Sub(n.router.start) - time.Duration(n.lastAnswer.Load())
-	return n.name == n.router.self || peerHealth(n.health.Load()) == healthy && since < n.hedgeDelay()
+	return peerHealth(n.health.Load()) == healthy && since < n.hedgeDelay()
 }
 
 // probe calls then with nil once the node responds, or with the reason why it does not. It pings the node unless that

@@ -239,7 +239,8 @@ func (f *Follower) SetMap(m *placement.Map, earlier []*placement.Map, now time.D
 	}
 	unseen := f.gapsSince(since)
 	// Any node may have been an owner under a map that the follower has skipped.
-	lost := !wasComplete || !f.needs.Tolerates(unseen) || skipped && len(unseen) > placement.Spare(m.Copies())
+	mayMissOwners := skipped && len(unseen) > placement.Spare(m.Copies())
+	lost := !wasComplete || !f.needs.Tolerates(unseen) || mayMissOwners
 	f.retireEarlierMaps()
 	if lost {
 		f.report(0, "the cluster map has changed")
@@ -258,7 +259,8 @@ func (f *Follower) gapsSince(t time.Duration) (names []string) {
 
 // retireEarlierMaps drops the earlier maps once all owners have adopted the current one.
 func (f *Follower) retireEarlierMaps() {
-	if f.m == nil || f.earlier != nil && len(f.earlier) == 0 {
+	retired := f.earlier != nil && len(f.earlier) == 0
+	if f.m == nil || retired {
 		return
 	}
 	for name, n := range f.nodes {
@@ -407,7 +409,10 @@ func (f *Follower) vote(from *node, v *Vote, now time.Duration) {
 		isNew = true
 	case v.Kind == Copy:
 		for _, n := range f.nodes {
-			suspect = suspect || n != from && n.member && n.hadGap && f.needs.Includes(n.name)
+			if n != from && n.member && n.hadGap && f.needs.Includes(n.name) {
+				suspect = true
+				break
+			}
 		}
 	}
 	if !f.learner.add(v, isNew, suspect, now) {

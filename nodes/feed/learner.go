@@ -155,7 +155,8 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) 
 	if len(l.order) >= maxRecentKeys {
 		oldest := l.keys[l.order[0]]
 		ok = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
-			return c.isNew || c.suspect || c.Type == events.EventExpire && now-c.since < giveUpAfter
+			recentExpiry := c.Type == events.EventExpire && now-c.since < giveUpAfter
+			return c.isNew || c.suspect || recentExpiry
 		})
 		l.drop(oldest, len(oldest.candidates))
 		delete(l.keys, l.order[0])
@@ -195,7 +196,10 @@ func (l *learner) drop(k *keyState, n int) {
 func (l *learner) overdue(now time.Duration) bool {
 	for _, k := range l.pending {
 		for _, c := range k.candidates {
-			if age := now - c.since; c.isNew && age > giveUpAfter || !c.isNew && c.suspect && age > suspectWithin {
+			switch age := now - c.since; {
+			case c.isNew && age > giveUpAfter:
+				return true
+			case !c.isNew && c.suspect && age > suspectWithin:
 				return true
 			}
 		}

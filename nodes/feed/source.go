@@ -293,7 +293,10 @@ func (s *Source) takeDue(f *Flush) (due []delivery) {
 	defer s.mu.Unlock()
 	if f.Markers {
 		s.streams = slices.DeleteFunc(s.streams, func(st *stream) bool {
-			return f.Now.Sub(st.requested) > st.Lease || !st.markerDue && !f.Listening(st.Reply)
+			if f.Now.Sub(st.requested) > st.Lease {
+				return true
+			}
+			return !st.markerDue && !f.Listening(st.Reply)
 		})
 		s.open.Store(int32(len(s.streams)))
 	}
@@ -301,7 +304,8 @@ func (s *Source) takeDue(f *Flush) (due []delivery) {
 	for _, st := range s.streams {
 		busy := st.bytes >= quietBytes
 		wanted := f.Markers || f.Stopping || st.markerDue || len(st.queue) > 0
-		if !wanted || st.waiting || busy && !newRound && !f.Stopping {
+		awaitsTurn := busy && !newRound && !f.Stopping
+		if !wanted || st.waiting || awaitsTurn {
 			st.markerDue = wanted
 			continue
 		}

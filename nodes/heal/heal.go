@@ -135,8 +135,11 @@ func (h *Healer) check(ctx context.Context, m *placement.Map) {
 	own := h.Report()
 	now := h.Node.Clock.Now()
 	down := slices.Sorted(maps.Keys(own.DownMS))
-	if !h.Listens(h.Node.Name) || m.Confined(h.Node.Name) ||
-		m.ID() == h.subject && slices.Equal(down, h.down) && now.Sub(h.checked) < min(h.After()/10, maxPause) {
+	if !h.Listens(h.Node.Name) || m.Confined(h.Node.Name) {
+		return
+	}
+	unchanged := m.ID() == h.subject && slices.Equal(down, h.down)
+	if unchanged && now.Sub(h.checked) < min(h.After()/10, maxPause) {
 		return
 	}
 	h.checked = now

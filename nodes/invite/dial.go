@@ -68,8 +68,9 @@ func DialEach(ctx context.Context, t Token) iter.Seq2[*Conn, error] {
 		results := make(chan result)
 		addrs := t.Addrs
 		wanted := true
-		for running := 0; running > 0 || wanted && len(addrs) > 0; {
-			if wanted && len(addrs) > 0 {
+		hasNext := func() bool { return wanted && len(addrs) > 0 }
+		for running := 0; running > 0 || hasNext(); {
+			if hasNext() {
 				go func(addr string) {
 					conn, err := Dial(ctx, t, addr)
 					results <- result{conn, err}

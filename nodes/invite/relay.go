@@ -186,7 +186,8 @@ func (r *Relay) allow(source netip.Addr) bool {
 	}
 	network, _ := source.Prefix(min(source.BitLen(), 64)) // one machine may have a whole IPv6 network
 	n := r.attempts[network]
-	if n >= maxAttempts || n == 0 && len(r.attempts) >= maxSources {
+	tooManySources := n == 0 && len(r.attempts) >= maxSources
+	if n >= maxAttempts || tooManySources {
 		return false
 	}
 	r.attempts[network]++

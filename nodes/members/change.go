@@ -13,8 +13,11 @@ import (
 
 // Over reports whether no node holds a record that only an earlier map would find.
 func (v *View) Over() bool {
-	return len(v.Unclean) == 0 && (v.clean || v.Map.Epoch() == 1 || v.Earlier != nil && len(v.Earlier) == 0)
+	return len(v.Unclean) == 0 && (v.clean || v.Map.Epoch() == 1 || v.hasNoEarlierMaps())
 }
+
+// hasNoEarlierMaps reports whether it is known that no earlier map matters any more.
+func (v *View) hasNoEarlierMaps() bool { return v.Earlier != nil && len(v.Earlier) == 0 }
 
 // CheckSuccessor returns [events.ErrBusy] if next brings back a node that was declared lost, before the others have
 // restored its copies. That node is empty, but would count as an earlier owner that has handed over its records, so a
@@ -24,7 +27,10 @@ func (v *View) CheckSuccessor(next *placement.Map) error {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Map.Cluster().Lost)) {
-		if !v.Map.GaveUp(name) || next.GaveUp(name) || v.Earlier != nil && !slices.Contains(v.Names(), name) {
+		if !v.Map.GaveUp(name) || next.GaveUp(name) {
+			continue
+		}
+		if v.Earlier != nil && !slices.Contains(v.Names(), name) { // its removal is complete
 			continue
 		}
 		return fmt.Errorf("%w: %s cannot rejoin until its removal is complete, which waits for %s: "+

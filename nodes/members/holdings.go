@@ -31,8 +31,11 @@ func (e *ObsoleteError) Unwrap() error { return ErrOlder }
 // olderStore returns an [*ObsoleteError] if the sender of info remembers newer records than this node holds, and
 // other nodes have copies of them.
 func (t *Table) olderStore(info events.Info) error {
-	if t.self.Newest == nil || t.self.Missing != nil && t.self.Missing() ||
-		info.Remembers[t.self.Name].Compare(t.self.Newest()) <= 0 {
+	if t.self.Newest == nil {
+		return nil
+	}
+	dataMissing := t.self.Missing != nil && t.self.Missing()
+	if dataMissing || info.Remembers[t.self.Name].Compare(t.self.Newest()) <= 0 {
 		return nil
 	}
 	err := &ObsoleteError{Reason: fmt.Sprintf("the data directory of %s is an older copy: "+

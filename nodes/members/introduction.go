@@ -71,7 +71,10 @@ func (in *Introduction) unconfirmed() []string {
 	t := in.Table
 	now := in.Now()
 	return slices.DeleteFunc(t.filter(func(m *member) bool { return m == nil || !m.confirmed }), func(name string) bool {
-		return t.View().Map.Index(name) < 0 || !t.Up(name, now) && !in.Connecting(name)
+		if t.View().Map.Index(name) < 0 {
+			return true
+		}
+		return !t.Up(name, now) && !in.Connecting(name)
 	})
 }
 

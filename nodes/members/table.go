@@ -198,7 +198,9 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.hasCAKey = info.CAKey == events.CAKeyPresent
 	m.confines = info.Confines
 	m.redis = info.RedisRevision
-	m.confirmed = m.confirmed || !info.Unaware && !slices.Contains(info.Down, t.self.Name)
+	if !info.Unaware && !slices.Contains(info.Down, t.self.Name) {
+		m.confirmed = true
+	}
 	m.run = info.ID
 	m.held = info.Map
 	m.clean = info.Clean
@@ -252,12 +254,13 @@ func (t *Table) publish() {
 
 func (t *Table) unclean() []string {
 	current := t.next.Map
-	if current.Epoch() == 1 || t.next.Earlier != nil && len(t.next.Earlier) == 0 {
+	if current.Epoch() == 1 || t.next.hasNoEarlierMaps() {
 		return nil
 	}
 	return slices.DeleteFunc(t.next.others(), func(name string) bool {
 		m := t.members[name]
-		return current.GaveUp(name) || m != nil && m.clean && m.held == current.ID()
+		clean := m != nil && m.clean && m.held == current.ID()
+		return clean || current.GaveUp(name)
 	})
 }
 
@@ -271,8 +274,11 @@ func (t *Table) CheckSupport(next *placement.Map, strict bool) error {
 	check := func(feature string, names []string, supports func(*member) bool) error {
 		for _, name := range names {
 			m := t.members[name]
-			known := m != nil && len(m.answered) > 0
-			if name != t.self.Name && current.Index(name) >= 0 && (known && !supports(m) || !known && strict) {
+			lacks := strict // assumed of a node that has not answered
+			if m != nil && len(m.answered) > 0 {
+				lacks = !supports(m)
+			}
+			if lacks && name != t.self.Name && current.Index(name) >= 0 {
 				return fmt.Errorf("%w: %s needs support from every node, and %s is down or runs an older release",
 					events.ErrRefused, feature, name)
 			}
@@ -342,7 +348,10 @@ func (t *Table) Unmet(path events.LinkPath, now time.Time) (names []string) {
 		if name == t.self.Name {
 			continue
 		}
-		if m := t.members[name]; m != nil && m.filling || (m == nil || !m.answered[path]) && t.presence.Up(name, now) {
+		m := t.members[name]
+		filling := m != nil && m.filling
+		upButUnmet := (m == nil || !m.answered[path]) && t.presence.Up(name, now)
+		if filling || upButUnmet {
 			names = append(names, name)
 		}
 	}

@@ -154,7 +154,11 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 func (p *probe) want(op events.Op, r events.Request, status events.Status, code events.Code) quorum.Outcome {
 	p.Helper()
 	o := p.all(op, r)
-	if code == "" && o.Err != nil || code != "" && !errors.Is(o.Err, code) || code == "" && o.Status != status {
+	ok := o.Err == nil && o.Status == status
+	if code != "" {
+		ok = errors.Is(o.Err, code)
+	}
+	if !ok {
 		p.Fatalf("%s of %q: got %s, %v; want %s %q", op, r.Key, o.Status, o.Err, status, code)
 	}
 	return o

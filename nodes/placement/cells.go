@@ -93,7 +93,9 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	period = 1
 	for i, place := range rules {
 		r := &m.nodes[place].rule
-		same = i == 0 || same && r.mod == period
+		if i > 0 && r.mod != period {
+			same = false
+		}
 		period = lcm(period, r.mod)
 		if period == 0 {
 			return nil, 0

@@ -42,7 +42,10 @@ func (m *Map) StoresNothing(name string) bool {
 
 // SharesNothing reports whether the named node is confined, and owns no key together with another node.
 func (m *Map) SharesNothing(name string) bool {
-	return m.StoresNothing(name) || m.copies == 1 && m.Confined(name)
+	if m.StoresNothing(name) {
+		return true
+	}
+	return m.copies == 1 && m.Confined(name)
 }
 
 // Unaffected reports whether the named node is confined and can have nothing to hand over in the change from the
@@ -65,8 +68,11 @@ func (m *Map) Unaffected(name string, earlier []*Map) bool {
 func (m *Map) leadsPrefix(i int) bool {
 	own := &m.nodes[i].rule
 	return own.IsPrefix() && !slices.ContainsFunc(m.nodes[:i], func(n node) bool {
+		if n.rule.kind == residue {
+			return true
+		}
 		overlaps := strings.HasPrefix(own.prefix, n.rule.prefix) || strings.HasPrefix(n.rule.prefix, own.prefix)
-		return n.rule.kind == residue || n.rule.IsPrefix() && overlaps
+		return n.rule.IsPrefix() && overlaps
 	})
 }
 

@@ -116,7 +116,8 @@ func (c *contest) same() bool {
 		}
 	}
 	return !slices.ContainsFunc(c.entrants, func(e entrant) bool {
-		return e.draws[0] != e.draws[1] || e.draws[0] > 0 && e.group[0] != e.group[1]
+		changesGroup := e.draws[0] > 0 && e.group[0] != e.group[1]
+		return e.draws[0] != e.draws[1] || changesGroup
 	})
 }
 

@@ -108,7 +108,10 @@ func cover(classes []class) bool {
 	for len(classes) > 0 {
 		var kin []class
 		kin, classes = related(classes)
-		if slices.ContainsFunc(kin, func(c class) bool { return c.full() }) || len(kin) > 1 && coverTogether(kin) {
+		if slices.ContainsFunc(kin, func(c class) bool { return c.full() }) {
+			return true
+		}
+		if len(kin) > 1 && coverTogether(kin) {
 			return true
 		}
 	}
@@ -199,7 +202,7 @@ func (m *Map) stem() string {
 	for i := range m.nodes {
 		if r := &m.nodes[i].rule; r.kind == prefix {
 			prefixes = append(prefixes, r.prefix)
-			number = number || '0' <= r.prefix[0] && r.prefix[0] <= '9'
+			number = number || isDigit(r.prefix[0])
 		}
 	}
 	if !number {

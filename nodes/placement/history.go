@@ -67,7 +67,8 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 		}
 	}
 	slices.Reverse(list)
-	if m.epoch <= since || len(m.changes) > 0 && m.changes[0].Epoch <= since+1 {
+	remembersAll := len(m.changes) > 0 && m.changes[0].Epoch <= since+1
+	if m.epoch <= since || remembersAll {
 		return list
 	}
 	for i := range m.nodes {

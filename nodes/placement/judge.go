@@ -89,10 +89,11 @@ func (m *Map) Explain(key []byte) Explanation {
 		if h, ok := rule.Hash(); ok {
 			e.Hashes[h] = h.Hex(d.hashed)
 		}
+		takesRest := rule.IsOtherwise() && !claimed
 		e.Trials = append(e.Trials, Trial{
 			Node:   m.nodes[i].name,
 			Rule:   rule.String(),
-			Claims: rule.claims(&d) || rule.IsOtherwise() && !claimed,
+			Claims: rule.claims(&d) || takesRest,
 			Why:    rule.why(&d, claimed),
 		})
 	}

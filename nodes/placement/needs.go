@@ -42,7 +42,10 @@ func (n Needs) Includes(node string) bool {
 
 // Tolerates reports whether every key has enough owners without the given nodes, which must be distinct.
 func (n Needs) Tolerates(down []string) bool {
-	return len(down) == 0 || !n.unknown && !slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.fails(down) })
+	if len(down) == 0 {
+		return true
+	}
+	return !n.unknown && !slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.fails(down) })
 }
 
 // Blocking returns the nodes of down that may own a key which has too few owners left. It is empty exactly if
@@ -123,7 +126,8 @@ func (m *Map) boundingGroup(pinned []int) ownerGroup {
 		if len(pinned) < draw {
 			return !mayClaim && m.nodes[i].confined
 		}
-		return !mayClaim || m.copies != events.EveryMatch && i > pinned[draw-1]
+		comesTooLate := m.copies != events.EveryMatch && i > pinned[draw-1]
+		return !mayClaim || comesTooLate
 	})
 	return ownerGroup{pool: m.sortedNames(pool), draw: draw}
 }

@@ -81,8 +81,12 @@ func tokenLen(s string) int {
 }
 
 func isWord(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '_' || c == '-'
+	lower := 'a' <= c && c <= 'z'
+	upper := 'A' <= c && c <= 'Z'
+	return lower || upper || isDigit(c) || c == '_' || c == '-'
 }
+
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
 func (p *parser) expected(what string) error {
 	found := "the end"

@@ -72,7 +72,8 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	for _, i := range group {
 		s := m.nodes[i].score(h)
 		full := len(dst) == end
-		if full && s <= scores[len(scores)-1] || slices.Contains(but, i) {
+		outranked := full && s <= scores[len(scores)-1]
+		if outranked || slices.Contains(but, i) {
 			continue
 		}
 		if full {

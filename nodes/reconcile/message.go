@@ -103,11 +103,12 @@ const (
 // Size is about how many bytes a record with such a key and value takes in a message.
 func Size(key, value int) int { return key + value + len(events.Version{}) + 6 }
 
-// Fit returns how many entries go into a message of so many bytes. That is at least one, if there are any.
+// Fit returns how many entries fit into a message of the given size. That is at least one, if there are any.
 func Fit(entries []Entry, bytes int) int {
 	for i := range entries {
 		bytes -= Size(len(entries[i].Key), len(entries[i].Value))
-		if i == MaxEntries || i > 0 && bytes < 0 {
+		outOfSpace := i > 0 && bytes < 0
+		if i == MaxEntries || outOfSpace {
 			return i
 		}
 	}

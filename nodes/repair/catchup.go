@@ -60,8 +60,10 @@ func (r *Repair) catchUp(ctx context.Context) {
 
 // fetch copies from o what the estimates, which were begun at that time, have shown to be missing.
 func (r *Repair) fetch(ctx context.Context, o *other, estimates map[string]estimate, begun time.Time) error {
-	switch e, estimated := estimates[o.name]; {
-	case !estimated, e.err == nil && (e.behind || r.absent && e.differs):
+	e, estimated := estimates[o.name]
+	mayHaveMissed := r.absent && e.differs
+	switch {
+	case !estimated, e.err == nil && (e.behind || mayHaveMissed):
 		return r.compare(ctx, o, fetchOnly)
 	case e.equal:
 		o.compared = begun

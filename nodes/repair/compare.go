@@ -232,8 +232,13 @@ func (r *Repair) newer(o *other, theirs []reconcile.Entry) (newer []reconcile.En
 	needed := make([]bool, len(theirs))
 	r.Node.Store.GetAll(keysOf(theirs), noValues, func(i int, mine events.Record, err error) {
 		e := &theirs[i]
-		needed[i] = e.Known() &&
-			(err != nil || e.Version.Compare(mine.Version) > 0 && (mine.Known() || !e.Gone(o.gone, now)))
+		switch {
+		case !e.Known():
+		case err != nil:
+			needed[i] = true
+		case e.Version.Compare(mine.Version) > 0:
+			needed[i] = mine.Known() || !e.Gone(o.gone, now)
+		}
 	})
 	for i := range theirs {
 		if needed[i] {
@@ -245,7 +250,10 @@ func (r *Repair) newer(o *other, theirs []reconcile.Entry) (newer []reconcile.En
 
 // sendMissing copies the records that q selects here, and of which the other node has listed nothing as new.
 func (r *Repair) sendMissing(ctx context.Context, p *pass, q *reconcile.Request, listed []reconcile.Entry) error {
-	if p.direction == fetchAll || p.direction == fetchOnly && p.unsent {
+	if p.direction == fetchAll {
+		return nil
+	}
+	if p.direction == fetchOnly && p.unsent {
 		return nil
 	}
 	o := p.with
@@ -260,7 +268,9 @@ func (r *Repair) sendMissing(ctx context.Context, p *pass, q *reconcile.Request,
 			return true
 		}
 		e := theirs[string(mine.Key)]
-		if e == nil && !mine.Gone(o.gone, now) || e != nil && e.Version.Compare(mine.Version) < 0 {
+		absent := e == nil && !mine.Gone(o.gone, now)
+		older := e != nil && e.Version.Compare(mine.Version) < 0
+		if absent || older {
 			missing = append(missing, mine.Key)
 		}
 		return true

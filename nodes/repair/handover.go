@@ -65,7 +65,8 @@ func (r *Repair) handOff(ctx context.Context) error {
 // an owner may be new, or hold a record that was replaced. Until it has the newest, this node is not clean, and so is
 // asked as well.
 func (r *Repair) share(ctx context.Context) error {
-	if r.Node.Clean() || r.sharing.swept && !r.sharing.progress && len(r.sharing.offered) == len(r.nodes) {
+	allOffered := r.sharing.swept && !r.sharing.progress && len(r.sharing.offered) == len(r.nodes)
+	if r.Node.Clean() || allOffered {
 		return nil
 	}
 	self := r.by.Index(r.Node.Name)
@@ -91,7 +92,8 @@ func (r *Repair) eachPage(ctx context.Context, which func(owners []int) bool,
 		byOwner := map[*other][]events.Record{}
 		owners := []*other(nil)
 		after, more, err = r.Node.Walk(after, nil, 4*walkStep, which, func(record *events.Record) bool {
-			if len(records) == sweepPage || r.Page > 0 && len(records) == r.Page {
+			atPageLimit := r.Page > 0 && len(records) == r.Page
+			if len(records) == sweepPage || atPageLimit {
 				return false
 			}
 			records = append(records, *record)
@@ -198,7 +200,10 @@ func (r *Repair) unconfirmed(ctx context.Context, h *handover, o *other, records
 		keys, err = r.missing(ctx, o, records, false, true)
 		return err
 	}
-	if len(records) == 0 || h.offered[o] && r.try(o, check) {
+	if len(records) == 0 {
+		return nil
+	}
+	if h.offered[o] && r.try(o, check) {
 		return keys
 	}
 	return recordKeys(records)
@@ -223,7 +228,8 @@ func (r *Repair) missing(ctx context.Context, o *other, records []events.Record,
 		purged := drop && (mine.Deleted || mine.HasEnded(now)) && !theirs.Known() && theirs.State == reconcile.OK
 		// A client may have been told here that the value has expired.
 		outlives := theirs.Version == mine.Version && !theirs.Deleted && mine.HasEnded(now)
-		if outlives || theirs.Version.Compare(mine.Version) < 0 && !purged {
+		older := theirs.Version.Compare(mine.Version) < 0 && !purged
+		if outlives || older {
 			keys = append(keys, mine.Key)
 		}
 	}

@@ -111,7 +111,8 @@ func (r *Requests) Serve() (started bool, failed error) {
 func (r *Requests) awaitCapacity(isWriter bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.lost && (r.isFull() || isWriter && len(r.out) >= flushThreshold) {
+	mustFlush := func() bool { return isWriter && len(r.out) >= flushThreshold }
+	for !r.lost && (r.isFull() || mustFlush()) {
 		if isWriter && len(r.out) > 0 {
 			r.mu.Unlock()
 			r.write(false)

@@ -87,7 +87,9 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
 	if err != nil || !next.Known() {
 		deletes := op == events.OpDelete || r.Update == events.UpdateDelete
-		e.deleted = e.deleted || deletes && a.Status == events.StatusAbsent
+		if deletes && a.Status == events.StatusAbsent {
+			e.deleted = true
+		}
 		return a, err
 	}
 	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {

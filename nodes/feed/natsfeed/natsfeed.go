@@ -170,7 +170,8 @@ func (s *Subscription) run() {
 		} else if s.busy != nil && s.follower.Map() != nil {
 			deadline = min(deadline, now+busyGrace)
 		}
-		if now >= deadline || s.follower.Map() != nil && !s.awaitsNodes(now) {
+		ready := s.follower.Map() != nil && !s.awaitsNodes(now)
+		if ready || now >= deadline {
 			if s.busy != nil && !s.follower.Complete() {
 				s.cancel(s.busy)
 				return

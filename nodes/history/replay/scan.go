@@ -81,7 +81,8 @@ func (vs versions) with(node string, l *history.Line) versions {
 	}
 	v := vs[i]
 	v.add(holder{node, l.Interval, l.Position})
-	if !found || v.Deleted && !l.Deleted { // an expired value becomes a tombstone of the same version
+	suppliesValue := v.Deleted && !l.Deleted // an expired value becomes a tombstone of the same version
+	if !found || suppliesValue {
 		v.Record = l.Record
 		v.size = l.Size
 		v.Key = bytes.Clone(l.Key)

@@ -50,7 +50,8 @@ func Programs(t T, names ...string) {
 // Time skips a long test unless tests are selected with -run, so that a plain go test finishes in a few minutes. In
 // .ci/run the test always runs.
 func Time(t T) {
-	if testing.Short() || !chosen() && os.Getenv("DHT_NEED_PROGRAMS") == "" {
+	wanted := chosen() || os.Getenv("DHT_NEED_PROGRAMS") != ""
+	if testing.Short() || !wanted {
 		t.Skip("takes long: go test -run . runs it")
 	}
 }

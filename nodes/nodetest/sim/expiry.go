@@ -35,7 +35,9 @@ func (s *Simulation) putExpiring() {
 
 func (s *Simulation) poll(v *expiring) {
 	// A read can cause a write, so polling pauses before tombstones are counted.
-	if end := s.quietUntil(); s.now > faultPeriod+pollPeriod && s.now < end || s.now > end+finalPeriod/2 {
+	end := s.quietUntil()
+	paused := s.now > faultPeriod+pollPeriod && s.now < end
+	if paused || s.now > end+finalPeriod/2 {
 		return
 	}
 	pause := min(s.about(v.ttl/2), 5*time.Second)
@@ -117,7 +119,8 @@ func (s *Simulation) noteWrongClocks() {
 	const remembered = 30 * time.Second // how long a node uses a reading of another node's clock
 	wrong := 0
 	for _, m := range s.machines {
-		if m.sysClock.off != 0 || m.sysClock.wrong > 0 && s.now-m.sysClock.wrong < remembered {
+		wasWrong := m.sysClock.wrong > 0 && s.now-m.sysClock.wrong < remembered
+		if m.sysClock.off != 0 || wasWrong {
 			wrong++
 		}
 	}

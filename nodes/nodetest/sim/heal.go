@@ -120,13 +120,15 @@ func (s *Simulation) observe() {
 			continue
 		}
 		names := p.node.Map().Names(nil)
-		lastSeen := 0
+		reachable := 0
 		for _, name := range names {
-			if at, ever := p.witness.lastSeen[name]; name == m.name || ever && s.now-at <= recently {
-				lastSeen++
+			at, ever := p.witness.lastSeen[name]
+			seenRecently := ever && s.now-at <= recently
+			if name == m.name || seenRecently {
+				reachable++
 			}
 		}
-		if lastSeen > len(names)/2 {
+		if reachable > len(names)/2 {
 			for _, name := range names {
 				p.witness.downtime[name] += every
 			}
@@ -259,7 +261,9 @@ func (p *process) setAsideIfRemoved() bool {
 // saveRemovals keeps the newest record of each node, like the replicated settings.
 func (d *disk) saveRemovals(list ...events.Removal) {
 	for _, r := range list {
-		if old := d.removals[r.Node]; r.Epoch > old.Epoch || r.Epoch == old.Epoch && r.Closed {
+		old := d.removals[r.Node]
+		closes := r.Epoch == old.Epoch && r.Closed
+		if r.Epoch > old.Epoch || closes {
 			d.removals[r.Node] = r
 		}
 	}

@@ -85,7 +85,9 @@ func (s *store) mergeJournal() {
 	for i := len(j.lines) - 1; i >= from; i-- {
 		l := &j.lines[i]
 		_, current := s.records[string(l.Key)]
-		if hidden[string(l.Key)] && l.Known() || from == 0 && (!current || !l.Known()) {
+		overwritten := hidden[string(l.Key)] && l.Known()
+		dropped := from == 0 && (!current || !l.Known())
+		if overwritten || dropped {
 			l.removedBy = cmp.Or(l.removedBy, len(j.merges))
 		}
 		hidden[string(l.Key)] = true
@@ -120,7 +122,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		interval := previous.Until(m.Stamp)
 		page.Maps = append(page.Maps, history.Layout{Interval: interval, Maps: m.maps})
 		for _, l := range j.lines[previous.end:m.end] {
-			selected := bytes.HasPrefix(l.Key, q.Prefix) || q.Intents && l.IsIntent()
+			wantedIntent := q.Intents && l.IsIntent()
+			selected := bytes.HasPrefix(l.Key, q.Prefix) || wantedIntent
 			if selected && (l.removedBy == 0 || l.removedBy > marks[0].merges) {
 				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})
 			}

@@ -208,12 +208,15 @@ func Outdated(history []Operation) (old []Operation) {
 			continue
 		}
 		produced := func(o *Operation) bool { // o could have produced the result
-			return o.Key == get.Key && o.Call < get.Return && (o.Kind == Put && get.Status == events.StatusFound &&
-				o.Value == get.Answer.Value || o.Kind == Delete && get.Status == events.StatusAbsent)
+			putIt := o.Kind == Put && get.Status == events.StatusFound && o.Value == get.Answer.Value
+			deletedIt := o.Kind == Delete && get.Status == events.StatusAbsent
+			return o.Key == get.Key && o.Call < get.Return && (putIt || deletedIt)
 		}
 		valid := get.Status == events.StatusAbsent && !replaced(history, &Operation{Key: get.Key}, get.Call)
 		for i := range history {
-			valid = valid || produced(&history[i]) && !replaced(history, &history[i], get.Call)
+			if !valid && produced(&history[i]) {
+				valid = !replaced(history, &history[i], get.Call)
+			}
 		}
 		if !valid {
 			old = append(old, get)

@@ -85,7 +85,10 @@ func (q *queue) Len() int { return len(q.events) }
 func (q *queue) Less(i, j int) bool {
 	a := q.events[i]
 	b := q.events[j]
-	return a.at < b.at || a.at == b.at && a.order < b.order
+	if a.at != b.at {
+		return a.at < b.at
+	}
+	return a.order < b.order
 }
 
 func (q *queue) Swap(i, j int) { q.events[i], q.events[j] = q.events[j], q.events[i] }

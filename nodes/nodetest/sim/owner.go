@@ -86,7 +86,9 @@ func isEnough(t *quorum.Tally) bool {
 
 // finish completes the call, or retries it if it was refused without effect.
 func (c *call) finish(o quorum.Outcome) {
-	c.partly = c.partly || c.op.Writes() && errors.Is(o.Err, events.ErrUnknown)
+	if c.op.Writes() && errors.Is(o.Err, events.ErrUnknown) {
+		c.partly = true
+	}
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
 	a := answer(o)
 	switch {

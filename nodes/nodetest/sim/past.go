@@ -209,7 +209,9 @@ func effectsOf(operations []Operation) map[string][]effect {
 
 // precedes reports whether write e certainly took effect before other.
 func (e effect) precedes(other effect) bool {
-	return !e.Unknown && e.Return < other.Call || e.After.Live && e.After == other.Before
+	acknowledgedBefore := !e.Unknown && e.Return < other.Call
+	readByOther := e.After.Live && e.After == other.Before
+	return acknowledgedBefore || readByOther
 }
 
 // pastState is a computed state. It must have the writes acknowledged before step due, and none called after last.

@@ -122,7 +122,8 @@ func (c *client) noteTransaction(o Operation, err error) {
 	o.Return = c.steps
 	o.Unknown = err != nil && events.CodeOf(err) == events.ErrUnknown
 	c.log(c.name, "%v: %v", o, err)
-	if err == nil || o.Unknown && c.unknownWrites < c.params.unknown {
+	mayHaveWritten := o.Unknown && c.unknownWrites < c.params.unknown
+	if err == nil || mayHaveWritten {
 		c.history = append(c.history, o)
 	}
 	if o.Unknown {

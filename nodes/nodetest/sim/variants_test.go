@@ -171,7 +171,7 @@ var freezes = []variant{
 	{"a proposer checks the cutoff only on arrival", "nodes/coordinator/proposal.go",
 		"node.CheckCutoff(q.r.Cutoff)", "node.CheckCutoff(0)", "1118"},
 	{"the store decides a late put", "nodes/write.go", "b.refuseIfLate(a, r) ||", "", "5"},
-	{"the store decides a late update", "nodes/update.go", "b.refuseIfLate(a, r) ||", "", "48"},
+	{"the store decides a late update", "nodes/update.go", "|| b.refuseIfLate(a, r)", "", "48"},
 	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit)", "0 * remote.Translate(limit)", "25"},
 	{"a pipeline forwards no cutoff", "nodes/coordinator/forward.go", "Cutoff = c.remote", "Cutoff = 0", "5"},
 	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "33"},

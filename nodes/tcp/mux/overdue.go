@@ -166,7 +166,8 @@ func (c *Conn) isSilent(w *waiting, now time.Time) bool {
 	if c.conn == nil || now.Before(c.transferred) || shortDeadline {
 		return false
 	}
-	return !c.heard.After(w.sent) || w.mode == whileAlive && quiet >= w.timeout
+	stoppedResponding := w.mode == whileAlive && quiet >= w.timeout
+	return !c.heard.After(w.sent) || stoppedResponding
 }
 
 // pong receives the reply to a ping of the connection itself.

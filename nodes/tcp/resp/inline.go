@@ -11,7 +11,8 @@ import (
 func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 	b := r.buf[r.start:r.end]
 	i := bytes.IndexByte(b, '\n')
-	if i > maxInline || i < 0 && len(b) > maxInline {
+	overflows := i < 0 && len(b) > maxInline
+	if i > maxInline || overflows {
 		return nil, false, fmt.Errorf("%w: too big inline request", ErrProtocol)
 	}
 	if i < 0 {

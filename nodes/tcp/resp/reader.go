@@ -154,7 +154,8 @@ func (r *Reader) grow(buffer, args int) error {
 	if args > fewArgs {
 		bytes += args * (spanSize + argSize)
 	}
-	if r.Grow == nil || bytes == r.grown || bytes < r.grown && bytes > 0 {
+	shrinksPartly := bytes < r.grown && bytes > 0
+	if r.Grow == nil || bytes == r.grown || shrinksPartly {
 		return nil
 	}
 	r.grown = bytes
@@ -350,7 +351,10 @@ func parseInt(b []byte) (n int64, err error) {
 	if len(b) > 0 && b[0] == '-' {
 		digits = b[1:]
 	}
-	if len(digits) == 0 || len(digits) > 1 && digits[0] == '0' || len(digits) < len(b) && digits[0] == '0' {
+	if len(digits) == 0 {
+		return 0, strconv.ErrSyntax
+	}
+	if digits[0] == '0' && len(b) > 1 { // a leading zero, or "-0"
 		return 0, strconv.ErrSyntax
 	}
 	if len(digits) > 18 {
