@@ -118,7 +118,7 @@ const (
 
 // advertised returns the address to advertise for a listener, or "" to use its own.
 func (o Options) advertised(host string, port int) string {
-	if ip := net.ParseIP(host); o.Advertise == "" || port <= 0 || ip != nil && ip.IsLoopback() {
+	if o.Advertise == "" || port <= 0 || net.ParseIP(host).IsLoopback() {
 		return ""
 	}
 	return net.JoinHostPort(o.Advertise, strconv.Itoa(port))

@@ -65,8 +65,7 @@ func Loopback(addr string) bool {
 	if err != nil {
 		return false
 	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // CheckAddress validates a host:port address. The host may be empty.
@@ -102,8 +101,7 @@ func (l Listen) anyPort() bool {
 // isWildcard reports whether l is a wildcard address.
 func (l Listen) isWildcard() bool {
 	host, _, _ := net.SplitHostPort(l.Addr)
-	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
 // conflictKey returns a key that is equal for conflicting listen addresses. Leaves, and nodes that advertise different

@@ -146,7 +146,8 @@ func (f *Files) VerifyRenewal(request []byte) (*Renewal, error) {
 func (a *Authority) Renew(r *Renewal, hosts []string, clock time.Time) ([]byte, error) {
 	old := r.Certificate
 	future := !r.clock.IsZero() && later(clock, r.clock).Before(old.NotBefore)
-	if clock.IsZero() || !r.clock.IsZero() && r.clock.Before(clock) {
+	nodeIsEarlier := !r.clock.IsZero() && r.clock.Before(clock)
+	if clock.IsZero() || nodeIsEarlier {
 		clock = r.clock
 	}
 	now := clock

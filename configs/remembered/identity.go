@@ -15,7 +15,12 @@ import (
 // CheckIdentity returns [events.ErrWrongFolder] if the data directory dir is from another cluster than c, which may
 // have had the same name.
 func CheckIdentity(c *configs.Config, dir string) error {
-	if want, has := c.ID(), idIn(dir); want == "" || has == want || has == "" && !hasOtherUsers(c, dir) {
+	want := c.ID()
+	has := idIn(dir)
+	if want == "" || has == want {
+		return nil
+	}
+	if has == "" && !hasOtherUsers(c, dir) { // the directory predates identities
 		return nil
 	}
 	return fmt.Errorf("%w: %s belongs to another cluster than %s: restore that cluster's configuration directory; "+

@@ -144,8 +144,12 @@ func (m Member) over(n configs.Node) configs.Node {
 	if m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
 		moved.Hub = n.Hub
 	}
-	if m.Version == 0 || moved.Leaf == n.Leaf && slices.Equal(moved.Hosts(), n.Hosts()) &&
-		(n.Advertise == "" || moved.Reached() == n.Reached()) {
+	if m.Version == 0 {
+		return n
+	}
+	sameHosts := moved.Leaf == n.Leaf && slices.Equal(moved.Hosts(), n.Hosts())
+	sameAddresses := n.Advertise == "" || moved.Reached() == n.Reached()
+	if sameHosts && sameAddresses {
 		return n
 	}
 	return moved

@@ -192,7 +192,8 @@ func users(c *configs.Config) ([]access.Account, error) {
 		return nil, fmt.Errorf("%w: %s names no users file: write users = %q", events.ErrConfig, c.File, usersFile)
 	}
 	list, err := configs.LoadUsers(c.UsersFile())
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(list) == 0 {
+	empty := err == nil && len(list) == 0
+	if empty || errors.Is(err, fs.ErrNotExist) {
 		return remembered.ImportedUsers(c), nil
 	}
 	return list, err

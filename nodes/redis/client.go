@@ -369,7 +369,8 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 func killClients(s *session, v killFilter) (n int64) {
 	for _, other := range s.server.clients() {
 		switch {
-		case v.none || other == s && !v.includeSelf:
+		case v.none:
+		case other == s && !v.includeSelf:
 		case !other.matchesFilter(v):
 		case other == s:
 			n++

@@ -59,7 +59,8 @@ func replyInfo(s *session, c *call) error {
 	defaults := all || len(wanted) == 0 || wanted["default"]
 	var shown []string
 	for _, section := range sections() {
-		if all || defaults && !section.extra || wanted[strings.ToLower(section.name)] {
+		byDefault := defaults && !section.extra
+		if all || byDefault || wanted[strings.ToLower(section.name)] {
 			lines := append([]string{"# " + section.name}, section.lines(s.server)...)
 			if !s.user.Owns(nil) {
 				lines = slices.DeleteFunc(lines, isAboutAllKeys)

@@ -184,10 +184,18 @@ func replyRandomKey(s *session, c *call) error {
 	return nil
 }
 
+// validFlushOptions reports whether args are empty, SYNC or ASYNC.
+func validFlushOptions(args [][]byte) bool {
+	if len(args) != 1 {
+		return len(args) == 0
+	}
+	return resp.Is(args[0], "SYNC") || resp.Is(args[0], "ASYNC")
+}
+
 // replyFlush deletes the keys of a database, or all keys if the server allows it. In the node view it deletes only
 // those that this node owns.
 func replyFlush(s *session, c *call) error {
-	if args := c.Args[1:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
+	if !validFlushOptions(c.Args[1:]) {
 		return command.ErrSyntax
 	}
 	listing := events.Request{Scan: 1}

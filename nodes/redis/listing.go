@@ -97,8 +97,9 @@ func newListing(s *session, r events.Request) *listing {
 	l := &listing{server: s.server, view: view, localOnly: s.ownView, r: r,
 		needs: view.Map.Needs(r.Prefix, view.EarlierInUse())}
 	for _, name := range view.Names() {
-		wanted := view.Map.Index(name) >= 0 || name == self || slices.Contains(view.Unclean, name)
-		if name == self || wanted && !l.localOnly {
+		mayHoldKeys := view.Map.Index(name) >= 0 || slices.Contains(view.Unclean, name)
+		wanted := mayHoldKeys && !l.localOnly
+		if name == self || wanted {
 			l.names = append(l.names, name)
 		}
 	}
@@ -208,7 +209,12 @@ func (l *listing) truncate() page {
 	} else {
 		p.next.After = end.key
 	}
-	pastEnd := func(k listedKey) bool { return k.place > end.place || end.place == 0 && k.compare(end) > 0 }
+	pastEnd := func(k listedKey) bool {
+		if k.place > end.place {
+			return true
+		}
+		return end.place == 0 && k.compare(end) > 0
+	}
 	if i := slices.IndexFunc(l.keys, pastEnd); i >= 0 {
 		l.keys = l.keys[:i]
 	}
@@ -235,7 +241,8 @@ func (l *listing) merge(p *page) (unconfirmed []int) {
 
 // isConfirmed reports whether every responding owner of key is among the nodes that listed it.
 func (l *listing) isConfirmed(key []byte, holders []int) bool {
-	if l.localOnly || l.view.Over() && l.view.Map.Copies() == 1 {
+	singleHolder := l.view.Over() && l.view.Map.Copies() == 1
+	if l.localOnly || singleHolder {
 		return true
 	}
 	var buf [8]int

@@ -81,7 +81,8 @@ func (c *handler) allowedInMulti() bool {
 	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // these do not change the connection's mode
 		return true
 	}
-	return c.keyspace && c.name != "DHT" || c.isTransactional()
+	usesKeyspace := c.keyspace && c.name != "DHT"
+	return usesKeyspace || c.isTransactional()
 }
 
 // isTransactional reports whether the command can run in a [txn.Txn]: it touches only the keys that it names.

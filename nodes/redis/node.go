@@ -287,7 +287,8 @@ func replyNode(s *session, c *call) error {
 // verifyPeer checks that the connection has the certificate of the named node. Without TLS any client may claim any
 // name.
 func verifyPeer(s *session, name string) error {
-	if s.server.TLS == nil || s.user != nil && s.user.Role == access.Node && s.user.Name == name {
+	certified := s.user != nil && s.user.Role == access.Node && s.user.Name == name
+	if s.server.TLS == nil || certified {
 		return nil
 	}
 	return fmt.Errorf("%w: the peer claims to be node %q, but has not shown its certificate", events.ErrRefused, name)

@@ -41,8 +41,7 @@ func (s *session) begin(args [][]byte) {
 	} else if err == nil && len(args) > command.MaxArgs {
 		cmd = cmd.sliced()
 	}
-	// With several copies, the two keys of a rename may have independent coordinators.
-	barrier := err == nil && (cmd.barrier || cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1)
+	barrier := err == nil && s.needsBarrier(cmd)
 	if s.mute == muteNext {
 		barrier = true
 		s.mute = muteThis
@@ -145,4 +144,13 @@ func (s *session) replyToEarlier() {
 func (s *session) abort() {
 	s.quit = true
 	s.disconnected = true
+}
+
+// needsBarrier reports whether cmd must run after all earlier commands of a pipeline, and before all later ones.
+func (s *session) needsBarrier(cmd *handler) bool {
+	if cmd.barrier {
+		return true
+	}
+	// With several copies, the two keys of a rename may have independent coordinators.
+	return cmd.keys == command.TwoKeys && s.server.node.Map().Copies() > 1
 }

@@ -182,7 +182,7 @@ func replyScriptExists(s *session, c *call) error {
 }
 
 func replyScriptFlush(s *session, c *call) error {
-	if args := c.Args[2:]; len(args) > 1 || len(args) == 1 && !resp.Is(args[0], "SYNC") && !resp.Is(args[0], "ASYNC") {
+	if !validFlushOptions(c.Args[2:]) {
 		return command.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 	}
 	s.server.scripts.flush()

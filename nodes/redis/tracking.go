@@ -91,7 +91,8 @@ func (s *session) track(c *call) {
 			s.subscriber.Read(key)
 		}
 	}
-	opens := c.cmd.name == "MULTI" || s.transaction != nil && c.cmd.name != "EXEC" && c.cmd.name != "DISCARD"
+	staysInMulti := s.transaction != nil && c.cmd.name != "EXEC" && c.cmd.name != "DISCARD"
+	opens := c.cmd.name == "MULTI" || staysInMulti
 	if !opens && !strings.HasPrefix(c.cmd.name, "CLIENT|") {
 		t.next = cachingDefault
 	}
@@ -188,7 +189,11 @@ func (s *session) noteWrite(key []byte) {
 	if d.read {
 		t.stale = append(t.stale, string(key))
 	}
-	if d.wasTracked || !declared && s.subscriber.Caches(key) {
+	tracked := d.wasTracked
+	if !declared {
+		tracked = s.subscriber.Caches(key)
+	}
+	if tracked {
 		t.written = append(t.written, string(key))
 	}
 }

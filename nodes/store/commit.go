@@ -128,7 +128,8 @@ func (c *committer) handleError(err error) error {
 		c.setFull(true, why)
 		return nil
 	}
-	c.setFull(errClass == classFull || c.full && errClass != classOK, err)
+	stillFull := c.full && errClass != classOK
+	c.setFull(errClass == classFull || stillFull, err)
 	switch errClass {
 	case classOK:
 		return nil

@@ -62,7 +62,10 @@ type position struct {
 }
 
 func (p position) before(q position) bool {
-	return p.segment < q.segment || p.segment == q.segment && p.off < q.off
+	if p.segment != q.segment {
+		return p.segment < q.segment
+	}
+	return p.off < q.off
 }
 
 func (f *files) Owner(context.Context) (Ownership, error) { return f.dataDir.readOwner() }
@@ -143,7 +146,10 @@ func (f *files) Begin(context.Context) error {
 	if f.journal.Err() == nil {
 		f.checkFiles()
 	}
-	if f.journal.Err() != nil || f.active.End < f.limit.Load() && !f.active.Sealed {
+	if f.journal.Err() != nil {
+		return nil
+	}
+	if f.active.End < f.limit.Load() && !f.active.Sealed {
 		return nil
 	}
 	return f.rotate()

@@ -110,8 +110,15 @@ func (f *files) advance(s *segment.Segment, maps []events.Cluster) {
 // displacingHistory calls write, and gives up history while that fails for lack of space.
 func displacingHistory(a *archive.Archive, write func() error) error {
 	for retried := false; ; retried = true {
+		err := write()
+		if !noSpace(err) {
+			return err
+		}
+		if a.Shrink() {
+			continue
+		}
 		// One retry is due in any case, because another goroutine may just have removed the rest.
-		if err := write(); !noSpace(err) || !a.Shrink() && (retried || a.Status().KeepMS == 0) {
+		if retried || a.Status().KeepMS == 0 {
 			return err
 		}
 	}

@@ -268,7 +268,8 @@ func (r *segmentReader) belongs() bool {
 	case segment.KindHeader:
 		return h.Segment == s.Number && h.Through >= s.Number
 	case segment.KindSeal:
-		return h.Through == s.Through || !r.headed && h.Through > s.Number
+		headerLost := !r.headed && h.Through > s.Number
+		return h.Through == s.Through || headerLost
 	}
 	return true
 }

@@ -121,7 +121,7 @@ func succession(maps []events.Cluster, c events.Cluster) []events.Cluster {
 	switch {
 	case len(maps) > 0 && maps[0].Epoch == c.Epoch:
 		return maps
-	case c.Epoch == 1 || len(maps) > 0 && len(maps) < maxMaps:
+	case c.Epoch == 1, len(maps) > 0 && len(maps) < maxMaps:
 		return slices.Insert(slices.Clone(maps), 0, c)
 	}
 	return nil

@@ -134,7 +134,9 @@ func (f *files) rewrite(s *segment.Segment, bad []damage, seal bool) error {
 			kind, _ := segment.ReadTail(raw, &l)
 			good = kind == segment.TailGood
 		}
-		headed = headed || good && l.Kind == segment.KindHeader
+		if good && l.Kind == segment.KindHeader {
+			headed = true
+		}
 		if good && l.Kind != segment.KindSeal {
 			l.Synced = segment.NoMark
 			lines = l.AppendTo(lines)

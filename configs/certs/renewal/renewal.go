@@ -94,7 +94,8 @@ func (r *Renewer) Run(ctx context.Context) {
 			store = timer{now, storeTimeEvery}
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
-		if routine.due(now) || retry.due(now) && (needed || r.Files.Clock().IsZero()) {
+		mustRetry := retry.due(now) && (needed || r.Files.Clock().IsZero())
+		if routine.due(now) || mustRetry {
 			before := r.Files.Certificate()
 			behind := r.Files.Clock().IsZero()
 			err := r.renew(ctx)
@@ -105,7 +106,9 @@ func (r *Renewer) Run(ctx context.Context) {
 			}
 			routine = timer{now, routineRenewalEvery}
 			retry = timer{now, r.renewalBackoff(retry.wait)}
-			if r.Files.Certificate() != before || behind && !r.Files.Clock().IsZero() {
+			renewed := r.Files.Certificate() != before
+			clockConfirmed := behind && !r.Files.Clock().IsZero()
+			if renewed || clockConfirmed {
 				retry = timer{}
 				logged = ""
 			}

@@ -125,7 +125,8 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 	a := from.link.Load()
 	b := to.link.Load()
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
-	if apart || b.DialsOnly && opensConnection(p.bytes) || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
+	firewalled := b.DialsOnly && opensConnection(p.bytes)
+	if apart || firewalled || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
 		return
 	}
 	if p.trip > 0 {

@@ -127,12 +127,19 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 
 // parseEncoding parses a type such as u8 or i16.
 func parseEncoding(arg []byte) (e encoding, err error) {
-	if len(arg) < 2 || arg[0] != 'i' && arg[0] != 'u' {
+	if len(arg) < 2 {
+		return e, errEncoding
+	}
+	if arg[0] != 'i' && arg[0] != 'u' {
 		return e, errEncoding
 	}
 	n, err := ParseInt(arg[1:])
 	e.signed = arg[0] == 'i'
-	if err != nil || n < 1 || n > 64 || n == 64 && !e.signed {
+	maxBits := int64(63)
+	if e.signed {
+		maxBits = 64
+	}
+	if err != nil || n < 1 || n > maxBits {
 		return e, errEncoding
 	}
 	e.bits = int(n)

@@ -92,7 +92,8 @@ func (env *Env) Outcome(i int) (events.Answer, error) {
 		err = Error("ERR " + strings.TrimPrefix(a.Error, events.ErrNotNumber.Error()+": "))
 	}
 	if env.OnWrite != nil {
-		env.reportWrite(i, err != nil || a.Status != events.StatusUnchanged && a.Status != events.StatusAbsent)
+		changed := a.Status != events.StatusUnchanged && a.Status != events.StatusAbsent
+		env.reportWrite(i, err != nil || changed)
 	}
 	return a, err
 }

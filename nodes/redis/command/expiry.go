@@ -68,7 +68,9 @@ func (env *Env) parseGetEx(args [][]byte) (o setOptions, err error) {
 // option is repeated, the last one wins.
 func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, error) {
 	known := word == "EX" || word == "PX" || word == "EXAT" || word == "PXAT"
-	if !known || o.expiryOption != "" && o.expiryOption != word || o.keepTTL || o.persist || i+1 == len(args) {
+	otherExpiry := o.expiryOption != "" && o.expiryOption != word
+	conflicts := otherExpiry || o.keepTTL || o.persist
+	if !known || conflicts || i+1 == len(args) {
 		return i, ErrSyntax
 	}
 	o.expiryOption = word

@@ -188,11 +188,15 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 			return err
 		}
 	}
+	counted := events.StatusFound
+	if cmd.Write {
+		counted = events.StatusDeleted
+	}
 	count := int64(0)
 	err := env.eachSlice(cmd, whole, func(part *Call) error {
 		answers, err := env.outcomes(part)
 		for _, a := range answers {
-			if cmd.Write && a.Status == events.StatusDeleted || !cmd.Write && a.Status == events.StatusFound {
+			if a.Status == counted {
 				count++
 			}
 		}

@@ -81,7 +81,9 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 			i += 2
 			high = pattern[i]
 		}
-		ok = ok || min(low, high) <= c && c <= max(low, high)
+		if min(low, high) <= c && c <= max(low, high) {
+			ok = true
+		}
 	}
 	return min(i+1, len(pattern)), ok != negated
 }

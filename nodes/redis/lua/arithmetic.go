@@ -94,7 +94,8 @@ func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 // power is x^y. For an integer exponent it rounds once, as C does, whereas math.Pow rounds every partial product.
 func power(x, y float64) float64 {
 	result := math.Pow(x, y)
-	exact := x == 2 || x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
+	smallInteger := x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
+	exact := x == 2 || smallInteger
 	if exact || y != math.Trunc(y) || math.Abs(y) > 1<<16 || result == 0 || math.IsInf(result, 0) || math.IsNaN(result) {
 		return result
 	}

@@ -370,13 +370,13 @@ func inClass(c, class byte) bool {
 	case 'p':
 		is = '!' <= c && c <= '~' && !letter && !isDigit(c)
 	case 's':
-		is = c == ' ' || '\t' <= c && c <= '\r'
+		is = c == ' ' || ('\t' <= c && c <= '\r')
 	case 'u':
 		is = 'A' <= c && c <= 'Z'
 	case 'w':
 		is = letter || isDigit(c)
 	case 'x':
-		is = isDigit(c) || 'a' <= lower && lower <= 'f'
+		is = isDigit(c) || ('a' <= lower && lower <= 'f')
 	case 'z':
 		is = c == 0
 	default:

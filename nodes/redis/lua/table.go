@@ -138,7 +138,9 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 	}
 	if s.values[i] == nil {
 		m.budget.chargeTable(l, t, fieldCost)
-		s.unsorted = s.unsorted || len(s.keys) > 0 && i < s.keys[len(s.keys)-1]
+		if len(s.keys) > 0 && i < s.keys[len(s.keys)-1] {
+			s.unsorted = true
+		}
 		s.keys = append(s.keys, i)
 	}
 	s.values[i] = value

@@ -75,7 +75,8 @@ func Scope(name []byte, pattern bool) []byte {
 	if db, _, ok := cutChannel(name, eventChannel); ok {
 		return db.Prefix()
 	}
-	if IsNotification(name) || pattern && strings.HasPrefix(notifyPrefix, string(name)) {
+	mayMatchNotifications := pattern && strings.HasPrefix(notifyPrefix, string(name))
+	if IsNotification(name) || mayMatchNotifications {
 		return nil
 	}
 	return name
@@ -110,8 +111,13 @@ func (h *Hub) NotifyFlags() string {
 // wantsNotifications reports whether a subscription receives keyspace notifications. A catch-all pattern does only
 // after notify-keyspace-events has been set, because its client would not expect them otherwise.
 func (h *Hub) wantsNotifications(name string, pattern bool) bool {
-	return strings.HasPrefix(name, notifyPrefix) || !pattern && name == BehindChannel ||
-		pattern && h.notifyFlags.Load() != nil && strings.HasPrefix(notifyPrefix, string(glob.Prefix([]byte(name))))
+	if strings.HasPrefix(name, notifyPrefix) {
+		return true
+	}
+	if !pattern {
+		return name == BehindChannel
+	}
+	return h.notifyFlags.Load() != nil && strings.HasPrefix(notifyPrefix, string(glob.Prefix([]byte(name))))
 }
 
 // watch starts following the change feed. Readers are invalidated by every vote, because a read at level one may see a

@@ -215,7 +215,8 @@ func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error 
 	if keep && err == nil {
 		err = a.retire(inputs)
 	}
-	if err != nil || !keep && a.age > 0 {
+	beginsAnew := !keep && a.age > 0
+	if err != nil || beginsAnew {
 		a.warn(errors.Join(err, a.clear()))
 	}
 	if err := replace(); err != nil {

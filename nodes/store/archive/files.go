@@ -153,8 +153,11 @@ func (a *Archive) load() {
 			continue
 		}
 		maps.Copy(sizes, g.retired)
-		if err != nil || len(layouts) == 0 || g.last.Sizes != sumSizes(sizes, g.last.Segment) ||
-			len(a.generations) == 0 && !a.onlyAppendedSince(g.last) {
+		matches := err == nil && len(layouts) > 0 && g.last.Sizes == sumSizes(sizes, g.last.Segment)
+		if matches && len(a.generations) == 0 {
+			matches = a.onlyAppendedSince(g.last)
+		}
+		if !matches {
 			a.o.Log.Warn("removing history that does not match the journal", "file", a.path(marksName(number)), "err", err)
 			break
 		}
@@ -180,7 +183,9 @@ func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 		if s.Through >= m.Segment && s.At > 0 {
 			return false
 		}
-		ok = ok || s.Number == m.Segment && sumTail(s, m.Offset) == m.Tail
+		if !ok && s.Number == m.Segment {
+			ok = sumTail(s, m.Offset) == m.Tail
+		}
 	}
 	return ok
 }

@@ -26,7 +26,10 @@ type place struct {
 }
 
 func (p place) before(q place) bool {
-	return p.Segment < q.Segment || p.Segment == q.Segment && p.Offset < q.Offset
+	if p.Segment != q.Segment {
+		return p.Segment < q.Segment
+	}
+	return p.Offset < q.Offset
 }
 
 // mark states that the journal ended at a place at some time.
@@ -107,7 +110,10 @@ func (a *Archive) Advance(active uint32, end int64, maps []events.Cluster) {
 	defer m.mu.Unlock()
 	old := m.head
 	m.head = head{end: place{active, end}, maps: maps}
-	if a.Status().KeepMS == 0 || old.end == m.head.end && sameMaps(old.maps, maps) {
+	if a.Status().KeepMS == 0 {
+		return
+	}
+	if old.end == m.head.end && sameMaps(old.maps, maps) {
 		return
 	}
 	m.changed = true

@@ -242,8 +242,13 @@ func (s *scan) readSegment(from place) (next place, err error) {
 }
 
 func (s *scan) selects(r *events.Record) bool {
-	return s.query.Intents && r.IsIntent() || s.keys[string(r.Key)] ||
-		len(s.keys) == 0 && bytes.HasPrefix(r.Key, s.query.Prefix)
+	if s.query.Intents && r.IsIntent() {
+		return true
+	}
+	if len(s.keys) > 0 {
+		return s.keys[string(r.Key)]
+	}
+	return bytes.HasPrefix(r.Key, s.query.Prefix)
 }
 
 // add copies a line to the page, if it fits or is the first.

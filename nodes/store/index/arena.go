@@ -120,7 +120,9 @@ func (a *arena) clearReserved() {
 
 // addPage adds a page to a size class. The rest of its previous page goes to the free list.
 func (a *arena) addPage(c *class, size int) error {
-	if n := len(a.pages); n == maxPages || a.limit > 0 && n == a.limit {
+	n := len(a.pages)
+	atLimit := a.limit > 0 && n == a.limit
+	if n == maxPages || atLimit {
 		return fmt.Errorf("%w: they take %d MiB, which is the limit", ErrFull, n*pageSize>>20)
 	}
 	page, err := a.newPage()

@@ -76,7 +76,10 @@ func (t *table) find(a *arena, key []byte, hash uint64) Ref {
 	tag := p.tag(hash)
 	for i := p.home(tag); ; i = p.next(i) {
 		s := p.at(i)
-		if s == 0 || s.tag() == tag && string(entry(a.at(s.ref())).key()) == string(key) {
+		if s == 0 {
+			return 0
+		}
+		if s.tag() == tag && string(entry(a.at(s.ref())).key()) == string(key) {
 			return s.ref()
 		}
 	}

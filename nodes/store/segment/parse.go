@@ -141,9 +141,11 @@ func (p *parser) accept(text string) bool {
 
 func (p *parser) expect(text string) { p.ok = p.accept(text) && p.ok }
 
+func isIntegerByte(c byte) bool { return c == '-' || ('0' <= c && c <= '9') }
+
 func (p *parser) integer() int64 {
 	n := 0
-	for n < len(p.rest) && (p.rest[n] == '-' || '0' <= p.rest[n] && p.rest[n] <= '9') {
+	for n < len(p.rest) && isIntegerByte(p.rest[n]) {
 		n++
 	}
 	i, err := strconv.ParseInt(string(p.rest[:n]), 10, 64)

@@ -208,7 +208,8 @@ func testListByHash(t *testing.T, h *Harness) {
 	seen := map[string]bool{}
 	for page := 0; ; page++ {
 		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100)
-		if err != nil || len(some) < 100 && more || len(some) > 105 {
+		short := more && len(some) < 100
+		if err != nil || short || len(some) > 105 {
 			t.Fatalf("page %d: %d keys, more %v, %v", page, len(some), more, err)
 		}
 		for _, k := range some {

@@ -79,7 +79,10 @@ func (l *log) captures(subject string) bool {
 		if token == ">" {
 			return i < len(tokens)
 		}
-		if i >= len(tokens) || token != "*" && token != tokens[i] {
+		if i >= len(tokens) {
+			return false
+		}
+		if token != "*" && token != tokens[i] {
 			return false
 		}
 	}

@@ -149,7 +149,9 @@ func replay(j *store.Journal, before []message, m message) ([]message, error) {
 
 // follow adds m to the parts before it, or starts a new batch.
 func follow(parts []message, m message) []message {
-	if n := len(parts); m.part.i != n+1 || n > 0 && (m.part.n != parts[0].part.n || m.seq != parts[n-1].seq+1) {
+	n := len(parts)
+	continues := n > 0 && m.part.i == n+1 && m.part.n == parts[0].part.n && m.seq == parts[n-1].seq+1
+	if !continues {
 		parts = parts[:0]
 	}
 	if m.part.i != len(parts)+1 { // what came before is missing

@@ -31,7 +31,8 @@ func (l *log) persist(ctx context.Context, what string, try func(context.Context
 		case missing.IsZero():
 			missing = time.Now()
 		}
-		if classify(err) == classFatal || !missing.IsZero() && time.Since(missing) > knownWithin {
+		deleted := !missing.IsZero() && time.Since(missing) > knownWithin
+		if classify(err) == classFatal || deleted {
 			return l.explain(err)
 		}
 		if text := err.Error(); text != logged && time.Since(begun) > logAfter {

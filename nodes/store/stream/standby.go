@@ -137,8 +137,11 @@ func (l *log) extend(ctx context.Context) error {
 			return fmt.Errorf("the lease is %w: node %s runs on %s now", err, l.lease.key, holder)
 		}
 	}
-	if err != nil || !l.lease.sure && !l.opened.Load() {
+	if err != nil {
 		return err
+	}
+	if !l.lease.sure && !l.opened.Load() {
+		return nil
 	}
 	if !l.lease.sure {
 		if err := l.confirm(); err != nil {
