@@ -187,7 +187,9 @@ func (o Options) setLeaves(opts *server.Options) (err error) {
 		opts.LeafNode.Host = "127.0.0.1"
 		opts.LeafNode.Port = server.RANDOM_PORT
 	default:
-		opts.LeafNode.Host, opts.LeafNode.Port, opts.LeafNode.Advertise = host, port, o.advertised(host, port)
+		opts.LeafNode.Host = host
+		opts.LeafNode.Port = port
+		opts.LeafNode.Advertise = o.advertised(host, port)
 	}
 	opts.LeafNode.TLSConfig = o.Nodes
 	opts.LeafNode.TLSTimeout = tlsWithin

@@ -65,11 +65,13 @@ func settingLines(text []byte) map[setting]int {
 		}
 	}
 	p.Reset(text)
-	for table, count := topLevel, 0; p.NextExpression(); {
+	table := topLevel
+	count := 0
+	for p.NextExpression() {
 		switch e := p.Expression(); e.Kind {
 		case unstable.ArrayTable:
 			table = count
-			count = count + 1
+			count++
 			note(table, e)
 		case unstable.Table: // [lost], whose keys are no settings
 			table = topLevel - 1

@@ -128,7 +128,8 @@ func (f *Files) read() error {
 			pair = renewed
 		}
 	}
-	f.pair, f.modTime = pair, info.ModTime()
+	f.pair = pair
+	f.modTime = info.ModTime()
 	return nil
 }
 

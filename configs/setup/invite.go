@@ -122,7 +122,8 @@ func Record(path string, n configs.Node, certificate []byte, live *placement.Map
 		if i := slices.IndexFunc(c.Nodes, func(old configs.Node) bool { return old.Name == n.Name }); i >= 0 {
 			n.Data = c.Nodes[i].Data
 			text = text[:at[i][0]] + text[at[i][1]:]
-			c.Nodes, at = slices.Delete(c.Nodes, i, i+1), tables.FindAllStringIndex(text, -1)
+			c.Nodes = slices.Delete(c.Nodes, i, i+1)
+			at = tables.FindAllStringIndex(text, -1)
 		}
 		for i, next := range c.Nodes {
 			if live.Index(next.Name) > live.Index(n.Name) {

@@ -272,7 +272,9 @@ func newMemoryLimits() *memoryLimits {
 // reserves all of inputReservation at once. A still larger one also needs one of a few slots, whose holders never wait
 // for more.
 func (s *session) reserveInput(bytes int) error {
-	switch large, huge := bytes > 0, bytes > inputReservation; {
+	large := bytes > 0
+	huge := bytes > inputReservation
+	switch {
 	case huge && !s.holdsHuge:
 		s.holdsHuge = s.acquire(s.server.memory.huge, 1)
 		return s.inputError(s.holdsHuge)

@@ -158,7 +158,8 @@ func (s *session) execute(c *call) error {
 			return err
 		}
 	}
-	c.First, c.N = 0, s.env.Keyspace.Len()
+	c.First = 0
+	c.N = s.env.Keyspace.Len()
 	s.env.Keyspace.Wait()
 	return c.cmd.reply(s, c)
 }

@@ -52,9 +52,11 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 		return errWatchedKeyChanged
 	}
 	s.out.Array(len(calls))
-	for i, rest := 0, e.results; i < len(calls); i, rest = i+1, rest[counts[i]:] {
+	rest := e.results
+	for i := range calls {
 		txn.RunHooks(rest[0].messages)
 		writeMerged(&s.out, &calls[i], rest[:counts[i]])
+		rest = rest[counts[i]:]
 	}
 	return nil
 }
@@ -123,7 +125,7 @@ func (e *execution) commit(p *part) {
 	e.changed = p.Changed
 	if err == nil {
 		e.executed = true
-		e.size = e.size + p.size
+		e.size += p.size
 		return
 	}
 	if p.joined && errors.Is(err, events.ErrTooLarge) && len(e.watched) == 0 {
@@ -167,13 +169,16 @@ func (e *execution) runStandalone(indices ...int) {
 		return
 	}
 	for _, i := range indices {
-		reply, err := e.session.capture(e.session.out.Empty(), func() error { e.reply(i); return nil })
+		reply, err := e.session.capture(e.session.out.Empty(), func() error {
+			e.reply(i)
+			return nil
+		})
 		e.executed = true
 		if err != nil || e.size+len(reply) > maxReplyBytes {
 			e.fail(errRepliesTooLarge, i)
 			continue
 		}
-		e.size = e.size + len(reply)
+		e.size += len(reply)
 		e.results[i].reply = reply
 	}
 }

@@ -228,7 +228,8 @@ func orderMessage(s *session, op events.Op, message []byte) {
 		return
 	}
 	var r events.Request
-	for n, rest := 0, message; n < events.MaxEntries && len(rest) > 0; n++ {
+	rest := message
+	for n := 0; n < events.MaxEntries && len(rest) > 0; n++ {
 		var err error
 		if rest, err = events.NextRequest(rest, &r); err != nil {
 			return
@@ -336,7 +337,8 @@ func beginHeartbeat(s *session, c *call, args [][]byte) error {
 		return fmt.Errorf("%w: DHT BEAT is for other nodes, which begin with DHT HELLO", events.ErrRefused)
 	}
 	s.server.pool.HandleHeartbeat(args[0])
-	c.Flags, c.Args = flagHello, [][]byte{s.server.node.Heartbeat().Message()}
+	c.Flags = flagHello
+	c.Args = [][]byte{s.server.node.Heartbeat().Message()}
 	return nil
 }
 

@@ -119,7 +119,10 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 		sessions: map[*session]struct{}{}}
 	s.hub = pubsub.NewHub(o.Channels)
 	w := &s.warnings
-	w.refused, w.full, w.browser, w.otherType = newWarning(), newWarning(), newWarning(), newWarning()
+	w.refused = newWarning()
+	w.full = newWarning()
+	w.browser = newWarning()
+	w.otherType = newWarning()
 	w.fullCollection = newWarning()
 	return s
 }

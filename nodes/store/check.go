@@ -167,7 +167,10 @@ func (f *files) report(l *loader) (Report, error) {
 
 // countCertain counts the live keys that no damage hides.
 func (j *Journal) countCertain() (n int, err error) {
-	err = j.dump(func(events.Record) error { n++; return nil })
+	err = j.dump(func(events.Record) error {
+		n++
+		return nil
+	})
 	if errors.Is(err, events.ErrCorrupt) && j.corruption != nil {
 		return n, nil
 	}

@@ -88,7 +88,8 @@ func (c *committer) commit(requests []request) {
 		if err == nil && len(c.batch.entries) > 0 {
 			err = c.handleError(c.journal.log.Append(c.journal.ctx, c.batch.entries))
 			now := time.Now()
-			c.appended, c.trimAt = now, now.Add(trimDelay(now.Sub(c.appended)))
+			c.trimAt = now.Add(trimDelay(now.Sub(c.appended)))
+			c.appended = now
 		}
 		if n == 0 { // nothing can be written
 			n = len(requests)

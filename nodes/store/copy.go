@@ -26,7 +26,10 @@ func Copy(from, to *Journal) (n int, err error) {
 	}
 	meta := from.Owner()
 	err = to.wait(func(done func(error)) {
-		to.note(func(o *Ownership) { meta.End = o.End; *o = meta }, done)
+		to.note(func(o *Ownership) {
+			meta.End = o.End
+			*o = meta
+		}, done)
 	})
 	if err != nil {
 		return n, fmt.Errorf("copy the journal's metadata to %s: %w", to.Name(), err)

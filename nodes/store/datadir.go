@@ -153,8 +153,8 @@ func (f *dataDir) mustBeNew() error {
 
 // syncAbove syncs all ancestors of a new directory. An interrupted earlier start may have created any of them.
 func (f *dataDir) syncAbove() error {
-	for dir, above := f.dir, ""; ; dir = above {
-		above = filepath.Dir(dir)
+	for dir := f.dir; ; dir = filepath.Dir(dir) {
+		above := filepath.Dir(dir)
 		if above == dir {
 			return nil
 		}

@@ -19,8 +19,8 @@ func Erase(dir string, o Options) (segments int, bytes int64, err error) {
 		}
 		err := f.erase(l)
 		for _, s := range f.segments {
-			segments = segments + 1
-			bytes = bytes + s.End
+			segments++
+			bytes += s.End
 		}
 		return err
 	})

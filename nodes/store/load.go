@@ -264,7 +264,9 @@ func (r *segmentReader) good(off int64, size int) error {
 
 // belongs reports whether the line matches the segment number in the file name.
 func (r *segmentReader) belongs() bool {
-	switch s, h := r.segment, r.parsed.Header; r.parsed.Kind {
+	s := r.segment
+	h := r.parsed.Header
+	switch r.parsed.Kind {
 	case segment.KindHeader:
 		return h.Segment == s.Number && h.Through >= s.Number
 	case segment.KindSeal:

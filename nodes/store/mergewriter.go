@@ -82,7 +82,7 @@ func (w *mergeWriter) copyLive(s *segment.Segment) error {
 				}
 			}
 			block = block[n:]
-			off = off + int64(n)
+			off += int64(n)
 		}
 		return nil
 	})
@@ -136,7 +136,8 @@ func (w *mergeWriter) find() {
 	for i, r := range w.refs {
 		f := &w.found[i]
 		if r != 0 && j.index.PlaceOf(r) == f.from {
-			f.ref, f.state = r, j.index.StateOf(r)
+			f.ref = r
+			f.state = j.index.StateOf(r)
 		}
 	}
 }

@@ -28,11 +28,13 @@ func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 			}
 		}
 	}
-	for i, j := len(a), len(b); i > 0 && j > 0; {
+	i := len(a)
+	j := len(b)
+	for i > 0 && j > 0 {
 		switch {
 		case a[i-1] == b[j-1]:
-			i = i - 1
-			j = j - 1
+			i--
+			j--
 			seq = append(seq, a[i])
 			if last := len(parts) - 1; last >= 0 && parts[last].from == [2]int{i + 1, j + 1} {
 				parts[last].from = [2]int{i, j}

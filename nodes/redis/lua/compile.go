@@ -89,7 +89,8 @@ func (s *Script) parseShebang(line string) error {
 func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err error) {
 	defer func() { // the rewriter and the compiler report some errors by a panic
 		if r := recover(); r != nil {
-			code, err = nil, fmt.Errorf("%s: %v", name, r)
+			code = nil
+			err = fmt.Errorf("%s: %v", name, r)
 		}
 	}()
 	if strings.HasPrefix(text, "\x1b") {

@@ -93,7 +93,7 @@ func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 			return 0
 		}
 		maxIndex = max(maxIndex, int(min(i, math.MaxInt32)))
-		n = n + 1
+		n++
 	}
 	if maxIndex > dense*n && maxIndex > alwaysTaken {
 		e.l.RaiseError("Cannot serialise table: excessively sparse array")

@@ -146,15 +146,15 @@ func (d *jsonDecoder) next() {
 	case strings.HasPrefix(rest, "true"):
 		d.kind = jsonBool
 		d.scalar = glua.LTrue
-		d.pos = d.pos + 4
+		d.pos += 4
 	case strings.HasPrefix(rest, "false"):
 		d.kind = jsonBool
 		d.scalar = glua.LFalse
-		d.pos = d.pos + 5
+		d.pos += 5
 	case strings.HasPrefix(rest, "null"):
 		d.kind = jsonNull
 		d.scalar = d.m.null
-		d.pos = d.pos + 4
+		d.pos += 4
 	default:
 		d.readNumber()
 	}
@@ -183,7 +183,7 @@ func (d *jsonDecoder) readString() {
 	if end := strings.IndexAny(rest, `"\`); end >= 0 && rest[end] == '"' {
 		d.kind = jsonString
 		d.scalar = glua.LString(rest[:end])
-		d.pos = d.pos + end + 2
+		d.pos += end + 2
 		return
 	}
 	var out []byte

@@ -153,8 +153,9 @@ func (m *machine) readable(l *glua.LState, n int) *glua.LTable {
 func (m *machine) do(s *Script, r *Run) error {
 	m.budget.begin()
 	defer m.budget.end()
-	m.run, m.proto, m.random = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}, 2,
-		rand.Uint64()
+	m.run = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}
+	m.proto = 2
+	m.random = rand.Uint64()
 	m.globals.RawSetString("KEYS", m.stringArray(r.Keys))
 	m.globals.RawSetString("ARGV", m.stringArray(r.Args))
 	begun := len(r.Out.Buf)

@@ -111,7 +111,7 @@ func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth in
 		i, ok := key.(glua.LNumber)
 		list = list && ok && i >= 1 && i == glua.LNumber(math.Floor(float64(i)))
 		limit = max(limit, i)
-		n = n + 1
+		n++
 	}
 	m.budget.chargeSteps(l, n)
 	if list && limit == glua.LNumber(n) {

@@ -130,7 +130,7 @@ func (m *matcher) match(s, p int) int {
 			if !m.matchOne(s, p, end) {
 				return -1
 			}
-			s = s + 1
+			s++
 			p = end
 		}
 	}

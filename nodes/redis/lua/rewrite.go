@@ -79,21 +79,27 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 			r.args++
 		}
 	case *ast.AttrGetExpr:
-		e.Object, e.Key = r.expr(e.Object), r.expr(e.Key)
+		e.Object = r.expr(e.Object)
+		e.Key = r.expr(e.Key)
 		if !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
 	case *ast.TableExpr:
 		return r.table(e)
 	case *ast.FuncCallExpr:
-		e.Func, e.Receiver, e.Method = r.expr(e.Func), r.expr(e.Receiver), r.stringConstant(e.Method)
+		e.Func = r.expr(e.Func)
+		e.Receiver = r.expr(e.Receiver)
+		e.Method = r.stringConstant(e.Method)
 		r.exprs(e.Args)
 	case *ast.LogicalOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		e.Lhs = r.expr(e.Lhs)
+		e.Rhs = r.expr(e.Rhs)
 	case *ast.RelationalOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		e.Lhs = r.expr(e.Lhs)
+		e.Rhs = r.expr(e.Rhs)
 	case *ast.ArithmeticOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		e.Lhs = r.expr(e.Lhs)
+		e.Rhs = r.expr(e.Rhs)
 		switch e.Operator {
 		case "%":
 			return call(nameMod, e, e.Lhs, single(e.Rhs))
@@ -164,7 +170,8 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 	var keyed, items []*ast.Field
 	var tail []ast.Expr
 	for i, field := range e.Fields {
-		field.Key, field.Value = r.expr(field.Key), r.expr(field.Value)
+		field.Key = r.expr(field.Key)
+		field.Value = r.expr(field.Value)
 		switch {
 		case field.Key != nil:
 			if !isString(field.Key) {

@@ -32,14 +32,19 @@ func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
 	case *ast.DoBlockStmt:
 		s.Stmts = r.block(s.Stmts)
 	case *ast.WhileStmt:
-		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
+		s.Condition = r.expr(s.Condition)
+		s.Stmts = r.loopBody(s.Stmts, s)
 	case *ast.RepeatStmt:
-		s.Condition, s.Stmts = r.expr(s.Condition), r.loopBody(s.Stmts, s)
+		s.Condition = r.expr(s.Condition)
+		s.Stmts = r.loopBody(s.Stmts, s)
 	case *ast.IfStmt:
 		s.Condition = r.expr(s.Condition)
-		s.Then, s.Else = r.block(s.Then), r.block(s.Else)
+		s.Then = r.block(s.Then)
+		s.Else = r.block(s.Else)
 	case *ast.NumberForStmt:
-		s.Init, s.Limit, s.Step = r.bound(s.Init, "initial value"), r.bound(s.Limit, "limit"), r.bound(s.Step, "step")
+		s.Init = r.bound(s.Init, "initial value")
+		s.Limit = r.bound(s.Limit, "limit")
+		s.Step = r.bound(s.Step, "step")
 		s.Stmts = r.loopBody(s.Stmts, s)
 	case *ast.GenericForStmt:
 		return r.genericFor(s)
@@ -93,7 +98,8 @@ func declare(s *ast.LocalAssignStmt) ast.Expr {
 func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
-			field.Object, field.Key = single(r.expr(field.Object)), single(r.expr(field.Key))
+			field.Object = single(r.expr(field.Object))
+			field.Key = single(r.expr(field.Key))
 		}
 	}
 	r.exprs(s.Rhs)
@@ -110,9 +116,11 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	temps := at(&ast.LocalAssignStmt{}, s)
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
-			temps.Exprs, field.Object = append(temps.Exprs, field.Object), declare(temps)
+			temps.Exprs = append(temps.Exprs, field.Object)
+			field.Object = declare(temps)
 			if !isString(field.Key) {
-				temps.Exprs, field.Key = append(temps.Exprs, field.Key), declare(temps)
+				temps.Exprs = append(temps.Exprs, field.Key)
+				field.Key = declare(temps)
 			}
 		}
 	}

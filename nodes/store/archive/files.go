@@ -163,7 +163,8 @@ func (a *Archive) load() {
 		}
 		a.clock.prepend(g.readings)
 		g.readings = nil
-		a.generations, a.layouts = append(a.generations, g), compactLayouts(append(layouts, a.layouts...))
+		a.generations = append(a.generations, g)
+		a.layouts = compactLayouts(append(layouts, a.layouts...))
 		a.number = a.generations[0].number
 		for _, name := range g.names() {
 			delete(unused, name)
@@ -198,7 +199,8 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 		if err != nil {
 			return g, nil, err
 		}
-		g.retired[n], _ = size, f.Close()
+		_ = f.Close()
+		g.retired[n] = size
 	}
 	lines, err := a.readMarks(number)
 	for i, line := range lines {

@@ -252,7 +252,7 @@ func (a *Archive) append(h head) error {
 	}
 	g := &a.generations[len(a.generations)-1]
 	g.last = m
-	g.size = g.size + int64(len(line))
+	g.size += int64(len(line))
 	if m.Layout != nil {
 		a.layouts = compactLayouts(append(a.layouts, *m.Layout))
 	}

@@ -229,7 +229,8 @@ func (s *scan) readSegment(from place) (next place, err error) {
 			if err != nil {
 				return err
 			}
-			s.covered, s.interval = found.place, before.Until(found.Stamp)
+			s.covered = found.place
+			s.interval = before.Until(found.Stamp)
 		}
 		return s.add(&l, at)
 	})

@@ -29,7 +29,8 @@ func (x *Index) Take(l *Added, n int) {
 	waiting := x.Unsorted()
 	refs := x.order.take(n)
 	if l.keys == nil {
-		l.keys, l.skip = make([]uint64, 0, waiting), commonPrefix(&x.arena, refs)
+		l.keys = make([]uint64, 0, waiting)
+		l.skip = commonPrefix(&x.arena, refs)
 	}
 	for _, r := range refs {
 		var begin [4]byte

@@ -45,7 +45,7 @@ func (o *order) sort(a *arena, added []Ref) {
 			at = o.seek(a, key)
 		}
 		at = o.insert(at, item.ref)
-		at.i = at.i + 1
+		at.i++
 		known = true
 	}
 }

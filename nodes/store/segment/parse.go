@@ -81,7 +81,8 @@ type parser struct {
 func (p *parser) line(l *Line) {
 	switch {
 	case p.accept(`{"sealed":`):
-		l.Kind, l.Sealed = KindSeal, p.integer()
+		l.Kind = KindSeal
+		l.Sealed = p.integer()
 		p.expect(`,"through":`)
 		l.Header.Through = p.number()
 	case p.accept(`{"segment":`):

@@ -208,7 +208,7 @@ func ScanLines(f io.ReaderAt, off, size int64, each func(off int64, raw []byte, 
 				return err
 			}
 			block = block[end+1:]
-			off = off + int64(end) + 1
+			off += int64(end) + 1
 		}
 		return nil
 	})

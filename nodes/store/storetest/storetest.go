@@ -197,7 +197,10 @@ func testGetAll(t *testing.T, h *Harness) {
 		}
 	}
 	sizes := make([]int, len(keys))
-	h.Store.GetAll(keys, func(i, size int) bool { sizes[i] = size; return i%8 == 0 }, each)
+	h.Store.GetAll(keys, func(i, size int) bool {
+		sizes[i] = size
+		return i%8 == 0
+	}, each)
 	for i, got := range records {
 		want, err := h.Store.Get(keys[i])
 		if sizes[i] != len(want.Value) {

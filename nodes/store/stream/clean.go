@@ -153,7 +153,7 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 		err := decode(m.seq, m.data, func(a *events.Answer, at segment.Place) error {
 			if c.log.journal.Load().StandsAt(a.Key, at) {
 				changes = append(changes, c.rewrite(a))
-				pending = pending + int(at.Size)
+				pending += int(at.Size)
 			}
 			return nil
 		})

@@ -37,7 +37,8 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 		return fmt.Errorf("read stream %s: %w", l.name, err)
 	}
 	defer end()
-	for seq, delivered := uint64(0), uint64(0); seq < through; {
+	var seq, delivered uint64
+	for seq < through {
 		m, err := messages.Next(jetstream.NextContext(ctx))
 		if err != nil {
 			return fmt.Errorf("read stream %s after message %d: %w", l.name, seq, err)
