@@ -57,7 +57,10 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	get, err := b.sample(ctx, Get, key, func() error { _, err := through.Get(ctx, key); return err })
+	get, err := b.sample(ctx, Get, key, func() error {
+		_, err := through.Get(ctx, key)
+		return err
+	})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -35,7 +35,8 @@ func (s *interpreter) complete(ctx context.Context, line string, cursor int) (
 	lowerCommand(args[1:])
 	var out bytes.Buffer
 	a := s.lineApp()
-	a.Out, a.Err = term.New(&out), term.New(io.Discard)
+	a.Out = term.New(&out)
+	a.Err = term.New(io.Discard)
 	if _, err := execute(ctx, a, s.lineRoot(a), append(args, partial.Text)); err != nil {
 		return head, nil, tail
 	}

@@ -88,7 +88,10 @@ func (c *Correlator) request(s Sight) {
 	if e == nil {
 		return
 	}
-	e.line, e.requestSeen, e.deadline, e.trusted = line, true, s.Time.Add(answerTimeout), c.publishers.trusted(s.Time)
+	e.line = line
+	e.requestSeen = true
+	e.deadline = s.Time.Add(answerTimeout)
+	e.trusted = c.publishers.trusted(s.Time)
 	e.hidden = s.Feed // older nodes answer it like a listing, and the entry absorbs those answers
 	switch {
 	case s.Any: // no particular node has to answer

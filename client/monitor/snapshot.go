@@ -140,11 +140,11 @@ func (s Snapshot) Sum() Sum {
 		if !c.Works() && !c.StoresNothing() {
 			sum.Failed++
 		}
-		sum.Keys = sum.Keys + c.Keys
-		sum.Misplaced = sum.Misplaced + c.Misplaced
-		sum.Bytes = sum.Bytes + c.Bytes
-		sum.Reads = sum.Reads + c.Reads
-		sum.Writes = sum.Writes + c.Writes
+		sum.Keys += c.Keys
+		sum.Misplaced += c.Misplaced
+		sum.Bytes += c.Bytes
+		sum.Reads += c.Reads
+		sum.Writes += c.Writes
 	}
 	return sum
 }
@@ -168,7 +168,8 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.ClockOffMS = now.ClockOffMS
 	c.ServesNothing = now.Filling
 	c.Warning = now.Warning
-	c.CAKey, c.DistanceMS = now.CAKey, distanceToMajority(&now)
+	c.CAKey = now.CAKey
+	c.DistanceMS = distanceToMajority(&now)
 	c.Copies = now.Cluster.Copies
 	c.Repair = now.Repair
 	c.Requests = now.Requests
@@ -200,7 +201,8 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 		c.Reads = float64(max(reads, 0)) * 1000 / float64(since)
 		c.Writes = float64(writes) * 1000 / float64(since)
 	}
-	c.P50US, c.P99US = micros(took.Quantile(0.5)), micros(took.Quantile(0.99))
+	c.P50US = micros(took.Quantile(0.5))
+	c.P99US = micros(took.Quantile(0.99))
 	return took
 }
 

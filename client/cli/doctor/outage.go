@@ -27,7 +27,8 @@ func (m *Machine) withOutages(list []Finding, s standing) []Finding {
 			}
 		}
 		if says, command, ok := strings.Cut(f.Says, ". If it is lost for good, run: "); ok && s.invited {
-			list[i].Says, list[i].Do = says, "if it is lost for good, "+s.atCA(command) // it needs an admin
+			list[i].Says = says
+			list[i].Do = "if it is lost for good, " + s.atCA(command) // it needs an admin
 		}
 		if s.invited && f == notIncluded(m.Config, s.node) { // applying this machine's old file would remove others
 			list[i] = Finding{"cluster", Warn, s.node + " has left the cluster",

@@ -28,7 +28,8 @@ func System(getenv func(string) string) (list []Finding) {
 func files(n uint64) Finding {
 	f := Finding{"files", OK, fmt.Sprintf("a process may open %d files", n), ""}
 	if n < fewFiles {
-		f.Level, f.Do = Warn, fmt.Sprintf("ulimit -n %d before the node starts; LimitNOFILE= for systemd", 16*fewFiles)
+		f.Level = Warn
+		f.Do = fmt.Sprintf("ulimit -n %d before the node starts; LimitNOFILE= for systemd", 16*fewFiles)
 	}
 	if n < tooFewFiles {
 		f.Level = Bad

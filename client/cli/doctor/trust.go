@@ -46,7 +46,8 @@ type standing struct {
 func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	o := certs.Options{Dir: m.Config.TLSFolder()}
 	if len(m.Nodes) == 1 && HasKey(m.Config, m.Nodes[0].Name) {
-		o.Node, o.Data = m.Nodes[0].Name, m.Config.DataFolder(m.Nodes[0])
+		o.Node = m.Nodes[0].Name
+		o.Data = m.Config.DataFolder(m.Nodes[0])
 	}
 	files, err := certs.OpenWith(o)
 	if m.Config.TLS == "" || err != nil { // the check of the certificates reports it

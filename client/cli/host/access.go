@@ -113,7 +113,8 @@ func (n *Node) authenticate(c broker.Credentials) (perms broker.Permissions, err
 func (n *Node) secureBroker(o *broker.Options) {
 	if n.certs != nil {
 		dials := &dialTracker{self: n.self.Name, last: map[string]time.Time{}}
-		o.TLS, o.Nodes = n.certs.Site(), dials.install(n.certs.Nodes())
+		o.TLS = n.certs.Site()
+		o.Nodes = dials.install(n.certs.Nodes())
 	}
 	if n.users != nil {
 		o.Authenticate = n.authenticate

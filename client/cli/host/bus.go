@@ -79,7 +79,10 @@ func (n *Node) connect(ctx context.Context) (err error) {
 		return fmt.Errorf("connect node %s to the bus: %w", n.self.Name, err)
 	}
 	last.conn.Store(n.conn)
-	n.parts = append(n.parts, part{"bus connection", func() error { n.conn.Close(); return nil }})
+	n.parts = append(n.parts, part{"bus connection", func() error {
+		n.conn.Close()
+		return nil
+	}})
 	return n.waitForServer(ctx, client.Addresses(servers))
 }
 

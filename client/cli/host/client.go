@@ -38,6 +38,9 @@ func (n *Node) dialBus(user string) (*nats.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.parts = append(n.parts, part{user + " bus connection", func() error { conn.Close(); return nil }})
+	n.parts = append(n.parts, part{user + " bus connection", func() error {
+		conn.Close()
+		return nil
+	}})
 	return conn, nil
 }

@@ -42,7 +42,8 @@ func (n *Node) savePeerVersions() error {
 
 // watchData logs when the node's data is missing or stale, and fails the node when a missing data directory returns.
 func (n *Node) watchData(ctx context.Context) {
-	for wasMissing, warned := false, false; ; {
+	var wasMissing, warned bool
+	for {
 		missing := n.node.Missing()
 		warning := n.node.Warning()
 		switch {

@@ -74,7 +74,8 @@ func (n *Node) followAddress() {
 	case current == configured || current == "":
 		r.own = configured
 	default:
-		r.own, n.self = configured, movedTo(n.self, current)
+		r.own = configured
+		n.self = movedTo(n.self, current)
 		n.log.Info(newAddress, "was", configured, "now", current)
 	}
 }

@@ -29,7 +29,8 @@ type expiries struct {
 func (x *expiries) attach(node *nodes.Node) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.node, x.announced = node, node.Store.ExpiryWatermark().Add(-nodes.WatermarkLead).UnixMilli()
+	x.node = node
+	x.announced = node.Store.ExpiryWatermark().Add(-nodes.WatermarkLead).UnixMilli()
 }
 
 // add handles an event of the store. begun is the time at which the expiry clock started.

@@ -39,7 +39,8 @@ func routesOf(c *configs.Config) map[string][]string {
 
 // run follows the book at each heartbeat until ctx is done.
 func (f *routeFollower) run(ctx context.Context, book *addressBook, untilBeat func() time.Duration, log *slog.Logger) {
-	f.dialed, f.seen = routesOf(book.initial), routesOf(book.initial)
+	f.dialed = routesOf(book.initial)
+	f.seen = routesOf(book.initial)
 	for sleep.For(ctx, untilBeat()) == nil {
 		if err := f.step(routesOf(book.dialable.Load())); err != nil {
 			log.Warn("cannot dial the new address of a peer", "err", err)

@@ -84,7 +84,8 @@ func (n *Node) scanSetAside(each func(events.Record) error) error {
 
 // scanRecords calls each for every intact record that is newer than since, including tombstones.
 func scanRecords(j *store.Journal, since events.Version, each func(events.Record) error) (err error) {
-	for after, more := []byte(nil), true; more && err == nil; {
+	var after []byte
+	for more := true; more && err == nil; {
 		var records []events.Record
 		records, more, err = j.Scan(after, 1000)
 		if errors.Is(err, events.ErrCorrupt) { // the records returned are intact

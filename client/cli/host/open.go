@@ -38,7 +38,9 @@ func (n *Node) open(ctx context.Context) error {
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
 		publisher = bus.NewPublisher(m.Name(), n.self.Name, o.Clock)
-		o.Notify, o.Observe, o.Feed = publisher.Notify, publisher.Observe, publisher.Feed()
+		o.Notify = publisher.Notify
+		o.Observe = publisher.Observe
+		o.Feed = publisher.Feed()
 	}
 	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
@@ -74,8 +76,11 @@ func (n *Node) open(ctx context.Context) error {
 	if listener != nil {
 		listening = listener.Addr()
 	}
-	o.Describe, o.Background = n.describe, n.openScans()
-	o.Store, o.Stream, o.Addresses = n.store, n.stream, n.addresses(n.self, listening)
+	o.Describe = n.describe
+	o.Background = n.openScans()
+	o.Store = n.store
+	o.Stream = n.stream
+	o.Addresses = n.addresses(n.self, listening)
 	o.CheckStore = n.store.Ready
 	o.CheckCredentials = n.certificate.check
 	n.node, err = nodes.New(o)
@@ -363,7 +368,10 @@ func (n *Node) newCoordinator() *coordinator.Coordinator {
 		return coordinator.New(o)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	n.parts = append(n.parts, part{"coordinator", func() error { stop(); return nil }})
+	n.parts = append(n.parts, part{"coordinator", func() error {
+		stop()
+		return nil
+	}})
 	o.Context = ctx
 	return coordinator.New(o)
 }

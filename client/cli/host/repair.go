@@ -77,7 +77,10 @@ func (n *Node) openScans() func(task func()) bool {
 func (s *scans) start(task func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.closed && s.running.TryGo(func() error { task(); return nil })
+	return !s.closed && s.running.TryGo(func() error {
+		task()
+		return nil
+	})
 }
 
 func (s *scans) close() error {

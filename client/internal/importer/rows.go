@@ -29,10 +29,11 @@ type rowReader struct {
 func (r *rowReader) read() (cells []string, err error) {
 	r.size = 0
 	text, err := r.readLine()
-	for more := true; more && err == nil; text, more = strings.CutPrefix(text, r.separator) {
+	for more := true; more && err == nil; {
 		var cell string
 		cell, text, err = r.cell(text)
 		cells = append(cells, cell)
+		text, more = strings.CutPrefix(text, r.separator)
 	}
 	return cells, err
 }
@@ -42,7 +43,7 @@ func (r *rowReader) readLine() (string, error) {
 	for r.lines++; ; {
 		part, err := r.in.ReadSlice('\n')
 		line = append(line, part...)
-		r.size = r.size + len(part)
+		r.size += len(part)
 		switch {
 		case r.size > maxObject:
 			return "", fmt.Errorf("a row is at most %d MiB long", maxObject>>20)

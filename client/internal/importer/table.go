@@ -188,7 +188,7 @@ func (t *table) findColumns() (head []string, err error) {
 			}
 		}
 		head = append(head, string(text))
-		size = size + len(text)
+		size += len(text)
 		if !isComment(string(text)) {
 			content = append(content, string(text))
 		}

@@ -194,7 +194,8 @@ func (m *mapping) add(node *yaml.Node) (*yaml.Node, error) {
 	m.visited += len(node.Content) / 2
 	var merged []*yaml.Node
 	for pair := range slices.Chunk(node.Content, 2) {
-		switch key, value := pair[0], pair[1]; {
+		key, value := pair[0], pair[1]
+		switch {
 		case key.Tag == "!!merge" && value.Kind == yaml.SequenceNode:
 			merged = append(merged, value.Content...)
 		case key.Tag == "!!merge":

@@ -84,7 +84,9 @@ func (r *Reader) compareClocks() {
 		s := r.sources[node]
 		switch lead := median.epoch.Sub(s.epoch); {
 		case lead.Abs() <= history.Precision+max(s.took, median.took):
-			r.now, r.settled, r.epoch = max(r.now, s.first.Now), max(r.settled, settledAt(&s.first)), s.epoch
+			r.now = max(r.now, s.first.Now)
+			r.settled = max(r.settled, settledAt(&s.first))
+			r.epoch = s.epoch
 		case lead > 0:
 			s.ahead = lead.Milliseconds()
 		default:

@@ -163,7 +163,10 @@ func (t *Bus) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 		if m.Op != events.OpInfo {
 			return take
 		}
-		return func(reply []byte) bool { t.confirmSubjects(own); return take(reply) }
+		return func(reply []byte) bool {
+			t.confirmSubjects(own)
+			return take(reply)
+		}
 	}
 	sent, err = t.request(ctx, to, m, takeOn(own), false)
 	switch {
@@ -201,7 +204,10 @@ func (t *Bus) request(ctx context.Context, to string, m Message, take func([]byt
 	var onNotice func(int)
 	var announced atomic.Bool
 	if notify := m.OnNotice; notify != nil {
-		onNotice = func(bytes int) { announced.Store(true); notify(bytes) }
+		onNotice = func(bytes int) {
+			announced.Store(true)
+			notify(bytes)
+		}
 	}
 	call, done, err := t.openCall(subject, take, onNotice, trial)
 	if err != nil {
@@ -236,7 +242,7 @@ func (t *Bus) transmit(ctx context.Context, call *inbox.Call, done <-chan error,
 			next.after = resendDelay
 			next.unsent = true
 		case m.Again == nil:
-			sent = sent + 1
+			sent++
 			next = resend{}
 		default:
 			sent++

@@ -46,7 +46,8 @@ func connectNearest(servers []string, options []nats.Option, timeout time.Durati
 		if err != nil {
 			return nil, false, err
 		}
-		o.Servers[0], o.Servers[first.index], o.NoRandomize = o.Servers[first.index], o.Servers[0], true
+		o.Servers[0], o.Servers[first.index] = o.Servers[first.index], o.Servers[0]
+		o.NoRandomize = true
 		d.ready.Store(d.watch(first.conn, first.greeting))
 		defer func() {
 			if unused := d.ready.Swap(nil); unused != nil {
@@ -107,12 +108,15 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan dialed, len(servers))
-	for next, running := 0, 0; running > 0 || winner.conn == nil && next < len(servers); {
+	next := 0
+	canDialNext := func() bool { return winner.conn == nil && next < len(servers) }
+	for running := 0; running > 0 || canDialNext(); {
 		var due <-chan time.Time
-		if index := next; winner.conn == nil && index < len(servers) {
+		if canDialNext() {
+			index := next
 			go func() { results <- d.reach(ctx, index, servers[index], timeout) }()
-			next = next + 1
-			running = running + 1
+			next++
+			running++
 			due = time.After(headStart)
 		}
 		select {

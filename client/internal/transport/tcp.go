@@ -173,7 +173,8 @@ func parseNodeReply(node string, text []byte, err error) nodeReply {
 	}
 	var a events.Answer
 	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
-		r.text, r.err = nil, a.Err()
+		r.text = nil
+		r.err = a.Err()
 	}
 	return r
 }

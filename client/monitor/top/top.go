@@ -120,7 +120,8 @@ func (m Model) applyPoll(l Look) Model {
 		m.moving = new(monitor.Progress)
 		*m.moving, m.pace = m.pace.Next(l.Moving, l.At)
 	}
-	m.cards, m.sum = m.last.Cards, m.last.Sum()
+	m.cards = m.last.Cards
+	m.sum = m.last.Sum()
 	m.seen = maps.Clone(m.seen)
 	for i, c := range m.cards {
 		if c.Up {
@@ -130,7 +131,8 @@ func (m Model) applyPoll(l Look) Model {
 	}
 	m.polls++
 	if m.polls > 1 { // the first poll's rates are averages since the nodes started
-		m.reads, m.writes = appendSample(m.reads, m.sum.Reads), appendSample(m.writes, m.sum.Writes)
+		m.reads = appendSample(m.reads, m.sum.Reads)
+		m.writes = appendSample(m.writes, m.sum.Writes)
 	}
 	return m
 }

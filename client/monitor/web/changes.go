@@ -92,7 +92,11 @@ func (s *site) watch(ctx context.Context, v *viewer, o client.WatchOptions, resu
 			v.failed <- err
 		}
 	}()
-	return func() { cancel(); <-done; release() }, nil
+	return func() {
+		cancel()
+		<-done
+		release()
+	}, nil
 }
 
 // forward sends an event for everything that a watch yields, and returns the error that ends it.

@@ -79,7 +79,8 @@ func (h *hub) join(user *access.User) (*viewer, error) {
 func (h *hub) begin() {
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
-	h.last, h.history = nil, newHistory(time.Now())
+	h.last = nil
+	h.history = newHistory(time.Now())
 	again := make(chan struct{}, 1)
 	h.running.Go(func() { h.poll(ctx, again) })
 	if h.watch != nil {

@@ -75,7 +75,9 @@ func (c *redirectConn) redirect(request io.Reader) {
 	}
 	body, _ := json.Marshal(Failure{err.Error(), events.CodeOf(err)}) // two strings cannot fail
 	body = append(body, '\n')
-	response.Request, response.Body, response.ContentLength = r, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	response.Request = r
+	response.Body = io.NopCloser(bytes.NewReader(body))
+	response.ContentLength = int64(len(body))
 	_ = c.SetDeadline(time.Now().Add(lingerFor))
 	out := bufio.NewWriter(c.Conn)
 	if response.Write(out) == nil && out.Flush() == nil {

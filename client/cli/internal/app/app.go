@@ -34,7 +34,10 @@ type App struct {
 func WithInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { cancel(events.ErrInterrupted) })
-	return inner, func() { stop(); cancel(nil) }
+	return inner, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // FreePort is a listen address for which the system picks a free loopback port.

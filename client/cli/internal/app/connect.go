@@ -111,15 +111,17 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 	defer cancel()
 	results := make(chan attempt)
 	decided := false
-	for addrs, running := append(local, others...), 0; running > 0 || !decided && len(addrs) > 0; {
+	untried := append(local, others...)
+	canDialNext := func() bool { return !decided && len(untried) > 0 }
+	for running := 0; running > 0 || canDialNext(); {
 		var due <-chan time.Time
-		if !decided && len(addrs) > 0 {
+		if canDialNext() {
 			go func(addr string) {
 				conn, err := client.ConnectTCP(ctx, addr, o)
 				results <- attempt{conn, err}
-			}(addrs[0])
-			addrs = addrs[1:]
-			running = running + 1
+			}(untried[0])
+			untried = untried[1:]
+			running++
 			due = time.After(headStart)
 		}
 		select {

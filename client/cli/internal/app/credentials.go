@@ -43,7 +43,8 @@ func setCredentials(c *configs.Config, o *client.Options) (err error) {
 	if c.Users == "" { // only external NATS servers can require a login
 		return nil
 	}
-	o.User, o.Password = os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")
+	o.User = os.Getenv("NATS_USER")
+	o.Password = os.Getenv("NATS_PASSWORD")
 	if o.User == "" && os.Getenv("NATS_CREDS") == "" && os.Getenv("NATS_NKEY") == "" {
 		o.User, o.Password, err = configs.LoadLogin(c.LoginFile())
 	}

@@ -60,9 +60,13 @@ func (g *Flags) Register(f *pflag.FlagSet) {
 // configFlag is -c. A file that it names counts as chosen, even if it is the one that would be found anyway.
 type configFlag struct{ g *Flags }
 
-func (f configFlag) Set(file string) error { f.g.SetConfig(file); return nil }
-func (f configFlag) String() string        { return f.g.ConfigFile }
-func (f configFlag) Type() string          { return "string" }
+func (f configFlag) Set(file string) error {
+	f.g.SetConfig(file)
+	return nil
+}
+
+func (f configFlag) String() string { return f.g.ConfigFile }
+func (f configFlag) Type() string   { return "string" }
 
 // timeoutFlag is --timeout. A value that is given is a deadline, even if it equals the default.
 type timeoutFlag struct{ g *Flags }
@@ -100,7 +104,8 @@ type serverList struct {
 
 func (l *serverList) Set(text string) error {
 	if !l.given { // replace the default
-		*l.list, l.given = nil, true
+		*l.list = nil
+		l.given = true
 	}
 	*l.list = append(*l.list, strings.Split(text, ",")...)
 	return nil
@@ -111,9 +116,17 @@ func (l *serverList) String() string { return "" }
 
 // These methods implement [pflag.SliceValue].
 
-func (l *serverList) GetSlice() []string          { return *l.list }
-func (l *serverList) Append(text string) error    { *l.list = append(*l.list, text); return nil }
-func (l *serverList) Replace(list []string) error { *l.list = list; return nil }
+func (l *serverList) GetSlice() []string { return *l.list }
+
+func (l *serverList) Append(text string) error {
+	*l.list = append(*l.list, text)
+	return nil
+}
+
+func (l *serverList) Replace(list []string) error {
+	*l.list = list
+	return nil
+}
 
 // Check validates the global flags.
 func (g *Flags) Check() error {

@@ -99,7 +99,9 @@ func (c *latencyChart) panel(top int, list []series, class map[string]string) la
 	for i, s := range list {
 		all[i] = bench.Merge(s.rounds)
 		if n := all[i].Took.TotalCount(); n > 0 {
-			least, most, requests = min(least, all[i].At(minPercentile)), max(most, all[i].At(100)), max(requests, n)
+			least = min(least, all[i].At(minPercentile))
+			most = max(most, all[i].At(100))
+			requests = max(requests, n)
 		}
 	}
 	least = min(max(least, time.Microsecond), most/2)

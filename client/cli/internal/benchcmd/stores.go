@@ -105,7 +105,10 @@ func startJetStream(ctx context.Context, a *app.App, name string) (c target, err
 	if err != nil {
 		return c, err
 	}
-	c.close = func() error { conn.Close(); return stop() }
+	c.close = func() error {
+		conn.Close()
+		return stop()
+	}
 	durability := "acknowledges what is not on disk yet"
 	if name == jetStreamSync {
 		durability = "syncs each write"
@@ -130,7 +133,10 @@ func createBucket(ctx context.Context, a *app.App) (c target, err error) {
 	if err != nil {
 		return c, err
 	}
-	c = target{name: bucket, route: addressed, ephemeral: true, close: func() error { conn.Close(); return nil }}
+	c = target{name: bucket, route: addressed, ephemeral: true, close: func() error {
+		conn.Close()
+		return nil
+	}}
 	store, err := bench.NewJetStream(ctx, conn, config.Replicas, a.Timeout)
 	if err != nil {
 		return c, err
@@ -138,7 +144,10 @@ func createBucket(ctx context.Context, a *app.App) (c target, err error) {
 	c.about = fmt.Sprintf("a key-value bucket with %s on the cluster's NATS servers",
 		app.Plural(max(config.Replicas, 1), "replica"))
 	c.store = store
-	c.close = func() error { defer conn.Close(); return store.Close(context.WithoutCancel(ctx)) }
+	c.close = func() error {
+		defer conn.Close()
+		return store.Close(context.WithoutCancel(ctx))
+	}
 	return c, nil
 }
 
@@ -151,7 +160,8 @@ func startRedis(ctx context.Context, a *app.App, addr string) (c target, err err
 		if addr, stop, err = startChild(a, childTask{Serve: redis}); err != nil {
 			return c, err
 		}
-		c.close, where = stop, " in "+os.TempDir()
+		c.close = stop
+		where = " in " + os.TempDir()
 	}
 	store, err := bench.NewRedis(ctx, addr, a.Timeout)
 	if err != nil {

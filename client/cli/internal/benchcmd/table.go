@@ -48,7 +48,10 @@ func showBench(a *app.App, b benchmark, list []series) (err error) {
 			ours = s
 		} else {
 			rate, latency := bench.Ratio(ours.rounds, s.rounds)
-			line.Store, line.About, line.Ratio, line.P50Ratio = s.name, s.about, roundRatio(rate), roundRatio(latency)
+			line.Store = s.name
+			line.About = s.about
+			line.Ratio = roundRatio(rate)
+			line.P50Ratio = roundRatio(latency)
 		}
 		lines = append(lines, line)
 	}

@@ -116,7 +116,10 @@ func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err 
 	if err != nil {
 		return c, err
 	}
-	c.close = func() error { defer bus.Conn.Close(); return bus.Client.Close() }
+	c.close = func() error {
+		defer bus.Conn.Close()
+		return bus.Client.Close()
+	}
 	raw, responders, err := bench.NewRaw(ctx, bus, keys)
 	if err != nil {
 		return c, err

@@ -60,7 +60,8 @@ func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bo
 			return fmt.Errorf("%w: the cluster has not removed a node %q by itself", events.ErrRefused, node)
 		}
 		r = list[i]
-		r.Acknowledged, r.Closed = true, r.Closed || noRejoin || m.Index(node) >= 0
+		r.Acknowledged = true
+		r.Closed = r.Closed || noRejoin || m.Index(node) >= 0
 		return heal.SaveRemoval(s, r)
 	})
 	return r, err

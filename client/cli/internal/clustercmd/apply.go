@@ -351,7 +351,8 @@ func awaitNewNode(ctx context.Context, c *client.Client, name string) bool {
 
 // nextMap returns the wanted map with the epoch after that of before, or nil if the two are otherwise equal.
 func nextMap(wanted events.Cluster, before *placement.Map) (*placement.Map, error) {
-	wanted.Epoch, wanted.Lost = before.Epoch(), before.Cluster().Lost
+	wanted.Epoch = before.Epoch()
+	wanted.Lost = before.Cluster().Lost
 	same, err := placement.New(wanted)
 	if err != nil || same.ID() == before.ID() {
 		return nil, err

@@ -109,7 +109,10 @@ func (i *inviter) openRelays(ctx context.Context) (stop func(), err error) {
 	for _, name := range relays {
 		wg.Go(func() { i.serve(ctx, name) })
 	}
-	return func() { cancel(); wg.Wait() }, nil
+	return func() {
+		cancel()
+		wg.Wait()
+	}, nil
 }
 
 // appendOwnAddrs appends the further addresses at which a listener on this machine is reached, as over a VPN.
@@ -235,7 +238,8 @@ func (i *inviter) prepareGrant(ctx context.Context, r invite.Request, from strin
 		i.members = file.Nodes
 		file.Nodes = append(slices.Clone(file.Nodes), i.node)
 	}
-	g.CA, g.ID = i.ca, i.config.ID()
+	g.CA = i.ca
+	g.ID = i.config.ID()
 	useLiveOptions(file, nodes)
 	// It travels in the settings, because v0.3.0 refuses the key.
 	i.history = file.History

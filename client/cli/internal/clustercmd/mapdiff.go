@@ -234,7 +234,8 @@ func movedKeys(m placement.Move) string {
 
 // nodeChangeRow returns the table row of a node.
 func nodeChangeRow(a *app.App, n placement.NodeChange, exact bool) []string {
-	switch before, after := n.Before, n.After; {
+	before, after := n.Before, n.After
+	switch {
 	case before == nil:
 		return []string{n.Name, after.Rule, "", shareCell(after, exact), a.Out.Good("joins")}
 	case after == nil:

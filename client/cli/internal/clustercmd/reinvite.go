@@ -40,7 +40,8 @@ func (i *inviter) checkReturn(nodes []client.NodeStatus, m *placement.Map) error
 	case i.o.copies > m.Len():
 		return fmt.Errorf("%w: --copies %d: there are only %d nodes", events.ErrUsage, i.o.copies, m.Len())
 	}
-	i.o.rule, i.o.leaf = rule, i.o.leaf || m.Confined(name) // a phone can be dialed while it is at home
+	i.o.rule = rule
+	i.o.leaf = i.o.leaf || m.Confined(name) // a phone can be dialed while it is at home
 	return nil
 }
 

@@ -58,7 +58,9 @@ func (h handler) lost(ctx context.Context, lost *client.LostError) error {
 func (h handler) run(ctx context.Context, c client.Change) error {
 	cmd := proc.Shell(ctx, h.command)
 	cmd.Env = handlerEnv(c)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(c.Value), h.app.Out.Output(), h.app.Err.Output()
+	cmd.Stdin = bytes.NewReader(c.Value)
+	cmd.Stdout = h.app.Out.Output()
+	cmd.Stderr = h.app.Err.Output()
 	cmd.WaitDelay = handlerGrace
 	err := cmd.Run()
 	if ctx.Err() != nil {

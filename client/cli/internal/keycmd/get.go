@@ -113,7 +113,7 @@ func getPrefix(ctx context.Context, a *app.App, c *client.Client, prefix string)
 			continue
 		}
 		batch = append(batch, k.Key)
-		batchBytes = batchBytes + k.Bytes
+		batchBytes += k.Bytes
 		if len(batch) == maxBatchKeys || batchBytes >= maxBatchBytes {
 			if err := flush(); err != nil {
 				return err

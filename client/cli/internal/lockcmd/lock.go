@@ -90,7 +90,9 @@ func runLocked(ctx context.Context, a *app.App, key []byte, ttl, wait time.Durat
 		return err
 	}
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, a.Out.Output(), a.Err.Output()
+	cmd.Stdin = a.In
+	cmd.Stdout = a.Out.Output()
+	cmd.Stderr = a.Err.Output()
 	cmd.Env = append(os.Environ(), "DHT_LOCK_KEY="+string(key))
 	s := &supervisor{lock: lock, ttl: ttl, clock: uptime.New()}
 	status, err := s.run(ctx, cmd)

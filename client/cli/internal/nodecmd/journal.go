@@ -107,5 +107,8 @@ func openStream(ctx context.Context, a *app.App, c *configs.Config, o store.Opti
 		conn.Close()
 		return nil, nil, err
 	}
-	return j.Journal, func() error { defer conn.Close(); return j.Close() }, nil
+	return j.Journal, func() error {
+		defer conn.Close()
+		return j.Close()
+	}, nil
 }

@@ -58,7 +58,8 @@ func Node(a *app.App) *cobra.Command {
 			reload := make(chan struct{}, 1)
 			ctx, stop := handleHangup(cmd.Context(), a, opts.Logger, reload)
 			defer stop()
-			opts.Build, opts.NATS = app.BuildVersion(), app.Credentials()
+			opts.Build = app.BuildVersion()
+			opts.NATS = app.Credentials()
 			join.timeout = a.Timeout
 			join.log = opts.Logger
 			if join.server != "" {

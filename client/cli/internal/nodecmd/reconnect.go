@@ -108,7 +108,8 @@ const startupTimeout = 15 * time.Second
 // find returns the result of [nodeQuery.status] for the first of addrs that answers. It retries while a node may be
 // starting there. It prefers an error that a node has sent to one about a closed port.
 func (q nodeQuery) find(ctx context.Context, addrs []string) (_ string, _ []client.NodeStatus, failure error) {
-	for begun, starting := time.Now(), true; starting && time.Since(begun) < startupTimeout; {
+	begun := time.Now()
+	for starting := true; starting && time.Since(begun) < startupTimeout; {
 		starting = false
 		for _, addr := range addrs {
 			node, status, err := q.status(ctx, addr)

@@ -53,7 +53,8 @@ func editUsers(ctx context.Context, a *app.App, fileOnly bool) (_ *userEditor, e
 		e.offline = err
 		return e, nil
 	}
-	e.users, e.digest = store.Users(), store.UsersDigest()
+	e.users = store.Users()
+	e.digest = store.UsersDigest()
 	return e, nil
 }
 
@@ -181,7 +182,10 @@ func (e *userEditor) change(ctx context.Context, apply func(*settings.Store), ed
 // spread applies a change to the running nodes, and returns those that have not confirmed it. A change to the
 // command's own login closes its connection before the answer, so spread tries once more with the new login.
 func (e *userEditor) spread(ctx context.Context, apply func(*settings.Store)) (missed []string, err error) {
-	change := func(s *settings.Store) error { apply(s); return nil }
+	change := func(s *settings.Store) error {
+		apply(s)
+		return nil
+	}
 	first, cancel := context.WithTimeout(ctx, 2*e.Timeout)
 	defer cancel()
 	if missed, err = app.SpreadSettings(first, e.cluster, change); err == nil {

@@ -150,7 +150,9 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 		}
 		s.unlisted = err
 	} else if !c.InStream(n) {
-		s.data, s.hasData, s.dataInFile = abs(c.DataFolder(n)), c.HasData(n), n.Data != ""
+		s.data = abs(c.DataFolder(n))
+		s.hasData = c.HasData(n)
+		s.dataInFile = n.Data != ""
 	}
 	return s, nil
 }
