@@ -20,12 +20,17 @@ import (
 	"dht/nodes/store/stream"
 )
 
+// nodeCommand holds the flags of dht node.
+type nodeCommand struct {
+	opts host.Options
+	logs app.LogFlags
+	join joiner
+	data string
+}
+
 // Node returns the node command.
 func Node(a *app.App) *cobra.Command {
-	var opts host.Options
-	var logs app.LogFlags
-	var join joiner
-	var data string
+	var c nodeCommand
 	cmd := &cobra.Command{
 		Use:               "node [NAME]",
 		Short:             "Run one node, or join a running cluster",
@@ -33,56 +38,68 @@ func Node(a *app.App) *cobra.Command {
 		Example:           nodeExample,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: app.CompleteFirst(a.CompleteConfigNode),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if len(args) == 0 {
-				if args, err = localNodeName(cmd.Context(), a, join); err != nil {
-					return app.MarkPermanent(err)
-				}
-			}
-			defer func() { err = app.MarkPermanent(adviseBusyPort(err, args[0])) }()
-			if err := join.check(cmd); err != nil {
-				return err
-			}
-			if err := app.CheckCredentials(); err != nil {
-				return err
-			}
-			opts.Logger, err = logs.Logger(a)
-			if err != nil {
-				return err
-			}
-			if data != "" { // relative to the working directory, not to the cluster file
-				if data, err = filepath.Abs(data); err != nil {
-					return fmt.Errorf("find --data %s: %w", data, err)
-				}
-			}
-			reload := make(chan struct{}, 1)
-			ctx, stop := handleHangup(cmd.Context(), a, opts.Logger, reload)
-			defer stop()
-			opts.Build = app.BuildVersion()
-			opts.NATS = app.Credentials()
-			join.timeout = a.Timeout
-			join.log = opts.Logger
-			if join.server != "" {
-				err = join.prepare(ctx, &opts, args[0], data)
-			} else if opts.Config, err = a.LoadConfig(); err == nil {
-				opts.Node, err = opts.Config.Node(args[0])
-			}
-			if err != nil {
-				return err
-			}
-			if err := setDataDir(data, &opts); err != nil {
-				return err
-			}
-			restoreDefault(opts.Config, opts.Logger)
-			return runNode(ctx, opts, join, reload)
-		},
+		RunE:              func(cmd *cobra.Command, args []string) error { return c.run(cmd, a, args) },
 	}
-	registerHostFlags(cmd, &opts)
-	cmd.Flags().StringVar(&data, "data", "", "use `DIR` as the data directory")
+	registerHostFlags(cmd, &c.opts)
+	cmd.Flags().StringVar(&c.data, "data", "", "use `DIR` as the data directory")
 	_ = cmd.MarkFlagDirname("data")
-	join.register(cmd)
-	logs.Register(cmd)
+	c.join.register(cmd)
+	c.logs.Register(cmd)
 	return cmd
+}
+
+func (c *nodeCommand) run(cmd *cobra.Command, a *app.App, args []string) (err error) {
+	if len(args) == 0 {
+		if args, err = localNodeName(cmd.Context(), a, c.join); err != nil {
+			return app.MarkPermanent(err)
+		}
+	}
+	defer func() { err = app.MarkPermanent(adviseBusyPort(err, args[0])) }()
+	if err := c.join.check(cmd); err != nil {
+		return err
+	}
+	if err := app.CheckCredentials(); err != nil {
+		return err
+	}
+	c.opts.Logger, err = c.logs.Logger(a)
+	if err != nil {
+		return err
+	}
+	if c.data != "" { // relative to the working directory, not to the cluster file
+		if c.data, err = filepath.Abs(c.data); err != nil {
+			return fmt.Errorf("find --data %s: %w", c.data, err)
+		}
+	}
+	reload := make(chan struct{}, 1)
+	ctx, stop := handleHangup(cmd.Context(), a, c.opts.Logger, reload)
+	defer stop()
+	c.opts.Build = app.BuildVersion()
+	c.opts.NATS = app.Credentials()
+	c.join.timeout = a.Timeout
+	c.join.log = c.opts.Logger
+	if c.join.server != "" {
+		err = c.join.prepare(ctx, &c.opts, args[0], c.data)
+	} else {
+		err = loadNode(a, &c.opts, args[0])
+	}
+	if err != nil {
+		return err
+	}
+	if err := setDataDir(c.data, &c.opts); err != nil {
+		return err
+	}
+	restoreDefault(c.opts.Config, c.opts.Logger)
+	return runNode(ctx, c.opts, c.join, reload)
+}
+
+// loadNode sets the cluster file, and the node of the given name in it.
+func loadNode(a *app.App, opts *host.Options, name string) (err error) {
+	opts.Config, err = a.LoadConfig()
+	if err != nil {
+		return err
+	}
+	opts.Node, err = opts.Config.Node(name)
+	return err
 }
 
 func registerHostFlags(cmd *cobra.Command, opts *host.Options) {
@@ -179,8 +196,8 @@ func runNode(ctx context.Context, opts host.Options, join joiner, reload <-chan 
 // canReopen reports whether a node starts over after err: its missing data directory has returned, its CA was
 // replaced, or it has lost its lease and is to stand by.
 func canReopen(opts host.Options, err error) bool {
-	return errors.Is(err, host.ErrDataReturned) || errors.Is(err, host.ErrCAReplaced) ||
-		opts.Standby && stream.IsReplaced(err)
+	backToStandby := opts.Standby && stream.IsReplaced(err)
+	return errors.Is(err, host.ErrDataReturned) || errors.Is(err, host.ErrCAReplaced) || backToStandby
 }
 
 // runNodeOnce opens a node and runs it until it fails or ctx is done. On a signal from reload, the node rereads its
