@@ -120,7 +120,8 @@ func isTimeout(err error) bool {
 func (k *Keys) Do(s Store, op Op) func(ctx context.Context, i int) error {
 	return func(ctx context.Context, i int) error {
 		key := k.names[mathrand.IntN(len(k.names))]
-		if op == Put || op == Mixed && i%2 == 0 {
+		putsTurn := op == Mixed && i%2 == 0
+		if op == Put || putsTurn {
 			return s.Put(ctx, key, k.value)
 		}
 		value, err := s.Get(ctx, key)

@@ -100,7 +100,9 @@ func (r *run) next(ctx context.Context) (i int, begun time.Time, more bool) {
 	r.begun++
 	r.mu.Unlock()
 	now := time.Now()
-	if ctx.Err() != nil || r.Count > 0 && i >= r.Count || r.Duration > 0 && now.Sub(r.start) >= r.Duration {
+	countReached := r.Count > 0 && i >= r.Count
+	timeIsUp := r.Duration > 0 && now.Sub(r.start) >= r.Duration
+	if ctx.Err() != nil || countReached || timeIsUp {
 		return i, now, false
 	}
 	if r.Rate <= 0 {

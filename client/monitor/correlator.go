@@ -68,7 +68,8 @@ func (c *Correlator) unpublished(e events.Event) {
 }
 
 func (c *Correlator) request(s Sight) {
-	if !c.filter.shows(s.Subject, s.Op) || s.Feed && s.Op != events.OpKeys {
+	unansweredFeed := s.Feed && s.Op != events.OpKeys
+	if !c.filter.shows(s.Subject, s.Op) || unansweredFeed {
 		return
 	}
 	line := Line{Time: s.Time, Subject: s.Subject, Op: s.Op, Node: s.Node, Key: s.Key,
@@ -268,7 +269,8 @@ func (c *Correlator) finishOrphan(e *entry) {
 		overTCP = overTCP && c.filter.overTCP(a.Node, e.id.op)
 		return false
 	})
-	if len(e.answers) == 0 || overTCP && !c.publishers.began(e.line.Time, warmUp) {
+	mayPredateMonitor := overTCP && !c.publishers.began(e.line.Time, warmUp)
+	if len(e.answers) == 0 || mayPredateMonitor {
 		return
 	}
 	if overTCP {

@@ -16,7 +16,8 @@ func DrainCommand(nodes []client.NodeStatus, name string) string {
 	}
 	copies := int(nodes[up].Info.Cluster.Copies)
 	hasKeys := !Card{Rule: nodes[at].Rule, Expected: nodes[at].Expected}.StoresNothing()
-	if copies >= len(nodes) || hasKeys && len(nodes) <= 2 { // one of two is no majority
+	noMajority := hasKeys && len(nodes) <= 2 // one of two is no majority
+	if copies >= len(nodes) || noMajority {
 		return ""
 	}
 	command := "dht drain " + name

@@ -125,7 +125,8 @@ func (p *Plan) write(ctx context.Context, s Step, value []byte) (err error) {
 	if readErr != nil && !absent {
 		return readErr
 	}
-	if absent == (s.Action == Delete) && (absent || bytes.Equal(current.Value, value) && current.Expires == s.expires) {
+	sameValue := bytes.Equal(current.Value, value) && current.Expires == s.expires
+	if absent == (s.Action == Delete) && (absent || sameValue) {
 		return nil
 	}
 	return err

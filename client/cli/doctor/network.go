@@ -89,7 +89,9 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 	for _, n := range m.Nodes {
 		up := slices.Contains(m.Outsiders, n.Name)
 		for _, s := range m.Status {
-			up = up || s.Name == n.Name && s.Up
+			if s.Name == n.Name && s.Up {
+				up = true
+			}
 		}
 		var texts []string
 		for _, a := range n.Listens() {

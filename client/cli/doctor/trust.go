@@ -81,7 +81,9 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		s.online = true // there is no node to reach
 	}
 	for _, n := range m.Status {
-		s.missing = s.missing || !n.Up && n.Name != s.node
+		if !n.Up && n.Name != s.node {
+			s.missing = true
+		}
 		if n.Up && n.Info.CAKey == events.CAKeyPresent {
 			s.signer = n.Name
 		}
@@ -208,8 +210,10 @@ func (s standing) findings() (list []Finding) {
 // withCredentials adds the findings about certificates to list. If the other nodes reject this machine's credentials,
 // it drops the findings that merely follow from that, because their advice would not help.
 func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
-	rejected := s.revoked || len(s.newerCA) > 0 || s.noLogin && s.hasCAKey
-	if rejected || s.stuck || len(s.expired) > 0 && m.Silence != nil {
+	lostLogin := s.noLogin && s.hasCAKey
+	rejected := s.revoked || len(s.newerCA) > 0 || lostLogin
+	cutOffByExpiry := len(s.expired) > 0 && m.Silence != nil
+	if rejected || s.stuck || cutOffByExpiry {
 		list = slices.DeleteFunc(list, func(f Finding) bool {
 			return f.Check == "cluster" || f.Check == "peers" || f.Check == "ports"
 		})

@@ -56,9 +56,14 @@ func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addres
 // 0. It returns "" if the configured host cannot be dialed.
 func advertisedAddr(configured, listening string) string {
 	host, _, err := net.SplitHostPort(configured)
-	if ip := net.ParseIP(host); err != nil || host == "" || ip != nil && ip.IsUnspecified() {
+	if err != nil || isWildcard(host) {
 		return ""
 	}
 	port := strings.TrimSuffix(listening[strings.LastIndexByte(listening, ':')+1:], "/")
 	return net.JoinHostPort(host, port)
+}
+
+// isWildcard reports whether host means all addresses of the machine, and so cannot be dialed.
+func isWildcard(host string) bool {
+	return host == "" || net.ParseIP(host).IsUnspecified()
 }

@@ -145,8 +145,11 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 	routes := &routeSupervisor{self: n.self, route: n.book.route, node: n.node, log: n.log, broker: n.broker,
 		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP,
 		connected: func(peer string) bool {
-			return n.isOnBus(peer) || n.pool != nil &&
-				slices.Contains(n.pool.Links(), events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp})
+			if n.isOnBus(peer) {
+				return true
+			}
+			overTCP := events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp}
+			return n.pool != nil && slices.Contains(n.pool.Links(), overTCP)
 		}}
 	if !n.self.Leaf {
 		follower := &routeFollower{self: n.self.Name, broker: n.broker}

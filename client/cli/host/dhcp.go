@@ -69,8 +69,10 @@ func (n *Node) followAddress() {
 	configured := n.o.Node.Advertise
 	r := &n.settingsFile
 	wasOwn := r.saved.OwnAddress == configured || n.config.Machine(n.self.Name).OwnAddress == configured
-	switch current := currentAddress(configured, localPrefixes(), setup.Addresses); {
-	case configured == "" || current != configured && !wasOwn:
+	current := currentAddress(configured, localPrefixes(), setup.Addresses)
+	neverOwn := current != configured && !wasOwn
+	switch {
+	case configured == "" || neverOwn:
 	case current == configured || current == "":
 		r.own = configured
 	default:

@@ -43,7 +43,9 @@ func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	}
 	for _, name := range n.node.Members().View().Names() {
 		isJoined := slices.Contains(joined, name)
-		if direct := n.book.route(name) != "" && !n.self.Leaf; name == n.self.Name || !direct && !isJoined {
+		direct := n.book.route(name) != "" && !n.self.Leaf
+		hasRoute := direct || isJoined
+		if name == n.self.Name || !hasRoute {
 			continue
 		}
 		l := events.Link{To: name, Path: events.PathRoute, State: events.LinkDown}

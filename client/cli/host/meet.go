@@ -85,7 +85,10 @@ func (n *Node) awaitPath(ctx context.Context, peer string) error {
 	const pause = 10 * time.Millisecond
 	timeout := n.timeout(peer, subscribeTimeout)
 	starting := func() bool { return n.node.Clock.Now().Sub(n.openedAt).Abs() < timeout }
-	if p, ok := n.peer(peer).(coordinator.Reliable); ok && p.Reliable() || n.broker == nil && !starting() {
+	if p, ok := n.peer(peer).(coordinator.Reliable); ok && p.Reliable() {
+		return nil
+	}
+	if n.broker == nil && !starting() {
 		return nil
 	}
 	for waited := time.Duration(0); ; waited += pause {

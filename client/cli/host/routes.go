@@ -58,12 +58,14 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 		case <-timer.C:
 			now := peersOf(s.broker.Joined())
 			s.logRoutes(joined, now)
-			if !s.self.Leaf || len(joined) > 0 && maps.Equal(joined, now) { // a new hub's subscriptions come later
+			sameHub := len(joined) > 0 && maps.Equal(joined, now) // a new hub's subscriptions come later
+			if !s.self.Leaf || sameHub {
 				absent = s.markAbsent(absent)
 			}
 			joined = now
 		case <-time.After(s.node.UntilHeartbeat()):
-			if !s.self.Leaf || len(joined) > 0 && remaining == 0 {
+			hubSettled := len(joined) > 0 && remaining == 0
+			if !s.self.Leaf || hubSettled {
 				absent = s.markAbsent(absent)
 			}
 			continue

@@ -48,7 +48,7 @@ func webURLs(c *configs.Config) map[string]string {
 	for _, n := range c.Nodes {
 		at := n.Reached().HTTP
 		host, port, err := net.SplitHostPort(at)
-		if ip := net.ParseIP(host); err != nil || host == "" || port == "0" || ip != nil && ip.IsUnspecified() {
+		if err != nil || isWildcard(host) || port == "0" {
 			continue
 		}
 		known[n.Name] = c.PageURL(at)

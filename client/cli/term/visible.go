@@ -35,7 +35,9 @@ func Escaped(text, kept string) string {
 	for len(text) > 0 {
 		r, n := utf8.DecodeRuneInString(text)
 		char := text[:n]
-		if r == utf8.RuneError && n == 1 || hidden(r) && !strings.ContainsRune(kept, r) {
+		invalid := r == utf8.RuneError && n == 1
+		control := hidden(r) && !strings.ContainsRune(kept, r)
+		if invalid || control {
 			char = strings.Trim(strconv.Quote(char), `"`)
 		}
 		out.WriteString(char)

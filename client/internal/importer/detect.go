@@ -123,7 +123,8 @@ func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, e
 	if syntax == otherSyntax && expected == formatYAML && formatAdvice([]byte(start)) == nil {
 		syntax = yamlSyntax // for the parser's error
 	}
-	if syntax == otherSyntax || isTable && (o.Format != "" || firstRow(head, separatorOf(head)) >= 0) {
+	headerlessTable := isTable && (o.Format != "" || firstRow(head, separatorOf(head)) >= 0)
+	if syntax == otherSyntax || headerlessTable {
 		err := t.noColumnsError(head)
 		return nil, t.lineNumber(), err
 	}

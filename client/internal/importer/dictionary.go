@@ -77,7 +77,10 @@ func lowerEntryNames(fields []field) {
 
 // keyIsSetting reports whether a field called key is one of a dictionary, and does not make the object an entry.
 func (p *itemParser) keyIsSetting(fields []field) bool {
-	return p.options.Flatten || p.document && !resemblesEntry(fields)
+	if p.options.Flatten {
+		return true
+	}
+	return p.document && !resemblesEntry(fields)
 }
 
 // resemblesEntry reports whether an object with a field called key may be a malformed entry.
@@ -91,8 +94,8 @@ func resemblesEntry(fields []field) bool {
 // suggestFlatten adds --flatten to the error about an object that has a field called key, unless it is a flat entry.
 func suggestFlatten(err error, fields []field) error {
 	isNested := func(f field) bool { return f.is('{') || f.is('[') }
-	if _, flatErr := flatten("", fields); flatErr != nil ||
-		resemblesEntry(fields) && !slices.ContainsFunc(fields, isNested) {
+	isFlatEntry := resemblesEntry(fields) && !slices.ContainsFunc(fields, isNested)
+	if _, flatErr := flatten("", fields); flatErr != nil || isFlatEntry {
 		return err
 	}
 	return fmt.Errorf("%w; --flatten stores each value under its path", err)

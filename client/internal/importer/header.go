@@ -75,7 +75,8 @@ func separatorOf(lines []string) rune {
 			}
 		}
 		preferred := separator == '\t' || strings.IndexRune(text, separator) < strings.IndexRune(text, best)
-		if n > most || n == most && n > 0 && preferred {
+		winsTie := n == most && n > 0 && preferred
+		if n > most || winsTie {
 			best = separator
 			most = n
 		}
@@ -107,7 +108,12 @@ func firstRow(lines []string, separator rune) int {
 	for i, line := range lines {
 		n := len(splitLine(line, separator))
 		next := slices.IndexFunc(lines[i+1:], isFilled)
-		if n >= 2 && (next < 0 && i == 0 || next >= 0 && len(splitLine(lines[i+1+next], separator)) == n) {
+		if n < 2 {
+			continue
+		}
+		isOnlyLine := next < 0 && i == 0
+		matchesNext := next >= 0 && len(splitLine(lines[i+1+next], separator)) == n
+		if isOnlyLine || matchesNext {
 			return i
 		}
 	}
@@ -192,9 +198,12 @@ func looksLikeHeader(names, rows []string, separator rune) bool {
 			cells := splitLine(row, separator)
 			return i < len(cells) && !number.MatchString(cells[i])
 		}
+		if common.MatchString(name) {
+			return true
+		}
 		// One number in the second of two columns is more likely the value of a setting.
-		if common.MatchString(name) || len(rows) > 0 && (i == 0 || len(names)+len(rows) > 3) &&
-			!slices.ContainsFunc(rows, isText) {
+		enoughRows := len(rows) > 0 && (i == 0 || len(names)+len(rows) > 3)
+		if enoughRows && !slices.ContainsFunc(rows, isText) {
 			return true
 		}
 	}

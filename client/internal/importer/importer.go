@@ -134,7 +134,8 @@ func eachItem(in source, yield func(Item, error) bool) (line int, err error) {
 	}
 	for held := []Item(nil); ; {
 		items, err := in.next()
-		if !errors.As(err, new(recordsError)) && !all(held) || errors.Is(err, io.EOF) {
+		stopped := !errors.As(err, new(recordsError)) && !all(held)
+		if stopped || errors.Is(err, io.EOF) {
 			return 0, nil
 		}
 		line = in.lineNumber()

@@ -180,7 +180,8 @@ func (t *table) findColumns() (head []string, err error) {
 		if t.headerLines == 1 {
 			t.separator = namedSeparator(line)
 		}
-		if isFilled(line) && (t.notYAML && !strings.HasPrefix(line, "# ") || !continuesDocument(content, line)) {
+		isTableLine := t.notYAML && !strings.HasPrefix(line, "# ")
+		if isFilled(line) && (isTableLine || !continuesDocument(content, line)) {
 			if err := t.tryHeader(line); err != nil || t.rows != nil {
 				t.line = t.headerLines
 				t.warnOfRowsAbove(content)
@@ -225,8 +226,8 @@ func continuesDocument(before []string, line string) bool {
 	case syntax == envSyntax && endsInQuote(before):
 		return true
 	}
-	return strings.HasPrefix(line, "# ") || strings.HasPrefix(line, " ") && len(before) > 0 ||
-		lineSyntax(line) != otherSyntax
+	isContinuation := strings.HasPrefix(line, " ") && len(before) > 0
+	return strings.HasPrefix(line, "# ") || isContinuation || lineSyntax(line) != otherSyntax
 }
 
 // endsInQuote reports whether lines of a .env file end within a quoted value.

@@ -264,5 +264,6 @@ func (a *Absences) Down(node string, others []events.Info, now time.Time) bool {
 		}
 	}
 	since, absent := a.since.Load(node)
-	return 2*reports > len(others) || absent && now.Sub(since.(time.Time)) < memory
+	recentlyAbsent := absent && now.Sub(since.(time.Time)) < memory
+	return 2*reports > len(others) || recentlyAbsent
 }

@@ -414,7 +414,8 @@ func (t *Bus) onError(err error) {
 		t.mu.Unlock()
 	}
 	for _, call := range t.inbox.Pending() {
-		if all || !v.Subscribe && v.Subject == call.Subject {
+		publishDenied := !v.Subscribe && v.Subject == call.Subject
+		if all || publishDenied {
 			call.End(refusal)
 		}
 	}

@@ -265,8 +265,10 @@ func (l *Links) IsFar(node string, reference time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peer(node)
-	return link.IsFar(p.estimate.SteadyDistance(), reference) ||
-		p.reported && link.IsFar(p.estimate.Distance(), reference)
+	if link.IsFar(p.estimate.SteadyDistance(), reference) {
+		return true
+	}
+	return p.reported && link.IsFar(p.estimate.Distance(), reference)
 }
 
 // BeginPing reports whether a node's estimate is older than maxAge or needs confirmation. If so, the caller must

@@ -91,9 +91,10 @@ func CheckServer(address string) error {
 	if !strings.Contains(text, "://") {
 		text = "nats://" + text
 	}
-	// A / or # in a password would end the host early.
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.User == nil && strings.Contains(text, "@") {
+	// A / or # in a password would end the host early.
+	loginMisread := err == nil && u.User == nil && strings.Contains(text, "@")
+	if err != nil || u.Hostname() == "" || loginMisread {
 		return fmt.Errorf("%w: invalid NATS server address %s: "+
 			"write nats://HOST:PORT, and put the login in NATS_USER and NATS_PASSWORD", events.ErrUsage, Addresses(address))
 	}

@@ -38,7 +38,9 @@ var errNoAddress = errors.New("the node advertises no address that this machine 
 
 // DialNode is dial for the router, which requires numbered requests and an address that is valid on this machine.
 func (d *NodeDialer) DialNode(ctx context.Context, to NodeAddress, hello mux.Hello) (net.Conn, error) {
-	if host, _, err := net.SplitHostPort(to.Addr); err != nil || d.RemoteServer && IsLoopback(host) {
+	host, _, err := net.SplitHostPort(to.Addr)
+	remoteLoopback := d.RemoteServer && IsLoopback(host)
+	if err != nil || remoteLoopback {
 		return nil, errNoAddress
 	}
 	conn, ordered, err := d.dial(ctx, to, func(net.Conn) (mux.Hello, error) { return hello, nil })
@@ -51,8 +53,7 @@ func (d *NodeDialer) DialNode(ctx context.Context, to NodeAddress, hello mux.Hel
 
 // IsLoopback reports whether host names this machine's loopback interface.
 func IsLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // dial connects to a node, logs in if there is a user, and exchanges hellos. newHello returns the hello to
@@ -156,5 +157,8 @@ const MaxBackoff = time.Minute
 // PrefersSecond reports whether a request of the given size should use the second connection to a node, which may be
 // nil. That one carries long requests, and short ones while a long reply occupies the first.
 func PrefersSecond(first, second *mux.Conn, size int) bool {
-	return size >= link.LongMessage || first.Congested() && (second == nil || !second.Congested())
+	if size >= link.LongMessage {
+		return true
+	}
+	return first.Congested() && (second == nil || !second.Congested())
 }

@@ -95,7 +95,8 @@ func linksOver(c monitor.Card, path events.LinkPath, width int) (text string) {
 		next := l.To + " " + paintLink(l.State)
 		rest := fmt.Sprintf(" and %d more", len(list)-i)
 		space := width - ansi.StringWidth(text) - ansi.StringWidth(next) - 2
-		if i > 0 && space < len(rest) && i < len(list)-1 || space < 0 {
+		crowdsOutRest := i > 0 && i < len(list)-1 && space < len(rest)
+		if space < 0 || crowdsOutRest {
 			return text + dim(rest)
 		}
 		if i > 0 {

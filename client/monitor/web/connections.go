@@ -62,7 +62,8 @@ type connectionKey struct{}
 func (c *connections) register(ctx context.Context, conn net.Conn) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.open) >= c.limit && !c.evictLocked() || c.closing {
+	full := len(c.open) >= c.limit && !c.evictLocked()
+	if full || c.closing {
 		abort(conn)
 	}
 	known := &connection{all: c, since: time.Now(), responding: new(atomic.Bool)}

@@ -54,8 +54,12 @@ var integrityHeaders = []string{"Content-Digest", "Content-Md5", "Digest", "Repr
 func checkSupportedWrite(r *http.Request) *refusal {
 	h := r.Header
 	for field := range h {
-		condition := field == "If" || strings.HasPrefix(field, "If-") && field != "If-Match" && field != "If-None-Match"
-		if condition || slices.Contains(integrityHeaders, field) {
+		isCondition := field == "If" || strings.HasPrefix(field, "If-")
+		supported := field == "If-Match" || field == "If-None-Match"
+		if supported {
+			continue
+		}
+		if isCondition || slices.Contains(integrityHeaders, field) {
 			return refuse(http.StatusNotImplemented,
 				"%s is not supported; the supported conditions are If-Match and If-None-Match", field)
 		}

@@ -21,10 +21,12 @@ func Dialable(c *configs.Config) *configs.Config {
 	withKey := slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool { return !doctor.HasKey(c, n.Name) })
 	for _, n := range c.Nodes {
 		local := OverLoopback(n)
-		if _, err := all.Node(n.Name); err != nil || local.TCP == n.Reached().TCP && local.Bus == n.Reached().Bus {
+		sameAddresses := local.TCP == n.Reached().TCP && local.Bus == n.Reached().Bus
+		if _, err := all.Node(n.Name); err != nil || sameAddresses {
 			continue
 		}
-		if c.HasData(n) || len(withKey) == 1 && withKey[0] == n {
+		hasOnlyKey := len(withKey) == 1 && withKey[0] == n
+		if c.HasData(n) || hasOnlyKey {
 			all.Nodes = slices.Insert(all.Nodes, 0, local)
 		}
 	}

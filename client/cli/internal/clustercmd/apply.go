@@ -66,7 +66,7 @@ func Apply(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.IsExample() || !a.ConfigGiven() && !lacksCA(config) {
+			if connectsWithFile(a, config) {
 				a.SetConfig(args[0]) // except for new nodes, its addresses are already in use
 			}
 			o.file = config
@@ -347,6 +347,14 @@ func awaitNewNode(ctx context.Context, c *client.Client, name string) bool {
 		}
 	}
 	return false
+}
+
+// connectsWithFile reports whether dht apply should connect with the file that it applies, instead of the default one.
+func connectsWithFile(a *app.App, file *configs.Config) bool {
+	if a.IsExample() {
+		return true
+	}
+	return !a.ConfigGiven() && !lacksCA(file)
 }
 
 // nextMap returns the wanted map with the epoch after that of before, or nil if the two are otherwise equal.

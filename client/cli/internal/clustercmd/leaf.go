@@ -127,7 +127,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	at := m.Index(i.node.Name)
 	rule := m.NodeRule(at)
 	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
-	if !i.o.leaf || rule.Confines() || rule.IsOtherwise() && i.o.ruleGiven || slices.ContainsFunc(nodes, isMissed) {
+	choseOtherwise := rule.IsOtherwise() && i.o.ruleGiven
+	if !i.o.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
 	i.node.Rule = "nothing"

@@ -124,7 +124,9 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 			row = slices.Insert(row, 2, now.cells(n)...)
 		}
 		rows = append(rows, row)
-		prefixes = prefixes || n.Before != nil && n.Before.Prefix || n.After != nil && n.After.Prefix
+		hadPrefix := n.Before != nil && n.Before.Prefix
+		hasPrefix := n.After != nil && n.After.Prefix
+		prefixes = prefixes || hadPrefix || hasPrefix
 	}
 	a.Out.Table(head, rows)
 	fmt.Fprintln(a.Out)

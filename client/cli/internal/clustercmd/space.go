@@ -66,7 +66,8 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 	for _, s := range list {
 		fmt.Fprintf(a.Err, "%s: %s.\n", a.Err.Warn("The keys will not fit on "+s.Node), s.sizes())
 	}
-	if len(list) == 0 || o.yes && !o.offered || o.dryRun {
+	confirmed := o.yes && !o.offered
+	if len(list) == 0 || confirmed || o.dryRun {
 		return nil
 	}
 	if sure, err := a.Confirm(ctx, "move them anyway? [y/N] "); err != nil || !sure {

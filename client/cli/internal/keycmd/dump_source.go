@@ -114,7 +114,8 @@ func dumpDirectory(ctx context.Context, a *app.App, dir string, prefix []byte, e
 		}
 		return write(r)
 	})
-	if len(intents) == 0 || err != nil && !errors.Is(err, events.ErrCorrupt) {
+	aborted := err != nil && !errors.Is(err, events.ErrCorrupt)
+	if len(intents) == 0 || aborted {
 		return err
 	}
 	resolved, unresolved := resolveIntents(dir, intents)

@@ -278,7 +278,8 @@ func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, op
 	}
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
-	if j.keepFile || !j.invited && reflect.DeepEqual(next, opts.Config) { // an invited node has no file yet
+	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config) // an invited node has no file yet
+	if j.keepFile || upToDate {
 		return nil
 	}
 	return next.Save()

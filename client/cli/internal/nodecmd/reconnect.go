@@ -120,7 +120,9 @@ func (q nodeQuery) find(ctx context.Context, addrs []string) (_ string, _ []clie
 				failure = err
 			}
 			late := errors.Is(err, events.ErrUnreachable) || errors.Is(err, events.ErrBusy)
-			starting = starting || late && accepts(ctx, addr)
+			if late && !starting {
+				starting = accepts(ctx, addr)
+			}
 		}
 		if sleep.For(ctx, events.BeatEvery/2) != nil {
 			return "", nil, events.ErrInterrupted

@@ -187,7 +187,8 @@ func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Option
 		join.keepFile = e.besideCA
 		err = e.prepare(&opts)
 	}
-	if err != nil || joinOnly && !join.invited {
+	alreadyJoined := joinOnly && !join.invited
+	if err != nil || alreadyJoined {
 		return err
 	}
 	reload := make(chan struct{}, 1)

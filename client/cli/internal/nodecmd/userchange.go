@@ -96,7 +96,8 @@ func (e *userEditor) add(ctx context.Context, account access.Account, password s
 	}
 	return e.change(ctx, func(s *settings.Store) { s.SetUser(account) }, func(c *configs.Config) error {
 		err := setup.AddUser(c, account)
-		if password == "" || err != nil && e.cluster == nil { // running nodes take the password without the file
+		notApplied := err != nil && e.cluster == nil // running nodes take the password without the file
+		if password == "" || notApplied {
 			return err
 		}
 		return errors.Join(err, setup.ChangeLogin(c, account.Name, password))
@@ -134,7 +135,8 @@ func (e *userEditor) removeUnknown(ctx context.Context, name string) error {
 	}
 	var others []string
 	for _, n := range nodes {
-		if !n.Up || n.Info.Users != "" && n.Info.Users != e.digest { // v0.2.0 reports none, and ignores removals
+		differs := n.Info.Users != "" && n.Info.Users != e.digest // v0.2.0 reports none, and ignores removals
+		if !n.Up || differs {
 			others = append(others, n.Name)
 		}
 	}

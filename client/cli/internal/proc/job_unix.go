@@ -133,7 +133,13 @@ func (j *Job) lendTerminal(blocked <-chan struct{}) {
 func (j *Job) moveTerminal(from, to int) bool {
 	fd := int(j.tty.Fd())
 	owner, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
-	return err == nil && (owner == to || owner == from && unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, to) == nil)
+	if err != nil {
+		return false
+	}
+	if owner == to {
+		return true
+	}
+	return owner == from && unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, to) == nil
 }
 
 // Close kills what is left of the group, waits for the command, and takes the terminal back.

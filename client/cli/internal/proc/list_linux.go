@@ -29,7 +29,10 @@ func listProcesses() (all []processInfo, _ error) {
 		const state, parent, group, threads, started = 0, 1, 2, 17, 19
 		stat, _ := os.ReadFile("/proc/" + e.Name() + "/stat")
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) <= started || fields[state] == "Z" && fields[threads] == "1" {
+		if len(fields) <= started {
+			continue
+		}
+		if exited := fields[state] == "Z" && fields[threads] == "1"; exited {
 			continue
 		}
 		p := processInfo{Process: Process{id, fields[started]}}

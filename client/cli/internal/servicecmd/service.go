@@ -203,7 +203,8 @@ var builtByGoRun = regexp.MustCompile(`/(go-build\d*|[0-9a-f]{64}-d)/`)
 // checkProgram refuses a program that will be gone before the cluster file is.
 func checkProgram(program, config string) error {
 	temp := filepath.Clean(os.TempDir()) + string(filepath.Separator)
-	if builtByGoRun.MatchString(program) || strings.HasPrefix(program, temp) && !strings.HasPrefix(config, temp) {
+	onlyProgramInTemp := strings.HasPrefix(program, temp) && !strings.HasPrefix(config, temp)
+	if builtByGoRun.MatchString(program) || onlyProgramInTemp {
 		return fmt.Errorf("%w: %s is a temporary file: install the program first, for example in /usr/local/bin",
 			events.ErrConfig, program)
 	}
