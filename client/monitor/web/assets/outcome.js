@@ -48,7 +48,7 @@ export function wrote(verb, key, result) {
     absent: ['Nothing to delete: ', keyName(key), ' does not exist'],
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
-    headline(look(result.status, verb)[0], ...headline),
+    headline(look(result.status, verb)[0], ...sentence),
     el('ul', { class: 'chips' }, result.answers.map(a => writeChip(a, verb)),
       result.version && el('li', { class: 'hint' }, `version ${result.version}`))]
 }
