@@ -72,6 +72,18 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.wireOptions(&o, listener)
+	n.node, err = nodes.New(o)
+	if err != nil {
+		return err
+	}
+	n.attachNode(&o)
+	n.openServers(listener, publisher)
+	return nil
+}
+
+// wireOptions gives the options of the node the parts that are open by now. listener may be nil.
+func (n *Node) wireOptions(o *nodes.Options, listener net.Listener) {
 	var listening net.Addr
 	if listener != nil {
 		listening = listener.Addr()
@@ -83,13 +95,6 @@ func (n *Node) open(ctx context.Context) error {
 	o.Addresses = n.addresses(n.self, listening)
 	o.CheckStore = n.store.Ready
 	o.CheckCredentials = n.certificate.check
-	n.node, err = nodes.New(o)
-	if err != nil {
-		return err
-	}
-	n.attachNode(&o)
-	n.openServers(listener, publisher)
-	return nil
 }
 
 // attachNode connects the new node to the parts that were opened before it.

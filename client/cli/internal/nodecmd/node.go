@@ -66,7 +66,8 @@ func (c *nodeCommand) run(cmd *cobra.Command, a *app.App, args []string) (err er
 		return err
 	}
 	if c.data != "" { // relative to the working directory, not to the cluster file
-		if c.data, err = filepath.Abs(c.data); err != nil {
+		c.data, err = filepath.Abs(c.data)
+		if err != nil {
 			return fmt.Errorf("find --data %s: %w", c.data, err)
 		}
 	}
