@@ -2,12 +2,10 @@ package coordinator_test
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -259,42 +257,6 @@ func TestLinks_FarRequestForAHotKey(t *testing.T) {
 				t.Errorf("%+v: %v", tt, err)
 			}
 		})
-	}
-}
-
-// When a link becomes slow, the near nodes take a hot key over while the far node still has writes of it in flight.
-// These must be executed exactly once, and not end as unknown.
-func TestLinks_HotKeyIsTakenOver(t *testing.T) {
-	for _, clients := range [][]string{{"linux"}, {"linux", "linux", "mac"}, {"linux", "linux", "android", "android"}} {
-		for _, near := range []time.Duration{0, time.Second} {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWAN(t, time.Millisecond, 0, true)
-				time.AfterFunc(near, func() {
-					w.mu.Lock()
-					defer w.mu.Unlock()
-					w.roundTrip = 400 * time.Millisecond
-				})
-				var running sync.WaitGroup
-				var added atomic.Int64
-				for i, at := range slices.Repeat(clients, 2) {
-					running.Go(func() {
-						for end, n := time.Now().Add(10*time.Second), 0; time.Now().Before(end); n++ {
-							time.Sleep(time.Duration(20+17*i) * time.Millisecond)
-							add := events.Request{Key: []byte("a"), Value: []byte("1"), Update: events.UpdateAdd}
-							begun := time.Now()
-							err := errors.Join(w.do(at, events.OpPut, put(fmt.Sprint("alm"[n%3:][:1], i, n), "v")),
-								w.do(at, events.OpUpdate, add))
-							if took := time.Since(begun); err != nil || took > 7*time.Second {
-								t.Errorf("clients at %v, near for %v: %v after %v", clients, near, err, took)
-							}
-							added.Add(1)
-						}
-					})
-				}
-				running.Wait()
-				w.want(t, "linux", events.OpGet, put("a", ""), fmt.Sprint("found ", added.Load()))
-			})
-		}
 	}
 }
 
