@@ -23,8 +23,8 @@ const timeout = 10 * time.Second
 
 // labels name each store in the chart, and say what it runs with. Only dht-init has TLS and users.
 var labels = map[string]string{
-	"dht-init":       "dht with TLS, users, history",
-	"dht":            "dht without those",
+	"dht-init":       "dht: TLS, users, history",
+	"dht":            "dht: none of those",
 	"jetstream-sync": "JetStream KV, syncing",
 	"jetstream":      "JetStream KV, default",
 	"etcd":           "etcd",
