@@ -55,7 +55,8 @@ func TestCode_Mappings(t *testing.T) {
 }
 
 func TestCode_OfErrorStatuses(t *testing.T) {
-	notErrors := []events.Status{events.StatusStored, events.StatusNotStored, events.StatusFound, events.StatusAbsent, events.StatusDeleted,
+	notErrors := []events.Status{events.StatusStored, events.StatusNotStored, events.StatusFound, events.StatusAbsent,
+		events.StatusDeleted,
 		events.StatusUnchanged, events.StatusLeft, events.StatusListed, events.StatusSilent,
 		events.StatusError} // StatusError carries its code separately
 	for _, name := range constants(t, "op.go", "Status") {

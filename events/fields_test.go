@@ -150,7 +150,8 @@ func TestDecodeRequestsOf(t *testing.T) {
 		switch {
 		case tt.rejected == "" && (err != nil || len(reqs) != 1):
 			t.Errorf("%s {%s}: %v", tt.op, tt.head, err)
-		case tt.rejected != "" && (!errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), fmt.Sprintf("field %q", tt.rejected))):
+		case tt.rejected != "" && (!errors.Is(err, events.ErrBadRequest) ||
+			!strings.Contains(err.Error(), fmt.Sprintf("field %q", tt.rejected))):
 			t.Errorf("%s {%s}: got %v, want field %q rejected", tt.op, tt.head, err, tt.rejected)
 		}
 	}

@@ -49,7 +49,8 @@ func TestBeat_RoundTrip(t *testing.T) {
 		}
 	}
 	const withUnknownField = `{"node":"linux","run":"0198d2a7-0000-7000-8000-000000000000","map":"1-0123456789abcdef","x":1}`
-	if got, err := events.DecodeBeat([]byte(withUnknownField)); err != nil || got.Node != "linux" || got.Map.Epoch != 1 {
+	if got, err := events.DecodeBeat([]byte(withUnknownField)); err != nil || got.Node != "linux" ||
+		got.Map.Epoch != 1 {
 		t.Errorf("with an unknown field: got %+v, %v; want the field ignored", got, err)
 	}
 }

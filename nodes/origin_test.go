@@ -59,7 +59,8 @@ func TestOrigin_BesideAnEarlierRelease(t *testing.T) {
 	intact := newFixture(t, "linux", cluster(1, 1))
 	info := mac.Info()
 	info.Origins, info.Remembers["linux"] = nil, intact.put("l1", "x", events.Version{}).Version
-	if err := errors.Join(linux.HandlePeerInfo(info, events.PathNATS), intact.HandlePeerInfo(info, events.PathNATS)); err != nil {
+	if err := errors.Join(linux.HandlePeerInfo(info, events.PathNATS),
+		intact.HandlePeerInfo(info, events.PathNATS)); err != nil {
 		t.Fatal(err)
 	}
 	if linux.Missing() == nil || intact.Missing() != nil {

@@ -94,7 +94,8 @@ func TestUsers_Login(t *testing.T) {
 		}
 	}
 	for _, credentials := range [][2]string{{"eve", "right"}, {"", ""}, {"robot", ""}, {"robot", "UKEY"}} {
-		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", credentials[0], credentials[1]); !errors.Is(err, events.ErrPermission) {
+		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", credentials[0], credentials[1]); !errors.Is(err,
+			events.ErrPermission) {
 			t.Errorf("login with %v: got %v, want ErrPermission", credentials, err)
 		}
 	}
@@ -106,7 +107,8 @@ func TestUsers_Login(t *testing.T) {
 	}
 	robot, _ := users.Find("robot")
 	changed := users.Changed()
-	if removed := users.Replace([]access.Account{machine}); len(removed) != 1 || !removed["bob"] || !users.IsCurrent(robot) {
+	if removed := users.Replace([]access.Account{machine}); len(removed) != 1 || !removed["bob"] ||
+		!users.IsCurrent(robot) {
 		t.Errorf("Replace() = %v, IsCurrent(robot) = %v; want only bob, and true", removed, users.IsCurrent(robot))
 	}
 	<-changed
@@ -152,7 +154,7 @@ func TestUsers_VerifiedPasswordsStayCached(t *testing.T) {
 		})
 	}
 	if same, another := login(false), login(true); same > another/2 {
-		t.Errorf("a login allocates %v times with an unchanged account and %v times with a changed one, want at most half",
+		t.Errorf("%v allocations with an unchanged account, want at most half of the %v with a changed one",
 			same, another)
 	}
 }

@@ -50,7 +50,8 @@ func BenchmarkCost(b *testing.B) {
 		quiet := startProcess(b, spec{NATS: url, Name: "quiet", Dir: b.TempDir()})
 		for _, path := range []string{"bus", "tcp", "tcp-P16"} {
 			b.Run(server+"/"+path, func(b *testing.B) {
-				interleaved(b, func() round { return quiet.measure(b, path, 1) }, func() round { return publishing.measure(b, path, 1) })
+				interleaved(b, func() round { return quiet.measure(b, path, 1) },
+					func() round { return publishing.measure(b, path, 1) })
 			})
 		}
 	}

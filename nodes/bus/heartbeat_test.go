@@ -107,7 +107,8 @@ func TestServer_SendsHeartbeats(t *testing.T) {
 		if took := time.Since(stopped); took > presence.UpFor(0)-events.BeatEvery {
 			t.Errorf("the shutdown of mac was noticed only after %v", took)
 		}
-		for last := await(t, "a heartbeat", heartbeats); !last.Going; last = await(t, "the last heartbeat", heartbeats) {
+		for last := await(t, "a heartbeat", heartbeats); !last.Going; last = await(t, "the last heartbeat",
+			heartbeats) {
 		}
 	})
 }

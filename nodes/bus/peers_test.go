@@ -250,13 +250,15 @@ func TestPeers_Unresponsive(t *testing.T) {
 		t.Fatal(err)
 	}
 	errs := make(chan error, 2)
-	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { errs <- err })
+	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}},
+		func(_ []events.Answer, err error) { errs <- err })
 	for range 2 {
 		if err := errors.Join(slow.Close(), peers.Close()); err != nil {
 			t.Error(err)
 		}
 	}
-	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}}, func(_ []events.Answer, err error) { errs <- err })
+	slow.Peer("mac").Send(events.OpGet, []events.Request{{Key: []byte("m")}},
+		func(_ []events.Answer, err error) { errs <- err })
 	for _, sent := range []bool{true, false} {
 		if none := (*coordinator.NoAnswer)(nil); !errors.As(<-errs, &none) || none.Sent != sent {
 			t.Errorf("closed: %+v, want sent %t", none, sent)

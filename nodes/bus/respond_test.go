@@ -183,7 +183,8 @@ func TestServer_RepliesCannotBecomeRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		seen = append(seen, sub)
-		for _, target := range []string{"dht.keys", "dht.node.linux.keys", "dht.get", "dht.info", "dht.watch", "$SRV.INFO",
+		for _, target := range []string{"dht.keys", "dht.node.linux.keys", "dht.get", "dht.info", "dht.watch",
+			"$SRV.INFO",
 			"$SRV.PING.dht"} {
 			if err := conn.PublishRequest(target, subject, nil); err != nil {
 				t.Fatal(err)

@@ -113,7 +113,8 @@ func TestBatch_OneMessageForEachNode(t *testing.T) {
 	for _, key := range []string{"l1", "m1", "a1", "m2", "l2", "a2"} {
 		batch.Submit(events.OpPut, put(key, "v"+key))
 	}
-	b.want("puts", outcomes(batch), "stored linux, stored mac, stored android, stored mac, stored linux, stored android")
+	b.want("puts", outcomes(batch),
+		"stored linux, stored mac, stored android, stored mac, stored linux, stored android")
 	b.want("messages to mac", b.mac.seen(), "put m1 m2")
 	b.want("messages to android", b.android.seen(), "put a1 a2")
 	for _, key := range []string{"m2", "l1", "a3"} {

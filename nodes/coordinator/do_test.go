@@ -93,7 +93,8 @@ func TestDo(t *testing.T) {
 				e.want(t, at, events.OpGet, put(key, ""), "absent")
 				e.want(t, at, events.OpPut, put(key, value), "stored")
 				e.want(t, "linux", events.OpGet, put(key, ""), "found "+value)
-				setIfAbsent := events.Request{Key: []byte(key), Value: []byte("x"), Update: events.UpdateSet, If: events.IfAbsent}
+				setIfAbsent := events.Request{Key: []byte(key), Value: []byte("x"), Update: events.UpdateSet,
+					If: events.IfAbsent}
 				e.want(t, at, events.OpUpdate, setIfAbsent, "unchanged")
 				e.want(t, at, events.OpDelete, put(key, ""), "deleted")
 				e.want(t, "mac", events.OpGet, put(key, ""), "deleted")

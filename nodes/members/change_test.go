@@ -37,7 +37,8 @@ func TestView_Before(t *testing.T) {
 		want    string
 		also    string
 	}{
-		"same owner":                              {pinned(t, 2, 1, "mac android linux"), []*placement.Map{one}, "", "", ""},
+		"same owner": {pinned(t, 2, 1, "mac android linux"), []*placement.Map{one}, "", "",
+			""},
 		"another owner":                           {two, []*placement.Map{one}, "", "1 of [mac]", "mac"},
 		"the previous owner is clean":             {two, []*placement.Map{one}, "mac", "", ""},
 		"all are clean":                           {two, []*placement.Map{one}, "mac android linux", "", ""},

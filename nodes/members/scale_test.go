@@ -26,7 +26,8 @@ func BenchmarkScale(b *testing.B) {
 				messages = append(messages, heartbeat.Message())
 			}
 			for i := 0; b.Loop(); i++ {
-				if heartbeat, err := events.DecodeBeat(messages[i%n]); err != nil || table.Beat(heartbeat, events.PathNATS, noon) {
+				if heartbeat, err := events.DecodeBeat(messages[i%n]); err != nil ||
+					table.Beat(heartbeat, events.PathNATS, noon) {
 					b.Fatalf("%s: got %v or a request for a query, want neither", messages[i%n], err)
 				}
 			}

@@ -132,7 +132,8 @@ func TestTable_Conflict(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, tt.want)
 		}
 	}
-	leased := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon, Leased: true}, mustMap(t, cluster(2)), nil)
+	leased := members.New(members.Self{Name: "linux", Run: self.ID, Started: noon, Leased: true},
+		mustMap(t, cluster(2)), nil)
 	if err := leased.Conflict(info(t, "linux", cluster(2), true)); err != nil {
 		t.Errorf("a duplicate name under a lease: got %v, want nil because the lease decides", err)
 	}

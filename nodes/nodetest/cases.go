@@ -76,7 +76,8 @@ func versions(p *probe) {
 		last = a.Version
 		p.get("l1", string(write.Value))
 	}
-	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.versionAt(-time.Hour)}, events.StatusDeleted, "")
+	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.versionAt(-time.Hour)},
+		events.StatusDeleted, "")
 	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 }
 
@@ -189,21 +190,21 @@ func garbage(p *probe) {
 func unsupportedFields(p *probe) {
 	p.put("l1", "stays")
 	for message, field := range map[string]string{
-		`put {"key":"l1","value":"v","ttl":60}`:                                           "ttl",
-		`put {"key":"l1","value":"v","nx":true}`:                                          "nx",
-		`put {"key":"l1","value":"v","Expires":1}`:                                        "Expires",
-		`put {"key":"l1","value":"v","limit":1}`:                                          "limit",
-		`put {"key":"l1","value":"v","if":"absent"}`:                                      "if",
-		`put {"key":"l1","value":"v","expires":"soon"}`:                                   "expires",
-		`put {"key":"l1","value":"v","expires":-1}`:                                       "expires",
-		`put {"key":"l1","value":"v","to":"windows"}`:                                     "to",
-		`put {"key":"l1","size":1}` + "\nv" + `{"key":"l2","nx":true}`:                    "nx",
-		`get {"key":"l1","expires":1}`:                                                    "expires",
-		`delete {"key":"l1","if":"present"}`:                                              "if",
-		`keys {"key":"l1"}`:                                                               "key",
-		`info {"verbose":true}`:                                                           "verbose",
-		`update {"key":"l1","update":"set","value":"v","xx":true}`:                        "xx",
-		`update {"key":"l1","update":"touch","value":"v","expires":1}`:                    "value",
+		`put {"key":"l1","value":"v","ttl":60}`:                                             "ttl",
+		`put {"key":"l1","value":"v","nx":true}`:                                            "nx",
+		`put {"key":"l1","value":"v","Expires":1}`:                                          "Expires",
+		`put {"key":"l1","value":"v","limit":1}`:                                            "limit",
+		`put {"key":"l1","value":"v","if":"absent"}`:                                        "if",
+		`put {"key":"l1","value":"v","expires":"soon"}`:                                     "expires",
+		`put {"key":"l1","value":"v","expires":-1}`:                                         "expires",
+		`put {"key":"l1","value":"v","to":"windows"}`:                                       "to",
+		`put {"key":"l1","size":1}` + "\nv" + `{"key":"l2","nx":true}`:                      "nx",
+		`get {"key":"l1","expires":1}`:                                                      "expires",
+		`delete {"key":"l1","if":"present"}`:                                                "if",
+		`keys {"key":"l1"}`:                                                                 "key",
+		`info {"verbose":true}`:                                                             "verbose",
+		`update {"key":"l1","update":"set","value":"v","xx":true}`:                          "xx",
+		`update {"key":"l1","update":"touch","value":"v","expires":1}`:                      "value",
 		`update {"key":"l1","update":"delete","version":"` + p.versionAt(0).String() + `"}`: "version",
 	} {
 		op, message, _ := strings.Cut(message, " ")

@@ -105,7 +105,8 @@ func TestCompare_AgainstCounting(t *testing.T) {
 			predicted := c.Of(key)
 			for i, m := range movesOf(before.Names(before.Owners(key, nil)), after.Names(after.Owners(key, nil))) {
 				counts[prefix+" "+m] += float64(len(prefixes)) / keys
-				if len(predicted) <= i || predicted[i].From+">"+predicted[i].To != m || predicted[i].Prefix != prefix && len(prefixes) > 1 {
+				if len(predicted) <= i || predicted[i].From+">"+predicted[i].To != m || predicted[i].Prefix != prefix &&
+					len(prefixes) > 1 {
 					t.Fatalf("%s: Of(%q) = %v, want %s at index %d", name, key, predicted, m, i)
 				}
 			}

@@ -25,13 +25,16 @@ func TestListing(t *testing.T) {
 		unresponsive []int
 		want         string // key, nodes, and "?" if a get must decide
 	}{
-		"all agree":                {3, [][]events.KeyInfo{{key("a", older)}, {key("a", older)}, {key("a", older)}}, nil, nil, "a012"},
-		"a majority agrees":        {3, [][]events.KeyInfo{{key("a", older)}, {}, {key("a", older)}}, nil, nil, "a02"},
-		"one node missed a write":  {3, [][]events.KeyInfo{{key("a", older)}, {key("a", newer)}, {key("a", newer)}}, nil, nil, "a120"},
-		"only one has it":          {3, [][]events.KeyInfo{{}, {key("a", older)}, {}}, nil, []int{2}, "a1?"},
-		"beyond the end of a page": {3, [][]events.KeyInfo{{key("a", older), key("c", older)}, {key("a", older), key("b", older)}, {key("b", older), key("c", older)}}, []int{1}, nil, "a01 b12"},
-		"on a non-owner":           {1, [][]events.KeyInfo{{}, {}, {}, {key("a", older)}}, nil, nil, "a3?"},
-		"every-match":              {events.EveryMatch, [][]events.KeyInfo{{key("a", older)}, {}, {key("a", newer)}}, nil, []int{1}, "a20?"},
+		"all agree":         {3, [][]events.KeyInfo{{key("a", older)}, {key("a", older)}, {key("a", older)}}, nil, nil, "a012"},
+		"a majority agrees": {3, [][]events.KeyInfo{{key("a", older)}, {}, {key("a", older)}}, nil, nil, "a02"},
+		"one node missed a write": {3, [][]events.KeyInfo{{key("a", older)}, {key("a", newer)}, {key("a", newer)}},
+			nil, nil, "a120"},
+		"only one has it": {3, [][]events.KeyInfo{{}, {key("a", older)}, {}}, nil, []int{2}, "a1?"},
+		"beyond the end of a page": {3, [][]events.KeyInfo{{key("a", older), key("c", older)},
+			{key("a", older), key("b", older)}, {key("b", older), key("c", older)}}, []int{1}, nil, "a01 b12"},
+		"on a non-owner": {1, [][]events.KeyInfo{{}, {}, {}, {key("a", older)}}, nil, nil, "a3?"},
+		"every-match": {events.EveryMatch, [][]events.KeyInfo{{key("a", older)}, {}, {key("a", newer)}},
+			nil, []int{1}, "a20?"},
 	} {
 		m, err := placement.New(events.Cluster{Name: "c", Epoch: 1, Copies: tt.copies, Nodes: []events.Member{
 			{Name: "n0", Rule: "md5 % 1 == 0"}, {Name: "n1", Rule: "md5 % 1 == 0"}, {Name: "n2", Rule: "otherwise"}}})

@@ -133,19 +133,23 @@ func TestGap_OfManyRules(t *testing.T) {
 		c   events.Cluster
 		gap bool
 	}{
-		"one modulus, covered":              {many(300, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), false},
-		"one modulus, one uncovered":        {many(299, 1, func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), true},
-		"five hashes, many moduli":          {many(300, 1, func(i int) string { return fmt.Sprintf("%s %% %d == %d", hashes[i%5], 300+i, i) }), true},
-		"huge moduli":                       {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+uint64(i), uint64(1<<53)) }), true},
-		"halves of halves, not all":         {many(20, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) }), true},
-		"halves of halves, and zero":        {halves(19), false},
-		"one hash covers, another does not": {many(301, 1, func(i int) string { return fmt.Sprintf("%s %% 300 == %d", hashes[min(i/300, 1)], i%300) }), false},
-		"by two coprime moduli":             {cluster(1, "a: md5 % 1000003 in 0..500000", "b: md5 % 1000033 in 0..500000", "c: md5 % 1000003 in 500001..1000002"), false},
-		"by a common multiple":              {cluster(1, "a: md5 % 2 == 0", "b: md5 % 3 == 0", "c: md5 % 6 == 1", "d: md5 % 6 == 5"), false},
-		"all first bytes":                   {many(256, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), false},
-		"all first bytes but one":           {many(255, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), true},
-		"all digits":                        {many(10, 1, func(i int) string { return fmt.Sprintf(`prefix "%d"`, i) }), true},
-		"prefixes of prefixes":              {many(300, 1, func(i int) string { return fmt.Sprintf(`prefix "%c%d"`, 'a'+i%26, i) }), true},
+		"one modulus, covered": {many(300, 1,
+			func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), false},
+		"one modulus, one uncovered": {many(299, 1,
+			func(i int) string { return fmt.Sprintf("md5 %% 300 == %d", i) }), true},
+		"five hashes, many moduli":   {many(300, 1, func(i int) string { return fmt.Sprintf("%s %% %d == %d", hashes[i%5], 300+i, i) }), true},
+		"huge moduli":                {many(300, 1, func(i int) string { return fmt.Sprintf("sha1 %% %d in 0..%d", 1<<62+uint64(i), uint64(1<<53)) }), true},
+		"halves of halves, not all":  {many(20, 1, func(i int) string { return fmt.Sprintf("md5 %% %d == %d", 2<<i, 1<<i) }), true},
+		"halves of halves, and zero": {halves(19), false},
+		"one hash covers, another does not": {many(301, 1,
+			func(i int) string { return fmt.Sprintf("%s %% 300 == %d", hashes[min(i/300, 1)], i%300) }), false},
+		"by two coprime moduli":   {cluster(1, "a: md5 % 1000003 in 0..500000", "b: md5 % 1000033 in 0..500000", "c: md5 % 1000003 in 500001..1000002"), false},
+		"by a common multiple":    {cluster(1, "a: md5 % 2 == 0", "b: md5 % 3 == 0", "c: md5 % 6 == 1", "d: md5 % 6 == 5"), false},
+		"all first bytes":         {many(256, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), false},
+		"all first bytes but one": {many(255, 1, func(i int) string { return fmt.Sprintf(`prefix "\x%02x"`, i) }), true},
+		"all digits": {many(10, 1, func(i int) string { return fmt.Sprintf(`prefix "%d"`, i) }),
+			true},
+		"prefixes of prefixes": {many(300, 1, func(i int) string { return fmt.Sprintf(`prefix "%c%d"`, 'a'+i%26, i) }), true},
 	} {
 		m := mustParse(t, tt.c)
 		key, gap := m.Gap()

@@ -35,7 +35,8 @@ func (p peer) Send(op events.Op, reqs []events.Request, done func([]events.Answe
 }
 
 // request sends requests to a node, on behalf of repair or of the test.
-func (n *network) request(_ context.Context, name string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+func (n *network) request(_ context.Context, name string, op events.Op,
+	reqs []events.Request) ([]events.Answer, error) {
 	type reply struct {
 		answers []events.Answer
 		err     error

@@ -256,7 +256,8 @@ func TestRepair_BothDirections(t *testing.T) {
 			}
 		}
 	}
-	if !slices.ContainsFunc(j.repaired, func(detail string) bool { return strings.HasSuffix(detail, "copied from linux to mac") }) {
+	if !slices.ContainsFunc(j.repaired,
+		func(detail string) bool { return strings.HasSuffix(detail, "copied from linux to mac") }) {
 		t.Errorf("got repair events %q, want one for a copy from linux to mac", j.repaired)
 	}
 }

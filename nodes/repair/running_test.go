@@ -108,7 +108,8 @@ func (c *running) exchangeHeartbeats() {
 		heartbeat, info := sender.Heartbeat(), sender.Info()
 		info.HashTags = !slices.Contains(p.legacy, from)
 		for to, n := range c.nodes {
-			if (from == to || p.cut != from && p.cut != to) && n.HandleHeartbeat(heartbeat, events.PathNATS) && from != to {
+			if (from == to || p.cut != from && p.cut != to) && n.HandleHeartbeat(heartbeat, events.PathNATS) &&
+				from != to {
 				if err := n.HandlePeerInfo(info, events.PathNATS); err != nil {
 					c.t.Error(err)
 				}

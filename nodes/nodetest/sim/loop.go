@@ -70,7 +70,8 @@ func (l *loop) upTo(d time.Duration) time.Duration { return time.Duration(l.Int6
 // log writes a line of the trace.
 func (l *loop) log(party, format string, args ...any) {
 	if l.trace != nil {
-		fmt.Fprintf(l.trace, "%9.3f ms  %-8s %s\n", float64(l.now.Microseconds())/1000, party, fmt.Sprintf(format, args...))
+		fmt.Fprintf(l.trace, "%9.3f ms  %-8s %s\n", float64(l.now.Microseconds())/1000, party,
+			fmt.Sprintf(format, args...))
 	}
 }
 

@@ -266,8 +266,10 @@ var trueTime = []variant{
 // them, some history is not linearizable, or owners disagree in the end.
 func TestVariants(t *testing.T) {
 	needs.Time(t)
-	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": everyMatch, "_OneCopy": oneCopy,
-		"_Clocks": clocks, "_Sleep": sleeping, "_OldFolder": restored, "_Transactions": transactions, "_Batches": batches,
+	bySimulation := map[string][]variant{"": slices.Concat(variants, ages), "_EveryMatch": everyMatch,
+		"_OneCopy": oneCopy,
+		"_Clocks":  clocks, "_Sleep": sleeping, "_OldFolder": restored, "_Transactions": transactions,
+		"_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
 		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime}
 	simulations := slices.Sorted(maps.Keys(bySimulation))

@@ -54,7 +54,8 @@ func TestPipe_SlowReplyDoesNotTimeOut(t *testing.T) {
 			_, _ = far.Write([]byte("$12\r\nxxx"))
 		}()
 		begun := time.Now()
-		if reply, err := roundTrip(pipe); err != nil || string(reply.Text) != strings.Repeat("x", 12) || time.Since(begun) != 6*time.Second {
+		if reply, err := roundTrip(pipe); err != nil || string(reply.Text) != strings.Repeat("x", 12) ||
+			time.Since(begun) != 6*time.Second {
 			t.Errorf("after %v: got %q, %v; want the whole reply after 6s", time.Since(begun), reply.Text, err)
 		}
 		begun = time.Now()
@@ -73,7 +74,8 @@ func TestOverdue(t *testing.T) {
 		{-time.Hour, 0}, {-time.Second, 0}, {-time.Second / 2, time.Second / 2}, {10 * time.Second, 11 * time.Second}, {time.Hour, maxLate},
 	} {
 		if got := overdue(until, until.Add(test.arrival)); got.Sub(until) != test.want {
-			t.Errorf("last bytes %v after the deadline: extended by %v, want %v", test.arrival, got.Sub(until), test.want)
+			t.Errorf("last bytes %v after the deadline: extended by %v, want %v", test.arrival, got.Sub(until),
+				test.want)
 		}
 	}
 }
