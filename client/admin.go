@@ -362,11 +362,11 @@ type keyCounts struct {
 }
 
 func (d *keyCounts) add(i *events.Info) {
-	d.keys = d.keys + i.Keys
-	d.misplaced = d.misplaced + i.Misplaced
-	d.bytes = d.bytes + i.Bytes
-	d.first = d.first + i.Repair.First
-	d.left = d.left + i.Repair.Left
+	d.keys += i.Keys
+	d.misplaced += i.Misplaced
+	d.bytes += i.Bytes
+	d.first += i.Repair.First
+	d.left += i.Repair.Left
 }
 
 // toMove returns the number of copies still to be moved, and the total. If a key has one owner, or its owners act

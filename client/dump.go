@@ -124,8 +124,8 @@ func (d *dumper) add(k Key, err error) bool {
 		return d.yield(Item{}, err)
 	}
 	d.batch = append(d.batch, k)
-	d.requestBytes = d.requestBytes + requestBytes
-	d.replyBytes = d.replyBytes + answers
+	d.requestBytes += requestBytes
+	d.replyBytes += answers
 	return true
 }
 
@@ -241,7 +241,7 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 			continue
 		}
 		disputed = append(disputed, k.Key)
-		size = size + k.Bytes
+		size += k.Bytes
 		if size > maxDumpBytes {
 			if !d.getAndYield(disputed...) {
 				return false

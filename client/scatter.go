@@ -242,7 +242,7 @@ func (s *Scattered) check(m *placement.Map, t *scatterPut, status func(node stri
 	}
 	unrefuted := t.err == nil && held+silent >= need
 	if held >= need || unrefuted {
-		s.Stored = s.Stored + 1
+		s.Stored++
 		s.Repair = s.Repair + len(owners) - held
 		s.Names = append(s.Names, t.key)
 	} else {

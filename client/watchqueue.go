@@ -86,7 +86,7 @@ func (q *watchQueue) push(item watchItem) bool {
 	}
 	grows := len(q.items) == cap(q.items)
 	q.items = append(q.items, item)
-	q.bytes = q.bytes + len(item.change.Key) + len(item.change.Value)
+	q.bytes += len(item.change.Key) + len(item.change.Value)
 	if grows {
 		q.start = q.items[:0]
 	}
@@ -125,7 +125,7 @@ func (q *watchQueue) addLoss(l feed.Loss) {
 			last.Events = 0
 			l.Changes = 0
 		}
-		last.Events = last.Events + l.Changes
+		last.Events += l.Changes
 		last.Why = l.Why
 		return
 	}

@@ -125,7 +125,7 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 func (c *Calendar) step(a *anchor, by time.Duration) {
 	a.date = a.date.Add(by)
 	a.lead = max(0, a.lead-by)
-	a.lag = a.lag + by
+	a.lag += by
 	if by > minStep {
 		c.steps = append(c.recentSteps(a.at), step{a.at, by})
 	}

@@ -27,7 +27,7 @@ func (u *utf16Reader) Read(p []byte) (n int, err error) {
 			}
 		}
 		copied := copy(p[n:], u.left)
-		n = n + copied
+		n += copied
 		u.left = u.left[copied:]
 	}
 	return n, err

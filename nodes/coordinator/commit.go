@@ -222,7 +222,7 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 		task(i, func(err error) {
 			mu.Lock()
 			failed = cmp.Or(failed, err)
-			running = running - 1
+			running--
 			last := running == 0
 			mu.Unlock()
 			switch {

@@ -365,7 +365,7 @@ func (s *Source) send(f *Flush, d *delivery, allowed func(key []byte) bool, end 
 			publish()
 		}
 		m.Votes = append(m.Votes, v)
-		size = size + need
+		size += need
 	}
 	if len(m.Votes) > 0 && (d.dropped > 0 || end != nil) {
 		publish()

@@ -102,8 +102,8 @@ func (s survey) fits(next *placement.Map, name string) error {
 	var stored, shares float64
 	for _, i := range s.infos {
 		share, _ := before[s.m.Index(i.Node)].Share.Float64()
-		stored = stored + float64(disk.Needed(i.Keys, i.Bytes))
-		shares = shares + share
+		stored += float64(disk.Needed(i.Keys, i.Bytes))
+		shares += share
 	}
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()

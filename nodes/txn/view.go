@@ -232,8 +232,8 @@ type footprint struct {
 
 // add counts more bytes. written is negative when a value shrinks.
 func (f *footprint) add(read, written int) error {
-	f.read = f.read + read
-	f.written = f.written + written
+	f.read += read
+	f.written += written
 	switch missing := f.read + f.written - freeBytes - f.reserved; {
 	case f.err != nil:
 	case max(f.read, f.written) > maxBytes:

@@ -162,8 +162,8 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		c.unacked = 0 // it may still count requests that were given up
 	}
 	c.last++
-	c.open = c.open + 1
-	c.unacked = c.unacked + w.size
+	c.open++
+	c.unacked += w.size
 	number = c.last
 	if !w.sent.IsZero() {
 		c.sweepBy(w.sent.Add(w.timeout / 2))
@@ -284,7 +284,7 @@ func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 			delete(c.pending, number)
 			c.endTransfer(number)
 			c.early = c.early[1:]
-			c.open = c.open - 1
+			c.open--
 		}
 		c.mu.Unlock()
 		for _, to := range failed {
@@ -419,8 +419,8 @@ func (c *Conn) deliver(number uint64, reply []byte, refused error) error {
 	}
 	w := c.pending[number]
 	delete(c.pending, number)
-	c.open = c.open - 1
-	c.unacked = c.unacked - w.size
+	c.open--
+	c.unacked -= w.size
 	c.endTransfer(number)
 	c.mu.Unlock()
 	if w.size >= link.LongMessage && !w.sent.IsZero() {

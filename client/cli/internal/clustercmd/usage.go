@@ -138,7 +138,7 @@ func (u *usage) hashedUsage(c placement.Change, node string) (sum amount, share 
 			return others, app.Float(n.Before.Share)
 		}
 		sum = sum.plus(others)
-		share = share + app.Float(n.Before.Share)
+		share += app.Float(n.Before.Share)
 	}
 	return sum, share
 }
