@@ -185,7 +185,9 @@ func likelyMistakes(bursts []client.Burst) []client.Burst {
 		}
 	}
 	// The creation of a single key is rarely a mistake, and dht delete undoes it.
-	bursts = slices.DeleteFunc(bursts, func(b client.Burst) bool { return b.Action == client.BurstCreated && b.Count == 1 })
+	bursts = slices.DeleteFunc(bursts, func(b client.Burst) bool {
+		return b.Action == client.BurstCreated && b.Count == 1
+	})
 	for _, b := range bursts[:min(len(bursts), maxSimultaneous)] {
 		isChosen := len(chosen) > 0 && isSameBurst(b, chosen[0])
 		if !isChosen && b.End.After(bursts[0].RestoreTo) {
