@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"net/url"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -14,4 +15,11 @@ func (b *Broker) TolerateUnansweredPings() error {
 // TolerateBlockedWrites raises the write deadline of new clients to an hour.
 func (b *Broker) TolerateBlockedWrites() error {
 	return b.change(func(o *server.Options) { o.WriteDeadline = time.Hour })
+}
+
+// LiveRoutes returns the slice of routes that the running server reads, not a copy.
+func (b *Broker) LiveRoutes() []*url.URL {
+	b.settings.mu.Lock()
+	defer b.settings.mu.Unlock()
+	return b.settings.opts.Routes
 }

@@ -151,7 +151,8 @@ func (o Options) setRoutes(opts *server.Options) (err error) {
 		return fmt.Errorf("route address of nats server %s: %w", o.Name, err)
 	}
 	opts.Cluster.Advertise = o.advertised(opts.Cluster.Host, opts.Cluster.Port)
-	for _, r := range o.Routes {
+	// A reload sorts the running server's routes in place, while its dialers read them. Sorted ones are not written to.
+	for _, r := range slices.Sorted(slices.Values(o.Routes)) {
 		opts.Routes = append(opts.Routes, &url.URL{Scheme: "nats-route", Host: r})
 	}
 	return nil
