@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,9 +17,11 @@ import (
 // fixture is one node with an in-memory store and a manual clock.
 type fixture struct {
 	*nodes.Node
-	t        *testing.T
-	store    *storetest.Memory
-	now      time.Time
+	t     *testing.T
+	store *storetest.Memory
+	now   time.Time
+
+	mu       sync.Mutex // Notify may be called concurrently
 	notified []string
 }
 
@@ -46,6 +49,8 @@ func (b *fixture) restart(name string, c events.Cluster) {
 	b.Node, err = nodes.New(nodes.Options{Map: m, Name: name, Store: b.store,
 		Clock: events.NewClock(func() time.Time { return b.now }),
 		Notify: func(e events.Event) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
 			b.notified = append(b.notified, strings.TrimSpace(string(e.Type)+" "+string(e.Key)))
 		}})
 	if err != nil {
