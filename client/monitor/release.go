@@ -20,6 +20,7 @@ var releases = map[string]string{
 	"6bc81163d5de": "v0.2.0",
 	"0a1b54df7746": "v0.3.0",
 	"8b0147d4c726": "v0.4.0",
+	"6a631e124d08": "v0.5.0",
 }
 
 // release identifies the source of a build, regardless of compiler and platform: by release number, commit or version.

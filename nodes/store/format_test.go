@@ -228,7 +228,7 @@ func copyRunning(t *testing.T, to, from string) {
 func TestFormat_BackAndForth(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	for _, release := range []string{"3f4739c", "6bc8116", "0a1b54d", "8b0147d"} {
+	for _, release := range []string{"3f4739c", "6bc8116", "0a1b54d", "8b0147d", "6a631e1"} {
 		t.Run(release, func(t *testing.T) { testBackAndForth(t, release) })
 	}
 }

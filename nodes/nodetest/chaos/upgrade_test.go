@@ -26,6 +26,7 @@ var releases = []string{
 	"6bc81163d5dee05dc98a5a8bd142a345d9edc881", // 0.2.0
 	"0a1b54df774661815dcade3642c39fb96da1cfc3", // 0.3.0
 	"8b0147d4c726873c91c2f5a635369693e81e60d7", // 0.4.0
+	"6a631e124d08b326ff5219d5dacf0add1fcfc935", // 0.5.0
 }
 
 // TestRollingUpgrade upgrades from each release, one node at a time in random order, while clients of both versions are
