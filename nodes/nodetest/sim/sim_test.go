@@ -94,6 +94,9 @@ func TestSimulation_Disks(t *testing.T) { simulate(t, sim.RunDisks) }
 // Coordinators often make offers based on outdated records.
 func TestSimulation_Offers(t *testing.T) { simulate(t, sim.RunOffers) }
 
+// Owners that are cut off get requests at level one for values that have expired there.
+func TestSimulation_LevelOne(t *testing.T) { simulate(t, sim.RunLevelOne) }
+
 // The only fault is that a data directory is restored from an older copy.
 func TestSimulation_OldFolder(t *testing.T) { simulate(t, sim.RunOldFolder) }
 

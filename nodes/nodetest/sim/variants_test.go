@@ -200,6 +200,12 @@ var offers = []variant{
 	{"an offer is made for a moving key", "nodes/coordinator/offer.go", "|| r.moved", "", "2"},
 }
 
+// levelOne are rules for requests that one owner decides.
+var levelOne = []variant{
+	{"a read at level one writes a tombstone", "nodes/coordinator/proposal.go",
+		"case r.isLocal() && !r.write.Attempted():", "case false:", "1"},
+}
+
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
 var scenarios = []variant{
 	{"another owner does not promise the next ballot", "nodes/vote.go", // the first owner usually coordinates
@@ -271,7 +277,7 @@ func TestVariants(t *testing.T) {
 		"_Clocks":  clocks, "_Sleep": sleeping, "_OldFolder": restored, "_Transactions": transactions,
 		"_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
-		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime}
+		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime, "_LevelOne": levelOne}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {
