@@ -18,7 +18,7 @@ const (
 	UpdateTouch  Update = "touch"  // the value stays, Expires changes
 	UpdateDelete Update = "delete" // the key is deleted
 	// UpdateRename moves the value and expiry time of Key to Other. Both keys must have the same owners. At several
-	// copies it is not atomic: readers may briefly see both keys.
+	// copies it is a transaction. At [LevelOne], or with values too large for one, readers may briefly see both keys.
 	UpdateRename Update = "rename"
 
 	// UpdateRead is a get that is ordered after the preceding writes, and answered when they are durable. It is also

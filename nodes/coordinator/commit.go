@@ -35,10 +35,25 @@ var ErrAborted = fmt.Errorf("%w: the transaction took too long to lock its keys;
 // done is called once and must not block. [events.ErrUnknown] means that all changes may have been applied; after any
 // other error none was.
 func (c *Coordinator) Commit(changes []Change, level events.Level, done func(error)) {
-	t := &transaction{rawKeys: rawKeys{c, level}, done: done}
 	if level == events.LevelOne { // one owner cannot lock a key
-		t.level = events.LevelQuorum
+		level = events.LevelQuorum
 	}
+	t := &transaction{rawKeys: rawKeys{c, level}}
+	t.run(changes, done)
+}
+
+// transaction is the state of one two-phase commit.
+type transaction struct {
+	rawKeys
+	changes []Change
+	intents []keyIntent // one for each change; the first is the primary's
+	done    func(error)
+}
+
+// run commits changes as [Coordinator.Commit] describes.
+func (t *transaction) run(changes []Change, done func(error)) {
+	t.done = done
+
 	// Transactions on the same keys have the same primary, so only one of them goes on to lock the others.
 	t.changes = slices.SortedFunc(slices.Values(changes), func(a, b Change) int {
 		return bytes.Compare(a.Write.Key, b.Write.Key)
@@ -54,12 +69,11 @@ func (c *Coordinator) Commit(changes []Change, level events.Level, done func(err
 	t.lock(0, t.orAbort(t.lockSecondaries))
 }
 
-// transaction is the state of one call of Commit.
-type transaction struct {
-	rawKeys
-	changes []Change
-	intents []keyIntent // one for each change; the first is the primary's
-	done    func(error)
+// versionOf returns the version that a committed transaction has given to one of its keys. If the key's release was not
+// confirmed, that is the version of its intent.
+func (t *transaction) versionOf(key []byte) events.Version {
+	i := slices.IndexFunc(t.intents, func(in keyIntent) bool { return bytes.Equal(in.key, key) })
+	return cmp.Or(t.intents[i].released, t.intents[i].version)
 }
 
 // validate reads key i again. If no key has changed between its two reads, all had their values at the same moment.
@@ -196,7 +210,8 @@ func (k rawKeys) release(in *keyIntent, committed bool, done func(error)) {
 		done(nil)
 		return
 	}
-	k.update(in.release(committed), func(_ events.Version, err error) {
+	k.update(in.release(committed), func(v events.Version, err error) {
+		in.released = v
 		if errors.Is(err, ErrConflict) {
 			err = nil
 		}

@@ -11,8 +11,9 @@ import (
 // keyIntent is the intent that replaces a key's record while a transaction commits.
 type keyIntent struct {
 	intent.Intent
-	key     []byte
-	version events.Version // of the write that stored it; zero if it is not stored
+	key      []byte
+	version  events.Version // of the write that stored it; zero if it is not stored
+	released events.Version // of the write that replaced it, if this node has made that
 }
 
 // intentOf parses the answer to a raw get of key, and returns nil if the key holds no intent. An intent that cannot be

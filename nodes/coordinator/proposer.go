@@ -221,7 +221,7 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 	q.r.Expires = c.Node.Expires(r)
 	q.r.Level = cmp.Or(r.Level, events.LevelQuorum)
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
-		(&rename{proposer: c, m: m, q: q}).read()
+		(&rename{proposer: c, q: q}).start()
 		return
 	}
 	c.enqueue(q)

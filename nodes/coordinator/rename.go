@@ -1,24 +1,29 @@
 package coordinator
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"dht/events"
 	"dht/nodes/placement"
 )
 
-// rename moves a value between two keys with the same set of owners. The coordinator of the old key has the new key
-// written by its coordinator, and then deletes the old key if it is unchanged. Other clients may therefore see both
-// keys for a moment, but never neither.
+// rename moves a value between two keys with the same set of owners. It runs at the coordinator of the source, as a
+// transaction on both keys.
+//
+// Keys cannot be locked at level one, beside a node that knows no intents, or if their values are too large for one.
+// The rename then copies the value to the target, and deletes the source if that is unchanged. Of several competing
+// renames only one succeeds with that delete, and the others restore their targets. Other clients may see both keys for
+// a moment, but never neither.
 type rename struct {
 	proposer *Proposer
-	m        *placement.Map
 	q        *request
 
-	moved events.Answer // the record of the old key
-	done  events.Answer // the reply, once the new key is written; no status before
+	source, target events.Answer // as the current attempt has read them
 }
 
 // checkRename returns an error unless both keys have the same owners.
@@ -35,85 +40,190 @@ func checkRename(m *placement.Map, r *events.Request) error {
 		events.ErrRefused, r.Key, strings.Join(from, ", "), r.Other, strings.Join(to, ", "))
 }
 
-// runLocally queues a request at the local proposer.
-func (n *rename) runLocally(op events.Op, r events.Request, then func(events.Answer)) {
-	step := *n.q // with the same deadline
-	step.op = op
-	step.r = r
-	step.reply = then
-	n.proposer.enqueue(&step)
-}
-
-// read reads the old key.
-func (n *rename) read() {
+// start begins an attempt: it reads the source, and checks the request's condition.
+func (n *rename) start() {
 	r := n.q.r
 	if !r.Old {
 		r.Old = true
 		r.Room = 0
 	}
-	n.runLocally(events.OpUpdate, r, n.write)
-}
 
-// write writes the new key if the old one has a value.
-func (n *rename) write(base events.Answer) {
-	switch {
-	case base.Status == events.StatusAbsent && n.done.Status != "": // another client has deleted it meanwhile
-		n.q.reply(n.done)
-		return
-	case base.Status != events.StatusStored:
-		n.fail(base)
-		return
-	}
-	n.moved = base
-	to := n.m.NodeName(n.m.Owners(n.q.r.Other, nil)[0])
-	put := events.Request{Key: n.q.r.Other, Value: base.Value, Expires: base.Expires, Level: n.q.r.Level,
-		Cutoff: n.q.r.Cutoff}
-	if to == n.proposer.Node.Name {
-		n.runLocally(events.OpPut, put, n.remove)
-		return
-	}
-	put.To = to
-	put.Map = n.m.ID()
-	n.proposer.send(to, &entry{op: events.OpPut, request: &put, done: func(_ string, a *events.Answer, err error) {
-		if err != nil {
-			n.remove(n.proposer.Node.Refuse(NoAnswerError(to, events.OpPut, err)))
+	n.updateSource(r, func(source events.Answer) {
+		if source.Status != events.StatusStored {
+			n.reply(source)
 			return
 		}
-		n.remove(*a)
-	}})
+		n.source = source
+		n.readTarget()
+	})
 }
 
-// remove deletes the old key, unless it was changed meanwhile.
-func (n *rename) remove(written events.Answer) {
-	if written.Status != events.StatusStored {
-		n.fail(written)
+// readTarget reads the target, and chooses the protocol.
+func (n *rename) readTarget() {
+	r := events.Request{Key: n.q.r.Other, Level: n.q.r.Level}
+	op := events.OpGet
+	if r.Level == events.LevelOne { // only the record of its coordinator will satisfy the condition of the write
+		op = events.OpUpdate
+		r.Update = events.UpdateRead
+	}
+
+	n.proposer.engine.Do(op, r, 0, func(target events.Answer, err error) {
+		n.target = target
+		n.target.Value = bytes.Clone(target.Value)
+		switch {
+		case err != nil:
+			n.fail(err)
+		case r.Level == events.LevelOne, n.proposer.Node.Members().View().WithoutIntents:
+			n.copyToTarget()
+		default:
+			n.commit()
+		}
+	})
+}
+
+// commit changes both keys in one transaction.
+func (n *rename) commit() {
+	remove := Change{Read: n.source, Write: n.deleteRequest()}
+	remove.Read.Status = events.StatusFound
+	remove.Write.Cutoff = n.q.r.Cutoff
+	set := Change{Read: n.target, Write: n.setRequest()}
+
+	t := &transaction{rawKeys: rawKeys{n.proposer.engine, n.q.r.Level}}
+	t.run([]Change{remove, set}, func(err error) {
+		switch {
+		case err == nil:
+			n.succeed(t.versionOf(n.q.r.Other))
+		case errors.Is(err, ErrConflict), errors.Is(err, ErrAborted):
+			n.retry(err)
+		case errors.Is(err, events.ErrTooLarge):
+			n.copyToTarget()
+		default:
+			n.fail(err)
+		}
+	})
+}
+
+// copyToTarget begins a rename without locks.
+func (n *rename) copyToTarget() {
+	n.proposer.engine.Do(events.OpUpdate, n.setRequest(), 0, func(a events.Answer, err error) {
+		switch {
+		case err != nil:
+			n.fail(err)
+		case a.Status != events.StatusStored:
+			n.retry(ErrConflict)
+		default:
+			n.deleteSource(a.Version)
+		}
+	})
+}
+
+// deleteSource decides a rename without locks. copied is the version that it has written to the target.
+func (n *rename) deleteSource(copied events.Version) {
+	r := n.deleteRequest()
+	r.ID = n.q.r.ID
+	n.updateSource(r, func(a events.Answer) {
+		switch a.Status {
+		case events.StatusDeleted:
+			n.succeed(copied)
+		case events.StatusAbsent, events.StatusUnchanged:
+			n.restoreTarget(copied)
+		default:
+			n.failAfterCopy(a.Error)
+		}
+	})
+}
+
+// restoreTarget undoes copyToTarget, unless another client has written the target since, and starts again.
+func (n *rename) restoreTarget(copied events.Version) {
+	r := events.Request{
+		Key:    n.q.r.Other,
+		Update: events.UpdateDelete,
+		If:     events.IfVersion,
+		Before: copied,
+		Level:  n.q.r.Level,
+	}
+	if n.target.Status == events.StatusFound {
+		r.Update = events.UpdateSet
+		r.Value = n.target.Value
+		r.Expires = n.target.Expires
+	}
+
+	n.proposer.engine.Do(events.OpUpdate, r, 0, func(_ events.Answer, err error) {
+		if err != nil {
+			n.failAfterCopy(err.Error())
+			return
+		}
+		n.retry(ErrConflict)
+	})
+}
+
+// setRequest returns the update that stores the value under the target, if that is as it was read.
+func (n *rename) setRequest() events.Request {
+	r := events.Request{
+		Key:     n.q.r.Other,
+		Update:  events.UpdateSet,
+		Value:   n.source.Value,
+		Expires: n.source.Expires,
+		If:      events.IfAbsent,
+		Level:   n.q.r.Level,
+		Cutoff:  n.q.r.Cutoff,
+	}
+	if n.target.Status == events.StatusFound {
+		r.If = events.IfVersion
+		r.Before = n.target.Version
+	}
+	return r
+}
+
+// deleteRequest returns the update that deletes the source, if that is as it was read.
+func (n *rename) deleteRequest() events.Request {
+	return events.Request{
+		Key:    n.q.r.Key,
+		Update: events.UpdateDelete,
+		If:     events.IfVersion,
+		Before: n.source.Before,
+		Level:  n.q.r.Level,
+	}
+}
+
+// updateSource queues an update at the local proposer, with the deadline of the rename.
+func (n *rename) updateSource(r events.Request, then func(events.Answer)) {
+	q := *n.q
+	q.r = r
+	q.reply = then
+	n.proposer.enqueue(&q)
+}
+
+// retry starts again after an attempt that has had no effect, or fails with its error if there is no time.
+func (n *rename) retry(err error) {
+	c := n.proposer
+	pause := time.Duration(c.Random(int64(minBackoff)))
+	if !c.Node.Clock.Now().Add(pause).Before(n.q.deadline) {
+		n.fail(err)
 		return
 	}
-	n.done = n.moved
-	n.done.Version = written.Version
+	c.After(pause, n.start)
+}
+
+// succeed replies with a description of the source, and the target's new version v.
+func (n *rename) succeed(v events.Version) {
+	a := n.source
+	a.Version = v
+	n.reply(a)
+}
+
+// reply answers the request. It omits the value unless the client has requested it.
+func (n *rename) reply(a events.Answer) {
 	if !n.q.r.Old {
-		n.done.Value = nil
+		a.Value = nil
 	}
-	n.runLocally(events.OpUpdate, events.Request{Key: n.q.r.Key, Update: events.UpdateDelete, If: events.IfVersion,
-		Before: n.moved.Before, Level: n.q.r.Level, ID: n.q.r.ID}, n.removed)
+	n.q.reply(a)
 }
 
-func (n *rename) removed(a events.Answer) {
-	switch a.Status {
-	case events.StatusDeleted, events.StatusAbsent:
-		n.q.reply(n.done)
-	case events.StatusUnchanged: // move the new value instead
-		n.read()
-	default:
-		n.fail(a)
-	}
-}
+func (n *rename) fail(err error) { n.q.reply(n.proposer.Node.Refuse(err)) }
 
-// fail replies with an error. Once the new key is written, the outcome is unknown.
-func (n *rename) fail(why events.Answer) {
-	if n.done.Status != "" {
-		why = n.proposer.Node.Refuse(fmt.Errorf("%w: %q was written, and %q may still be there: %s",
-			events.ErrUnknown, n.q.r.Other, n.q.r.Key, why.Error))
-	}
-	n.q.reply(why)
+// failAfterCopy reports that a rename without locks has stopped halfway.
+func (n *rename) failAfterCopy(cause string) {
+	n.fail(fmt.Errorf("%w: %q was written, and %q may still be there: %s",
+		events.ErrUnknown, n.q.r.Other, n.q.r.Key, cause))
 }

@@ -88,6 +88,36 @@ func TestRenameNX_OneWinner(t *testing.T) {
 	}
 }
 
+// Of several concurrent commands that take one key or create one, only one succeeds, even if the value is too large
+// for a transaction.
+func TestTwoKeys_OneWinner(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v := connect(t, s.addr("mac"))
+	for _, size := range []int{1, events.MaxValue} {
+		for _, format := range []string{"RENAME l0 m%d", "RENAMENX l0 m%d", "COPY l%d m0"} {
+			v.do("DEL m0 m1 m2")
+			for i := range 3 {
+				v.want(fmt.Sprintf("SETRANGE l%d %d v", i, size-1), fmt.Sprintf(":%d\r\n", size))
+			}
+
+			var won atomic.Int64
+			concurrently(t, s, 3, func(v *rawClient, i int) {
+				switch got := v.do(fmt.Sprintf(format, i)); got {
+				case "+OK\r\n", ":1\r\n":
+					won.Add(1)
+				case "-ERR no such key\r\n", ":0\r\n":
+				default:
+					t.Errorf("%s with %d bytes: got %q", format, size, got)
+				}
+			})
+			if targets := v.do("EXISTS m0 m1 m2"); won.Load() != 1 || targets != ":1\r\n" {
+				t.Errorf("%s with %d bytes: %d clients succeeded, and %q targets exist", format, size, won.Load(), targets)
+			}
+		}
+	}
+}
+
 func TestClientKill(t *testing.T) {
 	s := cluster(t)
 	v, victim, other := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))
