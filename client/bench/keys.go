@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -96,7 +97,7 @@ func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Contex
 	group.SetLimit(setupConcurrency)
 	for _, key := range k.names {
 		if inner.Err() != nil {
-			break
+			return cmp.Or(group.Wait(), ctx.Err())
 		}
 		group.Go(func() error {
 			defer done()

@@ -30,3 +30,12 @@ func TestKeys_FillWaits(t *testing.T) {
 		}
 	}
 }
+
+func TestKeys_CanceledFillFails(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	if err := NewKeys(4*setupConcurrency, 10).Fill(ctx, &slowStore{}, cancel); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the cancellation", err)
+	}
+}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -203,8 +204,8 @@ func (s *interpreter) runScript(ctx context.Context, text io.Reader) (first erro
 		if first == nil {
 			first = err
 		}
-		if ctx.Err() != nil || s.Out.Err() != nil {
-			return first
+		if err := cmp.Or(ctx.Err(), s.Out.Err()); err != nil {
+			return cmp.Or(first, err)
 		}
 	}
 	if err := lines.Err(); err != nil {

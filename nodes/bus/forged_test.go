@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"sync"
@@ -121,6 +122,18 @@ func TestServer_RejectsDuplicateName(t *testing.T) {
 	case err := <-incumbent.Failed():
 		t.Errorf("the running node shut down: %v", err)
 	default:
+	}
+}
+
+func TestServer_CanceledProbeDoesNotServe(t *testing.T) {
+	t.Parallel()
+	b, layout := brokerAndMap(t)
+	server, _ := newServer(t, connect(t, b), layout, "linux")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if err := server.Serve(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the cancellation", err)
 	}
 }
 

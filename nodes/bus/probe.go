@@ -62,7 +62,7 @@ func (h *handshake) probe(ctx context.Context) error {
 		case <-timer.C:
 			done = true
 		case <-ctx.Done():
-			return nil
+			return fmt.Errorf("check node %s for conflicts: %w", h.server.node.Name, context.Cause(ctx))
 		}
 		if !complete && p.allAnswered() {
 			complete = true

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -13,20 +14,25 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// eachPage calls do with the keys of a listing, page by page.
+var errListingStopped = fmt.Errorf("%w: this node is closing, and the command has covered only some of the keys: "+
+	"repeat it on another node, or after the restart", events.ErrStopped)
+
+// eachPage calls do with the keys of a listing, page by page. It returns nil only after the last page.
 func eachPage(s *session, r events.Request, do func(keys [][]byte) error) error {
-	for more := true; more && !s.server.closing(); {
+	for {
 		p, err := listPage(s, r)
 		if err == nil {
 			err = do(p.keys)
 		}
-		if err != nil {
+		if err != nil || !p.more {
 			return err
 		}
+
+		if s.server.closing() {
+			return errListingStopped
+		}
 		r = p.next
-		more = p.more
 	}
-	return nil
 }
 
 func replyKeys(s *session, c *call) error {
