@@ -86,3 +86,32 @@ func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestLimitedUser_ForbiddenPublishAbortsMulti(t *testing.T) {
+	t.Parallel()
+	withAlice(t)("alice").expect(t,
+		"MULTI", "+OK",
+		"SET a/alice/k v", "+QUEUED",
+		"PUBLISH a/alice/news x", "+QUEUED",
+		"PUBLISH news x", "-NOPERM",
+		"EXEC", "-EXECABORT",
+		"EXISTS a/alice/k", ":0",
+	)
+}
+
+func TestReader_WritesInNoDatabase(t *testing.T) {
+	t.Parallel()
+	login := withUser(t, access.User{Name: "alice", Role: access.Reader})
+	admin, reader := login("admin"), login("alice")
+	writes := []string{"FLUSHDB", "FLUSHDB ASYNC", "FLUSHALL", "SET k w", "DEL k", "GETDEL k", "EXPIRE k 0",
+		"RENAME k l", "COPY k l DB 2", "HSET h f v", "PUBLISH news x"}
+
+	for _, selectDB := range []string{"SELECT 0", "SELECT 1"} {
+		admin.expect(t, selectDB, "+OK", "SET k v", "+OK")
+		for _, write := range writes {
+			reader.expect(t, "SELECT 0", "+OK")
+			reader.expect(t, "MULTI", "+OK", selectDB, "+QUEUED", write, "-NOPERM", "EXEC", "-EXECABORT")
+			reader.expect(t, selectDB, "+OK", write, "-NOPERM", "GET k", "$1 v")
+		}
+	}
+}

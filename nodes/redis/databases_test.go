@@ -118,16 +118,31 @@ func TestDelegate_ScriptErrorIsNotRetried(t *testing.T) {
 
 func TestDatabases_Notifications(t *testing.T) {
 	t.Parallel()
-	s := clusterWithBus(t, 1)
-	subscriber := connect(t, s.addr("linux"))
-	subscriber.do("PSUBSCRIBE __key*")
-	connect(t, s.addr("mac")).expect(t, "SELECT 3", "+OK", "SET k v", "+OK")
-	for _, want := range []string{
-		"__keyspace@0__:redis-db3/k $3 set", "__keyevent@0__:set $11 redis-db3/k",
-		"__keyspace@3__:k $3 set", "__keyevent@3__:set $1 k",
+	const (
+		space0 = "__keyspace@0__:redis-db3/k $3 set"
+		event0 = "__keyevent@0__:set $11 redis-db3/k"
+		space3 = "__keyspace@3__:k $3 set"
+		event3 = "__keyevent@3__:set $1 k"
+	)
+	for command, messages := range map[string][]string{
+		"PSUBSCRIBE __key*":                     {space3, event3},
+		"PSUBSCRIBE __keyevent@*__:set":         {event3},
+		"PSUBSCRIBE __key*@0__:*":               {space0, event0},
+		"PSUBSCRIBE __keyspace@*__:redis-db3/*": {space0},
+		"SUBSCRIBE __keyevent@0__:set":          {event0},
 	} {
-		if got := oneLine(subscriber.reply()); !strings.HasSuffix(got, want) {
-			t.Errorf("got %q, want %q", got, want)
+		s := clusterWithBus(t, 1)
+		subscriber := connect(t, s.addr("linux"))
+		subscriber.do(command)
+		writer := connect(t, s.addr("mac"))
+
+		for range 2 { // a surplus message shows in the second round
+			writer.expect(t, "SELECT 3", "+OK", "SET k v", "+OK")
+			for _, want := range messages {
+				if got := oneLine(subscriber.reply()); !strings.HasSuffix(got, want) {
+					t.Errorf("%s: got %q, want %q", command, got, want)
+				}
+			}
 		}
 	}
 }

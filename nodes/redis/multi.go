@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"dht/events"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/database"
 	"dht/nodes/txn"
@@ -43,6 +44,13 @@ const errWatchedKeyChanged command.Error = "EXECABORT a watched key has changed"
 // queue adds a command to the open transaction.
 func (s *session) queue(c call) error {
 	t := s.transaction
+	if c.cmd.name == "PUBLISH" { // a refusal during EXEC would not stop the other commands
+		if err := s.authorizeChannel(events.OpPut, c.Args[1], false); err != nil {
+			t.aborted = true
+			return err
+		}
+	}
+
 	size := queuedSize(c.Args)
 	switch {
 	case !c.cmd.allowedInMulti():

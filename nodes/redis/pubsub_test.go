@@ -214,6 +214,20 @@ func TestKeyspaceNotifications(t *testing.T) {
 	}
 }
 
+func TestKeyspaceNotifications_CollectionClasses(t *testing.T) {
+	t.Parallel()
+	s := clusterWithBus(t, 1)
+	subscriber, writer := connect(t, s.addr("mac")), connect(t, s.addr("mac"))
+	subscriber.do("PSUBSCRIBE __keyspace@0__:*")
+
+	for class, command := range map[string]string{"h": "HSET h f v", "s": "SADD s m", "z": "ZADD z 1 m"} {
+		writer.expect(t, "CONFIG SET notify-keyspace-events K"+class, "+OK", command, ":1")
+		if got := strings.Join(bulks(subscriber.reply())[2:], " "); got != "__keyspace@0__:"+class+" set" {
+			t.Errorf("%s: got %q, want the set event", command, got)
+		}
+	}
+}
+
 // A subscriber to "*" gets keyspace notifications only once they have been configured, and only the configured kinds.
 func TestKeyspaceNotifications_Chosen(t *testing.T) {
 	t.Parallel()

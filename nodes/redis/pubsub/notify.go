@@ -45,15 +45,15 @@ const (
 	allEventClasses = "g$lshzxetd" // abbreviated as A
 )
 
-// eventOf returns the Redis event name of a change, and its class flag.
-func eventOf(c *feed.Change) (name, class string) {
+// eventOf returns the Redis event name of a change, and the class flags that each enable it.
+func eventOf(c *feed.Change) (name, classes string) {
 	switch {
 	case c.Type == events.EventDelete:
 		return "del", "g"
 	case c.Type == events.EventExpire:
 		return "expired", "x"
 	case !c.Touch:
-		return "set", "$"
+		return "set", "$hsz" // a collection is written as a whole value
 	case c.Expires != 0:
 		return "expire", "g"
 	}
@@ -144,31 +144,47 @@ func (h *Hub) notify(c feed.Change) {
 	if configured := h.notifyFlags.Load(); configured != nil {
 		flags = *configured
 	}
-	event, class := eventOf(&c)
-	if !strings.Contains(flags, class) {
+	event, classes := eventOf(&c)
+	if !strings.ContainsAny(flags, classes) {
 		return
 	}
-	h.notifyIn(0, c.Key, event, flags)
-	if db := database.Of(c.Key); db != 0 {
-		h.notifyIn(db, db.Name(c.Key), event, flags)
-	}
-}
 
-// notifyIn sends the notifications of one database that flags select.
-func (h *Hub) notifyIn(db database.Number, name []byte, event, flags string) {
-	infix := db.String() + afterDatabase
 	if strings.Contains(flags, "K") {
-		h.sendNotification(append([]byte(keyChannel+infix), name...), []byte(event))
+		h.notifyDatabases(keyChannel, c.Key, event)
 	}
 	if strings.Contains(flags, "E") {
-		h.sendNotification([]byte(eventChannel+infix+event), name)
+		h.notifyDatabases(eventChannel, c.Key, event)
 	}
 }
 
-func (h *Hub) sendNotification(channel, text []byte) {
-	h.each(channel, func(sub *Subscriber, pattern []byte, notified bool) {
+// notifyDatabases sends one kind of notification in the key's own database and in database 0. A pattern that matches
+// both channels receives only the first.
+func (h *Hub) notifyDatabases(kind string, key []byte, event string) {
+	db := database.Of(key)
+	own, text := notification(kind, db, key, event)
+	h.each(own, func(sub *Subscriber, pattern []byte, notified bool) {
 		if notified {
+			sub.send(pattern, own, text)
+		}
+	})
+	if db == 0 {
+		return
+	}
+
+	channel, text := notification(kind, 0, key, event)
+	h.each(channel, func(sub *Subscriber, pattern []byte, notified bool) {
+		duplicate := pattern != nil && glob.Match(pattern, own)
+		if notified && !duplicate {
 			sub.send(pattern, channel, text)
 		}
 	})
+}
+
+// notification returns the message that reports an event in a database. kind is [keyChannel] or [eventChannel].
+func notification(kind string, db database.Number, key []byte, event string) (channel, text []byte) {
+	channel = []byte(kind + db.String() + afterDatabase)
+	if kind == keyChannel {
+		return append(channel, db.Name(key)...), []byte(event)
+	}
+	return append(channel, event...), db.Name(key)
 }
