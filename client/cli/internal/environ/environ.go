@@ -72,7 +72,18 @@ func loadsCode(name string) bool {
 
 // Assignment returns a line that both a POSIX shell and dht load read as the literal value. name must pass [Check].
 func Assignment(name, value string) string {
+	// Dotenv libraries misread the shell's '\'' for an apostrophe.
+	if strings.Contains(value, "'") && fitsDoubleQuotes(value) {
+		return name + `="` + strings.NewReplacer(`"`, `\"`, `\`, `\\`).Replace(value) + "\"\n"
+	}
+
 	value = shellword.InQuotes(value)
 	value = strings.ReplaceAll(value, "\r\n", "\r'\"\"'\n") // dht load would take CR LF for a line ending
 	return name + "=" + value + "\n"
+}
+
+// fitsDoubleQuotes reports whether value has nothing that a shell expands, and no CR. It must also need no escape after
+// a non-ASCII character, which could absorb the backslash in a locale such as GBK.
+func fitsDoubleQuotes(value string) bool {
+	return !strings.ContainsAny(value, "$`\r") && !regexp.MustCompile(`[[:^ascii:]]["\\]`).MatchString(value)
 }

@@ -12,7 +12,8 @@ import (
 
 var awkwardValues = []string{"", " a ", "'", "''", `'\''`, `"`, `\`, `a\nb`, "$(echo no) `echo no` $HOME !!", "a #b",
 	"a\r\nb\r", "\n\nB=c\n", "'\r\n'", "\x1b[1m\t\ufeff“é”", `{"a":"it's"}`,
-	"a,key,value,b", "x\nkey,value\na,b\n", ";"}
+	"a,key,value,b", "x\nkey,value\na,b\n", ";", "it's!", "it's\nB=c", `it's \n "\`, "it's\\\n", "it's `echo no`",
+	"it's $HOME", "it's\nkey,value\na,b\n"}
 
 func configurationOf(t *testing.T, pairs ...string) *configuration {
 	t.Helper()
@@ -88,5 +89,18 @@ func TestConfiguration_Variables(t *testing.T) {
 	}
 	if accepts("A", "\x00") || accepts("A", "\xff") {
 		t.Error("a binary value is accepted")
+	}
+}
+
+func TestConfiguration_Apostrophes(t *testing.T) {
+	for value, want := range map[string]string{
+		`Ann's #1!`: `"Ann's #1!"`,
+		`Ann's "a"`: `"Ann's \"a\""`,
+		`Ann's $A`:  `'Ann'\''s $A'`,
+		`Ann's €"`:  `'Ann'\''s €"'`,
+	} {
+		if got, err := configurationOf(t, "A", value).encode(formatEnv); err != nil || string(got) != "A="+want+"\n" {
+			t.Errorf("got %q, %v; want A=%s", got, err, want)
+		}
 	}
 }
