@@ -20,8 +20,9 @@ var ErrBackslash = errors.New("a backslash outside quotes may be an escape or pa
 
 // EnvLine is a line of a .env file that is neither blank nor a comment.
 type EnvLine struct {
-	Number      int
-	Name, Value string // Name is empty for a line that sets nothing; Value is then its text
+	Number       int
+	Name, Value  string // Name is empty for a line that sets nothing; Value is then its text
+	HasReference bool   // Value has $NAME, ${NAME} or $(COMMAND) where a shell would expand it
 }
 
 // ParseEnv parses a .env file: lines NAME=VALUE, optionally after "export" or "declare -x" and before a "# comment".
@@ -46,6 +47,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 		case parts != nil:
 			l.Name = parts[2]
 			l.Value, next, err = values.parse(rest[len(parts[0]):], parts[1] != "")
+			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
 			err = fmt.Errorf("%q is not NAME=VALUE", l.Value)

@@ -13,7 +13,7 @@ var errTwoAssignments = errors.New("the line sets several variables: write one p
 
 // valueParser parses the values of a .env file.
 type valueParser struct {
-	hashInValue, escape, windowsPath, assignments, nextAssignment, apostrophes *regexp.Regexp
+	hashInValue, escape, windowsPath, assignments, nextAssignment, apostrophes, reference *regexp.Regexp
 }
 
 func newValueParser() *valueParser {
@@ -24,7 +24,14 @@ func newValueParser() *valueParser {
 		assignments:    regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`),
 		nextAssignment: regexp.MustCompile(`\s\w+=`),
 		apostrophes:    regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`),
+		reference:      regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`),
 	}
+}
+
+// hasReference reports whether a shell would expand a part of value, which was parsed from text.
+func (p *valueParser) hasReference(text, value string) bool {
+	isLiteral := strings.HasPrefix(strings.TrimLeft(text, " \t$"), "'")
+	return !isLiteral && strings.Contains(value, "$") && p.reference.MatchString(text)
 }
 
 // parse parses the text after "NAME=". It returns the value and the lines that follow it. shell is true after a keyword

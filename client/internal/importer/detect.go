@@ -69,11 +69,13 @@ func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 		r = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(text), r), readAhead)
 	}
 	first := firstNonSpace(r)
+	isTable := format == formatCSV || format == formatTSV
 	guessing := o.Format == ""
 	switch {
 	case guessing && o.Key == "" && format != formatJSON && resemblesPairs(r):
 		return nil, 1, errPairs
 	case guessing && beginsWithSection(r):
+	case isTable && isBracket(first) && !beginsWithJSON(peekHead(r)):
 	case o.Format == formatJSON, first == 0, guessing && isBracket(first):
 		stream := &jsonStream{in: r, options: o, line: 1, streamEtcd: o.Key == ""}
 		stream.parse = o.parser(format == formatJSON, func() bool { return stream.array != notInArray })
@@ -84,18 +86,37 @@ func open(r *bufio.Reader, o *Options) (_ source, line int, err error) {
 
 func isBracket(c byte) bool { return c == '{' || c == '[' }
 
-// fits reports whether text is a document in the format.
+// peekHead returns as much of the beginning of r as its buffer holds.
+func peekHead(r *bufio.Reader) []byte {
+	head, _ := r.Peek(r.Size())
+	return head
+}
+
+// beginsWithJSON reports whether text begins with an object or a list of them. [101] and ["a b"] are valid JSON too,
+// but can be loaded only as sections.
+func beginsWithJSON(text []byte) bool {
+	return regexp.MustCompile(`^\s*(\[\s*\]|(\[\s*)?\{\s*["}])`).Match(text)
+}
+
+// isUnsupported reports whether text is in one of the [unsupportedFormats]. A setting such as "auth type = x" is not,
+// although it begins like a command.
+func isUnsupported(text []byte) bool {
+	return formatAdvice(text) != nil && !regexp.MustCompile(`^[\w ./-]+(=|:\s)`).Match(text)
+}
+
+// fits reports whether text is a document in the format, or the beginning of one that is too long.
 func fits(text []byte, format string) bool {
+	if len(text) > maxObject {
+		head := text[:readAhead]
+		return !beginsWithJSON(head) && !beginsWithHeader(string(head)) && !isUnsupported(head)
+	}
+
 	text = bytes.TrimRight(text, " \t\r\n")
 	switch {
-	case len(text) == 0, len(text) >= maxObject:
+	case len(text) == 0:
 		return false
 	case format == formatTOML, format == formatINI:
-		isJSON := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) == nil
-		if isJSON && isBracket(bytes.TrimLeft(text, " \t\r\n")[0]) {
-			return false
-		}
-		return formatAdvice(text) == nil || syntaxOf(strings.Split(string(text), "\n")) == envSyntax
+		return !beginsWithJSON(text) && (!isUnsupported(text) || syntaxOf(strings.Split(string(text), "\n")) == envSyntax)
 	case isBracket(bytes.TrimLeft(text, " \t\r\n")[0]):
 		return format == formatYAML && json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) != nil
 	case format == formatYAML:
@@ -104,7 +125,7 @@ func fits(text []byte, format string) bool {
 		lines, _ := textfile.ParseEnv(string(text))
 		return slices.ContainsFunc(lines, func(l textfile.EnvLine) bool { return l.Name != "" })
 	}
-	return formatAdvice(text) == nil || syntaxOf(strings.Split(string(text), "\n")) != otherSyntax
+	return !isUnsupported(text) || syntaxOf(strings.Split(string(text), "\n")) != otherSyntax
 }
 
 // detect is open for input that is not JSON. expected is the format that the options suggest, or "".
@@ -132,6 +153,8 @@ func detect(r *bufio.Reader, expected string, o *Options) (_ source, line int, e
 	switch {
 	case err != nil:
 		return nil, 1, err
+	case syntax == envSyntax && len(text) > maxObject:
+		return nil, 1, longDocumentError(".env, .toml or .ini")
 	case syntax == envSyntax:
 		return openDocument(text, formatEnv, o)
 	case len(text) <= maxObject && !isYAMLCollection(text): // a header such as "name: first,key,value" looks like YAML
@@ -152,10 +175,14 @@ func beginsWithJSONComment(text, expected string) bool {
 	return expected == formatJSON || regexp.MustCompile(`^(//+|/\*+)\s|\n[{\[]`).MatchString(text)
 }
 
+func longDocumentError(kind string) error {
+	return fmt.Errorf("a %s file is at most %d MiB long: split it, or convert it to JSON Lines", kind, maxObject>>20)
+}
+
 // openDocument is open for the formats that are parsed whole.
 func openDocument(text []byte, format string, o *Options) (_ source, line int, err error) {
 	if len(text) > maxObject {
-		return nil, 1, fmt.Errorf("a .%s file is at most %d MiB long", format, maxObject>>20)
+		return nil, 1, longDocumentError("." + format)
 	}
 	if format == formatProperties {
 		text = latin1Fallback(text, o)

@@ -109,3 +109,79 @@ func TestRead_TableAdvice(t *testing.T) {
 		checkReads(t, o, map[string]string{text: want})
 	}
 }
+
+func TestRead_INIDialects(t *testing.T) {
+	const kept = " ?kept the backslashes in line 1, .* single quotes"
+	checkReads(t, client.ReadOptions{Name: "app.ini"}, map[string]string{
+		"a = `x ; y` ; c\nb = `#`": "a=x ; y b=# ?read the backticks in line 1 .* in quotes",
+		"a = '`x`'\nb = `":         "a=`x` b=`",
+		`a = """x "y" #z"""`:       `a=x "y" #z`,
+		`a = "echo \"; \\"`:        `a=echo "; \`,
+		`a = "C:\tmp\"`:            `a=C:\tmp\`,
+		`a = echo \"x\"`:           `a=echo \"x\"` + kept,
+		`a = "C:\\tmp"`:            `a=C:\\tmp` + kept,
+		`a = '\n${b}'`:             `a=\n${b}`,
+		"a = ${b}":                 "a=${b} ?did not expand .* keep it",
+
+		"a = 1\n\n\n 2\n; c\n 3\n\nb = 4\n 5\n\n": "a=1\n\n\n2\n3 b=4\n5",
+
+		"a = `x\ny`":    "!bad request: line 1: the backtick",
+		`a = "\"x\"\q"`: "!bad request: line 1: a backslash",
+	})
+}
+
+func TestRead_EnvReferences(t *testing.T) {
+	const warning = " ?did not expand the $ reference in line 1; .* keep it"
+	checkReads(t, client.ReadOptions{}, map[string]string{
+		"A=$B/x\nC=$B":  "A=$B/x C=$B" + warning,
+		`A="x ${B:-1}"`: "A=x ${B:-1}" + warning,
+		`A=$(id)`:       "A=$(id)" + warning,
+		`A='$B'`:        "A=$B",
+		`A="\$B"`:       "A=$B",
+		`A=5$`:          "A=5$",
+		`A=1 # or $B`:   "A=1",
+	})
+}
+
+func TestRead_TSVEscapes(t *testing.T) {
+	const warning = " ?kept the backslashes in line 2; .* instead"
+	checkReads(t, client.ReadOptions{}, map[string]string{
+		"key\tvalue\na\t1\\t2\nb\t\\n": `a=1\t2 b=\n` + warning,
+		"key\tvalue\na\tC:\\\\x":       `a=C:\\x` + warning,
+		"key\tvalue\na\tC:\\tmp\\x":    `a=C:\tmp\x`,
+		"key,value\na,1\\t2":           `a=1\t2`,
+	})
+}
+
+func TestRead_PowerShell(t *testing.T) {
+	checkReads(t, client.ReadOptions{Name: "a.json"}, map[string]string{
+		`[{"Name":"a","Key":"a","Value":1},{"Name":"b","Key":"b","Value":2}]`: "a=1 b=2",
+		`{"PSDrive":{"Name":"Env"},"Key":"a","Value":"1","Name":"a"}`:         "a=1",
+		`[{"Key":"a","Value":1,"Name":"b"}]`:                                  "!bad request: line 1: it may be an entry",
+	})
+}
+
+func TestRead_TrustsExtension(t *testing.T) {
+	for name, cases := range map[string]map[string]string{
+		"a.ini":  {"[7]\na = 1": "7/a=1", "[true]\na = 1": "true/a=1", "auth type = x": "auth type=x", `[{"a":1}]`: "a=1"},
+		"a.toml": {"[\"x y\"]\na = 1": "x y/a=1", "[[\"x\"]]\na = 1": "x/0/a=1", "[1.5]\na = 1": "1/5/a=1"},
+		"a.csv":  {"[2026] prices\nkey,value\na,1": "a=1", `{"a":1}`: "a=1"},
+	} {
+		checkReads(t, client.ReadOptions{Name: name, Flatten: true}, cases)
+	}
+}
+
+func TestRead_LongDocumentNamesItsFormat(t *testing.T) {
+	padding := strings.Repeat(strings.Repeat(" ", 1023)+"\n", 16<<10)
+	for _, tt := range []struct{ name, start, kind string }{
+		{"a.toml", "a = 1\n", ".toml"},
+		{"a.ini", "[7]\n", ".ini"},
+		{"a.properties", "a: 1\n", ".properties"},
+		{"a.yml", "{a: 1}\n", ".yaml"},
+		{"-", "[a]\n", ".env, .toml or .ini"},
+	} {
+		want := "!bad request: line 1: a " + tt.kind + " file is at most 16 MiB long"
+		checkReads(t, client.ReadOptions{Name: tt.name}, map[string]string{tt.start + padding + "#": want})
+	}
+	checkReads(t, client.ReadOptions{Name: "a.env"}, map[string]string{"key,value\n" + padding + "a,1": "a=1"})
+}

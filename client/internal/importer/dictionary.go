@@ -14,13 +14,12 @@ import (
 	"dht/events/shellword"
 )
 
-// itemParser converts JSON objects to items. It keeps the state needed to detect records, and a change of the Redis
-// database.
+// itemParser converts JSON objects to items. It keeps the state needed to detect records.
 type itemParser struct {
 	options  *Options
 	document bool    // the input is YAML or a .json file, which is more often a configuration than a dump
 	previous []field // the previous dictionary
-	redisDB  string
+	warned   warnings
 	inList   func() bool // reports whether the current object is an element of a list
 	skipped  []string    // the fields of rows that a warning has named
 }
@@ -33,6 +32,7 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
+	fields = trimPowerShellEntry(fields)
 	lowerEntryNames(fields)
 	names := map[string]bool{}
 	for _, f := range fields {
@@ -60,6 +60,30 @@ func (p *itemParser) items(raw []byte) ([]Item, error) {
 		return []Item{item}, err
 	}
 	return p.dictionary(fields)
+}
+
+// trimPowerShellEntry returns only Key and Value if the other fields are those that PowerShell adds to an entry: Name,
+// which repeats Key, and the properties of a drive such as Env:. It returns other objects unchanged.
+func trimPowerShellEntry(fields []field) []field {
+	key := slices.IndexFunc(fields, func(f field) bool { return f.name == "Key" })
+	if key < 0 {
+		return fields
+	}
+
+	var entry []field
+	for _, f := range fields {
+		switch {
+		case f.name == "Key", f.name == "Value":
+			entry = append(entry, f)
+		case f.name == "Name" && bytes.Equal(f.value, fields[key].value):
+		case !slices.Contains([]string{"PSPath", "PSDrive", "PSProvider", "PSIsContainer"}, f.name):
+			return fields
+		}
+	}
+	if len(entry) != 2 {
+		return fields
+	}
+	return entry
 }
 
 // lowerEntryNames renames the fields of {"Key":…,"Value":…}, as .NET, PowerShell and AWS write an entry.

@@ -18,7 +18,10 @@ type envFile struct {
 	options *Options
 	isEnv   bool
 	line    int
+	warned  warnings
 }
+
+const referenceWarning = "did not expand the $ reference in line %d; write its value, or use single quotes to keep it"
 
 func (e *envFile) lineNumber() int { return max(e.line, 1) }
 
@@ -56,6 +59,9 @@ func (e *envFile) next() (items []Item, err error) {
 		default:
 			if err := checkItem(item); err != nil {
 				return nil, err
+			}
+			if l.HasReference {
+				e.warned.once(e.options, referenceWarning, l.Number)
 			}
 			items = append(items, item)
 		}

@@ -38,6 +38,18 @@ func hasEscapes(lines []string, separator string) bool {
 	})
 }
 
+// resemblesEscapedTSV reports whether a cell has backslashes, and each begins an escape of jq's @tsv or a SQL export.
+func resemblesEscapedTSV(cell string) bool {
+	_, rest, found := strings.Cut(cell, `\`)
+	for more := found; more; {
+		if strings.IndexAny(rest, `\nrt0`) != 0 {
+			return cell == `\N` // NULL
+		}
+		_, rest, more = strings.Cut(rest[1:], `\`)
+	}
+	return found
+}
+
 // escapedCell is [rowReader.cell] for [formatEscaped]. A cell is literal unless it begins with a quote.
 func (r *rowReader) escapedCell(text string) (cell, rest string, err error) {
 	if !strings.HasPrefix(text, `"`) {

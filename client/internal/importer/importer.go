@@ -45,6 +45,17 @@ func (o *Options) warn(format string, args ...any) {
 	}
 }
 
+// warnings holds the formats of the warnings that an input has caused.
+type warnings []string
+
+// once warns, unless it has already done so with this format.
+func (w *warnings) once(o *Options, format string, args ...any) {
+	if !slices.Contains(*w, format) {
+		*w = append(*w, format)
+		o.warn(format, args...)
+	}
+}
+
 // parser returns the parser for the objects of one input. For its arguments, see [itemParser].
 func (o *Options) parser(document bool, inList func() bool) parser {
 	if o.Key == "" {

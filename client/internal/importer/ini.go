@@ -16,25 +16,30 @@ const sectionPattern = `^\[\s*([^\[\]]*[^\[\]\s])\s*\]\s*(?:[;#].*)?$`
 type iniParser struct {
 	options                          *Options
 	header, setting, quoted, comment *regexp.Regexp
+	escapedQuotes, escape, drive     *regexp.Regexp
 
 	entries []textfile.EnvLine
 	seen    map[string]bool
 	section string   // with its trailing slash
 	indent  int      // of the last setting; -1 if no line can continue it
 	more    []string // the lines that continue it
-	warned  bool     // of a comment after a value
+	blanks  int      // the blank lines since its last line
+	warned  warnings
 }
 
 // parseINI parses an INI file. Its results are like those of [textfile.ParseEnv], with names such as section/name.
 func (o *Options) parseINI(text string) ([]textfile.EnvLine, error) {
 	p := iniParser{
-		options: o,
-		header:  regexp.MustCompile(sectionPattern),
-		setting: regexp.MustCompile(`^([^=]*[^=\s])\s*=(.*)$`),
-		quoted:  regexp.MustCompile(`^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$`),
-		comment: regexp.MustCompile(`\s(;|#(\s|$))`),
-		seen:    map[string]bool{},
-		indent:  -1,
+		options:       o,
+		header:        regexp.MustCompile(sectionPattern),
+		setting:       regexp.MustCompile(`^([^=]*[^=\s])\s*=(.*)$`),
+		quoted:        regexp.MustCompile(`^(?:"([^"]*)"|'([^']*)'|"""(.*?)"""|\x60([^\x60]*)\x60)\s*(?:[;#].*)?$`),
+		escapedQuotes: regexp.MustCompile(`^"((?:[^"\\]|\\["\\])*)"\s*(?:[;#].*)?$`),
+		escape:        regexp.MustCompile(`\\(["'\\;#=:nrt]|[xu][[:xdigit:]]{2})`),
+		drive:         regexp.MustCompile(`^[A-Za-z]:(\\[^\\"]+)+\\?$`),
+		comment:       regexp.MustCompile(`\s(;|#(\s|$))`),
+		seen:          map[string]bool{},
+		indent:        -1,
 	}
 	for i, line := range strings.Split(text, "\n") {
 		if err := p.addLine(i+1, strings.TrimPrefix(line, byteOrderMark)); err != nil {
@@ -48,7 +53,11 @@ func (o *Options) parseINI(text string) ([]textfile.EnvLine, error) {
 func (p *iniParser) addLine(number int, line string) error {
 	indent := len(line) - len(strings.TrimLeft(line, " \t"))
 	line = strings.TrimSpace(line)
-	if line == "" || line[0] == ';' || line[0] == '#' {
+	if line == "" {
+		p.blanks++
+		return nil
+	}
+	if line[0] == ';' || line[0] == '#' {
 		return nil
 	}
 	name, value, isSetting := p.cutSetting(line)
@@ -58,7 +67,8 @@ func (p *iniParser) addLine(number int, line string) error {
 			return errors.New("this line may be a setting, or continue the previous value: indent both lines equally, " +
 				"or begin that value on a line of its own")
 		}
-		p.more = append(p.more, line)
+		p.more = append(p.more, strings.Repeat("\n", p.blanks)+line)
+		p.blanks = 0
 		return nil
 	}
 	p.endSetting()
@@ -108,15 +118,39 @@ func (p *iniParser) addSetting(number int, name, text string) error {
 // value returns the value in the text after "name =", without its quotes or a comment.
 func (p *iniParser) value(number int, text string) (string, error) {
 	value := strings.TrimSpace(text)
-	if parts := p.quoted.FindStringSubmatch(value); parts != nil {
-		return parts[1] + parts[2], nil
+	if parts := p.escapedQuotes.FindStringSubmatch(value); parts != nil && strings.Contains(parts[1], `"`) {
+		return strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(parts[1]), nil // as Git and PHP read it
 	}
+
+	parts := p.quoted.FindStringSubmatch(value)
+	if parts == nil {
+		return p.unquotedValue(number, text)
+	}
+	if value[0] == '`' {
+		p.warned.once(p.options, "read the backticks in line %d as quotes; to keep them, put the value in quotes", number)
+	}
+	p.warnOfKeptSyntax(number, parts[1]) // the other kinds of quotes are literal
+	return strings.Join(parts[1:], ""), nil
+}
+
+// warnOfKeptSyntax warns of what is stored literally, although some programs would replace it.
+func (p *iniParser) warnOfKeptSyntax(number int, value string) {
+	if p.escape.MatchString(value) && !p.drive.MatchString(value) {
+		p.warned.once(p.options, "kept the backslashes in line %d, which Git and others read as escapes; "+
+			"write the literal value in single quotes", number)
+	}
+	if strings.Contains(value, "${") {
+		p.warned.once(p.options, referenceWarning, number)
+	}
+}
+
+// unquotedValue is value for a text that is not wholly in quotes.
+func (p *iniParser) unquotedValue(number int, text string) (string, error) {
+	value := strings.TrimSpace(text)
 	if at := p.comment.FindStringIndex(text); at != nil {
 		value = strings.TrimSpace(text[:at[0]])
-		if !p.warned {
-			p.options.warn("read the end of line %d as a comment; quote a value that contains ; or # after a space", number)
-		}
-		p.warned = true
+		p.warned.once(p.options,
+			"read the end of line %d as a comment; quote a value that contains ; or # after a space", number)
 	}
 	if value == "" {
 		return "", nil
@@ -124,6 +158,10 @@ func (p *iniParser) value(number int, text string) (string, error) {
 	switch meant := textfile.Meant([]rune(value)[0]); {
 	case meant != "":
 		return "", errors.New(meant)
+	case len(value) > 1 && strings.LastIndex(value, "`") == 0:
+		return "", errors.New("the backtick is not closed on this line: remove it, or put the value in quotes")
+	case value[0] == '"' && strings.Contains(value, `\"`):
+		return "", errors.New("a backslash may be an escape or part of the value: write the literal value in single quotes")
 	case value[0] == '"', value[0] == '\'':
 		return "", errors.New("the quote is not closed, or text follows it: put the whole value in the other kind of quotes")
 	case strings.Contains(value, " #"), strings.Contains(value, "\t#"):
@@ -131,6 +169,8 @@ func (p *iniParser) value(number int, text string) (string, error) {
 	case strings.Index(value, `\`) == len(value)-1 && !strings.HasSuffix(value, `:\`):
 		return "", errors.New(`\ may continue the line or be part of the value: join the lines, or quote the value`)
 	}
+
+	p.warnOfKeptSyntax(number, value)
 	return value, nil
 }
 
@@ -138,8 +178,9 @@ func (p *iniParser) value(number int, text string) (string, error) {
 func (p *iniParser) endSetting() {
 	if len(p.more) > 0 {
 		last := &p.entries[len(p.entries)-1]
-		last.Value = strings.TrimPrefix(last.Value+"\n"+strings.Join(p.more, "\n"), "\n")
+		last.Value = strings.TrimLeft(last.Value+"\n"+strings.Join(p.more, "\n"), "\n")
 	}
 	p.more = nil
+	p.blanks = 0
 	p.indent = -1
 }

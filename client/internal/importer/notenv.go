@@ -58,6 +58,8 @@ func checkNotTOMLOrINI(text string, lines []textfile.EnvLine, declared bool) (li
 	advice := "pass --format ini if this is an INI file"
 	if tomlErr == nil {
 		advice = "pass --format toml if this is a TOML file"
+	} else if len(lines) > maxTOMLGuess {
+		advice = "pass --format ini or --format toml"
 	}
 	inlineComment := regexp.MustCompile(`^[^=]*=\s*([^"'\s].*|"[^"]*"|'[^']*')?\s;`)
 	values := map[string]string{}

@@ -68,8 +68,8 @@ func TestReadItems_ForeignFormats(t *testing.T) {
 		`{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}`:                                                  "!bad request: line 1: \"a\" has a lease",
 		`{"header":{},"kvs":[{"key":"YQ=="}],"more":true}`:                                                               "!bad request: .* leave out --limit",
 		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}`:                                               "a=1",
-		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           "!bad request: .* \"a\" is a Redis hash",
-		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1"}{"db":1,"key":"a","ttl":-1,"type":"string","value":"2"}`: "a=1 !bad request: .* database 1",
+		`{"db":0,"key":"a","ttl":-1,"type":"hash","value":{"x":"1"},"size":1}`:                                           `a={"$dht":"hash","value":{"x":"1"}}`,
+		`{"db":0,"key":"a","ttl":-1,"type":"string","value":"1"}{"db":1,"key":"a","ttl":-1,"type":"string","value":"2"}`: "a=1 redis-db1/a=2",
 
 		// Tables.
 		"key,value\na,1\nb,\"x, y\"\n":                     "a=1 b=x, y",

@@ -19,10 +19,11 @@ type rowReader struct {
 	escaped   bool // see formatEscaped
 	noEscapes bool // refuse a cell that has backslash escapes
 
-	hasEscapes   bool // some cell had them, and they were kept
-	lines        int  // read so far
-	size         int  // of the current row
-	quoted, bare bool // some cell was in quotes; some cell had a bare quote
+	hasEscapes     bool // some cell had them, and they were kept
+	hasBareEscapes bool // likewise, in a cell of TSV without quotes
+	lines          int  // read so far
+	size           int  // of the current row
+	quoted, bare   bool // some cell was in quotes; some cell had a bare quote
 }
 
 // read returns the next row, or io.EOF.
@@ -77,6 +78,9 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 	r.bare = r.bare || strings.Contains(cell, `"`)
 	if r.bare && r.separator != "\t" {
 		return "", "", errQuote
+	}
+	if r.separator == "\t" && resemblesEscapedTSV(cell) {
+		r.hasBareEscapes = true
 	}
 	return cell, text[len(cell):], nil
 }

@@ -30,6 +30,7 @@ type table struct {
 	notYAML     bool       // a line may be the header even if it looks like YAML
 	escaped     bool       // see formatEscaped
 	separator   string     // set if a line such as "sep=;" has named it
+	warned      warnings
 }
 
 func (t *table) lineNumber() int { return max(t.line, 1) }
@@ -41,14 +42,17 @@ func (t *table) next() ([]Item, error) {
 	for {
 		t.line = t.headerLines + t.rows.lines + 1
 		mixed := t.rows.quoted && t.rows.bare
-		hadEscapes := t.rows.hasEscapes
 		cells, err := t.rows.read()
 		if err != nil {
 			return nil, err
 		}
-		if t.rows.hasEscapes && !hadEscapes && t.options.Format == "" {
-			t.options.warn("kept the backslashes in line %d; --format escaped decodes them, in a table without a header",
-				t.line)
+		if t.rows.hasEscapes && t.options.Format == "" {
+			t.warned.once(t.options,
+				"kept the backslashes in line %d; --format escaped decodes them, in a table without a header", t.line)
+		}
+		if t.rows.hasBareEscapes {
+			t.warned.once(t.options,
+				"kept the backslashes in line %d; if they are escapes, as from jq's @tsv, export CSV or JSON instead", t.line)
 		}
 		if !mixed && t.rows.quoted && t.rows.bare {
 			t.options.warn("quotes around a whole cell were removed, and other quotes were kept")

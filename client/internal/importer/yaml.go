@@ -106,8 +106,11 @@ func (y *yamlFile) appendJSON(b []byte, node *yaml.Node, depth int) (_ []byte, e
 	switch {
 	case y.budget < 0:
 		return nil, errManyAliases
-	case depth > maxYAMLDepth || len(b) > maxObject:
-		return nil, fmt.Errorf("the document is nested too deeply, or longer than %d MiB with its aliases", maxObject>>20)
+	case depth > maxYAMLDepth:
+		return nil, errors.New("the document is nested too deeply, or an alias refers to itself")
+	case len(b) > maxObject:
+		return nil, fmt.Errorf("the YAML document is longer than %d MiB as JSON, with any aliases expanded: split it",
+			maxObject>>20)
 	case node.Kind == yaml.AliasNode:
 		y.keyLine = node.Alias.Line // it was checked at its anchor
 		return y.appendJSON(b, node.Alias, depth+1)

@@ -194,7 +194,8 @@ fits it, and otherwise the content does. FILE may be compressed with gzip, and
                list/0, and nulls are skipped. A list of objects may use the
                column names of a table
   TOML, INI    each setting; sections need --flatten. Integers in TOML become
-               decimal. INI lines that parsers read differently are refused
+               decimal. INI lines that parsers read differently are refused,
+               or loaded with a warning
   CSV, TSV     the columns key (or name) and value, and optionally ttl (seconds,
                or as in 7d) or expires (Unix milliseconds). Other columns are
                skipped with a warning. Without a header, pass --columns
@@ -203,7 +204,8 @@ fits it, and otherwise the content does. FILE may be compressed with gzip, and
   .properties  as Java reads them, in UTF-8 or else Latin-1
   escaped      the output of dht get --prefix: keys and values without a header,
                with backslash escapes in quotes, as also from redis-cli --csv
-  exports      the keys and strings of Consul, etcdctl and redis-dump
+  exports      those of Consul, etcdctl and redis-dump, with its hashes, sets
+               and sorted sets. Redis database 1 gets the prefix redis-db1/
 
 TOML, INI and .properties need their extension or --format, and escaped needs
 --format.
@@ -212,7 +214,8 @@ With DIR, each regular file below it is stored unchanged under its relative
 path, such as css/site.css. That includes hidden and empty files. Symbolic
 links, special files, .git, .hg and .svn are skipped with a warning. If files
 are unreadable, too large, or have too long a path, the command names them and
-stores nothing.
+stores nothing. The files of a ConfigMap or Secret that Kubernetes has mounted
+are stored under their visible names.
 
 With --key, each JSON or YAML object, or each row of a table, is stored whole
 under the value of its FIELD. Column names are not case-sensitive.

@@ -43,13 +43,7 @@ func (l *loader) openDirectory(ctx context.Context, cmd *cobra.Command) (itemSeq
 		return nil, fmt.Errorf("load: %w", err)
 	}
 	d := &directory{loader: l, root: root}
-	err = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		return d.visit(path, entry, err)
-	})
-	if err != nil {
+	if err := d.walk(ctx, root, ""); err != nil {
 		return nil, fmt.Errorf("load: %w", err)
 	}
 	if len(d.problems) > 0 {
@@ -58,17 +52,59 @@ func (l *loader) openDirectory(ctx context.Context, cmd *cobra.Command) (itemSeq
 	return d.all, nil
 }
 
-// visit is an [fs.WalkDirFunc].
-func (d *directory) visit(path string, entry fs.DirEntry, walkErr error) error {
-	if path == d.root {
-		return walkErr
+// walk visits top, whose key is topKey, and everything below it.
+func (d *directory) walk(ctx context.Context, top, topKey string) error {
+	return filepath.WalkDir(top, func(path string, entry fs.DirEntry, walkErr error) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if path == d.root || entry == nil {
+			return walkErr
+		}
+
+		relative, err := filepath.Rel(top, path)
+		if err != nil {
+			return err
+		}
+		key := filepath.ToSlash(filepath.Join(topKey, relative))
+		if target, ok := volumeTarget(path, entry); ok {
+			return d.walk(ctx, target, key)
+		}
+		return d.visit(key, path, entry, walkErr)
+	})
+}
+
+// volumeLink leads to the current files of a ConfigMap or Secret that Kubernetes has mounted. They are in a directory
+// beside it, whose name also begins with two dots. Each visible NAME is a link to ..data/NAME.
+const volumeLink = "..data"
+
+// isVolume reports whether dir has that layout. A link that leaves dir does not count.
+func isVolume(dir string) bool {
+	name, err := os.Readlink(filepath.Join(dir, volumeLink))
+	isSibling := filepath.IsLocal(name) && name == filepath.Base(name)
+	if err != nil || !isSibling || !strings.HasPrefix(name, "..") {
+		return false
 	}
-	relative, err := filepath.Rel(d.root, path)
-	if err != nil {
-		return err
+	info, err := os.Lstat(filepath.Join(dir, name))
+	return err == nil && info.IsDir()
+}
+
+// volumeTarget returns what path links to, if it is a visible name of a volume.
+func volumeTarget(path string, entry fs.DirEntry) (target string, ok bool) {
+	if entry.Type()&fs.ModeSymlink == 0 || !isVolume(filepath.Dir(path)) {
+		return "", false
 	}
-	key := filepath.ToSlash(relative)
+	link, err := os.Readlink(path)
+	return filepath.Join(filepath.Dir(path), link), err == nil && link == filepath.Join(volumeLink, entry.Name())
+}
+
+// visit records one entry. Its result is that of an [fs.WalkDirFunc].
+func (d *directory) visit(key, path string, entry fs.DirEntry, walkErr error) error {
 	switch {
+	case strings.HasPrefix(entry.Name(), "..") && isVolume(filepath.Dir(path)): // loaded under the visible names
+		if entry.IsDir() {
+			return fs.SkipDir
+		}
 	case slices.Contains([]string{".git", ".hg", ".svn"}, entry.Name()):
 		d.skip(key, "belongs to version control")
 		if entry.IsDir() {

@@ -105,3 +105,39 @@ func TestLoadDirectory_Limits(t *testing.T) {
 		t.Errorf("loaded %d files and skipped %d, want 1 and 2", len(got), l.skipped)
 	}
 }
+
+func TestLoadDirectory_KubernetesVolume(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs symbolic links")
+	}
+	root := writeTree(t, map[string]string{"app/..new/MODE": "fast", "app/..new/tls/cert": "c", "app/..old/MODE": "slow",
+		"other/..plain": "p", "secret": "s"})
+	for link, target := range map[string]string{
+		"app/..data":    "..new",
+		"app/MODE":      "..data/MODE",
+		"app/tls":       "..data/tls",
+		"app/out":       "..data/out",
+		"app/..new/out": "../../secret",
+		"app/direct":    "../secret",
+		"other/..data":  "..",
+		"other/secret":  "..data/secret",
+	} {
+		if err := os.Symlink(target, filepath.Join(root, link)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for dir, want := range map[string]map[string]string{
+		"app": {"MODE": "fast", "tls/cert": "c"},
+		".":   {"app/MODE": "fast", "app/tls/cert": "c", "other/..plain": "p", "secret": "s"},
+	} {
+		l := loader{read: client.ReadOptions{Name: filepath.Join(root, dir)}}
+		items, err := l.openDirectory(t.Context(), &cobra.Command{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := collect(t, l.selected(items)); !maps.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", dir, got, want)
+		}
+	}
+}
