@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"dht/events/collection"
 	"dht/nodes/nodetest"
-	"dht/nodes/redis/collection"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/tcp/resp"
 )

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"dht/events"
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/glob"
 	"dht/nodes/tcp/resp"

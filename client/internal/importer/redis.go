@@ -11,8 +11,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"dht/nodes/redis/collection"
-	"dht/nodes/redis/database"
+	"dht/events/collection"
+)
+
+// The databases of nodes/redis/database, which the library must not import. A test keeps the two in agreement.
+const (
+	redisDatabases = 16
+	redisPrefix    = "redis-db%d/"
 )
 
 // redisEntry is one key in the output of redis-dump.
@@ -37,11 +42,11 @@ func (p *itemParser) redisDump(key string, raw []byte) ([]Item, error) {
 		return nil, nil
 	}
 
-	db, exists := database.Parse([]byte(in.DB))
+	db, err := in.DB.Int64()
 	switch {
-	case !exists:
+	case err != nil, db < 0, db >= redisDatabases:
 		return nil, fmt.Errorf("%q is from database %s, but the databases are 0 to %d: change \"db\" in the file",
-			in.Key, in.DB, database.Count-1)
+			in.Key, in.DB, redisDatabases-1)
 	case !in.Type.Valid():
 		return nil, fmt.Errorf("%q is a Redis %s, but only strings, hashes, sets and sorted sets can be loaded: "+
 			"remove the other types from the file", in.Key, in.Type)
@@ -53,11 +58,14 @@ func (p *itemParser) redisDump(key string, raw []byte) ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	prefix := ""
 	if db != 0 {
-		p.warned.once(p.options, "keys of Redis databases other than 0 get a prefix, such as %s", db.Prefix())
+		prefix = fmt.Sprintf(redisPrefix, db)
+		p.warned.once(p.options, "keys of Redis databases other than 0 get a prefix, such as %s", prefix)
 	}
 
-	item := Item{Key: db.Key([]byte(in.Key)), Value: value}
+	item := Item{Key: []byte(prefix + in.Key), Value: value}
 	if in.TTL >= 0 {
 		item.setTTL(time.Duration(in.TTL * float64(time.Second)))
 	} else if in.ExpireAt > 0 {

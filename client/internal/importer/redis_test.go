@@ -5,16 +5,25 @@ import (
 	"testing"
 
 	"dht/client"
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
+	"dht/nodes/redis/database"
 )
 
 func TestRead_RedisDatabases(t *testing.T) {
 	line := func(db string) string { return `{"db":` + db + `,"key":"k","type":"string","value":"v"}` + "\n" }
 	checkReads(t, client.ReadOptions{}, map[string]string{
 		line("15") + line("0") + line("3"): "redis-db15/k=v k=v redis-db3/k=v ?keys of Redis .* redis-db15/",
-		line("16"):                         `!bad request: line 1: "k" is from database 16`,
-		line("-1"):                         `!bad request: line 1: "k" is from database -1`,
+
+		line(database.Number(database.Count).String()): `!bad request: line 1: "k" is from database 16`,
+		line("-1"): `!bad request: line 1: "k" is from database -1`,
 	})
+
+	for db := range database.Number(database.Count) {
+		want := string(db.Key([]byte("k"))) + "=v"
+		if got := summary(client.ReadItems(strings.NewReader(line(db.String())))); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestRead_RedisCollections(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"dht/events"
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"dht/events"
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 const errWrongType Error = "WRONGTYPE Operation against a key holding the wrong kind of value"

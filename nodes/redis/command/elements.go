@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 	"dht/nodes/redis/glob"
 	"dht/nodes/tcp/resp"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 	"dht/nodes/tcp/resp"
 )
 

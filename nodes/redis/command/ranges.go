@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 // rangeUnit says what the two bounds of a range in a sorted set refer to.

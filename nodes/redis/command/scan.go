@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 // ScanOptions holds the arguments that follow the cursor of SCAN, HSCAN, SSCAN or ZSCAN.

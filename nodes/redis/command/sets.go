@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 // Sets returns the commands of the set group.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 // SortedSets returns the commands of the sorted-set group.

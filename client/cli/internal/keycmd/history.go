@@ -15,7 +15,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/events"
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 const (

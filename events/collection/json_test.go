@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"dht/nodes/redis/collection"
+	"dht/events/collection"
 )
 
 // examples maps stored values to their display form, or to "" if they are strings.
