@@ -15,7 +15,7 @@ func (c Card) Works() bool {
 	return c.Up && !c.ServesNothing && !c.Health.Faulty()
 }
 
-// Unreachable returns, for each ready node that stores keys, the other such nodes that it cannot reach on any path.
+// Unreachable returns, for each ready node that stores keys, the other such nodes that its requests do not reach.
 func Unreachable(cards []Card) map[string][]string {
 	counts := map[string]bool{}
 	for _, c := range cards {

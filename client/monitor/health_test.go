@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"dht/client"
 	"dht/client/monitor"
 	"dht/events"
 )
@@ -48,6 +49,16 @@ func TestFaults_NameTheNodeWithoutQuorum(t *testing.T) {
 	})
 	want := []string{"b is not ready: its disk hangs.", "a has no quorum: it reaches too few nodes that can store writes."}
 	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestPartitionFaults_IncludeBlockedPeers(t *testing.T) {
+	got := monitor.PartitionFaults(monitor.Snapshot{}.Next([]client.NodeStatus{
+		{Name: "a", Up: true, Info: events.Info{Blocked: []string{"b"}}},
+		{Name: "b", Up: true},
+	}).Cards)
+	if want := []string{"a is cut off from b."}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

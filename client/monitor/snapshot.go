@@ -178,7 +178,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.Healing.Removals = Unacknowledged(now)
 	c.History = now.History
 	c.Health = now.Health
-	c.Down = now.Down
+	c.Down = slices.Concat(now.Down, now.Blocked)
 	c.SyncMS = now.SyncMS
 	since := now.UptimeMS
 	if now.ID == before.ID { // the same run of the process

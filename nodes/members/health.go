@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/presence"
 )
 
 // CheckQuorum returns an error unless this node reaches a majority of the voting nodes. Peers count only if they have
-// sent a message and can store writes.
+// sent a message, can store writes, and are not [Table.Blocked].
 func (t *Table) CheckQuorum(now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -30,7 +31,54 @@ func (t *Table) CheckQuorum(now time.Time) error {
 // isWorking reports whether a peer counts toward a quorum. The caller holds mu.
 func (t *Table) isWorking(name string, now time.Time) bool {
 	m := t.members[name]
-	return m != nil && !m.health.Faulty() && t.presence.WasHeard(name) && t.presence.Up(name, now)
+	if m == nil || m.health.Faulty() || t.isBlocked(name) {
+		return false
+	}
+	return t.presence.WasHeard(name) && t.presence.Up(name, now)
+}
+
+// Blocked returns the nodes that are up, but that this node's requests do not reach. A machine behind a firewall still
+// dials out, so its heartbeats arrive although it cannot be asked for its vote.
+func (t *Table) Blocked(now time.Time) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.DeleteFunc(t.next.others(), func(name string) bool { return !t.isBlocked(name) || !t.Up(name, now) })
+}
+
+// isBlocked reports whether the path of requests to a peer is broken: the bus for a leaf, and otherwise TCP. The caller
+// holds mu.
+func (t *Table) isBlocked(name string) bool {
+	if m := t.members[name]; m != nil && m.beatInterval.Duration() > events.BeatEvery {
+		return m.heard[events.PathTCP].Sub(m.heard[events.PathNATS]) > presence.UpFor(m.beatInterval)
+	}
+	return slices.Contains(t.next.Undialable, name)
+}
+
+// SetDialFailed records whether the latest attempt to connect to a node has failed. A failure counts only if the node
+// is up, so that one which was merely stopped is not avoided after its return.
+func (t *Table) SetDialFailed(name string, failed bool, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setListed(&t.next.Undialable, name, failed && t.presence.WasHeard(name) && t.Up(name, now))
+}
+
+// LostSince reports whether a voting node that may have counted as up at the given time is now down, or has missed a
+// heartbeat.
+func (t *Table) LostSince(since, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.next.Map.Voters(), func(name string) bool {
+		m := t.members[name]
+		if m == nil || !t.presence.WasHeard(name) {
+			return false
+		}
+
+		interval := max(m.beatInterval, t.self.BeatInterval) // a leaf receives heartbeats only in reply to its own
+		silence := t.Silence(name, now)
+		wasUp := silence < now.Sub(since)+presence.UpFor(interval)
+		overdue := silence > 3*interval.Duration()/2
+		return wasUp && (overdue || !t.Up(name, now))
+	})
 }
 
 // SetHealth adopts the verdict of this node's next heartbeat, as the other nodes will.

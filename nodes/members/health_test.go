@@ -43,3 +43,97 @@ func TestTable_CheckQuorum(t *testing.T) {
 		}
 	}
 }
+
+// tableOfVoters returns the table of the first of the named nodes.
+func tableOfVoters(t *testing.T, now time.Time, names ...string) *members.Table {
+	t.Helper()
+	cluster := events.Cluster{Name: "home", Epoch: 1, Copies: 2}
+	for _, name := range names {
+		cluster.Nodes = append(cluster.Nodes, events.Member{Name: name, Rule: "otherwise"})
+	}
+	m, err := placement.New(cluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return members.New(members.Self{Name: names[0], Started: now}, m, nil)
+}
+
+func TestTable_HalfOfTheVotersAreNoQuorum(t *testing.T) {
+	now := time.Now()
+	for _, names := range [][]string{{"a", "b"}, {"a", "b", "c", "d"}} {
+		table := tableOfVoters(t, now, names...)
+		for i, name := range names {
+			table.Beat(events.Beat{Node: name}, events.PathNATS, now)
+			isMajority := 2*(i+1) > len(names)
+			if err := table.CheckQuorum(now); (err == nil) != isMajority {
+				t.Errorf("%d of %d: CheckQuorum() = %v", i+1, len(names), err)
+			}
+		}
+	}
+}
+
+func TestTable_PeerCountsByThePathOfItsVotes(t *testing.T) {
+	now := time.Now()
+	table := tableOfVoters(t, now, "a", "b")
+	runs := events.NewClock(time.Now)
+	info := events.Info{Node: "b", ID: runs.Next()}
+	hear := func(when string, path events.LinkPath, wantBlocked bool) {
+		t.Helper()
+		table.Hear(info, path, now)
+		blocked := table.Blocked(now)
+		if err := table.CheckQuorum(now); (err != nil) != wantBlocked || (len(blocked) > 0) != wantBlocked {
+			t.Errorf("%s: Blocked() = %v, CheckQuorum() = %v", when, blocked, err)
+		}
+	}
+	hear("at first", events.PathNATS, false)
+
+	table.SetDialFailed("b", true, now)
+	hear("it only dials out", events.PathTCP, true)
+	table.SetDialFailed("b", false, now)
+	hear("its port is open again", events.PathNATS, false)
+
+	table.SetDialFailed("b", true, now)
+	info.ID = runs.Next()
+	hear("it has restarted", events.PathNATS, false)
+
+	table.Unanswered("b", now, now)
+	table.SetDialFailed("b", true, now)
+	hear("it was dialed while it was down", events.PathNATS, false)
+
+	info.BeatInterval = events.LeafInterval
+	now = now.Add(time.Minute)
+	hear("a leaf without a hub", events.PathTCP, true)
+	hear("a leaf with a hub", events.PathNATS, false)
+}
+
+func TestTable_LostSince(t *testing.T) {
+	start := time.Now()
+	table := tableOfVoters(t, start, "a", "b", "absent")
+	table.Beat(events.Beat{Node: "b"}, events.PathNATS, start)
+	for _, tt := range []struct {
+		since, now time.Duration
+		want       bool
+	}{
+		{0, time.Second, false},
+		{0, 2 * time.Second, true},
+		{time.Minute, time.Minute + 2*time.Second, false},
+	} {
+		if got := table.LostSince(start.Add(tt.since), start.Add(tt.now)); got != tt.want {
+			t.Errorf("from %v to %v after the last heartbeat: got %v, want %v", tt.since, tt.now, got, tt.want)
+		}
+	}
+}
+
+func TestTable_DrainingConcernsOneProcess(t *testing.T) {
+	now := time.Now()
+	runs := events.NewClock(time.Now)
+	earlier, current := runs.Next(), runs.Next()
+	for run, want := range map[events.Version]bool{earlier: true, current: false, {}: false} {
+		table := tableOfVoters(t, now, "a", "b")
+		table.Hear(events.Info{Node: "b", ID: current}, events.PathNATS, now)
+		table.Draining("b", run, now)
+		if got := table.Up("b", now); got != want {
+			t.Errorf("%s runs and %s drains: Up() = %v, want %v", current, run, got, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"time"
 
 	"dht/events"
@@ -60,6 +61,16 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	t.observeState(m, b, now)
 	t.setDistances(b.Node, b.Far)
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
+}
+
+// Draining records that the given process of a node has announced its shutdown by an event. Up to release 0.5.0 the
+// event names no process, and run is zero.
+func (t *Table) Draining(name string, run events.Version, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m := t.members[name]; m != nil {
+		t.presence.Going(name, cmp.Or(run, m.run), now)
+	}
 }
 
 // Locate records the addresses in a node's answer to a direct query.

@@ -95,6 +95,8 @@ type View struct {
 	distances map[string]*events.Distances // by the node that has announced them
 	// Impaired are the nodes, this one included, that should not coordinate writes; see [events.Health.Impaired].
 	Impaired []string
+	// Undialable are the nodes to which this one could not connect although they were up.
+	Undialable []string
 	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.
 	WithoutIntents bool
 	// Newer is the map that has superseded this node's, or nil.
@@ -200,6 +202,9 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.redis = info.RedisRevision
 	if !info.Unaware && !slices.Contains(info.Down, t.self.Name) {
 		m.confirmed = true
+	}
+	if m.run != info.ID { // the new process has not been dialed yet
+		t.setListed(&t.next.Undialable, info.Node, false)
 	}
 	m.run = info.ID
 	m.held = info.Map

@@ -108,7 +108,9 @@ func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	lost := []*peer(nil)
 	for _, name := range pl.Others() {
 		switch p := pl.peer(name); {
-		case p.status.state() == events.LinkDown && p.hasAddress():
+		case !p.hasAddress(): // requests take the bus
+			members.SetDialFailed(name, false, now)
+		case p.status.state() == events.LinkDown:
 			lost = append(lost, p)
 		case slices.Contains(silent, name):
 			pl.Beat(name)

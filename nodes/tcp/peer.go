@@ -265,6 +265,7 @@ func (p *peer) connectFor(l *lane, conn *mux.Conn) (net.Conn, bool, error) {
 		start := clock.Now()
 		refused := conn.BeginDial()
 		wire, ordered, err := p.connect(l)
+		p.updateMembers(start, err)
 		if isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
 			continue
 		}
@@ -277,11 +278,22 @@ func (p *peer) connectFor(l *lane, conn *mux.Conn) (net.Conn, bool, error) {
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			return wire, ordered, err
 		}
-		p.pool.node.Members().Gone(p.name, start, clock.Now())
 		if !refused(err) {
 			return nil, false, err
 		}
 	}
+}
+
+// updateMembers passes the result of a dial that began at start to the table of members.
+func (p *peer) updateMembers(start time.Time, err error) {
+	members := p.pool.node.Members()
+	now := p.pool.node.Clock.Now()
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		members.Gone(p.name, start, now)
+	}
+
+	otherLaneWorks := p.status.state() == events.LinkUp
+	members.SetDialFailed(p.name, err != nil && !otherLaneWorks, now)
 }
 
 // disconnect fails the current connections, if any.
