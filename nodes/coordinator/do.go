@@ -155,7 +155,7 @@ func (p *pending) coordinate(i int) {
 		}
 		p.request.To = name
 		p.send(name, p.op, &p.request, func(s nodeAnswer) {
-			if none := (*NoAnswer)(nil); errors.As(s.err, &none) && !none.Sent && i+1 < len(p.owners) {
+			if wasNotSent(s.err) && i+1 < len(p.owners) {
 				p.coordinate(i + 1)
 				return
 			}

@@ -251,9 +251,7 @@ func (b *Batch) isUnsent(q *batchItem) bool {
 	if q.req.To == "" {
 		return false
 	}
-	none := (*NoAnswer)(nil)
-	return errors.As(b.slots[q.first].group.err, &none) && !none.Sent &&
-		b.coord.coordinators(b.roster.m, q.req.Key)[0] != q.req.To
+	return wasNotSent(b.slots[q.first].group.err) && b.coord.coordinators(b.roster.m, q.req.Key)[0] != q.req.To
 }
 
 // waitBeforeRetry backs off if item i was refused under the map that is still current here, so that either node can

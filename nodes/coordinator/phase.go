@@ -150,7 +150,9 @@ func (c *Proposer) isUp(name string, k kind, now time.Time) bool {
 	if name == c.Node.Name {
 		return true
 	}
-	return c.Node.Members().Up(name, now) && !c.router.health(name).failsOver(k)
+	members := c.Node.Members()
+	undialable := slices.Contains(members.View().Undialable, name)
+	return members.Up(name, now) && !undialable && !c.router.health(name).failsOver(k)
 }
 
 // quorumIsUp reports whether a quorum seems to be up. That may be wrong, so owners that seem down are still sent the

@@ -8,7 +8,8 @@ import (
 )
 
 // A coordinator that reaches too few owners reports that nothing was done. The fault may be in its own links, so the
-// request goes to the next owner. That happens once, so that a real outage is still reported soon.
+// request goes to the next owner, as does one that could not be sent. That happens once, so that a real outage is still
+// reported soon.
 
 // nextCoordinators returns the owners that may complete r after it has failed with err, the best first. There are none
 // unless it has had no effect.
@@ -16,8 +17,8 @@ func (c *Coordinator) nextCoordinators(r *events.Request, err error) []string {
 	m := c.Node.Map()
 	now := c.Node.Clock.Now()
 	_, unanswered := errors.AsType[*NoAnswer](err)
-	refused := events.CodeOf(err) == events.ErrOwnerOffline && !unanswered && r.To != "" && r.Map == m.ID()
-	if !refused {
+	refused := events.CodeOf(err) == events.ErrOwnerOffline && (!unanswered || wasNotSent(err))
+	if !refused || r.To == "" || r.Map != m.ID() {
 		return nil
 	}
 	return slices.DeleteFunc(c.coordinators(m, r.Key), func(name string) bool {
@@ -84,6 +85,13 @@ func (b *Batch) mayBeOvertaken(i int) bool {
 	}
 	return b.followedBy(i, func(later *batchItem) bool {
 		a, err := b.slots[later.first].answer()
-		return later.req.To == "" || err != nil || a.Code != events.ErrOwnerOffline
+		hadNoEffect := wasNotSent(err) || a.Code == events.ErrOwnerOffline
+		return later.req.To == "" || !hadNoEffect
 	})
+}
+
+// wasNotSent reports whether err is the failure of a request that certainly has not left this node.
+func wasNotSent(err error) bool {
+	none, ok := errors.AsType[*NoAnswer](err)
+	return ok && !none.Sent
 }

@@ -54,3 +54,70 @@ func TestRedirect_PipelineKeepsItsOrder(t *testing.T) {
 		}
 	})
 }
+
+// pipelineThrough has linux, which reaches android through the given peer, write the values to a key of android.
+func (w *wan) pipelineThrough(t *testing.T, android coordinator.Peer, values ...string) (outcomes []error) {
+	w.byName["linux"] = coordinator.New(coordinator.Options{Context: t.Context(), Node: w.Nodes["linux"],
+		Peer: func(to string) coordinator.Peer {
+			if to == "android" {
+				return android
+			}
+			return wanPeer{w, "linux", to}
+		}})
+
+	batch := w.byName["linux"].NewBatch(func() {}, func() {})
+	for _, value := range values {
+		batch.Submit(events.OpPut, put("a", value))
+	}
+	batch.Wait()
+
+	for i := range values {
+		_, err := batch.Outcome(i)
+		outcomes = append(outcomes, err)
+	}
+	return outcomes
+}
+
+// A firewall rejects connections to android, whose heartbeats still arrive.
+func TestRedirect_UnsentWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		if err := errors.Join(w.pipelineThrough(t, unreachable{}, "1", "2", "3")...); err != nil {
+			t.Error(err)
+		}
+		w.want(t, "mac", events.OpGet, put("a", ""), "found 3")
+	})
+}
+
+func TestRedirect_NotAfterLaterWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		android := wanPeer{w, "linux", "android"}
+		refusesFirst := func(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+			if op != events.OpPut {
+				android.Send(op, reqs, done)
+				return
+			}
+			android.Send(op, reqs[1:], func(rest []events.Answer, err error) {
+				done(append([]events.Answer{w.Nodes["android"].Refuse(events.ErrOwnerOffline)}, rest...), err)
+			})
+		}
+
+		got := w.pipelineThrough(t, peerFunc(refusesFirst), "earlier", "later")
+		if !errors.Is(got[0], events.ErrOwnerOffline) || got[1] != nil {
+			t.Errorf("got %v, want only the first write refused", got)
+		}
+		w.want(t, "mac", events.OpGet, put("a", ""), "found later")
+	})
+}
+
+func TestDo_AvoidsUndialableCoordinator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		w.Nodes["linux"].Members().SetDialFailed("android", true, w.Now())
+		w.want(t, "linux", events.OpPut, put("a", "v"), "stored")
+		if sent := w.take(func(r wanRequest) bool { return r.to == "android" && r.op == events.OpPut }); len(sent) > 0 {
+			t.Error("the write went to android")
+		}
+	})
+}
