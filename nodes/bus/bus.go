@@ -148,7 +148,7 @@ func (s *Server) start(ctx context.Context, h *handshake) error {
 			before(conn, sub, err)
 		}
 	})
-	return s.serveDiscovery() // optional, so a denied subscription is not an error
+	return errors.Join(s.subscribeToDrains(), s.serveDiscovery()) // optional, so a denied subscription is not an error
 }
 
 // subscribe uses no queue group, because every node must receive every request.
@@ -375,7 +375,7 @@ func (s *Server) Close() error {
 		if s.ready.Load() {
 			s.stop()
 			s.leaveQueueGroup()
-			s.publisher.Notify(events.Event{Type: events.EventDrain})
+			s.publisher.Notify(events.Event{Type: events.EventDrain, Version: s.runID})
 			trip := s.node.Members().MaxDistance(s.node.Clock.Now())
 			<-time.After(shutdownGrace + min(trip, maxShutdownTrip))
 		}

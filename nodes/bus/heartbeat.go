@@ -20,6 +20,19 @@ func (s *Server) heartbeatSubject() string {
 	return s.Subjects.Beats()
 }
 
+// subscribeToDrains lets a leaf learn that a node is shutting down. Other nodes learn that from its last heartbeat.
+func (s *Server) subscribeToDrains() error {
+	if !s.isLeaf() {
+		return nil
+	}
+	return s.listen(s.Subjects.Event("*", events.EventDrain), func(m *nats.Msg) {
+		e, err := events.DecodeEvent(m.Data)
+		if err == nil && m.Subject == s.Subjects.Event(e.Node, e.Type) {
+			s.node.Members().Draining(e.Node, e.Version, s.node.Clock.Now())
+		}
+	})
+}
+
 // SendHeartbeat publishes a heartbeat immediately, to announce a change of state.
 func (s *Server) SendHeartbeat() { s.publishHeartbeat(false) }
 

@@ -173,7 +173,7 @@ func TestServer_ForgedShutdownIsIgnored(t *testing.T) {
 }
 
 // A leaf does not subscribe to the heartbeats of full nodes. It still knows which nodes are up, and learns of a newer
-// map well before its next info query.
+// map and of a shutdown well before its next info query.
 func TestServer_LeafStaysInformed(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
 		dial, _ := inProcess(t)
@@ -204,6 +204,11 @@ func TestServer_LeafStaysInformed(t *testing.T) {
 		needs.Until(t, "the leaf does not adopt the newer map", func() bool { return leaf.Map().Epoch() == 2 })
 		if took := time.Since(begun); took > 2*events.BeatEvery {
 			t.Errorf("the leaf adopted the map only after %v", took)
+		}
+
+		mac.Close()
+		if leaf.Members().Up("mac", time.Now()) {
+			t.Error("mac has stopped, but the leaf counts it as up")
 		}
 	})
 }

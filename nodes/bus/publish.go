@@ -17,8 +17,11 @@ func (p *Publisher) Notify(e events.Event) {
 	e.Node = p.node
 	e.Source = p.source
 	p.add(e)
-	if e.Type == events.EventMapMismatch {
+	switch e.Type {
+	case events.EventMapMismatch:
 		signal(p.reprobe)
+	case events.EventDrain: // leaves must receive it within shutdownGrace
+		signal(p.urgent)
 	}
 }
 

@@ -34,7 +34,7 @@ type Publisher struct {
 	baseSubjects  events.Subjects
 
 	wake   chan struct{} // signaled when the queue becomes non-empty
-	urgent chan struct{} // signaled when the queue reaches urgentQueued
+	urgent chan struct{} // signaled when the queue reaches urgentQueued, or has an event that cannot wait
 
 	mu    sync.Mutex // guards the fields below
 	queue backlog
