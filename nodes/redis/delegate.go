@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"dht/events"
 	"dht/events/link"
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/command"
+	"dht/nodes/tcp"
 	"dht/nodes/tcp/mux"
 	"dht/nodes/txn"
 )
@@ -40,7 +42,42 @@ func (t delegable) writes() bool {
 
 // delegateOr has the coordinator of t's keys execute it, or else calls local. An error of local must mean that nothing
 // was done, unless it wraps [events.ErrUnknown].
+//
+// Waiting for a dead node uses up all the time of a transaction, so the client's node then tries once more. That
+// reorders nothing, because the later commands of the connection have not begun.
 func (s *session) delegateOr(t delegable, local func() error) error {
+	begun := s.server.node.Clock.Now()
+	err := s.tryTransaction(t, local)
+	if s.server.isDueToLostNode(err, begun) && s.hasWaitingClient() {
+		return s.tryTransaction(t, local)
+	}
+	return err
+}
+
+// lostNodeError is the reply of a coordinator that has set [effects.LostNode].
+type lostNodeError struct{ error }
+
+func (e lostNodeError) Unwrap() error { return e.error }
+
+// isDueToLostNode reports whether a transaction has run out of time without effect, because a node stopped responding.
+func (s *Server) isDueToLostNode(err error, begun time.Time) bool {
+	switch {
+	case err == nil, errors.Is(err, events.ErrUnknown):
+		return false
+	case errors.As(err, new(lostNodeError)), errors.Is(err, coordinator.ErrAborted):
+		return true
+	}
+	return errors.Is(err, events.ErrBusy) && s.node.Members().LostSince(begun, s.node.Clock.Now())
+}
+
+// hasWaitingClient reports whether the session has a client of its own that is still connected. One that has given up
+// may have written the same keys again on another connection.
+func (s *session) hasWaitingClient() bool {
+	return s.delegation == nil && !s.disconnected && !tcp.HasHungUp(s.conn)
+}
+
+// tryTransaction is one try of [session.delegateOr].
+func (s *session) tryTransaction(t delegable, local func() error) error {
 	if done, err := s.delegate(t); done {
 		return err
 	}
@@ -75,7 +112,11 @@ func (s *session) delegate(t delegable) (done bool, err error) {
 	}
 	s.applyEffects(effects)
 	if text, failed := bytes.CutPrefix(reply, []byte("-")); failed {
-		return true, command.Error(bytes.TrimSuffix(text, []byte("\r\n")))
+		err = command.Error(bytes.TrimSuffix(text, []byte("\r\n")))
+		if effects.LostNode {
+			err = lostNodeError{err}
+		}
+		return true, err
 	}
 	s.out.Buf = append(s.out.Buf, reply...)
 	return true, nil

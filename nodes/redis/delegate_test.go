@@ -1,12 +1,15 @@
 package redis_test
 
 import (
+	"bytes"
+	"io"
 	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"dht/events"
+	"dht/events/cutoff"
 	"dht/nodes"
 	"dht/nodes/feed"
 	"dht/nodes/nodetest"
@@ -158,4 +161,62 @@ func sawClientCommand(t *testing.T, monitor *rawClient, addr string) (saw bool) 
 		saw = saw || !strings.Contains(line, `] "DHT" `)
 	}
 	return saw
+}
+
+// The sender has reported an unknown outcome long before its message arrives.
+func TestDelegate_AfterCutoff(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	c.Nodes["linux"].Cutoffs = cutoff.NewSimulated(c.Now, func() time.Duration { return 0 }, 0)
+	linux := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], redistest.Options{}).Addr().String()
+	relay, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer relay.Close()
+	mac := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
+		redistest.Options{Peers: map[string]string{"linux": relay.Addr().String()}, Timeout: 20 * time.Second})
+
+	v, toLinux := connect(t, mac.Addr().String()), connect(t, linux)
+	v.send("HSET l field late\r\n")
+	message, closed := withholdDelegation(t, relay, toLinux)
+	if got := v.reply(); !strings.HasPrefix(got, "-UNKNOWN ") {
+		t.Fatalf("got %q, want UNKNOWN", got)
+	}
+
+	c.Advance(time.Minute)
+	toLinux.send(string(message))
+	if err := toLinux.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	<-closed
+	connect(t, linux).want("EXISTS l", ":0\r\n")
+}
+
+// withholdDelegation relays one connection until it carries a transaction, and then hangs up on the sender. The channel
+// is closed when the receiver has closed its connection too.
+func withholdDelegation(t *testing.T, relay net.Listener, receiver *rawClient) ([]byte, <-chan struct{}) {
+	sender, err := relay.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sender.Close()
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		_, _ = io.Copy(sender, receiver)
+		_, _ = io.Copy(io.Discard, receiver)
+	}()
+
+	buf := make([]byte, 64<<10)
+	for {
+		n, err := sender.Read(buf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if bytes.Contains(buf[:n], []byte(`"commands"`)) {
+			return buf[:n], closed
+		}
+		receiver.send(string(buf[:n]))
+	}
 }

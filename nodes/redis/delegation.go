@@ -51,6 +51,8 @@ type delegation struct {
 type effects struct {
 	Messages []publication `json:"messages,omitempty"`
 	Uses     []keyUse      `json:"uses,omitempty"` // in order
+	// LostNode reports that nothing was done, and that another try may succeed; see [Server.isDueToLostNode].
+	LostNode bool `json:"lost_node,omitempty"`
 }
 
 type publication struct {
@@ -158,6 +160,7 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	}
 	delegate := d.newSession(s.server)
 	defer delegate.batch.Reset()
+	begun := s.server.node.Clock.Now()
 	if d.Exec {
 		err = executeInTurn(delegate, calls, d.Watches)
 	} else {
@@ -170,6 +173,7 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 		return nil, err
 	}
 	if err != nil {
+		d.effects.LostNode = s.server.isDueToLostNode(err, begun)
 		delegate.out.Buf = nil
 		delegate.out.Error(command.ErrorText(err))
 	}

@@ -85,3 +85,21 @@ func TestServer_ThrottlesReconnects(t *testing.T) {
 		t.Errorf("50 retries took %v, want at least 3s", took)
 	}
 }
+
+// Connections to android are refused, but it still dials out.
+func TestServer_PeerBehindFirewall(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	linux, android := s.cluster.Nodes["linux"], s.cluster.Nodes["android"]
+	addr := s.addr("android")
+	s.Stop("android")
+	blocked := func() string {
+		linux.HandleHeartbeat(android.Heartbeat(), events.PathNATS)
+		s.byName["linux"].Beat("android")
+		return strings.Join(linux.Info().Blocked, " ")
+	}
+	needs.Until(t, "android does not count as blocked", func() bool { return blocked() == "android" })
+
+	serveAt(t, addr, android, redistest.Options{})
+	needs.Until(t, "android still counts as blocked", func() bool { return blocked() == "" })
+}
