@@ -3,6 +3,7 @@ package redis_test
 import (
 	"bytes"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -16,7 +17,8 @@ func TestNodeDown_EveryCommandWithKeys(t *testing.T) {
 	}
 
 	healthy := clientOfNewCluster(t, 3)
-	for _, name := range bulks(healthy.do("COMMAND LIST")) {
+	subcommands := regexp.MustCompile(`\w+\|\w+`).FindAllString(healthy.do("COMMAND"), -1)
+	for _, name := range append(bulks(healthy.do("COMMAND LIST")), subcommands...) {
 		name = strings.ToUpper(strings.ReplaceAll(name, "|", " "))
 		hasKeys := strings.Contains(healthy.do("COMMAND GETKEYS "+name), "Invalid number of arguments")
 		if hasKeys && !bytes.Contains(script, []byte("\n"+name+" ")) {
