@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -85,6 +86,12 @@ func TestFormat_ClusterNode(t *testing.T) {
 	t.Run("with history", func(t *testing.T) {
 		testClusterNode(t, "8b0147d", false, map[string]func(events.Record) bool{})
 	})
+	t.Run("with collections and databases", func(t *testing.T) {
+		testClusterNode(t, "6a631e1", false, map[string]func(events.Record) bool{
+			"set":                func(r events.Record) bool { return string(r.Value) == `{"$dht":"set","value":["a","b"]}` },
+			"redis-db1/greeting": func(r events.Record) bool { return string(r.Value) == "one" },
+		})
+	})
 }
 
 // TestFormat_History reads the history of a killed node of release 0.4.0. It has set a counter every ten seconds, and
@@ -98,18 +105,7 @@ func TestFormat_History(t *testing.T) {
 	now := time.UnixMilli(start).Add(10 * time.Minute)
 	for range 2 { // the second time this version has written it
 		j := open(t, dir, store.Options{History: time.Hour, HistoryClock: func() time.Time { return now }})
-		var lines []history.Line
-		for q := (history.Query{To: now.UnixMilli()}); ; {
-			page, err := j.History(q, history.MaxPage)
-			if err != nil {
-				t.Fatal(err)
-			}
-			lines = append(lines, page.Lines...)
-			if page.Next == (history.Position{}) {
-				break
-			}
-			q.Cursor = page.Next
-		}
+		lines := linesUntil(t, j, now)
 		if len(lines) != writes {
 			t.Fatalf("got %d lines, want %d", len(lines), writes)
 		}
@@ -122,6 +118,54 @@ func TestFormat_History(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// TestFormat_ClockReadings reads the history of a node of release 0.5.0, which was restarted once and then killed.
+func TestFormat_ClockReadings(t *testing.T) {
+	const firstRun, secondRun int64 = 1798519037236, 1798519046211
+	want := []history.ClockReading{{Time: firstRun, Run: firstRun}, {Time: secondRun, Skipped: 2046, Run: secondRun}}
+	now := time.UnixMilli(secondRun).Add(time.Minute)
+
+	dir := t.TempDir()
+	must(os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "cluster", "6a631e1"))))
+	report, err := store.Check(dir, store.Options{})
+	must(err)
+	o := store.Options{Owner: report.Owner, History: time.Hour, HistoryClock: func() time.Time { return now }}
+
+	for range 2 { // the second time this version has written it
+		j := open(t, dir, o)
+		page, err := j.History(history.Query{}, history.MaxPage)
+		if err != nil || !slices.Equal(page.Clock, want) {
+			t.Errorf("the readings are %+v, %v; want %+v", page.Clock, err, want)
+		}
+
+		lines := linesUntil(t, j, now)
+		if len(lines) != 10 {
+			t.Fatalf("got %d lines, want 10", len(lines))
+		}
+		if l := lines[2]; string(l.Value) != `{"$dht":"hash","value":{"name":"Ada"}}` || l.Latest != 1798519044165 {
+			t.Errorf("the first version of the hash is %s at %d", l.Value, l.Latest)
+		}
+		must(j.Close())
+	}
+}
+
+// linesUntil returns all of a journal's history.
+func linesUntil(t *testing.T, j *store.Journal, now time.Time) []history.Line {
+	t.Helper()
+	var lines []history.Line
+	for q := (history.Query{To: now.UnixMilli()}); ; {
+		page, err := j.History(q, history.MaxPage)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines = append(lines, page.Lines...)
+		if page.Next == (history.Position{}) {
+			break
+		}
+		q.Cursor = page.Next
+	}
+	return lines
 }
 
 // testClusterNode checks the given records, and those that all the directories have.

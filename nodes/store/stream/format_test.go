@@ -37,14 +37,23 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 and 0.4.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.5.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
-	for release, settings := range map[string]string{"0a1b54d": "", "8b0147d": `{"entries":[]}`} {
-		t.Run(release, func(t *testing.T) { testReleasedFormat(t, release, settings) })
-	}
+	const settings = `{"entries":[]}`
+	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
+	t.Run("0.4.0", func(t *testing.T) { testReleasedFormat(t, "8b0147d", settings, nil) })
+	t.Run("0.5.0", func(t *testing.T) {
+		testReleasedFormat(t, "6a631e1", settings, map[string]string{
+			"hash":               `{"$dht":"hash","value":{"name":"Ada","pic":"base64:/wA="}}`,
+			"set":                `{"$dht":"set","value":["a","b"]}`,
+			"zset":               `{"$dht":"zset","value":{"a":"1.5","b":"inf"}}`,
+			"redis-db1/greeting": "one",
+		})
+	})
 }
 
-func testReleasedFormat(t *testing.T, release, settings string) {
+// testReleasedFormat checks the given values, and the records that all the streams have.
+func testReleasedFormat(t *testing.T, release, settings string, values map[string]string) {
 	o := options(t)
 	restoreStream(t, o.Conn, "testdata/"+release+".jsonl")
 	for range 2 { // the second time this version has written to it
@@ -58,6 +67,11 @@ func testReleasedFormat(t *testing.T, release, settings string) {
 			r, err := j.Get([]byte(key))
 			if err != nil || !bytes.Equal(r.Value, want.Value) || r.Expires != want.Expires || r.Deleted != want.Deleted {
 				t.Errorf("unexpected record for %q: %+v, %v", key, r, err)
+			}
+		}
+		for key, want := range values {
+			if r, err := j.Get([]byte(key)); err != nil || string(r.Value) != want {
+				t.Errorf("%s is %q, %v; want %q", key, r.Value, err, want)
 			}
 		}
 		h.WantUnknown("forgotten")
