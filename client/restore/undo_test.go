@@ -83,3 +83,51 @@ func TestResume_SparesOtherWrites(t *testing.T) {
 	delete(want, "a")
 	f.expect("", want)
 }
+
+func TestUnchangedSince_SparesDeletedKey(t *testing.T) {
+	t.Parallel()
+	f := start(t, 3)
+	f.put("deleted before", "old")
+	f.put("deleted since", "old")
+	to := f.checkpoint()
+
+	f.delete("deleted before")
+	since := f.checkpoint()
+	f.delete("deleted since")
+
+	f.restore(to, restore.Options{UnchangedSince: since})
+	f.expect("", map[string]string{"deleted before": "old"})
+}
+
+// Without the state at RestoredTo, an undo cannot tell the writes of the restore from those of others.
+func TestUndo_ReportsUnknownRestoredState(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	owners := f.putAll("k", "restored")
+	restoredTo := f.checkpoint()
+	f.loseHistory()
+
+	f.putAll("k", "before")
+	undo := f.checkpoint()
+	f.putAll("k", "restored")
+
+	p := f.prepare(undo, restore.Options{RestoredTo: restoredTo})
+	if p.Uncertain == nil || len(p.Spared) > 0 {
+		t.Fatalf("the plan spares %q and reports %v; want only uncertain keys", p.Spared, p.Err())
+	}
+	if _, err := p.Apply(t.Context(), nil); err == nil || !errors.Is(p.Uncertain.Cause, restore.ErrRestoredTo) {
+		t.Errorf("Apply: %v, want an error whose cause is ErrRestoredTo", err)
+	}
+
+	want := map[string]string{}
+	for key := range owners {
+		want[key] = "before"
+	}
+	for _, key := range p.Uncertain.Keys {
+		want[string(key)] = "restored"
+		if owner := owners[string(key)]; owner != "n3" {
+			t.Errorf("%s is uncertain, although %s has its history", key, owner)
+		}
+	}
+	f.expect("", want)
+}
