@@ -130,6 +130,7 @@ func newRoot(a *app.App, groups []group) *cobra.Command {
 	initHelp(root)
 	acceptDays(root)
 	acceptY(root)
+	rejectSecondSelection(root)
 	return root
 }
 

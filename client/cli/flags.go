@@ -32,6 +32,8 @@ func flagError(words []string) func(*cobra.Command, error) error {
 			return unknownShorthandError(cmd, words, unknown.GetSpecifiedShortnames())
 		case errors.As(err, &missing):
 			return fmt.Errorf("%s needs a value: %s", longName(missing.GetFlag()), valueHint(missing.GetFlag()))
+		case errors.As(err, &invalid) && errors.Is(err, errSecondValue):
+			return fmt.Errorf("%s %w", longName(invalid.GetFlag()), invalid.Unwrap())
 		case errors.As(err, &invalid) && invalid.GetValue() == "":
 			return emptyFlagError(invalid.GetFlag())
 		case errors.As(err, &invalid) && invalid.GetFlag().Value.Type() == "address":
@@ -97,6 +99,45 @@ func unknownShorthandError(cmd *cobra.Command, words []string, letters string) e
 func isFlag(word string) bool {
 	_, err := strconv.ParseFloat(word, 64)
 	return len(word) > 1 && word[0] == '-' && err != nil
+}
+
+// selectsKeys reports whether f takes one value that decides which keys a command reads or writes. Times are
+// not among these flags, so that an appended one can override that of a printed undo command.
+func selectsKeys(cmd *cobra.Command, f *pflag.Flag) bool {
+	switch f.Name {
+	case "prefix", "node", "data", "key", "into":
+		return cmd.GroupID != "run" // there, --prefix and --data are settings of the node
+	}
+	return false
+}
+
+// rejectSecondSelection makes the flags that select keys refuse two different values. pflag would keep the last one,
+// and the command would succeed with a part of its work.
+func rejectSecondSelection(root *cobra.Command) {
+	for _, cmd := range root.Commands() {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if selectsKeys(cmd, f) {
+				f.Value = &singleValue{Value: f.Value}
+			}
+		})
+	}
+}
+
+var errSecondValue = errors.New("takes one value")
+
+// singleValue is a string flag that may be repeated only with the same value.
+type singleValue struct {
+	pflag.Value
+	given bool
+}
+
+func (s *singleValue) Set(text string) error {
+	if s.given && text != s.String() {
+		return fmt.Errorf("%w, but got %q and %q: run the command once for each", errSecondValue, s.String(), text)
+	}
+
+	s.given = true
+	return s.Value.Set(text)
 }
 
 // acceptDays lets every duration flag of cmd and its subcommands take days and weeks.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -31,6 +32,44 @@ func TestNoFlag(t *testing.T) {
 		const advice = " is not a flag; to use it as a key or value, put it last, after --: "
 		if err == nil || !strings.HasSuffix(err.Error(), advice+want) {
 			t.Errorf("dht %s: got %v, want %s", line, err, want)
+		}
+	}
+}
+
+func TestRepeatedFlags(t *testing.T) {
+	a := &app.App{Out: term.New(&strings.Builder{}), Err: term.New(&strings.Builder{}), Flags: app.DefaultFlags()}
+	for line, refused := range map[string]string{
+		"dump --prefix a --prefix b":    "--prefix",
+		"dump --prefix= --prefix b":     "--prefix",
+		"dump --prefix a --prefix=":     "--prefix",
+		"dump --node a --node b":        "--node",
+		"dump --data a --data b":        "--data",
+		"get --prefix a --prefix b":     "--prefix",
+		"keys --prefix a --prefix b":    "--prefix",
+		"delete --prefix a --prefix b":  "--prefix",
+		"watch --prefix a --prefix b":   "--prefix",
+		"monitor --prefix a --prefix b": "--prefix",
+		"run --prefix a --prefix b":     "--prefix",
+		"load --key a --key b":          "--key",
+		"load --into a --into b":        "--into",
+
+		"dump --prefix a --prefix a":          "",
+		"dump --timeout 1s --timeout 2s":      "",
+		"restore --to 1h --to 2h":             "",
+		"node --data a --data b":              "",
+		"restore --only change --only delete": "",
+		"users add --keys a --keys b":         "",
+		"users add --prefix a --prefix b":     "",
+	} {
+		// With --help, the flags are parsed but the command does not run.
+		_, err := execute(t.Context(), a, newRoot(a, commandGroups(a)), strings.Fields(line+" --help"))
+		switch {
+		case refused == "":
+			if err != nil {
+				t.Errorf("dht %s: %v", line, err)
+			}
+		case !errors.Is(err, app.ErrUsage) || !strings.Contains(err.Error(), refused+" takes one value, but got "):
+			t.Errorf("dht %s: got %v, want a usage error about %s", line, err, refused)
 		}
 	}
 }
