@@ -10,6 +10,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/events"
 	"dht/nodes/settings"
 )
@@ -22,7 +23,9 @@ that dht join gave the machine is removed. This cannot be undone, but the name
 can be invited again with a new key. Until then its node exits with status 78.
 
 The node stays in the cluster map, and counts as down until you invite it again
-or remove it. Draining or replacing a node does not revoke its key.`
+or remove it. Draining or replacing a node does not revoke its key.
+
+If leaves have no other machine to connect to, the command is refused.`
 
 const revokeExample = `  dht revoke laptop`
 
@@ -59,11 +62,24 @@ func revoke(ctx context.Context, a *app.App, name string, dryRun bool) error {
 	if err != nil {
 		return err
 	}
+	if !slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && n.Name != name }) {
+		return fmt.Errorf("%w: only %s is running, so no other node can record the revocation: start or invite one",
+			events.ErrRefused, name)
+	}
+	m, err := c.Map(ctx)
+	if err != nil {
+		return err
+	}
+
 	r := app.Revocation{Node: name}
 	change := func(store *settings.Store) error {
 		r.Keys = app.NodeKeys(config, store, name)
 		if len(r.Keys) == 0 {
 			return fmt.Errorf("%wno key of a node %q is known: dht status lists the nodes", app.ErrUsage, name)
+		}
+		members := remembered.Published(m.Epoch(), m.Names(nil), store.Entries()).Current(config.Under(m.Cluster(), nil))
+		if err := checkHubRemains(members, store.RevokedNodes(), name); err != nil {
+			return err
 		}
 		return r.Apply(store)
 	}
@@ -83,11 +99,41 @@ func revoke(ctx context.Context, a *app.App, name string, dryRun bool) error {
 	}
 	a.BackUpSettings(ctx, c, config, name)
 	r.Report(a, nodes, missed)
+	adviseReplacement(a, nodes, name)
+	return nil
+}
+
+// adviseReplacement prints the next step if the revoked node is a member.
+func adviseReplacement(a *app.App, nodes []client.NodeStatus, name string) {
 	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name }) {
 		a.Notef("%s is still a member, and counts as down until you replace or remove it.", name)
 		a.Notef("To give its place to a new or reinstalled machine, run: dht invite %s", name)
 	}
-	return nil
+}
+
+// checkHubRemains refuses to revoke the last node that leaves can dial. They could never learn of a successor.
+func checkHubRemains(members *configs.Config, revoked []string, name string) error {
+	if len(members.NATS) > 0 { // leaves dial those servers instead
+		return nil
+	}
+
+	var hubs, leaves []string
+	for _, n := range members.Nodes {
+		switch {
+		case slices.Contains(revoked, n.Name):
+		case n.Leaf:
+			leaves = append(leaves, n.Name)
+		case n.Hub != "":
+			hubs = append(hubs, n.Name)
+		}
+	}
+	if len(leaves) == 0 || !slices.Equal(hubs, []string{name}) {
+		return nil
+	}
+
+	return fmt.Errorf("%w: %s is the only machine that leaves can connect to, so %s would be shut out for good: "+
+		"first add a machine that listens, with dht invite NAME; nothing was changed",
+		events.ErrRefused, name, app.JoinNames(leaves))
 }
 
 // connectAvoiding prefers the NATS servers of other nodes, because that of the named one is about to be cut off.
