@@ -52,7 +52,7 @@ func OpenAuthority(dir, cluster string) (*Authority, error) {
 	if _, err := os.Stat(a.path(caFile)); err == nil {
 		return nil, fmt.Errorf("sign certificates in %s: %w", dir, errNoKey)
 	}
-	if err := safefile.MkdirAll(dir); err != nil {
+	if err := safefile.MkdirIgnored(dir); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	now := a.Now()

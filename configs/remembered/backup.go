@@ -26,7 +26,7 @@ func BackUp(c *configs.Config, node string, entries settings.Entries) error {
 	if _, err := os.Stat(filepath.Join(c.TLSFolder(), "ca.key")); err != nil || c.TLS == "" {
 		return nil
 	}
-	if err := safefile.MkdirAll(backupDir(c, node)); err != nil {
+	if err := safefile.MkdirIgnored(backupDir(c, node)); err != nil {
 		return fmt.Errorf("back up the settings: %w", err)
 	}
 	return State{Snapshot: settings.Snapshot{Entries: entries}}.Save(backupDir(c, node))

@@ -36,7 +36,7 @@ func AddNames(c *configs.Config, names []string) error {
 			all = append(all, name)
 		}
 	}
-	if err := safefile.MkdirAll(c.TLSFolder()); err != nil {
+	if err := safefile.MkdirIgnored(c.TLSFolder()); err != nil {
 		return fmt.Errorf("create the certificate directory: %w", err)
 	}
 	return configs.WriteFile(filepath.Join(c.TLSFolder(), namesFile), []byte(strings.Join(all, "\n")+"\n"))

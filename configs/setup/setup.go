@@ -45,6 +45,11 @@ const (
 // File returns the path of the cluster file in a directory made by [Create].
 func File(folder string) string { return filepath.Join(folder, clusterFile) }
 
+// MakeDir creates the directory for a cluster file and its credentials, and keeps the credentials out of Git.
+func MakeDir(dir string) error {
+	return safefile.MkdirIgnored(dir, "login", "users.toml", "join-*.json", tlsFolder+"/")
+}
+
 // Create writes the files of a new cluster to a directory, which must not hold a cluster yet.
 func Create(folder string, text []byte) (*configs.Config, error) {
 	path := File(folder)
@@ -58,7 +63,7 @@ func Create(folder string, text []byte) (*configs.Config, error) {
 	if _, err := os.Stat(path); err == nil {
 		return nil, fmt.Errorf("%w: there is a cluster in %s already", events.ErrConfig, folder)
 	}
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	if err := MakeDir(folder); err != nil {
 		return nil, fmt.Errorf("create the cluster's directory: %w", err)
 	}
 	if err := NewLogin(c, access.User{Name: FirstAdmin, Role: access.Admin}); err != nil {
@@ -257,6 +262,9 @@ func hostFolder(c *configs.Config, node string) string {
 func distribute(c *configs.Config, node string) (changed bool, err error) {
 	from := filepath.Dir(c.LoginFile())
 	to := hostFolder(c, node)
+	if err := safefile.MkdirIgnored(to); err != nil { // so that its copy on the other machine is ignored too
+		return false, err
+	}
 	if err := safefile.MkdirAll(filepath.Join(to, c.TLS)); err != nil {
 		return false, err
 	}

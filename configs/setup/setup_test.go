@@ -70,7 +70,8 @@ func TestCreate_HostDirectories(t *testing.T) {
 			}
 			return err
 		})
-		want := []string{"cluster.id", "cluster.toml", "login", "tls/" + node + ".key", "tls/" + node + ".pem", "tls/ca.pem", "users.toml"}
+		want := []string{".gitignore", "cluster.id", "cluster.toml", "login",
+			"tls/" + node + ".key", "tls/" + node + ".pem", "tls/ca.pem", "users.toml"}
 		slices.Sort(want)
 		slices.Sort(found)
 		if err != nil || !slices.Equal(found, want) {

@@ -70,3 +70,16 @@ func TestConcurrentWrites(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestRemoveIgnored(t *testing.T) {
+	t.Chdir(t.TempDir())
+	must(t, safefile.MkdirIgnored("dir"), os.WriteFile("dir/secret", nil, 0o600))
+
+	if safefile.RemoveIgnored("dir") == nil {
+		t.Error("a directory with a file was removed")
+	}
+	_, err := os.Stat("dir/.gitignore")
+	must(t, err)
+
+	must(t, os.Remove("dir/secret"), safefile.RemoveIgnored("dir"))
+}

@@ -59,7 +59,7 @@ func ReportDiverged(o Options, kept string) {
 // keepOwnAddress carries [remembered.State.OwnAddress] over to a new data directory. Without it, a machine whose
 // address has changed would advertise the old one, which another machine may have.
 func keepOwnAddress(from, to string) error {
-	if err := safefile.MkdirAll(to); err != nil { // always, or the node could fall back to the default directory
+	if err := safefile.MkdirIgnored(to); err != nil { // always, or the node could fall back to the default directory
 		return fmt.Errorf("create the new data directory: %w", err)
 	}
 	old, _ := remembered.Load(from) // damaged settings are fetched from the other nodes

@@ -219,6 +219,7 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 	if err := safefile.MkdirAll(filepath.Dir(dir)); err != nil {
 		return fmt.Errorf("create data directory of node %s: %w", n.self.Name, err)
 	}
+	_ = safefile.MkdirIgnored(dir) // the store reports a bad directory
 	o.ReserveSpace = true
 	n.store, err = store.Open(dir, o)
 	switch {

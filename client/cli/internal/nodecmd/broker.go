@@ -11,6 +11,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
+	"dht/events/safefile"
 )
 
 // Broker returns the broker command.
@@ -38,6 +39,11 @@ func Broker(a *app.App) *cobra.Command {
 			log, err := logs.Logger(a)
 			if err != nil {
 				return err
+			}
+			if storage.Folder != "" {
+				if err := safefile.MkdirIgnored(storage.Folder); err != nil {
+					return fmt.Errorf("create the directory for JetStream: %w", err)
+				}
 			}
 			ctx, stop := handleHangup(cmd.Context(), a, log, nil)
 			defer stop()

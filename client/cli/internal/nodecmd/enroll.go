@@ -75,7 +75,7 @@ func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollm
 	})
 	if err != nil {
 		if !mayBeGranted && os.Remove(e.file()) == nil {
-			_ = os.Remove(e.dir) // only if it is empty
+			_ = safefile.RemoveIgnored(e.dir) // only if it is empty
 		}
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (e *enrollment) save() error {
 	if err != nil {
 		return err
 	}
-	if err := safefile.MkdirAll(e.dir); err != nil {
+	if err := setup.MakeDir(e.dir); err != nil {
 		return fmt.Errorf("create the configuration directory: %w", err)
 	}
 	return configs.WriteFile(e.file(), text)

@@ -11,6 +11,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/store"
 	"dht/nodes/store/stream"
 )
@@ -60,6 +61,11 @@ func copyJournal(ctx context.Context, a *app.App, name string, toStream bool) (e
 	m, err := config.Map()
 	if err != nil {
 		return err
+	}
+	if !toStream {
+		if err := safefile.MkdirIgnored(config.DataFolder(node)); err != nil {
+			return fmt.Errorf("create data directory: %w", err)
+		}
 	}
 	o := store.Options{Owner: store.Owner{Cluster: config.Name, Node: name, Map: m.ID()}, Map: m.Cluster()}
 	diskOptions := o

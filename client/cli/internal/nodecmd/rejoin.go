@@ -15,6 +15,7 @@ import (
 	"dht/configs/remembered"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/safefile"
 	"dht/nodes/invite"
 	"dht/nodes/store"
 )
@@ -41,7 +42,7 @@ func (e *enrollment) reuseDir(g invite.Grant) error {
 	if err := e.save(); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(file), os.Remove(filepath.Dir(file)))
+	return errors.Join(os.Remove(file), safefile.RemoveIgnored(filepath.Dir(file)))
 }
 
 // keepDataDir copies the node's data setting from the machine's old cluster file, if any, to the one in g.
