@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/tcp/resp"
 )
 
 // releases are the commits that clusters may still run. Their nodes must work with this version's. Add each release.
@@ -29,12 +30,15 @@ var releases = []string{
 	"6a631e124d08b326ff5219d5dacf0add1fcfc935", // 0.5.0
 }
 
+// firstWithCollections is the index in releases of 0.5.0, which added collections and databases.
+const firstWithCollections = 4
+
 // TestRollingUpgrade upgrades from each release, one node at a time in random order, while clients of both versions are
 // active. Then two nodes are downgraded again, with the same data directories.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
-	for _, commit := range releases {
+	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			t.Parallel()
 			old := build(t, commit)
@@ -46,6 +50,9 @@ func TestRollingUpgrade(t *testing.T) {
 				t.Run("hash tags", func(t *testing.T) { t.Parallel(); testHashTags(t, old) })
 			default:
 				t.Run("joined machine", func(t *testing.T) { t.Parallel(); testJoinedMachine(t, old) })
+			}
+			if i >= firstWithCollections {
+				t.Run("collections", func(t *testing.T) { t.Parallel(); testCollectionsDuringUpgrade(t, old) })
 			}
 			t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
 			for _, copies := range []int{1, 3} {
@@ -78,6 +85,58 @@ func testRollingUpgrade(t *testing.T, old string) {
 			})
 		})
 	}
+}
+
+// testCollectionsDuringUpgrade grows the same collections through every node, after each step of an upgrade.
+func testCollectionsDuringUpgrade(t *testing.T, old string) {
+	c := newClusterOf(t, old, 3)
+	c.program = "dht"
+
+	size := 0
+	for upgraded := range nodes {
+		c.stop(upgraded, syscall.SIGTERM)
+		c.start(upgraded)
+		c.awaitReady(upgraded)
+
+		for i := range nodes {
+			size++
+			needs.Eventually(t, func() error { return c.growCollections(i, size) })
+		}
+	}
+}
+
+// growCollections adds an element to a hash, a set and a sorted set in database 1, through node i, and checks that
+// they then have the given size. It may be repeated.
+func (c *cluster) growCollections(i, size int) error {
+	conn, err := c.credentials.dial(c.addr(tcp, i, i))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	for _, step := range []struct {
+		command string
+		counts  bool
+	}{
+		{"SELECT 1", false},
+		{fmt.Sprintf("HSET hash %d value", size), false},
+		{fmt.Sprintf("SADD set %d", size), false},
+		{fmt.Sprintf("ZADD zset 1.5 %d", size), false},
+		{"HLEN hash", true},
+		{"SCARD set", true},
+		{"ZCARD zset", true},
+	} {
+		reply, err := resp.Once(conn, bytes.Fields([]byte(step.command))...)
+		switch {
+		case err != nil:
+			return err
+		case reply.Kind == '-':
+			return fmt.Errorf("%s through %s: %s", step.command, name(i), reply.Text)
+		case step.counts && string(reply.Text) != fmt.Sprint(size):
+			c.t.Errorf("%s through %s: got %s, want %d", step.command, name(i), reply.Text, size)
+		}
+	}
+	return nil
 }
 
 // exchange puts a key with one program, and gets it with another. It retries, because a node has just started.
