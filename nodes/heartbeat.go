@@ -40,6 +40,7 @@ func (n *Node) Heartbeat() events.Beat {
 		beat.Health = health
 		beat.Remote = true
 	}
+	beat.Blocked = len(n.members.Blocked(now)) > 0
 	beat.Far = n.members.UpdateDistances()
 	n.members.SetHealth(beat.Health)
 	return beat

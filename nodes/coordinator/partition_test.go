@@ -86,18 +86,33 @@ func TestBrokenLink_OutcomesAreKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMesh(t)
 		m.cut("linux", "mac")
-
-		for i := 1; i <= 20; i++ {
-			add := put("l", "1")
-			add.Update = events.UpdateAdd
-			add.To = []string{"linux", "mac"}[i%2]
-			done := make(chan events.Answer, 1)
-			m.byName[add.To].Proposer.Do(events.OpUpdate, []events.Request{add}, func(a []events.Answer) { done <- a[0] })
-			if a := <-done; string(a.Value) != fmt.Sprint(i) {
-				t.Fatalf("increment %d at %s: got %q %s", i, add.To, a.Value, a.Error)
-			}
-		}
+		incrementInTurn(t, m)
 	})
+}
+
+// So they do if linux is behind a firewall, and learns of that only from the heartbeats of mac.
+func TestOneWayLink_OutcomesAreKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		mac := m.Nodes["mac"]
+		m.broken[[2]string{"mac", "linux"}].Store(true)
+		mac.Members().SetDialFailed("linux", true, mac.Clock.Now())
+		m.Nodes["linux"].HandleHeartbeat(mac.Heartbeat(), events.PathNATS)
+		incrementInTurn(t, m)
+	})
+}
+
+func incrementInTurn(t *testing.T, m *mesh) {
+	for i := 1; i <= 20; i++ {
+		add := put("l", "1")
+		add.Update = events.UpdateAdd
+		add.To = []string{"linux", "mac"}[i%2]
+		done := make(chan events.Answer, 1)
+		m.byName[add.To].Proposer.Do(events.OpUpdate, []events.Request{add}, func(a []events.Answer) { done <- a[0] })
+		if a := <-done; string(a.Value) != fmt.Sprint(i) {
+			t.Fatalf("increment %d at %s: got %q %s", i, add.To, a.Value, a.Error)
+		}
+	}
 }
 
 func TestNodeDown_BusyKeyTakesOneRoundTrip(t *testing.T) {

@@ -97,6 +97,8 @@ type View struct {
 	Impaired []string
 	// Undialable are the nodes to which this one could not connect although they were up.
 	Undialable []string
+	// PartlyConnected are the peers whose requests do not reach all nodes that are up; see [events.Beat.Blocked].
+	PartlyConnected []string
 	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.
 	WithoutIntents bool
 	// Newer is the map that has superseded this node's, or nil.
@@ -211,7 +213,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.clean = info.Clean
 	m.beatInterval = info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
-		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health}, now)
+		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health, Blocked: len(info.Blocked) > 0}, now)
 	t.publish()
 }
 
@@ -222,6 +224,7 @@ func (t *Table) observeState(m *member, b events.Beat, now time.Time) {
 	isLeaf := b.BeatInterval.Duration() > events.BeatEvery
 	t.setListed(&t.next.Remote, b.Node, b.Remote || isLeaf) // a leaf omits the flag
 	t.setListed(&t.next.Impaired, b.Node, b.Health.Impaired())
+	t.setListed(&t.next.PartlyConnected, b.Node, b.Blocked)
 	switch {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)
