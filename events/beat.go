@@ -57,8 +57,8 @@ type Beat struct {
 	Remote bool `json:"remote,omitempty"`
 	// Far holds the node's distances, by which all nodes choose the same coordinators. It is nil if all peers are near.
 	Far *Distances `json:"far,omitempty"`
-	// Blocked reports that [Info.Blocked] is not empty, so that some owners miss the writes that the node coordinates.
-	Blocked bool `json:"blocked,omitempty"`
+	// Blocked is [Info.Blocked], separated by spaces. Those nodes miss the writes that this one coordinates.
+	Blocked string `json:"blocked,omitempty"`
 	// Health is the node's verdict if it is impaired, and otherwise empty.
 	Health Health `json:"health,omitempty"`
 

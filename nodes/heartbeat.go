@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"strings"
 	"time"
 
 	"dht/events"
@@ -40,7 +41,7 @@ func (n *Node) Heartbeat() events.Beat {
 		beat.Health = health
 		beat.Remote = true
 	}
-	beat.Blocked = len(n.members.Blocked(now)) > 0
+	beat.Blocked = strings.Join(n.members.Blocked(now), " ")
 	beat.Far = n.members.UpdateDistances()
 	n.members.SetHealth(beat.Health)
 	return beat

@@ -3,6 +3,7 @@ package members
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"dht/events"
@@ -60,6 +61,17 @@ func (t *Table) SetDialFailed(name string, failed bool, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setListed(&t.next.Undialable, name, failed && t.presence.WasHeard(name) && t.Up(name, now))
+}
+
+// observeBlocked notes whether the sender of b cannot connect to this node, and drops the reports of nodes that are
+// down. The caller holds mu.
+func (t *Table) observeBlocked(b events.Beat, now time.Time) {
+	for _, name := range t.next.shutOut {
+		t.setListed(&t.next.shutOut, name, t.knows(name) && t.Up(name, now))
+	}
+
+	reported := slices.Contains(strings.Fields(b.Blocked), t.self.Name)
+	t.setListed(&t.next.shutOut, b.Node, reported && slices.Contains(t.next.Map.Voters(), b.Node))
 }
 
 // LostSince reports whether a voting node that may have counted as up at the given time is now down, or has missed a

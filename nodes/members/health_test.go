@@ -137,3 +137,26 @@ func TestTable_DrainingConcernsOneProcess(t *testing.T) {
 		}
 	}
 }
+
+func TestTable_RemoteWhileBlocked(t *testing.T) {
+	now := time.Now()
+	table := tableOfVoters(t, now, "a", "b", "c")
+	for _, step := range []struct {
+		name      string
+		heartbeat events.Beat
+		want      bool
+	}{
+		{"another node is blocked", events.Beat{Node: "b", Blocked: "c"}, false},
+		{"this one too", events.Beat{Node: "b", Blocked: "c a"}, true},
+		{"the ports are open again", events.Beat{Node: "b"}, false},
+		{"blocked again", events.Beat{Node: "b", Blocked: "a"}, true},
+		{"only for one node", events.Beat{Node: "c"}, true},
+		{"which is now down", events.Beat{Node: "c"}, false},
+	} {
+		now = now.Add(2 * events.BeatEvery)
+		table.Beat(step.heartbeat, events.PathNATS, now)
+		if got := table.IsRemote(); got != step.want {
+			t.Errorf("%s: IsRemote() = %v, want %v", step.name, got, step.want)
+		}
+	}
+}

@@ -60,6 +60,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	}
 	t.observeState(m, b, now)
 	t.setDistances(b.Node, b.Far)
+	t.observeBlocked(b, now)
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
 }
 

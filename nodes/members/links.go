@@ -71,9 +71,13 @@ func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLin
 // AllNear reports whether no node that is up is far from this one.
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 
-// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, or the voting
-// nodes near it are no majority.
+// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, a voting node
+// cannot connect to it, or the voting nodes near it are no majority.
 func (t *Table) IsRemote() bool {
+	if len(t.View().shutOut) > 0 { // those choose another coordinator, whose ballots this node may not see
+		return true
+	}
+
 	voters := t.View().Map.Voters()
 	near := 0
 	for _, name := range voters {

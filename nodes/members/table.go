@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -99,6 +100,7 @@ type View struct {
 	Undialable []string
 	// PartlyConnected are the peers whose requests do not reach all nodes that are up; see [events.Beat.Blocked].
 	PartlyConnected []string
+	shutOut         []string // the voting nodes that report this one as blocked
 	// WithoutIntents is set if some node runs a release that would mistake an intent for a value.
 	WithoutIntents bool
 	// Newer is the map that has superseded this node's, or nil.
@@ -213,7 +215,8 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.clean = info.Clean
 	m.beatInterval = info.BeatInterval
 	t.observeState(m, events.Beat{Node: info.Node, BeatInterval: info.BeatInterval, Filling: info.Filling,
-		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health, Blocked: len(info.Blocked) > 0}, now)
+		Unavailable: info.Unavailable, Remote: info.Remote, Health: info.Health,
+		Blocked: strings.Join(info.Blocked, " ")}, now)
 	t.publish()
 }
 
@@ -224,7 +227,7 @@ func (t *Table) observeState(m *member, b events.Beat, now time.Time) {
 	isLeaf := b.BeatInterval.Duration() > events.BeatEvery
 	t.setListed(&t.next.Remote, b.Node, b.Remote || isLeaf) // a leaf omits the flag
 	t.setListed(&t.next.Impaired, b.Node, b.Health.Impaired())
-	t.setListed(&t.next.PartlyConnected, b.Node, b.Blocked)
+	t.setListed(&t.next.PartlyConnected, b.Node, b.Blocked != "")
 	switch {
 	case b.Unavailable:
 		t.presence.Unanswered(b.Node, now, now)

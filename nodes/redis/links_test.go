@@ -99,6 +99,11 @@ func TestServer_PeerBehindFirewall(t *testing.T) {
 		return strings.Join(linux.Info().Blocked, " ")
 	}
 	needs.Until(t, "android does not count as blocked", func() bool { return blocked() == "android" })
+	needs.Until(t, "android does not leave its writes to other coordinators", func() bool {
+		blocked()
+		android.HandleHeartbeat(linux.Heartbeat(), events.PathNATS)
+		return android.Members().IsRemote()
+	})
 
 	serveAt(t, addr, android, redistest.Options{})
 	needs.Until(t, "android still counts as blocked", func() bool { return blocked() == "" })
