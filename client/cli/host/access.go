@@ -31,6 +31,7 @@ func (n *Node) openSecurity() (err error) {
 			return err
 		}
 	}
+
 	if file := n.config.UsersFile(); file != "" {
 		n.usersFile = &usersFile{node: n.self.Name, path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
 			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) }}
@@ -38,9 +39,11 @@ func (n *Node) openSecurity() (err error) {
 		if err := n.usersFile.open(filepath.Join(n.config.DataFolder(n.self), remembered.FileName)); err != nil {
 			return err
 		}
+
 		n.users = access.NewUsers(n.settings.Users())
 		n.users.Hold() // until syncSettings
 	}
+
 	return nil
 }
 
@@ -74,12 +77,14 @@ func (n *Node) applyUsers() {
 	if n.users == nil {
 		return
 	}
+
 	changed := n.users.Replace(n.settings.Users())
 	for _, r := range n.settings.RemovedByFiles() {
 		if changed[r.User] {
 			n.log.Warn("the users file of "+r.Node+" has removed a user", "user", r.User)
 		}
 	}
+
 	if n.broker != nil && len(changed) > 0 {
 		n.broker.Disconnect(func(user string) bool { return changed[user] })
 	}
@@ -101,6 +106,7 @@ func (n *Node) authenticate(c broker.Credentials) (perms broker.Permissions, err
 	} else {
 		user, err = n.users.Authenticate(context.Background(), c.Address, c.User, c.Password)
 	}
+
 	if errors.Is(err, events.ErrBusy) {
 		return perms, broker.ErrTryLater
 	}

@@ -25,11 +25,13 @@ func (n *Node) reclaimAddresses(ctx context.Context) {
 	if n.node.Map().Index(n.self.Name) < 0 || !n.settings.Get(settings.NodePrefix+n.self.Name, &other) || other == own {
 		return
 	}
+
 	if own.Route != "" && other.Route != "" && other.Route != own.Route && !peersOf(n.broker.Joined())[n.self.Name] {
 		if err := n.broker.Redial(other.Route); err != nil {
 			n.log.Debug("cannot dial another process of this node", "err", err)
 		}
 	}
+
 	if sleep.For(ctx, events.BeatEvery) == nil { // the pause paces two processes that both stay
 		n.book.restore()
 	}
@@ -41,6 +43,7 @@ func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addres
 	if listening != nil {
 		a.TCP = advertisedAddr(at.TCP, listening.String())
 	}
+
 	if n.broker != nil {
 		a.Bus = advertisedAddr(at.Bus, n.broker.URL())
 		a.Hub = at.Hub
@@ -48,6 +51,7 @@ func (n *Node) addresses(self configs.Node, listening net.Addr) (a events.Addres
 			a.Route = advertisedAddr(at.Route, route.String())
 		}
 	}
+
 	a.HTTP = advertisedAddr(at.HTTP, n.PageURL())
 	return a
 }

@@ -49,16 +49,19 @@ func (b *addressBook) follow(ctx context.Context, node *nodes.Node, pool *tcp.Po
 		changed := b.settings.Changed()
 		mapChanged := node.MapChanged()
 		modified := b.modTimes()
+
 		names := node.Members().View().Names()
 		m := b.refresh(node.Map().Epoch(), names)
 		if pool != nil {
 			pool.SetLocations(b.locations())
 		}
+
 		if learned && file != "" { // not after another's write: nodes that share the file would take turns for ever
 			if err := m.Write(b.config, file); err != nil {
 				log.Debug("cannot save the members beside the cluster file", "err", err)
 			}
 		}
+
 		for learned = false; !learned && slices.Equal(modified, b.modTimes()); {
 			select {
 			case <-ctx.Done():

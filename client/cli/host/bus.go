@@ -37,15 +37,18 @@ type connectErrors struct {
 func (l *connectErrors) unlogged(tries int) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if tries == 1 {
 		l.logged = ""
 	}
 	if conn := l.conn.Load(); conn != nil {
 		err = conn.LastError()
 	}
+
 	if err == nil || err.Error() == l.logged {
 		return nil
 	}
+
 	l.logged = err.Error()
 	return err
 }
@@ -73,16 +76,19 @@ func (n *Node) connect(ctx context.Context) (err error) {
 	if n.config.InStream(n.self) { // the journal depends on the server, so fail over quickly
 		opts = append(opts, client.Pings(time.Second, 3))
 	}
+
 	servers := strings.Join(n.config.NATS, ",")
 	n.conn, err = nats.Connect(servers, opts...)
 	if err != nil {
 		return fmt.Errorf("connect node %s to the bus: %w", n.self.Name, err)
 	}
 	last.conn.Store(n.conn)
+
 	n.parts = append(n.parts, part{"bus connection", func() error {
 		n.conn.Close()
 		return nil
 	}})
+
 	return n.waitForServer(ctx, client.Addresses(servers))
 }
 
@@ -141,6 +147,7 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 	if n.broker == nil {
 		return nil
 	}
+
 	probeTCP := func(peer string) bool { return n.pool != nil && n.pool.Beat(peer) }
 	routes := &routeSupervisor{self: n.self, route: n.book.route, node: n.node, log: n.log, broker: n.broker,
 		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP,
@@ -151,11 +158,13 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 			overTCP := events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp}
 			return n.pool != nil && slices.Contains(n.pool.Links(), overTCP)
 		}}
+
 	if !n.self.Leaf {
 		follower := &routeFollower{self: n.self.Name, broker: n.broker}
 		return []func(context.Context){routes.watch, routes.redial,
 			func(ctx context.Context) { follower.run(ctx, n.book, n.node.UntilHeartbeat, n.log) }}
 	}
+
 	hub := &hubSupervisor{name: n.self.Name, node: n.node, log: n.log, broker: n.broker, peerNames: n.peerNames,
 		probeTCP: probeTCP, send: n.verbs.send, dialed: hubAddrs(n.book.initial, n.self),
 		hubs: func() []string { return hubAddrs(n.book.dialable.Load(), n.self) }}

@@ -31,6 +31,7 @@ func (c *ownCertificate) check() error {
 	if c.files.Revoked(c.files.Certificate()) {
 		return fmt.Errorf("%w: the key of %s was revoked: invite this machine again", events.ErrUnreachable, c.node)
 	}
+
 	end := c.files.Ends()
 	if c.now().Before(end) {
 		return nil
@@ -44,6 +45,7 @@ func (c *ownCertificate) watch(ctx context.Context) {
 	if c.files == nil {
 		return
 	}
+
 	for {
 		if end := c.files.Ends(); end.Sub(c.now()) < monitor.EndsSoon {
 			c.log.Warn("this node's certificate expires soon or has expired: renew it with dht certs",

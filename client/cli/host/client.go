@@ -22,6 +22,7 @@ func (n *Node) Connect(ctx context.Context) (c *client.Client, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.parts = append(n.parts, part{"client", c.Close})
 	return c, nil
 }
@@ -34,10 +35,12 @@ func (n *Node) dialBus(user string) (*nats.Conn, error) {
 	} else {
 		opts = append(opts, n.o.NATS...)
 	}
+
 	conn, err := client.Dial(client.Options{Servers: n.config.NATS, NATS: opts})
 	if err != nil {
 		return nil, err
 	}
+
 	n.parts = append(n.parts, part{user + " bus connection", func() error {
 		conn.Close()
 		return nil

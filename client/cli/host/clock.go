@@ -22,6 +22,7 @@ func logClockOffset(log *slog.Logger, offset, logged time.Duration) time.Duratio
 	if offset.Abs() <= monitor.ClockOff {
 		offset = 0
 	}
+
 	switch {
 	case (offset - logged).Abs() <= monitor.ClockOff:
 		return logged

@@ -56,9 +56,11 @@ func (n *Node) watchData(ctx context.Context) {
 			warned = true
 		}
 		wasMissing = missing != nil
+
 		if err := n.checkDataReturned(); err != nil {
 			n.fail(err)
 		}
+
 		if sleep.For(ctx, n.node.UntilHeartbeat()) != nil {
 			return
 		}

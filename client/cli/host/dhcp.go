@@ -34,6 +34,7 @@ func currentAddress(configured string, local []netip.Prefix, preferred func() []
 	if err != nil || addr.IsLoopback() {
 		return ""
 	}
+
 	for _, prefix := range local {
 		switch {
 		case prefix.Addr() == addr:
@@ -42,6 +43,7 @@ func currentAddress(configured string, local []netip.Prefix, preferred func() []
 			current = prefix.Addr().String()
 		}
 	}
+
 	if current == "" {
 		for _, other := range preferred() {
 			if other.Is4() == addr.Is4() {
@@ -71,6 +73,7 @@ func (n *Node) followAddress() {
 	wasOwn := r.saved.OwnAddress == configured || n.config.Machine(n.self.Name).OwnAddress == configured
 	current := currentAddress(configured, localPrefixes(), setup.Addresses)
 	neverOwn := current != configured && !wasOwn
+
 	switch {
 	case configured == "" || neverOwn:
 	case current == configured || current == "":
@@ -88,17 +91,20 @@ func (n *Node) watchAddress(ctx context.Context) {
 	if n.settingsFile.own == "" {
 		return
 	}
+
 	const every = 4 * events.BeatEvery // and then the next heartbeat, when the machine is awake anyway
 	for self := n.self; sleep.For(ctx, every+n.node.BeatInterval.UntilBeat(n.o.Now().Add(every))) == nil; {
 		current := currentAddress(n.o.Node.Advertise, localPrefixes(), setup.Addresses)
 		if current == "" || current == self.Advertise {
 			continue
 		}
+
 		n.log.Info(newAddress, "was", self.Advertise, "now", current)
 		self = movedTo(self, current)
 		addresses := n.addresses(self, n.TCPAddr())
 		n.node.SetAddresses(addresses)
 		n.book.publish(self, addresses)
+
 		if n.broker == nil {
 			continue
 		}

@@ -28,12 +28,14 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
 		return nil
 	}
+
 	dialer := net.Dialer{Timeout: duplicateDialTimeout}
 	begun := time.Now()
 	plain, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil { // the normal case
 		return nil
 	}
+
 	conn := tls.Client(plain, n.certs.Client())
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, duplicateDialTimeout+duplicateHandshakeTrips*time.Since(begun))
@@ -41,6 +43,7 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if conn.HandshakeContext(ctx) != nil {
 		return nil
 	}
+
 	remote := access.ByCertificate(conn.ConnectionState())
 	if remote == nil || remote.Name != n.self.Name {
 		return nil

@@ -52,12 +52,14 @@ func (n *Node) announceOverdue(ctx context.Context) {
 	if sleep.For(ctx, overdueDelay) != nil {
 		return
 	}
+
 	x := &n.expiries
 	x.mu.Lock()
 	overdue := x.overdue
 	x.overdue = nil
 	x.released = true
 	x.mu.Unlock()
+
 	for i, e := range overdue {
 		if r, err := n.store.Get(e.Key); err == nil && !r.Live(n.node.ExpiryNow()) {
 			n.node.Expired(e)

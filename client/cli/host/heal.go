@@ -33,10 +33,12 @@ func (n *Node) describe(info *events.Info) {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
 	}
+
 	age, _ := retention(n.settings, n.config)
 	info.History = n.store.HistoryStatus()
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	info.History.MaxBytes = historySize(n.settings, n.config)
+
 	info.Revoked = n.settings.RevokedNodes()
 	info.StartSettings = startSettings(n.config, n.self)
 	if n.usersFile != nil {
@@ -67,6 +69,7 @@ func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluste
 		return fmt.Errorf("encode the cluster map: %w", err)
 	}
 	reqs := []events.Request{{Value: value}}
+
 	var answers []events.Answer
 	if member == n.self.Name {
 		answers = append(answers, n.proposer.Apply(events.AppendRequests(nil, reqs...)))
@@ -77,6 +80,7 @@ func (n *Node) proposeMap(ctx context.Context, member string, next events.Cluste
 			return err
 		}
 	}
+
 	if answers[0].Code != "" {
 		return quorum.Refusal(answers[0])
 	}

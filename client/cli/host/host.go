@@ -125,6 +125,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
 	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1)}
 	n.verbs = &verbRouter{self: n.self.Name, request: n.request, handlers: map[string]verbHandler{}}
 	defer func() {
@@ -132,6 +133,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 			err = errors.Join(err, n.closeParts())
 		}
 	}()
+
 	n.self, err = chooseDataDir(n.config, n.self, n.log)
 	if err != nil {
 		return nil, err
@@ -143,12 +145,14 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	if err := n.openSecurity(); err != nil {
 		return nil, err
 	}
+
 	if err := n.open(ctx); err != nil {
 		return nil, err
 	}
 	if err := n.serve(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, damage := range n.store.Damage() {
 		n.node.Notify(events.Event{Type: events.EventCorrupt, Detail: damage})
 	}
@@ -157,6 +161,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 		return nil, err
 	default:
 	}
+
 	recordMachine(n.config, n.self, configs.Machine{OwnAddress: n.settingsFile.own, Redis: o.Redis}, n.log)
 	n.watch()
 	return n, nil
@@ -219,6 +224,7 @@ func (n *Node) partsReady() error {
 	if err := n.certificate.check(); err != nil {
 		return err
 	}
+
 	if n.conn != nil && !n.conn.IsConnected() {
 		return fmt.Errorf("%w: no NATS server can be reached", events.ErrUnreachable)
 	}
@@ -227,6 +233,7 @@ func (n *Node) partsReady() error {
 			return err
 		}
 	}
+
 	return cmp.Or(n.checkPeersMet(), n.intro.Err())
 }
 
@@ -316,6 +323,7 @@ func (n *Node) watchFailures(ctx context.Context) {
 	if n.redis != nil {
 		tcpFailed = n.pool.Failed()
 	}
+
 	select {
 	case <-ctx.Done():
 	case err := <-brokerFailed:

@@ -18,10 +18,12 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 	if !n.config.Secured() {
 		return nil
 	}
+
 	relay := new(invite.Relay)
 	recovery := recoverer{n.config, n.certs, n.settings, func(node string) bool { return n.renewer.HasLeft(node) }}
 	n.verbs.handle(invite.PollVerb, relay.Poll)
 	n.verbs.handle(invite.ProbeVerb, invite.HandleProbe)
+
 	return func(ctx context.Context, from string, message []byte) ([]byte, error) {
 		if len(message) == 0 {
 			return n.certs.CA(), nil
@@ -57,6 +59,7 @@ func (r recoverer) grant(request invite.Request) (g invite.Grant, err error) {
 	if request.Key == nil {
 		return g, nil
 	}
+
 	node := r.settings.KeyOwner(certs.PublicKeyID(request.Key))
 	if node == "" {
 		return g, fmt.Errorf("%w: this node's key is revoked or unknown: on the machine with the new CA, run dht invite NAME",
@@ -66,6 +69,7 @@ func (r recoverer) grant(request invite.Request) (g invite.Grant, err error) {
 		return g, fmt.Errorf("%w: %s has left the cluster: to bring it back, run dht invite %[2]s on the machine "+
 			"with the new CA", events.ErrRefused, node)
 	}
+
 	g.Certificate, err = setup.SignKnown(r.config, node, request.Key)
 	return g, err
 }

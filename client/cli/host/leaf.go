@@ -91,25 +91,30 @@ func (s *hubSupervisor) run(ctx context.Context) {
 	checked := s.node.Clock.Now()
 	lastReply := checked   // about when a node was last heard
 	sentBefore := int64(0) // the bytes that have certainly left
+
 	for alone := false; sleep.For(ctx, s.node.UntilHeartbeat()) == nil; {
 		s.followHubs()
 		s.setDialing(true)
+
 		begun := s.node.Clock.Now()
 		sent := s.broker.SentToHub()
 		heard := s.awaitReplies(ctx, hub, begun)
 		if ctx.Err() != nil {
 			return
 		}
+
 		wasAlone := alone
 		joined := s.broker.Joined()
 		alone = len(joined) == 0
 		if !alone {
 			hub = nodeOf(joined[0])
 		}
+
 		if alone || !s.isolated(checked) {
 			lastReply = begun
 		}
 		checked = s.node.Clock.Now()
+
 		switch silence := checked.Sub(lastReply); {
 		case alone:
 			s.setDialing(!wasAlone) // it may just have lost its hub
@@ -134,6 +139,7 @@ func (s *hubSupervisor) followHubs() {
 	if slices.Equal(hubs, s.dialed) || len(s.broker.Joined()) > 0 {
 		return
 	}
+
 	var added, kept []string
 	for _, hub := range hubs {
 		if slices.Contains(s.dialed, hub) {
@@ -142,6 +148,7 @@ func (s *hubSupervisor) followHubs() {
 			added = append(added, hub)
 		}
 	}
+
 	if err := s.broker.SetHubs(append(added, kept...)); err != nil {
 		s.log.Debug("cannot change the hubs", "err", err) // retried at the next heartbeat
 		return
@@ -155,10 +162,12 @@ func (s *hubSupervisor) awaitReplies(ctx context.Context, hub string, sent time.
 	const trips = 10
 	limit := s.node.BeatInterval.Duration() * 9 / 10
 	timeout := min(leafReplyTimeout+trips*s.node.Members().Link(hub).Distance(), limit)
+
 	waiting, stop := context.WithTimeout(ctx, timeout)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	if sleep.For(ctx, timeout/2) == nil && s.isolated(sent) && len(s.broker.Joined()) > 0 {
 		heard = s.askIfHeard(ctx, sent)
 	}
@@ -174,12 +183,14 @@ func (s *hubSupervisor) askIfHeard(ctx context.Context, sent time.Time) bool {
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	answers := make(chan bool, maxAsked)
 	asked := 0
 	for _, name := range s.peerNames() {
 		if !s.probeTCP(name) || asked == maxAsked || !s.node.Members().Up(name, sent) {
 			continue
 		}
+
 		asked++
 		asking.Go(func() {
 			for {
@@ -191,6 +202,7 @@ func (s *hubSupervisor) askIfHeard(ctx context.Context, sent time.Time) bool {
 			}
 		})
 	}
+
 	return asked > 0 && <-answers
 }
 

@@ -41,6 +41,7 @@ func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	for i := range joined {
 		joined[i] = nodeOf(joined[i])
 	}
+
 	for _, name := range n.node.Members().View().Names() {
 		isJoined := slices.Contains(joined, name)
 		direct := n.book.route(name) != "" && !n.self.Leaf
@@ -48,6 +49,7 @@ func (n *Node) routeLinks(joined []string) (links []events.Link) {
 		if name == n.self.Name || !hasRoute {
 			continue
 		}
+
 		l := events.Link{To: name, Path: events.PathRoute, State: events.LinkDown}
 		if isJoined {
 			l.State = events.LinkUp

@@ -18,6 +18,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 	if c.InStream(self) {
 		return self, nil
 	}
+
 	dir := c.DataFolder(self)
 	last := c.Machine(self.Name).Data
 	if _, err := os.ReadDir(dir); self.Data == "" && dir == last && errors.Is(err, fs.ErrPermission) {
@@ -25,6 +26,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 			"run it as the same user, or give the directory to this one as %s; if the data is lost, delete %s",
 			events.ErrWrongFolder, self.Name, dir, c.DefaultDataFolder(self), c.RecordFile(self.Name))
 	}
+
 	if last != "" && !c.HasData(self) {
 		paths := []any{"was", last, "now", dir}
 		if abs, _ := filepath.Abs(dir); abs == last {
@@ -32,6 +34,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 		}
 		log.Warn("this node has run before, but starts with an empty data directory", paths...)
 	}
+
 	if filepath.IsAbs(dir) {
 		self.Data = dir
 	}

@@ -14,6 +14,7 @@ func (n *Node) watchMap(ctx context.Context) {
 			epoch = now.Map.Epoch
 			n.logMap(now)
 		}
+
 		select {
 		case <-ctx.Done():
 			return

@@ -41,6 +41,7 @@ func (n *Node) Filled(ctx context.Context) error {
 			return fmt.Errorf("copy records from the other nodes: %w", err)
 		}
 	}
+
 	if n.bus != nil {
 		n.bus.UpdateQueueGroup() // the caller may send a request at once
 	}
@@ -52,6 +53,7 @@ func (n *Node) greet(names []string) {
 	if n.bus != nil {
 		n.bus.SendHeartbeat()
 	}
+
 	for _, name := range names {
 		switch {
 		case name == n.self.Name:
@@ -85,12 +87,14 @@ func (n *Node) awaitPath(ctx context.Context, peer string) error {
 	const pause = 10 * time.Millisecond
 	timeout := n.timeout(peer, subscribeTimeout)
 	starting := func() bool { return n.node.Clock.Now().Sub(n.openedAt).Abs() < timeout }
+
 	if p, ok := n.peer(peer).(coordinator.Reliable); ok && p.Reliable() {
 		return nil
 	}
 	if n.broker == nil && !starting() {
 		return nil
 	}
+
 	for waited := time.Duration(0); ; waited += pause {
 		switch met := n.node.Members().HeardOnBus(peer); {
 		case n.isOnBus(peer):
@@ -115,18 +119,21 @@ func (n *Node) checkPeersMet() error {
 		path = events.PathTCP
 	}
 	waited := now.Sub(n.openedAt)
+
 	if n.node.Members().RivalIsLeaving(now) {
 		return fmt.Errorf("%w: a process with its name and older data is about to exit", events.ErrBusy)
 	}
 	if n.hasMet.Load() {
 		return nil
 	}
+
 	unmet := slices.DeleteFunc(n.node.Members().Unmet(path, now), func(name string) bool {
 		return n.initialMap.Index(name) < 0 || waited > n.timeout(name, meetTimeout)
 	})
 	if len(unmet) == 0 && waited > meetTimeout {
 		n.hasMet.Store(true)
 	}
+
 	if len(unmet) == 0 {
 		return nil
 	}

@@ -56,6 +56,7 @@ func (f *routeFollower) step(routes map[string][]string) error {
 		if old := f.seen[name]; old != nil && old[0] != addrs[0] {
 			f.broker.ProbeRoutes()
 		}
+
 		if name == f.self || slices.Equal(addrs, f.dialed[name]) {
 			continue
 		}
@@ -65,6 +66,7 @@ func (f *routeFollower) step(routes map[string][]string) error {
 		if joined[name] {
 			continue
 		}
+
 		for i, addr := range addrs {
 			if i == 0 || !slices.Contains(f.dialed[name], addr) {
 				due = append(due, addr)
@@ -73,10 +75,12 @@ func (f *routeFollower) step(routes map[string][]string) error {
 		stale = append(stale, f.dialed[name]...)
 		f.dialed[name] = addrs
 	}
+
 	f.seen = routes
 	if len(due) == 0 {
 		return nil
 	}
+
 	inUse := slices.Concat(slices.Collect(maps.Values(routes))...) // DHCP may have given the address to another peer
 	stale = slices.DeleteFunc(stale, func(addr string) bool { return slices.Contains(inUse, addr) })
 	return errors.Join(f.broker.Forget(stale...), f.broker.Redial(due...))

@@ -29,6 +29,7 @@ func SetAside(config *configs.Config, node configs.Node) (kept string, err error
 	if notLink != nil && notJoined != nil && os.Rename(dir, kept) == nil {
 		return kept, keepOwnAddress(kept, dir)
 	}
+
 	kept = filepath.Join(dir, name)
 	if err := store.Move(dir, kept); err != nil {
 		return "", fmt.Errorf("set the data of %s aside: %w", node.Name, err)
@@ -42,6 +43,7 @@ func ReportDiverged(o Options, kept string) {
 	if report, err := store.Check(kept, store.Options{}); err == nil && report.Keys == 0 {
 		return
 	}
+
 	quote := func(path string) string {
 		if abs, err := filepath.Abs(path); err == nil {
 			path = abs
@@ -52,6 +54,7 @@ func ReportDiverged(o Options, kept string) {
 	if o.Config.File != "" {
 		load += " -c " + quote(o.Config.File)
 	}
+
 	o.Logger.Error("keys written before this node reconnected are not in the cluster: load them once it is ready, "+
 		"which overwrites keys of the same name", "run", "dht dump --data "+quote(kept)+" | "+load)
 }
@@ -94,6 +97,7 @@ func scanRecords(j *store.Journal, since events.Version, each func(events.Record
 		if len(records) == 0 {
 			break
 		}
+
 		for i := range records {
 			after = records[i].Key
 			if records[i].Version.Compare(since) <= 0 {

@@ -34,6 +34,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	o := n.nodeOptions(m)
 	var publisher *bus.Publisher
 	if !n.o.NoBus {
@@ -42,6 +43,7 @@ func (n *Node) open(ctx context.Context) error {
 		o.Observe = publisher.Observe
 		o.Feed = publisher.Feed()
 	}
+
 	if err := n.openStore(ctx, m, &o); err != nil {
 		return err
 	}
@@ -55,6 +57,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if n.web == nil {
 		if err := n.listenHTTP(); err != nil {
 			return err
@@ -72,11 +75,13 @@ func (n *Node) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	n.wireOptions(&o, listener)
 	n.node, err = nodes.New(o)
 	if err != nil {
 		return err
 	}
+
 	n.attachNode(&o)
 	n.openServers(listener, publisher)
 	return nil
@@ -102,15 +107,19 @@ func (n *Node) attachNode(o *nodes.Options) {
 	if n.peers != nil {
 		n.peers.Links = n.node.Members()
 	}
+
 	n.book.publish(n.self, o.Addresses)
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
+
 	n.expiries.attach(n.node)
 	n.intro = &members.Introduction{Table: n.node.Members(), Now: n.node.Clock.Now, Refilling: n.node.Refilling,
 		Greet: n.greet, Connecting: func(name string) bool { return n.broker != nil && peersOf(n.broker.Collided())[name] }}
 	n.opened.Store(n.node)
+
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
 	n.verbs.handle(history.Verb, history.Handler(n.store.History))
+
 	n.openedAt = n.node.Clock.Now()
 	n.initialMap = o.Map
 }
@@ -137,10 +146,12 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 		n.pool = tcp.NewPool(n.node, n.poolOptions())
 		n.pool.SetLocations(n.book.locations())
 	}
+
 	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
 		Missed: n.repair.Disagree, Manage: n.verbs.serve})
 	n.resumeWrites()
 	n.parts = append(n.parts, part{"versions of peers", n.savePeerVersions})
+
 	c := n.newCoordinator()
 	if listener != nil {
 		n.redis = redis.New(listener, n.pool, c, n.redisOptions())
@@ -191,6 +202,7 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 			}
 		}
 	}
+
 	if n.config.InStream(n.self) {
 		err = n.openStream(ctx, o)
 	} else {
@@ -199,11 +211,13 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, nodeOpts *nodes.
 	if err != nil {
 		return err
 	}
+
 	n.parts = append(n.parts, part{"store", n.store.Close})
 	nodeOpts.ClockLog = n.store.ClockLog()
 	if err := loadFromJournal(n.store, n.settings, n.usersFile); err != nil {
 		return err
 	}
+
 	if len(n.o.Maps) == 0 {
 		return nil
 	}
@@ -220,6 +234,7 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 		return fmt.Errorf("create data directory of node %s: %w", n.self.Name, err)
 	}
 	_ = safefile.MkdirIgnored(dir) // the store reports a bad directory
+
 	o.ReserveSpace = true
 	n.store, err = store.Open(dir, o)
 	switch {
@@ -229,6 +244,7 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 	case err != nil:
 		return err
 	}
+
 	n.directory, _ = os.Stat(dir) // without it, the node only misses the return of a missing directory
 	return nil
 }
@@ -242,11 +258,13 @@ func (n *Node) openStream(ctx context.Context, o store.Options) error {
 	if err := n.connect(ctx); err != nil {
 		return err
 	}
+
 	journal, err := stream.Open(ctx, stream.Options{Options: o, Conn: n.conn, Replicas: n.config.Replicas,
 		Subjects: events.NewSubjects(n.config.Prefix), Standby: n.o.Standby})
 	if err != nil {
 		return err
 	}
+
 	n.store = journal.Journal
 	n.stream = journal.Status
 	n.inDoubt = journal.InDoubt
@@ -263,6 +281,7 @@ func (n *Node) loadMaps(file *placement.Map) (m *placement.Map, earlier []*place
 	case len(known) == 0:
 		return file, nil, nil
 	}
+
 	m = known[0]
 	if m.Epoch() > file.Epoch() {
 		n.log.Info("the cluster has a newer map than the file",
@@ -301,10 +320,12 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		Logger:    n.log,
 	}
 	n.secureBroker(&o)
+
 	n.broker, err = broker.Open(ctx, o)
 	if err != nil {
 		return err
 	}
+
 	n.parts = append(n.parts, part{"nats server", n.broker.Close})
 	return nil
 }
@@ -334,6 +355,7 @@ func (n *Node) listen() (net.Listener, error) {
 	if n.self.TCP == "" {
 		return nil, nil
 	}
+
 	listener := n.o.TCP
 	if listener == nil {
 		var err error
@@ -341,6 +363,7 @@ func (n *Node) listen() (net.Listener, error) {
 			return nil, fmt.Errorf("node %s: listen for Redis clients: %w", n.self.Name, err)
 		}
 	}
+
 	n.parts = append(n.parts, listenerPart("tcp address", listener))
 	return listener, n.listenLocal()
 }
@@ -373,6 +396,7 @@ func (n *Node) newCoordinator() *coordinator.Coordinator {
 		o.Timeout = n.pool.Timeout
 		return coordinator.New(o)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	n.parts = append(n.parts, part{"coordinator", func() error {
 		stop()
@@ -385,6 +409,7 @@ func (n *Node) newCoordinator() *coordinator.Coordinator {
 func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.proposer,
 		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
+
 	if n.broker != nil {
 		o.Interest = n.broker.Interest
 		// No server accepts an expired certificate, and waiting for one would delay the renewal.
@@ -393,6 +418,7 @@ func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
 	if n.broker != nil && !n.self.Leaf { // a leaf connects to only one other server
 		o.Absent = n.routeRefused
 	}
+
 	if n.redis != nil {
 		// Show bus requests to MONITOR clients.
 		o.OnRequest = func(op events.Op, reqs []events.Request) { n.redis.Heard("bus", op, reqs) }
@@ -407,15 +433,18 @@ func (n *Node) serve(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := sleep.For(ctx, n.node.StartExpiryClock()); err != nil {
 		return err
 	}
+
 	if n.redis != nil {
 		n.redis.Serve()
 		if n.bus != nil { // without a bus, the pool contacts all peers itself
 			n.probePeers()
 		}
 	}
+
 	n.startRepair(ctx)
 	return n.serveHTTP(ctx)
 }

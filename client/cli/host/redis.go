@@ -46,6 +46,7 @@ func (n *Node) redisOptions() redis.Options {
 		o.TLS = n.certs.Server()
 		o.Services = map[string]func(net.Conn){certs.RenewalService: n.renewer.Serve}
 	}
+
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
 		channels.Node = n.node

@@ -29,11 +29,14 @@ func (n *Node) openCertificates(dir string) (err error) {
 		return err
 	}
 	n.certificate = ownCertificate{files: n.certs, node: n.self.Name, now: n.o.Now, log: n.log}
+
 	revoker := &renewal.Revoker{Files: n.certs, Settings: n.settings, Listens: n.book.listens,
 		Disconnect: n.disconnectRevoked}
 	revoker.Load()
+
 	n.renewer = n.newRenewer(dir)
 	n.background = append(n.background, n.renewer.Run, revoker.Run)
+
 	n.verbs.handle(renewal.Verb, n.renewer.Handle)
 	n.verbs.handle(settings.VerbRequestRenewal, func([]byte) ([]byte, error) {
 		return n.certs.RequestRenewal(n.book.ownHosts())

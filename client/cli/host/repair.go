@@ -17,6 +17,7 @@ func (n *Node) startRepair(ctx context.Context) {
 	if n.pool == nil && n.peers == nil {
 		return
 	}
+
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan struct{})
 	go func() {
@@ -26,6 +27,7 @@ func (n *Node) startRepair(ctx context.Context) {
 		}
 		_ = n.repair.Run(running) // returns only when canceled
 	}()
+
 	n.parts = append(n.parts, part{"repair", func() error {
 		stop()
 		<-done
@@ -48,6 +50,7 @@ func (n *Node) newRepair() *repair.Repair {
 			n.log.Warn("repair failed", "err", err)
 		}
 	}
+
 	return repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Older: n.scanSetAside,
 		Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) },
 		Failed:  failed, Recovered: func(what string) { n.log.Info(what + " works again") }})
@@ -96,6 +99,7 @@ func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []ev
 		answers []events.Answer
 		err     error
 	}
+
 	done := make(chan outcome, 1)
 	if node == n.self.Name {
 		n.proposer.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
@@ -104,6 +108,7 @@ func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []ev
 	} else {
 		n.peer(node).Send(op, reqs, func(answers []events.Answer, err error) { done <- outcome{answers, err} })
 	}
+
 	select {
 	case o := <-done:
 		return o.answers, o.err

@@ -12,6 +12,7 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 	if n.certs == nil {
 		return nil
 	}
+
 	standing := &renewal.Standing{Name: n.self.Name, Files: n.certs, Peers: n.book.listeningPeers, Logger: n.log}
 	inContact := func(peer string) bool {
 		if n.self.Leaf && n.broker != nil { // it receives heartbeats too rarely
@@ -19,11 +20,13 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 		}
 		return n.node.Members().Up(peer, n.node.Clock.Now())
 	}
+
 	n.background = append(n.background, func(ctx context.Context) {
 		if err := standing.Watch(ctx, inContact, n.node.UntilHeartbeat); err != nil {
 			n.fail(err)
 		}
 	})
+
 	return standing.Check(ctx)
 }
 

@@ -49,6 +49,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	var absent []string
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -70,6 +71,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 			}
 			continue
 		}
+
 		if remaining > 0 {
 			timer.Reset(delays[len(delays)-remaining])
 			remaining--
@@ -87,6 +89,7 @@ func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
 	if s.self.Leaf {
 		peers = slices.DeleteFunc(table.View().Names(), func(name string) bool { return !table.HeardOnBus(name) })
 	}
+
 	for _, peer := range peers {
 		if !s.connected(peer) {
 			absent = append(absent, peer)
@@ -122,6 +125,7 @@ func (s *routeSupervisor) logRoutes(before, now map[string]bool) {
 			}
 		}
 	}
+
 	for peer := range now {
 		if !before[peer] {
 			s.log.Info("the route to a peer is up", "peer", peer)
@@ -161,6 +165,7 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 				due = append(due, route)
 			}
 		}
+
 		if len(due) == 0 || len(missing) > maxRedials {
 			continue
 		}

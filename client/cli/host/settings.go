@@ -52,6 +52,7 @@ func (n *Node) loadSettings() (err error) {
 			return err
 		}
 	}
+
 	n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now)
 	if err != nil {
 		return err
@@ -59,6 +60,7 @@ func (n *Node) loadSettings() (err error) {
 	if err := remembered.MergeBackup(n.config, n.self.Name, n.settings); err != nil {
 		n.log.Warn("ignoring the copy of the settings beside the cluster file", "err", err)
 	}
+
 	n.replicator = settings.NewReplicator(settings.ReplicatorOptions{
 		Store: n.settings, Peers: n.peerNames, Send: n.verbs.send, Logger: n.log,
 		Down:  func() []string { return n.node.Members().Down(n.node.Clock.Now()) },
@@ -73,10 +75,12 @@ func (n *Node) settleSettings() error {
 	r := &n.settingsFile
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
+
 	n.applyUsers()
 	if age, stated := retention(n.settings, n.config); stated { // an absent setting deletes nothing
 		n.store.KeepHistory(age, historySize(n.settings, n.config))
 	}
+
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
 		Members: n.node.Members().View().Names(), OwnAddress: r.own, Node: n.self.Name, Maps: n.store.Maps()}
@@ -86,6 +90,7 @@ func (n *Node) settleSettings() error {
 	if n.stream == nil && !n.directoryInPlace() {
 		return nil
 	}
+
 	if n.stream != nil {
 		if err := saveToJournal(n.store, state.Snapshot); err != nil {
 			return err
@@ -107,6 +112,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		if err != nil && !failing {
 			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
 		}
+
 		var retry <-chan time.Time
 		failing = err != nil
 		if failing {
@@ -114,10 +120,12 @@ func (n *Node) watchSettings(ctx context.Context) {
 		} else if moving { // nothing signals the end of a map change
 			retry = time.After(n.node.UntilHeartbeat())
 		}
+
 		n.reclaimAddresses(ctx)
 		if edits := n.settings.TakeEdits(); len(edits) > 0 {
 			n.replicator.Spread(ctx, edits)
 		}
+
 		select {
 		case <-changed:
 		case <-mapChanged:
@@ -170,6 +178,7 @@ func saveToJournal(j *store.Journal, s settings.Snapshot) error {
 	if len(text) > maxBytes {
 		return fmt.Errorf("%w: the settings have %d bytes, and a stream holds %d", events.ErrTooLarge, len(text), maxBytes)
 	}
+
 	done := make(chan error, 1)
 	j.SaveSettings(text, func(err error) { done <- err })
 	select {

@@ -108,6 +108,7 @@ func (f *usersFile) reload() {
 func (f *usersFile) importChanges() bool {
 	f.importing.Lock()
 	defer f.importing.Unlock()
+
 	outdated, err := f.read()
 	if err != nil {
 		f.log.Warn("cannot reload the users; keeping the current ones", "file", f.path, "err", err)
@@ -117,12 +118,14 @@ func (f *usersFile) importChanges() bool {
 		f.problem.Store(err.Error())
 		return false
 	}
+
 	f.problem.Store("")
 	f.known = f.settings.Entries()
 	for _, name := range outdated {
 		f.log.Warn("ignoring an outdated difference in the users file: the user was added, changed or removed since",
 			"user", name, "instead use", "dht users add or dht users remove")
 	}
+
 	_ = f.settle() // watchSettings reports and retries a failure to save
 	return true
 }

@@ -19,6 +19,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	if n.web == nil {
 		return nil
 	}
+
 	b := web.Backend{Info: n.Info, Ready: n.Ready, Damage: len(n.store.Damage()), Pages: webURLs(n.config)}
 	b.CheckQuorum = func() error { return n.node.Members().CheckQuorum(n.node.Clock.Now()) }
 	b.AdmitWrite = func() func() error {
@@ -29,6 +30,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 		member, _ := n.book.dialable.Load().Node(name) // an unknown node has no address
 		return cmp.Or(member.Reached().TCP, member.Reached().Bus), n.node.Members().Silence(name, n.node.Clock.Now())
 	}
+
 	if n.conn == nil {
 		b.Client, err = client.ConnectTCP(ctx, dialable(n.redis.Addr()), n.certificate.clientOptions())
 	} else {
@@ -37,6 +39,7 @@ func (n *Node) serveHTTP(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.parts = append(n.parts, part{"web UI client", b.Client.Close}, part{"http", n.web.Close})
 	return n.web.Serve(b)
 }
@@ -61,10 +64,12 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 	if n.broker != nil {
 		b.NATS = n.broker.Monitor()
 	}
+
 	conn, err := n.dialBus("web UI")
 	if err != nil {
 		return err
 	}
+
 	everything, err := monitor.NewFilter(events.NewSubjects(n.config.Prefix), "")
 	if err != nil {
 		return err
@@ -72,6 +77,7 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 	b.Watch = func(ctx context.Context, show func(monitor.Line) error) error {
 		return monitor.Watch(ctx, conn, everything, web.MaxRate, show)
 	}
+
 	b.Client, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf,
 		Route: client.RouteAddressed})
 	return err

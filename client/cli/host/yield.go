@@ -21,11 +21,13 @@ const (
 // were acknowledged here. Of two records of a key, that process keeps the newer.
 func (n *Node) yield(ctx context.Context) error {
 	_ = n.bus.Close() // from now on, only the other process receives requests to this name
+
 	info := n.node.Info()
 	since := info.ID
 	if at := n.store.Origin().RestoredAt; !info.RestoredUpTo.IsZero() && at.Compare(since) < 0 {
 		since = at
 	}
+
 	successor := n.peers.Peer(n.self.Name)
 	sends, ctx := errgroup.WithContext(ctx)
 	sends.SetLimit(maxHandovers)
@@ -33,6 +35,7 @@ func (n *Node) yield(ctx context.Context) error {
 		sends.Go(func() error { return install(ctx, successor, r) })
 		return nil
 	})
+
 	if err := errors.Join(err, sends.Wait()); err != nil {
 		return fmt.Errorf("the writes that this process accepted may be only in %s; dht dump --data reads them: %w",
 			n.Journal(), err)
@@ -47,6 +50,7 @@ func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
 		r.Value = nil
 		r.Expires = 1
 	}
+
 	done := make(chan error, 1)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		request := events.Request{Key: r.Key, Update: events.UpdateInstall, Value: r.Value, Version: r.Version,
@@ -57,6 +61,7 @@ func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
 			}
 			done <- err
 		})
+
 		if err := <-done; err == nil || attempt == handoverAttempts {
 			return err
 		}
