@@ -18,8 +18,10 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/benchcmd"
 	"dht/client/cli/internal/clustercmd"
+	"dht/client/cli/internal/democmd"
 	"dht/client/cli/internal/keycmd"
 	"dht/client/cli/internal/lockcmd"
+	"dht/client/cli/internal/monitorcmd"
 	"dht/client/cli/internal/nodecmd"
 	"dht/client/cli/internal/servicecmd"
 	"dht/client/cli/internal/upcmd"
@@ -162,17 +164,17 @@ func commandGroups(a *app.App) []group {
 	return []group{
 		{cobra.Group{ID: "keys", Title: "Keys:"}, true, []*cobra.Command{
 			keycmd.Put(a), keycmd.Get(a), keycmd.Incr(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
-			keycmd.History(a), keycmd.Restore(a), keycmd.Dump(a), keycmd.Load(a), keycmd.Scatter(a),
+			keycmd.History(a), keycmd.Restore(a), keycmd.Dump(a), keycmd.Load(a), democmd.Scatter(a),
 		}},
 		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
-			clustercmd.Status(a), clustercmd.Top(a), clustercmd.Monitor(a), clustercmd.Watch(a), clustercmd.Rules(a),
+			monitorcmd.Status(a), monitorcmd.Top(a), monitorcmd.Monitor(a), monitorcmd.Watch(a), clustercmd.Rules(a),
 			clustercmd.Apply(a), clustercmd.Drain(a), clustercmd.Replace(a), clustercmd.ConfirmLoss(a),
 			clustercmd.Balance(a), clustercmd.Acknowledge(a),
 			benchcmd.Bench(a),
 		}},
 		{cobra.Group{ID: "scripts", Title: "Scripts:"}, false, []*cobra.Command{lockcmd.Lock(a), keycmd.Run(a)}},
 		{cobra.Group{ID: "run", Title: "Running nodes:"}, false, []*cobra.Command{
-			keycmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
+			democmd.Demo(a), upcmd.Up(a), shellCommand(a), nodecmd.Node(a), nodecmd.Broker(a),
 			servicecmd.Service(a), nodecmd.Fsck(a), nodecmd.Journal(a),
 		}},
 		{cobra.Group{ID: "machines", Title: "Setup:"}, false, []*cobra.Command{

@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"dht/events"
+	"dht/events/prose"
 )
 
 // Faults describes a cluster's problems in sentences, the worst first. It returns nil for a healthy cluster.
@@ -207,11 +208,8 @@ func outliers(cards []Card, what string, of func(Card) string) (list []string) {
 const namesShown = 3
 
 func names(list []string) string {
-	switch n := len(list); {
-	case n == 1:
-		return list[0]
-	case n <= namesShown:
-		return strings.Join(list[:n-1], ", ") + " and " + list[n-1]
+	if len(list) <= namesShown {
+		return prose.List(list)
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(list[:namesShown-1], ", "), len(list)-namesShown+1)
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"dht/events/prose"
 )
 
 var (
@@ -155,11 +157,10 @@ func olderNodes(cards []Card, target vintage) (groups []releaseGroup) {
 
 // subject names every node, because each needs an upgrade.
 func (g releaseGroup) subject() string {
-	last := len(g.nodes) - 1
-	if last == 0 {
+	if len(g.nodes) == 1 {
 		return g.nodes[0] + " runs"
 	}
-	return strings.Join(g.nodes[:last], ", ") + " and " + g.nodes[last] + " run"
+	return prose.List(g.nodes) + " run"
 }
 
 func (g releaseGroup) advice() string {

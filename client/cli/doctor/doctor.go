@@ -18,6 +18,7 @@ import (
 	"dht/client"
 	"dht/client/monitor"
 	"dht/configs"
+	"dht/events/prose"
 )
 
 // Level is the severity of a finding.
@@ -181,7 +182,7 @@ func (m *Machine) file() (list []Finding) {
 		return list
 	}
 	return []Finding{{"file", OK, fmt.Sprintf("%s, epoch %d: every key has an owner; on this machine: %s",
-		m.Config.Name, m.Config.Epoch, joinNames(names(m.Nodes))), ""}}
+		m.Config.Name, m.Config.Epoch, prose.List(names(m.Nodes))), ""}}
 }
 
 func names(nodes []configs.Node) (list []string) {
@@ -189,13 +190,4 @@ func names(nodes []configs.Node) (list []string) {
 		list = append(list, n.Name)
 	}
 	return list
-}
-
-// joinNames joins names as in a sentence: a, b and c.
-func joinNames(names []string) string {
-	last := len(names) - 1
-	if last < 1 {
-		return strings.Join(names, "")
-	}
-	return strings.Join(names[:last], ", ") + " and " + names[last]
 }

@@ -16,6 +16,7 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/events/prose"
 )
 
 // each calls try concurrently for every item, and returns the errors in the order of list.
@@ -77,7 +78,7 @@ func checkLookups(hosts []string, failures []error, noDNS bool) (list []Finding)
 	case len(hosts) == 0:
 		list = []Finding{{check, OK, "the file has only IP addresses", ""}}
 	default:
-		list = []Finding{{check, OK, joinNames(hosts) + " can be resolved", ""}}
+		list = []Finding{{check, OK, prose.List(hosts) + " can be resolved", ""}}
 	}
 	return list
 }
@@ -241,7 +242,7 @@ func checkIsolation(targets []string, failures []error, up map[string]bool, stop
 	if len(down) == 0 {
 		return nil
 	}
-	f := Finding{"peers", Warn, "this machine has no contact with " + joinNames(down),
+	f := Finding{"peers", Warn, "this machine has no contact with " + prose.List(down),
 		"if such a node is running at a new address HOST, run: dht reconnect HOST"}
 	if !refused && !stopped && !slices.ContainsFunc(targets, func(name string) bool { return up[name] }) {
 		f.Level = Bad
@@ -277,7 +278,7 @@ func checkDials(targets, addrs []string, failures []error, up map[string]bool) (
 			fmt.Sprintf("%s cannot be reached at %s: %s", targets[i], addrs[i], why), do})
 	}
 	if list == nil && len(addrs) > 0 {
-		list = []Finding{{check, OK, joinNames(slices.Compact(slices.Clone(targets))) + " can be reached", ""}}
+		list = []Finding{{check, OK, prose.List(slices.Compact(slices.Clone(targets))) + " can be reached", ""}}
 	}
 	return list
 }

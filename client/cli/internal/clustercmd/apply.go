@@ -18,6 +18,7 @@ import (
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
+	"dht/events/prose"
 	"dht/events/sleep"
 	"dht/nodes/placement"
 )
@@ -322,7 +323,7 @@ func majorityAdvice(a *app.App, nodes []client.NodeStatus, m *placement.Map) str
 	if len(down) == 0 || 2*len(down) < len(voters) {
 		return ""
 	}
-	return "start " + app.JoinNames(down) + "; to replace a lost machine, run: " + a.CommandLine("dht invite "+down[0])
+	return "start " + prose.List(down) + "; to replace a lost machine, run: " + a.CommandLine("dht invite "+down[0])
 }
 
 // checkNewNodesUp returns an error if a joining node does not respond. Its share of the keys would be unavailable at

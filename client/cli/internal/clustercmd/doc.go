@@ -1,3 +1,3 @@
-// Package clustercmd implements the commands that inspect or change a running cluster: status, top, monitor, watch,
-// rules, apply, balance, invite, drain, replace, confirm-loss and acknowledge.
+// Package clustercmd implements the commands that plan and make changes to a cluster: rules, apply, balance, invite,
+// drain, replace, confirm-loss and acknowledge.
 package clustercmd

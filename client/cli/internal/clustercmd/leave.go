@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/placement"
 )
 
@@ -115,7 +116,7 @@ func markLost(list []client.NodeStatus, before, after *placement.Map, loseKeys b
 	if holders := soleHolders(list, before, gone); holders != nil && !loseKeys {
 		const text = "%w: about %s may exist only on %s (down): restart first, or pass --lose-keys"
 		return nil, fmt.Errorf(text, events.ErrRefused, app.Plural(estimateLostKeys(keys, share), "key"),
-			app.JoinNames(holders))
+			prose.List(holders))
 	}
 	next := after.Cluster()
 	next.Lost = maps.Clone(next.Lost)

@@ -11,6 +11,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/events/prose"
 	"dht/nodes/settings"
 )
 
@@ -96,7 +97,7 @@ func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus)
 	restarts := restartsFor(file, nodes)
 	for _, key := range slices.Sorted(maps.Keys(restarts)) {
 		a.Notef("%s needs a restart: to change it on %s, edit the cluster file there and restart the node.", key,
-			app.JoinNames(restarts[key]))
+			prose.List(restarts[key]))
 	}
 	changes.restart = len(restarts) > 0
 	return changes
@@ -106,7 +107,7 @@ func previewOptions(a *app.App, file *configs.Config, nodes []client.NodeStatus)
 func previewOption(a *app.App, o configs.Option, use optionUse) bool {
 	value, _ := o.Value()
 	if len(use.unsupported) > 0 && value != 0 {
-		a.Notef("%s has no effect on %s before an upgrade.", o.Key, app.JoinNames(use.unsupported))
+		a.Notef("%s has no effect on %s before an upgrade.", o.Key, prose.List(use.unsupported))
 	}
 	others, current := use.otherThan(value)
 	if len(others) == 0 {
@@ -220,7 +221,7 @@ func (oc optionChanges) spread(ctx context.Context, a *app.App, c *client.Client
 	if len(missed) > 0 {
 		slices.Sort(missed)
 		a.Notef("The change has not reached %s yet. A node gets it when it is back, or once it is upgraded.",
-			app.JoinNames(slices.Compact(missed)))
+			prose.List(slices.Compact(missed)))
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/placement"
 )
 
@@ -31,7 +32,7 @@ func confirmOverruled(ctx context.Context, a *app.App, o changeOptions, before, 
 	if len(names) == 0 || agreed || o.dryRun {
 		return nil
 	}
-	if sure, err := a.Confirm(ctx, "copy all keys to "+app.JoinNames(names)+"? [y/N] "); err != nil || !sure {
+	if sure, err := a.Confirm(ctx, "copy all keys to "+prose.List(names)+"? [y/N] "); err != nil || !sure {
 		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; first add a node, or apply a file with fewer copies",
 			events.ErrRefused))
 	}

@@ -13,6 +13,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/placement"
 )
 
@@ -159,7 +160,7 @@ func noteIdleWeights(a *app.App, m *placement.Map) {
 	}
 	subject := "The weight of " + weighted[0] + " has"
 	if len(weighted) > 1 {
-		subject = "The weights of " + app.JoinNames(weighted) + " have"
+		subject = "The weights of " + prose.List(weighted) + " have"
 	}
 	reason := `a weight matters only if "otherwise" nodes of different weights compete for a copy`
 	if int(m.Copies()) >= m.Len() {

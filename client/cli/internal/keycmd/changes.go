@@ -13,6 +13,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/client/restore"
+	"dht/events/prose"
 )
 
 // burstJSON is one line of dht history --json without a key. It has a key if the count is 1, and otherwise a prefix.
@@ -130,7 +131,7 @@ func describeBurst(b client.Burst) string {
 		for _, key := range b.Keys {
 			names = append(names, term.Legible(key))
 		}
-		text = app.JoinNames(names)
+		text = prose.List(names)
 	}
 	if b.Expiring {
 		text += " (TTL)"

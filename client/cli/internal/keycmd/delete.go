@@ -15,6 +15,7 @@ import (
 	"dht/client/internal/past"
 	"dht/client/restore"
 	"dht/events"
+	"dht/events/prose"
 )
 
 // Delete returns the delete command.
@@ -58,7 +59,7 @@ func Delete(a *app.App) *cobra.Command {
 				if r.Status == events.StatusAbsent {
 					a.Notef("%s: absent", term.Legible(r.Key))
 				} else {
-					a.Notef("%s: deleted from %s", term.Legible(r.Key), a.Err.Bold(app.JoinNames(r.Holders())))
+					a.Notef("%s: deleted from %s", term.Legible(r.Key), a.Err.Bold(prose.List(r.Holders())))
 				}
 			})
 		},
@@ -79,7 +80,7 @@ func deleteOne(ctx context.Context, a *app.App, c *client.Client, key []byte) er
 	case result.Status == events.StatusAbsent:
 		a.Notef("nothing to delete: %s does not have the key", term.Visible(result.Node))
 	default:
-		a.Notef("deleted from %s", a.Err.Bold(app.JoinNames(result.Holders())))
+		a.Notef("deleted from %s", a.Err.Bold(prose.List(result.Holders())))
 	}
 	return nil
 }

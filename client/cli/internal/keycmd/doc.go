@@ -1,3 +1,3 @@
 // Package keycmd implements the commands that read and write keys: put, get, incr, delete, keys, explain, history,
-// restore, dump, load, run, scatter and demo.
+// restore, dump, load and run.
 package keycmd

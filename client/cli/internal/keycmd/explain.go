@@ -13,6 +13,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/placement"
 )
 
@@ -100,7 +101,7 @@ func printExplanation(a *app.App, e client.Explanation) {
 		rows = append(rows, []string{"  " + t.Node, t.Rule, claims, t.Why})
 	}
 	out.Table([]string{"  NODE", "RULE", "MATCHES", "REASON"}, rows)
-	fmt.Fprintf(out, "\nThe key belongs to %s.", out.Bold(app.JoinNames(e.Owners)))
+	fmt.Fprintf(out, "\nThe key belongs to %s.", out.Bold(prose.List(e.Owners)))
 	fmt.Fprint(out, " The nodes' current answers:\n\n")
 	rows = nil
 	for _, answer := range sortedAnswers(e) {

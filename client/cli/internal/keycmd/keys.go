@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/term"
 	"dht/events"
+	"dht/events/prose"
 )
 
 // keyFilter holds the --node and --prefix flags of commands that iterate over keys.
@@ -79,7 +80,7 @@ func noteNoKeys(ctx context.Context, a *app.App, c *client.Client, l keyFilter, 
 	}
 	if maybeNode {
 		if m, err := c.Map(ctx); err == nil {
-			text += ", and no node has that name; the nodes are " + term.Visible(app.JoinNames(m.Names(nil)))
+			text += ", and no node has that name; the nodes are " + term.Visible(prose.List(m.Names(nil)))
 		}
 	}
 	a.Notef("%s", text)

@@ -11,6 +11,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/prose"
 )
 
 // Put returns the put command.
@@ -90,7 +91,7 @@ func put(a *app.App, cmd *cobra.Command, key string, value []byte, opts []client
 	if a.JSON {
 		return a.PrintJSON(result.Report())
 	}
-	a.Notef("stored on %s", a.Err.Bold(app.JoinNames(result.Holders())))
+	a.Notef("stored on %s", a.Err.Bold(prose.List(result.Holders())))
 	return nil
 }
 

@@ -1,286 +1,242 @@
 package nodecmd
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"log/slog"
-	"net"
-	"path/filepath"
-	"reflect"
-	"slices"
+	"io"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"dht/client"
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/servicecmd"
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
-	"dht/nodes/placement"
+	"dht/events/shellword"
+	"dht/events/textfile"
+	"dht/nodes/invite"
+	"dht/nodes/redis/local"
 	"dht/nodes/store"
 )
 
-// joiner adds a node that is in no cluster file to a running cluster, for dht node --join and dht join.
-type joiner struct {
-	server string // a NATS server of the cluster; empty without --join
-	rule   string
-	prefix string // the cluster's subject prefix; empty to discover it
-
-	timeout   time.Duration // per request
-	log       *slog.Logger
-	rejoining bool // the node has joined before and saved a cluster file
-	invited   bool // the node joins by token
-	joinOnly  bool // the node stops once it is a member
-	keepFile  bool // another process updates the cluster file
-	joined    bool // this process has been a member, and does not request membership again after a removal
+// Join returns the join command.
+func Join(a *app.App) *cobra.Command {
+	var logs app.LogFlags
+	var asService bool
+	var redis string
+	cmd := &cobra.Command{
+		Use:               "join [TOKEN]",
+		Short:             "Join a cluster with a token of dht invite",
+		Long:              joinHelp,
+		Example:           joinExample,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			log, err := logs.Logger(a)
+			if err != nil {
+				return err
+			}
+			token, err := readToken(cmd.Context(), a, args)
+			if err != nil {
+				return err
+			}
+			if err := checkRedis(token, redis); err != nil {
+				return err
+			}
+			if asService {
+				if err := checkService(cmd.Context(), a, token, redis); err != nil {
+					return err
+				}
+			}
+			e, err := enroll(cmd.Context(), token, log)
+			if err != nil {
+				return err
+			}
+			if file := setup.File(e.dir); e.dir != defaultDir() {
+				a.Notef("You have a default cluster file already. For this cluster, pass -c %s.", shellword.Path(file))
+			}
+			if token.Kind == invite.ForUser {
+				return finishClient(cmd.Context(), a, e)
+			}
+			opts := host.Options{Build: app.BuildVersion(), Logger: log, Redis: redis}
+			err = runInvited(cmd.Context(), a, e, opts, asService)
+			if err != nil || !asService {
+				return app.MarkPermanent(adviseBusyPort(err, token.Name))
+			}
+			return installJoined(cmd.Context(), a, e, redis)
+		},
+	}
+	cmd.Flags().BoolVar(&asService, "service", false, "after joining, run the node as a service instead of here")
+	app.RegisterRedis(cmd, &redis)
+	logs.Register(cmd)
+	return cmd
 }
 
-func (j *joiner) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&j.server, "join", "",
-		"join the running cluster with a NATS server at `ADDR`, without a cluster file")
-	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the node's placement `RULE`")
-	cmd.Flags().StringVar(&j.prefix, "prefix", "",
-		"with --join: the cluster's subject `PREFIX`, if several clusters share a NATS server")
-}
-
-// check validates the flags, and completes the server's URL.
-func (j *joiner) check(cmd *cobra.Command) error {
-	given := cmd.Flags().Changed
-	switch {
-	case j.server == "" && given("rule"):
-		return fmt.Errorf("%w--rule requires --join: otherwise the cluster file sets the rule", app.ErrUsage)
-	case j.server == "" && given("prefix"):
-		return fmt.Errorf("%w--prefix requires --join: otherwise the cluster file sets the prefix", app.ErrUsage)
-	case j.server != "" && (given("config") || given("no-bus")):
-		return fmt.Errorf("%w--join takes the cluster map from the bus: omit --config and --no-bus, "+
-			"or omit --join to use a cluster file", app.ErrUsage)
+// checkRedis fails before the token is used if the node could not listen on addr, the value of --redis.
+func checkRedis(token invite.Token, addr string) error {
+	if addr == "" {
+		return nil
 	}
-	if _, err := placement.ParseRule(j.rule); err != nil {
-		return fmt.Errorf("--rule: %w", err)
+	if token.Kind == invite.ForUser {
+		return fmt.Errorf("%wthis token sets up no node: omit --redis, or get a token from dht invite NAME --leaf",
+			app.ErrUsage)
 	}
-	if j.server != "" && !strings.Contains(j.server, "://") { // host:port, as in a cluster file
-		j.server = "nats://" + j.server
-	}
-	return nil
-}
-
-// prepare fills in opts for the node called name. A node that has joined before uses its saved cluster file. Otherwise
-// it starts as a non-member of the discovered cluster.
-func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data string) error {
-	if err := placement.CheckName("node", name); err != nil {
-		return err
-	}
-	r, err := j.discover(ctx)
-	if err != nil && !errors.Is(err, events.ErrUnreachable) {
-		return err
-	}
-	dir := data
-	if dir == "" && err == nil {
-		dir = r.file.DataFolder(configs.Node{Name: name})
-	}
-	kept, keptErr := configs.FindKept(name, dir)
-	switch {
-	case keptErr != nil:
-		return errors.Join(err, keptErr)
-	case kept != "":
-		if err != nil {
-			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", kept, "err", err)
-		}
-		j.rejoining = true
-		opts.Config, err = configs.Load(kept)
-		if err == nil {
-			opts.Node, err = opts.Config.Node(name)
-		}
-		return err
-	case err != nil:
-		return err
-	}
-	givenUp, err := r.checkJoin(name, dir)
+	listener, err := local.Listen(addr)
 	if err != nil {
-		return err
+		return app.WithAdvice(err, "the token was not used: fix that, or choose another address for --redis")
 	}
-	if givenUp {
-		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: dir})
-		if err != nil {
-			return err
-		}
-		j.log.Warn(startsAsNew, "old data kept as", aside)
+	return listener.Close()
+}
+
+// checkService fails before the token is used, because a member without a service would leave its keys unavailable.
+func checkService(ctx context.Context, a *app.App, token invite.Token, redis string) error {
+	if token.Kind != invite.ForNode {
+		return fmt.Errorf("%wthis token sets up no node: omit --service", app.ErrUsage)
 	}
-	r.file.File = filepath.Join(dir, configs.Kept)
-	opts.Config = r.file
-	if r.m.Index(name) < 0 {
-		opts.Maps = r.maps
+	err := servicecmd.Check(ctx, setup.File(defaultDir()), token.Name, redis)
+	if err != nil {
+		a.Notef("The token was not used. To run the node in this terminal instead, omit --service.")
 	}
-	opts.Node, opts.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
 	return err
 }
 
-// checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
-// givenUp reports that the node was removed while it was down, so its directory must be set aside.
-func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
-	hasPlace := r.m.Index(name) >= 0
-	report, err := store.Check(dir, store.Options{})
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
-		if hasPlace {
-			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: choose another name\n"+
-				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
-				events.ErrNameTaken, r.m.Name(), name, dir)
-		}
-	case err != nil:
-		return false, err
-	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
-		r.m.Lost(name) > report.Owner.Map.Epoch:
-		givenUp = true
-	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
-		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
-			events.ErrWrongFolder, dir, name)
+// installJoined installs the service of a node that has just joined and stopped.
+func installJoined(ctx context.Context, a *app.App, e *enrollment, redis string) error {
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
 	}
-	if !hasPlace && r.maps == nil {
-		return false, fmt.Errorf("%w: the nodes of %s have not all adopted the newest cluster map: wait until all are up",
-			events.ErrBusy, r.m.Name())
+	a.SetConfig(setup.File(e.dir))
+	err := servicecmd.Install(ctx, a, e.token.Name, redis)
+	if err != nil {
+		a.Notef("%s has joined, but its service does not work yet. Until it does, run %s.", e.token.Name,
+			a.CommandLine("dht node"))
 	}
-	return givenUp, nil
+	return err
 }
 
-// maxPortAttempts is how many ports are tried of each kind.
-const maxPortAttempts = 100
+// maxTokenInput bounds what is read from stdin.
+const maxTokenInput = 8 << 10
 
-// listen finds free ports for n. It keeps the listener on the TCP address open, so that a node joining at the same time
-// does not choose the same ports.
-func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
-	first := 0
-	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
-		first = r.m.Len() // skip the ports of members, which may only be down
+// readToken parses the argument, or else stdin. It stops reading at the line that completes the token.
+func readToken(ctx context.Context, a *app.App, args []string) (token invite.Token, err error) {
+	if len(args) == 1 && args[0] != "-" {
+		return invite.ParseToken(args[0])
 	}
-	for place := first; place < first+maxPortAttempts; place++ {
-		n = r.file.Listening(n, r.localHost, place)
-		if tcp, err = reserve(n); err == nil {
-			return n, tcp, nil
+	in, err := textfile.NewReader(a.Stdin(ctx, "the token"), "") // PowerShell prepends a byte order mark
+	if err != nil {
+		return token, err
+	}
+	text := ""
+	lines := bufio.NewScanner(io.LimitReader(in, maxTokenInput))
+	for lines.Scan() {
+		text += lines.Text()
+		if token, err := invite.ParseToken(text); err == nil {
+			return token, nil
 		}
 	}
-	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
+	if err := lines.Err(); err != nil {
+		return token, fmt.Errorf("read the token from stdin: %w", err)
+	}
+	return invite.ParseToken(text)
 }
 
-// reserve checks that all addresses of n are free, and returns a listener on its TCP address, if it has one.
-func reserve(n configs.Node) (tcp net.Listener, err error) {
-	for _, addr := range []string{n.TCP, n.Bus, n.Route, n.HTTP} {
-		if addr == "" {
-			continue
-		}
-		l, err := net.Listen("tcp", addr)
-		switch {
-		case err != nil && tcp != nil:
-			return nil, errors.Join(err, tcp.Close())
-		case err != nil:
-			return nil, err
-		case addr == n.TCP:
-			tcp = l
-		default:
-			l.Close()
-		}
-	}
-	return tcp, nil
-}
-
-const (
-	joinRetryInterval = time.Second           // after a failed request to join
-	joinPollInterval  = 20 * time.Millisecond // while the node is about to adopt the new map
-)
-
-// join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
-func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) error {
-	own, err := r.Connect(ctx) // only nodes and admins may change the map
+// finishClient writes the cluster file of a machine without a node, and lets the invitation end.
+func finishClient(ctx context.Context, a *app.App, e *enrollment) error {
+	c, err := configs.Parse(setup.File(e.dir), e.Grant.Cluster)
 	if err != nil {
 		return err
 	}
-	defer own.Close()
-	c := own.Share(client.Options{Timeout: j.timeout})
-	defer c.Close()
-	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
-	if err != nil || ctx.Err() != nil {
-		return err
+	if _, err := os.Stat(c.File); err != nil {
+		if err := c.Save(); err != nil {
+			return err
+		}
 	}
-	j.joined = true
-	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
-	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
+	_ = e.eachNode(ctx, func(conn *invite.Conn) error { // the invitation may have ended already
+		_, err := conn.Request(ctx, invite.Request{Hash: e.Hash, Done: true})
 		return err
-	}
-	j.log.Info(joinedMessage(opts.Config.Name, opts.Node), "rule", opts.Node.Rule, "cluster file", opts.Config.File)
+	})
+	a.Notef("This machine is now a client of %s, as the user %s. Try dht status.", c.Name, e.token.Name)
 	return nil
 }
 
-func joinedMessage(cluster string, n configs.Node) string {
-	if n.Rule == "nothing" {
-		return fmt.Sprintf("%s has joined %s. It stores no keys.", n.Name, cluster)
-	}
-	return fmt.Sprintf("%s has joined %s. Its share of the keys is moving to it.", n.Name, cluster)
-}
+// minJoinTimeout leaves a request several round trips on a slow link.
+const minJoinTimeout = 5 * time.Second
 
-// awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
-// because other nodes may be joining at the same time, too few may be up, or an earlier node of this name is still
-// being removed.
-func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
-	n configs.Node) (requested bool, err error) {
-	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
-		pause := joinPollInterval
-		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
-			return requested, err
-		} else if err != nil && ctx.Err() == nil {
-			if err.Error() != logged {
-				j.log.Warn("could not join the cluster yet; retrying", "err", err)
-			}
-			logged = err.Error()
-			pause = joinRetryInterval
+// runInvited runs the node. It has a cluster file only once it is a member; until then it starts from its grant. With
+// joinOnly it returns as soon as the node is a member.
+func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options, joinOnly bool) (err error) {
+	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger, joinOnly: joinOnly}
+	if !joinOnly {
+		opts.Logger.Info("the node stops with this command; to run it in the background and at boot: " +
+			servicecmd.InstallCommand(opts.Redis))
+	}
+	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
+		a.SetConfig(setup.File(e.dir))
+		opts.Config, err = a.LoadConfig()
+		if err == nil {
+			opts.Node, err = opts.Config.Node(e.token.Name)
 		}
-		select {
-		case <-time.After(pause):
-		case err := <-r.Failed():
-			return requested, err
-		case <-ctx.Done():
-			return requested, nil
-		}
+	} else {
+		join.invited = true
+		join.keepFile = e.besideCA
+		err = e.prepare(&opts)
 	}
-	return requested, nil
-}
-
-func isMember(m events.Cluster, node string) bool {
-	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
-}
-
-// requestMembership proposes a map that includes n, unless the current one does.
-func requestMembership(ctx context.Context, c *client.Client, cluster string, n configs.Node) error {
-	m, err := c.Map(ctx)
-	if err == nil && m.Name() != cluster {
-		err = fmt.Errorf("%w: the nodes belong to %q, not %q", events.ErrWrongCluster, m.Name(), cluster)
-	}
-	if err != nil || m.Index(n.Name) >= 0 {
+	alreadyJoined := joinOnly && !join.invited
+	if err != nil || alreadyJoined {
 		return err
 	}
-	next, err := setup.MapWith(m, n.Name, n.Rule)
+	reload := make(chan struct{}, 1)
+	ctx, stop := handleHangup(ctx, a, opts.Logger, reload)
+	defer stop()
+	return runNode(ctx, opts, join, reload)
+}
+
+// prepare fills in opts for a node that starts as a non-member.
+func (e *enrollment) prepare(opts *host.Options) error {
+	r, self, err := e.cluster(e.Grant)
 	if err != nil {
 		return err
 	}
-	return c.Apply(ctx, next)
+	opts.Config = r.file
+	opts.Node = self
+	report, err := store.Check(r.file.DataFolder(self), store.Options{})
+	if err != nil || report.Owner.Map.Epoch <= r.m.Epoch() { // an interrupted join may have adopted a newer map
+		opts.Maps = r.maps
+	}
+	return nil
 }
 
-// saveConfig writes the cluster file to the data directory if it has changed.
-func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
-	file := *opts.Config
-	self := opts.Node
-	if !j.rejoining {
-		file.Nodes = append([]configs.Node{self}, file.Nodes...)
+// maxClockOffset is the difference from the inviter's clock above which dht join warns.
+const maxClockOffset = time.Minute
+
+// eachNode calls f with a connection to each node of the token, until it succeeds. It prefers an error that a node has
+// sent to one about an unreachable node.
+func (e *enrollment) eachNode(ctx context.Context, f func(*invite.Conn) error) (failure error) {
+	connected := false
+	for conn, err := range invite.DialEach(ctx, e.token) {
+		if err == nil {
+			connected = true
+			err = f(conn)
+			conn.Close()
+		}
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
+		case failure == nil || conn != nil:
+			failure = err
+		}
 	}
-	delete(at, self.Name) // the file is authoritative for this node
-	next := file.Under(m, at)
-	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config) // an invited node has no file yet
-	if j.keepFile || upToDate {
-		return nil
+	if !connected && errors.Is(failure, events.ErrUnreachable) {
+		return app.WithAdvice(failure, "check that no firewall blocks "+strings.Join(e.token.Addrs, " or ")+
+			", then run the same command again")
 	}
-	return next.Save()
+	return failure
 }

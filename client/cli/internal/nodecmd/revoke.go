@@ -12,6 +12,7 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/settings"
 )
 
@@ -133,7 +134,7 @@ func checkHubRemains(members *configs.Config, revoked []string, name string) err
 
 	return fmt.Errorf("%w: %s is the only machine that leaves can connect to, so %s would be shut out for good: "+
 		"first add a machine that listens, with dht invite NAME; nothing was changed",
-		events.ErrRefused, name, app.JoinNames(leaves))
+		events.ErrRefused, name, prose.List(leaves))
 }
 
 // connectAvoiding prefers the NATS servers of other nodes, because that of the named one is about to be cut off.

@@ -1,4 +1,4 @@
-package clustercmd
+package monitorcmd
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"dht/client/monitor/top"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/prose"
 	"dht/events/sleep"
 	"dht/nodes/placement"
 )
@@ -271,7 +272,7 @@ func historyReach(cards []monitor.Card) string {
 		return "History is on, but no node has begun to record it."
 	case len(without) > 0:
 		return fmt.Sprintf("History reaches back to %s, but there is none on %s.", monitor.HistoryStart(latest),
-			app.JoinNames(without))
+			prose.List(without))
 	}
 	return "History reaches back to " + monitor.HistoryStart(latest) + " on every running node."
 }

@@ -1,4 +1,4 @@
-package keycmd
+package democmd
 
 import (
 	_ "embed"

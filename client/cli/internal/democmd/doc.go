@@ -1,0 +1,2 @@
+// Package democmd implements the commands that demonstrate placement with random keys: demo and scatter.
+package democmd

@@ -1,0 +1,91 @@
+package monitorcmd
+
+// Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
+
+const statusHelp = `Show the state of each node, and any problems.
+
+  KEYS              keys on the node; COPIES if keys have several copies
+  SHARE             its share of all keys (the share expected from the rules)
+  READ/S, WRITE/S   requests per second; each is counted at one owner only
+  P50, P99          latency within the node, from request to answer
+  LINKS             working connections to other nodes and NATS servers
+
+Rates and latencies cover the time since each node started, or the period given
+with --over. A wide terminal shows more columns, and --json has all fields.
+
+A line below the table says whether all keys stay available if a node fails.
+It allows for broken links, and for nodes that are "faulty": they run, but their
+disk or certificate keeps them from storing writes. Nodes that run an older
+release than the others, or than this program, are named too.
+
+The exit status is 5 if a node is down, faulty or without a quorum, unless its
+rule is "nothing" and it owns no keys.`
+
+const statusExample = `  dht status
+  dht status --over 5s
+  dht status --json | jq -r 'select(.up|not).name'`
+
+const topHelp = `Show a live, full-screen view of the nodes.
+
+The view has the columns of dht status, the cluster's request rates, current
+problems, and the details of the selected node. It fits a terminal of 80×24,
+and shows more on a larger one.
+
+  Up, Down, k, j   select a node
+  PgUp, PgDn       move by a page
+  g, G             select the first or last node
+  Enter            show or hide the details
+  s, S             sort by the next or previous column
+  r                reverse the order
+  /                filter by name, state, rule or operating system
+  Esc              clear the filter
+  q                quit`
+
+const topExample = `  dht top
+  dht top --every 5s
+  dht top --tcp 127.0.0.1:7401`
+
+const monitorHelp = `Show live requests with each node's answer, until interrupted.
+
+There is one line for each request, with its latency, and one for each event on
+a node. SUBJECT is a NATS subject pattern that selects requests and events; by
+default all are shown.
+
+Nodes never wait for a monitor. Messages that it cannot show in time are
+skipped and counted. The command needs the bus, so it does not work with --tcp.`
+
+const monitorExample = `  dht monitor
+  dht monitor 'dht.event.linux.>'
+  dht monitor dht.put --for 10s --json`
+
+const watchHelp = `Print changes to keys as they happen, until interrupted.
+
+There is one line for each put, delete and expiry of a key that begins with
+PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
+line says so.
+
+With --current, the command first prints a put for each existing key, and then
+a line "current". If it may have missed changes, it prints "behind", then the
+differences, including deletes, and then "current" again.
+
+With --values, each put includes the value that it wrote, if that is at most 64
+KiB. The command needs the bus, so it does not work with --tcp.
+
+With --exec, CMD runs in the system shell for each change, one at a time and in
+order. Its stdin is the value of a put, of any size. Its environment has:
+
+  DHT_EVENT     put, delete or expire. Without a key: current, behind, or
+                lost if changes may have been missed
+  DHT_KEY       the key, unless it contains a NUL byte or is not UTF-8
+  DHT_KEY64     the key in base64
+  DHT_VERSION   the version
+
+Use --on to select events. Without it, CMD runs for all of them, and its stdin
+is empty for all but put. If CMD fails, the watch stops with its exit status.`
+
+const watchExample = `  dht watch user/
+  dht watch config/ --current --values
+  dht watch config/app --current --on put --exec 'cat > app.conf'
+  dht watch config/ --current --on put,delete,expire --exec ./on-change.sh
+  dht watch user/ --values
+  dht watch config/ --json | jq -r --unbuffered .key`

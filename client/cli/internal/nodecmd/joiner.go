@@ -1,0 +1,286 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/host"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/nodes/placement"
+	"dht/nodes/store"
+)
+
+// joiner adds a node that is in no cluster file to a running cluster, for dht node --join and dht join.
+type joiner struct {
+	server string // a NATS server of the cluster; empty without --join
+	rule   string
+	prefix string // the cluster's subject prefix; empty to discover it
+
+	timeout   time.Duration // per request
+	log       *slog.Logger
+	rejoining bool // the node has joined before and saved a cluster file
+	invited   bool // the node joins by token
+	joinOnly  bool // the node stops once it is a member
+	keepFile  bool // another process updates the cluster file
+	joined    bool // this process has been a member, and does not request membership again after a removal
+}
+
+func (j *joiner) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&j.server, "join", "",
+		"join the running cluster with a NATS server at `ADDR`, without a cluster file")
+	cmd.Flags().StringVar(&j.rule, "rule", "otherwise", "with --join: the node's placement `RULE`")
+	cmd.Flags().StringVar(&j.prefix, "prefix", "",
+		"with --join: the cluster's subject `PREFIX`, if several clusters share a NATS server")
+}
+
+// check validates the flags, and completes the server's URL.
+func (j *joiner) check(cmd *cobra.Command) error {
+	given := cmd.Flags().Changed
+	switch {
+	case j.server == "" && given("rule"):
+		return fmt.Errorf("%w--rule requires --join: otherwise the cluster file sets the rule", app.ErrUsage)
+	case j.server == "" && given("prefix"):
+		return fmt.Errorf("%w--prefix requires --join: otherwise the cluster file sets the prefix", app.ErrUsage)
+	case j.server != "" && (given("config") || given("no-bus")):
+		return fmt.Errorf("%w--join takes the cluster map from the bus: omit --config and --no-bus, "+
+			"or omit --join to use a cluster file", app.ErrUsage)
+	}
+	if _, err := placement.ParseRule(j.rule); err != nil {
+		return fmt.Errorf("--rule: %w", err)
+	}
+	if j.server != "" && !strings.Contains(j.server, "://") { // host:port, as in a cluster file
+		j.server = "nats://" + j.server
+	}
+	return nil
+}
+
+// prepare fills in opts for the node called name. A node that has joined before uses its saved cluster file. Otherwise
+// it starts as a non-member of the discovered cluster.
+func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data string) error {
+	if err := placement.CheckName("node", name); err != nil {
+		return err
+	}
+	r, err := j.discover(ctx)
+	if err != nil && !errors.Is(err, events.ErrUnreachable) {
+		return err
+	}
+	dir := data
+	if dir == "" && err == nil {
+		dir = r.file.DataFolder(configs.Node{Name: name})
+	}
+	kept, keptErr := configs.FindKept(name, dir)
+	switch {
+	case keptErr != nil:
+		return errors.Join(err, keptErr)
+	case kept != "":
+		if err != nil {
+			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", kept, "err", err)
+		}
+		j.rejoining = true
+		opts.Config, err = configs.Load(kept)
+		if err == nil {
+			opts.Node, err = opts.Config.Node(name)
+		}
+		return err
+	case err != nil:
+		return err
+	}
+	givenUp, err := r.checkJoin(name, dir)
+	if err != nil {
+		return err
+	}
+	if givenUp {
+		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: dir})
+		if err != nil {
+			return err
+		}
+		j.log.Warn(startsAsNew, "old data kept as", aside)
+	}
+	r.file.File = filepath.Join(dir, configs.Kept)
+	opts.Config = r.file
+	if r.m.Index(name) < 0 {
+		opts.Maps = r.maps
+	}
+	opts.Node, opts.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
+	return err
+}
+
+// checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
+// givenUp reports that the node was removed while it was down, so its directory must be set aside.
+func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
+	hasPlace := r.m.Index(name) >= 0
+	report, err := store.Check(dir, store.Options{})
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
+		if hasPlace {
+			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: choose another name\n"+
+				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
+				events.ErrNameTaken, r.m.Name(), name, dir)
+		}
+	case err != nil:
+		return false, err
+	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
+		r.m.Lost(name) > report.Owner.Map.Epoch:
+		givenUp = true
+	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
+		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
+			events.ErrWrongFolder, dir, name)
+	}
+	if !hasPlace && r.maps == nil {
+		return false, fmt.Errorf("%w: the nodes of %s have not all adopted the newest cluster map: wait until all are up",
+			events.ErrBusy, r.m.Name())
+	}
+	return givenUp, nil
+}
+
+// maxPortAttempts is how many ports are tried of each kind.
+const maxPortAttempts = 100
+
+// listen finds free ports for n. It keeps the listener on the TCP address open, so that a node joining at the same time
+// does not choose the same ports.
+func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Listener, err error) {
+	first := 0
+	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
+		first = r.m.Len() // skip the ports of members, which may only be down
+	}
+	for place := first; place < first+maxPortAttempts; place++ {
+		n = r.file.Listening(n, r.localHost, place)
+		if tcp, err = reserve(n); err == nil {
+			return n, tcp, nil
+		}
+	}
+	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
+}
+
+// reserve checks that all addresses of n are free, and returns a listener on its TCP address, if it has one.
+func reserve(n configs.Node) (tcp net.Listener, err error) {
+	for _, addr := range []string{n.TCP, n.Bus, n.Route, n.HTTP} {
+		if addr == "" {
+			continue
+		}
+		l, err := net.Listen("tcp", addr)
+		switch {
+		case err != nil && tcp != nil:
+			return nil, errors.Join(err, tcp.Close())
+		case err != nil:
+			return nil, err
+		case addr == n.TCP:
+			tcp = l
+		default:
+			l.Close()
+		}
+	}
+	return tcp, nil
+}
+
+const (
+	joinRetryInterval = time.Second           // after a failed request to join
+	joinPollInterval  = 20 * time.Millisecond // while the node is about to adopt the new map
+)
+
+// join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
+func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) error {
+	own, err := r.Connect(ctx) // only nodes and admins may change the map
+	if err != nil {
+		return err
+	}
+	defer own.Close()
+	c := own.Share(client.Options{Timeout: j.timeout})
+	defer c.Close()
+	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
+	if err != nil || ctx.Err() != nil {
+		return err
+	}
+	j.joined = true
+	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
+	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
+		return err
+	}
+	j.log.Info(joinedMessage(opts.Config.Name, opts.Node), "rule", opts.Node.Rule, "cluster file", opts.Config.File)
+	return nil
+}
+
+func joinedMessage(cluster string, n configs.Node) string {
+	if n.Rule == "nothing" {
+		return fmt.Sprintf("%s has joined %s. It stores no keys.", n.Name, cluster)
+	}
+	return fmt.Sprintf("%s has joined %s. Its share of the keys is moving to it.", n.Name, cluster)
+}
+
+// awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
+// because other nodes may be joining at the same time, too few may be up, or an earlier node of this name is still
+// being removed.
+func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
+	n configs.Node) (requested bool, err error) {
+	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
+		pause := joinPollInterval
+		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
+			return requested, err
+		} else if err != nil && ctx.Err() == nil {
+			if err.Error() != logged {
+				j.log.Warn("could not join the cluster yet; retrying", "err", err)
+			}
+			logged = err.Error()
+			pause = joinRetryInterval
+		}
+		select {
+		case <-time.After(pause):
+		case err := <-r.Failed():
+			return requested, err
+		case <-ctx.Done():
+			return requested, nil
+		}
+	}
+	return requested, nil
+}
+
+func isMember(m events.Cluster, node string) bool {
+	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
+}
+
+// requestMembership proposes a map that includes n, unless the current one does.
+func requestMembership(ctx context.Context, c *client.Client, cluster string, n configs.Node) error {
+	m, err := c.Map(ctx)
+	if err == nil && m.Name() != cluster {
+		err = fmt.Errorf("%w: the nodes belong to %q, not %q", events.ErrWrongCluster, m.Name(), cluster)
+	}
+	if err != nil || m.Index(n.Name) >= 0 {
+		return err
+	}
+	next, err := setup.MapWith(m, n.Name, n.Rule)
+	if err != nil {
+		return err
+	}
+	return c.Apply(ctx, next)
+}
+
+// saveConfig writes the cluster file to the data directory if it has changed.
+func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
+	file := *opts.Config
+	self := opts.Node
+	if !j.rejoining {
+		file.Nodes = append([]configs.Node{self}, file.Nodes...)
+	}
+	delete(at, self.Name) // the file is authoritative for this node
+	next := file.Under(m, at)
+	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config) // an invited node has no file yet
+	if j.keepFile || upToDate {
+		return nil
+	}
+	return next.Save()
+}

@@ -1,0 +1,16 @@
+package prose_test
+
+import (
+	"strings"
+	"testing"
+
+	"dht/events/prose"
+)
+
+func TestList(t *testing.T) {
+	for items, want := range map[string]string{"": "", "a": "a", "a b": "a and b", "a b c": "a, b and c"} {
+		if got := prose.List(strings.Fields(items)); got != want {
+			t.Errorf("List(%s) = %q, want %q", items, got, want)
+		}
+	}
+}
