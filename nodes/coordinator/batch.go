@@ -10,7 +10,6 @@ import (
 
 	"dht/events"
 	"dht/events/quorum"
-	"dht/nodes/placement"
 )
 
 // Batch holds the requests of one caller, such as a Redis pipeline, from when they are submitted until their outcomes
@@ -139,6 +138,7 @@ func (b *Batch) Submit(op events.Op, r events.Request) {
 		b.Refuse(op, err)
 		return
 	}
+
 	b.initRoster()
 	if r.Old {
 		b.reserveValue()
@@ -154,6 +154,7 @@ func (b *Batch) dispatch(i int) {
 	by := b.roster
 	q.req.Map = by.m.ID()
 	q.req.To = "" // an earlier attempt may have named a coordinator
+
 	op := q.op
 	r := q.req
 	owners := by.m.Owners(q.req.Key, buf[:0])
@@ -164,6 +165,7 @@ func (b *Batch) dispatch(i int) {
 		owners = b.coord.preferred(by.m, owners, kindOf(op, &r))
 		remote = op != events.OpGet || owners[0] != by.self
 	}
+
 	op = b.order(i, op, &r, remote)
 	q.decision = nil // it belongs to an earlier attempt
 	switch {
@@ -177,6 +179,7 @@ func (b *Batch) dispatch(i int) {
 		b.dispatchReplicated(q, op, r, owners, first)
 		return
 	}
+
 	q.first = len(b.slots)
 	q.n = len(owners)
 	for i, node := range owners {
@@ -196,6 +199,7 @@ func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 		b.Wait()
 		return
 	}
+
 	space := maxOrderedReadBytes
 	for i := range reqs {
 		r := &reqs[i]
@@ -209,9 +213,14 @@ func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 		}
 		if len(r.Other) > 0 {
 			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false)
-			b.trackKey(trackedKey{hash: maphash.Bytes(hashSeed, r.Other), item: len(b.items), write: true,
-				size: unknownSize})
+			b.trackKey(trackedKey{
+				hash:  maphash.Bytes(hashSeed, r.Other),
+				item:  len(b.items),
+				write: true,
+				size:  unknownSize,
+			})
 		}
+
 		q := batchItem{op: op, req: *r, n: 1}
 		asked := b.order(len(b.items), op, r, false)
 		q.first = len(b.slots)
@@ -235,6 +244,7 @@ func (b *Batch) Await(name string, op events.Op, writes int, start func(done fun
 	if op != events.OpPut && op != events.OpDelete {
 		b.reserveValue()
 	}
+
 	node := b.roster.index(name)
 	if node < 0 {
 		g := b.newGroup(b.roster.self, op)
@@ -242,9 +252,11 @@ func (b *Batch) Await(name string, op events.Op, writes int, start func(done fun
 		b.addItem(op, slot{g, 0})
 		return
 	}
+
 	if g := b.open[node]; g != nil {
 		b.send(g)
 	}
+
 	g := b.newGroup(node, op)
 	g.await = start
 	if op.Writes() {
@@ -265,7 +277,7 @@ func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 	g := b.open[node]
 	readsAmongWrites := g != nil && r.Update == events.UpdateRead && g.op.Writes()
 	joins := g != nil && (g.op == op || readsAmongWrites)
-	if g != nil && (!joins || len(g.reqs) >= maxGroup || g.bytes > maxGroupBytes || g.values >= MaxValues) {
+	if g != nil && (!joins || g.isFull()) {
 		b.send(g)
 		g = nil
 	}
@@ -273,12 +285,18 @@ func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 		g = b.newGroup(node, op)
 		b.open[node] = g
 	}
+
 	g.bytes += len(r.Key) + len(r.Value)
 	if r.Old {
 		g.values++
 	}
 	g.reqs = append(g.reqs, *r)
 	return slot{g, len(g.reqs) - 1}
+}
+
+// isFull reports whether the group's message, or the answer to it, has reached a limit.
+func (g *group) isFull() bool {
+	return len(g.reqs) >= maxGroup || g.bytes > maxGroupBytes || g.values >= MaxValues
 }
 
 // newGroup returns an empty group for a node, reusing a spare one if possible.
@@ -293,6 +311,7 @@ func (b *Batch) newGroup(node int, op events.Op) *group {
 		g.onReply = g.complete
 		g.onAwait = g.completeAwait
 	}
+
 	g.node = b.roster.nodes[node]
 	g.index = node
 	g.op = op
@@ -307,6 +326,7 @@ func (b *Batch) send(g *group) {
 	if g.op == events.OpGet && g.await == nil {
 		b.limitReply(g)
 	}
+
 	switch {
 	case g.op.Writes() && !b.acquireWrites(g):
 		g.onReply(nil, &NoAnswer{Cause: errClosing})
@@ -345,6 +365,7 @@ func (g *group) complete(answers []events.Answer, err error) {
 	if !g.closed.CompareAndSwap(false, true) {
 		return
 	}
+
 	g.answers = answers
 	if err != nil {
 		g.err = err
@@ -354,6 +375,7 @@ func (g *group) complete(answers []events.Answer, err error) {
 		g.missedCutoff = true
 		g.batch.missedCutoff.Store(true)
 	}
+
 	g.answered.Store(true)
 	g.releaseWrites()
 	if b := g.batch; b.outstanding.Add(-1) == 0 {
@@ -381,11 +403,13 @@ func (b *Batch) sendAndWait() {
 			b.send(g)
 		}
 	}
+
 	b.outstanding.Add(-1)
 	for b.outstanding.Load() > 0 {
 		b.coord.Await(b.wake, b.hedgeDelay())
 		b.abandonLate()
 	}
+
 	b.outstanding.Store(1)
 	b.cutoffs = b.cutoffs[:0]
 	b.recordTimeouts()
@@ -418,16 +442,24 @@ func (b *Batch) Reset() {
 		}
 		clear(g.reqs)
 		clear(g.answerBuf[:min(len(g.answers), cap(g.answerBuf))])
-		*g = group{batch: b, reqs: g.reqs[:0], answerBuf: g.answerBuf,
-			onLocal: g.onLocal, onReply: g.onReply, onAwait: g.onAwait}
+		*g = group{
+			batch:     b,
+			reqs:      g.reqs[:0],
+			answerBuf: g.answerBuf,
+			onLocal:   g.onLocal,
+			onReply:   g.onReply,
+			onAwait:   g.onAwait,
+		}
 		b.spare = append(b.spare, g)
 	}
+
 	clear(b.used)
 	clear(b.items)
 	clear(b.slots)
 	b.used = b.used[:0]
 	b.items = b.items[:0]
 	b.slots = b.slots[:0]
+
 	b.roster = nil
 	b.expectedBytes = 0
 	b.mixed = false
@@ -435,6 +467,7 @@ func (b *Batch) Reset() {
 	b.lateReads = nil
 	b.clearKeys()
 	b.releaseBudget()
+
 	if cap(b.items) > maxItems { // after a command with very many keys
 		b.ReleaseBuffers()
 	}
@@ -449,56 +482,13 @@ func (b *Batch) ReleaseBuffers() {
 	b.keys = nil
 }
 
-// roster lists the nodes of one map in its order, followed by those of earlier maps that may still hold records. It is
-// immutable.
-type roster struct {
-	m     *placement.Map
-	names []string
-	nodes []*node
-	self  int
-}
-
-// index returns the position of the named node, or -1.
-func (r *roster) index(name string) int { return slices.Index(r.names, name) }
-
-// roster returns the roster of the current map.
-func (c *Coordinator) roster() *roster {
-	members := c.Node.Members()
-	if r := c.last.Load(); r != nil && r.m == members.View().Map {
-		return r
-	}
-	view := members.View()
-	r := &roster{m: view.Map, names: view.Names()}
-	for _, name := range r.names {
-		r.nodes = append(r.nodes, c.Proposer.router.node(name))
-	}
-	r.self = r.index(c.Node.Name)
-	c.last.Store(r)
-	return r
-}
-
-// initRoster makes the batch use the current map, unless it has one.
-func (b *Batch) initRoster() {
-	if b.roster == nil {
-		b.useRoster(b.coord.roster())
-	}
-}
-
-// useRoster switches the batch to another map. No group may be open.
-func (b *Batch) useRoster(r *roster) {
-	b.roster = r
-	b.changing = !b.coord.Node.Members().View().Over()
-	if len(b.open) != len(r.nodes) {
-		b.open = make([]*group, len(r.nodes))
-	}
-}
-
 // dispatchReplicated routes an item whose key has several copies. A write goes to its coordinator, and so does a read
 // that is ordered after a write. A get goes to a quorum of owners, the local node first.
 func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request, owners []int, first int) {
 	q.n = 1
 	q.need = 0
 	q.first = len(b.slots)
+
 	if op == events.OpGet {
 		q.need = quorum.Needed(r.Level, len(owners))
 		q.n = q.need
@@ -514,6 +504,7 @@ func (b *Batch) dispatchReplicated(q *batchItem, op events.Op, r events.Request,
 		r.To = b.roster.names[owners[0]]
 		q.req.To = r.To
 	}
+
 	for i, node := range owners[:q.n] {
 		r.Head = r.Head || i > 0 // one copy of the value is enough
 		r.Alone = r.Alone && i == 0
@@ -550,6 +541,7 @@ func (b *Batch) pickCoordinator(i int, owners []int) []int {
 			return owners[at:]
 		}
 	}
+
 	hash := maphash.Bytes(hashSeed, b.items[i].req.Key)
 	for _, t := range b.keys {
 		if t.hash != hash || !t.write || t.item >= i {
@@ -560,6 +552,7 @@ func (b *Batch) pickCoordinator(i int, owners []int) []int {
 			return owners
 		}
 	}
+
 	for range owners {
 		owners = b.coord.preferred(b.roster.m, owners, kindWrite)
 		if b.isResponsive(b.roster.nodes[owners[0]]) {
@@ -574,6 +567,7 @@ func (b *Batch) isResponsive(n *node) bool {
 	if n.isResponsive() {
 		return true
 	}
+
 	answered := make(chan struct{}, 1)
 	var err error
 	n.probe(func(why error) {

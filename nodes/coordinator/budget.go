@@ -62,6 +62,7 @@ func (b *Batch) limitReply(g *group) {
 		b.heldUnits++
 		space = budgetUnit
 	}
+
 	if space == budgetUnit && len(g.reqs) == 1 { // a single value always fits
 		space = 0
 	}
@@ -153,6 +154,7 @@ func (b *Batch) refetch(q *batchItem) error {
 	if q.owned && q.req.Map != b.roster.m.ID() {
 		return fmt.Errorf("%w: the map changed after the request was sent", events.ErrStaleMap)
 	}
+
 	for i := range q.n {
 		at := &b.slots[q.first+i]
 		if at.group.answers == nil || !isValueOmitted(&at.group.answers[at.index]) {
@@ -162,6 +164,7 @@ func (b *Batch) refetch(q *batchItem) error {
 			return fmt.Errorf("%w: another client changed the value, and a later write in this pipeline has replaced it: "+
 				"read it again", events.ErrBusy)
 		}
+
 		b.fetching = true
 		*at = b.enqueue(b.roster.index(at.group.node.name), events.OpGet, &q.req)
 		if q.n == 1 && q.need == 0 {
@@ -184,6 +187,7 @@ func (b *Batch) acquireWrites(g *group) bool {
 			}
 		}
 	}
+
 	if g.node.writes.TryAcquire(g.weight) {
 		return true
 	}

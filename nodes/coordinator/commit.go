@@ -58,10 +58,12 @@ func (t *transaction) run(changes []Change, done func(error)) {
 	t.changes = slices.SortedFunc(slices.Values(changes), func(a, b Change) int {
 		return bytes.Compare(a.Write.Key, b.Write.Key)
 	})
+
 	if !slices.ContainsFunc(changes, func(c Change) bool { return c.Write.Update != events.UpdateRead }) {
 		forEach(len(changes), t.validate, done)
 		return
 	}
+
 	if err := t.plan(); err != nil {
 		done(err)
 		return
@@ -93,10 +95,17 @@ func (t *transaction) plan() error {
 	id := node.Clock.Next()
 	t.intents = make([]keyIntent, len(t.changes))
 	primary := &t.intents[0]
+
 	for i, c := range t.changes {
-		t.intents[i] = keyIntent{key: c.Write.Key, Intent: intent.Intent{Transaction: id, Primary: t.changes[0].Write.Key,
-			Undo: restore(&c.Read, id),
-			Redo: events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)}}}
+		t.intents[i] = keyIntent{
+			key: c.Write.Key,
+			Intent: intent.Intent{
+				Transaction: id,
+				Primary:     t.changes[0].Write.Key,
+				Undo:        restore(&c.Read, id),
+				Redo:        events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)},
+			},
+		}
 		if i == 0 {
 			continue
 		}
@@ -125,6 +134,7 @@ func (t *transaction) lock(i int, done func(error)) {
 	r.Before = t.changes[i].Write.Before
 	r.Since = t.changes[i].Write.Since
 	r.Cutoff = t.changes[i].Write.Cutoff
+
 	t.update(r, func(v events.Version, err error) {
 		t.intents[i].version = v
 		done(err)
@@ -229,10 +239,12 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 		done(nil)
 		return
 	}
+
 	var mu sync.Mutex
 	var failed error
 	rest := max(0, n-maxParallelKeys)
 	running := n - rest
+
 	for i := rest; i < n; i++ {
 		task(i, func(err error) {
 			mu.Lock()

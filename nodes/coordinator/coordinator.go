@@ -108,6 +108,7 @@ func New(o Options) *Coordinator {
 	if o.Await == nil {
 		o.Await = o.await
 	}
+
 	return &Coordinator{Options: o, budget: newBudget()}
 }
 
@@ -121,6 +122,7 @@ func (o Options) await(event <-chan struct{}, atMost time.Duration) {
 		<-event
 		return
 	}
+
 	over := time.NewTimer(atMost)
 	defer over.Stop()
 	select {

@@ -30,6 +30,7 @@ func (c *Coordinator) Do(op events.Op, r events.Request, within time.Duration, r
 		reply(c.Node.Refuse(err), err)
 		return
 	}
+
 	if op.Writes() {
 		c.Node.SetCutoff(&r)
 	}
@@ -87,11 +88,13 @@ func (p *pending) start() {
 	if p.redirects != nil && p.m.ID() != c.Node.Map().ID() {
 		p.redirects = nil
 	}
+
 	p.m = c.Node.Map()
 	owners := p.m.Owners(p.request.Key, buf[:0])
 	p.request.Map = p.m.ID()
 	p.request.To = ""
 	p.need = 0
+
 	switch {
 	case p.m.Copies() <= 1:
 		p.owners = p.m.Names(owners)
@@ -107,6 +110,7 @@ func (p *pending) start() {
 			copy(p.owners[1:i+1], p.owners[:i])
 			p.owners[0] = c.Node.Name
 		}
+
 		asked := p.owners[:p.need]
 		alone := p.need == 1
 		if !alone && !slices.Contains(asked, first) {
@@ -124,6 +128,7 @@ func (p *pending) sendToOwners(owners []string, alone bool) {
 	p.answers = make([]nodeAnswer, 0, len(owners))
 	p.missing = len(owners)
 	p.decided = false
+
 	for i, name := range owners {
 		r := p.request
 		if p.need == 0 {
@@ -148,11 +153,13 @@ func (p *pending) coordinate(i int) {
 	p.answers = nil
 	p.missing = 1
 	p.decided = false
+
 	p.coord.Proposer.router.node(name).probe(func(err error) {
 		if err != nil && !p.waitAll && i+1 < len(p.owners) {
 			p.coordinate(i + 1)
 			return
 		}
+
 		p.request.To = name
 		p.send(name, p.op, &p.request, func(s nodeAnswer) {
 			if wasNotSent(s.err) && i+1 < len(p.owners) {
@@ -171,21 +178,26 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 		handle(nodeAnswer{node: name, err: &NoAnswer{Cause: errDown}})
 		return
 	}
+
 	reqs := []events.Request{*r}
 	if r.Left > 0 {
 		reqs[0].Left = max(1, p.deadline.Sub(c.Node.Clock.Now()).Milliseconds())
+
 		if op.Writes() {
 			reqs[0].Cutoff = c.Node.Cutoffs.Limit(r.Cutoff, timeLeft(&reqs[0]))
 		}
 	}
+
 	if name == c.Node.Name {
 		c.Proposer.Do(op, reqs, func(answers []events.Answer) { handle(nodeAnswer{name, answers[0], nil}) })
 		return
 	}
+
 	e := &entry{op: op, request: &reqs[0], canFailOver: (r.To != "" || p.need > 0) && !p.waitAll}
 	if p.need == 0 && len(p.owners) > 1 {
 		e.onLate = func() { p.skipLate(name) }
 	}
+
 	refetched := false
 	resends := 0
 	e.done = func(_ string, a *events.Answer, err error) {
@@ -215,23 +227,27 @@ func (p *pending) handleAnswer(s nodeAnswer) {
 		p.mu.Unlock()
 		return
 	}
+
 	p.answers = append(p.answers, s)
 	if next := len(p.answers) + p.missing - 1; s.err != nil && next < len(p.owners) && p.need > 0 {
 		p.mu.Unlock()
 		p.send(p.owners[next], p.op, &p.request, p.handleAnswer)
 		return
 	}
+
 	p.missing--
 	slowNodes := p.slowNodesToAwait()
 	p.decided = p.missing == 0
 	decided := p.decided
 	p.mu.Unlock()
+
 	for _, name := range slowNodes {
 		p.send(name, p.op, &p.request, p.handleAnswer)
 	}
 	if !decided {
 		return
 	}
+
 	if a := p.agreed(); a != nil { // the common case
 		p.reply(*a, nil)
 		return
@@ -250,6 +266,7 @@ func (p *pending) slowNodesToAwait() (slowNodes []string) {
 			slowNodes = append(slowNodes, s.node)
 		}
 	}
+
 	if p.missing > 0 || p.op != events.OpGet || given >= p.need || p.waitAll {
 		return nil
 	}
@@ -268,6 +285,7 @@ func (p *pending) skipLate(name string) {
 		return
 	}
 	p.mu.Unlock()
+
 	p.handleAnswer(nodeAnswer{node: name, err: &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}})
 }
 
@@ -280,6 +298,7 @@ func (p *pending) agreed() (first *events.Answer) {
 		if s.err != nil {
 			continue
 		}
+
 		expired := p.need > 0 && s.answer.HasEnded()
 		differs := first != nil && s.answer.Under() != first.Under()
 		if !isFinal(&s.answer) || expired || differs {
@@ -290,6 +309,7 @@ func (p *pending) agreed() (first *events.Answer) {
 			first = &s.answer
 		}
 	}
+
 	severalIndependent := p.need == 0 && len(p.answers) > 1
 	if given < max(p.need, 1) || severalIndependent {
 		return nil
@@ -310,6 +330,7 @@ func (p *pending) decide() {
 	case p.request.To != "":
 		q.Owners = []string{p.request.To}
 	}
+
 	p.operation = quorum.Begin(q, p.request)
 	for i := range p.answers {
 		p.addToTally(&p.answers[i])
@@ -340,12 +361,14 @@ func (p *pending) advance() {
 		p.complete(p.operation.Outcome())
 		return
 	}
+
 	ask := p.operation.Ask()
 	p.missing = len(ask.Nodes)
 	if p.missing == 0 {
 		p.advance()
 		return
 	}
+
 	for _, name := range slices.Clone(ask.Nodes) {
 		p.send(name, ask.Op, ask.Request, func(s nodeAnswer) {
 			p.mu.Lock()
@@ -371,6 +394,7 @@ func (p *pending) complete(o quorum.Outcome) {
 			return
 		}
 	}
+
 	if p.redirect(o.Err) {
 		return
 	}
@@ -383,6 +407,7 @@ func (p *pending) complete(o quorum.Outcome) {
 		}
 		return
 	}
+
 	a := o.Winner
 	err := o.Err
 	if errors.Is(err, events.ErrNotFound) {
@@ -409,6 +434,7 @@ func (p *pending) retry() bool {
 		p.start()
 		return true
 	}
+
 	pause := backoff.Delay(minMapRetry, maxMapRetry, p.mapRetries)
 	p.mapRetries++
 	if c.Context.Err() != nil || c.Node.Clock.Now().Add(pause).After(p.deadline) {
@@ -448,6 +474,7 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 	if m.NodeName(owners[0]) != c.Node.Name {
 		return false
 	}
+
 	h, _ := c.spare.Get().(*localRequest)
 	if h == nil {
 		h = &localRequest{coord: c}
@@ -460,6 +487,7 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 	if within > 0 {
 		h.begun = c.Node.Clock.Now()
 	}
+
 	q := &h.request[0]
 	q.Map = m.ID()
 	q.To = ""
@@ -469,6 +497,7 @@ func (c *Coordinator) doLocally(op events.Op, r *events.Request, within time.Dur
 		q.Owner = 0
 		q.Left = min(within, link.MaxWait).Milliseconds()
 	}
+
 	c.Proposer.DoUnbounded(op, h.request[:], h.answerBuf[:], h.onAnswer)
 	return true
 }
@@ -485,14 +514,17 @@ func (h *localRequest) complete(answers []events.Answer) {
 	begun := h.begun
 	*h = localRequest{coord: c, onAnswer: h.onAnswer}
 	c.spare.Put(h)
+
 	if isFinal(&a) {
 		reply(a, nil)
 		return
 	}
+
 	p := c.newPending(op, r, within, reply)
 	if within > 0 {
 		p.deadline = begun.Add(min(within, link.MaxWait))
 	}
+
 	p.m = c.Node.Map()
 	p.owners = []string{c.Node.Name}
 	p.missing = 1
@@ -504,8 +536,14 @@ func (h *localRequest) complete(answers []events.Answer) {
 // DoAll is like [Coordinator.DoOne] for all requests of a message. reply receives all answers. If some take long, part
 // receives those that are ready, unless it is nil.
 func (c *Coordinator) DoAll(op events.Op, reqs []events.Request, part, reply func([]events.Answer)) {
-	all := &collector{answers: make([]events.Answer, len(reqs)), missing: len(reqs), part: part, reply: reply,
-		proposer: c.Proposer, mapID: c.Node.Map().ID()}
+	all := &collector{
+		answers:  make([]events.Answer, len(reqs)),
+		missing:  len(reqs),
+		part:     part,
+		reply:    reply,
+		proposer: c.Proposer,
+		mapID:    c.Node.Map().ID(),
+	}
 	c.Coalesce(func() {
 		for i := range reqs {
 			c.DoOne(op, reqs[i], func(a events.Answer) { all.add(i, a) })
@@ -522,68 +560,17 @@ func (c *Coordinator) Coalesce(begin func()) { c.Proposer.router.cork.during(beg
 func (c *Coordinator) DoOne(op events.Op, r events.Request, reply func(events.Answer)) {
 	within := timeLeft(&r)
 	within -= min(within/10, replyMargin) // leave time for the reply to reach the sender
+
 	r.Outcome = false
 	r.To = ""
 	r.Left = 0
 	r.ID = nil // the ID names the message, not this request
 	r.Sent = 0
+
 	c.Do(op, r, within, func(a events.Answer, err error) {
 		if err != nil {
 			a = c.Node.Refuse(err)
 		}
 		reply(a)
 	})
-}
-
-// collector gathers the answers to the requests of one message. It is safe for concurrent use.
-type collector struct {
-	reply    func([]events.Answer)
-	part     func([]events.Answer) // receives partial results; may be nil
-	proposer *Proposer             // needed for partial results
-	mapID    events.MapID          // likewise
-
-	mu        sync.Mutex // guards what follows
-	answers   []events.Answer
-	missing   int
-	unflushed bool        // part has not seen some answers
-	stop      func() bool // stops the flush timer; nil if it was never started
-}
-
-// partAfter is how long an answer waits for the others of its message.
-const partAfter = 20 * time.Millisecond
-
-func (g *collector) add(i int, a events.Answer) {
-	g.mu.Lock()
-	g.answers[i] = a
-	g.missing--
-	whole := g.missing == 0
-	switch {
-	case whole && g.stop != nil:
-		g.stop()
-	case !whole && g.part != nil && !g.unflushed:
-		g.unflushed = true
-		g.stop = g.proposer.After(partAfter, g.flush)
-	}
-	g.mu.Unlock()
-	if whole {
-		g.reply(g.answers)
-	}
-}
-
-// flush passes the answers so far to part.
-func (g *collector) flush() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.missing == 0 {
-		return
-	}
-	g.unflushed = false
-	answers := slices.Clone(g.answers)
-	for i := range answers {
-		if answers[i].Status == "" {
-			self := g.proposer.Node.Name
-			answers[i] = events.Answer{Node: self, Status: events.StatusLeft, To: self, Map: g.mapID}
-		}
-	}
-	g.part(answers)
 }

@@ -37,12 +37,14 @@ func (b *Batch) translateCutoffs(g *group) events.Instant {
 		at = len(b.cutoffs)
 		b.cutoffs = append(b.cutoffs, sharedCutoff{node: g.node})
 	}
+
 	c := &b.cutoffs[at]
 	getsMoreTime := g.bytes >= link.LongMessage && c.remote != cutoff.Passed
 	if c.remote == 0 || getsMoreTime {
 		c.local = b.coord.Node.Cutoffs.Limit(b.Cutoff, g.node.validity(g.reqs, b.waited))
 		c.remote = g.node.link().Clock.Translate(c.local)
 	}
+
 	for i := range g.reqs {
 		g.reqs[i].Cutoff = c.remote
 	}
@@ -72,6 +74,7 @@ func (n *node) validity(reqs []events.Request, waited time.Duration) time.Durati
 	for i := range reqs {
 		bytes += len(reqs[i].Key) + len(reqs[i].Value)
 	}
+
 	timeout := n.link().WriteTimeout(r.timeout)
 	if reqs[0].To != "" { // it needs promises from other nodes
 		timeout = r.members.WriteTimeout(timeout, r.clock.Now())
@@ -101,6 +104,7 @@ func (b *Batch) resendLate(resends int) bool {
 	if !b.missedCutoff.Swap(false) {
 		return false
 	}
+
 	type target struct {
 		node *node
 		key  string
@@ -122,6 +126,7 @@ func (b *Batch) resendLate(resends int) bool {
 			overtaken[other] = len(r.Other) > 0
 		}
 	}
+
 	for _, g := range b.used {
 		if g.missedCutoff {
 			g.missedCutoff = false
@@ -131,6 +136,7 @@ func (b *Batch) resendLate(resends int) bool {
 	if resends == cutoff.MaxResends || !b.coord.Node.Cutoffs.Allows(b.Cutoff) {
 		return false
 	}
+
 	for _, i := range slices.Backward(late) {
 		g := b.slots[i].group
 		r := g.reqs[b.slots[i].index]

@@ -22,6 +22,7 @@ func intentOf(key []byte, a *events.Answer) *keyIntent {
 	if a.Status != events.StatusFound || a.Expires != events.IntentExpires {
 		return nil
 	}
+
 	in, ok := intent.Parse(bytes.Clone(a.Value))
 	if !ok {
 		in = intent.Intent{Primary: key, Undo: events.Request{Update: events.UpdateTouch}}
@@ -72,6 +73,7 @@ func (k rawKeys) resolve(key []byte, done func(error)) {
 			done(nil)
 			return
 		}
+
 		k.read(in.Primary, done, func(primary *keyIntent) {
 			switch {
 			case primary == nil || primary.Transaction != in.Transaction: // aborted: a committed primary is released last
@@ -142,6 +144,7 @@ func ResolveLocally(r, primary events.Record) (_ events.Record, ok bool) {
 	in := intentIn(r)
 	decides := intentIn(primary)
 	committed := decides != nil && decides.Transaction == in.Transaction && decides.Committed
+
 	switch write := in.release(committed); write.Update {
 	case events.UpdateSet:
 		r.Value = write.Value

@@ -27,6 +27,7 @@ func (c *Proposer) Apply(message []byte) events.Answer {
 	if err != nil {
 		return c.Node.Refuse(err)
 	}
+
 	if verb, body, ok := events.DecodeVerb(reqs[0].Value); ok && c.Manage != nil {
 		result, err := c.Manage(verb, body)
 		if err != nil {
@@ -34,6 +35,7 @@ func (c *Proposer) Apply(message []byte) events.Answer {
 		}
 		return events.Answer{Node: c.Node.Name, Status: events.StatusFound, Value: result}
 	}
+
 	decided := reqs[0].Map
 	switch value := reqs[0].Value; {
 	case len(value) == 0 && decided != (events.MapID{}):
@@ -56,10 +58,12 @@ func (c *Proposer) propose(value []byte) (events.MapID, error) {
 	if err := json.Unmarshal(value, &next); err != nil {
 		return events.MapID{}, fmt.Errorf("%w: the value is not a cluster map: %v", events.ErrBadRequest, err)
 	}
+
 	if !c.applying.CompareAndSwap(false, true) {
 		return events.MapID{}, fmt.Errorf("%w: %s is already applying another map", events.ErrBusy, c.Node.Name)
 	}
 	defer c.applying.Store(false)
+
 	before := c.Node.Map()
 	m, err := c.ChangeMap(next)
 	if m.ID() != before.ID() {
@@ -90,6 +94,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if wanted.ID() == m.ID() {
 		return m, nil
 	}
+
 	if m.Index(c.Node.Name) < 0 {
 		return m, fmt.Errorf("%w: %s is not a member of the cluster", events.ErrRefused, c.Node.Name)
 	}
@@ -100,6 +105,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if err := checkSuccessor(wanted, m); err != nil {
 		return m, err
 	}
+
 	// The voters check this too, but their refusal would leave the outcome unknown.
 	if err := c.Node.Members().View().CheckSuccessor(wanted); err != nil {
 		return m, err
@@ -107,6 +113,7 @@ func (c *Proposer) ChangeMap(next events.Cluster) (*placement.Map, error) {
 	if err := c.Node.Members().CheckSupport(wanted, true); err != nil {
 		return m, err
 	}
+
 	decided, err := c.decideMap(m, wanted.After(m))
 	if err != nil {
 		return m, err
@@ -137,9 +144,16 @@ func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode map %s: %w", next.ID(), err)
 	}
+
 	done := make(chan events.Answer, 1)
-	r := events.Request{Update: events.UpdateSet, If: events.IfAbsent, Old: true, Value: value, Map: m.ID(),
-		Level: events.LevelQuorum}
+	r := events.Request{
+		Update: events.UpdateSet,
+		If:     events.IfAbsent,
+		Old:    true,
+		Value:  value,
+		Map:    m.ID(),
+		Level:  events.LevelQuorum,
+	}
 	c.enqueue(c.newRequest(events.OpUpdate, &r, func(a events.Answer) { done <- a }))
 	a := <-done
 	switch {
@@ -148,6 +162,7 @@ func (c *Proposer) decideMap(m, next *placement.Map) (*placement.Map, error) {
 	case a.Status == events.StatusStored:
 		return next, nil
 	}
+
 	var other events.Cluster
 	if err := json.Unmarshal(a.Value, &other); err != nil {
 		return nil, fmt.Errorf("%w: the map that was decided before cannot be read: %v", events.ErrInternal, err)

@@ -36,10 +36,10 @@ func (o *offer) plan(r *proposal) {
 	o.to = nil
 	o.lean = false
 	c := r.register.proposer
-	if r.message != nil || r.need != 2 || r.moved || isMapKey(r.register.key) ||
-		!slices.Contains(r.owners, c.Node.Name) {
+	if !r.mayOffer() {
 		return
 	}
+
 	now := c.Node.Clock.Now()
 	far := r.isQuorumFar()
 	o.to = o.buf[:0]
@@ -48,12 +48,28 @@ func (o *offer) plan(r *proposal) {
 			o.to = append(o.to, name)
 		}
 	}
+
 	// Without another promise the local node syncs after the other two, so the write waits for the slower of those.
 	if len(o.to) == 2 && !far && c.load.isBusy() {
 		a := c.router.node(o.to[0])
 		b := c.router.node(o.to[1])
 		o.lean = a.keepsUpWith(b) && b.keepsUpWith(a) && c.router.node(c.Node.Name).isNearlyAsFastAs(a)
 	}
+}
+
+// mayOffer reports whether the round that is about to begin can use an offer.
+func (r *proposal) mayOffer() bool {
+	switch {
+	case r.message != nil:
+		// After a failed round or a read, the local record is likely to be outdated.
+		return false
+	case r.need != 2 || r.moved:
+		// The promises of the local node and one other owner would not complete the prepare phase.
+		return false
+	case isMapKey(r.register.key):
+		return false
+	}
+	return slices.Contains(r.owners, r.register.proposer.Node.Name)
 }
 
 // replacesPrepared reports whether r should make an offer although it has a prepared ballot. If the other owners have
@@ -84,6 +100,7 @@ func (o *offer) prepareAt(owners []string) []string {
 	if o.lean {
 		return append(owners[:0], self)
 	}
+
 	owners = o.proposal.minimalQuorum(owners)
 	if o.isPlanned() { // the local node comes last, or the offer would overtake the prepare
 		owners = append(slices.DeleteFunc(owners, func(name string) bool { return name == self }), self)
@@ -97,17 +114,19 @@ func (o *offer) send() {
 	c := r.register.proposer
 	b := r.write.Ballot()
 	base, _ := r.write.Base()
+
 	// Another proposer may be writing a hot key. Losing a prepare to it is harmless, but losing an offer may leave the
 	// outcome unknown. A long value would be sent twice if the offer failed.
 	isHot := !o.wroteLast && base.Known() && b.Time().Sub(base.Version.Time()) < c.HotFor
-	if isHot || r.needsTime() || r.isExpired(&base) || !r.evaluate(base, b) ||
-		len(r.current.record.Value) >= link.LongMessage {
+	needsPrepare := isHot || r.needsTime() || r.isExpired(&base)
+	if needsPrepare || !r.evaluate(base, b) || len(r.current.record.Value) >= link.LongMessage {
 		o.to = nil
 		if o.lean {
 			r.transmit(slices.DeleteFunc(r.minimalQuorum(slices.Clone(r.owners)), r.wasSent))
 		}
 		return
 	}
+
 	if !o.lean || r.current.record.IsIntent() { // an intent is soon replaced
 		r.next = c.Node.Clock.Next()
 	}
@@ -167,6 +186,7 @@ func (o *offer) confirm() {
 	plain.r.Before = events.Version{}
 	plain.r.Cutoff = 0
 	plain.localLast = false
+
 	r.message = &plain
 	o.to = nil
 	r.transmit(slices.DeleteFunc(r.write.Missing(), r.wasSent))

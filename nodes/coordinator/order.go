@@ -34,10 +34,12 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	if r.Update == events.UpdateRead || op.Peer() { // the sender has ordered it
 		return op
 	}
+
 	t := trackedKey{hash: maphash.Bytes(hashSeed, r.Key), item: i}
 	if b.changing && b.mustSerialize(r.Key, t.hash, op != events.OpGet) {
 		b.drain()
 	}
+
 	if op != events.OpGet {
 		b.orderWrite(t.hash, remote)
 		t.write = true
@@ -45,16 +47,19 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 		b.trackKey(t)
 		return op
 	}
+
 	size, behind := b.lastWrite(t.hash)
 	if !behind && !(remote && b.mixed) {
 		b.trackKey(t)
 		return op
 	}
+
 	r.Update = events.UpdateRead
+	sizeIsKnown := behind && size != unknownSize
+	isLocalNumber := !remote && size == maxNumberSize // that size is a guess, and a local read can afford more
 	switch {
 	case r.Head:
-	case behind && size != unknownSize && (remote || size != maxNumberSize) &&
-		b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
+	case sizeIsKnown && !isLocalNumber && b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
 		r.Limit = size + sizeSlack
 		b.expectedBytes += r.Limit
 	case !remote && b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit):
@@ -88,11 +93,13 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 	if b.reads == 0 {
 		return
 	}
+
 	if !remote {
 		if g := b.open[b.roster.self]; g != nil && g.op == events.OpGet {
 			b.send(g)
 		}
 	}
+
 	for i := len(b.keys) - 1; i >= 0; i-- {
 		t := &b.keys[i]
 		if t.write || t.hash != hash {
@@ -131,6 +138,7 @@ func (b *Batch) Order(key []byte, write bool) {
 	if b.changing && b.mustSerialize(key, t.hash, write) {
 		b.drain()
 	}
+
 	if write {
 		b.orderWrite(t.hash, true)
 	} else if _, behind := b.lastWrite(t.hash); behind {
@@ -144,6 +152,7 @@ func (b *Batch) lastWrite(hash uint64) (size int, ok bool) {
 	if b.writes == 0 {
 		return 0, false
 	}
+
 	for i := len(b.keys) - 1; i >= 0; i-- {
 		if t := &b.keys[i]; t.write && t.hash == hash {
 			return t.size, true

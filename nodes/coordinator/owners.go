@@ -24,16 +24,19 @@ func (c *Coordinator) Executor(keys [][]byte) string {
 	if len(keys) == 0 || m.Copies() == events.EveryMatch {
 		return ""
 	}
+
 	of := func(key []byte) string { return m.NodeName(c.preferred(m, m.Owners(key, nil), kindWrite)[0]) }
 	first := slices.MinFunc(keys, bytes.Compare)
 	name := of(first)
 	if name == c.Node.Name || c.isDown(name) {
 		return ""
 	}
+
 	isNear := func(key []byte) bool { return !link.IsFar(c.Proposer.link(of(key)).SteadyDistance(), 0) }
 	if !isNear(first) && slices.ContainsFunc(keys, isNear) {
 		return ""
 	}
+
 	probed := make(chan error, 1)
 	c.Proposer.router.node(name).probe(func(err error) { probed <- err })
 	if <-probed != nil {
@@ -66,10 +69,12 @@ func (c *Coordinator) preferred(m *placement.Map, owners []int, k kind) []int {
 		refilling := name == c.Node.Name && c.Node.Refilling()
 		return !refilling && c.Proposer.isUp(name, k, now)
 	})
+
 	view := members.View()
 	if len(view.Impaired) > 0 {
 		up = moveToFront(owners[:up], func(owner int) bool { return !slices.Contains(view.Impaired, m.NodeName(owner)) })
 	}
+
 	switch {
 	case up < 2:
 	case k == kindGet && !members.AllNear(now):
@@ -127,11 +132,13 @@ func (c *Proposer) nearestFirst(names []string, now time.Time) []string {
 	if c.Node.Members().AllNear(now) {
 		return names
 	}
+
 	candidates := make([]candidate, len(names))
 	for i, name := range names {
 		candidates[i] = candidate{index: i, distance: c.link(name).Distance()}
 	}
 	sortByDistance(candidates)
+
 	sorted := make([]string, len(names))
 	for i := range candidates {
 		sorted[i] = names[candidates[i].index]

@@ -42,8 +42,16 @@ const (
 func (r *proposal) send(op events.Op, q events.Request) {
 	q.Key = r.register.key
 	q.Map = r.m.ID()
-	r.message = &phaseMessage{proposal: r, op: op, r: q, phase: r.write.Phase(), ballot: r.write.Ballot(),
-		needValue: r.needValue, localLast: op == events.OpAccept && r.isQuorumFar()}
+	r.message = &phaseMessage{
+		proposal:  r,
+		op:        op,
+		r:         q,
+		phase:     r.write.Phase(),
+		ballot:    r.write.Ballot(),
+		needValue: r.needValue,
+		localLast: op == events.OpAccept && r.isQuorumFar(),
+	}
+
 	r.sends = 0
 	r.sentTo = r.sentTo[:0]
 	r.resend()
@@ -53,6 +61,7 @@ func (r *proposal) resend() {
 	if r.sends > 0 {
 		r.extend()
 	}
+
 	short := !r.quorumIsUp()
 	switch {
 	case r.sends > 0 && short && !r.write.Attempted():
@@ -65,17 +74,20 @@ func (r *proposal) resend() {
 		r.retry()
 		return
 	}
+
 	r.sends++
 	a := r.message
 	nodes := r.write.Missing()
 	if r.sends == 1 && a.phase == quorum.Preparing && !r.moved {
 		nodes = r.offer.prepareAt(nodes)
 	}
+
 	wait := r.hedgeDelay(nodes) // that is all that owners get which seem to be down
 	if !short {
 		c := r.register.proposer // wake in time to extend the deadline
 		wait = max(minResendDelay, min(2*wait, c.defaultTimeout(c.Node.Clock.Now())/2))
 	}
+
 	r.transmit(slices.DeleteFunc(nodes, func(name string) bool {
 		if r.isInFlight(name) {
 			return true
@@ -99,6 +111,9 @@ func (r *proposal) transmit(nodes []string) {
 
 // wasSent reports whether the named owner has been sent the message of the current phase.
 func (r *proposal) wasSent(name string) bool { return slices.Contains(r.sentTo, name) }
+
+// isFirstSend reports whether m is the message of the current phase, and has not been repeated.
+func (r *proposal) isFirstSend(m *phaseMessage) bool { return m == r.message && r.sends == 1 }
 
 // isQuorumFar reports whether every quorum includes a far or slow owner. A nearer proposer may then overtake an accept
 // in transit. If the local node alone had stored it, the other could build on it, and the outcome would be unknown.
@@ -184,6 +199,7 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 		return 1
 	}
 	slices.SortStableFunc(ranked, func(a, b string) int { return lateness(a) - lateness(b) })
+
 	for _, name := range ranked {
 		switch {
 		case name == c.Node.Name:
@@ -195,6 +211,7 @@ func (r *proposal) minimalQuorum(nodes []string) []string {
 		}
 		asked = append(asked, name)
 	}
+
 	if left > 0 {
 		return nodes
 	}
@@ -208,6 +225,7 @@ func (r *proposal) extend() {
 	transferring := r.isTransferring()
 	now := c.Node.Clock.Now()
 	timeout := c.defaultTimeout(now)
+
 	for _, q := range slices.Concat(r.requests, r.register.waiting) {
 		if transferring {
 			q.progress = now
@@ -225,6 +243,7 @@ func (r *proposal) after(d time.Duration, then func(*proposal)) {
 		d = max(left, 0)
 		then = (*proposal).timeOut
 	}
+
 	r.step = then
 	r.stepAt = now.Add(d)
 	switch {
@@ -262,6 +281,7 @@ func (c *Proposer) startTimers() {
 	proposals := u.proposals
 	u.proposals = nil
 	u.mu.Unlock()
+
 	for _, r := range proposals {
 		r.register.mu.Lock()
 		if !r.done {
@@ -280,6 +300,7 @@ func (r *proposal) startTimer(d time.Duration) {
 	id := r.timerID
 	g := r.register
 	r.timerAt = r.stepAt
+
 	r.stop = g.proposer.After(d, func() {
 		g.mu.Lock()
 		switch {
@@ -313,6 +334,7 @@ func (t transmission) send() {
 	if len(t.nodes) == 0 {
 		return
 	}
+
 	a := t.message
 	entries := make([]entry, len(t.nodes))
 	c := a.proposal.register.proposer
@@ -321,9 +343,15 @@ func (t transmission) send() {
 	if a.phase == quorum.Preparing { // the other phases go to all owners at once
 		onLate = a.hedge
 	}
+
 	for i, node := range t.nodes {
-		entries[i] = entry{op: a.op, request: &a.r, omitValue: !a.needValue && node != c.Node.Name, done: done,
-			onLate: onLate}
+		entries[i] = entry{
+			op:        a.op,
+			request:   &a.r,
+			omitValue: !a.needValue && node != c.Node.Name,
+			done:      done,
+			onLate:    onLate,
+		}
 		c.send(node, &entries[i])
 	}
 }
@@ -334,6 +362,7 @@ func (a *phaseMessage) receive(node string, answer *events.Answer, err error) {
 		answer = &events.Answer{Status: events.StatusSilent}
 	}
 	answer.Node = node
+
 	if a.op == events.OpAccept && answer.Status != events.StatusStored && !isMapKey(a.r.Key) {
 		a.proposal.register.proposer.Missed(a.r.Key)
 	}
@@ -345,7 +374,7 @@ func (a *phaseMessage) hedge() {
 	r := a.proposal
 	g := a.proposal.register
 	g.mu.Lock()
-	isPresent := g.current == r && !r.done && r.sends == 1 && a == r.message
+	isPresent := g.current == r && !r.done && r.isFirstSend(a)
 	isLeftOut := func(name string) bool { return !r.wasSent(name) }
 	prepareOmitsOwner := isPresent && slices.ContainsFunc(r.write.Missing(), isLeftOut)
 	offerOmitsOwner := !r.done && r.offer.omitsOwner()
@@ -366,6 +395,7 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 		} else {
 			r.write.Add(to.phase, to.ballot, a)
 		}
+
 		readOnly := to.op == events.OpAccept && a.Status == events.StatusReadOnly
 		if readOnly {
 			r.mayStore--
@@ -375,6 +405,7 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 		if acceptRejected || offerNotStored {
 			r.countRejection(a.Node)
 		}
+
 		switch verdict := r.verdict(); {
 		case r.offer.isUnconfirmed():
 			r.offer.handleAnswer(to, a)
@@ -384,12 +415,12 @@ func (r *proposal) handleAnswer(to *phaseMessage, a *events.Answer, err error) {
 			r.fail(fmt.Errorf("%w: %s already uses another map", events.ErrStaleMap, a.Node))
 		case verdict != before:
 			r.advance(verdict)
-		case verdict == quorum.Open && r.sends == 1 && to == r.message && to.phase == quorum.Preparing &&
-			r.write.Refused():
+		case verdict != quorum.Open: // the phase was decided before this answer
+		case r.isFirstSend(to) && to.phase == quorum.Preparing && r.write.Refused():
 			r.resend() // the other owners' promises are needed after all
-		case verdict == quorum.Open && r.offer.isPlanned() && a.Node == g.proposer.Node.Name && !r.write.Refused():
+		case r.offer.isPlanned() && a.Node == g.proposer.Node.Name && !r.write.Refused():
 			r.offer.send()
-		case verdict == quorum.Open && to == r.message && to.localLast && a.Status == events.StatusStored:
+		case to == r.message && to.localLast && a.Status == events.StatusStored:
 			if self := g.proposer.Node.Name; slices.Contains(r.owners, self) && !r.wasSent(self) {
 				r.transmit([]string{self})
 			}

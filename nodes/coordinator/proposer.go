@@ -153,6 +153,7 @@ func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source, 
 	if op == events.OpAccept {
 		c.router.remeasure(c.Node.Clock.Now())
 	}
+
 	if m.Copies() < 2 && (reqs[0].Sent == 0 || reqs[0].To == "") {
 		return false
 	}
@@ -160,14 +161,21 @@ func (c *Proposer) coordinate(op events.Op, reqs []events.Request, from source, 
 	if !needsQuorum || !c.coordinatesAny(m, op, reqs) {
 		return false
 	}
+
 	begun := c.Node.Clock.Now()
 	c.router.remeasure(begun)
-	all := &collector{answers: slices.Grow(buf[:0], len(reqs))[:len(reqs)], missing: len(reqs), part: part, proposer: c,
-		mapID: m.ID()}
+	all := &collector{
+		answers:  slices.Grow(buf[:0], len(reqs))[:len(reqs)],
+		missing:  len(reqs),
+		part:     part,
+		proposer: c,
+		mapID:    m.ID(),
+	}
 	all.reply = func(answers []events.Answer) {
 		c.Node.RecordAnswers(op, reqs, answers, begun)
 		reply(answers)
 	}
+
 	if len(reqs) == 1 { // the end of a cork of its own would flush that of the caller
 		c.runEntries(m, op, reqs, from, 0, all)
 	} else {
@@ -209,10 +217,12 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 		}
 		reply = func(a events.Answer) { end([]events.Answer{a}) }
 	}
+
 	if err := c.admit(m, op, r); err != nil {
 		reply(c.Node.Refuse(err))
 		return
 	}
+
 	q := c.newRequest(op, r, reply)
 	// The sender reuses its buffers after the reply, when a slow owner may not have been sent the request yet.
 	q.r.Key = bytes.Clone(r.Key)
@@ -220,6 +230,7 @@ func (c *Proposer) write(m *placement.Map, op events.Op, reqs []events.Request, 
 	q.r.Other = bytes.Clone(r.Other)
 	q.r.Expires = c.Node.Expires(r)
 	q.r.Level = cmp.Or(r.Level, events.LevelQuorum)
+
 	if r.Update == events.UpdateRename && !bytes.Equal(r.Key, r.Other) {
 		(&rename{proposer: c, q: q}).start()
 		return
@@ -272,6 +283,7 @@ func (c *Proposer) admit(m *placement.Map, op events.Op, r *events.Request) erro
 	if m.Ordinal(m.Index(c.Node.Name), r.Key) == 0 {
 		return fmt.Errorf("%w: %s does not own this key and cannot coordinate it", events.ErrRefused, c.Node.Name)
 	}
+
 	if op != events.OpUpdate {
 		return nil
 	}
@@ -288,9 +300,11 @@ func (c *Proposer) register(q *request) (*register, error) {
 	if c.waiting >= maxRequests || c.bytes+len(q.r.Value) > maxBytes {
 		return nil, fmt.Errorf("%w: %s has %d writes under way", events.ErrBusy, c.Node.Name, c.waiting)
 	}
+
 	c.waiting++
 	c.load.add(c.waiting >= c.BusyFrom)
 	c.bytes += len(q.r.Value)
+
 	g := c.registers[string(q.r.Key)]
 	if g == nil {
 		g = &register{proposer: c, key: q.r.Key}
@@ -309,6 +323,7 @@ func (c *Proposer) release(g *register, requests []*request, keep bool) {
 		c.waiting--
 		c.bytes -= len(q.r.Value)
 	}
+
 	g.users -= len(requests)
 	g.keep = g.keep || keep
 	if g.users > 0 {
@@ -318,6 +333,7 @@ func (c *Proposer) release(g *register, requests []*request, keep bool) {
 		delete(c.registers, string(g.key))
 		return
 	}
+
 	if !g.idle {
 		g.idle = true
 		c.idle = append(c.idle, g)
@@ -339,6 +355,7 @@ func (c *Proposer) send(node string, e *entry) {
 		c.router.node(node).send(e)
 		return
 	}
+
 	// A map vote cannot share a message.
 	c.peer(node).Send(e.op, e.appendRequest(nil), func(answers []events.Answer, err error) {
 		if err != nil {
@@ -411,190 +428,4 @@ func (q *request) deletes() bool {
 		return true
 	}
 	return q.r.Update == events.UpdateDelete && q.r.If != events.IfVersion
-}
-
-// register holds the proposer's state for one key.
-type register struct {
-	proposer *Proposer
-	key      []byte
-
-	users int  // requests; guarded by proposer.mu
-	keep  bool // it stays when it has no users; guarded by proposer.mu
-	idle  bool // it is in Proposer.idle; guarded by proposer.mu
-
-	mu       sync.Mutex // guards what follows, and the current proposal
-	waiting  []*request
-	current  *proposal // nil if there is none
-	prepared preparedBallot
-	blocker  blocker
-	origin   origin
-}
-
-// preparedBallot lets the next write of a key skip the prepare phase: the owners promised this ballot when they
-// accepted the last write.
-type preparedBallot struct {
-	ballot     events.Version // zero if there is none
-	since      time.Time      // on the expiry clock, which counts sleep
-	record     events.Record  // the key's current record
-	omitsValue bool           // its value was too long to keep
-	mapID      events.MapID
-}
-
-const (
-	maxCombined      = 256
-	hotFor           = 3 * time.Second
-	maxPreparedValue = 1 << 10 // bytes
-)
-
-// add queues a request for the next proposal.
-func (g *register) add(q *request) {
-	g.mu.Lock()
-	g.waiting = append(g.waiting, q)
-	g.unlockAndRun()
-}
-
-// unlockAndRun starts the next proposal if the current one is done, and releases mu. It then delivers the replies and
-// sends the messages that were decided while mu was held.
-func (g *register) unlockAndRun() {
-	ended := g.current
-	if ended != nil && !ended.done {
-		ended = nil
-	}
-	if ended != nil {
-		g.current = nil
-		g.requeue(ended)
-	}
-	if g.current == nil && len(g.waiting) > 0 {
-		g.current = g.nextProposal()
-	}
-	last := ended.takeUnsent()
-	first := g.current.takeUnsent()
-	failed := g.current != nil && g.current.done // it failed at once
-	keep := !g.prepared.ballot.IsZero() || g.origin != origin{} || g.blocker != blocker{}
-	g.mu.Unlock()
-	if ended != nil {
-		g.proposer.release(g, ended.requests, keep)
-		for i, q := range ended.requests {
-			q.reply(ended.current.answers[i])
-		}
-	}
-	last.send()
-	first.send()
-	if failed {
-		g.mu.Lock()
-		g.unlockAndRun()
-	}
-}
-
-// nextProposal combines the waiting requests of one consistency level into a proposal.
-func (g *register) nextProposal() *proposal {
-	if g.blocker.paused || g.waiting[0].r.Raw {
-		return g.nextRawProposal()
-	}
-	n := 1
-	for n < min(len(g.waiting), maxCombined) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
-		n++
-	}
-	requests := g.waiting[:n:n]
-	g.waiting = g.waiting[n:]
-	if len(g.waiting) == 0 {
-		g.waiting = nil
-	}
-	return newProposal(g, requests)
-}
-
-// blocker is the intent that the requests of a register are waiting for.
-type blocker struct {
-	version events.Version
-	since   time.Time
-	paused  bool // only raw requests run, since only they can remove the intent
-}
-
-const (
-	// pollBlocked is how often blocked requests check whether another coordinator has removed the intent.
-	pollBlocked = 50 * time.Millisecond
-	// resolveAfter is how long a transaction may block others on a fast network. The other half of their timeout is
-	// left for resolving it.
-	resolveAfter = time.Second
-)
-
-// requeue returns the requests of a proposal that has met an intent to the front of the queue, in order. Those near
-// their deadline stay in the proposal and are answered busy. The caller holds mu.
-func (g *register) requeue(r *proposal) {
-	if !r.current.record.IsIntent() {
-		g.blocker.paused = false
-		return
-	}
-	if !r.succeeded || r.requests[0].r.Raw {
-		return
-	}
-	now := g.proposer.Node.Clock.Now()
-	var overdue, blocked []*request
-	for _, q := range r.requests {
-		if q.deadline.Sub(now) < 2*pollBlocked {
-			overdue = append(overdue, q)
-		} else {
-			blocked = append(blocked, q)
-		}
-	}
-	r.requests = overdue
-	g.waiting = slices.Concat(blocked, g.waiting)
-	g.pause(r.current.record.Writing(), now)
-}
-
-// pause makes the requests wait for the intent with version v, and resolves it if it stays too long. The caller holds
-// mu.
-func (g *register) pause(v events.Version, now time.Time) {
-	b := &g.blocker
-	b.paused = true
-	if b.version != v {
-		b.version = v
-		b.since = now
-	}
-	if now.Sub(b.since) >= g.proposer.Node.Members().WriteTimeout(2*resolveAfter, now)/2 {
-		b.since = now
-		g.proposer.After(0, func() { g.proposer.Resolve(g.key) })
-	}
-	g.proposer.After(pollBlocked, func() {
-		g.mu.Lock()
-		b.paused = false
-		g.unlockAndRun()
-	})
-}
-
-// nextRawProposal starts the first waiting raw request, if there is one. It is never combined with others, because
-// watchers see only the last write of a proposal, and no intents.
-func (g *register) nextRawProposal() *proposal {
-	i := slices.IndexFunc(g.waiting, func(q *request) bool { return q.r.Raw })
-	if i < 0 {
-		return nil
-	}
-	q := g.waiting[i]
-	g.waiting = slices.Delete(g.waiting, i, i+1)
-	return newProposal(g, []*request{q})
-}
-
-// origin records which client write a tombstone represents. A tombstone also gets a new version without a write: after
-// an intent, after expiry, or when it is written back. WATCH must not take that for a change. Only the key's
-// coordinator keeps this, and losing it only makes a WATCH fail needlessly.
-type origin struct {
-	record events.Version // of the tombstone, or of an intent in its place
-	write  events.Version // [events.Unwritten] if there was none
-}
-
-// of returns the version of the last write of a client that a record reflects.
-func (o origin) of(r *events.Record) events.Version {
-	switch {
-	case !r.Known():
-		return events.Unwritten()
-	case r.Version == o.record:
-		return o.write
-	}
-	return r.Writing()
-}
-
-// isBookkeeping reports whether a request that has made next only locks a key, or unlocks one that was absent.
-func isBookkeeping(r *events.Request, next *events.Record) bool {
-	unlocksAbsent := r.Restores() && r.Update == events.UpdateDelete
-	return next.IsIntent() || unlocksAbsent
 }

@@ -134,6 +134,7 @@ func (q *queue) send(e *entry) {
 		e.done(q.node.name, nil, &NoAnswer{Cause: errQueueFull})
 		return
 	}
+
 	q.waiting = append(q.waiting, e)
 	q.bytes += e.size()
 	isHeld := q.node.router.cork.holds(q)
@@ -150,6 +151,7 @@ func (q *queue) flush() {
 	if q.sending {
 		return
 	}
+
 	q.sending = true
 	for m := q.next(); m != nil; m = q.next() {
 		q.mu.Unlock()
@@ -168,6 +170,7 @@ func (q *queue) next() *message {
 	if len(q.inFlight) >= maxInFlight && len(q.inFlight) >= q.window() {
 		return nil
 	}
+
 	first := q.waiting[0]
 	n := 0
 	bytes := 0
@@ -177,12 +180,14 @@ func (q *queue) next() *message {
 		if e.request.Old {
 			values++
 		}
-		joins := e.op == first.op && !e.alone && !first.alone && bytes+e.size() <= maxGroupBytes && values <= MaxValues
-		if n > 0 && !joins {
+		compatible := e.op == first.op && !e.alone && !first.alone
+		fits := bytes+e.size() <= maxGroupBytes && values <= MaxValues
+		if n > 0 && !(compatible && fits) {
 			break
 		}
 		bytes += e.size()
 	}
+
 	m := &message{entries: q.waiting[:n:n]}
 	q.waiting = q.waiting[n:]
 	if len(q.waiting) == 0 {
@@ -201,6 +206,7 @@ func (q *queue) window() int {
 	if q.kind != kindLongAccept && link.IsFar(q.node.link().Distance(), 0) {
 		return maxSlowInFlight
 	}
+
 	window := maxInFlight
 	for _, m := range q.inFlight {
 		// If the node responds again, the message was probably lost, and would block the queue until it times out.
@@ -219,6 +225,7 @@ func (q *queue) transmit(m *message) {
 	if b == nil {
 		b = &buffers{}
 	}
+
 	waited := time.Duration(0)
 	for _, e := range m.entries {
 		b.reqs = e.appendRequest(b.reqs)
@@ -230,6 +237,7 @@ func (q *queue) transmit(m *message) {
 	if q.kind == kindAccept {
 		n.addressOffers(b.reqs)
 	}
+
 	sent := n.router.clock.Now()
 	stop := q.startTimer(m, sent, 1)
 	done := func(answers []events.Answer, err error) {
@@ -240,6 +248,7 @@ func (q *queue) transmit(m *message) {
 			n.recordVotes(q.kind, sent, answers, err)
 		}
 		n.router.cork.during(func() { q.deliver(m, answers, err) })
+
 		clear(b.reqs)
 		clear(b.answers)
 		b.reqs = b.reqs[:0]
@@ -247,6 +256,7 @@ func (q *queue) transmit(m *message) {
 		n.router.buffers.Put(b)
 		q.flush()
 	}
+
 	if local, ok := n.peer.(self); ok && op.Peer() {
 		b.answers = slices.Grow(b.answers, len(b.reqs))[:len(b.reqs)]
 		local.node.DoUnbounded(op, b.reqs, b.answers, func(answers []events.Answer) { done(answers, nil) })
@@ -292,11 +302,13 @@ func (q *queue) startTimer(m *message, since time.Time, times int) (stop func() 
 	if n.name == n.router.self {
 		return func() bool { return true }
 	}
+
 	delay := n.hedgeDelay()
 	return n.router.after(delay, func() {
 		q.mu.Lock()
 		isUnder := slices.Contains(q.inFlight, m)
 		q.mu.Unlock()
+
 		now := n.router.clock.Now()
 		switch {
 		case !isUnder:
@@ -326,6 +338,7 @@ func (q *queue) reportLate(e *entry, waited time.Duration) {
 	if q.kind == kindPrepare {
 		after = 0
 	}
+
 	q.node.router.after(after, func() {
 		q.mu.Lock()
 		given := e.delivered
@@ -354,6 +367,7 @@ func (q *queue) failOver(s peerHealth) {
 			}
 		}
 	}
+
 	for _, e := range q.waiting {
 		if e.onLate != nil {
 			late = append(late, e)
@@ -367,6 +381,7 @@ func (q *queue) failOver(s peerHealth) {
 	}
 	q.waiting = kept
 	q.mu.Unlock()
+
 	for _, e := range late {
 		q.reportLate(e, q.node.hedgeDelay())
 	}
@@ -391,12 +406,15 @@ func (c *cork) during(f func()) {
 	c.mu.Lock()
 	c.held++
 	c.mu.Unlock()
+
 	f()
+
 	c.mu.Lock()
 	c.held--
 	queues := c.queues
 	c.queues = nil
 	c.mu.Unlock()
+
 	for _, q := range queues {
 		q.flush()
 	}

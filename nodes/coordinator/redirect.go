@@ -21,6 +21,7 @@ func (c *Coordinator) nextCoordinators(r *events.Request, err error) []string {
 	if !refused || r.To == "" || r.Map != m.ID() {
 		return nil
 	}
+
 	return slices.DeleteFunc(c.coordinators(m, r.Key), func(name string) bool {
 		return name == r.To || !c.Proposer.isUp(name, kindWrite, now)
 	})
@@ -34,11 +35,13 @@ func (p *pending) redirect(err error) bool {
 	if err == nil || p.redirects != nil || batchedWrite || !p.hasTimeToRedirect() {
 		return false
 	}
+
 	asked := p.operation.Ask().Request
 	next := p.coord.nextCoordinators(asked, err)
 	if len(next) == 0 {
 		return false
 	}
+
 	// The last owner gets a write even if it does not respond, so that is the one that just has.
 	p.redirects = append(next, asked.To)
 	if isGet {
@@ -67,6 +70,7 @@ func (b *Batch) redirect(i int, a events.Answer, err error) (events.Answer, erro
 	if len(next) == 0 || b.mayBeOvertaken(i) {
 		return a, err
 	}
+
 	for _, name := range next {
 		if b.isResponsive(b.coord.Proposer.router.node(name)) {
 			q.coordinator = name

@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -119,5 +120,27 @@ func TestDo_AvoidsUndialableCoordinator(t *testing.T) {
 		if sent := w.take(func(r wanRequest) bool { return r.to == "android" && r.op == events.OpPut }); len(sent) > 0 {
 			t.Error("the write went to android")
 		}
+	})
+}
+
+// A write could not be sent, but the next message to the same coordinator arrived.
+func TestRedirect_UnsentWriteStaysBehindLaterOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t, time.Millisecond, 0, true)
+		dropsFirstMessage := func(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+			if op == events.OpPut && string(reqs[0].Value) == "earlier" {
+				w.Nodes["linux"].Members().SetDialFailed("android", true, w.Now())
+				unreachable{}.Send(op, reqs, done)
+				return
+			}
+			wanPeer{w, "linux", "android"}.Send(op, reqs, done)
+		}
+
+		values := append([]string{"earlier"}, slices.Repeat([]string{"later"}, 300)...) // more than one message holds
+		got := w.pipelineThrough(t, peerFunc(dropsFirstMessage), values...)
+		if first, last := got[0], got[len(got)-1]; !errors.Is(first, events.ErrOwnerOffline) || last != nil {
+			t.Errorf("got %v and %v, want the first write refused and the last one stored", first, last)
+		}
+		w.want(t, "mac", events.OpGet, put("a", ""), "found later")
 	})
 }

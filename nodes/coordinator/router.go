@@ -36,8 +36,16 @@ type router struct {
 }
 
 func newRouter(o *ProposerOptions, peer func(name string) Peer) *router {
-	r := &router{self: o.Node.Name, clock: o.Node.Clock, start: o.Node.Clock.Now(), peer: peer, after: o.After,
-		members: o.Node.Members(), cutoffs: o.Node.Cutoffs, timeout: o.Timeout}
+	r := &router{
+		self:    o.Node.Name,
+		clock:   o.Node.Clock,
+		start:   o.Node.Clock.Now(),
+		peer:    peer,
+		after:   o.After,
+		members: o.Node.Members(),
+		cutoffs: o.Node.Cutoffs,
+		timeout: o.Timeout,
+	}
 	r.nodes.Store(&map[string]*node{})
 	return r
 }
@@ -59,6 +67,7 @@ func (r *router) add(name string) *node {
 	if n := nodes[name]; n != nil {
 		return n
 	}
+
 	maps.DeleteFunc(nodes, func(name string, _ *node) bool { return !slices.Contains(known, name) })
 	n := &node{name: name, router: r, peer: r.peer(name), writes: semaphore.NewWeighted(maxWritesPerNode)}
 	for k := range n.queues {
@@ -158,6 +167,7 @@ func (r *router) remeasure(now time.Time) {
 	if int64(at) < due || r.members.AllNear(now) || !r.nextRemeasure.CompareAndSwap(due, int64(at+steadyInterval)) {
 		return
 	}
+
 	for _, name := range r.members.View().Names() {
 		l := r.members.Link(name)
 		if !link.IsFar(l.Distance(), 0) || !r.members.Up(name, now) {
@@ -201,6 +211,7 @@ func (n *node) mayHaveLost(k kind) bool {
 	if n.isReliable() || n.isTransferring() {
 		return false
 	}
+
 	q := &n.queues[k]
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -239,6 +250,7 @@ func (n *node) probe(then func(error)) {
 		then(nil)
 		return
 	}
+
 	n.probes = append(n.probes, then)
 	n.mu.Unlock()
 	if first {
@@ -253,6 +265,7 @@ func (n *node) finishProbe(err error) {
 		n.mu.Unlock()
 		return
 	}
+
 	n.notifying = true
 	for i := 0; i < len(n.probes); i++ {
 		then := n.probes[i]

@@ -32,6 +32,7 @@ func (m *Manager) Partition(key []byte) string {
 	if cluster.Copies() != 1 && !m.HasIntents() {
 		return "key " + string(key)
 	}
+
 	owners := cluster.Owners(key, buf[:0])
 	slices.Sort(owners)
 	return "owners " + strings.Join(cluster.Names(owners), " ")
@@ -85,6 +86,7 @@ func readAll(batch *coordinator.Batch, level events.Level, keys [][]byte,
 			batch.Submit(events.OpGet, events.Request{Key: keys[i], Level: ReadLevel(level)})
 		}
 		batch.Wait()
+
 		for i, key := range keys[:batch.Len()] {
 			a, err := batch.Outcome(i)
 			if err != nil {
@@ -106,8 +108,11 @@ func newEntry(key []byte, a events.Answer) *entry {
 	if !found {
 		a.Value = nil
 	}
-	return &entry{key: key, read: a,
-		record: events.Record{Key: key, Value: a.Value, Version: a.Version, Expires: a.Expires, Deleted: !found}}
+	return &entry{
+		key:    key,
+		read:   a,
+		record: events.Record{Key: key, Value: a.Value, Version: a.Version, Expires: a.Expires, Deleted: !found},
+	}
 }
 
 // writeAll commits entries atomically. It returns [coordinator.ErrConflict] if any key has changed since it was read.
@@ -117,10 +122,12 @@ func (m *Manager) writeAll(batch *coordinator.Batch, level events.Level, keys []
 	for i, key := range keys {
 		writes[i] = entries[string(key)].request()
 	}
+
 	writesAny := slices.ContainsFunc(writes, func(r events.Request) bool { return r.Update != events.UpdateRead })
 	if err := m.commit(batch, level, writes, entries); err != nil || writesAny || m.node.Map().Copies() < 2 {
 		return err
 	}
+
 	// This comes last because it may renew tombstones, which commit would take for conflicting writes.
 	return confirmDeletes(batch, level, keys, entries)
 }
@@ -136,11 +143,13 @@ func (m *Manager) commit(batch *coordinator.Batch, level events.Level, writes []
 	case m.node.Map().Copies() < 2:
 		return m.writeAtOwner(batch, level, writes)
 	}
+
 	changes := make([]coordinator.Change, len(writes))
 	for i := range writes {
 		writes[i].Cutoff = batch.Cutoff
 		changes[i] = coordinator.Change{Read: entries[string(writes[i].Key)].read, Write: writes[i]}
 	}
+
 	var result error
 	done := make(chan struct{})
 	m.coordinator.Commit(changes, level, func(err error) {
@@ -189,19 +198,26 @@ func (m *Manager) writeAtOwner(batch *coordinator.Batch, level events.Level, wri
 		return fmt.Errorf("%w: at one copy a transaction or a script may write %d bytes, not %d; nothing was done",
 			events.ErrTooLarge, events.MaxStep, size)
 	}
+
 	all := events.Request{Key: writes[0].Key, Update: events.UpdateStep, Value: events.AppendRequests(nil, writes...)}
 	if err := writeIf(batch, level, all); !errors.Is(err, events.ErrBusy) || errors.Is(err, coordinator.ErrConflict) {
 		return err
 	}
+
 	for i := range writes {
 		batch.Reset()
-		fetch := events.Request{Key: writes[i].Key, Update: events.UpdateDelete, If: events.IfVersion,
-			Before: m.noVersion}
+		fetch := events.Request{
+			Key:    writes[i].Key,
+			Update: events.UpdateDelete,
+			If:     events.IfVersion,
+			Before: m.noVersion,
+		}
 		if _, err := do(batch, level, events.OpUpdate, fetch); err != nil {
 			return err
 		}
 		writes[i].AlsoAsked = true
 	}
+
 	all.Value = events.AppendRequests(nil, writes...)
 	return writeIf(batch, level, all)
 }
@@ -222,6 +238,7 @@ func (e *entry) request() events.Request {
 		r.Update = events.UpdateSet
 		r.Expires = nodes.Erased
 	}
+
 	if !found {
 		r.If = events.IfAbsent
 		r.Before = events.Version{}

@@ -29,6 +29,7 @@ func (g *groupCommit) join(t *Txn) (leader bool) {
 			t.names = append(t.names, prefix+" "+string(key))
 		}
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, name := range t.names {
@@ -38,6 +39,7 @@ func (g *groupCommit) join(t *Txn) (leader bool) {
 			return false
 		}
 	}
+
 	t.queue = &commitQueue{}
 	g.claim(t.queue, t)
 	return true
@@ -70,12 +72,14 @@ func (g *groupCommit) dequeue(q *commitQueue, limit int) []*Txn {
 func (g *groupCommit) leave(q *commitQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for _, name := range q.names {
 		delete(g.queues, name)
 	}
 	if len(q.waiting) == 0 {
 		return
 	}
+
 	next := q.waiting[0]
 	q.names = q.names[:0]
 	q.waiting = q.waiting[1:]

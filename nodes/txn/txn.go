@@ -41,8 +41,13 @@ type Manager struct {
 
 // NewManager returns a manager that commits through c.
 func NewManager(c *coordinator.Coordinator) *Manager {
-	return &Manager{coordinator: c, node: c.Node, noVersion: c.Node.Info().ID,
-		memory: semaphore.NewWeighted(sharedBytes), groups: groupCommit{queues: map[string]*commitQueue{}}}
+	return &Manager{
+		coordinator: c,
+		node:        c.Node,
+		noVersion:   c.Node.Info().ID,
+		memory:      semaphore.NewWeighted(sharedBytes),
+		groups:      groupCommit{queues: map[string]*commitQueue{}},
+	}
 }
 
 // Txn is one transaction. It may be run only once.
@@ -79,6 +84,7 @@ func (m *Manager) Run(batch *coordinator.Batch, level events.Level, t *Txn) erro
 			return err
 		}
 	}
+
 	t.batch = batch
 	t.level = level
 	if !m.groups.join(t) {
@@ -94,11 +100,13 @@ func (m *Manager) Run(batch *coordinator.Batch, level events.Level, t *Txn) erro
 func (m *Manager) lead(leader *Txn) {
 	defer m.groups.leave(leader.queue)
 	defer leader.batch.Reset()
+
 	group := []*Txn{leader}
 	err := m.retry(leader, func() []*Txn {
 		group = append(group, m.groups.dequeue(leader.queue, maxGroup-len(group))...)
 		return group
 	})
+
 	separately := len(group) > 1 && errors.Is(err, events.ErrTooLarge) // each may fit by itself
 	for i, t := range group {
 		if separately {
@@ -125,6 +133,7 @@ func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 		if errors.Is(err, errNoMemory) && len(group) > 1 {
 			return errTooLarge // the caller tries each by itself
 		}
+
 		transient := errors.Is(err, coordinator.ErrConflict) || errors.Is(err, coordinator.ErrAborted) ||
 			errors.Is(err, errNoMemory) || errors.Is(err, events.ErrLate) // the cutoff may be that of one member
 		if !transient || m.node.Clock.Now().Sub(start) > c.DefaultTimeout() {
@@ -141,12 +150,14 @@ func (m *Manager) attempt(leader *Txn, group []*Txn) error {
 		t.err = nil
 		set.Add(t.Keys...)
 	}
+
 	memory := &footprint{shared: m.memory}
 	defer memory.release()
 	entries, err := readAll(leader.batch, leader.level, set.Keys, memory)
 	if err != nil {
 		return err
 	}
+
 	earliest := events.Instant(0)
 	for _, t := range group {
 		m.execute(t, entries, memory)
@@ -158,6 +169,7 @@ func (m *Manager) attempt(leader *Txn, group []*Txn) error {
 			earliest = cutoff.Earlier(earliest, t.batch.Cutoff)
 		}
 	}
+
 	defer func(own events.Instant) { leader.batch.Cutoff = own }(leader.batch.Cutoff)
 	leader.batch.Cutoff = earliest
 	return m.writeAll(leader.batch, leader.level, set.Keys, entries)
@@ -170,6 +182,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 	for _, key := range t.Keys {
 		v.entries[string(key)] = entries[string(key)].fork(v.now)
 	}
+
 	t.hooks = nil
 	t.writes = false
 	for i := range t.Watches {
@@ -180,6 +193,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 		}
 		e.watched = true
 	}
+
 	err := t.Do(v)
 	t.err = cmp.Or(v.aborted, err)
 	t.hooks = v.hooks
@@ -187,6 +201,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 	if t.err == nil && t.writes {
 		t.err = m.node.CheckCutoff(t.batch.Cutoff)
 	}
+
 	for key, e := range v.entries {
 		shared := entries[key]
 		shared.watched = shared.watched || e.watched
@@ -215,6 +230,7 @@ func (set *KeySet) Add(keys ...[]byte) {
 				set.index[string(key)] = struct{}{}
 			}
 		}
+
 		if set.index != nil {
 			if _, ok := set.index[string(key)]; !ok {
 				set.index[string(key)] = struct{}{}

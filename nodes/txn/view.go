@@ -70,12 +70,14 @@ func (v *View) Submit(op events.Op, r events.Request) {
 	if errors.Is(err, events.ErrNotNumber) { // as in the answer of a node
 		a.Error = err.Error()
 	}
+
 	// A command that names one key many times would otherwise run on beyond the time limit of its script.
 	v.readBytes += len(a.Value)
 	if v.readBytes > maxBytes {
 		a = events.Answer{}
 		err = errRepeatedKeys
 	}
+
 	v.answers = append(v.answers, a)
 	v.errs = append(v.errs, err)
 }
@@ -84,6 +86,7 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	if r.TTL > 0 {
 		r.Expires = max(r.Expires, v.latest.UnixMilli()+r.TTL) // the sum may overflow
 	}
+
 	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
 	if err != nil || !next.Known() {
 		deletes := op == events.OpDelete || r.Update == events.UpdateDelete
@@ -92,6 +95,7 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 		}
 		return a, err
 	}
+
 	if err := v.memory.add(0, len(next.Value)-e.size); err != nil {
 		return events.Answer{}, err
 	}
@@ -108,6 +112,7 @@ func (v *View) rename(from *entry, r events.Request) (events.Answer, error) {
 	if to == nil {
 		return events.Answer{}, errUndeclared
 	}
+
 	value := from.record.Value
 	expires := from.record.Expires
 	a, err := v.apply(from, events.OpUpdate, events.Request{Key: r.Key, Update: events.UpdateDelete})
@@ -168,6 +173,7 @@ func (v *View) Savepoint() (rollback func()) {
 	}
 	hooks := len(v.hooks)
 	written := v.memory.written
+
 	return func() {
 		for e, before := range saved {
 			*e = before

@@ -43,6 +43,7 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 		if w.Found {
 			continue
 		}
+
 		batch.Reset()
 		a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: w.Key})
 		if err != nil {
@@ -72,6 +73,7 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	case e.pending || m.node.Map().Copies() < 2:
 		return true, nil
 	}
+
 	// The key's coordinator knows whether the tombstone is new because of a write.
 	defer batch.Reset()
 	batch.Reset()

@@ -1,0 +1,136 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+// nodeTimeout records that a node has not answered reads, or writes, in time.
+type nodeTimeout struct {
+	node   *node
+	writes bool
+	brief  bool // it has only exceeded its hedge delay
+}
+
+// canFailOver reports whether g is an unanswered get that other owners can serve.
+func (g *group) canFailOver() bool {
+	replaceable := g.op == events.OpGet && g.remote && !g.required
+	return replaceable && !g.closed.Load()
+}
+
+// hedgeDelay returns how long to wait before trying other owners, or 0 if no group can fail over.
+func (b *Batch) hedgeDelay() (longest time.Duration) {
+	if b.coord.Context.Err() != nil {
+		return 0
+	}
+	for _, g := range b.used {
+		if g.canFailOver() {
+			longest = max(longest, g.node.hedgeDelay())
+		}
+	}
+	return longest
+}
+
+// abandonLate gives up the groups that have exceeded their hedge delay and can fail over.
+func (b *Batch) abandonLate() {
+	if b.outstanding.Load() == 0 {
+		return
+	}
+
+	now := b.coord.Node.Clock.Now()
+	for _, g := range b.used {
+		waited := now.Sub(g.sent)
+		isLate := g.canFailOver() && waited >= g.node.hedgeDelay()
+		if !isLate || !b.canDoWithout(g, waited) || !g.closed.CompareAndSwap(false, true) {
+			continue
+		}
+
+		g.err = &NoAnswer{Sent: true, Overdue: true, Cause: errUnresponsive}
+		g.abandoned = true
+		g.node.markUnresponsive(slow)
+		b.failed.Store(true)
+		b.outstanding.Add(-1)
+	}
+}
+
+// canDoWithout reports whether the gets in g, which have waited so long, can be answered without it. At every-match
+// that requires another owner to have returned the value.
+func (b *Batch) canDoWithout(g *group, waited time.Duration) bool {
+	for i := range b.items {
+		q := &b.items[i]
+		asked := false
+		found := q.need > 0
+		for _, at := range b.slots[q.first : q.first+q.n] {
+			asked = asked || at.group == g
+			if !found && waited >= everyMatchHedgeDelay && at.group != g {
+				found = at.group.hasValue(at.index)
+			}
+		}
+		if asked && !found {
+			return false
+		}
+	}
+	return true
+}
+
+// hasValue reports whether answer i has arrived with a value.
+func (g *group) hasValue(i int) bool {
+	return g.answered.Load() && g.err == nil && g.answers[i].Status == events.StatusFound
+}
+
+// recordTimeouts notes which nodes have timed out, so that the rest of the pipeline does not wait for them again.
+func (b *Batch) recordTimeouts() {
+	if !b.failed.Swap(false) {
+		return
+	}
+	for _, g := range b.used {
+		if none := (*NoAnswer)(nil); errors.As(g.err, &none) && none.Overdue && !b.timedOut(g) {
+			b.timeouts = append(b.timeouts, nodeTimeout{g.node, g.op.Writes(), g.abandoned})
+		}
+	}
+}
+
+// isDown reports whether sending to a node is pointless. A node that refuses connections is tried anyway: that fails at
+// once, and it may be back.
+func (c *Coordinator) isDown(name string) bool {
+	members := c.Node.Members()
+	now := c.Node.Clock.Now()
+	return !members.Up(name, now) && !members.Refuses(name, now)
+}
+
+// Unreachable reports whether a request to the named node would fail now. Like any request, it tries a node that has
+// just refused a connection, and waits for the result.
+func (c *Coordinator) Unreachable(name string) (down bool) {
+	down = c.isDown(name)
+	if down || c.Node.Members().Up(name, c.Node.Clock.Now()) {
+		return down
+	}
+
+	ping := nodes.Ping()
+	answered := make(chan struct{})
+	c.Proposer.send(name, &entry{op: events.OpGet, request: &ping, done: func(_ string, a *events.Answer, err error) {
+		down = err != nil || a.Code != ""
+		close(answered)
+	}})
+	c.Await(answered, 0)
+	return down
+}
+
+// timedOut reports whether the node of g has already timed out for this kind of request. A node that cannot be replaced
+// gets the full timeout first.
+func (b *Batch) timedOut(g *group) bool {
+	return slices.ContainsFunc(b.timeouts, func(o nodeTimeout) bool {
+		deservesFullTimeout := o.brief && g.required
+		return o.node == g.node && o.writes == g.op.Writes() && !deservesFullTimeout
+	})
+}
+
+// RetryUnresponsive makes the batch wait again for nodes that have timed out.
+func (b *Batch) RetryUnresponsive() {
+	b.timeouts = b.timeouts[:0]
+	b.redirectFailed = false
+}

@@ -1,0 +1,57 @@
+package coordinator
+
+import (
+	"dht/events"
+)
+
+// maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
+const maxReusedValue = 4 << 10
+
+// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to
+// later gets.
+type lateRead struct {
+	item     int
+	answer   events.Answer
+	hasValue bool
+}
+
+// monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
+func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
+	r := &b.items[i].req
+	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
+		switch {
+		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
+			a = earlier.answer
+			if r.Head {
+				a.Bytes = int64(len(a.Value))
+				a.Value = nil
+			}
+			return a, nil
+		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
+			if a, err = b.resubmit(i); err != nil {
+				return a, err
+			}
+			late = true
+		}
+	}
+
+	if late && i+1 < len(b.items) {
+		kept := lateRead{item: i, answer: a, hasValue: !r.Head && len(a.Value) <= maxReusedValue}
+		if !kept.hasValue {
+			kept.answer.Value = nil
+		}
+		if b.lateReads == nil {
+			b.lateReads = map[string]lateRead{}
+		}
+		b.lateReads[string(r.Key)] = kept
+	}
+	return a, nil
+}
+
+// isOlder reports whether a get has read an earlier state than another. An expired value keeps its version.
+func isOlder(a, other *events.Answer) bool {
+	if order := a.Version.Compare(other.Version); order != 0 {
+		return order < 0
+	}
+	return a.Status == events.StatusFound && other.Status != events.StatusFound
+}

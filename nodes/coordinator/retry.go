@@ -1,0 +1,156 @@
+package coordinator
+
+import (
+	"bytes"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/events/backoff"
+	"dht/nodes"
+)
+
+// A batch uses one cluster map. A node that has a newer one refuses its requests without effect, and the batch retries
+// them once the local node has adopted that map too. During a map change a node may refuse one request and execute the
+// next, so a request waits for the outcomes of all earlier ones for its key.
+
+const (
+	minMapRetry = 2 * time.Millisecond // pause before the first retry
+	maxMapRetry = 64 * time.Millisecond
+)
+
+// retryWithNewMap sends item i again, which was refused for its map, together with the refused items after it that do
+// not conflict. It reports false if time has run out.
+func (b *Batch) retryWithNewMap(i int) bool {
+	if !b.items[i].owned || !b.waitBeforeRetry(i) {
+		return false
+	}
+
+	b.useRoster(b.coord.roster())
+	b.clearKeys()
+	b.dispatch(i)
+	for j := i + 1; j < len(b.items); j++ {
+		q := &b.items[j]
+		if !b.wasRefusedForMap(q) && !b.canFailOver(j) {
+			continue
+		}
+		if b.conflicts(maphash.Bytes(hashSeed, q.req.Key), q.op != events.OpGet) {
+			break // it is retried after the others have their outcomes
+		}
+		q.late = true
+		b.dispatch(j)
+	}
+	b.Wait()
+	b.clearKeys()
+	return true
+}
+
+// isRefusal reports whether err is a node's refusal for a stale map, which a retry may cure.
+func isRefusal(err error) bool {
+	none := (*NoAnswer)(nil)
+	return events.CodeOf(err) == events.ErrStaleMap && !errors.As(err, &none)
+}
+
+// canFailOver reports whether item i is a write that never reached its coordinator, and may go to the owner that is
+// preferred now without being reordered.
+func (b *Batch) canFailOver(i int) bool {
+	q := &b.items[i]
+	if q.req.To == "" || !wasNotSent(b.slots[q.first].group.err) {
+		return false
+	}
+	return b.coord.coordinators(b.roster.m, q.req.Key)[0] != q.req.To && !b.mayBeOvertaken(i)
+}
+
+// waitBeforeRetry backs off if item i was refused under the map that is still current here, so that either node can
+// catch up. It reports whether there is time for a retry.
+func (b *Batch) waitBeforeRetry(i int) bool {
+	changed := b.coord.Node.MapChanged()
+	if b.items[i].req.Map != b.coord.Node.Members().View().Map.ID() {
+		return true
+	}
+
+	clock := b.coord.Node.Clock
+	if b.mapRetries == 0 {
+		b.mapRetryUntil = clock.Now().Add(b.coord.DefaultTimeout())
+	}
+	b.coord.Await(changed, backoff.Delay(minMapRetry, maxMapRetry, b.mapRetries))
+	b.mapRetries++
+	return b.coord.Context.Err() == nil && clock.Now().Before(b.mapRetryUntil)
+}
+
+// wasRefusedForMap reports whether nodes with another map have refused an item, and it has had no effect.
+func (b *Batch) wasRefusedForMap(q *batchItem) bool {
+	refusals := 0
+	for _, at := range b.slots[q.first : q.first+q.n] {
+		if at.index < len(at.group.answers) && at.group.answers[at.index].Status == events.StatusStaleMap {
+			refusals++
+		}
+	}
+
+	hadNoEffect := refusals == q.n || q.op == events.OpGet
+	return q.owned && refusals > 0 && hadNoEffect
+}
+
+// mustSerialize reports whether a request has to wait for earlier ones for its key because the map is changing: a node
+// that lags refuses anything, and an owner refuses keys that an earlier owner may still hold.
+func (b *Batch) mustSerialize(key []byte, hash uint64, write bool) bool {
+	view := b.coord.Node.Members().View()
+	return b.conflicts(hash, write) && (len(view.Behind) > 0 || len(view.Before(key)) > 0)
+}
+
+// conflicts reports whether an earlier item has the same key, and one of the two is a write.
+func (b *Batch) conflicts(hash uint64, write bool) bool {
+	for i := range b.keys {
+		if t := &b.keys[i]; t.hash == hash && (write || t.write) {
+			return true
+		}
+	}
+	return false
+}
+
+// resolveLeftoverIntent resolves the intent that item i has met, if it is left from a map with several copies, so that
+// no coordinator waits for it. It reports whether the item can be sent again without being reordered.
+func (b *Batch) resolveLeftoverIntent(i int, err error) bool {
+	q := &b.items[i]
+	if !nodes.IsLocked(err) || !q.owned || b.roster.m.Copies() > 1 {
+		return false
+	}
+
+	resolved := make(chan struct{}, 1)
+	rawKeys{b.coord, events.LevelQuorum}.resolve(q.req.Key, func(error) { resolved <- struct{}{} })
+	b.coord.Await(resolved, 0)
+	return len(q.req.Other) == 0 && !b.followedBy(i, func(later *batchItem) bool { return !b.wasLocked(later) })
+}
+
+// wasLocked reports whether every node refused an item because of an intent.
+func (b *Batch) wasLocked(q *batchItem) bool {
+	return !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
+		a, err := at.answer()
+		return err != nil || !nodes.IsLocked(a.Err())
+	})
+}
+
+// followedBy reports whether match is true of an item after i that may have the same key.
+func (b *Batch) followedBy(i int, match func(*batchItem) bool) bool {
+	key := b.items[i].req.Key
+	for j := i + 1; j < len(b.items); j++ {
+		q := &b.items[j]
+		forwarded := len(q.req.Key) == 0
+		mayShareKey := forwarded || bytes.Equal(q.req.Key, key) || bytes.Equal(q.req.Other, key)
+		if q.n > 0 && mayShareKey && match(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// resubmit sends item i again and returns its outcome.
+func (b *Batch) resubmit(i int) (events.Answer, error) {
+	b.clearKeys()
+	b.dispatch(i)
+	b.Wait()
+	b.clearKeys()
+	return b.outcomeByAnyMap(i)
+}

@@ -1,0 +1,53 @@
+package coordinator
+
+import (
+	"slices"
+
+	"dht/nodes/placement"
+)
+
+// roster lists the nodes of one map in its order, followed by those of earlier maps that may still hold records. It is
+// immutable.
+type roster struct {
+	m     *placement.Map
+	names []string
+	nodes []*node
+	self  int
+}
+
+// index returns the position of the named node, or -1.
+func (r *roster) index(name string) int { return slices.Index(r.names, name) }
+
+// roster returns the roster of the current map.
+func (c *Coordinator) roster() *roster {
+	members := c.Node.Members()
+	if r := c.last.Load(); r != nil && r.m == members.View().Map {
+		return r
+	}
+
+	view := members.View()
+	r := &roster{m: view.Map, names: view.Names()}
+	for _, name := range r.names {
+		r.nodes = append(r.nodes, c.Proposer.router.node(name))
+	}
+	r.self = r.index(c.Node.Name)
+
+	c.last.Store(r)
+	return r
+}
+
+// initRoster makes the batch use the current map, unless it has one.
+func (b *Batch) initRoster() {
+	if b.roster == nil {
+		b.useRoster(b.coord.roster())
+	}
+}
+
+// useRoster switches the batch to another map. No group may be open.
+func (b *Batch) useRoster(r *roster) {
+	b.roster = r
+	b.changing = !b.coord.Node.Members().View().Over()
+	if len(b.open) != len(r.nodes) {
+		b.open = make([]*group, len(r.nodes))
+	}
+}
