@@ -4,7 +4,7 @@
 // certificates are created: it can sign a certificate for any node. Nodes verify each other by name, not by address, so
 // an address may change. A certificate also lists host names and addresses, for other programs such as curl. Only TLS
 // 1.3 is used. A renewal keeps the node's key, and a revocation denies that key.
-// See docs/guides/security.md.
+// See docs/guides/certificates.md.
 //
 // The package opens no connection.
 package certs

@@ -1,7 +1,7 @@
 // Package access defines users, their roles, and the key prefixes that they may use. The NATS, TCP and HTTP front ends
 // all enforce this one definition. A nil [User] may do everything: that is every client of a cluster without users.
 //
-// The package reads no file and opens no connection; package configs reads the users file. See docs/guides/security.md.
+// The package reads no file and opens no connection; package configs reads the users file. See docs/guides/users.md.
 package access
 
 import (
