@@ -33,7 +33,7 @@ kill -INT $up; wait $up
 func TestUp_PortInUse(t *testing.T) {
 	t.Parallel()
 	runIsolated(t, occupiedPort,
-		"127.0.0.1:4222 is in use, so all ports are raised by 100. Your commands will use the new ports.\n",
+		"127.0.0.1:4222 is in use, so all ports are raised by 100.", "run commands like this: ", " status\n",
 		"Ready.", "http://127.0.0.1:8501/", `"name":"linux","up":true`, `"name":"android","up":true`, "hello 0\n",
 		"no answer", "5\n", // the nodes have stopped, and the raised ports are forgotten
 		"Ready.", "http://127.0.0.1:8401/", "hello 0\n",

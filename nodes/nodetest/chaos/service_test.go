@@ -221,10 +221,15 @@ func TestProcfile_AfterInit(t *testing.T) {
 	m.start(t, "cp '"+procfile+"' .").wait(true)
 	m.start(t, "dht init home").wait(true)
 	for command, ready := range map[string]string{"dht up": `(?s)Ready\..*dht -c example`,
-		"foreman start": "(?s)(" + readyPattern + ".*){3}"} {
+		"foreman start": "(?s)(INF ready.*){3}"} {
 		up := m.start(t, command)
 		up.await(ready)
 		m.start(t, "dht -c example put greeting hello").wait(true).await("stored on android")
 		up.stop()
 	}
+
+	// The default cluster's node takes the example's ports, and plain commands go to it.
+	m.start(t, "dht node").await(readyPattern)
+	m.start(t, "dht up").await(`(?s)run commands like this: dht -c example status\n.*Ready\.`)
+	m.start(t, "dht -c example get greeting").wait(true).await("hello")
 }

@@ -80,7 +80,8 @@ func withFreePorts(a *app.App, c *configs.Config) *configs.Config {
 	}
 	for n := portStep; n <= portStep*maxPortSteps; n += portStep {
 		if higher := c.Higher(n); busyAddress(higher) == "" {
-			a.Notef("%s is in use, so all ports are raised by %d. Your commands will use the new ports.", taken, n)
+			a.Notef("%s is in use, so all ports are raised by %d. To reach these nodes, run commands like this: %s",
+				taken, n, a.CommandLine("dht status"))
 			return higher
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +92,8 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 
 // exampleByDefault begins a Procfile command that runs the example rather than the user's default cluster. dht up
 // interprets it without a shell, because it must wait for the same cluster, also on Windows.
-const exampleByDefault = `exec dht -c "${DHT_CONFIG:-example}" `
+// DHT_LOG is meant for other process managers: dht up chooses the log format itself.
+var exampleByDefault = regexp.MustCompile(`^exec (env DHT_LOG=text )?dht -c "\$\{DHT_CONFIG:-example\}" `)
 
 // loadProcfile reads a Procfile and the .env file beside it, which may select the cluster file.
 func loadProcfile(a *app.App, path string) ([]process, error) {
@@ -107,8 +109,8 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 		a.SetConfig(file)
 	}
 	for i, p := range list {
-		if args, ok := strings.CutPrefix(p.command, exampleByDefault); ok {
-			list[i].command = "dht " + args // it gets DHT_CONFIG from this process
+		if prefix := exampleByDefault.FindString(p.command); prefix != "" {
+			list[i].command = "dht " + strings.TrimPrefix(p.command, prefix) // it gets DHT_CONFIG from this process
 			if !a.ConfigGiven() && !a.IsExample() {
 				a.SetConfig(app.ExampleConfig)
 			}
