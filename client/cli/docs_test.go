@@ -40,8 +40,8 @@ func pages(t *testing.T) (paths []string) {
 func TestManual_Layout(t *testing.T) {
 	readme := contents(t, repository(t, "README.md"))
 	lines := strings.Split(readme, "\n")
-	if len(lines) > 120 || !strings.Contains(strings.Join(lines[:10], " "), "one copy of each key") {
-		t.Errorf("README.md has %d lines; want at most 120, with the default of one copy in the first ten", len(lines))
+	if len(lines) > 155 || !strings.Contains(strings.Join(lines[:10], " "), "one copy of each key") {
+		t.Errorf("README.md has %d lines; want at most 155, with the default of one copy in the first ten", len(lines))
 	}
 	pointers := []string{"broker/README.md", "client/README.md", "configs/README.md", "events/README.md", "nodes/README.md"}
 	for _, page := range pointers {

@@ -3,15 +3,22 @@
 package chaos_test
 
 import (
+	"fmt"
+	"net"
 	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/nats-io/nats.go"
 
 	"dht/nodes/nodetest/needs"
 )
 
 // tourStep is a command of the README, the machine on which it runs, and some lines of its output.
+// The machine is empty in the part about one machine.
 type tourStep struct {
 	machine, command string
 	output           []string
@@ -26,7 +33,8 @@ func readmeTour(t *testing.T) (steps []tourStep) {
 	for _, block := range regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(string(readme), -1) {
 		for line := range strings.SplitSeq(block[1], "\n") {
 			if machine, command, found := strings.Cut(line, "$ "); found {
-				steps = append(steps, tourStep{machine: machine, command: command})
+				command, _, _ = strings.Cut(command, " # ")
+				steps = append(steps, tourStep{machine: machine, command: strings.TrimSpace(command)})
 				continue
 			}
 			last := &steps[len(steps)-1]
@@ -45,7 +53,89 @@ func outputPattern(line string) string {
 	return "(?m)^" + strings.ReplaceAll(pattern, "…", ".*") + "$"
 }
 
-// TestManual_ReadmeTour runs the README's session on three machines, and compares the output.
+type machineDialer struct{ machine }
+
+// Dial connects from inside the machine's network. It implements [nats.CustomDialer].
+func (m machineDialer) Dial(network, address string) (conn net.Conn, err error) {
+	err = m.Do(func() (err error) {
+		conn, err = net.Dial(network, address)
+		return err
+	})
+	return conn, err
+}
+
+// natsRequest does what a "nats req" command does, so that the tool need not be installed. It returns the replies.
+func (m machine) natsRequest(t *testing.T, command string) (replies string) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%s: %v", command, err)
+		}
+	}
+
+	var subject, body string
+	var count int
+	_, err := fmt.Sscanf(command, "nats req %s %s --replies %d", &subject, &body, &count)
+	must(err)
+
+	conn, err := nats.Connect(nats.DefaultURL, nats.SetCustomDialer(machineDialer{m}), nats.Timeout(startTimeout))
+	must(err)
+	defer conn.Close()
+	inbox, err := conn.SubscribeSync(nats.NewInbox())
+	must(err)
+	must(conn.PublishRequest(subject, inbox.Subject, []byte(strings.Trim(body, "'"))))
+
+	for range count {
+		reply, err := inbox.NextMsg(startTimeout)
+		must(err)
+		replies += string(reply.Data) + "\n"
+	}
+	return replies
+}
+
+// tourOneMachine runs the steps that use the Procfile's nodes, and then stops those.
+func tourOneMachine(t *testing.T, m machine, steps []tourStep) {
+	t.Helper()
+	procfile, err := filepath.Abs("../../../Procfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.start(t, "install -m 644 '"+procfile+"' .").wait(true)
+	run := func(command string) *process { return m.start(t, asUser+command) }
+
+	up := run(steps[0].command)
+	defer up.stop()
+	up.await(`Ready\.`)
+
+	for _, step := range steps[1:] {
+		var output string
+		switch {
+		case strings.HasPrefix(step.command, "nats"):
+			output = m.natsRequest(t, step.command)
+		case strings.HasPrefix(step.command, "dht monitor"):
+			monitor := run(step.command)
+			monitor.await("watching")
+			needs.Until(t, "the monitor shows the repeated put", func() bool {
+				run(steps[1].command).wait(true)
+				output = monitor.output()
+				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
+			})
+			monitor.stop()
+		default:
+			output = run(step.command).wait(true).output()
+		}
+
+		for _, line := range step.output {
+			if !regexp.MustCompile(outputPattern(line)).MatchString(output) {
+				t.Errorf("%s prints\n%s\nthe README shows\n%s", step.command, output, line)
+			}
+		}
+	}
+}
+
+// TestManual_ReadmeTour types the README from top to bottom, and compares the output. Both of its parts use the same
+// home directory on linux.
 func TestManual_ReadmeTour(t *testing.T) {
 	needs.Time(t)
 	needs.Programs(t, "redis-cli")
@@ -57,9 +147,19 @@ func TestManual_ReadmeTour(t *testing.T) {
 		m.start(t, "touch linger").wait(true)
 		machines[name] = m
 	}
+
+	steps := readmeTour(t)
+	second := slices.IndexFunc(steps, func(s tourStep) bool { return s.machine != "" })
+	tourOneMachine(t, machines["linux"], steps[:second])
+	tourThreeMachines(t, machines, steps[second:])
+}
+
+// tourThreeMachines runs each step on the machine in its prompt.
+func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourStep) {
+	t.Helper()
 	nodes := map[string]*process{}
 	var invite, previous *process
-	for _, step := range readmeTour(t) {
+	for _, step := range steps {
 		m := machines[step.machine]
 		run := func(command string) *process { return m.start(t, asUser+command) }
 		switch command := step.command; {
