@@ -28,7 +28,7 @@ const (
 )
 
 // When the link to a hot key's coordinator becomes slow, the near nodes take the key over while the far node still has
-// writes of it in flight. Depending on the moment, such a write may end as unknown; see known-gaps.md. At
+// writes of it in flight. Depending on the moment, such a write may end as unknown; see docs/reference/limits.md. At
 // any moment, no request fails in another way or takes long, and no write is lost or executed twice.
 func TestLinks_HotKeyIsTakenOver(t *testing.T) {
 	const step = 131 * time.Millisecond // in step with neither the heartbeats nor the clients
