@@ -33,8 +33,14 @@ func (n *Node) openSecurity() (err error) {
 	}
 
 	if file := n.config.UsersFile(); file != "" {
-		n.usersFile = &usersFile{node: n.self.Name, path: file, settings: n.settings, settle: n.settleSettings, log: n.log,
-			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) }}
+		n.usersFile = &usersFile{
+			node:      n.self.Name,
+			path:      file,
+			settings:  n.settings,
+			settle:    n.settleSettings,
+			log:       n.log,
+			untilPoll: func() time.Duration { return n.untilPoll(n.o.Now()) },
+		}
 		n.background = append(n.background, n.usersFile.watch)
 		if err := n.usersFile.open(filepath.Join(n.config.DataFolder(n.self), remembered.FileName)); err != nil {
 			return err

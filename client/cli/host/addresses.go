@@ -26,7 +26,8 @@ func (n *Node) reclaimAddresses(ctx context.Context) {
 		return
 	}
 
-	if own.Route != "" && other.Route != "" && other.Route != own.Route && !peersOf(n.broker.Joined())[n.self.Name] {
+	hasOtherRoute := own.Route != "" && other.Route != "" && other.Route != own.Route
+	if hasOtherRoute && !peersOf(n.broker.Joined())[n.self.Name] {
 		if err := n.broker.Redial(other.Route); err != nil {
 			n.log.Debug("cannot dial another process of this node", "err", err)
 		}

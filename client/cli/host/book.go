@@ -86,8 +86,15 @@ func (b *addressBook) modTimes() (times []int64) {
 
 // publish records in the settings where others reach this node.
 func (b *addressBook) publish(self configs.Node, a events.Addresses) {
-	b.published.Store(&settings.Node{Advertise: self.Advertise, Leaf: self.Leaf,
-		TCP: a.TCP, Bus: a.Bus, Route: a.Route, Hub: a.Hub, HTTP: a.HTTP})
+	b.published.Store(&settings.Node{
+		Advertise: self.Advertise,
+		Leaf:      self.Leaf,
+		TCP:       a.TCP,
+		Bus:       a.Bus,
+		Route:     a.Route,
+		Hub:       a.Hub,
+		HTTP:      a.HTTP,
+	})
 	b.restore()
 }
 

@@ -149,15 +149,23 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 	}
 
 	probeTCP := func(peer string) bool { return n.pool != nil && n.pool.Beat(peer) }
-	routes := &routeSupervisor{self: n.self, route: n.book.route, node: n.node, log: n.log, broker: n.broker,
-		bus: n.bus, probeTCP: probeTCP, answersOverTCP: n.answersOverTCP,
+	routes := &routeSupervisor{
+		self:           n.self,
+		route:          n.book.route,
+		node:           n.node,
+		log:            n.log,
+		broker:         n.broker,
+		bus:            n.bus,
+		probeTCP:       probeTCP,
+		answersOverTCP: n.answersOverTCP,
 		connected: func(peer string) bool {
 			if n.isOnBus(peer) {
 				return true
 			}
 			overTCP := events.Link{To: peer, Path: events.PathTCP, State: events.LinkUp}
 			return n.pool != nil && slices.Contains(n.pool.Links(), overTCP)
-		}}
+		},
+	}
 
 	if !n.self.Leaf {
 		follower := &routeFollower{self: n.self.Name, broker: n.broker}
@@ -165,8 +173,16 @@ func (n *Node) brokerWatchers() []func(context.Context) {
 			func(ctx context.Context) { follower.run(ctx, n.book, n.node.UntilHeartbeat, n.log) }}
 	}
 
-	hub := &hubSupervisor{name: n.self.Name, node: n.node, log: n.log, broker: n.broker, peerNames: n.peerNames,
-		probeTCP: probeTCP, send: n.verbs.send, dialed: hubAddrs(n.book.initial, n.self),
-		hubs: func() []string { return hubAddrs(n.book.dialable.Load(), n.self) }}
+	hub := &hubSupervisor{
+		name:      n.self.Name,
+		node:      n.node,
+		log:       n.log,
+		broker:    n.broker,
+		peerNames: n.peerNames,
+		probeTCP:  probeTCP,
+		send:      n.verbs.send,
+		dialed:    hubAddrs(n.book.initial, n.self),
+		hubs:      func() []string { return hubAddrs(n.book.dialable.Load(), n.self) },
+	}
 	return []func(context.Context){routes.watch, hub.run}
 }

@@ -25,7 +25,8 @@ func (n *Node) checkDuplicate(ctx context.Context) error {
 	if n.settingsFile.saved.OwnAddress == "" { // only the configuration was copied here, perhaps by mistake
 		addr = n.o.Node.Reached().TCP
 	}
-	if n.certs == nil || n.o.TCP != nil || addr == "" || n.config.InStream(n.self) {
+	canDialOwnAddress := n.certs != nil && n.o.TCP == nil && addr != ""
+	if !canDialOwnAddress || n.config.InStream(n.self) {
 		return nil
 	}
 

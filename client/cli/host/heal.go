@@ -18,12 +18,17 @@ const healTimeout = 5 * time.Second // for each request of the healer, on a fast
 
 // openHealer prepares the node's part in healing. It also runs without heal_after, to rejoin and to report.
 func (n *Node) openHealer() {
-	n.healer = heal.New(heal.Options{Node: n.node, Listens: n.book.listens,
-		Ask: n.requestInfo, Propose: n.proposeMap, Log: n.log,
+	n.healer = heal.New(heal.Options{
+		Node:     n.node,
+		Listens:  n.book.listens,
+		Ask:      n.requestInfo,
+		Propose:  n.proposeMap,
+		Log:      n.log,
 		After:    func() time.Duration { return n.settings.Duration(settings.HealAfter, n.config.HealAfter) },
 		Removals: func() []events.Removal { return heal.Removals(n.settings) },
 		Save:     func(r events.Removal) error { return heal.SaveRemoval(n.settings, r) },
-		Wait:     func(ctx context.Context) error { return sleep.For(ctx, n.node.UntilHeartbeat()) }})
+		Wait:     func(ctx context.Context) error { return sleep.For(ctx, n.node.UntilHeartbeat()) },
+	})
 	n.verbs.handle(heal.VerbInfo, func([]byte) ([]byte, error) { return events.EncodeInfo(n.node.Info()) })
 }
 

@@ -112,8 +112,13 @@ func (n *Node) attachNode(o *nodes.Options) {
 	n.settings.TakeEdits() // heartbeats spread this; n starting nodes would send n² messages
 
 	n.expiries.attach(n.node)
-	n.intro = &members.Introduction{Table: n.node.Members(), Now: n.node.Clock.Now, Refilling: n.node.Refilling,
-		Greet: n.greet, Connecting: func(name string) bool { return n.broker != nil && peersOf(n.broker.Collided())[name] }}
+	n.intro = &members.Introduction{
+		Table:      n.node.Members(),
+		Now:        n.node.Clock.Now,
+		Refilling:  n.node.Refilling,
+		Greet:      n.greet,
+		Connecting: func(name string) bool { return n.broker != nil && peersOf(n.broker.Collided())[name] },
+	}
 	n.opened.Store(n.node)
 
 	n.openHealer()
@@ -126,10 +131,19 @@ func (n *Node) attachNode(o *nodes.Options) {
 
 // nodeOptions returns the options of the node that do not depend on its store or its listeners.
 func (n *Node) nodeOptions(m *placement.Map) nodes.Options {
-	o := nodes.Options{Map: m, Name: n.self.Name, Clock: events.NewClock(n.o.Now), Build: n.o.Build,
-		Calendar: events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
-		Health:   n.partsReady, Links: n.links, BeatInterval: beatInterval(n.self),
-		Settings: n.settings.Digest, PeerSettings: n.replicator.NoteDigest, Users: n.usersDigest}
+	o := nodes.Options{
+		Map:          m,
+		Name:         n.self.Name,
+		Clock:        events.NewClock(n.o.Now),
+		Build:        n.o.Build,
+		Calendar:     events.NewCalendarWithSleep(n.o.Now, uptime.New().Slept),
+		Health:       n.partsReady,
+		Links:        n.links,
+		BeatInterval: beatInterval(n.self),
+		Settings:     n.settings.Digest,
+		PeerSettings: n.replicator.NoteDigest,
+		Users:        n.usersDigest,
+	}
 	o.Authenticated = n.config.Secured() && len(n.config.NATS) == 0
 	if n.certs != nil {
 		o.CertificateExpiry = n.certs.Ends
@@ -147,8 +161,12 @@ func (n *Node) openServers(listener net.Listener, publisher *bus.Publisher) {
 		n.pool.SetLocations(n.book.locations())
 	}
 
-	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{Node: n.node, Peer: n.peer,
-		Missed: n.repair.Disagree, Manage: n.verbs.serve})
+	n.proposer = coordinator.NewProposer(coordinator.ProposerOptions{
+		Node:   n.node,
+		Peer:   n.peer,
+		Missed: n.repair.Disagree,
+		Manage: n.verbs.serve,
+	})
 	n.resumeWrites()
 	n.parts = append(n.parts, part{"versions of peers", n.savePeerVersions})
 
@@ -239,8 +257,11 @@ func (n *Node) openDirectory(o store.Options) (err error) {
 	n.store, err = store.Open(dir, o)
 	switch {
 	case errors.Is(err, store.ErrGivenUp):
-		return &members.ObsoleteError{GivenUp: true, Reason: fmt.Sprintf(
-			"%s was declared lost in epoch %d, and its old data must not be used", n.self.Name, o.Map.Lost[n.self.Name])}
+		return &members.ObsoleteError{
+			GivenUp: true,
+			Reason: fmt.Sprintf(
+				"%s was declared lost in epoch %d, and its old data must not be used", n.self.Name, o.Map.Lost[n.self.Name]),
+		}
 	case err != nil:
 		return err
 	}
@@ -259,8 +280,13 @@ func (n *Node) openStream(ctx context.Context, o store.Options) error {
 		return err
 	}
 
-	journal, err := stream.Open(ctx, stream.Options{Options: o, Conn: n.conn, Replicas: n.config.Replicas,
-		Subjects: events.NewSubjects(n.config.Prefix), Standby: n.o.Standby})
+	journal, err := stream.Open(ctx, stream.Options{
+		Options:  o,
+		Conn:     n.conn,
+		Replicas: n.config.Replicas,
+		Subjects: events.NewSubjects(n.config.Prefix),
+		Standby:  n.o.Standby,
+	})
 	if err != nil {
 		return err
 	}
@@ -407,8 +433,14 @@ func (n *Node) newCoordinator() *coordinator.Coordinator {
 }
 
 func (n *Node) busOptions(c *coordinator.Coordinator) bus.Options {
-	o := bus.Options{Subjects: events.NewSubjects(n.config.Prefix), Logger: n.log, Proposer: n.proposer,
-		Coordinator: c, InDoubt: n.inDoubt, Users: n.users}
+	o := bus.Options{
+		Subjects:    events.NewSubjects(n.config.Prefix),
+		Logger:      n.log,
+		Proposer:    n.proposer,
+		Coordinator: c,
+		InDoubt:     n.inDoubt,
+		Users:       n.users,
+	}
 
 	if n.broker != nil {
 		o.Interest = n.broker.Interest

@@ -40,8 +40,14 @@ func listenerPart(name string, listener net.Listener) part {
 }
 
 func (n *Node) redisOptions() redis.Options {
-	o := redis.Options{AllowFlush: n.o.AllowFlush, Logger: n.log, OwnView: n.config.RedisView == configs.NodeView,
-		Users: n.users, Join: n.openRelay(), Local: n.localRedis}
+	o := redis.Options{
+		AllowFlush: n.o.AllowFlush,
+		Logger:     n.log,
+		OwnView:    n.config.RedisView == configs.NodeView,
+		Users:      n.users,
+		Join:       n.openRelay(),
+		Local:      n.localRedis,
+	}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()
 		o.Services = map[string]func(net.Conn){certs.RenewalService: n.renewer.Serve}

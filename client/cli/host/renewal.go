@@ -30,8 +30,12 @@ func (n *Node) openCertificates(dir string) (err error) {
 	}
 	n.certificate = ownCertificate{files: n.certs, node: n.self.Name, now: n.o.Now, log: n.log}
 
-	revoker := &renewal.Revoker{Files: n.certs, Settings: n.settings, Listens: n.book.listens,
-		Disconnect: n.disconnectRevoked}
+	revoker := &renewal.Revoker{
+		Files:      n.certs,
+		Settings:   n.settings,
+		Listens:    n.book.listens,
+		Disconnect: n.disconnectRevoked,
+	}
 	revoker.Load()
 
 	n.renewer = n.newRenewer(dir)

@@ -51,9 +51,15 @@ func (n *Node) newRepair() *repair.Repair {
 		}
 	}
 
-	return repair.New(repair.Options{Node: n.node, Ask: n.request, Wait: n.waitForMap, Older: n.scanSetAside,
-		Resolve: func(keys ...[]byte) { n.proposer.Resolve(keys...) },
-		Failed:  failed, Recovered: func(what string) { n.log.Info(what + " works again") }})
+	return repair.New(repair.Options{
+		Node:      n.node,
+		Ask:       n.request,
+		Wait:      n.waitForMap,
+		Older:     n.scanSetAside,
+		Resolve:   func(keys ...[]byte) { n.proposer.Resolve(keys...) },
+		Failed:    failed,
+		Recovered: func(what string) { n.log.Info(what + " works again") },
+	})
 }
 
 // finishCommits runs beside repair, whose rounds may take longer than watchers can wait.

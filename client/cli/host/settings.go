@@ -82,8 +82,14 @@ func (n *Node) settleSettings() error {
 	}
 
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
-	state := remembered.State{Snapshot: n.settings.Snapshot(), Epoch: n.node.Map().Epoch(),
-		Members: n.node.Members().View().Names(), OwnAddress: r.own, Node: n.self.Name, Maps: n.store.Maps()}
+	state := remembered.State{
+		Snapshot:   n.settings.Snapshot(),
+		Epoch:      n.node.Map().Epoch(),
+		Members:    n.node.Members().View().Names(),
+		OwnAddress: r.own,
+		Node:       n.self.Name,
+		Maps:       n.store.Maps(),
+	}
 	if reflect.DeepEqual(state, r.saved) {
 		return nil
 	}

@@ -50,8 +50,12 @@ func (f *usersFile) open(settingsFile string) (err error) {
 // read imports the file, and returns the users whose differences are outdated.
 func (f *usersFile) read() (outdated []string, err error) {
 	f.modTime.Store(modTime(f.path)) // before reading, so that a concurrent change is not missed
-	file := settings.UsersFile{Node: f.node, Known: f.known, Modified: time.Unix(0, f.modTime.Load()),
-		Revision: configs.UsersRevision(f.path)}
+	file := settings.UsersFile{
+		Node:     f.node,
+		Known:    f.known,
+		Modified: time.Unix(0, f.modTime.Load()),
+		Revision: configs.UsersRevision(f.path),
+	}
 	file.Accounts, err = configs.LoadUsers(f.path)
 	if err != nil {
 		return nil, err

@@ -78,8 +78,12 @@ func (n *Node) connectWebUI(b *web.Backend) error {
 		return monitor.Watch(ctx, conn, everything, web.MaxRate, show)
 	}
 
-	b.Client, err = client.Connect(client.Options{Conn: conn, Prefix: n.config.Prefix, NoBeats: n.self.Leaf,
-		Route: client.RouteAddressed})
+	b.Client, err = client.Connect(client.Options{
+		Conn:    conn,
+		Prefix:  n.config.Prefix,
+		NoBeats: n.self.Leaf,
+		Route:   client.RouteAddressed,
+	})
 	return err
 }
 

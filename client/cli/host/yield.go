@@ -53,8 +53,14 @@ func install(ctx context.Context, to coordinator.Peer, r events.Record) error {
 
 	done := make(chan error, 1)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
-		request := events.Request{Key: r.Key, Update: events.UpdateInstall, Value: r.Value, Version: r.Version,
-			Written: r.Written, Expires: r.Expires}
+		request := events.Request{
+			Key:     r.Key,
+			Update:  events.UpdateInstall,
+			Value:   r.Value,
+			Version: r.Version,
+			Written: r.Written,
+			Expires: r.Expires,
+		}
 		to.Send(events.OpUpdate, []events.Request{request}, func(answers []events.Answer, err error) {
 			if err == nil {
 				err = answers[0].Err()
