@@ -21,149 +21,435 @@ var (
 	nodes = []string{"linux", "mac", "android"}
 )
 
-// answers parses a list such as "linux stored, mac found@2>1, android absent?mac+pi". Each answer has a node and a
-// status. The version follows "@", the previous version ">", and the other nodes to query "?".
+// The versions and cluster maps that an answer can name.
+var (
+	versions = map[string]events.Version{"1": older, "2": newer, "3": last}
+	mapIDs   = map[string]events.MapID{
+		"older": {Epoch: 1, Hash: 1},
+		"mine":  {Epoch: 2, Hash: 2},
+		"other": {Epoch: 2, Hash: 7},
+		"newer": {Epoch: 3, Hash: 3},
+	}
+)
+
+// answers parses a list such as "linux absent also-ask=mac+pi, mac found version=2". Each answer has a node, a status,
+// and any further fields of [events.Answer] by name.
 func answers(text string) (list []events.Answer) {
-	for _, part := range strings.Split(text, ", ") {
-		node, status, ok := strings.Cut(part, " ")
-		if !ok {
+	for part := range strings.SplitSeq(text, ", ") {
+		words := strings.Fields(part)
+		if len(words) < 2 {
 			continue
 		}
-		a := events.Answer{Node: node}
-		if s, others, ok := strings.Cut(status, "?"); ok {
-			status, a.AlsoAsk = s, strings.Split(others, "+")
+
+		a := events.Answer{Node: words[0], Status: events.Status(words[1])}
+		if a.Node == "linux" {
+			a.Owner = 1
 		}
-		status, version, _ := strings.Cut(status, "@")
-		version, before, _ := strings.Cut(version, ">")
-		a.Status, a.Owner = events.Status(status), map[bool]int{true: 1}[node == "linux"]
-		versions := map[string]events.Version{"": {}, "1": older, "2": newer, "3": last}
-		a.Version, a.Before = versions[version], versions[before]
+		for _, field := range words[2:] {
+			switch name, value, _ := strings.Cut(field, "="); name {
+			case "version":
+				a.Version = versions[value]
+			case "before":
+				a.Before = versions[value]
+			case "also-ask":
+				a.AlsoAsk = strings.Split(value, "+")
+			case "map":
+				a.Map = mapIDs[value]
+			default:
+				panic("unknown field in an answer: " + field)
+			}
+		}
 		list = append(list, a)
 	}
 	return list
 }
 
-func TestTally(t *testing.T) {
-	const waiting = "waiting"
-	for _, tt := range []struct {
-		op      events.Op
-		owners  string
-		answers string
-		want    string // waiting, or the outcome's status and the winner's node
-		wantErr error  // the error if no further answer arrives
-	}{
-		{events.OpPut, "linux", "", waiting, events.ErrUnknown},
-		{events.OpPut, "linux", "mac not-stored, android not-stored", waiting, events.ErrUnknown},
-		{events.OpPut, "linux", "linux stored", "stored linux", nil},
-		{events.OpPut, "linux", "linux superseded@2", "error linux", events.ErrSuperseded},
-		{events.OpPut, "linux", "linux not-stored", "error linux", events.ErrRefused},
-		{events.OpPut, "linux", "linux stale-map", "error linux", events.ErrStaleMap},
-		{events.OpPut, "linux", "linux busy", "error linux", events.ErrBusy},
-		{events.OpPut, "linux", "linux readonly", "error linux", events.ErrReadOnly},
-		{events.OpPut, "linux", "linux error", "error linux", events.ErrInternal},
-		{events.OpPut, "linux mac", "linux stored", waiting, events.ErrUnknown},
-		{events.OpPut, "linux mac", "linux stored, mac stored", "stored linux", nil},
-		{events.OpPut, "linux mac", "linux stored, mac superseded@2", "error mac", events.ErrSuperseded},
-		{events.OpPut, "linux mac", "linux stored, mac superseded@2", "error mac", events.ErrUnknown},
-		{events.OpPut, "linux mac", "linux busy, mac stored", "error linux", events.ErrUnknown},
-		{events.OpPut, "linux mac", "linux busy", waiting, events.ErrUnknown},
-		{events.OpPut, "linux mac", "linux busy, mac busy", "error linux", events.ErrBusy},
-		{events.OpDelete, "linux mac", "linux absent, mac busy", "error mac", events.ErrUnknown},
-		{events.OpUpdate, "linux mac", "linux busy", waiting, events.ErrBusy},
-		{events.OpDelete, "linux", "linux deleted", "deleted linux", nil},
-		{events.OpDelete, "linux", "linux absent", "absent linux", nil},
-		{events.OpDelete, "linux mac", "linux absent, mac deleted", "deleted mac", nil},
-		{events.OpDelete, "linux mac", "linux absent@3>1, mac deleted@3>2", "deleted mac", nil},
-		{events.OpDelete, "linux mac", "linux absent@3>2, mac deleted@3>1", "absent linux", nil}, // mac had missed a delete
-		// The request to mac was repeated.
-		{events.OpDelete, "linux mac", "linux absent@3>1, mac deleted@3", "deleted mac", nil},
-		{events.OpDelete, "linux mac", "linux deleted@3, mac absent@3>1", "deleted linux", nil},
-		{events.OpDelete, "linux", "mac not-stored", waiting, events.ErrUnknown},
+// result is the state of a tally after some answers.
+type result struct {
+	undecided bool // it waits for more answers, so it has no status or winner
+	status    events.Status
+	winner    string // the node whose answer decides
+	err       error  // if no further answer arrives
+}
 
-		{events.OpGet, "linux", "linux found@1", "found linux", nil},
-		{events.OpGet, "linux", "mac found@2", waiting, events.ErrOwnerOffline},
-		{events.OpGet, "linux", "mac found@2, linux found@1", "found linux", nil},
-		{events.OpGet, "linux", "linux not-stored", "error ", events.ErrRefused},
-		{events.OpGet, "linux", "linux absent", "error ", events.ErrNotFound},
-		{events.OpGet, "linux", "linux deleted@2", "error linux", events.ErrNotFound},
-		{events.OpGet, "linux", "linux deleted@2?mac, mac found@1", "error linux", events.ErrNotFound},
-		{events.OpGet, "linux", "linux deleted@1?mac, mac found@2", "found mac", nil},
-		{events.OpGet, "linux", "linux found@1?mac", waiting, events.ErrOwnerOffline},
-		{events.OpGet, "linux", "linux found@1?mac, mac not-stored", "found linux", nil},
-		{events.OpGet, "linux", "linux found@1?mac, mac found@2", "found mac", nil},
-		{events.OpGet, "linux", "linux found@1?mac, mac deleted@2", "error mac", events.ErrNotFound},
-		{events.OpGet, "linux", "linux found@1?mac, mac corrupt", "error mac", events.ErrCorrupt},
-		{events.OpGet, "linux", "linux absent?mac", waiting, events.ErrOwnerOffline},
-		{events.OpGet, "linux", "linux absent?mac, mac not-stored", "error ", events.ErrNotFound},
-		{events.OpGet, "linux", "linux absent?mac, mac found@1", "found mac", nil},
-		{events.OpGet, "linux", "linux absent?mac+android, mac found@1", waiting, events.ErrOwnerOffline},
-		{events.OpGet, "linux", "linux absent?mac+android, mac found@1, android found@2", "found android", nil},
-		{events.OpGet, "linux", "linux corrupt", "error linux", events.ErrCorrupt},
-		{events.OpGet, "linux mac", "linux found@1", waiting, nil},
-		{events.OpGet, "linux mac", "linux found@1, mac found@2", "found mac", nil},
-		{events.OpGet, "linux mac", "linux found@1, mac deleted@2", "error mac", events.ErrNotFound},
-		{events.OpGet, "linux mac", "linux found@1, mac absent", "found linux", nil},
-		{events.OpGet, "linux mac", "linux absent", waiting, events.ErrOwnerOffline},
-		{events.OpGet, "linux mac", "linux absent, mac absent", "error ", events.ErrNotFound},
-	} {
-		name := fmt.Sprintf("%s of %s: %s", tt.op, tt.owners, tt.answers)
+func TestTally(t *testing.T) {
+	for _, tt := range tallyCases {
 		tally := quorum.New(quorum.Question{Op: tt.op, Nodes: nodes, Owners: strings.Fields(tt.owners)})
 		for _, a := range answers(tt.answers) {
 			tally.Add(a)
 		}
+
 		o := tally.Outcome()
-		got := fmt.Sprintf("%s %s", o.Status, o.Winner.Node)
-		if !tally.Decided() {
-			got = waiting
+		got := result{undecided: true, err: o.Err}
+		if tally.Decided() {
+			got = result{status: o.Status, winner: o.Winner.Node, err: o.Err}
 		}
-		if got != tt.want || !errors.Is(o.Err, tt.wantErr) {
-			t.Errorf("%s\n got %s, %v\nwant %s, %v", name, got, o.Err, tt.want, tt.wantErr)
+
+		sameDecision := got.undecided == tt.want.undecided && got.status == tt.want.status && got.winner == tt.want.winner
+		if !sameDecision || !errors.Is(got.err, tt.want.err) {
+			t.Errorf("%s of %s: %s\n got %+v (%v)\nwant %+v (%v)",
+				tt.op, tt.owners, tt.answers, got, got.err, tt.want, tt.want.err)
 		}
 	}
+}
+
+var tallyCases = []struct {
+	op      events.Op
+	owners  string
+	answers string
+	want    result
+}{
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "",
+		want:    result{undecided: true, err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "mac not-stored, android not-stored",
+		want:    result{undecided: true, err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux stored",
+		want:    result{status: "stored", winner: "linux"},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux superseded version=2",
+		want:    result{status: "error", winner: "linux", err: events.ErrSuperseded},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux not-stored",
+		want:    result{status: "error", winner: "linux", err: events.ErrRefused},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux stale-map",
+		want:    result{status: "error", winner: "linux", err: events.ErrStaleMap},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux busy",
+		want:    result{status: "error", winner: "linux", err: events.ErrBusy},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux readonly",
+		want:    result{status: "error", winner: "linux", err: events.ErrReadOnly},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux",
+		answers: "linux error",
+		want:    result{status: "error", winner: "linux", err: events.ErrInternal},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux stored",
+		want:    result{undecided: true, err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux stored, mac stored",
+		want:    result{status: "stored", winner: "linux"},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux stored, mac superseded version=2",
+		want:    result{status: "error", winner: "mac", err: events.ErrSuperseded},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux stored, mac superseded version=2",
+		want:    result{status: "error", winner: "mac", err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux busy, mac stored",
+		want:    result{status: "error", winner: "linux", err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux busy",
+		want:    result{undecided: true, err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux busy, mac busy",
+		want:    result{status: "error", winner: "linux", err: events.ErrBusy},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux absent, mac busy",
+		want:    result{status: "error", winner: "mac", err: events.ErrUnknown},
+	},
+	{
+		op:      events.OpUpdate,
+		owners:  "linux mac",
+		answers: "linux busy",
+		want:    result{undecided: true, err: events.ErrBusy},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux",
+		answers: "linux deleted",
+		want:    result{status: "deleted", winner: "linux"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux",
+		answers: "linux absent",
+		want:    result{status: "absent", winner: "linux"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux absent, mac deleted",
+		want:    result{status: "deleted", winner: "mac"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux absent version=3 before=1, mac deleted version=3 before=2",
+		want:    result{status: "deleted", winner: "mac"},
+	},
+	// mac had missed a delete
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux absent version=3 before=2, mac deleted version=3 before=1",
+		want:    result{status: "absent", winner: "linux"},
+	},
+	// The request to mac was repeated.
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux absent version=3 before=1, mac deleted version=3",
+		want:    result{status: "deleted", winner: "mac"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux deleted version=3, mac absent version=3 before=1",
+		want:    result{status: "deleted", winner: "linux"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux",
+		answers: "mac not-stored",
+		want:    result{undecided: true, err: events.ErrUnknown},
+	},
+
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1",
+		want:    result{status: "found", winner: "linux"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "mac found version=2",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "mac found version=2, linux found version=1",
+		want:    result{status: "found", winner: "linux"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux not-stored",
+		want:    result{status: "error", err: events.ErrRefused},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent",
+		want:    result{status: "error", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux deleted version=2",
+		want:    result{status: "error", winner: "linux", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux deleted version=2 also-ask=mac, mac found version=1",
+		want:    result{status: "error", winner: "linux", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux deleted version=1 also-ask=mac, mac found version=2",
+		want:    result{status: "found", winner: "mac"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1 also-ask=mac",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1 also-ask=mac, mac not-stored",
+		want:    result{status: "found", winner: "linux"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1 also-ask=mac, mac found version=2",
+		want:    result{status: "found", winner: "mac"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1 also-ask=mac, mac deleted version=2",
+		want:    result{status: "error", winner: "mac", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=1 also-ask=mac, mac corrupt",
+		want:    result{status: "error", winner: "mac", err: events.ErrCorrupt},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent also-ask=mac",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent also-ask=mac, mac not-stored",
+		want:    result{status: "error", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent also-ask=mac, mac found version=1",
+		want:    result{status: "found", winner: "mac"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent also-ask=mac+android, mac found version=1",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux absent also-ask=mac+android, mac found version=1, android found version=2",
+		want:    result{status: "found", winner: "android"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux corrupt",
+		want:    result{status: "error", winner: "linux", err: events.ErrCorrupt},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=1",
+		want:    result{undecided: true},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=1, mac found version=2",
+		want:    result{status: "found", winner: "mac"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=1, mac deleted version=2",
+		want:    result{status: "error", winner: "mac", err: events.ErrNotFound},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=1, mac absent",
+		want:    result{status: "found", winner: "linux"},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux absent",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux absent, mac absent",
+		want:    result{status: "error", err: events.ErrNotFound},
+	},
 }
 
 // An answer based on another cluster map does not count as an owner's answer, and a conflict between maps never results
 // in "not found".
 func TestTally_AnotherMap(t *testing.T) {
-	older, mine, other, newer := events.MapID{Epoch: 1, Hash: 1}, events.MapID{Epoch: 2, Hash: 2}, events.MapID{Epoch: 2, Hash: 7}, events.MapID{Epoch: 3, Hash: 3}
 	for _, tt := range []struct {
 		op      events.Op
 		answers string
-		maps    []events.MapID
 		want    error
 	}{
-		{events.OpGet, "linux absent", []events.MapID{mine}, events.ErrNotFound},
-		{events.OpGet, "linux absent", []events.MapID{{}}, events.ErrNotFound}, // the answer names no map
-		{events.OpGet, "linux absent", []events.MapID{older}, events.ErrStaleMap},
-		{events.OpGet, "linux absent", []events.MapID{other}, events.ErrStaleMap},
-		{events.OpGet, "linux absent", []events.MapID{newer}, events.ErrStaleMap},
-		{events.OpGet, "linux deleted@2", []events.MapID{older}, events.ErrStaleMap},
-		{events.OpGet, "linux found@2", []events.MapID{older}, events.ErrStaleMap},
-		{events.OpGet, "linux not-stored", []events.MapID{other}, events.ErrStaleMap},
-		{events.OpGet, "linux absent?mac, mac not-stored", []events.MapID{mine, mine}, events.ErrNotFound},
-		{events.OpGet, "linux absent?mac, mac not-stored", []events.MapID{mine, older}, events.ErrStaleMap},
-		{events.OpGet, "linux absent?mac, mac stale-map", []events.MapID{mine, older}, events.ErrStaleMap},
-		{events.OpGet, "linux absent, mac stale-map", []events.MapID{mine, newer}, events.ErrStaleMap},
-		{events.OpGet, "mac stale-map, linux absent", []events.MapID{newer, mine}, events.ErrStaleMap},
-		{events.OpGet, "linux absent, mac not-stored", []events.MapID{mine, newer}, events.ErrStaleMap},
-		{events.OpGet, "linux found@1, mac stale-map", []events.MapID{mine, newer}, events.ErrStaleMap},
-		{events.OpGet, "linux found@1, mac stale-map", []events.MapID{mine, older}, nil},
-		{events.OpGet, "linux corrupt, mac stale-map", []events.MapID{mine, newer}, events.ErrStaleMap},
-		{events.OpPut, "linux stored", []events.MapID{mine}, nil},
-		{events.OpPut, "linux stored", []events.MapID{older}, events.ErrStaleMap},
-		{events.OpPut, "linux stored, mac stale-map", []events.MapID{mine, newer}, nil},
-		{events.OpPut, "linux stored, mac stale-map", []events.MapID{mine, older}, nil},
-		{events.OpPut, "linux superseded@2", []events.MapID{older}, events.ErrStaleMap},
-		{events.OpDelete, "linux absent", []events.MapID{other}, events.ErrStaleMap},
-		{events.OpUpdate, "linux unchanged", []events.MapID{older}, events.ErrStaleMap},
+		{events.OpGet, "linux absent map=mine", events.ErrNotFound},
+		{events.OpGet, "linux absent", events.ErrNotFound}, // the answer names no map
+		{events.OpGet, "linux absent map=older", events.ErrStaleMap},
+		{events.OpGet, "linux absent map=other", events.ErrStaleMap},
+		{events.OpGet, "linux absent map=newer", events.ErrStaleMap},
+		{events.OpGet, "linux deleted version=2 map=older", events.ErrStaleMap},
+		{events.OpGet, "linux found version=2 map=older", events.ErrStaleMap},
+		{events.OpGet, "linux not-stored map=other", events.ErrStaleMap},
+		{events.OpGet, "linux absent also-ask=mac map=mine, mac not-stored map=mine", events.ErrNotFound},
+		{events.OpGet, "linux absent also-ask=mac map=mine, mac not-stored map=older", events.ErrStaleMap},
+		{events.OpGet, "linux absent also-ask=mac map=mine, mac stale-map map=older", events.ErrStaleMap},
+		{events.OpGet, "linux absent map=mine, mac stale-map map=newer", events.ErrStaleMap},
+		{events.OpGet, "mac stale-map map=newer, linux absent map=mine", events.ErrStaleMap},
+		{events.OpGet, "linux absent map=mine, mac not-stored map=newer", events.ErrStaleMap},
+		{events.OpGet, "linux found version=1 map=mine, mac stale-map map=newer", events.ErrStaleMap},
+		{events.OpGet, "linux found version=1 map=mine, mac stale-map map=older", nil},
+		{events.OpGet, "linux corrupt map=mine, mac stale-map map=newer", events.ErrStaleMap},
+		{events.OpPut, "linux stored map=mine", nil},
+		{events.OpPut, "linux stored map=older", events.ErrStaleMap},
+		{events.OpPut, "linux stored map=mine, mac stale-map map=newer", nil},
+		{events.OpPut, "linux stored map=mine, mac stale-map map=older", nil},
+		{events.OpPut, "linux superseded version=2 map=older", events.ErrStaleMap},
+		{events.OpDelete, "linux absent map=other", events.ErrStaleMap},
+		{events.OpUpdate, "linux unchanged map=older", events.ErrStaleMap},
 	} {
-		tally := quorum.New(quorum.Question{Op: tt.op, Nodes: nodes, Owners: nodes[:1], Map: mine})
-		for i, a := range answers(tt.answers) {
-			a.Map = tt.maps[i]
+		tally := quorum.New(quorum.Question{Op: tt.op, Nodes: nodes, Owners: nodes[:1], Map: mapIDs["mine"]})
+		for _, a := range answers(tt.answers) {
 			tally.Add(a)
 		}
+
 		if o := tally.Outcome(); !errors.Is(o.Err, tt.want) || !tally.Certain() {
-			t.Errorf("%s: %s under %v: %v, want %v", tt.op, tt.answers, tt.maps, o.Err, tt.want)
+			t.Errorf("%s: %s: %v, want %v", tt.op, tt.answers, o.Err, tt.want)
 		}
 	}
 }
@@ -195,16 +481,25 @@ func TestTally_IgnoresUnknownNodesAndDuplicates(t *testing.T) {
 	for _, a := range answers("toaster stored, mac not-stored, mac stored, linux stored, linux superseded") {
 		tally.Add(a)
 	}
+
 	o := tally.Outcome()
-	if o.Err != nil || o.Winner.Node != "linux" || o.Answers[1].Status != events.StatusNotStored || o.Answers[2].Status != events.StatusSilent {
+	if o.Err != nil || o.Winner.Node != "linux" {
+		t.Errorf("got %+v, want linux to win", o)
+	}
+	if o.Answers[1].Status != events.StatusNotStored || o.Answers[2].Status != events.StatusSilent {
 		t.Errorf("got %+v, want only the first answer of each member to count", o)
 	}
 }
 
 // Once a tally is decided, no later answer changes its outcome. Answers and their order are random.
 func TestTally_DecidedIsFinal(t *testing.T) {
-	statuses := []string{"stored", "superseded@2", "not-stored", "found@1", "found@2", "absent", "absent?mac", "absent?mac+android",
-		"deleted@1", "deleted@2", "found@1?mac", "deleted@1?android", "corrupt", "stale-map", "busy", "error"}
+	fromAnyNode := []string{"not-stored", "found version=1", "found version=2", "deleted version=1", "deleted version=2"}
+	fromOwner := []string{
+		"stored", "superseded version=2", "absent", "absent also-ask=mac", "absent also-ask=mac+android",
+		"found version=1 also-ask=mac", "deleted version=1 also-ask=android", "corrupt", "stale-map", "busy", "error",
+	}
+	statuses := slices.Concat(fromAnyNode, fromOwner)
+
 	seed := rand.Uint64()
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 20_000 {
@@ -213,10 +508,11 @@ func TestTally_DecidedIsFinal(t *testing.T) {
 		decided := ""
 		for _, i := range random.Perm(len(nodes)) {
 			status := statuses[random.IntN(len(statuses))]
-			if i > 0 && !slices.Contains([]string{"not-stored", "found@1", "found@2", "deleted@1", "deleted@2"}, status) {
-				status = "not-stored" // a non-owner can give only the answers above
+			if isOwner := i == 0; !isOwner && slices.Contains(fromOwner, status) {
+				status = "not-stored"
 			}
 			tally.Add(answers(nodes[i] + " " + status)[0])
+
 			o := tally.Outcome()
 			now := fmt.Sprint(o.Status, o.Winner.Node, o.Err)
 			if decided != "" && now != decided {

@@ -41,9 +41,11 @@ func TestUser_May(t *testing.T) {
 			t.Errorf("%s may %s, want %s", role, got, want)
 		}
 	}
+
 	if err := (*access.User)(nil).May(events.OpApply); err != nil {
 		t.Errorf("without users: %v", err)
 	}
+
 	err := (&access.User{Name: "bob", Role: access.Reader}).May(events.OpPut)
 	if want := "refused: bob is a reader, and put requires a writer"; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
@@ -52,25 +54,39 @@ func TestUser_May(t *testing.T) {
 
 func TestUser_OwnKeys(t *testing.T) {
 	alice := &access.User{Name: "alice", Role: access.Writer, Keys: []string{"alice/", "team/a/", "team/b/"}}
-	for key, want := range map[string]bool{"alice/x": true, "alice/": true, "alice": false, "team/b/1": true,
-		"bob/x": false} {
-		err := alice.Check(events.OpPut, []events.Request{{Key: []byte("alice/y")}, {Key: []byte(key)}})
-		if (err == nil) != want {
-			t.Errorf("put %s: unexpected result %v", key, err)
+
+	put := func(key string) error { // in a batch, after a permitted key
+		return alice.Check(events.OpPut, []events.Request{{Key: []byte("alice/y")}, {Key: []byte(key)}})
+	}
+	for _, key := range []string{"alice/x", "alice/", "team/b/1"} {
+		if err := put(key); err != nil {
+			t.Errorf("put %s: %v", key, err)
 		}
 	}
+	for _, key := range []string{"alice", "bob/x"} {
+		if put(key) == nil {
+			t.Errorf("put %s is permitted, want a refusal", key)
+		}
+	}
+
 	rename := []events.Request{{Key: []byte("alice/x"), Other: []byte("bob/x")}}
 	if err := alice.Check(events.OpUpdate, rename); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("rename to another user's key: got %v, want ErrPermission", err)
 	}
-	for prefix, want := range map[string]string{"alice/x": "alice/x", "al": "alice/", "team/b": "team/b/", "": "",
-		"team/": "", "bob/": ""} {
+
+	// A listing is narrowed to the user's prefix, if exactly one matches.
+	for prefix, want := range map[string]string{"alice/x": "alice/x", "al": "alice/", "team/b": "team/b/"} {
 		reqs := []events.Request{{Prefix: []byte(prefix)}}
-		err := alice.Check(events.OpKeys, reqs)
-		if (err == nil) != (want != "") || err == nil && string(reqs[0].Prefix) != want {
-			t.Errorf("list %q: %q, %v", prefix, reqs[0].Prefix, err)
+		if err := alice.Check(events.OpKeys, reqs); err != nil || string(reqs[0].Prefix) != want {
+			t.Errorf("list %q: got %q, %v; want %q", prefix, reqs[0].Prefix, err, want)
 		}
 	}
+	for _, prefix := range []string{"", "team/", "bob/"} {
+		if alice.Check(events.OpKeys, []events.Request{{Prefix: []byte(prefix)}}) == nil {
+			t.Errorf("list %q is permitted, want a refusal", prefix)
+		}
+	}
+
 	for _, op := range []events.Op{events.OpWatch, events.OpApply, events.OpRecords} {
 		admin := &access.User{Name: "eve", Role: access.Node, Keys: []string{"eve/"}}
 		if err := admin.May(op); !errors.Is(err, events.ErrPermission) {
@@ -87,29 +103,42 @@ func TestUsers_Login(t *testing.T) {
 	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
 	machine := access.Account{User: access.User{Name: "robot", Role: access.Reader}, Nkey: "UKEY"}
 	users := access.NewUsers([]access.Account{bob, machine})
-	for _, password := range []string{"right", "right", "wrong", ""} {
-		user, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", password)
-		if right := password == "right"; (err == nil) != right || right && user.Name != "bob" {
-			t.Errorf("password %q: unexpected result %v, %v", password, user, err)
+
+	for range 2 { // the second login finds the password in the cache
+		user, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right")
+		if err != nil || user.Name != "bob" {
+			t.Errorf("login with the right password: got %v, %v; want bob", user, err)
 		}
 	}
-	for _, credentials := range [][2]string{{"eve", "right"}, {"", ""}, {"robot", ""}, {"robot", "UKEY"}} {
-		if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", credentials[0], credentials[1]); !errors.Is(err,
-			events.ErrPermission) {
-			t.Errorf("login with %v: got %v, want ErrPermission", credentials, err)
+
+	for _, login := range []struct{ name, password string }{
+		{"bob", "wrong"},
+		{"bob", ""},
+		{"eve", "right"},
+		{"", ""},
+		{"robot", ""},
+		{"robot", "UKEY"},
+	} {
+		_, err := users.Authenticate(t.Context(), "10.0.0.5:1", login.name, login.password)
+		if !errors.Is(err, events.ErrPermission) {
+			t.Errorf("login with %+v: got %v, want ErrPermission", login, err)
 		}
 	}
+
 	if user, err := users.ByNkey("UKEY"); err != nil || user.Name != "robot" {
 		t.Errorf("ByNkey = %v, %v; want robot", user, err)
 	}
 	if _, err := users.ByNkey(""); !errors.Is(err, events.ErrPermission) {
 		t.Errorf("empty nkey: got %v, want ErrPermission", err)
 	}
+
 	robot, _ := users.Find("robot")
 	changed := users.Changed()
-	if removed := users.Replace([]access.Account{machine}); len(removed) != 1 || !removed["bob"] ||
-		!users.IsCurrent(robot) {
-		t.Errorf("Replace() = %v, IsCurrent(robot) = %v; want only bob, and true", removed, users.IsCurrent(robot))
+	if removed := users.Replace([]access.Account{machine}); len(removed) != 1 || !removed["bob"] {
+		t.Errorf("Replace() = %v, want only bob", removed)
+	}
+	if !users.IsCurrent(robot) {
+		t.Error("robot is no longer current, although its account is unchanged")
 	}
 	<-changed
 	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right"); !errors.Is(err, events.ErrPermission) {
@@ -128,6 +157,7 @@ func TestUsers_NamesAndPasswordsStayApart(t *testing.T) {
 	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right\x00right"); err != nil {
 		t.Fatalf("bcrypt no longer accepts a repeated password, which this test relies on: %v", err)
 	}
+
 	_, err = users.Authenticate(t.Context(), "10.0.0.5:1", "bob\x00right", "right")
 	if !errors.Is(err, events.ErrPermission) {
 		t.Errorf("login of an unknown user: got %v, want ErrPermission", err)
@@ -142,18 +172,21 @@ func TestUsers_VerifiedPasswordsStayCached(t *testing.T) {
 	}
 	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
 	users := access.NewUsers([]access.Account{bob})
-	login := func(changes bool) float64 {
+
+	// Allocations show whether bcrypt has run.
+	loginAfter := func(edit func()) float64 {
 		return testing.AllocsPerRun(1, func() {
-			if changes {
-				bob.Keys = append(bob.Keys, "bob/")
-			}
+			edit()
 			users.Replace([]access.Account{bob})
 			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right"); err != nil {
 				t.Fatal(err)
 			}
 		})
 	}
-	if same, another := login(false), login(true); same > another/2 {
+
+	same := loginAfter(func() {})
+	another := loginAfter(func() { bob.Keys = append(bob.Keys, "bob/") })
+	if same > another/2 {
 		t.Errorf("%v allocations with an unchanged account, want at most half of the %v with a changed one",
 			same, another)
 	}
@@ -166,10 +199,12 @@ func TestUsers_GuessingDoesNotDelayOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	users := access.NewUsers([]access.Account{{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}})
+
 	ctx, stop := context.WithCancel(t.Context())
 	var trying sync.WaitGroup
 	defer trying.Wait()
 	defer stop()
+
 	var tried atomic.Int64
 	saturated := make(chan struct{})
 	const tries = 100
@@ -183,6 +218,7 @@ func TestUsers_GuessingDoesNotDelayOthers(t *testing.T) {
 			}
 		})
 	}
+
 	<-saturated
 	before := tried.Load()
 	if _, err := users.Authenticate(ctx, "10.0.0.5:1", "bob", "right"); err != nil {
@@ -203,6 +239,7 @@ func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 	users := access.NewUsers([]access.Account{
 		{User: access.User{Name: "alice", Role: access.Reader}, Hash: string(slow)},
 		{User: access.User{Name: "bob", Role: access.Reader}, Hash: quick}})
+
 	minCPU := func(name string) time.Duration {
 		minCPU := time.Hour
 		for range 3 {
@@ -214,6 +251,7 @@ func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 		}
 		return minCPU
 	}
+
 	if bob, unknown := minCPU("bob"), minCPU("nobody"); bob < unknown/3 {
 		t.Errorf("bob is rejected after %v and an unknown user after %v, want similar times", bob, unknown)
 	}

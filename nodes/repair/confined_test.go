@@ -15,7 +15,7 @@ func TestConfined_ChangeAndPurge(t *testing.T) {
 	for rule, completes := range map[string]bool{"nothing": true, `prefix "p/" only`: false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := run(t, openJournals(t, clusterOf(1, 2, "otherwise", "otherwise", "otherwise", rule)), path{cut: "d"})
-			c.write(0, 20, 1, "")
+			c.write(writes{count: 20, valueSize: 1})
 			written := c.nodes["a"].Clock.Next()
 			c.adopt(clusterOf(2, 3, "otherwise", "otherwise", "otherwise", rule))
 			time.Sleep(90 * time.Minute)
@@ -35,7 +35,7 @@ func TestConfined_Refill(t *testing.T) {
 	for rule, completes := range map[string]bool{"nothing": true, `prefix "p/" only`: false} {
 		synctest.Test(t, func(t *testing.T) {
 			j := openJournals(t, clusterOf(1, 3, "otherwise", "otherwise", "otherwise", rule))
-			j.write(0, 20, 1, "")
+			j.write(writes{count: 20, valueSize: 1})
 			j.lose("a")
 			r := repair.New(repair.Options{Node: j.nodes["a"], Failed: func(error) {}, Wait: sleep,
 				Ask: func(_ context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {

@@ -12,8 +12,12 @@ import (
 )
 
 const (
-	share      = "otherwise"
-	recordSize = 16 + 100
+	share  = "otherwise"
+	unused = `prefix "nothing"`
+
+	keySize    = 16
+	valueSize  = 100
+	recordSize = keySize + valueSize
 )
 
 // inBubble runs a subtest in virtual time.
@@ -25,37 +29,90 @@ func inBubble(t *testing.T, name string, test func(t *testing.T)) {
 	})
 }
 
+// threeNodes returns the journals of a cluster in which each node stores all keys.
 func threeNodes(t *testing.T, keys int) *journals {
-	j := openJournals(t, clusterOf(1, 3, share, share, share))
-	j.write(0, keys, 100, "")
+	const epoch, copies = 1, 3
+	j := openJournals(t, clusterOf(epoch, copies, share, share, share))
+	j.write(writes{count: keys, valueSize: valueSize})
 	return j
+}
+
+// The rules of a cluster before and after its last node gets a share of the keys.
+var (
+	threeShares = []string{share, share, share, unused}
+	fourShares  = []string{share, share, share, share}
+)
+
+var joinCases = []struct {
+	name          string
+	copies        events.Copies
+	before, after []string // the rule of each node
+	path          path
+
+	maxBytesPerByte      float64 // on the wire, for each byte that moves
+	maxRequestsPerRecord float64
+}{
+	{
+		name:                 "three copies",
+		copies:               3,
+		before:               threeShares,
+		after:                fourShares,
+		maxBytesPerByte:      3,
+		maxRequestsPerRecord: 0.02,
+	},
+	{
+		name:                 "one copy",
+		copies:               1,
+		before:               threeShares,
+		after:                fourShares,
+		maxBytesPerByte:      2,
+		maxRequestsPerRecord: 0.02,
+	},
+	{
+		name:                 "every match",
+		copies:               events.EveryMatch,
+		before:               []string{"md5 % 2 == 0", "md5 % 2 == 1", unused},
+		after:                []string{"md5 % 2 == 0", "md5 % 2 == 1", "sha1 % 2 == 0"},
+		maxBytesPerByte:      2,
+		maxRequestsPerRecord: 0.02,
+	},
+	{
+		name:                 "small payload limit",
+		copies:               3,
+		before:               threeShares,
+		after:                fourShares,
+		path:                 path{payload: 16 << 10},
+		maxBytesPerByte:      3.5,
+		maxRequestsPerRecord: 0.06,
+	},
+	{
+		name:                 "to an older node",
+		copies:               1,
+		before:               threeShares,
+		after:                fourShares,
+		path:                 path{legacy: []string{"d"}},
+		maxBytesPerByte:      6,
+		maxRequestsPerRecord: 0.03,
+	},
+	{
+		name:                 "from older nodes",
+		copies:               3,
+		before:               threeShares,
+		after:                fourShares,
+		path:                 path{legacy: []string{"a", "b", "c"}},
+		maxBytesPerByte:      10,
+		maxRequestsPerRecord: 0.06,
+	},
 }
 
 func TestRepair_CostOfAJoin(t *testing.T) {
 	t.Parallel()
-	const unused = `prefix "nothing"`
-	before, after := []string{share, share, share, unused}, []string{share, share, share, share}
-	for _, c := range []struct {
-		name      string
-		copies    events.Copies
-		before    []string
-		after     []string
-		path      path
-		perByte   float64 // on the wire, for each byte that moves
-		perRecord float64 // requests
-	}{
-		{"three copies", 3, before, after, path{}, 3, 0.02},
-		{"one copy", 1, before, after, path{}, 2, 0.02},
-		{"every match", events.EveryMatch, []string{"md5 % 2 == 0", "md5 % 2 == 1", unused},
-			[]string{"md5 % 2 == 0", "md5 % 2 == 1", "sha1 % 2 == 0"}, path{}, 2, 0.02},
-		{"small payload limit", 3, before, after, path{payload: 16 << 10}, 3.5, 0.06},
-		{"to an older node", 1, before, after, path{legacy: []string{"d"}}, 6, 0.03},
-		{"from older nodes", 3, before, after, path{legacy: []string{"a", "b", "c"}}, 10, 0.06},
-	} {
+	for _, c := range joinCases {
 		inBubble(t, c.name, func(t *testing.T) {
 			const keys = 8000
-			j := openJournals(t, clusterOf(1, c.copies, c.before...))
-			j.write(0, keys, 100, "")
+			const epoch = 1
+			j := openJournals(t, clusterOf(epoch, c.copies, c.before...))
+			j.write(writes{count: keys, valueSize: valueSize})
 			cluster := run(t, j, c.path)
 			if c.copies > 1 {
 				for _, n := range j.nodes { // as in any cluster that has run for a while
@@ -63,16 +120,28 @@ func TestRepair_CostOfAJoin(t *testing.T) {
 				}
 				synctest.Wait()
 			}
-			cluster.adopt(clusterOf(2, c.copies, c.after...))
+
+			cluster.adopt(clusterOf(epoch+1, c.copies, c.after...))
 			time.Sleep(2 * time.Minute)
 			cluster.wantConverged(keys)
+
 			spent, log := cluster.measure()
 			moved := float64(j.stores[j.layout.NodeName(len(c.after)-1)].Stats().Keys)
-			perByte, perRecord := float64(spent.bytes)/moved/recordSize, float64(spent.requests)/moved
+			perByte := float64(spent.bytes) / moved / recordSize
+			perRecord := float64(spent.requests) / moved
 			t.Logf("%.0f records: %.2f bytes per byte, %.4f requests per record", moved, perByte, perRecord)
-			if moved < keys/5 || perByte > c.perByte || perRecord > c.perRecord || len(log) > 0 {
-				t.Errorf("want at most %v bytes per byte and %v requests per record, and no log: %q",
-					c.perByte, c.perRecord, log)
+
+			if moved < keys/5 {
+				t.Errorf("want at least a fifth of %d keys to move", keys)
+			}
+			if perByte > c.maxBytesPerByte {
+				t.Errorf("want at most %v bytes per byte", c.maxBytesPerByte)
+			}
+			if perRecord > c.maxRequestsPerRecord {
+				t.Errorf("want at most %v requests per record", c.maxRequestsPerRecord)
+			}
+			if len(log) > 0 {
+				t.Errorf("logged %q, want nothing", log)
 			}
 		})
 	}
@@ -86,18 +155,21 @@ func TestRepair_CostOfCatchingUp(t *testing.T) {
 	for name, first := range map[string]int{"new keys": keys, "overwritten keys": 0} {
 		inBubble(t, name, func(t *testing.T) {
 			c := run(t, threeNodes(t, 0), path{})
-			c.write(0, keys, 100, "")
+			c.write(writes{count: keys, valueSize: valueSize})
+
 			c.set(func(p *path) { p.cut = "c" })
 			time.Sleep(time.Second)
-			c.write(first, first+missed, 100, "c")
+			c.write(writes{first: first, count: missed, valueSize: valueSize, missedBy: "c"})
 			for i := range missed { // as the coordinators do
 				c.repairs[string(rune('a'+i%2))].Disagree(keyAt(first + i))
 			}
 			time.Sleep(time.Minute)
+
 			c.measure()
 			c.set(func(p *path) { p.cut = "" })
 			time.Sleep(time.Minute)
 			c.wantConverged(max(keys, first+missed))
+
 			spent, _ := c.measure()
 			t.Logf("%d bytes in %d requests for %d bytes", spent.bytes, spent.requests, missed*recordSize)
 			if spent.bytes > 4*missed*recordSize {
@@ -113,7 +185,10 @@ func TestRepair_CostOfEqualStores(t *testing.T) {
 		inBubble(t, name, func(t *testing.T) {
 			c := run(t, threeNodes(t, keys), path{})
 			time.Sleep(17 * time.Minute)
-			if spent, _ := c.measure(); spent.requests != 6 || spent.bytes > 6*400 {
+
+			const comparisons = 6 // each node with both others
+			const maxBytesEach = 400
+			if spent, _ := c.measure(); spent.requests != comparisons || spent.bytes > comparisons*maxBytesEach {
 				t.Errorf("six comparisons take %d requests and %d bytes", spent.requests, spent.bytes)
 			}
 		})
@@ -130,13 +205,17 @@ func TestRepair_BacksOff(t *testing.T) {
 				events.Request{Key: keyAt(i), Value: make([]byte, size), Version: c.nodes["a"].Clock.Next()})
 			c.repairs["a"].Disagree(keyAt(i))
 		}
-		write(0, 100_000)
+
+		const longKey, longSize = 0, 100_000
+		const shortKey, shortSize = 1, 1
+		write(longKey, longSize)
 		time.Sleep(5 * time.Minute)
-		write(1, 1)
+		write(shortKey, shortSize)
 		time.Sleep(2 * time.Second)
-		if a := c.get("b", string(keyAt(1))); a.Status != events.StatusFound {
+		if a := c.get("b", string(keyAt(shortKey))); a.Status != events.StatusFound {
 			t.Errorf("while c fails, the record on b is %s; want found", a.Status)
 		}
+
 		spent, log := c.measure()
 		if n := len(spent.lost); n < 5 || n > 12 || spent.lost[n-1].Sub(spent.lost[n-2]) < time.Minute {
 			t.Errorf("attempts at %v, want 5 to 12 with growing intervals", spent.lost)
@@ -144,6 +223,7 @@ func TestRepair_BacksOff(t *testing.T) {
 		if len(log) != 1 || !strings.HasPrefix(log[0], "a: repair with c cannot finish: ") {
 			t.Errorf("logged %q, want one failure", log)
 		}
+
 		c.set(func(p *path) { p.lose = nil })
 		time.Sleep(2 * time.Minute)
 		c.wantConverged(2)
@@ -161,7 +241,8 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 		c.set(func(p *path) { p.cut = "c" }) // so that all nodes compare afterwards
 		time.Sleep(10 * time.Second)
 		c.set(func(p *path) { p.cut = "" })
-		c.write(0, 1, size, "c")
+
+		c.write(writes{count: 1, valueSize: size, missedBy: "c"})
 		delivery := c.nodes["a"].Members().Link("c")
 		delivery.AddInFlight(size)
 		c.repairs["a"].Disagree(keyAt(0))
@@ -169,6 +250,7 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 		if spent, _ := c.measure(); spent.longest >= size {
 			t.Errorf("the value is sent while it is in flight")
 		}
+
 		delivery.AddInFlight(-size) // the delivery has failed
 		time.Sleep(3 * time.Second)
 		if a := c.get("c", string(keyAt(0))); len(a.Value) != size {
@@ -185,7 +267,8 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 func TestRepair_SizesBatchesToTheLink(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ rate, minBytes, maxBytes int }{
-		"1 Mbit per second": {125_000, 16_000, 64_000}, "unlimited": {0, 200_000, 600_000},
+		"1 Mbit per second": {rate: 125_000, minBytes: 16_000, maxBytes: 64_000},
+		"unlimited":         {minBytes: 200_000, maxBytes: 600_000},
 	} {
 		inBubble(t, name, func(t *testing.T) {
 			const keys = 12_000
@@ -193,7 +276,8 @@ func TestRepair_SizesBatchesToTheLink(t *testing.T) {
 			for half := range 2 { // the first batch is sent before anything is measured
 				cluster.set(func(p *path) { p.cut = "c" })
 				time.Sleep(10 * time.Second)
-				cluster.write(half*keys/2, (half+1)*keys/2, 100, "c")
+				cluster.write(writes{first: half * keys / 2, count: keys / 2, valueSize: valueSize, missedBy: "c"})
+
 				cluster.measure()
 				cluster.set(func(p *path) { p.cut = "" })
 				time.Sleep(time.Minute)

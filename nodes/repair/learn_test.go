@@ -25,7 +25,7 @@ func TestRepair_CostAfterACrash(t *testing.T) {
 		c.set(func(p *path) { p.cut = "c" })
 		c.promiseAhead()
 		time.Sleep(10 * time.Second)
-		c.write(0, keys, 100, "c")
+		c.write(writes{count: keys, valueSize: 100, missedBy: "c"})
 		newest := c.stores["a"].Newest()
 		c.set(func(p *path) { p.cut = "" })
 		time.Sleep(time.Minute)

@@ -170,15 +170,23 @@ func (c *running) transmit(ctx context.Context, from, to string, message []byte,
 // keyAt returns a key of 16 bytes. Successive ones are far apart in key order.
 func keyAt(i int) []byte { return fmt.Appendf(nil, "user/%011d", int64(i)*2654435761%100_000_000_000) }
 
-// write stores new versions of the keys from first up to end at their owners, except one.
-func (j *journals) write(first, end, valueSize int, except string) {
+// writes describes new versions of consecutive keys.
+type writes struct {
+	first     int // the index of the first key
+	count     int
+	valueSize int
+	missedBy  string // a node that does not receive them
+}
+
+// write stores w at the owners of its keys.
+func (j *journals) write(w writes) {
 	clock := events.NewClock(time.Now)
-	entries := make([]reconcile.Entry, end-first)
+	entries := make([]reconcile.Entry, w.count)
 	for i := range entries {
-		entries[i].Record = events.Record{Key: keyAt(first + i), Value: make([]byte, valueSize), Version: clock.Next()}
+		entries[i].Record = events.Record{Key: keyAt(w.first + i), Value: make([]byte, w.valueSize), Version: clock.Next()}
 	}
 	for name := range j.nodes {
-		if op, reqs := reconcile.Writes(entries, j.layout.Copies()); name != except {
+		if op, reqs := reconcile.Writes(entries, j.layout.Copies()); name != w.missedBy {
 			_, _ = j.request(name, name, op, reqs)
 		}
 	}
