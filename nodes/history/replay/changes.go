@@ -40,6 +40,12 @@ type nodeLine struct {
 	node int
 }
 
+func (l nodeLine) hasValue() bool { return !l.Deleted && !l.IsIntent() }
+
+// isUndated reports whether no mark precedes a line, so that it may be of any age.
+func isUndated(l *history.Line) bool { return l.Earliest == 0 }
+
+// bytesOf returns the size of a line's key and value, and of the writes that it summarizes.
 func bytesOf(l *history.Line) int64 { return int64(len(l.Key)+l.Size) + l.Omitted }
 
 // changeFinder tells changes from the lines that repair, moves, transactions and expiry write.
@@ -61,17 +67,20 @@ func findChanges(ts *tails) (changes []*change) {
 			byKey[key] = append(byKey[key], nodeLine{&t.lines[i], node})
 		}
 	}
+
 	for key, lines := range byKey {
 		changes = append(changes, f.changesOf(key, lines)...)
 	}
 	return changes
 }
 
+// movePeriods returns the periods in which a node used several cluster maps. The last one may not have ended.
 func movePeriods(layouts []history.Layout) (periods []history.Interval) {
 	for i, l := range layouts {
 		if len(l.Maps) < 2 {
 			continue
 		}
+
 		period := history.Interval{Earliest: l.Earliest, Latest: math.MaxInt64}
 		if i+1 < len(layouts) {
 			period.Latest = layouts[i+1].Latest
@@ -81,20 +90,23 @@ func movePeriods(layouts []history.Layout) (periods []history.Interval) {
 	return periods
 }
 
-// changesOf returns the changes of one key.
+// changesOf returns the changes of one key. It walks the lines of all nodes from the oldest version to the newest, and
+// compares each record with the one before.
 func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*change) {
-	slices.SortFunc(lines, func(a, b nodeLine) int {
-		return cmp.Or(a.Version.Compare(b.Version), cmp.Compare(a.Latest, b.Latest), cmp.Compare(b.Expires, a.Expires))
-	})
+	slices.SortFunc(lines, compareNodeLines)
 	lines = withoutFailedRounds(lines)
-	var previous, intent *history.Line
-	bytes := make([]int64, f.nodes)
+
+	var previous *history.Line // the latest value or tombstone
+	var intent *history.Line   // the first lock by a transaction since then
+	stored := make(bytesByNode, f.nodes)
 	for i, l := range lines {
 		switch {
 		case i > 0 && l.Version == lines[i-1].Version:
+		// Another copy of the same record.
 		case l.IsIntent():
 			intent = cmp.Or(intent, l.Line)
 		case previous != nil && repeats(&previous.Record, &l.Record, l.Earliest+l.Offset):
+			// Only the version is new, as after an aborted transaction.
 			intent = nil
 		default:
 			if c := f.classify(previous, intent, l.Line); c != nil {
@@ -105,14 +117,29 @@ func (f *changeFinder) changesOf(key string, lines []nodeLine) (changes []*chang
 			previous = l.Line
 			intent = nil
 		}
+
+		// Copies and repeats count toward the size of the latest change.
 		if len(changes) > 0 && l.Earliest > 0 && !l.IsIntent() {
-			// Each node summarizes other versions, so count what the node with the highest total has stored.
-			counted := slices.Max(bytes)
-			bytes[l.node] += bytesOf(l.Line)
-			changes[len(changes)-1].bytes += max(bytes[l.node]-counted, 0)
+			changes[len(changes)-1].bytes += stored.add(l)
 		}
 	}
 	return changes
+}
+
+// compareNodeLines orders lines by version. Among the copies of a record, the one that was marked first leads.
+func compareNodeLines(a, b nodeLine) int {
+	return cmp.Or(a.Version.Compare(b.Version), cmp.Compare(a.Latest, b.Latest), cmp.Compare(b.Expires, a.Expires))
+}
+
+// bytesByNode is how much each node has stored for one key. Each node summarizes other versions, so the highest total
+// counts as the size of the key's changes.
+type bytesByNode []int64
+
+// add counts a line, and returns how much the highest total has grown.
+func (b bytesByNode) add(l nodeLine) int64 {
+	highest := slices.Max(b)
+	b[l.node] += bytesOf(l.Line)
+	return max(b[l.node]-highest, 0)
 }
 
 // firstRecord returns the leading lines that have one version: the copies of a record.
@@ -140,13 +167,15 @@ func withoutFailedRounds(lines []nodeLine) (kept []nodeLine) {
 // isRetry reports whether the record next seems to repeat a write that only a minority has stored as first. A summary
 // has no values, so their sizes are compared.
 func isRetry(first, next []nodeLine) bool {
-	a := first[0]
-	b := next[0]
-	onMinority := 2*len(first) <= len(next)
-	soonAfter := b.Version.Time().UnixMilli()-a.Version.Time().UnixMilli() < window
-	isValue := !a.Deleted && !a.IsIntent()
-	similar := !b.Deleted && !b.IsIntent() && a.Size == b.Size
-	return onMinority && soonAfter && isValue && similar && b.Writing() == b.Version
+	if onMinority := 2*len(first) <= len(next); !onMinority {
+		return false
+	}
+
+	failed, retry := first[0], next[0]
+	soonAfter := retry.Version.Time().UnixMilli()-failed.Version.Time().UnixMilli() < window
+	sameValue := failed.hasValue() && retry.hasValue() && failed.Size == retry.Size
+	looksNew := retry.Writing() == retry.Version // it names no earlier write as its origin
+	return soonAfter && sameValue && looksNew
 }
 
 // summarizesWrites reports whether most nodes have omitted earlier values in favour of a record.
@@ -162,35 +191,59 @@ func summarizesWrites(record []nodeLine) bool {
 
 // classify returns the change that a line records, or nil. The previous record and the intent between them may be nil.
 func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
-	if l.Earliest == 0 || f.isCopy(l) {
+	if isUndated(l) || f.isCopy(l) {
 		return nil
 	}
-	c := &change{Interval: l.Interval, undoFrom: l.Earliest, undoUntil: min(l.Latest, l.Earliest+precision)}
-	lockedEarlier := intent != nil && intent.Earliest == 0
-	if intent != nil && !lockedEarlier { // a transaction takes effect before its values are written
-		c.undoFrom = intent.Earliest
-		c.undoUntil = min(c.undoUntil, intent.Latest)
-	}
-	existed := !f.complete || lockedEarlier
-	if previous != nil {
-		existed = previous.Live(time.UnixMilli(l.Earliest + l.Offset))
-		c.expiring = existed && previous.Expires != 0
-		c.replaced = previous.Earliest
-		c.undoFrom = max(c.undoFrom, previous.Latest)
-	}
-	if isTombstone(&l.Record) {
-		if !existed {
-			return nil
-		}
+
+	c := &change{Interval: l.Interval}
+	existed := f.existedBefore(previous, intent, l)
+	deletes := isTombstone(&l.Record)
+	switch {
+	case deletes && !existed:
+		return nil
+	case deletes:
 		c.action = Deleted
-		return c
-	}
-	c.expiring = c.expiring || l.Expires != 0
-	c.action = Created
-	if existed {
+	case existed:
 		c.action = Changed
+	default:
+		c.action = Created
+	}
+
+	hadTTL := existed && previous != nil && previous.Expires != 0
+	hasTTL := !deletes && l.Expires != 0
+	c.expiring = hadTTL || hasTTL
+
+	c.undoFrom, c.undoUntil = undoPeriod(previous, intent, l)
+	if previous != nil {
+		c.replaced = previous.Earliest
 	}
 	return c
+}
+
+// existedBefore reports whether the key had a value just before l. If the scan may have missed one, it assumes so.
+func (f *changeFinder) existedBefore(previous, intent, l *history.Line) bool {
+	if previous != nil {
+		return previous.Live(time.UnixMilli(l.Earliest + l.Offset))
+	}
+	lockedEarlier := intent != nil && isUndated(intent)
+	return !f.complete || lockedEarlier
+}
+
+// undoPeriod returns the times to which a restore can go back to undo l, without undoing previous too.
+func undoPeriod(previous, intent, l *history.Line) (from, until int64) {
+	from = l.Earliest
+	until = min(l.Latest, l.Earliest+precision)
+
+	// A transaction takes effect before its values are written.
+	if intent != nil && !isUndated(intent) {
+		from = intent.Earliest
+		until = min(until, intent.Latest)
+	}
+
+	if previous != nil {
+		from = max(from, previous.Latest)
+	}
+	return from, until
 }
 
 // isCopy reports whether a line seems to repeat a record that the scan has not seen, because its node has left or was
@@ -198,10 +251,15 @@ func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
 func (f *changeFinder) isCopy(l *history.Line) bool {
 	const maxBallotAge = int64(time.Minute / time.Millisecond)
 	written := l.Writing().Time().UnixMilli()
+
+	// A new write is stored soon after it gets its version.
 	if !f.complete && written < l.Earliest-maxBallotAge {
 		return true
 	}
+
+	// A move copies records that were written before it began.
 	return slices.ContainsFunc(f.moves, func(move history.Interval) bool {
-		return written < move.Earliest && move.Earliest < l.Latest && l.Earliest < move.Latest
+		storedDuringMove := move.Earliest < l.Latest && l.Earliest < move.Latest
+		return storedDuringMove && written < move.Earliest
 	})
 }
