@@ -3,9 +3,9 @@ package setup
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"dht/events"
+	"dht/events/prose"
 	"dht/nodes/placement"
 )
 
@@ -75,18 +75,16 @@ func tolerates(needs placement.Needs, down []string, unreachable map[string][]st
 	return needs.Tolerates(down)
 }
 
-func allOf(names []string) string { return listNames(names, " and ", "%d more") }
+func allOf(names []string) string { return listNames(names, "and", "%d more") }
 
-func anyOf(names []string) string { return listNames(names, " or ", "one of %d others") }
+func anyOf(names []string) string { return listNames(names, "or", "one of %d others") }
 
 // listNames joins at least one name for a sentence. It ends a long list with rest, formatted with a count.
 func listNames(names []string, conjunction, rest string) string {
 	const maxNames = 5
-	switch n := len(names); {
-	case n == 1:
-		return names[0]
-	case n <= maxNames:
-		return strings.Join(names[:n-1], ", ") + conjunction + names[n-1]
+	if len(names) > maxNames {
+		shown := slices.Clone(names[:maxNames-1])
+		names = append(shown, fmt.Sprintf(rest, len(names)-len(shown)))
 	}
-	return strings.Join(names[:maxNames-1], ", ") + conjunction + fmt.Sprintf(rest, len(names)-maxNames+1)
+	return prose.Join(names, conjunction)
 }
