@@ -106,6 +106,34 @@ func (t *Terminal) Table(head []string, rows [][]string) {
 	}
 }
 
+// KeyTable is like Table for cells of any length, such as keys. A long cell shifts the rest of its own row, instead of
+// widening the column.
+func (t *Terminal) KeyTable(head []string, rows [][]string) {
+	const maxColumn = 60
+	rows = append([][]string{head}, rows...)
+	widths := make([]int, len(head))
+	for _, row := range rows {
+		for i, cell := range row {
+			if width := lipgloss.Width(cell); width <= maxColumn {
+				widths[i] = max(widths[i], width)
+			}
+		}
+	}
+
+	for n, row := range rows {
+		line := ""
+		for i, cell := range row {
+			padding := max(widths[i]-lipgloss.Width(cell), 0)
+			line += cell + strings.Repeat(" ", padding+2)
+		}
+		line = strings.TrimRight(line, " ")
+		if n == 0 {
+			line = t.Dim(line)
+		}
+		fmt.Fprintln(t, line)
+	}
+}
+
 // The maximum and minimum width of a full bar, in cells.
 const barWidth, barLeast = 32, 8
 

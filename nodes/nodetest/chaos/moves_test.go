@@ -124,5 +124,5 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	phone.Set(hosts.Link{DialsOnly: true})
 	invite := linux.start(t, "dht invite phone --yes")
 	phone.start(t, "dht join "+invite.token()).await("(?s)7401, 6222.*" + readyPattern)
-	invite.wait(true).await("(?s)becomes a leaf.*v0.3.0.*phone stores no keys")
+	invite.wait(true).await("(?s)becomes a leaf.*phone stores no keys")
 }

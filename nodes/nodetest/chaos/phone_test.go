@@ -3,6 +3,7 @@
 package chaos_test
 
 import (
+	"strings"
 	"testing"
 
 	"dht/nodes/nodetest/needs"
@@ -19,11 +20,15 @@ func TestJoin_PhoneIsAway(t *testing.T) {
 		invite := linux.start(t, "dht invite "+name+" "+flags)
 		node := machines[name].start(t, "dht join "+invite.token())
 		invite.wait(true).await(report)
+		if strings.Contains(invite.output(), "v0.3.0") {
+			t.Errorf("a new cluster warns about an old release:\n%s", invite.output())
+		}
+		node.await("(?s)has joined.*at boot: dht service install")
 		node.await(readyPattern)
 		return node
 	}
 	linux.start(t, "dht put greeting hello").wait(true)
-	join("phone", "--leaf", "(?s)v0.3.0 or older cannot use.*dht join.*phone stores no keys").stop()
+	join("phone", "--leaf", "(?s)dht join.*phone stores no keys").stop()
 	join("mac", "", " or mac is down, its keys are unavailable")
 	pi := join("pi", "--copies 3", "available if any one node fails")
 	linux.start(t, "dht status").wait(true).await("No key depends on phone")

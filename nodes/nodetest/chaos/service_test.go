@@ -81,6 +81,7 @@ func TestService_InstallAndJoin(t *testing.T) {
 	join := run(pi, command)
 	unit := pi.startUnit(t, "pi")
 	join.wait(true).await(`pi is running\.`)
+	join.await("dht service logs pi") // without -c
 	invite.wait(true)
 	run(pi, "dht get greeting").wait(true).await("^hello$")
 

@@ -56,6 +56,15 @@ func (g *Flags) SetConfig(file string) {
 	g.foundFile = ""
 }
 
+// SelectConfig is like [Flags.SetConfig], but suggested commands omit -c if they would find the file anyway.
+func (g *Flags) SelectConfig(file string) {
+	g.SetConfig(file)
+	isDefault := configs.Find(file) == configs.Find(configs.UserFile(), configs.MachineFile())
+	if isDefault && os.Getenv("DHT_CONFIG") == "" {
+		g.foundFile = file
+	}
+}
+
 // ConfigGiven reports whether the user named the cluster file.
 func (g *Flags) ConfigGiven() bool { return g.ConfigFile != g.foundFile }
 

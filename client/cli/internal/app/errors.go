@@ -152,18 +152,49 @@ func WithoutAdvice(err error) error {
 }
 
 // OneLine rewrites an error made by [errors.Join] to separate its parts with semicolons instead of newlines.
+// It mentions a repeated message once, and only counts those after the first few. The result wraps all parts.
 func OneLine(err error) error {
+	const maxMessages = 10
+	parts := joinedParts(err)
+	if len(parts) == 1 {
+		return parts[0]
+	}
+
+	var messages []string
+	seen := map[string]bool{}
+	for _, part := range parts {
+		if text := part.Error(); !seen[text] {
+			seen[text] = true
+			messages = append(messages, text)
+		}
+	}
+
+	if more := len(messages) - maxMessages; more > 0 {
+		messages = append(messages[:maxMessages], "and "+Plural(more, "more error"))
+	}
+	return &errorList{text: strings.Join(messages, "; "), parts: parts}
+}
+
+// joinedParts flattens nested results of [errors.Join].
+func joinedParts(err error) (parts []error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok || !strings.Contains(err.Error(), "\n") { // fmt.Errorf can wrap several errors too
-		return err
+		return []error{err}
 	}
-	all := joined.Unwrap()
-	if len(all) == 1 {
-		return OneLine(all[0])
+	for _, part := range joined.Unwrap() {
+		parts = append(parts, joinedParts(part)...)
 	}
-	rest := OneLine(errors.Join(all[1:]...))
-	return fmt.Errorf("%w; %w", OneLine(all[0]), rest)
+	return parts
 }
+
+// errorList is several errors with one message.
+type errorList struct {
+	text  string
+	parts []error
+}
+
+func (e *errorList) Error() string   { return e.text }
+func (e *errorList) Unwrap() []error { return e.parts }
 
 // UserMessage returns the message of err, with system and library errors reworded. Those name the call that failed, not
 // what the user can do about it.

@@ -49,3 +49,21 @@ func TestUserMessage(t *testing.T) {
 		t.Errorf("context.Canceled is reported as %q, want its own text", got)
 	}
 }
+
+func TestOneLine_ManyErrors(t *testing.T) {
+	var repeated, distinct error
+	for i := range 211 {
+		repeated = errors.Join(repeated, errors.New("mac is down"))
+		distinct = errors.Join(distinct, fmt.Errorf("%d", i))
+	}
+
+	for want, err := range map[string]error{
+		"mac is down; file already closed":                  repeated,
+		"0; 1; 2; 3; 4; 5; 6; 7; 8; 9; and 202 more errors": distinct,
+	} {
+		got := OneLine(errors.Join(err, fs.ErrClosed))
+		if got.Error() != want || !errors.Is(got, fs.ErrClosed) {
+			t.Errorf("got %q, want %q that wraps the last error", got, want)
+		}
+	}
+}

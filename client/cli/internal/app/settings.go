@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"dht/client"
@@ -96,4 +97,24 @@ func SpreadSettings(ctx context.Context, c *client.Client, change func(*settings
 		return nil, fmt.Errorf("decode the answer of %s: %w", node, err)
 	}
 	return spread.Missed, nil
+}
+
+// RefusesApply reports whether a node or a NATS server has refused [events.OpApply] to the user's role. Their messages
+// name that operation, which many commands use, and arrive as a code and a text.
+func RefusesApply(err error) bool {
+	return errors.Is(err, events.ErrPermission) && strings.Contains(err.Error(), "apply requires an admin")
+}
+
+// CheckAdmin returns the refusal that the user would get for a change to the cluster. It only reads, and leaves other
+// errors for the change itself to report.
+func CheckAdmin(ctx context.Context, c *client.Client, nodes []client.NodeStatus) error {
+	for _, n := range listenersFirst(nodes) {
+		if n.Up && n.Info.Settings != "" {
+			if _, err := c.Manage(ctx, n.Name, settings.VerbRead, nil); RefusesApply(err) {
+				return err
+			}
+			break
+		}
+	}
+	return nil
 }

@@ -110,7 +110,15 @@ func changeMap(ctx context.Context, a *app.App, o changeOptions,
 	if err != nil {
 		return err
 	}
+
 	o.options = previewOptions(a, o.file, nodes)
+	hasChanges := after != nil || len(o.options.changed) > 0
+	if hasChanges && !o.dryRun { // before any question
+		if err := app.CheckAdmin(ctx, c, nodes); err != nil {
+			return err
+		}
+	}
+
 	switch {
 	case after == nil && o.dryRun:
 		return previewChange(ctx, a, c, o, nodes, before, before)

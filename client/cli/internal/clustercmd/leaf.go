@@ -45,6 +45,11 @@ func checkRuleSupport(rule string, nodes []client.NodeStatus) error {
 // warnOlderClients warns if one of members brings the first rule that confines a node into m. Unlike older nodes,
 // older clients cannot be detected.
 func warnOlderClients(a *app.App, m *placement.Map, members ...events.Member) {
+	// A cluster with an identity was created after v0.3.0, so it is unlikely to have such clients.
+	if c, err := a.LoadConfig(); err == nil && c.ID() != "" {
+		return
+	}
+
 	confines := func(n events.Member) bool {
 		rule, err := placement.ParseRule(n.Rule)
 		return err == nil && rule.Confines()

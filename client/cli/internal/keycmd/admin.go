@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"dht/client/cli/internal/app"
 	"dht/client/internal/past"
@@ -15,7 +14,7 @@ import (
 // AdviseAdmin adds to a refusal of history or of a change to the cluster how to log in as an admin. It returns other
 // errors unchanged.
 func AdviseAdmin(a *app.App, err error) error {
-	if refusesApply(err) {
+	if app.RefusesApply(err) {
 		err = fmt.Errorf("%w: this command requires an admin: run it on the machine that ran dht init",
 			events.ErrPermission)
 	} else if !errors.Is(err, past.ErrNotAdmin) {
@@ -30,10 +29,4 @@ func AdviseAdmin(a *app.App, err error) error {
 	return app.WithAdvice(err, "to log in as one on this machine, set the environment variables NATS_USER=admin "+
 		"and NATS_PASSWORD. The password is in the file named login, beside the cluster file on the machine that "+
 		"ran dht init")
-}
-
-// refusesApply reports whether a node or a NATS server has refused [events.OpApply] to the user's role. Their messages
-// name that operation, which many commands use, and arrive as a code and a text.
-func refusesApply(err error) bool {
-	return errors.Is(err, events.ErrPermission) && strings.Contains(err.Error(), "apply requires an admin")
 }

@@ -106,7 +106,7 @@ func printBursts(a *app.App, bursts []client.Burst) error {
 		}
 	}
 	if len(rows) > 0 {
-		a.Out.Table([]string{"TIME", "CHANGE", "KEYS", "RESTORE TO"}, rows)
+		a.Out.KeyTable([]string{"TIME", "CHANGE", "KEYS", "RESTORE TO"}, rows)
 	}
 	return nil
 }

@@ -2,10 +2,13 @@ package keycmd
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
 )
 
 func TestLikelyMistakes(t *testing.T) {
@@ -33,5 +36,25 @@ func TestLikelyMistakes(t *testing.T) {
 		if got := likelyMistakes(tc.listed); !slices.EqualFunc(got, tc.want, isSameBurst) {
 			t.Errorf("%s: got %v, want %v", name, got, tc.want)
 		}
+	}
+}
+
+func TestPrintBursts_LongKeyPadsNoOtherRow(t *testing.T) {
+	list := func(keys ...string) string {
+		var bursts []client.Burst
+		for _, key := range keys {
+			bursts = append(bursts, client.Burst{Action: client.BurstCreated, Count: 1, Prefix: []byte(key)})
+		}
+		var out strings.Builder
+		if err := printBursts(&app.App{Out: term.New(&out)}, bursts); err != nil {
+			t.Fatal(err)
+		}
+		return out.String()
+	}
+
+	long := strings.Repeat("k", 500)
+	added, unchanged := strings.CutPrefix(list("short", long), list("short"))
+	if !unchanged || !strings.Contains(added, long) {
+		t.Errorf("want the other rows unchanged, and the whole key:\n%s", added)
 	}
 }

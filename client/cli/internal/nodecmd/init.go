@@ -139,7 +139,8 @@ func chooseCopies(ctx context.Context, a *app.App, nodes []string) (int, error) 
 
 // printFirstSteps prints how to start and grow a cluster that consists of this machine.
 func printFirstSteps(a *app.App, c *configs.Config, this setup.Host) {
-	linkUserConfig(a, c.File)
+	note := linkUserConfig(c.File) // first, because it decides whether the commands need -c
+	defer a.Notef("%s", note)
 	if a.Quiet {
 		return
 	}
@@ -175,7 +176,7 @@ const defaultCopies = 3
 
 // printNextSteps prints the commands that copy each machine's directory to it and start its node.
 func printNextSteps(a *app.App, c *configs.Config, nodes []configs.Node, then string) error {
-	defer linkUserConfig(a, c.File)
+	defer a.Notef("%s", linkUserConfig(c.File))
 	if a.Quiet {
 		return nil
 	}
@@ -225,8 +226,9 @@ func printWebUI(a *app.App, c *configs.Config) {
 	}
 }
 
-// linkUserConfig makes file this user's default cluster file, unless there already is one.
-func linkUserConfig(a *app.App, file string) {
+// linkUserConfig makes file this user's default cluster file, unless there already is one. It returns a sentence
+// that reports the result.
+func linkUserConfig(file string) string {
 	abs, err := filepath.Abs(file)
 	if err == nil {
 		abs, err = filepath.EvalSymlinks(abs)
@@ -237,12 +239,12 @@ func linkUserConfig(a *app.App, file string) {
 	}
 	switch {
 	case err != nil:
-		a.Notef("Could not make it your default cluster file: %s. Set DHT_CONFIG=%s instead.", app.UserMessage(err),
-			shellword.Path(abs))
+		return fmt.Sprintf("Could not make %s your default cluster file: %s. Set DHT_CONFIG=%s instead.",
+			file, app.UserMessage(err), shellword.Path(abs))
 	case found == abs:
-		a.Notef("It is now your default cluster file, linked from %s.", configs.UserFile())
+		return fmt.Sprintf("%s is now your default cluster file, linked from %s.", file, configs.UserFile())
 	default:
-		a.Notef("Without -c, your commands still use %s.", found)
+		return fmt.Sprintf("Without -c, your commands still use %s.", found)
 	}
 }
 

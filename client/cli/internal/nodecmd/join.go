@@ -111,7 +111,7 @@ func installJoined(ctx context.Context, a *app.App, e *enrollment, redis string)
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: run the same command to continue", events.ErrInterrupted)
 	}
-	a.SetConfig(setup.File(e.dir))
+	a.SelectConfig(setup.File(e.dir))
 	err := servicecmd.Install(ctx, a, e.token.Name, redis)
 	if err != nil {
 		a.Notef("%s has joined, but its service does not work yet. Until it does, run %s.", e.token.Name,
@@ -173,11 +173,12 @@ const minJoinTimeout = 5 * time.Second
 func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options, joinOnly bool) (err error) {
 	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger, joinOnly: joinOnly}
 	if !joinOnly {
-		opts.Logger.Info("the node stops with this command; to run it in the background and at boot: " +
-			servicecmd.InstallCommand(opts.Redis))
+		join.advice = "the node stops with this command; to run it in the background and at boot: " +
+			e.installCommand(opts.Redis)
 	}
+
 	if _, err = os.Stat(setup.File(e.dir)); err == nil && !e.besideCA {
-		a.SetConfig(setup.File(e.dir))
+		a.SelectConfig(setup.File(e.dir))
 		opts.Config, err = a.LoadConfig()
 		if err == nil {
 			opts.Node, err = opts.Config.Node(e.token.Name)
@@ -191,10 +192,23 @@ func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Option
 	if err != nil || alreadyJoined {
 		return err
 	}
+	if !join.invited { // it is a member already
+		join.advise()
+	}
+
 	reload := make(chan struct{}, 1)
 	ctx, stop := handleHangup(ctx, a, opts.Logger, reload)
 	defer stop()
 	return runNode(ctx, opts, join, reload)
+}
+
+// installCommand returns the command that installs the node's service. It has -c unless the cluster is the default.
+func (e *enrollment) installCommand(redis string) string {
+	command := servicecmd.InstallCommand(redis)
+	if e.dir == defaultDir() {
+		return command
+	}
+	return "dht -c " + shellword.Path(setup.File(e.dir)) + strings.TrimPrefix(command, "dht")
 }
 
 // prepare fills in opts for a node that starts as a non-member.

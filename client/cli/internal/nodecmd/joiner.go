@@ -33,11 +33,12 @@ type joiner struct {
 
 	timeout   time.Duration // per request
 	log       *slog.Logger
-	rejoining bool // the node has joined before and saved a cluster file
-	invited   bool // the node joins by token
-	joinOnly  bool // the node stops once it is a member
-	keepFile  bool // another process updates the cluster file
-	joined    bool // this process has been a member, and does not request membership again after a removal
+	advice    string // logged once the node is a member
+	rejoining bool   // the node has joined before and saved a cluster file
+	invited   bool   // the node joins by token
+	joinOnly  bool   // the node stops once it is a member
+	keepFile  bool   // another process updates the cluster file
+	joined    bool   // this process has been a member, and does not request membership again after a removal
 }
 
 func (j *joiner) register(cmd *cobra.Command) {
@@ -208,11 +209,21 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	}
 	j.joined = true
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
-	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil || !requested {
+	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil {
 		return err
 	}
-	j.log.Info(joinedMessage(opts.Config.Name, opts.Node), "rule", opts.Node.Rule, "cluster file", opts.Config.File)
+
+	if requested {
+		j.log.Info(joinedMessage(opts.Config.Name, opts.Node), "rule", opts.Node.Rule, "cluster file", opts.Config.File)
+	}
+	j.advise()
 	return nil
+}
+
+func (j *joiner) advise() {
+	if j.advice != "" {
+		j.log.Info(j.advice)
+	}
 }
 
 func joinedMessage(cluster string, n configs.Node) string {
