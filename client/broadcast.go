@@ -28,9 +28,11 @@ func (br broadcastRoute) do(ctx context.Context, op events.Op, r events.Request,
 		o.early = br.sendEarly(ctx, r, o)
 		defer o.early.close()
 	}
+
 	if br.client.mapFor(ctx, o) == nil {
 		return Result{Key: r.Key, Status: events.StatusError}, withContextErr(ctx, o.mapErr)
 	}
+
 	result, err := br.retry(ctx, op, r, o)
 	if errors.Is(err, errLongValue) {
 		return br.getLongValue(ctx, r, o)
@@ -53,53 +55,81 @@ func (br broadcastRoute) retry(ctx context.Context, op events.Op, r events.Reque
 	op = o.conditional(op, &r)
 	ctx, o.wait = br.client.startWait(ctx, o.deadline, br.client.patient)
 	defer o.wait.stop()
+
 	var stale error // the last refusal by a node that has not adopted the map yet
-	var refused events.MapID
+	var refusedMap events.MapID
 	left := maxBroadcastAttempts
 	for {
 		m, err := br.client.currentMap(ctx)
 		if err != nil {
 			return result, withContextErr(caller, cmp.Or(stale, err))
 		}
+
 		outcome, sent := br.attempt(ctx, m, op, r, o)
 		if op.Writes() && m.Copies() < 2 && errors.Is(outcome.Err, events.ErrUnknown) {
 			o.partial = true
 		}
-		late := ctx.Err() != nil || errors.Is(outcome.Err, events.ErrLate) // a node may notice the deadline first
-		if stale != nil && outcome.Err != nil && late && !op.Writes() {
-			outcome.Err = stale // this attempt had no time left
+		if stale != nil && !op.Writes() && ranOutOfTime(ctx, outcome.Err) {
+			outcome.Err = stale // the earlier refusal explains more than the timeout
 		}
+
 		result = resultOf(r.Key, outcome)
 		if op == events.OpUpdate && o.conditionFailed(outcome.Status) {
 			return conditionError(result)
-		}
-		if !op.Writes() || !errors.Is(outcome.Err, events.ErrSuperseded) {
-			left--
 		}
 		if outcome.Err == nil {
 			br.adoptClock(o.clock, outcome.Winner.Version)
 			return result, nil
 		}
-		retry := !errors.Is(caller.Err(), context.Canceled) && (outcome.AwaitsIntent() || br.prepareRetry(outcome, m, o))
-		twice := op.Writes() && sent > 1 && !outcome.Winner.MissedCutoff() // that refusal covers both copies
-		switch {
-		case twice && m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown), // only coordinators deduplicate
-			twice && retry && left > 0 && ctx.Err() == nil:
+
+		conflict := op.Writes() && errors.Is(outcome.Err, events.ErrSuperseded)
+		if !conflict {
+			left--
+		}
+		canceled := errors.Is(caller.Err(), context.Canceled)
+		retry := !canceled && (outcome.AwaitsIntent() || br.prepareRetry(outcome, m, o))
+		retry = retry && left > 0 && ctx.Err() == nil
+		if op.Writes() && sent > 1 && duplicateMayHaveApplied(outcome, m, retry) {
 			return result, fmt.Errorf("%w: the request was sent twice, and the outcome of the first attempt is unknown (%v)",
 				events.ErrUnknown, outcome.Err)
-		case !retry, left == 0, ctx.Err() != nil:
+		}
+		if !retry {
 			return result, withContextErr(caller, outcome.Err)
-		case errors.Is(outcome.Err, events.ErrStaleMap) && m.ID() == refused, outcome.AwaitsIntent():
+		}
+
+		// If the same map is refused twice, the node is behind. Wait for it, as for a transaction that locks the key.
+		staleMap := errors.Is(outcome.Err, events.ErrStaleMap)
+		switch {
+		case staleMap && m.ID() == refusedMap, outcome.AwaitsIntent():
 			stale = outcome.Err
 			left++ // retry until the deadline
 			if sleep.For(ctx, mapAdoptionPause) != nil {
 				return result, withContextErr(caller, outcome.Err)
 			}
-		case errors.Is(outcome.Err, events.ErrStaleMap):
-			refused = m.ID()
+		case staleMap:
+			refusedMap = m.ID()
 			stale = outcome.Err
 		}
 	}
+}
+
+// ranOutOfTime reports whether an attempt has failed at its deadline, which a node may notice before the client does.
+func ranOutOfTime(ctx context.Context, err error) bool {
+	return err != nil && (ctx.Err() != nil || errors.Is(err, events.ErrLate))
+}
+
+// duplicateMayHaveApplied reports whether a failed write that was sent twice must be reported as unknown, because the
+// answer may cover only one of the two messages.
+func duplicateMayHaveApplied(outcome quorum.Outcome, m *placement.Map, wouldRetry bool) bool {
+	switch {
+	case outcome.Winner.MissedCutoff(): // that refusal covers both messages
+		return false
+	case wouldRetry: // a retry could apply the write again
+		return true
+	}
+
+	// Only coordinators deduplicate. An error that already says unknown is kept.
+	return m.Copies() < 2 && !errors.Is(outcome.Err, events.ErrUnknown)
 }
 
 // mapAdoptionPause is the wait for a node that has not yet adopted the current map, which usually takes under a second.
@@ -111,17 +141,21 @@ func (br broadcastRoute) attempt(ctx context.Context, m *placement.Map, op event
 	o *options) (_ quorum.Outcome, sent int) {
 	c := br.client
 	owners := m.Names(m.Owners(r.Key, nil))
+
+	// A write to owners that are down would end as unknown. A probe fails with a definite error.
 	if op.Writes() && !slices.ContainsFunc(owners, c.isUp) {
 		if outcome := br.probeOwners(ctx, m, r.Key, o); outcome.Err != nil {
 			return outcome, 0
 		}
 		o.ownersProbed = true
 	}
+
 	operation := br.newOperation(ctx, m, op, r, owners, o)
 	var near []string
 	if c.links.Uneven() && (!o.allAnswers || o.skipFar) {
 		near = c.quorumOf(m, owners)
 	}
+
 	for step := 0; ; step++ {
 		var err error
 		b := br.newMessage(operation.Ask(), operation.Tally(), o)
@@ -134,11 +168,13 @@ func (br broadcastRoute) attempt(ctx context.Context, m *placement.Map, op event
 		if err != nil && (step == 0 || !errors.Is(err, events.ErrUnreachable)) { // an earlier message may have been applied
 			return quorum.Outcome{Status: events.StatusError, Err: err}, sent
 		}
+
 		mayContinue := m.Copies() < 2 || ctx.Err() == nil
 		if !mayContinue || !operation.Next() {
 			break
 		}
 	}
+
 	outcome := operation.Outcome()
 	if ask := operation.Ask(); ask.Request.To != "" {
 		br.suspect(ask.Nodes, outcome.Answers)
@@ -173,8 +209,16 @@ func (br broadcastRoute) newOperation(ctx context.Context, m *placement.Map, op 
 	if op.Writes() && op != events.OpUpdate && m.Copies() < 2 { // owners of older releases require a version
 		r.Version = cmp.Or(o.clock, br.client.clock).Next()
 	}
-	question := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: owners, Map: m.ID(), All: o.allAnswers,
-		Broadcast: true, Late: lateAfter(begun)}
+
+	question := quorum.Question{
+		Op:        op,
+		Nodes:     m.Names(nil),
+		Owners:    owners,
+		Map:       m.ID(),
+		All:       o.allAnswers,
+		Broadcast: true,
+		Late:      lateAfter(begun),
+	}
 	if m.Copies() > 1 {
 		question = br.replicatedQuestion(ctx, m, question, &r, o.coordinator)
 	}
@@ -198,6 +242,7 @@ func (br broadcastRoute) replicatedQuestion(ctx context.Context, m *placement.Ma
 	if slices.Contains(up, coordinator) {
 		up = []string{coordinator}
 	}
+
 	if q.Op.Writes() {
 		first := max(0, slices.IndexFunc(up, func(name string) bool { return c.confirmUp(ctx, name) }))
 		r.To = up[first]
@@ -205,6 +250,7 @@ func (br broadcastRoute) replicatedQuestion(ctx context.Context, m *placement.Ma
 		q.Owners = up[first : first+1]
 		return q
 	}
+
 	q.Coordinators = up
 	q.Need = quorum.Needed(r.Level, len(q.Owners))
 	return q
@@ -249,14 +295,14 @@ func (br broadcastRoute) prepareRetry(o quorum.Outcome, m *placement.Map, next *
 // suggestsStaleMap reports whether a node uses another map or no node answered. In both cases an outdated map may be
 // the reason why the owners did not answer.
 func suggestsStaleMap(answers []events.Answer) bool {
-	all := true
+	allSilent := true
 	for _, a := range answers {
 		if a.Status == events.StatusStaleMap {
 			return true
 		}
-		all = all && a.Status == events.StatusSilent
+		allSilent = allSilent && a.Status == events.StatusSilent
 	}
-	return all
+	return allSilent
 }
 
 // adoptClock adjusts the client's clock to that of a request that succeeded. Waiting for success keeps a forged
@@ -266,6 +312,7 @@ func (br broadcastRoute) adoptClock(clock *events.Clock, stamped events.Version)
 	if clock == nil {
 		return
 	}
+
 	if off := clock.Now().Sub(c.clock.Now()); off.Abs() > maxClockSkew {
 		c.clock.Sync(clock.Now())
 	}

@@ -32,17 +32,22 @@ func (d *directRoute) do(ctx context.Context, op events.Op, r events.Request, o 
 // start sends r to one node. If that is not possible, it sends nothing and returns nil.
 func (d *directRoute) start(ctx context.Context, op events.Op, r events.Request, o *options) *pending {
 	c := d.client
-	if c.router == nil || o.allAnswers || o.mapErr != nil || ctx.Err() != nil {
+	mustBroadcast := c.router == nil || o.allAnswers
+	failed := o.mapErr != nil || ctx.Err() != nil
+	if mustBroadcast || failed {
 		return nil
 	}
+
 	m := c.routingMap(ctx, o)
 	if m == nil {
 		return nil // the broadcast route reports the error
 	}
+
 	op = o.conditional(op, &r)
 	now := time.Now()
 	c.fillRequest(m, op, &r, o, now)
 	r.Outcome = true
+
 	q := d.newPending(m, op, &r, o)
 	if !q.send(now) {
 		q.free()
@@ -60,6 +65,7 @@ func (d *directRoute) newPending(m *placement.Map, op events.Op, r *events.Reque
 			q.attempts[i].request = q
 		}
 	}
+
 	q.op = op
 	q.request = *r
 	q.m = m
@@ -72,6 +78,7 @@ func (d *directRoute) newPending(m *placement.Map, op events.Op, r *events.Reque
 // finish waits for the outcome of a request that start has sent, and frees q.
 func (d *directRoute) finish(ctx context.Context, q *pending, o *options) (outcome Each) {
 	defer q.free()
+
 	a, err := q.await(ctx)
 	o.valid = q.valid
 	switch {
@@ -82,6 +89,7 @@ func (d *directRoute) finish(ctx context.Context, q *pending, o *options) (outco
 	case a.MissedCutoff() && q.op.Writes():
 		q.clock.Set(a.Clock, d.client.links.Clock.Now())
 	}
+
 	outcome.Result, outcome.Err = d.result(q.op, a, q.request.Key, q.m, o)
 	return outcome
 }
@@ -92,8 +100,20 @@ func (d *directRoute) result(op events.Op, a *events.Answer, key []byte, m *plac
 	if a.Map != m.ID() && a.Map != (events.MapID{}) {
 		d.client.invalidateMap(m)
 	}
-	result := Result{Key: key, Status: a.Status, Version: a.Version, Value: a.Value, Expires: a.Expires, Node: a.Node,
-		Before: a.Before, size: a.Bytes, owners: a.Owners, m: m}
+
+	result := Result{
+		Key:     key,
+		Status:  a.Status,
+		Version: a.Version,
+		Value:   a.Value,
+		Expires: a.Expires,
+		Node:    a.Node,
+		Before:  a.Before,
+		size:    a.Bytes,
+		owners:  a.Owners,
+		m:       m,
+	}
+
 	switch a.Status {
 	case events.StatusFound:
 		return result, nil
@@ -107,6 +127,7 @@ func (d *directRoute) result(op events.Op, a *events.Answer, key []byte, m *plac
 		result.Status = events.StatusError
 		return result, events.ErrNotFound
 	}
+
 	result.Status = events.StatusError
 	if a.Code == "" {
 		return result, quorum.Refusal(*a)

@@ -13,19 +13,28 @@ func (c *Client) do(ctx context.Context, op events.Op, r events.Request, o *opti
 	if err := events.CheckKey(r.Key); err != nil {
 		return Result{Key: r.Key, Status: events.StatusError}, err
 	}
+
 	o.deadline, o.explicit = c.deadline(ctx)
 	outcome := c.direct.do(ctx, op, r, o)
 	if needsFallback(outcome.Err) {
 		outcome = c.fallBack(ctx, op, r, o, outcome)
 	}
+
 	c.mirrors.applyWrite(op, &r, o, &outcome.Result)
 	return outcome.Result, outcome.Err
 }
 
 // needsFallback reports whether a request goes on after the direct route has returned err.
 func needsFallback(err error) bool {
-	return errors.Is(err, errNoDirectRoute) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrUnknown) ||
-		errors.Is(err, events.ErrOwnerOffline)
+	switch {
+	case errors.Is(err, errNoDirectRoute): // it can be broadcast
+		return true
+	case errors.Is(err, events.ErrLate): // it can be sent again with more time
+		return true
+	case errors.Is(err, events.ErrOwnerOffline): // another owner may be able to coordinate
+		return true
+	}
+	return errors.Is(err, events.ErrUnknown) // it is not repeated, but its attempts may still be in flight
 }
 
 // fallBack completes a request whose direct attempt has failed. It repeats only attempts that have had no effect: with
@@ -34,16 +43,19 @@ func (c *Client) fallBack(ctx context.Context, op events.Op, r events.Request, o
 	for errors.Is(last.Err, events.ErrLate) && time.Now().Before(o.deadline) && o.valid.mayResend() {
 		last = c.direct.do(ctx, op, r, o)
 	}
+
 	if errors.Is(last.Err, errNoDirectRoute) {
 		o.valid.outlast = true
 		last.Result, last.Err = c.broadcast.do(ctx, op, r, o)
 	}
+
 	if op.Writes() && o.coordinator == "" {
 		o.coordinator = c.nextCoordinator(ctx, last, o)
 		if o.coordinator != "" {
 			return c.fallBack(ctx, op, r, o, c.direct.do(ctx, op, r, o))
 		}
 	}
+
 	c.outlastAttempts(ctx, &o.valid, last.Err)
 	last.Err = c.nameSlowDisk(last, o.m)
 	return last
@@ -55,13 +67,16 @@ func (c *Client) nextCoordinator(ctx context.Context, last Each, o *options) str
 	m := o.m
 	refused := events.CodeOf(last.Err) == events.ErrOwnerOffline && last.Node != ""
 	oneEntry := c.router != nil && c.router.entry != nil // that node has tried the next owner itself
-	if !refused || oneEntry || m == nil || m.Copies() < 2 {
+	replicated := m != nil && m.Copies() > 1
+	if !refused || oneEntry || !replicated {
 		return ""
 	}
+
 	// A second attempt with less time than the first might only turn a certain failure into an unknown outcome.
 	if time.Until(o.deadline) < c.links.Clock.Now().Sub(o.valid.begun) {
 		return ""
 	}
+
 	ctx, cancel := withDeadline(ctx, o.deadline)
 	defer cancel()
 	for _, name := range c.rankOwners(m, m.Names(m.Owners(last.Key, nil)), true) {

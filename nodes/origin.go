@@ -26,6 +26,7 @@ func (n *Node) initOrigin() error {
 	return nil
 }
 
+// isMissing reports whether a store has replaced one that held keys, and the loss is not confirmed yet.
 func isMissing(o events.Origin) bool { return !o.ID.IsZero() && !o.Missing.IsZero() }
 
 // changeOrigin updates the store's origin and waits for the disk.
@@ -51,15 +52,18 @@ const (
 // compareStore compares the store of the node called name, whose newest version is newest, with what peer remembers.
 func compareStore(name string, origin events.Origin, newest events.Version, peer *events.Info) storeState {
 	held := peer.Remembers[name]
-	id, known := peer.Origins[name] // a node of an earlier release does not know
+
+	// A peer of an earlier release remembers no store IDs. Then only an empty store counts as another one.
+	id, known := peer.Origins[name]
 	isAnother := newest.IsZero()
 	if known {
 		isAnother = id != origin.ID
 	}
+
 	switch {
-	case held.IsZero():
+	case held.IsZero(): // the peer knows of nothing that could be lost
 		return storeCurrent
-	case !origin.ID.IsZero() && isAnother:
+	case !origin.ID.IsZero() && isAnother: // a store without an ID has been accepted as the right one
 		return storeMissing
 	case held.Compare(later(newest, origin.Missing)) > 0:
 		return storeOlder
@@ -70,9 +74,11 @@ func compareStore(name string, origin events.Origin, newest events.Version, peer
 // checkStore acts on what another node remembers of this one's store, where no other node has copies of its keys.
 func (n *Node) checkStore(peer *events.Info) {
 	view := n.members.View()
-	if peer.Map != view.Map.ID() || view.Map.Index(peer.Node) < 0 || view.Replicated() || n.missing.Load() {
+	sharesMap := peer.Map == view.Map.ID() && view.Map.Index(peer.Node) >= 0
+	if !sharesMap || view.Replicated() || n.missing.Load() {
 		return
 	}
+
 	held := peer.Remembers[n.Name]
 	switch compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) {
 	case storeMissing:
@@ -87,13 +93,36 @@ func (n *Node) checkStore(peer *events.Info) {
 // checkSkippedRefill returns a [*members.ObsoleteError] if the store has replaced a lost one without a refill, because
 // the node started from an old cluster file with one copy. m and earlier are the maps of peer.
 func (n *Node) checkSkippedRefill(peer *events.Info, m *placement.Map, earlier []*placement.Map) error {
-	single := func(m *placement.Map) bool { return m.Copies() < 2 }
-	if !single(n.Map()) || single(m) || slices.ContainsFunc(earlier, single) || n.Stream != nil || n.missing.Load() ||
-		m.Lost(n.Name) > n.Map().Epoch() || compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) != storeMissing {
+	if !n.shouldHaveRefilled(m, earlier) {
 		return nil
 	}
-	return &members.ObsoleteError{Diverged: true, Maps: clusters(m, earlier), Reason: fmt.Sprintf(
-		"the data directory of %s is new, and %s remembers an earlier one", n.Name, peer.Node)}
+	if compareStore(n.Name, n.Store.Origin(), n.Store.Newest(), peer) != storeMissing {
+		return nil
+	}
+
+	return &members.ObsoleteError{
+		Diverged: true,
+		Maps:     clusters(m, earlier),
+		Reason:   fmt.Sprintf("the data directory of %s is new, and %s remembers an earlier one", n.Name, peer.Node),
+	}
+}
+
+// shouldHaveRefilled reports whether a peer's maps call for the refill of a new store, while this node's map does not.
+func (n *Node) shouldHaveRefilled(m *placement.Map, earlier []*placement.Map) bool {
+	single := func(m *placement.Map) bool { return m.Copies() < 2 }
+	switch {
+	case !single(n.Map()): // the node refills a new store by itself
+		return false
+	case single(m), slices.ContainsFunc(earlier, single): // other nodes may have no copies
+		return false
+	case n.Stream != nil: // the records are in JetStream
+		return false
+	case n.missing.Load(): // the node already refuses to serve
+		return false
+	case m.Lost(n.Name) > n.Map().Epoch(): // the cluster has given up the earlier store
+		return false
+	}
+	return true
 }
 
 // markRestored records that the store is an older copy, because peer remembers writes up to held.
@@ -149,6 +178,7 @@ func (n *Node) ConfirmLoss() error {
 	if !n.missing.Load() {
 		return fmt.Errorf("%w: the data of %s is not missing; nothing was changed", events.ErrRefused, n.Name)
 	}
+
 	if err := n.acceptStore(); err != nil {
 		return err
 	}
@@ -169,6 +199,7 @@ func (n *Node) savePeers(now time.Time) {
 	if !n.savingPeers.CompareAndSwap(false, true) { // the last write is still waiting for the store
 		return
 	}
+
 	newest := n.members.Remembered()
 	origins := n.members.Origins()
 	changed := !maps.Equal(origins, n.Store.Origin().Peers)
@@ -178,6 +209,7 @@ func (n *Node) savePeers(now time.Time) {
 		n.savingPeers.Store(false)
 		return
 	}
+
 	n.peersSavedAt = now
 	if changed {
 		n.Store.ChangeOrigin(func(o *events.Origin) { o.Peers = origins }, func(error) {})

@@ -40,6 +40,8 @@ func (n *snapshot) list(op events.Op, r *events.Request) []events.Answer {
 func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time) []events.Answer {
 	date := n.Calendar.At(now)
 	answers := answersIn(buf, len(reqs))
+
+	// A single get needs none of the state of a batch.
 	if r := &reqs[0]; len(reqs) == 1 && !r.Head {
 		a := &answers[0]
 		if verdict, may := n.needsStoreLookup(r, a, now); may {
@@ -51,6 +53,7 @@ func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time
 		}
 		return answers
 	}
+
 	r, ok := n.readings.Get().(*reading)
 	if !ok {
 		r = &reading{}
@@ -64,12 +67,14 @@ func (n *snapshot) get(reqs []events.Request, buf []events.Answer, now time.Time
 	if reqs[0].Limit > 0 {
 		r.remaining = reqs[0].Limit
 	}
+
 	for i := range reqs {
 		if verdict, may := n.needsStoreLookup(&reqs[i], &answers[i], now); may {
 			r.keys = append(r.keys, reqs[i].Key)
 			r.asked = append(r.asked, lookup{entry: i, verdict: verdict})
 		}
 	}
+
 	n.Store.GetAll(r.keys, r.wantValue, r.found)
 	r.free()
 	return answers
@@ -112,6 +117,7 @@ func (g *reading) wantValue(k, size int) bool {
 	if g.reqs[q.entry].Head {
 		return false
 	}
+
 	q.omitted = size > g.remaining
 	if q.omitted {
 		return false
@@ -153,6 +159,7 @@ func (n *snapshot) needsStoreLookup(r *events.Request, a *events.Answer, now tim
 		*a = n.Refuse(err)
 		return v, false
 	}
+
 	v = n.judge(r)
 	if v.Owner == 0 && n.clean {
 		*a = n.notStored(v, r)
@@ -192,9 +199,11 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 		a.Status = events.StatusDeleted
 		a.Expires = r.Expires
 	}
+
 	if owner == 0 {
 		return a
 	}
+
 	others := n.members.View()
 	err := n.absenceError(others, now)
 	if a.Status == events.StatusFound {
@@ -208,6 +217,7 @@ func (n *snapshot) describeRecord(r *events.Record, key []byte, owner int, now, 
 		a.Owner = owner
 		return a
 	}
+
 	a.AlsoAsk, a.Enough = others.AskSome(key)
 	return a
 }
@@ -220,6 +230,7 @@ func (b *batch) read(i int, r *events.Request) {
 		if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) { // an earlier write may be retried for the same reason
 			return events.Record{}, false
 		}
+
 		var err error
 		if current.Corrupt {
 			err = fmt.Errorf("%w: the current value is damaged on disk", events.ErrCorrupt)
@@ -229,6 +240,7 @@ func (b *batch) read(i int, r *events.Request) {
 		if a.HasEnded() {
 			b.expired = max(b.expired, a.Expires)
 		}
+
 		switch size := len(current.Value); {
 		case a.Status != events.StatusFound:
 		case r.Head, r.Limit > 0 && size > r.Limit:
@@ -252,6 +264,7 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if err := n.checkMap(events.OpKeys, r); err != nil {
 		return []events.Answer{n.Refuse(err)}
 	}
+
 	limit := maxListKeys
 	if r.Limit > 0 && r.Limit < limit {
 		limit = r.Limit
@@ -259,19 +272,23 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if r.Head {
 		return []events.Answer{n.countKeys(r)}
 	}
+
 	keys, more, err := n.listPage(r, limit)
 	last := n.answer("")
 	last.AlsoAsk = n.members.View().Unclean
 	if err != nil {
 		last = n.Refuse(fmt.Errorf("list keys: %w", err))
 	}
+
+	// Cut the page to the size of one reply.
 	fit := fitting(keys, r.Inline, cmp.Or(int(r.Room), defaultListBytes)-len(events.AppendAnswers(nil, last)))
-	for fit < len(keys) && fit > 0 && r.Scan > 0 && events.ScanPlace(keys[fit].Key) == events.ScanPlace(keys[fit-1].Key) {
+	for r.Scan > 0 && splitsScanPlace(keys, fit) {
 		fit-- // keys of one place stay together
 	}
 	if fit == 0 && len(keys) > 0 {
 		last = n.Refuse(fmt.Errorf("%w: the next key does not fit an answer of %d bytes", events.ErrTooLarge, r.Room))
 	}
+
 	answers := make([]events.Answer, 0, fit+1)
 	for _, k := range keys[:fit] {
 		if k.Expires == events.IntentExpires { // its size and expiry time are not decided yet
@@ -283,8 +300,17 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if r.Inline {
 		n.addValues(answers)
 	}
+
 	last.More = more || fit < len(keys)
 	return append(answers, last)
+}
+
+// splitsScanPlace reports whether a cut before keys[i] separates two keys with the same scan position.
+func splitsScanPlace(keys []events.KeyInfo, i int) bool {
+	if i == 0 || i == len(keys) {
+		return false
+	}
+	return events.ScanPlace(keys[i].Key) == events.ScanPlace(keys[i-1].Key)
 }
 
 // addValues adds the short values to a listing, unless they have changed meanwhile.
@@ -293,6 +319,7 @@ func (n *snapshot) addValues(listed []events.Answer) {
 	for i := range listed {
 		keys[i] = listed[i].Key
 	}
+
 	isShort := func(_, size int) bool { return size <= events.MaxInline }
 	n.Store.GetAll(keys, isShort, func(i int, r events.Record, err error) {
 		if a := &listed[i]; err == nil && r.Writing() == a.Version && int64(len(r.Value)) == a.Bytes {
@@ -318,6 +345,7 @@ func (n *snapshot) countKeys(r *events.Request) events.Answer {
 	if len(r.Prefix)|len(r.After)|int(r.Scan) != 0 {
 		return n.Refuse(fmt.Errorf("%w: field \"head\": only all keys can be counted", events.ErrBadRequest))
 	}
+
 	a := n.answer("")
 	a.Bytes = int64(n.Store.Stats().Keys)
 	return a

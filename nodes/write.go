@@ -18,6 +18,7 @@ func (n *snapshot) write(op events.Op, reqs []events.Request, buf []events.Answe
 	for i := range reqs {
 		w.entry(i, &reqs[i])
 	}
+
 	if len(w.changes) == 0 {
 		w.answer()
 		return
@@ -26,6 +27,7 @@ func (n *snapshot) write(op events.Op, reqs []events.Request, buf []events.Answe
 		w.finish(fmt.Errorf("%w: %s has %d writes waiting for its disk", events.ErrBusy, n.Name, maxInFlight))
 		return
 	}
+
 	n.Store.Apply(w.changes, w.done)
 }
 
@@ -55,6 +57,7 @@ func (n *snapshot) newBatch(op events.Op, reqs []events.Request, begun time.Time
 		b = &batch{}
 		b.done = b.finish
 	}
+
 	b.node = n
 	b.op = op
 	b.reqs = reqs
@@ -81,6 +84,7 @@ func (b *batch) entry(i int, r *events.Request) {
 		b.answers[i] = n.Refuse(err)
 		return
 	}
+
 	verdict := n.judge(r)
 	if verdict.Owner == 0 {
 		b.answers[i] = n.notStored(verdict, r)
@@ -94,9 +98,12 @@ func (b *batch) entry(i int, r *events.Request) {
 		b.answers[i] = n.Refuse(err)
 		return
 	}
+
+	// This node decides the write alone.
 	r.Expires = n.Expires(r)
 	b.answers[i] = n.answer("")
 	b.answers[i].Owner = verdict.Owner
+
 	if b.op == events.OpUpdate || r.Update == events.UpdateRead { // a read may be part of any kind of write
 		b.update(i, r)
 		return
@@ -127,16 +134,20 @@ func (b *batch) decide(i int, r *events.Request) func(events.Record) (events.Rec
 		if b.refuseIfSuperseded(a) || b.refuseIfLate(a, r) || b.refuseIfLocked(a, r, &current) {
 			return events.Record{}, false
 		}
+
 		version, ok := b.stamp(i, &current)
 		if !ok {
 			return events.Record{}, false
 		}
-		next, status := overwrite(b.op, r, version, b.op == events.OpDelete && b.findForDelete(a, r.Key, &current))
+
+		found := b.op == events.OpDelete && b.findForDelete(a, r.Key, &current)
+		next, status := overwrite(b.op, r, version, found)
 		a.Version = version
 		a.Status = status
 		if status == events.StatusAbsent && len(a.AlsoAsk) == 0 { // otherwise it may delete a value that is yet to move here
 			return next, false
 		}
+
 		b.written = append(b.written, written{Record: next, request: r.ID})
 		return next, true
 	}
@@ -149,10 +160,12 @@ func (b *batch) findForDelete(a *events.Answer, key []byte, current *events.Reco
 	if current.Corrupt {
 		return true
 	}
+
 	a.AlsoAsk = b.node.members.View().AlsoAsk(key)
 	if len(a.AlsoAsk) > 0 || b.node.Map.Copies() == events.EveryMatch {
 		a.Before = current.Version
 	}
+
 	date := b.node.ExpiryNow()
 	if current.HasEnded(date) {
 		b.expired = max(b.expired, current.Expires)
@@ -189,6 +202,7 @@ func (b *batch) finish(err error) {
 	if b.voting {
 		b.node.openVotes.end(b.changes)
 	}
+
 	if err != nil {
 		for _, i := range b.entries {
 			owner := b.answers[i].Owner
@@ -198,6 +212,7 @@ func (b *batch) finish(err error) {
 		b.answer()
 		return
 	}
+
 	b.announce()
 	if b.expired != 0 && b.expired > b.node.Store.ExpiryWatermark().UnixMilli() {
 		b.node.afterExpiryIsDurable(b.answer)

@@ -37,8 +37,8 @@ type Overlap struct {
 }
 
 const (
-	maxDraws    = 1 << 12 // orders of otherwise nodes followed exactly
-	maxOverlaps = 1000    // that are listed
+	maxDraws    = 1 << 12 // rankings of otherwise nodes to enumerate; more are sampled
+	maxOverlaps = 1000    // length of Shares.Overlaps
 )
 
 // Shares computes how the rules of m divide all keys.
@@ -48,34 +48,50 @@ func (m *Map) Shares() Shares {
 	for _, c := range order {
 		t.add(c.places(), t.cells.weights[c])
 	}
-	t.drawAll()
+	t.toFractions()
 	return t.shares(order)
 }
 
+// evenWeights reports whether the nodes at these indexes have equal weights. A node has one seed per unit of weight.
 func (m *Map) evenWeights(places []int) bool {
 	return !slices.ContainsFunc(places, func(i int) bool {
 		return len(m.nodes[i].seeds) != len(m.nodes[places[0]].seeds)
 	})
 }
 
-// tally adds up the keys of cells. It counts in whole numbers: adding fractions
-// costs a hundred times as much.
+// tally adds up the keys that each node owns. A cell is a set of keys that the same rules match. Its copies go to
+// three groups of nodes, until all are placed:
+//
+//  1. claimants, whose rules match, in map order;
+//  2. takers, whose rule is otherwise, drawn by weight;
+//  3. fillers, the remaining nodes that are not confined, each equally likely.
+//
+// It counts in whole numbers and divides at the end, because adding fractions costs a hundred times as much.
 type tally struct {
 	m      *Map
 	cells  cells
-	exact  bool // the draws, too
-	takers []int
-	gap    *big.Int
-	owned  []*big.Int       // keys of which each node surely is an owner
-	drawn  map[int]*big.Int // keys, by the number of otherwise nodes among their owners
+	exact  bool  // neither the cells nor the draws were sampled
+	takers []int // indexes in m.nodes
+
+	gap   *big.Int         // keys without a claimant
+	owned []*big.Int       // for each node, the keys that it owns as a claimant
+	drawn map[int]*big.Int // keys, by the number of takers among their owners
 	// ranked holds, for each size of a group of equally likely owners, every node's keys multiplied by that size.
 	ranked map[int][]*big.Int
-	share  []*big.Rat
+
+	share []*big.Rat // for each node; set by toFractions
 }
 
 func newTally(m *Map) *tally {
-	t := &tally{m: m, cells: m.cells(), takers: m.takers, gap: new(big.Int), owned: zeros(len(m.nodes)),
-		drawn: map[int]*big.Int{}, ranked: map[int][]*big.Int{}}
+	t := &tally{
+		m:      m,
+		cells:  m.cells(),
+		takers: m.takers,
+		gap:    new(big.Int),
+		owned:  zeros(len(m.nodes)),
+		drawn:  map[int]*big.Int{},
+		ranked: map[int][]*big.Int{},
+	}
 	t.exact = t.cells.exact
 	return t
 }
@@ -87,8 +103,7 @@ func zeros(n int) (list []*big.Int) {
 	return list
 }
 
-// add gives the keys of a cell to their owners: claimants in map order, then those
-// that rendezvous hashing ranks first.
+// add counts the keys of one cell for their owners.
 func (t *tally) add(claimants []int, keys *big.Int) {
 	if len(claimants) == 0 {
 		t.gap.Add(t.gap, keys)
@@ -96,6 +111,7 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 			return // a gap; New rejects such a map
 		}
 	}
+
 	slots := int(t.m.copies)
 	if t.m.copies == events.EveryMatch {
 		slots = max(1, len(claimants))
@@ -107,6 +123,8 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	if slots <= 0 {
 		return
 	}
+
+	// Takers get the copies that are left, and fillers any after that.
 	if n := min(slots, len(t.takers)); n > 0 {
 		if t.drawn[n] == nil {
 			t.drawn[n] = new(big.Int)
@@ -115,12 +133,12 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	}
 	slots -= len(t.takers)
 	if slots > 0 {
-		t.rank(claimants, slots, keys)
+		t.addToFillers(claimants, slots, keys)
 	}
 }
 
-// rank gives keys to n of the fillers that are not claimants.
-func (t *tally) rank(claimants []int, n int, keys *big.Int) {
+// addToFillers gives keys to n of the fillers that are not claimants.
+func (t *tally) addToFillers(claimants []int, n int, keys *big.Int) {
 	group := len(t.m.fillers)
 	for _, i := range claimants {
 		if !t.m.nodes[i].confined {
@@ -130,6 +148,8 @@ func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 	if group == 0 {
 		return
 	}
+
+	// Each node of the group owns n/group of the keys. toFractions does the division.
 	if t.ranked[group] == nil {
 		t.ranked[group] = zeros(len(t.m.nodes))
 	}
@@ -145,24 +165,26 @@ func (t *tally) rank(claimants []int, n int, keys *big.Int) {
 	}
 }
 
-// drawAll converts the counts to fractions.
-func (t *tally) drawAll() {
+// toFractions converts the counts to fractions.
+func (t *tally) toFractions() {
 	t.share = make([]*big.Rat, len(t.m.nodes))
 	for i := range t.share {
 		t.share[i] = new(big.Rat).SetFrac(t.owned[i], t.cells.total)
 	}
+
 	for group, keys := range t.ranked {
 		total := new(big.Int).Mul(t.cells.total, big.NewInt(int64(group)))
 		for i := range keys {
 			t.share[i].Add(t.share[i], new(big.Rat).SetFrac(keys[i], total))
 		}
 	}
+
 	for n, keys := range t.drawn {
 		t.draw(n, new(big.Rat).SetFrac(keys, t.cells.total))
 	}
 }
 
-// draw gives share to the first n takers.
+// draw divides share among the takers, when n of them own each key.
 func (t *tally) draw(n int, share *big.Rat) {
 	switch {
 	case t.m.evenWeights(t.takers):
@@ -171,10 +193,10 @@ func (t *tally) draw(n int, share *big.Rat) {
 			t.share[i].Add(t.share[i], each)
 		}
 	case t.orders(n) <= maxDraws:
-		t.follow(t.takers, n, share)
+		t.drawExactly(t.takers, n, share)
 	default:
 		t.exact = false
-		t.race(n, share)
+		t.drawSampled(n, share)
 	}
 }
 
@@ -190,29 +212,32 @@ func (t *tally) orders(n int) int {
 	return orders
 }
 
-// follow gives share to the first n nodes of a group in every order in which
+// drawExactly gives share to the first n nodes of a group in every order in which
 // rendezvous hashing may rank them, each by its probability.
-func (t *tally) follow(group []int, n int, share *big.Rat) {
+func (t *tally) drawExactly(group []int, n int, share *big.Rat) {
 	if n == 0 {
 		return
 	}
+
 	var total int64
 	for _, i := range group {
 		total += int64(len(t.m.nodes[i].seeds))
 	}
+
 	for at, i := range group {
 		first := new(big.Rat).Mul(share, big.NewRat(int64(len(t.m.nodes[i].seeds)), total))
 		t.share[i].Add(t.share[i], first)
-		t.follow(slices.Delete(slices.Clone(group), at, at+1), n-1, first)
+		t.drawExactly(slices.Delete(slices.Clone(group), at, at+1), n-1, first)
 	}
 }
 
-// race divides share among the takers by simulation. Exponential arrival times, with the weights as rates, have the
-// same ranking probabilities as rendezvous hashing.
-func (t *tally) race(n int, share *big.Rat) {
+// drawSampled divides share among the takers by simulated races. Exponential arrival times, with the weights as rates,
+// have the same ranking probabilities as rendezvous hashing.
+func (t *tally) drawSampled(n int, share *big.Rat) {
 	random := rand.New(rand.NewPCG(3, 4))
 	races := min(sampleKeys, sampleSteps/4/len(t.takers))
 	wins := make([]int64, len(t.m.nodes))
+
 	type runner struct {
 		place int
 		time  float64
@@ -227,6 +252,7 @@ func (t *tally) race(n int, share *big.Rat) {
 			wins[r.place]++
 		}
 	}
+
 	for _, i := range t.takers {
 		t.share[i].Add(t.share[i], new(big.Rat).Mul(share, big.NewRat(wins[i], int64(races))))
 	}
@@ -250,14 +276,24 @@ func (t *tally) shares(order []claimants) Shares {
 	if len(t.takers) == 0 {
 		s.Gap.SetFrac(t.gap, t.cells.total)
 	}
+
 	for i := range t.m.nodes {
 		n := &t.m.nodes[i]
-		s.Nodes = append(s.Nodes, NodeShare{n.name, n.rule.String(), n.rule.IsPrefix(), t.claims(n.rule), t.share[i]})
+		s.Nodes = append(s.Nodes, NodeShare{
+			Name:   n.name,
+			Rule:   n.rule.String(),
+			Prefix: n.rule.IsPrefix(),
+			Claims: t.claims(n.rule),
+			Share:  t.share[i],
+		})
 	}
+
 	for _, c := range order {
 		if places := c.places(); len(places) > 1 && len(s.Overlaps) < maxOverlaps {
-			s.Overlaps = append(s.Overlaps, Overlap{t.m.Names(places),
-				new(big.Rat).SetFrac(t.cells.weights[c], t.cells.total)})
+			s.Overlaps = append(s.Overlaps, Overlap{
+				Nodes: t.m.Names(places),
+				Share: new(big.Rat).SetFrac(t.cells.weights[c], t.cells.total),
+			})
 		}
 	}
 	slices.SortStableFunc(s.Overlaps, func(a, b Overlap) int {

@@ -34,6 +34,8 @@ func (s *session) begin(args [][]byte) {
 		s.quit = true
 		return
 	}
+
+	// Inside MULTI, most commands are only queued.
 	if err == nil && s.transaction != nil && !cmd.inMulti {
 		if err = s.queue(next); err == nil {
 			cmd = queuedHandler()
@@ -41,6 +43,7 @@ func (s *session) begin(args [][]byte) {
 	} else if err == nil && len(args) > command.MaxArgs {
 		cmd = cmd.sliced()
 	}
+
 	barrier := err == nil && s.needsBarrier(cmd)
 	if s.mute == muteNext {
 		barrier = true
@@ -49,6 +52,7 @@ func (s *session) begin(args [][]byte) {
 	if barrier {
 		s.finish()
 	}
+
 	s.lastCmd = cmd
 	if err != nil {
 		cmd = nil
@@ -56,6 +60,8 @@ func (s *session) begin(args [][]byte) {
 	next.cmd = cmd
 	next.err = err
 	s.calls = append(s.calls, next)
+
+	// Submit the requests, and note which range of the batch will hold their answers.
 	c := &s.calls[len(s.calls)-1]
 	c.First = s.batch.Len()
 	if err == nil && s.tracker != nil {
@@ -68,6 +74,7 @@ func (s *session) begin(args [][]byte) {
 		s.monitorCall(c)
 	}
 	c.N = s.batch.Len() - c.First
+
 	if barrier || len(s.calls) >= maxCalls || s.batch.Full() {
 		s.finish()
 	}
@@ -92,6 +99,7 @@ func (s *session) finish() {
 		s.replyTo(len(s.calls))
 		s.recordTiming(begun)
 	}
+
 	s.batch.Reset()
 	clear(s.calls)
 	s.calls = s.calls[:0]
@@ -104,6 +112,7 @@ func (s *session) replyTo(n int) {
 		if s.disconnected {
 			return
 		}
+
 		c := &s.calls[s.replied]
 		if c.err == nil {
 			c.err = c.cmd.reply(s, c)
@@ -115,6 +124,7 @@ func (s *session) replyTo(n int) {
 			s.invalidateFailed(c)
 			s.out.Error(command.ErrorText(c.err))
 		}
+
 		if s.tracker != nil {
 			s.endTransactionReads()
 		}
@@ -130,10 +140,12 @@ func (s *session) replyToEarlier() {
 	if last < 0 {
 		return
 	}
+
 	s.replyTo(last)
 	if last == 0 {
 		return
 	}
+
 	s.batch.ReleaseValues(0, s.calls[last].First)
 	for i := range s.calls[:last] {
 		s.calls[i].forwarded = nil

@@ -43,6 +43,7 @@ func (j *Journal) write() {
 	var requests []request
 	idle := time.NewTimer(idleAfter)
 	defer idle.Stop()
+
 	for open := true; open; {
 		select {
 		case <-j.queue.wake:
@@ -58,8 +59,10 @@ func (j *Journal) write() {
 			}
 			continue
 		}
+
 		j.queue.linger(len(requests))
 		requests, open = j.queue.take(requests)
+
 		wasFull := j.committer.full
 		requests = j.committer.note(requests)
 		j.committer.commit(requests)
@@ -67,6 +70,7 @@ func (j *Journal) write() {
 			idle.Reset(idleAfter)
 		}
 	}
+
 	j.committer.rest()
 }
 
@@ -77,6 +81,7 @@ const maxBytes = 16 << 20
 func (c *committer) commit(requests []request) {
 	for len(requests) > 0 {
 		err := c.begin()
+
 		n := 0
 		together := len(requests)
 		if c.full { // a delete must not fail because it shares a batch with a value
@@ -85,12 +90,15 @@ func (c *committer) commit(requests []request) {
 		for err == nil && n < together && c.batch.bytes < maxBytes {
 			n += c.decide(requests[n:together])
 		}
+
+		// One append, and so one sync, covers the whole batch.
 		if err == nil && len(c.batch.entries) > 0 {
 			err = c.handleError(c.journal.log.Append(c.journal.ctx, c.batch.entries))
 			now := time.Now()
 			c.trimAt = now.Add(trimDelay(now.Sub(c.appended)))
 			c.appended = now
 		}
+
 		if n == 0 { // nothing can be written
 			n = len(requests)
 		}
@@ -112,11 +120,13 @@ func (c *committer) begin() error {
 func (c *committer) answer(requests []request, err error) {
 	c.journal.notifyMu.Lock()
 	defer c.journal.notifyMu.Unlock()
+
 	if err == nil {
 		c.publish()
 	}
 	c.releaseReserved()
 	c.batch.reset()
+
 	for _, r := range requests {
 		r.done(cmp.Or(r.err, err))
 	}
@@ -129,6 +139,7 @@ func (c *committer) handleError(err error) error {
 		c.setFull(true, why)
 		return nil
 	}
+
 	stillFull := c.full && errClass != classOK
 	c.setFull(errClass == classFull || stillFull, err)
 	switch errClass {
@@ -139,6 +150,8 @@ func (c *committer) handleError(err error) error {
 	case classRetry:
 		return fmt.Errorf("%w: %w", events.ErrBusy, err)
 	}
+
+	// Any other error stops the journal.
 	if errors.Is(err, ErrGone) {
 		c.journal.stop(err)
 		return c.journal.stopped()
@@ -156,6 +169,7 @@ func (c *committer) setFull(full bool, why error) {
 	if c.full == full {
 		return
 	}
+
 	if !full {
 		why = nil
 	}
@@ -166,6 +180,7 @@ func (c *committer) setFull(full bool, why error) {
 			j.options.Log.Error("the disk is not writable: refusing writes until it is", "journal", j.name, "err", why)
 		})
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.full = why
@@ -180,6 +195,7 @@ func (c *committer) publish() {
 	if hasTransaction(c.batch.entries) {
 		step = len(c.batch.entries)
 	}
+
 	for entries := range slices.Chunk(c.batch.entries, step) {
 		if err := c.journal.publish(entries); err != nil { // unexpected: the memory was reserved
 			c.journal.fail(fmt.Errorf("index written records: %w", err))
@@ -190,6 +206,7 @@ func (c *committer) publish() {
 func (j *Journal) publish(entries []Entry) (err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	for i := range entries {
 		j.index.Prefetch(entries[i].ref)
 	}
@@ -202,6 +219,7 @@ func (j *Journal) publish(entries []Entry) (err error) {
 		err = cmp.Or(err, j.index.Set(&e.Record, e.hash, e.ref, e.At))
 		j.Observe(e.Record.Version)
 	}
+
 	j.past.Note(j.options.Now(), j.newest)
 	j.expirer.look()
 	return err
@@ -212,9 +230,11 @@ func (c *committer) rest() {
 	if c.full && c.begin() == nil {
 		_ = c.handleError(c.journal.log.Probe(c.journal.ctx))
 	}
+
 	if c.full || c.journal.Err() != nil {
 		return
 	}
+
 	err := c.journal.log.Rest()
 	if writeProtected(err) { // acknowledged writes are already durable
 		c.setFull(true, err)

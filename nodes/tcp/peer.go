@@ -110,9 +110,11 @@ func (p *peer) send(op events.Op, message []byte, done replyFunc) {
 // sendRequest is like send. An ordered request arrives after the ordered requests before it.
 func (p *peer) sendRequest(r mux.Request, ordered bool, done replyFunc) {
 	l := &p.main
-	if conn := l.conn.Load(); !ordered && len(r.Message) < link.LongMessage && conn != nil && conn.Congested() {
+	mayOvertake := !ordered && len(r.Message) < link.LongMessage
+	if conn := l.conn.Load(); mayOvertake && conn != nil && conn.Congested() {
 		l = &p.express
 	}
+
 	for retry := true; ; retry = false { // retry once if the connection has just broken
 		conn, err := p.connection(l)
 		if err == nil {
@@ -121,6 +123,7 @@ func (p *peer) sendRequest(r mux.Request, ordered bool, done replyFunc) {
 		if err == nil {
 			return
 		}
+
 		if conn == nil || !retry {
 			done(nil, notSentError(err))
 			return
@@ -144,6 +147,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 		p.fallback.Send(op, reqs, done)
 		return
 	}
+
 	n := len(reqs)
 	buf := p.buffers.Get().(*[]byte)
 	*buf = events.AppendRequests((*buf)[:0], reqs...)
@@ -155,6 +159,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 		r.Patient = w.Coordinated
 		r.OnDisk = !nodes.IsPing(&reqs[0])
 	}
+
 	p.sendRequest(r, op.Writes() && !reqs[0].Unordered, func(text []byte, err error) {
 		if err != nil {
 			done(nil, toNoAnswer(err))
@@ -162,6 +167,7 @@ func (p *peer) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 		}
 		done(events.AnswersOf(p.name, op, bytes.Clone(text), n))
 	})
+
 	if cap(*buf) <= maxReusedBuffer {
 		p.buffers.Put(buf)
 	}
@@ -173,6 +179,7 @@ func (p *peer) Forward(op events.Op, message []byte, timeout time.Duration, done
 		p.fallback.Forward(op, message, timeout, done)
 		return
 	}
+
 	if node := p.pool.node; timeout == 0 && op.Writes() { // the peer may coordinate it, and wait for other disks
 		timeout = node.Members().WriteTimeout(p.pool.Timeout, node.Clock.Now())
 	}
@@ -199,6 +206,7 @@ func (p *peer) connection(l *lane) (*mux.Conn, error) {
 	if conn := l.conn.Load(); conn != nil {
 		return conn, nil
 	}
+
 	hasAddress := p.hasAddress()
 	estimate := p.estimate()
 	p.mu.Lock()
@@ -211,6 +219,7 @@ func (p *peer) connection(l *lane) (*mux.Conn, error) {
 	case p.pool.ctx.Err() != nil:
 		return nil, errClosing
 	}
+
 	conn := mux.New()
 	conn.Link = estimate
 	l.conn.Store(conn)
@@ -239,17 +248,20 @@ func isTimeout(err error) bool {
 func (p *peer) run(l *lane, conn *mux.Conn) error {
 	defer context.AfterFunc(p.pool.ctx, func() { conn.Fail(errClosing) })()
 	defer l.conn.CompareAndSwap(conn, nil)
+
 	wire, ordered, err := p.connectFor(l, conn)
 	if err != nil {
 		conn.Fail(err)
 		return err
 	}
+
 	p.status.connected()
 	err = conn.Run(wire, ordered)
 	if errors.Is(err, mux.ErrIdle) && p.pool.node.BeatInterval.Duration() > events.BeatEvery {
 		p.status.released() // a leaf redials only on demand: a handshake costs as much as a minute of heartbeats
 		return err
 	}
+
 	p.status.disconnected()
 	select {
 	case p.pool.connLost <- struct{}{}:
@@ -269,12 +281,14 @@ func (p *peer) connectFor(l *lane, conn *mux.Conn) (net.Conn, bool, error) {
 		if isTimeout(err) && conn.Waits() && !conn.Congested() { // a request has a longer timeout than the dial
 			continue
 		}
+
 		if p.pool.ctx.Err() == nil && !p.mayBeStarting(err) {
 			p.recordDialResult(err)
 		}
 		if err != nil {
 			p.status.failed.Store(true)
 		}
+
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			return wire, ordered, err
 		}
@@ -323,11 +337,13 @@ func (p *peer) recordDialResult(err error) {
 	} else if err != nil {
 		reason = err.Error()
 	}
+
 	p.mu.Lock()
 	before := p.lastErr
 	addr := p.lastAddr
 	p.lastErr = reason
 	p.mu.Unlock()
+
 	switch {
 	case reason == before:
 	case reason == "":
@@ -344,6 +360,7 @@ func (p *peer) connect(l *lane) (conn net.Conn, ordered bool, err error) {
 	if len(addrs) == 0 {
 		return nil, false, errNoAddress
 	}
+
 	for _, addr := range addrs {
 		conn, ordered, dialErr := p.dial(l, addr, p.pool.Timeout/time.Duration(len(addrs)))
 		switch {
@@ -390,9 +407,11 @@ func (p *peer) dial(l *lane, addr string, timeout time.Duration) (_ net.Conn, or
 	if err != nil {
 		return nil, false, err
 	}
+
 	var path link.Estimate // as it is now, which may be congested
 	path.Observe(start, clock.Now())
 	estimate.Observe(start, clock.Now())
+
 	ctx, cancel := context.WithTimeout(p.pool.ctx, path.Timeout(estimate.Timeout(timeout)))
 	defer cancel()
 	conn, err := p.startTLS(ctx, l, withKeepAlive(plain))
@@ -400,6 +419,7 @@ func (p *peer) dial(l *lane, addr string, timeout time.Duration) (_ net.Conn, or
 		_ = plain.Close()
 		return nil, false, fmt.Errorf("TLS handshake with %s: %w", addr, err)
 	}
+
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	if ordered, err = p.handshake(conn); err != nil {
 		_ = conn.Close()
@@ -414,10 +434,12 @@ func (p *peer) startTLS(ctx context.Context, l *lane, conn net.Conn) (net.Conn, 
 	if p.pool.Dial == nil {
 		return conn, nil
 	}
+
 	tlsConn := tls.Client(wrapRawSocket(conn), p.pool.Dial)
 	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
+
 	if node := access.ByCertificate(tlsConn.ConnectionState()); node == nil || node.Name != p.name {
 		return nil, fmt.Errorf("%w: its certificate is not that of %s", events.ErrConfig, p.name)
 	}
@@ -436,6 +458,7 @@ func (p *peer) handshake(conn net.Conn) (ordered bool, err error) {
 	if err := p.verifyInfo(query, reply); err != nil {
 		return false, err
 	}
+
 	hello := p.pool.Hello(p.name, "")
 	hello.Numbered = true
 	answer, err := hello.Greet(conn)
@@ -451,11 +474,13 @@ func (p *peer) verifyInfo(query nodes.InfoQuery, reply resp.Reply) error {
 	if err != nil {
 		return err
 	}
+
 	// A different node at this address is not fatal: the peer is merely unreachable.
 	if cluster := p.pool.node.Map().Name(); info.Node != p.name || info.Cluster.Name != cluster {
 		return fmt.Errorf("%w: it is node %q of cluster %q, not %q of %q",
 			events.ErrConfig, info.Node, info.Cluster.Name, p.name, cluster)
 	}
+
 	if err := p.pool.handleInfo(info); err != nil {
 		return err
 	}

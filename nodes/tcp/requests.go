@@ -100,6 +100,7 @@ func (r *Requests) Serve() (started bool, failed error) {
 			}
 		})
 	}
+
 	if isWriter {
 		r.write(true)
 	}
@@ -111,6 +112,7 @@ func (r *Requests) Serve() (started bool, failed error) {
 func (r *Requests) awaitCapacity(isWriter bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	mustFlush := func() bool { return isWriter && len(r.out) >= flushThreshold }
 	for !r.lost && (r.isFull() || mustFlush()) {
 		if isWriter && len(r.out) > 0 {
@@ -156,10 +158,12 @@ func (r *Requests) start(args [][]byte) (full bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	r.mu.Lock()
 	r.inFlight++
 	full = r.isFull() || len(r.out) >= flushThreshold
 	r.mu.Unlock()
+
 	if err := r.handle(number, &q); err != nil {
 		r.replyAnswers(number, r.pool.node.Refuse(err))
 	}
@@ -170,6 +174,7 @@ func (r *Requests) start(args [][]byte) (full bool, err error) {
 func (r *Requests) handle(number uint64, q *mux.Request) error {
 	node := r.pool.node
 	user, authenticated := r.conn.User()
+
 	switch {
 	case q.Op == mux.OpPing:
 		r.reply(number, nil)
@@ -185,11 +190,13 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 		return nil
 	case q.Op == OpExecute && r.fromPeer:
 		return r.execute(number, bytes.Clone(q.Message), user)
-	case !slices.Contains(events.Ops(), q.Op) && q.Op != events.OpApply && !(r.fromPeer && q.Op.Peer()):
+	case !r.serves(q.Op):
 		return fmt.Errorf("%w: no operation %q", events.ErrBadRequest, q.Op)
 	}
+
 	q.Message = bytes.Clone(q.Message) // the request outlives the read buffer
 	r.conn.Observe(q.Op, q.Message)
+
 	p := r.newPending(number)
 	reqs, err := events.DecodeRequestsInto(p.reqs, q.Op, q.Message)
 	p.reqs = reqs
@@ -199,7 +206,16 @@ func (r *Requests) handle(number uint64, q *mux.Request) error {
 	if err != nil {
 		return err
 	}
+
 	return r.dispatch(p, q, user)
+}
+
+// serves reports whether op is a public operation, or one between nodes on a connection from a node.
+func (r *Requests) serves(op events.Op) bool {
+	if slices.Contains(events.Ops(), op) || op == events.OpApply {
+		return true
+	}
+	return r.fromPeer && op.Peer()
 }
 
 // execute serves [OpExecute] in the background. The sender has authorized its client, so it needs all rights.
@@ -207,6 +223,7 @@ func (r *Requests) execute(number uint64, message []byte, sender *access.User) e
 	if err := sender.Require(access.Node, string(OpExecute)); err != nil {
 		return err
 	}
+
 	r.writer.Go(func() {
 		reply, err := r.conn.Execute(message)
 		if err != nil {
@@ -223,10 +240,12 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 	pool := r.pool
 	number := p.number
 	reqs := p.reqs
-	// q stays on the stack.
+
+	// The closures capture these copies, so that q stays on the stack.
 	op := q.Op
 	node := q.Node
 	message := q.Message
+
 	switch {
 	case q.Node != "" && q.Node != pool.node.Name:
 		if !slices.Contains(pool.Others(), q.Node) {
@@ -236,6 +255,7 @@ func (r *Requests) dispatch(p *pending, q *mux.Request, user *access.User) error
 		if err != nil {
 			return err
 		}
+
 		pool.peer(q.Node).Forward(op, message, TimeLeft(message), func(text []byte, err error) {
 			if err != nil {
 				r.replyAnswers(number, pool.node.Refuse(coordinator.NoAnswerError(node, op, err)))
@@ -284,6 +304,7 @@ func (r *Requests) newPending(number uint64) *pending {
 		p.reply = p.complete
 		p.replyOne = func(a events.Answer) { p.complete([]events.Answer{a}) }
 	}
+
 	p.requests = r
 	p.number = number
 	return p
@@ -292,6 +313,7 @@ func (r *Requests) newPending(number uint64) *pending {
 func (p *pending) complete(answers []events.Answer) {
 	r := p.requests
 	r.replyAnswers(p.number, answers...)
+
 	clear(p.reqs)
 	clear(p.answers[:min(len(p.reqs), cap(p.answers))])
 	p.requests = nil
@@ -314,6 +336,7 @@ func (r *Requests) replyLocked(number uint64, message []byte) {
 	r.out = mux.AppendReply(r.out, number, message)
 	r.inFlight--
 	r.avgReply += (len(message) - r.avgReply) / 8
+
 	if !r.writing {
 		r.writing = true
 		r.writer.Go(func() { // under mu, so that Wait cannot miss the goroutine
@@ -321,6 +344,7 @@ func (r *Requests) replyLocked(number uint64, message []byte) {
 			r.write(true)
 		})
 	}
+
 	r.changed.Broadcast()
 	r.mu.Unlock()
 }
@@ -329,12 +353,15 @@ func (r *Requests) replyLocked(number uint64, message []byte) {
 func (r *Requests) write(release bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for len(r.out) > 0 {
 		out := r.out
 		r.out = r.spare[:0]
+
 		r.mu.Unlock()
 		err := r.conn.Write(out)
 		r.mu.Lock()
+
 		r.spare = out
 		if cap(out) > maxReusedBuffer {
 			r.spare = nil
@@ -345,6 +372,7 @@ func (r *Requests) write(release bool) {
 		}
 		r.changed.Broadcast()
 	}
+
 	r.writing = !release
 }
 

@@ -66,6 +66,7 @@ func replyValues(env *Env, c *Call) error {
 			return err
 		}
 	}
+
 	env.Out.Array(len(answers))
 	for i, a := range answers {
 		if env.Keyspace.ValueOmitted(c.First + i) {
@@ -86,6 +87,7 @@ func (env *Env) replyCount(c *Call, status events.Status) error {
 	if err != nil {
 		return err
 	}
+
 	n := int64(0)
 	for _, a := range answers {
 		if a.Status == status {
@@ -135,6 +137,7 @@ func replyRange(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	from, _ := ParseInt(c.Args[2])
 	to, _ := ParseInt(c.Args[3])
 	env.Host.Bulk(substring(a.Value, from, to))
@@ -147,6 +150,7 @@ func substring(value []byte, from, to int64) []byte {
 	if from < 0 && to < 0 && from > to {
 		return nil
 	}
+
 	if from < 0 {
 		from = max(0, from+size)
 	}
@@ -154,6 +158,7 @@ func substring(value []byte, from, to int64) []byte {
 		to = max(0, to+size)
 	}
 	to = min(to, size-1)
+
 	if from > to {
 		return nil
 	}
@@ -166,6 +171,7 @@ func beginSet(env *Env, c *Call) error {
 		env.Submit(events.OpPut, r)
 		return nil
 	}
+
 	o, err := env.parseSet(c.Args)
 	if err != nil {
 		return err
@@ -175,6 +181,8 @@ func beginSet(env *Env, c *Call) error {
 		env.Submit(events.OpPut, r)
 		return nil
 	}
+
+	// The remaining options depend on the current value, so they need an update.
 	r.Update = events.UpdateSet
 	r.If = o.condition
 	r.Keep = o.keepTTL
@@ -235,6 +243,7 @@ func beginMSet(env *Env, c *Call) error {
 	if err := CheckEntries(c.Args[1:], 2); err != nil {
 		return err
 	}
+
 	for i := 1; i < len(c.Args); i += 2 {
 		env.Submit(events.OpPut, events.Request{Key: c.Args[i], Value: c.Args[i+1]})
 	}
@@ -276,8 +285,12 @@ func beginDelete(env *Env, c *Call) error {
 }
 
 func beginSetNX(env *Env, c *Call) error {
-	env.Submit(events.OpUpdate, events.Request{Key: c.Args[1], Value: c.Args[2], Update: events.UpdateSet,
-		If: events.IfAbsent})
+	env.Submit(events.OpUpdate, events.Request{
+		Key:    c.Args[1],
+		Value:  c.Args[2],
+		Update: events.UpdateSet,
+		If:     events.IfAbsent,
+	})
 	return nil
 }
 
@@ -317,6 +330,7 @@ func beginGetEx(env *Env, c *Call) error {
 	if len(c.Args) == 2 {
 		return beginGet(env, c)
 	}
+
 	o, err := env.parseGetEx(c.Args)
 	switch {
 	case errors.Is(err, ErrSyntax):
@@ -325,6 +339,7 @@ func beginGetEx(env *Env, c *Call) error {
 		c.Flags = flagInvalidExpiry
 		return beginGet(env, c)
 	}
+
 	c.Flags = flagUpdate
 	env.Submit(events.OpUpdate, o.expires.apply(events.Request{Key: c.Args[1], Update: events.UpdateTouch, Old: true}))
 	return nil
@@ -364,14 +379,19 @@ func beginIncr(env *Env, c *Call) error {
 			return err
 		}
 	}
-	if c.Command.Name[0] == 'D' {
+
+	if c.Command.Name[0] == 'D' { // DECR or DECRBY
 		if by == math.MinInt64 {
 			return Error("ERR decrement would overflow")
 		}
 		by = -by
 	}
-	env.Submit(events.OpUpdate, events.Request{Key: c.Args[1], Value: strconv.AppendInt(nil, by, 10),
-		Update: events.UpdateAdd})
+
+	env.Submit(events.OpUpdate, events.Request{
+		Key:    c.Args[1],
+		Value:  strconv.AppendInt(nil, by, 10),
+		Update: events.UpdateAdd,
+	})
 	return nil
 }
 
@@ -380,6 +400,7 @@ func replySum(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	sum, err := strconv.ParseInt(string(a.Value), 10, 64)
 	if err == nil {
 		env.Out.Int(sum)
@@ -392,6 +413,7 @@ func beginRename(env *Env, c *Call) error {
 		c.Flags = flagTxn
 		return nil
 	}
+
 	env.OrderRename(c.Args[1], c.Args[2])
 	env.Submit(events.OpUpdate, events.Request{Key: c.Args[1], Other: c.Args[2], Update: events.UpdateRename})
 	return nil
@@ -414,6 +436,7 @@ func replyRename(env *Env, c *Call) error {
 			return replyRename(env, &inner)
 		})
 	}
+
 	a, err := env.Outcome(c.First)
 	switch {
 	case err != nil:
