@@ -23,6 +23,24 @@ type RecentChanges struct {
 	Bounded   bool             // it stopped short of both the start of history and [RecentOptions.Since]
 	Missing   map[string]error // the nodes that could not answer
 	Truncated map[string]error // the nodes whose older history was trimmed meanwhile, damaged or unavailable
+
+	// Mistakes holds up to nine operations that were not routine, newest first. If there are more, it has those that
+	// are most likely mistakes. They are chosen before the limit applies.
+	Mistakes []Operation
+}
+
+// Operation is the bursts that one command seems to have caused, such as a load that creates some keys and changes
+// others. To undo it, restore to RestoreTo with [dht/client/restore.OperationOptions].
+type Operation struct {
+	Bursts []Burst  // at least one; none is steady
+	Count  int      // of distinct keys
+	Prefix []byte   // of all keys, and possibly empty; the key itself if Count is 1
+	Keys   [][]byte // all keys in order, or nil if there are more than five and Prefix selects nobody else's changes
+
+	RestoreTo time.Time // its start: the state at this time has none of the changes
+	End       time.Time // by when all changes were stored
+
+	Superseded bool // later operations, such as its undo, have written all of its keys
 }
 
 // BurstAction is what a [Burst] did to its keys.
@@ -36,7 +54,7 @@ const (
 )
 
 // Burst is a group of changes with one action, to related keys and without a pause. To undo it, restore to RestoreTo
-// with [dht/client/restore.BurstOptions].
+// with [dht/client/restore.BurstOptions]. Do not undo a steady burst: that reverts other keys with its prefix too.
 type Burst struct {
 	Action BurstAction
 	Count  int      // of distinct keys
@@ -84,7 +102,27 @@ func (c *Client) RecentChanges(ctx context.Context, o RecentOptions) (RecentChan
 	for _, b := range found.Bursts {
 		list.Bursts = append(list.Bursts, burstOf(b))
 	}
+	for _, op := range found.Mistakes {
+		list.Mistakes = append(list.Mistakes, operationOf(op))
+	}
 	return list, nil
+}
+
+func operationOf(op replay.Operation) Operation {
+	operation := Operation{
+		Count:      op.Count,
+		Prefix:     []byte(op.Prefix),
+		RestoreTo:  time.UnixMilli(op.RestoreTo),
+		End:        time.UnixMilli(op.End),
+		Superseded: op.Superseded,
+	}
+	for _, b := range op.Bursts {
+		operation.Bursts = append(operation.Bursts, burstOf(b))
+	}
+	for _, key := range op.Keys {
+		operation.Keys = append(operation.Keys, []byte(key))
+	}
+	return operation
 }
 
 func burstOf(b replay.Burst) Burst {

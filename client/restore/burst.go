@@ -1,6 +1,26 @@
 package restore
 
-import "dht/client"
+import (
+	"slices"
+
+	"dht/client"
+)
+
+// OperationOptions is like [BurstOptions] for a restore to op.RestoreTo, which undoes all bursts of op.
+func OperationOptions(op client.Operation) Options {
+	o := Options{Keys: op.Keys, UnchangedSince: op.End}
+	if len(op.Keys) == 0 {
+		o.Prefix = op.Prefix
+	}
+
+	for _, b := range op.Bursts {
+		o.Expiring = o.Expiring || b.Expiring
+		o.Only = append(o.Only, BurstOptions(b).Only...)
+	}
+	slices.Sort(o.Only)
+	o.Only = slices.Compact(o.Only)
+	return o
+}
 
 // BurstOptions returns the options with which a restore to b.RestoreTo undoes b. They spare the keys that were written
 // afterwards, and those that need another action.

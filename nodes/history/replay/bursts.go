@@ -34,6 +34,9 @@ type Burst struct {
 	Rewritten bool     // a key was written more than once
 	Steady    bool     // it looks like the routine work of a program
 	Partial   bool     // it may have begun before the lines that were read
+
+	changes []*change
+	written history.Interval // the range of the times in their versions
 }
 
 // maxPause returns the longest pause within a burst. It is shorter for writes, where combining two hides a value.
@@ -57,8 +60,14 @@ func groupChanges(changes []*change) (bursts []Burst) {
 		for _, related := range groupBy(similar, func(c *change) string { return folder(c.key, 0) }) {
 			busy, others := splitBusyKeys(related)
 			steady, rest := splitSteadyFolders(others, class.action.maxPause())
+			// Subfolders come first, so that a busy one does not absorb its quiet siblings.
+			recurring, rest := splitRecurringRuns(rest, family)
+			scattered, rest := splitRecurringRuns(rest, func(string) string { return "" })
 			occasional = append(occasional, rest...)
-			for _, run := range slices.Concat(steady, splitAtPauses(busy, steadyPause)) {
+
+			routine := slices.Concat(busy, recurring, scattered, slices.Concat(steady...))
+			sortByTime(routine)
+			for _, run := range splitAtPauses(routine, steadyPause) {
 				b := newBurst(run)
 				b.Steady = true
 				bursts = append(bursts, b)
@@ -68,10 +77,7 @@ func groupChanges(changes []*change) (bursts []Burst) {
 			bursts = append(bursts, newBurst(run))
 		}
 	}
-	slices.SortFunc(bursts, func(a, b Burst) int {
-		return cmp.Or(cmp.Compare(b.Latest, a.Latest), cmp.Compare(b.Earliest, a.Earliest),
-			cmp.Compare(a.Prefix, b.Prefix), cmp.Compare(b.Action, a.Action))
-	})
+	sortBursts(bursts)
 	return bursts
 }
 
@@ -162,6 +168,42 @@ func splitSteadyFolders(changes []*change, maxPause int64) (steady, others [][]*
 	return steady, others
 }
 
+// family returns what a key shares with others of its kind: the text before its first digit, or else its last folder.
+func family(key string) string {
+	if i := strings.IndexAny(key, "0123456789"); i >= 0 {
+		return key[:i]
+	}
+	return key[:strings.LastIndexAny(key, separators)+1]
+}
+
+// splitRecurringRuns separates the runs that keep recurring in one group of keys, like the visits that each increment
+// the counter of another page. A run that is much larger than the others is not one of them.
+func splitRecurringRuns(runs [][]*change, group func(key string) string) (recurring []*change, others [][]*change) {
+	const minRuns, maxFactor = 10, 4
+
+	runOf := map[*change][]*change{} // by its first change
+	for _, run := range runs {
+		runOf[run[0]] = run
+	}
+	starts := slices.Collect(maps.Keys(runOf))
+	sortByTime(starts)
+
+	for _, related := range groupBy(starts, func(c *change) string { return group(c.key) }) {
+		for _, period := range splitAtPauses(related, steadyPause) {
+			slices.SortFunc(period, func(a, b *change) int { return len(runOf[a]) - len(runOf[b]) })
+			median := len(runOf[period[len(period)/2]])
+			for _, start := range period {
+				if run := runOf[start]; len(period) >= minRuns && len(run) <= maxFactor*median {
+					recurring = append(recurring, run...)
+				} else {
+					others = append(others, run)
+				}
+			}
+		}
+	}
+	return recurring, others
+}
+
 // isRoutine reports whether some changes go on for most of a period, and do not look like one bulk operation.
 func isRoutine(changes []*change, period history.Interval) bool {
 	const (
@@ -226,12 +268,16 @@ func newBurst(run []*change) Burst {
 		Expiring:  run[0].expiring,
 		Prefix:    commonPrefix(run),
 		RestoreTo: restoreTime(run),
+		changes:   run,
+		written:   history.Interval{Earliest: math.MaxInt64},
 	}
 	keys := map[string]bool{}
 	for _, c := range run {
 		b.Rewritten = b.Rewritten || c.rewritten || keys[c.key]
 		keys[c.key] = true
 		b.Bytes += c.bytes
+		b.written.Earliest = min(b.written.Earliest, c.written)
+		b.written.Latest = max(b.written.Latest, c.written)
 	}
 	b.Count = len(keys)
 	if b.Count <= maxNamedKeys {

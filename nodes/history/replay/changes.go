@@ -28,6 +28,7 @@ type change struct {
 	expiring  bool  // the new or the previous value has a TTL
 	rewritten bool  // it stands for several writes between two marks
 	bytes     int64 // of keys and values
+	written   int64 // the time in its version
 	replaced  int64 // the previous record was written after this time
 
 	// The state at any time in [undoFrom, undoUntil) has the previous value.
@@ -195,7 +196,7 @@ func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
 		return nil
 	}
 
-	c := &change{Interval: l.Interval}
+	c := &change{Interval: l.Interval, written: l.Writing().Time().UnixMilli()}
 	existed := f.existedBefore(previous, intent, l)
 	deletes := isTombstone(&l.Record)
 	switch {

@@ -31,10 +31,11 @@ type RecentOptions struct {
 
 // Recent is a list of changes.
 type Recent struct {
-	Bursts    []Burst // the newest first
-	More      bool    // the limit has cut off older ones
-	Since     int64   // how far back the nodes were read
-	Bounded   bool    // Since is later than both the start of history and the requested time
+	Bursts    []Burst     // the newest first
+	Mistakes  []Operation // the likely ones, regardless of the limit; the newest first
+	More      bool        // the limit has cut off older ones
+	Since     int64       // how far back the nodes were read
+	Bounded   bool        // Since is later than both the start of history and the requested time
 	Missing   map[string]error
 	Truncated map[string]error
 }
@@ -192,6 +193,11 @@ func (s *recentScan) list(effort int64) Recent {
 			list.Bursts = append(list.Bursts, b)
 		}
 	}
+
+	routine := routineFolders{}
+	routine.add(list.Bursts)
+	list.Mistakes = likelyMistakes(findOperations(list.Bursts, routine), routine)
+
 	if o.Limit > 0 && len(list.Bursts) > o.Limit {
 		list.Bursts = list.Bursts[:o.Limit]
 		list.More = true

@@ -80,17 +80,26 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 	if slices.ContainsFunc(list.Bursts, func(b client.Burst) bool { return b.Rewritten && !b.Steady }) {
 		a.Notef("to go back to one of several writes, find its version with: %s", a.CommandLine("dht history KEY"))
 	}
-	mistakes := likelyMistakes(list.Bursts)
+
+	var candidates []client.Burst
+	for _, op := range list.Mistakes {
+		candidates = append(candidates, op.Bursts...)
+	}
+	mistakes := likelyMistakes(candidates)
 	for _, b := range mistakes {
 		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
 	}
 	if len(mistakes) < len(list.Bursts) {
-		a.Notef("--json has the undo command of every entry")
+		a.Notef("--json has the undo command of every entry that is not routine")
 	}
 	return a.Out.Err()
 }
 
+// undoCommand returns "" for routine work, whose undo would also revert other keys with its prefix.
 func undoCommand(a *app.App, b client.Burst) string {
+	if b.Steady {
+		return ""
+	}
 	return restoreCommand(a, b.RestoreTo, restore.BurstOptions(b))
 }
 
