@@ -26,8 +26,8 @@ type Result struct {
 	End       time.Time // after the last write; zero if Undo is
 }
 
-// Apply writes each key on condition that it has not changed since [Prepare]. It is not atomic, and may be repeated. If
-// done is not nil, it is called after each step.
+// Apply writes each key on condition that it has not changed since [Prepare], unless [Options.Overwrite] is set. It is
+// not atomic, and may be repeated. If done is not nil, it is called after each step.
 //
 // Apply stops if a write keeps failing. Otherwise its error names the keys that it left alone, and wraps
 // [events.ErrConditionFailed] for conflicts and [Plan.Err] for keys that the plan lacks. The result is valid even
@@ -92,7 +92,8 @@ func (p *Plan) writeBatch(ctx context.Context, steps []Step, values io.Reader, w
 	return errs[:n]
 }
 
-// writeWithRetry repeats a write after transient errors, which its condition makes safe.
+// writeWithRetry repeats a write after transient errors. Its condition makes that safe, and an overwrite may discard
+// what was written between the attempts anyway.
 func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err error) {
 	const attempts = 5
 	for attempt := range attempts {
@@ -107,7 +108,24 @@ func (p *Plan) writeWithRetry(ctx context.Context, s Step, value []byte) (err er
 	return err
 }
 
+func (p *Plan) overwrite(ctx context.Context, s Step, value []byte) error {
+	if s.Action != Delete {
+		_, err := p.client.Put(ctx, s.Key, value, client.ExpireAt(s.expires))
+		return err
+	}
+
+	_, err := p.client.Delete(ctx, s.Key)
+	if errors.Is(err, events.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
 func (p *Plan) write(ctx context.Context, s Step, value []byte) (err error) {
+	if p.options.Overwrite {
+		return p.overwrite(ctx, s, value)
+	}
+
 	switch s.Action {
 	case Recreate:
 		_, err = p.client.Create(ctx, s.Key, value, client.ExpireAt(s.expires))

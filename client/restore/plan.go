@@ -31,6 +31,10 @@ type Options struct {
 	// Unconfirmed accepts past values that too few nodes can confirm. See [client.DumpAtOptions].
 	Unconfirmed bool
 
+	// Overwrite makes [Plan.Apply] write keys even if they have changed since [Prepare], which discards those changes.
+	// It requires Keys, and excludes the options that spare keys. See [Plan.OverwriteOptions].
+	Overwrite bool
+
 	// The remaining fields, if they are not zero, spare keys. See [Plan.UndoOptions] and [Plan.ResumeOptions].
 
 	UnchangedSince time.Time // spare the keys that were written or deleted after this time
@@ -39,6 +43,26 @@ type Options struct {
 
 	RestoredVersion events.Version // like RestoredTo, for a revision of the only key
 }
+
+func (o Options) check() error {
+	switch {
+	case !o.Overwrite:
+		return nil
+	case len(o.Keys) == 0:
+		return fmt.Errorf("%w: only named keys can be overwritten; list them instead of a prefix", events.ErrBadRequest)
+	case o.sparesKeys():
+		return fmt.Errorf("%w: a restore cannot both overwrite other writes and spare them; choose one",
+			events.ErrBadRequest)
+	}
+	return nil
+}
+
+func (o Options) sparesKeys() bool {
+	undoesRestore := !o.RestoredTo.IsZero() || !o.RestoredVersion.IsZero()
+	return undoesRestore || !o.UnchangedSince.IsZero() || len(o.Only) > 0
+}
+
+func (o Options) deletes() bool { return o.Delete || slices.Contains(o.Only, Delete) }
 
 func (o Options) selection() client.DumpAtOptions {
 	return client.DumpAtOptions{Keys: o.Keys, Prefix: o.Prefix, Progress: o.Progress, Unconfirmed: o.Unconfirmed}
@@ -81,6 +105,9 @@ type Plan struct {
 
 	// Spared lists the keys that are skipped because of [Options.UnchangedSince], [Options.RestoredTo] or [Options.Only].
 	Spared [][]byte
+
+	// SparedFor holds the same keys, each under the first reason that applies.
+	SparedFor map[Reason][][]byte
 
 	// Uncertain, if not nil, names the keys that are skipped because their past values cannot be determined.
 	Uncertain *client.UncertainError
@@ -133,6 +160,10 @@ func PrepareRevision(ctx context.Context, c *client.Client, r client.Revision, o
 
 // newPlan returns a plan that knows the present, but has no steps yet.
 func newPlan(ctx context.Context, c *client.Client, o Options) (*Plan, error) {
+	if err := o.check(); err != nil {
+		return nil, err
+	}
+
 	now, err := c.Checkpoint(ctx)
 	if err != nil {
 		return nil, err
@@ -193,7 +224,7 @@ func (p *Plan) compareAbsent(key []byte, current state) {
 		p.Unavailable = append(p.Unavailable, key)
 	case current.version.IsZero():
 		p.Absent = append(p.Absent, key)
-	case !p.options.Delete && !slices.Contains(p.options.Only, Delete):
+	case !p.options.deletes():
 		p.Newer++
 		p.Examples.Newer = addExample(p.Examples.Newer, key)
 	case current.expires != 0 && !p.options.Expiring:
@@ -242,17 +273,25 @@ func (p *Plan) compare(past client.Item, current state) error {
 
 // add adds a step unless its key must be left alone, and reports whether it did.
 func (p *Plan) add(s Step, current state) bool {
-	switch spared, err := p.guard.spares(s, current); {
+	switch reason, err := p.guard.spares(s, current); {
 	case err != nil:
 		p.addUncertain(s.Key, err)
-	case spared:
-		p.Spared = append(p.Spared, s.Key)
+	case reason != "":
+		p.addSpared(s.Key, reason)
 	default:
 		s.Replaces = current.size
 		p.steps = append(p.steps, s)
 		return true
 	}
 	return false
+}
+
+func (p *Plan) addSpared(key []byte, reason Reason) {
+	if p.SparedFor == nil {
+		p.SparedFor = map[Reason][][]byte{}
+	}
+	p.SparedFor[reason] = append(p.SparedFor[reason], key)
+	p.Spared = append(p.Spared, key)
 }
 
 func (p *Plan) addUncertain(key []byte, cause error) {

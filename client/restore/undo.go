@@ -18,9 +18,16 @@ import (
 func (p *Plan) UndoOptions(r Result) Options {
 	o := p.options
 	o.Delete = false
+	o.Overwrite = false
 	o.UnchangedSince = r.End
 	o.RestoredTo = p.to
 	o.RestoredVersion = p.version
+
+	if p.options.Overwrite { // a key may have been created or deleted since its action was planned
+		o.Only = []Action{Change, Delete, Recreate}
+		return o
+	}
+
 	o.Only = nil
 	inverse := map[Action]Action{Recreate: Delete, Change: Change, Delete: Recreate}
 	for _, s := range p.steps {
@@ -36,11 +43,34 @@ func (p *Plan) UndoOptions(r Result) Options {
 // written since it was prepared.
 func (p *Plan) ResumeOptions() Options {
 	o := p.options
+	o.Overwrite = false
 	if o.UnchangedSince.IsZero() {
 		o.UnchangedSince = p.prepared
 	}
 	return o
 }
+
+// OverwriteOptions returns the options with which a restore to the same time sets back keys that p has left alone, such
+// as [Result.Conflicts], whatever has been written to them.
+func (p *Plan) OverwriteOptions(keys [][]byte) Options {
+	return Options{
+		Keys:        keys,
+		Delete:      p.options.deletes(),
+		Expiring:    p.options.Expiring,
+		Unconfirmed: p.options.Unconfirmed,
+		Overwrite:   true,
+	}
+}
+
+// Reason is why a plan spares a key.
+type Reason string
+
+// The reasons in [Plan.SparedFor].
+const (
+	WrittenLater  Reason = "written-later"   // see [Options.UnchangedSince]
+	OtherAction   Reason = "other-action"    // see [Options.Only]
+	NotAsRestored Reason = "not-as-restored" // see [Options.RestoredTo]
+)
 
 // guard holds what is needed to enforce [Options.UnchangedSince], [Options.RestoredTo] and [Options.Only].
 type guard struct {
@@ -95,22 +125,28 @@ func (g *guard) readRestoredVersion(ctx context.Context, c *client.Client, o Opt
 	return g.readRestored(revisionItems(r, now, o))
 }
 
-// spares reports whether a step must be skipped. It fails if that cannot be determined.
-func (g *guard) spares(s Step, current state) (bool, error) {
-	if len(g.only) > 0 && !slices.Contains(g.only, s.Action) {
-		return true, nil
-	}
+// spares returns why a step must be skipped, or "" if it need not be. It fails if that cannot be determined.
+func (g *guard) spares(s Step, current state) (reason Reason, err error) {
+	written := false
 	if g.writes != nil {
-		if written, err := g.writes.Has(s.Key); written || err != nil {
-			return written, err
-		}
+		written, err = g.writes.Has(s.Key)
 	}
-	if g.restored == nil {
-		return false, nil
+
+	switch {
+	case written:
+		return WrittenLater, nil
+	case len(g.only) > 0 && !slices.Contains(g.only, s.Action):
+		return OtherAction, nil
+	case err != nil || g.restored == nil:
+		return "", err
 	}
+
 	restored, found := g.restored[string(s.Key)]
 	if !found && g.unknown.hides(s.Key) {
-		return false, errors.Join(ErrRestoredTo, g.unknown.Cause)
+		return "", errors.Join(ErrRestoredTo, g.unknown.Cause)
 	}
-	return restored.sum != current.sum || restored.expires != current.expires, nil
+	if restored.sum != current.sum || restored.expires != current.expires {
+		return NotAsRestored, nil
+	}
+	return "", nil
 }

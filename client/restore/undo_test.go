@@ -50,6 +50,14 @@ func testUndoSparesOtherWrites(f *fixture) {
 	delete(want, "recreated")
 	want["changed"] = "new"
 	want["deleted"] = "new"
+
+	reasons := fmt.Sprintf("%s", f.prepare(r.Undo, p.UndoOptions(r)).SparedFor)
+	const wantReasons = "map[not-as-restored:[conflict during created during] " +
+		"written-later:[after deleted twice removed same value created after]]"
+	if reasons != wantReasons {
+		f.Errorf("SparedFor = %s, want %s", reasons, wantReasons)
+	}
+
 	f.restore(r.Undo, p.UndoOptions(r))
 	f.expect("", want)
 }

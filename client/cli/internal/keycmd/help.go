@@ -111,12 +111,11 @@ The command shows what it would change and asks; in a script, pass --yes. It
 then prints the command that undoes it. Keys created since TIME stay, and keys
 with a TTL are skipped, because they may be locks or revoked sessions.
 
-The printed command spares what others have written. --unchanged-since skips
-keys that were written later, and --restored-to and --only skip those that
-others changed while the restore ran.
+That command spares what others have written during the restore or after it.
 
 A restore is not atomic. It leaves a key alone if it changes meanwhile, or if
 its past value cannot be determined. The command then names the key and fails.
+For a key in use, such as a counter, name it and pass --overwrite.
 
 If nodes or their history are gone, it restores what the others can confirm, and
 then fails. --unconfirmed also accepts values that too few nodes have. They may

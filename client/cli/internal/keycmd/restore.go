@@ -59,6 +59,7 @@ func Restore(a *app.App) *cobra.Command {
 	registerPast(cmd, &f.to, &f.Unconfirmed, "to", "go back to `TIME` (10m, 14:30), or to a version")
 	cmd.Flags().BoolVar(&f.Delete, "delete", false, "delete keys that did not exist at that time")
 	cmd.Flags().BoolVar(&f.Expiring, "expiring", false, "include keys that had or have a TTL")
+	cmd.Flags().BoolVar(&f.Overwrite, "overwrite", false, "write the named keys even if they are in use")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "list every change, and write nothing")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&f.unchangedSince, "unchanged-since", "",
@@ -136,6 +137,7 @@ type restoreSummary struct {
 	Spared    int       `json:"spared,omitempty"`
 	Restored  int       `json:"restored"`
 	Undo      string    `json:"undo,omitempty"`
+	Overwrite string    `json:"overwrite,omitempty"` // the command that restores the conflicts
 	Notes     []string  `json:"notes,omitempty"`
 }
 
@@ -243,13 +245,30 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, 
 		a.Notef("%s: %s", intro, sum.Undo)
 	}
 	if err != nil && result.Restored+len(result.Conflicts) < len(p.Steps()) {
-		target := sum.To.Format(timeLayout)
-		if !f.version.IsZero() {
-			target = f.version.String()
-		}
-		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommandTo(a, target, p.ResumeOptions()))
+		return fmt.Errorf("%w; to restore the rest: %s", err, restoreCommandTo(a, f.target(sum.To), p.ResumeOptions()))
+	}
+
+	if len(result.Conflicts) > 0 {
+		sum.Overwrite = overwriteCommand(a, f.target(sum.To), p, result.Conflicts)
+		err = errors.Join(err, fmt.Errorf("to discard those changes: %s", sum.Overwrite))
 	}
 	return advisePast(app.OneLine(err))
+}
+
+// target returns the exact value of --to for a plan that goes back to a time.
+func (f *restoreFlags) target(to time.Time) string {
+	if !f.version.IsZero() {
+		return f.version.String()
+	}
+	return to.Format(timeLayout)
+}
+
+// overwriteCommand returns the command that sets back keys that p has left alone. For many keys it has a placeholder.
+func overwriteCommand(a *app.App, target string, p *restore.Plan, keys [][]byte) string {
+	if len(keys) > maxPreviewKeys {
+		keys = [][]byte{[]byte("KEY")}
+	}
+	return restoreCommandTo(a, target, p.OverwriteOptions(keys))
 }
 
 // restoreCommand returns the command line of a restore on the same cluster.
@@ -284,6 +303,9 @@ func restoreCommandTo(a *app.App, target string, o restore.Options) string {
 	}
 	if o.Expiring {
 		words = append(words, "--expiring")
+	}
+	if o.Overwrite {
+		words = append(words, "--overwrite")
 	}
 	if slices.ContainsFunc(o.Keys, func(key []byte) bool { return key[0] == '-' }) {
 		words = append(words, "--")

@@ -3,6 +3,7 @@ package keycmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -136,11 +137,31 @@ func (v *restorePreview) explainSkipped() (notes []string) {
 	if !v.flags.version.IsZero() {
 		expired = "; --expiring restores the value without a TTL"
 	}
-	skipped(len(p.Spared), "that --unchanged-since, --restored-to or --only excludes", nil, "")
+	spared := func(reason restore.Reason, why, advice string) {
+		const maxExamples = 5
+		keys := p.SparedFor[reason]
+		skipped(len(keys), why, keys[:min(len(keys), maxExamples)], advice)
+	}
+
+	overwrite := overwriteCommand(v.App, v.flags.target(v.to), p, p.SparedFor[restore.WrittenLater])
+	spared(restore.WrittenLater, "that somebody wrote or deleted afterwards", "; to discard those changes: "+overwrite)
+	spared(restore.OtherAction, "that would have to be "+excludedActions(v.flags.Only), "; this command does not do that")
+	spared(restore.NotAsRestored, "that somebody else changed during that restore", "")
 	skipped(p.Newer, "that did not exist then", p.Examples.Newer, "; --delete removes such keys")
 	skipped(p.Expiring, "with a TTL", p.Examples.Expiring, "; such keys may be locks or sessions, so they need --expiring")
 	skipped(p.Expired, "that would have expired by now", p.Examples.Expired, expired)
 	return notes
+}
+
+// excludedActions names the actions that are not among only, such as "changed or deleted".
+func excludedActions(only []restore.Action) string {
+	var names []string
+	for _, action := range []restore.Action{restore.Recreate, restore.Change, restore.Delete} {
+		if !slices.Contains(only, action) {
+			names = append(names, string(action)+"d")
+		}
+	}
+	return strings.Join(names, " or ")
 }
 
 // nameSome lists some of total keys in parentheses.
