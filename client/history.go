@@ -166,7 +166,8 @@ func (c *Client) WritesSince(ctx context.Context, since time.Time, o DumpAtOptio
 		return nil, err
 	}
 	cluster := replayCluster(r)
-	writes, err := cluster.WritesSince(since.UnixMilli(), replay.Selection{Keys: o.Keys, Prefix: o.Prefix})
+	selection := replay.Selection{Keys: o.Keys, Prefix: o.Prefix, Unconfirmed: o.Unconfirmed}
+	writes, err := cluster.WritesSince(since.UnixMilli(), selection)
 	return writes, withContextErr(ctx, err)
 }
 

@@ -30,6 +30,7 @@ func TestStateAt_Unconfirmed(t *testing.T) {
 	old, due := put("k", "old", 1, -60_000), put("k", "new", 2, -3000)
 	deleted, later := put("k", "", 3, -2500), put("k", "later", 4, 3000)
 	crashed := with(due, func(l *history.Line) { l.Latest = at + 60_000 })
+	unmarked := put("k", "", 3, 500) // an undo goes back to just before the mark
 	for name, tc := range map[string]struct {
 		nodes         journals // each owns every key
 		without, with string
@@ -42,6 +43,8 @@ func TestStateAt_Unconfirmed(t *testing.T) {
 		"two of three":          {journals{"a": {old, due}, "b": {old}, "c": nil}, "uncertain [k]", "k=new"},
 		"one of three":          {journals{"a": {old}, "b": nil, "c": nil}, "gap [k]", "k=old gap []"},
 		"one of three, deleted": {journals{"a": {old, deleted}, "b": nil, "c": nil}, "gap [k]", "gap [k]"},
+		"one of three, undo":    {journals{"a": {old, unmarked}, "b": nil, "c": nil}, "gap [k]", "k=old gap []"},
+		"one of three, crashed": {journals{"a": {old, crashed}, "b": nil, "c": nil}, "gap [k]", "gap [k]"},
 		"known to have failed":  {journals{"a": {old, due}, "b": {old}, "c": {old}}, "k=old", "k=old"},
 	} {
 		c := tc.nodes.cluster(events.Copies(len(tc.nodes)))

@@ -24,6 +24,7 @@ type Selection struct {
 	Prefix []byte
 
 	// Unconfirmed makes [Cluster.StateAt] assume that the owners that cannot answer have stored what the others have.
+	// For [Cluster.WritesSince], it suffices that the current owners answer.
 	Unconfirmed bool
 }
 
@@ -215,7 +216,11 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 		k := s.key(name)
 		missing := s.layout.missingOwners(name, s.missing)
 		value := transactions.resolve(k.chosen)
-		candidates := s.candidates(k, holders-missing, due)
+		witnesses := holders - missing
+		if s.unconfirmed && missing >= s.minQuorum { // the caller accepts missing what only those owners had in time
+			witnesses = 1
+		}
+		candidates := s.candidates(k, witnesses, due)
 		// The time that history lists for an unconfirmed value must not silently select the previous one.
 		if v := s.choose(k.versions, missing); isNewer(v, k.chosen) {
 			candidates = append(candidates, v)

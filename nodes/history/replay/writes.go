@@ -35,7 +35,8 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	if len(scan.layouts) == 0 {
 		return nil, noAnswer(scan.missing)
 	}
-	used := slices.Concat(mapsAt(scan.layouts, since), mapsAt(scan.layouts, math.MaxInt64))
+	then := mapsAt(scan.layouts, since)
+	used := slices.Concat(then, mapsAt(scan.layouts, math.MaxInt64))
 	var err error
 	w.quorum, _, err = quorums(used)
 	if err != nil {
@@ -47,6 +48,9 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	}
 	scan.run(w.layout.nodes()) // some may have left the cluster
 	w.missing = scan.missing
+	if sel.Unconfirmed { // the current owners have taken over the last write of each key
+		w.layout = w.layout[len(then):]
+	}
 	return w, nil
 }
 

@@ -3,6 +3,7 @@ package replay_test
 import (
 	"testing"
 
+	"dht/events"
 	"dht/nodes/history"
 	"dht/nodes/history/replay"
 )
@@ -28,6 +29,37 @@ func TestWritesSince(t *testing.T) {
 		}
 		if got, err := writes.Has([]byte("k")); got != tc.want || err != nil {
 			t.Errorf("%s: Has = %v, %v; want %v", name, got, err, tc.want)
+		}
+	}
+}
+
+// Two of three owners have been replaced by nodes with other names.
+func TestWritesSince_OwnersGone(t *testing.T) {
+	copies := []history.Line{put("k", "", 1, 9000), put("written", "new", 2, 9000)}
+	c := journals{"a": {put("k", "", 1, -3000)}, "d": copies, "e": copies}.cluster(3, 3)
+	query := c.Query
+	c.Query = func(node string, q history.Query) (history.Page, error) {
+		page, err := query(node, q)
+		if len(page.Maps) > 0 {
+			now, then := page.Maps[0].Maps[0], page.Maps[0].Maps[1]
+			then.Nodes = []events.Member{then.Nodes[0], {Name: "b", Rule: "otherwise"}, {Name: "c", Rule: "otherwise"}}
+			page.Maps = []history.Layout{
+				{Maps: []events.Cluster{then}},
+				{Maps: []events.Cluster{now}, Interval: copies[0].Interval},
+			}
+		}
+		return page, err
+	}
+
+	for _, unconfirmed := range []bool{false, true} {
+		writes, err := c.WritesSince(at, replay.Selection{Unconfirmed: unconfirmed})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for key, want := range map[string]bool{"k": false, "written": unconfirmed} {
+			if got, err := writes.Has([]byte(key)); got != want || (err == nil) != unconfirmed {
+				t.Errorf("unconfirmed %v: Has(%s) = %v, %v", unconfirmed, key, got, err)
+			}
 		}
 	}
 }
