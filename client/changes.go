@@ -32,6 +32,7 @@ type RecentChanges struct {
 // Operation is the bursts that one command seems to have caused, such as a load that creates some keys and changes
 // others. To undo it, restore to RestoreTo with [dht/client/restore.OperationOptions].
 type Operation struct {
+	ID     string   // for [MistakeSearch.Find], in a search with the same Prefix and Expiring
 	Bursts []Burst  // at least one; none is steady
 	Count  int      // of distinct keys
 	Prefix []byte   // of all keys, and possibly empty; the key itself if Count is 1
@@ -41,6 +42,7 @@ type Operation struct {
 	End       time.Time // by when all changes were stored
 
 	Superseded bool // later operations, such as its undo, have written all of its keys
+	Likely     bool // it is not superseded, a single new key, or a small write among the keys of routine work
 }
 
 // BurstAction is what a [Burst] did to its keys.
@@ -74,24 +76,80 @@ type Burst struct {
 // RecentChanges lists the latest writes and deletes, which may include some that failed. Repair, moves and expiry are
 // not changes. Errors include those of [Client.Checkpoint].
 func (c *Client) RecentChanges(ctx context.Context, o RecentOptions) (RecentChanges, error) {
-	r, err := c.openHistory(ctx, nil)
+	cluster, options, err := c.openRecent(ctx, o)
 	if err != nil {
 		return RecentChanges{}, err
 	}
-	options := replay.RecentOptions{Prefix: o.Prefix, Limit: o.Limit, Expiring: o.Expiring}
-	if !o.Since.IsZero() {
-		options.Since = max(o.Since.UnixMilli(), 1)
-		if err := r.Await(ctx, o.Since); err != nil {
-			return RecentChanges{}, err
-		}
-	}
-	found, err := replayCluster(r).Recent(options)
+
+	found, err := cluster.Recent(options)
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
 		return RecentChanges{}, withContextErr(ctx, err)
 	}
+	return recentChangesOf(found), nil
+}
+
+// MistakeSearch looks for [RecentChanges.Mistakes] step by step. Its memory does not grow with the routine work that
+// it passes, so it can read all of history. It is not safe for concurrent use.
+type MistakeSearch struct {
+	RecentChanges      // the result so far, without Bursts; More means that the list is full of likely mistakes
+	Done          bool // the search cannot go further
+
+	search *replay.MistakeSearch
+	err    func() error // of the context
+}
+
+// SearchMistakes begins a search that lasts at most as long as ctx. It ignores o.Limit. Errors are those of
+// [Client.RecentChanges].
+func (c *Client) SearchMistakes(ctx context.Context, o RecentOptions) (*MistakeSearch, error) {
+	cluster, options, err := c.openRecent(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+
+	search, err := cluster.SearchMistakes(options)
+	if err != nil {
+		return nil, withContextErr(ctx, err)
+	}
+	return &MistakeSearch{search: search, err: ctx.Err}, nil
+}
+
+// Next reads further back, and updates the result. It fails only if the context has ended.
+func (s *MistakeSearch) Next() error {
+	found, more := s.search.Next()
+	s.RecentChanges = recentChangesOf(found)
+	s.Done = !more
+	return s.err()
+}
+
+// Find returns the operation with an ID, even if it is not listed, or nil if the search has not reached it.
+func (s *MistakeSearch) Find(id string) *Operation {
+	found, ok := s.search.Find(id)
+	if !ok {
+		return nil
+	}
+	op := operationOf(found)
+	return &op
+}
+
+func (c *Client) openRecent(ctx context.Context, o RecentOptions) (replay.Cluster, replay.RecentOptions, error) {
+	r, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return replay.Cluster{}, replay.RecentOptions{}, err
+	}
+	options := replay.RecentOptions{Prefix: o.Prefix, Limit: o.Limit, Expiring: o.Expiring}
+	if !o.Since.IsZero() {
+		options.Since = max(o.Since.UnixMilli(), 1)
+		if err := r.Await(ctx, o.Since); err != nil {
+			return replay.Cluster{}, replay.RecentOptions{}, err
+		}
+	}
+	return replayCluster(r), options, nil
+}
+
+func recentChangesOf(found replay.Recent) RecentChanges {
 	list := RecentChanges{
 		More:      found.More,
 		Since:     time.UnixMilli(found.Since),
@@ -105,16 +163,18 @@ func (c *Client) RecentChanges(ctx context.Context, o RecentOptions) (RecentChan
 	for _, op := range found.Mistakes {
 		list.Mistakes = append(list.Mistakes, operationOf(op))
 	}
-	return list, nil
+	return list
 }
 
 func operationOf(op replay.Operation) Operation {
 	operation := Operation{
+		ID:         op.ID,
 		Count:      op.Count,
 		Prefix:     []byte(op.Prefix),
 		RestoreTo:  time.UnixMilli(op.RestoreTo),
 		End:        time.UnixMilli(op.End),
 		Superseded: op.Superseded,
+		Likely:     op.Likely,
 	}
 	for _, b := range op.Bursts {
 		operation.Bursts = append(operation.Bursts, burstOf(b))

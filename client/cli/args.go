@@ -14,7 +14,6 @@ var suggestions = map[string]string{
 	"backup":    "dump",
 	"export":    "dump",
 	"import":    "load",
-	"undo":      "restore",
 	"start":     "service start or up",
 	"stop":      "service stop",
 	"restart":   "service restart",

@@ -164,7 +164,7 @@ func commandGroups(a *app.App) []group {
 	return []group{
 		{cobra.Group{ID: "keys", Title: "Keys:"}, true, []*cobra.Command{
 			keycmd.Put(a), keycmd.Get(a), keycmd.Incr(a), keycmd.Delete(a), keycmd.Keys(a), keycmd.Explain(a),
-			keycmd.History(a), keycmd.Restore(a), keycmd.Dump(a), keycmd.Load(a), democmd.Scatter(a),
+			keycmd.Undo(a), keycmd.History(a), keycmd.Restore(a), keycmd.Dump(a), keycmd.Load(a), democmd.Scatter(a),
 		}},
 		{cobra.Group{ID: "cluster", Title: "Cluster:"}, true, []*cobra.Command{
 			monitorcmd.Status(a), monitorcmd.Top(a), monitorcmd.Monitor(a), monitorcmd.Watch(a), clustercmd.Rules(a),

@@ -13,7 +13,7 @@ var overview = [...]struct {
 	commands []string
 }{
 	{"Get started:", []string{"init", "invite", "join", "put", "get"}},
-	{"Keys:", []string{"keys", "delete", "watch", "history", "restore", "dump", "load"}},
+	{"Keys:", []string{"keys", "delete", "watch", "undo", "history", "restore", "dump", "load"}},
 	{"Machines:", []string{"status", "doctor", "service", "node", "apply", "drain", "users"}},
 	{"Try it and look inside:", []string{"demo", "up", "explain", "monitor", "shell"}},
 }

@@ -49,7 +49,7 @@ func TestHelp_AllListsEveryCommand(t *testing.T) {
 }
 
 func TestSuggestions(t *testing.T) {
-	for word, want := range map[string]string{"backup": "dump", "Export": "dump", "undo": "restore",
+	for word, want := range map[string]string{"backup": "dump", "Export": "dump", "rollback": "restore",
 		"stop": "service stop", "start": "service start or up", "restart": "service restart", "logs": "service logs"} {
 		if text, status := output(t, word); status != 2 || !strings.HasSuffix(text, "did you mean "+want+"?\n") {
 			t.Errorf("dht %s exits with %d and prints %q, want %s", word, status, text, want)

@@ -251,3 +251,37 @@ func TestTerminal_InitAsks(t *testing.T) {
 		}
 	}
 }
+
+// TestTerminal_Undo checks that an operation is undone by its number, and that undo by its printed command.
+func TestTerminal_Undo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	c.dht("put", "user/a", "1")
+	c.dht("put", "user/b", "2")
+	c.dht("delete", "--prefix", "user/", "--yes")
+	for arg, status := range map[string]int{"1": 2, "--yes": 2, "0123456789": 4} {
+		c.startInTerminal("NO_COLOR=1", "undo", arg).wantExit(status)
+	}
+
+	s := c.startInTerminal("NO_COLOR=1", "undo")
+	s.expect("deleted 2 keys under user/")
+	for _, answer := range []string{"9\r", "1\r"} {
+		s.expect("undo which?")
+		s.typeKeys(answer)
+	}
+	s.expect("restore 2 keys? [y/N]")
+	s.typeKeys("y\r")
+	s.wantExit(0)
+	if got := c.dht("get", "user/a"); got != "1" {
+		t.Errorf("user/a is %q, want 1", got)
+	}
+
+	id := regexp.MustCompile(`undo (\w{10})`).FindStringSubmatch(c.dht("undo"))[1]
+	c.dht("undo", id, "--yes")
+	if got := c.dht("keys"); got != "no keys\n" {
+		t.Errorf("keys remain after the second undo: %s", got)
+	}
+}

@@ -17,6 +17,7 @@ const (
 	separators = "/:" // end the folders of a key
 
 	maxNamedKeys = 5
+	minBulkRate  = 100          // writes per second
 	steadyPause  = 300 * second // the longest pause between the writes of a key that is rewritten periodically
 )
 
@@ -63,9 +64,11 @@ func groupChanges(changes []*change) (bursts []Burst) {
 			// Subfolders come first, so that a busy one does not absorb its quiet siblings.
 			recurring, rest := splitRecurringRuns(rest, family)
 			scattered, rest := splitRecurringRuns(rest, func(string) string { return "" })
+			routine, outsiders := splitOutsiders(slices.Concat(recurring, scattered, slices.Concat(steady...)))
 			occasional = append(occasional, rest...)
+			occasional = append(occasional, splitAtPauses(outsiders, class.action.maxPause())...)
 
-			routine := slices.Concat(busy, recurring, scattered, slices.Concat(steady...))
+			routine = append(routine, busy...)
 			sortByTime(routine)
 			for _, run := range splitAtPauses(routine, steadyPause) {
 				b := newBurst(run)
@@ -168,10 +171,10 @@ func splitSteadyFolders(changes []*change, maxPause int64) (steady, others [][]*
 	return steady, others
 }
 
-// family returns what a key shares with others of its kind: the text before its first digit, or else its last folder.
+// family returns what a key shares with others of its kind: the text before its first number, or else its last folder.
 func family(key string) string {
 	if i := strings.IndexAny(key, "0123456789"); i >= 0 {
-		return key[:i]
+		return strings.TrimRight(key[:i], "abcdef") // the number may be hexadecimal
 	}
 	return key[:strings.LastIndexAny(key, separators)+1]
 }
@@ -204,12 +207,27 @@ func splitRecurringRuns(runs [][]*change, group func(key string) string) (recurr
 	return recurring, others
 }
 
+// splitOutsiders separates the few changes whose keys are named unlike the rest, such as motd among hits1 and hits2.
+func splitOutsiders(changes []*change) (routine, outsiders []*change) {
+	const maxOutsiders, minRatio = 9, 4
+	for _, similar := range groupBy(changes, func(c *change) string { return home(c.key) }) {
+		if len(similar) <= maxOutsiders {
+			outsiders = append(outsiders, similar...)
+		} else {
+			routine = append(routine, similar...)
+		}
+	}
+
+	if len(outsiders) > maxOutsiders || len(routine) < minRatio*len(outsiders) {
+		return changes, nil
+	}
+	sortByTime(outsiders)
+	return routine, outsiders
+}
+
 // isRoutine reports whether some changes go on for most of a period, and do not look like one bulk operation.
 func isRoutine(changes []*change, period history.Interval) bool {
-	const (
-		minDuration = 4 * second
-		minBulkRate = 100 // writes per second
-	)
+	const minDuration = 4 * second
 	first := changes[0]
 	duration := changes[len(changes)-1].Earliest - first.Earliest
 	if duration < max(minDuration, (period.Latest-period.Earliest)/2) {

@@ -2,6 +2,8 @@ package replay
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +14,7 @@ const maxMistakes = 9
 
 // Operation is the bursts that one command seems to have caused. None is steady, and no two share a key.
 type Operation struct {
+	ID     string  // the same in every search that finds the same changes
 	Bursts []Burst // the newest first
 
 	Count      int      // of distinct keys
@@ -20,34 +23,48 @@ type Operation struct {
 	RestoreTo  int64    // a time whose state has none of the changes
 	End        int64    // by when all changes were stored
 	Superseded bool     // later operations have written all of its keys
-
-	likely bool // to be a mistake
+	Likely     bool     // to be a mistake
 }
 
-// routineFolders is the set of prefixes under which steady bursts were seen.
+// routineFolders is the set of prefixes under which steady bursts were seen: their keys if those are few, and otherwise
+// their homes.
 type routineFolders map[string]bool
 
 func (r routineFolders) add(bursts []Burst) {
+	const maxSize = 10_000
 	for _, b := range bursts {
-		if b.Steady {
-			r[b.Prefix] = true
+		if !b.Steady {
+			continue
+		}
+		keysAt := map[string]string{} // the first key of each home
+		for _, c := range b.changes {
+			h := home(c.key)
+			keysAt[h] = cmp.Or(keysAt[h], c.key)
+			switch {
+			case len(r) >= maxSize:
+				r[b.Prefix] = true
+			case b.Keys != nil, keysAt[h] == c.key:
+				r[c.key] = true
+			default:
+				r[h] = true
+			}
 		}
 	}
 }
 
-// contains reports whether a key or one of its folders is in the set.
-func (r routineFolders) contains(key string) bool {
-	for i := range len(key) {
-		if r[key[:i+1]] {
-			return true
-		}
-	}
-	return r[""] && folder(key, 0) == ""
+// home returns the last folder of a key's family, or the family if it has no folder.
+func home(key string) string {
+	stem := family(key)
+	return cmp.Or(stem[:strings.LastIndexAny(stem, separators)+1], stem)
 }
 
 // findOperations joins the bursts that are not steady into operations, the newest first.
 func findOperations(bursts []Burst, routine routineFolders) (operations []Operation) {
-	occasional := slices.DeleteFunc(slices.Clone(bursts), func(b Burst) bool { return b.Steady })
+	occasional := slices.DeleteFunc(slices.Clone(bursts), func(b Burst) bool {
+		isEdit := b.Action == Changed && b.Count == 1
+		return b.Steady || routine.explains(b) && !isEdit
+	})
+
 	writtenLater := map[string]bool{}
 	for len(occasional) > 0 {
 		var parts []Burst
@@ -62,7 +79,7 @@ func findOperations(bursts []Burst, routine routineFolders) (operations []Operat
 
 		// The creation of a single key is rarely a mistake, and a delete undoes it.
 		createsOne := op.Count == 1 && parts[0].Action == Created
-		op.likely = !op.Superseded && !createsOne && !routine.explains(parts[0])
+		op.Likely = !op.Superseded && !createsOne && !routine.explains(parts[0])
 		operations = append(operations, op)
 	}
 	return operations
@@ -70,7 +87,9 @@ func findOperations(bursts []Burst, routine routineFolders) (operations []Operat
 
 // explains reports whether a burst may be a stray part of routine work, like the counter of a rarely visited page.
 func (r routineFolders) explains(b Burst) bool {
-	return b.Action != Deleted && b.Count <= maxNamedKeys && r.contains(b.Prefix)
+	isBulk := b.Count > maxNamedKeys && int64(b.Count)*second >= minBulkRate*(b.written.Latest-b.written.Earliest)
+	isElsewhere := func(c *change) bool { return !r[c.key] && !r[home(c.key)] }
+	return b.Action != Deleted && !isBulk && !slices.ContainsFunc(b.changes, isElsewhere)
 }
 
 // takeOperation removes the first burst from a list, together with those of the same command.
@@ -91,7 +110,7 @@ func takeOperation(bursts []Burst, routine routineFolders) (parts, rest []Burst)
 		part := parts[n]
 		for i := 0; i < len(bursts) && bursts[i].Latest >= part.Earliest; {
 			b := bursts[i]
-			related := isSameCommand(part, b) && routine.explains(part) == routine.explains(b)
+			related := isSameCommand(part, b) && !routine.explains(part) && !routine.explains(b)
 			if related && !slices.ContainsFunc(b.changes, isTaken) {
 				take(i)
 			} else {
@@ -122,11 +141,14 @@ func newOperation(parts []Burst) Operation {
 	sortByTime(changes)
 
 	whole := newBurst(changes)
+	keys := slices.Sorted(maps.Keys(groupBy(changes, func(c *change) string { return c.key })))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q", whole.written.Latest, keys))
 	return Operation{
+		ID:        fmt.Sprintf("%x", sum[:5]),
 		Bursts:    parts,
 		Count:     whole.Count,
 		Prefix:    whole.Prefix,
-		Keys:      slices.Sorted(maps.Keys(groupBy(changes, func(c *change) string { return c.key }))),
+		Keys:      keys,
 		RestoreTo: whole.RestoreTo,
 		End:       whole.Latest,
 	}
@@ -136,14 +158,14 @@ func newOperation(parts []Burst) Operation {
 // keys, and then the newest likely operations.
 func likelyMistakes(operations []Operation, routine routineFolders) (chosen []Operation) {
 	bulkDelete := slices.IndexFunc(operations, func(op Operation) bool {
-		return op.likely && op.Count > 1 && op.Bursts[0].Action == Deleted
+		return op.Likely && op.Count > 1 && op.Bursts[0].Action == Deleted
 	})
 	var likely, others []int
 	for i, op := range operations {
 		switch {
 		case i == bulkDelete:
 			likely = slices.Insert(likely, 0, i)
-		case op.likely, i == 0:
+		case op.Likely, i == 0:
 			likely = append(likely, i)
 		default:
 			others = append(others, i)
@@ -153,13 +175,17 @@ func likelyMistakes(operations []Operation, routine routineFolders) (chosen []Op
 	ranked := append(likely, others...)[:min(len(operations), maxMistakes)]
 	slices.Sort(ranked)
 	for _, i := range ranked {
-		op := operations[i]
-		if op.Count > maxNamedKeys && hasPrefixToItself(op, operations, routine) {
-			op.Keys = nil
-		}
-		chosen = append(chosen, op)
+		chosen = append(chosen, withPrefixIfExact(operations[i], operations, routine))
 	}
 	return chosen
+}
+
+// withPrefixIfExact leaves out a long list of keys if the prefix can take its place.
+func withPrefixIfExact(op Operation, all []Operation, routine routineFolders) Operation {
+	if op.Count > maxNamedKeys && hasPrefixToItself(op, all, routine) {
+		op.Keys = nil
+	}
+	return op
 }
 
 // hasPrefixToItself reports whether a restore of an operation's prefix would revert nothing else.

@@ -45,30 +45,43 @@ type recentScan struct {
 	*tails
 	options RecentOptions
 	query   history.Query
+	carried map[*tail]int // the number of lines that do not count toward the effort
 }
 
 // Recent lists the latest changes of all keys with a prefix.
 func (c Cluster) Recent(o RecentOptions) (Recent, error) {
-	ts, err := c.openTails()
+	s, err := c.openRecent(o)
 	if err != nil {
 		return Recent{}, err
 	}
+
+	for effort := int64(1); ; effort *= 4 {
+		s.readChanges(effort)
+		list := s.list(effort)
+		if !slices.ContainsFunc(s.all, s.canContinue) || s.suffices(list, effort) {
+			return list, nil
+		}
+	}
+}
+
+// openRecent contacts the nodes, and reads those that cannot scan backward.
+func (c Cluster) openRecent(o RecentOptions) (*recentScan, error) {
+	ts, err := c.openTails()
+	if err != nil {
+		return nil, err
+	}
 	if _, _, err := quorums(mapsAt(ts.layouts(), math.MaxInt64)); err != nil {
-		return Recent{}, err
+		return nil, err
 	}
 	ts.open(membersSince(ts.layouts(), o.Since)) // some may have left the cluster
-	s := recentScan{ts, o, history.Query{Prefix: o.Prefix, Summary: &history.Summary{Expiring: o.Expiring}}}
+
+	s := &recentScan{tails: ts, options: o, carried: map[*tail]int{}}
+	s.query = history.Query{Prefix: o.Prefix, Summary: &history.Summary{Expiring: o.Expiring}}
 	ts.step(isForwardOnly, s.readForward)
 	for _, t := range ts.all {
 		s.noteChanged(t.lines)
 	}
-	for effort := int64(1); ; effort *= 4 {
-		s.readChanges(effort)
-		list := s.list(effort)
-		if !slices.ContainsFunc(ts.all, s.canContinue) || s.suffices(list, effort) {
-			return list, nil
-		}
-	}
+	return s, nil
 }
 
 // suffices reports whether a list is good enough, although there is more to read.
@@ -127,7 +140,7 @@ func (s *recentScan) canContinue(t *tail) bool {
 // readChanges continues the scan of each node until it has spent the effort.
 func (s *recentScan) readChanges(effort int64) {
 	wanted := func(t *tail) bool {
-		return s.canContinue(t) && t.scanned < effort*scanBytes && int64(len(t.lines)) < effort*scanLines
+		return s.canContinue(t) && t.scanned < effort*scanBytes && int64(len(t.lines)-s.carried[t]) < effort*scanLines
 	}
 	noted := make([]int, len(s.all))
 	for s.step(wanted, func(t *tail) { t.readPage(s.query) }) {
@@ -174,25 +187,13 @@ func (s *recentScan) list(effort int64) Recent {
 	o := s.options
 	read := s.withBaselines(effort)
 	horizon := s.horizon()
-	list := Recent{
-		Since:     max(horizon.Earliest, o.Since, s.since()),
-		Bounded:   horizon.Earliest > o.Since,
-		Missing:   maps.Clone(s.missing),
-		Truncated: read.truncated(),
-	}
-	members := membersSince(s.layouts(), list.Since)
-	maps.DeleteFunc(list.Missing, func(node string, _ error) bool { return !slices.Contains(members, node) })
+	list := s.reach(read)
 
 	changes := slices.DeleteFunc(findChanges(read), func(c *change) bool {
 		unwanted := c.expiring && !o.Expiring
 		return unwanted || c.Latest <= horizon.Earliest
 	})
-	for _, b := range groupChanges(changes) {
-		b.Partial = b.Earliest < horizon.Latest+b.Action.maxPause()
-		if b.Latest >= o.Since {
-			list.Bursts = append(list.Bursts, b)
-		}
-	}
+	list.Bursts = s.group(changes)
 
 	routine := routineFolders{}
 	routine.add(list.Bursts)
@@ -203,6 +204,33 @@ func (s *recentScan) list(effort int64) Recent {
 		list.More = true
 	}
 	return list
+}
+
+// reach returns an empty list that says what has been read.
+func (s *recentScan) reach(read *tails) Recent {
+	o := s.options
+	horizon := s.horizon()
+	list := Recent{
+		Since:     max(horizon.Earliest, o.Since, s.since()),
+		Bounded:   horizon.Earliest > o.Since,
+		Missing:   maps.Clone(s.missing),
+		Truncated: read.truncated(),
+	}
+	members := membersSince(s.layouts(), list.Since)
+	maps.DeleteFunc(list.Missing, func(node string, _ error) bool { return !slices.Contains(members, node) })
+	return list
+}
+
+// group returns the bursts of the requested period.
+func (s *recentScan) group(changes []*change) (bursts []Burst) {
+	horizon := s.horizon()
+	for _, b := range groupChanges(changes) {
+		b.Partial = b.Earliest < horizon.Latest+b.Action.maxPause()
+		if b.Latest >= s.options.Since {
+			bursts = append(bursts, b)
+		}
+	}
+	return bursts
 }
 
 // membersSince returns the nodes of all maps that were in use at time t or later.

@@ -112,7 +112,25 @@ type scan struct {
 }
 
 func (c Cluster) newScan(q history.Query, visit func(node string, p *history.Page) error) *scan {
+	q = fitKeys(q)
 	return &scan{Cluster: c, query: q, visit: visit, layouts: map[string][]history.Layout{}, missing: map[string]error{}}
+}
+
+// fitKeys replaces keys that might not fit a message by their common prefix.
+func fitKeys(q history.Query) history.Query {
+	const maxBytes = 256 << 10
+	if len(bytes.Join(q.Keys, []byte(`","`))) <= maxBytes {
+		return q
+	}
+
+	q.Prefix = q.Keys[0]
+	for _, key := range q.Keys {
+		for !bytes.HasPrefix(key, q.Prefix) {
+			q.Prefix = q.Prefix[:len(q.Prefix)-1]
+		}
+	}
+	q.Keys = nil
+	return q
 }
 
 // run reads all pages of those nodes that have not been asked yet, and reports whether there were any.

@@ -82,19 +82,24 @@ func (a *App) CanPrompt() bool { return a.StdinIsTerminal() && a.Err.Live() && !
 
 // Confirm prints a question and reports whether the user answers yes.
 func (a *App) Confirm(ctx context.Context, question string) (yes bool, err error) {
+	word, err := a.Ask(ctx, question)
+	return word == "y" || word == "yes", err
+}
+
+// Ask prints a question and returns the answer, trimmed and in lower case.
+func (a *App) Ask(ctx context.Context, question string) (string, error) {
 	fmt.Fprint(a.Err, question)
 	if a.answers == nil { // share one reader: an earlier one would consume later replies
 		a.answers = bufio.NewReader(CancelableReader(ctx, a.OpenStdin))
 	}
 	line, err := a.answers.ReadString('\n')
 	if ctx.Err() != nil {
-		return false, context.Cause(ctx)
+		return "", context.Cause(ctx)
 	}
 	if err != nil {
 		fmt.Fprintln(a.Err) // Ctrl-D does not end the prompt's line
 	}
-	word := strings.ToLower(strings.TrimSpace(line))
-	return word == "y" || word == "yes", nil
+	return strings.ToLower(strings.TrimSpace(line)), nil
 }
 
 // RegisterEncoding adds the --encoding flag, for input whose encoding cannot be detected.

@@ -55,17 +55,12 @@ func newBurstJSON(b client.Burst, undo string) burstJSON {
 }
 
 func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Client) error {
-	o := client.RecentOptions{Prefix: []byte(f.prefix), Limit: int(f.limit), Expiring: f.expiring}
-	if f.since != "" {
-		now, err := c.Checkpoint(ctx)
-		if err != nil {
-			return err
-		}
-		o.Since, err = parseTime(f.since, now)
-		if err != nil {
-			return err
-		}
+	since, err := resolveSince(ctx, c, f.since)
+	if err != nil {
+		return err
 	}
+
+	o := client.RecentOptions{Prefix: []byte(f.prefix), Since: since, Limit: int(f.limit), Expiring: f.expiring}
 	done := showReading(a)
 	list, err := c.RecentChanges(ctx, o)
 	done()
@@ -90,9 +85,22 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 		a.Notef("to undo \"%s %s\": %s", b.Action, describeBurst(b), undoCommand(a, b))
 	}
 	if len(mistakes) < len(list.Bursts) {
-		a.Notef("--json has the undo command of every entry that is not routine")
+		a.Notef("to choose what to undo: %s", a.CommandLine("dht undo"))
 	}
 	return a.Out.Err()
+}
+
+// resolveSince interprets --since on the cluster's clock. Without the flag, the time is zero.
+func resolveSince(ctx context.Context, c *client.Client, since string) (time.Time, error) {
+	if since == "" {
+		return time.Time{}, nil
+	}
+
+	now, err := c.Checkpoint(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return parseTime(since, now)
 }
 
 // undoCommand returns "" for routine work, whose undo would also revert other keys with its prefix.

@@ -58,3 +58,28 @@ func TestPrintBursts_LongKeyPadsNoOtherRow(t *testing.T) {
 		t.Errorf("want the other rows unchanged, and the whole key:\n%s", added)
 	}
 }
+
+func TestUndoCommand_NoneForRoutineWork(t *testing.T) {
+	if got := undoCommand(&app.App{}, client.Burst{Action: client.BurstChanged, Steady: true}); got != "" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestHasFreshMistake(t *testing.T) {
+	now := time.Now()
+	for name, tc := range map[string]struct {
+		age, reach, spent time.Duration
+		want              bool
+	}{
+		"fresh":                  {time.Minute, time.Hour, 3 * time.Second, true},
+		"old":                    {time.Hour, 2 * time.Hour, time.Minute, false},
+		"others may be fresh":    {time.Minute, 2 * time.Minute, 3 * time.Second, false},
+		"but they take too long": {time.Minute, 2 * time.Minute, time.Minute, true},
+	} {
+		op := client.Operation{End: now.Add(-tc.age), Likely: true}
+		list := client.RecentChanges{Since: now.Add(-tc.reach), Mistakes: []client.Operation{op}}
+		if got := hasFreshMistake(list, now, tc.spent); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

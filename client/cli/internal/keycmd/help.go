@@ -237,3 +237,10 @@ const loadExample = `  dht load backup.jsonl
   dht load people.jsonl --key id
   dht load prices.csv --key article --encoding windows-1252
   dht dump | dht -c other.toml load -`
+
+const undoHelp = `List up to nine recent operations that were not the routine work of a program,
+ask for one, preview its undo and restore. Keys that were written since stay as
+they are. Without a terminal, only list the operations, with a command for each.`
+
+const undoExample = `  dht undo
+  dht undo --prefix notes/ --since 3d`

@@ -28,6 +28,8 @@ type restoreFlags struct {
 
 	unchangedSince, restoredTo string
 	only                       []string
+
+	operation *client.Operation // what dht undo reverts, or nil
 }
 
 // Restore returns the restore command.
@@ -147,6 +149,10 @@ func (f *restoreFlags) run(ctx context.Context, a *app.App) error {
 		return err
 	}
 	defer c.Close()
+	return f.runWith(ctx, a, c)
+}
+
+func (f *restoreFlags) runWith(ctx context.Context, a *app.App, c *client.Client) error {
 	if err := f.resolveGuards(ctx, c); err != nil {
 		return err
 	}
@@ -241,7 +247,7 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, 
 	sum.Restored = result.Restored
 	a.Notef("%s %s", outcome, app.Plural(result.Restored, "key"))
 	if !result.Undo.IsZero() {
-		sum.Undo = restoreCommand(a, result.Undo, p.UndoOptions(result))
+		sum.Undo = restoreCommand(a, result.Undo, abbreviate(p.UndoOptions(result), f.operation))
 		a.Notef("%s: %s", intro, sum.Undo)
 	}
 	if err != nil && result.Restored+len(result.Conflicts) < len(p.Steps()) {

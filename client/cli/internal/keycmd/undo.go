@@ -1,0 +1,320 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/term"
+	"dht/client/restore"
+	"dht/events"
+	"dht/events/prose"
+	"dht/events/shellword"
+)
+
+var operationID = regexp.MustCompile(`^[0-9a-f]{10}$`)
+
+type undoFlags struct {
+	prefix, since string
+	expiring      bool
+	restore       restoreFlags
+}
+
+// Undo returns the undo command.
+func Undo(a *app.App) *cobra.Command {
+	var f undoFlags
+	cmd := &cobra.Command{
+		Use:               "undo [ID]",
+		Short:             "Choose a recent mistake and revert it",
+		Long:              undoHelp,
+		Example:           undoExample,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.check(args); err != nil {
+				return err
+			}
+
+			a.Bulk = true
+			ctx, stop := app.WithInterrupt(cmd.Context())
+			defer stop()
+			return app.OneLine(f.run(ctx, a, args))
+		},
+	}
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "consider only keys that begin with `TEXT`")
+	cmd.Flags().StringVar(&f.since, "since", "", "look back to `TIME`, such as 2d or 14:30")
+	cmd.Flags().BoolVar(&f.expiring, "expiring", false, "include keys that had or have a TTL")
+	cmd.Flags().BoolVar(&f.restore.Unconfirmed, "unconfirmed", false, "accept values that too few nodes can confirm")
+	cmd.Flags().BoolVar(&f.restore.dryRun, "dry-run", false, "list every change, and write nothing")
+	cmd.Flags().BoolVar(&f.restore.yes, "yes", false, "with ID, do not ask for confirmation")
+	return cmd
+}
+
+func (f *undoFlags) check(args []string) error {
+	switch {
+	case len(args) > 0 && !operationID.MatchString(args[0]):
+		return fmt.Errorf("%w%q is not the ID of an operation: run dht undo alone, or with --prefix", app.ErrUsage, args[0])
+	case len(args) == 0 && f.restore.yes:
+		return fmt.Errorf("%w--yes requires the ID of an operation: dht undo --json lists them", app.ErrUsage)
+	}
+	return nil
+}
+
+func (f *undoFlags) run(ctx context.Context, a *app.App, args []string) error {
+	c, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	o := client.RecentOptions{Prefix: []byte(f.prefix), Expiring: f.expiring}
+	o.Since, err = resolveSince(ctx, c, f.since)
+	if err != nil {
+		return err
+	}
+	search, err := c.SearchMistakes(ctx, o)
+	if err != nil {
+		return err
+	}
+
+	var op *client.Operation
+	if len(args) > 0 {
+		op, err = findOperation(a, search, args[0])
+	} else {
+		op, err = f.choose(ctx, a, search, o.Since)
+	}
+	if op == nil {
+		return err
+	}
+
+	r := f.restore
+	r.Options = restore.OperationOptions(*op)
+	r.Unconfirmed = f.restore.Unconfirmed
+	r.to = op.RestoreTo.Format(timeLayout)
+	r.operation = op
+	return r.runWith(ctx, a, c)
+}
+
+// searchUntil continues a search until it ends or has found enough, and shows its progress on a terminal.
+func searchUntil(a *app.App, search *client.MistakeSearch, enough func() bool) error {
+	defer showReading(a)()
+	status := a.StatusLine()
+	for {
+		if err := search.Next(); err != nil || search.Done || enough() {
+			return err
+		}
+		if a.Err.Live() {
+			status("reading history… back to " + search.Since.Format(time.DateTime))
+		}
+	}
+}
+
+func findOperation(a *app.App, search *client.MistakeSearch, id string) (*client.Operation, error) {
+	err := searchUntil(a, search, func() bool { return search.Find(id) != nil })
+	op := search.Find(id)
+	if err != nil || op != nil {
+		return op, err
+	}
+
+	noteHistoryGaps(a, search.Missing, search.Truncated)
+	return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
+}
+
+// choose lists the likely mistakes, and on a terminal asks for one. It returns nil if none was chosen.
+func (f *undoFlags) choose(ctx context.Context, a *app.App, search *client.MistakeSearch,
+	since time.Time) (*client.Operation, error) {
+	for hurry := since.IsZero(); ; hurry = false {
+		start := time.Now()
+		err := searchUntil(a, search, func() bool {
+			enough := search.More || hurry && hasFreshMistake(search.RecentChanges, start, time.Since(start))
+			return enough && !slices.ContainsFunc(search.Mistakes, isCutOff)
+		})
+		if err != nil {
+			return nil, err
+		}
+
+		f.print(a, search.Mistakes)
+		f.noteReach(a, search, since)
+		if len(search.Mistakes) == 0 || !a.CanPrompt() || !a.Out.Live() {
+			return nil, a.Out.Err()
+		}
+
+		op, err := askForOperation(ctx, a, search.Mistakes, !search.Done && !search.More)
+		if op != nil || err != nil {
+			return op, err
+		}
+	}
+}
+
+// hasFreshMistake reports whether a search may stop early, because it has probably found what the user is looking for.
+func hasFreshMistake(list client.RecentChanges, now time.Time, spent time.Duration) bool {
+	const (
+		fresh              = 15 * time.Minute
+		minSpent, maxSpent = 2 * time.Second, 10 * time.Second
+	)
+	found := slices.ContainsFunc(list.Mistakes, func(op client.Operation) bool {
+		return op.Likely && now.Sub(op.End) < fresh
+	})
+	sawAllFresh := now.Sub(list.Since) > fresh && spent > minSpent
+	return found && (sawAllFresh || spent > maxSpent)
+}
+
+// isCutOff reports whether a likely mistake may have begun before the history that was read.
+func isCutOff(op client.Operation) bool {
+	return op.Likely && slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Partial })
+}
+
+// askForOperation returns nil if the user wants to look further back.
+func askForOperation(ctx context.Context, a *app.App, list []client.Operation, more bool) (*client.Operation, error) {
+	choices := "1"
+	if len(list) > 1 {
+		choices += fmt.Sprint("-", len(list))
+	}
+	if more {
+		choices += ", m for more"
+	}
+
+	for {
+		answer, err := a.Ask(ctx, "undo which? ["+choices+", Enter for none] ")
+		n, _ := strconv.Atoi(answer)
+		switch {
+		case err != nil:
+			return nil, err
+		case 1 <= n && n <= len(list):
+			return &list[n-1], nil
+		case answer == "m" && more:
+			return nil, nil
+		case answer == "", answer == "n", answer == "q":
+			return nil, fmt.Errorf("%w: nothing was undone", events.ErrRefused)
+		}
+	}
+}
+
+// operationJSON is one line of dht undo --json without an ID.
+type operationJSON struct {
+	ID         string      `json:"id"`
+	Time       time.Time   `json:"time"`
+	Count      int         `json:"count"`
+	Superseded bool        `json:"superseded,omitempty"`
+	Undo       string      `json:"undo"`
+	Changes    []burstJSON `json:"changes"`
+}
+
+// print leaves errors in a.Out.
+func (f *undoFlags) print(a *app.App, list []client.Operation) {
+	now := time.Now()
+	for i, op := range list {
+		text := formatRecent(op.End, now) + "  " + describeOperation(op)
+		switch {
+		case a.JSON:
+			j := operationJSON{ID: op.ID, Time: op.End, Count: op.Count, Superseded: op.Superseded, Undo: f.command(a, op)}
+			for _, b := range op.Bursts {
+				j.Changes = append(j.Changes, newBurstJSON(b, undoCommand(a, b)))
+			}
+			_ = a.PrintJSON(j)
+		case a.CanPrompt() && a.Out.Live():
+			fmt.Fprintf(a.Out, "%d  %s\n", i+1, text)
+		default:
+			fmt.Fprintf(a.Out, "%s\n  %s\n", text, f.command(a, op))
+		}
+	}
+}
+
+// command returns the command line that undoes op.
+func (f *undoFlags) command(a *app.App, op client.Operation) string {
+	words := append(a.ServerFlags(), "undo", op.ID)
+	if f.prefix != "" {
+		words = append(words, "--prefix", f.prefix)
+	}
+	if f.expiring {
+		words = append(words, "--expiring")
+	}
+
+	for i, word := range words {
+		words[i] = shellword.Quote(word)
+	}
+	return a.CommandLine("dht " + strings.Join(words, " "))
+}
+
+func describeOperation(op client.Operation) string {
+	text := fmt.Sprintf("%s %s", op.Bursts[0].Action, describeBurst(op.Bursts[0]))
+	if len(op.Bursts) > 1 {
+		text = describeBursts(op.Bursts)
+		if isCutOff(op) {
+			text += " (may have begun earlier)"
+		}
+	}
+	if op.Superseded {
+		text += " (undone or overwritten)"
+	}
+	return text
+}
+
+// describeBursts returns a text such as "changed 3 and created 5 keys: a/, b/".
+func describeBursts(bursts []client.Burst) string {
+	const maxPlaces = 4
+
+	counts := map[client.BurstAction]int64{}
+	var places []string
+	for _, b := range bursts {
+		counts[b.Action] += int64(b.Count)
+		if len(b.Prefix) > 0 {
+			places = append(places, term.Legible(b.Prefix))
+		} else {
+			places = append(places, "…")
+		}
+	}
+	slices.Sort(places)
+	places = slices.Compact(places)
+	if len(places) > maxPlaces {
+		places = append(places[:maxPlaces], "…")
+	}
+
+	var actions []string
+	for _, action := range []client.BurstAction{client.BurstDeleted, client.BurstChanged, client.BurstCreated} {
+		if n := counts[action]; n > 0 {
+			actions = append(actions, fmt.Sprintf("%s %s", action, humanize.Comma(n)))
+		}
+	}
+	return prose.List(actions) + " keys: " + strings.Join(places, ", ")
+}
+
+// noteReach says how far back the search went, and how to see more.
+func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requested time.Time) {
+	if len(search.Mistakes) == 0 {
+		a.Notef("nothing to undo; dht history --expiring also lists routine work and keys with a TTL")
+	}
+
+	reach := "looked back to " + search.Since.Format(time.DateTime)
+	switch {
+	case search.More, search.Done && search.Bounded:
+		noteIncomplete(a, reach+"; there may be more: narrow the search with --prefix")
+	case !search.Done:
+		noteIncomplete(a, reach+": pass --since with an earlier time to look further")
+	case len(search.Truncated) > 0, search.Since.UnixMilli() == requested.UnixMilli():
+		a.Notef("%s", reach)
+	default:
+		a.Notef("%s, where history begins", reach)
+	}
+	noteHistoryGaps(a, search.Missing, search.Truncated)
+}
+
+// abbreviate replaces the many keys of an operation by their prefix, in the options that undo a restore. Those options
+// spare the keys that the restore has not written.
+func abbreviate(undo restore.Options, op *client.Operation) restore.Options {
+	const maxNamed = 5
+	if op != nil && len(undo.Keys) > maxNamed {
+		undo.Keys = nil
+		undo.Prefix = op.Prefix
+	}
+	return undo
+}

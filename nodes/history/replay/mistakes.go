@@ -1,0 +1,93 @@
+package replay
+
+import (
+	"math"
+	"slices"
+
+	"dht/nodes/history"
+)
+
+// stretchEffort is what each step of a [MistakeSearch] spends, after a short first one.
+const stretchEffort = 4
+
+// MistakeSearch reads history backward, one stretch at a time. Of the stretches behind it, it keeps only the changes
+// that were not routine, so that any amount of routine work takes bounded memory.
+type MistakeSearch struct {
+	scan    *recentScan
+	effort  int64
+	until   int64     // the changes that were marked later have been examined
+	changes []*change // those among them that were not routine
+	routine routineFolders
+
+	operations []Operation
+}
+
+// SearchMistakes begins a search. It ignores o.Limit, and without o.Since it can go on to the start of history.
+func (c Cluster) SearchMistakes(o RecentOptions) (*MistakeSearch, error) {
+	scan, err := c.openRecent(o)
+	if err != nil {
+		return nil, err
+	}
+	return &MistakeSearch{scan: scan, effort: 1, until: math.MaxInt64, routine: routineFolders{}}, nil
+}
+
+// Next reads another stretch. It returns the mistakes so far, without bursts, and whether the search can go on.
+// [Recent.More] reports that older operations would not get on the list.
+func (m *MistakeSearch) Next() (list Recent, more bool) {
+	s := m.scan
+	s.readChanges(m.effort)
+	read := s.withBaselines(stretchEffort)
+	horizon := s.horizon()
+	for _, c := range findChanges(read) {
+		wanted := !c.expiring || s.options.Expiring
+		if wanted && horizon.Latest < c.Latest && c.Latest <= m.until {
+			m.changes = append(m.changes, c)
+		}
+	}
+	m.until = min(m.until, horizon.Latest)
+	m.effort = stretchEffort
+
+	bursts := s.group(m.changes)
+	m.routine.add(bursts)
+	m.operations = findOperations(bursts, m.routine)
+	m.forgetRoutine(bursts)
+
+	list = s.reach(read)
+	list.Mistakes = likelyMistakes(m.operations, m.routine)
+	list.More = len(list.Mistakes) == maxMistakes &&
+		!slices.ContainsFunc(list.Mistakes[1:], func(op Operation) bool { return !op.Likely })
+	return list, slices.ContainsFunc(s.all, s.canContinue) && len(m.changes) < maxLines
+}
+
+// Find returns the operation with an ID, if the search has reached it.
+func (m *MistakeSearch) Find(id string) (Operation, bool) {
+	i := slices.IndexFunc(m.operations, func(op Operation) bool { return op.ID == id })
+	if i < 0 {
+		return Operation{}, false
+	}
+	return withPrefixIfExact(m.operations[i], m.operations, m.routine), true
+}
+
+// forgetRoutine releases the routine changes and the lines that have been examined, and renews the effort.
+func (m *MistakeSearch) forgetRoutine(bursts []Burst) {
+	m.changes = nil
+	for _, b := range bursts {
+		if !b.Steady {
+			m.changes = append(m.changes, b.changes...)
+		}
+	}
+
+	s := m.scan
+	s.query.Summary.Changed = nil
+	for _, t := range s.all {
+		// Other nodes may have marked their copies of the next changes a little later.
+		t.lines = slices.DeleteFunc(t.lines, func(l history.Line) bool { return l.Earliest > m.until+precision })
+		s.noteChanged(t.lines)
+
+		// A node that is ahead waits for the others.
+		if t.reached.Latest >= m.until-window || len(t.lines) < scanLines {
+			t.scanned = 0
+			s.carried[t] = len(t.lines)
+		}
+	}
+}
