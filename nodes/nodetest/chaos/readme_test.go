@@ -138,7 +138,7 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep) {
 // home directory on linux.
 func TestManual_ReadmeTour(t *testing.T) {
 	needs.Time(t)
-	needs.Programs(t, "redis-cli")
+	needs.Programs(t, "redis-cli", "script")
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "mac", "pi")
 	for name, m := range machines {
@@ -192,8 +192,14 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 				return p.cmd.ProcessState.Success()
 			})
 			run(command).wait(true)
-		case strings.HasPrefix(command, "dht restore"):
-			previous = run(previous.await(`dht restore .*`) + " --yes").wait(true)
+		case command == "dht undo":
+			// script provides a terminal. The answers are typed ahead, so they do not follow their questions.
+			previous = run(`sh -c 'printf "1\ny\n" | TERM=xterm SHELL=/bin/sh script -qec "dht undo" /dev/null'`).wait(true)
+			for _, line := range step.output {
+				text, _, _ := strings.Cut(line, " [")
+				previous.await(strings.TrimSuffix(strings.TrimPrefix(outputPattern(text), "(?m)^"), "$"))
+			}
+			continue
 		default:
 			previous = run(command).wait(command != "dht status") // it fails while a node is down
 		}
