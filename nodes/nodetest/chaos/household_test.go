@@ -30,6 +30,7 @@ type household struct {
 	clock   string  // see setClock
 	age     time.Duration
 	events  int
+	website *website
 
 	keys         map[string]string // as acknowledged
 	passwords    []string          // of user0, user1 and so on
@@ -84,6 +85,7 @@ func newHousehold(t *testing.T, program string) *household {
 	}
 	h.recover(false)
 	h.writeKeys()
+	h.startWebsite()
 	for _, d := range h.nodes {
 		h.backUp(d)
 	}

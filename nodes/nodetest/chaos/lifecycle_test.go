@@ -62,6 +62,7 @@ func (h *household) apply(event string, d *device) {
 	h.recover(e.needsPerson)
 	h.checkKeys()
 	h.checkUsers()
+	h.checkWebsite()
 	h.writeKeys()
 }
 

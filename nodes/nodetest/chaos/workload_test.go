@@ -1,0 +1,169 @@
+//go:build unix
+
+package chaos_test
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/nodes/nodetest/hosts"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/tcp/resp"
+)
+
+const (
+	visitInterval = 500 * time.Millisecond
+	sitePages     = 30
+	siteSessions  = 200
+)
+
+// website is a Redis application that uses a household's cluster throughout its life. It keeps sessions with TTLs, a
+// counter per page and a growing sorted set in database 0, and cached pages without TTLs in database 2. Its requests
+// may fail during an event, but what was acknowledged must last.
+type website struct {
+	host   *hosts.Host
+	access atomic.Pointer[siteAccess]
+
+	mu        sync.Mutex // held during a visit
+	attempted int        // visits
+	views     [sitePages]tally
+	visitors  tally
+	err       error // the first wrong count
+}
+
+// siteAccess is how a website reaches the cluster.
+type siteAccess struct {
+	credentials
+	nodes []*hosts.Host
+}
+
+// tally bounds a number that grows by one with each write.
+type tally struct{ acknowledged, sent int }
+
+// startWebsite runs a website on the laptop until the test ends.
+func (h *household) startWebsite() {
+	h.website = &website{host: h.laptop.Host}
+	h.checkWebsite()
+
+	var running sync.WaitGroup
+	h.t.Cleanup(running.Wait)
+	running.Go(func() {
+		for pause(h.t.Context(), visitInterval) {
+			_ = h.website.visit() // a node may be down
+		}
+	})
+}
+
+// checkWebsite gives the website the current CA and machines, and checks that it works and has seen no wrong count.
+func (h *household) checkWebsite() {
+	h.t.Helper()
+	login, err := credentialsOf(filepath.Join(h.laptop.dir, ".config", "dht"))
+	if err != nil {
+		h.fail(err)
+	}
+	access := &siteAccess{credentials: login}
+	for _, d := range h.listening(nil) {
+		access.nodes = append(access.nodes, d.Host)
+	}
+	h.website.access.Store(access)
+
+	if !needs.Poll(startTimeout, func() bool {
+		err = h.website.visit()
+		return err == nil
+	}) {
+		h.fail(fmt.Errorf("the website does not work: %w", err))
+	}
+
+	h.website.mu.Lock()
+	defer h.website.mu.Unlock()
+	if h.website.err != nil {
+		h.fail(h.website.err)
+	}
+	h.logf("the website has counted %d of %d visits", h.website.visitors.acknowledged, h.website.attempted)
+}
+
+// visit makes the requests for one page view, through the next node.
+func (w *website) visit() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.attempted++
+	n, page := w.attempted, w.attempted%sitePages
+
+	access := w.access.Load()
+	node := access.nodes[n%len(access.nodes)]
+	var c siteConn
+	if err := w.host.Do(func() (err error) {
+		c.conn, err = access.dial(node.Addr().String() + ":7401")
+		return err
+	}); err != nil {
+		return err
+	}
+	defer c.conn.Close()
+
+	c.send("SET", fmt.Sprint("sess:", n%siteSessions), randomText(200), "EX", "60")
+	w.count(&c, &w.views[page], []string{"INCR", fmt.Sprint("views:", page)})
+	w.count(&c, &w.visitors, []string{"ZADD", "visitors", strconv.Itoa(n), rand.Text()}, []string{"ZCARD", "visitors"})
+	c.send("SELECT", "2")
+	c.send("SET", fmt.Sprint("page:", page), randomText(4000))
+	return c.err
+}
+
+// count sends commands that add one to a number, and checks the total in the last reply.
+func (w *website) count(c *siteConn, t *tally, commands ...[]string) {
+	if c.err != nil {
+		return
+	}
+
+	t.sent++
+	var last resp.Reply
+	for _, command := range commands {
+		last = c.send(command...)
+	}
+	if c.err != nil {
+		return
+	}
+
+	total, _ := strconv.Atoi(string(last.Text)) // zero is always wrong
+	wrong := total <= t.acknowledged || total > t.sent
+	if wrong && w.err == nil {
+		w.err = fmt.Errorf("the website's %q returned %q, want %d to %d", commands, last.Text, t.acknowledged+1, t.sent)
+	}
+	t.acknowledged = total
+}
+
+// siteConn is a Redis connection that sends nothing after its first error.
+type siteConn struct {
+	conn net.Conn
+	err  error
+}
+
+func (c *siteConn) send(words ...string) (reply resp.Reply) {
+	if c.err != nil {
+		return reply
+	}
+
+	var args [][]byte
+	for _, word := range words {
+		args = append(args, []byte(word))
+	}
+	reply, c.err = resp.Once(c.conn, args...)
+	if c.err == nil && reply.Kind == '-' {
+		c.err = fmt.Errorf("%s: %s", words[0], reply.Text)
+	}
+	return reply
+}
+
+func randomText(size int) string {
+	var text strings.Builder
+	for text.Len() < size {
+		text.WriteString(rand.Text())
+	}
+	return text.String()[:size]
+}
