@@ -5,6 +5,7 @@ import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
 import { limitedUser, restoreFolder, undoPrefix } from './undo.mjs'
+import { colons } from './values.mjs'
 
 const KEY = 'greeting' // its first owner is android
 
@@ -45,6 +46,7 @@ export async function copies(browser, binary, dir) {
     await history(screen, cluster)
     await undoPrefix(screen, cluster)
     await restoreFolder(screen, cluster)
+    await colons(screen, cluster)
     await mapChange(screen, cluster)
     await limitedUser(screen, cluster)
     assert.deepEqual(screen.problems, [])

@@ -216,3 +216,12 @@ export async function neverScript(screen, cluster) {
   await other.close()
   assert.deepEqual(screen.problems.splice(0), ['policy: script-src-elem inline'])
 }
+
+export async function colons(screen, cluster) {
+  const { page } = screen
+  await cluster.load([...Array.from({ length: 200 }, (_, i) => [`sess:${i}`, 'x']), ['user:1/name', 'Ada']])
+  await page.goto(cluster.pages.linux)
+  await screen.shows('#browse-list .subtree', /^sess:$/)
+  await screen.submit('get', 'user:1/name')
+  await screen.shows('#browse-list ol ol [aria-current=true]', /^name$/)
+}

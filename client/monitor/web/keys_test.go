@@ -315,6 +315,7 @@ func TestKeys_ListWithDelimiter(t *testing.T) {
 		"limit=2&after=l/": "| m/ \xff/ false",
 		"prefix=l/":        "l/1 | l/x/ false",
 		"node=mac":         "| m/ false",
+		"delimiters=am":    "| a l/ m \xff/ false",
 	} {
 		var list web.Listing
 		p.request("GET", "/v1/keys?delimiter=/&"+query, nil).json(t, &list)
@@ -328,6 +329,15 @@ func TestKeys_ListWithDelimiter(t *testing.T) {
 		}
 		if got += strconv.FormatBool(list.More); got != want {
 			t.Errorf("%s: %q, want %q", query, got, want)
+		}
+	}
+}
+
+func TestList_BadDelimiters(t *testing.T) {
+	p := newPage(t)
+	for _, query := range []string{"delimiters=123456789", "delimiters=/:&contains=a"} {
+		if g := p.request("GET", "/v1/keys?"+query, nil); g.status != http.StatusBadRequest {
+			t.Errorf("%s: %d %s, want 400", query, g.status, g.body)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"dht/client"
 	"dht/events"
@@ -18,7 +19,7 @@ type Listing struct {
 	More   bool               `json:"more"`             // more keys follow: repeat the request with after
 	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
 
-	// Prefixes replace the keys that contain the delimiter after the requested prefix. Each ends with the delimiter.
+	// Prefixes replace the keys that contain a delimiter after the requested prefix. Each ends with that delimiter.
 	Prefixes []client.KeyText `json:"prefixes,omitempty"`
 
 	// Next is the last key that a search has examined, if more follow. Pass it as after.
@@ -32,12 +33,13 @@ type Silent struct {
 }
 
 const (
-	defaultPage = 100
-	maxPage     = 1000
+	defaultPage   = 100
+	maxPage       = 1000
+	maxDelimiters = 8
 )
 
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "contains")
+	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "delimiters", "contains")
 	if err != nil {
 		fail(w, err)
 		return
@@ -71,9 +73,16 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 // listPage returns a page of a search, of a tree or of a plain listing, depending on the parameters.
 func (s *site) listPage(ctx context.Context, l client.Listing, values url.Values) (Listing, error) {
 	text := values.Get("contains")
-	delimiter := values.Get("delimiter")
+	delimiters := strings.Split(values.Get("delimiters"), "")
+	if len(delimiters) > maxDelimiters {
+		return Listing{}, fmt.Errorf("%w: pass at most %d characters as delimiters", events.ErrBadRequest, maxDelimiters)
+	}
+	if delimiter := values.Get("delimiter"); delimiter != "" {
+		delimiters = append(delimiters, delimiter)
+	}
+
 	switch {
-	case text != "" && delimiter != "":
+	case text != "" && len(delimiters) > 0:
 		return Listing{}, fmt.Errorf("%w: pass either contains or delimiter", events.ErrBadRequest)
 	case text != "":
 		page, next, err := search{text: []byte(text), budget: searchBudget, fetch: s.Client.Page}.page(ctx, l)
@@ -83,9 +92,9 @@ func (s *site) listPage(ctx context.Context, l client.Listing, values url.Values
 			out.Next = &key
 		}
 		return out, err
-	case delimiter != "":
+	case len(delimiters) > 0:
 		// Levels count from the requested prefix, not from the one that the user is limited to.
-		t := tree{prefix: []byte(values.Get("prefix")), delimiter: []byte(delimiter), fetch: s.Client.Page}
+		t := tree{prefix: []byte(values.Get("prefix")), delimiters: delimiters, fetch: s.Client.Page}
 		page, subtrees, err := t.page(ctx, l)
 		return newListing(page, subtrees), err
 	}

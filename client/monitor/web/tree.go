@@ -17,20 +17,28 @@ const (
 	treeBudget = time.Second
 )
 
-// tree lists one level of the keys below prefix. Keys that contain the delimiter after the prefix form a subtree.
+// tree lists one level of the keys below prefix. Keys that contain a delimiter after the prefix form a subtree.
 type tree struct {
-	prefix, delimiter []byte
-	fetch             func(context.Context, client.Listing) (client.Page, error)
+	prefix     []byte
+	delimiters []string
+	fetch      func(context.Context, client.Listing) (client.Page, error)
 }
 
 // subtreeOf returns key up to and including the first delimiter after the prefix, or nil if there is none.
 func (t tree) subtreeOf(key []byte) []byte {
 	rest, ok := bytes.CutPrefix(key, t.prefix)
-	i := bytes.Index(rest, t.delimiter)
-	if !ok || i < 0 {
+	if !ok {
 		return nil
 	}
-	return key[:len(t.prefix)+i+len(t.delimiter)]
+
+	var subtree []byte
+	for _, delimiter := range t.delimiters {
+		if i := bytes.Index(rest, []byte(delimiter)); i >= 0 {
+			rest = rest[:i+len(delimiter)]
+			subtree = key[:len(t.prefix)+len(rest)]
+		}
+	}
+	return subtree
 }
 
 // skip returns the greatest possible key in the subtree of key, or key itself if it is in no subtree.

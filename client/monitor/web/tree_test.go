@@ -36,11 +36,11 @@ func (s *sortedKeys) page(_ context.Context, l client.Listing) (p client.Page, _
 }
 
 // level lists a level page by page, and marks its subtrees with a final "*".
-func (s *sortedKeys) level(t *testing.T, prefix, delimiter string, limit int) (entries []string) {
+func (s *sortedKeys) level(t *testing.T, prefix, delimiters string, limit int) (entries []string) {
 	t.Helper()
 	l := client.Listing{Prefix: []byte(prefix), Limit: limit}
 	for more := true; more; {
-		page, subtrees, err := tree{l.Prefix, []byte(delimiter), s.page}.page(t.Context(), l)
+		page, subtrees, err := tree{l.Prefix, strings.Fields(delimiters), s.page}.page(t.Context(), l)
 		if err != nil || len(page.Keys)+len(subtrees) > limit || len(page.Faults) != 1 {
 			t.Fatalf("after %q: %+v, %q, %v", l.After, page, subtrees, err)
 		}
@@ -74,6 +74,21 @@ func TestTree_Levels(t *testing.T) {
 		for _, limit := range []int{1, 2, 3, 100} {
 			if got := s.level(t, tt.prefix, tt.delimiter, limit); !slices.Equal(got, tt.want) {
 				t.Errorf("prefix %q, limit %d: %.20q, want %.20q", tt.prefix, limit, got, tt.want)
+			}
+		}
+	}
+}
+
+func TestTree_FoldsAtFirstDelimiter(t *testing.T) {
+	s := &sortedKeys{keys: []string{"a", "a/b:1", "a/b:2", "a:b/1", "a:c"}}
+	for prefix, want := range map[string][]string{
+		"":   {"a", "a/*", "a:*"},
+		"a/": {"a/b:*"},
+		"a:": {"a:b/*", "a:c"},
+	} {
+		for _, delimiters := range []string{"/ :", ": /"} {
+			if got := s.level(t, prefix, delimiters, 1); !slices.Equal(got, want) {
+				t.Errorf("prefix %q, delimiters %q: %q, want %q", prefix, delimiters, got, want)
 			}
 		}
 	}

@@ -2,14 +2,13 @@
 
 import { arrows, byId, setOptions, setText } from './dom.js'
 import { totalKeys } from './holdings.js'
-import { matches } from './listing.js'
+import { DELIMITERS, matches } from './listing.js'
 import { Level } from './tree.js'
 import { legible, listed, plural, toBytes, toHex } from './words.js'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
 const REFRESH_EVERY = 2000 // milliseconds between two refreshes
 const REVEALED = 8 // levels that open by themselves to show the selected key
-const SLASH = 0x2f
 
 // browse creates the key browser. It calls show with the key that the user chose, and restore with a folder. It returns
 // these functions: nodes takes the current nodes, open lists one node's keys, select marks a key, changed is to be
@@ -147,7 +146,7 @@ export function browse({ show, restore }) {
     },
     select(key) {
       tree.selected = toHex(key)
-      const ends = [...key.keys()].filter(i => key[i] === SLASH).slice(0, REVEALED)
+      const ends = [...key.keys()].filter(i => DELIMITERS.includes(String.fromCharCode(key[i]))).slice(0, REVEALED)
       for (const end of ends) tree.opened.add(toHex(key.subarray(0, end + 1)))
       root?.sync()
       search?.sync()

@@ -5,6 +5,7 @@ import * as api from './api.js'
 import { keyOf, startsWith, toBytes, toHex } from './words.js'
 
 export const PAGE = 100
+export const DELIMITERS = '/:' // each ends the name of a folder
 
 // outermost returns the prefixes in byte order, without those that another one covers.
 function outermost(scope) {
@@ -16,7 +17,7 @@ function outermost(scope) {
 // children lists the keys and folders directly below prefix. Above the user's scope, the folders are its prefixes.
 export function children({ node, scope }, prefix) {
   if (!scope.length || scope.some(own => startsWith(prefix, toBytes(own)))) {
-    return after => api.list({ node, prefix, after, limit: PAGE, delimiter: '/' })
+    return after => api.list({ node, prefix, after, limit: PAGE, delimiters: DELIMITERS })
   }
   const prefixes = outermost(scope).filter(own => startsWith(toBytes(own), prefix)).map(key => ({ key }))
   return async () => ({ keys: [], prefixes, more: false })

@@ -1,4 +1,4 @@
-// The keys as a tree by "/". Each level is fetched when it is opened, a page at a time.
+// The keys as a tree by "/" and ":". Each level is fetched when it is opened, a page at a time.
 
 import { linkTo } from './address.js'
 import * as api from './api.js'
@@ -93,9 +93,10 @@ export class Level {
     this.silent = next ? [...this.silent, ...silent] : silent
     const items = [...[...this.rows.values()].map(row => row.li), ...(more && !this.searching ? [this.#moreRow] : [])]
     if (items.length !== this.list.children.length || items.some((li, i) => li !== this.list.children[i])) {
-      const focused = this.#moreRow.contains(document.activeElement)
+      const focused = this.list.querySelector(':focus')
       this.list.replaceChildren(...items)
-      if (focused) (items[before.size] ?? items.at(-1))?.querySelector('a, button').focus()
+      if (this.#moreRow.contains(focused)) (items[before.size] ?? items.at(-1))?.querySelector('a, button').focus()
+      else focused?.focus({ preventScroll: true })
     }
     this.tree.drawn()
   }
