@@ -26,6 +26,68 @@ export async function undoPrefix(screen, cluster) {
   await page.click('#restore-close')
 }
 
+const row = text => `#recent-list li:has-text("${text}")`
+
+export async function undoWithTTL(screen, cluster) {
+  const { page } = screen
+  await cluster.load(Array.from({ length: 8 }, (_, i) => [`cart:${i}`, 'x']))
+  await fetch(`${url(cluster, 'cart:3-guest')}?ttl=1h`, { method: 'PUT', body: 'brief' })
+  await cluster.run('delete', '--prefix', 'cart:', '--yes')
+  await page.goto(cluster.pages.linux)
+  await page.click('#tab-recent')
+  const undo = `${row('deleted8 keys under cart:')} > button`
+  await page.click(undo)
+  await screen.shows('#restore-body', /recreate 8 keys.*1 key with a TTL/)
+  assert.equal(await page.isVisible('#restore-delete'), false)
+
+  await page.check('#restore-expiring')
+  await screen.shows('#restore-confirm', 'Restore 9 keys')
+  await screen.accessible()
+  await page.click('#restore-confirm')
+  await screen.shows('#restore-body', 'Restored 9 keys')
+  assert.ok((await fetch(url(cluster, 'cart:3-guest'))).headers.get('Dht-Expires') > Date.now())
+  await page.click('#restore-close')
+  await page.waitForSelector(`${undo}:focus`)
+}
+
+// keepsPlace uses a made-up list, because real changes would have to be minutes apart.
+export async function keepsPlace(screen, cluster) {
+  const { page } = screen
+  const now = Date.now()
+  const change = (name, end) => ({ action: 'changed', count: 7, prefix64: btoa(name), restore_to: end - 1, end })
+  const all = Array.from({ length: 60 }, (_, i) => change(`old-${i}/`, now - i * 60_000))
+  all[0].steady = true
+  await page.route(/v1\/changes/, route => {
+    const query = new URL(route.request().url()).searchParams
+    const since = Number(query.get('since') ?? now - 19 * 60_000)
+    const found = all.filter(({ end }) => end >= since)
+    const changes = found.slice(0, query.get('limit'))
+    route.fulfill({ json: { changes, more: changes.length < found.length, since, bounded: true } })
+  })
+  await page.route(/restore\/preview/, route => route.fulfill({ json: { id: '1', writes: { change: 7 }, steps: [] } }))
+  await page.route(/restore\/apply/, route => route.fulfill({ json: { restored: 7 } }))
+  await page.goto(cluster.pages.linux)
+  await page.click('#tab-recent')
+  await screen.shows(row('old-0/'), 'routine')
+  assert.equal(await screen.count(`${row('old-0/')} button`), 0)
+  await screen.accessible()
+
+  await page.press('text=Look further back', 'Enter')
+  await page.waitForSelector(`${row('old-20/')} :focus`)
+
+  const last = page.locator(row('old-29/'))
+  const offset = () => last.evaluate(li => li.offsetTop - li.closest('.scroll').scrollTop)
+  await last.locator('button').click()
+  const before = await offset()
+  all.unshift(change('undone/', now + 1))
+  await page.click('#restore-confirm')
+  await screen.shows('#recent-list', 'undone/')
+  await page.keyboard.press('Escape')
+  await page.waitForSelector(`${row('old-29/')} :focus`)
+  assert.ok(Math.abs(await offset() - before) <= 2, `the row moved from ${before} to ${await offset()}`)
+  await page.unrouteAll()
+}
+
 export async function restoreFolder(screen, cluster) {
   const { page } = screen
   await cluster.load([['rooms/a', '19'], ['rooms/b', '20']])

@@ -56,6 +56,11 @@ func (b Burst) decode() (client.Burst, error) {
 	if !known || b.RestoreTo <= 0 || b.End < b.RestoreTo {
 		return client.Burst{}, fmt.Errorf("%w: undo must be an entry of GET /v1/changes", events.ErrBadRequest)
 	}
+	if b.Steady {
+		return client.Burst{}, fmt.Errorf("%w: this entry is the routine work of a program, and undoing it could "+
+			"revert other writes; restore a key or a prefix to a time instead", events.ErrBadRequest)
+	}
+
 	return client.Burst{
 		Action:    b.Action,
 		Count:     b.Count,
@@ -65,7 +70,6 @@ func (b Burst) decode() (client.Burst, error) {
 		End:       time.UnixMilli(b.End),
 		Expiring:  b.Expiring,
 		Rewritten: b.Rewritten,
-		Steady:    b.Steady,
 		Partial:   b.Partial,
 	}, nil
 }

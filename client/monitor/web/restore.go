@@ -20,7 +20,7 @@ const (
 	maxComparedValue  = 256 << 10 // bytes
 )
 
-// RestoreRequest selects what to restore: either Undo, or To with the remaining fields.
+// RestoreRequest selects what to restore: either Undo, or To with Prefix and Delete. Expiring applies to both.
 type RestoreRequest struct {
 	Undo *Burst `json:"undo,omitempty"`
 
@@ -65,12 +65,14 @@ func (q RestoreRequest) options() (time.Time, restore.Options, error) {
 	if q.Undo == nil && q.To > 0 {
 		return time.UnixMilli(q.To), restore.Options{Prefix: q.Prefix, Delete: q.Delete, Expiring: q.Expiring}, nil
 	}
-	others := q.To != 0 || q.Prefix != nil || q.Delete || q.Expiring
+	others := q.To != 0 || q.Prefix != nil || q.Delete
 	if q.Undo == nil || others {
 		return time.Time{}, restore.Options{},
-			fmt.Errorf(`%w: pass either "undo" alone, or a time in Unix milliseconds as "to"`, events.ErrBadRequest)
+			fmt.Errorf(`%w: pass either "undo", or a time in Unix milliseconds as "to"`, events.ErrBadRequest)
 	}
+
 	burst, err := q.Undo.decode()
+	burst.Expiring = burst.Expiring || q.Expiring
 	return burst.RestoreTo, restore.BurstOptions(burst), err
 }
 

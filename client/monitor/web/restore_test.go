@@ -70,6 +70,7 @@ func TestRestore_BadRequests(t *testing.T) {
 		`{"undo":{"action":"deleted"}}`,
 		`{"undo":{"action":"moved","restore_to":1,"end":2}}`,
 		`{"undo":{"action":"deleted","restore_to":1,"end":2},"delete":true}`,
+		`{"undo":{"action":"changed","restore_to":1,"end":2,"steady":true}}`,
 	} {
 		if g := p.request("POST", "/v1/restore/preview", []byte(body)); g.status != http.StatusBadRequest {
 			t.Errorf("%s: %d %s, want 400", body, g.status, g.body)

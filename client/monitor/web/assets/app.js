@@ -18,7 +18,7 @@ const announce = sentence => setText(byId('announce'), sentence)
 const box = new KeyBox({ announce, wrote, opened: key => keys.select(key) })
 const show = key => box.show(key)
 const lines = tail({ show, announce })
-const restoreDialog = new RestoreDialog({ wrote })
+const restoreDialog = new RestoreDialog({ wrote, closed: () => recent.refocus() })
 const restore = prefix => restoreDialog.folder(prefix)
 const recent = new RecentChanges({
   show: key => box.show(key, { history: true }),
@@ -39,7 +39,7 @@ let first // whether the next status is the first of a connection
 // wrote updates the views after a write by this user.
 function wrote() {
   keys.wrote()
-  recent.load()
+  recent.wrote()
   box.check()
 }
 

@@ -2,9 +2,11 @@
 
 import * as api from './api.js'
 import { button, byId, el, keyName } from './dom.js'
+import { Place } from './place.js'
 import { date, fromBase64, legible, moment, plural, toBytes } from './words.js'
 
-const PAGE = 30
+const FIRST_PAGE = { limit: 30, since: 0 }
+const ROWS_OF_WRITE = 3 // a restore may create, change and delete keys
 const MAX_LIMIT = 1000
 const MIN_LOOKBACK = 600_000 // milliseconds that "Look further back" covers at least
 const TYPED = 400 // milliseconds after the last keystroke before the filter applies
@@ -29,6 +31,8 @@ export class RecentChanges {
   #on
   #request // the AbortController of the last request
   #typing
+  #range = FIRST_PAGE
+  #place = new Place(byId('recent-scroll'))
 
   constructor(on) {
     this.#on = on
@@ -36,6 +40,9 @@ export class RecentChanges {
     byId('tab-recent').addEventListener('click', () => this.setVisible(true))
     byId('recent-restore').addEventListener('click', () => on.restore(toBytes(byId('recent-prefix').value)))
     byId('recent-filter').addEventListener('input', () => {
+      this.#request?.abort()
+      this.#range = FIRST_PAGE
+      byId('recent-scroll').scrollTop = 0
       clearTimeout(this.#typing)
       this.#typing = setTimeout(() => this.load(), TYPED)
     })
@@ -59,25 +66,43 @@ export class RecentChanges {
     byId('recent-refresh').classList.add('main')
   }
 
-  // load fetches the list if it is visible.
-  async load(range = { limit: PAGE, since: 0 }) {
+  // refocus returns the focus to the row that opened a dialog.
+  refocus() {
+    this.#place.refocus()
+  }
+
+  // load fetches the list if it is visible, by default as far back as before.
+  async load(range = this.#range) {
     clearTimeout(this.#typing)
     this.#request?.abort()
     if (byId('recent').hidden) return
+
     this.#request = new AbortController()
     const { signal } = this.#request
     const filter = { prefix: byId('recent-prefix').value, expiring: byId('recent-expiring').checked }
     byId('recent-refresh').classList.remove('main')
-    byId('recent-note').replaceChildren('Loading …')
+    const progress = byId('recent-note').querySelector('button') ?? byId('recent-note') // a button keeps its focus
+    progress.replaceChildren('Loading …')
+
     try {
       const list = await api.recentChanges({ ...filter, ...range }, signal)
-      byId('recent-list').replaceChildren(...list.changes.map(change => this.#row(change)))
-      byId('recent-note').replaceChildren(...coverage(list), this.#more(list, range))
+      this.#range = range
+      this.#draw(list.changes.map(change => this.#row(change)), [...coverage(list), this.#more(list, range)])
     } catch (err) {
-      if (signal.aborted) return
-      byId('recent-list').replaceChildren()
-      byId('recent-note').replaceChildren(...historyFailure(err))
+      if (!signal.aborted) this.#draw([], historyFailure(err))
     }
+  }
+
+  // wrote reloads the list after a write by this user, whose new rows must not push the last ones off.
+  wrote() {
+    this.load({ ...this.#range, limit: this.#range.limit + ROWS_OF_WRITE })
+  }
+
+  #draw(rows, note) {
+    this.#place.keep(() => {
+      byId('recent-list').replaceChildren(...rows)
+      byId('recent-note').replaceChildren(...note)
+    })
   }
 
   #row(change) {
@@ -86,10 +111,11 @@ export class RecentChanges {
     const facts = [moment(end), change.steady && `repeatedly since ${moment(change.restore_to)}`,
       change.rewritten && !change.steady && 'several writes', change.expiring && 'with a TTL',
       change.partial && 'may have begun earlier']
-    return el('li', null,
+    const id = [action, prefix64, change.expiring, change.steady || end].join() // routine work has no fixed end
+    return el('li', { 'data-id': id, tabindex: -1 },
       el('span', { class: `chip ${change.steady ? '' : TONES[action]}` }, action),
       el('div', null, el('p', null, title), el('p', { class: 'hint' }, facts.filter(Boolean).join(' · '))),
-      button('Undo…', () => this.#on.undo(change), 'small'))
+      change.steady ? el('span', { class: 'hint' }, 'routine') : button('Undo…', () => this.#on.undo(change), 'small'))
   }
 
   #more({ more, bounded, since }, range) {

@@ -23,7 +23,7 @@ const SKIPPED = {
 const dialog = byId('restore')
 const confirmButton = byId('restore-confirm')
 
-// RestoreDialog calls on.wrote after a restore.
+// RestoreDialog calls on.wrote after a restore, and on.closed when it has closed.
 export class RestoreDialog {
   #on
   #selection // returns the body of a request for a preview
@@ -44,15 +44,18 @@ export class RestoreDialog {
     dialog.addEventListener('cancel', event => this.#applying && event.preventDefault())
     dialog.addEventListener('close', () => {
       if (this.#applying) dialog.showModal() // browsers let a second Escape through
-      else if (!dialog.open) this.#discard()
+      if (dialog.open) return
+      this.#discard()
+      on.closed()
     })
     addEventListener('beforeunload', event => this.#applying && event.preventDefault())
   }
 
   // undo previews the reversal of one of the recent changes.
   undo(change) {
-    this.#selection = () => ({ undo: change })
-    byId('restore-options').hidden = true
+    this.#selection = () => ({ undo: change, expiring: byId('restore-expiring').checked })
+    byId('restore-options').classList.add('undo')
+    byId('restore-options').hidden = true // until a preview skips keys with a TTL
     const partial = change.partial ? ' The change may have begun earlier. To undo all of it, look further back.' : ''
     this.#open([`Undo the ${NOUNS[change.action]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
     this.#load()
@@ -70,7 +73,7 @@ export class RestoreDialog {
     })
     time.value = ''
     byId('restore-delete').checked = false
-    byId('restore-expiring').checked = false
+    byId('restore-options').classList.remove('undo')
     byId('restore-options').hidden = false
     this.#open(['Restore ', prefix.length ? keyName(prefix) : 'all keys'], 'Nothing is written until you confirm.')
     const { signal } = this.#request
@@ -84,6 +87,7 @@ export class RestoreDialog {
   #open(title, note) {
     byId('restore-title').replaceChildren(...title)
     setText(byId('restore-note'), note)
+    byId('restore-expiring').checked = false
     this.#discard()
     dialog.showModal()
   }
@@ -105,6 +109,7 @@ export class RestoreDialog {
     setText(byId('restore-close'), preview?.id ? 'Cancel' : 'Close')
     confirmButton.hidden = !preview?.id
     if (!preview) return
+    if (preview.expiring) byId('restore-options').hidden = false
     setText(confirmButton, confirmation(preview))
     confirmButton.classList.toggle('destructive', Boolean(preview.writes.delete))
   }
