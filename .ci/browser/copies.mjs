@@ -4,7 +4,7 @@ import { mkdirSync } from 'node:fs'
 import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
-import { keepsPlace, limitedUser, restoreFolder, undoPrefix, undoWithTTL } from './undo.mjs'
+import { keepsPlace, limitedUser, restoreFolder, undoLoad, undoPrefix, undoWithTTL } from './undo.mjs'
 import { colons } from './values.mjs'
 
 const KEY = 'greeting' // its first owner is android
@@ -46,6 +46,7 @@ export async function copies(browser, binary, dir) {
     await history(screen, cluster)
     await undoPrefix(screen, cluster)
     await undoWithTTL(screen, cluster)
+    await undoLoad(screen, cluster)
     await keepsPlace(screen, cluster)
     await restoreFolder(screen, cluster)
     await colons(screen, cluster)

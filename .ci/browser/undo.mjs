@@ -37,7 +37,7 @@ export async function undoWithTTL(screen, cluster) {
   await page.click('#tab-recent')
   const undo = `${row('deleted8 keys under cart:')} > button`
   await page.click(undo)
-  await screen.shows('#restore-body', /recreate 8 keys.*1 key with a TTL/)
+  await screen.shows('#restore-body', 'recreate 8 keys')
   assert.equal(await page.isVisible('#restore-delete'), false)
 
   await page.check('#restore-expiring')
@@ -50,6 +50,28 @@ export async function undoWithTTL(screen, cluster) {
   await page.waitForSelector(`${undo}:focus`)
 }
 
+// undoLoad checks that a load that creates and changes keys takes one undo.
+export async function undoLoad(screen, cluster) {
+  const { page } = screen
+  await put(cluster, 'prices/tea', '3')
+  await checkpoint(cluster)
+  await cluster.load([['prices/tea', '300'], ['price-list', '1']])
+  await page.goto(cluster.pages.linux)
+  await page.click('#tab-recent')
+  await page.fill('#recent-prefix', 'price')
+  await page.locator(row('cart:')).first().waitFor({ state: 'detached' })
+  await screen.shows('#recent-list li', /changed2 keys under price.*created price-list/)
+  assert.equal(await screen.count(row('price-list')), 1)
+  await screen.accessible()
+
+  await page.click(`${row('2 keys under price')} > button`)
+  await page.click('#restore-confirm')
+  await screen.shows('#restore-body', 'Restored 2 keys')
+  assert.equal(String(await stored(cluster, 'prices/tea')), '3')
+  assert.equal((await fetch(url(cluster, 'price-list'))).status, 404)
+  await page.click('#restore-close')
+}
+
 // keepsPlace uses a made-up list, because real changes would have to be minutes apart.
 export async function keepsPlace(screen, cluster) {
   const { page } = screen
@@ -57,18 +79,21 @@ export async function keepsPlace(screen, cluster) {
   const change = (name, end) => ({ action: 'changed', count: 7, prefix64: btoa(name), restore_to: end - 1, end })
   const all = Array.from({ length: 60 }, (_, i) => change(`old-${i}/`, now - i * 60_000))
   all[0].steady = true
+  const mistakes = [{ ...all[5], changes: [all[5]] }]
   await page.route(/v1\/changes/, route => {
     const query = new URL(route.request().url()).searchParams
     const since = Number(query.get('since') ?? now - 19 * 60_000)
     const found = all.filter(({ end }) => end >= since)
     const changes = found.slice(0, query.get('limit'))
-    route.fulfill({ json: { changes, more: changes.length < found.length, since, bounded: true } })
+    route.fulfill({ json: { changes, mistakes, more: changes.length < found.length, since, bounded: true } })
   })
   await page.route(/restore\/preview/, route => route.fulfill({ json: { id: '1', writes: { change: 7 }, steps: [] } }))
   await page.route(/restore\/apply/, route => route.fulfill({ json: { restored: 7 } }))
   await page.goto(cluster.pages.linux)
   await page.click('#tab-recent')
   await screen.shows(row('old-0/'), 'routine')
+  assert.match(await page.textContent('#recent-list li'), /old-5\//)
+  assert.equal(await screen.count(row('old-5/')), 1)
   assert.equal(await screen.count(`${row('old-0/')} button`), 0)
   await screen.accessible()
 

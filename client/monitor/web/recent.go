@@ -20,6 +20,8 @@ type RecentChanges struct {
 	Bounded   bool     `json:"bounded"`
 	Silent    []Silent `json:"silent,omitempty"`
 	Truncated []Silent `json:"truncated,omitempty"`
+
+	Mistakes []Operation `json:"mistakes,omitempty"` // only on request, since they may name many keys
 }
 
 // Burst is the JSON form of a [client.Burst].
@@ -75,7 +77,7 @@ func (b Burst) decode() (client.Burst, error) {
 }
 
 func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "prefix", "since", "limit", "expiring")
+	values, err := query(r, "prefix", "since", "limit", "expiring", "mistakes")
 	if err != nil {
 		fail(w, err)
 		return
@@ -85,17 +87,26 @@ func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
+	withMistakes, err := boolOf(values, "mistakes")
+	if err != nil {
+		fail(w, err)
+		return
+	}
+
 	s.replyAfterScan(w, r, func() (any, error) {
 		list, err := s.Client.RecentChanges(r.Context(), options)
+		if !withMistakes {
+			list.Mistakes = nil
+		}
 		return encodeRecent(list), err
 	})
 }
 
 func recentOptions(values url.Values) (o client.RecentOptions, err error) {
 	o.Prefix = []byte(values.Get("prefix"))
-	o.Expiring, err = strconv.ParseBool(cmp.Or(values.Get("expiring"), "false"))
+	o.Expiring, err = boolOf(values, "expiring")
 	if err != nil {
-		return o, fmt.Errorf("%w: expiring must be true or false", events.ErrBadRequest)
+		return o, err
 	}
 	if values.Has("since") {
 		since, err := strconv.ParseInt(values.Get("since"), 10, 64)
@@ -106,6 +117,14 @@ func recentOptions(values url.Values) (o client.RecentOptions, err error) {
 	}
 	o.Limit, err = limitOf(values)
 	return o, err
+}
+
+func boolOf(values url.Values, name string) (bool, error) {
+	b, err := strconv.ParseBool(cmp.Or(values.Get(name), "false"))
+	if err != nil {
+		return false, fmt.Errorf("%w: %s must be true or false", events.ErrBadRequest, name)
+	}
+	return b, nil
 }
 
 func encodeRecent(list client.RecentChanges) RecentChanges {
@@ -119,6 +138,9 @@ func encodeRecent(list client.RecentChanges) RecentChanges {
 	}
 	for _, b := range list.Bursts {
 		out.Bursts = append(out.Bursts, encodeBurst(b))
+	}
+	for _, op := range list.Mistakes {
+		out.Mistakes = append(out.Mistakes, encodeOperation(op))
 	}
 	return out
 }

@@ -1,8 +1,10 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -13,16 +15,17 @@ import (
 )
 
 const (
-	maxRestoreRequest = 64 << 10  // bytes
+	maxRestoreRequest = 8 << 20   // bytes; a mistake may name all of its keys
 	maxRestoreRecords = 1_000_000 // that a preview may read, because its plan is in the node's memory
 	maxNamedKeys      = 100       // for each action of a preview, and among the conflicts
 	maxComparedKeys   = 5         // a larger preview has no values
 	maxComparedValue  = 256 << 10 // bytes
 )
 
-// RestoreRequest selects what to restore: either Undo, or To with Prefix and Delete. Expiring applies to both.
+// RestoreRequest selects what to restore: Undo, Mistake, or To with Prefix and Delete. Expiring applies to each.
 type RestoreRequest struct {
-	Undo *Burst `json:"undo,omitempty"`
+	Undo    *Burst     `json:"undo,omitempty"`
+	Mistake *Operation `json:"mistake,omitempty"`
 
 	To       int64  `json:"to,omitempty"` // Unix milliseconds
 	Prefix   []byte `json:"prefix64,omitempty"`
@@ -62,18 +65,41 @@ type RestoreResult struct {
 }
 
 func (q RestoreRequest) options() (time.Time, restore.Options, error) {
-	if q.Undo == nil && q.To > 0 {
-		return time.UnixMilli(q.To), restore.Options{Prefix: q.Prefix, Delete: q.Delete, Expiring: q.Expiring}, nil
+	byTime := q.To != 0 || q.Prefix != nil || q.Delete
+	switch {
+	case q.To > 0 && q.Undo == nil && q.Mistake == nil:
+		return time.UnixMilli(q.To), restore.Options{Prefix: q.Prefix, Delete: q.Delete}, nil
+	case q.Undo != nil && q.Mistake == nil && !byTime:
+		burst, err := q.Undo.decode()
+		return burst.RestoreTo, restore.BurstOptions(burst), err
+	case q.Mistake != nil && q.Undo == nil && !byTime:
+		op, err := q.Mistake.decode()
+		return op.RestoreTo, restore.OperationOptions(op), err
 	}
-	others := q.To != 0 || q.Prefix != nil || q.Delete
-	if q.Undo == nil || others {
-		return time.Time{}, restore.Options{},
-			fmt.Errorf(`%w: pass either "undo", or a time in Unix milliseconds as "to"`, events.ErrBadRequest)
-	}
+	return time.Time{}, restore.Options{},
+		fmt.Errorf(`%w: pass one of "undo", "mistake", or a time in Unix milliseconds as "to"`, events.ErrBadRequest)
+}
 
-	burst, err := q.Undo.decode()
-	burst.Expiring = burst.Expiring || q.Expiring
-	return burst.RestoreTo, restore.BurstOptions(burst), err
+// undonePrefix returns the prefix of Undo or Mistake, one of which must be set.
+func (q RestoreRequest) undonePrefix() []byte {
+	if q.Undo != nil {
+		return q.Undo.Prefix
+	}
+	return q.Mistake.Prefix
+}
+
+func readRestoreRequest(w http.ResponseWriter, r *http.Request) (RestoreRequest, error) {
+	var request RestoreRequest
+	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRestoreRequest))
+	decoder.DisallowUnknownFields() // a misspelled prefix would select all keys
+	err := decoder.Decode(&request)
+	if errors.As(err, new(*http.MaxBytesError)) {
+		err = fmt.Errorf("%w; for so many keys, use dht undo", err)
+	}
+	if err != nil {
+		return request, fmt.Errorf("%w: read the JSON body: %w", events.ErrBadRequest, err)
+	}
+	return request, nil
 }
 
 // previewRestore plans a restore, and holds the plan for applyRestore. It changes no keys.
@@ -82,24 +108,34 @@ func (s *site) previewRestore(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	var request RestoreRequest
-	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRestoreRequest))
-	decoder.DisallowUnknownFields() // a misspelled prefix would select all keys
-	if err := decoder.Decode(&request); err != nil {
-		fail(w, fmt.Errorf("%w: read the JSON body: %w", events.ErrBadRequest, err))
-		return
-	}
-	to, options, err := request.options()
-	if err != nil {
-		fail(w, err)
-		return
-	}
+
 	s.replyAfterScan(w, r, func() (any, error) {
+		request, err := readRestoreRequest(w, r) // here, so that maxScans also bounds the memory for bodies
+		if err != nil {
+			return nil, err
+		}
+
+		to, options, err := request.options()
+		if err != nil {
+			return nil, err
+		}
+
+		var ttl expiringKeys
+		if request.Expiring && !options.Expiring && len(options.Keys) > 1 {
+			ttl, err = findExpiring(r.Context(), s.Client, to, request.undonePrefix(), options)
+			if err != nil {
+				return nil, err
+			}
+			options.Keys = append(options.Keys, ttl.keys...)
+		}
+		options.Expiring = options.Expiring || request.Expiring
+
 		plan, err := prepareBounded(r.Context(), s.Client, to, options)
 		if err != nil {
 			return nil, err
 		}
 		preview := newPreview(r.Context(), plan)
+		preview.Incomplete = cmp.Or(preview.Incomplete, ttl.incomplete)
 		if len(plan.Steps()) == 0 {
 			plan.Close()
 		} else {

@@ -2,7 +2,9 @@ package web_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,6 +63,50 @@ func TestRestore_WritesOnlyWhatWasPreviewed(t *testing.T) {
 	}
 }
 
+func TestRestore_Mistake(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	c := dhttest.NewCluster(t, 1, func(c *configs.Config) { c.History = time.Hour }).Client()
+	p := newPage(t, func(b *web.Backend) { b.Client = c })
+	p.request("PUT", "/v1/keys/cart?ttl=1h", []byte("old"))
+	p.request("PUT", "/v1/keys/cart-of-others", []byte("old"))
+	_, err := c.Checkpoint(t.Context())
+	must(t, err)
+	p.request("DELETE", "/v1/keys/cart-of-others", nil)
+	p.request("DELETE", "/v1/keys/cart", nil)
+
+	var plain, list web.RecentChanges
+	p.request("GET", "/v1/changes?expiring=true", nil).json(t, &plain)
+	p.request("GET", "/v1/changes?expiring=true&mistakes=true", nil).json(t, &list)
+	if len(plain.Mistakes) != 0 || len(list.Mistakes) == 0 {
+		t.Fatalf("%+v and %+v, want mistakes only on request", plain, list)
+	}
+
+	// Make it a mistake that names many keys, but neither of the two deleted ones.
+	mistake := &list.Mistakes[0]
+	mistake.Bursts[0].Expiring = false
+	mistake.Prefix = []byte("cart")
+	mistake.Keys = nil
+	for i := range 100 {
+		mistake.Keys = append(mistake.Keys, fmt.Appendf(nil, "cart%01000d", i))
+	}
+	for expiring, want := range map[bool]int{false: 0, true: 1} {
+		request, err := json.Marshal(web.RestoreRequest{Mistake: mistake, Expiring: expiring})
+		must(t, err)
+		var preview web.RestorePreview
+		p.request("POST", "/v1/restore/preview", request).json(t, &preview)
+		if len(preview.Steps) != want {
+			t.Errorf("expiring %t: %+v, want %d steps", expiring, preview, want)
+		}
+	}
+
+	g := p.request("POST", "/v1/restore/preview", []byte(`"`+strings.Repeat("a", 8<<20)))
+	if !strings.Contains(string(g.body), "use dht undo") {
+		t.Errorf("a huge request: %d %s, want advice", g.status, g.body)
+	}
+}
+
 func TestRestore_BadRequests(t *testing.T) {
 	p := newPage(t)
 	for _, body := range []string{
@@ -71,12 +117,15 @@ func TestRestore_BadRequests(t *testing.T) {
 		`{"undo":{"action":"moved","restore_to":1,"end":2}}`,
 		`{"undo":{"action":"deleted","restore_to":1,"end":2},"delete":true}`,
 		`{"undo":{"action":"changed","restore_to":1,"end":2,"steady":true}}`,
+		`{"mistake":{"restore_to":1,"end":2}}`,
+		`{"mistake":{"restore_to":1,"end":2,"changes":[{"action":"changed","restore_to":1,"end":2,"steady":true}]}}`,
+		`{"mistake":{"restore_to":1,"end":2,"changes":[{"action":"changed","restore_to":1,"end":2}]},"to":1}`,
 	} {
 		if g := p.request("POST", "/v1/restore/preview", []byte(body)); g.status != http.StatusBadRequest {
 			t.Errorf("%s: %d %s, want 400", body, g.status, g.body)
 		}
 	}
-	for _, query := range []string{"since=1h", "limit=0", "expiring=maybe"} {
+	for _, query := range []string{"since=1h", "limit=0", "expiring=maybe", "mistakes=maybe"} {
 		if g := p.request("GET", "/v1/changes?"+query, nil); g.status != http.StatusBadRequest {
 			t.Errorf("%s: %d %s, want 400", query, g.status, g.body)
 		}

@@ -3,16 +3,38 @@
 import * as api from './api.js'
 import { button, byId, el, keyName } from './dom.js'
 import { Place } from './place.js'
-import { date, fromBase64, legible, moment, plural, toBytes } from './words.js'
+import { date, fromBase64, legible, moment, number, plural, shortKey, toBytes } from './words.js'
 
 const FIRST_PAGE = { limit: 30, since: 0 }
 const ROWS_OF_WRITE = 3 // a restore may create, change and delete keys
+const NAMED_PARTS = 3
 const MAX_LIMIT = 1000
 const MIN_LOOKBACK = 600_000 // milliseconds that "Look further back" covers at least
 const TYPED = 400 // milliseconds after the last keystroke before the filter applies
 const TONES = { created: 'good', changed: 'warn', deleted: 'bad' }
 
-// subject describes the keys of a change.
+// partsOf returns the changes of an entry of the list, which is either a mistake or a single change.
+export const partsOf = entry => entry.changes ?? [entry]
+
+// actionOf returns the action of an entry. Mixed actions count as a change.
+export function actionOf(entry) {
+  const [{ action }, ...rest] = partsOf(entry)
+  return rest.every(part => part.action === action) ? action : 'changed'
+}
+
+// idOf identifies a change across reloads. Routine work has no fixed end.
+const idOf = change => [change.action, change.prefix64, change.expiring, change.steady ? change.restore_to : change.end].join()
+
+// breakdown describes the first few changes of a mistake.
+function breakdown(parts) {
+  const named = parts.slice(0, NAMED_PARTS).map(({ action, count, prefix64 = '' }) => {
+    const name = shortKey(fromBase64(prefix64))
+    return count === 1 ? `${action} ${name}` : `${action} ${number(count)}${prefix64 && ` under ${name}`}`
+  })
+  return named.join(', ') + (parts.length > NAMED_PARTS ? ', …' : '')
+}
+
+// subject describes the keys of an entry.
 export function subject({ count, prefix64 = '' }) {
   const prefix = fromBase64(prefix64)
   if (count === 1) return [keyName(prefix)]
@@ -26,7 +48,7 @@ export function historyFailure(err) {
   return [el('p', null, legible(err.message)), err.status === 403 ? el('p', { class: 'advice' }, advice) : '']
 }
 
-// RecentChanges calls on.show with a key, on.undo with a change, and on.restore with a prefix.
+// RecentChanges calls on.show with a key, on.undo with an entry, and on.restore with a prefix.
 export class RecentChanges {
   #on
   #request // the AbortController of the last request
@@ -85,11 +107,11 @@ export class RecentChanges {
     progress.replaceChildren('Loading …')
 
     try {
-      const list = await api.recentChanges({ ...filter, ...range }, signal)
+      const list = await api.recentChanges({ ...filter, ...range, mistakes: true }, signal)
       this.#range = range
-      this.#draw(list.changes.map(change => this.#row(change)), [...coverage(list), this.#more(list, range)])
+      this.#draw(list, [...coverage(list), this.#more(list, range)])
     } catch (err) {
-      if (!signal.aborted) this.#draw([], historyFailure(err))
+      if (!signal.aborted) this.#draw({}, historyFailure(err))
     }
   }
 
@@ -98,24 +120,40 @@ export class RecentChanges {
     this.load({ ...this.#range, limit: this.#range.limit + ROWS_OF_WRITE })
   }
 
-  #draw(rows, note) {
+  #draw({ mistakes = [], changes = [] }, note) {
+    const shown = new Set(mistakes.flatMap(partsOf).map(idOf))
+    const others = changes.filter(change => !shown.has(idOf(change)))
+    const section = (title, entries) => (entries.length
+      ? [el('h3', null, title), el('ol', null, entries.map(entry => this.#row(entry)))] : [])
+
     this.#place.keep(() => {
-      byId('recent-list').replaceChildren(...rows)
+      byId('recent-list').replaceChildren(
+        ...section('Possible mistakes', mistakes),
+        ...section(mistakes.length ? 'Other changes' : 'Changes', others))
       byId('recent-note').replaceChildren(...note)
     })
   }
 
-  #row(change) {
-    const { action, count, prefix64, end } = change
-    const title = count === 1 ? button(subject(change), () => this.#on.show(fromBase64(prefix64)), 'key') : subject(change)
-    const facts = [moment(end), change.steady && `repeatedly since ${moment(change.restore_to)}`,
-      change.rewritten && !change.steady && 'several writes', change.expiring && 'with a TTL',
-      change.partial && 'may have begun earlier']
-    const id = [action, prefix64, change.expiring, change.steady || end].join() // routine work has no fixed end
-    return el('li', { 'data-id': id, tabindex: -1 },
-      el('span', { class: `chip ${change.steady ? '' : TONES[action]}` }, action),
+  #row(entry) {
+    const { count, prefix64, end, steady, superseded } = entry
+    const parts = partsOf(entry)
+    const any = flag => parts.some(part => part[flag])
+    const title = count === 1 ? button(subject(entry), () => this.#on.show(fromBase64(prefix64)), 'key') : subject(entry)
+    const facts = [
+      moment(end),
+      parts.length > 1 && breakdown(parts),
+      steady && `repeatedly since ${moment(entry.restore_to)}`,
+      any('rewritten') && !steady && 'several writes',
+      any('expiring') && 'with a TTL',
+      any('partial') && 'may have begun earlier',
+      superseded && 'undone or overwritten since',
+    ]
+
+    const action = actionOf(entry)
+    return el('li', { 'data-id': idOf(parts[0]), tabindex: -1 },
+      el('span', { class: `chip ${steady || superseded ? '' : TONES[action]}` }, action),
       el('div', null, el('p', null, title), el('p', { class: 'hint' }, facts.filter(Boolean).join(' · '))),
-      change.steady ? el('span', { class: 'hint' }, 'routine') : button('Undo…', () => this.#on.undo(change), 'small'))
+      steady ? el('span', { class: 'hint' }, 'routine') : button('Undo…', () => this.#on.undo(entry), 'small'))
   }
 
   #more({ more, bounded, since }, range) {

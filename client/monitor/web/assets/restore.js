@@ -3,7 +3,7 @@
 import * as api from './api.js'
 import { byId, el, keyName, setText } from './dom.js'
 import { headline } from './outcome.js'
-import { historyFailure, subject } from './recent.js'
+import { actionOf, historyFailure, partsOf, subject } from './recent.js'
 import { textDiff } from './revisions.js'
 import { date, fromBase64, keyOf, legible, listed, number, plainText, plural, span, toBase64 } from './words.js'
 
@@ -51,13 +51,15 @@ export class RestoreDialog {
     addEventListener('beforeunload', event => this.#applying && event.preventDefault())
   }
 
-  // undo previews the reversal of one of the recent changes.
+  // undo previews the reversal of a mistake, or of a single change.
   undo(change) {
-    this.#selection = () => ({ undo: change, expiring: byId('restore-expiring').checked })
+    const field = change.changes ? 'mistake' : 'undo'
+    this.#selection = () => ({ [field]: change, expiring: byId('restore-expiring').checked })
     byId('restore-options').classList.add('undo')
-    byId('restore-options').hidden = true // until a preview skips keys with a TTL
-    const partial = change.partial ? ' The change may have begun earlier. To undo all of it, look further back.' : ''
-    this.#open([`Undo the ${NOUNS[change.action]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
+    byId('restore-options').hidden = change.count === 1 || partsOf(change).some(part => part.expiring)
+    const partial = partsOf(change).some(part => part.partial)
+      ? ' The change may have begun earlier. To undo all of it, look further back.' : ''
+    this.#open([`Undo the ${NOUNS[actionOf(change)]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
     this.#load()
   }
 
@@ -118,7 +120,7 @@ export class RestoreDialog {
     this.#discard()
     const { signal } = this.#request
     const selection = this.#selection()
-    if (!selection.undo && !(selection.to > 0)) return this.#show([el('p', { class: 'quiet' }, 'Enter a date and a time.')])
+    if ('to' in selection && !(selection.to > 0)) return this.#show([el('p', { class: 'quiet' }, 'Enter a date and a time.')])
     try {
       const preview = await api.previewRestore(selection, signal)
       if (!signal.aborted) this.#show(previewed(preview), { preview })

@@ -1,0 +1,59 @@
+package web
+
+import (
+	"fmt"
+	"time"
+
+	"dht/client"
+	"dht/events"
+)
+
+// Operation is the JSON form of a [client.Operation].
+type Operation struct {
+	Bursts     []Burst  `json:"changes"`
+	Count      int      `json:"count"`
+	Prefix     []byte   `json:"prefix64,omitempty"`
+	Keys       [][]byte `json:"keys64,omitempty"`
+	RestoreTo  int64    `json:"restore_to"`
+	End        int64    `json:"end"`
+	Superseded bool     `json:"superseded,omitempty"`
+}
+
+func encodeOperation(op client.Operation) Operation {
+	out := Operation{
+		Count:      op.Count,
+		Prefix:     op.Prefix,
+		Keys:       op.Keys,
+		RestoreTo:  op.RestoreTo.UnixMilli(),
+		End:        op.End.UnixMilli(),
+		Superseded: op.Superseded,
+	}
+	for _, b := range op.Bursts {
+		out.Bursts = append(out.Bursts, encodeBurst(b))
+	}
+	return out
+}
+
+func (op Operation) decode() (client.Operation, error) {
+	if len(op.Bursts) == 0 || op.RestoreTo <= 0 || op.End < op.RestoreTo {
+		return client.Operation{},
+			fmt.Errorf("%w: mistake must be one of the mistakes of GET /v1/changes", events.ErrBadRequest)
+	}
+
+	out := client.Operation{
+		Count:      op.Count,
+		Prefix:     op.Prefix,
+		Keys:       op.Keys,
+		RestoreTo:  time.UnixMilli(op.RestoreTo),
+		End:        time.UnixMilli(op.End),
+		Superseded: op.Superseded,
+	}
+	for _, b := range op.Bursts {
+		burst, err := b.decode()
+		if err != nil {
+			return client.Operation{}, err
+		}
+		out.Bursts = append(out.Bursts, burst)
+	}
+	return out, nil
+}
