@@ -1,4 +1,4 @@
-// Keeps the user's place in a scrolling list whose rows are replaced. A row is known by its attribute data-id.
+// Keeps the user's place in a scrolling list whose rows are replaced. Rows have the attributes data-id and data-time.
 
 const top = element => element.getBoundingClientRect().top
 
@@ -17,7 +17,7 @@ export class Place {
   }
 
   // keep calls redraw, and restores the scroll position and the focus. From a button below the rows, the focus moves
-  // to the first row that was appended, or else to the new button.
+  // to the first older row that was added, or else to the new button.
   keep(redraw) {
     const before = this.#rows()
     const focused = this.#scroller.querySelector(':focus')
@@ -36,8 +36,11 @@ export class Place {
 
     if (!focused) return
     if (this.#current) return this.refocus()
-    const appended = after[after.indexOf(successor(before.at(-1))) + 1]
-    const next = appended ?? this.#scroller.querySelector('button:not([data-id] *)') ?? after.at(-1) ?? this.#scroller
+
+    const known = new Set(before.map(row => row.dataset.id))
+    const reached = Number(before.at(-1)?.dataset.time ?? Infinity)
+    const older = after.find(({ dataset }) => !known.has(dataset.id) && Number(dataset.time) <= reached)
+    const next = older ?? this.#scroller.querySelector('button:not([data-id] *)') ?? after.at(-1) ?? this.#scroller
     controlOf(next).focus()
   }
 

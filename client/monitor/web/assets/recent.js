@@ -23,7 +23,8 @@ export function actionOf(entry) {
 }
 
 // idOf identifies a change across reloads. Routine work has no fixed end.
-const idOf = change => [change.action, change.prefix64, change.expiring, change.steady ? change.restore_to : change.end].join()
+const idOf = ({ action, prefix64, expiring, steady, end, restore_to: start }) =>
+  [action, prefix64, expiring, steady ? start : end].join()
 
 // breakdown describes the first few changes of a mistake.
 function breakdown(parts) {
@@ -150,7 +151,7 @@ export class RecentChanges {
     ]
 
     const action = actionOf(entry)
-    return el('li', { 'data-id': idOf(parts[0]), tabindex: -1 },
+    return el('li', { 'data-id': idOf(parts[0]), 'data-time': end, tabindex: -1 },
       el('span', { class: `chip ${steady || superseded ? '' : TONES[action]}` }, action),
       el('div', null, el('p', null, title), el('p', { class: 'hint' }, facts.filter(Boolean).join(' · '))),
       steady ? el('span', { class: 'hint' }, 'routine') : button('Undo…', () => this.#on.undo(entry), 'small'))

@@ -63,7 +63,7 @@ export class RestoreDialog {
     this.#load()
   }
 
-  // folder previews a restore of prefix, at first to the time before its last change.
+  // folder previews a restore of prefix, at first to the time before its last change that was not routine.
   async folder(prefix) {
     const time = byId('restore-to')
     let suggested = 0 // more precise than the input
@@ -79,9 +79,9 @@ export class RestoreDialog {
     byId('restore-options').hidden = false
     this.#open(['Restore ', prefix.length ? keyName(prefix) : 'all keys'], 'Nothing is written until you confirm.')
     const { signal } = this.#request
-    const list = await api.recentChanges({ prefix, limit: 1 }, signal).catch(() => null) // the preview reports errors
+    const list = await api.recentChanges({ prefix }, signal).catch(() => null) // the preview reports errors
     if (signal.aborted) return
-    suggested = list?.changes[0]?.restore_to ?? Date.now() - DEFAULT_AGE
+    suggested = list?.changes.find(change => !change.steady)?.restore_to ?? Date.now() - DEFAULT_AGE
     time.valueAsNumber = localTime(suggested)
     this.#load()
   }
