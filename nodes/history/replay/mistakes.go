@@ -71,10 +71,8 @@ func (m *MistakeSearch) Find(id string) (Operation, bool) {
 // forgetRoutine releases the routine changes and the lines that have been examined, and renews the effort.
 func (m *MistakeSearch) forgetRoutine(bursts []Burst) {
 	m.changes = nil
-	for _, b := range bursts {
-		if !b.Steady {
-			m.changes = append(m.changes, b.changes...)
-		}
+	for _, b := range occasionalBursts(bursts) {
+		m.changes = append(m.changes, b.changes...)
 	}
 
 	s := m.scan

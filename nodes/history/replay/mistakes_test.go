@@ -74,6 +74,21 @@ func TestRecent_MistakesBesideCounters(t *testing.T) {
 	}
 }
 
+func TestRecent_UndosDoNotHideTheLastMistake(t *testing.T) {
+	var lines []history.Line
+	for i, key := range numbered("c/", 7) {
+		lines = append(lines, overwrite(int64(i)*5000, "wrong", key)...)
+		if i > 0 {
+			lines = append(lines, putAt(key, "old", 60_000+int64(i)*5000))
+		}
+	}
+
+	list, err := journals{"a": lines}.cluster(1).Recent(replay.RecentOptions{})
+	if got := describeMistakes(list); err != nil || !strings.HasSuffix(got, "1 c/0") {
+		t.Errorf("got %q, %v; want c/0 at the end", got, err)
+	}
+}
+
 // backward serves the same dated lines, which are the oldest first, from nodes with different page sizes. Each line
 // counts as a megabyte.
 func backward(lines []history.Line) replay.Cluster {

@@ -60,9 +60,9 @@ func home(key string) string {
 
 // findOperations joins the bursts that are not steady into operations, the newest first.
 func findOperations(bursts []Burst, routine routineFolders) (operations []Operation) {
-	occasional := slices.DeleteFunc(slices.Clone(bursts), func(b Burst) bool {
-		isEdit := b.Action == Changed && b.Count == 1
-		return b.Steady || routine.explains(b) && !isEdit
+	occasional := slices.DeleteFunc(occasionalBursts(bursts), func(b Burst) bool {
+		isEdit := b.Action == Changed && len(b.changes) == 1
+		return routine.explains(b) && !isEdit
 	})
 
 	writtenLater := map[string]bool{}
@@ -83,6 +83,24 @@ func findOperations(bursts []Burst, routine routineFolders) (operations []Operat
 		operations = append(operations, op)
 	}
 	return operations
+}
+
+// occasionalBursts returns the bursts that are not steady, and the runs of those that are short enough to be a person's
+// work. Otherwise, undoing some mistakes in a folder would hide the remaining ones.
+func occasionalBursts(bursts []Burst) (occasional []Burst) {
+	const maxByHand = 2 * maxMistakes // changes
+	for _, b := range bursts {
+		switch {
+		case !b.Steady:
+			occasional = append(occasional, b)
+		case len(b.changes) <= maxByHand:
+			for _, run := range splitAtPauses(b.changes, b.Action.maxPause()) {
+				occasional = append(occasional, newBurst(run))
+			}
+		}
+	}
+	sortBursts(occasional)
+	return occasional
 }
 
 // explains reports whether a burst may be a stray part of routine work, like the counter of a rarely visited page.
@@ -160,19 +178,21 @@ func likelyMistakes(operations []Operation, routine routineFolders) (chosen []Op
 	bulkDelete := slices.IndexFunc(operations, func(op Operation) bool {
 		return op.Likely && op.Count > 1 && op.Bursts[0].Action == Deleted
 	})
-	var likely, others []int
+	var likely, others, superseded []int
 	for i, op := range operations {
 		switch {
 		case i == bulkDelete:
 			likely = slices.Insert(likely, 0, i)
 		case op.Likely, i == 0:
 			likely = append(likely, i)
+		case op.Superseded:
+			superseded = append(superseded, i)
 		default:
 			others = append(others, i)
 		}
 	}
 
-	ranked := append(likely, others...)[:min(len(operations), maxMistakes)]
+	ranked := slices.Concat(likely, others, superseded)[:min(len(operations), maxMistakes)]
 	slices.Sort(ranked)
 	for _, i := range ranked {
 		chosen = append(chosen, withPrefixIfExact(operations[i], operations, routine))
