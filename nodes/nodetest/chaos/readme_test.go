@@ -194,7 +194,8 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 			run(command).wait(true)
 		case command == "dht undo":
 			// script provides a terminal. The answers are typed ahead, so they do not follow their questions.
-			previous = run(`sh -c 'printf "1\ny\n" | TERM=xterm SHELL=/bin/sh script -qec "dht undo" /dev/null'`).wait(true)
+			const typed = `sh -c 'printf "1\ny\n" | TERM=xterm SHELL=/bin/sh script -qec "dht undo" /dev/null'`
+			previous = run(typed).wait(true)
 			for _, line := range step.output {
 				text, _, _ := strings.Cut(line, " [")
 				previous.await(strings.TrimSuffix(strings.TrimPrefix(outputPattern(text), "(?m)^"), "$"))

@@ -62,7 +62,8 @@ func Undo(a *app.App) *cobra.Command {
 func (f *undoFlags) check(args []string) error {
 	switch {
 	case len(args) > 0 && !operationID.MatchString(args[0]):
-		return fmt.Errorf("%w%q is not the ID of an operation: run dht undo alone, or with --prefix", app.ErrUsage, args[0])
+		return fmt.Errorf("%w%q is not the ID of an operation: run dht undo alone, or with --prefix",
+			app.ErrUsage, args[0])
 	case len(args) == 0 && f.restore.yes:
 		return fmt.Errorf("%w--yes requires the ID of an operation: dht undo --json lists them", app.ErrUsage)
 	}
@@ -216,7 +217,8 @@ func (f *undoFlags) print(a *app.App, list []client.Operation) {
 		text := formatRecent(op.End, now) + "  " + describeOperation(op)
 		switch {
 		case a.JSON:
-			j := operationJSON{ID: op.ID, Time: op.End, Count: op.Count, Superseded: op.Superseded, Undo: f.command(a, op)}
+			j := operationJSON{ID: op.ID, Time: op.End, Count: op.Count, Superseded: op.Superseded}
+			j.Undo = f.command(a, op)
 			for _, b := range op.Bursts {
 				j.Changes = append(j.Changes, newBurstJSON(b, undoCommand(a, b)))
 			}
