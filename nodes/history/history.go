@@ -28,6 +28,10 @@ const (
 	MaxInline = 512
 )
 
+// WholeBytes returns how much of a limit on its size is sure to hold the newest history with all keys. Older history
+// may lack the busiest ones; see [Cut].
+func WholeBytes(limit int64) int64 { return limit / 8 * 5 }
+
 // Query asks a node for one [Page]. A scan selects lines in journal order: those that the journal held at its last mark
 // up to From, or else at its oldest mark, and then those appended until all further marks are after To.
 //
@@ -51,6 +55,10 @@ type Query struct {
 	Baseline bool `json:",omitempty"`
 
 	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
+
+	// Thin states that the client heeds [Page.Cuts]. Without it, history begins where it has all keys. So it does for
+	// the Keys of a backward scan, if they are cut. Releases up to 0.5.0 cut nothing, and ignore the field.
+	Thin bool `json:",omitempty"`
 }
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
@@ -68,6 +76,11 @@ type Page struct {
 	Backward bool     // the node has understood [Query.Backward]
 	Reached  Interval // of the oldest line that a backward scan has read; Earliest is 0 at the start of history
 	Scanned  int64    // bytes that a backward scan has read for this page
+
+	// Cuts are the keys for which the node cannot answer, even if earlier pages had lines of them. They come with the
+	// last page of a forward scan, with every page of a backward one, and for all history with the zero query.
+	Cuts       Cuts
+	WholeSince int64 // if there are cuts, a time from which the node can answer for all keys
 
 	// Only the first page has the remaining fields.
 

@@ -69,6 +69,10 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 	then, now := j.archive.ClockOffsets(s.Since)
 	s.Since -= then
 	s.OffsetMS = now
+
+	s.QuietSince = j.afterRestore(s.QuietSince)
+	then, _ = j.archive.ClockOffsets(s.QuietSince)
+	s.QuietSince -= then
 	return s
 }
 
@@ -77,7 +81,8 @@ func newArchive(f *files) *archive.Archive {
 	d := f.dataDir
 	return archive.New(archive.Options{Dir: d.dir, FS: d.fs, Log: j.options.Log, SyncDir: d.syncOther,
 		Owned: d.checkPath, Now: j.markTime, Ahead: j.options.HistoryAhead,
-		Free: func() (int64, bool) { return d.fs.Free(d.dir) },
+		Overfull: func() { f.merger.signal() },
+		Free:     func() (int64, bool) { return d.fs.Free(d.dir) },
 		Segments: func() []*segment.Segment {
 			j.mu.RLock()
 			defer j.mu.RUnlock()

@@ -70,7 +70,6 @@ func (m *merger) run() {
 			m.reclaimAll()
 			continue
 		case <-tick.C:
-			m.journal.archive.Trim()
 			m.files.shrinkActive()
 		}
 		ok = m.mergeAll()
@@ -91,6 +90,7 @@ func (f *files) shrinkActive() {
 func (m *merger) mergeAll() (ok bool) {
 	m.journal.expire()
 	for {
+		m.journal.archive.Fit(m.stop) // here, so that merges cannot add history faster than it is folded
 		if merged, ok := m.mergeNext(); !merged {
 			return ok
 		}

@@ -143,6 +143,7 @@ func (t Timeline) Query(q history.Query) history.Query {
 func (t Timeline) Translate(p *history.Page) {
 	p.Now = t.latest(p.Now)
 	p.Since = t.latest(p.Since)
+	p.WholeSince = t.latest(p.WholeSince)
 	p.Reached = t.interval(p.Reached)
 	for i := range p.Lines {
 		p.Lines[i].Interval = t.interval(p.Lines[i].Interval)

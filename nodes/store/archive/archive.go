@@ -6,13 +6,18 @@
 // smallest G >= g, or else the journal's current file. So a generation depends only on later ones, and the oldest can
 // always be removed.
 //
+// When history grows too large, a fold replaces the oldest generations by a thin file, FIRST-LAST.thin, which lacks
+// their busiest keys. That file acts as generation FIRST. A scan from it, or from an earlier one, lacks those keys too.
+//
 // A failure shortens history. It never fails a write or a merge.
 package archive
 
 import (
 	"errors"
 	"log/slog"
+	"math"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,6 +41,7 @@ type Options struct {
 	Now      func() (time.Time, error) // the expiry clock, or why no mark may be written now
 	Ahead    func() time.Duration      // see [events.Calendar.Ahead]
 	Free     func() (bytes int64, known bool)
+	Overfull func() // requests a call of [Archive.Fit]; it must not block
 }
 
 // Archive is the history of one journal. It is safe for concurrent use.
@@ -45,7 +51,9 @@ type Archive struct {
 	clock  clockLog
 	status atomic.Pointer[events.HistoryStatus]
 
-	scanMu sync.Mutex // held for a page of a query; lock it before mu
+	foldMu    sync.Mutex   // held by Fit; lock it first
+	shrinking atomic.Int32 // the calls of Shrink, which stop a fold
+	scanMu    sync.Mutex   // held for a page of a query; lock it before mu
 
 	mu          sync.Mutex // guards what follows, and is held while a merge replaces segments
 	age         time.Duration
@@ -63,8 +71,10 @@ type Archive struct {
 type generation struct {
 	number      uint64
 	first, last mark
-	size        int64            // of the valid marks
-	retired     map[uint32]int64 // sizes by segment number
+	size        int64              // of the valid marks, or of the thin file
+	retired     map[uint32]int64   // sizes by segment number
+	digests     map[uint32]*digest // of those segments
+	thin        *thinIndex         // nil for a whole generation; thin ones come first
 
 	readings []history.ClockReading // only while it is being loaded
 }
@@ -77,6 +87,38 @@ func (g *generation) bytes() int64 {
 		n += max(size, block)
 	}
 	return n
+}
+
+func totalBytes(all []generation) (n int64) {
+	for i := range all {
+		n += all[i].bytes()
+	}
+	return n
+}
+
+// whole returns the generations that are not thin. The last one always is among them.
+func whole(all []generation) []generation {
+	for len(all) > 0 && all[0].thin != nil {
+		all = all[1:]
+	}
+	return all
+}
+
+// from returns the generations from the one that has or replaces the given number, or nil if there is none.
+func from(all []generation, number uint64) []generation {
+	after := sort.Search(len(all), func(i int) bool { return all[i].number > number })
+	if after == 0 || number > all[len(all)-1].number {
+		return nil
+	}
+	return all[after-1:]
+}
+
+// cutsOf returns the keys that a scan of the generations lacks.
+func cutsOf(all []generation) (cuts history.Cuts) {
+	for i := 0; i < len(all) && all[i].thin != nil; i++ {
+		cuts = append(cuts, all[i].thin.Cuts...)
+	}
+	return cuts.Simplify()
 }
 
 // since returns the earliest time for which a chain that begins with g can answer.
@@ -116,14 +158,22 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 // Status returns the limits, the size and the reach of history. It does not block.
 func (a *Archive) Status() events.HistoryStatus { return *a.status.Load() }
 
-// Trim applies the limits. Call it periodically, because time passes and disks fill without writes.
-func (a *Archive) Trim() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.trim()
+// limit returns how many bytes history may take now.
+func (a *Archive) limit() int64 {
+	free, known := a.o.Free()
+	if !known {
+		return a.maxBytes
+	}
+	return min(a.maxBytes, events.HistoryStatus{Bytes: totalBytes(a.generations)}.DiskLimit(free))
 }
 
-func (a *Archive) trim() { a.trimTo(a.maxBytes) }
+// trim removes the generations that are too old. It leaves the size to [Archive.Fit], which spares quiet keys.
+func (a *Archive) trim() {
+	a.trimTo(math.MaxInt64)
+	if len(a.generations) > 1 && a.Status().Bytes > a.limit() {
+		a.o.Overfull()
+	}
+}
 
 // trimTo removes the generations that are too old or exceed limit, except for the last, and updates the status.
 func (a *Archive) trimTo(limit int64) {
@@ -132,12 +182,8 @@ func (a *Archive) trimTo(limit int64) {
 	if len(a.generations) == 0 {
 		return
 	}
-	for i := range a.generations {
-		s.Bytes += a.generations[i].bytes()
-	}
-	if free, known := a.o.Free(); known {
-		limit = min(limit, s.DiskLimit(free))
-	}
+
+	s.Bytes = totalBytes(a.generations)
 	oldest := int64(0)
 	if now, err := a.o.Now(); err == nil {
 		oldest = now.Add(-a.age).UnixMilli()
@@ -155,10 +201,13 @@ func (a *Archive) trimTo(limit int64) {
 	}
 	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
 	a.clock.trim(a.generations[0].first.Time)
-	s.Since = a.generations[0].since()
+
+	s.Since = whole(a.generations)[0].since()
+	if a.generations[0].thin != nil {
+		s.QuietSince = a.generations[0].since()
+	}
 	// A restart forgets truncatedAt, and a much higher limit outdates it.
-	full := s.Bytes > limit/10*9 || a.truncatedAt > limit/3*2
-	s.Truncated = full && s.Since > oldest
+	s.Truncated = a.truncatedAt > 0 && a.truncatedAt > a.limit()/3*2 && a.generations[0].since() > oldest
 }
 
 // layoutsFrom drops the layouts that had been replaced by time t.
@@ -171,13 +220,19 @@ func layoutsFrom(layouts []history.Layout, t int64) []history.Layout {
 
 // Shrink removes the older part of history for the sake of a full disk. It returns false if nothing was left.
 func (a *Archive) Shrink() bool {
-	a.scanMu.Lock() // a file that a scan has open would keep its space
+	a.shrinking.Add(1)
+	defer a.shrinking.Add(-1)
+
+	// A file that a fold or a scan has open would keep its space.
+	a.foldMu.Lock()
+	defer a.foldMu.Unlock()
+	a.scanMu.Lock()
 	defer a.scanMu.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.generations) > 1 {
 		a.o.Log.Warn("the disk is full: removing the oldest history", "journal", a.o.Dir)
-		a.trimTo(a.Status().Bytes / 2)
+		a.trimTo(min(a.Status().Bytes/2, a.limit()))
 	} else if names, _ := a.o.FS.Names(a.path("")); len(names) == 0 || a.clear() != nil {
 		return false
 	}
@@ -235,6 +290,7 @@ func (a *Archive) retire(inputs []*segment.Segment) error {
 	}
 	g := &a.generations[len(a.generations)-1]
 	g.retired = map[uint32]int64{}
+	g.digests = map[uint32]*digest{}
 	for _, s := range inputs {
 		if err := a.o.FS.Rename(a.path(stagedName(s.Number)), a.path(retiredName(g.number, s.Number))); err != nil {
 			return err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"sort"
 	"time"
 
@@ -32,43 +31,61 @@ type backwardScan struct {
 }
 
 func (s *scan) runBackward() error {
-	s.query.From = 0
-	if err := s.begin(); err != nil {
-		return err
-	}
+	q := &s.query
 	s.page.Backward = true
-	if s.query.To == 0 {
+	if q.To == 0 {
 		return nil
 	}
-	b := backwardScan{scan: s, cursor: s.query.Cursor, maxScan: pageScan, opening: place{Segment: math.MaxUint32}}
-	if s.query.Summary != nil {
+
+	b := backwardScan{scan: s, cursor: q.Cursor, maxScan: pageScan, opening: place{Segment: math.MaxUint32}}
+	if q.Summary != nil {
 		b.summary = newSummary(s.query)
 	}
-	if b.cursor == (history.Position{}) {
-		last := s.generations[len(s.generations)-1].last
-		b.cursor = b.original(last.place)
-		b.maxScan = firstPageScan
-		s.interval = last.Until(last.Stamp)
-	} else {
-		s.generations = s.archive.snapshot()
+	if err := b.start(); err != nil {
+		return err
 	}
+
+	start := b.cursor
 	err := b.run()
-	if !s.query.Baseline && s.page.Scanned > 0 {
-		b.cursor = b.original(place{b.cursor.Segment, b.cursor.Offset})
+	if err != nil && b.cursor == start && q.Cursor != (history.Position{}) {
+		return err // the previous page has delivered the lines up to this failure
+	}
+
+	if q.Baseline {
+		s.reportCuts(s.generations)
+	} else {
+		b.cursor = b.original(placeOf(b.cursor))
+		s.reportCuts(from(s.generations, b.cursor.Merge))
+	}
+	if err != nil { // the scan has not reached its floor
+		_ = b.findInterval(placeOf(b.cursor)) // the next selected line reports damaged marks
 	}
 	s.page.Next = b.cursor
 	s.page.Reached = s.interval
-	if s.page.Scanned > 0 || s.query.Cursor == (history.Position{}) {
-		return nil // deliver the lines up to a failure, which the next page then reports
-	}
-	return err
+	return nil
 }
 
-// snapshot returns a copy of all generations.
-func (a *Archive) snapshot() []generation {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.Clone(a.generations)
+// start sets the cursor and the floor.
+func (b *backwardScan) start() error {
+	last := b.generations[len(b.generations)-1].last
+	b.interval = last.Until(last.Stamp)
+	if !b.query.Baseline {
+		b.floor = b.generations[0].first.place
+	}
+
+	switch at := placeOf(b.cursor); {
+	case b.cursor == history.Position{}:
+		b.cursor = b.original(last.place)
+		b.maxScan = firstPageScan
+	case b.query.Baseline:
+		b.interval = history.Interval{}
+		return b.resume()
+	case at.before(b.floor):
+		return errTrimmed
+	default: // its generation may have been folded since the last page
+		b.cursor = b.original(at)
+	}
+	return nil
 }
 
 // original returns the position of p in the file to which it was appended. It names the generation of that time,
@@ -76,20 +93,15 @@ func (a *Archive) snapshot() []generation {
 func (b *backwardScan) original(p place) history.Position {
 	all := b.generations
 	after := sort.Search(len(all), func(i int) bool { return !all[i].first.before(p) })
-	return history.Position{Merge: all[max(after-1, 0)].number, Segment: p.Segment, Offset: p.Offset}
+	return p.in(all[max(after-1, 0)].number)
 }
 
 func (b *backwardScan) run() (err error) {
-	if len(b.generations) == 0 {
-		return errTrimmed
-	}
-	if !b.query.Baseline {
-		b.floor = b.generations[0].first.place
-	}
 	for err == nil && b.cursor != (history.Position{}) {
-		if err := b.readSegment(); err != nil {
+		if err := b.readExtent(); err != nil {
 			return err
 		}
+
 		switch {
 		case b.query.Baseline:
 			b.cursor, err = b.archive.previousSegment(b.cursor)
@@ -99,6 +111,10 @@ func (b *backwardScan) run() (err error) {
 			b.interval = history.Interval{Latest: b.generations[0].first.Time}
 			return nil
 		}
+
+		if err == nil && time.Now().After(b.deadline) { // skipped files count for nothing else
+			return errPageFull
+		}
 	}
 	return err
 }
@@ -107,7 +123,7 @@ func (b *backwardScan) run() (err error) {
 func (a *Archive) previousSegment(p history.Position) (history.Position, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	all := a.from(p.Merge)
+	all := from(a.generations, p.Merge)
 	if all == nil {
 		return p, errTrimmed
 	}
@@ -121,6 +137,11 @@ func (a *Archive) previousSegment(p history.Position) (history.Position, error) 
 		for n := range g.retired {
 			consider(n)
 		}
+		if g.thin != nil {
+			for _, r := range g.thin.Segments {
+				consider(max(r.First, min(r.Last, p.Segment-1)))
+			}
+		}
 	}
 	for _, s := range a.o.Segments() {
 		consider(s.Number)
@@ -128,72 +149,76 @@ func (a *Archive) previousSegment(p history.Position) (history.Position, error) 
 	return previous, nil
 }
 
-// readSegment moves the cursor to the start of its segment, or to the floor.
-func (b *backwardScan) readSegment() error {
-	f, name, size, err := b.archive.openSegment(b.cursor)
+// readExtent moves the cursor to the start of its extent, or to the floor.
+func (b *backwardScan) readExtent() error {
+	e, err := b.archive.openExtent(b.cursor)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	start := int64(0)
-	if b.cursor.Segment == b.floor.Segment {
-		start = b.floor.Offset
+	defer e.Close()
+
+	start := place{Segment: e.segments.First}
+	if !b.query.Baseline { // the generation's earlier segments are not as they were written
+		start.Segment = max(start.Segment, from(b.generations, b.cursor.Merge)[0].first.Segment)
 	}
-	if b.cursor.Offset != endOfSegment && b.cursor.Offset > size {
-		return errDamaged(name, segment.ErrNoEnd)
+	if start.before(b.floor) {
+		start = b.floor
 	}
+
 	var line segment.Line
-	err = scanLinesBackward(f, start, min(b.cursor.Offset, size), func(off int64, raw []byte) error {
-		if err := segment.Parse(raw, &line); err != nil {
-			return errDamaged(name, fmt.Errorf("the line at %d: %w", off, err))
+	err = e.scanBackward(start, placeOf(b.cursor), &b.query, func(l placedLine, key []byte) error {
+		selected, err := b.parseIfSelected(e, l, key, &line)
+		if selected {
+			err = b.visit(&line, l.place)
 		}
-		sealed := line.Kind == segment.KindSeal && line.Sealed == off
-		if b.cursor.Offset == endOfSegment && !sealed {
-			return errDamaged(name, segment.ErrNoEnd)
-		}
-		if err := b.visit(&line, off); err != nil {
+		if err != nil {
 			return err
 		}
-		return b.advance(off, len(raw)+1)
+		return b.advance(l)
 	})
-	endsAtFloor := start > 0 && start == size
-	if err == nil && b.cursor.Offset == endOfSegment && !endsAtFloor {
-		return errDamaged(name, segment.ErrNoEnd)
+	if err == nil {
+		b.cursor = start.in(b.cursor.Merge)
 	}
 	return err
 }
 
 // advance moves the cursor over a line, and returns errPageFull if the page has taken enough work.
-func (b *backwardScan) advance(off int64, size int) error {
-	newBlock := off/backwardBlock != b.cursor.Offset/backwardBlock
-	b.cursor.Offset = off
-	b.page.Scanned += int64(size)
-	overdue := newBlock && time.Now().After(b.deadline)
-	if overdue || b.page.Scanned >= b.maxScan {
+func (b *backwardScan) advance(l placedLine) error {
+	b.cursor = l.in(b.cursor.Merge)
+	b.page.Scanned += int64(len(l.raw) + 1)
+	if b.isOverdue(l) || b.page.Scanned >= b.maxScan {
 		return errPageFull
 	}
 	return nil
 }
 
-// visit adds the line at an offset of the current segment to the page, if the query selects it.
-func (b *backwardScan) visit(line *segment.Line, off int64) error {
-	if p := (place{b.cursor.Segment, off}); !b.query.Baseline && p.before(b.opening) {
-		before, found, err := b.search(b.generations, func(m mark) bool { return p.before(m.place) })
-		if err != nil {
-			return err
-		}
+// findInterval sets the interval to that of a line at p.
+func (b *backwardScan) findInterval(p place) error {
+	if b.query.Baseline || !p.before(b.opening) {
+		return nil
+	}
+
+	before, found, err := b.search(b.generations, func(m mark) bool { return p.before(m.place) })
+	if err == nil {
 		b.opening = before.place
 		b.interval = before.Until(found.Stamp)
 	}
-	if line.Kind > segment.KindDrop || !b.selects(&line.Record) {
+	return err
+}
+
+// visit adds the selected line at p to the page.
+func (b *backwardScan) visit(line *segment.Line, p place) error {
+	if b.isCut(line.Record.Key, p) {
 		return nil
 	}
+	if err := b.findInterval(p); err != nil {
+		return err
+	}
+
 	if b.summary != nil {
 		return b.summary.add(b.scan, line)
 	}
-	at := b.cursor
-	at.Offset = off
-	return b.add(line, at)
+	return b.add(line, p.in(b.cursor.Merge))
 }
 
 // scanLinesBackward calls each with the lines of f between two offsets, the last one first and without its newline. It

@@ -19,8 +19,13 @@ type Damage struct {
 	Err    error
 }
 
-// generationOf returns the generation of a file of marks or a retired segment, and false for any other name.
+// generationOf returns the generation of a file of marks or a retired segment, or the last one of a thin file. It
+// returns false for any other name.
 func generationOf(name string) (g uint64, ok bool) {
+	if _, last, ok := parseThinName(name); ok {
+		return last, true
+	}
+
 	var n uint32
 	_, _ = fmt.Sscanf(name, "%d-%d", &g, &n) // the comparison below validates the result
 	return g, name == marksName(g) || name == retiredName(g, n)
@@ -37,15 +42,14 @@ func Check(fs FS, dataDir string) (damage []Damage, err error) {
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		g, ok := generationOf(name)
-		if !ok {
+		if _, ok := generationOf(name); !ok {
 			continue
 		}
 		f, err := fs.OpenToRead(filepath.Join(dir, name))
 		if err != nil {
 			return nil, err
 		}
-		d := checkFile(f, name == marksName(g))
+		d := checkFile(f, filepath.Ext(name))
 		_ = f.Close() // it was only read
 		if d.Err != nil {
 			d.File = name
@@ -56,20 +60,22 @@ func Check(fs FS, dataDir string) (damage []Damage, err error) {
 }
 
 // checkFile reads a file up to its first damage. Err is nil if there is none.
-func checkFile(f segment.File, isMarks bool) Damage {
+func checkFile(f segment.File, extension string) Damage {
 	d := Damage{Line: 1}
 	size, err := f.Size()
 	if err != nil {
 		d.Err = err
 		return d
 	}
-	complete := isMarks // a crash may cut off the last mark
+
+	isSegment := extension == ".jsonl"
+	complete := !isSegment // a crash may cut off the last mark
 	var line segment.Line
 	d.Err = segment.ScanLines(f, 0, size, func(off int64, raw []byte, ended bool) (err error) {
 		switch {
 		case !ended:
 			return nil
-		case isMarks:
+		case !isSegment:
 			_, err = segment.Checked(raw)
 		default:
 			err = segment.Parse(raw, &line)
@@ -88,6 +94,9 @@ func checkFile(f segment.File, isMarks bool) Damage {
 	})
 	if d.Err == nil && !complete {
 		d.Err = segment.ErrNoEnd
+	}
+	if d.Err == nil && extension == ".thin" {
+		_, d.Err = readThinIndex(f, size)
 	}
 	return d
 }

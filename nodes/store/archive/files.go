@@ -30,12 +30,27 @@ type FS interface {
 
 func marksName(g uint64) string             { return fmt.Sprintf("%d.marks", g) }
 func retiredName(g uint64, n uint32) string { return fmt.Sprintf("%d-%s", g, segment.Name(n)) }
+func thinName(first, last uint64) string    { return fmt.Sprintf("%d-%d.thin", first, last) }
 func stagedName(n uint32) string            { return segment.Name(n) + ".new" }
 
 func (a *Archive) path(name string) string { return filepath.Join(a.o.Dir, DirName, name) }
 
+// parseThinName returns the generations that a thin file replaces, and false for any other name.
+func parseThinName(name string) (first, last uint64, ok bool) {
+	_, _ = fmt.Sscanf(name, "%d-%d", &first, &last) // the comparison below validates the result
+	return first, last, name == thinName(first, last) && first <= last
+}
+
+// fileName returns the name of the file with the generation's marks.
+func (g *generation) fileName() string {
+	if g.thin != nil {
+		return thinName(g.number, g.thin.Through)
+	}
+	return marksName(g.number)
+}
+
 func (g *generation) names() []string {
-	names := []string{marksName(g.number)}
+	names := []string{g.fileName()}
 	for n := range g.retired {
 		names = append(names, retiredName(g.number, n))
 	}
@@ -125,33 +140,71 @@ func (a *Archive) clear() error {
 	return cmp.Or(err, a.remove(append(names, "")))
 }
 
-// load finds the longest chain of generations that leads to the current segments, and removes all other files.
-func (a *Archive) load() {
-	a.forget()
+// listing is the contents of the directory.
+type listing struct {
+	newest  uint64              // the highest number of a file of marks
+	retired map[uint64][]uint32 // the segments of each generation
+	thin    map[uint64]uint64   // the first generation of the widest thin file that ends with each generation
+	unused  map[string]bool
+}
+
+func (a *Archive) list() listing {
+	l := listing{retired: map[uint64][]uint32{}, thin: map[uint64]uint64{}, unused: map[string]bool{}}
 	names, _ := a.o.FS.Names(a.path("")) // if it is unreadable, so that marks fail too, queries report that
-	retired := map[uint64][]uint32{}
-	unused := map[string]bool{}
-	number := uint64(0)
 	for _, name := range names {
+		l.unused[name] = true
+
 		var g uint64
 		var n uint32
 		_, _ = fmt.Sscanf(name, "%d-%d", &g, &n)
 		if name == retiredName(g, n) {
-			retired[g] = append(retired[g], n)
+			l.retired[g] = append(l.retired[g], n)
 		} else if name == marksName(g) {
-			number = max(number, g)
+			l.newest = max(l.newest, g)
+		} else if first, last, ok := parseThinName(name); ok {
+			l.thin[last] = min(first, cmp.Or(l.thin[last], first))
 		}
-		unused[name] = true
 	}
+	return l
+}
+
+// load finds the longest chain of generations that leads to the current segments, and removes all other files.
+func (a *Archive) load() {
+	a.forget()
+	files := a.list()
+	a.loadWhole(files)
+	a.loadThin(files)
+	slices.Reverse(a.generations)
+
+	for _, g := range a.generations {
+		a.number = g.number
+		for _, name := range g.names() {
+			delete(files.unused, name)
+		}
+	}
+	if len(a.generations) > 0 { // a killed process has synced neither its marks nor the name of a thin file
+		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
+		a.warn(a.endGeneration())
+	}
+	a.warn(a.remove(slices.Sorted(maps.Keys(files.unused))))
+}
+
+// loadWhole loads whole generations, the newest first, until it reaches one that a thin file has replaced.
+func (a *Archive) loadWhole(files listing) {
 	sizes := map[uint32]int64{}
 	for _, s := range a.o.Segments() {
 		sizes[s.Number], _ = s.File.Size() // an error shows as a mismatch
 	}
-	for newest := number; unused[marksName(number)]; number-- {
-		g, layouts, err := a.loadGeneration(number, retired[number])
-		if err == nil && g.size == 0 && number == newest { // a crash came before its first mark
+
+	for number := files.newest; files.unused[marksName(number)]; number-- {
+		if files.thin[number] != 0 && len(a.generations) > 0 {
+			return
+		}
+		g, layouts, err := a.loadGeneration(number, files.retired[number])
+		if err == nil && g.size == 0 && number == files.newest { // a crash came before its first mark
 			continue
 		}
+
 		maps.Copy(sizes, g.retired)
 		matches := err == nil && len(layouts) > 0 && g.last.Sizes == sumSizes(sizes, g.last.Segment)
 		if matches && len(a.generations) == 0 {
@@ -159,23 +212,46 @@ func (a *Archive) load() {
 		}
 		if !matches {
 			a.o.Log.Warn("removing history that does not match the journal", "file", a.path(marksName(number)), "err", err)
-			break
+			return
 		}
-		a.clock.prepend(g.readings)
-		g.readings = nil
-		a.generations = append(a.generations, g)
-		a.layouts = compactLayouts(append(layouts, a.layouts...))
-		a.number = a.generations[0].number
-		for _, name := range g.names() {
-			delete(unused, name)
+		a.addOlder(g, layouts)
+	}
+}
+
+// loadThin continues the chain with thin files. Each was made from generations that led to the next one, so it matches
+// the journal if that does.
+func (a *Archive) loadThin(files listing) {
+	for len(a.generations) > 0 {
+		last := a.generations[len(a.generations)-1].number - 1
+		first := files.thin[last]
+		if first == 0 {
+			return
 		}
+
+		name := a.path(thinName(first, last))
+		f, size, err := a.open(name)
+		var index *thinIndex
+		if err == nil {
+			index, err = readThinIndex(f, size)
+			_ = f.Close() // it was only read
+		}
+		if err != nil {
+			a.o.Log.Warn("removing history that cannot be read", "file", name, "err", err)
+			return
+		}
+
+		g := index.generation(first, size)
+		g.readings = slices.Clone(index.Clock)
+		a.addOlder(g, index.Layouts)
 	}
-	slices.Reverse(a.generations)
-	a.warn(a.remove(slices.Sorted(maps.Keys(unused))))
-	if len(a.generations) > 0 { // a killed process has not synced its marks
-		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
-		a.warn(a.endGeneration())
-	}
+}
+
+// addOlder appends a generation that precedes those loaded so far.
+func (a *Archive) addOlder(g generation, layouts []history.Layout) {
+	a.clock.prepend(g.readings)
+	g.readings = nil
+	a.generations = append(a.generations, g)
+	a.layouts = compactLayouts(slices.Concat(layouts, a.layouts))
 }
 
 // onlyAppendedSince reports whether the segment that was active at m, and all later ones, are as they were written.
@@ -193,7 +269,7 @@ func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 
 // loadGeneration decodes only the marks that the summary needs.
 func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation, layouts []history.Layout, err error) {
-	g = generation{number: number, retired: map[uint32]int64{}}
+	g = generation{number: number, retired: map[uint32]int64{}, digests: map[uint32]*digest{}}
 	for _, n := range retired {
 		f, size, err := a.open(a.path(retiredName(number, n)))
 		if err != nil {
@@ -240,6 +316,37 @@ func (a *Archive) readMarks(number uint64) (lines [][]byte, err error) {
 		lines = append(lines, line)
 	}
 	return lines, err
+}
+
+// markParts returns in how many parts the marks of g are read.
+func (g *generation) markParts() int {
+	if g.thin != nil {
+		return len(g.thin.Marks)
+	}
+	return 1
+}
+
+// decodeMarks returns one part of the marks of g.
+func (a *Archive) decodeMarks(g *generation, part int) ([]mark, error) {
+	if g.thin == nil {
+		lines, err := a.readMarks(g.number)
+		marks := make([]mark, len(lines))
+		for i := 0; err == nil && i < len(lines); i++ {
+			err = json.Unmarshal(lines[i], &marks[i])
+		}
+		return marks, err
+	}
+
+	f, _, err := a.open(a.path(g.fileName()))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	marks, err := g.thin.Marks[part].readMarks(f)
+	if err != nil {
+		return nil, errDamaged(a.path(g.fileName()), err)
+	}
+	return marks, nil
 }
 
 func (a *Archive) open(name string) (f segment.File, size int64, err error) {

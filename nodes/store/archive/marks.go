@@ -32,10 +32,22 @@ func (p place) before(q place) bool {
 	return p.Offset < q.Offset
 }
 
-// mark states that the journal ended at a place at some time.
-type mark struct {
+func earlier(p, q place) place {
+	if p.before(q) {
+		return p
+	}
+	return q
+}
+
+// point states that the journal ended at a place at some time.
+type point struct {
 	history.Stamp
 	place
+}
+
+// mark is a point, with what is needed to verify and interpret the journal there.
+type mark struct {
+	point
 	Sizes  uint32          `json:"sizes"`            // see sumSizes
 	Tail   uint32          `json:"tail"`             // see sumTail
 	Merged bool            `json:"merged,omitempty"` // some segment is the output of a merge
@@ -209,7 +221,7 @@ func (a *Archive) last() mark {
 
 // newMark describes h.
 func (a *Archive) newMark(h head, stamp history.Stamp) mark {
-	m := mark{Stamp: stamp, place: h.end, Clock: a.clock.forMark(stamp.Time, a.file == nil)}
+	m := mark{point: point{stamp, h.end}, Clock: a.clock.forMark(stamp.Time, a.file == nil)}
 	sizes := map[uint32]int64{}
 	for _, s := range a.o.Segments() {
 		if s.Number < m.Segment {

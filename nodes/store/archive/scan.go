@@ -1,14 +1,10 @@
 package archive
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"sort"
 	"time"
@@ -24,25 +20,33 @@ const (
 )
 
 var (
-	errTrimmed  = fmt.Errorf("%w: the history was trimmed while it was being read: try again", events.ErrRefused)
-	errPageFull = errors.New("the page is full")
+	errTrimmed      = fmt.Errorf("%w: the history was trimmed while it was being read: try again", events.ErrRefused)
+	errMarksMissing = errors.New("marks are missing")
+	errPageFull     = errors.New("the page is full")
 )
 
 // scan builds one page.
 type scan struct {
-	archive  *Archive
-	query    history.Query
-	keys     map[string]bool
-	page     history.Page
-	space    int // left in the page
-	deadline time.Time
+	archive   *Archive
+	query     history.Query
+	keys      map[string]bool
+	page      history.Page
+	space     int // left in the page
+	deadline  time.Time
+	unchecked int // bytes read since the deadline was checked
 
-	generations []generation // from that of start on
+	generations []generation // those that the query may see; for a forward scan, from that of start on
 	start, end  mark
-	marks       []mark           // of one generation
-	loaded      uint64           // its number
+	marks       []mark // the part that was read last
+	loaded      markPart
 	covered     place            // the lines from the latest selected one up to here
 	interval    history.Interval // have this interval
+}
+
+// markPart identifies a result of [Archive.decodeMarks].
+type markPart struct {
+	generation uint64
+	index      int
 }
 
 // Query returns one page of about maxBytes at most. Queries run one at a time.
@@ -53,20 +57,25 @@ func (a *Archive) Query(q history.Query, maxBytes int) (_ history.Page, err erro
 	for _, key := range q.Keys {
 		s.keys[string(key)] = true
 	}
-	if len(q.Fetch) > 0 {
+
+	switch err = s.begin(); {
+	case err != nil:
+	case len(q.Fetch) > 0:
 		err = s.fetch()
-	} else if q.Backward {
+	case q.Backward:
 		err = s.runBackward()
-	} else if err = s.begin(); err == nil {
+	default:
 		err = s.run()
 	}
+
 	switch {
 	case err == nil, errors.Is(err, errPageFull):
 		return s.page, nil
 	case errors.Is(err, os.ErrNotExist):
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if len(s.generations) > 0 && a.from(s.generations[0].number) != nil { // another program has removed files
+		trimmed := len(s.generations) == 0 || from(a.generations, s.generations[0].number) == nil
+		if !trimmed && !a.closed && len(q.Fetch) == 0 { // another program has removed files
 			a.load()
 		}
 		err = errTrimmed
@@ -74,12 +83,28 @@ func (a *Archive) Query(q history.Query, maxBytes int) (_ history.Page, err erro
 	return history.Page{}, err
 }
 
-// from returns the generations from the given number on, or nil if that one does not exist.
-func (a *Archive) from(number uint64) []generation {
-	if a.closed || len(a.generations) == 0 || number < a.generations[0].number || number > a.number {
-		return nil
+// visible returns the generations that q may read. For a client that knows no cuts, history begins after the thin files.
+// For the revisions of a key, it begins after the last one that lacks the key.
+func visible(all []generation, q *history.Query) []generation {
+	if !q.Thin {
+		return whole(all)
 	}
-	return a.generations[number-a.generations[0].number:]
+	for i, g := range slices.Backward(all) {
+		if g.thin != nil && q.Backward && slices.ContainsFunc(q.Keys, g.thin.Cuts.Has) {
+			return all[i+1:]
+		}
+	}
+	return all
+}
+
+// resume drops the generations before that of the cursor. The cursor is void if its generation has been folded into an
+// earlier one, whose segments differ.
+func (s *scan) resume() error {
+	s.generations = from(s.generations, s.query.Cursor.Merge)
+	if s.generations == nil || s.generations[0].number != s.query.Cursor.Merge {
+		return errTrimmed
+	}
+	return nil
 }
 
 // begin takes a snapshot of the generations, and fills in the fields of a first page.
@@ -87,13 +112,14 @@ func (s *scan) begin() error {
 	a := s.archive
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if s.query.Cursor != (history.Position{}) {
-		s.generations = slices.Clone(a.from(s.query.Cursor.Merge))
-		if s.generations == nil {
+	if s.query.Cursor != (history.Position{}) || len(s.query.Fetch) > 0 {
+		s.generations = slices.Clone(visible(a.generations, &s.query))
+		if a.closed || len(s.generations) == 0 {
 			return errTrimmed
 		}
 		return nil
 	}
+
 	if err := a.mark(); err != nil {
 		return err
 	}
@@ -102,12 +128,23 @@ func (s *scan) begin() error {
 		return fmt.Errorf("%w: the clock is %v behind the history: correct the clock, wait, or delete %s",
 			events.ErrRefused, behind.Round(time.Second), a.path(""))
 	}
-	all := a.generations
-	s.page = history.Page{Now: max(now.UnixMilli(), a.last().Time), Since: all[0].since(), Maps: slices.Clone(a.layouts)}
+
+	s.generations = slices.Clone(visible(a.generations, &s.query))
+	s.page = history.Page{
+		Now:   max(now.UnixMilli(), a.last().Time),
+		Since: s.generations[0].since(),
+		Maps:  slices.Clone(layoutsFrom(a.layouts, s.generations[0].first.Time)),
+	}
 	a.earliest = s.page.Now + 1
-	after := sort.Search(len(all), func(i int) bool { return all[i].first.Time > s.query.From })
-	s.generations = slices.Clone(all[max(after-1, 0):])
 	return err
+}
+
+// reportCuts adds to the page what a scan of the generations lacks.
+func (s *scan) reportCuts(all []generation) {
+	s.page.Cuts = cutsOf(all)
+	if len(s.page.Cuts) > 0 {
+		s.page.WholeSince = whole(all)[0].since()
+	}
 }
 
 // search returns the first mark for which past is true, and the mark before it. Where one of them does not exist, it
@@ -121,20 +158,25 @@ func (s *scan) search(all []generation, past func(mark) bool) (before, found mar
 		return all[0].first, all[0].first, nil
 	case past(all[i].first):
 		return all[i-1].last, all[i].first, nil
-	case s.loaded != all[i].number:
-		lines, err := s.archive.readMarks(all[i].number)
-		s.marks = make([]mark, len(lines))
-		s.loaded = all[i].number
-		for j := 0; err == nil && j < len(lines); j++ {
-			err = json.Unmarshal(lines[j], &s.marks[j])
-		}
+	}
+
+	g := &all[i]
+	part := markPart{generation: g.number}
+	if g.thin != nil {
+		part.index = sort.Search(g.markParts()-1, func(k int) bool { return past(mark{point: g.thin.Marks[k].Last}) })
+	}
+	if s.loaded != part {
+		marks, err := s.archive.decodeMarks(g, part.index)
 		if err != nil {
 			return before, found, err
 		}
+		s.marks = marks
+		s.loaded = part
 	}
+
 	j := sort.Search(len(s.marks), func(j int) bool { return past(s.marks[j]) })
 	if j == 0 || j == len(s.marks) {
-		return before, found, errDamaged(s.archive.path(marksName(s.loaded)), errors.New("marks are missing"))
+		return before, found, errDamaged(s.archive.path(g.fileName()), errMarksMissing)
 	}
 	return s.marks[j-1], s.marks[j], nil
 }
@@ -157,7 +199,15 @@ func (s *scan) run() (err error) {
 	q := &s.query
 	if q.To == 0 {
 		s.page.Maps = layoutsFrom(s.page.Maps, s.page.Now)
+		s.reportCuts(s.generations)
 		return nil
+	}
+
+	if all := s.generations; q.Cursor == (history.Position{}) {
+		after := sort.Search(len(all), func(i int) bool { return all[i].first.Time > q.From })
+		s.generations = all[max(after-1, 0):]
+	} else if err := s.resume(); err != nil {
+		return err
 	}
 	s.start, _, err = s.search(s.generations[:1], func(m mark) bool { return m.Time > q.From })
 	if err != nil {
@@ -167,89 +217,106 @@ func (s *scan) run() (err error) {
 	if err != nil {
 		return err
 	}
+
 	s.covered = s.start.place
 	s.interval = history.Interval{Latest: s.start.Time}
 	s.page.Maps = layoutsFrom(s.page.Maps, s.start.Time)
 	if len(s.page.Maps) > 0 {
 		s.page.Maps[0].Interval = s.interval
 	}
-	for at := (place{max(q.Cursor.Segment, 1), q.Cursor.Offset}); err == nil && at.before(s.end.place); {
-		at, err = s.readSegment(at)
+
+	for at := (place{max(q.Cursor.Segment, 1), q.Cursor.Offset}); at.before(s.end.place); {
+		if at, err = s.readExtent(at); err != nil {
+			return err
+		}
 	}
-	return err
+
+	if s.space < 0 && s.generations[0].thin != nil { // beside a long line, the cuts might not fit a message
+		s.page.Next = s.end.in(s.generations[0].number)
+		return nil
+	}
+	s.reportCuts(s.generations)
+	return nil
 }
 
-// openSegment opens the file that holds p. The lock keeps a merge from replacing it in between.
-func (a *Archive) openSegment(p history.Position) (f segment.File, name string, size int64, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	all := a.from(p.Merge)
-	if all == nil || p.Offset < 0 {
-		return nil, "", 0, errTrimmed
-	}
-	name = filepath.Join(a.o.Dir, segment.Name(p.Segment))
-	if i := slices.IndexFunc(all, func(g generation) bool { return g.retired[p.Segment] > 0 }); i >= 0 {
-		name = a.path(retiredName(all[i].number, p.Segment))
-	}
-	f, size, err = a.open(name)
-	return f, name, size, err
+// in returns the position of p in the journal as it was in a generation.
+func (p place) in(generation uint64) history.Position {
+	return history.Position{Merge: generation, Segment: p.Segment, Offset: p.Offset}
 }
 
-// readSegment adds the selected lines of a segment to the page, and returns where to continue.
-func (s *scan) readSegment(from place) (next place, err error) {
-	at := history.Position{Merge: s.generations[0].number, Segment: from.Segment, Offset: from.Offset}
-	f, name, size, err := s.archive.openSegment(at)
+func placeOf(p history.Position) place { return place{p.Segment, p.Offset} }
+
+// readExtent adds the selected lines of one file to the page, and returns where to continue.
+func (s *scan) readExtent(start place) (next place, err error) {
+	at := start.in(s.generations[0].number)
+	e, err := s.archive.openExtent(at)
 	if err != nil {
 		return next, err
 	}
-	defer f.Close()
-	if from.Segment == s.end.Segment {
-		size = s.end.Offset
-		next = s.end.place
-	}
-	var l segment.Line
-	err = segment.ScanLines(f, min(from.Offset, size), size, func(off int64, raw []byte, _ bool) error {
-		const checkEvery = 64 << 10 // bytes between readings of the clock
-		check := off/checkEvery != at.Offset/checkEvery
-		at.Offset = off
-		if check && time.Now().After(s.deadline) {
+	defer e.Close()
+
+	var line segment.Line
+	next, err = e.scan(start, s.end.place, func(l placedLine, key []byte) error {
+		at = l.in(at.Merge)
+		if s.isOverdue(l) {
 			return errPageFull
 		}
-		switch err := segment.Parse(raw, &l); {
-		case err != nil:
-			return errDamaged(name, fmt.Errorf("the line at %d: %w", off, err))
-		case l.Kind == segment.KindSeal && l.Sealed == off:
-			next = place{Segment: l.Header.Through + 1}
-			return segment.ErrStop
-		case l.Kind > segment.KindDrop || !s.selects(&l.Record):
-			return nil
+		if ok, err := s.parseIfSelected(e, l, key, &line); !ok || s.isCut(key, place{}) {
+			return err
 		}
-		if p := (place{at.Segment, off}); !p.before(s.covered) {
-			before, found, err := s.search(s.generations, func(m mark) bool { return p.before(m.place) })
+
+		if !l.before(s.covered) {
+			before, found, err := s.search(s.generations, func(m mark) bool { return l.before(m.place) })
 			if err != nil {
 				return err
 			}
 			s.covered = found.place
 			s.interval = before.Until(found.Stamp)
 		}
-		return s.add(&l, at)
+		return s.add(&line, at)
 	})
 	if errors.Is(err, errPageFull) {
 		s.page.Next = at
-	} else if err == nil && !from.before(next) {
-		err = errDamaged(name, segment.ErrNoEnd)
 	}
 	return next, err
 }
 
-func (s *scan) selects(r *events.Record) bool {
-	if s.query.Intents && r.IsIntent() {
-		return true
+// isOverdue counts a line, and reports whether the lines before it have used up the page's time.
+func (s *scan) isOverdue(l placedLine) (overdue bool) {
+	const checkEvery = 64 << 10 // bytes between readings of the clock
+	if s.unchecked >= checkEvery {
+		s.unchecked = 0
+		overdue = time.Now().After(s.deadline)
 	}
+	s.unchecked += len(l.raw)
+	return overdue
+}
+
+// parseIfSelected reports whether the query selects a line, and if so parses it into line.
+func (s *scan) parseIfSelected(e *extent, l placedLine, key []byte, line *segment.Line) (bool, error) {
+	selected := bytes.HasPrefix(key, s.query.Prefix)
 	if len(s.keys) > 0 {
-		return s.keys[string(r.Key)]
+		selected = s.keys[string(key)]
 	}
-	return bytes.HasPrefix(r.Key, s.query.Prefix)
+	if !selected && !s.query.Intents {
+		return false, nil
+	}
+
+	if err := segment.Parse(l.raw, line); err != nil {
+		return false, e.damagedAt(l.Offset, err)
+	}
+	return selected || line.Record.IsIntent(), nil
+}
+
+// isCut reports whether a thin file that ends after p lacks key. Some of its lines remain in other files, but without
+// their marks and successors they would mislead.
+func (s *scan) isCut(key []byte, p place) bool {
+	for i := 0; s.generations[i].thin != nil; i++ {
+		if g := &s.generations[i]; p.before(g.last.place) && g.thin.Cuts.Has(key) {
+			return true
+		}
+	}
+	return false
 }
 
 // add copies a line to the page, if it fits or is the first.
@@ -272,22 +339,25 @@ func (s *scan) add(l *segment.Line, at history.Position) error {
 	return nil
 }
 
-// fetch reads the requested lines, without their intervals.
+// fetch reads the requested lines, without their intervals. After a fold, a position may hold another line than before,
+// so the client compares keys and versions.
 func (s *scan) fetch() error {
-	in := bufio.NewReader(nil)
 	for _, at := range s.query.Fetch {
-		f, name, size, err := s.archive.openSegment(at)
+		if from(s.generations, at.Merge) == nil {
+			return errTrimmed
+		}
+		e, err := s.archive.openExtent(at)
 		if err != nil {
 			return err
 		}
-		in.Reset(io.NewSectionReader(f, at.Offset, max(size-at.Offset, 0)))
-		raw, err := in.ReadBytes('\n')
-		var l segment.Line
-		if err = errors.Join(err, f.Close()); err == nil {
-			err = segment.Parse(raw[:len(raw)-1], &l)
+		raw, err := e.lineAt(placeOf(at))
+		if err := errors.Join(err, e.Close()); err != nil {
+			return err
 		}
-		if err != nil {
-			return errDamaged(name, fmt.Errorf("the line at %d: %w", at.Offset, err))
+
+		var l segment.Line
+		if err := segment.Parse(raw, &l); err != nil {
+			return e.damagedAt(at.Offset, err)
 		}
 		if err := s.add(&l, at); err != nil || time.Now().After(s.deadline) {
 			return err

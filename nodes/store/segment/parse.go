@@ -59,6 +59,15 @@ func ValueKey(body []byte) (key []byte, ok bool) {
 	return key, p.ok
 }
 
+// Key returns the key of a line without decoding its value. ok is false if the line has none, or is damaged.
+func Key(raw []byte) (key []byte, ok bool) {
+	body, err := Checked(raw)
+	p := parser{rest: body, ok: err == nil}
+	p.expect(`{`)
+	key = p.bytes(`"key`)
+	return key, p.ok && len(key) > 0
+}
+
 // SeemingKey is the key that a damaged line seems to have, nil when it shows
 // none.
 func SeemingKey(raw []byte) []byte {

@@ -1,0 +1,88 @@
+package archive
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"dht/nodes/history"
+)
+
+// These divide the limit on the size of history, of which [history.WholeBytes] are never folded.
+const (
+	foldShare = 8  // the input of one fold
+	thinShare = 32 // one thin file
+	thinFiles = 7  // so many of them cover the age limit
+)
+
+// Fit applies the limits: it removes expired generations, and folds the oldest whole ones if history is too large. Call
+// it after each merge and [Options.Overfull], and periodically, because time passes and disks fill without writes. It
+// gives up when stop is closed.
+func (a *Archive) Fit(stop <-chan struct{}) {
+	a.foldMu.Lock()
+	defer a.foldMu.Unlock()
+
+	for f := a.nextFold(); f != nil; f = a.nextFold() {
+		f.stop = stop
+		err := f.run()
+		if errors.Is(err, errFoldStopped) || errors.Is(err, errTrimmed) {
+			return
+		}
+		if err != nil {
+			a.warn(err)
+			a.mu.Lock()
+			a.trimTo(a.limit())
+			a.mu.Unlock()
+			return
+		}
+	}
+}
+
+// nextFold returns the fold that is due. If there is none, it trims history to its limit and returns nil.
+func (a *Archive) nextFold() *fold {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closed || len(a.generations) == 0 {
+		return nil
+	}
+
+	a.trim()
+	limit := a.limit()
+	inputs := planFold(a.generations, limit, a.age)
+	if len(inputs) == 0 {
+		a.trimTo(limit)
+		return nil
+	}
+	return &fold{archive: a, inputs: slices.Clone(inputs), limit: limit / thinShare}
+}
+
+// planFold returns the generations to fold next, if any. The first may be the newest thin file, which is rewritten.
+func planFold(all []generation, limit int64, age time.Duration) []generation {
+	// Folding begins early enough that neither its own file nor another merge like the last one exceeds the limit.
+	headroom := limit/thinShare + all[max(len(all)-2, 0)].bytes()
+	start := len(all) - len(whole(all))
+	spare := totalBytes(all[start:]) - history.WholeBytes(limit)
+	if totalBytes(all)+headroom <= limit || spare <= 0 || start == len(all)-1 {
+		return nil
+	}
+
+	// A scan searches the marks of a file by their earliest time, so that must not decrease.
+	mayJoin := func(first, next int) bool {
+		ordered := all[next-1].last.Earliest() <= all[next].first.Earliest()
+		return ordered && all[next].first.Time-all[first].first.Time < age.Milliseconds()/thinFiles
+	}
+
+	first := start
+	if start > 0 && mayJoin(start-1, start) && all[start-1].size < 2*limit/thinShare {
+		first--
+	}
+
+	end := start + 1
+	for taken := all[start].bytes(); taken < min(spare, limit/foldShare); end++ {
+		if end == len(all)-1 || !mayJoin(first, end) {
+			break
+		}
+		taken += all[end].bytes()
+	}
+	return all[first:end]
+}

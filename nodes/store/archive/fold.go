@@ -1,0 +1,304 @@
+package archive
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sort"
+
+	"dht/nodes/history"
+)
+
+// fold replaces consecutive generations by one thin file, without their busiest keys.
+//
+// A scan from the first of them reads only the first retired file of each segment, so the later ones, which are the
+// outputs of merges, are not needed. The fold reads the others twice: to weigh the keys, and to copy the remaining
+// lines. It keeps the marks before and after each such line, so all of them keep their places and intervals.
+//
+// It holds no lock until it installs the file. The inputs are removed only once that is durable.
+type fold struct {
+	archive *Archive
+	inputs  []generation
+	limit   int64 // on the size of the file, approximately
+	stop    <-chan struct{}
+
+	index *thinIndex
+	marks []point // of all inputs
+	keep  []bool  // for each mark
+}
+
+const (
+	stagedThinName = "fold.new"
+
+	// The approximate bytes that a thin file takes for a mark, and adds to a line.
+	thinMarkBytes = 72
+	thinLineBytes = 56
+)
+
+var errFoldStopped = errors.New("the fold was stopped")
+
+func (f *fold) run() error {
+	if err := f.readMarks(); err != nil {
+		return err
+	}
+	if err := f.chooseCuts(); err != nil {
+		return err
+	}
+
+	size, err := f.write()
+	if err == nil {
+		err = f.install(f.index.generation(f.inputs[0].number, size))
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("fold old history: %w", err), f.archive.remove([]string{stagedThinName}))
+	}
+	return nil
+}
+
+// readMarks collects the marks of the inputs, and moves their layouts and clock readings to the index.
+func (f *fold) readMarks() error {
+	first := &f.inputs[0]
+	f.index = &thinIndex{Through: f.inputs[len(f.inputs)-1].number, First: first.first.point, Merged: first.first.Merged}
+	if t := first.thin; t != nil {
+		f.index.Cuts = t.Cuts
+		f.index.Layouts = slices.Clone(t.Layouts)
+		f.index.Clock = slices.Clone(t.Clock)
+	}
+
+	for _, g := range f.inputs {
+		for part := range g.markParts() {
+			marks, err := f.archive.decodeMarks(&g, part)
+			if err != nil {
+				return err
+			}
+			for _, m := range marks {
+				f.marks = append(f.marks, m.point)
+				f.index.Clock = append(f.index.Clock, m.Clock...)
+				if m.Layout != nil {
+					f.index.Layouts = append(f.index.Layouts, *m.Layout)
+				}
+			}
+		}
+		if len(f.marks) == 0 || f.marks[len(f.marks)-1] != g.last.point {
+			return errDamaged(f.archive.path(g.fileName()), errMarksMissing)
+		}
+	}
+
+	f.marks = slices.Compact(f.marks)
+	f.keep = make([]bool, len(f.marks))
+	f.index.Layouts = compactLayouts(f.index.Layouts)
+	f.index.Clock = slices.Compact(f.index.Clock)
+	return nil
+}
+
+// markAfter returns the index of the mark that ends the interval of a line at p. It is 0 for a line of the baseline.
+func (f *fold) markAfter(p place) int {
+	return sort.Search(len(f.marks)-1, func(i int) bool { return p.before(f.marks[i].place) })
+}
+
+// keepMarks keeps the marks that the lines from first to last need.
+func (f *fold) keepMarks(first, last place) {
+	end := f.markAfter(last)
+	for i := max(f.markAfter(first)-1, 0); i <= end; i++ {
+		f.keep[i] = true
+	}
+}
+
+// chooseCuts adds the cuts by which the file stays within its limit.
+func (f *fold) chooseCuts() error {
+	var sums weights
+	begin := f.marks[0].Time
+	duration := f.marks[len(f.marks)-1].Time - begin + 1
+
+	// The first line of each folder in an interval pays for its marks. Folders are cut independently.
+	interval := 0
+	paid := map[string]bool{}
+
+	err := f.walk(func(l placedLine, key []byte, copied bool) {
+		var w weight
+		if copied {
+			w.bytes = int64(len(l.raw) + thinLineBytes)
+		}
+
+		if i := f.markAfter(l.place); i != interval {
+			interval = i
+			clear(paid)
+		}
+		if interval > 0 {
+			w.periods = 1 << uint(64*(f.marks[interval].Time-begin)/duration)
+			if folder := history.Folder(key, 0); !paid[string(folder)] && len(paid) < maxFolders {
+				paid[string(folder)] = true
+				w.bytes += 2 * thinMarkBytes
+			}
+		}
+		sums.add(key, w)
+	})
+
+	f.index.Cuts = slices.Concat(f.index.Cuts, sums.cutsFor(f.limit)).Simplify()
+	return err
+}
+
+// write creates the file under a temporary name.
+func (f *fold) write() (size int64, err error) {
+	a := f.archive
+	if err := a.o.Owned(); err != nil {
+		return 0, err
+	}
+	file, err := a.o.FS.Create(a.path(stagedThinName))
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = cmp.Or(err, file.Close()) }()
+
+	w := thinWriter{index: f.index, out: bufio.NewWriterSize(io.NewOffsetWriter(file, 0), 4*blockSize)}
+	err = f.walk(func(l placedLine, _ []byte, copied bool) {
+		f.keepMarks(l.place, l.place)
+		if copied {
+			w.addLine(l)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	for i, m := range f.marks {
+		if f.keep[i] || i == 0 || i == len(f.marks)-1 {
+			w.addMark(m)
+		}
+	}
+	if err := w.finish(); err != nil {
+		return 0, err
+	}
+	return w.size, file.Sync()
+}
+
+// segments returns the numbers at which walk opens files: those of the segments that the inputs have retired, and of
+// those that were written since the previous fold, for the sake of their marks.
+func (f *fold) segments() (numbers []uint32) {
+	written := f.marks[0].Segment
+	for _, g := range f.inputs {
+		numbers = slices.AppendSeq(numbers, maps.Keys(g.retired))
+		if g.thin != nil {
+			written = g.last.Segment
+			for _, r := range g.thin.Segments {
+				numbers = append(numbers, r.First)
+			}
+		}
+	}
+
+	for n := written; n <= f.marks[len(f.marks)-1].Segment; n++ {
+		numbers = append(numbers, n)
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+// walk visits the lines that are not cut, in journal order. copied is false if the line's file outlives the fold.
+func (f *fold) walk(visit func(l placedLine, key []byte, copied bool)) error {
+	f.index.Segments = nil
+	end := f.marks[len(f.marks)-1].place
+	next := place{Segment: 1}
+
+	for _, n := range f.segments() {
+		start := place{Segment: n}
+		if start.before(next) || !start.before(end) {
+			continue
+		}
+		if next != start { // an earlier fold has chosen the marks of the segments in between
+			f.keepMarks(next, start)
+		}
+
+		e, err := f.archive.openExtent(history.Position{Merge: f.inputs[0].number, Segment: n})
+		if err != nil {
+			return err
+		}
+		copied := e.owner.number != 0 && e.owner.number <= f.index.Through
+		next, err = e.scan(start, end, func(l placedLine, key []byte) error {
+			if !f.index.Cuts.Has(key) {
+				visit(l, key, copied)
+			}
+			return f.stopped()
+		})
+		if err := cmp.Or(err, e.Close()); err != nil {
+			return err
+		}
+
+		if copied {
+			f.index.Segments = appendRange(f.index.Segments, segmentRange{n, next.Segment - 1})
+		}
+	}
+
+	if next != end {
+		f.keepMarks(next, end)
+	}
+	return nil
+}
+
+// appendRange appends r, or extends the last range if the two are adjacent.
+func appendRange(ranges []segmentRange, r segmentRange) []segmentRange {
+	if n := len(ranges); n > 0 && ranges[n-1].Last+1 == r.First {
+		ranges[n-1].Last = r.Last
+		return ranges
+	}
+	return append(ranges, r)
+}
+
+// stopped returns errFoldStopped if the journal is closing, or a full disk needs the space of the fold's files.
+func (f *fold) stopped() error {
+	select {
+	case <-f.stop:
+		return errFoldStopped
+	default:
+	}
+	if f.archive.shrinking.Load() > 0 {
+		return errFoldStopped
+	}
+	return nil
+}
+
+// install replaces the inputs by the staged file, between two pages of any scan.
+func (f *fold) install(thin generation) error {
+	a := f.archive
+	a.scanMu.Lock()
+	defer a.scanMu.Unlock()
+	if err := f.replaceInputs(thin); err != nil {
+		return err
+	}
+
+	for _, g := range f.inputs { // without mu, because freeing that much space would delay marks
+		a.warn(a.remove(g.names()))
+	}
+	return nil
+}
+
+func (f *fold) replaceInputs(thin generation) error {
+	a := f.archive
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	rest := from(a.generations, thin.number)
+	if a.closed || len(rest) <= len(f.inputs) || rest[0].number != thin.number {
+		return errTrimmed
+	}
+
+	// After a power loss, the file is valid only if the next generation has a mark.
+	if len(rest) == len(f.inputs)+1 && a.file != nil {
+		if err := a.file.Sync(); err != nil {
+			return err
+		}
+	}
+	if err := a.o.FS.Rename(a.path(stagedThinName), a.path(thin.fileName())); err != nil {
+		return err
+	}
+	if err := a.o.SyncDir(a.path("")); err != nil {
+		return errors.Join(err, a.remove(thin.names()))
+	}
+
+	i := len(a.generations) - len(rest)
+	a.generations = slices.Replace(a.generations, i, i+len(f.inputs), thin)
+	a.trim()
+	return nil
+}

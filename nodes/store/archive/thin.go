@@ -1,0 +1,200 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"dht/nodes/history"
+	"dht/nodes/store/segment"
+)
+
+// thinIndex is the last line of a thin file, which replaces several generations. The lines before it are the remaining
+// lines of their retired segments, each with its original place, and then the marks that those need.
+//
+// It is immutable, except for the digests of its blocks.
+type thinIndex struct {
+	Offset   int64          `json:"index"`   // of this line
+	Through  uint64         `json:"through"` // the last generation that the file replaces
+	Cuts     history.Cuts   `json:"cuts"`
+	Segments []segmentRange `json:"segments"` // those that the file replaces, in order
+	Lines    []block        `json:"lines"`
+	Marks    []block        `json:"marks"` // each block begins with the last mark of the previous one
+
+	First   point                  `json:"first"`
+	Merged  bool                   `json:"merged"` // see [mark]
+	Layouts []history.Layout       `json:"layouts"`
+	Clock   []history.ClockReading `json:"clock"`
+}
+
+// segmentRange is a range of segment numbers, which includes both ends.
+type segmentRange struct {
+	First uint32 `json:"first"`
+	Last  uint32 `json:"last"`
+}
+
+// block is a part of a thin file that is read at once.
+type block struct {
+	Start int64 `json:"start"`
+	End   int64 `json:"end"`
+	Last  point `json:"last"` // its last mark, or the place of its last line
+
+	digest *digest // nil until a backward scan has read it
+}
+
+const blockSize = 32 << 10
+
+// A line of a segment is stored as {"segment":7,"bytes":123,"line":{…},"crc":"…"}.
+const (
+	segmentField = `{"segment":`
+	offsetField  = `,"bytes":`
+	lineField    = `,"line":`
+)
+
+var errThinLine = errors.New("a line has an unknown format")
+
+// placedLine is a line of a segment, without its newline.
+type placedLine struct {
+	place
+	raw []byte
+}
+
+// read verifies the lines of the block, and returns them without their checksums.
+func (b *block) read(f io.ReaderAt) (lines [][]byte, err error) {
+	text := make([]byte, b.End-b.Start)
+	if n, err := f.ReadAt(text, b.Start); n < len(text) {
+		return nil, fmt.Errorf("read %d bytes at %d: %w", len(text), b.Start, err)
+	}
+
+	for line := range bytes.Lines(text) {
+		body, err := segment.Checked(line[:len(line)-1])
+		if err != nil {
+			return nil, fmt.Errorf("a line after %d: %w", b.Start, err)
+		}
+		lines = append(lines, body)
+	}
+	return lines, nil
+}
+
+// readLines returns the lines of segments in the block.
+func (b *block) readLines(f io.ReaderAt) (lines []placedLine, err error) {
+	bodies, err := b.read(f)
+	for _, body := range bodies {
+		head, raw, _ := bytes.Cut(bytes.TrimPrefix(body, []byte(segmentField)), []byte(lineField))
+		numberText, offsetText, _ := bytes.Cut(head, []byte(offsetField))
+		number, badNumber := strconv.ParseUint(string(numberText), 10, 32)
+		offset, badOffset := strconv.ParseInt(string(offsetText), 10, 64)
+		if badNumber != nil || badOffset != nil {
+			return nil, errThinLine
+		}
+		lines = append(lines, placedLine{place{uint32(number), offset}, raw})
+	}
+	return lines, err
+}
+
+// readMarks returns the marks in the block.
+func (b *block) readMarks(f io.ReaderAt) ([]mark, error) {
+	bodies, err := b.read(f)
+	marks := make([]mark, len(bodies))
+	for i := 0; err == nil && i < len(bodies); i++ {
+		err = json.Unmarshal(append(bodies[i], '}'), &marks[i])
+	}
+	return marks, err
+}
+
+// readThinIndex reads the last line of a thin file.
+func readThinIndex(f io.ReaderAt, size int64) (*thinIndex, error) {
+	var index thinIndex
+	err := scanLinesBackward(f, 0, size, func(off int64, raw []byte) error {
+		if _, err := segment.Checked(raw); err != nil {
+			return err
+		}
+		if err := json.Unmarshal(raw, &index); err != nil {
+			return err
+		}
+		if index.Offset != off || len(index.Marks) == 0 {
+			return segment.ErrNoEnd
+		}
+		return segment.ErrStop
+	})
+
+	switch {
+	case errors.Is(err, segment.ErrStop):
+		return &index, nil
+	case err == nil:
+		return nil, segment.ErrNoEnd
+	}
+	return nil, err
+}
+
+// generation returns the summary of the file, which has the number of the first generation that it replaces.
+func (t *thinIndex) generation(number uint64, size int64) generation {
+	return generation{
+		number: number,
+		first:  mark{point: t.First, Merged: t.Merged},
+		last:   mark{point: t.Marks[len(t.Marks)-1].Last},
+		size:   size,
+		thin:   t,
+	}
+}
+
+// thinWriter writes a thin file: all lines, then all marks, then the index. Only finish reports a failed write.
+type thinWriter struct {
+	index    *thinIndex
+	out      *bufio.Writer
+	size     int64
+	previous int64 // the offset of the last line
+	buf      []byte
+}
+
+func (w *thinWriter) addLine(l placedLine) {
+	w.buf = strconv.AppendUint(append(w.buf[:0], segmentField...), uint64(l.Segment), 10)
+	w.buf = strconv.AppendInt(append(w.buf, offsetField...), l.Offset, 10)
+	w.buf = append(append(w.buf, lineField...), l.raw...)
+	w.endLine()
+	w.index.Lines = w.extend(w.index.Lines, w.previous, point{place: l.place})
+}
+
+func (w *thinWriter) addMark(m point) {
+	start := w.previous
+	if len(w.index.Marks) == 0 {
+		start = w.size
+	}
+	w.addJSON(m)
+	w.index.Marks = w.extend(w.index.Marks, start, m)
+}
+
+func (w *thinWriter) finish() error {
+	w.index.Offset = w.size
+	w.addJSON(w.index)
+	return w.out.Flush()
+}
+
+// extend adds the last line to the last block. If that is full, it begins another one at start.
+func (w *thinWriter) extend(blocks []block, start int64, last point) []block {
+	if n := len(blocks); n == 0 || blocks[n-1].End-blocks[n-1].Start >= blockSize {
+		blocks = append(blocks, block{Start: start})
+	}
+
+	b := &blocks[len(blocks)-1]
+	b.End = w.size
+	b.Last = last
+	return blocks
+}
+
+func (w *thinWriter) addJSON(object any) {
+	text, _ := json.Marshal(object) // all its parts have been read from JSON, or are numbers and bytes
+	w.buf = text[:len(text)-1]
+	w.endLine()
+}
+
+func (w *thinWriter) endLine() {
+	w.buf = segment.EndLine(w.buf, 0)
+	_, _ = w.out.Write(w.buf)
+	w.previous = w.size
+	w.size += int64(len(w.buf))
+}

@@ -1,0 +1,145 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"math/bits"
+	"slices"
+
+	"dht/nodes/history"
+)
+
+// weight describes what the lines of some keys would add to a thin file.
+type weight struct {
+	bytes   int64
+	periods uint64 // has a bit for each 64th of the file's time in which they were written
+}
+
+func (w *weight) add(other weight) {
+	w.bytes += other.bytes
+	w.periods |= other.periods
+}
+
+// busyness ranks keys for cutting. Those that are written all the time go before larger ones that merges only copy.
+func (w *weight) busyness() int64 {
+	n := int64(1 + bits.OnesCount64(w.periods))
+	return w.bytes * n * n
+}
+
+// weights sums up lines by key, in bounded memory. The zero value is empty.
+type weights struct {
+	byScope [history.ScopePrefix + 1]map[string]*weight
+	memory  int
+}
+
+// weightsMemory is the memory from which further keys are counted by folder. The total stays near three times that.
+const weightsMemory = 4 << 20
+
+// add counts a line.
+func (ws *weights) add(key []byte, w weight) {
+	const entryOverhead = 64 // bytes
+
+	finestFirst := [...]history.Cut{
+		{Name: key, Scope: history.ScopeKey},
+		{Name: history.Parent(key), Scope: history.ScopeSiblings},
+		{Name: key[:max(1, len(history.Folder(key, 0)))], Scope: history.ScopePrefix},
+		{Name: key[:1], Scope: history.ScopePrefix},
+	}
+	for i, c := range finestFirst {
+		if sum := ws.byScope[c.Scope][string(c.Name)]; sum != nil {
+			sum.add(w)
+			return
+		}
+		if ws.memory < (i+1)*weightsMemory || i == len(finestFirst)-1 {
+			if ws.byScope[c.Scope] == nil {
+				ws.byScope[c.Scope] = map[string]*weight{}
+			}
+			ws.byScope[c.Scope][string(c.Name)] = new(w)
+			ws.memory += entryOverhead + len(c.Name)
+			return
+		}
+	}
+}
+
+// cutsFor returns the keys that must go for the others to fit into limit bytes.
+func (ws *weights) cutsFor(limit int64) history.Cuts {
+	var all branch
+	for scope, sums := range ws.byScope {
+		for name, w := range sums {
+			all.include(leaf{Cut: history.Cut{Name: []byte(name), Scope: history.Scope(scope)}, weight: *w})
+		}
+	}
+	slices.SortStableFunc(all.leaves, func(a, b leaf) int { return bytes.Compare(a.Name, b.Name) })
+	return all.cutsFor(limit)
+}
+
+// leaf is a set of keys that were counted together, and so are kept or cut together.
+type leaf struct {
+	history.Cut
+	weight
+}
+
+// branch is a folder with all that it contains, or the keys that are directly in a folder.
+type branch struct {
+	weight
+	leaves []leaf
+	depth  int // the length of the folder's name
+}
+
+func (b *branch) include(l leaf) {
+	b.add(l.weight)
+	b.leaves = append(b.leaves, l)
+}
+
+// cutsFor keeps the quietest parts of the branch whole, and looks for quiet keys within the others.
+func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
+	switch {
+	case b.bytes <= limit:
+		return nil
+	case len(b.leaves) == 1:
+		return history.Cuts{b.leaves[0].Cut}
+	}
+
+	parts := b.split()
+	slices.SortStableFunc(parts, func(x, y *branch) int { return cmp.Compare(x.busyness(), y.busyness()) })
+
+	reserved := limit / 4 // for the quiet keys of busy parts
+	var busy []*branch
+	for _, part := range parts {
+		if part.bytes <= limit-reserved {
+			limit -= part.bytes
+		} else {
+			busy = append(busy, part)
+		}
+	}
+
+	for _, part := range busy {
+		cuts = append(cuts, part.cutsFor(limit/int64(len(busy)))...)
+	}
+	return cuts
+}
+
+// split returns the subfolders, and the remaining keys as one part. Without subfolders, each leaf is a part.
+func (b *branch) split() (parts []*branch) {
+	byFolder := map[string]*branch{}
+	for _, l := range b.leaves {
+		folder := history.Folder(l.Name, b.depth)
+		if byFolder[string(folder)] == nil {
+			byFolder[string(folder)] = &branch{depth: len(folder)}
+		}
+		byFolder[string(folder)].include(l)
+	}
+	for _, folder := range slices.Sorted(maps.Keys(byFolder)) {
+		parts = append(parts, byFolder[folder])
+	}
+	if len(parts) > 1 || parts[0].depth > b.depth {
+		return parts
+	}
+
+	parts = nil
+	for i, l := range b.leaves {
+		parts = append(parts, &branch{weight: l.weight, leaves: b.leaves[i : i+1]})
+	}
+	return parts
+}
