@@ -86,6 +86,19 @@ func replayCluster(r *past.Reader) replay.Cluster {
 	return replay.Cluster{Nodes: r.Members, Query: r.Query, Expiry: r.Expiry}
 }
 
+// BusyKeys is the result of [Client.BusyKeys]. Its method Has reports whether a key is among them.
+type BusyKeys = history.Cuts
+
+// BusyKeys returns the keys that any node has dropped from its older history, to keep the others within its size. Their
+// history reaches back to [events.HistoryStatus.Since]. Errors are those of [Client.Checkpoint].
+func (c *Client) BusyKeys(ctx context.Context) (BusyKeys, error) {
+	r, err := c.openHistory(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	return r.Cuts(), nil
+}
+
 // ExpiryTime returns the current time on the clock by which values expire; see [Item.Expires]. It is ahead of the
 // nodes' wall clocks if those were once ahead. Errors are those of [Client.Checkpoint].
 func (c *Client) ExpiryTime(ctx context.Context) (time.Time, error) {

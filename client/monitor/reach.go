@@ -1,25 +1,25 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
+	"math"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/history/replay"
 )
 
-// ShortHistory describes a history that its size has cut to less than half of its setting.
+// ShortHistory describes a history that its size has cut to less than half of its setting, even for quiet keys.
 type ShortHistory struct {
-	Node    string
-	Reach   time.Duration // how far back it reaches
-	Keep    time.Duration // how far it should
-	Limit   HistoryLimit
-	Busiest string // the key or prefix with the most bytes written recently, if known
+	Node  string
+	Reach time.Duration // how far back it reaches
+	Keep  time.Duration // how far it should
+	Limit HistoryLimit
 }
 
 // HistoryLimit is the space that a node's history may take.
@@ -55,7 +55,7 @@ func (l HistoryLimit) Advice(node string) string {
 func ShortestHistory(nodes []client.NodeStatus) (shortest *ShortHistory) {
 	for _, n := range nodes {
 		h := n.Info.History
-		reach := time.Duration(max(0, n.Info.Date-h.OffsetMS-h.Since)) * time.Millisecond
+		reach := ageOf(&n.Info, cmp.Or(h.QuietSince, h.Since))
 		keep := time.Duration(h.KeepMS) * time.Millisecond
 		if !n.Up || !h.Truncated || reach >= keep/2 {
 			continue
@@ -67,42 +67,54 @@ func ShortestHistory(nodes []client.NodeStatus) (shortest *ShortHistory) {
 	return shortest
 }
 
-// FindBusiest sets s.Busiest, unless the user may not read history or that takes too long.
-func (s *ShortHistory) FindBusiest(ctx context.Context, c *client.Client) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	if recent, err := c.RecentChanges(ctx, client.RecentOptions{Expiring: true}); err == nil {
-		s.Busiest = busiest(recent.Bursts)
-	}
-}
-
-// busiest returns the prefix whose bursts have written the most bytes.
-func busiest(bursts []client.Burst) (prefix string) {
-	written := map[string]int64{}
-	for _, b := range bursts {
-		written[string(b.Prefix)] += b.Bytes
-	}
-	for _, p := range slices.Sorted(maps.Keys(written)) {
-		if written[p] > written[prefix] {
-			prefix = p
-		}
-	}
-	return prefix
+// ageOf returns how long ago a time in a node's history was.
+func ageOf(info *events.Info, t int64) time.Duration {
+	return time.Duration(max(0, info.Date-info.History.OffsetMS-t)) * time.Millisecond
 }
 
 // Problem describes s in a sentence without a capital or a full stop.
 func (s *ShortHistory) Problem() string {
-	text := fmt.Sprintf("the history on %s reaches back only %s instead of %s, because it is limited to %v",
+	return fmt.Sprintf("the history on %s reaches back only %s instead of %s, because it is limited to %v",
 		s.Node, Roughly(s.Reach), Roughly(s.Keep), s.Limit)
-	if s.Busiest != "" {
-		text += fmt.Sprintf("; the busiest prefix is %.80q", s.Busiest)
-	}
-	return text
 }
 
 // Advice says what to do about s.
 func (s *ShortHistory) Advice() string {
 	return s.Limit.Advice(s.Node) + ", or write large values less often"
+}
+
+// ThinHistory describes a history whose older part lacks the busiest keys.
+type ThinHistory struct {
+	Reach     time.Duration   // on every running node
+	BusyReach time.Duration   // likewise, for the busiest keys
+	Busy      client.BusyKeys // nil if the user may not know them
+}
+
+// ThinHistoryOf returns nil unless some node has thinned its history.
+func ThinHistoryOf(ctx context.Context, c *client.Client, nodes []client.NodeStatus) *ThinHistory {
+	t := &ThinHistory{Reach: math.MaxInt64, BusyReach: math.MaxInt64}
+	thinned := false
+	for _, n := range nodes {
+		h := n.Info.History
+		if !n.Up || h.Since == 0 || n.Rule == "nothing" {
+			continue
+		}
+		thinned = thinned || h.QuietSince != 0
+		t.Reach = min(t.Reach, ageOf(&n.Info, cmp.Or(h.QuietSince, h.Since)))
+		t.BusyReach = min(t.BusyReach, ageOf(&n.Info, h.Since))
+	}
+	if !thinned {
+		return nil
+	}
+
+	t.Busy, _ = c.BusyKeys(ctx) // only an admin with all keys gets their names
+	return t
+}
+
+// String describes t in a sentence.
+func (t *ThinHistory) String() string {
+	busy := cmp.Or(replay.DescribeCuts(t.Busy), "the busiest keys")
+	return fmt.Sprintf("History reaches back %s; for %s, %s.", Roughly(t.Reach), busy, Roughly(t.BusyReach))
 }
 
 // HistoryStart formats [events.HistoryStatus.Since]. It rounds up, so that a restore can reach the time shown.

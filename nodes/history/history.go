@@ -32,6 +32,9 @@ const (
 // may lack the busiest ones; see [Cut].
 func WholeBytes(limit int64) int64 { return limit / 8 * 5 }
 
+// ThinBytes returns how much of that limit the quiet keys of one part of older history may take.
+func ThinBytes(limit int64) int64 { return limit / 32 }
+
 // Query asks a node for one [Page]. A scan selects lines in journal order: those that the journal held at its last mark
 // up to From, or else at its oldest mark, and then those appended until all further marks are after To.
 //

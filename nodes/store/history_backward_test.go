@@ -19,7 +19,11 @@ import (
 
 // scanBackward returns all lines up to the first error, the oldest first.
 func (l *timeline) scanBackward(between func()) (lines []history.Line, err error) {
-	q := history.Query{To: math.MaxInt64, Backward: true}
+	return l.scanBackwardFor(history.Query{To: math.MaxInt64}, between)
+}
+
+func (l *timeline) scanBackwardFor(q history.Query, between func()) (lines []history.Line, err error) {
+	q.Backward = true
 	for {
 		page, err := l.journal.History(q, 4000)
 		lines = append(lines, page.Lines...)
@@ -44,6 +48,7 @@ func TestHistory_BackwardMirrorsForward(t *testing.T) {
 		withTimeline(t, seed, func(l *timeline) {
 			l.writeUntilMerges(8)
 			l.journal.KeepHistory(time.Hour, l.historyBytes()/2) // so that there is a baseline
+			l.pass(0)
 			l.journal.KeepHistory(time.Hour, 0)
 			l.crashAt(50, true)
 			l.must(l.apply(events.Record{Key: []byte("long"), Value: make([]byte, 300<<10), Version: l.clock.Next()}))
@@ -146,6 +151,7 @@ func TestHistory_TrimmingEndsRevisions(t *testing.T) {
 			lines += len(p.Lines)
 			if lines > 150 {
 				l.journal.KeepHistory(time.Hour, 64<<10)
+				l.pass(0)
 			}
 		}).Revisions([]byte("k"), 0)
 		if err != nil || len(log.Revisions) == 0 || log.Truncated["a"] == nil {

@@ -146,7 +146,7 @@ func (l *timeline) scan(q history.Query, between func()) (lines []history.Line) 
 		between()
 		for _, line := range page.Lines {
 			if line.Size > history.MaxInline {
-				long, err := l.journal.History(history.Query{Fetch: []history.Position{line.Position}}, 1)
+				long, err := l.journal.History(history.Query{Fetch: []history.Position{line.Position}, Thin: q.Thin}, 1)
 				l.must(err)
 				line.Value = append(line.Value, long.Lines[0].Value...)
 			}

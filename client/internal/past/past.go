@@ -108,7 +108,7 @@ func (r *Reader) source(node string) *source {
 		s.err = checkSupport(node, r.Info(node), slices.Contains(r.Members, node))
 		if s.err == nil {
 			start := time.Now()
-			s.first, s.err = r.request(node, s, history.Query{})
+			s.first, s.err = r.request(node, s, history.Query{Thin: true})
 			s.timeline = timeline.New(s.first.Clock, s.first.Now)
 			s.timeline.Translate(&s.first)
 			s.epoch = time.Now().Add(-time.Duration(s.first.Now) * time.Millisecond)
@@ -144,7 +144,7 @@ func (r *Reader) Checkpoint(ctx context.Context) (time.Time, error) {
 // settledAt returns the time at which a node's history has begun, and no longer depends on its previous layout. It
 // returns 0 if that is too far off to wait for.
 func settledAt(p *history.Page) int64 {
-	t := p.Since
+	t := max(p.Since, p.WholeSince)
 	if n := len(p.Maps); n > 0 && p.Maps[n-1].Earliest > 0 {
 		t = max(t, p.Maps[n-1].Latest+history.Precision.Milliseconds())
 	}
@@ -163,6 +163,14 @@ func (r *Reader) Await(ctx context.Context, t time.Time) error {
 	const rounding = 2 // milliseconds
 	passed := r.epoch.Add(time.Duration(max(t.UnixMilli(), 0)+rounding) * time.Millisecond)
 	return sleep.For(ctx, min(time.Until(passed), history.Window+history.MarkInterval))
+}
+
+// Cuts returns the keys that the members which have answered lack in their older history.
+func (r *Reader) Cuts() (cuts history.Cuts) {
+	for _, node := range r.Members {
+		cuts = append(cuts, r.source(node).first.Cuts...)
+	}
+	return cuts.Simplify()
 }
 
 // Expiry returns what the expiry clock showed at a time.

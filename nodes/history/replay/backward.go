@@ -20,6 +20,7 @@ type tail struct {
 	lines   []history.Line
 	cursor  history.Position
 	reached history.Interval // of the oldest line that the node has read
+	cuts    history.Cuts     // the keys whose oldest lines are missing
 	scanned int64
 	done    bool  // nothing more can be read
 	err     error // why lines are missing at the old end
@@ -31,6 +32,7 @@ func (t *tail) atStart() bool { return t.reached.Earliest == 0 }
 // readPage appends the next page to t.lines, which are the newest first.
 func (t *tail) readPage(q history.Query) {
 	q.Backward = true
+	q.Thin = true
 	q.To = math.MaxInt64
 	q.Cursor = t.cursor
 	page, err := t.cluster.Query(t.node, q)
@@ -47,6 +49,7 @@ func (t *tail) readPage(q history.Query) {
 		t.reached = page.Reached
 	}
 	t.lines = append(t.lines, page.Lines...)
+	t.cuts = page.Cuts
 	t.scanned += page.Scanned
 	t.cursor = page.Next
 	t.done = page.Next == history.Position{}
@@ -88,13 +91,14 @@ func (t *tail) readForward(q history.Query, collect func(lines, page []history.L
 // tails reads the histories of several nodes from their ends.
 type tails struct {
 	cluster Cluster
+	keys    [][]byte         // if the scans are for certain keys, whose history may be shorter
 	all     []*tail          // the fastest first
 	missing map[string]error // the nodes that could not answer at all
 }
 
 // openTails contacts the members. It fails if none answers.
-func (c Cluster) openTails() (*tails, error) {
-	ts := &tails{cluster: c, missing: map[string]error{}}
+func (c Cluster) openTails(keys ...[]byte) (*tails, error) {
+	ts := &tails{cluster: c, keys: keys, missing: map[string]error{}}
 	ts.open(c.Nodes)
 	if len(ts.all) == 0 {
 		return nil, noAnswer(ts.missing)
@@ -113,7 +117,7 @@ func (ts *tails) open(nodes []string) {
 			continue
 		}
 		calls.Go(func() {
-			page, err := ts.cluster.Query(node, history.Query{Backward: true})
+			page, err := ts.cluster.Query(node, history.Query{Keys: ts.keys, Backward: true, Thin: true})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

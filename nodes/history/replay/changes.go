@@ -53,6 +53,7 @@ func bytesOf(l *history.Line) int64 { return int64(len(l.Key)+l.Size) + l.Omitte
 type changeFinder struct {
 	nodes    int
 	complete bool               // the lines include the previous record of each key
+	cuts     history.Cuts       // except for these
 	moves    []history.Interval // the periods in which keys moved
 }
 
@@ -62,6 +63,7 @@ func findChanges(ts *tails) (changes []*change) {
 	byKey := map[string][]nodeLine{}
 	for node, t := range ts.all {
 		f.complete = f.complete && t.done && t.err == nil
+		f.cuts = append(f.cuts, t.cuts...)
 		f.moves = append(f.moves, movePeriods(t.first.Maps)...)
 		for i := range t.lines {
 			key := string(t.lines[i].Key)
@@ -227,8 +229,11 @@ func (f *changeFinder) existedBefore(previous, intent, l *history.Line) bool {
 		return previous.Live(time.UnixMilli(l.Earliest + l.Offset))
 	}
 	lockedEarlier := intent != nil && isUndated(intent)
-	return !f.complete || lockedEarlier
+	return f.mayLackRecords(l.Key) || lockedEarlier
 }
+
+// mayLackRecords reports whether a key may have had a record before its oldest line.
+func (f *changeFinder) mayLackRecords(key []byte) bool { return !f.complete || f.cuts.Has(key) }
 
 // undoPeriod returns the times to which a restore can go back to undo l, without undoing previous too.
 func undoPeriod(previous, intent, l *history.Line) (from, until int64) {
@@ -254,7 +259,7 @@ func (f *changeFinder) isCopy(l *history.Line) bool {
 	written := l.Writing().Time().UnixMilli()
 
 	// A new write is stored soon after it gets its version.
-	if !f.complete && written < l.Earliest-maxBallotAge {
+	if written < l.Earliest-maxBallotAge && f.mayLackRecords(l.Key) {
 		return true
 	}
 

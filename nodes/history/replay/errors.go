@@ -52,6 +52,9 @@ func (e *GapError) Error() string {
 	if len(e.Prefix) > 0 {
 		keys = fmt.Sprintf("keys with prefix %q", e.Prefix)
 	}
+	if errors.As(e.Uncertain.Cause, new(cutError)) {
+		return fmt.Sprintf("some %s may be missing: %v", keys, e.Uncertain.Cause)
+	}
 	return fmt.Sprintf("some %s may be missing, because too few nodes can answer for that time: %v",
 		keys, e.Uncertain.Cause)
 }
@@ -71,9 +74,10 @@ type tooEarlyError struct {
 }
 
 func (e tooEarlyError) Error() string {
-	since := time.UnixMilli(e.since).Format("2006-01-02T15:04:05.000Z07:00")
-	return fmt.Sprintf("the history of %s begins at %s", e.node, since)
+	return fmt.Sprintf("the history of %s begins at %s", e.node, formatTime(e.since))
 }
+
+func formatTime(t int64) string { return time.UnixMilli(t).Format("2006-01-02T15:04:05.000Z07:00") }
 
 func (e tooEarlyError) Unwrap() error { return events.ErrRefused }
 

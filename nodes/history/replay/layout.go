@@ -88,15 +88,15 @@ func (l layout) owns(node string, key []byte) bool {
 	})
 }
 
-// missingOwners returns the highest number of a key's owners that are missing under any one map.
-func (l layout) missingOwners(key []byte, missing map[string]error) (highest int) {
-	if len(missing) == 0 {
+// missingOwners returns the highest number of a key's owners under any one map that are missing, or have cut the key.
+func (l layout) missingOwners(key []byte, missing map[string]error, thinned *thinned) (highest int) {
+	if len(missing) == 0 && len(thinned.byNode) == 0 {
 		return 0
 	}
 	for _, m := range l {
 		n := 0
 		for _, owner := range m.Owners(key, nil) {
-			if missing[m.NodeName(owner)] != nil {
+			if node := m.NodeName(owner); missing[node] != nil || thinned.byNode[node].Has(key) {
 				n++
 			}
 		}

@@ -1,24 +1,47 @@
 package replay
 
+import "dht/nodes/history"
+
 // owners tells which nodes owned the keys at some time, and how many of them must show a record.
 type owners struct {
 	layout               layout
 	missing              map[string]error // the nodes that could not answer
+	thinned              thinned
 	minQuorum, maxQuorum int
 	unconfirmed          bool // see [Selection.Unconfirmed]
+}
+
+func (o *owners) missingOwners(key []byte) int {
+	return o.layout.missingOwners(key, o.missing, &o.thinned)
+}
+
+// hasGap reports whether there may be keys with a prefix that no node has named.
+func (o *owners) hasGap(prefix []byte) bool {
+	lacksOwners := func(prefix []byte, missing map[string]error) bool {
+		// Any quorum includes a node that has answered, so every acknowledged write has been seen.
+		sawAll := o.unconfirmed && len(missing) < o.minQuorum
+		return !sawAll && !o.layout.covers(prefix, missing)
+	}
+
+	for _, c := range o.thinned.within(Selection{Prefix: prefix}) {
+		if c.Scope != history.ScopeKey && lacksOwners(c.Name, o.thinned.missingFor(c, o.missing)) {
+			return true
+		}
+	}
+	return lacksOwners(prefix, o.missing)
 }
 
 // quorum returns the number of nodes that must have stored a record of key.
 func (o *owners) quorum(key []byte) int {
 	if o.unconfirmed {
-		return max(1, o.maxQuorum-o.layout.missingOwners(key, o.missing))
+		return max(1, o.maxQuorum-o.missingOwners(key))
 	}
 	return o.maxQuorum
 }
 
 // unanswered reports whether too few owners have answered to conclude that a key did not exist.
 func (o *owners) unanswered(key []byte) bool {
-	missing := o.layout.missingOwners(key, o.missing)
+	missing := o.missingOwners(key)
 	if o.unconfirmed {
 		return missing >= o.minQuorum
 	}

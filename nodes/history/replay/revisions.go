@@ -29,7 +29,7 @@ type Revision struct {
 
 // Revisions returns the newest revisions of a key, or all of them if limit is 0.
 func (c Cluster) Revisions(name []byte, limit int) (Log, error) {
-	ts, err := c.openTails()
+	ts, err := c.openTails(name)
 	if err != nil {
 		return Log{}, err
 	}

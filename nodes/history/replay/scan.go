@@ -109,10 +109,12 @@ type scan struct {
 	mu      sync.Mutex
 	layouts map[string][]history.Layout // of the nodes that answered completely
 	missing map[string]error            // the other nodes
+	thinned thinned
 }
 
 func (c Cluster) newScan(q history.Query, visit func(node string, p *history.Page) error) *scan {
 	q = fitKeys(q)
+	q.Thin = true
 	return &scan{Cluster: c, query: q, visit: visit, layouts: map[string][]history.Layout{}, missing: map[string]error{}}
 }
 
@@ -168,6 +170,7 @@ func (s *scan) receive(node string, page *history.Page, err error) bool {
 		delete(s.layouts, node)
 		return false
 	}
+	s.thinned.note(node, page)
 	s.layouts[node] = append(s.layouts[node], page.Maps...)
 	return page.Next != history.Position{}
 }
@@ -209,7 +212,7 @@ func (c Cluster) fetch(vs []*version, failed ...string) error {
 	}
 	for node, rest := range byNode {
 		for len(rest) > 0 {
-			var q history.Query
+			q := history.Query{Thin: true}
 			for _, v := range rest[:min(len(rest), maxFetch)] {
 				q.Fetch = append(q.Fetch, v.holders[0].position)
 			}

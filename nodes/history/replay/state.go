@@ -125,6 +125,7 @@ func (s *state) read(c Cluster, sel Selection) (err error) {
 		}
 	}
 	s.missing = scan.missing
+	s.thinned = scan.thinned
 	if len(s.layout) == 0 {
 		return noAnswer(s.missing)
 	}
@@ -133,21 +134,37 @@ func (s *state) read(c Cluster, sel Selection) (err error) {
 		if !slices.Contains(members, node) {
 			s.forget(node)
 			delete(s.missing, node)
+			delete(s.thinned.byNode, node)
 		}
 	}
 	for node := range s.missing {
 		s.forget(node)
 	}
+	s.applyCuts()
 	return nil
+}
+
+// applyCuts discards the lines of keys that a node has cut during the scan, and adds the cut keys that have a name.
+func (s *state) applyCuts() {
+	for node, cuts := range s.thinned.byNode {
+		for name, k := range s.keys {
+			if cuts.Has([]byte(name)) {
+				k.versions = k.versions.without(node)
+			}
+		}
+		for _, c := range cuts {
+			if c.Scope == history.ScopeKey {
+				s.key(c.Name)
+			}
+		}
+	}
 }
 
 // incomplete returns the error that describes what the state lacks, or nil.
 func (s *state) incomplete(sel Selection, keys [][]byte) error {
-	uncertain := UncertainError{Keys: keys, Cause: causes(s.missing)}
+	uncertain := UncertainError{Keys: keys, Cause: s.thinned.explain(sel, s.missing)}
 	uncertain.Unconfirmed = !s.unconfirmed && slices.ContainsFunc(keys, s.hasUnconfirmed)
-	// Any quorum includes a node that has answered, so every acknowledged write has been seen.
-	sawAll := s.unconfirmed && len(s.missing) < s.minQuorum
-	if len(sel.Keys) == 0 && !sawAll && !s.layout.covers(sel.Prefix, s.missing) {
+	if len(sel.Keys) == 0 && s.hasGap(sel.Prefix) {
 		owners := s.owners // a copy, so that the error does not keep the records in memory
 		return &GapError{Prefix: sel.Prefix, Uncertain: uncertain, unanswered: owners.unanswered}
 	}
@@ -160,7 +177,7 @@ func (s *state) incomplete(sel Selection, keys [][]byte) error {
 // hasUnconfirmed reports whether a key has a record that its missing owners might confirm.
 func (s *state) hasUnconfirmed(name []byte) bool {
 	isMarked := func(v *version) bool { return v.first().Latest <= s.at }
-	return s.layout.missingOwners(name, s.missing) > 0 && slices.ContainsFunc(s.key(name).versions, isMarked)
+	return s.missingOwners(name) > 0 && slices.ContainsFunc(s.key(name).versions, isMarked)
 }
 
 // add takes one page of a node.
@@ -214,7 +231,7 @@ func (s *state) decide(sel Selection) (live []*version, uncertain [][]byte) {
 	}
 	for _, name := range s.selected(sel) {
 		k := s.key(name)
-		missing := s.layout.missingOwners(name, s.missing)
+		missing := s.missingOwners(name)
 		value := transactions.resolve(k.chosen)
 		witnesses := holders - missing
 		if s.unconfirmed && missing >= s.minQuorum { // the caller accepts missing what only those owners had in time

@@ -116,7 +116,7 @@ func (s *state) mayBePurged(l lock) bool {
 func (s *state) isInDoubt(t *transaction) bool {
 	mayBeDue := func(v *version) bool { return t.reached || v.count(s.at-precision) > 0 }
 	return !t.applied &&
-		(slices.ContainsFunc(t.commits, mayBeDue) || s.layout.missingOwners(t.primary, s.missing) >= s.minQuorum)
+		(slices.ContainsFunc(t.commits, mayBeDue) || s.missingOwners(t.primary) >= s.minQuorum)
 }
 
 // resolve returns the value that a record stands for: an intent has the new or the old value of its key.

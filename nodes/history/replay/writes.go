@@ -18,6 +18,7 @@ type Writes struct {
 	layout  layout // the maps at that time and now
 	quorum  int
 	missing map[string]error
+	thinned thinned
 }
 
 // keyWrites holds the newest records of one key, without their keys and values.
@@ -48,6 +49,7 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	}
 	scan.run(w.layout.nodes()) // some may have left the cluster
 	w.missing = scan.missing
+	w.thinned = scan.thinned
 	if sel.Unconfirmed { // the current owners have taken over the last write of each key
 		w.layout = w.layout[len(then):]
 	}
@@ -82,8 +84,9 @@ func (w *Writes) add(_ string, page *history.Page) error {
 // Has reports whether a key may have been written or deleted after the time, even if it has the same value again.
 // Copying a record to another node is not a write. Has fails if too few of the key's owners have answered.
 func (w *Writes) Has(name []byte) (bool, error) {
-	if len(w.missing) > 0 && w.layout.missingOwners(name, w.missing) >= w.quorum {
-		return false, fmt.Errorf("look for later writes of %.64q: %w", name, causes(w.missing))
+	if missing := w.layout.missingOwners(name, w.missing, &w.thinned); missing > 0 && missing >= w.quorum {
+		cause := w.thinned.explain(Selection{Keys: [][]byte{name}}, w.missing)
+		return false, fmt.Errorf("look for later writes of %.64q: %w", name, cause)
 	}
 	key := w.keys[string(name)]
 	if key == nil {

@@ -18,6 +18,39 @@ type journal struct {
 	synced  int     // number of marks that survive a power failure
 	merges  []int64 // the time of each
 	trimmed int     // number of merges whose inputs are gone
+	folds   []fold  // the oldest first
+}
+
+// fold simulates a thin file.
+type fold struct {
+	from, to int // it replaces the marks that follow at least from merges, and fewer than to
+	cuts     history.Cuts
+}
+
+// fold thins a random part of the history. Nodes choose independently, so their cuts differ.
+func (j *journal) fold(s *Simulation) {
+	for from := j.trimmed; from < len(j.merges) && s.chance(0.7); {
+		f := fold{from: from, to: from + 1 + s.IntN(min(8, len(j.merges)-from))}
+		for range s.IntN(2) {
+			scope := pick(s, history.ScopeKey, history.ScopeSiblings, history.ScopePrefix)
+			f.cuts = append(f.cuts, history.Cut{Name: []byte(key(s.IntN(maxKeys))), Scope: scope})
+		}
+		j.folds = append(j.folds, f)
+		from = f.to
+	}
+}
+
+// viewAfter returns how a scan that begins after so many merges sees the journal: as after which merge, and without
+// which keys.
+func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
+	view = merges
+	for _, f := range j.folds {
+		if merges < f.to {
+			view = min(view, f.from)
+			cuts = append(cuts, f.cuts...)
+		}
+	}
+	return view, cuts
 }
 
 type journalLine struct {
@@ -117,14 +150,21 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
 		marks = marks[:n-1]
 	}
+
+	var view int
+	view, page.Cuts = j.viewAfter(marks[0].merges)
+
 	var previous mark
 	for _, m := range marks {
 		interval := previous.Until(m.Stamp)
 		page.Maps = append(page.Maps, history.Layout{Interval: interval, Maps: m.maps})
-		for _, l := range j.lines[previous.end:m.end] {
+		for i, l := range j.lines[previous.end:m.end] {
 			wantedIntent := q.Intents && l.IsIntent()
 			selected := bytes.HasPrefix(l.Key, q.Prefix) || wantedIntent
-			if selected && (l.removedBy == 0 || l.removedBy > marks[0].merges) {
+			inView := l.removedBy == 0 || l.removedBy > view
+			// Some lines of a cut key get through, as when it is cut between two pages.
+			isCut := page.Cuts.Has(l.Key) && previous.end+i >= len(j.lines)/4
+			if selected && inView && !isCut {
 				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})
 			}
 		}

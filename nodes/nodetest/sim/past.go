@@ -23,6 +23,16 @@ func RunPast(seed uint64, trace io.Writer) Result {
 	return s.checkPast()
 }
 
+// RunPastThinned is like [RunPast], but each node has cut random keys from its older history.
+func RunPastThinned(seed uint64, trace io.Writer) Result {
+	s := newPast(seed, trace)
+	s.simulate()
+	for _, m := range s.machines {
+		m.disk.journal.fold(s)
+	}
+	return s.checkPast()
+}
+
 // RunPastClocks is like [RunPast] with expiry clocks that often disagree by seconds or hours.
 func RunPastClocks(seed uint64, trace io.Writer) Result {
 	s := newPast(seed, trace)

@@ -11,6 +11,8 @@ import (
 // TestSimulation_Past checks states that are computed from the nodes' histories.
 func TestSimulation_Past(t *testing.T) { simulatePast(t, sim.RunPast) }
 
+func TestSimulation_PastThinned(t *testing.T) { simulatePast(t, sim.RunPastThinned) }
+
 func TestSimulation_PastClocks(t *testing.T) { simulatePast(t, sim.RunPastClocks) }
 
 func TestSimulation_PastTrueTime(t *testing.T) { simulatePast(t, sim.RunPastTrueTime) }

@@ -257,6 +257,14 @@ var past = []variant{
 		"if s.isInDoubt(t) {", "if false {", "296"},
 }
 
+// pastThinned are the rules for keys that nodes have cut from their history.
+var pastThinned = []variant{
+	{"a node answers for a key that it has cut", "nodes/history/replay/layout.go",
+		"|| thinned.byNode[node].Has(key)", "", "1"},
+	{"a cut key is absent", "nodes/history/replay/state.go", "if c.Scope == history.ScopeKey {", "if false {", "1"},
+	{"a cut prefix is empty", "nodes/history/replay/owners.go", "c.Scope != history.ScopeKey &&", "false &&", "1"},
+}
+
 // pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
 var pastClocks = []variant{
 	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "4"},
@@ -277,7 +285,8 @@ func TestVariants(t *testing.T) {
 		"_Clocks":  clocks, "_Sleep": sleeping, "_OldFolder": restored, "_Transactions": transactions,
 		"_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
-		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime, "_LevelOne": levelOne}
+		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime, "_LevelOne": levelOne,
+		"_PastThinned": pastThinned}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {

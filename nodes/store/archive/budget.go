@@ -8,11 +8,9 @@ import (
 	"dht/nodes/history"
 )
 
-// These divide the limit on the size of history, of which [history.WholeBytes] are never folded.
 const (
-	foldShare = 8  // the input of one fold
-	thinShare = 32 // one thin file
-	thinFiles = 7  // so many of them cover the age limit
+	foldShare = 8 // one fold takes up to an eighth of the size limit
+	thinFiles = 7 // so many thin files cover the age limit
 )
 
 // Fit applies the limits: it removes expired generations, and folds the oldest whole ones if history is too large. Call
@@ -53,13 +51,13 @@ func (a *Archive) nextFold() *fold {
 		a.trimTo(limit)
 		return nil
 	}
-	return &fold{archive: a, inputs: slices.Clone(inputs), limit: limit / thinShare}
+	return &fold{archive: a, inputs: slices.Clone(inputs), limit: history.ThinBytes(limit)}
 }
 
 // planFold returns the generations to fold next, if any. The first may be the newest thin file, which is rewritten.
 func planFold(all []generation, limit int64, age time.Duration) []generation {
 	// Folding begins early enough that neither its own file nor another merge like the last one exceeds the limit.
-	headroom := limit/thinShare + all[max(len(all)-2, 0)].bytes()
+	headroom := history.ThinBytes(limit) + all[max(len(all)-2, 0)].bytes()
 	start := len(all) - len(whole(all))
 	spare := totalBytes(all[start:]) - history.WholeBytes(limit)
 	if totalBytes(all)+headroom <= limit || spare <= 0 || start == len(all)-1 {
@@ -73,7 +71,7 @@ func planFold(all []generation, limit int64, age time.Duration) []generation {
 	}
 
 	first := start
-	if start > 0 && mayJoin(start-1, start) && all[start-1].size < 2*limit/thinShare {
+	if start > 0 && mayJoin(start-1, start) && all[start-1].size < 2*history.ThinBytes(limit) {
 		first--
 	}
 

@@ -3,7 +3,6 @@ package archive
 import (
 	"bytes"
 	"cmp"
-	"maps"
 	"math/bits"
 	"slices"
 
@@ -80,11 +79,10 @@ type leaf struct {
 	weight
 }
 
-// branch is a folder with all that it contains, or the keys that are directly in a folder.
+// branch is a set of related keys, such as a folder.
 type branch struct {
 	weight
-	leaves []leaf
-	depth  int // the length of the folder's name
+	leaves []leaf // sorted by name
 }
 
 func (b *branch) include(l leaf) {
@@ -120,26 +118,35 @@ func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
 	return cuts
 }
 
-// split returns the subfolders, and the remaining keys as one part. Without subfolders, each leaf is a part.
-func (b *branch) split() (parts []*branch) {
-	byFolder := map[string]*branch{}
-	for _, l := range b.leaves {
-		folder := history.Folder(l.Name, b.depth)
-		if byFolder[string(folder)] == nil {
-			byFolder[string(folder)] = &branch{depth: len(folder)}
-		}
-		byFolder[string(folder)].include(l)
-	}
-	for _, folder := range slices.Sorted(maps.Keys(byFolder)) {
-		parts = append(parts, byFolder[folder])
-	}
-	if len(parts) > 1 || parts[0].depth > b.depth {
-		return parts
+// split divides a branch of several leaves, if possible into its subfolders and one part for its other keys.
+func (b *branch) split() []*branch {
+	first := b.leaves[0].Name
+	common := len(first)
+	for !bytes.HasPrefix(b.leaves[len(b.leaves)-1].Name, first[:common]) {
+		common--
 	}
 
-	parts = nil
-	for i, l := range b.leaves {
-		parts = append(parts, &branch{weight: l.weight, leaves: b.leaves[i : i+1]})
+	// Each of very many generated names looks quiet, so they are judged together, by their next byte.
+	const maxParts = 256
+	folders := b.groupBy(func(l leaf) []byte { return history.Folder(l.Name, common) })
+	switch {
+	case len(folders) > 1 && len(folders) <= maxParts:
+		return folders
+	case len(b.leaves) <= maxParts:
+		return b.groupBy(func(l leaf) []byte { return append([]byte{byte(l.Scope)}, l.Name...) })
+	}
+	return b.groupBy(func(l leaf) []byte { return l.Name[:min(common+1, len(l.Name))] })
+}
+
+func (b *branch) groupBy(partOf func(leaf) []byte) (parts []*branch) {
+	byName := map[string]*branch{}
+	for _, l := range b.leaves {
+		name := string(partOf(l))
+		if byName[name] == nil {
+			byName[name] = new(branch)
+			parts = append(parts, byName[name])
+		}
+		byName[name].include(l)
 	}
 	return parts
 }

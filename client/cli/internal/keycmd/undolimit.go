@@ -3,6 +3,7 @@ package keycmd
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/dustin/go-humanize"
 
@@ -10,6 +11,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/monitor"
 	"dht/client/restore"
+	"dht/nodes/history"
 	"dht/nodes/placement"
 	"dht/nodes/store/disk"
 )
@@ -49,11 +51,30 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 		a.Notef("warning: %s", warning)
 		return "to try an undo before history drops the values"
 	}
+	if thin := monitor.ThinHistoryOf(ctx, c, nodes); thin != nil && mayBeCut(thin, nodes, values) {
+		a.Notef("warning: history is full, and keeps busy or large folders for only %s", monitor.Roughly(thin.BusyReach))
+		return "to undo within about " + monitor.Roughly(thin.BusyReach)
+	}
 	if short := monitor.ShortestHistory(nodes); short != nil {
 		a.Notef("warning: %s", short.Problem())
 		return "to undo within about " + monitor.Roughly(short.Reach)
 	}
 	return promise
+}
+
+// mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned.
+func mayBeCut(thin *monitor.ThinHistory, nodes []client.NodeStatus, values []replaced) bool {
+	var needed int64
+	for _, v := range values {
+		if thin.Busy.Has(v.key) {
+			return true
+		}
+		needed += disk.Needed(2, int64(len(v.key))+v.bytes) // with its tombstone
+	}
+
+	return slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
+		return n.Info.History.QuietSince != 0 && 2*needed > history.ThinBytes(monitor.LimitOf(&n.Info).Bytes)
+	})
 }
 
 // mergeFactor estimates how many bytes merges move into history for each byte that they remove from the journal.
@@ -70,9 +91,10 @@ func historyOverflow(m *placement.Map, nodes []client.NodeStatus, values []repla
 	for _, n := range nodes {
 		needed := min(mergeFactor*removed[n.Name], disk.Needed(2*n.Info.Keys, n.Info.Bytes)) // with their tombstones
 		limit := monitor.LimitOf(&n.Info)
-		if n.Up && n.Info.History.Since != 0 && needed > limit.Bytes {
+		if n.Up && n.Info.History.Since != 0 && needed > history.WholeBytes(limit.Bytes) {
 			return fmt.Sprintf("this may be impossible to undo: it needs up to %s of history on %s, which is limited "+
-				"to %v. To be safe, first save the keys with dht dump -o FILE, or %s",
+				"to %v, of which one change may use five eighths. "+
+				"To be safe, first save the keys with dht dump -o FILE, or %s",
 				humanize.Bytes(uint64(needed)), n.Name, limit, limit.Advice(n.Name))
 		}
 	}

@@ -49,11 +49,12 @@ func Status(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := showStatus(a, cards, survival(m, nodes), over); err != nil {
+			reach := historyReach(cards, monitor.ThinHistoryOf(cmd.Context(), c, nodes))
+			if err := showStatus(a, cards, survival(m, nodes), reach, over); err != nil {
 				return err
 			}
 			showUsersFiles(a, nodes)
-			showShortHistory(cmd.Context(), a, c, nodes)
+			showShortHistory(a, nodes)
 			if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
 				showLeaving(cmd.Context(), a, c, cards)
 			}
@@ -87,12 +88,11 @@ func showUsersFiles(a *app.App, nodes []client.NodeStatus) {
 }
 
 // showShortHistory warns if its size cuts history far below its setting.
-func showShortHistory(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus) {
+func showShortHistory(a *app.App, nodes []client.NodeStatus) {
 	short := monitor.ShortestHistory(nodes)
 	if short == nil || a.Quiet || a.JSON {
 		return
 	}
-	short.FindBusiest(ctx, c)
 	fmt.Fprintln(a.Out, a.Out.Warn("Warning: "+short.Problem()+"."))
 	fmt.Fprintln(a.Out, "To keep more, "+short.Advice()+".")
 }
@@ -189,7 +189,7 @@ func survival(m *placement.Map, nodes []client.NodeStatus) string {
 	return text
 }
 
-func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Duration) error {
+func showStatus(a *app.App, cards []monitor.Card, survives, reach string, over time.Duration) error {
 	if a.JSON {
 		for _, card := range cards {
 			if err := a.PrintJSON(card); err != nil {
@@ -210,7 +210,7 @@ func showStatus(a *app.App, cards []monitor.Card, survives string, over time.Dur
 	if free := freeSpace(cards); free != "" {
 		fmt.Fprintln(a.Out, a.Out.Dim("Free disk space: "+free+"."))
 	}
-	if reach := historyReach(cards); reach != "" {
+	if reach != "" {
 		fmt.Fprintln(a.Out, a.Out.Dim(reach))
 	}
 	if over > 0 {
@@ -246,7 +246,7 @@ func freeSpace(cards []monitor.Card) string {
 
 // historyReach describes how far back the history reaches on the running nodes that store keys. It returns "" if none
 // of them can keep a history.
-func historyReach(cards []monitor.Card) string {
+func historyReach(cards []monitor.Card, thin *monitor.ThinHistory) string {
 	var possible, on bool
 	var latest int64
 	var without []string
@@ -273,6 +273,8 @@ func historyReach(cards []monitor.Card) string {
 	case len(without) > 0:
 		return fmt.Sprintf("History reaches back to %s, but there is none on %s.", monitor.HistoryStart(latest),
 			prose.List(without))
+	case thin != nil:
+		return thin.String()
 	}
 	return "History reaches back to " + monitor.HistoryStart(latest) + " on every running node."
 }

@@ -86,7 +86,7 @@ func runChecks(ctx context.Context, a *app.App, args []string) ([]doctor.Finding
 		}
 	}
 	m.Outsiders = runningOutsiders(ctx, a, &m)
-	m.ShortHistory = shortHistory(ctx, a, m.Status)
+	m.ShortHistory = monitor.ShortestHistory(m.Status)
 	findings := m.Examine(ctx)
 	if advice := a.MissedConfig(""); advice != "" {
 		missed := doctor.Finding{Check: "file", Level: doctor.Warn,
@@ -138,17 +138,4 @@ func showFindings(a *app.App, findings []doctor.Finding) error {
 	}
 	a.Out.Table([]string{"CHECK", "RESULT", "DETAILS"}, rows)
 	return nil
-}
-
-// shortHistory returns the history that its size has cut the most, or nil.
-func shortHistory(ctx context.Context, a *app.App, nodes []client.NodeStatus) *monitor.ShortHistory {
-	short := monitor.ShortestHistory(nodes)
-	if short == nil {
-		return nil
-	}
-	if c, err := a.Client(ctx); err == nil {
-		defer c.Close()
-		short.FindBusiest(ctx, c)
-	}
-	return short
 }
