@@ -14,7 +14,7 @@ import (
 
 const (
 	second     = int64(time.Second / time.Millisecond)
-	separators = "/:" // end the folders of a key
+	separators = history.Separators
 
 	maxNamedKeys = 5
 	minBulkRate  = 100          // writes per second
