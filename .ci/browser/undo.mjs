@@ -50,22 +50,24 @@ export async function undoWithTTL(screen, cluster) {
   await page.waitForSelector(`${undo}:focus`)
 }
 
-// undoLoad checks that a load into several folders takes one undo.
+// undoLoad checks that a load that creates and changes keys takes one undo.
 export async function undoLoad(screen, cluster) {
   const { page } = screen
+  await put(cluster, 'prices/tea', '3')
+  await checkpoint(cluster)
   await cluster.load([['prices/tea', '300'], ['price-list', '1']])
   await page.goto(cluster.pages.linux)
   await page.click('#tab-recent')
   await page.fill('#recent-prefix', 'price')
   await page.locator(row('cart:')).first().waitFor({ state: 'detached' })
-  await screen.shows('#recent-list li', /created2 keys under price.*created price-list/)
+  await screen.shows('#recent-list li', /changed2 keys under price.*created price-list/)
   assert.equal(await screen.count(row('price-list')), 1)
   await screen.accessible()
 
   await page.click(`${row('2 keys under price')} > button`)
   await page.click('#restore-confirm')
-  await screen.shows('#restore-body', 'Deleted 2 keys')
-  assert.equal((await fetch(url(cluster, 'prices/tea'))).status, 404)
+  await screen.shows('#restore-body', 'Restored 2 keys')
+  assert.equal(String(await stored(cluster, 'prices/tea')), '3')
   assert.equal((await fetch(url(cluster, 'price-list'))).status, 404)
   await page.click('#restore-close')
 }

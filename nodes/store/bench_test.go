@@ -38,8 +38,13 @@ func benchmarkPut(b *testing.B, writers int) {
 // BenchmarkHistory reports the rate of puts with history as a share of the rate without, which must be at least 0.95.
 // The two journals take turns, so that both see the same machine. Use -benchtime 100x or more, to include merges.
 func BenchmarkHistory(b *testing.B) {
+	b.Run("whole", func(b *testing.B) { compareWithoutHistory(b, store.Options{History: time.Hour}) })
+	b.Run("folding", func(b *testing.B) { compareWithoutHistory(b, store.Options{History: time.Hour, HistorySize: 16e6}) })
+}
+
+func compareWithoutHistory(b *testing.B, o store.Options) {
 	const turn = 20_000
-	put := [2]func(from, to int){putter(b, store.Options{}, 64), putter(b, store.Options{History: time.Hour}, 64)}
+	put := [2]func(from, to int){putter(b, store.Options{}, 64), putter(b, o, 64)}
 	var took [2]time.Duration
 	for i := 0; b.Loop(); i++ {
 		for _, side := range []int{i % 2, 1 - i%2} {

@@ -36,8 +36,9 @@ type Burst struct {
 	Steady    bool     // it looks like the routine work of a program
 	Partial   bool     // it may have begun before the lines that were read
 
-	changes []*change
-	written history.Interval // the range of the times in their versions
+	changes   []*change
+	written   history.Interval // the range of the times in their versions
+	writtenBy int64            // the end of that range, with the lag of those versions
 }
 
 // maxPause returns the longest pause within a burst. It is shorter for writes, where combining two hides a value.
@@ -296,6 +297,7 @@ func newBurst(run []*change) Burst {
 		b.Bytes += c.bytes
 		b.written.Earliest = min(b.written.Earliest, c.written)
 		b.written.Latest = max(b.written.Latest, c.written)
+		b.writtenBy = max(b.writtenBy, c.written+c.lag)
 	}
 	b.Count = len(keys)
 	if b.Count <= maxNamedKeys {

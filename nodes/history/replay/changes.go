@@ -29,6 +29,7 @@ type change struct {
 	rewritten bool  // it stands for several writes between two marks
 	bytes     int64 // of keys and values
 	written   int64 // the time in its version
+	lag       int64 // by how much that may precede the write
 	replaced  int64 // the previous record was written after this time
 
 	// The state at any time in [undoFrom, undoUntil) has the previous value.
@@ -219,8 +220,21 @@ func (f *changeFinder) classify(previous, intent, l *history.Line) *change {
 	c.undoFrom, c.undoUntil = undoPeriod(previous, intent, l)
 	if previous != nil {
 		c.replaced = previous.Earliest
+		c.lag = versionLag(previous, l)
 	}
 	return c
+}
+
+// versionLag returns how long after the time in its version l may have been written. Soon after a previous write, it
+// gets a ballot that was chosen then.
+func versionLag(previous, l *history.Line) int64 {
+	const maxLag = 3 * second
+
+	written := l.Writing().Time().UnixMilli()
+	if written > previous.Latest {
+		return 0
+	}
+	return min(max(l.Latest-written, 0), maxLag)
 }
 
 // existedBefore reports whether the key had a value just before l. If the scan may have missed one, it assumes so.

@@ -171,3 +171,16 @@ func TestStateAt_ManyKeysFitOneMessage(t *testing.T) {
 		t.Errorf("got %d keys, want only the selected one", found)
 	}
 }
+
+// A key that was written a moment ago gets a version from that moment, but still belongs to the same load.
+func TestRecent_LoadWithPreparedBallot(t *testing.T) {
+	overwritten := putAt("a/k", "new", 7500)
+	overwritten.Version = putAt("a/k", "", 5000).Version
+	lines := []history.Line{putAt("a/k", "old", 4999), overwritten, putAt("b/k", "v", 7500)}
+	lines[0].Latest += 100
+
+	list, err := journals{"a": lines}.cluster(1).Recent(replay.RecentOptions{})
+	if got, want := describeMistakes(list), "2 , 1 a/k superseded"; err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}

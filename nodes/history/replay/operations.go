@@ -144,7 +144,7 @@ func takeOperation(bursts []Burst, routine routineFolders) (parts, rest []Burst)
 // apart, so it compares the times in the versions, which are finer.
 func isSameCommand(a, b Burst) bool {
 	const maxGap = second / 4
-	gap := max(a.written.Earliest-b.written.Latest, b.written.Earliest-a.written.Latest)
+	gap := max(a.written.Earliest-b.writtenBy, b.written.Earliest-a.writtenBy)
 	if gap > maxGap || a.Expiring != b.Expiring {
 		return false
 	}
