@@ -90,11 +90,24 @@ func (f *files) shrinkActive() {
 func (m *merger) mergeAll() (ok bool) {
 	m.journal.expire()
 	for {
-		m.journal.archive.Fit(m.stop) // here, so that merges cannot add history faster than it is folded
+		m.fitHistory()
 		if merged, ok := m.mergeNext(); !merged {
 			return ok
 		}
 	}
+}
+
+// fitHistory makes space in history for the next merge. Merges wait for it, so that they cannot outrun it.
+func (m *merger) fitHistory() {
+	m.mu.Lock()
+	run, _ := m.files.worthMerging()
+	m.mu.Unlock()
+
+	incoming := int64(0)
+	for _, s := range run {
+		incoming += s.Space
+	}
+	m.journal.archive.Fit(incoming, m.stop)
 }
 
 func (m *merger) mergeNext() (merged, ok bool) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sort"
 	"time"
 
@@ -224,28 +225,30 @@ func (b *backwardScan) visit(line *segment.Line, p place) error {
 // scanLinesBackward calls each with the lines of f between two offsets, the last one first and without its newline. It
 // ignores any bytes after the last newline. raw is valid only during the call.
 func scanLinesBackward(f io.ReaderAt, start, end int64, each func(off int64, raw []byte) error) error {
-	buffer := make([]byte, backwardBlock)
+	var block []byte // begins at end; between reads, it holds the end of a line that begins earlier
 	for end > start {
-		base := max(start, end-int64(len(buffer)))
-		block := buffer[:end-base]
-		if n, err := f.ReadAt(block, base); n < len(block) {
-			return fmt.Errorf("read %d bytes of history at %d: %w", len(block), base, err)
+		carried := len(block)
+		size := int(min(end-start, int64(max(backwardBlock, carried/2))))
+		end -= int64(size)
+
+		block = slices.Grow(block, size)[:size+carried]
+		copy(block[size:], block[:carried])
+		if n, err := f.ReadAt(block[:size], end); n < size {
+			return fmt.Errorf("read %d bytes of history at %d: %w", size, end, err)
 		}
+
 		newline := bytes.LastIndexByte(block, '\n')
 		for newline >= 0 {
 			previous := bytes.LastIndexByte(block[:newline], '\n')
-			if previous < 0 && base > start {
+			if previous < 0 && end > start {
 				break // the line may begin in the preceding block
 			}
-			if err := each(base+int64(previous+1), block[previous+1:newline:newline]); err != nil {
+			if err := each(end+int64(previous+1), block[previous+1:newline:newline]); err != nil {
 				return err
 			}
 			newline = previous
 		}
-		if newline+1 == len(block) {
-			buffer = make([]byte, 2*len(buffer))
-		}
-		end = base + int64(newline+1)
+		block = block[:newline+1]
 	}
 	return nil
 }

@@ -13,14 +13,15 @@ const (
 	thinFiles = 7 // so many thin files cover the age limit
 )
 
-// Fit applies the limits: it removes expired generations, and folds the oldest whole ones if history is too large. Call
-// it after each merge and [Options.Overfull], and periodically, because time passes and disks fill without writes. It
-// gives up when stop is closed.
-func (a *Archive) Fit(stop <-chan struct{}) {
+// Fit applies the limits: it removes expired generations, and folds the oldest whole ones until there is space for the
+// incoming bytes of the next merge. It gives up when stop is closed.
+//
+// Call it around each merge, after [Options.Overfull], and periodically: time passes and disks fill without writes.
+func (a *Archive) Fit(incoming int64, stop <-chan struct{}) {
 	a.foldMu.Lock()
 	defer a.foldMu.Unlock()
 
-	for f := a.nextFold(); f != nil; f = a.nextFold() {
+	for f := a.nextFold(incoming); f != nil; f = a.nextFold(incoming) {
 		f.stop = stop
 		err := f.run()
 		if errors.Is(err, errFoldStopped) || errors.Is(err, errTrimmed) {
@@ -37,7 +38,7 @@ func (a *Archive) Fit(stop <-chan struct{}) {
 }
 
 // nextFold returns the fold that is due. If there is none, it trims history to its limit and returns nil.
-func (a *Archive) nextFold() *fold {
+func (a *Archive) nextFold(incoming int64) *fold {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed || len(a.generations) == 0 {
@@ -46,7 +47,7 @@ func (a *Archive) nextFold() *fold {
 
 	a.trim()
 	limit := a.limit()
-	inputs := planFold(a.generations, limit, a.age)
+	inputs := planFold(a.generations, incoming, limit, a.age)
 	if len(inputs) == 0 {
 		a.trimTo(limit)
 		return nil
@@ -55,11 +56,10 @@ func (a *Archive) nextFold() *fold {
 }
 
 // planFold returns the generations to fold next, if any. The first may be the newest thin file, which is rewritten.
-func planFold(all []generation, limit int64, age time.Duration) []generation {
-	// Folding begins early enough that neither its own file nor another merge like the last one exceeds the limit.
-	headroom := history.ThinBytes(limit) + all[max(len(all)-2, 0)].bytes()
+func planFold(all []generation, incoming, limit int64, age time.Duration) []generation {
+	headroom := incoming + history.ThinBytes(limit) // a later fold needs space for its own file
 	start := len(all) - len(whole(all))
-	spare := totalBytes(all[start:]) - history.WholeBytes(limit)
+	spare := totalBytes(all[start:]) + incoming - history.WholeBytes(limit)
 	if totalBytes(all)+headroom <= limit || spare <= 0 || start == len(all)-1 {
 		return nil
 	}
