@@ -83,7 +83,8 @@ type Page struct {
 	// Cuts are the keys for which the node cannot answer, even if earlier pages had lines of them. They come with the
 	// last page of a forward scan, with every page of a backward one, and for all history with the zero query.
 	Cuts       Cuts
-	WholeSince int64 // if there are cuts, a time from which the node can answer for all keys
+	WholeSince int64    // if there are cuts, a time from which the node can answer for all keys
+	WholeStart Position // and a cursor for the baseline of that time
 
 	// Only the first page has the remaining fields.
 

@@ -185,6 +185,22 @@ func TestFold_BusyKeysAreUnknown(t *testing.T) {
 	})
 }
 
+// The list knows what a change of a cut key has replaced, even if that was written before the cut.
+func TestFold_ListsDeleteOfCutKey(t *testing.T) {
+	withCache(t, 1, func(l *timeline) {
+		key := []byte("session")
+		expires := time.Now().Add(time.Hour).UnixMilli()
+		l.must(l.apply(events.Record{Key: key, Value: make([]byte, 20<<10), Expires: expires, Version: l.clock.Next()}))
+		l.writeCache(200)
+		l.must(l.apply(events.Record{Key: key, Deleted: true, Version: l.clock.Next()}))
+
+		list, err := l.asCluster(func(history.Page) {}).Recent(replay.RecentOptions{Prefix: key, Expiring: true})
+		if err != nil || len(list.Bursts) != 1 || !list.Bursts[0].Expiring {
+			l.Errorf("got %+v, %v; want only the delete of a key with a TTL", list.Bursts, err)
+		}
+	})
+}
+
 // Folds between its pages do not disturb a scan for quiet keys, but end one that relies on having all keys.
 func TestFold_DuringScans(t *testing.T) {
 	withCache(t, 1, func(l *timeline) {

@@ -21,6 +21,7 @@ type tail struct {
 	cursor  history.Position
 	reached history.Interval // of the oldest line that the node has read
 	cuts    history.Cuts     // the keys whose oldest lines are missing
+	cutAt   history.Position // where the node has the records that those keys had before their remaining lines
 	scanned int64
 	done    bool  // nothing more can be read
 	err     error // why lines are missing at the old end
@@ -50,9 +51,33 @@ func (t *tail) readPage(q history.Query) {
 	}
 	t.lines = append(t.lines, page.Lines...)
 	t.cuts = page.Cuts
+	t.cutAt = page.WholeStart
 	t.scanned += page.Scanned
 	t.cursor = page.Next
 	t.done = page.Next == history.Position{}
+}
+
+// readCutBaseline adds the records that the oldest changes of cut keys have replaced, as far as maxBytes of reading
+// find them. q must ask for a baseline.
+func (t *tail) readCutBaseline(q history.Query, maxBytes int64) {
+	baseline := tail{node: t.node, cluster: t.cluster, cursor: t.cutAt, reached: t.reached}
+	for !baseline.done && baseline.scanned < maxBytes {
+		baseline.readPage(q)
+	}
+	if len(baseline.lines) == 0 {
+		return
+	}
+
+	// A key that is cut only further back has these records with their times.
+	known := map[events.Version]bool{}
+	for i := range t.lines {
+		known[t.lines[i].Version] = true
+	}
+	for _, l := range baseline.lines {
+		if t.cuts.Has(l.Key) && !known[l.Version] {
+			t.lines = append(t.lines, l)
+		}
+	}
 }
 
 // readForward reads everything from q.From on, for a node that cannot scan backward. collect adds each page to the

@@ -162,6 +162,8 @@ func (s *recentScan) withBaselines(effort int64) *tails {
 	}
 	q := s.query
 	q.Baseline = true
+	extended.step(func(t *tail) bool { return len(t.cuts) > 0 }, func(t *tail) { t.readCutBaseline(q, effort*scanBytes) })
+
 	wanted := func(t *tail) bool { return len(q.Summary.Changed) > 0 && t.scanned < effort*scanBytes }
 	for extended.step(wanted, func(t *tail) { t.readPage(q) }) {
 	}

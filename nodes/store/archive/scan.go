@@ -143,7 +143,9 @@ func (s *scan) begin() error {
 func (s *scan) reportCuts(all []generation) {
 	s.page.Cuts = cutsOf(all)
 	if len(s.page.Cuts) > 0 {
-		s.page.WholeSince = whole(all)[0].since()
+		first := &whole(all)[0]
+		s.page.WholeSince = first.since()
+		s.page.WholeStart = first.first.in(first.number)
 	}
 }
 

@@ -99,6 +99,7 @@ func (f *undoFlags) run(ctx context.Context, a *app.App, args []string) error {
 
 	r := f.restore
 	r.Options = restore.OperationOptions(*op)
+	r.Expiring = r.Expiring || f.expiring
 	r.Unconfirmed = f.restore.Unconfirmed
 	r.to = op.RestoreTo.Format(timeLayout)
 	r.operation = op
