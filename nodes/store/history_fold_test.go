@@ -190,7 +190,9 @@ func TestFold_ListsDeleteOfCutKey(t *testing.T) {
 	withCache(t, 1, func(l *timeline) {
 		key := []byte("session")
 		expires := time.Now().Add(time.Hour).UnixMilli()
-		l.must(l.apply(events.Record{Key: key, Value: make([]byte, 20<<10), Expires: expires, Version: l.clock.Next()}))
+		for range 3 {
+			l.must(l.apply(events.Record{Key: key, Value: make([]byte, 20<<10), Expires: expires, Version: l.clock.Next()}))
+		}
 		l.writeCache(200)
 		l.must(l.apply(events.Record{Key: key, Deleted: true, Version: l.clock.Next()}))
 

@@ -45,13 +45,13 @@ var variants = []variant{
 	{"a late duplicate is not recognized", "nodes/coordinator/proposer.go",
 		"if op.Writes() && len(r.ID) > 0 {",
 		"if err := c.admit(m, op, r); err != nil {\n reply(c.Node.Refuse(err))\n return\n}\n" +
-			"if op.Writes() && len(r.ID) > 0 {", "160"},
+			"if op.Writes() && len(r.ID) > 0 {", "179"},
 	{"every owner that receives a write executes it", "nodes/coordinator/proposer.go",
 		"return r.To == c.Node.Name", "return op.Writes() || r.To == c.Node.Name", "29"},
 	{"a failed condition needs no quorum", "nodes/coordinator/proposal.go",
-		"!mustSupersede && r.write.Agreed()", "!mustSupersede", "52"},
+		"!mustSupersede && r.write.Agreed()", "!mustSupersede", "64"},
 	{"a condition is checked without the current value", "nodes/coordinator/proposal.go",
-		"case r.blind() && !r.current.record.Deleted:", "case false:", "59"},
+		"case r.blind() && !r.current.record.Deleted:", "case false:", "34"},
 	{"a write-back counts as a new write", "nodes/update.go",
 		"current.Writing() == r.Before", "current.Version == r.Before", "35"},
 	{"a client returns what one owner holds", "events/quorum/agree.go",
@@ -110,7 +110,7 @@ var sleeping = []variant{
 	{"the expiry clock ignores those of other nodes", "nodes/expiry.go",
 		"n.Calendar.Follow(catchUp(peers, date, nodes))", "", "556"},
 	{"the expiry of a value is not written", "events/answer.go",
-		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "24"},
+		"return a.Status == StatusDeleted && a.Expires != 0", "return false", "33"},
 }
 
 // ages are rules for measuring the age of a tombstone when wall clocks are wrong.
@@ -142,9 +142,9 @@ var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If = t.changes[i].Write.If\n\tr.Before = t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "3"},
+		"forEach(len(changes), t.validate, done)", "done(nil)", "8"},
 	{"the primary is released before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "64"},
+		"if err != nil && committed {", "if false {", "222"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
 		"primary.replace(primary.store())", "primary.store()", "360"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
@@ -174,7 +174,7 @@ var freezes = []variant{
 	{"the store decides a late update", "nodes/update.go", "|| b.refuseIfLate(a, r)", "", "48"},
 	{"a forwarded write has no cutoff", "nodes/coordinator/forward.go", "remote.Translate(limit)", "0 * remote.Translate(limit)", "25"},
 	{"a pipeline forwards no cutoff", "nodes/coordinator/forward.go", "Cutoff = c.remote", "Cutoff = 0", "5"},
-	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "33"},
+	{"forwarding extends a cutoff", "nodes/coordinator/forward.go", "Limit(reqs[i].Cutoff,", "Limit(0,", "41"},
 	{"the cutoff clock stops during sleep", "events/cutoff/cutoff.go",
 		"running + time.Duration(c.sleep.Load())", "running", "4"},
 	{"a pause goes unnoticed", "events/cutoff/cutoff.go", "gap > 0 &&", "false &&", "5"},
@@ -203,7 +203,7 @@ var offers = []variant{
 // levelOne are rules for requests that one owner decides.
 var levelOne = []variant{
 	{"a read at level one writes a tombstone", "nodes/coordinator/proposal.go",
-		"case r.isLocal() && !r.write.Attempted():", "case false:", "1"},
+		"case r.isLocal() && !r.write.Attempted():", "case false:", "3"},
 }
 
 // scenarios are rules that random runs need too rarely. They have no seeds, and the tests of scenarios catch them.
@@ -247,31 +247,31 @@ var healing = []variant{
 var past = []variant{
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.quorum(v.Key) && v.first().Latest <= s.at", "s.quorum(v.Key)", "1"},
-	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders-missing", "holders", "30"},
+	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders - missing", "holders", "30"},
 	{"only the newest candidate matters", "nodes/history/replay/state.go",
 		"if v.first().Latest <= s.at {", "if true {", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
 		"t.applied && l.isPending()", "false", "30"},
 	{"a transaction in doubt has aborted", "nodes/history/replay/transaction.go",
-		"if s.isInDoubt(t) {", "if false {", "296"},
+		"if s.isInDoubt(t) {", "if false {", "35"},
 }
 
 // pastThinned are the rules for keys that nodes have cut from their history.
 var pastThinned = []variant{
 	{"a node answers for a key that it has cut", "nodes/history/replay/layout.go",
 		"|| thinned.byNode[node].Has(key)", "", "1"},
-	{"a cut key is absent", "nodes/history/replay/state.go", "if c.Scope == history.ScopeKey {", "if false {", "1"},
-	{"a cut prefix is empty", "nodes/history/replay/owners.go", "c.Scope != history.ScopeKey &&", "false &&", "1"},
+	{"a cut key is absent", "nodes/history/replay/state.go", "if c.Scope == history.ScopeKey {", "if false {", "72"},
+	{"a cut prefix is empty", "nodes/history/replay/owners.go", "c.Scope != history.ScopeKey &&", "false &&", "6"},
 }
 
 // pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
 var pastClocks = []variant{
-	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "4"},
+	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "153"},
 }
 
 var trueTime = []variant{
-	{"marks are not translated to wall time", "nodes/history/timeline/timeline.go", "len(readings) == 0", "true", "2"},
+	{"marks are not translated to wall time", "nodes/history/timeline/timeline.go", "len(readings) == 0", "true", "10"},
 	{"a correction does not apply to earlier marks", "nodes/history/timeline/run.go",
 		"shift - p.Shift - p.Offset", "-p.Offset", "4"},
 }
