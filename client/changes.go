@@ -23,6 +23,7 @@ type RecentChanges struct {
 	Bounded   bool             // it stopped short of both the start of history and [RecentOptions.Since]
 	Missing   map[string]error // the nodes that could not answer
 	Truncated map[string]error // the nodes whose older history was trimmed meanwhile, damaged or unavailable
+	Busy      BusyKeys         // the keys whose older changes may be missing
 
 	// Mistakes holds up to nine operations that were not routine, newest first. If there are more, it has those that
 	// are most likely mistakes. They are chosen before the limit applies.
@@ -154,6 +155,7 @@ func recentChangesOf(found replay.Recent) RecentChanges {
 		More:      found.More,
 		Since:     time.UnixMilli(found.Since),
 		Bounded:   found.Bounded,
+		Busy:      found.Cuts,
 		Missing:   found.Missing,
 		Truncated: found.Truncated,
 	}

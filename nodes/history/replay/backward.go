@@ -185,6 +185,14 @@ func (ts *tails) since() (since int64) {
 	return since
 }
 
+// cuts returns the keys that any node lacks in the history that has been read.
+func (ts *tails) cuts() (all history.Cuts) {
+	for _, t := range ts.all {
+		all = append(all, t.cuts...)
+	}
+	return all.Simplify()
+}
+
 // truncated returns why the histories of some nodes could not be read to the end.
 func (ts *tails) truncated() map[string]error {
 	errs := map[string]error{}

@@ -60,11 +60,10 @@ type changeFinder struct {
 
 // findChanges returns the changes in the lines of some nodes, with those of each key together and in order.
 func findChanges(ts *tails) (changes []*change) {
-	f := changeFinder{nodes: len(ts.all), complete: true}
+	f := changeFinder{nodes: len(ts.all), complete: true, cuts: ts.cuts()}
 	byKey := map[string][]nodeLine{}
 	for node, t := range ts.all {
 		f.complete = f.complete && t.done && t.err == nil
-		f.cuts = append(f.cuts, t.cuts...)
 		f.moves = append(f.moves, movePeriods(t.first.Maps)...)
 		for i := range t.lines {
 			key := string(t.lines[i].Key)

@@ -48,7 +48,7 @@ func (m *MistakeSearch) Next() (list Recent, more bool) {
 	m.effort = stretchEffort
 
 	bursts := s.group(m.changes)
-	m.routine.add(bursts)
+	m.routine.add(bursts, s.cuts())
 	m.operations = findOperations(bursts, m.routine)
 	m.forgetRoutine(bursts)
 

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"dht/nodes/history"
 )
 
 // maxMistakes is the length of a list of likely mistakes, so that one digit selects an entry.
@@ -30,12 +32,20 @@ type Operation struct {
 // their homes.
 type routineFolders map[string]bool
 
-func (r routineFolders) add(bursts []Burst) {
+// add notes the keys of steady bursts. Keys that were cut as busy count too, since too little of their history may be
+// left to look steady.
+func (r routineFolders) add(bursts []Burst, busy history.Cuts) {
 	const maxSize = 10_000
 	for _, b := range bursts {
 		if !b.Steady {
+			for _, c := range b.changes {
+				if len(r) < maxSize && busy.Has([]byte(c.key)) {
+					r[c.key] = true
+				}
+			}
 			continue
 		}
+
 		keysAt := map[string]string{} // the first key of each home
 		for _, c := range b.changes {
 			h := home(c.key)

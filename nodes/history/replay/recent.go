@@ -38,6 +38,7 @@ type Recent struct {
 	Bounded   bool        // Since is later than both the start of history and the requested time
 	Missing   map[string]error
 	Truncated map[string]error
+	Cuts      history.Cuts // the keys whose older changes may be missing
 }
 
 // recentScan holds the lines that [Cluster.Recent] has read.
@@ -198,7 +199,7 @@ func (s *recentScan) list(effort int64) Recent {
 	list.Bursts = s.group(changes)
 
 	routine := routineFolders{}
-	routine.add(list.Bursts)
+	routine.add(list.Bursts, list.Cuts)
 	list.Mistakes = likelyMistakes(findOperations(list.Bursts, routine), routine)
 
 	if o.Limit > 0 && len(list.Bursts) > o.Limit {
@@ -217,6 +218,7 @@ func (s *recentScan) reach(read *tails) Recent {
 		Bounded:   horizon.Earliest > o.Since,
 		Missing:   maps.Clone(s.missing),
 		Truncated: read.truncated(),
+		Cuts:      s.cuts(),
 	}
 	members := membersSince(s.layouts(), list.Since)
 	maps.DeleteFunc(list.Missing, func(node string, _ error) bool { return !slices.Contains(members, node) })

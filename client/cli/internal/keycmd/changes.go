@@ -14,6 +14,7 @@ import (
 	"dht/client/cli/term"
 	"dht/client/restore"
 	"dht/events/prose"
+	"dht/nodes/history/replay"
 )
 
 // burstJSON is one line of dht history --json without a key. It has a key if the count is 1, and otherwise a prefix.
@@ -71,7 +72,7 @@ func (f *historyFlags) listChanges(ctx context.Context, a *app.App, c *client.Cl
 		return err
 	}
 	f.noteReach(a, list, o.Since)
-	noteHistoryGaps(a, list.Missing, list.Truncated)
+	noteListGaps(a, list)
 	if slices.ContainsFunc(list.Bursts, func(b client.Burst) bool { return b.Rewritten && !b.Steady }) {
 		a.Notef("to go back to one of several writes, find its version with: %s", a.CommandLine("dht history KEY"))
 	}
@@ -222,4 +223,12 @@ func isSameBurst(a, b client.Burst) bool {
 // recreates reports whether b looks like the undo of an earlier delete.
 func recreates(b, deleted client.Burst) bool {
 	return b.Action == client.BurstCreated && b.Count >= deleted.Count && bytes.Equal(b.Prefix, deleted.Prefix)
+}
+
+// noteListGaps says which changes a list may lack.
+func noteListGaps(a *app.App, list client.RecentChanges) {
+	if len(list.Busy) > 0 {
+		a.Notef("history is full, so older entries leave out %s", replay.DescribeCuts(list.Busy))
+	}
+	noteHistoryGaps(a, list.Missing, list.Truncated)
 }

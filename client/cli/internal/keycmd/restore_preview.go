@@ -109,7 +109,7 @@ func (v *restorePreview) explain(ctx context.Context) []string {
 	}
 	switch {
 	case len(p.Steps()) > 0 && p.Gap != nil:
-		notes = append(notes, "This restore is partial: too few nodes can answer for that time.")
+		notes = append(notes, "This restore is partial: the available history lacks some keys of that time.")
 	case len(p.Steps()) > 0 || len(notes) > 0 || p.Err() != nil:
 	case len(v.flags.Only) > 0:
 		notes = append(notes, "Nothing is left to undo.")

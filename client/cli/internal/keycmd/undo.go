@@ -127,7 +127,7 @@ func findOperation(a *app.App, search *client.MistakeSearch, id string) (*client
 		return op, err
 	}
 
-	noteHistoryGaps(a, search.Missing, search.Truncated)
+	noteListGaps(a, search.RecentChanges)
 	return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
 }
 
@@ -308,7 +308,7 @@ func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requeste
 	default:
 		a.Notef("%s, where history begins", reach)
 	}
-	noteHistoryGaps(a, search.Missing, search.Truncated)
+	noteListGaps(a, search.RecentChanges)
 }
 
 // abbreviate replaces the many keys of an operation by their prefix, in the options that undo a restore. Those options
