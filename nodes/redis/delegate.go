@@ -129,7 +129,7 @@ func (s *session) executorOf(t delegable) string {
 		return ""
 	}
 	keys := t.keys()
-	mayPublish := func(c call) bool { return c.isScript() || c.cmd.name == "PUBLISH" }
+	mayPublish := func(c call) bool { return c.cmd.script || c.cmd.publishes }
 	if slices.ContainsFunc(t.calls, mayPublish) && !s.server.txns.CanCommit(keys) {
 		return "" // one part might commit before another is handed back
 	}
@@ -171,8 +171,8 @@ func (s *session) newDelegation(t delegable) (d delegation, size int64) {
 		Proto: s.out.Proto, Exec: t.exec, Watches: t.watches, Tracking: s.tracker != nil}
 	publishes := false
 	for _, c := range t.calls {
-		publishes = publishes || c.cmd.name == "PUBLISH"
-		if c.isScript() {
+		publishes = publishes || c.cmd.publishes
+		if c.cmd.script {
 			if code, err := scriptOf(s, &c); err == nil {
 				name := strings.Replace(c.cmd.name, "SHA", "", 1)
 				c.Args = append([][]byte{[]byte(name), code.Text}, c.Args[2:]...)

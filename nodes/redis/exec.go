@@ -223,10 +223,7 @@ func (e *execution) spread(calls []call) (counts []int) {
 
 // isSpreadable reports whether the command handles each of its keys independently.
 func (c *call) isSpreadable() bool {
-	if c.err != nil || c.cmd.barrier { // a barrier such as SUNION combines its keys
-		return false
-	}
-	return c.cmd.keys == command.AllKeys || c.cmd.name == "MSET"
+	return c.err == nil && c.cmd.data != nil && c.cmd.data.Merge != command.MergeNone
 }
 
 // pieces returns the command once for each of its keys, or once with an error if any key or value is invalid.
@@ -248,9 +245,9 @@ func (c *call) pieces() (pieces []call) {
 func writeMerged(out *resp.Writer, c *call, pieces []result) {
 	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
 	switch {
-	case failed >= 0 || len(pieces) == 1 || c.cmd.name == "MSET":
+	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Merge == command.MergeFirst:
 		out.Buf = append(out.Buf, pieces[max(failed, 0)].reply...)
-	case c.cmd.name == "MGET":
+	case c.cmd.data.Merge == command.MergeArray:
 		out.Array(len(pieces))
 		for _, r := range pieces {
 			out.Buf = append(out.Buf, bytes.TrimPrefix(r.reply, []byte("*1\r\n"))...)

@@ -30,6 +30,11 @@ type handler struct {
 	inMulti  bool // executed immediately, even inside MULTI
 	preAuth  bool // allowed before authentication
 
+	script    bool // it runs a Lua script
+	publishes bool // it sends a message to the channel in its first argument
+	portable  bool // it has no keys, and the same effect in a transaction on any node
+	queueable bool // it is allowed in MULTI, although it uses neither keys nor the transaction
+
 	role access.Role // required role, if access to the keys is not enough
 
 	subs map[string]*handler // subcommands by name
@@ -180,6 +185,16 @@ func container(name, since string, subs ...handler) handler {
 	return c
 }
 
+// queueableContainer is like container for commands that do not change the connection's mode, and so may be in MULTI.
+func queueableContainer(name, since string, subs ...handler) handler {
+	c := container(name, since, subs...)
+	c.queueable = true
+	for _, sub := range c.subs {
+		sub.queueable = true
+	}
+	return c
+}
+
 func replyHelp(s *session, c *call) error {
 	name, _, _ := strings.Cut(c.cmd.name, "|")
 	lines := []string{name + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"}
@@ -262,18 +277,18 @@ func connectionCommands() []handler {
 	return []handler{
 		{name: "AUTH", arity: -2, barrier: true, reply: replyAuth, preAuth: true, since: "1.0.0",
 			help: "[username] password\nLog in."},
-		{name: "ECHO", arity: 2, reply: replyEcho, since: "1.0.0",
+		{name: "ECHO", arity: 2, reply: replyEcho, portable: true, since: "1.0.0",
 			help: "message\nReturn the message."},
 		{name: "HELLO", arity: -1, barrier: true, reply: replyHello, preAuth: true, since: "6.0.0",
 			help: "[protover [AUTH username password] [SETNAME clientname]]\nChoose RESP2 or RESP3, and log in."},
-		{name: "PING", arity: -1, reply: replyPing, since: "1.0.0",
+		{name: "PING", arity: -1, reply: replyPing, portable: true, since: "1.0.0",
 			help: "[message]\nAnswer PONG, or the message."},
 		{name: "QUIT", arity: -1, barrier: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true,
 			since: "1.0.0", help: "\nClose the connection."},
 		{name: "RESET", arity: 1, barrier: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true,
 			since: "6.2.0",
 			help:  "\nReset the connection."},
-		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, since: "1.0.0",
+		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, portable: true, since: "1.0.0",
 			help: "index\nSelect a database: 0 has all keys, and 1 to 15 those with the prefix redis-dbN/."},
 	}
 }
@@ -286,7 +301,7 @@ func multiCommands() []handler {
 			help: "\nExecute the commands since MULTI; at one copy atomically for each owner."},
 		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, inMulti: true, since: "1.2.0",
 			help: "\nStart a transaction: queue commands until EXEC."},
-		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, since: "2.2.0",
+		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, queueable: true, since: "2.2.0",
 			help: "\nStop watching all keys."},
 		{name: "WATCH", arity: -2, barrier: true, reply: replyWatch, inMulti: true, keys: command.AllKeys,
 			since: "2.2.0", help: "key [key ...]\nAbort the next EXEC if any of the keys changes."},
@@ -295,11 +310,11 @@ func multiCommands() []handler {
 
 func serverCommands() []handler {
 	return []handler{
-		{name: "INFO", arity: -1, barrier: true, reply: replyInfo, since: "1.0.0",
+		{name: "INFO", arity: -1, barrier: true, reply: replyInfo, queueable: true, since: "1.0.0",
 			help: "[section ...]\nReturn information and statistics about the node."},
 		{name: "MONITOR", arity: 1, barrier: true, quiet: true, reply: replyMonitor, role: access.Admin, since: "1.0.0",
 			help: "\nShow every command that the node receives."},
-		{name: "TIME", arity: 1, reply: replyTime, since: "2.6.0",
+		{name: "TIME", arity: 1, reply: replyTime, portable: true, since: "2.6.0",
 			help: "\nReturn the node's time in seconds and microseconds."},
 	}
 }

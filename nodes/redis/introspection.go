@@ -17,7 +17,7 @@ import (
 
 // introspectionCommands returns COMMAND and CONFIG.
 func introspectionCommands() []handler {
-	list := container("COMMAND", "2.8.13",
+	list := queueableContainer("COMMAND", "2.8.13",
 		handler{name: "COUNT", arity: 2, reply: replyCommandCount, since: "2.8.13",
 			help: "\nReturn the total number of commands in this server."},
 		handler{name: "DOCS", arity: -2, reply: replyCommandDocs, since: "7.0.0",
@@ -31,7 +31,7 @@ func introspectionCommands() []handler {
 	)
 	list.reply = replyCommands
 	list.arity = -1
-	return []handler{list, container("CONFIG", "2.0.0",
+	return []handler{list, queueableContainer("CONFIG", "2.0.0",
 		handler{name: "GET", arity: -3, quiet: true, reply: replyConfigGet, since: "2.0.0",
 			help: "<pattern>\nReturn parameters matching the glob-like <pattern> and their values."},
 		handler{name: "RESETSTAT", arity: 2, quiet: true, reply: replyResetStat, role: access.Admin, since: "2.0.0",

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"dht/events"
@@ -44,7 +43,7 @@ const errWatchedKeyChanged command.Error = "EXECABORT a watched key has changed"
 // queue adds a command to the open transaction.
 func (s *session) queue(c call) error {
 	t := s.transaction
-	if c.cmd.name == "PUBLISH" { // a refusal during EXEC would not stop the other commands
+	if c.cmd.publishes { // a refusal during EXEC would not stop the other commands
 		if err := s.authorizeChannel(events.OpPut, c.Args[1], false); err != nil {
 			t.aborted = true
 			return err
@@ -85,21 +84,14 @@ func queuedSize(args [][]byte) (size int64) {
 
 // allowedInMulti reports whether the command may be queued in a transaction.
 func (c *handler) allowedInMulti() bool {
-	switch name, _, _ := strings.Cut(c.name, "|"); name {
-	case "COMMAND", "CONFIG", "INFO", "PUBSUB", "SCRIPT", "UNWATCH": // these do not change the connection's mode
-		return true
-	}
 	usesKeyspace := c.keyspace && c.name != "DHT"
-	return usesKeyspace || c.isTransactional()
+	return c.queueable || usesKeyspace || c.isTransactional()
 }
 
 // isTransactional reports whether the command can run in a [txn.Txn]: it touches only the keys that it names.
 func (c *handler) isTransactional() bool {
-	switch c.name {
-	case "PING", "ECHO", "TIME", "SELECT", "PUBLISH":
-		return true
-	}
-	return c.keyspace && c.keys != command.NoKeys
+	namesKeys := c.keyspace && c.keys != command.NoKeys
+	return namesKeys || c.portable
 }
 
 // discardTransaction drops the open transaction and all watches.

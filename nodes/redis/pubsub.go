@@ -45,7 +45,7 @@ func newSubscriber(s *session) *subscriber {
 func pubSubCommands() []handler {
 	return []handler{
 		{name: "PUBLISH", arity: 3, begin: beginPublish, reply: replyPublish, write: true, since: "2.0.0",
-			help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
+			publishes: true, portable: true, help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
 		{name: "SUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
 			help: "channel [channel ...]\nSubscribe to channels."},
 		{name: "PSUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
@@ -54,7 +54,7 @@ func pubSubCommands() []handler {
 			help: "[channel ...]\nUnsubscribe from the given channels, or from all."},
 		{name: "PUNSUBSCRIBE", arity: -1, barrier: true, reply: unmuted(replyUnsubscribe), since: "2.0.0",
 			help: "[pattern ...]\nUnsubscribe from the given patterns, or from all."},
-		container("PUBSUB", "2.8.0",
+		queueableContainer("PUBSUB", "2.8.0",
 			handler{name: "CHANNELS", arity: -2, reply: replyChannels, since: "2.8.0",
 				help: "[pattern]\nReturn the channels to which clients of this node have subscribed."},
 			handler{name: "NUMPAT", arity: 2, reply: replyPatterns, since: "2.8.0",

@@ -19,13 +19,13 @@ func scriptCommands() []handler {
 	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
 	return []handler{
 		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
-			since: "2.6.0", help: "script" + args + "Run a Lua script atomically."},
+			script: true, since: "2.6.0", help: "script" + args + "Run a Lua script atomically."},
 		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
-			since: "2.6.0", help: "sha1" + args + "Run a script that was loaded."},
+			script: true, since: "2.6.0", help: "sha1" + args + "Run a script that was loaded."},
 		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
-			help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
+			script: true, help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
 		{name: "EVAL_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
-			help: "script" + args + "Run a script that writes nothing."},
+			script: true, help: "script" + args + "Run a script that writes nothing."},
 	}
 }
 
@@ -35,7 +35,7 @@ func scriptContainer() []handler {
 			help: "[ASYNC|SYNC]\nDelete all functions: there are none."},
 		handler{name: "LIST", arity: -2, reply: replyNoFunctions, since: "7.0.0",
 			help: "[LIBRARYNAME library-name-pattern] [WITHCODE]\nReturn all functions: there are none."},
-	), container("SCRIPT", "2.6.0",
+	), queueableContainer("SCRIPT", "2.6.0",
 		handler{name: "EXISTS", arity: -3, reply: replyScriptExists, since: "2.6.0",
 			help: "sha1 [sha1 ...]\nReport whether each script is loaded."},
 		handler{name: "FLUSH", arity: -2, reply: replyScriptFlush, role: access.Writer, since: "2.6.0",
@@ -119,7 +119,7 @@ func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
 		return command.Error("ERR Unknown Redis command called from script")
 	case err != nil:
 		return command.Error("ERR Wrong number of args calling Redis command from script")
-	case cmd.keys == command.CountedKeys || !cmd.isTransactional():
+	case cmd.script || !cmd.isTransactional():
 		return command.Error("ERR This Redis command is not allowed from script")
 	case readOnly && cmd.write:
 		return command.Error("ERR Write commands are not allowed from read-only scripts.")

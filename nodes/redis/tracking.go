@@ -70,9 +70,7 @@ func (t *tracker) cachesNext() bool {
 }
 
 // isRead reports whether the keys of the call are tracked. A script reads only through the commands that it calls.
-func (c *call) isRead() bool { return !c.cmd.write && c.cmd.keyspace && !c.isScript() }
-
-func (c *call) isScript() bool { return c.cmd.keys == command.CountedKeys }
+func (c *call) isRead() bool { return !c.cmd.write && c.cmd.keyspace && !c.cmd.script }
 
 // track records the keys that a command is about to read, if the client caches them.
 func (s *session) track(c *call) {
@@ -84,7 +82,7 @@ func (s *session) track(c *call) {
 		for i := range s.transaction.calls {
 			s.declareReads(&s.transaction.calls[i])
 		}
-	case c.isScript():
+	case c.cmd.script:
 		s.declareReads(c)
 	case c.isRead():
 		for _, key := range c.keys() {
@@ -141,7 +139,7 @@ func (s *session) startTracking(db database.Number, prefixes []string) error {
 // declareReads tracks the keys that c may read in a transaction.
 func (s *session) declareReads(c *call) {
 	t := s.tracker
-	if !c.isRead() && !c.isScript() {
+	if !c.isRead() && !c.cmd.script {
 		return
 	}
 	if t.declared == nil {
