@@ -276,10 +276,10 @@ func (s *session) reserveInput(bytes int) error {
 	huge := bytes > inputReservation
 	switch {
 	case huge && !s.holdsHuge:
-		s.holdsHuge = s.acquire(s.server.memory.huge, 1)
+		s.holdsHuge = s.server.acquire(s.server.memory.huge, 1)
 		return s.inputError(s.holdsHuge)
 	case large && !s.holdsInput:
-		s.holdsInput = s.acquire(s.server.memory.input, inputReservation)
+		s.holdsInput = s.server.acquire(s.server.memory.input, inputReservation)
 		return s.inputError(s.holdsInput)
 	case large:
 		return nil
@@ -303,11 +303,11 @@ func (s *session) inputError(acquired bool) error {
 }
 
 // acquire acquires n from sem. It reports false after the client timeout.
-func (s *session) acquire(sem *semaphore.Weighted, n int64) bool {
+func (s *Server) acquire(sem *semaphore.Weighted, n int64) bool {
 	if sem.TryAcquire(n) {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(s.server.ctx, s.server.ClientTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, s.ClientTimeout)
 	defer cancel()
 	return sem.Acquire(ctx, n) == nil
 }

@@ -21,7 +21,6 @@ import (
 
 // authentication is the verified identity of a connection. If the server has no users, every client is authenticated.
 type authentication struct {
-	user          *access.User    // nil before login, or if the server has no users
 	authenticated atomic.Bool     // read by other goroutines
 	usersChanged  <-chan struct{} // closed when user may have been removed; nil if it cannot be
 	preAuthCount  int             // commands received while unauthenticated
@@ -240,23 +239,31 @@ func (s *Server) evictUnauthenticated() {
 }
 
 func replyPing(s *session, c *call) error {
-	switch {
-	case len(c.Args) > 2:
-		return command.WrongArity("ping")
-	case s.inSubscribeMode():
-		s.out.Array(2)
-		s.out.Text("pong")
-		s.out.Bulk(bytes.Join(c.Args[1:], nil))
-	case len(c.Args) == 1:
-		s.out.Simple("PONG")
+	if !s.inSubscribeMode() || len(c.Args) > 2 {
+		return replyPong(&s.executor, c)
+	}
+
+	s.out.Array(2)
+	s.out.Text("pong")
+	s.out.Bulk(bytes.Join(c.Args[1:], nil))
+	return nil
+}
+
+// replyPong is PING for a client that has not subscribed.
+func replyPong(x *executor, c *call) error {
+	switch len(c.Args) {
+	case 1:
+		x.out.Simple("PONG")
+	case 2:
+		x.out.Bulk(c.Args[1])
 	default:
-		s.out.Bulk(c.Args[1])
+		return command.WrongArity("ping")
 	}
 	return nil
 }
 
-func replyEcho(s *session, c *call) error {
-	s.out.Bulk(c.Args[1])
+func replyEcho(x *executor, c *call) error {
+	x.out.Bulk(c.Args[1])
 	return nil
 }
 

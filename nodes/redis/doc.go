@@ -27,7 +27,8 @@
 // EXEC runs the queued commands on copies of the records and writes them back if no key has changed; otherwise it
 // retries. The commit is atomic for all keys with the same owners and, with several copies, for any 256 keys. Other
 // transactions are split into several commits. A script (see package lua) is always atomic. A transaction runs on
-// the node that coordinates its smallest key.
+// the node that coordinates its smallest key; see [delegation]. A hash, set or sorted set is one JSON value, so each
+// write to one is a transaction too.
 //
 // # Forwarding
 //

@@ -14,12 +14,12 @@ import (
 
 // execution is one EXEC. It runs the commands in the stages formed by [execution.plan] and collects their replies.
 type execution struct {
-	session *session
-	calls   []call
-	isPiece []bool   // by call: it is one key of a command that was spread over several owners
-	results []result // by call
-	watched []txn.Watch
-	size    int // bytes of buffered replies and messages
+	executor *executor
+	calls    []call
+	isPiece  []bool   // by call: it is one key of a command that was spread over several owners
+	results  []result // by call
+	watched  []txn.Watch
+	size     int // bytes of buffered replies and messages
 
 	hasListings bool // the parts must record their flips
 
@@ -38,11 +38,11 @@ type result struct {
 const errSkipped command.Error = "ERR not executed: another part of the transaction has failed"
 
 // executeAll executes and replies to the commands of a transaction. If it returns an error, none was executed.
-func executeAll(s *session, calls []call, watched []txn.Watch) error {
-	e := &execution{session: s, watched: watched}
+func (x *executor) executeAll(calls []call, watched []txn.Watch) error {
+	e := &execution{executor: x, watched: watched}
 	counts := e.spread(calls)
 	err := e.run(e.resolveKnown(), true)
-	s.invalidateWritten()
+	x.caller.invalidateWritten()
 	switch {
 	case err != nil:
 		return err
@@ -51,11 +51,11 @@ func executeAll(s *session, calls []call, watched []txn.Watch) error {
 	case e.changed:
 		return errWatchedKeyChanged
 	}
-	s.out.Array(len(calls))
+	x.out.Array(len(calls))
 	rest := e.results
 	for i := range calls {
 		txn.RunHooks(rest[0].messages)
-		writeMerged(&s.out, &calls[i], rest[:counts[i]])
+		writeMerged(&x.out, &calls[i], rest[:counts[i]])
 		rest = rest[counts[i]:]
 	}
 	return nil
@@ -82,7 +82,7 @@ func (e *execution) run(indices []int, join bool) error {
 	stages := e.plan(indices, join)
 	if isSplit(stages) {
 		if len(e.watched) > 0 {
-			return e.session.server.splitError(errWatchSplit)
+			return e.executor.server.splitError(errWatchSplit)
 		}
 		if err := e.checkOwners(indices); err != nil {
 			return err
@@ -108,7 +108,7 @@ func (e *execution) run(indices []int, join bool) error {
 func (e *execution) preloadScripts(st *stage) {
 	for _, i := range st.after {
 		if c := &e.calls[i]; c.cmd.name == "SCRIPT|LOAD" {
-			_, _ = e.session.capture(e.session.out.Empty(), func() error { return c.cmd.reply(e.session, c) })
+			_, _ = e.executor.capture(e.executor.out.Empty(), func() error { return e.executor.onConnection(c) })
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (e *execution) commit(p *part) {
 		return
 	}
 	p.Watches = e.watched
-	_, err := e.session.transact(&p.Txn, func() error { return e.runPart(p) })
+	_, err := e.executor.transact(&p.Txn, func() error { return e.runPart(p) })
 	e.changed = p.Changed
 	if err == nil {
 		e.executed = true
@@ -140,21 +140,21 @@ func (e *execution) commit(p *part) {
 
 // runPart executes the calls of a part in order. It is called once per attempt.
 func (e *execution) runPart(p *part) error {
-	s := e.session
-	t := e.session.env.View()
+	x := e.executor
+	t := e.executor.env.View()
 	messages := 0
 	for _, i := range p.calls {
-		begun := len(s.out.Buf)
+		begun := len(x.out.Buf)
 		existed := existence(t, &e.calls[i], e.hasListings)
 		e.reply(i)
 		if err := t.Err(); err != nil {
 			return err
 		}
-		e.results[i] = result{reply: s.out.Buf[begun:], messages: t.DetachHooks(), flips: flipped(t, existed)}
+		e.results[i] = result{reply: x.out.Buf[begun:], messages: t.DetachHooks(), flips: flipped(t, existed)}
 		for _, m := range e.results[i].messages {
 			messages += m.Size
 		}
-		p.size = len(s.out.Buf) + messages
+		p.size = len(x.out.Buf) + messages
 		if e.size+p.size > maxReplyBytes {
 			return errRepliesTooLarge
 		}
@@ -169,7 +169,7 @@ func (e *execution) runStandalone(indices ...int) {
 		return
 	}
 	for _, i := range indices {
-		reply, err := e.session.capture(e.session.out.Empty(), func() error {
+		reply, err := e.executor.capture(e.executor.out.Empty(), func() error {
 			e.reply(i)
 			return nil
 		})
@@ -185,7 +185,7 @@ func (e *execution) runStandalone(indices ...int) {
 
 // fail sets the result of the given calls to err.
 func (e *execution) fail(err error, indices ...int) {
-	out := e.session.out.Empty()
+	out := e.executor.out.Empty()
 	out.Error(command.ErrorText(err))
 	for _, i := range indices {
 		e.results[i] = result{reply: out.Buf}
@@ -195,18 +195,18 @@ func (e *execution) fail(err error, indices ...int) {
 // reply executes one call.
 func (e *execution) reply(i int) {
 	c := e.calls[i] // copy, because the call may be retried
-	if e.session.env.View() == nil && len(c.Args) > command.MaxArgs {
+	if e.executor.env.View() == nil && len(c.Args) > command.MaxArgs {
 		c.cmd = c.cmd.sliced()
 	}
-	if err := e.session.execute(&c); err != nil {
-		e.session.out.Error(command.ErrorText(err))
+	if err := e.executor.execute(&c); err != nil {
+		e.executor.out.Error(command.ErrorText(err))
 	}
 }
 
 // spread fills e.calls and returns the number of pieces of each call. With one copy, MGET, MSET, DEL and the like are
 // split into one command per key if their keys have different owners, so that each owner still commits once.
 func (e *execution) spread(calls []call) (counts []int) {
-	server := e.session.server
+	server := e.executor.server
 	for i := range calls {
 		pieces := calls[i : i+1]
 		if c := &calls[i]; c.isSpreadable() && server.node.Map().Copies() == 1 && !server.txns.SameOwners(c.keys()) {

@@ -24,6 +24,8 @@ type handler struct {
 	barrier bool
 	begin   func(*session, *call) error // submits requests; may be nil
 	reply   func(*session, *call) error // writes the reply, or returns an error
+	// run executes a command without a connection. It also serves as reply, if that is nil.
+	run func(*executor, *call) error
 
 	quiet    bool // MONITOR does not show it verbatim
 	keyspace bool // refused after MONITOR
@@ -56,6 +58,9 @@ func commands() map[string]*handler {
 			c.group = group
 			c.keyspace = keyspace
 			c.counts = &counts{}
+			if c.reply == nil && c.run != nil {
+				c.reply = func(s *session, call *call) error { return c.run(&s.executor, call) }
+			}
 			for _, sub := range c.subs {
 				sub.group = group
 				sub.keyspace = keyspace
@@ -277,11 +282,11 @@ func connectionCommands() []handler {
 	return []handler{
 		{name: "AUTH", arity: -2, barrier: true, reply: replyAuth, preAuth: true, since: "1.0.0",
 			help: "[username] password\nLog in."},
-		{name: "ECHO", arity: 2, reply: replyEcho, portable: true, since: "1.0.0",
+		{name: "ECHO", arity: 2, run: replyEcho, portable: true, since: "1.0.0",
 			help: "message\nReturn the message."},
 		{name: "HELLO", arity: -1, barrier: true, reply: replyHello, preAuth: true, since: "6.0.0",
 			help: "[protover [AUTH username password] [SETNAME clientname]]\nChoose RESP2 or RESP3, and log in."},
-		{name: "PING", arity: -1, reply: replyPing, portable: true, since: "1.0.0",
+		{name: "PING", arity: -1, reply: replyPing, run: replyPong, portable: true, since: "1.0.0",
 			help: "[message]\nAnswer PONG, or the message."},
 		{name: "QUIT", arity: -1, barrier: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true,
 			since: "1.0.0", help: "\nClose the connection."},
@@ -314,7 +319,7 @@ func serverCommands() []handler {
 			help: "[section ...]\nReturn information and statistics about the node."},
 		{name: "MONITOR", arity: 1, barrier: true, quiet: true, reply: replyMonitor, role: access.Admin, since: "1.0.0",
 			help: "\nShow every command that the node receives."},
-		{name: "TIME", arity: 1, reply: replyTime, portable: true, since: "2.6.0",
+		{name: "TIME", arity: 1, run: replyTime, portable: true, since: "2.6.0",
 			help: "\nReturn the node's time in seconds and microseconds."},
 	}
 }
@@ -339,4 +344,40 @@ func listingCommands() []handler {
 		{name: "SCAN", arity: -2, barrier: true, reply: replyScan, since: "2.8.0",
 			help: "cursor [MATCH pattern] [COUNT count] [TYPE type]\nReturn keys page by page."},
 	}
+}
+
+// dataHandlers adapts data commands to the command table.
+func dataHandlers(lists ...[]command.Command) (handlers []handler) {
+	for _, c := range slices.Concat(lists...) {
+		handlers = append(handlers, dataHandler(&c))
+	}
+	return handlers
+}
+
+func dataHandler(data *command.Command) handler {
+	adapt := func(phase func(*command.Env, *command.Call) error) func(*session, *call) error {
+		if phase == nil {
+			return nil
+		}
+		return func(s *session, c *call) error {
+			c.Command = data
+			return phase(&s.env, &c.Call)
+		}
+	}
+	return handler{data: data, name: data.Name, arity: data.Arity, keys: data.Keys, write: data.Write,
+		barrier: data.Barrier, begin: adapt(data.Begin), reply: adapt(data.Reply), help: data.Help, since: data.Since}
+}
+
+// sliced returns the handler for a call with more than [command.MaxArgs] arguments.
+func (c *handler) sliced() *handler {
+	if c.data == nil {
+		return c
+	}
+	data := c.data.Sliced()
+	if data == c.data {
+		return c
+	}
+	h := dataHandler(data)
+	h.counts = c.counts
+	return &h
 }

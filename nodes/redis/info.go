@@ -18,11 +18,11 @@ import (
 const redisVersion = "7.0.15"
 
 // replyTime returns the cluster's expiry clock, because rate limiters compare times read from different nodes.
-func replyTime(s *session, _ *call) error {
-	now := s.server.node.ExpiryNow()
-	s.out.Array(2)
-	s.out.Text(strconv.FormatInt(now.Unix(), 10))
-	s.out.Text(strconv.Itoa(now.Nanosecond() / 1000))
+func replyTime(x *executor, _ *call) error {
+	now := x.server.node.ExpiryNow()
+	x.out.Array(2)
+	x.out.Text(strconv.FormatInt(now.Unix(), 10))
+	x.out.Text(strconv.Itoa(now.Nanosecond() / 1000))
 	return nil
 }
 

@@ -137,7 +137,7 @@ func replyExec(s *session, c *call) error {
 		s.monitorCall(&t.calls[i])
 	}
 	err := s.delegateOr(delegable{calls: t.calls, exec: true, watches: watched},
-		func() error { return executeInTurn(s, t.calls, watched) })
+		func() error { return s.executeInTurn(t.calls, watched) })
 	switch {
 	case errors.Is(err, errWatchedKeyChanged):
 		s.losses++

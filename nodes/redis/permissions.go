@@ -47,18 +47,26 @@ func (s *session) authorizeFlush(c *handler) error {
 
 // authorizeChannel returns nil if the user may publish ([events.OpPut]) or subscribe ([events.OpGet]) to a channel or
 // pattern.
-func (s *session) authorizeChannel(op events.Op, name []byte, pattern bool) error {
-	if err := s.user.May(op); err != nil {
+func (x *executor) authorizeChannel(op events.Op, name []byte, pattern bool) error {
+	if err := x.user.May(op); err != nil {
 		return noPermission(err)
 	}
-	if s.user.Owns(pubsub.Scope(name, pattern)) {
+	if x.user.Owns(pubsub.Scope(name, pattern)) {
 		return nil
 	}
-	own := s.user.Keys[0]
+	own := x.user.Keys[0]
 	advice := fmt.Sprintf("begin its name with %q, or allow it with another --keys in dht users add", own)
 	if pubsub.IsNotification(name) {
 		advice = fmt.Sprintf("it reports other keys, so use one that begins with %q", "__keyspace@0__:"+own)
 	}
 	return noPermission(fmt.Errorf("%w: %s may not use the channel %.64q: %s",
-		events.ErrPermission, s.user.Name, name, advice))
+		events.ErrPermission, x.user.Name, name, advice))
+}
+
+// tenant returns the name of the session's user if that is limited to some keys, and otherwise "".
+func (s *session) tenant() string {
+	if s.user.Owns(nil) {
+		return ""
+	}
+	return s.user.Name
 }

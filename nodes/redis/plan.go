@@ -35,7 +35,7 @@ type part struct {
 // plan divides the given calls into stages. If join is set, it combines keys with different owners into one part where
 // possible, and adds the pieces of a spread command to their owners' parts.
 func (e *execution) plan(indices []int, join bool) []*stage {
-	server := e.session.server
+	server := e.executor.server
 	st := &stage{}
 	stages := []*stage{st}
 	nameOf := server.txns.Partition
@@ -72,7 +72,7 @@ func (e *execution) plan(indices []int, join bool) []*stage {
 // commitsAcrossOwners reports whether the calls' keys and the watched keys have different owners, but can still commit
 // atomically.
 func (e *execution) commitsAcrossOwners(indices []int) bool {
-	server := e.session.server
+	server := e.executor.server
 	if !server.txns.HasIntents() {
 		return false
 	}
@@ -133,7 +133,7 @@ func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].par
 // checkOwners returns an error if any key of the calls has too many owners that are known to be down, because a split
 // transaction would then be executed only in part.
 func (e *execution) checkOwners(indices []int) error {
-	server := e.session.server
+	server := e.executor.server
 	m := server.node.Map()
 	down := map[string]bool{}
 	isUp := func(name string) bool {
@@ -146,7 +146,7 @@ func (e *execution) checkOwners(indices []int) error {
 		for _, key := range e.calls[i].keys() {
 			owners := m.Names(m.Owners(key, nil))
 			spare := 0
-			if m.Copies() > 1 && e.session.env.Level != events.LevelAll {
+			if m.Copies() > 1 && e.executor.env.Level != events.LevelAll {
 				spare = len(owners) - quorum.Needed(events.LevelQuorum, len(owners))
 			}
 			missing := slices.DeleteFunc(owners, isUp)
@@ -197,22 +197,22 @@ func (e *execution) runListings(listings []int, parts []*part) {
 	if len(listings) == 0 {
 		return
 	}
-	s := e.session
+	x := e.executor
 	calls := slices.Clone(listings)
 	for _, p := range parts {
 		calls = append(calls, p.calls...)
 	}
 	slices.Sort(calls)
-	s.rewind = rewind{existed: map[string]bool{}}
-	defer func() { s.rewind = rewind{} }()
-	m := s.server.node.Map()
+	x.rewind = rewind{existed: map[string]bool{}}
+	defer func() { x.rewind = rewind{} }()
+	m := x.server.node.Map()
 	for _, i := range slices.Backward(calls) {
 		if !e.calls[i].cmd.isTransactional() {
 			e.runStandalone(i)
 		}
 		for _, f := range e.results[i].flips {
-			if !s.ownView || m.Ordinal(m.Index(s.server.node.Name), f.key) > 0 {
-				s.rewind.undo(f)
+			if !x.ownView || m.Ordinal(m.Index(x.server.node.Name), f.key) > 0 {
+				x.rewind.undo(f)
 			}
 		}
 	}

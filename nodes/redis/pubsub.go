@@ -44,7 +44,7 @@ func newSubscriber(s *session) *subscriber {
 
 func pubSubCommands() []handler {
 	return []handler{
-		{name: "PUBLISH", arity: 3, begin: beginPublish, reply: replyPublish, write: true, since: "2.0.0",
+		{name: "PUBLISH", arity: 3, begin: beginPublish, run: replyPublish, write: true, since: "2.0.0",
 			publishes: true, portable: true, help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
 		{name: "SUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
 			help: "channel [channel ...]\nSubscribe to channels."},
@@ -65,36 +65,34 @@ func pubSubCommands() []handler {
 	}
 }
 
+// beginPublish checks the channel while the session still has the user who sent the command.
 func beginPublish(s *session, c *call) error {
-	if err := s.authorizeChannel(events.OpPut, c.Args[1], false); err != nil {
-		return err
-	}
-	if s.delegation == nil && s.server.Channels == nil && s.server.node.Map().Len() > 1 {
-		return errNoBus
-	}
-	return nil
+	return s.authorizeChannel(events.OpPut, c.Args[1], false)
 }
 
 var errNoBus = command.Error("ERR pub/sub needs the NATS bus, and this node runs without it")
 
-func replyPublish(s *session, c *call) error {
-	receivers, err := s.publish(c.Args[1], c.Args[2])
+func replyPublish(x *executor, c *call) error {
+	if err := x.authorizeChannel(events.OpPut, c.Args[1], false); err != nil {
+		return err
+	}
+
+	receivers, err := x.caller.publish(x.env.View(), c.Args[1], c.Args[2])
 	if err == nil {
-		s.out.Int(receivers)
+		x.out.Int(receivers)
 	}
 	return err
 }
 
-// publish sends a message. In a transaction it does so after the commit.
-func (s *session) publish(channel, text []byte) (receivers int64, err error) {
+func (s *session) publish(view *txn.View, channel, text []byte) (receivers int64, err error) {
 	hub := s.server.hub
-	view := s.env.View()
 	switch {
+	case s.server.Channels == nil && s.server.node.Map().Len() > 1:
+		return 0, errNoBus
 	case view == nil:
 		return hub.Publish(channel, text)
-	case s.delegation != nil:
-		return s.delegation.publish(view, channel, text)
 	}
+
 	send := func() { _, _ = hub.Publish(channel, text) } // the transaction has committed, so nothing can fail it
 	return hub.Receivers(channel), view.OnCommit(txn.Hook{Size: messageSize(channel, text), Run: send})
 }

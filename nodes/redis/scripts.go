@@ -1,30 +1,26 @@
 package redis
 
 import (
-	"bytes"
 	"fmt"
 	"strings"
-	"sync"
-	"time"
 
 	"dht/nodes/access"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/database"
 	"dht/nodes/redis/lua"
-	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
 )
 
 func scriptCommands() []handler {
 	const args = " numkeys [key [key ...]] [arg [arg ...]]\n"
 	return []handler{
-		{name: "EVAL", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
+		{name: "EVAL", arity: -3, barrier: true, run: replyEval, write: true, keys: command.CountedKeys,
 			script: true, since: "2.6.0", help: "script" + args + "Run a Lua script atomically."},
-		{name: "EVALSHA", arity: -3, barrier: true, reply: replyEval, write: true, keys: command.CountedKeys,
+		{name: "EVALSHA", arity: -3, barrier: true, run: replyEval, write: true, keys: command.CountedKeys,
 			script: true, since: "2.6.0", help: "sha1" + args + "Run a script that was loaded."},
-		{name: "EVALSHA_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
+		{name: "EVALSHA_RO", arity: -3, barrier: true, run: replyEval, keys: command.CountedKeys, since: "7.0.0",
 			script: true, help: "sha1" + args + "Run a script that was loaded, and writes nothing."},
-		{name: "EVAL_RO", arity: -3, barrier: true, reply: replyEval, keys: command.CountedKeys, since: "7.0.0",
+		{name: "EVAL_RO", arity: -3, barrier: true, run: replyEval, keys: command.CountedKeys, since: "7.0.0",
 			script: true, help: "script" + args + "Run a script that writes nothing."},
 	}
 }
@@ -60,29 +56,29 @@ const (
 )
 
 // replyEval runs a script as one transaction, serialized with all other writes to its keys.
-func replyEval(s *session, c *call) error {
+func replyEval(x *executor, c *call) error {
 	keys, args, err := command.CutKeys(c.Args[2:])
 	if err != nil {
 		return err
 	}
-	code, err := scriptOf(s, c)
+	code, err := scriptOf(x, c)
 	if err != nil {
 		return err
 	}
-	if !s.server.txns.CanCommit(keys) {
-		return s.server.splitError(errCrossSlot)
+	if !x.server.txns.CanCommit(keys) {
+		return x.server.splitError(errCrossSlot)
 	}
-	return s.atomically(*c, keys, func() error {
-		caller := &scriptCaller{session: s, db: c.db}
-		r := lua.Run{Keys: c.db.Names(keys), Args: args, ReadOnly: !c.cmd.write, Call: caller.call, Out: &s.out}
-		return runScript(s, code, &r)
+	return x.atomically(*c, keys, func() error {
+		caller := &scriptCaller{executor: x, db: c.db}
+		r := lua.Run{Keys: c.db.Names(keys), Args: args, ReadOnly: !c.cmd.write, Call: caller.call, Out: &x.out}
+		return runScript(x, code, &r)
 	})
 }
 
 // runScript runs a script in the current transaction. If the script is aborted, its writes are rolled back.
-func runScript(s *session, code *lua.Script, r *lua.Run) error {
-	undo := s.env.View().Savepoint()
-	err := s.server.scripts.machines.Do(code, r)
+func runScript(x *executor, code *lua.Script, r *lua.Run) error {
+	undo := x.env.View().Savepoint()
+	err := x.server.scripts.machines.Do(code, r)
 	if err != nil {
 		undo()
 		return fmt.Errorf("%w; nothing was done", err)
@@ -92,17 +88,17 @@ func runScript(s *session, code *lua.Script, r *lua.Run) error {
 
 // scriptCaller executes the commands of one run of a script.
 type scriptCaller struct {
-	session *session
-	db      database.Number // a SELECT lasts until the script ends
+	executor *executor
+	db       database.Number // a SELECT lasts until the script ends
 }
 
 // call executes a command and writes the reply to out. It returns the steps that collections have cost.
 func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) (steps int) {
 	const bytesPerStep = 32
-	codec := &sc.session.env.Codec
+	codec := &sc.executor.env.Codec
 	before := codec.Bytes
 	begun := len(out.Buf)
-	reply, err := sc.session.capture(*out, func() error { return sc.execute(args, readOnly) })
+	reply, err := sc.executor.capture(*out, func() error { return sc.execute(args, readOnly) })
 	out.Buf = reply
 	if err != nil {
 		out.Buf = out.Buf[:begun]
@@ -112,8 +108,8 @@ func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) (st
 }
 
 func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
-	s := sc.session
-	cmd, err := s.server.lookup(args)
+	x := sc.executor
+	cmd, err := x.server.lookup(args)
 	switch {
 	case cmd == nil:
 		return command.Error("ERR Unknown Redis command called from script")
@@ -128,7 +124,7 @@ func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
 	}
 	c := resolveCall(cmd, args, sc.db)
 	err = cmd.keys.Each(c.Args, func(key []byte) error {
-		if !s.env.View().Declared(key) {
+		if !x.env.View().Declared(key) {
 			return errUndeclared
 		}
 		return nil
@@ -136,7 +132,7 @@ func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
 	if err != nil {
 		return err
 	}
-	return s.execute(&c)
+	return x.execute(&c)
 }
 
 func (sc *scriptCaller) selectDatabase(arg []byte) error {
@@ -145,20 +141,20 @@ func (sc *scriptCaller) selectDatabase(arg []byte) error {
 		return err
 	}
 	sc.db = db
-	sc.session.out.Simple("OK")
+	sc.executor.out.Simple("OK")
 	return nil
 }
 
 // scriptOf returns the script of an EVAL or EVALSHA call.
-func scriptOf(s *session, c *call) (*lua.Script, error) {
+func scriptOf(x *executor, c *call) (*lua.Script, error) {
 	if strings.HasPrefix(c.cmd.name, "EVALSHA") {
-		code := s.server.findScript(c.Args[1])
+		code := x.server.findScript(c.Args[1])
 		if code == nil {
 			return nil, errNoScript
 		}
 		return code, nil
 	}
-	return s.server.scripts.compile(c.Args[1], false, "")
+	return x.server.scripts.compile(c.Args[1], false, "")
 }
 
 func replyScriptLoad(s *session, c *call) error {
@@ -192,159 +188,4 @@ func replyScriptFlush(s *session, c *call) error {
 
 func replyScriptKill(*session, *call) error {
 	return command.Error("NOTBUSY No scripts in execution right now.")
-}
-
-// scripts is the script cache and the interpreter pool. It is safe for concurrent use.
-type scripts struct {
-	machines *lua.Machines
-
-	mu    sync.Mutex // guards the fields below
-	cache map[string]*cachedScript
-	size  int // total bytes of source
-	uses  int // logical clock for LRU eviction
-}
-
-type cachedScript struct {
-	*lua.Script
-	used   int    // value of scripts.uses at the last use
-	loaded bool   // by SCRIPT LOAD on this node
-	loader string // the user who loaded it, if that user is limited to some keys and is the only one
-}
-
-// evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
-func (k *cachedScript) evictedBefore(other *cachedScript, shares map[string]int) bool {
-	switch {
-	case k.loaded != other.loaded:
-		return other.loaded
-	case k.loader != other.loader && shares[k.loader] != shares[other.loader]:
-		return shares[k.loader] > shares[other.loader]
-	}
-	return k.used < other.used
-}
-
-// Limits of the script cache. Eviction is LRU, but scripts from SCRIPT LOAD go last, because a client that uses EVAL
-// has the source and one that uses EVALSHA may not. Among those, the loader with the largest share loses one, so that a
-// user limited to some keys cannot evict the scripts of others.
-const (
-	maxScripts     = 1000
-	maxScriptBytes = 4 << 20
-)
-
-func newScripts(timeout time.Duration) *scripts {
-	return &scripts{machines: lua.NewMachines(timeout), cache: map[string]*cachedScript{}}
-}
-
-// find returns the cached script with the given SHA-1, or nil.
-func (s *scripts) find(sha string) *lua.Script {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	known := s.cache[sha]
-	if known == nil {
-		return nil
-	}
-	s.uses++
-	known.used = s.uses
-	return known.Script
-}
-
-// compile compiles and caches a script. loaded is true for SCRIPT LOAD; see [cachedScript] for loader.
-func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Script, err error) {
-	code = s.find(lua.Name(text))
-	if code != nil && !loaded {
-		return code, nil
-	}
-	if code == nil {
-		if code, err = lua.Compile(bytes.Clone(text)); err != nil {
-			return nil, command.Error("ERR " + err.Error())
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	known := s.cache[code.SHA]
-	if known == nil {
-		s.uses++
-		known = &cachedScript{Script: code, used: s.uses}
-		s.cache[code.SHA] = known
-		s.size += len(code.Text)
-	}
-	if loaded && !known.loaded {
-		known.loaded = true
-		known.loader = loader
-	} else if loaded && known.loader != loader {
-		known.loader = ""
-	}
-	for len(s.cache) > maxScripts || s.size > maxScriptBytes {
-		s.evict()
-	}
-	return code, nil
-}
-
-func (s *scripts) evict() {
-	shares := map[string]int{}
-	for _, known := range s.cache {
-		if known.loaded {
-			shares[known.loader] += max(len(known.Text), maxScriptBytes/maxScripts)
-		}
-	}
-	var oldest *cachedScript
-	for _, known := range s.cache {
-		if oldest == nil || known.evictedBefore(oldest, shares) {
-			oldest = known
-		}
-	}
-	delete(s.cache, oldest.SHA)
-	s.size -= len(oldest.Text)
-}
-
-func (s *scripts) flush() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	clear(s.cache)
-	s.size = 0
-}
-
-// handleScriptOp serves [tcp.OpScript]. It returns the script's source, or nil. An empty sha flushes the cache.
-func (s *scripts) handleScriptOp(sha []byte) []byte {
-	if len(sha) == 0 {
-		s.flush()
-	} else if known := s.find(string(sha)); known != nil {
-		return known.Text
-	}
-	return nil
-}
-
-// findScript returns the script with the given SHA-1 from the cache or from another node, or nil.
-func (s *Server) findScript(name []byte) *lua.Script {
-	sha := strings.ToLower(string(name))
-	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
-		return known
-	}
-	text := s.broadcastScriptOp([]byte(sha))
-	if text == nil {
-		return nil
-	}
-	code, _ := s.scripts.compile(text, false, "")
-	return code
-}
-
-// scriptWait is how long to wait for the next node's response once one has answered. A client that gets NOSCRIPT as a
-// result sends the source.
-const scriptWait = 250 * time.Millisecond
-
-// broadcastScriptOp sends [tcp.OpScript] to the other live nodes, and waits for the script or for all responses.
-func (s *Server) broadcastScriptOp(sha []byte) (text []byte) {
-	texts, n := s.pool.Broadcast(tcp.OpScript, sha)
-	var timeout <-chan time.Time
-	for range n {
-		select {
-		case text := <-texts:
-			if len(text) > 0 && lua.Name(text) == string(sha) {
-				return text
-			}
-		case <-timeout:
-			return nil
-		}
-		timeout = time.After(scriptWait)
-	}
-	return nil
 }

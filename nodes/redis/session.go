@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"dht/nodes/coordinator"
-	"dht/nodes/redis/command"
 	"dht/nodes/redis/database"
 	"dht/nodes/tcp"
 	"dht/nodes/tcp/resp"
@@ -24,56 +22,44 @@ import (
 // Invariants:
 //
 //   - Replies are sent in command order, until DHT HELLO switches to numbered requests.
-//   - The session's goroutine runs everything except drain, write and the methods that lock mu. The exception is a
-//     transaction body, which the leader of a group commit runs while this goroutine is blocked in transact.
-//   - No reply is sent while capturing is set, because the commands may have to run again.
+//   - The session's goroutine runs everything except drain, write and the methods that lock mu.
 //   - Once hasFeed is set, pushed messages are written only between batches of replies: both hold writeMu.
 type session struct {
-	server *Server
+	executor
+
 	conn   net.Conn
 	policy listenerPolicy
 	tls    *tls.Conn // wraps wire; nil without TLS
 	wire   *wire     // wraps conn
 	id     int64
 	in     *resp.Reader
-	out    resp.Writer
 	outbox outbox
 	client
 	authentication
-	batch        *coordinator.Batch
-	env          command.Env      // for data commands; its keyspace is batch, except during a transaction
-	calls        []call           // begun and not yet reset
-	replied      int              // number of calls whose reply has been written
-	scratch      []byte           // reusable buffer for encoding messages
-	monitor      *monitor         // nil unless the client sent MONITOR
-	subscriber   *subscriber      // nil until the client subscribes or enables tracking
-	tracker      *tracker         // nil unless CLIENT TRACKING is on
-	onRead       func(key []byte) // if set, it is called with each key that a command of a transaction reads
-	hasFeed      bool             // a subscriber feed also writes to the connection
-	writeMu      sync.Mutex       // if hasFeed: held while processing commands, and by the feed's writes
-	lastCmd      *handler         // the most recent command
-	batches      int              // number of batches completed
-	quit         bool             // serve no further commands
-	disconnected bool             // replies can no longer be sent
-	peer         bool             // the other end is a node of this cluster
-	handshakeErr error            // why DHT HELLO was rejected
-	requests     *tcp.Requests    // nil unless requests are numbered
-	partial      bool             // a command is partly received and has a read deadline
+	calls        []call        // begun and not yet reset
+	replied      int           // number of calls whose reply has been written
+	scratch      []byte        // reusable buffer for encoding messages
+	monitor      *monitor      // nil unless the client sent MONITOR
+	subscriber   *subscriber   // nil until the client subscribes or enables tracking
+	tracker      *tracker      // nil unless CLIENT TRACKING is on
+	hasFeed      bool          // a subscriber feed also writes to the connection
+	writeMu      sync.Mutex    // if hasFeed: held while processing commands, and by the feed's writes
+	lastCmd      *handler      // the most recent command
+	batches      int           // number of batches completed
+	quit         bool          // serve no further commands
+	peer         bool          // the other end is a node of this cluster
+	handshakeErr error         // why DHT HELLO was rejected
+	requests     *tcp.Requests // nil unless requests are numbered
+	partial      bool          // a command is partly received and has a read deadline
 	idleAt       time.Time
 	holdsInput   bool // holds a reservation of memoryLimits.input
 	holdsHuge    bool // holds a slot of memoryLimits.huge
 
-	transaction     *transaction // nil outside MULTI
-	delegation      *delegation  // set if the session has no connection, and only executes this
-	watched         []txn.Watch
-	losses          int             // EXECs in a row that a watched key has aborted; see [turns]
-	renewAt         time.Time       // see [session.renewWatches]
-	rewind          rewind          // for a listing within a transaction
-	capturing       bool            // replies are collected instead of sent
-	captureOverflow bool            // a captured reply was dropped because of its size
-	database        database.Number // the selected one
-	ownView         bool            // listings cover only this node
-	mute            mute            // set by CLIENT REPLY
+	transaction *transaction // nil outside MULTI
+	watched     []txn.Watch
+	renewAt     time.Time       // see [session.renewWatches]
+	database    database.Number // the selected one
+	mute        mute            // set by CLIENT REPLY
 
 	mu            sync.Mutex // guards client, the deadlines and draining
 	draining      bool
@@ -91,20 +77,17 @@ const (
 
 func newSession(s *Server, conn net.Conn, id int64, policy listenerPolicy) *session {
 	now := time.Now()
-	session := &session{server: s, conn: conn, id: id, client: client{since: now, active: now}, ownView: s.OwnView}
+	session := &session{conn: conn, id: id, client: client{since: now, active: now}}
 	session.policy = policy
+	session.init(s, session, session.replyToEarlier, session.abort)
+	session.ownView = s.OwnView
+	session.onConnection = func(c *call) error { return c.cmd.reply(session, c) }
+
 	session.in = resp.NewReader(session.newInput(), userLimits())
-	session.initEnv()
 	session.outbox.init(session)
 	session.in.Grow = session.reserveInput
 	session.in.Rest() // hold no buffer until data arrives
 	return session
-}
-
-// initEnv connects the session's data commands to the cluster.
-func (s *session) initEnv() {
-	s.batch = s.server.coordinator.NewBatch(s.replyToEarlier, s.abort)
-	s.env = command.Env{Keyspace: s.batch, Out: &s.out, Host: commandHost{s}, Node: s.server.node, Txns: s.server.txns}
 }
 
 // serve runs until the client disconnects, violates the protocol or times out, or the server closes.
@@ -304,6 +287,19 @@ func (s *session) flush() error {
 	if err != nil {
 		s.quit = true
 		s.disconnected = true
+	}
+	return err
+}
+
+// flushWith is like flush, and then sends more without copying it.
+func (s *session) flushWith(more []byte) error {
+	err := s.flush()
+	if err != nil || len(more) == 0 || s.mute != muteNone {
+		return err
+	}
+
+	if err = s.write(more); err != nil {
+		s.abort()
 	}
 	return err
 }

@@ -73,20 +73,20 @@ func (t *turns) endIf(key string, matches func(*turn) bool) {
 	}
 }
 
-// executeInTurn is like [executeAll], but takes turns at the first watched key.
-func executeInTurn(s *session, calls []call, watched []txn.Watch) error {
+// executeInTurn is like [executor.executeAll], but takes turns at the first watched key.
+func (x *executor) executeInTurn(calls []call, watched []txn.Watch) error {
 	if len(watched) == 0 {
-		return executeAll(s, calls, nil)
+		return x.executeAll(calls, nil)
 	}
-	turns := &s.server.turns
+	turns := &x.server.turns
 	key := string(watched[0].Key)
-	turns.await(key, s.losses)
-	err := executeAll(s, calls, watched)
+	turns.await(key, x.losses)
+	err := x.executeAll(calls, watched)
 	switch err {
 	case nil:
-		turns.won(key, s.losses)
+		turns.won(key, x.losses)
 	case errWatchedKeyChanged:
-		turns.lost(key, s.losses+1)
+		turns.lost(key, x.losses+1)
 	}
 	return err
 }

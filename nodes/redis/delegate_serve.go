@@ -42,8 +42,8 @@ type delegation struct {
 
 	effects      effects
 	uses         map[string]keyUse // the last entry of effects.Uses for each key
-	messageBytes int               // published by the current attempt
-	handedBack   bool              // the attempt must not commit, because only the client's node can execute it
+	attempt      *txn.View         // the last one that has published
+	messageBytes int               // published by that attempt
 }
 
 // effects is what a delegated transaction leaves to the client's node, which orders the client's messages and
@@ -94,15 +94,30 @@ const maxDelegatedMessageBytes = 1 << 20
 
 // publish adds a message to the effects once view commits, and returns the reply to PUBLISH.
 func (d *delegation) publish(view *txn.View, channel, text []byte) (receivers int64, err error) {
+	if view == nil {
+		return 0, errNotDelegable
+	}
+	if d.attempt != view {
+		d.attempt = view
+		d.messageBytes = 0
+	}
+
 	size := messageSize(channel, text)
 	d.messageBytes += size
 	if d.Audience == nil || d.messageBytes > maxDelegatedMessageBytes {
-		d.handedBack = true
+		view.Abort(errNotDelegable) // only the client's node can execute it
 		return 0, errNotDelegable
 	}
 	add := func() { d.effects.Messages = append(d.effects.Messages, publication{channel, text}) }
 	return d.Audience.Receivers(channel), view.OnCommit(txn.Hook{Size: size, Run: add})
 }
+
+// The remaining methods of [caller]. Replies and invalidations travel with the result, and nothing is passed on again.
+
+func (d *delegation) flushWith([]byte) error                           { return nil }
+func (d *delegation) invalidateWritten()                               {}
+func (d *delegation) delegateOr(_ delegable, local func() error) error { return local() }
+func (d *delegation) tenant() string                                   { return d.Tenant }
 
 func (d *delegation) noteRead(key []byte) {
 	if !d.uses[string(key)].Read {
@@ -158,11 +173,11 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	for i := range calls {
 		s.monitorCall(&calls[i])
 	}
-	delegate := d.newSession(s.server)
+	delegate := d.newExecutor(s.server)
 	defer delegate.batch.Reset()
 	begun := s.server.node.Clock.Now()
 	if d.Exec {
-		err = executeInTurn(delegate, calls, d.Watches)
+		err = delegate.executeInTurn(calls, d.Watches)
 	} else {
 		err = delegate.execute(&calls[0])
 	}
@@ -191,18 +206,17 @@ func maySucceedElsewhere(err error) bool {
 	return errors.Is(err, errNotDelegable) || errors.Is(err, events.ErrLate) || errors.Is(err, events.ErrOwnerOffline)
 }
 
-// newSession returns a session without a connection that stands in for the client's.
-func (d *delegation) newSession(server *Server) *session {
-	s := &session{server: server, out: resp.Writer{Proto: d.Proto}, delegation: d, capturing: true}
-	s.user = d.User
-	s.losses = d.Losses
-	s.initEnv()
-	s.env.Level = d.Level
-	s.batch.Cutoff = cmp.Or(d.Cutoff, server.node.Cutoffs.UntilPause())
+// newExecutor returns an executor with the state of the client's own.
+func (d *delegation) newExecutor(server *Server) *executor {
+	x := &executor{user: d.User, out: resp.Writer{Proto: d.Proto}, losses: d.Losses, capturing: true}
+	x.init(server, d, func() {}, func() { x.disconnected = true })
+	x.onConnection = func(*call) error { return errNotDelegable }
+	x.env.Level = d.Level
+	x.batch.Cutoff = cmp.Or(d.Cutoff, server.node.Cutoffs.UntilPause())
 	if d.Tracking {
 		d.uses = map[string]keyUse{}
-		s.onRead = d.noteRead
-		s.env.OnWrite = d.noteWrite
+		x.onRead = d.noteRead
+		x.env.OnWrite = d.noteWrite
 	}
-	return s
+	return x
 }

@@ -70,10 +70,10 @@ func (s *Server) isDueToLostNode(err error, begun time.Time) bool {
 	return errors.Is(err, events.ErrBusy) && s.node.Members().LostSince(begun, s.node.Clock.Now())
 }
 
-// hasWaitingClient reports whether the session has a client of its own that is still connected. One that has given up
+// hasWaitingClient reports whether the session's client is still connected. One that has given up
 // may have written the same keys again on another connection.
 func (s *session) hasWaitingClient() bool {
-	return s.delegation == nil && !s.disconnected && !tcp.HasHungUp(s.conn)
+	return !s.disconnected && !tcp.HasHungUp(s.conn)
 }
 
 // tryTransaction is one try of [session.delegateOr].
@@ -125,7 +125,7 @@ func (s *session) delegate(t delegable) (done bool, err error) {
 // executorOf returns the other node that should execute t, or "".
 func (s *session) executorOf(t delegable) string {
 	needsThisNode := func(c call) bool { return c.err != nil || !c.cmd.isTransactional() }
-	if s.delegation != nil || slices.ContainsFunc(t.calls, needsThisNode) {
+	if slices.ContainsFunc(t.calls, needsThisNode) {
 		return ""
 	}
 	keys := t.keys()
@@ -173,7 +173,7 @@ func (s *session) newDelegation(t delegable) (d delegation, size int64) {
 	for _, c := range t.calls {
 		publishes = publishes || c.cmd.publishes
 		if c.cmd.script {
-			if code, err := scriptOf(s, &c); err == nil {
+			if code, err := scriptOf(&s.executor, &c); err == nil {
 				name := strings.Replace(c.cmd.name, "SHA", "", 1)
 				c.Args = append([][]byte{[]byte(name), code.Text}, c.Args[2:]...)
 				publishes = publishes || mentionsPublish(code.Text)

@@ -1,0 +1,203 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/coordinator"
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+	"dht/nodes/txn"
+)
+
+// executor runs commands and transactions, and writes their replies to a buffer. It cannot reach a socket. Each
+// [session] has one, and so does each [delegation].
+//
+// Invariants:
+//
+//   - One goroutine uses it at a time. A transaction's body may run on that of a group commit's leader, while the
+//     executor's own is blocked in transact.
+//   - No reply is sent while capturing is set, because the commands may have to run again.
+type executor struct {
+	server *Server
+	caller caller
+	user   *access.User // nil before login, or if the server has no users
+
+	batch *coordinator.Batch
+	env   command.Env // for data commands; its keyspace is batch, except during a transaction
+	out   resp.Writer
+
+	onRead func(key []byte) // if set, it is called with each key that a command of a transaction reads
+	// onConnection executes a command that needs the session, such as INFO in MULTI. Those are never delegated.
+	onConnection func(*call) error
+
+	losses          int    // EXECs in a row that a watched key has aborted; see [turns]
+	rewind          rewind // for a listing within a transaction
+	ownView         bool   // listings cover only this node
+	capturing       bool   // replies are collected instead of sent
+	captureOverflow bool   // a captured reply was dropped because of its size
+	disconnected    bool   // replies can no longer be sent
+}
+
+// caller is the client for which an executor works: a [session], or a [delegation] for one on another node.
+type caller interface {
+	// flushWith sends the replies so far, followed by more. It is not called while they are being captured.
+	flushWith(more []byte) error
+	// publish sends a message once view commits, or at once if that is nil. It returns the reply to PUBLISH.
+	publish(view *txn.View, channel, text []byte) (receivers int64, err error)
+	// delegateOr has the right node execute t, which is to call local if that is this one.
+	delegateOr(t delegable, local func() error) error
+	// invalidateWritten is called after a transaction, before its reply is written.
+	invalidateWritten()
+	// tenant returns the value for [txn.Txn.Tenant].
+	tenant() string
+}
+
+// init connects the executor's data commands to the cluster. For the callbacks, see [coordinator.Coordinator.NewBatch].
+func (x *executor) init(server *Server, c caller, replyToEarlier, abort func()) {
+	x.server = server
+	x.caller = c
+	x.batch = server.coordinator.NewBatch(replyToEarlier, abort)
+	x.env = command.Env{Keyspace: x.batch, Out: &x.out, Host: commandHost{x}, Node: server.node, Txns: server.txns}
+}
+
+// commandHost is an executor as a [command.Host].
+type commandHost struct{ *executor }
+
+func (x commandHost) Bulk(b []byte) {
+	switch {
+	case x.capturing && len(x.out.Buf)+len(b) > maxReplyBytes:
+		x.captureOverflow = true
+	case x.capturing, len(b) < flushThreshold:
+		x.out.Bulk(b)
+	default:
+		x.out.BulkHead(len(b))
+		_ = x.caller.flushWith(b) // a failure ends the session
+		x.out.Buf = append(x.out.Buf, '\r', '\n')
+	}
+}
+
+func (x commandHost) FlushIfFull() error {
+	if len(x.out.Buf) < flushThreshold || x.capturing {
+		return nil
+	}
+	return x.caller.flushWith(nil)
+}
+
+func (x commandHost) Disconnected() bool { return x.disconnected }
+
+func (x commandHost) Atomically(c *command.Call, keys [][]byte, do func() error) error {
+	cmd, err := x.server.lookup(c.Args)
+	if err != nil {
+		return err
+	}
+	return x.atomically(newCall(cmd, c.Args, nil), keys, do)
+}
+
+// atomically runs do, which is all of c, in a transaction on keys, or in the current transaction if there is one.
+func (x *executor) atomically(c call, keys [][]byte, do func() error) error {
+	if x.env.View() != nil {
+		return do()
+	}
+	return x.caller.delegateOr(delegable{calls: []call{c}}, func() error {
+		var t txn.Txn
+		t.Add(keys...)
+		reply, err := x.transact(&t, do)
+		x.caller.invalidateWritten()
+		if err == nil {
+			x.out.Buf = append(x.out.Buf, reply...)
+		}
+		return err
+	})
+}
+
+func (x commandHost) ReserveLarge() (release func(), ok bool) {
+	slots := x.server.memory.huge
+	return func() { slots.Release(1) }, x.server.acquire(slots, 1)
+}
+
+// transact commits t with do as its body, and returns the replies of the last attempt.
+func (x *executor) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
+	t.Tenant = x.caller.tenant()
+	t.Do = func(view *txn.View) (err error) {
+		x.env.Keyspace = view
+		reply, err = x.capture(x.out.Empty(), do)
+		x.env.Keyspace = x.batch
+		x.env.Codec = command.Codec{}
+		return err
+	}
+	err = x.server.txns.Run(x.batch, x.env.Level, t)
+	if full, ok := errors.AsType[*command.FullError](err); ok { // some libraries hide the error
+		x.server.warnings.fullCollection.log(x.server.Logger,
+			"refused a write to a full hash, set or sorted set: remove elements, or delete the key",
+			"key", string(full.Key))
+	}
+	return reply, err
+}
+
+// execute runs one command outside the pipeline, for EXEC or a script.
+func (x *executor) execute(c *call) error {
+	x.env.Keyspace.Reset()
+	if view := x.env.View(); view != nil {
+		view.BeginCommand()
+	}
+	if x.onRead != nil && c.isRead() {
+		for _, key := range c.keys() {
+			x.onRead(key)
+		}
+	}
+
+	c.Command = c.cmd.data
+	switch {
+	case c.cmd.run != nil:
+		return c.cmd.run(x, c)
+	case c.Command == nil:
+		return x.onConnection(c)
+	case c.Command.Begin != nil:
+		if err := c.Command.Begin(&x.env, &c.Call); err != nil {
+			return err
+		}
+	}
+
+	c.First = 0
+	c.N = x.env.Keyspace.Len()
+	x.env.Keyspace.Wait()
+	return c.Command.Reply(&x.env, &c.Call)
+}
+
+var errRepliesTooLarge = fmt.Errorf("%w: the replies of a transaction or a script are at most %d bytes long",
+	events.ErrTooLarge, maxReplyBytes)
+
+// capture calls do with out as the reply writer, and returns the replies instead of sending them.
+func (x *executor) capture(out resp.Writer, do func() error) (reply []byte, err error) {
+	replies := x.out
+	held := x.capturing
+	tooLong := x.captureOverflow
+	x.out = out
+	x.capturing = true
+	x.captureOverflow = false
+	if err = do(); err == nil && x.captureOverflow {
+		err = errRepliesTooLarge
+	}
+	reply = x.out.Buf
+	x.out = replies
+	x.capturing = held
+	x.captureOverflow = tooLong
+	return reply, err
+}
+
+// splitError adds advice to an error about keys that cannot be updated atomically.
+func (s *Server) splitError(err command.Error) error {
+	switch m := s.node.Map(); {
+	case s.txns.HasIntents():
+		return err + command.Error(fmt.Sprintf("; with different owners at most %d keys change together",
+			txn.MaxAcrossOwners))
+	case m.Copies() != 1:
+		return err
+	case m.HashTags():
+		return err + "; give the keys the same {tag}"
+	}
+	return err + "; set hash_tags = true in the cluster file, and give the keys the same {tag}"
+}
