@@ -53,6 +53,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			if i >= firstWithCollections {
 				t.Run("collections", func(t *testing.T) { t.Parallel(); testCollectionsDuringUpgrade(t, old) })
+				t.Run("pipelines", func(t *testing.T) { t.Parallel(); testPipelinesUnderKills(t, old) })
 			}
 			t.Run("mirrors", func(t *testing.T) { t.Parallel(); testMirrorsDuringUpgrade(t, old) })
 			for _, copies := range []int{1, 3} {

@@ -3,6 +3,7 @@
 package chaos_test
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"net"
@@ -15,7 +16,7 @@ import (
 
 	"dht/nodes/nodetest/hosts"
 	"dht/nodes/nodetest/needs"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/redis/redistest"
 )
 
 const (
@@ -89,7 +90,7 @@ func (h *household) checkWebsite() {
 	h.logf("the website has counted %d of %d visits", h.website.visitors.acknowledged, h.website.attempted)
 }
 
-// visit makes the requests for one page view, through the next node.
+// visit sends the commands for one page view as a pipeline, through the next node.
 func (w *website) visit() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -98,66 +99,54 @@ func (w *website) visit() error {
 
 	access := w.access.Load()
 	node := access.nodes[n%len(access.nodes)]
-	var c siteConn
+	var conn net.Conn
 	if err := w.host.Do(func() (err error) {
-		c.conn, err = access.dial(node.Addr().String() + ":7401")
+		conn, err = access.dial(node.Addr().String() + ":7401")
 		return err
 	}); err != nil {
 		return err
 	}
-	defer c.conn.Close()
+	defer conn.Close()
 
-	c.send("SET", fmt.Sprint("sess:", n%siteSessions), randomText(200), "EX", "60")
-	w.count(&c, &w.views[page], []string{"INCR", fmt.Sprint("views:", page)})
-	w.count(&c, &w.visitors, []string{"ZADD", "visitors", strconv.Itoa(n), rand.Text()}, []string{"ZCARD", "visitors"})
-	c.send("SELECT", "2")
-	c.send("SET", fmt.Sprint("page:", page), randomText(4000))
-	return c.err
+	w.views[page].sent++
+	w.visitors.sent++
+	session := fmt.Sprint("sess:", n%siteSessions)
+	replies, err := redistest.Pipeline(conn,
+		[]string{"ZADD", "visitors", strconv.Itoa(n), rand.Text()},
+		[]string{"ZCARD", "visitors"},
+		[]string{"INCR", fmt.Sprint("views:", page)},
+		[]string{"SET", session, randomText(200), "EX", "60"},
+		[]string{"HSET", session + ":seen", "page", strconv.Itoa(page)},
+		[]string{"HINCRBY", session + ":seen", "visits", "1"},
+		[]string{"EXPIRE", session + ":seen", "60"},
+		[]string{"SELECT", "2"},
+		[]string{"SET", fmt.Sprint("page:", page), randomText(4000)},
+	)
+
+	if len(replies) > 1 && replies[0].Err == nil {
+		w.count("visitors", &w.visitors, replies[1])
+	}
+	if len(replies) > 2 {
+		w.count(fmt.Sprint("views:", page), &w.views[page], replies[2])
+	}
+	for _, reply := range replies {
+		err = cmp.Or(err, reply.Err)
+	}
+	return err
 }
 
-// count sends commands that add one to a number, and checks the total in the last reply.
-func (w *website) count(c *siteConn, t *tally, commands ...[]string) {
-	if c.err != nil {
+// count checks the total that a reply reports after an increment.
+func (w *website) count(key string, t *tally, reply redistest.Reply) {
+	if reply.Err != nil {
 		return
 	}
 
-	t.sent++
-	var last resp.Reply
-	for _, command := range commands {
-		last = c.send(command...)
-	}
-	if c.err != nil {
-		return
-	}
-
-	total, _ := strconv.Atoi(string(last.Text)) // zero is always wrong
+	total, _ := strconv.Atoi(reply.Values[0]) // zero is always wrong
 	wrong := total <= t.acknowledged || total > t.sent
 	if wrong && w.err == nil {
-		w.err = fmt.Errorf("the website's %q returned %q, want %d to %d", commands, last.Text, t.acknowledged+1, t.sent)
+		w.err = fmt.Errorf("the website's %s counts %q, want %d to %d", key, reply.Values, t.acknowledged+1, t.sent)
 	}
 	t.acknowledged = total
-}
-
-// siteConn is a Redis connection that sends nothing after its first error.
-type siteConn struct {
-	conn net.Conn
-	err  error
-}
-
-func (c *siteConn) send(words ...string) (reply resp.Reply) {
-	if c.err != nil {
-		return reply
-	}
-
-	var args [][]byte
-	for _, word := range words {
-		args = append(args, []byte(word))
-	}
-	reply, c.err = resp.Once(c.conn, args...)
-	if c.err == nil && reply.Kind == '-' {
-		c.err = fmt.Errorf("%s: %s", words[0], reply.Text)
-	}
-	return reply
 }
 
 func randomText(size int) string {
