@@ -1,0 +1,167 @@
+// Command redis compares dht with Valkey, as seen by a program with one Redis connection, and prints a Markdown table.
+//
+// Three nodes keep three copies, as dht init sets them up. The client uses --redis of the node on its own host. Valkey
+// runs on a fourth host and syncs every write. A round trip between hosts takes 2 ms. It needs root on Linux.
+//
+//	go build && go run ./.ci/bench/redis -rows 'HSET|site' ./dht
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"time"
+
+	"dht/configs"
+	"dht/nodes/nodetest/hosts"
+)
+
+var (
+	valkeyProgram = flag.String("valkey", "valkey-server", "the Valkey `program`")
+	rowPattern    = flag.String("rows", "", "measure only the rows that match this `regexp`")
+	rowTime       = flag.Duration("time", 2*time.Second, "how long to measure each row")
+)
+
+func main() {
+	log.SetFlags(0)
+	flag.Parse()
+	if flag.NArg() != 1 || *rowTime < time.Millisecond {
+		log.Fatal("usage: redis [-rows REGEXP] [-time DURATION] [-valkey PROGRAM] DHT")
+	}
+	if err := run(flag.Arg(0)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(program string) error {
+	selected, err := regexp.Compile(*rowPattern)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE)
+	defer stop()
+
+	network, err := hosts.Open(false, 1)
+	if err != nil {
+		return err
+	}
+	defer network.Close()
+
+	var b testbed
+	if b.dir, err = os.MkdirTemp("", "dht-bench-"); err != nil {
+		return err
+	}
+	defer b.close()
+	for i := range b.hosts {
+		if b.hosts[i], err = network.Add(); err != nil {
+			return err
+		}
+		b.hosts[i].Set(hosts.Link{Delay: time.Millisecond})
+	}
+
+	valkey, err := b.startValkey(ctx)
+	if err != nil {
+		return fmt.Errorf("start Valkey: %w", err)
+	}
+	dht, err := b.startCluster(ctx, program)
+	if err != nil {
+		return fmt.Errorf("start dht: %w", err)
+	}
+	return printTable(selected, dht, valkey)
+}
+
+// testbed is the hosts and their servers. The client is on the first host, and Valkey on the last.
+type testbed struct {
+	dir     string
+	hosts   [4]*hosts.Host
+	servers []*exec.Cmd
+}
+
+func (b *testbed) close() {
+	for _, server := range b.servers {
+		_ = server.Process.Kill()
+		_ = server.Wait()
+	}
+	_ = os.RemoveAll(b.dir)
+}
+
+func (b *testbed) command(ctx context.Context, program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = []string{"HOME=" + b.dir} // keeps the user's own cluster out of it
+	return cmd
+}
+
+func (b *testbed) start(host *hosts.Host, server *exec.Cmd) error {
+	if err := host.Do(server.Start); err != nil {
+		return err
+	}
+	b.servers = append(b.servers, server)
+	return nil
+}
+
+func (b *testbed) startValkey(ctx context.Context) (net.Conn, error) {
+	host := b.hosts[3]
+	server := b.command(ctx, *valkeyProgram, "--dir", b.dir, "--protected-mode", "no",
+		"--save", "", "--appendonly", "yes", "--appendfsync", "always")
+	if err := b.start(host, server); err != nil {
+		return nil, err
+	}
+	return b.connect(ctx, host.Addr().String()+":6379", []string{"PING"})
+}
+
+func (b *testbed) startCluster(ctx context.Context, program string) (net.Conn, error) {
+	names := []string{"a", "b", "c"}
+	dir := filepath.Join(b.dir, "bench")
+	args := []string{"init", "bench", "--folder", dir}
+	for i, name := range names {
+		args = append(args, fmt.Sprint(name, "=", b.hosts[i].Addr()))
+	}
+	if out, err := b.command(ctx, program, args...).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, out)
+	}
+
+	const addr = "127.0.0.1:6379"
+	for i, name := range names {
+		file := filepath.Join(dir, "hosts", name, "cluster.toml")
+		if err := b.start(b.hosts[i], b.command(ctx, program, "-c", file, "node", name, "--redis", addr)); err != nil {
+			return nil, err
+		}
+	}
+
+	user, password, err := configs.LoadLogin(filepath.Join(dir, "login"))
+	if err != nil {
+		return nil, err
+	}
+	time.Sleep(3 * time.Second) // the nodes meet and measure their links
+	return b.connect(ctx, addr, []string{"AUTH", user, password})
+}
+
+// connect waits until a server accepts a greeting and a write from the client's host.
+func (b *testbed) connect(ctx context.Context, addr string, greeting []string) (conn net.Conn, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+
+	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		err = b.hosts[0].Do(func() (err error) {
+			conn, err = net.DialTimeout("tcp", addr, time.Second)
+			return err
+		})
+		if err != nil {
+			continue
+		}
+		if _, err = timed(conn, pipeline{greeting, {"SET", "ready", "1"}}); err == nil {
+			return conn, nil
+		}
+		_ = conn.Close()
+	}
+	return nil, errors.Join(ctx.Err(), err)
+}

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dht/nodes/redis/redistest"
+)
+
+type pipeline = [][]string
+
+// row times one pipeline. The pipelines before and after it are not timed.
+type row struct {
+	name                    string
+	before, commands, after pipeline
+	pause                   time.Duration // between before and commands
+	baseline                bool          // the previous row is also divided by this one, and selects it
+}
+
+// repeat returns the commands n times, with each # replaced by the number of the repetition.
+func repeat(n int, commands ...string) (p pipeline) {
+	for i := range n {
+		for _, command := range commands {
+			p = append(p, strings.Fields(strings.ReplaceAll(command, "#", strconv.Itoa(i))))
+		}
+	}
+	return p
+}
+
+func once(command string) pipeline { return repeat(1, command) }
+
+func withKeys(command string, n int, key string) pipeline {
+	return pipeline{append([]string{command}, slices.Concat(repeat(n, key)...)...)}
+}
+
+func zadds(n int) pipeline {
+	return slices.Concat(once("MULTI"), repeat(n, "ZADD zset # #"), once("EXEC"))
+}
+
+// rows use the keys string:0 to string:99, which exist. The word VALUE differs in each round.
+var rows = []row{
+	{name: "GET", commands: once("GET string:0")},
+	{name: "SET", commands: once("SET string:0 VALUE")},
+	{name: "HSET", commands: once("HSET hash field VALUE")},
+	{name: "script on one key", commands: pipeline{{"EVAL", "return redis.call('INCR', KEYS[1])", "1", "counter"}}},
+	{name: "pipeline of 100 HSETs, one key", commands: repeat(100, "HSET fields # VALUE")},
+	{name: "pipeline of 100 HSETs, 100 keys", commands: repeat(100, "HSET hash:# field VALUE")},
+	{
+		name:     "pipeline of 100 commands, a fifth of them HSETs",
+		commands: repeat(20, "GET string:#", "SET a:# VALUE", "GET absent:#", "INCR b:#", "HSET c:# field VALUE"),
+	},
+	{name: "pipeline of 50 × (GET k, EXPIRE k)", commands: repeat(50, "GET string:#", "EXPIRE string:# 86400")},
+	{name: "WATCH of 15 keys", commands: withKeys("WATCH", 15, "string:#"), after: once("UNWATCH")},
+	{
+		name:     "MGET of 1,000 expired keys",
+		before:   repeat(1000, "SET expired:# 1 PX 200"),
+		pause:    250 * time.Millisecond,
+		commands: withKeys("MGET", 1000, "expired:#"),
+	},
+	{name: "the same MGET again", commands: withKeys("MGET", 1000, "expired:#"), baseline: true},
+	{name: "MULTI of 5,000 ZADDs", commands: zadds(5000), after: once("DEL zset")},
+	{name: "MULTI of 500 ZADDs", commands: zadds(500), after: once("DEL zset"), baseline: true},
+}
+
+func printTable(selected *regexp.Regexp, servers ...net.Conn) error {
+	for _, conn := range servers {
+		if _, err := timed(conn, repeat(100, "SET string:# value")); err != nil {
+			return err
+		}
+	}
+
+	fmt.Println("| median | dht | Valkey | dht / Valkey |\n|---|--:|--:|--:|")
+	var previous [2]float64
+	for i, r := range rows {
+		name := r.name
+		if r.baseline {
+			name = rows[i-1].name
+		}
+		if !selected.MatchString(name) {
+			continue
+		}
+
+		ms, err := r.measure(servers)
+		if err != nil {
+			return fmt.Errorf("%s: %w", r.name, err)
+		}
+		printRow(r.name, ms)
+		if r.baseline {
+			fmt.Printf("| %s / %s | %.1f | %.1f | |\n", name, r.name, previous[0]/ms[0], previous[1]/ms[1])
+		}
+		previous = ms
+	}
+
+	if selected.MatchString(siteRow) {
+		printSite(servers)
+	}
+	return nil
+}
+
+func printRow(name string, ms [2]float64) {
+	fmt.Printf("| %s | %.1f ms | %.1f ms | %.1f |\n", name, ms[0], ms[1], ms[0]/ms[1])
+}
+
+// measure returns each server's median in milliseconds. The servers take turns, so that noise affects both.
+func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
+	var times [2][]time.Duration
+	for start := time.Now(); time.Since(start) < *rowTime; {
+		for i, conn := range servers {
+			took, err := r.round(conn)
+			if err != nil {
+				return ms, err
+			}
+			times[i] = append(times[i], took)
+		}
+	}
+	return [2]float64{median(times[0]), median(times[1])}, nil
+}
+
+func (r row) round(conn net.Conn) (time.Duration, error) {
+	if _, err := timed(conn, r.before); err != nil {
+		return 0, err
+	}
+	time.Sleep(r.pause)
+
+	// A server may skip a write that changes nothing.
+	commands := slices.Clone(r.commands)
+	for i, command := range commands {
+		if at := slices.Index(command, "VALUE"); at >= 0 {
+			commands[i] = slices.Clone(command)
+			commands[i][at] = fmt.Sprint(time.Now().UnixNano())
+		}
+	}
+	took, err := timed(conn, commands)
+	if err != nil {
+		return 0, err
+	}
+
+	_, err = timed(conn, r.after)
+	return took, err
+}
+
+// timed returns how long a pipeline takes, and its first error.
+func timed(conn net.Conn, p pipeline) (time.Duration, error) {
+	start := time.Now()
+	_ = conn.SetDeadline(start.Add(time.Minute))
+	replies, err := redistest.Pipeline(conn, p...)
+	took := time.Since(start)
+
+	for _, reply := range replies {
+		err = cmp.Or(err, reply.Err)
+	}
+	return took, err
+}
+
+// median returns milliseconds.
+func median(times []time.Duration) float64 {
+	slices.Sort(times)
+	return times[len(times)/2].Seconds() * 1000
+}

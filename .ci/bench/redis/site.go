@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/nodes/tcp/resp"
+)
+
+const (
+	siteRow      = "site with 1,000 requests a second"
+	siteInterval = time.Millisecond
+	siteVisitors = 1000
+	siteGrace    = 2 * time.Second // how long requests may take after the last has started
+
+	limiterScript = `local count = redis.call('INCR', KEYS[1])
+		if count == 1 then redis.call('EXPIRE', KEYS[1], 60) end
+		return count`
+)
+
+// printSite closes the connections, since a server may still have a backlog on them.
+func printSite(servers []net.Conn) {
+	var ms, served [2]float64
+	for _, i := range []int{1, 0} { // dht's backlog would slow Valkey down
+		ms[i], served[i] = runSite(servers[i])
+	}
+	printRow(siteRow, ms)
+	fmt.Printf("| its requests that were served | %.2f %% | %.2f %% | |\n", served[0], served[1])
+}
+
+// runSite starts requests at a fixed rate, whether or not earlier ones have finished. Each passes a rate limiter and
+// then reads a session. A request that is not served counts with the time until it failed.
+func runSite(conn net.Conn) (ms, percentServed float64) {
+	_ = conn.SetDeadline(time.Time{})
+	pipe := resp.NewPipe()
+	go pipe.Run(conn)
+	defer pipe.Fail(net.ErrClosed)
+
+	start := time.Now()
+	duration := 2 * *rowTime
+	call := func(args ...[]byte) bool {
+		ok := make(chan bool, 1)
+		done := func(reply resp.Reply, err error) { ok <- err == nil && reply.Kind != '-' }
+		return pipe.Send(start.Add(duration+siteGrace), done, args...) && <-ok
+	}
+
+	var requests sync.WaitGroup
+	var served atomic.Int64
+	times := make([]time.Duration, duration/siteInterval)
+	for i := range times {
+		time.Sleep(time.Until(start.Add(time.Duration(i) * siteInterval)))
+		requests.Go(func() {
+			begun := time.Now()
+			visitor := rand.IntN(siteVisitors)
+			admitted := call([]byte("EVAL"), []byte(limiterScript), []byte("1"), fmt.Append(nil, "limit:", visitor))
+			if admitted && call([]byte("GET"), fmt.Append(nil, "session:", visitor)) {
+				served.Add(1)
+			}
+			times[i] = time.Since(begun)
+		})
+	}
+	requests.Wait()
+	return median(times), 100 * float64(served.Load()) / float64(len(times))
+}
