@@ -120,6 +120,8 @@ func (s *session) revalidate() {
 	default:
 		return
 	}
+
+	s.merger.run() // with the rights under which those commands were admitted
 	s.usersChanged = s.server.Users.Changed()
 	if !s.server.Users.IsCurrent(s.user) {
 		s.logOut()

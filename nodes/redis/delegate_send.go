@@ -21,7 +21,8 @@ import (
 // delegable is a transaction that another node may execute; see [delegation].
 type delegable struct {
 	calls   []call
-	exec    bool // the calls were queued by MULTI; otherwise there is one
+	exec    bool  // the calls were queued by MULTI
+	units   []int // if they were merged, see [executor.executeMerged]; without either there is one call
 	watches []txn.Watch
 }
 
@@ -34,6 +35,46 @@ func (t delegable) keys() (keys [][]byte) {
 		keys = append(keys, w.Key)
 	}
 	return keys
+}
+
+// writtenKeys returns the keys that t may write, once for each command.
+func (t delegable) writtenKeys() (keys [][]byte) {
+	for i := range t.calls {
+		if t.calls[i].cmd.write {
+			keys = append(keys, t.calls[i].keys()...)
+		}
+	}
+	return keys
+}
+
+// contendedKeys returns the keys that decide where t runs. For merged commands those are the most written ones: other
+// clients probably want them too, and are served fairly only on their coordinator.
+func (t delegable) contendedKeys() (keys [][]byte) {
+	if t.units == nil {
+		return t.keys()
+	}
+
+	writes := map[string]int{}
+	highest := 0
+	for _, key := range t.writtenKeys() {
+		writes[string(key)]++
+		switch n := writes[string(key)]; {
+		case n > highest:
+			highest = n
+			keys = append(keys[:0], key)
+		case n == highest:
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// revision returns the [events.RedisRevision] that a node needs to execute t.
+func (t delegable) revision() int {
+	if t.units != nil {
+		return 2
+	}
+	return 1
 }
 
 func (t delegable) writes() bool {
@@ -110,6 +151,10 @@ func (s *session) delegate(t delegable) (done bool, err error) {
 	if err != nil {
 		return true, fmt.Errorf("%w: the reply of %s is invalid: %w", events.ErrUnknown, target, err)
 	}
+	if effects.Unmerged != nil {
+		return true, effects.Unmerged
+	}
+
 	s.applyEffects(effects)
 	if text, failed := bytes.CutPrefix(reply, []byte("-")); failed {
 		err = command.Error(bytes.TrimSuffix(text, []byte("\r\n")))
@@ -128,13 +173,12 @@ func (s *session) executorOf(t delegable) string {
 	if slices.ContainsFunc(t.calls, needsThisNode) {
 		return ""
 	}
-	keys := t.keys()
 	mayPublish := func(c call) bool { return c.cmd.script || c.cmd.publishes }
-	if slices.ContainsFunc(t.calls, mayPublish) && !s.server.txns.CanCommit(keys) {
+	if slices.ContainsFunc(t.calls, mayPublish) && !s.server.txns.CanCommit(t.keys()) {
 		return "" // one part might commit before another is handed back
 	}
-	target := s.server.coordinator.Executor(keys)
-	if target == "" || s.server.node.Members().RedisRevision(target) < events.RedisRevision() {
+	target := s.server.coordinator.Executor(t.contendedKeys())
+	if target == "" || s.server.node.Members().RedisRevision(target) < t.revision() {
 		return ""
 	}
 	return target
@@ -168,7 +212,7 @@ func (s *session) sendDelegation(target string, t delegable) (reply []byte, err 
 // because the receiver may lack the script and be unable to fetch it from this node.
 func (s *session) newDelegation(t delegable) (d delegation, size int64) {
 	d = delegation{Revision: events.RedisRevision(), User: s.user, Tenant: s.tenant(), Level: s.env.Level,
-		Proto: s.out.Proto, Exec: t.exec, Watches: t.watches, Tracking: s.tracker != nil}
+		Proto: s.out.Proto, Exec: t.exec, Units: t.units, Watches: t.watches, Tracking: s.tracker != nil}
 	publishes := false
 	for _, c := range t.calls {
 		publishes = publishes || c.cmd.publishes

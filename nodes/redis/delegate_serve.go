@@ -26,7 +26,7 @@ type delegation struct {
 	Tenant   string         `json:"tenant,omitempty"` // see [txn.Txn]
 	Level    events.Level   `json:"level,omitempty"`
 	Proto    int            `json:"proto,omitempty"`
-	Exec     bool           `json:"exec,omitempty"`   // the commands were queued by MULTI; otherwise there is one
+	Exec     bool           `json:"exec,omitempty"`   // the commands were queued by MULTI
 	Cutoff   events.Instant `json:"cutoff,omitempty"` // see [events.Request.Cutoff]
 	Commands [][][]byte     `json:"commands"`         // with full keys, which the sender has authorized
 
@@ -39,6 +39,7 @@ type delegation struct {
 	Losses    int               `json:"losses,omitempty"`   // see [turns]
 	Tracking  bool              `json:"tracking,omitempty"` // the sender needs [effects.Uses]
 	Audience  *pubsub.Audience  `json:"audience,omitempty"` // of the client's node; without it nothing is published
+	Units     []int             `json:"units,omitempty"`    // from revision 2; see [delegable]
 
 	effects      effects
 	uses         map[string]keyUse // the last entry of effects.Uses for each key
@@ -53,6 +54,8 @@ type effects struct {
 	Uses     []keyUse      `json:"uses,omitempty"` // in order
 	// LostNode reports that nothing was done, and that another try may succeed; see [Server.isDueToLostNode].
 	LostNode bool `json:"lost_node,omitempty"`
+	// Unmerged is set if merged commands have had no effect.
+	Unmerged *mergeFailure `json:"unmerged,omitempty"`
 }
 
 type publication struct {
@@ -137,9 +140,25 @@ func (d *delegation) addUse(use keyUse) {
 	d.effects.Uses = append(d.effects.Uses, use)
 }
 
+// isWellFormed reports whether the number of commands fits the kind of transaction.
+func (d *delegation) isWellFormed() bool {
+	if d.Units == nil {
+		return d.Exec || len(d.Commands) == 1
+	}
+
+	left := len(d.Commands)
+	for _, n := range d.Units {
+		if n < 1 || n > left {
+			return false
+		}
+		left -= n
+	}
+	return left == 0
+}
+
 // calls looks up the commands of d. It fails unless all of them have the same effect on any node.
 func (d *delegation) calls(s *Server) (calls []call, err error) {
-	if !d.Exec && len(d.Commands) != 1 {
+	if !d.isWellFormed() {
 		return nil, errNotDelegable
 	}
 	for i, args := range d.Commands {
@@ -170,16 +189,24 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range calls {
-		s.monitorCall(&calls[i])
-	}
+
 	delegate := d.newExecutor(s.server)
 	defer delegate.batch.Reset()
 	begun := s.server.node.Clock.Now()
-	if d.Exec {
+	switch {
+	case d.Units != nil:
+		err = delegate.executeMerged(calls, d.Units)
+	case d.Exec:
 		err = delegate.executeInTurn(calls, d.Watches)
-	} else {
+	default:
 		err = delegate.execute(&calls[0])
+	}
+
+	if errors.As(err, &d.effects.Unmerged) {
+		return d.effects.prependTo(nil), nil
+	}
+	for i := range calls {
+		s.monitorCall(&calls[i])
 	}
 	if delegate.disconnected {
 		err = fmt.Errorf("%w: %s has no memory for the reply", events.ErrUnknown, s.server.node.Name)

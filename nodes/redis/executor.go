@@ -33,6 +33,7 @@ type executor struct {
 	// onConnection executes a command that needs the session, such as INFO in MULTI. Those are never delegated.
 	onConnection func(*call) error
 
+	unit            []call // the command or MULTI block that is running in a merged transaction
 	losses          int    // EXECs in a row that a watched key has aborted; see [turns]
 	rewind          rewind // for a listing within a transaction
 	ownView         bool   // listings cover only this node

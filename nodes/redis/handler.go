@@ -250,13 +250,13 @@ func (s *session) startTiming() (begun time.Time) {
 }
 
 // recordTiming divides the duration of a sampled batch among its commands.
-func (s *session) recordTiming(begun time.Time) {
+func recordTiming(begun time.Time, calls []call) {
 	if begun.IsZero() {
 		return
 	}
-	each := time.Since(begun).Nanoseconds() / int64(len(s.calls))
-	for i := range s.calls {
-		if cmd := s.calls[i].cmd; cmd != nil {
+	each := time.Since(begun).Nanoseconds() / int64(len(calls))
+	for i := range calls {
+		if cmd := calls[i].cmd; cmd != nil {
 			cmd.counts.timed.Add(1)
 			cmd.counts.nanos.Add(each)
 		}

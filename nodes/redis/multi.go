@@ -120,6 +120,10 @@ func replyDiscard(s *session, c *call) error {
 }
 
 func replyExec(s *session, c *call) error {
+	if c.block != nil {
+		return s.exec(c.block, nil)
+	}
+
 	t := s.transaction
 	watched := s.watched
 	if len(c.Args) > 1 {
@@ -133,6 +137,11 @@ func replyExec(s *session, c *call) error {
 	if t.aborted {
 		return errExecAbort
 	}
+	return s.exec(t, watched)
+}
+
+// exec executes a MULTI block, and writes the reply to its EXEC.
+func (s *session) exec(t *transaction, watched []txn.Watch) error {
 	for i := range t.calls {
 		s.monitorCall(&t.calls[i])
 	}

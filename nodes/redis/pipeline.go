@@ -12,6 +12,7 @@ type call struct {
 	db        database.Number // in which it was sent; the keys in Args have its prefix
 	err       error           // sent instead of a reply
 	forwarded *forwarded      // for DHT NODE and DHT apply
+	block     *transaction    // for an EXEC that the [merger] has held
 }
 
 func newCall(cmd *handler, args [][]byte, err error) call {
@@ -23,7 +24,7 @@ func (c *call) keys() [][]byte { return c.cmd.keys.List(c.Args) }
 
 const maxCalls = 2048 // per batch
 
-// begin starts one command. finish waits for its requests and writes the reply.
+// begin admits one command, and starts it unless the merger holds it back.
 func (s *session) begin(args [][]byte) {
 	next, err := s.admit(args)
 	cmd := next.cmd
@@ -44,6 +45,22 @@ func (s *session) begin(args [][]byte) {
 		cmd = cmd.sliced()
 	}
 
+	s.lastCmd = cmd
+	if err != nil {
+		cmd = nil
+	}
+	next.cmd = cmd
+	next.err = err
+
+	if !s.merger.hold(&next) {
+		s.merger.run()
+		s.start(&next)
+	}
+}
+
+// start submits the requests of an admitted command. finish waits for them and writes the reply.
+func (s *session) start(next *call) {
+	cmd, err := next.cmd, next.err
 	barrier := err == nil && s.needsBarrier(cmd)
 	if s.mute == muteNext {
 		barrier = true
@@ -52,14 +69,7 @@ func (s *session) begin(args [][]byte) {
 	if barrier {
 		s.finish()
 	}
-
-	s.lastCmd = cmd
-	if err != nil {
-		cmd = nil
-	}
-	next.cmd = cmd
-	next.err = err
-	s.calls = append(s.calls, next)
+	s.calls = append(s.calls, *next)
 
 	// Submit the requests, and note which range of the batch will hold their answers.
 	c := &s.calls[len(s.calls)-1]
@@ -97,7 +107,7 @@ func (s *session) finish() {
 		begun := s.startTiming()
 		s.batch.Wait()
 		s.replyTo(len(s.calls))
-		s.recordTiming(begun)
+		recordTiming(begun, s.calls)
 	}
 
 	s.batch.Reset()

@@ -124,7 +124,7 @@ func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
 	}
 	c := resolveCall(cmd, args, sc.db)
 	err = cmd.keys.Each(c.Args, func(key []byte) error {
-		if !x.env.View().Declared(key) {
+		if !x.isDeclared(key) {
 			return errUndeclared
 		}
 		return nil
@@ -145,9 +145,12 @@ func (sc *scriptCaller) selectDatabase(arg []byte) error {
 	return nil
 }
 
+// namesScript reports whether the call has the SHA-1 of a script instead of its text.
+func (c *call) namesScript() bool { return strings.HasPrefix(c.cmd.name, "EVALSHA") }
+
 // scriptOf returns the script of an EVAL or EVALSHA call.
 func scriptOf(x *executor, c *call) (*lua.Script, error) {
-	if strings.HasPrefix(c.cmd.name, "EVALSHA") {
+	if c.namesScript() {
 		code := x.server.findScript(c.Args[1])
 		if code == nil {
 			return nil, errNoScript

@@ -36,6 +36,8 @@ type session struct {
 	outbox outbox
 	client
 	authentication
+
+	merger       merger
 	calls        []call        // begun and not yet reset
 	replied      int           // number of calls whose reply has been written
 	scratch      []byte        // reusable buffer for encoding messages
@@ -84,6 +86,7 @@ func newSession(s *Server, conn net.Conn, id int64, policy listenerPolicy) *sess
 	session.onConnection = func(c *call) error { return c.cmd.reply(session, c) }
 
 	session.in = resp.NewReader(session.newInput(), userLimits())
+	session.merger.session = session
 	session.outbox.init(session)
 	session.in.Grow = session.reserveInput
 	session.in.Rest() // hold no buffer until data arrives
@@ -145,6 +148,7 @@ func (s *session) processCommands() (more bool) {
 		s.batch.Cutoff = s.server.node.Cutoffs.UntilPause()
 	}
 	begun, err := s.beginBuffered()
+	s.merger.run()
 	s.finish()
 	if err != nil {
 		s.out.Error("ERR " + err.Error())

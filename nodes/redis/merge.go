@@ -1,0 +1,193 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/redis/command"
+)
+
+// merger commits the transactions of a pipeline together. Each write to a collection, script and MULTI block is a
+// transaction, which must be complete before the next command begins. One at a time, they would limit a connection to a
+// few hundred commands a second.
+//
+// From the first such command on, the merger holds back those that have already arrived. It then runs consecutive ones
+// as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
+//
+// Invariants:
+//
+//   - It never waits for input, and holds nothing when the session reads again.
+//   - A group commits atomically, after all earlier commands and before all later ones.
+//   - A group is repeated, in smaller parts, only if it has certainly had no effect.
+type merger struct {
+	session *session
+	held    []heldCall
+	planner mergePlanner
+}
+
+// heldCall is a command that has been admitted, and not yet begun.
+type heldCall struct {
+	call
+	unit []call // what it executes: itself, or the block of an EXEC; nil if its reply is known already
+}
+
+const maxHeld = 1024
+
+// hold takes c if it may be merged with its neighbours. Otherwise the caller must call [merger.run] and begin c.
+func (m *merger) hold(c *call) bool {
+	s := m.session
+	if len(m.held) == 0 && !m.mayBeginWith(c) {
+		return false
+	}
+
+	h := heldCall{call: *c}
+	switch {
+	case c.err != nil, c.cmd.name == "QUEUED":
+	case c.cmd.name == "MULTI" && s.transaction == nil:
+		s.transaction = &transaction{database: s.database}
+		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
+	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canMergeBlock(s.transaction):
+		h.block = s.transaction
+		h.unit = h.block.calls
+		s.transaction = nil
+	case m.canMerge(c):
+		h.unit = []call{*c}
+	default:
+		return false
+	}
+
+	m.held = append(m.held, h)
+	if len(m.held) == maxHeld {
+		m.run()
+	}
+	return true
+}
+
+// mayBeginWith reports whether c would stall further commands, in a session that allows merging. No command that can
+// change the latter is ever held.
+func (m *merger) mayBeginWith(c *call) bool {
+	s := m.session
+	switch {
+	case c.err != nil || !s.needsBarrier(c.cmd) || !s.in.Partial():
+		return false
+	case s.subscriber != nil || s.monitor != nil || s.mute != muteNone:
+		// Tracking, subscriptions and muting interleave with the replies.
+		return false
+	case s.env.Level == events.LevelOne || len(s.watched) > 0:
+		// A group needs a quorum, and must not fail for a watched key.
+		return false
+	}
+	return s.server.node.Map().Copies() == 1 || s.server.txns.HasIntents()
+}
+
+// canMerge reports whether a command has the same effect within a larger transaction, on any node.
+func (m *merger) canMerge(c *call) bool {
+	if !c.cmd.isTransactional() || c.cmd.name == "SELECT" || queuedSize(c.Args) > maxMergedValue {
+		return false
+	}
+	// A missing script must be reported even if a later command of the group loads it.
+	return !c.namesScript() || m.session.server.scripts.find(string(c.Args[1])) != nil
+}
+
+func (m *merger) canMergeBlock(t *transaction) bool {
+	if t == nil || t.aborted || len(t.calls) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(t.calls, func(c call) bool { return !m.canMerge(&c) })
+}
+
+// run begins or completes all held commands, in order.
+func (m *merger) run() {
+	if len(m.held) == 0 {
+		return
+	}
+
+	s := m.session
+	for rest := m.held; len(rest) > 0 && !s.disconnected; {
+		n := m.planner.next(s, rest)
+		switch {
+		case n == 0:
+			s.start(&rest[0].call)
+			rest = rest[1:]
+		case m.commit(rest[:n]):
+			rest = rest[n:]
+		}
+	}
+
+	for _, h := range m.held {
+		if h.block != nil {
+			s.server.queuedBytes.Add(-h.block.size)
+		}
+	}
+	m.held = nil
+}
+
+// commit executes a group and writes its replies. It reports false if nothing was done; the planner then chooses a
+// smaller group.
+func (m *merger) commit(group []heldCall) bool {
+	s := m.session
+	s.finish()
+	defer s.batch.Reset()
+
+	var t delegable
+	for _, h := range group {
+		if h.unit != nil {
+			t.calls = append(t.calls, h.unit...)
+			t.units = append(t.units, len(h.unit))
+		}
+	}
+
+	begun := s.startTiming()
+	replies, err := s.capture(s.out.Empty(), func() error {
+		return s.tryTransaction(t, func() error { return s.executeMerged(t.calls, t.units) })
+	})
+	if failure, ok := errors.AsType[*mergeFailure](err); ok {
+		m.planner.failed(len(t.units), failure.LargeKeys)
+		return false
+	}
+	m.planner.succeeded()
+	recordTiming(begun, t.calls)
+
+	for i := range group {
+		var reply []byte
+		if group[i].unit != nil {
+			reply, replies = cutUnitReply(replies)
+		}
+		m.reply(&group[i], reply, err)
+	}
+	_ = commandHost{&s.executor}.FlushIfFull()
+	return true
+}
+
+// reply completes one command of a group, given the replies of its unit or the error of the whole group.
+func (m *merger) reply(h *heldCall, replies []byte, err error) {
+	s := m.session
+	if h.err != nil {
+		s.out.Error(command.ErrorText(h.err))
+		return
+	}
+
+	s.monitorCall(&h.call)
+	if h.block != nil {
+		for i := range h.unit {
+			s.monitorCall(&h.unit[i])
+		}
+	}
+
+	start := len(s.out.Buf)
+	switch {
+	case h.unit == nil:
+		_ = h.cmd.reply(s, &h.call) // OK or QUEUED
+	case err != nil:
+		s.out.Error(command.ErrorText(err))
+	case h.block != nil:
+		s.out.Array(len(h.unit))
+		fallthrough
+	default:
+		s.out.Buf = append(s.out.Buf, replies...)
+	}
+	if len(s.out.Buf) > start && s.out.Buf[start] == '-' {
+		h.cmd.counts.failed.Add(1)
+	}
+}

@@ -1,0 +1,130 @@
+package redis
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"dht/events"
+	"dht/nodes/redis/command"
+	"dht/nodes/txn"
+)
+
+// mergeFailure reports that a group of a [merger] has had no effect. Its commands may succeed in smaller groups.
+type mergeFailure struct {
+	LargeKeys [][]byte `json:"large_keys,omitempty"` // if these are the reason
+}
+
+func (*mergeFailure) Error() string { return "the commands could not be merged; nothing was done" }
+
+const (
+	// maxMergedAttempts is how often a group on several keys is tried. A single key always gets its turn.
+	maxMergedAttempts = 3
+	// maxMergedTime is how long the commands of a group may run, while other transactions on its keys wait.
+	maxMergedTime = 250 * time.Millisecond
+)
+
+// executeMerged runs calls as one transaction. units divides them into the client's commands and MULTI blocks. It
+// writes one bulk string with the replies of each unit.
+//
+// The error is a *[mergeFailure], or wraps [events.ErrUnknown].
+func (x *executor) executeMerged(calls []call, units []int) error {
+	var t txn.Txn
+	t.Add(delegable{calls: calls}.keys()...)
+	failure := new(mergeFailure)
+	if !x.server.txns.CanCommit(t.Keys) { // the cluster map has changed
+		return failure
+	}
+
+	attempts := 0
+	replies, err := x.transact(&t, func() error {
+		attempts++
+		if len(t.Keys) > 1 {
+			failure.LargeKeys = x.largeKeys(calls)
+			if len(failure.LargeKeys) > 0 || attempts > maxMergedAttempts {
+				return failure
+			}
+		}
+		return x.runUnits(calls, units)
+	})
+
+	switch {
+	case errors.Is(err, events.ErrUnknown):
+		return err
+	case err != nil:
+		return failure
+	}
+	x.out.Buf = append(x.out.Buf, replies...)
+	return nil
+}
+
+// largeKeys returns the keys that the calls may write, and whose values are too large to share a two-phase commit.
+func (x *executor) largeKeys(calls []call) (large [][]byte) {
+	if !x.server.txns.HasIntents() {
+		return nil
+	}
+
+	var written txn.KeySet
+	written.Add(delegable{calls: calls}.writtenKeys()...)
+
+	view := x.env.View()
+	for _, key := range written.Keys {
+		view.Reset()
+		view.Submit(events.OpGet, events.Request{Key: key, Head: true})
+		if a, _ := view.Outcome(0); a.Bytes > maxMergedValue {
+			large = append(large, key)
+		}
+	}
+	return large
+}
+
+// runUnits is one attempt of [executor.executeMerged].
+func (x *executor) runUnits(calls []call, units []int) error {
+	defer func() { x.unit = nil }()
+	deadline := time.Now().Add(maxMergedTime)
+
+	var replies []byte
+	for _, n := range units {
+		x.unit, calls = calls[:n], calls[n:]
+
+		start := len(x.out.Buf)
+		for _, c := range x.unit { // a copy, because the call may be retried
+			if err := x.execute(&c); err != nil {
+				x.out.Error(command.ErrorText(err))
+			}
+			if err := x.env.View().Err(); err != nil {
+				return err
+			}
+			if len(x.out.Buf) > maxReplyBytes || time.Now().After(deadline) {
+				return new(mergeFailure)
+			}
+		}
+
+		replies = append(replies[:0], x.out.Buf[start:]...)
+		x.out.Buf = x.out.Buf[:start]
+		x.out.Bulk(replies)
+	}
+	return nil
+}
+
+// cutUnitReply splits the result of [executor.executeMerged] after its first unit.
+func cutUnitReply(result []byte) (replies, rest []byte) {
+	head, rest, _ := bytes.Cut(result, []byte("\r\n"))
+	n, err := strconv.Atoi(string(bytes.TrimPrefix(head, []byte("$"))))
+	if err != nil || n < 0 || n+2 > len(rest) {
+		return nil, nil
+	}
+	return rest[:n], rest[n+2:]
+}
+
+// isDeclared reports whether a script may use key. Merging does not give it the keys of its neighbours.
+func (x *executor) isDeclared(key []byte) bool {
+	if x.unit == nil {
+		return x.env.View().Declared(key)
+	}
+	return slices.ContainsFunc(x.unit, func(c call) bool {
+		return slices.ContainsFunc(c.keys(), func(k []byte) bool { return bytes.Equal(k, key) })
+	})
+}

@@ -1,0 +1,141 @@
+package redis
+
+import (
+	"cmp"
+
+	"dht/nodes/txn"
+)
+
+const (
+	// maxMergedValue is the size from which a command is not merged, and a key only with itself. A two-phase commit
+	// writes about five times the bytes.
+	maxMergedValue = 16 << 10
+	maxMergedBytes = 1 << 20 // of the commands of a group
+
+	// A two-phase commit takes as long as twoPhaseSteps writes in a row, and one more for each keysPerStep keys.
+	twoPhaseSteps = 5
+	keysPerStep   = 16
+
+	maxLargeKeys = 256
+)
+
+// mergePlanner chooses the groups of a connection. Their size adapts like a congestion window, because a group
+// conflicts with other clients more often than its commands would. The zero value is ready to use.
+type mergePlanner struct {
+	window float64         // the most units in a group; 0 means no limit
+	large  map[string]bool // keys that were found to exceed maxMergedValue
+}
+
+// failed records that a group of so many units was not executed, perhaps because of large keys.
+func (p *mergePlanner) failed(units int, largeKeys [][]byte) {
+	if len(largeKeys) == 0 {
+		p.window = float64(units / 2)
+		return
+	}
+
+	if p.large == nil || len(p.large) >= maxLargeKeys {
+		p.large = map[string]bool{}
+	}
+	for _, key := range largeKeys {
+		p.large[string(key)] = true
+	}
+}
+
+func (p *mergePlanner) succeeded() { p.widen(1 + p.window/4) }
+
+func (p *mergePlanner) widen(by float64) {
+	if p.window > 0 {
+		p.window = min(p.window+by, maxHeld)
+	}
+}
+
+// next returns how many of the first held commands to merge, or 0. A group begins and ends with a transaction, because
+// the ordinary pipeline is faster for the commands around it.
+func (p *mergePlanner) next(s *session, held []heldCall) (n int) {
+	isTransaction := func(h *heldCall) bool { return h.unit != nil && s.needsBarrier(h.cmd) }
+	if !isTransaction(&held[0]) {
+		return 0
+	}
+
+	g := mergeGroup{txns: s.server.txns, twoPhase: s.server.txns.HasIntents()}
+	for i := range held {
+		h := &held[i]
+		if h.unit == nil {
+			continue
+		}
+
+		g.add(h.unit, isTransaction(h), p.large)
+		if !g.canCommit() || float64(g.units) > cmp.Or(p.window, maxHeld) {
+			break
+		}
+		if isTransaction(h) && g.isCheaper() {
+			n = i + 1
+		}
+	}
+
+	if n == 0 {
+		p.widen(1.0 / 8) // slowly, so that a lasting conflict wastes few attempts
+	}
+	return n
+}
+
+// mergeGroup describes a candidate for merging.
+type mergeGroup struct {
+	txns     *txn.Manager
+	twoPhase bool // several keys need a two-phase commit; otherwise they need one owner
+
+	keys, written txn.KeySet
+	units         int
+	bytes         int64
+	hasLargeKey   bool // among those that may be written
+	severalOwners bool
+
+	steps   int  // how many rounds the commands would take in a row without merging
+	inBatch bool // the last one shares its round with the plain commands that follow
+}
+
+func (g *mergeGroup) add(unit []call, isTransaction bool, large map[string]bool) {
+	var written txn.KeySet
+	for i := range unit {
+		c := &unit[i]
+		g.bytes += queuedSize(c.Args)
+		for _, key := range c.keys() {
+			g.keys.Add(key)
+			if !g.twoPhase && !g.txns.SameOwners([][]byte{g.keys.Keys[0], key}) {
+				g.severalOwners = true
+			}
+			if c.cmd.write {
+				written.Add(key)
+				g.hasLargeKey = g.hasLargeKey || large[string(key)]
+			}
+		}
+	}
+	g.written.Add(written.Keys...)
+	g.units++
+
+	switch {
+	case isTransaction && len(written.Keys) > 1:
+		g.steps += twoPhaseSteps
+	case isTransaction || !g.inBatch:
+		g.steps++
+	}
+	g.inBatch = !isTransaction
+}
+
+func (g *mergeGroup) canCommit() bool {
+	if g.hasLargeKey && len(g.keys.Keys) > 1 {
+		return false
+	}
+	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxMergedBytes && !g.severalOwners
+}
+
+// isCheaper reports whether one commit takes no longer than the commands would take without merging.
+func (g *mergeGroup) isCheaper() bool {
+	if g.units < 2 {
+		return false
+	}
+	if !g.twoPhase || len(g.keys.Keys) == 1 {
+		return true
+	}
+	return g.steps >= twoPhaseSteps+len(g.written.Keys)/keysPerStep
+}

@@ -1,0 +1,173 @@
+package redis_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
+)
+
+// wantPipeline sends the commands at once. Each is followed by " => " and the beginning of its reply.
+func (v *rawClient) wantPipeline(lines ...string) {
+	v.Helper()
+	var text strings.Builder
+	for _, line := range lines {
+		command, _, _ := strings.Cut(line, " => ")
+		text.WriteString(command + "\r\n")
+	}
+	v.send(text.String())
+
+	for _, line := range lines {
+		command, want, _ := strings.Cut(line, " => ")
+		if got := strings.ReplaceAll(v.reply(), "\r\n", " "); !strings.HasPrefix(got, want) {
+			v.Errorf("%.60s: got %.80q, want %q", command, got, want)
+		}
+	}
+}
+
+// amongHashWrites surrounds lines with enough writes to keys of linux for all to be merged.
+func amongHashWrites(lines ...string) []string {
+	for i := range 4 {
+		write := fmt.Sprintf("HINCRBY l-other%d n 1 => :", i)
+		lines = append(append([]string{write}, lines...), write)
+	}
+	return lines
+}
+
+// countingCluster is like clusterOf, and counts the values that linux stores for a key.
+func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, *atomic.Int64) {
+	var stored atomic.Int64
+	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+	c.Notify = func(e events.Event) {
+		if e.Node == "linux" && e.Type == events.EventPut && string(e.Key) == key {
+			stored.Add(1)
+		}
+	}
+	return serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true}), &stored
+}
+
+func TestMerge_CommitsTogether(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		s, stored := countingCluster(t, copies, "l")
+		for _, entry := range []string{"linux", "mac"} {
+			v := connect(t, s.addr(entry))
+			v.want("DHT LEVEL all", "+OK\r\n")
+			v.do("DEL l")
+			stored.Store(0)
+
+			var lines []string
+			for i := 0; i < 30; i += 3 {
+				lines = append(lines,
+					fmt.Sprintf("HINCRBY l n 1 => :%d ", i+1),
+					fmt.Sprintf("SET l%d v => +OK", i),
+					fmt.Sprintf(`EVAL "return redis.call('hincrby', KEYS[1], 'n', 1)" 1 l => :%d `, i+2),
+					fmt.Sprintf("GET l%d => $1 v ", i),
+					"MULTI => +OK", "HINCRBY l n 1 => +QUEUED", fmt.Sprintf("EXEC => *1 :%d ", i+3))
+			}
+			v.wantPipeline(lines...)
+
+			// A stalled machine may split a group.
+			if n := stored.Load(); n < 1 || n > 10 {
+				t.Errorf("copies = %s, through %s: 30 increments were stored %d times", copies, entry, n)
+			}
+		}
+	}
+}
+
+func TestMerge_FailuresStayAlone(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	setup := connect(t, s.addr("linux"))
+	setup.send(command("HSET", "l-full", "f", strings.Repeat("x", 256<<10-100)))
+	setup.reply()
+	setup.do("SET l-text v")
+
+	const sha = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9" // of "return 7"
+	increments := 0
+	for _, entry := range []string{"linux", "mac"} {
+		for _, lines := range [][]string{
+			{"HSET l-text f v => -WRONGTYPE", "INCR l-text => -ERR value", "NOSUCH => -ERR unknown", "GET => -ERR wrong"},
+			{"HSET l-full g " + strings.Repeat("x", 200) + " => -TOOLARGE", "HDEL l-full g => :0"},
+			{`EVAL "return redis.call('hset', KEYS[1], 'f', string.rep('x', 300000))" 1 l-new => -TOOLARGE`},
+			{`EVAL "return redis.call('del', 'l-other0')" 1 l-text => -ERR Script attempted`},
+			{"EVALSHA " + sha + " 0 => -NOSCRIPT", `EVAL "return 7" 0 => :7`},
+			{"MULTI => +OK", "DEL l-other0 => +QUEUED", "NOSUCH => -ERR", "EXEC => -EXECABORT"},
+			{"MULTI => +OK", "DEL l-other0 => +QUEUED", "MULTI => -ERR", "DISCARD => +OK", "EXEC => -ERR"},
+			{"SELECT 1 => +OK", "DEL l-other0 => :0", "SELECT 0 => +OK"},
+			{"WATCH l-w => +OK", "HINCRBY l-w n 1 => :", "MULTI => +OK", "DEL l-other0 => +QUEUED", "EXEC => *-1"},
+		} {
+			setup.want("SCRIPT FLUSH", "+OK\r\n")
+			connect(t, s.addr(entry)).wantPipeline(amongHashWrites(lines...)...)
+			increments += 2
+			setup.want("HINCRBY l-other0 n 0", fmt.Sprintf(":%d\r\n", increments))
+		}
+	}
+}
+
+// A large collection is written by itself, because an intent would hold it twice more.
+func TestMerge_LeavesOutLargeCollections(t *testing.T) {
+	t.Parallel()
+	s, stored := countingCluster(t, 3, "l-large")
+	v := connect(t, s.addr("mac"))
+	v.want("DHT LEVEL all", "+OK\r\n")
+	v.want("HSET l-large f "+strings.Repeat("x", 20<<10), ":1\r\n")
+
+	v.wantPipeline(amongHashWrites("HSET l-large g 1 => :1", "HSET l-small f 1 => :1", "HSET l-large h 1 => :1")...)
+	needs.Until(t, "a value for each of the three writes", func() bool { return stored.Load() >= 3 })
+}
+
+func TestMerge_ShowsEachCommandOnce(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	monitor := connect(t, s.addr("mac"))
+	monitor.want("MONITOR", "+OK\r\n")
+
+	lines := amongHashWrites(`EVAL "redis.call('hset', KEYS[1], 'f', string.rep('x', 300000))" 1 l => -TOOLARGE`)
+	lines = amongHashWrites(amongHashWrites(lines...)...)
+	connect(t, s.addr("mac")).wantPipeline(append(lines, "ECHO end => $3")...)
+
+	shown := 0
+	for line := ""; !strings.Contains(line, `"ECHO"`); line = monitor.reply() {
+		shown += strings.Count(line, `"HINCRBY"`)
+	}
+	if want := len(lines) - 1; shown != want {
+		t.Errorf("MONITOR shows %d increments, want %d", shown, want)
+	}
+}
+
+// Pipelines through all nodes share a key with single commands. None fails, and readers see each pipeline's order.
+func TestMerge_Contention(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	const clients, rounds, writes = 6, 5, 8
+
+	concurrently(t, s, clients, func(v *rawClient, client int) {
+		number := func(key string) (n int) {
+			if _, err := fmt.Sscanf(v.do("HINCRBY "+key+" n 0"), ":%d", &n); err != nil {
+				t.Errorf("read %s: %v", key, err)
+			}
+			return n
+		}
+
+		for range rounds {
+			var lines []string
+			for i := range writes {
+				lines = append(lines, fmt.Sprintf("HINCRBY %c%d-%d n 1 => :", "aml"[i%3], client, i))
+			}
+			v.wantPipeline(append(lines, "HINCRBY shared n 1 => :")...)
+			v.wantPipeline("HINCRBY shared n 1 => :")
+
+			other := (client + 1) % clients
+			if later, earlier := number(fmt.Sprintf("m%d-1", other)), number(fmt.Sprintf("a%d-0", other)); later > earlier {
+				t.Errorf("a later write of a pipeline is at %d, and an earlier one at %d", later, earlier)
+			}
+		}
+	})
+	connect(t, s.addr("linux")).want("HINCRBY shared n 0", fmt.Sprintf(":%d\r\n", 2*clients*rounds))
+}
