@@ -2,7 +2,9 @@ package redis_test
 
 import (
 	"fmt"
+	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -39,12 +41,16 @@ func amongHashWrites(lines ...string) []string {
 	return lines
 }
 
-// countingCluster is like clusterOf, and counts the values that linux stores for a key.
+// countingCluster is like clusterOf, and counts the values that are stored for a key.
 func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, *atomic.Int64) {
 	var stored atomic.Int64
+	var versions sync.Map
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	c.Notify = func(e events.Event) {
-		if e.Node == "linux" && e.Type == events.EventPut && string(e.Key) == key {
+		if e.Type != events.EventPut || string(e.Key) != key {
+			return
+		}
+		if _, seen := versions.LoadOrStore(e.Version, true); !seen {
 			stored.Add(1)
 		}
 	}
@@ -72,8 +78,9 @@ func TestMerge_CommitsTogether(t *testing.T) {
 			}
 			v.wantPipeline(lines...)
 
+			needs.Until(t, "the event of a write", func() bool { return stored.Load() > 0 })
 			// A stalled machine may split a group.
-			if n := stored.Load(); n < 1 || n > 10 {
+			if n := stored.Load(); n > 10 {
 				t.Errorf("copies = %s, through %s: 30 increments were stored %d times", copies, entry, n)
 			}
 		}
@@ -170,4 +177,20 @@ func TestMerge_Contention(t *testing.T) {
 		}
 	})
 	connect(t, s.addr("linux")).want("HINCRBY shared n 0", fmt.Sprintf(":%d\r\n", 2*clients*rounds))
+}
+
+func TestMerge_RepeatsNothingAfterUnknown(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	hangsUp := fakePeer(t, info, func(net.Conn, <-chan struct{}) {})
+	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
+		redistest.Options{Peers: map[string]string{"linux": hangsUp}, Timeout: needs.Patience})
+
+	// By itself, the read would fail with OWNEROFFLINE.
+	connect(t, s.Addr().String()).wantPipeline("HINCRBY l n 1 => -UNKNOWN", "HGET l n => -UNKNOWN", "NOSUCH => -ERR",
+		"MULTI => +OK", "HINCRBY l n 1 => +QUEUED", "EXEC => -UNKNOWN", "HSET m f v => :1")
 }
