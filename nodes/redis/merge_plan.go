@@ -58,6 +58,10 @@ func (p *mergePlanner) next(s *session, held []heldCall) (n int) {
 	}
 
 	g := mergeGroup{txns: s.server.txns, twoPhase: s.server.txns.HasIntents()}
+	if s.server.hub.Notifies() {
+		g.writers = map[string]bool{}
+	}
+
 	for i := range held {
 		h := &held[i]
 		if h.unit == nil {
@@ -90,6 +94,11 @@ type mergeGroup struct {
 	hasLargeKey   bool // among those that may be written
 	severalOwners bool
 
+	// A commit causes one notification for each key. While clients listen, a plain write such as EXPIRE therefore
+	// shares its key with no other write. writers then tells for each key whether a transaction writes it.
+	writers    map[string]bool
+	hidesEvent bool
+
 	steps   int  // how many rounds the commands would take in a row without merging
 	inBatch bool // the last one shares its round with the plain commands that follow
 }
@@ -113,6 +122,16 @@ func (g *mergeGroup) add(unit []call, isTransaction bool, large map[string]bool)
 	g.written.Add(written.Keys...)
 	g.units++
 
+	if g.writers != nil {
+		for _, key := range written.Keys {
+			byTransaction, again := g.writers[string(key)]
+			if again && !(byTransaction && isTransaction) {
+				g.hidesEvent = true
+			}
+			g.writers[string(key)] = isTransaction
+		}
+	}
+
 	switch {
 	case isTransaction && len(written.Keys) > 1:
 		g.steps += twoPhaseSteps
@@ -123,10 +142,11 @@ func (g *mergeGroup) add(unit []call, isTransaction bool, large map[string]bool)
 }
 
 func (g *mergeGroup) canCommit() bool {
-	if g.hasLargeKey && len(g.keys.Keys) > 1 {
+	locksLargeKey := g.hasLargeKey && len(g.keys.Keys) > 1
+	if locksLargeKey || g.severalOwners || g.hidesEvent {
 		return false
 	}
-	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxMergedBytes && !g.severalOwners
+	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxMergedBytes
 }
 
 // isCheaper reports whether one commit takes no longer than the commands would take without merging.

@@ -194,3 +194,25 @@ func TestMerge_RepeatsNothingAfterUnknown(t *testing.T) {
 	connect(t, s.Addr().String()).wantPipeline("HINCRBY l n 1 => -UNKNOWN", "HGET l n => -UNKNOWN", "NOSUCH => -ERR",
 		"MULTI => +OK", "HINCRBY l n 1 => +QUEUED", "EXEC => -UNKNOWN", "HSET m f v => :1")
 }
+
+func TestMerge_KeepsMessagesAndNotifications(t *testing.T) {
+	t.Parallel()
+	s := clusterWithBus(t, 1)
+	listener := connect(t, s.addr("mac"))
+	listener.do("SUBSCRIBE __keyspace@0__:l")
+	subscriber := connect(t, s.addr("mac"))
+	subscriber.do("SUBSCRIBE news")
+
+	connect(t, s.addr("mac")).wantPipeline(amongHashWrites("PUBLISH news first => :1",
+		`EVAL "return redis.call('publish', 'news', 'second')" 0 => :1`,
+		"HSET l f 1 => :1", "DEL l => :1", "HSET l f 2 => :1")...)
+	connect(t, s.addr("mac")).wantPipeline("DEL l => :1", "PUBLISH news last => :1")
+
+	for v, messages := range map[*rawClient]string{listener: "set del set del", subscriber: "first second last"} {
+		for _, want := range strings.Fields(messages) {
+			if got := bulks(v.reply())[2]; got != want {
+				t.Fatalf("got the message %q, want %q", got, want)
+			}
+		}
+	}
+}

@@ -34,6 +34,7 @@ type Hub struct {
 	messages sharedListener
 	changes  sharedListener
 	size     atomic.Int64 // estimated bytes of all subscriptions
+	notified atomic.Int64 // the subscriptions that receive keyspace notifications
 
 	mu       sync.RWMutex // guards the fields below
 	byName   map[string]map[*Subscriber]bool
@@ -141,6 +142,9 @@ func (h *Hub) listen(notified bool) error {
 		return nil
 	}
 	err := h.changes.acquire(h.watch)
+	if err == nil {
+		h.notified.Add(1)
+	}
 	if err != nil {
 		h.messages.release()
 	}
@@ -172,6 +176,7 @@ func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
 	h.messages.release()
 	if notified {
 		h.changes.release()
+		h.notified.Add(-1)
 	}
 }
 

@@ -108,6 +108,9 @@ func (h *Hub) NotifyFlags() string {
 	return strings.Replace(*flags, allEventClasses, "A", 1)
 }
 
+// Notifies reports whether any client of this node receives keyspace notifications.
+func (h *Hub) Notifies() bool { return h.notified.Load() > 0 }
+
 // wantsNotifications reports whether a subscription receives keyspace notifications. A catch-all pattern does only
 // after notify-keyspace-events has been set, because its client would not expect them otherwise.
 func (h *Hub) wantsNotifications(name string, pattern bool) bool {
