@@ -141,14 +141,12 @@ func (h *Hub) listen(notified bool) error {
 	if !notified {
 		return nil
 	}
-	err := h.changes.acquire(h.watch)
-	if err == nil {
-		h.notified.Add(1)
-	}
-	if err != nil {
+	if err := h.changes.acquire(h.watch); err != nil {
 		h.messages.release()
+		return err
 	}
-	return err
+	h.notified.Add(1)
+	return nil
 }
 
 // Unsubscribe removes a subscription, if it exists.
