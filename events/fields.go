@@ -56,12 +56,14 @@ const (
 	fieldCutoff
 	fieldOtherCutoffs
 	fieldTicket
+	fieldReserve
+	fieldTouch
 )
 
 var fieldNames = [...]string{"", "key", "value", "size", "version", "expires", "level", "map", "deadline", "id", "sent",
 	"brief", "prefix", "after", "limit", "head", "update", "if", "before", "keep", "old", "other", "settled", "to", "next",
 	"deleted", "upto", "quiet", "written", "scan", "x-left", "x-ttl", "x-outcome", "x-values", "x-intents",
-	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs", "ticket"}
+	"x-since", "x-feed", "x-cause", "x-inline", "x-cutoff", "x-cutoffs", "ticket", "x-reserve", "x-touch"}
 
 // fields is a bit set of field values.
 type fields uint64
@@ -154,6 +156,10 @@ func votingField(name []byte) field {
 		return fieldFeed
 	case "x-cause":
 		return fieldCause
+	case "x-reserve":
+		return fieldReserve
+	case "x-touch":
+		return fieldTouch
 	case "x-inline":
 		return fieldInline
 	case "x-cutoff":
@@ -212,7 +218,7 @@ func validUpdateFields(u Update) fields {
 	const usual = 1<<fieldIf | 1<<fieldBefore | 1<<fieldSince | 1<<fieldOld | 1<<fieldAlsoAsked
 	switch u {
 	case UpdateSet:
-		return usual | 1<<fieldValue | 1<<fieldExpires | 1<<fieldTTL | 1<<fieldKeep
+		return usual | 1<<fieldValue | 1<<fieldExpires | 1<<fieldTTL | 1<<fieldKeep | 1<<fieldTouch
 	case UpdateAdd:
 		return 1<<fieldIf | 1<<fieldBefore | 1<<fieldAlsoAsked | 1<<fieldValue
 	case UpdateAppend:
@@ -224,7 +230,7 @@ func validUpdateFields(u Update) fields {
 	case UpdateRename:
 		return usual | 1<<fieldOther
 	case UpdateRead:
-		return 1<<fieldHead | 1<<fieldLimit
+		return 1<<fieldHead | 1<<fieldLimit | 1<<fieldReserve
 	case UpdateStep:
 		return 1 << fieldValue
 	case UpdateInstall:
@@ -368,6 +374,10 @@ func (in *requestReader) readUpdate(f field, name []byte) (err error) {
 		r.Raw, err = s.Boolean()
 	case fieldAlsoAsked:
 		r.AlsoAsked, err = s.Boolean()
+	case fieldReserve:
+		r.Reserve, err = s.Boolean()
+	case fieldTouch:
+		r.Touch, err = s.Boolean()
 	case fieldInline:
 		r.Inline, err = s.Boolean()
 	case fieldCutoff:

@@ -17,11 +17,14 @@ type written struct {
 	expired *events.Record
 }
 
+// IsTouch reports whether an update changes only the expiry time.
+func IsTouch(r *events.Request) bool { return r.Update == events.UpdateTouch || r.Touch }
+
 // recordWrite notes a write of a sole owner. Intents and restored records are no changes.
 func (b *batch) recordWrite(next *events.Record, r *events.Request) {
 	b.node.noteIntent(next)
 	if !next.IsIntent() && !r.Restores() {
-		b.written = append(b.written, written{Record: *next, request: r.ID, touch: r.Update == events.UpdateTouch})
+		b.written = append(b.written, written{Record: *next, request: r.ID, touch: IsTouch(r)})
 	}
 }
 

@@ -31,7 +31,7 @@ func (b *batch) transaction(i int, r *events.Request) {
 			next := events.Record{Key: u.Key, Value: u.Value, Expires: b.node.Expires(u), Version: u.Version,
 				Deleted: u.Update == events.UpdateDelete || erases(u)}
 			if hold {
-				b.written = append(b.written, written{Record: next, request: r.ID})
+				b.written = append(b.written, written{Record: next, request: r.ID, touch: u.Touch})
 			}
 			return next, hold
 		}})

@@ -195,7 +195,7 @@ func (u *User) Check(op events.Op, reqs []events.Request) error {
 		switch {
 		case op == events.OpKeys:
 			r.Prefix, err = u.MayList(r.Prefix)
-		case r.Update == events.UpdateStep || r.Raw: // both name other keys in their values
+		case r.Update == events.UpdateStep || r.Raw || r.Reserve: // the first two name other keys in their values
 			err = fmt.Errorf("%w: only nodes may send transactions and intents", events.ErrPermission)
 		case len(r.Key) > 0:
 			err = u.MayUse(op, r.Key)

@@ -17,7 +17,12 @@ type Change struct {
 	Read events.Answer // the answer to a get, with the value
 	// Write sets or deletes the key, or is an [events.UpdateRead]. Its condition holds while the key is as it was read.
 	Write events.Request
+
+	Lock    bool // lock the key even if it is only read, provided that another one is written
+	Guessed bool // Read comes from [Coordinator.Guess]
 }
+
+func (c Change) writes() bool { return c.Write.Update != events.UpdateRead }
 
 // ErrConflict reports that a key has changed since it was read. Nothing was written; the caller may read again and
 // retry.
@@ -28,9 +33,9 @@ var ErrConflict = fmt.Errorf("%w: a key of the transaction changed before it cou
 // the transaction. Nothing was written; the caller may read again and retry.
 var ErrAborted = fmt.Errorf("%w: the transaction took too long to lock its keys; nothing was done", events.ErrBusy)
 
-// Commit applies all changes atomically by two-phase commit, where keys have several copies. It locks each key by
-// replacing its record with an intent, commits by one write to the intent of the primary key, and then replaces the
-// intents with the new records.
+// Commit applies all changes atomically by two-phase commit, where keys have several copies. It locks each written key
+// by replacing its record with an intent, validates the keys that were only read, commits by one write to the intent of
+// the primary key, and then replaces the intents with the new records. Reads may be guessed only if a key is written.
 //
 // done is called once and must not block. [events.ErrUnknown] means that all changes may have been applied; after any
 // other error none was.
@@ -45,7 +50,8 @@ func (c *Coordinator) Commit(changes []Change, level events.Level, done func(err
 // transaction is the state of one two-phase commit.
 type transaction struct {
 	rawKeys
-	changes []Change
+	changes []Change    // of the keys that it locks
+	reads   []Change    // of the others
 	intents []keyIntent // one for each change; the first is the primary's
 	done    func(error)
 }
@@ -54,21 +60,27 @@ type transaction struct {
 func (t *transaction) run(changes []Change, done func(error)) {
 	t.done = done
 
-	// Transactions on the same keys have the same primary, so only one of them goes on to lock the others.
-	t.changes = slices.SortedFunc(slices.Values(changes), func(a, b Change) int {
-		return bytes.Compare(a.Write.Key, b.Write.Key)
-	})
-
-	if !slices.ContainsFunc(changes, func(c Change) bool { return c.Write.Update != events.UpdateRead }) {
-		forEach(len(changes), t.validate, done)
+	if !slices.ContainsFunc(changes, Change.writes) {
+		t.validate(changes, done)
 		return
 	}
+
+	for _, c := range changes {
+		if c.writes() || c.Lock {
+			t.changes = append(t.changes, c)
+		} else {
+			t.reads = append(t.reads, c)
+		}
+	}
+
+	// Transactions that write the same keys have the same primary, so only one of them goes on to lock the others.
+	slices.SortFunc(t.changes, func(a, b Change) int { return bytes.Compare(a.Write.Key, b.Write.Key) })
 
 	if err := t.plan(); err != nil {
 		done(err)
 		return
 	}
-	t.lock(0, t.orAbort(t.lockSecondaries))
+	t.lockPrimary()
 }
 
 // versionOf returns the version that a committed transaction has given to one of its keys. If the key's release was not
@@ -78,15 +90,19 @@ func (t *transaction) versionOf(key []byte) events.Version {
 	return cmp.Or(t.intents[i].released, t.intents[i].version)
 }
 
-// validate reads key i again. If no key has changed between its two reads, all had their values at the same moment.
-func (t *transaction) validate(i int, done func(error)) {
-	c := &t.changes[i]
-	t.do(events.OpGet, events.Request{Key: c.Write.Key, Head: true}, func(a events.Answer, err error) {
-		if err == nil && (a.Version != c.Read.Version || a.Status != c.Read.Status) {
-			err = ErrConflict
-		}
-		done(err)
-	})
+// validate reads keys again. If none has changed between its two reads, all had their values when validate was called.
+// An intent is a conflict, since it has a version of its own: its transaction may have validated a key that this one
+// writes.
+func (t *transaction) validate(reads []Change, done func(error)) {
+	t.forEach(len(reads), func(i int, done func(error)) {
+		c := &reads[i]
+		t.do(events.OpGet, events.Request{Key: c.Write.Key, Head: true}, func(a events.Answer, err error) {
+			if err == nil && (a.Version != c.Read.Version || a.Status != c.Read.Status) {
+				err = ErrConflict
+			}
+			done(err)
+		})
+	}, done)
 }
 
 // plan builds the intents.
@@ -103,7 +119,12 @@ func (t *transaction) plan() error {
 				Transaction: id,
 				Primary:     t.changes[0].Write.Key,
 				Undo:        restore(&c.Read, id),
-				Redo:        events.Request{Update: c.Write.Update, Value: c.Write.Value, Expires: node.Expires(&c.Write)},
+				Redo: events.Request{
+					Update:  c.Write.Update,
+					Value:   c.Write.Value,
+					Expires: node.Expires(&c.Write),
+					Touch:   c.Write.Touch,
+				},
 			},
 		}
 		if i == 0 {
@@ -141,10 +162,28 @@ func (t *transaction) lock(i int, done func(error)) {
 	})
 }
 
+// lockPrimary also gives the guessed keys that are not locked the first of their two reads. A guess cannot count as
+// one, because its record may be chosen only after another key has been validated.
+func (t *transaction) lockPrimary() {
+	guessed := slices.DeleteFunc(slices.Clone(t.reads), func(c Change) bool { return !c.Guessed })
+	t.forEach(2, func(i int, done func(error)) {
+		if i == 0 {
+			t.lock(0, done)
+		} else {
+			t.validate(guessed, done)
+		}
+	}, t.orAbort(t.lockSecondaries))
+}
+
 // lockSecondaries runs only after the primary is locked. An intent whose primary is not locked therefore belongs to a
 // finished transaction.
 func (t *transaction) lockSecondaries() {
-	forEach(len(t.intents)-1, func(i int, done func(error)) { t.lock(i+1, done) }, t.orAbort(t.commit))
+	t.forEach(len(t.intents)-1, func(i int, done func(error)) { t.lock(i+1, done) }, t.orAbort(t.validateReads))
+}
+
+// validateReads runs while all locks are held, which is the moment at which the transaction takes effect.
+func (t *transaction) validateReads() {
+	t.validate(t.reads, t.orAbort(t.commit))
 }
 
 // commit decides the transaction by one write, unless another node has aborted it.
@@ -164,7 +203,7 @@ func (t *transaction) commit() {
 	})
 }
 
-// orAbort returns a callback that continues with next if locking has succeeded, and otherwise aborts.
+// orAbort returns a callback that continues with next if a phase has succeeded, and otherwise aborts.
 func (t *transaction) orAbort(next func()) func(error) {
 	return func(err error) {
 		switch {
@@ -181,7 +220,7 @@ func (t *transaction) orAbort(next func()) func(error) {
 // releaseAll removes the intents and reports the outcome. Other nodes resolve any that remain.
 func (t *transaction) releaseAll(committed bool, outcome error) {
 	secondary := func(i int, done func(error)) { t.release(&t.intents[i+1], committed, done) }
-	forEach(len(t.intents)-1, secondary, func(err error) {
+	t.forEach(len(t.intents)-1, secondary, func(err error) {
 		if err != nil && committed { // the primary stays, as the proof of the commit
 			t.done(outcome)
 			return
@@ -233,8 +272,8 @@ func (k rawKeys) release(in *keyIntent, committed bool, done func(error)) {
 const maxParallelKeys = 256
 
 // forEach runs n tasks in groups of maxParallelKeys, and calls done with the first error. It starts no further group
-// after an error.
-func forEach(n int, task func(i int, done func(error)), done func(error)) {
+// after an error. The requests of a group share messages.
+func (k rawKeys) forEach(n int, task func(i int, done func(error)), done func(error)) {
 	if n == 0 {
 		done(nil)
 		return
@@ -245,20 +284,24 @@ func forEach(n int, task func(i int, done func(error)), done func(error)) {
 	rest := max(0, n-maxParallelKeys)
 	running := n - rest
 
-	for i := rest; i < n; i++ {
-		task(i, func(err error) {
-			mu.Lock()
-			failed = cmp.Or(failed, err)
-			running--
-			last := running == 0
-			mu.Unlock()
-			switch {
-			case !last:
-			case failed != nil:
-				done(failed)
-			default:
-				forEach(rest, task, done)
-			}
-		})
+	finish := func(err error) {
+		mu.Lock()
+		failed = cmp.Or(failed, err)
+		running--
+		last := running == 0
+		mu.Unlock()
+		switch {
+		case !last:
+		case failed != nil:
+			done(failed)
+		default:
+			k.forEach(rest, task, done)
+		}
 	}
+
+	k.coord.Coalesce(func() {
+		for i := rest; i < n; i++ {
+			task(i, finish)
+		}
+	})
 }

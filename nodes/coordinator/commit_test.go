@@ -137,6 +137,21 @@ func TestCommit_Conflict(t *testing.T) {
 	})
 }
 
+// A guessed key is read while the primary is being locked, and not only after the last lock.
+func TestCommit_GuessIsReadTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t)
+		wrong := coordinator.Change{Read: l.get("l1"), Write: put("l2", ""), Guessed: true}
+		wrong.Write.Update = events.UpdateRead
+		const lockAndRelease = 2
+		err := l.commit(append(l.changes(), wrong), lockAndRelease)
+		if !errors.Is(err, coordinator.ErrConflict) || l.writes.Load() != 0 {
+			t.Errorf("got %v with %d writes left, want ErrConflict and 0", err, l.writes.Load())
+		}
+		l.want("old old")
+	})
+}
+
 func TestCommit_BlockedWritesKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t)

@@ -62,7 +62,7 @@ func (in *keyIntent) checkSize() error {
 // after a failure the next request that meets the intent tries again.
 func (c *Proposer) Resolve(keys ...[]byte) {
 	k := rawKeys{c.engine, events.LevelQuorum}
-	forEach(len(keys), func(i int, done func(error)) {
+	k.forEach(len(keys), func(i int, done func(error)) {
 		k.resolve(keys[i], func(error) { done(nil) })
 	}, func(error) {})
 }
@@ -112,7 +112,7 @@ func (k rawKeys) complete(primary *keyIntent, done func(error)) {
 }
 
 func (k rawKeys) releaseSecondaries(primary *keyIntent, done func(error)) {
-	forEach(len(primary.Secondaries), func(i int, done func(error)) {
+	k.forEach(len(primary.Secondaries), func(i int, done func(error)) {
 		k.read(primary.Secondaries[i], done, func(in *keyIntent) {
 			if in == nil || in.Transaction != primary.Transaction {
 				done(nil)

@@ -17,12 +17,13 @@ type register struct {
 	keep  bool // it stays when it has no users; guarded by proposer.mu
 	idle  bool // it is in Proposer.idle; guarded by proposer.mu
 
-	mu       sync.Mutex // guards what follows, and the current proposal
-	waiting  []*request
-	current  *proposal // nil if there is none
-	prepared preparedBallot
-	blocker  blocker
-	origin   origin
+	mu         sync.Mutex // guards what follows, and the current proposal
+	waiting    []*request
+	current    *proposal // nil if there is none
+	prepared   preparedBallot
+	blocker    blocker
+	origin     origin
+	reservedBy *request // see [Reservation]; nil if there is none
 }
 
 // preparedBallot lets the next write of a key skip the prepare phase: the owners promised this ballot when they
@@ -57,6 +58,7 @@ func (g *register) unlockAndRun() {
 	}
 	if ended != nil {
 		g.current = nil
+		g.updateReservation(ended)
 		g.requeue(ended)
 	}
 
@@ -68,6 +70,7 @@ func (g *register) unlockAndRun() {
 	first := g.current.takeUnsent()
 	failed := g.current != nil && g.current.done // it failed at once
 	keep := !g.prepared.ballot.IsZero() || g.origin != origin{} || g.blocker != blocker{}
+	keep = keep || g.reservedBy != nil
 	g.mu.Unlock()
 
 	if ended != nil {
@@ -87,12 +90,12 @@ func (g *register) unlockAndRun() {
 
 // nextProposal combines the waiting requests of one consistency level into a proposal.
 func (g *register) nextProposal() *proposal {
-	if g.blocker.paused || g.waiting[0].r.Raw {
+	if g.blocker.paused || g.reservedBy != nil || g.waiting[0].r.Raw {
 		return g.nextRawProposal()
 	}
 
 	n := 1
-	for n < min(len(g.waiting), maxCombined) && !g.waiting[n].r.Raw && g.waiting[n].r.Level == g.waiting[0].r.Level {
+	for n < min(len(g.waiting), maxCombined) && canCombine(g.waiting[n-1], g.waiting[n]) {
 		n++
 	}
 
@@ -102,6 +105,47 @@ func (g *register) nextProposal() *proposal {
 		g.waiting = nil
 	}
 	return newProposal(g, requests)
+}
+
+// canCombine reports whether next may follow last in one proposal.
+func canCombine(last, next *request) bool {
+	return !last.r.Reserve && !next.r.Raw && next.r.Level == last.r.Level
+}
+
+// Reservation returns an update that reads key in its turn among the writes. The key's coordinator then holds back all
+// but raw requests, until the next raw update or for a short time. A transaction that has lost to other writes can so
+// commit before the next ones. Safety never depends on it, and releases up to 0.5.0 only read.
+func Reservation(key []byte) events.Request {
+	return events.Request{Key: key, Update: events.UpdateRead, Reserve: true}
+}
+
+// A reservation lasts at most for reserveFor plus reserveTrips round trips to a quorum.
+const (
+	reserveFor   = 50 * time.Millisecond
+	reserveTrips = 4
+)
+
+// updateReservation begins or ends a reservation after a proposal. The caller holds mu.
+func (g *register) updateReservation(r *proposal) {
+	last := r.requests[len(r.requests)-1]
+	if last.r.Raw && last.op == events.OpUpdate {
+		g.reservedBy = nil
+	}
+	if !last.r.Reserve || !r.succeeded || r.current.record.IsIntent() {
+		return
+	}
+	if last.r.Update == events.UpdateRename && r.current.answers[len(r.requests)-1].Status != events.StatusStored {
+		return // the rename ends here
+	}
+
+	g.reservedBy = last
+	g.proposer.After(reserveFor+reserveTrips*r.quorumDistance(), func() {
+		g.mu.Lock()
+		if g.reservedBy == last {
+			g.reservedBy = nil
+		}
+		g.unlockAndRun()
+	})
 }
 
 // blocker is the intent that the requests of a register are waiting for.

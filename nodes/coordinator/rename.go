@@ -24,6 +24,7 @@ type rename struct {
 	q        *request
 
 	source, target events.Answer // as the current attempt has read them
+	conflicts      int           // of its transactions. After one it reserves the source, and after two the target too.
 }
 
 // checkRename returns an error unless both keys have the same owners.
@@ -43,6 +44,7 @@ func checkRename(m *placement.Map, r *events.Request) error {
 // start begins an attempt: it reads the source, and checks the request's condition.
 func (n *rename) start() {
 	r := n.q.r
+	r.Reserve = n.conflicts > 0
 	if !r.Old {
 		r.Old = true
 		r.Room = 0
@@ -62,7 +64,10 @@ func (n *rename) start() {
 func (n *rename) readTarget() {
 	r := events.Request{Key: n.q.r.Other, Level: n.q.r.Level}
 	op := events.OpGet
-	if r.Level == events.LevelOne { // only the record of its coordinator will satisfy the condition of the write
+	r.Reserve = n.conflicts > 1
+
+	// At level one, only the record of its coordinator will satisfy the condition of the write.
+	if r.Reserve || r.Level == events.LevelOne {
 		op = events.OpUpdate
 		r.Update = events.UpdateRead
 	}
@@ -94,6 +99,7 @@ func (n *rename) commit() {
 		case err == nil:
 			n.succeed(t.versionOf(n.q.r.Other))
 		case errors.Is(err, ErrConflict), errors.Is(err, ErrAborted):
+			n.conflicts++
 			n.retry(err)
 		case errors.Is(err, events.ErrTooLarge):
 			n.copyToTarget()

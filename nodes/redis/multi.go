@@ -177,18 +177,21 @@ func replyWatch(s *session, c *call) error {
 	if len(s.watched) == 0 {
 		s.renewAt = s.server.node.ExpiryNow().Add(renewEvery)
 	}
-	for _, key := range c.Args[1:] {
-		if slices.ContainsFunc(s.watched, func(w txn.Watch) bool { return bytes.Equal(w.Key, key) }) {
-			continue
-		}
-		if len(s.watched) == maxWatched {
-			return errTooManyWatches
-		}
-		w, err := s.server.txns.Watch(s.batch, s.env.Level, key)
-		if err != nil {
-			return err
-		}
-		s.watched = append(s.watched, w)
+
+	var set txn.KeySet
+	for i := range s.watched {
+		set.Add(s.watched[i].Key)
+	}
+	set.Add(c.Args[1:]...)
+
+	added := set.Keys[len(s.watched):min(len(set.Keys), maxWatched)]
+	watches, err := s.server.txns.Watch(s.batch, s.env.Level, added)
+	s.watched = append(s.watched, watches...)
+	if err != nil {
+		return err
+	}
+	if len(set.Keys) > maxWatched {
+		return errTooManyWatches
 	}
 	return replyOK(s, c)
 }

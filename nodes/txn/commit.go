@@ -80,6 +80,16 @@ func do(batch *coordinator.Batch, level events.Level, op events.Op, r events.Req
 func readAll(batch *coordinator.Batch, level events.Level, keys [][]byte,
 	memory *footprint) (map[string]*entry, error) {
 	entries := make(map[string]*entry, len(keys))
+	err := readEach(batch, level, keys, func(key []byte, a events.Answer) error {
+		entries[string(key)] = newEntry(key, a)
+		return memory.add(len(a.Value), 0)
+	})
+	return entries, err
+}
+
+// readEach reads keys together, and calls visit for each in order. The value is valid only during the call.
+func readEach(batch *coordinator.Batch, level events.Level, keys [][]byte,
+	visit func(key []byte, a events.Answer) error) error {
 	for ; len(keys) > 0; keys = keys[batch.Len():] {
 		batch.Reset()
 		for i := 0; i < len(keys) && !batch.Full(); i++ {
@@ -90,16 +100,15 @@ func readAll(batch *coordinator.Batch, level events.Level, keys [][]byte,
 		for i, key := range keys[:batch.Len()] {
 			a, err := batch.Outcome(i)
 			if err != nil {
-				return nil, err
+				return err
 			}
-			if err := memory.add(len(a.Value), 0); err != nil {
-				return nil, err
+			if err := visit(key, a); err != nil {
+				return err
 			}
-			entries[string(key)] = newEntry(key, a)
 			batch.ReleaseValues(i, i+1)
 		}
 	}
-	return entries, nil
+	return nil
 }
 
 func newEntry(key []byte, a events.Answer) *entry {
@@ -139,7 +148,10 @@ func (m *Manager) commit(batch *coordinator.Batch, level events.Level, writes []
 	case len(writes) == 0, len(writes) == 1 && writes[0].Update == events.UpdateRead:
 		return nil
 	case len(writes) == 1:
-		return writeIf(batch, level, writes[0])
+		r := writes[0]
+		r.Expires = m.node.Expires(&r) // before it is raw, when it could pass for an intent
+		r.Raw = entries[string(r.Key)].reserved
+		return writeIf(batch, level, r)
 	case m.node.Map().Copies() < 2:
 		return m.writeAtOwner(batch, level, writes)
 	}
@@ -147,7 +159,8 @@ func (m *Manager) commit(batch *coordinator.Batch, level events.Level, writes []
 	changes := make([]coordinator.Change, len(writes))
 	for i := range writes {
 		writes[i].Cutoff = batch.Cutoff
-		changes[i] = coordinator.Change{Read: entries[string(writes[i].Key)].read, Write: writes[i]}
+		e := entries[string(writes[i].Key)]
+		changes[i] = coordinator.Change{Read: e.read, Write: writes[i], Lock: e.lock || e.deleted, Guessed: e.guessed}
 	}
 
 	var result error
@@ -161,7 +174,7 @@ func (m *Manager) commit(batch *coordinator.Batch, level events.Level, writes []
 }
 
 // confirmDeletes sends the deletes that have found nothing to the keys' coordinators, so that an earlier write which
-// has timed out cannot appear afterwards. A transaction that writes achieves the same by locking its keys.
+// has timed out cannot appear afterwards. A transaction that writes achieves the same by locking those keys.
 func confirmDeletes(batch *coordinator.Batch, level events.Level, keys [][]byte, entries map[string]*entry) error {
 	for _, key := range keys {
 		e := entries[string(key)]
@@ -232,6 +245,7 @@ func (e *entry) request() events.Request {
 		r.Update = events.UpdateSet
 		r.Value = e.record.Value
 		r.Expires = e.record.Expires
+		r.Touch = !e.replaced
 	case found:
 		r.Update = events.UpdateDelete
 	default: // it was set and deleted again, which a watch must notice

@@ -20,7 +20,7 @@ const maxGroup = 64
 
 // join makes t the leader of a new queue, or appends it to an existing one. In that case t must wait for t.woken.
 func (g *groupCommit) join(t *Txn) (leader bool) {
-	if len(t.Keys) <= fewKeys { // a larger transaction fills a commit by itself
+	if len(t.Keys) <= MaxAcrossOwners { // a larger transaction fills a commit by itself
 		prefix := string(t.level)
 		if t.Tenant != "" {
 			prefix += "/" + t.Tenant
@@ -55,15 +55,28 @@ func (g *groupCommit) claim(q *commitQueue, t *Txn) {
 	}
 }
 
-// dequeue removes and returns up to limit waiting transactions.
-func (g *groupCommit) dequeue(q *commitQueue, limit int) []*Txn {
+// fill moves waiting transactions to group, in order, up to maxGroup of them and [MaxAcrossOwners] keys.
+func (g *groupCommit) fill(q *commitQueue, group []*Txn) []*Txn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n := min(len(q.waiting), limit)
-	group := q.waiting[:n:n]
-	q.waiting = q.waiting[n:]
+	if len(q.waiting) == 0 {
+		return group
+	}
+
+	var set KeySet
 	for _, t := range group {
+		set.Add(t.Keys...)
+	}
+
+	for len(q.waiting) > 0 && len(group) < maxGroup {
+		t := q.waiting[0]
+		set.Add(t.Keys...)
+		if len(set.Keys) > MaxAcrossOwners {
+			break
+		}
+		q.waiting = q.waiting[1:]
 		g.claim(q, t)
+		group = append(group, t)
 	}
 	return group
 }

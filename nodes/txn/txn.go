@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
-	"dht/events/cutoff"
 	"dht/nodes"
 	"dht/nodes/coordinator"
 )
@@ -57,6 +56,8 @@ type Txn struct {
 	// Do is the body. It is called once for each attempt, possibly on the goroutine of another caller of
 	// [Manager.Run]. If it returns an error, its writes are discarded.
 	Do func(*View) error
+	// Conflicts counts the attempts so far that have lost to another write. Do may read it.
+	Conflicts int
 	// Watches must be unchanged for Do to be called. Otherwise Run sets Changed and writes nothing.
 	Watches []Watch
 	Changed bool
@@ -73,6 +74,10 @@ type Txn struct {
 	woken chan struct{} // closed when it has been committed by a leader, or has become the leader
 	queue *commitQueue  // the queue that it leads
 }
+
+// ErrAbandoned is for a [Txn.Do] to return or wrap if the caller discards all that it has read. Any other error counts
+// as a result, so the reads that have led to it are validated.
+var ErrAbandoned = errors.New("the transaction was abandoned; nothing was done")
 
 // Run commits t at the given consistency level, and retries conflicts until the coordinator's timeout. It uses batch
 // and its cutoff. The batch must have no requests in flight, and may be reset. The keys must satisfy
@@ -103,7 +108,7 @@ func (m *Manager) lead(leader *Txn) {
 
 	group := []*Txn{leader}
 	err := m.retry(leader, func() []*Txn {
-		group = append(group, m.groups.dequeue(leader.queue, maxGroup-len(group))...)
+		group = m.groups.fill(leader.queue, group)
 		return group
 	})
 
@@ -127,9 +132,10 @@ func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 	const maxBackoff = time.Millisecond // short, because one of the contenders wins each round
 	c := m.coordinator
 	start := m.node.Clock.Now()
+	a := attempts{Manager: m, batch: leader.batch, level: leader.level}
 	for {
 		group := nextGroup()
-		err := m.attempt(leader, group)
+		err := a.next(group)
 		if errors.Is(err, errNoMemory) && len(group) > 1 {
 			return errTooLarge // the caller tries each by itself
 		}
@@ -141,38 +147,6 @@ func (m *Manager) retry(leader *Txn, nextGroup func() []*Txn) error {
 		}
 		c.Await(nil, time.Duration(1+c.Proposer.Random(int64(maxBackoff))))
 	}
-}
-
-// attempt reads the keys of a group, runs its transactions in order, and writes the result unless a key has changed.
-func (m *Manager) attempt(leader *Txn, group []*Txn) error {
-	var set KeySet
-	for _, t := range group {
-		t.err = nil
-		set.Add(t.Keys...)
-	}
-
-	memory := &footprint{shared: m.memory}
-	defer memory.release()
-	entries, err := readAll(leader.batch, leader.level, set.Keys, memory)
-	if err != nil {
-		return err
-	}
-
-	earliest := events.Instant(0)
-	for _, t := range group {
-		m.execute(t, entries, memory)
-		if memory.err != nil {
-			t.err = nil
-			return memory.err
-		}
-		if t.err == nil && t.writes {
-			earliest = cutoff.Earlier(earliest, t.batch.Cutoff)
-		}
-	}
-
-	defer func(own events.Instant) { leader.batch.Cutoff = own }(leader.batch.Cutoff)
-	leader.batch.Cutoff = earliest
-	return m.writeAll(leader.batch, leader.level, set.Keys, entries)
 }
 
 // execute runs the body of t on entries, as the transactions before it left them. A failure leaves them unchanged.
@@ -209,6 +183,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 		if t.err == nil && e.written {
 			shared.record = e.record
 			shared.written = true
+			shared.replaced = shared.replaced || e.replaced
 		}
 	}
 }

@@ -16,14 +16,15 @@ import (
 // View is a transaction's private copy of its keys during one attempt. It takes requests like a [coordinator.Batch],
 // but executes each at once and in memory. It is valid only until [Txn.Do] returns.
 type View struct {
-	clock   *events.Clock
-	now     time.Time // fixed, so that no key expires between two requests
-	latest  time.Time // from which TTLs count, see [events.Calendar.Bounds]
-	memory  *footprint
-	entries map[string]*entry
-	hooks   []Hook
-	writes  bool  // a request has changed an entry
-	aborted error // see Abort
+	clock     *events.Clock
+	now       time.Time // fixed, so that no key expires between two requests
+	latest    time.Time // from which TTLs count, see [events.Calendar.Bounds]
+	memory    *footprint
+	entries   map[string]*entry
+	hooks     []Hook
+	writes    bool       // a request has changed an entry
+	aborted   error      // see Abort
+	savepoint *savepoint // the latest; nil if there is none
 
 	answers   []events.Answer
 	errs      []error
@@ -32,14 +33,19 @@ type View struct {
 
 // entry is one key of a transaction.
 type entry struct {
-	key     []byte
-	read    events.Answer // its state before the transaction
-	record  events.Record // its state after the requests so far
-	written bool
-	deleted bool // a delete has found it absent
-	pending bool // an earlier transaction of the same group has written it
-	watched bool // the commit must also fail if it was set and deleted again
-	size    int  // of the value that this transaction has written
+	key      []byte
+	read     events.Answer // its state before the transaction
+	record   events.Record // its state after the requests so far
+	written  bool
+	replaced bool // a write has changed more than its expiry time
+	deleted  bool // a delete has found it absent
+	pending  bool // an earlier transaction of the same group has written it
+	watched  bool // the commit must also fail if it was set and deleted again
+	size     int  // of the value that this transaction has written
+
+	guessed  bool // it was read from the local copy
+	reserved bool // it was read by a [coordinator.Reservation]
+	lock     bool // see [coordinator.Change]
 }
 
 // fork returns the entry as the next transaction of the group sees it.
@@ -91,6 +97,7 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	if err != nil || !next.Known() {
 		deletes := op == events.OpDelete || r.Update == events.UpdateDelete
 		if deletes && a.Status == events.StatusAbsent {
+			v.savepoint.save(e)
 			e.deleted = true
 		}
 		return a, err
@@ -101,6 +108,8 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	}
 	next.Key = e.key
 	v.writes = true
+	v.savepoint.save(e)
+	e.replaced = e.replaced || r.Update != events.UpdateTouch
 	e.record = next
 	e.written = true
 	e.size = len(next.Value)
@@ -165,19 +174,48 @@ func (v *View) Abort(err error) { v.aborted = err }
 // Err returns why the attempt cannot commit, if it has exceeded a memory limit or was aborted.
 func (v *View) Err() error { return cmp.Or(v.memory.err, v.aborted) }
 
-// Savepoint returns a function that undoes all later writes and hooks.
-func (v *View) Savepoint() (rollback func()) {
-	saved := make(map[*entry]entry, len(v.entries))
-	for _, e := range v.entries {
-		saved[e] = *e
+// savepoint holds the earlier state of the entries that were changed between its creation and that of the next one.
+// Links point forward, so that old values become garbage together with the rollback functions that need them.
+type savepoint struct {
+	before map[*entry]entry
+	next   *savepoint
+}
+
+// save must be called before e changes. s may be nil.
+func (s *savepoint) save(e *entry) {
+	if s == nil {
+		return
 	}
+	if _, ok := s.before[e]; !ok {
+		s.before[e] = *e
+	}
+}
+
+// restore undoes the changes since s, the latest first.
+func (s *savepoint) restore() {
+	if s.next != nil {
+		s.next.restore()
+		s.next = nil
+	}
+	for e, before := range s.before {
+		*e = before
+	}
+}
+
+// Savepoint returns a function that undoes all later writes and hooks, and invalidates later savepoints. Its cost
+// depends only on the keys that are written.
+func (v *View) Savepoint() (rollback func()) {
+	s := &savepoint{before: map[*entry]entry{}}
+	if v.savepoint != nil {
+		v.savepoint.next = s
+	}
+	v.savepoint = s
 	hooks := len(v.hooks)
 	written := v.memory.written
 
 	return func() {
-		for e, before := range saved {
-			*e = before
-		}
+		s.restore()
+		v.savepoint = s
 		v.hooks = v.hooks[:hooks]
 		v.memory.written = written
 	}

@@ -23,3 +23,29 @@ func TestFootprint_SharedByAllClients(t *testing.T) {
 		t.Errorf("after the first released its memory: %v", third.err)
 	}
 }
+
+func TestSavepoint_Nested(t *testing.T) {
+	v := &View{memory: &footprint{}}
+	var a, b entry
+	write := func(e *entry) {
+		v.savepoint.save(e)
+		e.size++
+	}
+
+	write(&a)
+	outer := v.Savepoint()
+	write(&a)
+	inner := v.Savepoint()
+	write(&a)
+	write(&a)
+	inner()
+	if a.size != 2 {
+		t.Errorf("%d writes are left after the inner rollback, want 2", a.size)
+	}
+
+	write(&b)
+	outer()
+	if a.size != 1 || b.size != 0 {
+		t.Errorf("%d and %d writes are left after the outer rollback, want 1 and 0", a.size, b.size)
+	}
+}

@@ -22,15 +22,18 @@ type Watch struct {
 // tombstoneLifetime is less than the minute for which a store keeps every tombstone.
 const tombstoneLifetime = 50 * time.Second
 
-// Watch reads the current state of key. It resets batch.
-func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, key []byte) (Watch, error) {
+// Watch reads the current state of keys together. After an error it returns the watches so far. It resets batch.
+func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, keys [][]byte) (watches []Watch, err error) {
 	defer batch.Reset()
-	batch.Reset()
-	w := Watch{Key: bytes.Clone(key), Since: m.node.ExpiryNow(), Map: m.node.Map().ID()}
-	a, err := do(batch, ReadLevel(level), events.OpGet, events.Request{Key: key})
-	w.Found = a.Status == events.StatusFound
-	w.Version = a.Version
-	return w, err
+	since := m.node.ExpiryNow()
+	mapID := m.node.Map().ID()
+
+	err = readEach(batch, level, keys, func(key []byte, a events.Answer) error {
+		found := a.Status == events.StatusFound
+		watches = append(watches, Watch{Key: bytes.Clone(key), Found: found, Version: a.Version, Since: since, Map: mapID})
+		return nil
+	})
+	return watches, err
 }
 
 // Renew confirms that the watched keys which were absent have not been written. Without it such a watch counts as

@@ -54,6 +54,7 @@ type params struct {
 	merges, trims float64 // probabilities of a merge in each second, and of trimming the history after it
 
 	transactions float64 // fraction of requests
+	writeSkew    bool    // a transaction writes only its first key
 	batches      float64 // fraction of requests that are pipelines of gets
 
 	requests int // per client

@@ -159,6 +159,11 @@ func TestScenario_LateTransaction(t *testing.T) {
 
 // A put has timed out, and is on one disk only. A transaction then deletes the key, which seems to be absent.
 func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
+	t.Run("alone", func(t *testing.T) { deleteAbsentKey(t, false) })
+	t.Run("beside a write", func(t *testing.T) { deleteAbsentKey(t, true) })
+}
+
+func deleteAbsentKey(t *testing.T, writesOther bool) {
 	s := newScenario(t, 3, 3)
 	s.network.tap = func(_ link, op events.Op, _, _ []byte) {
 		if op == events.OpAccept {
@@ -171,9 +176,15 @@ func TestScenario_TransactionDeletesAbsentKey(t *testing.T) {
 	s.network.tap = nil
 	transaction := &txn.Txn{Do: func(v *txn.View) error {
 		v.Submit(events.OpDelete, events.Request{Key: s.key})
+		if writesOther {
+			v.Submit(events.OpPut, events.Request{Key: s.other})
+		}
 		return nil
 	}}
 	transaction.Add(s.key)
+	if writesOther {
+		transaction.Add(s.other)
+	}
 	if err := s.transact("n3", transaction); err != nil {
 		t.Fatal(err)
 	}

@@ -33,6 +33,17 @@ func RunAcrossOwners(seed uint64, trace io.Writer) Result {
 	return s.simulate()
 }
 
+// RunWriteSkew is like [RunTransactions], but each transaction writes at most one of the keys that it reads. Locks
+// alone then do not order two transactions.
+func RunWriteSkew(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.params = s.drawParams()
+	s.withTransactions(&s.params)
+	s.params.transactions = 0.8
+	s.params.writeSkew = true
+	return s.simulate()
+}
+
 func (s *Simulation) withTransactions(w *params) {
 	w.keys = maxKeys
 	w.transactions = pick(s, 0.3, 0.7)
@@ -77,8 +88,8 @@ func (c *client) transact(then func()) {
 			return errEnded // the history already has the previous attempt
 		}
 		o.Parts = nil
-		for _, key := range t.Keys {
-			o.Parts = append(o.Parts, c.change(v, key))
+		for i, key := range t.Keys {
+			o.Parts = append(o.Parts, c.change(v, key, c.params.writeSkew && i > 0))
 		}
 		return nil
 	}
@@ -95,7 +106,7 @@ func (c *client) transact(then func()) {
 }
 
 // change reads a key within a transaction, and at random writes or deletes it.
-func (c *client) change(v *txn.View, key []byte) Part {
+func (c *client) change(v *txn.View, key []byte, readOnly bool) Part {
 	owners := slices.Sorted(slices.Values(c.latestMap.Names(c.latestMap.Owners(key, nil))))
 	part := Part{Key: string(key), Owners: strings.Join(owners, ",")}
 	v.Submit(events.OpGet, events.Request{Key: key})
@@ -104,7 +115,7 @@ func (c *client) change(v *txn.View, key []byte) Part {
 		part.Before = State{true, value}
 	}
 	switch {
-	case c.unknownWrites >= c.params.unknown || c.chance(0.3):
+	case readOnly || c.unknownWrites >= c.params.unknown || c.chance(0.3):
 		part.After = part.Before
 		return part
 	case c.chance(0.2):

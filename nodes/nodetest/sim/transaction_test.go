@@ -28,3 +28,6 @@ func TestSimulation_AcrossOwners(t *testing.T) {
 		t.Errorf("only %d transactions have committed across owners in %d runs", across.Load(), runs.Load())
 	}
 }
+
+// Transactions write keys that others only read.
+func TestSimulation_WriteSkew(t *testing.T) { simulate(t, sim.RunWriteSkew) }

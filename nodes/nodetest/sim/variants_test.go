@@ -142,7 +142,7 @@ var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If = t.changes[i].Write.If\n\tr.Before = t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"forEach(len(changes), t.validate, done)", "done(nil)", "8"},
+		"t.validate(changes, done)", "done(nil)", "8"},
 	{"the primary is released before a secondary", "nodes/coordinator/commit.go",
 		"if err != nil && committed {", "if false {", "222"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
@@ -150,6 +150,18 @@ var transactions = []variant{
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
 		"k.abort(primary, done)", "k.release(in, false, done)", "367"},
 	{"intents stay until a request finds them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "54"},
+}
+
+// writeSkew are rules for keys that a transaction reads without locking them.
+var writeSkew = []variant{
+	{"a commit does not validate its reads", "nodes/coordinator/commit.go",
+		"t.orAbort(t.validateReads)", "t.orAbort(t.commit)", "1"},
+	{"reads are validated before the locks", "nodes/coordinator/commit.go",
+		"t.lockPrimary()", "reads := t.reads\n t.reads = nil\n t.validate(reads, t.orAbort(t.lockPrimary))", "1"},
+	{"an intent passes validation", "nodes/coordinator/commit.go",
+		"err == nil && (a.Version", "err == nil && (t.intents == nil || a.Expires != events.IntentExpires) && (a.Version", "1"},
+	{"absent keys are not validated", "nodes/coordinator/commit.go",
+		"} else {\n\t\t\tt.reads", "} else if c.Read.Status == events.StatusFound {\n t.reads", "1"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -218,6 +230,12 @@ var scenarios = []variant{
 	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
 	{"a late transaction locks its keys", "nodes/coordinator/commit.go", "t.changes[i].Write.Cutoff", "0", ""},
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
+	{"a commit does not lock an absent key that it deletes", "nodes/txn/commit.go", "|| e.deleted", "", ""},
+	{"a guess needs no write", "nodes/txn/attempt.go", "writes && !failed", "writes || !failed", ""},
+	{"a guess is made without a quorum", "nodes/coordinator/guess.go", "up >= quorum", "up >= 0*quorum", ""},
+	{"a reservation holds nothing back", "nodes/coordinator/register.go", "g.reservedBy = last", "", ""},
+	{"a rename does not reserve its source", "nodes/coordinator/rename.go", "n.conflicts > 0", "false", ""},
+	{"a rename does not reserve its target", "nodes/coordinator/rename.go", "n.conflicts > 1", "false", ""},
 	{"an earlier owner ignores its promises", "nodes/vote.go", "case r.Version.Compare(promised) < 0:", "case false:", ""},
 	{"an earlier owner does not report its promises", "nodes/info.go", "n.promisedDuringChange()", "events.Version{}", ""},
 	{"an offer is made where a quorum is three", "nodes/coordinator/offer.go", "r.need != 2", "r.need < 2", ""},
@@ -286,7 +304,7 @@ func TestVariants(t *testing.T) {
 		"_Batches": batches,
 		"_Healing": healing, "_Stalls": stalls, "_Freezes": freezes, "_Past": past, "_PastClocks": pastClocks,
 		"_Offers": offers, "_Disks": disks, "_PastTrueTime": trueTime, "_LevelOne": levelOne,
-		"_PastThinned": pastThinned}
+		"_PastThinned": pastThinned, "_WriteSkew": writeSkew}
 	simulations := slices.Sorted(maps.Keys(bySimulation))
 	all := slices.Clone(scenarios)
 	for _, name := range simulations {

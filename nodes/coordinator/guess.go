@@ -1,0 +1,44 @@
+package coordinator
+
+import (
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes"
+)
+
+// Guess answers a get from the local copy, which may be outdated or never be chosen. The caller must confirm it by a
+// conditional write at the given level. Guess reports false if there is no usable copy, or too few owners are up: a
+// write might then have an unknown outcome, where a read fails without effect.
+func (c *Coordinator) Guess(key []byte, level events.Level) (_ events.Answer, ok bool) {
+	if !c.ownsWithQuorum(key, level) || c.Node.Refilling() || !c.Node.KnowsTime(level) {
+		return events.Answer{}, false
+	}
+
+	now := c.Node.ExpiryNow()
+	record, err := c.Node.Store.Get(key)
+	if err != nil || record.Corrupt || record.HasEnded(now) {
+		return events.Answer{}, false
+	}
+
+	_, a, err := nodes.Evaluate(events.OpGet, &events.Request{}, record, events.Version{}, now)
+	return a, err == nil // it fails for an intent
+}
+
+// ownsWithQuorum reports whether the local node owns key, and enough of its owners seem to be up.
+func (c *Coordinator) ownsWithQuorum(key []byte, level events.Level) bool {
+	var buf [8]int
+	m := c.Node.Map()
+	owners := m.Owners(key, buf[:0])
+	now := c.Node.Clock.Now()
+
+	owns := false
+	up := 0
+	for _, owner := range owners {
+		name := m.NodeName(owner)
+		owns = owns || name == c.Node.Name
+		if c.Proposer.isUp(name, kindWrite, now) {
+			up++
+		}
+	}
+	return owns && up >= quorum.Needed(level, len(owners))
+}
