@@ -211,8 +211,11 @@ func TestKeyspaceNotifications_Expiry(t *testing.T) {
 			{"PERSIST l1", "persist"},
 			{"PERSIST l1;SET l1 a EX 100", "set"},
 			{"GETEX l1 PERSIST", "persist"},
-			{"MULTI;EXPIRE l1 100;EXEC", "set"}, // a transaction writes whole values
-			{`EVAL "redis.call('persist', KEYS[1])" 1 l1`, "set"},
+			{"MULTI;EXPIRE l1 100;EXEC", "expire"},
+			{`EVAL "redis.call('persist', KEYS[1])" 1 l1`, "persist"},
+			{"MULTI;GETEX l1 EX 100;GET l3;EXEC", "expire"},
+			{"MULTI;PERSIST l1;SET l3 a;EXEC", "persist"},
+			{"MULTI;SET l1 a;EXPIRE l1 100;EXEC", "set"},
 			{"SET l1 a EX 100", "set"},
 			{"EXPIRE l1 -1", "del"},
 		} {
