@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -42,6 +41,7 @@ func Delete(a *app.App) *cobra.Command {
 			}
 			ctx, stop := app.WithInterrupt(cmd.Context())
 			defer stop()
+			a.Bulk = prefix != "" && !a.JSON // JSON has the answers of all nodes
 			c, err := a.Client(ctx)
 			if err != nil {
 				return err
@@ -132,8 +132,8 @@ func deletePrefix(ctx context.Context, a *app.App, c *client.Client, prefix stri
 	return app.OneLine(errors.Join(deleteKeys(ctx, a, c, keys, func(client.Result) {}), failures))
 }
 
-// maxConcurrentDeletes limits the deletes in flight.
-const maxConcurrentDeletes = 64
+// maxBroadcastDeletes limits the deletes in flight if each goes to every node.
+const maxBroadcastDeletes = 64
 
 // deleteStats counts the outcomes of deletes.
 type deleteStats struct {
@@ -160,21 +160,24 @@ func deleteKeys(ctx context.Context, a *app.App, c *client.Client, keys []string
 	writeCtx, cancel := past.WithGrace(ctx)
 	defer cancel()
 	var sum deleteStats
-	for chunk := range slices.Chunk(keys, maxConcurrentDeletes) {
-		results := make([]client.Result, len(chunk))
-		errs := make([]error, len(chunk))
-		var wait sync.WaitGroup
+	atOnce := maxBroadcastDeletes
+	if a.Bulk {
+		atOnce = events.MaxEntries
+	}
+
+	for chunk := range slices.Chunk(keys, atOnce) {
+		names := make([][]byte, len(chunk))
 		for i, key := range chunk {
-			wait.Go(func() { results[i], errs[i] = c.Delete(writeCtx, []byte(key), writeOptions(a)...) })
+			names[i] = []byte(key)
 		}
-		wait.Wait()
-		for i, r := range results {
-			sum.add(r, errs[i])
+		for _, each := range c.DeleteMany(writeCtx, names, writeOptions(a)...) {
+			r := each.Result
+			sum.add(r, each.Err)
 			if a.JSON {
 				if err := a.PrintJSON(r.Report()); err != nil {
 					return err
 				}
-			} else if errs[i] == nil {
+			} else if each.Err == nil {
 				show(r)
 			}
 		}
