@@ -190,7 +190,7 @@ func validFields(op Op, u Update) fields {
 		return writes | 1<<fieldVersion
 	case OpKeys:
 		return always | 1<<fieldPrefix | 1<<fieldAfter | 1<<fieldLimit | 1<<fieldScan | 1<<fieldHead | 1<<fieldValues |
-			1<<fieldFeed | 1<<fieldInline
+			1<<fieldFeed | 1<<fieldInline | 1<<fieldUpTo
 	case OpWatch:
 		return always | 1<<fieldLimit | 1<<fieldPrefix | 1<<fieldFeed
 	case OpInfo:
@@ -230,7 +230,7 @@ func validUpdateFields(u Update) fields {
 	case UpdateRename:
 		return usual | 1<<fieldOther
 	case UpdateRead:
-		return 1<<fieldHead | 1<<fieldLimit | 1<<fieldReserve
+		return 1<<fieldHead | 1<<fieldLimit | 1<<fieldOld | 1<<fieldReserve
 	case UpdateStep:
 		return 1 << fieldValue
 	case UpdateInstall:

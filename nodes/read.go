@@ -269,6 +269,9 @@ func (n *snapshot) keys(r *events.Request) []events.Answer {
 	if r.Limit > 0 && r.Limit < limit {
 		limit = r.Limit
 	}
+	if len(r.UpTo) > 0 {
+		return []events.Answer{n.summarizeKeys(r)}
+	}
 	if r.Head {
 		return []events.Answer{n.countKeys(r)}
 	}

@@ -69,6 +69,9 @@ type batchItem struct {
 	owned bool // it was routed to the key's owners
 	late  bool // it was sent again, after later items
 
+	head       bool // it is a get that is being decided without its value
+	reappeared bool // that has found a value after all
+
 	coordinator string    // for the next dispatch only; see [Batch.redirect]
 	decision    *decision // set until it is read
 }
@@ -206,13 +209,13 @@ func (b *Batch) SubmitLocal(op events.Op, reqs []events.Request) {
 		if r.Old {
 			b.reserveValue()
 		}
-		if r.Update == events.UpdateRead { // the reads of one message must fit one answer
+		if r.Update == events.UpdateRead && !r.Old { // the reads of one message must fit one answer
 			r.Limit = min(cmp.Or(r.Limit, events.MaxValue), max(space, unknownSizeLimit))
 			space -= r.Limit
 			b.expectedBytes += r.Limit
 		}
 		if len(r.Other) > 0 {
-			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false)
+			b.orderWrite(maphash.Bytes(hashSeed, r.Other), false, false)
 			b.trackKey(trackedKey{
 				hash:  maphash.Bytes(hashSeed, r.Other),
 				item:  len(b.items),
@@ -533,7 +536,7 @@ func (b *Batch) agreed(q *batchItem) *events.Answer {
 }
 
 // pickCoordinator moves the coordinator for item i to the front of owners. That is the node which got an earlier write
-// of the key in this batch and may still be running it, or else the first responsive owner.
+// or ordered read of the key in this batch and may still be running it, or else the first responsive owner.
 func (b *Batch) pickCoordinator(i int, owners []int) []int {
 	if name := b.items[i].coordinator; name != "" {
 		b.items[i].coordinator = ""
@@ -544,7 +547,8 @@ func (b *Batch) pickCoordinator(i int, owners []int) []int {
 
 	hash := maphash.Bytes(hashSeed, b.items[i].req.Key)
 	for _, t := range b.keys {
-		if t.hash != hash || !t.write || t.item >= i {
+		coordinated := t.write || t.ordered
+		if t.hash != hash || !coordinated || t.item >= i {
 			continue
 		}
 		if at := slices.Index(owners, b.roster.index(b.items[t.item].req.To)); at >= 0 {

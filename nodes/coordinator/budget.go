@@ -17,6 +17,7 @@ const (
 	valueBudget      = 64 << 20 // reserved without waiting
 	fallbackBudget   = 32 << 20 // for values that did not fit; a holder waits only for its own client
 	maxWritesPerNode = 16_384
+	maxHeadsAhead    = 2048 // gets that are decided early without values; well below a proposer's limit
 
 	budgetUnit          = 1 << 20        // for the values of one message; any single value fits
 	minReplySize        = 32 << 10       // available without a reservation
@@ -29,12 +30,14 @@ const (
 // budget is the memory that all batches share.
 type budget struct {
 	values   counter
+	heads    counter
 	fallback *semaphore.Weighted
 }
 
 func newBudget() *budget {
 	b := &budget{fallback: semaphore.NewWeighted(fallbackBudget)}
 	b.values.left.Store(valueBudget)
+	b.heads.left.Store(maxHeadsAhead)
 	return b
 }
 
@@ -71,8 +74,7 @@ func (b *Batch) limitReply(g *group) {
 
 // reserveValue reserves memory for an answer of any size that cannot be fetched again. It may drain the batch first.
 func (b *Batch) reserveValue() {
-	if b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit) {
-		b.heldUnits++
+	if b.tryReserveValue() {
 		return
 	}
 	b.Wait()
@@ -80,6 +82,15 @@ func (b *Batch) reserveValue() {
 	b.flushEarlier()
 	b.releaseBudget()
 	b.acquireFallback()
+}
+
+// tryReserveValue is like reserveValue, but reports false instead of waiting.
+func (b *Batch) tryReserveValue() bool {
+	if b.heldUnits >= MaxValues || !b.coord.budget.values.tryAcquire(budgetUnit) {
+		return false
+	}
+	b.heldUnits++
+	return true
 }
 
 // reserveAhead reports whether the batch holds, or gets without waiting, memory for n values that arrive early.

@@ -8,7 +8,8 @@ import (
 
 // A read in a pipeline sees the writes before it and none after it, without waiting for the disk in between. To that
 // end, a get of a key that an earlier item changes is sent along with the writes, as an [events.UpdateRead]. Other gets
-// wait for no disk.
+// wait for no disk, until a write has had to wait for one of them. From then on, gets that involve another node are sent
+// with the writes too.
 
 // trackedKey is the key of an item that later items may have to be ordered against.
 type trackedKey struct {
@@ -16,6 +17,7 @@ type trackedKey struct {
 	item         int
 	write        bool
 	size         int  // of the value after a write, or unknownSize
+	ordered      bool // a read that is sent with the writes
 	mayOmitValue bool // an ordered read whose limit may be too small
 }
 
@@ -40,8 +42,9 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 		b.drain()
 	}
 
+	owned := i < len(b.items) // SubmitLocal adds its item afterwards
 	if op != events.OpGet {
-		b.orderWrite(t.hash, remote)
+		b.orderWrite(t.hash, remote, owned)
 		t.write = true
 		t.size = sizeAfterWrite(op, r)
 		b.trackKey(t)
@@ -49,7 +52,8 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	}
 
 	size, behind := b.lastWrite(t.hash)
-	if !behind && !(remote && b.mixed) {
+	involvesOthers := remote || b.roster.m.Copies() > 1 && owned
+	if !behind && !(involvesOthers && b.mixed) {
 		b.trackKey(t)
 		return op
 	}
@@ -62,13 +66,16 @@ func (b *Batch) order(i int, op events.Op, r *events.Request, remote bool) event
 	case sizeIsKnown && !isLocalNumber && b.expectedBytes+size+sizeSlack <= maxOrderedReadBytes:
 		r.Limit = size + sizeSlack
 		b.expectedBytes += r.Limit
-	case !remote && b.heldUnits < MaxValues && b.coord.budget.values.tryAcquire(budgetUnit):
-		b.heldUnits++
+	case behind && !remote && b.tryReserveValue():
 		r.Limit = events.MaxValue
 	default:
 		r.Limit = unknownSizeLimit
 		t.mayOmitValue = true
 		b.expectedBytes += r.Limit
+	}
+
+	if t.mayOmitValue || !behind {
+		t.ordered = true
 		b.trackKey(t)
 	}
 	return events.OpUpdate
@@ -88,8 +95,8 @@ func sizeAfterWrite(op events.Op, r *events.Request) int {
 }
 
 // orderWrite lets earlier reads of a key finish before it is written. A remote read uses a separate connection, and a
-// read whose value was omitted has yet to fetch it.
-func (b *Batch) orderWrite(hash uint64, remote bool) {
+// read whose value was omitted has yet to fetch it. owned reports that the write takes the route of ordered reads.
+func (b *Batch) orderWrite(hash uint64, remote, owned bool) {
 	if b.reads == 0 {
 		return
 	}
@@ -105,13 +112,44 @@ func (b *Batch) orderWrite(hash uint64, remote bool) {
 		if t.write || t.hash != hash {
 			continue
 		}
-		if !remote && !t.mayOmitValue && !b.valueOmitted(&b.items[t.item]) {
+		if t.ordered && owned && b.ensureValue(t) {
+			continue
+		}
+		if !remote && !t.ordered && !b.valueOmitted(&b.items[t.item]) {
 			continue
 		}
 		b.mixed = b.mixed || remote
 		b.drain()
 		return
 	}
+}
+
+// oldReadsRevision is the [events.RedisRevision] from which a node accepts a read with [events.Request.Old].
+const oldReadsRevision = 2
+
+// ensureValue reports whether an ordered read returns its value whatever the size, so that a write may follow at once.
+// It lifts the limit of a read that is not sent yet, if there is memory.
+func (b *Batch) ensureValue(t *trackedKey) bool {
+	if !t.mayOmitValue {
+		return true
+	}
+
+	q := &b.items[t.item]
+	at := b.slots[q.first]
+	g := at.group
+	if !q.owned || q.n != 1 || b.open[g.index] != g {
+		return false
+	}
+	supported := g.index == b.roster.self || b.coord.Node.Members().RedisRevision(g.node.name) >= oldReadsRevision
+	if !supported || g.values >= MaxValues || !b.tryReserveValue() {
+		return false
+	}
+
+	g.reqs[at.index].Limit = 0
+	g.reqs[at.index].Old = true // the receiver reserves memory too
+	g.values++
+	t.mayOmitValue = false
+	return true
 }
 
 // WaitForWrites waits for all items if any of them is a write.
@@ -140,7 +178,7 @@ func (b *Batch) Order(key []byte, write bool) {
 	}
 
 	if write {
-		b.orderWrite(t.hash, true)
+		b.orderWrite(t.hash, true, false)
 	} else if _, behind := b.lastWrite(t.hash); behind {
 		b.drain()
 	}

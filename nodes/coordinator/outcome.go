@@ -95,17 +95,34 @@ type decision struct {
 // allows. What delays one get usually delays many, and deciding them together saves round trips.
 func (b *Batch) undecided(i int) []*batchItem {
 	together := []*batchItem{&b.items[i]}
+	values := 0
 	for ; i+1 < len(b.items) && b.items[i].isGet() && b.items[i+1].isGet(); i++ {
 		q := &b.items[i+1]
 		if q.decision != nil || b.valueOmitted(q) || b.firstOutcome(q) != nil {
 			continue
 		}
-		if !b.reserveAhead(len(together)) {
-			break
+
+		q.head = b.expectsNoValue(q) && b.coord.budget.heads.tryAcquire(1)
+		if !q.head {
+			values++
+			if !b.reserveAhead(values) {
+				break
+			}
 		}
 		together = append(together, q)
 	}
 	return together
+}
+
+// expectsNoValue reports whether a quorum get wants no value, or its first answers show none, as for an expired key.
+func (b *Batch) expectsNoValue(q *batchItem) bool {
+	if q.need == 0 || q.reappeared {
+		return false
+	}
+	return q.req.Head || !slices.ContainsFunc(b.slots[q.first:q.first+q.n], func(at slot) bool {
+		a, _ := at.answer()
+		return a.Status != events.StatusDeleted && a.Status != events.StatusAbsent
+	})
 }
 
 // isGet reports whether q is a get that was sent to its owners.
@@ -125,11 +142,24 @@ func (b *Batch) decide(items []*batchItem) {
 		})
 	}
 	b.coord.Await(done, 0)
+
+	for _, q := range items {
+		if !q.head {
+			continue
+		}
+		q.head = false
+		b.coord.budget.heads.release(1)
+		if !q.req.Head && q.decision.answer.Status == events.StatusFound { // decide it again, with memory for the value
+			q.reappeared = true
+			q.decision = nil
+		}
+	}
 }
 
 // escalate continues an item as a pending request, starting from its first answers.
 func (b *Batch) escalate(q *batchItem, reply func(events.Answer, error)) {
 	p := b.coord.newPending(q.op, q.req, 0, reply)
+	p.request.Head = q.req.Head || q.head
 	p.noRetry = true
 	p.m = b.roster.m
 	p.need = q.need

@@ -135,11 +135,7 @@ func replySize(s *session, c *call) error {
 			return nil
 		}
 	}
-	var n int64
-	err := eachPage(s, events.Request{Prefix: prefix}, func(keys [][]byte) error {
-		n += int64(len(keys))
-		return nil
-	})
+	n, err := countPrefix(s, prefix)
 	if err == nil {
 		s.out.Int(n)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/coordinator"
 	"dht/nodes/members"
 	"dht/nodes/placement"
@@ -75,9 +76,10 @@ type listing struct {
 	needs     placement.Needs
 	r         events.Request
 	keys      []listedKey
-	lastKeys  []listedKey // the last key of each node that has more
-	failed    []error     // by node: why it did not answer
-	count     int64       // sum of the nodes' key counts, if requested
+	lastKeys  []listedKey        // the last key of each node that has more
+	failed    []error            // by node: why it did not answer
+	count     int64              // sum of the nodes' key counts, if requested
+	summaries []nodes.KeySummary // if requested
 }
 
 // listedKey is a key as listed by one node.
@@ -183,6 +185,10 @@ func (l *listing) unanswered(waiting map[int]bool) (names []string) {
 func (l *listing) add(node int, answers []events.Answer) {
 	last := len(answers) - 1
 	l.count += answers[last].Bytes
+	if summary, ok := nodes.ParseKeySummary(&answers[last]); ok {
+		l.summaries = append(l.summaries, summary)
+	}
+
 	for _, a := range answers[:last] {
 		key := listedKey{key: a.Key, node: node}
 		if l.r.Scan > 0 {

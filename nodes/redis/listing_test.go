@@ -11,6 +11,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/redis/database"
 	"dht/nodes/redis/redistest"
 )
 
@@ -169,5 +170,35 @@ func TestKeys_YetToMove(t *testing.T) {
 		if seen := scan(t, []*rawClient{v}, "COUNT 1", func(int) {}); len(seen) != 3 || seen["l1"] != 1 {
 			t.Errorf("a scan through %s found %v, want 3 keys, each once", name, seen)
 		}
+	}
+}
+
+// DBSIZE is exact over several ranges, also if a first owner has missed a write.
+func TestSize_OfDatabase(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 2, 3} {
+		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+		v := connect(t, serve(t, c, redistest.Options{Timeout: 20 * time.Second, Meet: true}).addr("linux"))
+		v.do("DHT LEVEL all")
+		v.do("SET other v")
+		v.do("SELECT 1")
+		v.want("DBSIZE", ":0\r\n")
+		args := []string{"MSET"}
+		for i := range 6500 {
+			args = append(args, strconv.Itoa(i), "v")
+		}
+		v.doArgs(args...)
+		v.want("DBSIZE", ":6500\r\n")
+		if copies == 1 {
+			continue
+		}
+
+		key := database.Number(1).Key([]byte("1-missed"))
+		second := c.Nodes[c.Map.NodeName(c.Map.Owners(key, nil)[1])]
+		stored := make(chan struct{})
+		accept := events.Request{Key: key, Value: []byte("v"), Version: second.Clock.Next()}
+		second.Do(events.OpAccept, []events.Request{accept}, func([]events.Answer) { close(stored) })
+		<-stored
+		v.want("DBSIZE", ":6501\r\n")
 	}
 }

@@ -196,3 +196,23 @@ func randomPipelines(t *testing.T, s *servers, seeds uint64) {
 		}
 	}
 }
+
+// A read returns its value, however long, although the next command replaces it.
+func TestOrder_LongValuesBeforeWrites(t *testing.T) {
+	t.Parallel()
+	v := clientOfNewCluster(t, 3)
+	const keys = 12
+	value := strings.Repeat("x", 200_000)
+	var text strings.Builder
+	for i := range keys {
+		v.doArgs("SET", fmt.Sprint("m", i), value)
+		fmt.Fprintf(&text, "GET m%d\r\nDEL m%[1]d\r\n", i)
+	}
+
+	v.send(text.String())
+	for i := range keys {
+		if got, deleted := v.reply(), v.reply(); !strings.Contains(got, value) || deleted != ":1\r\n" {
+			t.Fatalf("key %d: got %.80q and %q", i, got, deleted)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+
+	"dht/events"
+	"dht/nodes"
+)
+
+// summariesRevision is the [events.RedisRevision] from which a node can return a [nodes.KeySummary].
+const summariesRevision = 2
+
+// countPrefix counts the keys that a listing of a database would return. It works range by range, and fetches names
+// only where the nodes disagree or cannot summarize.
+func countPrefix(s *session, prefix []byte) (n int64, err error) {
+	r := events.Request{Prefix: prefix}
+	end := bytes.Clone(prefix)
+	summarizes := len(prefix) > 0 && !s.ownView && len(s.rewind.existed) == 0
+	if summarizes {
+		end[len(end)-1]++ // the prefix is text, so this does not overflow
+	}
+
+	var sum nodes.KeySummary
+	for {
+		if summarizes && bytes.Compare(r.After, sum.UpTo) >= 0 {
+			sum, summarizes = summarize(s, events.Request{Prefix: prefix, After: r.After, UpTo: end, Head: true})
+		}
+
+		if summarizes && sum.Checksum == 0 {
+			n += sum.Count
+			if bytes.Equal(sum.UpTo, end) {
+				return n, nil
+			}
+			r.After = sum.UpTo
+		} else {
+			p, err := listPage(s, r)
+			n += int64(len(p.keys))
+			if err != nil || !p.more {
+				return n, err
+			}
+			r = p.next
+		}
+
+		if s.server.closing() {
+			return 0, errListingStopped
+		}
+	}
+}
+
+// summarize adds up the summaries of all nodes for the beginning of the range in r. It fails while keys are moving, or
+// if some node returns none.
+func summarize(s *session, r events.Request) (sum nodes.KeySummary, ok bool) {
+	node := s.server.node
+	isOld := func(name string) bool {
+		return name != node.Name && node.Members().RedisRevision(name) < summariesRevision
+	}
+
+	// Nodes that hold different keys stop at different ones. The next attempt asks for the shortest of their ranges.
+	const attempts = 4
+	for range attempts {
+		l := newListing(s, r)
+		if !l.view.Over() || slices.ContainsFunc(l.names, isOld) {
+			break
+		}
+		l.r.Map = l.view.Map.ID()
+		l.fetchOnce()
+		if len(l.unanswered(nil)) > 0 || len(l.summaries) == 0 {
+			break
+		}
+
+		r.UpTo = slices.MinFunc(l.summaries, func(a, b nodes.KeySummary) int { return bytes.Compare(a.UpTo, b.UpTo) }).UpTo
+		if slices.ContainsFunc(l.summaries, func(a nodes.KeySummary) bool { return !bytes.Equal(a.UpTo, r.UpTo) }) {
+			continue
+		}
+
+		sum.UpTo = r.UpTo
+		for _, part := range l.summaries {
+			sum.Count += part.Count
+			sum.Checksum += part.Checksum
+		}
+		return sum, true
+	}
+	return sum, false
+}
