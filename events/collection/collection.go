@@ -47,6 +47,7 @@ type Collection struct {
 	index    map[string]int // positions in elements, by name
 	unsorted bool           // sorting is deferred, so that many calls of Put cost one sort
 	writes   int
+	log      *changeLog // nil until the first snapshot
 }
 
 // New returns an empty collection.
@@ -94,6 +95,7 @@ func (c *Collection) Put(e Element) {
 	if e.Score == 0 {
 		e.Score = 0 // Redis drops the sign of a negative zero
 	}
+	c.logChange(change{Element: e})
 	c.writes++
 	c.unsorted = c.kind == SortedSet
 	if i, found := c.index[string(e.Name)]; found {
@@ -107,6 +109,7 @@ func (c *Collection) Put(e Element) {
 // Remove removes the named elements, and returns how many existed. Each call may take time proportional to c.Len().
 func (c *Collection) Remove(names ...[]byte) int {
 	for _, name := range names {
+		c.logChange(change{Element: Element{Name: name}, removes: true})
 		delete(c.index, string(name))
 	}
 	removed := len(c.elements) - len(c.index)

@@ -129,15 +129,20 @@ func (c *Collection) appendElements(dst []byte) []byte {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = appendText(dst, e.Name)
-		switch c.kind {
-		case Hash:
-			dst = appendText(append(dst, ':'), e.Value)
-		case SortedSet:
-			dst = appendScore(append(dst, ':'), e.Score)
-		}
+		dst = c.appendElement(dst, e)
 	}
 	return append(dst, brackets[1])
+}
+
+func (c *Collection) appendElement(dst []byte, e Element) []byte {
+	dst = appendText(dst, e.Name)
+	switch c.kind {
+	case Hash:
+		dst = appendText(append(dst, ':'), e.Value)
+	case SortedSet:
+		dst = appendScore(append(dst, ':'), e.Score)
+	}
+	return dst
 }
 
 func appendText(dst, text []byte) []byte {

@@ -180,3 +180,39 @@ func TestSets_RandomMembers(t *testing.T) {
 	}
 	v.want("EXISTS set", ":0\r\n")
 }
+
+// Other commands of a transaction see a collection whose encoding is deferred, and one that fails leaves it unchanged.
+func TestCollections_WithinTransaction(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	steps := [][2]string{
+		{"SADD l1 a", ":1"}, {"SADD l1 b", ":1"}, {"STRLEN l1", ":32"},
+		{"SADD l1 c", ":1"}, {"HSET l2 f v", ":1"},
+		{"SMOVE l1 l2 a", "-WRONGTYPE Operation against a key holding the wrong kind of value"},
+		{"SADD l1 a d", ":1"}, {"RENAME l1 l3", "+OK"}, {"SADD l1 a", ":1"},
+		{"SADD l3 e", ":1"}, {"EXPIRE l3 100", ":1"}, {"SADD l3 f", ":1"}, {"SET l2 v", "+OK"},
+	}
+	want := fmt.Sprintf("*%d\r\n", len(steps))
+	v.do("MULTI")
+	for _, step := range steps {
+		v.do(step[0])
+		want += step[1] + "\r\n"
+	}
+
+	v.want("EXEC", want)
+	v.want("SCARD l3", ":6\r\n")
+	v.want("PERSIST l3", ":1\r\n")
+	v.want("GET l2", "$1\r\nv\r\n")
+}
+
+// The size limit applies to each command, not only to the result of the transaction.
+func TestCollections_OverflowInPassing(t *testing.T) {
+	v := clientOfNewCluster(t, 1)
+	fits := strings.Repeat("x", collection.MaxSize-len(`{"$dht":"hash","value":{"a":"","b":"1"}}`))
+	for value, want := range map[string]string{"1": "*3\r\n:1\r\n:1\r\n:2\r\n", "12": fullReply} {
+		v.do("MULTI")
+		v.doArgs("HSET", "large", "a", fits)
+		v.do("HSET large b " + value)
+		v.do("HDEL large a b")
+		v.want("EXEC", want)
+	}
+}

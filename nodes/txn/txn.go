@@ -181,6 +181,7 @@ func (m *Manager) execute(t *Txn, entries map[string]*entry, memory *footprint) 
 		shared.watched = shared.watched || e.watched
 		shared.deleted = shared.deleted || e.deleted
 		if t.err == nil && e.written {
+			e.encode()
 			shared.record = e.record
 			shared.written = true
 			shared.replaced = shared.replaced || e.replaced

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/events/collection"
 	"dht/nodes"
 	"dht/nodes/coordinator"
 )
@@ -46,6 +47,8 @@ type entry struct {
 	guessed  bool // it was read from the local copy
 	reserved bool // it was read by a [coordinator.Reservation]
 	lock     bool // see [coordinator.Change]
+
+	snapshot *collection.Snapshot // if set, record.Value is valid only after encode
 }
 
 // fork returns the entry as the next transaction of the group sees it.
@@ -93,6 +96,9 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 		r.Expires = max(r.Expires, v.latest.UnixMilli()+r.TTL) // the sum may overflow
 	}
 
+	if !nodes.Blind(op, &r) {
+		e.encode()
+	}
 	next, a, err := nodes.Evaluate(op, &r, e.record, v.clock.Next(), v.now)
 	if err != nil || !next.Known() {
 		deletes := op == events.OpDelete || r.Update == events.UpdateDelete
@@ -113,6 +119,7 @@ func (v *View) apply(e *entry, op events.Op, r events.Request) (events.Answer, e
 	e.record = next
 	e.written = true
 	e.size = len(next.Value)
+	e.snapshot = nil
 	return a, nil
 }
 
@@ -122,6 +129,7 @@ func (v *View) rename(from *entry, r events.Request) (events.Answer, error) {
 		return events.Answer{}, errUndeclared
 	}
 
+	from.encode()
 	value := from.record.Value
 	expires := from.record.Expires
 	a, err := v.apply(from, events.OpUpdate, events.Request{Key: r.Key, Update: events.UpdateDelete})

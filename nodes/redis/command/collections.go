@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"dht/events"
 	"dht/events/collection"
@@ -41,32 +42,58 @@ type Codec struct {
 	last   *collection.Collection
 	value  []byte // the stored form of last
 	writes int    // last.Writes() when value was current
+
+	saved *collection.Snapshot // of the last write
+	kept  []string             // see keepDecoded
 }
 
 func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
 	if c.last != nil && c.last.Writes() == c.writes && bytes.Equal(value, c.value) {
 		return c.last, true
 	}
+	if c.saved != nil && c.saved.HasValue(value) {
+		return c.reopen(c.saved), true
+	}
+
 	c.Bytes += len(value)
 	decoded, ok := collection.Decode(value)
 	if ok {
-		c.remember(decoded, value)
+		c.last = decoded
+		c.value = value
+		c.writes = decoded.Writes()
 	}
 	return decoded, ok
 }
 
-func (c *Codec) encode(opened openCollection) []byte {
-	const expectedGrowth = 128
-	value := opened.Append(make([]byte, 0, opened.oldSize+expectedGrowth))
-	c.Bytes += len(value)
-	c.remember(opened.Collection, value)
-	return value
+// reopen returns the collection of a snapshot.
+func (c *Codec) reopen(s *collection.Snapshot) *collection.Collection {
+	if !s.IsCurrent() {
+		c.Bytes += s.Size()
+	}
+	return s.Collection()
 }
 
-func (c *Codec) remember(decoded *collection.Collection, value []byte) {
-	c.last = decoded
-	c.value = value
-	c.writes = decoded.Writes()
+// snapshot returns the new state of a collection. It counts as encoded, because any later command may need that.
+func (c *Codec) snapshot(opened openCollection) *collection.Snapshot {
+	const expectedGrowth = 128
+	c.saved = opened.Snapshot(opened.oldSize + expectedGrowth)
+	c.Bytes += c.saved.Size()
+	return c.saved
+}
+
+// maxKeptDecoded limits the collections that a transaction keeps decoded, which takes several times their size.
+const maxKeptDecoded = 8
+
+// keepDecoded reports whether key has, or now gets, one of those places.
+func (c *Codec) keepDecoded(key []byte) bool {
+	if slices.Contains(c.kept, string(key)) {
+		return true
+	}
+	if len(c.kept) == maxKeptDecoded {
+		return false
+	}
+	c.kept = append(c.kept, string(key))
+	return true
 }
 
 // decode is like [collection.Decode], but counts against the limit of the current transaction.
@@ -147,6 +174,12 @@ type openCollection struct {
 
 // open reads the collection at key.
 func (env *Env) open(key []byte, kind collection.Kind) (openCollection, error) {
+	if view := env.View(); view != nil && env.Codec.Bytes <= maxCodecBytes {
+		if s := view.Snapshot(key); s != nil && env.Codec.reopen(s).Kind() == kind {
+			return newOpenCollection(s.Collection(), key, s.Size()), nil
+		}
+	}
+
 	a, err := env.do(events.OpGet, events.Request{Key: key})
 	if err != nil {
 		return openCollection{}, err
@@ -155,8 +188,11 @@ func (env *Env) open(key []byte, kind collection.Kind) (openCollection, error) {
 	if err != nil {
 		return openCollection{}, err
 	}
-	return openCollection{Collection: found, key: key, oldSize: len(a.Value), oldLen: found.Len(),
-		oldWrites: found.Writes()}, nil
+	return newOpenCollection(found, key, len(a.Value)), nil
+}
+
+func newOpenCollection(c *collection.Collection, key []byte, size int) openCollection {
+	return openCollection{Collection: c, key: key, oldSize: size, oldLen: c.Len(), oldWrites: c.Writes()}
 }
 
 // save writes a changed collection in the current transaction. The key keeps its TTL, and is deleted with its last
@@ -169,14 +205,22 @@ func (env *Env) save(opened openCollection) error {
 		_, err := env.do(events.OpDelete, events.Request{Key: opened.key})
 		return err
 	}
-	value := env.Codec.encode(opened)
-	grows := len(value) > opened.oldSize && opened.Len() >= opened.oldLen
-	if grows && len(value) > collection.MaxSize {
+
+	next := env.Codec.snapshot(opened)
+	grows := next.Size() > opened.oldSize && opened.Len() >= opened.oldLen
+	if grows && next.Size() > collection.MaxSize {
 		err := &FullError{Key: opened.key}
 		env.View().Abort(err)
 		return err
 	}
-	r := events.Request{Key: opened.key, Value: value, Update: events.UpdateSet, Keep: true}
-	_, err := env.do(events.OpUpdate, r)
-	return err
+
+	r := events.Request{Key: opened.key, Update: events.UpdateSet, Keep: true}
+	deferred := next.Size() <= collection.MaxSize && env.Codec.keepDecoded(opened.key)
+	if !deferred {
+		r.Value = next.Value()
+	}
+	if _, err := env.do(events.OpUpdate, r); err != nil || !deferred {
+		return err
+	}
+	return env.View().SetSnapshot(opened.key, next)
 }
