@@ -18,10 +18,11 @@ type mergeFailure struct {
 }
 
 func (*mergeFailure) Error() string { return "the commands could not be merged; nothing was done" }
+func (*mergeFailure) Unwrap() error { return txn.ErrAbandoned }
 
 const (
-	// maxMergedAttempts is how often a group on several keys is tried. A single key always gets its turn.
-	maxMergedAttempts = 3
+	// maxMergedConflicts is how often a group on several keys may lose. A single key always gets its turn.
+	maxMergedConflicts = 3
 	// maxMergedTime is how long the commands of a group may run, while other transactions on its keys wait.
 	maxMergedTime = 250 * time.Millisecond
 )
@@ -38,12 +39,10 @@ func (x *executor) executeMerged(calls []call, units []int) error {
 		return failure
 	}
 
-	attempts := 0
 	replies, err := x.transact(&t, func() error {
-		attempts++
 		if len(t.Keys) > 1 {
 			failure.LargeKeys = x.largeKeys(calls)
-			if len(failure.LargeKeys) > 0 || attempts > maxMergedAttempts {
+			if len(failure.LargeKeys) > 0 || t.Conflicts >= maxMergedConflicts {
 				return failure
 			}
 		}
