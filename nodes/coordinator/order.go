@@ -146,7 +146,7 @@ func (b *Batch) ensureValue(t *trackedKey) bool {
 	}
 
 	g.reqs[at.index].Limit = 0
-	g.reqs[at.index].Old = true // the receiver reserves memory too
+	g.reqs[at.index].Old = true // so that transports allow for a value of any size
 	g.values++
 	t.mayOmitValue = false
 	return true

@@ -72,3 +72,16 @@ func TestBatch_WritesFollowReadsAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// Reads with Old do not share the size limit of their message.
+func TestBatch_LocalReadsOfAnySize(t *testing.T) {
+	batch := newFixture(t, nodetest.NewCluster(t, nodetest.Three(1, 1))).batch()
+	batch.Submit(events.OpPut, put("l1", strings.Repeat("x", 20_000)))
+	outcomes(batch)
+
+	read := events.Request{Key: []byte("l1"), Update: events.UpdateRead, Old: true}
+	batch.SubmitLocal(events.OpUpdate, []events.Request{read, read, read})
+	if n := strings.Count(outcomes(batch), "linux=x"); n != 3 {
+		t.Errorf("%d reads have returned the value, want 3", n)
+	}
+}
