@@ -8,8 +8,8 @@ import (
 
 // A read in a pipeline sees the writes before it and none after it, without waiting for the disk in between. To that
 // end, a get of a key that an earlier item changes is sent along with the writes, as an [events.UpdateRead]. Other gets
-// wait for no disk, until a write has had to wait for one of them. From then on, gets that involve another node are sent
-// with the writes too.
+// wait for no disk, until a write has had to wait for one of them. From then on, gets that involve another node are
+// sent with the writes too.
 
 // trackedKey is the key of an item that later items may have to be ordered against.
 type trackedKey struct {

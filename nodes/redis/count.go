@@ -69,7 +69,8 @@ func summarize(s *session, r events.Request) (sum nodes.KeySummary, ok bool) {
 			break
 		}
 
-		r.UpTo = slices.MinFunc(l.summaries, func(a, b nodes.KeySummary) int { return bytes.Compare(a.UpTo, b.UpTo) }).UpTo
+		byEnd := func(a, b nodes.KeySummary) int { return bytes.Compare(a.UpTo, b.UpTo) }
+		r.UpTo = slices.MinFunc(l.summaries, byEnd).UpTo
 		if slices.ContainsFunc(l.summaries, func(a nodes.KeySummary) bool { return !bytes.Equal(a.UpTo, r.UpTo) }) {
 			continue
 		}
