@@ -142,26 +142,26 @@ var transactions = []variant{
 	{"a key is locked whatever was read", "nodes/coordinator/commit.go",
 		"r.If = t.changes[i].Write.If\n\tr.Before = t.changes[i].Write.Before", "", "35"},
 	{"keys that are only read are not read again", "nodes/coordinator/commit.go",
-		"t.validate(changes, done)", "done(nil)", "8"},
+		"t.validate(changes, done)", "done(nil)", "6"},
 	{"the primary is released before a secondary", "nodes/coordinator/commit.go",
-		"if err != nil && committed {", "if false {", "222"},
+		"if err != nil && committed {", "if false {", "36"},
 	{"an aborted transaction commits", "nodes/coordinator/commit.go",
-		"primary.replace(primary.store())", "primary.store()", "360"},
+		"primary.replace(primary.store())", "primary.store()", "64"},
 	{"a secondary is undone while its transaction is pending", "nodes/coordinator/intent.go",
-		"k.abort(primary, done)", "k.release(in, false, done)", "367"},
-	{"intents stay until a request finds them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "54"},
+		"k.abort(primary, done)", "k.release(in, false, done)", "152"},
+	{"intents stay until a request finds them", "nodes/repair/repair.go", "r.Resolve(stale...)", "", "7"},
 }
 
 // writeSkew are rules for keys that a transaction reads without locking them.
 var writeSkew = []variant{
 	{"a commit does not validate its reads", "nodes/coordinator/commit.go",
-		"t.orAbort(t.validateReads)", "t.orAbort(t.commit)", "1"},
+		"t.orAbort(t.validateReads)", "t.orAbort(t.commit)", "3"},
 	{"reads are validated before the locks", "nodes/coordinator/commit.go",
-		"t.lockPrimary()", "reads := t.reads\n t.reads = nil\n t.validate(reads, t.orAbort(t.lockPrimary))", "1"},
+		"t.lockPrimary()", "reads := t.reads\n t.reads = nil\n t.validate(reads, t.orAbort(t.lockPrimary))", "3"},
 	{"an intent passes validation", "nodes/coordinator/commit.go",
-		"err == nil && (a.Version", "err == nil && (t.intents == nil || a.Expires != events.IntentExpires) && (a.Version", "1"},
+		"err == nil && (a.Version", "err == nil && (t.intents == nil || a.Expires != events.IntentExpires) && (a.Version", "11"},
 	{"absent keys are not validated", "nodes/coordinator/commit.go",
-		"} else {\n\t\t\tt.reads", "} else if c.Read.Status == events.StatusFound {\n t.reads", "1"},
+		"} else {\n\t\t\tt.reads", "} else if c.Read.Status == events.StatusFound {\n t.reads", "30"},
 }
 
 // batches are rules for pipelines, and for transactions at one copy.
@@ -270,22 +270,22 @@ var past = []variant{
 		"if v.first().Latest <= s.at {", "if true {", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
 	{"keys do not advance to their intents", "nodes/history/replay/transaction.go",
-		"t.applied && l.isPending()", "false", "30"},
+		"t.applied && l.isPending()", "false", "1"},
 	{"a transaction in doubt has aborted", "nodes/history/replay/transaction.go",
-		"if s.isInDoubt(t) {", "if false {", "35"},
+		"if s.isInDoubt(t) {", "if false {", "208"},
 }
 
 // pastThinned are the rules for keys that nodes have cut from their history.
 var pastThinned = []variant{
 	{"a node answers for a key that it has cut", "nodes/history/replay/layout.go",
-		"|| thinned.byNode[node].Has(key)", "", "1"},
+		"|| thinned.byNode[node].Has(key)", "", "13"},
 	{"a cut key is absent", "nodes/history/replay/state.go", "if c.Scope == history.ScopeKey {", "if false {", "72"},
-	{"a cut prefix is empty", "nodes/history/replay/owners.go", "c.Scope != history.ScopeKey &&", "false &&", "6"},
+	{"a cut prefix is empty", "nodes/history/replay/owners.go", "c.Scope != history.ScopeKey &&", "false &&", "41"},
 }
 
 // pastClocks are the rules for a past state at a time about which the expiry clocks disagreed.
 var pastClocks = []variant{
-	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "153"},
+	{"a mark has only its node's time", "nodes/history/history.go", "now.Add(-ahead)", "now", "19"},
 }
 
 var trueTime = []variant{
