@@ -74,6 +74,11 @@ func TestUser_OwnKeys(t *testing.T) {
 		t.Errorf("rename to another user's key: got %v, want ErrPermission", err)
 	}
 
+	reserve := []events.Request{{Key: []byte("alice/x"), Update: events.UpdateRead, Reserve: true}}
+	if err := alice.Check(events.OpUpdate, reserve); !errors.Is(err, events.ErrPermission) {
+		t.Errorf("a reservation: got %v, want ErrPermission", err)
+	}
+
 	// A listing is narrowed to the user's prefix, if exactly one matches.
 	for prefix, want := range map[string]string{"alice/x": "alice/x", "al": "alice/", "team/b": "team/b/"} {
 		reqs := []events.Request{{Prefix: []byte(prefix)}}

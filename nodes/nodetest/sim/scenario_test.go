@@ -235,6 +235,32 @@ func TestScenario_UnchosenRecordIsNoPastValue(t *testing.T) {
 	}
 }
 
+// Two owners acknowledge a write. One crashes before it marks the time, and the other does not answer the query.
+func TestScenario_MissingOwnerMayHoldPastValue(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	s.params.history = true
+	s.add("n1", "100")
+	s.isolate("n3")
+	s.network.tap = func(l link, _ events.Op, _, _ []byte) {
+		if l == (link{"n1", "c1"}) {
+			j := &s.machine("n1").disk.journal
+			j.synced = len(j.marks) // the earlier marks survive
+			s.after(0, s.machine("n1").crash)
+		}
+	}
+	if a := s.add("n1", "1"); a.Status != events.StatusStored {
+		t.Fatalf("add 1: %+v", a)
+	}
+
+	at := s.trueTime().UnixMilli()
+	s.run(s.now + 5*time.Second)
+	s.machine("n1").start()
+	s.run(s.now + 5*time.Second)
+	if past, known := s.stateAt(at, "", "n2")[string(s.key)]; known && past.Value != 101 {
+		t.Errorf("the past value is %v, want 101 or none", past)
+	}
+}
+
 // transact runs a transaction on a node, with a cutoff half a second away.
 func (s *scenario) transact(node string, t *txn.Txn) error {
 	l, err := s.machine(node).process, errEnded

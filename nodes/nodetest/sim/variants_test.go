@@ -227,6 +227,7 @@ var scenarios = []variant{
 	{"a delete of an absent key writes nothing", "nodes/coordinator/proposal.go", "r.current.deletes ||", "", ""},
 	{"one owner's record is a past value", "nodes/history/replay/state.go",
 		"v.count(s.at)+assumed >= s.quorum(v.Key) && ", "", ""},
+	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders - missing", "holders", ""},
 	{"the store decides a late transaction", "nodes/transaction.go", "u.Cutoff = r.Cutoff", "", ""},
 	{"a late transaction locks its keys", "nodes/coordinator/commit.go", "t.changes[i].Write.Cutoff", "0", ""},
 	{"a transaction skips the delete of an absent key", "nodes/txn/commit.go", "if !e.deleted {", "if e != nil {", ""},
@@ -265,7 +266,6 @@ var healing = []variant{
 var past = []variant{
 	{"a line counts before its mark", "nodes/history/replay/state.go",
 		"s.quorum(v.Key) && v.first().Latest <= s.at", "s.quorum(v.Key)", "1"},
-	{"a missing owner has stored nothing", "nodes/history/replay/state.go", "holders - missing", "holders", "30"},
 	{"only the newest candidate matters", "nodes/history/replay/state.go",
 		"if v.first().Latest <= s.at {", "if true {", "2013"},
 	{"trimmed history answers", "nodes/history/replay/state.go", "page.Since > s.at", "false", "71"},
