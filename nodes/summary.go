@@ -2,11 +2,10 @@ package nodes
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"slices"
-
-	"github.com/zeebo/xxh3"
 
 	"dht/events"
 )
@@ -56,7 +55,8 @@ func (n *snapshot) summarizeKeys(r *events.Request) events.Answer {
 	var checksum uint64
 	var buf [8]int
 	for _, k := range keys {
-		hash := xxh3.Hash(k.Key)
+		sum := sha256.Sum256(k.Key)
+		hash := binary.BigEndian.Uint64(sum[:])
 		switch owners := n.Map.Owners(k.Key, buf[:0]); {
 		case owners[0] == self:
 			a.Bytes++
@@ -64,7 +64,7 @@ func (n *snapshot) summarizeKeys(r *events.Request) events.Answer {
 		case slices.Contains(owners, self):
 			checksum += hash
 		default: // a misplaced copy must not make up for a missing one
-			checksum += xxh3.HashSeed(k.Key, 1)
+			checksum += binary.BigEndian.Uint64(sum[checksumSize:])
 		}
 	}
 
