@@ -9,9 +9,11 @@ RUN go mod download
 # Includes .git, from which the build takes the version that `dht --version` and `dht status` report.
 COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /dht .
+RUN CGO_ENABLED=0 .ci/packages/licences >/copyright
 
 FROM alpine:3.22
 COPY --from=build /dht /usr/local/bin/dht
+COPY --from=build /copyright /usr/share/doc/dht/copyright
 # curl is for the health check. A new volume inherits the owner of the directory on which it is mounted.
 RUN apk add --no-cache curl && install -d -o 65532 -g 65532 /data /etc/dht
 # Numeric, because Kubernetes cannot tell whether a name is root.
