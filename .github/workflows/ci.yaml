@@ -22,13 +22,13 @@ jobs:
       image: golang:1.26-bookworm
       options: --privileged # tests create their own networks and disks
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # tests build the earlier releases
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
-          node-version: 20
-      - uses: actions/cache@v4
+          node-version: 24
+      - uses: actions/cache@v5
         with:
           path: |
             /go/pkg/mod
@@ -44,8 +44,8 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5 # it caches modules and builds
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6 # it caches modules and builds
         with:
           go-version-file: go.mod
       - run: go test -short ./...
