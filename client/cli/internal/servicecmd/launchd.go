@@ -12,7 +12,8 @@ import (
 )
 
 // plistTemplate restarts the node at most every 30 s, because launchd cannot stop on a particular exit status.
-// Without ProcessType, launchd would throttle its processor time and disk access.
+// Without ProcessType, launchd would throttle its processor time and disk access. It omits NumberOfFiles, which in a
+// daemon also sets the limit of the whole Mac. Go raises its own limit.
 const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 <plist version="1.0">
 <dict>
@@ -31,7 +32,6 @@ const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 	<key>ThrottleInterval</key><integer>30</integer>
 	<key>ExitTimeOut</key><integer>%.0f</integer>
 	<key>Umask</key><integer>63</integer>
-	<key>SoftResourceLimits</key><dict><key>NumberOfFiles</key><integer>65536</integer></dict>
 </dict>
 </plist>
 `
