@@ -74,6 +74,7 @@ func TestZone_WithoutZoneFiles(t *testing.T) {
 	for _, tt := range []struct{ tz, android, want string }{
 		{want: "unknown"},
 		{tz: "Europe/Nowhere", want: "unknown"},
+		{tz: "CET-1CEST,M3.5.0,M10.5.0/3", want: "unknown"},
 		{tz: "UTC", want: "UTC"},
 		{android: "Asia/Tokyo", want: "Asia/Tokyo"},
 		{tz: ":America/Lima", android: "Asia/Tokyo", want: "America/Lima"},
@@ -89,6 +90,15 @@ func TestZone_WithoutZoneFiles(t *testing.T) {
 		}
 		if got != tt.want {
 			t.Errorf("%+v: the zone is %s", tt, got)
+		}
+	}
+}
+
+func TestZone_FixedOffsets(t *testing.T) {
+	for tz, want := range map[string]string{"UTC0": "UTC +00:00", "IST-5:30": "IST +05:30", "<-03>3": "-03 -03:00"} {
+		zone := system{}.load(tz)
+		if got := time.Now().In(zone).Format("MST -07:00"); zone == unknownZone || got != want {
+			t.Errorf("TZ=%s: got %s, want the known zone %s", tz, got, want)
 		}
 	}
 }

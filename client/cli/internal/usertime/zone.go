@@ -3,7 +3,9 @@ package usertime
 import (
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 	_ "time/tzdata" // container images and Windows have no zone files
@@ -37,8 +39,11 @@ func (s system) zone() *time.Location {
 	return s.load("/etc/localtime")
 }
 
-// load returns the zone with a name or an absolute path.
+// load returns the zone with a name, an absolute path or a fixed offset.
 func (s system) load(name string) *time.Location {
+	if zone, ok := parseFixed(name); ok {
+		return zone
+	}
 	if !strings.HasPrefix(name, "/") {
 		return orUnknown(time.LoadLocation(name))
 	}
@@ -47,6 +52,24 @@ func (s system) load(name string) *time.Location {
 		return unknownZone
 	}
 	return orUnknown(time.LoadLocationFromTZData("Local", data))
+}
+
+// posixFixed matches a value of TZ without daylight saving time, such as UTC0, IST-5:30 or <-03>3.
+var posixFixed = regexp.MustCompile(`^([A-Za-z]{3,}|<[-+A-Za-z0-9]{3,}>)([-+]?)([01]?\d|2[0-4])(?::([0-5]\d))?$`)
+
+func parseFixed(text string) (zone *time.Location, ok bool) {
+	match := posixFixed.FindStringSubmatch(text)
+	if match == nil {
+		return nil, false
+	}
+
+	hours, _ := strconv.Atoi(match[3])
+	minutes, _ := strconv.Atoi(match[4])
+	offset := hours*3600 + minutes*60
+	if match[2] != "-" { // POSIX counts westward
+		offset = -offset
+	}
+	return time.FixedZone(strings.Trim(match[1], "<>"), offset), true
 }
 
 func orUnknown(zone *time.Location, err error) *time.Location {
