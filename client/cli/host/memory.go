@@ -1,7 +1,9 @@
 package host
 
 import (
+	"fmt"
 	"math"
+	"os"
 	"runtime/debug"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -13,7 +15,21 @@ func cacheLimit(configured int64) int64 {
 		return configured
 	}
 	goMemLimit := memlimit.Limit(uint64(debug.SetMemoryLimit(-1))) // a negative value changes nothing
-	return smallestLimit(memlimit.FromSystem, memlimit.FromCgroup, goMemLimit) / 4
+	return smallestLimit(memlimit.FromSystem, memlimit.FromCgroup, fromMeminfo("/proc/meminfo"), goMemLimit) / 4
+}
+
+// fromMeminfo reads MemTotal. In an LXC container, as on Proxmox, only that shows the container's limit.
+func fromMeminfo(path string) memlimit.Provider {
+	return func() (uint64, error) {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return 0, err
+		}
+
+		var kibibytes uint64
+		_, err = fmt.Sscanf(string(text), "MemTotal: %d kB", &kibibytes)
+		return kibibytes << 10, err
+	}
 }
 
 // smallestLimit returns the smallest of the memory limits that are known, and at most the size of the address space.
