@@ -116,6 +116,18 @@ func (m *Machine) ports(ctx context.Context) (list []Finding) {
 				"otherwise " + freePort
 		}
 	}
+	return append(list, checkRedisAddresses(m.Status)...)
+}
+
+// checkRedisAddresses reports the nodes that run without their --redis address, on any machine.
+func checkRedisAddresses(status []client.NodeStatus) (list []Finding) {
+	for _, n := range status {
+		if n.Up && n.Info.RedisError != "" {
+			text := n.Name + " cannot listen on its --redis address: " + n.Info.RedisError
+			do := "stop the program that has the address, or create the socket's directory; the node keeps trying"
+			list = append(list, Finding{"ports", Bad, text, do})
+		}
+	}
 	return list
 }
 

@@ -44,6 +44,7 @@ func (n *Node) describe(info *events.Info) {
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	info.History.MaxBytes = historySize(n.settings, n.config)
 
+	info.RedisError = n.redisError()
 	info.Revoked = n.settings.RevokedNodes()
 	info.StartSettings = startSettings(n.config, n.self)
 	if n.usersFile != nil {

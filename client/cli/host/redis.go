@@ -14,19 +14,37 @@ import (
 	"dht/nodes/redis/local"
 )
 
-// listenLocal binds [Options.Redis], if it is set.
+// listenLocal binds [Options.Redis], if it is set. An address that has worked before does not keep the node from
+// serving its cluster: after a boot, another program may have taken it first.
 func (n *Node) listenLocal() error {
 	if n.o.Redis == "" {
 		return nil
 	}
+
 	listener, err := local.Listen(n.o.Redis)
-	if err != nil {
+	switch {
+	case err == nil:
+	case n.o.Redis == n.config.Machine(n.self.Name).Redis:
+		n.log.Warn("cannot listen on the --redis address; the node serves its cluster, and keeps trying", "err", err)
+		listener = local.Defer(local.Addr(n.o.Redis), err)
+	default:
 		// Wrapping err would add the advice to run dht doctor, which checks only the ports in the cluster file.
 		return fmt.Errorf("node %s: %v; fix that, or choose another address for --redis", n.self.Name, err)
 	}
+
 	n.localRedis = listener
 	n.parts = append(n.parts, listenerPart("local Redis address", listener))
 	return nil
+}
+
+// redisError returns why the node does not listen on [Options.Redis], or "".
+func (n *Node) redisError() string {
+	if deferred, ok := n.localRedis.(*local.Deferred); ok {
+		if err := deferred.Err(); err != nil {
+			return err.Error()
+		}
+	}
+	return ""
 }
 
 // listenerPart returns the part for a listener that the Redis server may close first.

@@ -57,6 +57,14 @@ func parsePath(path string) (Addr, error) {
 // IsSocket reports whether a is the path of a Unix socket.
 func (a Addr) IsSocket() bool { return filepath.IsAbs(string(a)) }
 
+// Network returns "unix" or "tcp".
+func (a Addr) Network() string {
+	if a.IsSocket() {
+		return "unix"
+	}
+	return "tcp"
+}
+
 func (a Addr) String() string { return string(a) }
 
 // Set parses the value of a flag. It refuses to replace another address.
@@ -84,5 +92,5 @@ func Listen(text string) (net.Listener, error) {
 	if addr.IsSocket() {
 		return listenSocket(addr.String())
 	}
-	return net.Listen("tcp", addr.String())
+	return net.Listen(addr.Network(), addr.String())
 }

@@ -5,6 +5,7 @@ package local
 import (
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -55,5 +56,19 @@ func TestSocket(t *testing.T) {
 	_, err = Listen(path)
 	if text, _ := os.ReadFile(path); err == nil || string(text) != "data" {
 		t.Errorf("a regular file: got %v and the content %q, want an error and the file unchanged", err, text)
+	}
+}
+
+func TestDeferred_StopsTryingWhenClosed(t *testing.T) {
+	d := Defer("/no/such/directory/redis.sock", fs.ErrPermission)
+	if _, err := d.Accept(); !errors.Is(err, fs.ErrNotExist) || !errors.Is(d.Err(), fs.ErrNotExist) {
+		t.Errorf("Accept returns %v and Err %v, want the cause of the last attempt", err, d.Err())
+	}
+
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Accept(); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("after Close, Accept returns %v", err)
 	}
 }

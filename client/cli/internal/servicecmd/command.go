@@ -132,9 +132,13 @@ func install(ctx context.Context, a *app.App, o options) error {
 
 // checkNewRedis fails if the node could not listen on a new --redis address, before a working service is replaced.
 func checkNewRedis(s service) error {
-	if s.redis == "" || s.redis == s.lastRedis || usesPackagedUnit(s) {
+	if s.redis == "" || s.redis == s.lastRedis {
 		return nil
 	}
+	if usesPackagedUnit(s) && local.Addr(s.redis).IsSocket() { // systemd creates its directory, for another user
+		return nil
+	}
+
 	listener, err := local.Listen(s.redis)
 	if err != nil {
 		return app.WithAdvice(err, "the service was not changed: choose another address for --redis")

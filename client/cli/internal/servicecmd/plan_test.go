@@ -65,6 +65,17 @@ func TestPlans_Redis(t *testing.T) {
 	}
 }
 
+func TestDropIn_KeepsTheUnitsProgram(t *testing.T) {
+	s := serviceIn("/root")
+	s.redis = "127.0.0.1:6379"
+	s.unitProgram = unitProgram("missing.service", "../../../../configs/deploy/dht@.service")
+
+	const want = "ExecStart=/usr/local/bin/dht node %i --redis"
+	if got := fmt.Sprint(systemdPackaged(s).install); !strings.Contains(got, want) {
+		t.Errorf("no %q in %s", want, got)
+	}
+}
+
 func TestUnitFile_Verifies(t *testing.T) {
 	needs.Programs(t, "systemd-analyze")
 	for _, name := range []string{"50% full", awkward} {

@@ -32,6 +32,7 @@ type service struct {
 	redis           string   // the value of --redis, if any
 	lastRedis       string   // that of the node's last run
 	hasDropIn       bool     // an earlier installation has added --redis to dht@.service
+	unitProgram     string   // the program that dht@.service starts
 	user, home      string
 	unlisted        error // set if the node has left the cluster file, so that its service can only be removed
 }
@@ -109,8 +110,7 @@ func runAtBoot(s service) string { return "have your system run this at boot: " 
 
 // usesPackagedUnit reports whether dht@.service is installed, and is for the node's cluster file.
 func usesPackagedUnit(s service) bool {
-	return s.config == configs.MachineFile() &&
-		(exists("/usr/lib/systemd/system/dht@.service") || exists(systemUnits+"/dht@.service"))
+	return s.config == configs.MachineFile() && slices.ContainsFunc(packagedUnits, exists)
 }
 
 func describe(ctx context.Context, a *app.App, name string) (s service, err error) {
@@ -144,6 +144,7 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 	s.cluster = c.Name
 	s.lastRedis = c.Machine(name).Redis
 	s.hasDropIn = exists(dropInPath(name))
+	s.unitProgram = unitProgram(packagedUnits...)
 	if err != nil {
 		if p, _ := planFor(s); !exists(p.installed) || strings.ContainsAny(name, `/\`) {
 			return s, err

@@ -2,6 +2,7 @@ package servicecmd
 
 import (
 	"fmt"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -122,18 +123,33 @@ func checkPackagedData(s service) error {
 // packagedSocketDir is the RuntimeDirectory of dropInTemplate.
 const packagedSocketDir = "/run/dht"
 
-// dropInTemplate adds --redis to dht@.service. systemd finds the program in /usr/local/bin or /usr/bin. The directory
-// is preserved for the containers that have mounted it.
+// dropInTemplate adds --redis to dht@.service. The directory is preserved for the containers that have mounted it.
 const dropInTemplate = `# Written by dht service install.
 
 [Service]
 ExecStart=
-ExecStart=dht node %%i --redis %s
+ExecStart=%s node %%i --redis %s
 RuntimeDirectory=dht
 RuntimeDirectoryPreserve=yes
 `
 
 func dropInPath(node string) string { return systemUnits + "/dht@" + node + ".service.d/redis.conf" }
+
+// packagedUnits are the places of dht@.service, in the order in which systemd looks for it.
+var packagedUnits = []string{systemUnits + "/dht@.service", "/usr/lib/systemd/system/dht@.service"}
+
+// unitProgram returns the program that the first existing unit starts, as it is written there. A bare name is the last
+// resort, because systemd would prefer any copy in /usr/local/bin to the package's.
+func unitProgram(units ...string) string {
+	execStart := regexp.MustCompile(`(?m)^ExecStart=(.+?) node `)
+	for _, unit := range units {
+		text, _ := os.ReadFile(unit)
+		if match := execStart.FindSubmatch(text); match != nil {
+			return string(match[1])
+		}
+	}
+	return "dht"
+}
 
 // checkPackagedSocket refuses a socket outside the sandbox of dht@.service.
 func checkPackagedSocket(redis string) error {
@@ -154,7 +170,7 @@ func systemdPackaged(s service) plan {
 	}
 	configure := removeDropIn
 	if s.redis != "" {
-		text := fmt.Sprintf(dropInTemplate, commandWords(s.redis))
+		text := fmt.Sprintf(dropInTemplate, s.unitProgram, commandWords(s.redis))
 		configure = []step{writeFile{dropInPath(s.node), text, 0o644}, reload}
 	}
 	p := systemdControls(unit)
