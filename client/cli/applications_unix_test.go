@@ -104,6 +104,7 @@ func TestDeploy_HAProxy(t *testing.T) {
 	needs.Until(t, "HAProxy keeps a node that has no quorum", func() bool {
 		return strings.Contains(contents(t, logFile)[earlier:], "dht/pi is DOWN")
 	})
+	awaitReply(t, url, "PONG", "PING") // with no healthy node, a running one is used
 }
 
 // startHAProxy runs the example, changing only its addresses and the path of the CA.
