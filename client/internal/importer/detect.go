@@ -258,7 +258,8 @@ var unsupportedFormats = [...]unsupportedFormat{
 	{`^\x{fffd}7zXZ`, "the file is compressed with xz: xz -dc FILE | dht load -"},
 	{`^BZh`, "the file is compressed with bzip2: bzip2 -dc FILE | dht load -"},
 	{`^PK\x03\x04`, "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
-	{`^REDIS\d{4}`, "this is a Redis snapshot (RDB), which is not supported: export its keys as JSON or CSV"},
+	{`^REDIS\d{4}`, "this is a Redis snapshot (RDB), which is not supported: send Redis CONFIG SET " +
+		"aof-use-rdb-preamble no and BGREWRITEAOF, and pass the new append-only file to dht with redis-cli --pipe"},
 	{`^\*\d+\r?\n\$\d+`, "this is the Redis protocol: send it to a node's Redis port"},
 	{`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
 		`|flushall|multi|auth) `, "these are Redis commands: run them in a Redis client"},

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -21,10 +22,14 @@ const (
 	formatLines = "jsonl"
 	formatEnv   = "env"
 	formatJSON  = "json"
+	formatRedis = "redis"
 )
 
 // maxConfiguration bounds the keys and values of a configuration, which is held in memory.
 const maxConfiguration = 16 << 20
+
+// maxRefusals bounds the keys in one error. With more, the prefix is probably not that of a configuration.
+const maxRefusals = 50
 
 // configuration is the settings of one program: the keys below a prefix, and their values.
 type configuration struct {
@@ -54,18 +59,28 @@ func (c *configuration) add(item client.Item) error {
 	return nil
 }
 
-// checkVariables returns an error unless every item may be an environment variable.
+// checkVariables returns an error that names all items that may not be environment variables.
 func (c *configuration) checkVariables() error {
+	var refusals []string
 	for _, item := range c.items {
-		if bytes.HasPrefix(item.Key, []byte("/")) {
+		key := c.prefix + string(item.Key)
+		if bytes.HasPrefix(item.Key, []byte("/")) { // so does every other name, probably
 			return fmt.Errorf("%wkey %q: %q is not a variable name: use --prefix %q",
-				app.ErrUsage, c.prefix+string(item.Key), item.Key, c.prefix+"/")
+				app.ErrUsage, key, item.Key, c.prefix+"/")
 		}
 		if err := environ.Check(string(item.Key), string(item.Value), c.allowed); err != nil {
-			return fmt.Errorf("%wkey %q: %w", app.ErrUsage, c.prefix+string(item.Key), err)
+			refusals = append(refusals, fmt.Sprintf("key %q: %v", key, err))
 		}
 	}
-	return nil
+	if len(refusals) == 0 {
+		return nil
+	}
+
+	slices.Sort(refusals)
+	if more := len(refusals) - maxRefusals; more > 0 {
+		refusals = append(refusals[:maxRefusals], "and "+app.Plural(more, "more key"))
+	}
+	return fmt.Errorf("%w%s", app.ErrUsage, strings.Join(refusals, "; "))
 }
 
 // encode returns a file in formatEnv or formatJSON, sorted by name.

@@ -26,7 +26,7 @@ type dumper struct {
 // Dump returns the dump command.
 func Dump(a *app.App) *cobra.Command {
 	var d dumper
-	formats := []string{formatLines, formatEnv, formatJSON}
+	formats := []string{formatLines, formatEnv, formatJSON, formatRedis}
 	cmd := &cobra.Command{
 		Use:     "dump",
 		Short:   "Export keys and values as JSON or a .env file",
@@ -42,8 +42,10 @@ func Dump(a *app.App) *cobra.Command {
 				return fmt.Errorf("%w--format %s: use one of %s", app.ErrUsage, d.format, strings.Join(formats, ", "))
 			case len(d.allowed) > 0 && d.format != formatEnv:
 				return fmt.Errorf("%w--allow requires --format env", app.ErrUsage)
-			case a.JSON && d.format == formatEnv:
-				return fmt.Errorf("%w--json and --format env cannot be used together", app.ErrUsage)
+			case a.JSON && (d.format == formatEnv || d.format == formatRedis):
+				return fmt.Errorf("%w--json and --format %s cannot be used together", app.ErrUsage, d.format)
+			case d.format == formatRedis:
+				return d.writeRedis(cmd.Context(), a)
 			case d.format == formatLines:
 				if isEnvFile(d.output) && !cmd.Flags().Changed("format") {
 					a.Notef("Writing JSON lines to %s. For NAME=VALUE lines, add --format env.", d.output)

@@ -169,11 +169,15 @@ The formats env and json export a program's configuration, for dht load --into.
 They omit the prefix and expiry times, and write nothing if a key may be
 missing. env is quoted for a shell, and refuses the same variables as dht run.
 json is an object of strings, or an array of entries if dht load would misread
-that, as with binary data or a name such as "key".`
+that, as with binary data or a name such as "key".
+
+The format redis is for redis-cli --pipe. It keeps types, databases and expiry
+times, and replaces keys that exist in Redis.`
 
 const dumpExample = `  dht dump -o backup.jsonl.gz
   dht dump --at 5s -o backup.jsonl
   dht dump --prefix blog/ --format env -o .env
+  dht dump --format redis | redis-cli -h redis.lan --pipe
   dht dump --node linux --prefix user/
   dht dump --data /var/lib/dht/home/linux`
 

@@ -11,19 +11,27 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/proc"
+	"dht/client/internal/transient"
 	"dht/events"
 )
 
+// runner holds the flags of dht run.
+type runner struct {
+	config   configuration
+	override bool
+	wait     time.Duration
+}
+
 // Run returns the run command.
 func Run(a *app.App) *cobra.Command {
-	var config configuration
-	var override bool
+	var r runner
 	cmd := &cobra.Command{
 		Use:                   "run --prefix PREFIX [flags] -- COMMAND [ARG…]",
 		DisableFlagsInUseLine: true,
@@ -38,27 +46,32 @@ func Run(a *app.App) *cobra.Command {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if config.prefix == "" { // probably an unset shell variable
+			if r.config.prefix == "" { // probably an unset shell variable
 				return fmt.Errorf("%w--prefix is empty: name the program's keys, as in --prefix blog/", app.ErrUsage)
 			}
-			return runConfigured(cmd.Context(), a, &config, override, args)
+			if r.wait < 0 {
+				return fmt.Errorf("%w--wait is negative: pass a duration such as 5m", app.ErrUsage)
+			}
+			return r.run(cmd.Context(), a, args)
 		},
 	}
 	cmd.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveDefault)
 	cmd.Flags().SetInterspersed(false) // flags after COMMAND are its own
-	cmd.Flags().StringVar(&config.prefix, "prefix", "", "set a variable for each key that begins with `PREFIX`")
-	cmd.Flags().BoolVar(&override, "override", false, "replace variables that are already set")
-	registerAllow(cmd, &config.allowed)
+	cmd.Flags().StringVar(&r.config.prefix, "prefix", "", "set a variable for each key that begins with `PREFIX`")
+	cmd.Flags().BoolVar(&r.override, "override", false, "replace variables that are already set")
+	cmd.Flags().DurationVar(&r.wait, "wait", 0, "keep trying for `DURATION` while the cluster is unavailable")
+	registerAllow(cmd, &r.config.allowed)
 	return cmd
 }
 
-func runConfigured(ctx context.Context, a *app.App, config *configuration, override bool, argv []string) error {
+func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 	path, err := exec.LookPath(argv[0])
 	if err != nil {
 		return app.StartError(argv[0], err)
 	}
-	source := dumpSource{keyFilter: keyFilter{prefix: config.prefix}}
-	if err := source.each(ctx, a, config.add); err != nil {
+
+	config, err := r.read(ctx, a)
+	if err != nil {
 		return fmt.Errorf("%s was not started: %w", argv[0], err)
 	}
 	if len(config.items) == 0 {
@@ -68,8 +81,9 @@ func runConfigured(ctx context.Context, a *app.App, config *configuration, overr
 	if err := config.checkVariables(); err != nil {
 		return err
 	}
+
 	signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // one that is caught from here on would be lost
-	env := mergeEnvironment(os.Environ(), config.items, override)
+	env := mergeEnvironment(os.Environ(), config.items, r.override)
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
 	}
@@ -78,6 +92,29 @@ func runConfigured(ctx context.Context, a *app.App, config *configuration, overr
 		err = errors.New("the values are too large for an environment: move the largest to another prefix")
 	}
 	return app.StartError(argv[0], err)
+}
+
+// read returns the whole configuration. While the cluster is unavailable, it starts over until r.wait has passed.
+func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
+	source := dumpSource{keyFilter: keyFilter{prefix: r.config.prefix}}
+	deadline := time.Now().Add(r.wait)
+
+	for attempt := 0; ; attempt++ {
+		config := r.config
+		err := source.each(ctx, a, config.add)
+		if !transient.Is(err) || time.Until(deadline) <= 0 {
+			return config, err
+		}
+
+		if attempt == 0 {
+			a.Notef("Waiting up to %v for the cluster: %s", r.wait, app.UserMessage(app.WithoutAdvice(err)))
+		}
+		select {
+		case <-time.After(min(time.Second, time.Until(deadline))):
+		case <-ctx.Done():
+			return config, events.ErrInterrupted
+		}
+	}
 }
 
 // mergeEnvironment adds items to env, whose elements are NAME=VALUE.
@@ -121,4 +158,5 @@ none, 5 if the cluster is unavailable, and 126 or 127 if COMMAND cannot be run.`
 
 const runExample = `  dht load .env --into blog/
   dht run --prefix blog/ -- ./server
+  dht run --prefix blog/ --wait 5m -- ./server
   dht run --prefix blog/ --override --allow NODE_OPTIONS -- npm start`

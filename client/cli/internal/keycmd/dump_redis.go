@@ -1,0 +1,99 @@
+package keycmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events/collection"
+	"dht/nodes/redis/database"
+	"dht/nodes/tcp/resp"
+)
+
+// writeRedis writes the commands that recreate the items in Redis, for redis-cli --pipe.
+func (d *dumper) writeRedis(ctx context.Context, a *app.App) error {
+	d.source.showProgress = true
+	dump := func(w io.Writer) error {
+		e := redisEncoder{out: w}
+		err := d.source.each(ctx, a, e.encode)
+		if err != nil {
+			// A shell reports the status of redis-cli, which fails only if a command does.
+			e.commands.Command([]byte("DHT-DUMP-IS-INCOMPLETE"))
+			_ = e.flush()
+		}
+		return err
+	}
+
+	switch {
+	case d.writesFile():
+		return replaceFile(d.output, dump)
+	case a.Out.Live():
+		return fmt.Errorf("%w--format redis is binary: pipe it into redis-cli --pipe, or pass -o FILE", app.ErrUsage)
+	}
+	return dump(a.Out.Output())
+}
+
+// redisEncoder turns items into Redis commands. It selects a database only when that changes. The zero value begins in
+// database 0, as a connection does.
+type redisEncoder struct {
+	out      io.Writer
+	commands resp.Writer
+	selected database.Number
+}
+
+// encode writes the commands that replace the item's key, whatever its type is in Redis.
+func (e *redisEncoder) encode(item client.Item) error {
+	if n := database.Of(item.Key); n != e.selected {
+		e.commands.Command([]byte("SELECT"), []byte(n.String()))
+		e.selected = n
+	}
+	name := e.selected.Name(item.Key)
+
+	if c, ok := collection.Decode(item.Value); ok {
+		e.commands.Command([]byte("DEL"), name)
+		if c.Len() > 0 {
+			e.commands.Command(addCommand(name, c)...)
+		}
+	} else {
+		e.commands.Command([]byte("SET"), name, item.Value)
+	}
+
+	if item.Expires != 0 {
+		e.commands.Command([]byte("PEXPIREAT"), name, strconv.AppendInt(nil, item.Expires, 10))
+	}
+	return e.flush()
+}
+
+func (e *redisEncoder) flush() error {
+	_, err := e.out.Write(e.commands.Buf)
+	e.commands.Buf = e.commands.Buf[:0]
+	if err != nil {
+		return fmt.Errorf("write the dump: %w", err)
+	}
+	return nil
+}
+
+var addVerbs = map[collection.Kind]string{
+	collection.Hash:      "HSET",
+	collection.Set:       "SADD",
+	collection.SortedSet: "ZADD",
+}
+
+// addCommand returns the command that adds all elements of c to the named key.
+func addCommand(name []byte, c *collection.Collection) [][]byte {
+	args := [][]byte{[]byte(addVerbs[c.Kind()]), name}
+	for _, e := range c.Elements() {
+		switch c.Kind() {
+		case collection.Hash:
+			args = append(args, e.Name, e.Value)
+		case collection.SortedSet:
+			args = append(args, []byte(resp.FormatDouble(e.Score)), e.Name)
+		default:
+			args = append(args, e.Name)
+		}
+	}
+	return args
+}
