@@ -117,7 +117,7 @@ func (c *Client) SearchMistakes(ctx context.Context, o RecentOptions) (*MistakeS
 	return &MistakeSearch{search: search, err: ctx.Err}, nil
 }
 
-// Next reads further back, and updates the result. It fails only if the context has ended.
+// Next reads further back, and updates the result. It fails only if the context is done.
 func (s *MistakeSearch) Next() error {
 	found, more := s.search.Next()
 	s.RecentChanges = recentChangesOf(found)

@@ -45,7 +45,8 @@ func newSubscriber(s *session) *subscriber {
 func pubSubCommands() []handler {
 	return []handler{
 		{name: "PUBLISH", arity: 3, begin: beginPublish, run: replyPublish, write: true, since: "2.0.0",
-			publishes: true, portable: true, help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
+			publishes: true, portable: true,
+			help: "channel message\nPublish a message to a channel, and return the number of subscribers on this node."},
 		{name: "SUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",
 			help: "channel [channel ...]\nSubscribe to channels."},
 		{name: "PSUBSCRIBE", arity: -2, barrier: true, reply: unmuted(replySubscribe), since: "2.0.0",

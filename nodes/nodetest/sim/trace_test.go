@@ -97,7 +97,8 @@ func traceWriteBack(t *tracer) {
 
 func traceTransaction(t *tracer) {
 	keys := t.keysInOrder()
-	t.note("n1 runs a transaction that sets %s and %s. It reads its own copies, and locks each with an intent.", keys[0], keys[1])
+	t.note("n1 runs a transaction that sets %s and %s. It reads its own copies, and locks each with an intent.",
+		keys[0], keys[1])
 	t.note("%s is the primary: one write to its intent commits the transaction.", keys[0])
 	transaction := &txn.Txn{Do: func(v *txn.View) error {
 		for _, key := range keys {

@@ -159,7 +159,8 @@ var writeSkew = []variant{
 	{"reads are validated before the locks", "nodes/coordinator/commit.go",
 		"t.lockPrimary()", "reads := t.reads\n t.reads = nil\n t.validate(reads, t.orAbort(t.lockPrimary))", "3"},
 	{"an intent passes validation", "nodes/coordinator/commit.go",
-		"err == nil && (a.Version", "err == nil && (t.intents == nil || a.Expires != events.IntentExpires) && (a.Version", "11"},
+		"err == nil && (a.Version",
+		"err == nil && (t.intents == nil || a.Expires != events.IntentExpires) && (a.Version", "11"},
 	{"absent keys are not validated", "nodes/coordinator/commit.go",
 		"} else {\n\t\t\tt.reads", "} else if c.Read.Status == events.StatusFound {\n t.reads", "30"},
 }

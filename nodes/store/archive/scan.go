@@ -83,7 +83,8 @@ func (a *Archive) Query(q history.Query, maxBytes int) (_ history.Page, err erro
 	return history.Page{}, err
 }
 
-// visible returns the generations that q may read. For a client that knows no cuts, history begins after the thin files.
+// visible returns the generations that q may read. For a client that knows no cuts, history begins after the thin
+// files.
 // For the revisions of a key, it begins after the last one that lacks the key.
 func visible(all []generation, q *history.Query) []generation {
 	if !q.Thin {
