@@ -7,8 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"dht/events"
+	"dht/nodes"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
@@ -193,6 +195,63 @@ func TestMerge_RepeatsNothingAfterUnknown(t *testing.T) {
 	// By itself, the read would fail with OWNEROFFLINE.
 	connect(t, s.Addr().String()).wantPipeline("HINCRBY l n 1 => -UNKNOWN", "HGET l n => -UNKNOWN", "NOSUCH => -ERR",
 		"MULTI => +OK", "HINCRBY l n 1 => +QUEUED", "EXEC => -UNKNOWN", "HSET m f v => :1")
+}
+
+// slowStore applies changes, but does not confirm them while gate is locked.
+type slowStore struct {
+	nodes.Store
+	gate *sync.RWMutex
+}
+
+func (s slowStore) Apply(changes []events.Change, done func(error)) {
+	s.Store.Apply(changes, func(err error) {
+		s.gate.RLock()
+		defer s.gate.RUnlock()
+		done(err)
+	})
+}
+
+func TestMerge_RepeatsNothingAfterAnUnconfirmedCommit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a timeout")
+	}
+	t.Parallel()
+	var gate sync.RWMutex
+	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
+	c.Patience = 3 * time.Second
+	for _, name := range []string{"mac", "android"} {
+		c.Nodes[name].Store = slowStore{c.Nodes[name].Store, &gate}
+	}
+	v := connect(t, serve(t, c, redistest.Options{Timeout: c.Patience, Meet: true}).addr("linux"))
+	v.want("HINCRBY l n 1", ":1\r\n") // the next write needs no prepare
+
+	gate.Lock()
+	defer gate.Unlock()
+	v.wantPipeline("HINCRBY l n 1 => -UNKNOWN", "PING => -UNKNOWN", "HINCRBY l n 1 => -UNKNOWN")
+}
+
+func TestMerge_NotAtLevelOne(t *testing.T) {
+	t.Parallel()
+	s, stored := countingCluster(t, 1, "l")
+	connect(t, s.addr("linux")).wantPipeline("DHT LEVEL one => +OK", "HINCRBY l n 1 => :1", "HINCRBY l n 1 => :2")
+	needs.Until(t, "a value for each write", func() bool { return stored.Load() == 2 })
+}
+
+func TestMerge_NotWhileMuted(t *testing.T) {
+	t.Parallel()
+	v := connect(t, clusterOf(t, 3).addr("linux"))
+	v.send("CLIENT REPLY SKIP\r\nHINCRBY l n 1\r\nHINCRBY l n 1\r\n")
+	if got := v.reply(); got != ":2\r\n" {
+		t.Errorf("got %q, want only the second reply", got)
+	}
+}
+
+func TestMerge_NotWhileTracking(t *testing.T) {
+	t.Parallel()
+	const want = ". . !l ."
+	if got := clientWithoutFeed(t, "").transcript("HSET l f 1", "HGET l f", "HSET l f 2"); got != want {
+		t.Errorf("received %q, want %q", got, want)
+	}
 }
 
 func TestMerge_KeepsMessagesAndNotifications(t *testing.T) {
