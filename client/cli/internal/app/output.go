@@ -22,6 +22,7 @@ func (a *App) Progress(total int, what string) (step, end func()) {
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowCount(),
 		progressbar.OptionThrottle(50_000_000),
+		progressbar.OptionSetSpinnerChangeInterval(0), // the goroutine that would turn the spinner races with Add
 		progressbar.OptionClearOnFinish())
 	return func() { _ = bar.Add(1) }, func() { _ = bar.Finish() }
 }
