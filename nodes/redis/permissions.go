@@ -55,7 +55,8 @@ func (x *executor) authorizeChannel(op events.Op, name []byte, pattern bool) err
 		return nil
 	}
 	own := x.user.Keys[0]
-	advice := fmt.Sprintf("begin its name with %q, or allow it with another --keys in dht users add", own)
+	advice := fmt.Sprintf("begin its name with %q, or repeat dht users add with all of the user's --keys and one "+
+		"for the channel; pass its password with --password-stdin, or it gets a new one", own)
 	if pubsub.IsNotification(name) {
 		advice = fmt.Sprintf("it reports other keys, so use one that begins with %q", "__keyspace@0__:"+own)
 	}

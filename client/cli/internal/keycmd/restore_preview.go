@@ -147,7 +147,7 @@ func (v *restorePreview) explainSkipped() (notes []string) {
 	spared(restore.WrittenLater, "that somebody wrote or deleted afterwards", "; to discard those changes: "+overwrite)
 	spared(restore.OtherAction, "that would have to be "+excludedActions(v.flags.Only), "; this command does not do that")
 	spared(restore.NotAsRestored, "that somebody else changed during that restore", "")
-	skipped(p.Newer, "that did not exist then", p.Examples.Newer, "; --delete removes such keys")
+	skipped(p.Newer, "that did not exist then", p.Examples.Newer, "; dht restore --delete removes such keys")
 	skipped(p.Expiring, "with a TTL", p.Examples.Expiring, "; such keys may be locks or sessions, so they need --expiring")
 	skipped(p.Expired, "that would have expired by now", p.Examples.Expired, expired)
 	return notes
