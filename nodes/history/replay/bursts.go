@@ -65,7 +65,7 @@ func groupChanges(changes []*change) (bursts []Burst) {
 			// Subfolders come first, so that a busy one does not absorb its quiet siblings.
 			recurring, rest := splitRecurringRuns(rest, family)
 			scattered, rest := splitRecurringRuns(rest, func(string) string { return "" })
-			routine, outsiders := splitOutsiders(slices.Concat(recurring, scattered, slices.Concat(steady...)))
+			routine, outsiders := splitOutsiders(slices.Concat(recurring, scattered, slices.Concat(steady...)), busy)
 			occasional = append(occasional, rest...)
 			occasional = append(occasional, splitAtPauses(outsiders, class.action.maxPause())...)
 
@@ -209,13 +209,18 @@ func splitRecurringRuns(runs [][]*change, group func(key string) string) (recurr
 }
 
 // splitOutsiders separates the few changes whose keys are named unlike the rest, such as motd among hits1 and hits2.
-func splitOutsiders(changes []*change) (routine, outsiders []*change) {
+// A key that has busy changes too is no outsider.
+func splitOutsiders(changes, busy []*change) (routine, outsiders []*change) {
 	const maxOutsiders, minRatio = 9, 4
+	busyKeys := groupBy(busy, func(c *change) string { return c.key })
+
 	for _, similar := range groupBy(changes, func(c *change) string { return home(c.key) }) {
-		if len(similar) <= maxOutsiders {
-			outsiders = append(outsiders, similar...)
-		} else {
-			routine = append(routine, similar...)
+		for _, c := range similar {
+			if len(similar) <= maxOutsiders && busyKeys[c.key] == nil {
+				outsiders = append(outsiders, c)
+			} else {
+				routine = append(routine, c)
+			}
 		}
 	}
 
