@@ -259,7 +259,7 @@ var unsupportedFormats = [...]unsupportedFormat{
 	{`^BZh`, "the file is compressed with bzip2: bzip2 -dc FILE | dht load -"},
 	{`^PK\x03\x04`, "this is a zip archive or a spreadsheet: unzip it, or save it as CSV"},
 	{`^REDIS\d{4}`, "this is a Redis snapshot (RDB), which is not supported: send Redis CONFIG SET " +
-		"aof-use-rdb-preamble no and BGREWRITEAOF, and pass the new append-only file to dht with redis-cli --pipe"},
+		"aof-use-rdb-preamble no and BGREWRITEAOF, and import the new append-only file with redis-cli --pipe"},
 	{`^\*\d+\r?\n\$\d+`, "this is the Redis protocol: send it to a node's Redis port"},
 	{`^(?i:set|mset|setex|psetex|setnx|append|incr|incrby|del|expire|hset|lpush|rpush|sadd|zadd|select` +
 		`|flushall|multi|auth) `, "these are Redis commands: run them in a Redis client"},
