@@ -39,6 +39,7 @@ type Card struct {
 
 	ServesNothing bool   `json:"serves_nothing,omitempty"` // running, but counted as down; see Unready
 	Warning       string `json:"warning,omitempty"`        // a data problem that does not stop service
+	RedisError    string `json:"redis_error,omitempty"`    // see [events.Info]
 
 	CertificateEnds time.Time `json:"certificate_ends,omitzero"` // expiry time; zero without a certificate
 	CAKey           string    `json:"ca_key,omitempty"`          // see [events.Info]
@@ -168,6 +169,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.ClockOffMS = now.ClockOffMS
 	c.ServesNothing = now.Filling
 	c.Warning = now.Warning
+	c.RedisError = now.RedisError
 	c.CAKey = now.CAKey
 	c.DistanceMS = distanceToMajority(&now)
 	c.Copies = now.Cluster.Copies
