@@ -18,7 +18,9 @@ COPY --from=build /copyright /usr/share/doc/dht/copyright
 RUN apk add --no-cache curl && install -d -o 65532 -g 65532 /data /etc/dht
 # Numeric, because Kubernetes cannot tell whether a name is root.
 USER 65532:65532
+# `dht join` keeps its credentials and the node's data below HOME.
+ENV HOME=/data
 # Checks this process only. `dht status` is unsuitable: it fails while any node is down.
-# The port is that of `http` in the cluster file. The certificate is not verified.
-HEALTHCHECK CMD ["curl", "-fsSk", "https://127.0.0.1:8401/healthz"]
+# The port is that of `http` in the cluster file. The certificate is not verified, and a cluster may have no TLS.
+HEALTHCHECK CMD curl -fsk https://127.0.0.1:8401/healthz || curl -fsS http://127.0.0.1:8401/healthz
 ENTRYPOINT ["dht"]

@@ -18,6 +18,7 @@ import (
 	"dht/nodes"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
+	"dht/nodes/redis/local"
 	"dht/nodes/redis/pubsub"
 	"dht/nodes/tcp"
 	"dht/nodes/txn"
@@ -39,8 +40,8 @@ type Options struct {
 	// within a third of ClientTimeout. The server closes the connection afterwards.
 	Services map[string]func(net.Conn)
 
-	// Local is a further listener, for programs on this machine. It has no TLS, and refuses joins and other nodes. The
-	// server closes it.
+	// Local is a further listener, for nearby programs. It has no TLS, and refuses joins and other nodes. If other
+	// machines can reach it, it also refuses clients with public addresses. The server closes it.
 	Local net.Listener
 
 	MaxConns      int           // concurrent connections; 0: 10,000
@@ -92,7 +93,7 @@ type Server struct {
 	monitors    monitors
 	hub         *pubsub.Hub
 	queuedBytes atomic.Int64 // total size of all feeds and queued MULTI commands
-	warnings    struct{ refused, full, browser, otherType, fullCollection *warning }
+	warnings    struct{ refused, full, browser, public, otherType, fullCollection *warning }
 
 	stopping     chan struct{}
 	background   sync.WaitGroup // for accept and the feeds
@@ -122,6 +123,7 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 	w.refused = newWarning()
 	w.full = newWarning()
 	w.browser = newWarning()
+	w.public = newWarning()
 	w.otherType = newWarning()
 	w.fullCollection = newWarning()
 	return s
@@ -134,7 +136,8 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 func (s *Server) Serve() {
 	s.background.Go(func() { s.accept(s.listener, listenerPolicy{tlsConfig: s.TLS}) })
 	if s.Local != nil {
-		s.background.Go(func() { s.accept(s.Local, listenerPolicy{clientsOnly: true}) })
+		policy := listenerPolicy{clientsOnly: true, privateOnly: local.IsExposed(s.Local.Addr())}
+		s.background.Go(func() { s.accept(s.Local, policy) })
 	}
 	s.pool.Start()
 }
@@ -143,6 +146,7 @@ func (s *Server) Serve() {
 type listenerPolicy struct {
 	tlsConfig   *tls.Config // nil: plain text
 	clientsOnly bool
+	privateOnly bool // clients with public addresses are rejected
 }
 
 func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
@@ -171,6 +175,14 @@ func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
 
 // start serves a connection on its own goroutine, or rejects it.
 func (s *Server) start(conn net.Conn, policy listenerPolicy) {
+	if policy.privateOnly && !local.IsPrivate(conn.RemoteAddr()) {
+		s.warnings.public.log(s.Logger, "rejected a client with a public address on the --redis port",
+			"client", conn.RemoteAddr())
+		policy.reject(conn, "-DENIED this port has no TLS, and accepts only clients with private addresses: "+
+			"connect to the node's tcp address with TLS\r\n")
+		return
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.sessions) >= s.MaxConns {

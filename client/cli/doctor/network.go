@@ -124,7 +124,7 @@ func checkRedisAddresses(status []client.NodeStatus) (list []Finding) {
 	for _, n := range status {
 		if n.Up && n.Info.RedisError != "" {
 			text := n.Name + " cannot listen on its --redis address: " + n.Info.RedisError
-			do := "stop the program that has the address, or create the socket's directory; the node keeps trying"
+			do := "stop the program that has the address, or create its interface or directory; the node keeps trying"
 			list = append(list, Finding{"ports", Bad, text, do})
 		}
 	}

@@ -54,6 +54,9 @@ type Options struct {
 	NATS       []nats.Option    // credentials for external NATS servers
 	Logger     *slog.Logger     // nil: discard
 
+	// RedisInsecure lets Redis be any address. It requires users, and clients with public addresses are refused.
+	RedisInsecure bool
+
 	Now func() time.Time // the machine's clock; nil: time.Now
 
 	pollEvery time.Duration // overrides [Node.untilPoll], for tests whose clocks jump
@@ -192,7 +195,7 @@ func (o Options) check() error {
 		return fmt.Errorf("%w: node %s has no bus address in %s: give it one, or pass --no-bus",
 			events.ErrConfig, n.Name, c.File)
 	}
-	return nil
+	return o.checkRedis()
 }
 
 // Ready returns nil if clients should send requests to this node, and otherwise the reason. A node that has left the

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +14,22 @@ import (
 	"dht/nodes/redis"
 	"dht/nodes/redis/local"
 )
+
+// checkRedis validates [Options.Redis] and [Options.RedisInsecure].
+func (o Options) checkRedis() (err error) {
+	var addr local.Addr
+	if o.Redis != "" {
+		err = addr.Set(o.Redis)
+	}
+	if o.RedisInsecure && o.Config.UsersFile() == "" {
+		err = local.ErrNoUsers
+	}
+
+	if err = cmp.Or(err, addr.Check(o.RedisInsecure)); err != nil {
+		return fmt.Errorf("%w: %w", events.ErrConfig, err)
+	}
+	return nil
+}
 
 // listenLocal binds [Options.Redis], if it is set. An address that has worked before does not keep the node from
 // serving its cluster: after a boot, another program may have taken it first.

@@ -76,7 +76,12 @@ func addMachines(t *testing.T, names ...string) (root string, machines map[strin
 // addMachinesIn is like addMachines, with the home directories in root.
 func addMachinesIn(t *testing.T, root string, names ...string) map[string]machine {
 	t.Helper()
-	network := openNetwork(t, false)
+	return addMachinesTo(t, openNetwork(t, false), root, names...)
+}
+
+// addMachinesTo is like addMachinesIn, on the given network.
+func addMachinesTo(t *testing.T, network *hosts.Network, root string, names ...string) map[string]machine {
+	t.Helper()
 	machines := map[string]machine{}
 	for _, name := range names {
 		host, err := network.Add()

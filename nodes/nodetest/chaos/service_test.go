@@ -123,6 +123,7 @@ func TestService_MovedDirectoryAndRedis(t *testing.T) {
 	install.wait(true)
 	run("dht service install --redis 127.0.0.1:7401").wait(false).await("service was not changed")
 	run("dht service install --print").wait(true).await("--redis 127.0.0.1:6379")
+	run("dht service install --print --redis :6379 --redis-insecure").wait(true).await("--redis :6379 --redis-insecure")
 	if plan := run("dht service install --print --no-redis").wait(true).output(); strings.Contains(plan, "--redis") {
 		t.Errorf("--no-redis keeps the address:\n%s", plan)
 	}

@@ -1,4 +1,5 @@
-// Package local listens on addresses that only this machine can reach: loopback addresses and Unix sockets.
+// Package local listens on the address of --redis, which has no TLS. That is a loopback address or a Unix socket,
+// unless --redis-insecure opens it to private networks.
 package local
 
 import (
@@ -11,7 +12,7 @@ import (
 	"strings"
 )
 
-// Addr is a loopback address with a port, or the absolute path of a Unix socket. A *Addr is also a flag value.
+// Addr is a host with a port, or the absolute path of a Unix socket. A *Addr is also a flag value.
 type Addr string
 
 // maxSocketPath is the longest path of a socket that every supported system accepts.
@@ -37,9 +38,6 @@ func Parse(text string) (Addr, error) {
 	if host == "localhost" { // a resolver could return any address
 		host = "127.0.0.1"
 	}
-	if ip, err := netip.ParseAddr(host); err != nil || !ip.IsLoopback() {
-		return "", fmt.Errorf("this port has no TLS: use a loopback address such as 127.0.0.1:%s, or a Unix socket", port)
-	}
 	return Addr(net.JoinHostPort(host, port)), nil
 }
 
@@ -56,6 +54,40 @@ func parsePath(path string) (Addr, error) {
 
 // IsSocket reports whether a is the path of a Unix socket.
 func (a Addr) IsSocket() bool { return filepath.IsAbs(string(a)) }
+
+// IsLocal reports whether only this machine can reach a.
+func (a Addr) IsLocal() bool {
+	addr, err := netip.ParseAddrPort(string(a))
+	isLoopback := err == nil && addr.Addr().IsLoopback()
+	return isLoopback || a.IsSocket()
+}
+
+// Dialable returns the TCP address at which this machine reaches a listener on a.
+func (a Addr) Dialable() string {
+	host, port, _ := net.SplitHostPort(string(a))
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// ErrNoUsers is the reason to refuse --redis-insecure on a cluster without users.
+var ErrNoUsers = errors.New("--redis-insecure would let anybody on the network use this cluster, which has no users: " +
+	"create the cluster with dht init, or set users in its file and run dht users add")
+
+// Check returns an error unless a, which may be empty, agrees with the value of --redis-insecure.
+func (a Addr) Check(insecure bool) error {
+	switch {
+	case a == "" && insecure:
+		return errors.New("--redis-insecure needs an address: add --redis 0.0.0.0:6379")
+	case a == "" || insecure || a.IsLocal():
+		return nil
+	}
+
+	_, port, _ := net.SplitHostPort(string(a))
+	return fmt.Errorf("--redis %s has no TLS: use a loopback address such as 127.0.0.1:%s, or a Unix socket; "+
+		"for containers or a network that you trust, add --redis-insecure", a, port)
+}
 
 // Network returns "unix" or "tcp".
 func (a Addr) Network() string {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,10 +22,53 @@ func TestParse(t *testing.T) {
 			t.Errorf("Parse(%q) = %q, %v; want %q", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "6379", ":1", "0.0.0.0:1", "[::]:1", "192.0.2.1:1", "example.com:1", "localhost",
-		"127.0.0.1:0", "127.0.0.1:65536", "redis://127.0.0.1:1", "unix:", "@abstract", strings.Repeat("/long", 30)} {
+	for _, text := range []string{"", "6379", "localhost", "127.0.0.1:0", "127.0.0.1:65536", "redis://127.0.0.1:1",
+		"unix:", "@abstract", strings.Repeat("/long", 30)} {
 		if got, err := Parse(text); err == nil {
 			t.Errorf("Parse(%q) = %q; want an error", text, got)
+		}
+	}
+}
+
+func TestAddr_Check(t *testing.T) {
+	for _, addr := range []Addr{":1", "0.0.0.0:1", "[::]:1", "192.0.2.1:1", "10.0.0.1:1", "example.com:1"} {
+		if addr.Check(false) == nil || addr.Check(true) != nil {
+			t.Errorf("%s must be accepted with --redis-insecure, and only then", addr)
+		}
+	}
+	for _, addr := range []Addr{"127.0.0.1:1", "[::1]:1", "/r.sock"} {
+		if err := errors.Join(addr.Check(false), addr.Check(true)); err != nil {
+			t.Errorf("%s: %v", addr, err)
+		}
+	}
+	if Addr("").Check(true) == nil {
+		t.Error("--redis-insecure is accepted without an address")
+	}
+}
+
+func TestAddr_Dialable(t *testing.T) {
+	for addr, want := range map[Addr]string{
+		":1":           "127.0.0.1:1",
+		"0.0.0.0:1":    "127.0.0.1:1",
+		"172.17.0.1:1": "172.17.0.1:1",
+	} {
+		if got := addr.Dialable(); got != want {
+			t.Errorf("%s is dialed at %s, want %s", addr, got, want)
+		}
+	}
+}
+
+func TestIsPrivate(t *testing.T) {
+	private := "127.0.0.1 ::1 10.0.0.1 172.16.0.1 172.31.255.255 192.168.1.1 100.64.0.0 100.127.255.255 169.254.1.1 " +
+		"fd00::1 fe80::1%eth0 ::ffff:10.0.0.1"
+	public := "192.0.2.1 172.32.0.1 100.63.255.255 100.128.0.0 2001:db8::1 ::ffff:192.0.2.1"
+
+	for want, list := range map[bool]string{true: private, false: public} {
+		for _, ip := range strings.Fields(list) {
+			client := net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(ip), 1))
+			if got := IsPrivate(client); got != want {
+				t.Errorf("IsPrivate(%s) = %v", client, got)
+			}
 		}
 	}
 }

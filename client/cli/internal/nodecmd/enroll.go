@@ -88,6 +88,14 @@ func enroll(ctx context.Context, token invite.Token, log *slog.Logger) (*enrollm
 	return e, e.checkPaths(ctx, relay, relayHost, log)
 }
 
+// isEnrolled reports whether an earlier run has got a grant for the token.
+func isEnrolled(token invite.Token) bool {
+	e := &enrollment{token: token}
+	e.chooseDir()
+	saved, _ := os.ReadFile(e.file())
+	return json.Unmarshal(saved, e) == nil && e.Grant != nil
+}
+
 func (e *enrollment) file() string { return filepath.Join(e.dir, "join-"+e.token.ID()+".json") }
 
 // chooseDir selects the directory of the default cluster file, unless that has the files of another cluster or login.

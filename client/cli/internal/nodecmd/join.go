@@ -29,7 +29,7 @@ import (
 func Join(a *app.App) *cobra.Command {
 	var logs app.LogFlags
 	var asService bool
-	var redis string
+	var opts host.Options
 	cmd := &cobra.Command{
 		Use:               "join [TOKEN]",
 		Short:             "Join a cluster with a token of dht invite",
@@ -46,11 +46,11 @@ func Join(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkRedis(token, redis); err != nil {
+			if err := checkRedis(token, opts.Redis); err != nil {
 				return err
 			}
 			if asService {
-				if err := checkService(cmd.Context(), a, token, redis); err != nil {
+				if err := checkService(cmd.Context(), a, token, opts.Redis); err != nil {
 					return err
 				}
 			}
@@ -64,16 +64,17 @@ func Join(a *app.App) *cobra.Command {
 			if token.Kind == invite.ForUser {
 				return finishClient(cmd.Context(), a, e)
 			}
-			opts := host.Options{Build: app.BuildVersion(), Logger: log, Redis: redis}
+			opts.Build = app.BuildVersion()
+			opts.Logger = log
 			err = runInvited(cmd.Context(), a, e, opts, asService)
 			if err != nil || !asService {
 				return app.MarkPermanent(adviseBusyPort(err, token.Name))
 			}
-			return installJoined(cmd.Context(), a, e, redis)
+			return installJoined(cmd.Context(), a, e, opts.Redis)
 		},
 	}
 	cmd.Flags().BoolVar(&asService, "service", false, "after joining, run the node as a service instead of here")
-	app.RegisterRedis(cmd, &redis)
+	app.RegisterRedis(cmd, &opts.Redis, &opts.RedisInsecure)
 	logs.Register(cmd)
 	return cmd
 }
@@ -87,6 +88,10 @@ func checkRedis(token invite.Token, addr string) error {
 		return fmt.Errorf("%wthis token sets up no node: omit --redis, or get a token from dht invite NAME --leaf",
 			app.ErrUsage)
 	}
+	if isEnrolled(token) { // the command only starts the node, which decides whether it can do without the address
+		return nil
+	}
+
 	listener, err := local.Listen(addr)
 	if err != nil {
 		return app.WithAdvice(err, "the token was not used: fix that, or choose another address for --redis")

@@ -104,7 +104,7 @@ func loadNode(a *app.App, opts *host.Options, name string) (err error) {
 }
 
 func registerHostFlags(cmd *cobra.Command, opts *host.Options) {
-	app.RegisterRedis(cmd, &opts.Redis)
+	app.RegisterRedis(cmd, &opts.Redis, &opts.RedisInsecure)
 	cmd.Flags().BoolVar(&opts.NoBus, "no-bus", false, "serve over TCP only, without NATS")
 	cmd.Flags().BoolVar(&opts.AllowFlush, "allow-flush", false, "let FLUSHDB delete every key of the cluster")
 	cmd.Flags().BoolVar(&opts.Insecure, "insecure", os.Getenv(app.InsecureVariable) != "",

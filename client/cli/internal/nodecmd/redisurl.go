@@ -62,7 +62,7 @@ func (l redisLogin) tcpURL(scheme, addr string) *url.URL {
 
 func (l redisLogin) localURL(addr local.Addr) *url.URL {
 	if !addr.IsSocket() {
-		return l.tcpURL("redis", addr.String())
+		return l.tcpURL("redis", addr.Dialable())
 	}
 	u := &url.URL{Scheme: "unix", User: l.user, Path: filepath.ToSlash(addr.String())}
 	if l.db != 0 {

@@ -8,8 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -28,6 +30,7 @@ import (
 type options struct {
 	node      string // empty for this machine's node
 	redis     string
+	insecure  bool // --redis-insecure
 	noRedis   bool
 	printOnly bool
 	lines     uint // of the log
@@ -62,7 +65,7 @@ func Service(a *app.App) *cobra.Command {
 		return sub
 	}
 	installCmd := add("install", "Install and start the service", installHelp, install)
-	app.RegisterRedis(installCmd, &o.redis)
+	app.RegisterRedis(installCmd, &o.redis, &o.insecure)
 	installCmd.Flags().BoolVar(&o.noRedis, "no-redis", false, "drop the --redis address of the node's last run")
 	installCmd.MarkFlagsMutuallyExclusive("redis", "no-redis")
 	add("uninstall", "Stop and remove the service", uninstallHelp, uninstall)
@@ -98,16 +101,16 @@ func Install(ctx context.Context, a *app.App, node, redis string) error {
 
 // InstallCommand returns the command that installs a service with the given value of --redis, which may be empty.
 func InstallCommand(redis string) string {
-	if redis == "" {
-		return "dht service install"
-	}
-	return "dht service install --redis " + shellword.Join(redis)
+	return shellword.Join(slices.Concat([]string{"dht", "service", "install"}, redisFlags(redis))...)
 }
 
 func install(ctx context.Context, a *app.App, o options) error {
 	s, p, err := prepare(ctx, a, o)
 	if err == nil && usesPackagedUnit(s) {
 		err = checkPackagedData(s)
+	}
+	if o.insecure && s.isOpen {
+		err = fmt.Errorf("%w: %w", events.ErrConfig, local.ErrNoUsers)
 	}
 	steps := slices.Concat(p.check, p.install, p.restart)
 	switch err := cmp.Or(err, s.unlisted, checkProgram(s.program, s.config), p.refusal); {
@@ -139,11 +142,22 @@ func checkNewRedis(s service) error {
 		return nil
 	}
 
+	// The running node may have the port on another interface, as before a change from 127.0.0.1 to 0.0.0.0.
 	listener, err := local.Listen(s.redis)
+	if errors.Is(err, syscall.EADDRINUSE) && isSamePort(s.redis, s.lastRedis) {
+		return nil
+	}
 	if err != nil {
 		return app.WithAdvice(err, "the service was not changed: choose another address for --redis")
 	}
 	return listener.Close()
+}
+
+// isSamePort reports whether a and b are TCP addresses with the same port.
+func isSamePort(a, b string) bool {
+	_, portA, _ := net.SplitHostPort(a)
+	_, portB, _ := net.SplitHostPort(b)
+	return portA != "" && portA == portB
 }
 
 // noteInstall prints what the user may not expect of the new service.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/configs"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -61,6 +63,44 @@ func TestPlans_Redis(t *testing.T) {
 	for _, steps := range [][]step{systemdPackaged(s).install, systemdPackaged(s).uninstall} {
 		if !slices.Contains(steps, step(remove(dropInPath(s.node)))) {
 			t.Errorf("the earlier --redis outlasts %s", steps)
+		}
+	}
+}
+
+func TestPlans_RedisInsecure(t *testing.T) {
+	for addr, want := range map[string]bool{"0.0.0.0:6379": true, "127.0.0.1:6379": false, "/run/dht/redis.sock": false} {
+		s := serviceIn("/root")
+		s.redis = addr
+		for _, p := range []plan{systemdUser(s), systemdSystem(s), systemdPackaged(s), launchd(s), termux(s, "/data/usr")} {
+			if got := fmt.Sprint(p.install); strings.Contains(got, "--redis-insecure") != want {
+				t.Errorf("%s needs --redis-insecure: %v; got %s", addr, want, got)
+			}
+		}
+	}
+}
+
+func TestCheckNewRedis(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	taken := listener.Addr().String()
+	_, port, _ := net.SplitHostPort(taken)
+
+	unit := filepath.Join(t.TempDir(), "dht@.service")
+	if err := os.WriteFile(unit, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	defer func(units []string) { packagedUnits = units }(packagedUnits)
+	packagedUnits = []string{unit}
+
+	for _, config := range []string{"/root/cluster.toml", configs.MachineFile()} {
+		if checkNewRedis(service{config: config, redis: taken}) == nil {
+			t.Errorf("%s: an address that another program has is accepted", config)
+		}
+		if err := checkNewRedis(service{config: config, redis: ":" + port, lastRedis: taken}); err != nil {
+			t.Errorf("%s: the node's own port is refused on all interfaces: %v", config, err)
 		}
 	}
 }

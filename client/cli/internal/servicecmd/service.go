@@ -19,6 +19,7 @@ import (
 	"dht/events"
 	"dht/events/safefile"
 	"dht/events/shellword"
+	"dht/nodes/redis/local"
 )
 
 // service describes how to run a node. Its paths are absolute, because a service has another environment.
@@ -31,6 +32,7 @@ type service struct {
 	env             []string // as NAME=VALUE
 	redis           string   // the value of --redis, if any
 	lastRedis       string   // that of the node's last run
+	isOpen          bool     // the cluster has no users
 	hasDropIn       bool     // an earlier installation has added --redis to dht@.service
 	unitProgram     string   // the program that dht@.service starts
 	user, home      string
@@ -45,10 +47,18 @@ func (s service) args() []string {
 	if s.data != "" {
 		args = append(args, "--data", s.data)
 	}
-	if s.redis != "" {
-		args = append(args, "--redis", s.redis)
+	return append(args, redisFlags(s.redis)...)
+}
+
+// redisFlags returns the flags with which a node serves Redis on addr, which may be empty.
+func redisFlags(addr string) []string {
+	switch {
+	case addr == "":
+		return nil
+	case local.Addr(addr).IsLocal():
+		return []string{"--redis", addr}
 	}
-	return args
+	return []string{"--redis", addr, "--redis-insecure"}
 }
 
 // paths returns the files and directories that the node needs.
@@ -143,6 +153,7 @@ func describe(ctx context.Context, a *app.App, name string) (s service, err erro
 	s = newService(c.File, name, a.DNS)
 	s.cluster = c.Name
 	s.lastRedis = c.Machine(name).Redis
+	s.isOpen = c.UsersFile() == ""
 	s.hasDropIn = exists(dropInPath(name))
 	s.unitProgram = unitProgram(packagedUnits...)
 	if err != nil {

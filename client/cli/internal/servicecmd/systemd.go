@@ -128,7 +128,7 @@ const dropInTemplate = `# Written by dht service install.
 
 [Service]
 ExecStart=
-ExecStart=%s node %%i --redis %s
+ExecStart=%s node %%i %s
 RuntimeDirectory=dht
 RuntimeDirectoryPreserve=yes
 `
@@ -170,7 +170,7 @@ func systemdPackaged(s service) plan {
 	}
 	configure := removeDropIn
 	if s.redis != "" {
-		text := fmt.Sprintf(dropInTemplate, s.unitProgram, commandWords(s.redis))
+		text := fmt.Sprintf(dropInTemplate, s.unitProgram, commandWords(redisFlags(s.redis)...))
 		configure = []step{writeFile{dropInPath(s.node), text, 0o644}, reload}
 	}
 	p := systemdControls(unit)
