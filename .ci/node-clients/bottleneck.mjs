@@ -9,7 +9,7 @@ const maxConcurrent = 2
 // bottleneck checks that the clients of all nodes share one limit. The cluster needs several copies and a bus.
 export async function bottleneck(ports) {
   const limiters = ports.map(port => new Bottleneck({
-    id: 'api', maxConcurrent, datastore: 'ioredis', clientOptions: { host: '127.0.0.1', port },
+    id: 'api', maxConcurrent, datastore: 'ioredis', clientOptions: { host: '127.0.0.1', port, db: 2 },
   }))
   const errors = []
   for (const limiter of limiters) limiter.on('error', error => errors.push(error))

@@ -60,7 +60,7 @@ func Faults(cards []Card) (list []string) {
 	}
 	list = append(list, outliers(cards, "a different cluster map", func(c Card) string { return fmt.Sprint(c.Map) })...)
 	list = append(list, UserFaults(cards)...)
-	return append(list, releaseFaults(cards)...)
+	return slices.Concat(list, releaseFaults(cards), refusalFaults(cards))
 }
 
 // blockedPurge reports the nodes whose absence keeps others from purging tombstones.

@@ -55,6 +55,8 @@ type Card struct {
 
 	History events.HistoryStatus `json:"history,omitzero"`
 
+	Refusals []events.RefusalCount `json:"refusals,omitempty"` // with keys after [AddRefusedKeys]
+
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since the node started
 
 	// Rates and latencies cover the time since the previous snapshot, or else since the node started. A request counts
@@ -170,6 +172,7 @@ func (c *Card) fill(now, before events.Info) (took events.Histogram) {
 	c.ServesNothing = now.Filling
 	c.Warning = now.Warning
 	c.RedisError = now.RedisError
+	c.Refusals = now.Refusals
 	c.CAKey = now.CAKey
 	c.DistanceMS = distanceToMajority(&now)
 	c.Copies = now.Cluster.Copies

@@ -164,7 +164,7 @@ func (u *User) MayCount() error {
 }
 
 // Redact returns what the user may see of a node's answer to op. A user with some keys only gets the answer to
-// [events.OpInfo] without the numbers of keys, bytes and requests.
+// [events.OpInfo] without the numbers of keys, bytes and requests, and without the refusals of other users.
 func (u *User) Redact(op events.Op, answer []byte) []byte {
 	if op != events.OpInfo || u.Owns(nil) {
 		return answer
@@ -180,8 +180,24 @@ func (u *User) Redact(op events.Op, answer []byte) []byte {
 	info.Repair = events.Repair{}
 	info.TombstoneBytes = 0
 	info.PurgeWaitsFor = nil
+	info.Refusals = u.VisibleRefusals(info.Refusals)
 	answer, _ = events.EncodeInfo(info) // it was decoded from the same format
 	return answer
+}
+
+// VisibleRefusals returns what the user may see of counts. Only an admin with all keys gets their keys, and a user with
+// some keys only gets its own counts.
+func (u *User) VisibleRefusals(counts []events.RefusalCount) (visible []events.RefusalCount) {
+	seesKeys := u.May(events.OpApply) == nil
+	for _, c := range counts {
+		if !seesKeys {
+			c.Key = ""
+		}
+		if u.Owns(nil) || c.User == u.Name {
+			visible = append(visible, c)
+		}
+	}
+	return visible
 }
 
 // Check returns nil if the user may do op with the keys of all reqs. It narrows listings, see [User.MayList].

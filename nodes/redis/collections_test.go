@@ -72,7 +72,7 @@ func TestCollections_OverflowAbortsTransaction(t *testing.T) {
 		v.want("SCARD members", ":1\r\n")
 		v.want("HLEN large", ":1\r\n")
 	}
-	if log.count("key=large") == 0 {
+	if log.count(`\"large\" is full`) == 0 {
 		t.Error("the log does not name the full key")
 	}
 }

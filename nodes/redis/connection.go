@@ -140,6 +140,7 @@ func (s *session) authenticate(name, password []byte) error {
 	usersChanged := s.server.Users.Changed() // get this first, to notice a concurrent removal
 	user, err := s.server.Users.Authenticate(s.server.ctx, s.conn.RemoteAddr().String(), string(name), string(password))
 	if errors.Is(err, events.ErrRefused) {
+		s.reportWrongLogin(string(name))
 		return errWrongPass
 	}
 	if err == nil {

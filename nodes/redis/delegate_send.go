@@ -161,6 +161,9 @@ func (s *session) delegate(t delegable) (done bool, err error) {
 		if effects.LostNode {
 			err = lostNodeError{err}
 		}
+		if len(effects.Refusals) > 0 {
+			err = notedError{err}
+		}
 		return true, err
 	}
 	s.out.Buf = append(s.out.Buf, reply...)
@@ -240,6 +243,7 @@ func mentionsPublish(script []byte) bool {
 
 // applyEffects does on the client's node what another node could not. It precedes the reply.
 func (s *session) applyEffects(e effects) {
+	s.refusals = append(s.refusals, e.Refusals...)
 	for _, m := range e.Messages {
 		_, _ = s.server.hub.Publish(m.Channel, m.Text) // the transaction has committed, so nothing can fail it
 	}

@@ -10,9 +10,9 @@ import (
 
 	"dht/events"
 	"dht/nodes/access"
-	"dht/nodes/redis/command"
 	"dht/nodes/redis/database"
 	"dht/nodes/redis/pubsub"
+	"dht/nodes/refusal"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
 )
@@ -56,6 +56,8 @@ type effects struct {
 	LostNode bool `json:"lost_node,omitempty"`
 	// Unmerged is set if merged commands have had no effect.
 	Unmerged *mergeFailure `json:"unmerged,omitempty"`
+	// Refusals includes that of an error reply. Release 0.5.0 sends none.
+	Refusals []refusal.Refusal `json:"refusals,omitempty"`
 }
 
 type publication struct {
@@ -193,13 +195,15 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	delegate := d.newExecutor(s.server)
 	defer delegate.batch.Reset()
 	begun := s.server.node.Clock.Now()
+	whole := s.server.execCall()
 	switch {
 	case d.Units != nil:
 		err = delegate.executeMerged(calls, d.Units)
 	case d.Exec:
 		err = delegate.executeInTurn(calls, d.Watches)
 	default:
-		err = delegate.execute(&calls[0])
+		whole = &calls[0]
+		err = delegate.execute(whole)
 	}
 
 	if errors.As(err, &d.effects.Unmerged) {
@@ -217,8 +221,9 @@ func (s *session) executeDelegation(message []byte) ([]byte, error) {
 	if err != nil {
 		d.effects.LostNode = s.server.isDueToLostNode(err, begun)
 		delegate.out.Buf = nil
-		delegate.out.Error(command.ErrorText(err))
+		delegate.writeError(whole, err)
 	}
+	d.effects.Refusals = delegate.refusals
 	if d.Revision == 0 {
 		return delegate.out.Buf, nil
 	}

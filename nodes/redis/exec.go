@@ -50,6 +50,8 @@ func (x *executor) executeAll(calls []call, watched []txn.Watch) error {
 		return e.err
 	case e.changed:
 		return errWatchedKeyChanged
+	case e.err != nil:
+		x.noteRefusal(x.server.execCall(), e.err)
 	}
 	x.out.Array(len(calls))
 	rest := e.results
@@ -61,12 +63,16 @@ func (x *executor) executeAll(calls []call, watched []txn.Watch) error {
 	return nil
 }
 
+// execCall returns an EXEC, to which the error of a whole transaction belongs.
+func (s *Server) execCall() *call { return &call{cmd: s.commands["EXEC"]} }
+
 // resolveKnown records the results that are already known, and returns the indices of the other calls.
 func (e *execution) resolveKnown() (indices []int) {
 	e.results = make([]result, len(e.calls))
 	for i := range e.calls {
 		switch c := &e.calls[i]; {
 		case c.err != nil:
+			e.executor.noteRefusal(c, c.err)
 			e.fail(c.err, i)
 		case c.cmd.name == "SELECT":
 			e.results[i].reply = []byte("+OK\r\n")
@@ -199,7 +205,7 @@ func (e *execution) reply(i int) {
 		c.cmd = c.cmd.sliced()
 	}
 	if err := e.executor.execute(&c); err != nil {
-		e.executor.out.Error(command.ErrorText(err))
+		e.executor.writeError(&c, err)
 	}
 }
 

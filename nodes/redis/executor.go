@@ -1,13 +1,13 @@
 package redis
 
 import (
-	"errors"
 	"fmt"
 
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/command"
+	"dht/nodes/refusal"
 	"dht/nodes/tcp/resp"
 	"dht/nodes/txn"
 )
@@ -32,6 +32,8 @@ type executor struct {
 	onRead func(key []byte) // if set, it is called with each key that a command of a transaction reads
 	// onConnection executes a command that needs the session, such as INFO in MULTI. Those are never delegated.
 	onConnection func(*call) error
+
+	refusals []refusal.Refusal // noted, and not yet reported
 
 	unit            []call // the command or MULTI block that is running in a merged transaction
 	losses          int    // EXECs in a row that a watched key has aborted; see [turns]
@@ -121,21 +123,28 @@ func (x commandHost) ReserveLarge() (release func(), ok bool) {
 
 // transact commits t with do as its body, and returns the replies of the last attempt.
 func (x *executor) transact(t *txn.Txn, do func() error) (reply []byte, err error) {
+	earlier := len(x.refusals)
 	t.Tenant = x.caller.tenant()
 	t.Do = func(view *txn.View) (err error) {
+		x.refusals = x.refusals[:earlier]
 		x.env.Keyspace = view
 		reply, err = x.capture(x.out.Empty(), do)
 		x.env.Keyspace = x.batch
 		x.env.Codec = command.Codec{}
 		return err
 	}
+
 	err = x.server.txns.Run(x.batch, x.env.Level, t)
-	if full, ok := errors.AsType[*command.FullError](err); ok { // some libraries hide the error
-		x.server.warnings.fullCollection.log(x.server.Logger,
-			"refused a write to a full hash, set or sorted set: remove elements, or delete the key",
-			"key", string(full.Key))
+	if err != nil || t.Changed { // the replies of the last attempt are not sent
+		x.refusals = x.refusals[:earlier]
 	}
 	return reply, err
+}
+
+// writeError writes err as the reply to c.
+func (x *executor) writeError(c *call, err error) {
+	x.noteRefusal(c, err)
+	x.out.Error(command.ErrorText(err))
 }
 
 // execute runs one command outside the pipeline, for EXEC or a script.

@@ -142,7 +142,6 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 	}
 	switch {
 	case c == nil:
-		s.warnOfOtherType(string(upper(buf[:0], args[0])))
 		return nil, unknownCommand(args)
 	case c.arity > 0 && len(args) != c.arity, len(args) < -c.arity:
 		return c, command.WrongArity(c.name)
@@ -261,21 +260,6 @@ func recordTiming(begun time.Time, calls []call) {
 			cmd.counts.nanos.Add(each)
 		}
 	}
-}
-
-// otherTypes are the unsupported commands of Redis that create values or wait for them.
-const otherTypes = "BLMOVE BLPOP BRPOP BRPOPLPUSH BZPOPMAX BZPOPMIN GEOADD LPUSH PFADD RPUSH SDIFFSTORE SINTERSTORE " +
-	"SUNIONSTORE XADD XGROUP ZDIFFSTORE ZINTERSTORE ZRANGESTORE ZUNIONSTORE"
-
-// warnOfOtherType logs a command for an unsupported data type, because some libraries hide the error. Other unknown
-// commands are not logged: they may contain arbitrary user input.
-func (s *Server) warnOfOtherType(name string) {
-	if !slices.Contains(strings.Fields(otherTypes), name) {
-		return
-	}
-	s.warnings.otherType.log(s.Logger,
-		"refused an unsupported Redis command: the program that sent it may not work with dht",
-		"command", name)
 }
 
 func connectionCommands() []handler {

@@ -156,6 +156,7 @@ func (m *merger) commit(group []heldCall) bool {
 		}
 		m.reply(&group[i], reply, err)
 	}
+	s.reportRefusals()
 	_ = commandHost{&s.executor}.FlushIfFull()
 	return true
 }

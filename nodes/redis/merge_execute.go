@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/redis/command"
 	"dht/nodes/txn"
 )
 
@@ -91,7 +90,7 @@ func (x *executor) runUnits(calls []call, units []int) error {
 		start := len(x.out.Buf)
 		for _, c := range x.unit { // a copy, because the call may be retried
 			if err := x.execute(&c); err != nil {
-				x.out.Error(command.ErrorText(err))
+				x.writeError(&c, err)
 			}
 			if err := x.env.View().Err(); err != nil {
 				return err

@@ -47,6 +47,8 @@ func (s *session) begin(args [][]byte) {
 
 	s.lastCmd = cmd
 	if err != nil {
+		s.noteRefusal(&next, err)
+		s.reportRefusals()
 		cmd = nil
 	}
 	next.cmd = cmd
@@ -130,10 +132,12 @@ func (s *session) replyTo(n int) {
 		if c.err != nil {
 			if c.cmd != nil {
 				c.cmd.counts.failed.Add(1)
+				s.noteRefusal(c, c.err)
 			}
 			s.invalidateFailed(c)
 			s.out.Error(command.ErrorText(c.err))
 		}
+		s.reportRefusals()
 
 		if s.tracker != nil {
 			s.endTransactionReads()

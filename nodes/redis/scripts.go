@@ -49,9 +49,10 @@ func replyNoFunctions(s *session, _ *call) error {
 }
 
 const (
-	errUndeclared command.Error = "ERR Script attempted to access a key that is not among its KEYS"
-	errNoScript   command.Error = "NOSCRIPT No matching script. Please use EVAL."
-	errCrossSlot  command.Error = "CROSSSLOT Keys in request don't hash to the same slot: " +
+	errUndeclared  command.Error = "ERR Script attempted to access a key that is not among its KEYS"
+	errNotInScript command.Error = "ERR This Redis command is not allowed from script"
+	errNoScript    command.Error = "NOSCRIPT No matching script. Please use EVAL."
+	errCrossSlot   command.Error = "CROSSSLOT Keys in request don't hash to the same slot: " +
 		"the keys of a script need the same owners"
 )
 
@@ -98,41 +99,48 @@ func (sc *scriptCaller) call(out *resp.Writer, args [][]byte, readOnly bool) (st
 	codec := &sc.executor.env.Codec
 	before := codec.Bytes
 	begun := len(out.Buf)
-	reply, err := sc.executor.capture(*out, func() error { return sc.execute(args, readOnly) })
-	out.Buf = reply
+
+	c, err := sc.resolve(args, readOnly)
+	if err == nil {
+		out.Buf, err = sc.executor.capture(*out, func() error { return sc.execute(&c) })
+	}
 	if err != nil {
+		sc.executor.noteRefusal(&c, err)
 		out.Buf = out.Buf[:begun]
 		out.Error(command.ErrorText(err))
 	}
 	return (codec.Bytes - before) / bytesPerStep
 }
 
-func (sc *scriptCaller) execute(args [][]byte, readOnly bool) error {
-	x := sc.executor
-	cmd, err := x.server.lookup(args)
+// resolve looks up a command, and checks that the script may run it.
+func (sc *scriptCaller) resolve(args [][]byte, readOnly bool) (call, error) {
+	cmd, err := sc.executor.server.lookup(args)
+	c := newCall(cmd, args, nil)
 	switch {
 	case cmd == nil:
-		return command.Error("ERR Unknown Redis command called from script")
+		return c, command.Error("ERR Unknown Redis command called from script")
 	case err != nil:
-		return command.Error("ERR Wrong number of args calling Redis command from script")
+		return c, command.Error("ERR Wrong number of args calling Redis command from script")
 	case cmd.script || !cmd.isTransactional():
-		return command.Error("ERR This Redis command is not allowed from script")
+		return c, errNotInScript
 	case readOnly && cmd.write:
-		return command.Error("ERR Write commands are not allowed from read-only scripts.")
-	case cmd.name == "SELECT":
-		return sc.selectDatabase(args[1])
+		return c, command.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
-	c := resolveCall(cmd, args, sc.db)
-	err = cmd.keys.Each(c.Args, func(key []byte) error {
-		if !x.isDeclared(key) {
+
+	c = resolveCall(cmd, args, sc.db)
+	return c, cmd.keys.Each(c.Args, func(key []byte) error {
+		if !sc.executor.isDeclared(key) {
 			return errUndeclared
 		}
 		return nil
 	})
-	if err != nil {
-		return err
+}
+
+func (sc *scriptCaller) execute(c *call) error {
+	if c.cmd.name == "SELECT" {
+		return sc.selectDatabase(c.Args[1])
 	}
-	return x.execute(&c)
+	return sc.executor.execute(c)
 }
 
 func (sc *scriptCaller) selectDatabase(arg []byte) error {

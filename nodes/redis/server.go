@@ -20,6 +20,7 @@ import (
 	"dht/nodes/coordinator"
 	"dht/nodes/redis/local"
 	"dht/nodes/redis/pubsub"
+	"dht/nodes/refusal"
 	"dht/nodes/tcp"
 	"dht/nodes/txn"
 )
@@ -44,6 +45,9 @@ type Options struct {
 	// machines can reach it, it also refuses clients with public addresses. The server closes it.
 	Local net.Listener
 
+	// Refusals counts the commands that are refused. If it is nil, they are only logged.
+	Refusals *refusal.Ledger
+
 	MaxConns      int           // concurrent connections; 0: 10,000
 	ClientTimeout time.Duration // how long a client may take to send one command, or to read its replies
 
@@ -63,6 +67,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Refusals == nil {
+		o.Refusals = refusal.NewLedger(o.Logger)
 	}
 	return o
 }
@@ -93,7 +100,7 @@ type Server struct {
 	monitors    monitors
 	hub         *pubsub.Hub
 	queuedBytes atomic.Int64 // total size of all feeds and queued MULTI commands
-	warnings    struct{ refused, full, browser, public, otherType, fullCollection *warning }
+	warnings    struct{ refused, full, browser *warning }
 
 	stopping     chan struct{}
 	background   sync.WaitGroup // for accept and the feeds
@@ -123,9 +130,6 @@ func New(listener net.Listener, pool *tcp.Pool, c *coordinator.Coordinator, o Op
 	w.refused = newWarning()
 	w.full = newWarning()
 	w.browser = newWarning()
-	w.public = newWarning()
-	w.otherType = newWarning()
-	w.fullCollection = newWarning()
 	return s
 }
 
@@ -176,8 +180,7 @@ func (s *Server) accept(listener net.Listener, policy listenerPolicy) {
 // start serves a connection on its own goroutine, or rejects it.
 func (s *Server) start(conn net.Conn, policy listenerPolicy) {
 	if policy.privateOnly && !local.IsPrivate(conn.RemoteAddr()) {
-		s.warnings.public.log(s.Logger, "rejected a client with a public address on the --redis port",
-			"client", conn.RemoteAddr())
+		s.Refusals.Add("", conn.RemoteAddr().String(), refusal.Refusal{Reason: refusal.PublicAddress})
 		policy.reject(conn, "-DENIED this port has no TLS, and accepts only clients with private addresses: "+
 			"connect to the node's tcp address with TLS\r\n")
 		return

@@ -73,6 +73,9 @@ func (m *Machine) Examine(ctx context.Context) (list []Finding) {
 	if short := m.ShortHistory; short != nil {
 		list = append(list, Finding{"history", Warn, short.Problem(), short.Advice()})
 	}
+	for _, r := range monitor.Refusals(monitor.Snapshot{}.Next(m.Status).Cards) {
+		list = append(list, Finding{"clients", Warn, r.Problem(), r.Advice()})
+	}
 	list = m.withCredentials(list, s)
 	if m.isClient() { // the limits matter only to a node
 		return list

@@ -45,6 +45,7 @@ func (n *Node) describe(info *events.Info) {
 	info.History.MaxBytes = historySize(n.settings, n.config)
 
 	info.RedisError = n.redisError()
+	info.Refusals = n.refusals.Counts()
 	info.Revoked = n.settings.RevokedNodes()
 	info.StartSettings = startSettings(n.config, n.self)
 	if n.usersFile != nil {

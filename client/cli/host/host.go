@@ -32,6 +32,7 @@ import (
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
+	"dht/nodes/refusal"
 	"dht/nodes/repair"
 	"dht/nodes/settings"
 	"dht/nodes/store"
@@ -90,6 +91,7 @@ type Node struct {
 	pool         *tcp.Pool      // nil without a tcp address
 	redis        *redis.Server  // nil without a tcp address
 	localRedis   net.Listener   // nil without Options.Redis
+	refusals     *refusal.Ledger
 	intro        *members.Introduction
 	web          *web.Server // nil without an http address
 	store        *store.Journal
@@ -130,6 +132,7 @@ func Open(ctx context.Context, o Options) (_ *Node, err error) {
 	}
 
 	n := &Node{o: o, config: o.Config, self: o.Node, log: o.Logger, failed: make(chan error, 1)}
+	n.refusals = refusal.NewLedger(n.log)
 	n.verbs = &verbRouter{self: n.self.Name, request: n.request, handlers: map[string]verbHandler{}}
 	defer func() {
 		if err != nil {

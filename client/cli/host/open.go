@@ -22,6 +22,7 @@ import (
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/redis"
+	"dht/nodes/refusal"
 	"dht/nodes/store"
 	"dht/nodes/store/stream"
 	"dht/nodes/tcp"
@@ -124,6 +125,7 @@ func (n *Node) attachNode(o *nodes.Options) {
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
 	n.verbs.handle(history.Verb, history.Handler(n.store.History))
+	n.verbs.handle(refusal.Verb, n.refusals.HandleVerb)
 
 	n.openedAt = n.node.Clock.Now()
 	n.initialMap = o.Map

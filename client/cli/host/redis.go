@@ -82,6 +82,7 @@ func (n *Node) redisOptions() redis.Options {
 		Users:      n.users,
 		Join:       n.openRelay(),
 		Local:      n.localRedis,
+		Refusals:   n.refusals,
 	}
 	if n.certs != nil {
 		o.TLS = n.certs.Server()

@@ -27,6 +27,8 @@ var (
 		"Requests answered, by operation and reply status.", "op", "status")
 	descDuration = describe("request_duration_seconds",
 		"Time from request to reply, for requests that this node executed.", "op")
+	descRefusals = describe("refusals_total",
+		"Refused requests of this node's Redis clients. A series ends a day after its last refusal.", "user", "reason")
 	descKeys       = describe("keys", "Live keys stored on this node.")
 	descMisplaced  = describe("misplaced_keys", "Live keys stored here that the rules assign to other nodes.")
 	descUnrepaired = describe("repair_left", "Records known to be missing at an owner and not yet copied.")
@@ -77,7 +79,7 @@ func newRegistry(node Backend) (*prometheus.Registry, error) {
 
 // Describe implements [prometheus.Collector].
 func (m metrics) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descRequests, descDuration, descKeys, descMisplaced,
+	for _, d := range []*prometheus.Desc{descRequests, descDuration, descRefusals, descKeys, descMisplaced,
 		descUnrepaired, descRepaired, descCopied, descBytes, descFree, descSize, descHealed, descPeers,
 		descReady, descHealthy, descSync, descDamage, descEnd, descClock, descMap, descRule, descBuild, descStart} {
 		out <- d
@@ -133,6 +135,9 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(descRequests, prometheus.CounterValue, float64(n),
 				string(op), string(status))
 		}
+	}
+	for _, r := range info.Refusals {
+		out <- prometheus.MustNewConstMetric(descRefusals, prometheus.CounterValue, float64(r.Count), r.User, r.Reason)
 	}
 	for op, h := range info.Took {
 		out <- prometheus.MustNewConstHistogram(descDuration, uint64(h.Count()), float64(h.SumNS)/1e9,

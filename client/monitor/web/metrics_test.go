@@ -35,7 +35,8 @@ The standard ~go_*~ and ~process_*~ metrics of the Prometheus Go client are expo
 | ~path~ | ~route~ between embedded NATS servers, ~nats~ to an external server, ~tcp~ directly to another node |
 | ~state~ | ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
 | ~health~ | the node's [verdict](../guides/monitoring.md#health) |
-| ~reason~ | an [error code](errors.md); empty while the node is ready |
+| ~reason~ | of ~dht_ready~, an [error code](errors.md) or empty; otherwise that of a [refusal](../guides/applications.md#see-what-is-refused) |
+| ~user~ | the name of a user; empty without a login |
 
 A key is never a label. The ~_info~ metrics are always 1. Histogram buckets grow by a factor of 4, from 4 µs to 17 s.
 `
@@ -46,6 +47,7 @@ func TestMetrics_Reference(t *testing.T) {
 	info.Links = []events.Link{{Path: events.PathRoute, State: events.LinkUp}}
 	info.Requests = map[events.Op]map[events.Status]int64{events.OpGet: {events.StatusFound: 1}}
 	info.Disk = events.Disk{Free: 1, Size: 2}
+	info.Refusals = []events.RefusalCount{{Count: 1}}
 	info.Took = map[events.Op]events.Histogram{events.OpGet: {}}
 	node := Backend{Info: func() events.Info { return info }, Ready: func() error { return nil }}
 	rows := metricRows(t, node)

@@ -41,17 +41,32 @@ type Contact struct {
 	SilenceMS int64  `json:"silence_ms,omitempty"` // set for a node that is down, if known
 }
 
-// forUser returns what user may see of s. A user who is limited to a prefix gets no counts of keys or requests.
+// forUser returns what user may see of s. Only an admin with all keys sees everything.
 func (s *Status) forUser(user *access.User) *Status {
-	if user.Owns(nil) {
+	if user.May(events.OpApply) == nil {
 		return s
 	}
+
 	redacted := *s
-	redacted.Scope = user.Keys
 	redacted.Nodes = slices.Clone(s.Nodes)
-	redacted.Moving = nil
 	for i := range redacted.Nodes {
 		c := &redacted.Nodes[i]
+		c.Refusals = user.VisibleRefusals(c.Refusals)
+	}
+	if !user.Owns(nil) {
+		redacted.limitTo(user.Keys)
+	}
+
+	redacted.Faults = monitor.Faults(redacted.Nodes)
+	return &redacted
+}
+
+// limitTo removes the counts of keys and requests, for a user who is limited to some prefixes.
+func (s *Status) limitTo(prefixes []string) {
+	s.Scope = prefixes
+	s.Moving = nil
+	for i := range s.Nodes {
+		c := &s.Nodes[i]
 		c.Keys = 0
 		c.Misplaced = 0
 		c.Bytes = 0
@@ -66,8 +81,6 @@ func (s *Status) forUser(user *access.User) *Status {
 		c.P50US = 0
 		c.P99US = 0
 	}
-	redacted.Faults = monitor.Faults(redacted.Nodes)
-	return &redacted
 }
 
 // status responds with a single poll, so its rates are averages since each node started.
@@ -110,6 +123,7 @@ func (s *site) fetchStatus(ctx context.Context, before seen) (Status, seen) {
 		status.Tail = "the live tail comes over the bus, and this node runs without one"
 	}
 	nodes, err := s.Client.Status(ctx)
+	monitor.AddRefusedKeys(ctx, s.Client, nodes)
 	for _, n := range nodes {
 		status.Contacts[n.Name] = s.contact(n)
 		if at := n.Info.Addresses.HTTP; at != "" { // may be newer than the cluster file

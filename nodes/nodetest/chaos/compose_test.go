@@ -151,6 +151,7 @@ func TestRedisInsecure_RefusesPublicClients(t *testing.T) {
 	node.await(readyPattern)
 
 	machines["outsider"].start(t, "redis-cli -h "+linux.Addr().String()+" PING").await("DENIED")
-	node.await("rejected a client with a public address")
+	node.await("has a public address")
+	linux.start(t, "dht doctor").wait(true).await("1 connection refused")
 	linux.start(t, "redis-cli PING").await("NOAUTH")
 }

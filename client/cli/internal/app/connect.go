@@ -14,6 +14,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/doctor"
+	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
 )
@@ -205,14 +206,17 @@ func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	return at
 }
 
-// NodeStatus connects, and returns the status of every node.
+// NodeStatus connects, and returns the status of every node. Refusals have their keys if the user may see them.
 func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return c.Status(ctx)
+
+	nodes, err := c.Status(ctx)
+	monitor.AddRefusedKeys(ctx, c, nodes)
+	return nodes, err
 }
 
 // Session is the connection that the lines of one shell share. It connects on first use, and is safe for concurrent

@@ -161,15 +161,17 @@ func availabilityError(cards []monitor.Card) error {
 // period.
 func sampleStatus(ctx context.Context, c *client.Client, over time.Duration) (
 	[]client.NodeStatus, []monitor.Card, error) {
+	var first monitor.Snapshot
 	list, err := c.Status(ctx)
-	first := monitor.Snapshot{}.Next(list)
-	if err != nil || over == 0 {
-		return list, first.Cards, err
+	if err == nil && over > 0 {
+		first = first.Next(list)
+		if err := sleep.For(ctx, over); err != nil {
+			return nil, nil, err
+		}
+		list, err = c.Status(ctx)
 	}
-	if err := sleep.For(ctx, over); err != nil {
-		return nil, nil, err
-	}
-	list, err = c.Status(ctx)
+
+	monitor.AddRefusedKeys(ctx, c, list)
 	return list, first.Next(list).Cards, err
 }
 

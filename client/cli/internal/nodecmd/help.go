@@ -13,7 +13,8 @@ the running nodes, adds itself to it, and saves a cluster file in its data
 directory. Use the same command to start it again.
 
 With --redis, programs on this machine can use the cluster without TLS. Logins
-and roles still apply. A Unix socket has mode 0660.
+and roles still apply. A Unix socket has mode 0660. With --redis-insecure, so can
+containers and machines with private addresses, if the cluster has users.
 
 On SIGHUP the node reloads its certificate and users. Logs are text on a
 terminal, and JSON otherwise. The exit status is 78 if the configuration must
@@ -142,8 +143,9 @@ const doctorHelp = `Check whether this machine can run its nodes, and suggest fi
 
 The checks cover the cluster file and whether the running cluster matches it,
 ports, host names, connections to other nodes, clocks, disks and certificates.
-The command changes nothing, and can run before the nodes start or while they
-run.
+It also lists the commands of Redis clients that any node has refused in the
+last day. The command changes nothing, and can run before the nodes start or
+while they run.
 
 It recognizes this machine's nodes by their addresses, or by the only private
 key in the tls directory. For a leaf without a key, pass its name.

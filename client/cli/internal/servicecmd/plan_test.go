@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"dht/client"
-	"dht/events"
 	"dht/configs"
+	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
 

@@ -1,0 +1,203 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"dht/nodes/redis/command"
+	"dht/nodes/redis/pubsub"
+	"dht/nodes/refusal"
+)
+
+// A refusal is an error for a command that a program expects to work. An executor notes refusals while it runs
+// commands, and drops those of attempts that are repeated. A delegation returns them with its effects. So each one is
+// counted once, by the session on the client's node, even if a script catches the error.
+
+// maxNotedRefusals bounds what an executor notes between two reports, because a script can fail in a loop.
+const maxNotedRefusals = 4 * maxHeld
+
+// noteRefusal notes err, the error of c, if it is a refusal. c.cmd is nil for an unknown command.
+func (x *executor) noteRefusal(c *call, err error) {
+	if len(x.refusals) >= maxNotedRefusals || errors.As(err, new(notedError)) {
+		return
+	}
+	if r := x.refusalOf(c, err); r.Reason != "" {
+		x.refusals = append(x.refusals, r)
+	}
+}
+
+// refusalOf describes err, the error of c. The result has no reason if that is no refusal.
+func (x *executor) refusalOf(c *call, err error) (r refusal.Refusal) {
+	if c.cmd == nil {
+		r.Command = missingCommand(c.Args[0])
+		if r.Command != "" && !errors.Is(err, errNoAuth) {
+			r.Reason = refusal.Unsupported
+		}
+		return r
+	}
+
+	r.Reason = reasonOf(c.cmd, command.ErrorText(err))
+	isInnerError := r.Reason == refusal.UndeclaredKey || r.Reason == refusal.ScriptCommand
+	if c.cmd.script && isInnerError { // a node of release 0.5.0 has run the script, and named no command
+		return r
+	}
+
+	r.Command = strings.ReplaceAll(c.cmd.name, "|", " ")
+	r.Key = refusal.Shorten(x.keyAtFault(c, r.Reason, err))
+	return r
+}
+
+// notedError is an error reply of another node, which has returned its refusal among the [effects].
+type notedError struct{ error }
+
+func (e notedError) Unwrap() error { return e.error }
+
+// reportRefusals counts the refusals that have been noted.
+func (s *session) reportRefusals() {
+	if len(s.refusals) == 0 {
+		return
+	}
+
+	user := ""
+	if s.user != nil {
+		user = s.user.Name
+	}
+	client := s.conn.RemoteAddr().String()
+	for _, r := range s.refusals {
+		s.server.Refusals.Add(user, client, r)
+	}
+	s.refusals = nil
+}
+
+// reportWrongLogin counts a failed login. An unknown name is left out, because it may be a password.
+func (s *session) reportWrongLogin(name string) {
+	if _, err := s.server.Users.Find(name); err != nil {
+		name = ""
+	}
+	s.server.Refusals.Add(name, s.conn.RemoteAddr().String(), refusal.Refusal{Reason: refusal.Login, Command: "AUTH"})
+}
+
+// reasonsByReply lists how the replies to refused commands begin. Text is all that another node returns of an error.
+var reasonsByReply = []struct {
+	prefix string
+	reason refusal.Reason
+}{
+	{command.ErrorText(new(command.FullError)), refusal.CollectionFull},
+	{"TOOLARGE", refusal.TooLarge},
+	{"ERR string exceeds maximum allowed size", refusal.TooLarge},
+	{"ERR bit offset is not an integer or out of range", refusal.TooLarge},
+	{string(errTransactionTooLong), refusal.TooLarge},
+	{string(errTooManyWatches), refusal.TooLarge},
+	{string(errUndeclared), refusal.UndeclaredKey},
+	{string(errNotInScript), refusal.ScriptCommand},
+	{"ERR the script was stopped", refusal.ScriptLimit},
+	{"CROSSSLOT", refusal.SeveralOwners},
+	{string(errWatchSplit), refusal.SeveralOwners},
+	{"NOPERM", refusal.Permission},
+	{"NOAUTH", refusal.Login},
+}
+
+// reasonOf returns the reason for an error reply to cmd, or "" if it is no refusal.
+func reasonOf(cmd *handler, reply string) refusal.Reason {
+	code, _, _ := strings.Cut(reply, " ")
+	isFlush := cmd.name == "FLUSHDB" || cmd.name == "FLUSHALL"
+	switch {
+	case isProbe(cmd) && reply != string(errNotInScript):
+		return ""
+	case isFlush && strings.Contains(reply, "--allow-flush"):
+		return refusal.Flush
+	case code == "NOPERM" && cmd.usesChannels():
+		return refusal.Channel
+	case code == "REFUSED" && cmd.keys == command.TwoKeys:
+		return refusal.SeveralOwners
+	case code == "ERR" && strings.Contains(reply, "a key is 1 to"): // it may follow the name of a node
+		return refusal.TooLarge
+	}
+
+	for _, r := range reasonsByReply {
+		if strings.HasPrefix(reply, r.prefix) {
+			return r.reason
+		}
+	}
+	return ""
+}
+
+// isProbe reports whether an error for cmd is harmless. Libraries try commands such as CONFIG SET, CLIENT SETINFO and
+// a PING before the login, and do without them. The sender of DHT is dht's own client, which reports its errors.
+func isProbe(cmd *handler) bool {
+	usesData := cmd.keyspace || cmd.usesChannels() || cmd.group == "transactions"
+	return !usesData || cmd.name == "DHT"
+}
+
+// usesChannels reports whether the command publishes or subscribes.
+func (c *handler) usesChannels() bool {
+	return c.publishes || c.name == "SUBSCRIBE" || c.name == "PSUBSCRIBE"
+}
+
+// keyAtFault returns the key or channel for which c was refused, or nil if that is not known.
+func (x *executor) keyAtFault(c *call, reason refusal.Reason, err error) []byte {
+	if full, ok := errors.AsType[*command.FullError](err); ok {
+		return full.Key
+	}
+
+	keys := c.keys()
+	switch reason {
+	case refusal.Channel:
+		keys = c.Args[1:2]
+		if !c.cmd.publishes {
+			isPattern := c.cmd.name == "PSUBSCRIBE"
+			keys = without(c.Args[1:], func(name []byte) bool { return x.user.Owns(pubsub.Scope(name, isPattern)) })
+		}
+	case refusal.Permission:
+		keys = without(keys, x.user.Owns)
+	case refusal.UndeclaredKey:
+		keys = without(keys, x.isDeclared)
+	case refusal.TooLarge, refusal.CollectionFull:
+		if len(keys) > 1 {
+			return nil
+		}
+	default:
+		return nil
+	}
+
+	if len(keys) == 0 {
+		return nil
+	}
+	return keys[0]
+}
+
+// without returns the keys that are not allowed.
+func without(keys [][]byte, allowed func([]byte) bool) [][]byte {
+	return slices.DeleteFunc(slices.Clone(keys), allowed)
+}
+
+// missingCommands are the commands of Redis that use data, and that dht lacks. A name that ends in a dot stands for the
+// commands of a module. Commands about the server, such as CLUSTER and SLOWLOG, are probes.
+const missingCommands = `
+	BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX LRANGE LREM LSET LTRIM
+	RPOP RPOPLPUSH RPUSH RPUSHX
+	XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO XLEN XPENDING XRANGE XREAD XREADGROUP XREVRANGE XSETID XTRIM
+	GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEORADIUS_RO GEOSEARCH GEOSEARCHSTORE
+	PFADD PFCOUNT PFMERGE
+	SDIFFSTORE SINTERCARD SINTERSTORE SUNIONSTORE
+	BZMPOP BZPOPMAX BZPOPMIN ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZLEXCOUNT ZMPOP ZRANDMEMBER ZRANGEBYLEX
+	ZRANGESTORE ZREMRANGEBYLEX ZREVRANGEBYLEX ZUNION ZUNIONSTORE
+	HEXPIRE HEXPIREAT HEXPIRETIME HGETDEL HGETEX HPERSIST HPEXPIRE HPEXPIREAT HPEXPIRETIME HPTTL HSETEX HTTL
+	DUMP FCALL FCALL_RO MIGRATE MOVE RESTORE SORT SORT_RO SPUBLISH SSUBSCRIBE SWAPDB WAIT
+	BF. CF. CMS. FT. JSON. TDIGEST. TOPK. TS.`
+
+// missingCommand returns the entry of missingCommands for word, or "". Any other word may be a client's secret.
+func missingCommand(word []byte) string {
+	var buf [32]byte
+	name := string(upper(buf[:0], word))
+	for missing := range strings.FieldsSeq(missingCommands) {
+		switch {
+		case strings.HasSuffix(missing, ".") && strings.HasPrefix(name, missing):
+			return missing + "*"
+		case name == missing:
+			return missing
+		}
+	}
+	return ""
+}

@@ -1,0 +1,145 @@
+// Package refusal counts and explains the requests of Redis clients that a node refuses, because programs often hide
+// those errors from their operators.
+//
+// A key can be a secret, such as a session ID. So keys leave a [Ledger] only through its log and through [Verb].
+package refusal
+
+import (
+	"cmp"
+	"encoding/json"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"dht/events"
+)
+
+const (
+	// Recent is how long a count is kept after its last refusal. It covers a job that runs once a day.
+	Recent = 24 * time.Hour
+
+	// Verb is the management verb that [Ledger.HandleVerb] executes.
+	Verb = "refusals"
+
+	maxCounts   = 256 // beyond that, further users share one count for each reason
+	maxCommands = 4   // names in a count
+	maxKey      = 64  // bytes
+)
+
+// Refusal is one refused request.
+type Refusal struct {
+	Reason  Reason `json:"reason"`
+	Command string `json:"command,omitempty"` // a name that dht knows, never a client's own text
+	Key     string `json:"key,omitempty"`     // the key or channel at fault, if known; see [Shorten]
+}
+
+// Shorten returns the beginning of a key as valid text.
+func Shorten(key []byte) string {
+	text := strings.ToValidUTF8(string(key[:min(len(key), maxKey)]), "\uFFFD")
+	if len(key) > maxKey {
+		text += "…"
+	}
+	return text
+}
+
+// Ledger counts the recent refusals of one node by user and reason, and logs the first of each. It is safe for
+// concurrent use.
+type Ledger struct {
+	log *slog.Logger
+
+	mu     sync.Mutex
+	counts map[group]*count
+}
+
+type group struct {
+	user   string
+	reason Reason
+}
+
+type count struct {
+	events.RefusalCount
+	last time.Time
+}
+
+// NewLedger returns an empty ledger.
+func NewLedger(log *slog.Logger) *Ledger { return &Ledger{log: log, counts: map[group]*count{}} }
+
+// Add counts a refusal. user must be empty or the name of an account. client is an address, for the log.
+func (l *Ledger) Add(user, client string, r Refusal) {
+	first, isFirst := l.increment(group{user, r.Reason}, r)
+	if isFirst {
+		l.log.Warn("refused a Redis client, because "+cause(first),
+			"user", user, "client", client, "command", r.Command, "reason", r.Reason, "advice", Advice(first))
+	}
+}
+
+// increment counts r. If that begins a count, it returns a copy of it.
+func (l *Ledger) increment(g group, r Refusal) (first events.RefusalCount, isFirst bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	now := time.Now()
+	c := l.countOf(g, now)
+	c.last = now
+	c.Count++
+	c.Key = r.Key
+
+	isNewCommand := r.Command != "" && !slices.Contains(c.Commands, r.Command)
+	if isNewCommand && len(c.Commands) < maxCommands {
+		c.Commands = append(slices.Clip(c.Commands), r.Command) // copies of the count share the old array
+	}
+	return c.RefusalCount, c.Count == 1
+}
+
+// countOf returns the count of g, which is new if g has had no recent refusal. mu must be held.
+func (l *Ledger) countOf(g group, now time.Time) *count {
+	if c := l.counts[g]; c != nil && now.Sub(c.last) < Recent {
+		return c
+	}
+
+	l.expire(now)
+	if len(l.counts) >= maxCounts {
+		g.user = ""
+	}
+	if l.counts[g] == nil {
+		l.counts[g] = &count{RefusalCount: events.RefusalCount{User: g.user, Reason: string(g.reason)}}
+	}
+	return l.counts[g]
+}
+
+// expire removes the counts that are not recent. mu must be held.
+func (l *Ledger) expire(now time.Time) {
+	maps.DeleteFunc(l.counts, func(_ group, c *count) bool { return now.Sub(c.last) >= Recent })
+}
+
+// Counts returns the recent counts without their keys, sorted by user and reason.
+func (l *Ledger) Counts() []events.RefusalCount {
+	counts := l.countsWithKeys()
+	for i := range counts {
+		counts[i].Key = ""
+	}
+	return counts
+}
+
+// HandleVerb returns the recent counts with their keys, as JSON. Only admins with all keys can send a verb.
+func (l *Ledger) HandleVerb([]byte) ([]byte, error) { return json.Marshal(l.countsWithKeys()) }
+
+func (l *Ledger) countsWithKeys() (list []events.RefusalCount) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	now := time.Now()
+	l.expire(now)
+	for _, c := range l.counts {
+		c.AgeMS = now.Sub(c.last).Milliseconds()
+		list = append(list, c.RefusalCount)
+	}
+
+	slices.SortFunc(list, func(a, b events.RefusalCount) int {
+		return cmp.Or(cmp.Compare(a.User, b.User), cmp.Compare(a.Reason, b.Reason))
+	})
+	return list
+}

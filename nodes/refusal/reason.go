@@ -1,0 +1,152 @@
+package refusal
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/events"
+	"dht/events/collection"
+	"dht/events/prose"
+)
+
+// Reason is why a request was refused. Its values appear in JSON and as labels of a metric.
+type Reason string
+
+// The reasons. Each has a row in explanations.
+const (
+	CollectionFull Reason = "collection-full"
+	TooLarge       Reason = "too-large"
+	Unsupported    Reason = "unsupported"
+	UndeclaredKey  Reason = "undeclared-key"
+	ScriptCommand  Reason = "script-command"
+	ScriptLimit    Reason = "script-limit"
+	SeveralOwners  Reason = "several-owners"
+	Flush          Reason = "flush"
+	Permission     Reason = "permission"
+	Channel        Reason = "channel"
+	Login          Reason = "login"
+	PublicAddress  Reason = "public-address"
+)
+
+// explanation is the text for a reason. In a cause, {commands} and {key} stand for those of the refusals.
+type explanation struct {
+	noun         string // what was refused
+	cause        string
+	causeWithKey string // replaces cause if the key is known
+	advice       string
+}
+
+var explanations = map[Reason]explanation{
+	CollectionFull: {
+		noun:         "write",
+		cause:        "a hash, set or sorted set is full",
+		causeWithKey: "{key} is full",
+		advice: fmt.Sprintf("turn off the program's feature that fills it beyond %d KiB, "+
+			"and then delete the key", collection.MaxSize>>10),
+	},
+	TooLarge: {
+		noun:         "command",
+		cause:        "a size limit was exceeded",
+		causeWithKey: "a size limit was exceeded for {key}",
+		advice: fmt.Sprintf("keep values under %d KiB, keys under %d bytes and transactions small, "+
+			"for example with the program's compression", events.MaxValue>>10, events.MaxKey),
+	},
+	Unsupported: {
+		noun:   "command",
+		cause:  "dht does not support {commands}",
+		advice: "turn off the program's feature that needs it, such as a job queue, or keep that feature on Redis",
+	},
+	UndeclaredKey: {
+		noun:         "command",
+		cause:        "a script used a key that is not in its KEYS",
+		causeWithKey: "a script used {key}, which is not in its KEYS",
+		advice:       "pass every key in KEYS, or turn off the program's feature that runs the script",
+	},
+	ScriptCommand: {
+		noun:   "command",
+		cause:  "a script may not use {commands}",
+		advice: "turn off the program's feature that runs the script, such as flushing a cache by pattern or by group",
+	},
+	ScriptLimit: {
+		noun:   "script",
+		cause:  "it exceeded a limit on steps, time or memory",
+		advice: "give each run of the script less work",
+	},
+	SeveralOwners: {
+		noun:   "command",
+		cause:  "keys with different owners could not change together",
+		advice: "keep three copies and use fewer keys at a time, or give the keys the same {tag} and set hash_tags = true",
+	},
+	Flush: {
+		noun:   "command",
+		cause:  "{commands} would delete every key of the cluster",
+		advice: "give the program its own database from 1 to 15, in which FLUSHDB is allowed",
+	},
+	Permission: {
+		noun:         "command",
+		cause:        "the user's role or keys do not allow {commands}",
+		causeWithKey: "the user's role or keys do not allow that for {key}",
+		advice: "compare the program's database with dht users list: " +
+			"database N needs --role writer --keys redis-dbN/",
+	},
+	Channel: {
+		noun:         "command",
+		cause:        "the user may not use a channel",
+		causeWithKey: "the user may not use the channel {key}",
+		advice: "repeat dht users add with all of the user's --keys and one for the channel, " +
+			"and pass its password with --password-stdin",
+	},
+	Login: {
+		noun:  "request",
+		cause: "the login was missing or wrong",
+		advice: "check the user and password in the program's Redis settings; " +
+			"a password alone logs in as the user default",
+	},
+	PublicAddress: {
+		noun:   "connection",
+		cause:  "the client of --redis has a public address",
+		advice: "connect from a private network, or with TLS to the node's tcp address; close the port to the internet",
+	},
+}
+
+// explain returns the text for a reason, which may be one of a newer release.
+func explain(reason string) explanation {
+	e, known := explanations[Reason(reason)]
+	if !known {
+		return explanation{noun: "command", cause: "of " + strconv.Quote(reason), advice: "see the node's log"}
+	}
+	return e
+}
+
+// cause returns the clause that follows "because". It quotes the key.
+func cause(c events.RefusalCount) string {
+	e := explain(c.Reason)
+	text := e.cause
+	if c.Key != "" {
+		text = cmp.Or(e.causeWithKey, text)
+	}
+
+	commands := cmp.Or(prose.Join(c.Commands, "or"), "a command")
+	return strings.NewReplacer("{key}", strconv.Quote(c.Key), "{commands}", commands).Replace(text)
+}
+
+// Problem describes c, as in `gitea: 87 writes refused, because "MacaronCache" is full`.
+func Problem(c events.RefusalCount) string {
+	noun := explain(c.Reason).noun
+	if c.Count != 1 {
+		noun += "s"
+	}
+
+	text := fmt.Sprintf("%s %s refused, because %s", humanize.Comma(c.Count), noun, cause(c))
+	if c.User == "" {
+		return text
+	}
+	return c.User + ": " + text
+}
+
+// Advice returns what the operator can do about c.
+func Advice(c events.RefusalCount) string { return explain(c.Reason).advice }
