@@ -152,6 +152,12 @@ func TestRefusals_LeaveOutProbesAndErrorsOfRedis(t *testing.T) {
 	wantRefusals(t, s)
 }
 
+func TestRefusals_OfOneScriptAreBounded(t *testing.T) {
+	s := cluster(t)
+	connect(t, s.addr("linux")).want(`EVAL "for i=1,5000 do redis.pcall('llen','x') end return 1" 1 m`, ":1\r\n")
+	wantRefusals(t, s, "linux unsupported LLEN 4096")
+}
+
 // Another node returns only the text of a script's error, which the script can choose.
 func TestRefusals_ScriptErrorWithoutDetails(t *testing.T) {
 	s := cluster(t)
