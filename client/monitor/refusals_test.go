@@ -17,7 +17,8 @@ func TestFaults_ShowTheLargestRefusals(t *testing.T) {
 	}
 
 	faults := monitor.Faults([]monitor.Card{card})
-	const first = "app6: 7 requests refused, because the login was missing or wrong (on linux, most recently 3 minutes ago)"
+	const first = "app6: 7 requests refused, because the login was missing or wrong " +
+		"(on linux, most recently 3 minutes ago)"
 	if len(faults) != 6 || !strings.HasPrefix(faults[0], first) || !strings.Contains(faults[5], "refusals: 2.") {
 		t.Errorf("got:\n%s", strings.Join(faults, "\n"))
 	}
