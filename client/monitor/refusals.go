@@ -46,15 +46,26 @@ type Refusal struct {
 	events.RefusalCount
 }
 
-// Refusals returns the refusals of all running nodes, the most frequent first.
-func Refusals(cards []Card) (list []Refusal) {
+// ongoingWithin is the age up to which refusals count as a current problem, rather than one that may have been fixed.
+const ongoingWithin = 10 * time.Minute
+
+// Refusals returns the refusals of all running nodes: the ongoing ones and then the others, each by descending count.
+func Refusals(cards []Card) []Refusal {
+	var ongoing, past []Refusal
 	for _, c := range cards {
 		for _, count := range c.Refusals {
-			list = append(list, Refusal{c.Name, count})
+			if count.AgeMS < ongoingWithin.Milliseconds() {
+				ongoing = append(ongoing, Refusal{c.Name, count})
+			} else {
+				past = append(past, Refusal{c.Name, count})
+			}
 		}
 	}
-	slices.SortStableFunc(list, func(a, b Refusal) int { return cmp.Compare(b.Count, a.Count) })
-	return list
+
+	byCount := func(a, b Refusal) int { return cmp.Compare(b.Count, a.Count) }
+	slices.SortStableFunc(ongoing, byCount)
+	slices.SortStableFunc(past, byCount)
+	return append(ongoing, past...)
 }
 
 // Problem describes what was refused, where and when.

@@ -87,6 +87,7 @@ var reasonsByReply = []struct {
 	{"TOOLARGE", refusal.TooLarge},
 	{"ERR string exceeds maximum allowed size", refusal.TooLarge},
 	{"ERR bit offset is not an integer or out of range", refusal.TooLarge},
+	{"ERR a script is at most", refusal.TooLarge},
 	{string(errTransactionTooLong), refusal.TooLarge},
 	{string(errTooManyWatches), refusal.TooLarge},
 	{string(errUndeclared), refusal.UndeclaredKey},
@@ -126,8 +127,13 @@ func reasonOf(cmd *handler, reply string) refusal.Reason {
 // isProbe reports whether an error for cmd is harmless. Libraries try commands such as CONFIG SET, CLIENT SETINFO and
 // a PING before the login, and do without them. The sender of DHT is dht's own client, which reports its errors.
 func isProbe(cmd *handler) bool {
-	usesData := cmd.keyspace || cmd.usesChannels() || cmd.group == "transactions"
-	return !usesData || cmd.name == "DHT"
+	switch cmd.name {
+	case "SELECT", "SCRIPT|LOAD", "MULTI", "EXEC", "WATCH": // a program stops if these fail
+		return false
+	case "DHT":
+		return true
+	}
+	return !cmd.keyspace && !cmd.usesChannels()
 }
 
 // usesChannels reports whether the command publishes or subscribes.
@@ -184,7 +190,7 @@ const missingCommands = `
 	BZMPOP BZPOPMAX BZPOPMIN ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZLEXCOUNT ZMPOP ZRANDMEMBER ZRANGEBYLEX
 	ZRANGESTORE ZREMRANGEBYLEX ZREVRANGEBYLEX ZUNION ZUNIONSTORE
 	HEXPIRE HEXPIREAT HEXPIRETIME HGETDEL HGETEX HPERSIST HPEXPIRE HPEXPIREAT HPEXPIRETIME HPTTL HSETEX HTTL
-	DUMP FCALL FCALL_RO MIGRATE MOVE RESTORE SORT SORT_RO SPUBLISH SSUBSCRIBE SWAPDB WAIT
+	DUMP FCALL FCALL_RO FUNCTION MIGRATE MOVE RESTORE SORT SORT_RO SPUBLISH SSUBSCRIBE SWAPDB WAIT
 	BF. CF. CMS. FT. JSON. TDIGEST. TOPK. TS.`
 
 // missingCommand returns the entry of missingCommands for word, or "". Any other word may be a client's secret.

@@ -97,7 +97,11 @@ func TestRefusals_OfLargeValues(t *testing.T) {
 	for _, size := range []int{events.MaxValue + 1, 17 << 20} { // the reader skips the second
 		v.doArgs("SET", "m", strings.Repeat("x", size))
 	}
-	wantRefusals(t, s, "linux too-large SET m 2")
+	v.doArgs("SCRIPT", "LOAD", strings.Repeat(" ", 300_000))
+	wantRefusals(t, s, "linux too-large SET,SCRIPT LOAD m 3")
+
+	v.want("CONFIG RESETSTAT", "+OK\r\n")
+	wantRefusals(t, s)
 }
 
 func TestRefusals_OfKeysWithSeveralOwners(t *testing.T) {
@@ -185,6 +189,7 @@ func TestRefusals_OfUsers(t *testing.T) {
 
 	v.wantPipeline(
 		"GET x => -NOAUTH",
+		"SELECT 1 => -NOAUTH",
 		"AUTH PRIVATE PRIVATE => -WRONGPASS",
 		"AUTH app PRIVATE => -WRONGPASS",
 		"AUTH app secret => +OK",
@@ -196,14 +201,14 @@ func TestRefusals_OfUsers(t *testing.T) {
 		"PUBLISH sport PRIVATE => -NOPERM",
 	)
 	wantRefusals(t, s,
-		"linux login GET,AUTH 2",
+		"linux login GET,SELECT,AUTH 3",
 		"linux app login AUTH 1",
 		"linux app permission MSET other 1",
 		"linux app channel SUBSCRIBE news 1",
 		"linux app flush FLUSHDB 1",
 		"linux reader channel PUBLISH sport 1",
 	)
-	if logged, leaked := log.count("refused a Redis client"), log.count("PRIVATE"); logged != 6 || leaked > 0 {
+	if logged, leaked := log.count("refused a Redis request"), log.count("PRIVATE"); logged != 6 || leaked > 0 {
 		t.Errorf("the log has %d refusals, want 6; %d lines have values or passwords", logged, leaked)
 	}
 }

@@ -25,7 +25,7 @@ const (
 	Verb = "refusals"
 
 	maxCounts   = 256 // beyond that, further users share one count for each reason
-	maxCommands = 4   // names in a count
+	maxCommands = 4   // names in a report
 	maxKey      = 64  // bytes
 )
 
@@ -60,8 +60,20 @@ type group struct {
 }
 
 type count struct {
-	events.RefusalCount
-	last time.Time
+	group
+	n              int64
+	last           time.Time
+	commands, keys tally
+}
+
+func (c *count) report(now time.Time) events.RefusalCount {
+	r := events.RefusalCount{User: c.user, Reason: string(c.reason), Count: c.n, AgeMS: now.Sub(c.last).Milliseconds()}
+	r.Commands, r.MoreCommands = c.commands.top(maxCommands)
+	if len(c.keys) > 0 {
+		r.Key = c.keys[0].name
+		r.MoreKeys = len(c.keys) > 1
+	}
+	return r
 }
 
 // NewLedger returns an empty ledger.
@@ -71,12 +83,12 @@ func NewLedger(log *slog.Logger) *Ledger { return &Ledger{log: log, counts: map[
 func (l *Ledger) Add(user, client string, r Refusal) {
 	first, isFirst := l.increment(group{user, r.Reason}, r)
 	if isFirst {
-		l.log.Warn("refused a Redis client, because "+cause(first),
+		l.log.Warn("refused a Redis request, because "+cause(first),
 			"user", user, "client", client, "command", r.Command, "reason", r.Reason, "advice", Advice(first))
 	}
 }
 
-// increment counts r. If that begins a count, it returns a copy of it.
+// increment counts r. If that begins a count, it returns that.
 func (l *Ledger) increment(g group, r Refusal) (first events.RefusalCount, isFirst bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,14 +96,14 @@ func (l *Ledger) increment(g group, r Refusal) (first events.RefusalCount, isFir
 	now := time.Now()
 	c := l.countOf(g, now)
 	c.last = now
-	c.Count++
-	c.Key = r.Key
+	c.n++
+	c.commands = c.commands.add(r.Command)
+	c.keys = c.keys.add(r.Key)
 
-	isNewCommand := r.Command != "" && !slices.Contains(c.Commands, r.Command)
-	if isNewCommand && len(c.Commands) < maxCommands {
-		c.Commands = append(slices.Clip(c.Commands), r.Command) // copies of the count share the old array
+	if c.n > 1 {
+		return first, false
 	}
-	return c.RefusalCount, c.Count == 1
+	return c.report(now), true
 }
 
 // countOf returns the count of g, which is new if g has had no recent refusal. mu must be held.
@@ -105,7 +117,7 @@ func (l *Ledger) countOf(g group, now time.Time) *count {
 		g.user = ""
 	}
 	if l.counts[g] == nil {
-		l.counts[g] = &count{RefusalCount: events.RefusalCount{User: g.user, Reason: string(g.reason)}}
+		l.counts[g] = &count{group: g}
 	}
 	return l.counts[g]
 }
@@ -113,6 +125,13 @@ func (l *Ledger) countOf(g group, now time.Time) *count {
 // expire removes the counts that are not recent. mu must be held.
 func (l *Ledger) expire(now time.Time) {
 	maps.DeleteFunc(l.counts, func(_ group, c *count) bool { return now.Sub(c.last) >= Recent })
+}
+
+// Reset removes all counts.
+func (l *Ledger) Reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	clear(l.counts)
 }
 
 // Counts returns the recent counts without their keys, sorted by user and reason.
@@ -134,8 +153,7 @@ func (l *Ledger) countsWithKeys() (list []events.RefusalCount) {
 	now := time.Now()
 	l.expire(now)
 	for _, c := range l.counts {
-		c.AgeMS = now.Sub(c.last).Milliseconds()
-		list = append(list, c.RefusalCount)
+		list = append(list, c.report(now))
 	}
 
 	slices.SortFunc(list, func(a, b events.RefusalCount) int {

@@ -3,6 +3,7 @@ package refusal
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -89,7 +90,7 @@ var explanations = map[Reason]explanation{
 	Permission: {
 		noun:         "command",
 		cause:        "the user's role or keys do not allow {commands}",
-		causeWithKey: "the user's role or keys do not allow that for {key}",
+		causeWithKey: "the user may not use {key}",
 		advice: "compare the program's database with dht users list: " +
 			"database N needs --role writer --keys redis-dbN/",
 	},
@@ -126,11 +127,18 @@ func explain(reason string) explanation {
 func cause(c events.RefusalCount) string {
 	e := explain(c.Reason)
 	text := e.cause
-	if c.Key != "" {
-		text = cmp.Or(e.causeWithKey, text)
+	if c.Key != "" && e.causeWithKey != "" {
+		text = e.causeWithKey
+		if c.MoreKeys {
+			text += ", among others"
+		}
 	}
 
-	commands := cmp.Or(prose.Join(c.Commands, "or"), "a command")
+	names := c.Commands
+	if c.MoreCommands {
+		names = append(slices.Clip(names), "others")
+	}
+	commands := cmp.Or(prose.Join(names, "or"), "a command")
 	return strings.NewReplacer("{key}", strconv.Quote(c.Key), "{commands}", commands).Replace(text)
 }
 

@@ -22,17 +22,18 @@ func newLoggedLedger() (*Ledger, *strings.Builder) {
 func TestLedger_CountsAndLogsUntilADayIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, log := newLoggedLedger()
-		for _, name := range strings.Fields("LLEN LLEN LPUSH LPOP RPUSH RPOP") {
+		for _, name := range strings.Fields("LLEN LPUSH LPOP RPUSH RPOP RPOP") {
 			l.Add("jobs", "client", Refusal{Reason: Unsupported, Command: name})
 			time.Sleep(Recent - time.Second)
 		}
 
 		want := []events.RefusalCount{{
-			User:     "jobs",
-			Reason:   "unsupported",
-			Commands: []string{"LLEN", "LPUSH", "LPOP", "RPUSH"},
-			Count:    6,
-			AgeMS:    (Recent - time.Second).Milliseconds(),
+			User:         "jobs",
+			Reason:       "unsupported",
+			Commands:     []string{"RPOP", "LLEN", "LPUSH", "LPOP"},
+			MoreCommands: true,
+			Count:        6,
+			AgeMS:        (Recent - time.Second).Milliseconds(),
 		}}
 		if got := l.Counts(); !reflect.DeepEqual(got, want) || strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("got %+v, want %+v and one line in the log:\n%s", got, want, log)
@@ -84,6 +85,29 @@ func TestLedger_QuotesAndShortensKeys(t *testing.T) {
 
 	if got := Problem(l.Counts()[0]); got != "app: 1 write refused, because a hash, set or sorted set is full" {
 		t.Errorf("without the verb, got %s", got)
+	}
+}
+
+func TestProblem_NamesWhatIsMostFrequent(t *testing.T) {
+	l, _ := newLoggedLedger()
+	for i := range 100 { // neither the first nor the last is the frequent one
+		if i > 20 && i%2 == 0 {
+			l.Add("app", "client", Refusal{Reason: CollectionFull, Key: "main"})
+			l.Add("app", "client", Refusal{Reason: Unsupported, Command: "LPUSH"})
+		}
+		l.Add("app", "client", Refusal{Reason: CollectionFull, Key: fmt.Sprint("rare", i)})
+		l.Add("app", "client", Refusal{Reason: Unsupported, Command: fmt.Sprint("RARE", i)})
+	}
+
+	counts := l.countsWithKeys()
+	if got := Problem(counts[0]); got != `app: 139 writes refused, because "main" is full, among others` {
+		t.Errorf("got %s", got)
+	}
+	if got := Problem(counts[1]); !strings.Contains(got, "support LPUSH, ") || !strings.HasSuffix(got, " or others") {
+		t.Errorf("got %s", got)
+	}
+	if keys := l.counts[group{"app", CollectionFull}].keys; len(keys) != maxTallied {
+		t.Errorf("the ledger holds %d keys", len(keys))
 	}
 }
 

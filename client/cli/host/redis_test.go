@@ -1,28 +1,345 @@
-package host
+package host_test
 
 import (
-	"errors"
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/nats-io/nats.go"
+
+	"dht/client"
+	"dht/client/cli/host"
+	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
-// A program that embeds a node passes no flags, so the options need the same guard.
-func TestOptions_CheckRedis(t *testing.T) {
-	withUsers := &configs.Config{Users: "/users.toml"}
-	for _, c := range []struct {
-		options Options
-		want    error
-	}{
-		{Options{Config: withUsers, Redis: "localhost:6379"}, nil},
-		{Options{Config: withUsers, Redis: "0.0.0.0:6379"}, events.ErrConfig},
-		{Options{Config: withUsers, Redis: "0.0.0.0:6379", Insecure: true}, events.ErrConfig},
-		{Options{Config: withUsers, Redis: "0.0.0.0:6379", RedisInsecure: true}, nil},
-		{Options{Config: &configs.Config{}, Redis: "0.0.0.0:6379", RedisInsecure: true}, events.ErrConfig},
-	} {
-		if err := c.options.checkRedis(); !errors.Is(err, c.want) {
-			t.Errorf("%+v: got %v, want %v", c.options, err, c.want)
+// redisCluster starts the routed nodes linux, mac and android, each with a Redis port and its own NATS server.
+func redisCluster(t *testing.T, copies events.Copies,
+	adjust ...func(*configs.Config)) (*configs.Config, map[string]*host.Node) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts three nodes")
+	}
+	c := routed(t)
+	c.Copies = copies
+	for i := range c.Nodes {
+		c.Nodes[i].TCP = needs.Addr(t)
+	}
+	for _, f := range adjust {
+		f(c)
+	}
+	nodes, err := hosttest.Start(t.Context(), c)
+	t.Cleanup(func() {
+		for _, n := range nodes {
+			hosttest.Close(t, n)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c, nodes
+}
+
+// redisClient is a RESP3 connection.
+type redisClient struct {
+	t    *testing.T
+	conn net.Conn
+	in   *bufio.Reader
+}
+
+func dialRedis(t *testing.T, n *host.Node) *redisClient {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.TCPAddr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	c := &redisClient{t, conn, bufio.NewReader(conn)}
+	c.do("HELLO 3")
+	return c
+}
+
+// do sends a pipeline of inline commands, and returns the last reply. An error reply ends the test.
+func (c *redisClient) do(commands ...string) (reply string) {
+	c.t.Helper()
+	if _, err := io.WriteString(c.conn, strings.Join(commands, "\r\n")+"\r\n"); err != nil {
+		c.t.Fatal(err)
+	}
+	for range commands {
+		reply = c.read()
+	}
+	return reply
+}
+
+// read returns the next reply or pushed message, with its elements separated by spaces.
+func (c *redisClient) read() string {
+	c.t.Helper()
+	_ = c.conn.SetDeadline(time.Now().Add(30 * time.Second))
+	line, err := c.in.ReadString('\n')
+	if err != nil || line[0] == '-' {
+		c.t.Fatalf("read %q: %v", line, err)
+	}
+	text := strings.TrimSpace(line[1:])
+	n, _ := strconv.Atoi(text)
+	switch line[0] {
+	case '_':
+		return "nil"
+	case '$':
+		line, _ = c.in.ReadString('\n')
+		return strings.TrimSpace(line)
+	case '%':
+		n *= 2
+	case '*', '>':
+	default:
+		return text
+	}
+	elements := make([]string, n)
+	for i := range elements {
+		elements[i] = c.read()
+	}
+	return strings.Join(elements, " ")
+}
+
+// A message that is published through any node right after the confirmation arrives, over routes and leaf links.
+func TestSubscribe_ConfirmedByAllNodes(t *testing.T) {
+	t.Parallel()
+	_, nodes := redisCluster(t, 1, func(c *configs.Config) {
+		c.Nodes[0].Hub = needs.Addr(t)
+		c.Nodes[2].Leaf, c.Nodes[2].Route, c.Nodes[2].Bus = true, "", ""
+	})
+	subscribers, publishers := map[string]*redisClient{}, map[string]*redisClient{}
+	for name, n := range nodes {
+		subscribers[name], publishers[name] = dialRedis(t, n), dialRedis(t, n)
+	}
+	awaitRoutes(t, nodes)
+	for i := range needs.Many(300) {
+		for to, subscriber := range subscribers {
+			for from, publisher := range publishers {
+				channel := fmt.Sprint(from, "-to-", to, "-", i)
+				subscriber.do([]string{"SUBSCRIBE ", "PSUBSCRIBE "}[i%2] + channel)
+				publisher.do("PUBLISH " + channel + " hello")
+				if got := subscriber.read(); !strings.HasSuffix(got, channel+" hello") {
+					t.Fatalf("received %q on %s", got, channel)
+				}
+				subscriber.do([]string{"UNSUBSCRIBE", "PUNSUBSCRIBE"}[i%2])
+			}
 		}
 	}
+}
+
+// awaitRoutes waits until the NATS servers of linux and mac reach all nodes.
+func awaitRoutes(t *testing.T, nodes map[string]*host.Node) {
+	t.Helper()
+	for _, from := range []string{"linux", "mac"} {
+		conn, err := nats.Connect(nodes[from].NATSAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for to := range nodes {
+			needs.Until(t, from+" does not reach "+to, func() bool {
+				_, err := conn.Request("dht.node."+to+".info", nil, time.Second)
+				return err == nil
+			})
+		}
+	}
+}
+
+// atOneAndThreeCopies runs test on a cluster with each number of copies.
+func atOneAndThreeCopies(t *testing.T, test func(t *testing.T, c *configs.Config, nodes map[string]*host.Node)) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		t.Run(fmt.Sprint("copies=", copies), func(t *testing.T) {
+			c, nodes := redisCluster(t, copies)
+			awaitRoutes(t, nodes)
+			test(t, c, nodes)
+		})
+	}
+}
+
+// want reads the next messages.
+func (c *redisClient) want(messages ...string) {
+	c.t.Helper()
+	for _, want := range messages {
+		if got := c.read(); got != want {
+			c.t.Fatalf("received %q, want %q", got, want)
+		}
+	}
+}
+
+// Writes of one key may be combined into one notification, but the last one is always that of the last write.
+func TestKeyspaceNotifications_InOrder(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+		subscriber.do("PSUBSCRIBE __keyspace@0__:l*")
+		keys := needs.Many(300)
+		for i := range keys {
+			key := fmt.Sprint("l", i)
+			writer.do("SET "+key+" 1", "DEL "+key, "SET "+key+" 2")
+		}
+		writer.do("SET last 1")
+		last := map[string]string{}
+		for last["__keyspace@0__:last"] == "" {
+			words := strings.Fields(subscriber.read())
+			last[words[2]] = words[3]
+		}
+		for i := range keys {
+			if event := last[fmt.Sprint("__keyspace@0__:l", i)]; event != "set" {
+				t.Errorf("the last event of l%d is %q, want set", i, event)
+			}
+		}
+	})
+}
+
+func TestKeyspaceNotifications_Expiry(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+		subscriber.do("SUBSCRIBE __keyspace@0__:l1")
+		const prefix = "message __keyspace@0__:l1 "
+		for _, step := range []struct{ commands, event string }{
+			{"SET l1 a", "set"},
+			{"EXPIRE l1 100", "expire"},
+			{"PERSIST l1", "persist"},
+			{"PERSIST l1;SET l1 a EX 100", "set"},
+			{"GETEX l1 PERSIST", "persist"},
+			{"MULTI;EXPIRE l1 100;EXEC", "expire"},
+			{`EVAL "redis.call('persist', KEYS[1])" 1 l1`, "persist"},
+			{"MULTI;GETEX l1 EX 100;GET l3;EXEC", "expire"},
+			{"MULTI;PERSIST l1;SET l3 a;EXEC", "persist"},
+			{"MULTI;SET l1 a;EXPIRE l1 100;EXEC", "set"},
+			{"SET l1 a EX 100", "set"},
+			{"EXPIRE l1 -1", "del"},
+		} {
+			writer.do(strings.Split(step.commands, ";")...)
+			if got := subscriber.read(); got != prefix+step.event {
+				t.Errorf("after %s it receives %q, want %s", step.commands, got, step.event)
+			}
+		}
+		for _, reads := range []bool{false, true, true, true} {
+			writer.do("SET l1 a PX 200")
+			for reads && writer.do("GET l1") != "nil" { // a read meets the expired key
+				<-time.After(time.Millisecond)
+			}
+			subscriber.want(prefix+"set", prefix+"expired")
+		}
+		// The owners expire this key after l1, so a repeated event would come first.
+		subscriber.do("SUBSCRIBE __keyspace@0__:l2")
+		writer.do("GET l1", "SET l2 a PX 1500")
+		subscriber.want("message __keyspace@0__:l2 set", "message __keyspace@0__:l2 expired")
+	})
+}
+
+// A cache learns of every change while an owner is stopped and restarted: by a flush at one copy, where the feed is
+// incomplete, and by an invalidation at three.
+func TestTracking_OwnerRestarts(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, c *configs.Config, nodes map[string]*host.Node) {
+		cache, subscriber := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["mac"])
+		subscriber.do("SUBSCRIBE __dht__:behind")
+		cache.do("CLIENT TRACKING ON", "GET l1")
+		hosttest.Close(t, nodes["linux"])
+		dialRedis(t, nodes["android"]).do("SUBSCRIBE news") // a node that is down does not prevent it
+		if c.Copies == 1 {
+			cache.want("invalidate nil", "invalidate nil") // repeated while the owner is down
+			if got := subscriber.read(); !strings.Contains(got, "linux") {
+				t.Errorf("a subscriber receives %q, want a reason that names linux", got)
+			}
+		}
+		nodes["linux"] = start(t, c, c.Nodes[0])
+		awaitRoutes(t, nodes)
+		writer := dialRedis(t, nodes["linux"])
+		if c.Copies == 3 {
+			writer.do("SET l1 a")
+			cache.want("invalidate l1")
+			return
+		}
+		for i := 0; ; i++ { // flushes end when the feed is complete again
+			key := fmt.Sprint("l", i)
+			for reply := cache.do("GET " + key); reply != "nil"; {
+				reply = cache.read()
+			}
+			writer.do("SET " + key + " a")
+			if cache.read() == "invalidate "+key {
+				return
+			}
+		}
+	})
+}
+
+func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
+	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
+		for i, write := range []string{"SET %s 2", "INCR %s", "DEL %s", "EXPIRE %s 100", "GETDEL %s", "SETBIT %s 9 1",
+			`EVAL "return redis.call('del', KEYS[1])" 1 %s`} {
+			cache, key := dialRedis(t, nodes["mac"]), fmt.Sprint("l", i)
+			cache.do("SET "+key+" 1", "CLIENT TRACKING ON", "GET "+key)
+			if got := cache.do(fmt.Sprintf(write, key)); got != "invalidate "+key {
+				t.Errorf("after %s it first receives %q, want an invalidation", write, got)
+			}
+		}
+	})
+}
+
+// New rules move copies to other owners. That changes no key.
+func TestKeyspaceNotifications_NoneForMoves(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		t.Run(fmt.Sprint("copies=", copies), func(t *testing.T) {
+			_, nodes := redisCluster(t, copies, func(c *configs.Config) {
+				c.Nodes = slices.Insert(c.Nodes, 2, configs.Node{Name: "nas", Rule: `prefix "n"`, Bus: "127.0.0.1:0",
+					Route: needs.Addr(t), TCP: needs.Addr(t), Data: t.TempDir()})
+			})
+			awaitRoutes(t, nodes)
+			subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["android"])
+			subscriber.do("PSUBSCRIBE __keyspace@0__:*")
+			for i := range 30 {
+				for _, write := range []string{"SET l%d a", "SET m%d a", "DEL m%d"} {
+					writer.do(fmt.Sprintf(write, i))
+					subscriber.read()
+				}
+			}
+			applyRules(t, nodes["linux"], "md5 % 7 == 0", "sha1 % 5 == 0", "sha256 % 2 == 0", "otherwise")
+			writer.do("SET end a")
+			subscriber.want("pmessage __keyspace@0__:* __keyspace@0__:end set")
+		})
+	}
+}
+
+// applyRules gives the nodes new rules, and waits until all keys have moved.
+func applyRules(t *testing.T, n *host.Node, rules ...string) {
+	t.Helper()
+	c, err := client.Connect(client.Options{Servers: []string{n.NATSAddr()}, Timeout: 20 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	m, err := c.Map(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next := m.Cluster()
+	next.Epoch, next.Nodes = next.Epoch+1, slices.Clone(next.Nodes)
+	for i, rule := range rules {
+		next.Nodes[i].Rule = rule
+	}
+	if err := c.Apply(ctx, next); err != nil {
+		t.Fatal(err)
+	}
+	needs.Until(t, "keys are still moving", func() bool {
+		moving, err := c.Moving(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return moving.Map.Epoch == next.Epoch && len(moving.Left) == 0
+	})
 }

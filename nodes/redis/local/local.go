@@ -30,7 +30,7 @@ func Parse(text string) (Addr, error) {
 	}
 	host, port, err := net.SplitHostPort(text)
 	if err != nil {
-		return "", errors.New("use a loopback address such as 127.0.0.1:6379, or the path of a Unix socket")
+		return "", errors.New("use a host and a port, such as 127.0.0.1:6379, or the path of a Unix socket")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return "", errors.New("the port must be a number from 1 to 65535")

@@ -177,7 +177,8 @@ const minJoinTimeout = 5 * time.Second
 // joinOnly it returns as soon as the node is a member.
 func runInvited(ctx context.Context, a *app.App, e *enrollment, opts host.Options, joinOnly bool) (err error) {
 	join := joiner{timeout: max(a.Timeout, minJoinTimeout), log: opts.Logger, joinOnly: joinOnly}
-	if !joinOnly {
+	inContainer := os.Getpid() == 1
+	if !joinOnly && !inContainer {
 		join.advice = "the node stops with this command; to run it in the background and at boot: " +
 			e.installCommand(opts.Redis)
 	}

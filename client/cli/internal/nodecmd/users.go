@@ -86,6 +86,10 @@ func addUserCommand(a *app.App) *cobra.Command {
 				return err
 			}
 			defer editor.close()
+
+			for _, warning := range prefixWarnings(account.User, editor.known()) {
+				a.Notef("Warning: %s.", warning)
+			}
 			if dryRun {
 				return editor.previewAdd(account)
 			}
