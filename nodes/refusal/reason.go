@@ -58,7 +58,7 @@ var explanations = map[Reason]explanation{
 	},
 	Unsupported: {
 		noun:   "command",
-		cause:  "dht does not support {commands}",
+		cause:  "there is no support for {commands}",
 		advice: "turn off the program's feature that needs it, such as a job queue, or keep that feature on Redis",
 	},
 	UndeclaredKey: {

@@ -41,7 +41,7 @@ func TestLedger_CountsAndLogsUntilADayIsQuiet(t *testing.T) {
 
 		time.Sleep(time.Second)
 		l.Add("jobs", "client", Refusal{Reason: Unsupported, Command: "XADD"})
-		if got := l.Counts(); got[0].Count != 1 || !strings.Contains(log.String(), "does not support XADD") {
+		if got := l.Counts(); got[0].Count != 1 || !strings.Contains(log.String(), "no support for XADD") {
 			t.Errorf("after a quiet day, got %+v and the log:\n%s", got, log)
 		}
 
@@ -103,7 +103,7 @@ func TestProblem_NamesWhatIsMostFrequent(t *testing.T) {
 	if got := Problem(counts[0]); got != `app: 139 writes refused, because "main" is full, among others` {
 		t.Errorf("got %s", got)
 	}
-	if got := Problem(counts[1]); !strings.Contains(got, "support LPUSH, ") || !strings.HasSuffix(got, " or others") {
+	if got := Problem(counts[1]); !strings.Contains(got, "support for LPUSH, ") || !strings.HasSuffix(got, " or others") {
 		t.Errorf("got %s", got)
 	}
 	if keys := l.counts[group{"app", CollectionFull}].keys; len(keys) != maxTallied {
