@@ -31,7 +31,7 @@ func AddRefusedKeys(ctx context.Context, c *client.Client, nodes []client.NodeSt
 			defer cancel()
 
 			var counts []events.RefusalCount
-			reply, err := c.Manage(ctx, n.Name, refusal.Verb, nil)
+			reply, err := c.Manage(ctx, n.Name, refusal.ListVerb, nil)
 			if err == nil && json.Unmarshal(reply, &counts) == nil {
 				n.Info.Refusals = counts
 			}

@@ -35,7 +35,7 @@ func introspectionCommands() []handler {
 		handler{name: "GET", arity: -3, quiet: true, reply: replyConfigGet, since: "2.0.0",
 			help: "<pattern>\nReturn parameters matching the glob-like <pattern> and their values."},
 		handler{name: "RESETSTAT", arity: 2, quiet: true, reply: replyResetStat, role: access.Admin, since: "2.0.0",
-			help: "\nReset statistics reported by the INFO command, and the counts of refusals."},
+			help: "\nReset statistics reported by the INFO command."},
 		handler{name: "REWRITE", arity: 2, quiet: true, reply: replyNoConfig, since: "2.8.0",
 			help: "\nNot supported: settings are in the cluster file."},
 		handler{name: "SET", arity: -4, quiet: true, reply: replyConfigSet, role: access.Writer, since: "2.0.0",
@@ -144,7 +144,6 @@ func writeCommandInfo(out *resp.Writer, c *handler) {
 
 func replyResetStat(s *session, c *call) error {
 	s.server.stats.accepted.Store(0)
-	s.server.Refusals.Reset()
 	for _, cmd := range s.server.allHandlers() {
 		cmd.counts.reset()
 	}

@@ -31,7 +31,11 @@ func (x *executor) noteRefusal(c *call, err error) {
 func (x *executor) refusalOf(c *call, err error) (r refusal.Refusal) {
 	if c.cmd == nil {
 		r.Command = missingCommand(c.Args[0])
-		if r.Command != "" && !errors.Is(err, errNoAuth) {
+		switch {
+		case r.Command == "":
+		case errors.Is(err, errNoAuth):
+			r.Reason = refusal.Login
+		default:
 			r.Reason = refusal.Unsupported
 		}
 		return r

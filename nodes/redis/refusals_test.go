@@ -22,7 +22,7 @@ func refusalsOf(t *testing.T, s *servers) (lines []string) {
 	t.Helper()
 	for name, server := range s.byName {
 		var counts []events.RefusalCount
-		reply, err := server.Refusals.HandleVerb(nil)
+		reply, err := server.Refusals.HandleList(nil)
 		if err != nil || json.Unmarshal(reply, &counts) != nil {
 			t.Fatalf("got %s, %v", reply, err)
 		}
@@ -99,9 +99,6 @@ func TestRefusals_OfLargeValues(t *testing.T) {
 	}
 	v.doArgs("SCRIPT", "LOAD", strings.Repeat(" ", 300_000))
 	wantRefusals(t, s, "linux too-large SET,SCRIPT LOAD m 3")
-
-	v.want("CONFIG RESETSTAT", "+OK\r\n")
-	wantRefusals(t, s)
 }
 
 func TestRefusals_OfKeysWithSeveralOwners(t *testing.T) {
@@ -184,12 +181,13 @@ func TestRefusals_OfUsers(t *testing.T) {
 	})
 
 	v := connect(t, s.addr("linux"))
-	v.wantPipeline("PING => -NOAUTH", "CLIENT SETINFO LIB-NAME x => -NOAUTH", "LLEN x => -NOAUTH")
+	v.wantPipeline("PING => -NOAUTH", "CLIENT SETINFO LIB-NAME x => -NOAUTH", "CLUSTER INFO => -NOAUTH")
 	wantRefusals(t, s)
 
 	v.wantPipeline(
 		"GET x => -NOAUTH",
 		"SELECT 1 => -NOAUTH",
+		"LLEN x => -NOAUTH",
 		"AUTH PRIVATE PRIVATE => -WRONGPASS",
 		"AUTH app PRIVATE => -WRONGPASS",
 		"AUTH app secret => +OK",
@@ -201,7 +199,7 @@ func TestRefusals_OfUsers(t *testing.T) {
 		"PUBLISH sport PRIVATE => -NOPERM",
 	)
 	wantRefusals(t, s,
-		"linux login GET,SELECT,AUTH 3",
+		"linux login GET,SELECT,LLEN,AUTH 4",
 		"linux app login AUTH 1",
 		"linux app permission MSET other 1",
 		"linux app channel SUBSCRIBE news 1",

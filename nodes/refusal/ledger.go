@@ -1,7 +1,7 @@
 // Package refusal counts and explains the requests of Redis clients that a node refuses, because programs often hide
 // those errors from their operators.
 //
-// A key can be a secret, such as a session ID. So keys leave a [Ledger] only through its log and through [Verb].
+// A key can be a secret, such as a session ID. So keys leave a [Ledger] only through its log and through [ListVerb].
 package refusal
 
 import (
@@ -21,8 +21,9 @@ const (
 	// Recent is how long a count is kept after its last refusal. It covers a job that runs once a day.
 	Recent = 24 * time.Hour
 
-	// Verb is the management verb that [Ledger.HandleVerb] executes.
-	Verb = "refusals"
+	// ListVerb and ClearVerb are the management verbs for [Ledger.HandleList] and [Ledger.HandleClear].
+	ListVerb  = "refusals"
+	ClearVerb = "refusals-clear"
 
 	maxCounts   = 256 // beyond that, further users share one count for each reason
 	maxCommands = 4   // names in a report
@@ -63,15 +64,15 @@ type count struct {
 	group
 	n              int64
 	last           time.Time
-	commands, keys tally
+	commands, keys window
 }
 
 func (c *count) report(now time.Time) events.RefusalCount {
 	r := events.RefusalCount{User: c.user, Reason: string(c.reason), Count: c.n, AgeMS: now.Sub(c.last).Milliseconds()}
 	r.Commands, r.MoreCommands = c.commands.top(maxCommands)
-	if len(c.keys) > 0 {
-		r.Key = c.keys[0].name
-		r.MoreKeys = len(c.keys) > 1
+	if keys, more := c.keys.top(1); len(keys) > 0 {
+		r.Key = keys[0]
+		r.MoreKeys = more
 	}
 	return r
 }
@@ -127,11 +128,12 @@ func (l *Ledger) expire(now time.Time) {
 	maps.DeleteFunc(l.counts, func(_ group, c *count) bool { return now.Sub(c.last) >= Recent })
 }
 
-// Reset removes all counts.
-func (l *Ledger) Reset() {
+// HandleClear removes all counts.
+func (l *Ledger) HandleClear([]byte) ([]byte, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	clear(l.counts)
+	return nil, nil
 }
 
 // Counts returns the recent counts without their keys, sorted by user and reason.
@@ -143,8 +145,8 @@ func (l *Ledger) Counts() []events.RefusalCount {
 	return counts
 }
 
-// HandleVerb returns the recent counts with their keys, as JSON. Only admins with all keys can send a verb.
-func (l *Ledger) HandleVerb([]byte) ([]byte, error) { return json.Marshal(l.countsWithKeys()) }
+// HandleList returns the recent counts with their keys, as JSON. Only admins with all keys can send a verb.
+func (l *Ledger) HandleList([]byte) ([]byte, error) { return json.Marshal(l.countsWithKeys()) }
 
 func (l *Ledger) countsWithKeys() (list []events.RefusalCount) {
 	l.mu.Lock()

@@ -46,15 +46,15 @@ var explanations = map[Reason]explanation{
 		noun:         "write",
 		cause:        "a hash, set or sorted set is full",
 		causeWithKey: "{key} is full",
-		advice: fmt.Sprintf("turn off the program's feature that fills it beyond %d KiB, "+
-			"and then delete the key", collection.MaxSize>>10),
+		advice: fmt.Sprintf("turn off the program's feature that grows it beyond %d KiB, "+
+			"and delete the key", collection.MaxSize>>10),
 	},
 	TooLarge: {
 		noun:         "command",
 		cause:        "a size limit was exceeded",
 		causeWithKey: "a size limit was exceeded for {key}",
-		advice: fmt.Sprintf("keep values under %d KiB, keys under %d bytes and transactions small, "+
-			"for example with the program's compression", events.MaxValue>>10, events.MaxKey),
+		advice: fmt.Sprintf("keep each value, and the values of a transaction together, under %d KiB, for example by "+
+			"compression; the program's error names any other limit", events.MaxValue>>10),
 	},
 	Unsupported: {
 		noun:   "command",
@@ -79,7 +79,7 @@ var explanations = map[Reason]explanation{
 	},
 	SeveralOwners: {
 		noun:   "command",
-		cause:  "keys with different owners could not change together",
+		cause:  "{commands} had to change keys with different owners together",
 		advice: "keep three copies and use fewer keys at a time, or give the keys the same {tag} and set hash_tags = true",
 	},
 	Flush: {
@@ -91,8 +91,8 @@ var explanations = map[Reason]explanation{
 		noun:         "command",
 		cause:        "the user's role or keys do not allow {commands}",
 		causeWithKey: "the user may not use {key}",
-		advice: "compare the program's database with dht users list: " +
-			"database N needs --role writer --keys redis-dbN/",
+		advice: "make the program select the database that dht users list shows for it, or repeat dht users add " +
+			"with --role, all of its --keys, and its password in --password-stdin",
 	},
 	Channel: {
 		noun:         "command",
@@ -105,7 +105,7 @@ var explanations = map[Reason]explanation{
 		noun:  "request",
 		cause: "the login was missing or wrong",
 		advice: "check the user and password in the program's Redis settings; " +
-			"a password alone logs in as the user default",
+			"a password alone logs in as the user default. The node's log has the first client's address",
 	},
 	PublicAddress: {
 		noun:   "connection",

@@ -74,7 +74,7 @@ func TestLedger_QuotesAndShortensKeys(t *testing.T) {
 	l.Add("app", "client", Refusal{Reason: CollectionFull, Command: "HSET", Key: Shorten([]byte(key))})
 
 	var counts []events.RefusalCount
-	reply, err := l.HandleVerb(nil)
+	reply, err := l.HandleList(nil)
 	if err != nil || json.Unmarshal(reply, &counts) != nil {
 		t.Fatalf("got %s, %v", reply, err)
 	}
@@ -88,26 +88,28 @@ func TestLedger_QuotesAndShortensKeys(t *testing.T) {
 	}
 }
 
-func TestProblem_NamesWhatIsMostFrequent(t *testing.T) {
+func TestProblem_NamesWhatIsFrequentNow(t *testing.T) {
 	l, _ := newLoggedLedger()
-	for i := range 100 { // neither the first nor the last is the frequent one
-		if i > 20 && i%2 == 0 {
-			l.Add("app", "client", Refusal{Reason: CollectionFull, Key: "main"})
-			l.Add("app", "client", Refusal{Reason: Unsupported, Command: "LPUSH"})
+	add := func(times int, name string) {
+		for range times {
+			l.Add("app", "client", Refusal{Reason: CollectionFull, Key: name})
+			l.Add("app", "client", Refusal{Reason: Unsupported, Command: name})
 		}
-		l.Add("app", "client", Refusal{Reason: CollectionFull, Key: fmt.Sprint("rare", i)})
-		l.Add("app", "client", Refusal{Reason: Unsupported, Command: fmt.Sprint("RARE", i)})
+	}
+	add(200, "fixed")
+	add(50, "main")
+	for _, rare := range strings.Fields("a b c") {
+		add(1, rare)
 	}
 
 	counts := l.countsWithKeys()
-	if got := Problem(counts[0]); got != `app: 139 writes refused, because "main" is full, among others` {
-		t.Errorf("got %s", got)
-	}
-	if got := Problem(counts[1]); !strings.Contains(got, "support for LPUSH, ") || !strings.HasSuffix(got, " or others") {
-		t.Errorf("got %s", got)
-	}
-	if keys := l.counts[group{"app", CollectionFull}].keys; len(keys) != maxTallied {
-		t.Errorf("the ledger holds %d keys", len(keys))
+	for i, want := range []string{
+		`app: 253 writes refused, because "main" is full, among others`,
+		"app: 253 commands refused, because there is no support for main, fixed, a, b or others",
+	} {
+		if got := Problem(counts[i]); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
 	}
 }
 

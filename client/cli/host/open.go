@@ -125,7 +125,8 @@ func (n *Node) attachNode(o *nodes.Options) {
 	n.openHealer()
 	n.verbs.handle(verbHeard, n.handleHeard)
 	n.verbs.handle(history.Verb, history.Handler(n.store.History))
-	n.verbs.handle(refusal.Verb, n.refusals.HandleVerb)
+	n.verbs.handle(refusal.ListVerb, n.refusals.HandleList)
+	n.verbs.handle(refusal.ClearVerb, n.refusals.HandleClear)
 
 	n.openedAt = n.node.Clock.Now()
 	n.initialMap = o.Map

@@ -17,20 +17,29 @@ import (
 
 // Acknowledge returns the acknowledge command.
 func Acknowledge(a *app.App) *cobra.Command {
-	var noRejoin bool
+	var noRejoin, refusals bool
 	cmd := &cobra.Command{
-		Use:        "acknowledge NODE",
+		Use:        "acknowledge [NODE]",
 		SuggestFor: []string{"ack", "heal"},
-		Short:      "Clear the notice that the cluster removed a node",
+		Short:      "Clear the notice of a removed node, or of refused requests",
 		Long:       acknowledgeHelp,
 		Example:    acknowledgeExample,
-		Args:       cobra.ExactArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if refusals {
+				return cobra.ExactArgs(0)(cmd, args)
+			}
+			return cobra.ExactArgs(1)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.ClientWithFallback(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+			if refusals {
+				return clearRefusals(cmd.Context(), a, c)
+			}
+
 			r, err := acknowledge(cmd.Context(), c, args[0], noRejoin)
 			switch {
 			case err != nil:
@@ -44,6 +53,8 @@ func Acknowledge(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&noRejoin, "no-rejoin", false, "do not let the node rejoin by itself")
+	cmd.Flags().BoolVar(&refusals, "refusals", false, "clear the counts of refused Redis requests on all running nodes")
+	cmd.MarkFlagsMutuallyExclusive("no-rejoin", "refusals")
 	return cmd
 }
 

@@ -112,7 +112,11 @@ With heal_after in the cluster file, the cluster removes such a node by itself.
 dht status, the web UI and an alert show that until you acknowledge it.
 
 If the machine returns, it rejoins with its old rule, also after you have
-acknowledged the removal. --no-rejoin prevents that.`
+acknowledged the removal. --no-rejoin prevents that.
+
+With --refusals and no NODE, clear the refused Redis requests that dht doctor
+lists, for example after you have fixed their cause.`
 
 const acknowledgeExample = `  dht acknowledge pi
-  dht acknowledge pi --no-rejoin`
+  dht acknowledge pi --no-rejoin
+  dht acknowledge --refusals`

@@ -4,16 +4,14 @@ import (
 	"fmt"
 	"slices"
 
+	"dht/configs/setup"
 	"dht/nodes/access"
 	"dht/nodes/redis/database"
 )
 
 // prefixWarnings describes the likely mistakes in the --keys of dht users add. known are the users before the command.
-func prefixWarnings(user access.User, known []access.Account) (warnings []string) {
-	if len(user.Keys) == 0 { // an existing user keeps its prefixes
-		return nil
-	}
-
+func prefixWarnings(account access.Account, known []access.Account) (warnings []string) {
+	user := setup.WithDefaults(account, known).User
 	for _, prefix := range user.Keys {
 		completed := []byte(prefix + "/")
 		if database.Of([]byte(prefix)) == 0 && database.Of(completed) != 0 {
@@ -25,6 +23,9 @@ func prefixWarnings(user access.User, known []access.Account) (warnings []string
 	i := slices.IndexFunc(known, func(a access.Account) bool { return a.Name == user.Name })
 	if i < 0 {
 		return warnings
+	}
+	if len(user.Keys) == 0 && len(known[i].Keys) > 0 {
+		warnings = append(warnings, "--role without --keys lets "+user.Name+" use all keys: to prevent that, pass its --keys")
 	}
 	for _, prefix := range known[i].Keys {
 		if !user.Owns([]byte(prefix)) {

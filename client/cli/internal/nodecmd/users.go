@@ -87,7 +87,7 @@ func addUserCommand(a *app.App) *cobra.Command {
 			}
 			defer editor.close()
 
-			for _, warning := range prefixWarnings(account.User, editor.known()) {
+			for _, warning := range prefixWarnings(account, editor.known()) {
 				a.Notef("Warning: %s.", warning)
 			}
 			if dryRun {
