@@ -21,7 +21,7 @@ func Acknowledge(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "acknowledge [NODE]",
 		SuggestFor: []string{"ack", "heal"},
-		Short:      "Clear the notice of a removed node, or of refused requests",
+		Short:      "Clear the notice of a removed node or of refusals",
 		Long:       acknowledgeHelp,
 		Example:    acknowledgeExample,
 		Args: func(cmd *cobra.Command, args []string) error {
