@@ -23,12 +23,14 @@ type collisions struct {
 	last map[string]time.Time
 }
 
-// observe inspects a notice of the server.
+// observe inspects a notice of the server, such as "Router connection closed: Duplicate Route - Remote: b, Host: …".
 func (c *collisions) observe(notice string, now time.Time) {
-	_, name, ok := strings.Cut(notice, server.DuplicateRoute.String()+" - Remote: ")
+	_, tags, ok := strings.Cut(notice, server.DuplicateRoute.String()+" - Remote: ")
 	if !ok {
 		return
 	}
+	name, _, _ := strings.Cut(tags, ", ")
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expire(now)
