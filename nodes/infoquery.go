@@ -61,6 +61,7 @@ func (n *Node) InfoFor(q InfoQuery) events.Info {
 		info.Superseded = n.Superseded()
 	}
 	info.Remembers, info.Origins = n.members.HoldingOf(q.From)
+	info.HeldBefore = n.members.HeldBefore(q.From, q.Run)
 	if !n.members.Up(q.From, n.Clock.Now()) {
 		info.Down = []string{q.From}
 	}

@@ -45,7 +45,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		return false
 	}
 	m := t.member(b.Node)
-	t.observeHolding(b.Node, b.Newest, b.Origin, b.Filling)
+	t.observeHolding(b.Node, b.Run, b.Newest, b.Origin, b.Filling)
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false

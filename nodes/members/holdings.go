@@ -28,16 +28,17 @@ func (e *ObsoleteError) Error() string { return fmt.Sprintf("%v: %s", ErrOlder, 
 
 func (e *ObsoleteError) Unwrap() error { return ErrOlder }
 
-// olderStore returns an [*ObsoleteError] if the sender of info remembers newer records than this node holds, and
-// other nodes have copies of them.
+// olderStore returns an [*ObsoleteError] if the sender of info remembers newer records than this node holds, or held
+// at its start, and other nodes have copies of them.
 func (t *Table) olderStore(info events.Info) error {
 	if t.self.Newest == nil {
 		return nil
 	}
 	dataMissing := t.self.Missing != nil && t.self.Missing()
-	if dataMissing || info.Remembers[t.self.Name].Compare(t.self.Newest()) <= 0 {
+	if dataMissing || !t.isBehind(&info) {
 		return nil
 	}
+
 	err := &ObsoleteError{Reason: fmt.Sprintf("the data directory of %s is an older copy: "+
 		"%s remembers newer records of it",
 		t.self.Name, info.Node)}
@@ -45,6 +46,17 @@ func (t *Table) olderStore(info events.Info) error {
 		err.Maps = append([]events.Cluster{info.Cluster}, info.Earlier...)
 	}
 	return err
+}
+
+// isBehind reports whether this node's store lacks, or started without, a record that the sender of info remembers.
+func (t *Table) isBehind(info *events.Info) bool {
+	// A node that starts without contact may store a new record before the first answer arrives.
+	if atStart := t.newestAtStart.Load(); atStart != nil && info.HeldBefore.Compare(*atStart) > 0 {
+		return true
+	}
+
+	// HeldBefore is zero if the sender has restarted since, or runs release 0.5.0 or earlier.
+	return info.Remembers[t.self.Name].Compare(t.self.Newest()) > 0
 }
 
 // Replicated reports whether keys have several copies under every map that is in use.
@@ -58,27 +70,48 @@ type holding struct {
 	newest    events.Version
 	origin    events.Version // see [events.Origin.ID]
 	hasOrigin bool           // false if it was saved by an earlier release
+
+	run    events.Version // its latest process; zero until one has reported to this process
+	before events.Version // newest as of the process before run; zero if that is unknown
 }
 
-// observe records the node's newest version and the ID of its store. If the node is refilling, its earlier data no
-// longer matters.
-func (h *holding) observe(newest, origin events.Version, refilling bool) {
+// heldBefore returns the newest version that the processes before run have reported, or zero if that is unknown.
+func (h *holding) heldBefore(run events.Version) events.Version {
+	switch {
+	case run == h.run:
+		return h.before
+	case h.run.IsZero(), run.Compare(h.run) < 0: // newest may be from run itself
+		return events.Version{}
+	}
+	return h.newest
+}
+
+// observe records the newest version and the ID of the store that a process of the node has reported. If the node is
+// refilling, its earlier data no longer matters.
+func (h *holding) observe(run, newest, origin events.Version, refilling bool) {
+	if run.Compare(h.run) > 0 {
+		h.before = h.heldBefore(run)
+		h.run = run
+	}
+
 	switch {
 	case refilling, h.newest.IsZero():
-		*h = holding{newest, origin, true}
+		*h = holding{newest: newest, origin: origin, hasOrigin: true, run: h.run}
 	case h.hasOrigin && !origin.IsZero() && origin != h.origin: // ignore a different store
 	case newest.Compare(h.newest) < 0:
 	case h.hasOrigin:
 		h.newest = newest
 	default:
-		*h = holding{newest, origin, true}
+		h.newest = newest
+		h.origin = origin
+		h.hasOrigin = true
 	}
 }
 
 // observeHolding applies [holding.observe] to the named node. The caller holds mu.
-func (t *Table) observeHolding(name string, newest, origin events.Version, filling bool) {
+func (t *Table) observeHolding(name string, run, newest, origin events.Version, filling bool) {
 	h := t.holdings[name]
-	h.observe(newest, origin, filling && t.View().Replicated())
+	h.observe(run, newest, origin, filling && t.View().Replicated())
 	if h.newest.IsZero() {
 		delete(t.holdings, name)
 		return
@@ -137,4 +170,12 @@ func (t *Table) HoldingOf(name string) (newest, origins map[string]events.Versio
 		origins = map[string]events.Version{name: h.origin}
 	}
 	return newest, origins
+}
+
+// HeldBefore returns [events.Info.HeldBefore] for the given process of a node.
+func (t *Table) HeldBefore(name string, run events.Version) events.Version {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.holdings[name]
+	return h.heldBefore(run)
 }

@@ -42,3 +42,125 @@ func TestTable_OlderDataDirectory(t *testing.T) {
 		t.Errorf("after a refill: got %v, want nil", err)
 	}
 }
+
+// minute returns a version from the given minute after noon.
+func minute(n int) events.Version { return events.LastAt(noon.Add(time.Duration(n) * time.Minute)) }
+
+func TestTable_HeldBefore(t *testing.T) {
+	first, second, third := minute(0), minute(10), minute(20) // the processes of linux
+	var unknown events.Version
+	tests := []struct {
+		name  string
+		saved events.Version // by the previous process of mac
+		beats []events.Beat
+		asker events.Version
+		want  events.Version
+	}{
+		{
+			name:  "a new process asks before it reports",
+			beats: []events.Beat{{Run: first, Newest: minute(1)}},
+			asker: second,
+			want:  minute(1),
+		},
+		{
+			name: "a new process has written",
+			beats: []events.Beat{
+				{Run: first, Newest: minute(1)},
+				{Run: second, Newest: minute(11)},
+				{Run: second, Newest: minute(12)},
+			},
+			asker: second,
+			want:  minute(1),
+		},
+		{
+			name: "a heartbeat of the previous process arrives late",
+			beats: []events.Beat{
+				{Run: first, Newest: minute(1)},
+				{Run: second, Newest: minute(11)},
+				{Run: first, Newest: minute(1)},
+				{Run: second, Newest: minute(12)},
+			},
+			asker: second,
+			want:  minute(1),
+		},
+		{
+			name:  "the original asks while a clone runs",
+			beats: []events.Beat{{Run: first, Newest: minute(1)}, {Run: second, Newest: minute(11)}},
+			asker: first,
+			want:  unknown,
+		},
+		{
+			name:  "a new process refills",
+			beats: []events.Beat{{Run: first, Newest: minute(1)}, {Run: second, Newest: minute(1), Filling: true}},
+			asker: second,
+			want:  unknown,
+		},
+		{
+			name:  "the saved version may be from the same process",
+			saved: minute(11),
+			beats: []events.Beat{{Run: second, Newest: minute(12)}},
+			asker: second,
+			want:  unknown,
+		},
+		{
+			name:  "the saved version is from an earlier process",
+			saved: minute(11),
+			beats: []events.Beat{{Run: second, Newest: minute(1)}},
+			asker: third,
+			want:  minute(11),
+		},
+	}
+
+	c := cluster(1)
+	c.Copies = 3
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			self := members.Self{Name: "mac", Started: noon, Remembered: map[string]events.Version{"linux": test.saved}}
+			mac := members.New(self, mustMap(t, c), nil)
+			for _, b := range test.beats {
+				b.Node = "linux"
+				mac.Beat(b, events.PathNATS, noon)
+			}
+
+			if got := mac.HeldBefore("linux", test.asker); got != test.want {
+				t.Errorf("HeldBefore() = %v, want %v", got, test.want)
+			}
+		})
+	}
+}
+
+// Writes do not make an older data directory current, unless no other node had copies of them.
+func TestTable_OlderDataDirectoryHasWritten(t *testing.T) {
+	tests := []struct {
+		name    string
+		atStart events.Version
+		copies  events.Copies // at the start
+		want    error
+	}{
+		{"current", minute(2), 3, nil},
+		{"older", minute(1), 3, members.ErrOlder},
+		{"older and empty", events.Version{}, 3, members.ErrOlder},
+		{"restored at one copy", minute(1), 1, nil},
+	}
+
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			before, after := cluster(1), cluster(2)
+			before.Copies = test.copies
+			after.Copies = 3
+			newest := test.atStart
+			self := members.Self{Name: "linux", Run: minute(10), Newest: func() events.Version { return newest }}
+			linux := members.New(self, mustMap(t, before), nil)
+
+			newest = minute(11)
+			linux.SetMap(mustMap(t, after), nil, true)
+
+			answer := info(t, "mac", after, true)
+			answer.Remembers = map[string]events.Version{"linux": newest}
+			answer.HeldBefore = minute(2)
+			if err := linux.Conflict(answer); !errors.Is(err, test.want) {
+				t.Errorf("Conflict() = %v, want %v", err, test.want)
+			}
+		})
+	}
+}

@@ -43,6 +43,9 @@ type Table struct {
 	summary  atomic.Pointer[linkSummary]
 
 	rivalSeen atomic.Pointer[time.Time] // see NoteRival
+	// newestAtStart is the result of [Self.Newest] when this process started. It is nil if the store was new, or if
+	// keys have had one copy since: an older store is accepted then, and may hold writes that no other node has.
+	newestAtStart atomic.Pointer[events.Version]
 
 	mu        sync.Mutex // guards what follows
 	next      View       // the view that is published when a change is complete
@@ -117,7 +120,10 @@ func New(self Self, m *placement.Map, earlier []*placement.Map) *Table {
 	t.next.self = self.Name
 	for name, newest := range self.Remembered {
 		origin, known := self.Origins[name]
-		t.holdings[name] = holding{newest, origin, known}
+		t.holdings[name] = holding{newest: newest, origin: origin, hasOrigin: known}
+	}
+	if self.Newest != nil {
+		t.newestAtStart.Store(new(self.Newest()))
 	}
 	t.SetMap(m, earlier, false)
 	return t
@@ -141,6 +147,9 @@ func (t *Table) SetMap(m *placement.Map, earlier []*placement.Map, clean bool) {
 	t.next.Map = m
 	t.next.Earlier = earlier
 	t.next.clean = clean
+	if !t.next.Replicated() {
+		t.newestAtStart.Store(nil)
+	}
 	t.forgetHoldings(before)
 	names := t.next.others()
 	t.presence.SetNames(names)
@@ -198,7 +207,7 @@ func (t *Table) Hear(info events.Info, path events.LinkPath, now time.Time) {
 	m.answered[path] = true
 	m.clock.set(info.Time, now)
 	m.date.observe(info.ID, info.Date, now)
-	t.observeHolding(info.Node, info.Newest, info.Origin, info.Filling)
+	t.observeHolding(info.Node, info.ID, info.Newest, info.Origin, info.Filling)
 	m.noIntents = !info.Intents
 	m.hashTags = info.HashTags
 	m.hasCAKey = info.CAKey == events.CAKeyPresent

@@ -144,11 +144,13 @@ func (p *process) handleHeartbeat(b events.Beat, from *machine) {
 func (p *process) identify(from *machine) {
 	network := p.machine.network
 	sentAt := p.clock.Now()
+	query := p.node.NewInfoQuery()
 	network.deliver(p.machine.name, from.name, func() {
 		if other := from.process; other != nil {
 			other.do(func() {
 				info := other.node.Info()
 				info.HashTags = !p.amongLegacy
+				info.HeldBefore = other.node.Members().HeldBefore(query.From, query.Run)
 				network.deliver(from.name, p.machine.name, func() {
 					p.do(func() {
 						var err error
