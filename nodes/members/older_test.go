@@ -129,6 +129,23 @@ func TestTable_HeldBefore(t *testing.T) {
 	}
 }
 
+// The writes of a process do not count as those of its predecessor if an info arrives before its first heartbeat.
+func TestTable_HeldBeforeAfterInfo(t *testing.T) {
+	c := cluster(1)
+	c.Copies = 3
+	mac := members.New(members.Self{Name: "mac", Started: noon}, mustMap(t, c), nil)
+	mac.Beat(events.Beat{Node: "linux", Run: minute(0), Newest: minute(1)}, events.PathNATS, noon)
+
+	restarted := info(t, "linux", c, true)
+	restarted.ID = minute(10)
+	restarted.Newest = minute(11)
+	mac.Hear(restarted, events.PathNATS, noon)
+
+	if got, want := mac.HeldBefore("linux", restarted.ID), minute(1); got != want {
+		t.Errorf("HeldBefore() = %v, want %v", got, want)
+	}
+}
+
 // Writes do not make an older data directory current, unless no other node had copies of them.
 func TestTable_OlderDataDirectoryHasWritten(t *testing.T) {
 	tests := []struct {
