@@ -2,6 +2,7 @@ package usertime
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -100,5 +101,34 @@ func TestZone_FixedOffsets(t *testing.T) {
 		if got := time.Now().In(zone).Format("MST -07:00"); zone == unknownZone || got != want {
 			t.Errorf("TZ=%s: got %s, want the known zone %s", tz, got, want)
 		}
+	}
+}
+
+func TestSetLocal(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows has no TZ")
+	}
+	pointer, unknown := time.Local, unknownZone
+	t.Cleanup(func() {
+		SetLocal() // TZ is restored by then
+		unknownZone = unknown
+	})
+
+	t.Setenv("TZ", "IST-5:30")
+	SetLocal()
+	if got := time.Unix(0, 0).Format("15:04 MST"); got != "05:30 IST" {
+		t.Errorf("the epoch is at %s, want 05:30 IST", got)
+	}
+	if got := time.Local.String(); got != "IST" {
+		t.Errorf("the local zone is %s, want IST", got)
+	}
+	if time.Local != pointer {
+		t.Error("time.Local was assigned, which races with goroutines that init functions have started")
+	}
+
+	t.Setenv("TZ", "Nowhere/Town")
+	SetLocal()
+	if got, err := Parse("2026-10-01", time.Now()); err == nil || !strings.Contains(err.Error(), "needs an offset") {
+		t.Errorf("Parse() in an unknown zone = %v, %v; want a request for an offset", got, err)
 	}
 }

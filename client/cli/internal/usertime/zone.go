@@ -17,8 +17,16 @@ var unknownZone = time.FixedZone("UTC", 0)
 // SetLocal sets [time.Local] to the user's zone. Go alone silently uses UTC on Android, and wherever it finds no zone.
 // Call it before starting goroutines.
 func SetLocal() {
-	if runtime.GOOS != "windows" {
-		time.Local = system{os.LookupEnv, os.ReadFile, androidZone}.zone()
+	if runtime.GOOS == "windows" {
+		return
+	}
+	zone := system{os.LookupEnv, os.ReadFile, androidZone}.zone()
+
+	// The pointer must stay: a timer that nats-server starts in an init function reads it, but not what it points to.
+	_ = time.Local.String() // package time loads its own zone on first use, which must not come later
+	*time.Local = *zone
+	if zone == unknownZone {
+		unknownZone = time.Local
 	}
 }
 
