@@ -14,8 +14,13 @@ func cacheLimit(configured int64) int64 {
 	if configured > 0 {
 		return configured
 	}
+	return availableMemory() / 4
+}
+
+// availableMemory returns the bytes that the process may use.
+func availableMemory() int64 {
 	goMemLimit := memlimit.Limit(uint64(debug.SetMemoryLimit(-1))) // a negative value changes nothing
-	return smallestLimit(memlimit.FromSystem, memlimit.FromCgroup, fromMeminfo("/proc/meminfo"), goMemLimit) / 4
+	return smallestLimit(memlimit.FromSystem, memlimit.FromCgroup, fromMeminfo("/proc/meminfo"), goMemLimit)
 }
 
 // fromMeminfo reads MemTotal. In an LXC container, as on Proxmox, only that shows the container's limit.

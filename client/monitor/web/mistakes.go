@@ -39,6 +39,10 @@ func (op Operation) decode() (client.Operation, error) {
 		return client.Operation{},
 			fmt.Errorf("%w: mistake must be one of the mistakes of GET /v1/changes", events.ErrBadRequest)
 	}
+	if 0 < len(op.Keys) && len(op.Keys) < op.Count {
+		return client.Operation{}, fmt.Errorf("%w: this mistake has too many keys for the node's memory, and others "+
+			"have written under its prefix; use dht undo", events.ErrTooLarge)
+	}
 
 	out := client.Operation{
 		Count:      op.Count,

@@ -93,6 +93,7 @@ func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	options.MaxBytes = s.changesBytes / maxScans
 	s.replyAfterScan(w, r, func() (any, error) {
 		list, err := s.Client.RecentChanges(r.Context(), options)
 		if !withMistakes {

@@ -101,6 +101,14 @@ func TestRestore_Mistake(t *testing.T) {
 		}
 	}
 
+	// A list that has only a sample of the keys must not undo just those.
+	mistake.Count = len(mistake.Keys) + 1
+	request, err := json.Marshal(web.RestoreRequest{Mistake: mistake})
+	must(t, err)
+	if g := p.request("POST", "/v1/restore/preview", request); !strings.Contains(string(g.body), "use dht undo") {
+		t.Errorf("a sample: %d %s, want advice", g.status, g.body)
+	}
+
 	g := p.request("POST", "/v1/restore/preview", []byte(`"`+strings.Repeat("a", 8<<20)))
 	if !strings.Contains(string(g.body), "use dht undo") {
 		t.Errorf("a huge request: %d %s, want advice", g.status, g.body)

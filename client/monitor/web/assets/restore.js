@@ -58,7 +58,7 @@ export class RestoreDialog {
     byId('restore-options').classList.add('undo')
     byId('restore-options').hidden = change.count === 1 || partsOf(change).some(part => part.expiring)
     const partial = partsOf(change).some(part => part.partial)
-      ? ' The change may have begun earlier. To undo all of it, look further back.' : ''
+      ? ' The change may have begun earlier. To undo all of it, look further back, or run dht undo.' : ''
     this.#open([`Undo the ${NOUNS[actionOf(change)]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
     this.#load()
   }

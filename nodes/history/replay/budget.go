@@ -1,0 +1,213 @@
+package replay
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+
+	"dht/nodes/history"
+)
+
+// budget bounds the memory for the lines of a list of changes. A nil budget keeps all lines.
+//
+// The first third of the limit holds lines as they come. After that, it keeps only a sample of each crowd, which is
+// many similar lines between two marks, and counts the others. A scan thus reaches the start of a bulk operation that
+// would not fit. Once a key has been kept, so are its older lines, which tell what its changes have replaced.
+type budget struct {
+	limit  int64
+	copies int // of each key
+
+	mu      sync.Mutex
+	used    int64
+	whole   int64           // reserved for the keys of the first third, on all their nodes
+	sampled map[string]bool // has all keys that were kept; true for those after the first third
+	lines   map[writeID]int // of all nodes, that a write of a sampled key stands for
+}
+
+// writeID identifies a write in both its lines and its change.
+type writeID struct {
+	key     string
+	written int64
+}
+
+// newBudget returns nil for a limit of 0.
+func newBudget(limit int64, copies int) *budget {
+	if limit == 0 {
+		return nil
+	}
+	return &budget{limit: limit, copies: copies, sampled: map[string]bool{}, lines: map[writeID]int{}}
+}
+
+// spent reports whether the scans must stop.
+func (b *budget) spent() bool {
+	if b == nil {
+		return false
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used >= b.limit
+}
+
+// admit returns the lines of a page that the list keeps, in any order.
+func (b *budget) admit(page []history.Line) (kept []history.Line) {
+	if b == nil {
+		return page
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	keep := func(l history.Line, standsFor int) {
+		b.charge(&l, standsFor)
+		kept = append(kept, l)
+	}
+
+	var surplus []history.Line
+	for _, l := range page {
+		_, known := b.sampled[string(l.Key)]
+		switch {
+		case known:
+			keep(l, 1)
+		case max(b.used, b.whole) < b.limit/3:
+			b.whole += cost(&l) * int64(b.copies)
+			b.sampled[string(l.Key)] = false
+			keep(l, 1)
+		default:
+			surplus = append(surplus, l)
+		}
+	}
+
+	for _, run := range splitCrowds(surplus) {
+		// Both ends together have the prefix of the whole run.
+		first, last := run[0], run[len(run)-1]
+		b.sampled[string(first.Key)] = true
+		b.sampled[string(last.Key)] = true
+		keep(first, max(len(run)-1, 1))
+		if len(run) > 1 {
+			keep(last, 1)
+		}
+	}
+	return kept
+}
+
+// cost returns the memory for a line, together with its baseline, its change, and the maps that group changes.
+func cost(l *history.Line) int64 {
+	const perLine, perKeyByte = 600, 6
+	return int64(perLine + perKeyByte*len(l.Key))
+}
+
+// charge accounts for a line that is kept. The caller holds mu.
+func (b *budget) charge(l *history.Line, standsFor int) {
+	b.used += cost(l)
+	if b.sampled[string(l.Key)] && !l.IsIntent() {
+		b.lines[writeID{string(l.Key), l.Writing().Time().UnixMilli()}] += standsFor
+	}
+}
+
+// baselineFilter returns a function like [budget.admit] for the baseline of one node. Of each key that was kept, it
+// admits the newest record and the newest intent. The keys must not change meanwhile.
+func (b *budget) baselineFilter() func([]history.Line) []history.Line {
+	if b == nil {
+		return b.admit
+	}
+
+	type record struct {
+		key    string
+		intent bool
+	}
+	seen := map[record]bool{}
+	return func(page []history.Line) []history.Line {
+		return slices.DeleteFunc(page, func(l history.Line) bool {
+			r := record{string(l.Key), l.IsIntent()}
+			if _, known := b.sampled[r.key]; !known || seen[r] {
+				return true
+			}
+			seen[r] = true
+			return false
+		})
+	}
+}
+
+// weigh notes in the changes of sampled keys how many others they stand for.
+func (b *budget) weigh(changes []*change) {
+	if b == nil {
+		return
+	}
+
+	for _, c := range changes {
+		if lines, ok := b.lines[writeID{c.key, c.written}]; ok {
+			c.omitted = float64(lines)/float64(b.copies) - 1
+		}
+	}
+}
+
+// omitted estimates how many more changes a sample stands for.
+func omitted(changes []*change) int {
+	sum := 0.0
+	for _, c := range changes {
+		sum += c.omitted
+	}
+	return max(int(math.Round(sum)), 0)
+}
+
+// weight returns the number of changes, including those that were omitted.
+func weight(changes []*change) int { return len(changes) + omitted(changes) }
+
+// splitCrowds sorts lines, and splits them into runs that may be replaced by their ends.
+func splitCrowds(lines []history.Line) (runs [][]history.Line) {
+	slices.SortFunc(lines, func(a, b history.Line) int {
+		return cmp.Or(compareCrowds(&a, &b), bytes.Compare(a.Key, b.Key))
+	})
+
+	for len(lines) > 0 {
+		n := 1
+		for n < len(lines) && compareCrowds(&lines[0], &lines[n]) == 0 {
+			n++
+		}
+		runs = append(runs, splitCrowd(lines[:n])...)
+		lines = lines[n:]
+	}
+	return runs
+}
+
+// compareCrowds returns 0 for lines of one kind between the same marks.
+func compareCrowds(a, b *history.Line) int {
+	kind := func(l *history.Line) int {
+		return slices.Index([]bool{l.Deleted, l.IsIntent(), l.Expires != 0}, true)
+	}
+	return cmp.Or(cmp.Compare(a.Latest, b.Latest), cmp.Compare(a.Earliest, b.Earliest), cmp.Compare(kind(a), kind(b)))
+}
+
+// splitCrowd splits sorted lines where neighbouring keys have the least in common, so that keys which are named unlike
+// the others end a run. Each line of a small crowd is a run of its own.
+func splitCrowd(lines []history.Line) (runs [][]history.Line) {
+	const minCrowd, maxRuns = 100, 16
+	if len(lines) < minCrowd {
+		return slices.Collect(slices.Chunk(lines, 1))
+	}
+
+	shared := make([]int, len(lines)-1) // with the next key
+	for i := range shared {
+		shared[i] = sharedLength(lines[i].Key, lines[i+1].Key)
+	}
+	threshold := slices.Sorted(slices.Values(shared))[maxRuns-1]
+
+	start := 0
+	for i, n := range shared {
+		if n < threshold {
+			runs = append(runs, lines[start:i+1])
+			start = i + 1
+		}
+	}
+	return append(runs, lines[start:])
+}
+
+// sharedLength returns the length of the common prefix of two keys.
+func sharedLength(a, b []byte) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
+}
