@@ -66,6 +66,10 @@ func (g *pastGetter) each(ctx context.Context, a *app.App, c *client.Client, o c
 	if err != nil {
 		return false, err
 	}
+
+	var near nearKeys
+	defer near.warn(a, at, "--at")
+	o.Near = near.add
 	o.Unconfirmed = g.unconfirmed
 	for item, err := range c.DumpAt(ctx, at, o) {
 		if err != nil {

@@ -29,6 +29,7 @@ export class RestoreDialog {
   #selection // returns the body of a request for a preview
   #request // the AbortController of the last such request
   #preview // the one that is shown, until it is confirmed
+  #suggested = 0 // the time before a folder's last change, which is more precise than the input
   #applying = false
   #typing
 
@@ -66,10 +67,10 @@ export class RestoreDialog {
   // folder previews a restore of prefix, at first to the time before its last change that was not routine.
   async folder(prefix) {
     const time = byId('restore-to')
-    let suggested = 0 // more precise than the input
+    this.#suggested = 0
     this.#selection = () => ({
       prefix64: toBase64(prefix),
-      to: time.valueAsNumber === localTime(suggested) ? suggested : new Date(time.value).getTime(),
+      to: time.valueAsNumber === localTime(this.#suggested) ? this.#suggested : new Date(time.value).getTime(),
       delete: byId('restore-delete').checked,
       expiring: byId('restore-expiring').checked,
     })
@@ -81,8 +82,8 @@ export class RestoreDialog {
     const { signal } = this.#request
     const list = await api.recentChanges({ prefix }, signal).catch(() => null) // the preview reports errors
     if (signal.aborted) return
-    suggested = list?.changes.find(change => !change.steady)?.restore_to ?? Date.now() - DEFAULT_AGE
-    time.valueAsNumber = localTime(suggested)
+    this.#suggested = list?.changes.find(change => !change.steady)?.restore_to ?? Date.now() - DEFAULT_AGE
+    time.valueAsNumber = localTime(this.#suggested)
     this.#load()
   }
 
@@ -123,7 +124,8 @@ export class RestoreDialog {
     if ('to' in selection && !(selection.to > 0)) return this.#show([el('p', { class: 'quiet' }, 'Enter a date and a time.')])
     try {
       const preview = await api.previewRestore(selection, signal)
-      if (!signal.aborted) this.#show(previewed(preview), { preview })
+      const near = selection.to === this.#suggested ? [] : nearNotice(preview) // that time is meant to precede a change
+      if (!signal.aborted) this.#show([...previewed(preview), ...near], { preview })
     } catch (err) {
       if (!signal.aborted) this.#show([headline('bad', 'The preview failed'), ...historyFailure(err)], { retry: true })
     }
@@ -178,6 +180,16 @@ function previewed(preview) {
     skew > MAX_SKEW && el('p', { class: 'notice' },
       `The node’s clock differs from this device’s by ${span(skew)}. Times here refer to the node’s clock.`),
     id && keyList(steps.map(stepRow), total(preview)),
+  ]
+}
+
+function nearNotice({ near, near_keys: keys }) {
+  if (!near) return []
+  const row = key => el('li', null, el('span', { class: 'chip warn' }, 'unclear'), keyName(keyOf(key)))
+  return [
+    el('p', { class: 'notice' }, `${plural(near, 'key')} changed within about a second of that time. This restore uses `
+      + 'the state before that change. For the one after it, add three seconds, or choose a value in the key’s History.'),
+    keyList(keys.map(row), near),
   ]
 }
 

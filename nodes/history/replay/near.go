@@ -1,0 +1,61 @@
+package replay
+
+import (
+	"slices"
+	"time"
+
+	"dht/nodes/history"
+)
+
+// nearUntil returns the time before which a write may have preceded the moment that somebody noted as at. A time in
+// whole seconds has probably been rounded down.
+func nearUntil(at int64) int64 {
+	if at%second == 0 {
+		return at + second
+	}
+	return at
+}
+
+// noteLater keeps a line that is not part of the state, if it may be near.
+func (s *state) noteLater(node string, l *history.Line) {
+	if s.near != nil && l.Earliest < nearUntil(s.at) {
+		s.later[string(l.Key)] = s.later[string(l.Key)].with(node, l)
+	}
+}
+
+// reportNear reports the selected keys whose value may have been replaced just before the time, by a write that no
+// node had marked by then.
+func (s *state) reportNear(sel Selection, all transactions) {
+	if s.near == nil {
+		return
+	}
+
+	for name := range s.later {
+		s.key([]byte(name))
+	}
+	for _, name := range s.selected(sel) {
+		if s.hasNearWrite(name, all) {
+			s.near(name)
+		}
+	}
+}
+
+func (s *state) hasNearWrite(name []byte, all transactions) bool {
+	k := s.key(name)
+	value := all.resolve(k.chosen)
+	differs := func(v *version) bool { return !sameValue(value, v, time.UnixMilli(s.expiry)) }
+
+	isNearWrite := func(v *version) bool {
+		return !v.IsIntent() && isNewer(v, k.chosen) && v.first().Latest > s.at && differs(v)
+	}
+	if slices.ContainsFunc(k.versions, isNearWrite) || slices.ContainsFunc(s.later[string(name)], isNearWrite) {
+		return true
+	}
+
+	// A transaction is acknowledged before its values are written.
+	isNearCommit := func(v *version) bool { return v.count(nearUntil(s.at)) > 0 }
+	return slices.ContainsFunc(k.locks, func(l lock) bool {
+		pending := !l.applied && !isNewer(k.chosen, l.intent)
+		return pending && slices.ContainsFunc(l.commits, isNearCommit) && differs(l.intent.outcome(true))
+	})
+}
