@@ -8,6 +8,7 @@ package textfile
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"errors"
@@ -48,8 +49,20 @@ type reader struct {
 	in      *bufio.Reader
 	convert func(io.Reader) io.Reader // decodes the caller's encoding; may be nil
 	text    io.Reader                 // in UTF-8; nil before the first read
+	lines   int                       // line endings returned so far
 	err     error                     // sticky
 }
+
+// LineError is an error of a reader from [NewReader], with the line in which it occurred.
+type LineError struct {
+	Line int
+	Err  error
+}
+
+// Error returns the message of e.Err, without the line.
+func (e *LineError) Error() string { return e.Err.Error() }
+
+func (e *LineError) Unwrap() error { return e.Err }
 
 func (t *reader) Read(p []byte) (n int, err error) {
 	if t.text == nil && t.err == nil {
@@ -59,6 +72,12 @@ func (t *reader) Read(p []byte) (n int, err error) {
 	}
 	if t.err == nil {
 		n, t.err = t.text.Read(p)
+		t.lines += bytes.Count(p[:n], []byte("\n"))
+	}
+
+	if t.err != nil && t.err != io.EOF && !errors.As(t.err, new(*LineError)) {
+		invalid, _ := errors.AsType[invalidBytesError](t.err)
+		t.err = &LineError{Line: 1 + t.lines + invalid.linesAhead, Err: t.err}
 	}
 	return n, t.err
 }
@@ -122,8 +141,14 @@ type strict struct{ transform.Transformer }
 // Transform implements [transform.Transformer].
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
-	if bytes.Contains(dst[:written], []byte("\ufffd")) {
-		return 0, 0, errors.New("it has bytes that are invalid in the given encoding")
+	if valid, _, found := bytes.Cut(dst[:written], []byte("\ufffd")); found {
+		lines := cmp.Or(bytes.Count(valid, []byte("\n")), bytes.Count(valid, []byte("\r")))
+		return 0, 0, invalidBytesError{linesAhead: lines}
 	}
 	return written, read, err
 }
+
+// invalidBytesError is the error of [strict], which also withholds the valid lines that it has decoded in the same call.
+type invalidBytesError struct{ linesAhead int }
+
+func (invalidBytesError) Error() string { return "it has bytes that are invalid in the given encoding" }
