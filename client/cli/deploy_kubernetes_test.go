@@ -115,6 +115,9 @@ func (s stateful) pods(t *testing.T) (list []container) {
 				p.volumes[mount.MountPath] = name
 				continue
 			}
+			if mount.MountPath == "/tmp" {
+				continue
+			}
 			p.volumes[mount.MountPath] = "secret"
 			for file, text := range s.files.Data {
 				p.files[path.Join(mount.MountPath, file)] = text

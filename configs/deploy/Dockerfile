@@ -22,5 +22,6 @@ USER 65532:65532
 ENV HOME=/data
 # Checks this process only. `dht status` is unsuitable: it fails while any node is down.
 # The port is that of `http` in the cluster file. The certificate is not verified, and a cluster may have no TLS.
-HEALTHCHECK CMD curl -fsk https://127.0.0.1:8401/healthz || curl -fsS http://127.0.0.1:8401/healthz
+# Docker passes the host's proxy settings to every container.
+HEALTHCHECK CMD curl -fsk --noproxy 127.0.0.1 https://127.0.0.1:8401/healthz || curl -fsS --noproxy 127.0.0.1 http://127.0.0.1:8401/healthz
 ENTRYPOINT ["dht"]

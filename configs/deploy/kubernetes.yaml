@@ -110,6 +110,7 @@ spec:
           volumeMounts:
             - {name: cluster, mountPath: /etc/dht, readOnly: true}
             - {name: keys, mountPath: /data}
+            - {name: tmp, mountPath: /tmp} # for the values of a large undo
           startupProbe: # it answers after loading its records, which takes over a minute for many millions
             httpGet: {path: /healthz, port: 8401, scheme: HTTPS}
             periodSeconds: 2
@@ -133,6 +134,8 @@ spec:
             sources:
               - configMap: {name: dht}
               - secret: {name: dht}
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: keys

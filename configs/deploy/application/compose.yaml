@@ -8,11 +8,13 @@ services:
     # The first start joins. Later ones find their credentials by the same token, so leave it in .env.
     command: [join, "${DHT_TOKEN:?run dht invite NAME --leaf}", --redis, "0.0.0.0:6379", --redis-insecure]
     volumes: ["dht:/data"]
+    # Keep the `networks` of the service that this one replaces.
     # Do not add `ports`. Port 6379 has no TLS, and Docker's proxy gives outsiders a private address.
     read_only: true
+    tmpfs: ["/tmp:mode=1777"] # for the values of a large undo
     restart: unless-stopped
     healthcheck: # lets the application wait until the node has joined
-      test: [CMD, curl, -fsSk, "https://127.0.0.1:8401/readyz"]
+      test: [CMD, curl, -fsSk, --noproxy, "127.0.0.1", "https://127.0.0.1:8401/readyz"]
       interval: 5s
       start_period: 1m
 

@@ -15,6 +15,7 @@ x-node: &node
     DHT_CONFIG: /cluster.toml
   volumes: ["./cluster.toml:/cluster.toml:ro"]
   read_only: true
+  tmpfs: ["/tmp:mode=1777"] # for the values of a large undo
   restart: unless-stopped # a process that loses its lease exits, and restarts as the standby
   deploy:
     replicas: 2
@@ -38,12 +39,12 @@ services:
     <<: *node
     command: [node, north, --standby, --insecure]
     healthcheck:
-      test: [CMD, curl, -fsS, "http://127.0.0.1:8401/healthz"]
+      test: [CMD, curl, -fsS, --noproxy, "127.0.0.1", "http://127.0.0.1:8401/healthz"]
   south:
     <<: *node
     command: [node, south, --standby, --insecure]
     healthcheck:
-      test: [CMD, curl, -fsS, "http://127.0.0.1:8402/healthz"]
+      test: [CMD, curl, -fsS, --noproxy, "127.0.0.1", "http://127.0.0.1:8402/healthz"]
 
 volumes:
   streams-1:

@@ -63,6 +63,7 @@ spec:
             - {name: DHT_CONFIG, value: /etc/dht/cluster.toml}
           volumeMounts:
             - {name: cluster, mountPath: /etc/dht, readOnly: true}
+            - {name: tmp, mountPath: /tmp} # for the values of a large undo
           livenessProbe:
             httpGet: {path: /healthz, port: 8401}
           resources:
@@ -75,6 +76,8 @@ spec:
       volumes:
         - name: cluster
           configMap: {name: dht}
+        - name: tmp
+          emptyDir: {}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -112,6 +115,7 @@ spec:
             - {name: DHT_CONFIG, value: /etc/dht/cluster.toml}
           volumeMounts:
             - {name: cluster, mountPath: /etc/dht, readOnly: true}
+            - {name: tmp, mountPath: /tmp} # for the values of a large undo
           livenessProbe:
             httpGet: {path: /healthz, port: 8402}
           resources:
@@ -124,3 +128,5 @@ spec:
       volumes:
         - name: cluster
           configMap: {name: dht}
+        - name: tmp
+          emptyDir: {}
