@@ -1,18 +1,9 @@
 package index
 
 import (
-	"math/rand/v2"
-
 	"dht/events"
 	"dht/nodes/store/segment"
 )
-
-// cache tracks the values that can be evicted under a memory limit. Eviction is random, which needs no bookkeeping on
-// reads. A hot value is soon cached again.
-type cache struct {
-	limit   int64 // for entries and values; 0 is none
-	entries []Ref // that have a value in memory, or had one
-}
 
 // MaxCachedValue is the longest value that is kept in memory: a longer one is read from its segment, which costs little
 // compared with sending it.
@@ -46,45 +37,34 @@ func (x *Index) admit(r Ref, e entry, value []byte) {
 	if len(value) == 0 || len(value) > MaxCachedValue {
 		return
 	}
-	if limit := x.cache.limit; limit > 0 {
-		if !x.evictTo(limit - int64(len(value))) {
-			return
-		}
-		if !e.has(flagCached) {
-			e.setFlags(e.flags() | flagCached)
-			x.cache.entries = append(x.cache.entries, r)
-		}
+	if _, size := valueClassOf(len(value)); x.makeRoom(size) {
+		e.setValue(x.values.add(r, value)) // without memory, it stays on disk
 	}
-	v, err := x.values.alloc(len(value))
-	if err != nil { // it is on disk
-		return
-	}
-	copy(x.values.at(v), value)
-	e.setValue(v)
 }
 
-// evictTo evicts values until memory use is within the limit, and reports whether it is. It evicts nothing during a
-// load, when all values are equally useful.
-func (x *Index) evictTo(limit int64) bool {
-	for x.arena.used+x.values.used > limit {
-		last := len(x.cache.entries) - 1
-		if last < 0 || x.bulk {
+// makeRoom evicts values until size more bytes fit the memory limit, and reports whether they do. It evicts nothing
+// during a load, when all values are equally useful.
+//
+// Eviction is random, which needs no bookkeeping on reads. A hot value is soon cached again.
+func (x *Index) makeRoom(size int) bool {
+	for x.limit > 0 && x.arena.used+x.values.used+int64(size) > x.limit {
+		if x.values.count == 0 || x.bulk {
 			return false
 		}
-		i := rand.IntN(last + 1)
-		e := x.entry(x.cache.entries[i])
-		x.cache.entries[i] = x.cache.entries[last]
-		x.cache.entries = x.cache.entries[:last]
-		e.setFlags(e.flags() &^ flagCached)
-		x.evict(e)
+		x.evict(x.entry(x.values.randomOwner()))
 	}
 	return true
 }
 
-// evict leaves the value of e on disk only.
+// evict leaves the value of e on disk only. It may move the value of another entry.
 func (x *Index) evict(e entry) {
-	if r := e.value(); r != 0 {
-		x.values.release(r, e.valueSize())
-		e.setValue(0)
+	r := e.value()
+	if r == 0 {
+		return
+	}
+
+	e.setValue(0)
+	if moved := x.values.release(r, e.valueSize()); moved != 0 {
+		x.entry(moved).setValue(r)
 	}
 }

@@ -29,7 +29,6 @@ const (
 	flagDeleted byte = 1 << iota // a tombstone
 	flagExpires                  // has an expiry time in Index.expiry
 	flagListed                   // live: counted, and shown in listings
-	flagCached                   // in the cache's list of entries with a value
 	flagAdded                    // not sorted into the order yet
 	flagWritten                  // has a Written version in Index.writes
 )

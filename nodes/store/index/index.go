@@ -19,7 +19,7 @@ import (
 //   - Values may be evicted, but entries never are.
 type Index struct {
 	arena  arena // only entries, so a stale Ref is still safe to read
-	values arena
+	values valueArena
 	table  table
 	order  order
 	expiry expiry
@@ -27,8 +27,8 @@ type Index struct {
 	known  int                    // how many entries there are
 	usage  map[uint32]*Usage      // by segment id
 	writes map[Ref]events.Version // Written versions, for the few records that have one
-	cache  cache
-	bulk   bool // loading: sorting is deferred
+	limit  int64                  // for entries and values; 0 is none
+	bulk   bool                   // loading: sorting is deferred
 }
 
 // State is the state of an entry.
@@ -59,8 +59,8 @@ type Move struct {
 func New(limit int64, pages int) *Index {
 	return &Index{
 		arena:  arena{newPage: newPage, limit: pages},
-		values: arena{newPage: newPage, limit: pages},
-		cache:  cache{limit: limit},
+		values: valueArena{newPage: newPage, limit: pages},
+		limit:  limit,
 		table:  table{seed: maphash.MakeSeed()},
 		expiry: expiry{times: map[Ref]int64{}},
 		usage:  map[uint32]*Usage{},
@@ -188,7 +188,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 	e.setVersion(r.Version)
 	e.setPlace(at)
 	x.setValue(ref, e, r.Value)
-	flags := e.flags() & (flagListed | flagCached | flagAdded)
+	flags := e.flags() & (flagListed | flagAdded)
 	if r.Deleted {
 		flags |= flagDeleted
 	}
@@ -280,7 +280,7 @@ func (x *Index) move(m Move) {
 		x.expiry.forget(m.Ref)
 		x.forgetWrite(m.Ref, e)
 		x.setValue(m.Ref, e, nil)
-		e.setFlags(e.flags()&(flagCached|flagAdded) | flagDeleted)
+		e.setFlags(e.flags()&flagAdded | flagDeleted)
 	}
 	x.account(e, 1)
 }
@@ -291,6 +291,8 @@ func (x *Index) add(key []byte, hash uint64) (Ref, error) {
 	if err != nil {
 		return 0, err
 	}
+	x.makeRoom(0) // keys displace values
+
 	e := x.entry(r)
 	clear(e[:entryHead])
 	e.setKey(key)

@@ -90,7 +90,7 @@ func compare(t *testing.T, x *Index, want map[string]events.Record) {
 			t.Fatalf("%s: got %v, want %v", key, got, w)
 		}
 	}
-	if limited := x.cache.limit > 0; limited != (absent > 0) {
+	if limited := x.limit > 0; limited != (absent > 0) {
 		t.Fatalf("%d values are not in memory, want some only if there is a limit", absent)
 	}
 }

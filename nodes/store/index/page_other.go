@@ -7,3 +7,6 @@ package index
 func newPage() ([]byte, error) { return make([]byte, pageSize), nil }
 
 func freePage([]byte) error { return nil }
+
+// discardFrom does nothing, because the heap takes back only whole pages.
+func discardFrom([]byte, int) {}

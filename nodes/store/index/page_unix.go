@@ -4,7 +4,10 @@ package index
 
 import (
 	"fmt"
+	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // newPage takes a page from the system. Only what is touched of it costs
@@ -22,4 +25,12 @@ func freePage(p []byte) error {
 		return fmt.Errorf("release memory: %w", err)
 	}
 	return nil
+}
+
+// discardFrom returns the memory of p from offset on to the system. That part stays usable, with undefined content.
+func discardFrom(p []byte, offset int) {
+	step := os.Getpagesize()
+	if start := (offset + step - 1) / step * step; start < len(p) {
+		_ = unix.Madvise(p[start:], unix.MADV_DONTNEED) // a failure only wastes memory
+	}
 }
