@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -148,7 +147,7 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 func (d *idleDialer) reach(ctx context.Context, index int, server string, timeout time.Duration) dialed {
 	r := dialed{index: index}
 	addr, greets := serverAddress(server)
-	r.conn, r.roundTrip, r.err = dialTCP(ctx, addr, timeout)
+	r.conn, r.roundTrip, r.err = d.hosts.Dial(ctx, addr, timeout)
 	if r.err != nil || !greets || d.options.TLSHandshakeFirst {
 		return r
 	}
@@ -164,18 +163,6 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 	}
 	r.roundTrip = (r.roundTrip + time.Since(connected)) / 2
 	return r
-}
-
-// dialTCP connects to addr, and returns how long that took without resolving the name.
-func dialTCP(ctx context.Context, addr string, timeout time.Duration) (net.Conn, time.Duration, error) {
-	var resolving atomic.Int64
-	start := time.Now()
-	dialer := net.Dialer{Timeout: timeout, Control: func(string, string, syscall.RawConn) error {
-		resolving.Store(int64(time.Since(start)))
-		return nil
-	}}
-	conn, err := dialer.DialContext(ctx, "tcp", addr)
-	return conn, time.Since(start) - time.Duration(resolving.Load()), err
 }
 
 // serverLink is the state of the path to the NATS server, across reconnects.

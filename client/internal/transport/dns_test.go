@@ -1,0 +1,51 @@
+package transport
+
+import (
+	"net"
+	"net/url"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/broker"
+	"dht/nodes/nodetest/needs"
+)
+
+func TestDialNATS_ReconnectsWithoutDNS(t *testing.T) {
+	b, err := broker.Open(t.Context(), broker.Options{Name: "test", Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	server, err := url.Parse(b.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var dead atomic.Bool
+	useResolver := func(o *nats.Options) error {
+		o.CustomDialer.(*idleDialer).hosts.Resolver = needs.Resolver(func() []string {
+			if dead.Load() {
+				return nil
+			}
+			return []string{"127.0.0.1"}
+		})
+		return nil
+	}
+	conn, err := DialNATS([]string{net.JoinHostPort("bus.test.", server.Port())},
+		[]nats.Option{useResolver, nats.IgnoreDiscoveredServers()}, time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	dead.Store(true)
+	if err := conn.ForceReconnect(); err != nil {
+		t.Fatal(err)
+	}
+	needs.Until(t, "the client has not reconnected", func() bool {
+		return conn.Stats().Reconnects > 0 && conn.IsConnected()
+	})
+}

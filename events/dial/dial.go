@@ -1,0 +1,89 @@
+// Package dial opens TCP connections to hosts whose names may be slow to resolve.
+//
+// A resolver waits 5 s for a dead DNS server before it tries the next, which is longer than most dials may take. So the
+// look-up has a deadline of its own, and its last answer is used while DNS is slow or fails.
+package dial
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"syscall"
+	"time"
+)
+
+// headStart is how long an address of a host has to respond before the next one is dialed too.
+const headStart = 300 * time.Millisecond
+
+// TCP connects to addr, for a caller that does so only once. timeout does not include the look-up.
+func TCP(ctx context.Context, addr string, timeout time.Duration) (net.Conn, error) {
+	conn, _, err := new(Dialer).Dial(ctx, addr, timeout)
+	return conn, err
+}
+
+// Dial connects to addr. Neither timeout nor the reported round trip includes the look-up.
+func (d *Dialer) Dial(ctx context.Context, addr string, timeout time.Duration) (
+	_ net.Conn, roundTrip time.Duration, _ error) {
+	addrs, _, err := d.Resolve(ctx, addr)
+	if err != nil {
+		return nil, 0, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	if d.Shuffle {
+		rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	}
+
+	first := race(ctx, addrs, timeout)
+	return first.conn, first.roundTrip, first.err
+}
+
+// attempt is the result of dialing one address.
+type attempt struct {
+	conn      net.Conn
+	roundTrip time.Duration
+	err       error
+}
+
+// race dials addrs in order, without waiting for slow ones. It returns the first success, or else a failure: a refusal
+// if there was one, because that shows that the host is up.
+func race(ctx context.Context, addrs []string, timeout time.Duration) (result attempt) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	dialer := net.Dialer{}
+	if timeout > 0 {
+		dialer.Deadline = time.Now().Add(timeout)
+	}
+	delay := min(headStart, timeout/time.Duration(len(addrs)))
+
+	attempts := make(chan attempt)
+	canDialNext := func() bool { return result.conn == nil && len(addrs) > 0 }
+	for running := 0; running > 0 || canDialNext(); {
+		var due <-chan time.Time
+		if canDialNext() {
+			go func(addr string) {
+				start := time.Now()
+				conn, err := dialer.DialContext(ctx, "tcp", addr)
+				attempts <- attempt{conn, time.Since(start), err}
+			}(addrs[0])
+			addrs = addrs[1:]
+			running++
+			due = time.After(delay)
+		}
+
+		select {
+		case <-due:
+		case a := <-attempts:
+			running--
+			switch {
+			case a.err == nil && result.conn == nil:
+				result = a
+				cancel()
+			case a.err == nil:
+				_ = a.conn.Close()
+			case result.conn == nil && !errors.Is(result.err, syscall.ECONNREFUSED):
+				result = a
+			}
+		}
+	}
+	return result
+}
