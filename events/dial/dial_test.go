@@ -54,7 +54,9 @@ func TestRace_TriesEveryAddress(t *testing.T) {
 }
 
 func TestResolve_KeepsTheLastAnswer(t *testing.T) {
-	_, _ = needs.Resolver(func() []string { return nil }).LookupHost(t.Context(), "node.test.") // net makes channels once
+	// The first look-up makes channels that package net keeps, which must not belong to the bubble.
+	_, _ = needs.Resolver(func() []string { return nil }).LookupHost(t.Context(), "node.test.")
+
 	synctest.Test(t, func(t *testing.T) {
 		const slow = 3 * time.Second
 		type server struct {
