@@ -37,12 +37,12 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.5.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.6.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
 	const settings = `{"entries":[]}`
 	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
 	t.Run("0.4.0", func(t *testing.T) { testReleasedFormat(t, "8b0147d", settings, nil) })
-	t.Run("0.5.0", func(t *testing.T) {
+	t.Run("0.5.0 and 0.6.0", func(t *testing.T) {
 		testReleasedFormat(t, "6a631e1", settings, map[string]string{
 			"hash":               `{"$dht":"hash","value":{"name":"Ada","pic":"base64:/wA="}}`,
 			"set":                `{"$dht":"set","value":["a","b"]}`,
