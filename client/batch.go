@@ -71,7 +71,7 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	for i := range reqs {
 		each[i] = o
 		each[i].expires = cmp.Or(o.expires, reqs[i].Expires)
-		if events.CheckKey(reqs[i].Key) == nil { // otherwise do reports the error
+		if each[i].check(reqs[i].Key) == nil { // otherwise do reports the error
 			sent[i] = c.direct.start(ctx, op, reqs[i], &each[i])
 		}
 		o.mapErr = each[i].mapErr // one attempt to fetch it is enough
