@@ -38,6 +38,9 @@ func Faults(cards []Card) (list []string) {
 		if c.Warning != "" {
 			list = append(list, fmt.Sprintf("%s is running, but %s.", c.Name, c.Warning))
 		}
+		for _, dir := range c.SetAside {
+			list = append(list, fmt.Sprintf("%s has set outdated data aside in %s. Run dht doctor for advice.", c.Name, dir))
+		}
 	}
 	list = append(list, PartitionFaults(cards)...)
 	if len(holders) == 0 { // otherwise the outage explains it
