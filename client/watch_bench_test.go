@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -100,6 +101,47 @@ func benchmarkLatency(b *testing.B, nodes int) {
 		if _, err, _ := next(); err != nil {
 			b.Fatal(err)
 		}
+	}, func() {
+		must(bucket.Put(ctx, fmt.Sprint("k", n), hundredBytes))
+		<-watcher.Updates()
+	})
+	b.ReportMetric(float64(ours)/float64(theirs), "latency-ratio")
+}
+
+// BenchmarkWatch_Follow is like BenchmarkWatch_Latency, for a writer and a watcher that know only NATS.
+func BenchmarkWatch_Follow(b *testing.B) {
+	for _, copies := range []int{1, 3} {
+		b.Run(fmt.Sprint("copies=", copies), func(b *testing.B) { benchmarkFollow(b, copies) })
+	}
+}
+
+func benchmarkFollow(b *testing.B, copies int) {
+	ctx, cluster := b.Context(), dhttest.NewCluster(b, 3, dhttest.Copies(copies))
+	writer, reader := must(nats.Connect(cluster.Nodes[0].NATS)), must(nats.Connect(cluster.Nodes[0].NATS))
+	defer writer.Close()
+	defer reader.Close()
+
+	stream := must(reader.SubscribeSync(reader.NewInbox()))
+	if err := reader.PublishRequest("dht.any.follow", stream.Subject, nil); err != nil {
+		b.Fatal(err)
+	}
+	await := func(event string) {
+		for !bytes.Contains(must(stream.NextMsg(time.Minute)).Data, []byte(event)) {
+		}
+	}
+	await(`"current"`)
+
+	js, bucket := newBucket(b, true)
+	other := must(nats.Connect(js.Conn().ConnectedUrl()))
+	defer other.Close()
+	watcher := must(must(must(jetstream.New(other)).KeyValue(ctx, "b")).WatchAll(ctx, jetstream.UpdatesOnly()))
+	defer func() { _ = watcher.Stop() }()
+
+	n := 0
+	ours, theirs := inTurn(b, func() {
+		n++
+		must(writer.Request("dht.any.put", fmt.Appendf(nil, "{\"key\":\"k%d\"}\n%s", n, hundredBytes), time.Minute))
+		await(`"put"`)
 	}, func() {
 		must(bucket.Put(ctx, fmt.Sprint("k", n), hundredBytes))
 		<-watcher.Updates()

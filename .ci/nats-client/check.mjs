@@ -1,10 +1,11 @@
-// Starts three nodes in DIR, which contains the binary, runs the manual's example, and then uses its function.
+// Starts three nodes in DIR, which contains the binary, runs the manual's examples, and then uses their functions.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { createInterface } from 'node:readline'
+import { isDeepStrictEqual } from 'node:util'
 import { ServiceError } from 'nats'
 
 const dir = process.argv[2]
@@ -38,20 +39,49 @@ async function start() {
   await Promise.all(Object.keys(rules).map(startNode))
 }
 
-// runExample runs the manual's JavaScript, and returns its connection and its function.
+// runExample runs the manual's JavaScript, except for the login, and returns its connection and its functions.
 async function runExample() {
-  const manual = readFileSync('../../docs/guides/nats-clients.md', 'utf8')
-  const code = manual.match(/```js\n(.*?)```/s)[1].replace("'nats'", `'${import.meta.resolve('nats')}'`)
-  writeFileSync(`${dir}/example.mjs`, `${code}export { nc, dht }\n`)
+  const manual = readFileSync('../../docs/guides/nats-clients.md', 'utf8').split('## Log in')[0]
+  const blocks = [...manual.matchAll(/```js\n(.*?)```/gs)].map(match => match[1])
+  const code = blocks.join('').replace("'nats'", `'${import.meta.resolve('nats')}'`)
+  writeFileSync(`${dir}/example.mjs`, `${code}export { nc, dht, list, follow }\n`)
   const printed = [], log = console.log
-  console.log = text => printed.push(text)
+  console.log = (...words) => printed.push(words.join(' '))
   const example = await import(`${dir}/example.mjs`)
   console.log = log
-  assert.deepEqual(printed, ['stored', 'hello'])
+  assert.deepEqual(printed, ['stored', 'hello', 'greeting hello'])
   return example
 }
 
-async function check({ nc, dht }) {
+// checkFollow kills each node in turn, and expects the manual's watcher to find what is written after its restart.
+async function checkFollow({ nc, dht, list, follow }) {
+  const changes = new EventEmitter()
+  let seen = {}
+  follow({ prefix: 'w/' }, values => {
+    seen = Object.fromEntries(values)
+    changes.emit('change')
+  })
+
+  let previous
+  for (const name of Object.keys(rules)) {
+    nodes[name].kill('SIGKILL')
+    await once(nodes[name], 'exit')
+    await startNode(name)
+    while (!await nc.flush().then(() => true, () => false)); // until the client has reconnected
+
+    await dht('put', { key: `w/${name}`, value: name })
+    if (previous) await dht('delete', { key: `w/${previous}` })
+    while (!isDeepStrictEqual(seen, { [`w/${name}`]: name })) await once(changes, 'change')
+    previous = name
+  }
+
+  const listed = []
+  for await (const { key } of list({ limit: 1 })) listed.push(key)
+  assert.deepEqual(listed, ['greeting', 'visits', 'w/android'])
+}
+
+async function check(example) {
+  const { nc, dht } = example
   await Promise.all(Array.from({ length: 100 }, async (_, i) => {
     const key = `key ${i}`, value = `two\nlines, ü ${i}`
     assert.equal((await dht('put', { key, value })).status, 'stored')
@@ -69,6 +99,8 @@ async function check({ nc, dht }) {
     puts += stats.endpoints.find(endpoint => endpoint.subject === 'dht.any.put').num_requests
   }
   assert.deepEqual({ instances, puts }, { instances: 3, puts: 102 })
+
+  await checkFollow(example)
 
   nodes.android.kill()
   await once(nodes.android, 'exit')

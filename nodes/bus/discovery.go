@@ -94,7 +94,7 @@ func (s *Server) serviceInfo(identity micro.ServiceIdentity, info events.Info) a
 			Metadata: map[string]string{"to this node alone": s.Subjects.Node(info.Node, op)}})
 	}
 	if s.servesAny() {
-		for _, op := range events.AnyOps() {
+		for _, op := range s.anyOps() {
 			answer.Endpoints = append(answer.Endpoints,
 				micro.EndpointInfo{Name: anyEndpoint(op), Subject: s.Subjects.Any(op), QueueGroup: queueName})
 		}
@@ -137,7 +137,7 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		answer.Endpoints = append(answer.Endpoints, e)
 	}
 	if s.servesAny() {
-		for _, op := range events.AnyOps() {
+		for _, op := range s.anyOps() {
 			answer.Endpoints = append(answer.Endpoints, s.queue.stats.endpoint(op, s.Subjects.Any(op)))
 		}
 	}

@@ -192,7 +192,7 @@ func TestAny_IsAMicroEndpoint(t *testing.T) {
 			t.Fatalf("%s: %v, %v", subject, m, err)
 		}
 	}
-	for _, op := range events.AnyOps() {
+	for _, op := range append(events.AnyOps(), events.GatewayOps()...) {
 		if !slices.ContainsFunc(info.Endpoints, func(e micro.EndpointInfo) bool {
 			return e.Subject == "dht.any."+string(op) && e.QueueGroup == "dht"
 		}) {

@@ -253,13 +253,18 @@ func (l securedNode) overBus(t *testing.T, row rows) {
 	s := events.NewSubjects("")
 	classOf := map[events.Op]string{events.OpPut: "write", events.OpDelete: "write", events.OpUpdate: "write",
 		events.OpGet: "read", events.OpKeys: "read", events.OpInfo: "look", events.OpWatch: "see",
-		events.OpApply: "manage"}
+		events.OpApply: "manage", events.OpFollow: "read"}
 	for _, op := range append(events.Ops(), events.OpApply) {
 		row("bus, publish "+s.Node("linux", op), classOf[op], try(s.Node("linux", op), false))
 		if op != events.OpApply {
 			row("bus, publish "+s.Broadcast(op), classOf[op], try(s.Broadcast(op), false))
 		}
 		row("bus, subscribe "+s.Broadcast(op), "node", try(s.Broadcast(op), true))
+	}
+	for _, op := range append(events.AnyOps(), events.GatewayOps()...) {
+		row("bus, publish "+s.Any(op), classOf[op], try(s.Any(op), false))
+		row("bus, publish "+s.Of("alice").Any(op), "alice", try(s.Of("alice").Any(op), false))
+		row("bus, subscribe "+s.Any(op), "node", try(s.Any(op), true))
 	}
 	for _, op := range events.PeerOps() {
 		row("bus, publish "+s.Peer("linux", op), "node", try(s.Peer("linux", op), false))

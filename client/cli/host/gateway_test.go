@@ -1,0 +1,381 @@
+package host_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/micro"
+
+	"dht/broker"
+	"dht/client"
+	"dht/client/cli/host/hosttest"
+	"dht/client/dhttest"
+	"dht/configs"
+	"dht/events"
+	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
+)
+
+// listed is one key of a reply on dht.any.keys.
+type listed struct {
+	Key, Value     string
+	Key64, Value64 []byte
+	Omitted        bool
+}
+
+// list follows the pages of a listing, and returns its keys and the number of pages.
+func (p plainClient) list(subject, request string) (keys []listed, pages int) {
+	p.t.Helper()
+	for ; request != ""; pages++ {
+		m, err := p.conn.Request(subject, []byte(request), 20*time.Second)
+		if err != nil {
+			p.t.Fatal(err)
+		}
+
+		var page struct {
+			Keys []listed
+			Next json.RawMessage
+		}
+		if err := json.Unmarshal(m.Data, &page); err != nil || m.Header != nil {
+			p.t.Fatalf("%s: got %.200s, %v", request, m.Data, err)
+		}
+		keys = append(keys, page.Keys...)
+		request = string(page.Next)
+	}
+	return keys, pages
+}
+
+func putAll(t *testing.T, c *client.Client, values map[string]string) {
+	t.Helper()
+	for key, value := range values {
+		if _, err := c.Put(t.Context(), []byte(key), []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestGateway_ListsEachKeyOnce(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		want := map[string]string{"a/\xff": "\x00\xfe", "a/\xff\xff": "", "a/<b>": "two\nlines"}
+		for i := range 7 {
+			want[fmt.Sprint("a/", i)] = fmt.Sprint(i)
+		}
+		putAll(t, cluster.Client(), want)
+		putAll(t, cluster.Client(), map[string]string{"a": "other", "b/1": "other"})
+
+		p := plainClientOf(t, cluster.Nodes[0])
+		keys, pages := p.list("dht.any.keys", `{"prefix":"a/","limit":3,"values":true,"x-mine":1}`)
+		var names []string
+		got := map[string]string{}
+		for _, k := range keys {
+			names = append(names, k.Key+string(k.Key64))
+			got[k.Key+string(k.Key64)] = k.Value + string(k.Value64)
+		}
+		if !slices.Equal(names, slices.Sorted(maps.Keys(want))) || !maps.Equal(got, want) || pages != 4 {
+			t.Errorf("got the keys %q with %q in %d pages", names, got, pages)
+		}
+
+		if keys, _ := p.list("dht.any.keys", " "); len(keys) != len(want)+2 || keys[0].Value != "" {
+			t.Errorf("an empty request lists %+v", keys)
+		}
+
+		for _, request := range []string{`a/`, `{"key":"a"}`, `{"limit":-1}`, `{"limit64":1}`, `{"values":"yes"}`,
+			`{"prefix":"a","prefix64":"YQ=="}`, `{"after64":"!"}`, "{\"prefix\":\"\xff\"}"} {
+			p.want("dht.any.keys", request, "400, bad-request")
+		}
+		p.want("dht.any.keys", strings.Repeat(" ", 20_000), "413, too-large")
+	})
+}
+
+func TestGateway_PagesFitInAMessage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 1)
+	text := strings.Repeat("v", 400_000)
+	quotes := strings.Repeat(`"`, 300_000) // twice as long in JSON
+	binary := strings.Repeat("\xff", events.MaxValue)
+	putAll(t, cluster.Client(), map[string]string{"1": text, "2": text, "3": quotes, "4": quotes, "5": binary, "6": "v"})
+
+	keys, _ := plainClientOf(t, cluster.Nodes[0]).list("dht.any.keys", `{"values":true}`)
+	var got []string
+	for _, k := range keys {
+		got = append(got, fmt.Sprint(k.Key, ":", len(k.Value), " ", k.Omitted))
+	}
+	want := []string{"1:400000 false", "2:400000 false", "3:300000 false", "4:300000 false", "5:0 true", "6:1 false"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// follower reads a stream of dht.any.follow, and checks its numbers.
+type follower struct {
+	t     *testing.T
+	inbox *nats.Subscription
+	seq   int64
+}
+
+func (p plainClient) follow(subject, request string) *follower {
+	p.t.Helper()
+	inbox, err := p.conn.SubscribeSync(p.conn.NewInbox())
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	if err := p.conn.PublishRequest(subject, inbox.Subject, []byte(request)); err != nil {
+		p.t.Fatal(err)
+	}
+	return &follower{t: p.t, inbox: inbox}
+}
+
+// read summarizes the next message: the status of an error, or else the event, the key and the value.
+func (f *follower) read() string {
+	f.t.Helper()
+	m, err := f.inbox.NextMsg(20 * time.Second)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	if status := m.Header.Get(micro.ErrorCodeHeader); status != "" {
+		return status
+	}
+
+	var head struct {
+		Seq        int64
+		Event, Key string
+	}
+	line, value, _ := bytes.Cut(m.Data, []byte("\n"))
+	f.seq++
+	if err := json.Unmarshal(line, &head); err != nil || head.Seq != f.seq {
+		f.t.Fatalf("message %d is %s, %v", f.seq, line, err)
+	}
+	return strings.TrimSpace(head.Event + " " + head.Key + " " + string(value))
+}
+
+// next is like read, and skips heartbeats.
+func (f *follower) next() string {
+	f.t.Helper()
+	for range 30 {
+		if got := f.read(); got != "heartbeat" {
+			return got
+		}
+	}
+	return "only heartbeats"
+}
+
+func (f *follower) want(messages ...string) {
+	f.t.Helper()
+	for _, want := range messages {
+		if got := f.next(); got != want {
+			f.t.Fatalf("got %.100q, want %.100q", got, want)
+		}
+	}
+}
+
+func TestGateway_FollowsEachChangeOnce(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		c := cluster.Client()
+		putAll(t, c, map[string]string{"a/1": "old", "a/10": "old", "b": "old"})
+		p := plainClientOf(t, cluster.Nodes[0])
+		prefix := p.follow("dht.any.follow", `{"prefix":"a/"}`)
+		prefix.want("put a/1 old", "put a/10 old", "current")
+		key := p.follow("dht.any.follow", `{"key":"a/1"}`)
+		key.want("put a/1 old", "current")
+
+		longest := strings.Repeat("\xff", events.MaxValue)
+		putAll(t, c, map[string]string{"a/10": longest, "b": "new"})
+		prefix.want("put a/10 " + longest)
+
+		p.want("dht.any.delete", `{"key":"a/1"}`, "deleted")
+		prefix.want("delete a/1")
+		key.want("delete a/1")
+		if got := key.read(); got != "heartbeat" {
+			t.Errorf("an idle stream sends %q", got)
+		}
+
+		for _, request := range []string{`{"key":""}`, `{"key":"a","prefix":"a"}`, `{"limit":1}`} {
+			p.follow("dht.any.follow", request).want("400")
+		}
+	})
+}
+
+func TestGateway_NodeDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })
+	putAll(t, cluster.Client(), map[string]string{"1": "v"})
+	p := plainClientOf(t, cluster.Nodes[0])
+
+	cluster.Nodes[1].Stop()
+	p.want("dht.any.keys", `{}`, "503, owner-offline")
+	f := p.follow("dht.any.follow", `{"prefix":"2"}`)
+	f.want("behind")
+
+	cluster.Nodes[1].Start()
+	f.want("current")
+
+	cluster.Nodes[0].Stop()
+	f.want("503")
+}
+
+func TestGateway_PacesFirstValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 1)
+	value := strings.Repeat("v", 1_000_000)
+	for i := range 10 {
+		putAll(t, cluster.Client(), map[string]string{fmt.Sprint(i): value})
+	}
+
+	begun := time.Now()
+	f := plainClientOf(t, cluster.Nodes[0]).follow("dht.any.follow", "")
+	for i := range 10 {
+		f.want(fmt.Sprint("put ", i, " ", value))
+	}
+	if took := time.Since(begun); took < 2*time.Second {
+		t.Errorf("10 MB took only %v", took)
+	}
+}
+
+// A stream ends when its inbox has no subscriber, which makes room for another.
+func TestGateway_LimitOnStreams(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	test := func(t *testing.T, url string) {
+		p := newPlainClient(t, client.Options{Servers: []string{url}})
+		var last *follower
+		for range 100 {
+			last = p.follow("dht.any.follow", "")
+			last.want("current")
+		}
+		p.follow("dht.any.follow", "").want("503")
+
+		if err := last.inbox.Unsubscribe(); err != nil {
+			t.Fatal(err)
+		}
+		needs.Eventually(t, func() error {
+			if got := p.follow("dht.any.follow", "").next(); got != "current" {
+				return fmt.Errorf("a further stream begins with %s", got)
+			}
+			return nil
+		})
+	}
+
+	t.Run("embedded server", func(t *testing.T) { test(t, dhttest.NewCluster(t, 1).Nodes[0].NATS) })
+	t.Run("outside server", func(t *testing.T) {
+		server, err := broker.Open(t.Context(), broker.Options{Name: "outside", Listen: "127.0.0.1:0"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = server.Close() })
+		one := events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "n", Rule: "otherwise"}}}
+		hosttest.Cluster(t, one, server.URL())
+		test(t, server.URL())
+	})
+}
+
+func TestGateway_Rights(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	l := newSecured(t)
+	if err := l.Filled(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	as := func(user string) plainClient {
+		return newPlainClient(t, client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+	}
+	writer, alice := as("writer"), as("alice")
+	writer.want("dht.any.put", `{"key":"alice/k","value":"a"}`+"\n"+`{"key":"k","value":"v"}`, "stored, stored")
+
+	// A user who is limited to some keys gets only those.
+	if keys, _ := alice.list("dht.user.alice.any.keys", "{}"); len(keys) != 1 || keys[0].Key != "alice/k" {
+		t.Errorf("alice lists %+v", keys)
+	}
+	alice.want("dht.user.alice.any.keys", `{"prefix":"k"}`, "409, refused")
+	alice.follow("dht.user.alice.any.follow", `{}`).want("put alice/k a", "current")
+	alice.follow("dht.user.alice.any.follow", `{"key":"k"}`).want("409")
+	alice.follow("dht.user.alice.any.follow", `{"prefix":"k"}`).want("409")
+
+	// Nobody can direct values at another user who may not read them, and alice at nobody else.
+	direct := func(from plainClient, subject string, to plainClient) *follower {
+		if err := to.conn.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		if err := from.conn.PublishRequest(subject, to.inbox.Subject, nil); err != nil {
+			t.Fatal(err)
+		}
+		return &follower{t: t, inbox: to.inbox}
+	}
+	for _, op := range []string{"keys", "follow"} {
+		direct(writer, "dht.any."+op, as("monitor")).want("409")
+		direct(alice, "dht.user.alice.any."+op, as("reader")).want("409")
+	}
+	direct(writer, "dht.any.follow", as("alice")).want("put alice/k a", "current")
+
+	// A reply must not become a request: this page would be published as an event.
+	forged := "dht.event.linux.forged"
+	seen, err := writer.conn.SubscribeSync(forged)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := writer.conn.PublishRequest("dht.any.follow", forged, []byte("bad")); err != nil {
+		t.Fatal(err)
+	}
+	writer.follow("dht.any.follow", "bad").want("400") // the node handles a subject in order
+	if n, _, _ := seen.Pending(); n > 0 {
+		t.Errorf("the node has replied to %s", forged)
+	}
+}
+
+// On an outside server a client stays connected when the cluster changes its user. Its stream must end nevertheless.
+func TestGateway_RightsAreRechecked(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	server, err := broker.Open(t.Context(), broker.Options{Name: "outside", Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = server.Close() })
+
+	one := events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "n", Rule: "otherwise"}}}
+	config := hosttest.Config(one, server.URL(), t.TempDir())
+	config.Users = t.TempDir() + "/users.toml"
+	saveBob := func(keys ...string) {
+		const hash = "$2a$04$abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyz01234"
+		bob := access.Account{User: access.User{Name: "bob", Role: access.Reader, Keys: keys}, Hash: hash}
+		admin := access.Account{User: access.User{Name: "admin", Role: access.Admin}, Hash: hash}
+		if err := configs.SaveUsers(config.UsersFile(), []access.Account{admin, bob}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	saveBob()
+	nodes, err := hosttest.Start(t.Context(), config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { hosttest.Close(t, nodes["n"]) })
+
+	inbox := []nats.Option{nats.CustomInboxPrefix(access.Inbox("bob"))}
+	f := newPlainClient(t, client.Options{Servers: []string{server.URL()}, NATS: inbox}).follow("dht.any.follow", "")
+	f.want("current")
+
+	saveBob("bob/")
+	nodes["n"].Reload()
+	f.want("409")
+}
