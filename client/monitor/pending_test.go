@@ -12,7 +12,7 @@ func TestCorrelator_PendingSkipsAnsweredEntries(t *testing.T) {
 		c.begin(id, time.Time{})
 	}
 	waiting, visited := c.begin(id, time.Time{}), 0
-	if got := c.pending(id, func(e *entry) bool { visited++; return e == waiting }); got != waiting || visited > 2 {
+	if got := c.pending(id, "", func(e *entry) bool { visited++; return e == waiting }); got != waiting || visited > 2 {
 		t.Errorf("found the waiting entry: %t, after visiting %d", got == waiting, visited)
 	}
 }

@@ -100,7 +100,8 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	}
 	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
 	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
-		// In a cluster with users, only nodes may subscribe to requests. The answers still identify them.
+		// In a cluster with users, only nodes may subscribe to requests. The answers name their routes.
+		w.correlator.RequestsRefused()
 		w.queue(Line{Time: time.Now(), Detail: "a request appears once it is answered, because " +
 			"only nodes may subscribe to requests"})
 		err = client.Subscribed(ctx, w.conn, answers...)
