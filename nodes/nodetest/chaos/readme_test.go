@@ -14,6 +14,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"dht/configs"
+	"dht/nodes/access"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -65,7 +67,7 @@ func (m machineDialer) Dial(network, address string) (conn net.Conn, err error) 
 }
 
 // natsRequest does what a "nats req" command does, so that the tool need not be installed. It returns the replies.
-func (m machine) natsRequest(t *testing.T, command string) (replies string) {
+func (m machine) natsRequest(t *testing.T, command string, login ...nats.Option) (replies string) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -79,10 +81,11 @@ func (m machine) natsRequest(t *testing.T, command string) (replies string) {
 	_, err := fmt.Sscanf(command, "nats req %s %s --replies %d", &subject, &body, &count)
 	must(err)
 
-	conn, err := nats.Connect(nats.DefaultURL, nats.SetCustomDialer(machineDialer{m}), nats.Timeout(startTimeout))
+	options := append(login, nats.SetCustomDialer(machineDialer{m}), nats.Timeout(startTimeout))
+	conn, err := nats.Connect(nats.DefaultURL, options...)
 	must(err)
 	defer conn.Close()
-	inbox, err := conn.SubscribeSync(nats.NewInbox())
+	inbox, err := conn.SubscribeSync(conn.NewInbox())
 	must(err)
 	must(conn.PublishRequest(subject, inbox.Subject, []byte(strings.Trim(body, "'"))))
 
@@ -95,7 +98,7 @@ func (m machine) natsRequest(t *testing.T, command string) (replies string) {
 }
 
 // tourOneMachine runs the steps that use the Procfile's nodes, and then stops those.
-func tourOneMachine(t *testing.T, m machine, steps []tourStep) {
+func tourOneMachine(t *testing.T, m machine, steps []tourStep, login ...nats.Option) {
 	t.Helper()
 	procfile, err := filepath.Abs("../../../Procfile")
 	if err != nil {
@@ -112,7 +115,7 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep) {
 		var output string
 		switch {
 		case strings.HasPrefix(step.command, "nats"):
-			output = m.natsRequest(t, step.command)
+			output = m.natsRequest(t, step.command, login...)
 		case strings.HasPrefix(step.command, "dht monitor"):
 			monitor := run(step.command)
 			monitor.await("watching")
@@ -122,6 +125,11 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep) {
 				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
 			})
 			monitor.stop()
+		case strings.HasPrefix(step.command, "dht keys"):
+			needs.Until(t, "the node lists the key", func() bool { // its copy may follow the reply to the put
+				output = run(step.command).wait(true).output()
+				return strings.Contains(output, step.output[0])
+			})
 		default:
 			output = run(step.command).wait(true).output()
 		}
@@ -152,6 +160,44 @@ func TestManual_ReadmeTour(t *testing.T) {
 	second := slices.IndexFunc(steps, func(s tourStep) bool { return s.machine != "" })
 	tourOneMachine(t, machines["linux"], steps[:second])
 	tourThreeMachines(t, machines, steps[second:])
+}
+
+// TestManual_ReadmeSecured types the README's part about one machine against a cluster as dht init makes it: with TLS,
+// users and three copies.
+func TestManual_ReadmeSecured(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"].withUser(t)
+	m.start(t, asUser+"dht init home linux=127.0.0.1 mac=127.0.0.1 android=127.0.0.1").wait(true)
+	home := filepath.Join(m.dir, "home")
+	m.env = append(m.env, "DHT_CONFIG="+filepath.Join(home, "cluster.toml"))
+	user, password, err := configs.LoadLogin(filepath.Join(home, "login"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The lines that differ, because every node owns every key.
+	atThreeCopies := map[string][]string{
+		"dht put greeting hello":                   {"stored on … and …"},
+		"dht explain greeting":                     {"The key belongs to linux, android and mac.…"},
+		"dht monitor dht.put":                      {"14:29:40.449 put    greeting … stored…"},
+		"dht --tcp 127.0.0.1:7401 put greeting hi": {"stored on … and …"},
+		`nats req dht.put '{"key":"greeting","value":"hello"}' --replies 3`: {
+			`{"node":"linux","status":"stored",…}`,
+			`{"node":"mac","status":"left",…}`,
+			`{"node":"android","status":"left",…}`,
+		},
+	}
+	steps := slices.DeleteFunc(readmeTour(t), func(s tourStep) bool { return s.machine != "" })
+	for i, step := range steps {
+		if output, differs := atThreeCopies[step.command]; differs {
+			steps[i].output = output
+		}
+	}
+
+	tourOneMachine(t, m, steps, nats.UserInfo(user, password), nats.CustomInboxPrefix(access.Inbox(user)),
+		nats.RootCAs(filepath.Join(home, "tls", "ca.pem")))
 }
 
 // tourThreeMachines runs each step on the machine in its prompt.
