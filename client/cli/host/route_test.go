@@ -60,7 +60,8 @@ func TestAccess_MonitorBySubject(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	as := func(user string) plainClient {
-		return newPlainClient(t, client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+		o := client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"}
+		return newPlainClient(t, o)
 	}
 	alice := as("alice")
 
