@@ -7,13 +7,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// InfoQuery is one node's request for another's info. Releases up to 0.2.0 ignore its fields and answer in full.
+// InfoQuery is a request for a node's info. Releases up to 0.2.0 ignore its fields and answer in full.
 type InfoQuery struct {
 	From string         `json:"x-from"`
 	Run  events.Version `json:"x-run"` // two processes with the same name verify each other by it
 	Map  events.MapID   `json:"x-map"` // a leaf, which receives no heartbeats, learns of a newer map from it
 	// Brief lets a node with the same map omit that map, its statistics, and what it knows about third nodes.
 	Brief bool `json:"x-brief,omitempty"`
+	// Short lets a node of a large cluster answer with only its name and the ID of its map. A new client broadcasts
+	// it, and then requests the full info of a few nodes. Releases up to 0.6.0 answer in full.
+	Short bool `json:"x-short,omitempty"`
 
 	held *placement.Map // the map called Map; only the sender has it
 }
@@ -24,7 +27,7 @@ func (n *Node) NewInfoQuery() InfoQuery {
 	return InfoQuery{From: n.Name, Run: n.id, Map: m.ID(), Brief: true, held: m}
 }
 
-// ParseInfoQuery decodes a request for info. The result is zero unless a node has sent it.
+// ParseInfoQuery decodes a request for info. The result is zero for a plain one.
 func ParseInfoQuery(message []byte) (q InfoQuery) {
 	if len(message) < len(`{"x-run":""}`) || json.Unmarshal(message, &q) != nil {
 		return InfoQuery{}
@@ -47,9 +50,17 @@ func (q InfoQuery) DecodeReply(reply []byte) (events.Info, error) {
 	return info, err
 }
 
+// maxFullInfos is the size of the largest cluster whose nodes answer [InfoQuery.Short] in full, which saves the client
+// a round trip. The sum of their infos grows with the square of that size.
+const maxFullInfos = 10
+
 // InfoFor returns the answer to q.
 func (n *Node) InfoFor(q InfoQuery) events.Info {
 	s := n.current.Load()
+	if q.Short && s.Map.Len() > maxFullInfos {
+		cluster := events.Cluster{Name: s.Map.Name(), Epoch: s.Map.Epoch(), Copies: s.Map.Copies()}
+		return events.Info{Node: n.Name, ID: n.id, Map: s.Map.ID(), Cluster: cluster}
+	}
 	if !q.Brief || q.Map != s.Map.ID() {
 		info := s.Info()
 		info.Unaware = n.members.Overlooks(q.From, q.Run)
