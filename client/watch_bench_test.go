@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"dht/client"
 	"dht/client/dhttest"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // These benchmarks compare three nodes with a JetStream bucket on one server, in turn, and report ratios of medians.
@@ -39,6 +42,35 @@ func newBucket(b *testing.B, sync bool) (jetstream.JetStream, jetstream.KeyValue
 	b.Cleanup(conn.Close)
 	js := must(jetstream.New(conn))
 	return js, must(js.CreateKeyValue(b.Context(), jetstream.KeyValueConfig{Bucket: "b"}))
+}
+
+// newReplicatedBucket is like newBucket, with three replicas on three servers that sync.
+func newReplicatedBucket(b *testing.B) (jetstream.JetStream, jetstream.KeyValue) {
+	routes := []string{needs.Addr(b), needs.Addr(b), needs.Addr(b)}
+	var url string
+	for _, route := range routes {
+		s := must(server.NewServer(&server.Options{ServerName: strings.NewReplacer(".", "", ":", "").Replace(route),
+			Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true,
+			JetStream: true, StoreDir: b.TempDir(), SyncAlways: true,
+			Cluster: server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: int(netip.MustParseAddrPort(route).Port())},
+			Routes:  server.RoutesFromStr("nats://" + strings.Join(routes, ",nats://"))}))
+		s.Start()
+		b.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
+		if !s.ReadyForConnections(20 * time.Second) {
+			b.Fatal("the NATS server does not start")
+		}
+		url = s.ClientURL()
+	}
+
+	conn := must(nats.Connect(url))
+	b.Cleanup(conn.Close)
+	js := must(jetstream.New(conn))
+	var bucket jetstream.KeyValue
+	needs.Eventually(b, func() (err error) { // until the servers have a leader
+		bucket, err = js.CreateKeyValue(b.Context(), jetstream.KeyValueConfig{Bucket: "b", Replicas: 3})
+		return err
+	})
+	return js, bucket
 }
 
 // inTurn runs both functions once per iteration, and returns the medians of their times.
@@ -131,7 +163,13 @@ func benchmarkFollow(b *testing.B, copies int) {
 	}
 	await(`"current"`)
 
-	js, bucket := newBucket(b, true)
+	var js jetstream.JetStream
+	var bucket jetstream.KeyValue
+	if copies == 1 {
+		js, bucket = newBucket(b, true)
+	} else {
+		js, bucket = newReplicatedBucket(b)
+	}
 	other := must(nats.Connect(js.Conn().ConnectedUrl()))
 	defer other.Close()
 	watcher := must(must(must(jetstream.New(other)).KeyValue(ctx, "b")).WatchAll(ctx, jetstream.UpdatesOnly()))

@@ -389,6 +389,19 @@ func TestFollower_NeedsOnlyTheOwnersOfItsPrefix(t *testing.T) {
 	w.want("behind 0")
 }
 
+// A client may begin with a map that the cluster has left long ago. Its owners are not needed.
+func TestFollower_BeginsWithAnOutdatedMap(t *testing.T) {
+	f := feed.NewFollower(feed.Handler{}, []byte("k"))
+	f.SetMap(mapOf(t, 1, 1, "a", "b"), settled, 0)
+	f.Receive(&feed.Message{Node: "a", Stream: version(1), Epoch: 2}, 0, 0)
+	f.Receive(&feed.Message{Node: "c", Stream: version(1), Epoch: 2}, 0, 0)
+
+	f.SetMap(mapOf(t, 2, 3, "a", "b", "c"), settled, 0)
+	if !f.Complete() {
+		t.Error("two of three copies do not suffice")
+	}
+}
+
 func TestFollower_BeginsDuringAMove(t *testing.T) {
 	for before, complete := range map[string]bool{"a": false, "b": true} {
 		f := feed.NewFollower(feed.Handler{}, []byte("k"))
