@@ -82,6 +82,13 @@ func TestTerminal_RedisURL(t *testing.T) {
 	}
 	awaitReply(t, url, "OK", "SET", "a", "1")
 	awaitReply(t, url, "0", "PUBLISH", "news", "hello")
+
+	output = w.terminalOutput("NO_COLOR=1", "users", "add", "wiki", "--app", "--keys", "redis-db2/")
+	url = regexp.MustCompile(`redis://\S+`).FindString(output)
+	if !strings.HasSuffix(url, addr) {
+		t.Fatalf("no URL without a database in %q", output)
+	}
+	awaitReply(t, url, "OK", "SET", "a", "1", "NX")
 }
 
 func TestDeploy_HAProxy(t *testing.T) {

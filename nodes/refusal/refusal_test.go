@@ -131,3 +131,17 @@ func TestReasons_AreInTheManual(t *testing.T) {
 		}
 	}
 }
+
+func TestProblem_NamesAnApplicationsKeysAsItDoes(t *testing.T) {
+	for key, want := range map[string]string{
+		"redis-app-wiki/0/tags": `"tags"`,
+		"redis-app-wiki/2/tags": `"tags" in database 2`,
+		"redis-app-shop/0/tags": `"redis-app-shop/0/tags"`,
+		"redis-db2/tags":        `"redis-db2/tags"`,
+	} {
+		got := Problem(events.RefusalCount{User: "wiki", Reason: string(CollectionFull), Key: key, Count: 1})
+		if got != "wiki: 1 write refused, because "+want+" is full" {
+			t.Errorf("got %q, want %s as the key", got, want)
+		}
+	}
+}

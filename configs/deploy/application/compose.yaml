@@ -22,7 +22,7 @@ services:
     image: docker.gitea.com/gitea:1.25
     environment:
       GITEA__session__PROVIDER: redis
-      GITEA__session__PROVIDER_CONFIG: &redis "redis://gitea:${REDIS_PASSWORD:?run dht users add gitea}@redis:6379/1"
+      GITEA__session__PROVIDER_CONFIG: &redis "redis://gitea:${REDIS_PASSWORD:?run dht users add gitea --app}@redis:6379"
       GITEA__global_lock__SERVICE_TYPE: redis
       GITEA__global_lock__SERVICE_CONN_STR: *redis
     volumes: ["gitea:/data"]

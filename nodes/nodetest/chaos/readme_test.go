@@ -223,7 +223,7 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 			join.wait(true)
 			invite.wait(true)
 		case strings.HasPrefix(command, "export"):
-			password := run("sh -c '" + command + "; echo $REDISCLI_AUTH'").wait(true).await(`(?m)^\w+$`)
+			password := run("sh -c '" + command + "; echo $REDISCLI_AUTH'").wait(true).await(`(?m)^\w+\.\w+$`)
 			m.env = append(m.env, "REDISCLI_AUTH="+password)
 			machines[step.machine] = m
 		case strings.Contains(command, "poweroff"):

@@ -7,20 +7,29 @@ import (
 )
 
 func TestOf(t *testing.T) {
-	for key, want := range map[string]database.Number{
-		"redis-db1/k":           1,
-		"redis-db15/":           15,
-		"redis-db2/redis-db3/k": 2,
-		"k":                     0,
-		"redis-db1":             0,
-		"redis-db0/k":           0,
-		"redis-db01/k":          0,
-		"redis-db16/k":          0,
-		"redis-db257/k":         0,
+	const wiki = "redis-app-wiki/"
+	for key, want := range map[string]database.DB{
+		"redis-db1/k":           {Number: 1},
+		"redis-db15/":           {Number: 15},
+		"redis-db2/redis-db3/k": {Number: 2},
+		"k":                     {},
+		"redis-db1":             {},
+		"redis-db0/k":           {},
+		"redis-db01/k":          {},
+		"redis-db16/k":          {},
+		"redis-db257/k":         {},
+		wiki + "0/k":            {Space: wiki},
+		wiki + "15/redis-db3/k": {Space: wiki, Number: 15},
+		wiki + "16/k":           {},
+		wiki + "1":              {},
+		wiki + "config/k":       {},
+		"redis-app-/0/k":        {},
+		"redis-app-w*i/0/k":     {},
+		"redis-app-w{i}ki/0/k":  {},
 	} {
 		db := database.Of([]byte(key))
 		if db != want {
-			t.Errorf("%s is in database %d, want %d", key, db, want)
+			t.Errorf("%s is in database %v, want %v", key, db, want)
 		}
 		if back := db.Key(db.Name([]byte(key))); string(back) != key {
 			t.Errorf("%s round-trips as %s", key, back)

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"dht/configs"
-	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
 )
@@ -22,11 +21,7 @@ func (e *userEditor) exists(name string) bool {
 
 // previewAdd reports what [userEditor.add] would do.
 func (e *userEditor) previewAdd(account access.Account) error {
-	if err := e.check(account.Name, account.Role == "" || account.Role == access.Admin); err != nil {
-		return err
-	}
-	account = setup.WithDefaults(account, e.known())
-	if err := configs.CheckUser(account); err != nil {
+	if err := e.checkAccount(account); err != nil {
 		return err
 	}
 	action := "add the user"
