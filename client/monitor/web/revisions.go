@@ -34,6 +34,9 @@ type Revision struct {
 	Before      bool           `json:"before,omitempty"`
 	Deleted     bool           `json:"deleted,omitempty"`
 	Unconfirmed bool           `json:"unconfirmed,omitempty"`
+	Author      events.Author  `json:"author,omitempty"`
+	Login       string         `json:"login,omitempty"` // for this and the next field, see [events.Author.Columns]
+	Operation   string         `json:"operation,omitempty"`
 }
 
 // keyHistory responds with the revisions of a key. It checks the role itself, because s.Client has the node's rights.
@@ -86,8 +89,9 @@ func sendHistory(w http.ResponseWriter, r *http.Request, h client.History) {
 		if i > 0 {
 			send(w, r, []byte(","))
 		}
+		login, operation := v.Author.Columns()
 		text, _ = json.Marshal(Revision{v.Time.UnixMilli(), v.Version, v.Value, v.Expires, v.Before, v.Deleted,
-			v.Unconfirmed})
+			v.Unconfirmed, v.Author, login, operation})
 		send(w, r, text)
 	}
 	send(w, r, []byte(end+"\n"))

@@ -149,7 +149,11 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 	if age == 0 {
 		a.warn(a.clear())
 	} else if wasOff {
+		saved := a.readUnmarked() // before load removes it
 		a.load()
+		a.marker.mu.Lock()
+		a.marker.runs = saved
+		a.marker.mu.Unlock()
 		a.marker.start(a.run)
 	}
 	_ = a.mark() // the goroutine retries
@@ -306,6 +310,9 @@ func (a *Archive) Close() {
 	if !a.closed {
 		_ = a.mark() // or else the next start does
 		a.warn(a.endGeneration())
+		a.marker.mu.Lock()
+		a.removeUnmarked()
+		a.marker.mu.Unlock()
 		a.closed = true
 		close(a.marker.stop)
 	}

@@ -127,6 +127,10 @@ func (a *Archive) forget() {
 	a.file = nil
 	a.generations = nil
 	a.layouts = nil
+
+	a.marker.mu.Lock()
+	defer a.marker.mu.Unlock()
+	a.removeUnmarked()
 }
 
 // clear removes the directory.
@@ -289,6 +293,7 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 		if err := json.Unmarshal(line, &g.last); err != nil {
 			return g, nil, err
 		}
+		g.last.authors = authors{}
 		g.readings = append(g.readings, g.last.Clock...)
 		if g.last.Layout != nil {
 			layouts = append(layouts, *g.last.Layout)

@@ -31,10 +31,10 @@ export function revisions({ revisions: all, more }, current, { restore, older })
 }
 
 function row(revision, isCurrent, choose, restore) {
-  const { deleted, expires, unconfirmed } = revision
+  const { deleted, expires, unconfirmed, login, operation } = revision
   const expired = expires <= Date.now()
   const facts = [deleted ? 'deleted' : bytes(revision.value.length), unconfirmed && 'unconfirmed',
-    expires && `${expired ? 'expired' : 'expires'} ${date(expires)}`]
+    expires && `${expired ? 'expired' : 'expires'} ${date(expires)}`, login, operation]
   const action = expired ? button('Restore without TTL', () => restore({ ...revision, expires: 0 }))
     : button('Restore', () => restore(revision))
   return el('li', null,

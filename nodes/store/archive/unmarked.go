@@ -1,0 +1,104 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"io"
+	"slices"
+
+	"dht/nodes/store/segment"
+)
+
+const (
+	unmarkedName     = "unmarked"
+	maxUnmarkedBytes = 8 << 20 // for a node that cannot write marks
+)
+
+// unmarkedLog saves the authors of commands until a mark has them, so that a killed process loses none. It is never
+// synced. Each entry is written before its batch, and counts only if the journal has that batch.
+type unmarkedLog struct {
+	file segment.File // nil if there is none
+	size int64        // 0 after a mark: the next entry replaces all others
+	end  place        // of the last entry
+}
+
+// unmarkedEntry has the authors of the lines up to the end of a batch.
+type unmarkedEntry struct {
+	place
+	Tail uint32 `json:"tail"` // see sumTail
+	authors
+}
+
+// saveUnmarked adds an entry for the pending runs from index first on. The caller holds marker.mu.
+func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
+	m := &a.marker
+	log := &m.unmarked
+	if a.Status().Since == 0 || log.size > maxUnmarkedBytes {
+		return
+	}
+	if log.file == nil {
+		if a.o.Owned() != nil {
+			return
+		}
+		file, err := a.o.FS.Create(a.path(unmarkedName))
+		if err != nil {
+			return // the next mark reports a failing disk
+		}
+		log.file = file
+	}
+
+	if log.size == 0 {
+		first = 0
+	}
+	line, _ := json.Marshal(unmarkedEntry{end, tail, m.runs[first:].encode()}) // text and numbers cannot fail
+	line = segment.EndLine(line[:len(line)-1], 0)
+	if _, err := log.file.WriteAt(line, log.size); err == nil {
+		log.size += int64(len(line))
+		log.end = end
+	}
+}
+
+// removeUnmarked removes the log. The caller holds marker.mu.
+func (a *Archive) removeUnmarked() {
+	if file := a.marker.unmarked.file; file != nil {
+		_ = cmp.Or(file.Close(), a.remove([]string{unmarkedName})) // otherwise the next start does
+	}
+	a.marker.unmarked = unmarkedLog{}
+}
+
+// readUnmarked returns the runs that an earlier process has saved for the batches that the journal has.
+func (a *Archive) readUnmarked() (rs runs) {
+	f, size, err := a.open(a.path(unmarkedName))
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	text, _ := io.ReadAll(io.NewSectionReader(f, 0, size)) // each entry has a checksum
+
+	active := map[uint32]*segment.Segment{}
+	for _, s := range a.o.Segments() {
+		active[s.Number] = s
+	}
+	var entries []unmarkedEntry
+	for line := range bytes.Lines(text) {
+		var e unmarkedEntry
+		if _, err := segment.Checked(line[:len(line)-1]); err != nil || json.Unmarshal(line, &e) != nil {
+			continue
+		}
+		if s := active[e.Segment]; s != nil && sumTail(s, e.Offset) == e.Tail {
+			entries = append(entries, e)
+		}
+	}
+	slices.SortFunc(entries, func(a, b unmarkedEntry) int {
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
+	})
+
+	for _, e := range entries {
+		for _, r := range e.decode() {
+			rs = rs[:rs.countBefore(r.place)].with(r.place, r.author)
+		}
+		rs = rs.with(e.place, "")
+	}
+	return rs
+}
