@@ -133,8 +133,12 @@ func TestAuthors_Logins(t *testing.T) {
 		c.Close()
 		l.wantAuthor(t, "direct", "writer, migration")
 
+		c, err = client.Connect(o) // its first write waits for a TCP connection
+		put(t.Context(), c, "first", err)
+		c.Close()
+		l.wantAuthor(t, "first", "writer, migration")
+
 		o.Route = client.RouteBroadcast
-		o.Relays = func() bool { return false }
 		c, err = client.Connect(o)
 		put(t.Context(), c, "broadcast", err)
 		c.Close()
