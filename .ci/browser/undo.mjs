@@ -15,6 +15,7 @@ export async function undoPrefix(screen, cluster) {
   await page.goto(cluster.pages.linux)
   await page.click('#tab-recent')
   await screen.shows('#recent-list li:first-child', `deleted${COUNT} keys under <i>notes/`)
+  await screen.shows('#recent-list li:first-child', 'dht delete')
   await screen.accessible()
   await page.click('#recent-list li:first-child > button')
   await screen.shows('#restore-body', /This will recreate 120 keys.*and 20 more/)
@@ -32,7 +33,9 @@ export async function undoWithTTL(screen, cluster) {
   const { page } = screen
   await cluster.load(Array.from({ length: 8 }, (_, i) => [`cart:${i}`, 'x']))
   await fetch(`${url(cluster, 'cart:3-guest')}?ttl=1h`, { method: 'PUT', body: 'brief' })
-  await cluster.run('delete', '--prefix', 'cart:', '--yes')
+  await checkpoint(cluster)
+  // Unlike those of a command, these deletes are listed by their TTLs.
+  await Promise.all([0, 1, 2, 3, '3-guest', 4, 5, 6, 7].map(name => fetch(url(cluster, `cart:${name}`), { method: 'DELETE' })))
   await page.goto(cluster.pages.linux)
   await page.click('#tab-recent')
   const undo = `${row('deleted8 keys under cart:')} > button`

@@ -10,17 +10,19 @@ import (
 
 // Operation is the JSON form of a [client.Operation].
 type Operation struct {
-	Bursts     []Burst  `json:"changes"`
-	Count      int      `json:"count"`
-	Prefix     []byte   `json:"prefix64,omitempty"`
-	Keys       [][]byte `json:"keys64,omitempty"`
-	RestoreTo  int64    `json:"restore_to"`
-	End        int64    `json:"end"`
-	Superseded bool     `json:"superseded,omitempty"`
+	Author     events.Author `json:"author,omitempty"`
+	Bursts     []Burst       `json:"changes"`
+	Count      int           `json:"count"`
+	Prefix     []byte        `json:"prefix64,omitempty"`
+	Keys       [][]byte      `json:"keys64,omitempty"`
+	RestoreTo  int64         `json:"restore_to"`
+	End        int64         `json:"end"`
+	Superseded bool          `json:"superseded,omitempty"`
 }
 
 func encodeOperation(op client.Operation) Operation {
 	out := Operation{
+		Author:     op.Author,
 		Count:      op.Count,
 		Prefix:     op.Prefix,
 		Keys:       op.Keys,
@@ -28,6 +30,13 @@ func encodeOperation(op client.Operation) Operation {
 		End:        op.End.UnixMilli(),
 		Superseded: op.Superseded,
 	}
+
+	// The undo finds the keys of a command under its prefix, so they need not all be known, or travel.
+	const maxKeys = 1000
+	if op.Author.Command() != "" && op.Count > min(len(op.Keys), maxKeys) {
+		out.Keys = nil
+	}
+
 	for _, b := range op.Bursts {
 		out.Bursts = append(out.Bursts, encodeBurst(b))
 	}
@@ -45,6 +54,7 @@ func (op Operation) decode() (client.Operation, error) {
 	}
 
 	out := client.Operation{
+		Author:     op.Author,
 		Count:      op.Count,
 		Prefix:     op.Prefix,
 		Keys:       op.Keys,

@@ -26,6 +26,10 @@ type RecentChanges struct {
 
 // Burst is the JSON form of a [client.Burst].
 type Burst struct {
+	Author    events.Author `json:"author,omitempty"`
+	Login     string        `json:"login,omitempty"` // for this and the next field, see [events.Author.Columns]
+	Operation string        `json:"operation,omitempty"`
+
 	Action    client.BurstAction `json:"action"`
 	Count     int                `json:"count"`
 	Prefix    []byte             `json:"prefix64,omitempty"`
@@ -39,7 +43,11 @@ type Burst struct {
 }
 
 func encodeBurst(b client.Burst) Burst {
+	login, operation := b.Author.Columns()
 	return Burst{
+		Author:    b.Author,
+		Login:     login,
+		Operation: operation,
 		Action:    b.Action,
 		Count:     b.Count,
 		Prefix:    b.Prefix,
@@ -64,6 +72,7 @@ func (b Burst) decode() (client.Burst, error) {
 	}
 
 	return client.Burst{
+		Author:    b.Author,
 		Action:    b.Action,
 		Count:     b.Count,
 		Prefix:    b.Prefix,

@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"dht/client"
 	"dht/client/dhttest"
 	"dht/client/monitor/web"
 	"dht/configs"
@@ -112,6 +115,54 @@ func TestRestore_Mistake(t *testing.T) {
 	g := p.request("POST", "/v1/restore/preview", []byte(`"`+strings.Repeat("a", 8<<20)))
 	if !strings.Contains(string(g.body), "use dht undo") {
 		t.Errorf("a huge request: %d %s, want advice", g.status, g.body)
+	}
+}
+
+// The list does not name the keys of a large command. Its undo must still spare the others under its prefix.
+func TestRestore_LargeCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	c := dhttest.NewCluster(t, 1, func(c *configs.Config) { c.History = time.Hour }).Client()
+	p := newPage(t, func(b *web.Backend) { b.Client = c })
+	_, err := c.Checkpoint(t.Context())
+	must(t, err)
+
+	load := client.WithOperation(t.Context(), "load")
+	var writes sync.WaitGroup
+	for i := range 1010 {
+		ctx := load
+		if i%200 == 0 {
+			ctx = t.Context()
+		}
+		writes.Go(func() {
+			if _, err := c.Put(ctx, fmt.Append(nil, "user:", i), []byte("v")); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	writes.Wait()
+
+	var list web.RecentChanges
+	p.request("GET", "/v1/changes?mistakes=true", nil).json(t, &list)
+	i := slices.IndexFunc(list.Mistakes, func(op web.Operation) bool { return op.Bursts[0].Operation == "load" })
+	if i < 0 || list.Mistakes[i].Keys != nil {
+		t.Fatalf("got %+v, want the load without its keys", list.Bursts)
+	}
+
+	request, err := json.Marshal(web.RestoreRequest{Mistake: &list.Mistakes[i]})
+	must(t, err)
+	var preview web.RestorePreview
+	p.request("POST", "/v1/restore/preview", request).json(t, &preview)
+	if preview.Writes["delete"] != 1004 || preview.Spared != 0 {
+		t.Fatalf("got %v and %d spared keys, want only the 1004 of the load", preview.Writes, preview.Spared)
+	}
+
+	p.request("POST", "/v1/restore/apply?id="+preview.ID, nil)
+	var after web.RecentChanges
+	p.request("GET", "/v1/changes?limit=1", nil).json(t, &after)
+	if got := after.Bursts[0]; got.Operation != events.KindWebUndo || got.Count != 1004 {
+		t.Errorf("got %+v, want the undo", got)
 	}
 }
 

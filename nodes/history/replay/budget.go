@@ -172,12 +172,13 @@ func splitCrowds(lines []history.Line) (runs [][]history.Line) {
 	return runs
 }
 
-// compareCrowds returns 0 for lines of one kind between the same marks.
+// compareCrowds returns 0 for lines of one kind and author between the same marks.
 func compareCrowds(a, b *history.Line) int {
 	kind := func(l *history.Line) int {
 		return slices.Index([]bool{l.Deleted, l.IsIntent(), l.Expires != 0}, true)
 	}
-	return cmp.Or(cmp.Compare(a.Latest, b.Latest), cmp.Compare(a.Earliest, b.Earliest), cmp.Compare(kind(a), kind(b)))
+	return cmp.Or(cmp.Compare(a.Latest, b.Latest), cmp.Compare(a.Earliest, b.Earliest), cmp.Compare(kind(a), kind(b)),
+		cmp.Compare(a.Author, b.Author))
 }
 
 // splitCrowd splits sorted lines where neighbouring keys have the least in common, so that keys which are named unlike

@@ -57,10 +57,13 @@ export class RestoreDialog {
     const field = change.changes ? 'mistake' : 'undo'
     this.#selection = () => ({ [field]: change, expiring: byId('restore-expiring').checked })
     byId('restore-options').classList.add('undo')
-    byId('restore-options').hidden = change.count === 1 || partsOf(change).some(part => part.expiring)
+    const expiring = partsOf(change).some(part => part.expiring)
+    byId('restore-options').hidden = change.count === 1 || expiring
+    const ttl = expiring ? ' This includes keys with a TTL, which may be locks or revoked sessions.' : ''
     const partial = partsOf(change).some(part => part.partial)
       ? ' The change may have begun earlier. To undo all of it, look further back, or run dht undo.' : ''
-    this.#open([`Undo the ${NOUNS[actionOf(change)]} of `, ...subject(change)], `Back to ${date(change.restore_to)}.${partial}`)
+    this.#open([`Undo the ${NOUNS[actionOf(change)]} of `, ...subject(change)],
+      `Back to ${date(change.restore_to)}.${ttl}${partial}`)
     this.#load()
   }
 

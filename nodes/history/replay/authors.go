@@ -1,0 +1,126 @@
+package replay
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"dht/events"
+)
+
+// source is who made a change, as far as a list tells authors apart. No operation has changes from two sources.
+type source struct {
+	login  string
+	writer events.Author // a command, a connection, a pool of connections, or empty
+}
+
+// A shell that runs redis-cli for each key, or for each batch of keys, makes many connections. They count as one.
+const (
+	singleWriters events.Author = "single"
+	batchDeleters events.Author = "batch"
+)
+
+// CommandID returns the [Operation.ID] of a command.
+func CommandID(command events.Author) string { return hashID([]byte(command.Operation())) }
+
+func hashID(name []byte) string {
+	sum := sha256.Sum256(name)
+	return fmt.Sprintf("%x", sum[:5])
+}
+
+// authorOf returns the author of a record. A node does not know it if repair has brought the record, or after a crash.
+func authorOf(record []nodeLine) (author events.Author) {
+	for _, l := range record {
+		author = cmp.Or(author, l.Author)
+	}
+	return author
+}
+
+// commonAuthor returns the author of all changes, or just their login if they come from several connections.
+func commonAuthor(changes []*change) events.Author {
+	first := changes[0].author
+	if slices.ContainsFunc(changes, func(c *change) bool { return c.author.Operation() != first.Operation() }) {
+		return events.Author("").As(first.Login())
+	}
+	return first
+}
+
+// splitCommands notes the source of each change, and separates the changes of each command. All are sorted by time.
+func splitCommands(changes []*change) (commands [][]*change, others []*change) {
+	for tag, own := range groupBy(changes, func(c *change) events.Author { return c.author.Operation() }) {
+		if tag.Command() != "" {
+			commands = append(commands, own) // its login may differ by route
+			continue
+		}
+
+		writer := pooled(tag, own)
+		for _, c := range own {
+			c.source = source{c.author.Login(), writer}
+		}
+		others = append(others, own...)
+	}
+	sortByTime(others)
+	return commands, others
+}
+
+// pooled returns the pool of a connection with some changes, or else the connection.
+func pooled(connection events.Author, changes []*change) events.Author {
+	const maxBatchTime = 5 * second
+
+	period := span(changes)
+	onlyDeletes := !slices.ContainsFunc(changes, func(c *change) bool { return c.action != Deleted })
+	switch {
+	case connection == "":
+		return ""
+	case weight(changes) == 1:
+		return singleWriters
+	case onlyDeletes && weight(changes) > maxNamedKeys && period.Latest-period.Earliest <= maxBatchTime:
+		return batchDeleters
+	}
+	return connection
+}
+
+// commandBursts returns one burst for each action of each command. A script that keeps running a command for the same
+// key, as for a sensor, is routine work except for its latest run.
+func commandBursts(commands [][]*change) (bursts []Burst) {
+	type script struct{ login, kind, key string }
+	add := func(changes []*change, describe func([]*change) Burst) {
+		for _, run := range groupBy(changes, func(c *change) Action { return c.action }) {
+			bursts = append(bursts, describe(run))
+		}
+	}
+
+	scripts := map[script][][]*change{}
+	for _, command := range commands {
+		first := command[0]
+		if slices.ContainsFunc(command, func(c *change) bool { return c.key != first.key }) {
+			add(command, newBurst)
+		} else {
+			s := script{first.author.Login(), first.author.Command(), first.key}
+			scripts[s] = append(scripts[s], command)
+		}
+	}
+
+	for _, runs := range scripts {
+		if earlier := len(runs) - 1; earlier > maxByHand {
+			slices.SortFunc(runs, func(a, b []*change) int { return a[0].ballot.Compare(b[0].ballot) })
+			routine := slices.Concat(runs[:earlier]...)
+			sortByTime(routine)
+			add(routine, newSteadyBurst)
+			runs = runs[earlier:]
+		}
+		for _, command := range runs {
+			add(command, newBurst)
+		}
+	}
+	return bursts
+}
+
+// splitBySource is like [splitAtPauses] for the changes of each source, which have one action.
+func splitBySource(changes []*change) (runs [][]*change) {
+	for _, own := range groupBy(changes, func(c *change) source { return c.source }) {
+		runs = append(runs, splitAtPauses(own, own[0].action.maxPause())...)
+	}
+	return runs
+}
