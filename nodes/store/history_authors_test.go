@@ -84,6 +84,25 @@ func TestAuthors_Crash(t *testing.T) {
 	}
 }
 
+// A power loss may bring back the authors of a batch that was never stored, after other lines have taken its place.
+func TestAuthors_StaleEntry(t *testing.T) {
+	withTimeline(t, 1, func(l *timeline) {
+		name := filepath.Join(historyDir, "unmarked")
+		l.must(l.putAs(events.NewCommand("dht load", time.Now())))
+		stale := l.disk.Content(name)
+
+		l.restart(storetest.NewDisk())
+		l.must(l.journal.MarkFilled())
+		l.pass(3 * time.Second)
+		l.must(l.putAs(""))
+		l.must(l.putAs(""))
+		disk := l.disk.Killed()
+		disk.SetContent(name, stale)
+		l.restart(disk)
+		l.checkAuthors(always)
+	})
+}
+
 func TestAuthors_SurviveMergesRestartsAndFolds(t *testing.T) {
 	withCache(t, 1, func(l *timeline) {
 		for round := range 60 {
