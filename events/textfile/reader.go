@@ -148,7 +148,8 @@ func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err e
 	return written, read, err
 }
 
-// invalidBytesError is the error of [strict], which also withholds the valid lines that it has decoded in the same call.
+// invalidBytesError is the error of [strict], which also withholds the valid lines that it has decoded in the
+// same call.
 type invalidBytesError struct{ linesAhead int }
 
 func (invalidBytesError) Error() string { return "it has bytes that are invalid in the given encoding" }

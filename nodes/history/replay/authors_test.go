@@ -131,6 +131,22 @@ func TestRecent_OccasionalWritesLeaveRoomForMistakes(t *testing.T) {
 	}
 }
 
+// Each of many applications, and each person's undo, would otherwise get a row before an older mistake.
+func TestRecent_HarmlessOperationsLeaveRoomForMistakes(t *testing.T) {
+	lines := by(command("dht put", 0), overwrite(1000, "v", "mistake")...)
+	for i := range int64(9) {
+		login := fmt.Sprint("app", i)
+		marked := (i + 1) * 400_000
+		connection := events.NewConnection().As(login)
+		lines = append(lines, by(connection, putAt(login+"/a", "v", marked), putAt(login+"/b", "v", marked))...)
+		lines = append(lines, by(command(events.KindUndo, marked).As(login), overwrite(marked+9000, "v", login)...)...)
+	}
+
+	if got := describeMistakes(listMistakes(t, replay.RecentOptions{}, lines)); !strings.Contains(got, "mistake") {
+		t.Errorf("got %q, and not the mistake", got)
+	}
+}
+
 func TestSearchMistakes_FindsAllOfACommandThatPaused(t *testing.T) {
 	load := command("dht load", 0)
 	lines := by(load, putAt("first", "v", 1000))
