@@ -18,9 +18,9 @@ func TestRestore_KeyInUse(t *testing.T) {
 
 	runPrinted := func(output string, wantExit int) string {
 		t.Helper()
-		start := strings.LastIndex(output, " restore ")
+		start := max(strings.LastIndex(output, " restore "), strings.LastIndex(output, " undo "))
 		if start < 0 {
-			t.Fatalf("no restore command in %q", output)
+			t.Fatalf("no restore or undo command in %q", output)
 		}
 		command, _, _ := strings.Cut(output[start:], "\n")
 

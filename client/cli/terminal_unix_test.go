@@ -94,9 +94,9 @@ func TestTerminal_Dump(t *testing.T) {
 	c.dht("put", "a", "1")
 	c.dht("put", "b", "2")
 	got := c.terminalOutput("NO_COLOR=1", "dump")
-	if lines := strings.Split(got, "\r\n"); len(lines) != 3 || !strings.HasPrefix(lines[0], "{") ||
-		!strings.HasPrefix(lines[1], "{") {
-		t.Errorf("got %q, want two JSON lines", got)
+	if lines := strings.Split(got, "\r\n"); len(lines) != 4 || !strings.HasPrefix(lines[0], "{") ||
+		!strings.HasPrefix(lines[1], "{") || !strings.HasPrefix(lines[2], "dumped 2 keys") {
+		t.Errorf("got %q, want two JSON lines and their count", got)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"dht/nodes/access"
+	"dht/nodes/database"
 	"dht/nodes/redis/command"
-	"dht/nodes/redis/database"
 	"dht/nodes/tcp/resp"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/database"
 	"dht/nodes/nodetest"
-	"dht/nodes/redis/database"
 	"dht/nodes/redis/redistest"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"dht/client"
 	"dht/events/collection"
-	"dht/nodes/redis/database"
+	"dht/nodes/database"
 )
 
 func TestRead_RedisDatabases(t *testing.T) {

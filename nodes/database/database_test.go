@@ -3,7 +3,7 @@ package database_test
 import (
 	"testing"
 
-	"dht/nodes/redis/database"
+	"dht/nodes/database"
 )
 
 func TestOf(t *testing.T) {
