@@ -214,7 +214,13 @@ func TestGateway_NodeDown(t *testing.T) {
 	putAll(t, cluster.Client(), map[string]string{"1": "v"})
 	p := plainClientOf(t, cluster.Nodes[0])
 
+	// While a peer is starting, a node that has just started itself leaves the queue group, until its next check.
 	cluster.Nodes[1].Stop()
+	needs.Eventually(t, func() error {
+		_, err := p.conn.Request("dht.any.get", []byte(`{"key":"1"}`), 20*time.Second)
+		return err
+	})
+
 	p.want("dht.any.keys", `{}`, "503, owner-offline")
 	f := p.follow("dht.any.follow", `{"prefix":"2"}`)
 	f.want("behind")
