@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/events/intent"
 	"dht/nodes/history"
 	"dht/nodes/history/replay"
 )
@@ -38,8 +39,8 @@ func TestStateAt_Unconfirmed(t *testing.T) {
 		"one of two":            {journals{"a": {old, due, later}, "b": nil}, "gap [k]", "k=new"},
 		"one of two, deleted":   {journals{"a": {old, deleted}, "b": nil}, "gap [k]", ""},
 		"one of two, crashed":   {journals{"a": {old, crashed}, "b": nil}, "gap [k]", "uncertain [k]"},
-		"one of two, committed": {journals{"a": {old, lock(2, true)}, "b": nil}, "gap [k]", "k=new"},
-		"one of two, locked":    {journals{"a": {old, lock(2, false)}, "b": nil}, "gap [k]", "k=old"},
+		"one of two, committed": {journals{"a": {old, lock(2, intent.Committed)}, "b": nil}, "gap [k]", "k=new"},
+		"one of two, locked":    {journals{"a": {old, lock(2, intent.Pending)}, "b": nil}, "gap [k]", "k=old"},
 		"two of three":          {journals{"a": {old, due}, "b": {old}, "c": nil}, "uncertain [k]", "k=new"},
 		"one of three":          {journals{"a": {old}, "b": nil, "c": nil}, "gap [k]", "k=old gap []"},
 		"one of three, deleted": {journals{"a": {old, deleted}, "b": nil, "c": nil}, "gap [k]", "gap [k]"},

@@ -1,0 +1,65 @@
+package coordinator
+
+import (
+	"dht/events"
+	"dht/events/intent"
+)
+
+// PrimaryOf returns the key whose record decides the transaction of the intent in r.
+func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }
+
+// ResolveLocally returns the record that replaces the intent in r, judging only by the store of a stopped node. stored
+// has that store's intents, and the record of the [PrimaryOf] key. With several copies the result may be out of date,
+// like any record of one replica. It reports false if the store does not show the outcome, or the intent is malformed.
+func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.Record, ok bool) {
+	in := intentIn(r)
+	committed, known := in.hasCommitted(stored)
+	if !known {
+		return r, false
+	}
+
+	switch write := in.release(committed); write.Update {
+	case events.UpdateSet:
+		r.Value = write.Value
+		r.Expires = write.Expires
+	case events.UpdateDelete:
+		r.Value = nil
+		r.Expires = 0
+		r.Deleted = true
+	default:
+		return r, false
+	}
+	return r, true
+}
+
+// hasCommitted looks up the outcome of the intent's transaction. Other nodes may have the locks that a staged one lacks
+// here, so it may have been acknowledged.
+func (in *keyIntent) hasCommitted(stored map[string]events.Record) (committed, known bool) {
+	isLocked := func(key []byte) bool {
+		other := intentIn(stored[string(key)])
+		return other != nil && other.Transaction == in.Transaction
+	}
+
+	record := stored[string(in.Primary)]
+	if !isLocked(in.Primary) {
+		mayLag := in.State == intent.Staged && record.Version.Compare(in.Transaction) < 0
+		return false, record.Known() && !mayLag
+	}
+
+	primary := intentIn(record)
+	if primary.State != intent.Staged {
+		return primary.State == intent.Committed, true
+	}
+	for _, key := range primary.Secondaries {
+		if !isLocked(key) {
+			return false, false
+		}
+	}
+	return true, true
+}
+
+// intentIn returns the intent that r holds, or nil.
+func intentIn(r events.Record) *keyIntent {
+	a := events.Answer{Status: events.StatusFound, Value: r.Value, Expires: r.Expires, Version: r.Version}
+	return intentOf(r.Key, &a)
+}
