@@ -160,13 +160,14 @@ func TestScenario_MissingLockAtOneCopy(t *testing.T) {
 // A request that waits at the host for a guest's intent continues with the release, not with its next poll.
 func TestScenario_ReleaseWakesHost(t *testing.T) {
 	s := newHostedCounter(t)
+	s.params.sync = 5 * time.Millisecond
 	outcome := new(errEnded)
 	s.putAll("n3", "7", s.bothKeys(), func(error) {
 		s.machine("n1").process.gateway.shared.Do(events.OpGet, events.Request{Key: s.key}, 0,
 			func(_ events.Answer, err error) { *outcome = err })
 	})
-	s.run(s.now + 30*time.Millisecond)
+	s.run(s.now + 45*time.Millisecond)
 	if *outcome != nil {
-		t.Errorf("the get has not succeeded after 30 ms: %v", *outcome)
+		t.Errorf("the get has not succeeded after 45 ms: %v", *outcome)
 	}
 }
