@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"regexp"
 	"slices"
@@ -19,9 +20,17 @@ type pipeline = [][]string
 type row struct {
 	name                    string
 	before, commands, after pipeline
+	rested                  pipeline      // creates the keys of one round, at least restTime before it
 	pause                   time.Duration // between before and commands
 	baseline                bool          // the previous row is also divided by this one, and selects it
 }
+
+const (
+	restTime        = 3500 * time.Millisecond // dht considers a key rested after 3 s without a write
+	maxRestedRounds = 300
+
+	incrScript = "return redis.call('INCR', KEYS[1])"
+)
 
 // repeat returns the commands n times, with each # replaced by the number of the repetition.
 func repeat(n int, commands ...string) (p pipeline) {
@@ -39,16 +48,43 @@ func withKeys(command string, n int, key string) pipeline {
 	return pipeline{append([]string{command}, slices.Concat(repeat(n, key)...)...)}
 }
 
-func zadds(n int) pipeline {
-	return slices.Concat(once("MULTI"), repeat(n, "ZADD zset # #"), once("EXEC"))
+func multi(parts ...pipeline) pipeline {
+	return slices.Concat(once("MULTI"), slices.Concat(parts...), once("EXEC"))
 }
 
-// rows use the keys string:0 to string:99, which exist. The word VALUE differs in each round.
+func zadds(n int) pipeline { return multi(repeat(n, "ZADD zset # #")) }
+
+// rows use the keys string:0 to string:99, which exist. For VALUE and ROUND, see [expand].
 var rows = []row{
 	{name: "GET", commands: once("GET string:0")},
 	{name: "SET", commands: once("SET string:0 VALUE")},
 	{name: "HSET", commands: once("HSET hash field VALUE")},
-	{name: "script on one key", commands: pipeline{{"EVAL", "return redis.call('INCR', KEYS[1])", "1", "counter"}}},
+	{name: "script on one key", commands: pipeline{{"EVAL", incrScript, "1", "counter"}}},
+	{name: "SET of a rested key", rested: once("SET set:ROUND 0"), commands: once("SET set:ROUND VALUE")},
+	{name: "INCR of a rested key", rested: once("SET incr:ROUND 0"), commands: once("INCR incr:ROUND")},
+	{name: "HSET of a rested key", rested: once("HSET hset:ROUND f 0"), commands: once("HSET hset:ROUND f VALUE")},
+	{
+		name:     "script on a rested key",
+		rested:   once("SET script:ROUND 0"),
+		commands: pipeline{{"EVAL", incrScript, "1", "script:ROUND"}},
+	},
+	{
+		name:     "SET after a pause",
+		rested:   once("SET pause:ROUND 0"),
+		pause:    120 * time.Millisecond,
+		commands: once("SET pause:ROUND VALUE"),
+	},
+	{name: "MULTI on 5 keys", commands: multi(repeat(5, "SET new:ROUND:# VALUE"))},
+	{
+		name:     "MULTI, three keys written and two read",
+		rested:   repeat(2, "SET read:ROUND:# 0"),
+		commands: multi(repeat(3, "SET written:ROUND:# VALUE"), repeat(2, "GET read:ROUND:#")),
+	},
+	{
+		name:     "MULTI on the same five keys, back to back",
+		before:   multi(repeat(5, "SET same:# VALUE")), // or the other server's turn would be a pause
+		commands: multi(repeat(5, "SET same:# VALUE")),
+	},
 	{name: "pipeline of 100 HSETs, one key", commands: repeat(100, "HSET fields # VALUE")},
 	{name: "pipeline of 100 HSETs, 100 keys", commands: repeat(100, "HSET hash:# field VALUE")},
 	{
@@ -109,10 +145,16 @@ func printRow(name string, ms [2]float64) {
 
 // measure returns each server's median in milliseconds. The servers take turns, so that noise affects both.
 func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
+	maxRounds, err := r.prepare(servers)
+	if err != nil {
+		return ms, err
+	}
+
 	var times [2][]time.Duration
-	for start := time.Now(); time.Since(start) < *rowTime; {
+	start := time.Now()
+	for n := 0; n < maxRounds && time.Since(start) < *rowTime; n++ {
 		for i, conn := range servers {
-			took, err := r.round(conn)
+			took, err := r.round(conn, n)
 			if err != nil {
 				return ms, err
 			}
@@ -122,27 +164,52 @@ func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
 	return [2]float64{median(times[0]), median(times[1])}, nil
 }
 
-func (r row) round(conn net.Conn) (time.Duration, error) {
-	if _, err := timed(conn, r.before); err != nil {
+// prepare creates the row's rested keys, and returns for how many rounds they last.
+func (r row) prepare(servers []net.Conn) (maxRounds int, err error) {
+	if r.rested == nil {
+		return math.MaxInt, nil
+	}
+
+	var all pipeline
+	for n := range maxRestedRounds {
+		all = append(all, expand(r.rested, n)...)
+	}
+	for _, conn := range servers {
+		if _, err := timed(conn, all); err != nil {
+			return 0, err
+		}
+	}
+	time.Sleep(restTime)
+	return maxRestedRounds, nil
+}
+
+func (r row) round(conn net.Conn, n int) (time.Duration, error) {
+	if _, err := timed(conn, expand(r.before, n)); err != nil {
 		return 0, err
 	}
 	time.Sleep(r.pause)
 
-	// A server may skip a write that changes nothing.
-	commands := slices.Clone(r.commands)
-	for i, command := range commands {
-		if at := slices.Index(command, "VALUE"); at >= 0 {
-			commands[i] = slices.Clone(command)
-			commands[i][at] = fmt.Sprint(time.Now().UnixNano())
-		}
-	}
-	took, err := timed(conn, commands)
+	took, err := timed(conn, expand(r.commands, n))
 	if err != nil {
 		return 0, err
 	}
 
-	_, err = timed(conn, r.after)
+	_, err = timed(conn, expand(r.after, n))
 	return took, err
+}
+
+// expand replaces ROUND by the number of the round, so that the keys of a row have all coordinators. It replaces VALUE
+// by a new value, because a server may skip a write that changes nothing.
+func expand(p pipeline, round int) (expanded pipeline) {
+	words := strings.NewReplacer("ROUND", strconv.Itoa(round), "VALUE", fmt.Sprint(time.Now().UnixNano()))
+	for _, command := range p {
+		command = slices.Clone(command)
+		for i, word := range command {
+			command[i] = words.Replace(word)
+		}
+		expanded = append(expanded, command)
+	}
+	return expanded
 }
 
 // timed returns how long a pipeline takes, and its first error.

@@ -25,6 +25,7 @@ const timeout = 10 * time.Second
 var labels = map[string]string{
 	"dht-init":       "dht: TLS, users, history",
 	"dht":            "dht: none of those",
+	"dht-redis":      "dht: Redis protocol",
 	"jetstream-sync": "JetStream KV, syncing",
 	"jetstream":      "JetStream KV, default",
 	"etcd":           "etcd",
@@ -33,6 +34,7 @@ var labels = map[string]string{
 
 type store struct {
 	bench.Store
+	commit func(ctx context.Context, keys []string, value string) error // sets all keys atomically; may be nil
 	name   string
 	copies int
 	rounds map[bench.Op][]bench.Measured
@@ -71,16 +73,22 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		var c bench.Cluster
 		c.Client, err = connectSecured(addr)
 		s.Store = c
+	case "dht-redis":
+		err = s.openRedis(ctx, strings.Split(addr, ","))
 	case "jetstream", "jetstream-sync":
 		s.Store, err = openBucket(ctx, addr, s.copies)
 	case "etcd":
 		var e etcdStore
 		e.kv, err = etcd.NewFromURLs(strings.Split(addr, ","))
 		s.Store = e
+		s.commit = e.commit
 	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, dht-init, jetstream, jetstream-sync, etcd or valkey")
+		err = errors.New("unknown store: use dht, dht-init, dht-redis, jetstream, jetstream-sync, etcd or valkey")
+	}
+	if err == nil && *txn && s.commit == nil {
+		err = errors.New("with -txn, use dht-redis or etcd")
 	}
 	return s, err
 }
