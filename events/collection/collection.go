@@ -48,6 +48,9 @@ type Collection struct {
 	unsorted bool           // sorting is deferred, so that many calls of Put cost one sort
 	writes   int
 	log      *changeLog // nil until the first snapshot
+
+	undoable bool     // since Savepoint, only Put has changed c
+	undo     []change // reverts each of those calls
 }
 
 // New returns an empty collection.
@@ -95,6 +98,7 @@ func (c *Collection) Put(e Element) {
 	if e.Score == 0 {
 		e.Score = 0 // Redis drops the sign of a negative zero
 	}
+	c.logUndo(e.Name)
 	c.logChange(change{Element: e})
 	c.writes++
 	c.unsorted = c.kind == SortedSet
@@ -108,15 +112,22 @@ func (c *Collection) Put(e Element) {
 
 // Remove removes the named elements, and returns how many existed. Each call may take time proportional to c.Len().
 func (c *Collection) Remove(names ...[]byte) int {
+	first := len(c.elements) // those before it keep their positions
 	for _, name := range names {
+		if i, found := c.index[string(name)]; found {
+			first = min(first, i)
+		}
 		c.logChange(change{Element: Element{Name: name}, removes: true})
 		delete(c.index, string(name))
 	}
+
 	removed := len(c.elements) - len(c.index)
 	if removed > 0 {
 		c.writes++
-		c.elements = slices.DeleteFunc(c.elements, func(e Element) bool { return !c.Has(e.Name) })
-		c.reindex()
+		c.undoable = false
+		kept := slices.DeleteFunc(c.elements[first:], func(e Element) bool { return !c.Has(e.Name) })
+		c.elements = c.elements[:first+len(kept)]
+		c.reindex(first)
 	}
 	return removed
 }
@@ -133,7 +144,7 @@ func Names(elements []Element) [][]byte {
 func (c *Collection) sort() {
 	if c.unsorted && !slices.IsSortedFunc(c.elements, byScore) {
 		slices.SortFunc(c.elements, byScore)
-		c.reindex()
+		c.reindex(0)
 	}
 	c.unsorted = false
 }
@@ -145,8 +156,8 @@ func byScore(a, b Element) int {
 	return bytes.Compare(a.Name, b.Name)
 }
 
-func (c *Collection) reindex() {
-	for i, e := range c.elements {
-		c.index[string(e.Name)] = i
+func (c *Collection) reindex(from int) {
+	for i, e := range c.elements[from:] {
+		c.index[string(e.Name)] = from + i
 	}
 }

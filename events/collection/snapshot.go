@@ -52,6 +52,7 @@ func (c *Collection) logChange(next change) {
 	c.log.memory += changeOverhead + len(next.Name) + len(next.Value)
 	if c.log.memory > maxLogMemory {
 		c.log = nil
+		c.undoable = false // bounds the memory of that log too
 	}
 }
 

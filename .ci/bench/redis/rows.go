@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"dht/events/collection"
 	"dht/nodes/redis/redistest"
 )
 
@@ -20,6 +21,8 @@ type pipeline = [][]string
 type row struct {
 	name                    string
 	before, commands, after pipeline
+	setup                   pipeline      // runs once
+	refused                 bool          // dht replies TOOLARGE
 	rested                  pipeline      // creates the keys of one round, at least restTime before it
 	pause                   time.Duration // between before and commands
 	baseline                bool          // the previous row is also divided by this one, and selects it
@@ -53,6 +56,19 @@ func multi(parts ...pipeline) pipeline {
 }
 
 func zadds(n int) pipeline { return multi(repeat(n, "ZADD zset # #")) }
+
+// fullHash creates a hash of 9,000 fields that is as large as dht allows. Their values are as long as a VALUE.
+func fullHash() pipeline {
+	hash := collection.New(collection.Hash)
+	command := []string{"HSET", "full"}
+	for _, field := range expand(repeat(9000, "# VALUE"), 0) {
+		hash.Put(collection.Element{Name: []byte(field[0]), Value: []byte(field[1])})
+		command = append(command, field...)
+	}
+
+	free := collection.MaxSize - len(hash.Append(nil)) - len(`,"padding":""`)
+	return pipeline{append(command, "padding", strings.Repeat("x", free))}
+}
 
 // rows use the keys string:0 to string:99, which exist. For VALUE and ROUND, see [expand].
 var rows = []row{
@@ -100,6 +116,13 @@ var rows = []row{
 		commands: withKeys("MGET", 1000, "expired:#"),
 	},
 	{name: "the same MGET again", commands: withKeys("MGET", 1000, "expired:#"), baseline: true},
+	{
+		name:     "100 HSETs that a full hash refuses",
+		setup:    fullHash(),
+		commands: repeat(100, "HSET full new:# VALUE"),
+		refused:  true,
+	},
+	{name: "100 that it accepts", commands: repeat(100, "HSET full # VALUE"), baseline: true},
 	{name: "MULTI of 5,000 ZADDs", commands: zadds(5000), after: once("DEL zset")},
 	{name: "MULTI of 500 ZADDs", commands: zadds(500), after: once("DEL zset"), baseline: true},
 }
@@ -164,8 +187,13 @@ func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
 	return [2]float64{median(times[0]), median(times[1])}, nil
 }
 
-// prepare creates the row's rested keys, and returns for how many rounds they last.
+// prepare creates the row's keys, and returns for how many rounds they last.
 func (r row) prepare(servers []net.Conn) (maxRounds int, err error) {
+	for _, conn := range servers {
+		if _, err := timed(conn, r.setup); err != nil {
+			return 0, err
+		}
+	}
 	if r.rested == nil {
 		return math.MaxInt, nil
 	}
@@ -190,7 +218,8 @@ func (r row) round(conn net.Conn, n int) (time.Duration, error) {
 	time.Sleep(r.pause)
 
 	took, err := timed(conn, expand(r.commands, n))
-	if err != nil {
+	expected := r.refused && strings.Contains(fmt.Sprint(err), "TOOLARGE")
+	if err != nil && !expected {
 		return 0, err
 	}
 
