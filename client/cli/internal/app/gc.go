@@ -1,9 +1,10 @@
-package cli
+package app
 
 import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +19,15 @@ const (
 	// minHeap is the heap size to which Go applies the GC percentage when the live heap is smaller.
 	minHeap = 4 << 20
 )
+
+// maxBusyGarbage is the limit of [LimitGarbage], or 0. Like the collector, it belongs to the process.
+var maxBusyGarbage atomic.Uint64
+
+// TuneGC adapts the garbage collector to the heap from now on.
+func TuneGC() { tuneGC(gcCycle{}) }
+
+// LimitGarbage keeps a busy process from trading more than so many bytes for speed. 0 means no limit.
+func LimitGarbage(bytes int64) { maxBusyGarbage.Store(uint64(bytes)) }
 
 // gcCycle records the time of a collection and the total bytes allocated until then.
 type gcCycle struct {
@@ -49,6 +59,9 @@ func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 // about to be allocated. The cost of a collection is proportional to what it scans, so that much garbage is allowed.
 // Most of a large index is not scanned; there a quarter of the live heap is enough.
 func gcPercent(live, scanned, soon uint64) int {
+	if limit := maxBusyGarbage.Load(); limit > 0 {
+		soon = min(soon, limit)
+	}
 	limit := max(minGarbage, scanned, live/4, min(soon, maxBusyHeap-min(live, maxBusyHeap)))
 	return int(limit * 100 / max(live, minHeap))
 }

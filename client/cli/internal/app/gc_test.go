@@ -1,4 +1,4 @@
-package cli
+package app
 
 import (
 	"testing"
@@ -32,5 +32,13 @@ func TestGCCycle_ProjectedAlloc(t *testing.T) {
 	}
 	if got := last.projectedAlloc(last); got != 0 {
 		t.Errorf("no allocation in no time: got %d, want 0", got)
+	}
+}
+
+func TestLimitGarbage(t *testing.T) {
+	LimitGarbage(20 << 20)
+	defer LimitGarbage(0)
+	if got := gcPercent(4<<20, 0, 1<<40); got != 500 {
+		t.Errorf("got %d %%, want 500", got)
 	}
 }
