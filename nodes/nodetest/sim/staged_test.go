@@ -159,15 +159,20 @@ func TestScenario_MissingLockAtOneCopy(t *testing.T) {
 
 // A request that waits at the host for a guest's intent continues with the release, not with its next poll.
 func TestScenario_ReleaseWakesHost(t *testing.T) {
-	s := newHostedCounter(t)
-	s.params.sync = 5 * time.Millisecond
-	outcome := new(errEnded)
-	s.putAll("n3", "7", s.bothKeys(), func(error) {
-		s.machine("n1").process.gateway.shared.Do(events.OpGet, events.Request{Key: s.key}, 0,
-			func(_ events.Answer, err error) { *outcome = err })
-	})
-	s.run(s.now + 45*time.Millisecond)
-	if *outcome != nil {
-		t.Errorf("the get has not succeeded after 45 ms: %v", *outcome)
+	s := newScenario(t, 3, 3)
+	s.do("n1", events.OpUpdate, events.Request{Update: events.UpdateSet, Expires: events.IntentExpires, Raw: true})
+
+	var got events.Answer
+	host := s.machine("n1").process.gateway.shared
+	host.DoOne(events.OpGet, events.Request{Key: s.key}, func(a events.Answer) { got = a })
+	s.run(s.now + 10*time.Millisecond)
+
+	release := events.Request{Key: s.key, Value: []byte("7"), Version: s.machine("n3").process.clock.Next()}
+	for _, m := range s.machines {
+		s.network.request("n3", m, events.OpAccept, events.AppendRequests(nil, release), func([]byte) {})
+	}
+	s.run(s.now + 20*time.Millisecond)
+	if string(got.Value) != "7" {
+		t.Errorf("20 ms after the release the answer is %+v, want 7", got)
 	}
 }
