@@ -32,7 +32,7 @@ type Guests struct {
 type hold struct {
 	key    string
 	ballot events.Version
-	until  time.Time // in case the guest fails
+	until  time.Time // in case the guest fails; zero if its offer was refused
 }
 
 // holdFor is how long a hold lasts at most, on a fast network.
@@ -70,13 +70,25 @@ func (g *Guests) admit(op events.Op, r *events.Request, promised events.Version)
 	return true
 }
 
-// isHeldAgainst reports whether r would overtake a guest that holds its key.
+// isHeldAgainst reports whether r would overtake a guest that holds its key, or is of a guest that was refused.
 func (g *Guests) isHeldAgainst(r *events.Request) bool {
 	h := g.slot(r.Key).Load()
 	if h == nil || h.key != string(r.Key) || r.Chosen {
 		return false
 	}
+	if r.Version == h.ballot {
+		return r.Guest && h.until.IsZero()
+	}
 	return r.Version.Compare(h.ballot) > 0 && g.node.Clock.Now().Before(h.until)
+}
+
+// noteRefusal makes the acceptor refuse the prepare of a guest whose offer r has overtaken it. No record would end that
+// hold.
+func (g *Guests) noteRefusal(r *events.Request) {
+	slot := g.slot(r.Key)
+	if h := slot.Load(); h == nil || g.node.Clock.Now().After(h.until) {
+		slot.CompareAndSwap(h, &hold{key: string(r.Key), ballot: r.Version})
+	}
 }
 
 // EndHold stops holding key for a ballot.

@@ -104,6 +104,11 @@ var rows = []row{
 	{name: "pipeline of 100 HSETs, one key", commands: repeat(100, "HSET fields # VALUE")},
 	{name: "pipeline of 100 HSETs, 100 keys", commands: repeat(100, "HSET hash:# field VALUE")},
 	{
+		name:     "pipeline of 100 HSETs, 100 keys that are released",
+		pause:    30 * time.Millisecond, // dht releases them after its reply
+		commands: repeat(100, "HSET hash:# field VALUE"),
+	},
+	{
 		name:     "pipeline of 100 commands, a fifth of them HSETs",
 		commands: repeat(20, "GET string:#", "SET a:# VALUE", "GET absent:#", "INCR b:#", "HSET c:# field VALUE"),
 	},

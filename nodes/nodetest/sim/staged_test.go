@@ -176,3 +176,19 @@ func TestScenario_ReleaseWakesHost(t *testing.T) {
 		t.Errorf("20 ms after the release the answer is %+v, want 7", got)
 	}
 }
+
+// A write that waits for a guest's intent must not keep the host from storing the release. At level one it would then
+// wait for repair.
+func TestScenario_WaitingWriteSparesRelease(t *testing.T) {
+	s := newHostedCounter(t)
+	s.params.delay = 5 * time.Millisecond
+	var got events.Answer
+	s.putAll("n3", "7", s.bothKeys(), func(error) {
+		add := events.Request{Key: s.key, Update: events.UpdateAdd, Value: []byte("1"), Level: events.LevelOne}
+		s.machine("n1").process.gateway.shared.DoOne(events.OpUpdate, add, func(a events.Answer) { got = a })
+	})
+	s.run(s.now + 100*time.Millisecond)
+	if string(got.Value) != "8" {
+		t.Errorf("after 100 ms the answer is %+v, want 8", got)
+	}
+}
