@@ -9,32 +9,36 @@ import (
 
 // Calendar is the expiry clock: a value has expired when this clock has reached its expiry time.
 //
-// Its readings are called dates, to distinguish them from wall-clock times. Once it has begun, it never goes back, so
-// that an expired value cannot return. It measures elapsed time, including sleep, and does not follow the machine's
-// wall clock, which may be set to anything. Two things correct it: the expiry clocks of other nodes
-// ([Calendar.Follow]) and the wall clocks of at least half of the nodes ([Calendar.Hear]).
+// Its readings are called dates, to distinguish them from wall-clock times. It does not follow the machine's wall
+// clock, which may be set to anything. Instead:
+//
+//   - [Calendar.Begin] starts it. From then on it never goes back, so that an expired value cannot return.
+//   - It advances by the elapsed time, including sleep.
+//   - [Calendar.Follow] sets it ahead to the expiry clocks of other nodes.
+//   - [Calendar.Hear] corrects its drift from the wall clocks of at least half of the nodes.
+//
+// The nodes' clocks still differ a little. [Calendar.Bounds], [Calendar.Agreed] and [Calendar.Ahead] say by how much.
 //
 // It is safe for concurrent use.
 type Calendar struct {
-	now    func() time.Time     // the machine's clock
-	slept  func() time.Duration // total time that the monotonic reading of now has missed
-	anchor atomic.Pointer[anchor]
+	now    func() time.Time       // the machine's clock
+	slept  func() time.Duration   // total time that the monotonic reading of now has missed
+	anchor atomic.Pointer[anchor] // so that reading the clock takes no lock
 
-	mu    sync.Mutex    // guards what follows, and is held while anchor changes
-	begun time.Time     // the date at which it began; zero before
-	since time.Time     // since when the wall clocks are far ahead; zero if they are not
-	ahead time.Duration // their smallest lead since then
-	steps []step        // recent steps, the oldest first; see Agreed
+	mu      sync.Mutex // guards what follows, and is held while anchor changes
+	begun   time.Time  // the date at which it began; zero before
+	pending step       // since when the wall clocks have been far ahead, and by at least how much; zero if they are not
+	steps   []step     // recent steps, the oldest first; see Agreed
 }
 
 // anchor ties the expiry clock to one reading of the machine's clock.
 type anchor struct {
-	at    time.Time     // the machine's clock
-	date  time.Time     // the expiry clock
-	slept time.Duration // sleep that date includes
-	lead  time.Duration // of the latest other node; see Bounds
-	lag   time.Duration // of the slower nodes; see Ahead
-	slew  time.Duration // -1, 0 or 1: runs slow, true or fast
+	at     time.Time     // the machine's clock
+	date   time.Time     // the expiry clock
+	slept  time.Duration // sleep that date includes
+	behind time.Duration // how far it is behind the fastest other node; see Bounds
+	ahead  time.Duration // how far it may be ahead of the slowest; see Ahead
+	slew   time.Duration // -1, 0 or 1: runs slow, true or fast
 }
 
 // step records that the clock was set ahead.
@@ -72,7 +76,7 @@ func NewCalendarWithSleep(now func() time.Time, slept func() time.Duration) *Cal
 }
 
 // Slept returns how long the machine has slept since the clock was created.
-func (c *Calendar) Slept() time.Duration { return c.update(func(*anchor) {}).slept }
+func (c *Calendar) Slept() time.Duration { return c.refresh().slept }
 
 // Now returns the current time on the expiry clock.
 func (c *Calendar) Now() time.Time { return c.At(c.now()) }
@@ -86,18 +90,22 @@ func (c *Calendar) At(now time.Time) time.Time {
 // Bounds returns the date, and that of the node that is furthest ahead, as passed to [Calendar.Follow]. A TTL counts
 // from latest, so that no node expires the value early.
 func (c *Calendar) Bounds() (date, latest time.Time) {
-	date, lead := c.read(c.now())
-	return date, date.Add(lead)
+	date, behind := c.read(c.now())
+	return date, date.Add(behind)
 }
 
-func (c *Calendar) read(now time.Time) (date time.Time, lead time.Duration) {
+// read returns the date at the machine's time now, and how far that is behind the fastest node.
+func (c *Calendar) read(now time.Time) (date time.Time, behind time.Duration) {
 	a := c.anchor.Load()
+
 	// Measuring sleep takes a system call. The wall clock counts sleep too, so it shows when the call is needed.
-	if wall := time.Duration(now.UnixNano() - a.at.UnixNano()); (wall - now.Sub(a.at)).Abs() > minOffset {
-		fresh := c.update(func(*anchor) {})
-		return fresh.date, fresh.lead
+	wallElapsed := time.Duration(now.UnixNano() - a.at.UnixNano())
+	monotonicElapsed := now.Sub(a.at)
+	if (wallElapsed - monotonicElapsed).Abs() > minOffset {
+		fresh := c.refresh()
+		return fresh.date, fresh.behind
 	}
-	return a.dateAt(now), a.lead
+	return a.dateAt(now), a.behind
 }
 
 func (a *anchor) dateAt(now time.Time) time.Time {
@@ -105,17 +113,24 @@ func (a *anchor) dateAt(now time.Time) time.Time {
 	return a.date.Add(elapsed + a.slew*elapsed/slewRate)
 }
 
+// refresh moves the anchor to the present.
+func (c *Calendar) refresh() anchor { return c.update(func(*anchor) {}) }
+
 // update moves the anchor to the present and applies change to it, with the mutex held.
 func (c *Calendar) update(change func(*anchor)) anchor {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	a := *c.anchor.Load()
 	now := c.now()
 	slept := max(a.slept, c.slept())
-	a.lag += slept - a.slept
-	a.date = a.dateAt(now).Add(slept - a.slept)
+	newSleep := slept - a.slept
+
+	a.ahead += newSleep
+	a.date = a.dateAt(now).Add(newSleep)
 	a.at = now
 	a.slept = slept
+
 	change(&a)
 	c.anchor.Store(&a)
 	return a
@@ -124,8 +139,8 @@ func (c *Calendar) update(change func(*anchor)) anchor {
 // step sets the clock ahead. The mutex is held.
 func (c *Calendar) step(a *anchor, by time.Duration) {
 	a.date = a.date.Add(by)
-	a.lead = max(0, a.lead-by)
-	a.lag += by
+	a.behind = max(0, a.behind-by)
+	a.ahead += by
 	if by > minStep {
 		c.steps = append(c.recentSteps(a.at), step{a.at, by})
 	}
@@ -147,6 +162,7 @@ func (c *Calendar) Agreed() time.Time {
 	if c.begun.IsZero() {
 		return time.UnixMilli(0)
 	}
+
 	for _, s := range c.recentSteps(now) {
 		date = date.Add(-s.by)
 	}
@@ -154,17 +170,19 @@ func (c *Calendar) Agreed() time.Time {
 }
 
 // Begin starts the clock at the median of other nodes' dates, or at the wall clock's time if that is within a second of
-// it or there are no others. It starts no earlier than ended. Only the first call counts.
-func (c *Calendar) Begin(others []time.Time, ended time.Time) {
+// it or there are no others. It starts no earlier than notBefore. Only the first call counts.
+func (c *Calendar) Begin(others []time.Time, notBefore time.Time) {
 	date := c.now().Round(0)
 	if len(others) > 0 {
-		theirs := slices.SortedFunc(slices.Values(others), time.Time.Compare)[(len(others)-1)/2]
-		if theirs.Sub(date).Abs() > time.Second {
-			date = theirs
+		sorted := slices.SortedFunc(slices.Values(others), time.Time.Compare)
+		median := sorted[(len(sorted)-1)/2]
+		if median.Sub(date).Abs() > time.Second {
+			date = median
 		}
 	}
-	if ended.After(date) {
-		date = ended
+
+	if notBefore.After(date) {
+		date = notBefore
 	}
 	c.BeginAt(date)
 }
@@ -205,20 +223,21 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 		if reached.After(a.date) {
 			c.step(a, reached.Sub(a.date))
 		}
-		a.lead = latest.Sub(a.date)
-		if a.lead < minOffset {
-			a.lead = 0
+
+		a.behind = latest.Sub(a.date)
+		if a.behind < minOffset {
+			a.behind = 0
 		}
 	})
 }
 
 // Ahead returns how far this clock may be ahead of those of other nodes. A step or sleep adds to it at once, and
 // [Calendar.BoundAhead] corrects it.
-func (c *Calendar) Ahead() time.Duration { return c.anchor.Load().lag }
+func (c *Calendar) Ahead() time.Duration { return c.anchor.Load().ahead }
 
 // BoundAhead limits the result of [Calendar.Ahead] to a range that was measured against other nodes.
 func (c *Calendar) BoundAhead(atLeast, atMost time.Duration) {
-	c.update(func(a *anchor) { a.lag = max(atLeast, min(a.lag, atMost)) })
+	c.update(func(a *anchor) { a.ahead = max(atLeast, min(a.ahead, atMost)) })
 }
 
 // Hear corrects the clock from the nodes' wall clocks, including this machine's. nodes is the size of the cluster. The
@@ -226,30 +245,44 @@ func (c *Calendar) BoundAhead(atLeast, atMost time.Duration) {
 // for ten seconds, and otherwise slews toward it.
 func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 	c.update(func(a *anchor) {
-		var ahead time.Duration
+		var offset time.Duration // of the target from this clock
 		if half := (nodes + 1) / 2; len(clocks) >= half && !c.begun.IsZero() {
-			ahead = slices.SortedFunc(slices.Values(clocks), time.Time.Compare)[len(clocks)-half].Sub(a.date)
+			sorted := slices.SortedFunc(slices.Values(clocks), time.Time.Compare)
+			offset = sorted[len(sorted)-half].Sub(a.date)
 		}
-		switch own := a.at.Round(0).Sub(a.date); {
-		case ahead > minOffset:
-			a.slew = 1
-		case ahead < -minOffset && own < -minOffset: // the others' readings alone may just be old
-			a.slew = -1
-		default:
-			a.slew = 0
-		}
-		switch {
-		case ahead <= minStep:
-			c.since = time.Time{}
-		case c.since.IsZero():
-			c.since = a.at
-			c.ahead = ahead
-		default:
-			c.ahead = min(c.ahead, ahead)
-			if a.at.Sub(c.since) >= settledFor {
-				c.step(a, c.ahead)
-				c.since = time.Time{}
-			}
-		}
+
+		a.slewToward(offset)
+		c.stepIfSettled(a, offset)
 	})
+}
+
+// slewToward sets the clock's rate so that it reduces its offset to the wall clocks.
+func (a *anchor) slewToward(offset time.Duration) {
+	ownOffset := a.at.Round(0).Sub(a.date)
+	switch {
+	case offset > minOffset:
+		a.slew = 1
+	case offset < -minOffset && ownOffset < -minOffset: // the others' readings alone may just be old
+		a.slew = -1
+	default:
+		a.slew = 0
+	}
+}
+
+// stepIfSettled sets the clock ahead once a large offset has lasted for settledFor. The mutex is held.
+func (c *Calendar) stepIfSettled(a *anchor, offset time.Duration) {
+	if offset <= minStep {
+		c.pending = step{}
+		return
+	}
+	if c.pending.at.IsZero() {
+		c.pending = step{at: a.at, by: offset}
+		return
+	}
+
+	c.pending.by = min(c.pending.by, offset)
+	if a.at.Sub(c.pending.at) >= settledFor {
+		c.step(a, c.pending.by)
+		c.pending = step{}
+	}
 }

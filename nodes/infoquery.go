@@ -7,29 +7,34 @@ import (
 	"dht/nodes/placement"
 )
 
-// InfoQuery is a request for a node's info. Releases up to 0.2.0 ignore its fields and answer in full.
+// InfoQuery is a request for a node's [events.Info]. A full info grows with the cluster, so it has two smaller forms:
+//
+//   - The brief one is for a sender that has the same map. It omits that map, statistics, and third nodes.
+//   - The short one is for a new client of a large cluster. It only names the node and its map, so that the client can
+//     choose a few nodes for a full info.
+//
+// A node that does not know a form answers in full: releases up to 0.2.0 know neither, and up to 0.6.0 no short one.
 type InfoQuery struct {
-	From string         `json:"x-from"`
-	Run  events.Version `json:"x-run"` // two processes with the same name verify each other by it
-	Map  events.MapID   `json:"x-map"` // a leaf, which receives no heartbeats, learns of a newer map from it
-	// Brief lets a node with the same map omit that map, its statistics, and what it knows about third nodes.
+	From string         `json:"x-from"` // the sending node; empty for a client
+	Run  events.Version `json:"x-run"`  // two processes with the same name verify each other by it
+	Map  events.MapID   `json:"x-map"`  // a leaf, which receives no heartbeats, learns of a newer map from it
+
 	Brief bool `json:"x-brief,omitempty"`
-	// Short lets a node of a large cluster answer with only its name and the ID of its map. A new client broadcasts
-	// it, and then requests the full info of a few nodes. Releases up to 0.6.0 answer in full.
 	Short bool `json:"x-short,omitempty"`
 
-	held *placement.Map // the map called Map; only the sender has it
+	senderMap *placement.Map // the map called Map, for DecodeReply; it is not sent
 }
 
 // NewInfoQuery returns a request for the brief info of another node.
 func (n *Node) NewInfoQuery() InfoQuery {
 	m := n.Map()
-	return InfoQuery{From: n.Name, Run: n.id, Map: m.ID(), Brief: true, held: m}
+	return InfoQuery{From: n.Name, Run: n.id, Map: m.ID(), Brief: true, senderMap: m}
 }
 
 // ParseInfoQuery decodes a request for info. The result is zero for a plain one.
 func ParseInfoQuery(message []byte) (q InfoQuery) {
-	if len(message) < len(`{"x-run":""}`) || json.Unmarshal(message, &q) != nil {
+	isPlain := len(message) < len(`{"x-run":""}`) // too short for any field
+	if isPlain || json.Unmarshal(message, &q) != nil {
 		return InfoQuery{}
 	}
 	return q
@@ -44,8 +49,9 @@ func (q InfoQuery) Message() []byte {
 // DecodeReply decodes the reply to a query from [Node.NewInfoQuery], and restores the map if the reply omits it.
 func (q InfoQuery) DecodeReply(reply []byte) (events.Info, error) {
 	info, err := events.DecodeInfo(reply)
-	if err == nil && len(info.Cluster.Nodes) == 0 && info.Map == q.Map {
-		info.Cluster = q.held.Cluster()
+	isBrief := len(info.Cluster.Nodes) == 0 && info.Map == q.Map
+	if err == nil && isBrief {
+		info.Cluster = q.senderMap.Cluster()
 	}
 	return info, err
 }
@@ -58,21 +64,35 @@ const maxFullInfos = 10
 func (n *Node) InfoFor(q InfoQuery) events.Info {
 	s := n.current.Load()
 	if q.Short && s.Map.Len() > maxFullInfos {
-		cluster := events.Cluster{Name: s.Map.Name(), Epoch: s.Map.Epoch(), Copies: s.Map.Copies()}
-		return events.Info{Node: n.Name, ID: n.id, Map: s.Map.ID(), Cluster: cluster}
+		return s.shortInfo()
 	}
-	if !q.Brief || q.Map != s.Map.ID() {
-		info := s.Info()
-		info.Unaware = n.members.Overlooks(q.From, q.Run)
-		return info
+
+	var info events.Info
+	if q.Brief && q.Map == s.Map.ID() {
+		info = s.briefInfoFor(q)
+	} else {
+		info = s.Info()
 	}
-	info := s.briefInfo()
 	info.Unaware = n.members.Overlooks(q.From, q.Run)
-	if q.From == "" { // a client, which has no settings
+	return info
+}
+
+func (n *snapshot) shortInfo() events.Info {
+	cluster := events.Cluster{Name: n.Map.Name(), Epoch: n.Map.Epoch(), Copies: n.Map.Copies()}
+	return events.Info{Node: n.Name, ID: n.id, Map: n.Map.ID(), Cluster: cluster}
+}
+
+// briefInfoFor returns the brief info, with what this node knows about the sender of q.
+func (n *snapshot) briefInfoFor(q InfoQuery) events.Info {
+	info := n.briefInfo()
+	if q.From == "" { // nodes have this list in their settings, but a client does not
 		info.Superseded = n.Superseded()
 	}
+
+	// From these the sender can tell that its data directory is outdated or missing.
 	info.Remembers, info.Origins = n.members.HoldingOf(q.From)
 	info.HeldBefore = n.members.HeldBefore(q.From, q.Run)
+
 	if !n.members.Up(q.From, n.Clock.Now()) {
 		info.Down = []string{q.From}
 	}

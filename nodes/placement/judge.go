@@ -34,6 +34,8 @@ func (m *Map) Judge(place int, key []byte) Verdict {
 			return Verdict{Owner: i + 1}
 		}
 	}
+
+	// The node is no owner. Either others come first, or its own rule does not match.
 	v := Verdict{}
 	if len(owners) == 1 {
 		v.Owners = m.nodes[owners[0]].alone

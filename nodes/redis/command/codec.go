@@ -1,0 +1,108 @@
+package command
+
+import (
+	"bytes"
+	"slices"
+
+	"dht/events/collection"
+)
+
+// maxCodecBytes bounds how long one transaction can occupy its keys by decoding and encoding collections.
+const maxCodecBytes = 1 << 30
+
+// Codec is a cache for the collections of one attempt of a transaction. A collection is stored as one JSON value, so
+// without it each of a thousand ZADDs would decode and encode the whole set. It saves both:
+//
+//   - It remembers the last collection that it has decoded, because consecutive commands tend to use the same key.
+//   - A write leaves a [collection.Snapshot], which is encoded only when its bytes are needed.
+//
+// Commands change a decoded collection in place, so each use checks that it still matches. The zero value is ready to
+// use.
+type Codec struct {
+	Bytes int // decoded and encoded so far
+
+	lastRead    decodedValue
+	lastWritten *collection.Snapshot
+	kept        []string               // the keys that may stay decoded
+	edited      *collection.Collection // the last one that was opened since Savepoint
+}
+
+// decodedValue is a stored value, and the collection that was decoded from it.
+type decodedValue struct {
+	value      []byte
+	collection *collection.Collection
+	writes     int // of the collection at that time
+}
+
+// matches reports whether the collection is what decoding value would return.
+func (d *decodedValue) matches(value []byte) bool {
+	return d.collection != nil && d.collection.Writes() == d.writes && bytes.Equal(value, d.value)
+}
+
+// Savepoint must accompany a savepoint of the transaction, if that is to be followed by [Codec.Rollback].
+func (c *Codec) Savepoint() { c.edited = nil }
+
+// Rollback spares the next command from decoding a collection again, after the transaction has been rolled back.
+func (c *Codec) Rollback() {
+	if c.edited != nil {
+		c.edited.UndoPuts()
+	}
+	c.lastWritten = nil
+}
+
+// decode is like [collection.Decode], but uses the cache.
+func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
+	if c.lastRead.matches(value) {
+		return c.lastRead.collection, true
+	}
+	if c.lastWritten != nil && c.lastWritten.HasValue(value) {
+		return c.reopen(c.lastWritten), true
+	}
+
+	c.Bytes += len(value)
+	decoded, ok := collection.Decode(value)
+	if ok {
+		c.lastRead = decodedValue{value: value, collection: decoded, writes: decoded.Writes()}
+	}
+	return decoded, ok
+}
+
+// reopen returns the collection of a snapshot.
+func (c *Codec) reopen(s *collection.Snapshot) *collection.Collection {
+	if !s.IsCurrent() {
+		c.Bytes += s.Size()
+	}
+	return s.Collection()
+}
+
+// snapshot returns the new state of a collection. It counts as encoded, because any later command may need that.
+func (c *Codec) snapshot(opened openCollection) *collection.Snapshot {
+	const expectedGrowth = 128
+	c.lastWritten = opened.Snapshot(opened.oldSize + expectedGrowth)
+	c.Bytes += c.lastWritten.Size()
+	return c.lastWritten
+}
+
+// maxKeptDecoded limits the collections that a transaction keeps decoded, which takes several times their size.
+const maxKeptDecoded = 8
+
+// keepDecoded reports whether the collection at key may stay decoded. The first keys that ask may.
+func (c *Codec) keepDecoded(key []byte) bool {
+	if slices.Contains(c.kept, string(key)) {
+		return true
+	}
+	if len(c.kept) == maxKeptDecoded {
+		return false
+	}
+	c.kept = append(c.kept, string(key))
+	return true
+}
+
+// open prepares a collection of the given stored size for changes.
+func (c *Codec) open(found *collection.Collection, key []byte, size int) openCollection {
+	if c.edited != found {
+		c.edited = found
+		found.Savepoint()
+	}
+	return openCollection{Collection: found, key: key, oldSize: size, oldLen: found.Len(), oldWrites: found.Writes()}
+}

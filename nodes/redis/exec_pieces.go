@@ -1,0 +1,72 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+
+	"dht/nodes/redis/command"
+	"dht/nodes/tcp/resp"
+)
+
+// spread fills e.calls and returns the number of pieces of each call. With one copy, MGET, MSET, DEL and the like are
+// split into one command per key if their keys have different owners, so that each owner still commits once.
+func (e *execution) spread(calls []call) (counts []int) {
+	server := e.executor.server
+	for i := range calls {
+		c := &calls[i]
+		pieces := calls[i : i+1]
+		if c.isSpreadable() && server.node.Map().Copies() == 1 && !server.txns.SameOwners(c.keys()) {
+			pieces = c.pieces()
+		}
+
+		e.calls = append(e.calls, pieces...)
+		counts = append(counts, len(pieces))
+		for range pieces {
+			e.isPiece = append(e.isPiece, len(pieces) > 1)
+		}
+	}
+	return counts
+}
+
+// isSpreadable reports whether the command handles each of its keys independently.
+func (c *call) isSpreadable() bool {
+	return c.err == nil && c.cmd.data != nil && c.cmd.data.Merge != command.MergeNone
+}
+
+// pieces returns the command once for each of its keys, or once with an error if any key or value is invalid.
+func (c *call) pieces() (pieces []call) {
+	_, _, width := c.cmd.keys.Span()
+	if len(c.Args[1:])%width != 0 {
+		return []call{newCall(c.cmd, c.Args, command.WrongArity(c.cmd.name))}
+	}
+	if err := command.CheckEntries(c.Args[1:], width); err != nil {
+		return []call{newCall(c.cmd, c.Args, err)}
+	}
+
+	for entry := range slices.Chunk(c.Args[1:], width) {
+		pieces = append(pieces, newCall(c.cmd, slices.Concat(c.Args[:1], entry), nil))
+	}
+	return pieces
+}
+
+// writePieces combines the replies to the pieces of a command. If any piece failed, it writes the first error.
+func writePieces(out *resp.Writer, c *call, pieces []result) {
+	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
+	switch {
+	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Merge == command.MergeFirst:
+		out.Buf = append(out.Buf, pieces[max(failed, 0)].reply...)
+	case c.cmd.data.Merge == command.MergeArray:
+		out.Array(len(pieces))
+		for _, r := range pieces {
+			out.Buf = append(out.Buf, bytes.TrimPrefix(r.reply, []byte("*1\r\n"))...)
+		}
+	default:
+		sum := int64(0)
+		for _, r := range pieces {
+			n, _ := strconv.ParseInt(string(bytes.Trim(r.reply, ":\r\n")), 10, 64)
+			sum += n
+		}
+		out.Int(sum)
+	}
+}
