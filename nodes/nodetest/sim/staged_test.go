@@ -182,6 +182,12 @@ func TestScenario_ReleaseWakesHost(t *testing.T) {
 func TestScenario_WaitingWriteSparesRelease(t *testing.T) {
 	s := newHostedCounter(t)
 	s.params.delay = 5 * time.Millisecond
+	s.network.tap = func(l link, op events.Op, _, answer []byte) {
+		if l == (link{"n1", "n3"}) && op == events.OpAccept && bytes.Contains(answer, []byte(events.StatusSuperseded)) {
+			t.Errorf("the host has rejected a write of its guest: %s", answer)
+		}
+	}
+
 	var got events.Answer
 	s.putAll("n3", "7", s.bothKeys(), func(error) {
 		add := events.Request{Key: s.key, Update: events.UpdateAdd, Value: []byte("1"), Level: events.LevelOne}
