@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -178,7 +177,7 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 		return answered
 	})
 	if err == nil && !answered {
-		err = fmt.Errorf("%w: %s did not answer", events.ErrOwnerOffline, node)
+		err = events.SubcodeNoAnswer.Errorf("%w: %s did not answer", events.ErrOwnerOffline, node)
 	}
 	return withContextErr(caller, err)
 }

@@ -160,8 +160,9 @@ func (n *Node) Missing() error {
 	if !n.missing.Load() {
 		return nil
 	}
-	return fmt.Errorf("%w: the data of %s is missing: it started with an empty data directory, but other nodes remember "+
-		"that it stored keys. Mount or restore the directory. If it is lost for good, run: dht confirm-loss %s",
+	return events.SubcodeDataMissing.Errorf("%w: the data of %s is missing: it started with an empty data directory, "+
+		"but other nodes remember that it stored keys. "+
+		"Mount or restore the directory. If it is lost for good, run: dht confirm-loss %s",
 		events.ErrOwnerOffline, n.Name, n.Name)
 }
 

@@ -26,7 +26,7 @@ export async function copies(browser, binary, dir) {
     await cluster.kill('mac')
     await screen.card('mac', 'other nodes have copies')
     await screen.shows('#link', 'mac is down')
-    await screen.shows('#faults', 'mac is down: other nodes have copies of all its keys.')
+    await verdict(screen)
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android and linux/)
     assert.equal(await screen.page.isVisible('#browse-note'), false) // no key is missing
@@ -67,4 +67,18 @@ async function mapChange(screen, cluster) {
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
   await screen.shows('#facts', 'epoch 2 · served by linux')
   await screen.card('linux', 'MD5 is odd')
+}
+
+// verdict checks the view with mac down: the keys stay on a phone's first screen, and advice takes a click.
+async function verdict(screen) {
+  await screen.shows('#verdict', 'All keys are available. If linux or android fails, none will be.')
+  await screen.page.setViewportSize({ width: 390, height: 664 })
+  const bottom = await screen.page.evaluate(() => document.querySelector('#browse-list li').getBoundingClientRect().bottom + scrollY)
+  assert.ok(bottom <= 664, `the first key ends at ${bottom}`)
+  await screen.page.setViewportSize({ width: 1280, height: 900 })
+
+  assert.equal(await screen.count('#faults p:visible'), 0)
+  await screen.page.click('#faults summary:has-text("mac is down.")')
+  await screen.shows('#faults p', 'run dht doctor there')
+  await screen.accessible()
 }

@@ -22,12 +22,13 @@ func TestTop(t *testing.T) {
 	c.dht("put", "greeting", "hello")
 	s := c.startInTerminal("TERM=xterm-256color", "top", "--every", "200ms")
 	s.expect("\x1b[?1049h")
-	s.awaitDrawn(80, "epoch 1", "3 of 3 nodes up", "All is well.", "NODE", "linux", "md5 % 2 == 0", "android", "── ")
+	s.awaitDrawn(80, "epoch 1", "3 of 3 nodes up", "All keys are available.",
+		"NODE", "linux", "md5 % 2 == 0", "android", "── ")
 	c.kill("mac")
-	s.expect("\x1b[31m", "keys stored only there are unavailable.", "down for")
+	s.expect("\x1b[31m", "unavailable.", "down for")
 	s.typeKeys("/mac\r")
 	s.expect("(1 of 3)")
-	s.awaitDrawn(120, "2 of 3 nodes up", "mac is down: keys stored only there are unavailable.", "NODE",
+	s.awaitDrawn(120, "2 of 3 nodes up", "The keys on mac are unavailable.", "mac is down.", "NODE",
 		"sha1 % 3 == 0", "down for")
 	s.typeKeys("q")
 	s.wantExit(0)

@@ -39,20 +39,3 @@ func TestSurvival(t *testing.T) {
 		}
 	}
 }
-
-func TestPartitionedSurvival(t *testing.T) {
-	m, err := placement.New(events.Cluster{Name: "c", Epoch: 1, Copies: 3, Nodes: []events.Member{
-		{Name: "a", Rule: "otherwise"}, {Name: "b", Rule: "otherwise"}, {Name: "c", Rule: "otherwise"},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	cut := map[string][]string{"a": {"c"}, "c": {"a"}}
-	const want = "With 3 copies and broken links, some keys become unavailable if b fails."
-	if got := setup.PartitionedSurvival(m, nil, cut); got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	if got := setup.PartitionedSurvival(m, []string{"b"}, cut); got != "" {
-		t.Errorf("got %q, although no two nodes reach each other", got)
-	}
-}

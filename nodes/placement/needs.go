@@ -48,6 +48,12 @@ func (n Needs) Tolerates(down []string) bool {
 	return !n.unknown && !slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.fails(down) })
 }
 
+// LosesAll reports whether no key has enough owners without the given nodes, which must be distinct. If the rules are
+// too intricate to enumerate, it errs towards false.
+func (n Needs) LosesAll(down []string) bool {
+	return !slices.ContainsFunc(n.groups, func(g ownerGroup) bool { return g.keepsSome(down) })
+}
+
 // Blocking returns the nodes of down that may own a key which has too few owners left. It is empty exactly if
 // [Needs.Tolerates] is true.
 func (n Needs) Blocking(down []string) []string {
@@ -69,6 +75,25 @@ func (g ownerGroup) fails(down []string) bool {
 		}
 	}
 	return fixed+min(drawn, g.draw) > g.spare
+}
+
+// keepsSome reports whether some key of the group can spare those of its owners that are in down.
+func (g ownerGroup) keepsSome(down []string) bool {
+	lost := 0
+	for _, node := range down {
+		if has(g.fixed, node) {
+			lost++
+		}
+	}
+
+	// The luckiest key draws the nodes that are up.
+	missing := g.draw
+	for _, node := range g.pool {
+		if missing > 0 && !has(g.fixed, node) && !slices.Contains(down, node) {
+			missing--
+		}
+	}
+	return lost+missing <= g.spare
 }
 
 func has(sorted []string, node string) bool {

@@ -39,6 +39,8 @@ type Model struct {
 	cluster      events.Cluster
 	cards        []monitor.Card // in map order
 	sum          monitor.Sum
+	verdict      monitor.Verdict
+	findings     []monitor.Finding
 	err          error     // from the last poll
 	lastResponse time.Time // when a node last responded
 	seen         map[string]sighting
@@ -109,6 +111,7 @@ func (m Model) applyPoll(l Look) Model {
 	m.now = l.At
 	m.err = l.Err
 	m.moving = nil
+	m.findings = nil
 	if l.Err != nil {
 		m.cards = allDown(m.cards)
 		m.sum = monitor.Sum{Nodes: len(m.cards)}
@@ -122,6 +125,8 @@ func (m Model) applyPoll(l Look) Model {
 	}
 	m.cards = m.last.Cards
 	m.sum = m.last.Sum()
+	m.verdict = monitor.Judge(m.cards, m.moving)
+	m.findings = monitor.Findings(m.cards, m.moving)
 	m.seen = maps.Clone(m.seen)
 	for i, c := range m.cards {
 		if c.Up {

@@ -48,6 +48,8 @@ func three(uptime int) []client.NodeStatus {
 	}
 	for i := range list {
 		for _, other := range list {
+			member := events.Member{Name: other.Name, Rule: other.Rule}
+			list[i].Info.Cluster.Nodes = append(list[i].Info.Cluster.Nodes, member)
 			if other.Name != list[i].Name {
 				list[i].Info.Links = append(list[i].Info.Links,
 					events.Link{To: other.Name, Path: events.PathRoute, State: events.LinkUp},
@@ -157,7 +159,7 @@ func TestView_80x24(t *testing.T) {
 	want := `three  epoch 1, one copy of each key                   3 of 3 nodes up  10:03:49
 reads/s  17.5k ███                      writes/s  2400 ███
 keys      100k  data 2.0 MB  p50 117µs  p99 6.1ms                        over 1s
-All is well.
+All keys are available. If linux, mac or android fails, some will not be.
 NODE          RULE             KEYS       SHARE READ/S WRITE/S   P50   P99 LINKS
 linux    up   md5 % 2 == 0    50000   50% (50%)  13.0k    1200 116µs 6.0ms   4/4
 mac      up   sha1 % 3 == 0   16700   17% (17%)   4000     400 116µs 6.1ms   4/4
@@ -209,7 +211,7 @@ func TestView_Copies(t *testing.T) {
 		list[i].Expected, list[i].Info.Keys, list[i].Info.Cluster.Copies = 1, 500, 3
 	}
 	v.poll(0, list)
-	v.wantShown("3 copies of each key", "copies    1500", "All is well.", "COPIES", "500 100% (100%)")
+	v.wantShown("3 copies of each key", "copies    1500", "All keys are available", "COPIES", "500 100% (100%)")
 	v.wantHidden("REPAIR")
 	list[2].Info.Keys, list[2].Info.Repair = 100, events.Repair{Left: 400, Done: 20}
 	v.poll(1, list)
@@ -257,7 +259,7 @@ func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.poll(0, three(100))
 	v.poll(2, without(three(102), "mac"))
-	v.wantShown("2 of 3 nodes up", "mac is down: keys stored only there are unavailable.",
+	v.wantShown("2 of 3 nodes up", "The keys on mac are unavailable.", "- mac is down.",
 		"mac      down sha1 % 3 == 0  down for 2s")
 	if content := v.model.View().Content; !strings.Contains(content, "\x1b[31mmac      down") {
 		t.Errorf("mac is not red in %q", content)
@@ -267,7 +269,7 @@ func TestView_NodeDown(t *testing.T) {
 	v.poll(63, without(three(163), "mac"))
 	v.wantShown("down for 1m3s")
 	v.poll(64, three(3))
-	v.wantShown("3 of 3 nodes up", "All is well.", "mac      up   sha1")
+	v.wantShown("3 of 3 nodes up", "All keys are available", "mac      up   sha1")
 }
 
 func TestView_DownSinceBefore(t *testing.T) {
@@ -281,7 +283,7 @@ func TestView_Unreachable(t *testing.T) {
 	v.send(top.Look{At: start, Err: errors.New("no answer from any NATS server")})
 	v.wantShown("Trying again: no answer from any NATS server")
 	v.poll(1, three(100))
-	v.wantShown("All is well.")
+	v.wantShown("All keys are available")
 	v.send(top.Look{At: start.Add(6 * time.Second), Err: errors.New("no answer from any node")})
 	v.wantShown("0 of 3 nodes up", "No response for 5s, trying again: no answer from any node",
 		"linux    down md5 % 2 == 0   down for 5s")
@@ -396,16 +398,16 @@ func TestView_ManyNodes(t *testing.T) {
 	}
 	v := newViewer(t, 80, 24)
 	v.poll(0, list)
-	v.wantShown("50 of 50 nodes up", "The route between node-00 and node-41 is down. (and ", "node-00  up",
-		"1.6% (2.0%)", "48/49", "node-07")
+	v.wantShown("50 of 50 nodes up", "The route between node-00 and node-41 is down.", "lists 46 more", "node-00  up",
+		"1.6% (2.0%)", "48/49", "node-06")
 	v.wantShown("routes    node-41 down, node-01 up", " more\n", "1/50")
-	v.wantHidden("node-20  up")
+	v.wantHidden("node-12  up")
 	v.press("end")
 	v.wantShown("node-43", "node-49", "── node-49 ──", "50/50")
 	v.press("home", "pgdown", "pgdown")
-	v.wantShown("node-20", "── node-20 ──")
+	v.wantShown("node-12", "── node-12 ──")
 	v.press("enter")
-	v.wantShown("node-11", "node-20", "node-28")
+	v.wantShown("node-11", "node-12", "node-18")
 }
 
 func TestModel_PollsOneAtATime(t *testing.T) {

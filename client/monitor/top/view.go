@@ -50,6 +50,7 @@ func (m Model) heading() []string {
 		return []string{m.title(), m.health()}
 	}
 	lines := []string{m.title(), m.rates(), m.totals(), m.health()}
+	lines = append(lines, m.problems()...)
 	if m.moving != nil {
 		lines = append(lines, yellow(m.moving.Bar(m.width/4))+" "+m.moving.Text)
 	}
@@ -120,9 +121,8 @@ func (m Model) totals() string {
 	return justify(text, dim(over), m.width)
 }
 
-// health summarizes the cluster's problems in one line.
+// health returns the verdict, or why there is none.
 func (m Model) health() string {
-	faults := monitor.Faults(m.cards)
 	switch {
 	case m.err != nil && m.polls == 0:
 		return red(fit(fmt.Sprintf("Trying again: %v", m.err), m.width))
@@ -131,18 +131,33 @@ func (m Model) health() string {
 			duration(m.now.Sub(m.lastResponse)), m.err), m.width))
 	case m.polls == 0:
 		return dim("querying the nodes …")
-	case len(faults) == 0:
-		return green("All is well.")
+	case !m.verdict.Available:
+		return red(m.verdict.Text)
+	case m.sum.Failed > 0:
+		return yellow(m.verdict.Text)
 	}
-	more := ""
-	if len(faults) > 1 {
-		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
+	return green(m.verdict.Text)
+}
+
+// problems returns a line for each of the worst findings, and one that leads to the rest.
+func (m Model) problems() (lines []string) {
+	shown := m.findings[:min(len(m.findings), m.height/8)] // most of the screen is for the nodes
+	for _, f := range shown {
+		paint := yellow
+		if f.Severe {
+			paint = red
+		}
+		lines = append(lines, paint(fit("- "+f.Problem, m.width)))
 	}
-	text := fit(faults[0], m.width-len(more)) + more
-	if m.sum.Failed > 0 {
-		return red(text)
+
+	hint := monitor.AdviceHint(m.findings)
+	if more := len(m.findings) - len(shown); more > 0 {
+		hint = strings.TrimSpace(fmt.Sprintf("%s dht status lists %d more.", hint, more))
 	}
-	return yellow(text)
+	if hint != "" {
+		lines = append(lines, dim(hint))
+	}
+	return lines
 }
 
 // nodes returns the table's heading and the rows that fit around the selected node.

@@ -118,7 +118,8 @@ func TestEvents_StatusAndLines(t *testing.T) {
 	s.find("status", `{"name":"linux","up":true,"rule":"prefix \"l\"","keys":1`)
 	c.stop("mac")
 	s.find("line", `"event":"down","node":"mac"`)
-	s.find("status", `{"name":"mac","up":false`, `"faults":["mac is down: keys stored only there are unavailable."`)
+	s.find("status", `{"name":"mac","up":false`, `"faults":["mac is down."`,
+		`"verdict":{"available":false,"text":"The keys on mac are unavailable."}`)
 	if g := p.request("GET", "/v1/status", nil); !strings.Contains(string(g.body), `{"name":"mac","up":false`) ||
 		g.status != http.StatusOK {
 		t.Errorf("/v1/status: %d %s, want mac down", g.status, g.body)

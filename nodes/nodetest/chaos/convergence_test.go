@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -43,19 +42,18 @@ func (c *cluster) awaitConvergence(within time.Duration) {
 	c.t.Logf("all copies converged after %v", time.Since(begun).Round(time.Millisecond))
 	if !eventually(c.t, within, func(context.Context) bool {
 		output, _, err = c.dht("status")
-		lines := strings.Split(strings.TrimSpace(output), "\n") // faults are printed last
-		if c.hasOldNodes && strings.Contains(lines[len(lines)-1], "an older release than") {
-			lines = lines[:len(lines)-1]
+		for line := range strings.Lines(output) {
+			expected := c.hasOldNodes && strings.Contains(line, "an older release than")
+			isProblem := strings.HasPrefix(line, "- ") || strings.Contains(line, "is leaving the cluster")
+			if isProblem && !expected {
+				return false
+			}
 		}
-		return err == nil && routineNote.MatchString(lines[len(lines)-1])
+		return err == nil && strings.HasPrefix(output, "All keys are available")
 	}) {
 		c.t.Errorf("dht status finds faults: %v\n%s", err, output)
 	}
 }
-
-// routineNote matches the notes that dht status prints for a healthy cluster. Faults follow them.
-var routineNote = regexp.MustCompile(
-	`^(If .* is down, its keys|With .* if .* fails?\.|Free disk space:|History (is off|reaches))`)
 
 // divergence describes a record that is misplaced or whose copies differ, or returns "". An owner may lack a tombstone
 // that hides nothing there, once it no longer accepts writes that old.

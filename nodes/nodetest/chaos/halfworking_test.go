@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"dht/nodes/nodetest/hosts"
@@ -69,7 +70,7 @@ func (h *household) awaitStatus(d *device, pattern string) (status string) {
 	return status
 }
 
-var survivalPattern = regexp.MustCompile(`With 3 copies[^,]*, .*? if (.*?) fails?\.`)
+var survivalPattern = regexp.MustCompile(`All keys are available(?:\. If|, and stay so if) (.*?) fails?[.,]`)
 
 // checkSurvival stops the last of the candidates that status allows to fail, if there is one, and checks that the
 // others can still write.
@@ -137,4 +138,28 @@ func TestNode_OutlivesTheReaderOfItsLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	node.wait(true)
+}
+
+// The system accepts connections for a frozen node, which is neither stopped nor reachable.
+func TestDoctor_FrozenNode(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	linux, pi := machines["linux"], machines["pi"]
+	linux.bootstrap(t)
+	node := linux.inviteMachine(t, pi, "pi").cmd.Process
+	if err := node.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = node.Signal(syscall.SIGCONT) }()
+
+	own := pi.start(t, "dht doctor")
+	out := linux.start(t, "dht doctor").wait(false).output()
+	if strings.Contains(out, "can be reached") || !strings.Contains(out, "no contact with pi") {
+		t.Errorf("on linux:\n%s", out)
+	}
+	out = own.wait(false).output()
+	if strings.Contains(out, "another port") || !strings.Contains(out, "may be frozen") {
+		t.Errorf("on pi:\n%s", out)
+	}
 }

@@ -39,7 +39,7 @@ function card({ name }, browse) {
     el('p', { class: 'share-note' }, open, note))
 
   let wasUp, count // count is the number of keys when the node was last up
-  function update(node, nodes, { copies, server, limited }) {
+  function update(node, nodes, { copies, server, limited, available }) {
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
@@ -55,7 +55,7 @@ function card({ name }, browse) {
     setText(keys, limited ? '' : number(count ?? 0))
     if (limited) setText(noun, 'List your keys')
     else setText(noun, count === 1 ? 'key' : 'keys')
-    setText(note, node.up ? shareNote(node, nodes) : absenceNote(node, copies))
+    setText(note, node.up ? shareNote(node, nodes) : absenceNote(node, available))
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
   return { root, update }
@@ -76,9 +76,9 @@ function verdictOf(node) {
   return { state: 'up', word: node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up' }
 }
 
-function absenceNote(node, copies) {
+function absenceNote(node, available) {
   if (storesNothing(node)) return 'no key depends on it'
-  return copies > 2 ? 'other nodes have copies' : 'offline, not lost'
+  return available ? 'other nodes have copies' : 'offline, not lost'
 }
 
 function lastSeen({ silence_ms: silence }, server) {
