@@ -79,10 +79,13 @@ func TestService_InstallAndJoin(t *testing.T) {
 	run(pi, command).wait(false).await("token was not used")
 	run(pi, "touch linger").wait(true)
 	join := run(pi, command)
+	invite.await("Waiting for the service of pi")
 	unit := pi.startUnit(t, "pi")
 	join.wait(true).await(`pi is running\.`)
 	join.await("dht service logs pi") // without -c
-	invite.wait(true)
+	if out := invite.wait(true).output(); strings.Contains(out, "gone for good") {
+		t.Errorf("invite took the restart for a failure:\n%s", out)
+	}
 	run(pi, "dht get greeting").wait(true).await("^hello$")
 
 	run(pi, "dht service status").wait(true).await("pi is running")

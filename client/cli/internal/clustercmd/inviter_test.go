@@ -62,3 +62,23 @@ func TestAppendOwnAddrs(t *testing.T) {
 		}
 	}
 }
+
+func TestNewcomer_HasSettled(t *testing.T) {
+	now := time.Now()
+	longAgo := now.Add(-2 * serviceStartTimeout)
+	for name, c := range map[string]struct {
+		node     newcomer
+		up, want bool
+	}{
+		"runs in the foreground":  {newcomer{joined: now}, true, true},
+		"is about to stop":        {newcomer{joined: now, service: true}, true, false},
+		"its service is starting": {newcomer{joined: now, service: true, stopped: true}, false, false},
+		"its service runs":        {newcomer{joined: now, service: true, stopped: true}, true, true},
+		"its service has failed":  {newcomer{joined: longAgo, service: true, stopped: true}, false, true},
+		"was started by hand":     {newcomer{joined: longAgo, service: true}, true, true},
+	} {
+		if got := c.node.hasSettled(c.up); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
