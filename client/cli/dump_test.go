@@ -32,6 +32,12 @@ func TestDump_Intents(t *testing.T) {
 		t.Errorf("with a prefix: exit status %d: %s%s, want status 0", status, out, errs)
 	}
 
+	var both strings.Builder
+	cli.Run(t.Context(), []string{"dump", "--data", dir}, nil, &both, &both)
+	if !strings.Contains(both.String(), "}\nresolved ") {
+		t.Errorf("with 2>&1, the note does not follow the last line: %s", &both)
+	}
+
 	forget(t, dir, "from") // as on a node that does not own the primary key
 	status, out, errs := dump()
 	if status == 0 || !strings.Contains(errs, `: "to";`) || strings.Contains(out, `{"key":"to"`) ||

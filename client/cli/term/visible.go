@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -17,8 +18,8 @@ import (
 
 // Legible returns printable text unchanged, and quotes anything else on one line.
 func Legible(b []byte) string {
-	if utf8.Valid(b) && bytes.IndexFunc(b, hidden) < 0 {
-		return string(b)
+	if text := string(b); Visible(text) == text {
+		return text
 	}
 	return strconv.Quote(string(b))
 }
@@ -32,21 +33,56 @@ func Escaped(text, kept string) string {
 		return text
 	}
 	var out strings.Builder
-	for len(text) > 0 {
-		r, n := utf8.DecodeRuneInString(text)
-		char := text[:n]
+	for at := 0; at < len(text); {
+		if n := ordinaryLen(text[:at], text[at:]); n > 0 {
+			out.WriteString(text[at : at+n])
+			at += n
+			continue
+		}
+
+		r, n := utf8.DecodeRuneInString(text[at:])
+		char := text[at : at+n]
 		invalid := r == utf8.RuneError && n == 1
 		control := hidden(r) && !strings.ContainsRune(kept, r)
 		if invalid || control {
 			char = strings.Trim(strconv.Quote(char), `"`)
 		}
 		out.WriteString(char)
-		text = text[n:]
+		at += n
 	}
 	return out.String()
 }
 
 func hidden(r rune) bool { return !unicode.IsPrint(r) }
+
+// regionalFlag matches a flag such as that of Scotland, which is spelled with invisible tags.
+var regionalFlag = regexp.MustCompile(`^\x{1f3f4}[\x{e0061}-\x{e007a}]{5}\x{e007f}`)
+
+// ordinaryLen returns how many bytes at the start of rest are ordinary writing after before, even if they are [hidden].
+func ordinaryLen(before, rest string) int {
+	r, n := utf8.DecodeRuneInString(rest)
+	switch {
+	case r == '\u3000': // the space of Japanese and Chinese
+		return n
+	case '\U0001f600' <= r && r <= '\U0001faff': // emoji, which may be newer than Go's tables
+		return n
+	case r == '\U0001f3f4':
+		return len(regionalFlag.FindString(rest))
+	case r == '\u200c', r == '\u200d': // the non-joiner and the joiner
+		previous, _ := utf8.DecodeLastRuneInString(before)
+		next, _ := utf8.DecodeRuneInString(rest[n:])
+		if joins(previous) || (before != "" && joins(next)) {
+			return n
+		}
+	}
+	return 0
+}
+
+// joins reports whether a joiner can change the shape of r: a letter of Persian, a mark of an Indic script, or an
+// emoji. Elsewhere it would only make different keys look alike.
+func joins(r rune) bool {
+	return r != utf8.RuneError && unicode.In(r, unicode.Arabic, unicode.Mn, unicode.So)
+}
 
 // WriteJSON writes v as a line of JSON that is safe for a terminal. It also escapes the control characters that the
 // encoder leaves alone.

@@ -59,3 +59,29 @@ func TestEscapedJSON_ForPowerShell(t *testing.T) {
 		t.Errorf("%s is read back as %q, %v", got, back, err)
 	}
 }
+
+func TestLegible_OrdinaryWriting(t *testing.T) {
+	for text, wantQuotes := range map[string]bool{
+		"می\u200cخواهم":  false,
+		"PDF\u200cها":    false,
+		"山田\u3000太郎":     false,
+		"👩🏽\u200d💻":      false,
+		"🏳\ufe0f\u200d🌈": false,
+		"\U0001fae9":     false,
+		"🏴\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f": false,
+
+		"ad\u200dmin": true,
+		"admin\u200c": true,
+		"a\u200bb":    true,
+		"a\U000e0067": true,
+		"سلام\u200f":  true,
+		"سلام\u202e":  true,
+		"\u2066سلام":  true,
+		"山\t田":        true,
+		"\xff":        true,
+	} {
+		if got := Legible([]byte(text)); (got != text) != wantQuotes {
+			t.Errorf("Legible(%q) = %s", text, got)
+		}
+	}
+}

@@ -46,6 +46,12 @@ func logs(ctx context.Context, a *app.App, o options) error {
 	if err != nil {
 		return err
 	}
+	if o.follow {
+		var stop context.CancelFunc
+		ctx, stop = a.Out.WhileRead(ctx)
+		defer stop()
+	}
+
 	printLine := a.LogPrinter(a.Out)
 	empty := true
 	err = readLog(ctx, p.log(o.lines, o.follow), func(line []byte) error {

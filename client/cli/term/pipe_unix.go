@@ -1,0 +1,36 @@
+//go:build unix
+
+package term
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// WhileRead returns a context that is canceled once the output is a pipe without a reader, as after head -1. Otherwise
+// a command that waits for events would notice that only at its next write.
+func (t *Terminal) WhileRead(ctx context.Context) (context.Context, context.CancelFunc) {
+	const interval = 250 * time.Millisecond
+	ctx, cancel := context.WithCancel(ctx)
+	file, ok := t.out.(*os.File)
+	if !ok || t.live {
+		return ctx, cancel
+	}
+
+	output := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
+	go func() {
+		defer cancel()
+		for output[0].Revents&(unix.POLLERR|unix.POLLHUP) == 0 {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(interval):
+				_, _ = unix.Poll(output, 0) // a failure reports no events
+			}
+		}
+	}()
+	return ctx, cancel
+}
