@@ -4,6 +4,7 @@ import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
 import { changedElsewhere, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { Screen, launch } from './screen.mjs'
+import { ui } from './ui.mjs'
 import { collections, files, images, linkOnPhone, links, neverScript, search, tree } from './values.mjs'
 
 const MARKED_WITHIN = 3000 // milliseconds from killing a node until its card shows it as down
@@ -414,6 +415,7 @@ try {
     await manyNodes(screen)
   }
   await copies(browser, `${dir}/dht`, `${dir}/copies`)
+  await ui(browser, `${dir}/dht`, `${dir}/ui`)
   console.log('web UI: all checks passed on the desktop and the phone')
 } finally {
   await browser.close()

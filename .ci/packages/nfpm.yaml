@@ -6,7 +6,7 @@ maintainer: ${MAINTAINER}
 license: Apache-2.0
 section: net
 description: |
-  hash table spread over the machines you already have
+  key-value store spread over the machines you already have
   Placement rules that people can read say which machine keeps which keys.
   Requests are messages on a NATS bus; Redis clients work, too.
 contents:

@@ -2,7 +2,8 @@ package cli
 
 // Help texts. They are also the source of the manual pages and of docs/reference/commands.md.
 
-const rootHelp = `A hash table spread over the machines you already have.
+const rootHelp = `A key-value store spread over the machines you already have.
+Use it for shared configuration, sessions, counters and locks.
 
 Readable placement rules decide which nodes store each key. Requests travel
 over a NATS message bus that is embedded in the nodes, so there is no central
@@ -28,7 +29,8 @@ const shellHelp = `Run commands at an interactive prompt, over one connection.
 
 The key and cluster commands take the same arguments and flags as on the
 command line. Command names are not case-sensitive. Quote words as in a POSIX
-shell.
+shell. If a command asks for an admin's login, the shell keeps it until you
+exit, and uses it only for commands that need it.
 
   Tab        complete a command, flag, node or key
   Up, Down   go through the history

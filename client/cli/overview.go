@@ -12,13 +12,14 @@ var overview = [...]struct {
 	title    string
 	commands []string
 }{
-	{"Get started:", []string{"init", "invite", "join", "put", "get"}},
-	{"Keys:", []string{"keys", "delete", "watch", "undo", "history", "restore", "dump", "load"}},
-	{"Machines:", []string{"status", "doctor", "service", "node", "apply", "drain", "users"}},
-	{"Try it and look inside:", []string{"demo", "up", "explain", "monitor", "shell"}},
+	{"Try it on this machine:", []string{"demo", "up", "put", "get", "explain"}},
+	{"Set up your machines:", []string{"init", "service", "invite", "join"}},
+	{"Keys:", []string{"ui", "shell", "keys", "delete", "watch", "undo", "history", "restore", "dump", "load"}},
+	{"Cluster:", []string{"status", "doctor", "monitor", "node", "apply", "drain", "users"}},
 }
 
-const overviewIntro = `A hash table spread over the machines you already have.
+const overviewIntro = `A key-value store spread over the machines you already have.
+Use it for shared configuration, sessions, counters and locks.
 
 Usage:
   dht COMMAND [flags]

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"dht/events"
 	"dht/events/safefile"
 
 	"github.com/adrg/xdg"
@@ -48,24 +49,44 @@ func (p *Prompt) Close() error {
 	return p.lines.Close()
 }
 
-// Read returns the next line, io.EOF at Ctrl-D, or why ctx ended: nothing can
-// end a read from a terminal, the goroutine that waits in it ends with the
-// process.
+// Read returns the next line, or io.EOF at Ctrl-D. Once ctx is done, the prompt can only be closed.
 func (p *Prompt) Read(ctx context.Context, text string) (string, error) {
+	for {
+		line, err := p.Ask(ctx, text, false)
+		if ctx.Err() != nil || !errors.Is(err, events.ErrInterrupted) {
+			return line, err
+		}
+	}
+}
+
+// Ask is like [Prompt.Read], but Ctrl-C returns [events.ErrInterrupted] instead of starting a fresh line. A secret
+// answer is not echoed.
+func (p *Prompt) Ask(ctx context.Context, question string, secret bool) (string, error) {
+	read := p.lines.Prompt
+	if secret {
+		read = p.lines.PasswordPrompt
+	}
+
+	line, err := AwaitLine(ctx, func() (string, error) { return read(question) })
+	if errors.Is(err, liner.ErrPromptAborted) {
+		return "", events.ErrInterrupted
+	}
+	return line, err
+}
+
+// AwaitLine returns the result of read, or the cause of ctx if that is done first. A read from a terminal cannot be
+// interrupted, so its goroutine may stay blocked until the process exits.
+func AwaitLine(ctx context.Context, read func() (string, error)) (string, error) {
 	type result struct {
 		line string
 		err  error
 	}
 	typed := make(chan result, 1)
 	go func() {
-		for {
-			line, err := p.lines.Prompt(text)
-			if !errors.Is(err, liner.ErrPromptAborted) { // Ctrl-C: a fresh line
-				typed <- result{line, err}
-				return
-			}
-		}
+		line, err := read()
+		typed <- result{line, err}
 	}()
+
 	select {
 	case r := <-typed:
 		return r.line, r.err

@@ -2,6 +2,7 @@ package web
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -27,7 +28,13 @@ func reply(w http.ResponseWriter, status int, v any) {
 	_, _ = w.Write(append(body, '\n')) // the client may be gone
 }
 
-func fail(w http.ResponseWriter, err error) { failWith(w, events.CodeOf(err).HTTPStatus(), err) }
+func fail(w http.ResponseWriter, err error) {
+	if errors.Is(err, events.ErrPermission) { // from a node, for the login of a [ClientBackend]
+		forbid(w, err)
+		return
+	}
+	failWith(w, events.CodeOf(err).HTTPStatus(), err)
+}
 
 func failWith(w http.ResponseWriter, status int, err error) {
 	code := events.CodeOf(err)

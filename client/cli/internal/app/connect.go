@@ -22,7 +22,7 @@ import (
 // Client connects to the cluster selected by the flags, the environment and the cluster file. In a shell it reuses the
 // session's connection if possible. The caller must close the client.
 func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
-	if g.Session.matches(g) {
+	if g.Login == nil && g.Session.matches(g) {
 		return g.Session.share(ctx, client.Options{Timeout: g.RequestTimeout(), Level: events.Level(g.level),
 			Route: g.requestRoute(), Unshared: g.Unshared})
 	}
@@ -165,7 +165,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
-	if err := setCredentials(c, &o); err != nil {
+	if err := setCredentials(c, g.Login, &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
@@ -223,6 +223,9 @@ func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 // use.
 type Session struct {
 	Flags // those that the shell was started with
+
+	// admin is the login that was typed for an earlier line, for later ones that need it. Only the running line uses it.
+	admin *Login
 
 	mu   sync.Mutex     // guards conn
 	conn *client.Client // nil while disconnected

@@ -1,0 +1,58 @@
+package monitorcmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+
+	"dht/client/cli/internal/proc"
+)
+
+// browserCommand returns the command that opens a file in the user's browser, or nil if the user could not see one.
+func browserCommand() *exec.Cmd {
+	isRemote := os.Getenv("SSH_CONNECTION") != ""
+	switch {
+	case os.Getenv("BROWSER") != "":
+		return exec.Command(os.Getenv("BROWSER"))
+	case runtime.GOOS == "darwin" && !isRemote:
+		return exec.Command("open")
+	case runtime.GOOS == "windows" && !isRemote:
+		return exec.Command("rundll32", "url.dll,FileProtocolHandler")
+	case os.Getenv("DISPLAY") != "", os.Getenv("WAYLAND_DISPLAY") != "":
+		return exec.Command("xdg-open")
+	}
+	return nil
+}
+
+const redirectPage = `<!doctype html>
+<title>dht</title>
+<meta http-equiv="refresh" content="0; url=%[1]s">
+<a href="%[1]s">Open the web UI</a>
+`
+
+// openInBrowser starts browser with a file of mode 0600 that redirects to link, because other users of the machine can
+// read a process's arguments. cleanup removes the file.
+func openInBrowser(browser *exec.Cmd, link string) (cleanup func(), err error) {
+	file, err := os.CreateTemp("", "dht-ui-*.html")
+	if err != nil {
+		return nil, err
+	}
+	cleanup = func() { _ = os.Remove(file.Name()) }
+
+	_, err = fmt.Fprintf(file, redirectPage, link)
+	err = errors.Join(err, file.Close())
+	if err == nil {
+		browser.Args = append(browser.Args, file.Name())
+		proc.Detach(browser)
+		err = browser.Start()
+	}
+	if err != nil {
+		cleanup()
+		return nil, err
+	}
+
+	go func() { _ = browser.Wait() }()
+	return cleanup, nil
+}
