@@ -121,7 +121,7 @@ func TestProblem_ReasonOfANewerRelease(t *testing.T) {
 }
 
 func TestReasons_AreInTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/applications.md")
+	page, err := os.ReadFile("../../docs/reference/applications.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,8 +34,8 @@ The standard ~go_*~ and ~process_*~ metrics of the Prometheus Go client are expo
 | ~status~ | the node's reply, such as ~stored~, ~not-stored~, ~found~ or ~absent~ |
 | ~path~ | ~route~ between embedded NATS servers, ~nats~ to an external server, ~tcp~ directly to another node |
 | ~state~ | ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
-| ~health~ | the node's [verdict](../guides/monitoring.md#health) |
-| ~reason~ | of ~dht_ready~, an [error code](errors.md) or empty; otherwise that of a [refusal](../guides/applications.md#see-what-is-refused) |
+| ~health~ | the node's [verdict](monitoring.md#health) |
+| ~reason~ | of ~dht_ready~, an [error code](errors.md) or empty; otherwise that of a [refusal](applications.md#refusals) |
 | ~user~ | the name of a user; empty without a login |
 
 A key is never a label. The ~_info~ metrics are always 1. Histogram buckets grow by a factor of 4, from 4 µs to 17 s.

@@ -1,0 +1,64 @@
+package cli_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// TestManual_Cron checks that the crontab line of the guide runs a short job once a day, whether the machines start
+// together or one after another.
+func TestManual_Cron(t *testing.T) {
+	needs.Programs(t, "date", "uname")
+	t.Parallel()
+	r := newReader(t)
+	r.start(transcript{"dht up", "Ready."})
+	line := cronCommand(t, blocks(t, repository(t, "docs/guides/scripts.md"), "crontab")[0])
+	job := "#!/bin/sh\necho run >> runs\n"
+	if err := os.WriteFile(filepath.Join(r.dir, "report.sh"), []byte(job), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	for day, zone := range zonesAtNoon() {
+		machine := func() {
+			out, err := r.command("export TZ=" + zone + "; " + line).CombinedOutput()
+			if err != nil && !strings.Contains(string(out), "the key exists") {
+				t.Errorf("%s: %v\n%s", line, err, out)
+			}
+		}
+
+		var together sync.WaitGroup
+		for range 3 {
+			together.Go(machine)
+		}
+		together.Wait()
+		machine() // starts after the job has ended
+
+		if runs := strings.Count(contents(t, filepath.Join(r.dir, "runs")), "\n"); runs != day+1 {
+			t.Fatalf("the job has run %d times by day %d", runs, day+1)
+		}
+	}
+}
+
+// cronCommand returns the command that cron passes to the shell for a crontab line, with dht taken from the PATH.
+func cronCommand(t *testing.T, line string) string {
+	t.Helper()
+	if strings.Count(line, "%") != strings.Count(line, `\%`) {
+		t.Fatalf("cron ends the command at an unescaped %%: %s", line)
+	}
+	command := strings.SplitN(line, " ", 6)[5]
+	return strings.NewReplacer(`\%`, "%", "/usr/local/bin/", "").Replace(command)
+}
+
+// zonesAtNoon returns two values of TZ in which it is now about noon, on different dates. Neither date changes while
+// a test runs.
+func zonesAtNoon() []string {
+	hoursWest := (time.Now().UTC().Hour() + 12) % 24
+	return []string{fmt.Sprintf("WEST%d", hoursWest), fmt.Sprintf("EAST%d", hoursWest-24)}
+}
