@@ -17,6 +17,7 @@ const overflow = `EVAL "redis.call('hincrby',KEYS[1],'n',100) ` +
 	`redis.pcall('hset',KEYS[2],'f',string.rep('x',300000))" 2 l l2`
 
 func TestMerge_RollsBackOnlyWhatMeetsAFullCollection(t *testing.T) {
+	needs.Speed(t) // its scripts build megabytes, and a group that runs too long is split
 	t.Parallel()
 	const rounds = 8
 	for _, copies := range []events.Copies{1, 3} {
