@@ -12,19 +12,16 @@ import (
 func TestSurvival(t *testing.T) {
 	const three, halves = "otherwise,otherwise,otherwise", "md5 % 2 == 0,md5 % 2 == 1"
 	for _, tt := range []struct {
-		copies            events.Copies
-		rules, down, want string
+		copies      events.Copies
+		rules, want string
 	}{
-		{1, "otherwise", "", "If a is down, its keys are unavailable."},
-		{1, halves + ",otherwise", "", "If a or b is down, its keys are unavailable. No key depends on c."},
-		{1, three + "," + three, "", "If a, b, c, d or one of 2 others is down, its keys are unavailable."},
-		{2, three, "", "With 2 copies, some keys become unavailable if a, b or c fails."},
-		{3, three + ",nothing", "d",
-			"With 3 copies, all keys stay available if any one node fails. No key depends on d."},
-		{3, halves + "," + halves + "," + halves, "a",
-			"With 3 copies and a out of service, some keys become unavailable if c or e fails."},
-		{3, three, "a b", ""},
-		{5, three + "," + three, "", "With 5 copies, all keys stay available if any 2 nodes fail."},
+		{1, "otherwise", "If a is down, its keys are unavailable."},
+		{1, halves + ",otherwise", "If a or b is down, its keys are unavailable. No key depends on c."},
+		{1, three + "," + three, "If a, b, c, d or one of 2 others is down, its keys are unavailable."},
+		{2, three, "With 2 copies, some keys become unavailable if a, b or c fails."},
+		{2, "otherwise,otherwise", "With 2 copies, all keys become unavailable if a or b fails."},
+		{3, three + ",nothing", "With 3 copies, all keys stay available if any one node fails. No key depends on d."},
+		{5, three + "," + three, "With 5 copies, all keys stay available if any 2 nodes fail."},
 	} {
 		c := events.Cluster{Name: "c", Epoch: 1, Copies: tt.copies}
 		for i, rule := range strings.Split(tt.rules, ",") {
@@ -34,7 +31,7 @@ func TestSurvival(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := setup.Survival(m, strings.Fields(tt.down)); got != tt.want {
+		if got := setup.Survival(m); got != tt.want {
 			t.Errorf("got %q, want %q", got, tt.want)
 		}
 	}

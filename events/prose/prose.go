@@ -1,7 +1,11 @@
 // Package prose formats values for use in sentences.
 package prose
 
-import "strings"
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // List joins items as in a sentence: "a, b and c".
 func List(items []string) string { return Join(items, "and") }
@@ -13,4 +17,14 @@ func Join(items []string, conjunction string) string {
 		return strings.Join(items, "")
 	}
 	return strings.Join(items[:last], ", ") + " " + conjunction + " " + items[last]
+}
+
+// AnyOf joins items with "or", and shortens a long list: "a, b, c, d or one of 2 others".
+func AnyOf(items []string) string {
+	const maxItems = 5
+	if len(items) > maxItems {
+		shown := slices.Clone(items[:maxItems-1])
+		items = append(shown, fmt.Sprintf("one of %d others", len(items)-len(shown)))
+	}
+	return Join(items, "or")
 }
