@@ -184,6 +184,7 @@ func (c *committer) setFull(full bool, why error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.full = why
+	j.wasFull = j.wasFull || full
 }
 
 // publishStep is the number of entries indexed per lock acquisition, which bounds the delay for readers.

@@ -58,6 +58,7 @@ type Journal struct {
 	corruption *corruption // nil: no damage was found
 	err        error       // why the journal stopped writing
 	full       error       // why writes are suspended until there is space
+	wasFull    bool        // full has been set since Open
 	closed     bool
 }
 
@@ -172,6 +173,14 @@ func (j *Journal) Ready() error {
 		return fmt.Errorf("%w: %w", events.ErrReadOnly, j.full)
 	}
 	return nil
+}
+
+// WasFull reports whether the journal has run out of space since it was opened. Unlike the result of [Journal.Ready],
+// that does not change when a small write fits.
+func (j *Journal) WasFull() bool {
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	return j.wasFull
 }
 
 // stopped returns the error for writers if writes have stopped, or nil.

@@ -70,6 +70,10 @@ func TestNode_FullDisk(t *testing.T) {
 	if status, text := send("GET", "readyz", ""); status != 200 {
 		t.Fatalf("before: %d %s, want 200", status, text)
 	}
+	if node.node.Info().WasFull {
+		t.Error("WasFull is set on an empty disk")
+	}
+
 	filler := filepath.Join(dir, "filler")
 	if err := os.WriteFile(filler, make([]byte, 4<<20), 0o600); err == nil {
 		t.Error("the disk is not full")
@@ -100,6 +104,9 @@ func TestNode_FullDisk(t *testing.T) {
 		}
 		return nil
 	})
+	if !node.node.Info().WasFull {
+		t.Error("WasFull is not set after the disk was full")
+	}
 	if status, text := send("PUT", "v1/keys/k", "v"); status != 200 {
 		t.Errorf("a put with free space again: %d %s", status, text)
 	}
