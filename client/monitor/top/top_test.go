@@ -255,6 +255,12 @@ func TestView_SmallerThanUsual(t *testing.T) {
 	v.wantShown("epoch 1", "SHARE", "── linux", "q quit  ↑↓ select")
 }
 
+func TestView_PhoneShowsWholeVerdict(t *testing.T) {
+	v := newViewer(t, 44, 24)
+	v.poll(0, three(100))
+	v.wantShown("All keys are available. If linux, mac or\nandroid fails, some will not be.", "33300")
+}
+
 func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.poll(0, three(100))

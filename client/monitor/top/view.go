@@ -2,6 +2,7 @@ package top
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,13 +45,16 @@ func (m Model) render() string {
 // minFullHeight is the minimum screen height for showing rates and details.
 const minFullHeight = 12
 
+// minWrapHeight is the minimum screen height for giving a sentence a second line.
+const minWrapHeight = 20
+
 // heading returns the lines that summarize the cluster.
 func (m Model) heading() []string {
 	if m.height < minFullHeight || m.polls == 0 {
-		return []string{m.title(), m.health()}
+		return append([]string{m.title()}, m.health()...)
 	}
-	lines := []string{m.title(), m.rates(), m.totals(), m.health()}
-	lines = append(lines, m.problems()...)
+
+	lines := slices.Concat([]string{m.title(), m.rates(), m.totals()}, m.health(), m.problems())
 	if m.moving != nil {
 		lines = append(lines, yellow(m.moving.Bar(m.width/4))+" "+m.moving.Text)
 	}
@@ -122,32 +126,43 @@ func (m Model) totals() string {
 }
 
 // health returns the verdict, or why there is none.
-func (m Model) health() string {
+func (m Model) health() []string {
 	switch {
 	case m.err != nil && m.polls == 0:
-		return red(fit(fmt.Sprintf("Trying again: %v", m.err), m.width))
+		return m.wrap(red, fmt.Sprintf("Trying again: %v", m.err))
 	case m.err != nil:
-		return red(fit(fmt.Sprintf("No response for %s, trying again: %v",
-			duration(m.now.Sub(m.lastResponse)), m.err), m.width))
+		silence := duration(m.now.Sub(m.lastResponse))
+		return m.wrap(red, fmt.Sprintf("No response for %s, trying again: %v", silence, m.err))
 	case m.polls == 0:
-		return dim("querying the nodes …")
+		return m.wrap(dim, "querying the nodes …")
 	case !m.verdict.Available:
-		return red(m.verdict.Text)
+		return m.wrap(red, m.verdict.Text)
 	case m.sum.Failed > 0:
-		return yellow(m.verdict.Text)
+		return m.wrap(yellow, m.verdict.Text)
 	}
-	return green(m.verdict.Text)
+	return m.wrap(green, m.verdict.Text)
+}
+
+// wrap returns text as one line, or as two on a screen that is narrow and tall, like a phone's.
+func (m Model) wrap(paint func(string) string, text string) []string {
+	first, _, wraps := strings.Cut(ansi.Wordwrap(text, m.width, ""), "\n")
+	if !wraps || m.height < minWrapHeight {
+		return []string{paint(fit(text, m.width))}
+	}
+
+	rest := strings.TrimSpace(strings.TrimPrefix(text, first))
+	return []string{paint(first), paint(fit(rest, m.width))}
 }
 
 // problems returns a line for each of the worst findings, and one that leads to the rest.
 func (m Model) problems() (lines []string) {
 	shown := m.findings[:min(len(m.findings), m.height/8)] // most of the screen is for the nodes
 	for _, f := range shown {
-		paint := yellow
 		if f.Severe {
-			paint = red
+			lines = append(lines, m.wrap(red, "- "+f.Problem)...)
+		} else {
+			lines = append(lines, yellow(fit("- "+f.Problem, m.width)))
 		}
-		lines = append(lines, paint(fit("- "+f.Problem, m.width)))
 	}
 
 	hint := monitor.AdviceHint(m.findings)
@@ -155,7 +170,7 @@ func (m Model) problems() (lines []string) {
 		hint = strings.TrimSpace(fmt.Sprintf("%s dht status lists %d more.", hint, more))
 	}
 	if hint != "" {
-		lines = append(lines, dim(hint))
+		lines = append(lines, m.wrap(dim, hint)...)
 	}
 	return lines
 }
