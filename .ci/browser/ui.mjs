@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { freePorts } from './cluster.mjs'
@@ -26,8 +27,8 @@ class Machine {
   constructor(binary, dir) {
     this.binary = binary
     this.dir = dir
-    this.env = { PATH: process.env.PATH, HOME: dir, TMPDIR: dir, BROWSER: `${dir}/browser` }
-    mkdirSync(dir)
+    this.env = { PATH: process.env.PATH, HOME: dir, TMPDIR: `${dir}/tmp`, BROWSER: `${dir}/browser` }
+    mkdirSync(this.env.TMPDIR, { recursive: true })
     writeFileSync(this.env.BROWSER, '#!/bin/sh\nprintf %s "$*" > ~/opening && mv ~/opening ~/opened-$PPID\n', { mode: 0o700 })
   }
 
@@ -132,6 +133,14 @@ async function asReader(browser, machine) {
   await screen.shows('#outcome', 'requires a writer')
 }
 
+// A browser from a Snap package cannot read the temporary directory.
+async function withSnap(browser, machine) {
+  mkdirSync(`${machine.dir}/snap`)
+  const { file, screen } = await machine.open(browser)
+  assert.equal(dirname(file), machine.dir)
+  await screen.shows('#browse-list', 'notes/')
+}
+
 export async function ui(browser, binary, dir) {
   const machine = new Machine(binary, dir)
   try {
@@ -140,6 +149,7 @@ export async function ui(browser, binary, dir) {
     await asWriter(browser, machine, 'bob')
     await asWriter(browser, machine, 'ann', '--keys', 'notes/')
     await asReader(browser, machine)
+    await withSnap(browser, machine)
   } finally {
     for (const child of machine.children) child.kill('SIGKILL')
   }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 
 	"dht/client/cli/internal/proc"
@@ -35,7 +36,7 @@ const redirectPage = `<!doctype html>
 // openInBrowser starts browser with a file of mode 0600 that redirects to link, because other users of the machine can
 // read a process's arguments. cleanup removes the file.
 func openInBrowser(browser *exec.Cmd, link string) (cleanup func(), err error) {
-	file, err := os.CreateTemp("", "dht-ui-*.html")
+	file, err := os.CreateTemp(redirectDir(), "dht-ui-*.html")
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +54,19 @@ func openInBrowser(browser *exec.Cmd, link string) (cleanup func(), err error) {
 		return nil, err
 	}
 
-	go func() { _ = browser.Wait() }()
+	go func() { _ = browser.Wait() }() // nothing waits for this, because the browser may outlive the command
 	return cleanup, nil
+}
+
+// redirectDir returns a directory whose files the browser can read. A Snap package, such as Ubuntu's Firefox, has a
+// private /tmp, and cannot read hidden directories of the user either.
+func redirectDir() string {
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return os.TempDir()
+	}
+	if _, err := os.Stat(filepath.Join(home, "snap")); err != nil {
+		return os.TempDir()
+	}
+	return home
 }
