@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,15 @@ import (
 
 	"dht/client"
 )
+
+// ChangeInProgress returns the change of the cluster map that nodes report, or the zero value if there is none or it
+// cannot be fetched. Unlike nodes, it includes the nodes that are leaving.
+func ChangeInProgress(ctx context.Context, c *client.Client, nodes []client.NodeStatus) (change client.Moving) {
+	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
+		change, _ = c.Moving(ctx) // the status is useful without it
+	}
+	return change
+}
 
 // Progress is the state of a change of the cluster map, as shown by `dht apply`, `dht top` and the web UI.
 type Progress struct {

@@ -12,8 +12,20 @@ import (
 	"dht/nodes/access"
 )
 
-// CheckIdentity returns [events.ErrWrongFolder] if the data directory dir is from another cluster than c, which may
-// have had the same name.
+// ForeignDataError reports a data directory of another cluster. It wraps [events.ErrWrongFolder].
+type ForeignDataError struct {
+	Problem string
+	Advice  string
+}
+
+func (e ForeignDataError) Error() string {
+	return fmt.Sprintf("%v: %s: %s", events.ErrWrongFolder, e.Problem, e.Advice)
+}
+
+func (e ForeignDataError) Unwrap() error { return events.ErrWrongFolder }
+
+// CheckIdentity returns a [ForeignDataError] if the data directory dir is from another cluster than c, which may have
+// had the same name.
 func CheckIdentity(c *configs.Config, dir string) error {
 	want := c.ID()
 	has := idIn(dir)
@@ -23,9 +35,12 @@ func CheckIdentity(c *configs.Config, dir string) error {
 	if has == "" && !hasOtherUsers(c, dir) { // the directory predates identities
 		return nil
 	}
-	return fmt.Errorf("%w: %s belongs to another cluster than %s: restore that cluster's configuration directory; "+
-		"or, to start without its keys, run: mv %s %s", events.ErrWrongFolder, dir, c.File,
-		shellword.Path(dir), shellword.Path(dir+".old"))
+
+	move := "mv " + shellword.Path(dir) + " " + shellword.Path(dir+".old")
+	return ForeignDataError{
+		Problem: dir + " belongs to another cluster than " + c.File,
+		Advice:  "restore that cluster's configuration directory; or, to start without its keys, run: " + move,
+	}
 }
 
 func idIn(dir string) string {

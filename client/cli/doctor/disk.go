@@ -8,13 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
-	"dht/configs/remembered"
-
 	"dht/configs"
+	"dht/configs/remembered"
 	"dht/events/shellword"
 	storedisk "dht/nodes/store/disk"
 )
@@ -33,9 +31,8 @@ func (m *Machine) disks() (list []Finding) {
 			continue
 		}
 		dir := m.Config.DataFolder(n)
-		if err := remembered.CheckIdentity(m.Config, dir); err != nil {
-			says, do, _ := strings.Cut(err.Error(), m.Config.File+": ")
-			list = append(list, Finding{"disk", Bad, says + m.Config.File, do})
+		if foreign, ok := errors.AsType[remembered.ForeignDataError](remembered.CheckIdentity(m.Config, dir)); ok {
+			list = append(list, Finding{"disk", Bad, foreign.Problem, foreign.Advice})
 			continue
 		}
 		if text, err := os.ReadFile(filepath.Join(dir, "node.json")); err == nil && !json.Valid(text) {

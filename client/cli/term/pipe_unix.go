@@ -5,6 +5,7 @@ package term
 import (
 	"context"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,7 +22,8 @@ func (t *Terminal) WhileRead(ctx context.Context) (context.Context, context.Canc
 	}
 
 	output := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
-	go func() {
+	var polling sync.WaitGroup
+	polling.Go(func() {
 		defer cancel()
 		for output[0].Revents&(unix.POLLERR|unix.POLLHUP) == 0 {
 			select {
@@ -31,6 +33,10 @@ func (t *Terminal) WhileRead(ctx context.Context) (context.Context, context.Canc
 				_, _ = unix.Poll(output, 0) // a failure reports no events
 			}
 		}
-	}()
-	return ctx, cancel
+	})
+
+	return ctx, func() {
+		cancel()
+		polling.Wait()
+	}
 }

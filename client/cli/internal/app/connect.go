@@ -14,7 +14,6 @@ import (
 
 	"dht/client"
 	"dht/client/cli/doctor"
-	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
 )
@@ -214,9 +213,7 @@ func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	}
 	defer c.Close()
 
-	nodes, err := c.Status(ctx)
-	monitor.AddRefusedKeys(ctx, c, nodes)
-	return nodes, err
+	return c.Status(ctx)
 }
 
 // Session is the connection that the lines of one shell share. It connects on first use, and is safe for concurrent

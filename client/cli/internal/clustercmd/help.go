@@ -26,7 +26,7 @@ const applyHelp = `Apply the nodes, rules and copies of a cluster file to a runn
 The command shows which keys will move, asks for confirmation, and displays the
 progress. The cluster keeps serving. Nodes first copy keys to their new owners,
 then wait a few seconds and delete the old copies. More than half of the nodes
-must be up.
+must be up to begin a change. It completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be

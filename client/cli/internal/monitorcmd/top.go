@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/monitor"
 	"dht/client/monitor/top"
 	"dht/events"
 )
@@ -89,12 +89,9 @@ func (o *poller) poll(ctx context.Context) top.Look {
 		o.disconnect()
 		list, err = o.status(ctx)
 	}
-	look := top.Look{Nodes: list, Err: err}
-	if slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
-		look.Moving, _ = o.conn.Moving(ctx) // after an error the next poll retries
-	}
-	look.At = time.Now()
-	return look
+
+	change := monitor.ChangeInProgress(ctx, o.conn, list)
+	return top.Look{At: time.Now(), Nodes: list, Moving: change, Err: err}
 }
 
 func (o *poller) status(ctx context.Context) (list []client.NodeStatus, err error) {

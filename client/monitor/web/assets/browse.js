@@ -30,8 +30,9 @@ export function browse({ show, restore }) {
   function drawn() {
     loading = false
     const levels = [...root.levels(), ...search?.levels() ?? []]
-    const silent = new Map(levels.flatMap(level => level.silent).map(s => [s.node, reason(s.node, s)]))
-    showNote([...silent.values(), levels.some(level => level.rows.size) ? '' : nothing()].filter(Boolean).join(' '))
+    const missing = missingKeys(levels.flatMap(level => level.silent))
+    const isEmpty = !levels.some(level => level.rows.size)
+    showNote(missing || (isEmpty ? nothing() : ''))
     summary()
     stops.refresh()
   }
@@ -152,6 +153,17 @@ export function browse({ show, restore }) {
       search?.sync()
     },
   }
+}
+
+// missingKeys explains why a listing lacks the keys of some nodes. Those that are down share a sentence.
+function missingKeys(failures) {
+  const byNode = [...new Map(failures.map(failure => [failure.node, failure])).values()]
+  const explain = failure => reason(failure.node, failure)
+  const down = byNode.filter(failure => failure.code === 'owner-offline')
+  if (down.length < 2) return byNode.map(explain).join(' ')
+
+  const others = byNode.filter(failure => !down.includes(failure))
+  return [`This list may be incomplete without ${listed(down.map(failure => failure.node))}.`, ...others.map(explain)].join(' ')
 }
 
 function reason(node, { code, error, message }) {
