@@ -103,9 +103,13 @@ async function asAdmin(browser, machine) {
     assert.equal((await fetch(new URL(path, screen.page.url()))).status, 403)
   }
 
+  const quorum = async () => (await fetch(new URL('readyz?quorum', screen.page.url()))).status
+  assert.equal(await quorum(), 200)
   machine.node.kill()
   await once(machine.node, 'exit')
   await screen.card('linux', 'down')
+  await screen.shows('#cards', 'last seen')
+  assert.equal(await quorum(), 503)
   machine.node = machine.start(['node'])
   await eventually(() => screen.shows('#link', 'live'))
 
