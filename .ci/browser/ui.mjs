@@ -128,6 +128,8 @@ async function asWriter(browser, machine, name, ...rights) {
 
   await screen.page.click('#tab-recent')
   await screen.shows('.advice', 'dht ui --admin')
+  await screen.page.click('#history')
+  await screen.shows('#outcome', 'dht ui --admin')
   assert.deepEqual(screen.problems, [])
 }
 
@@ -135,6 +137,12 @@ async function asReader(browser, machine) {
   const { screen } = await machine.open(browser, await machine.addUser('eve', '--role', 'reader'))
   await screen.submit('put', 'forbidden', '1')
   await screen.shows('#outcome', 'requires a writer')
+
+  await machine.run('users', 'remove', 'eve')
+  await eventually(() => screen.shows('#verdict', 'does not accept this login'))
+  await screen.shows('#link', 'disconnected')
+  assert.equal(await screen.page.locator('.card').count(), 0)
+  assert.deepEqual(screen.problems, [])
 }
 
 // A browser from a Snap package cannot read the temporary directory.

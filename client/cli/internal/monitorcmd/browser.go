@@ -7,16 +7,19 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 
 	"dht/client/cli/internal/proc"
 )
 
 // browserCommand returns the command that opens a file in the user's browser, or nil if the user could not see one.
 func browserCommand() *exec.Cmd {
+	chosen := browserWords(os.Getenv("BROWSER"))
 	isRemote := os.Getenv("SSH_CONNECTION") != ""
 	switch {
-	case os.Getenv("BROWSER") != "":
-		return exec.Command(os.Getenv("BROWSER"))
+	case len(chosen) > 0:
+		return exec.Command(chosen[0], chosen[1:]...)
 	case runtime.GOOS == "darwin" && !isRemote:
 		return exec.Command("open")
 	case runtime.GOOS == "windows" && !isRemote:
@@ -25,6 +28,15 @@ func browserCommand() *exec.Cmd {
 		return exec.Command("xdg-open")
 	}
 	return nil
+}
+
+// browserWords splits the value of BROWSER, unless it is a path with spaces. It drops the placeholder %s, because the
+// file becomes the last argument.
+func browserWords(value string) []string {
+	if _, err := exec.LookPath(value); err == nil {
+		return []string{value}
+	}
+	return slices.DeleteFunc(strings.Fields(value), func(word string) bool { return word == "%s" })
 }
 
 const redirectPage = `<!doctype html>
