@@ -21,7 +21,7 @@ func TestVerdict_LeavingNodeIsDown(t *testing.T) {
 		Change: &monitor.Progress{Down: []string{"pi"}},
 	}
 
-	if got, want := m.Verdict(), "Some keys may be unavailable until they have moved."; got != want {
+	if got, want := m.Verdict(), "Some keys may be unavailable without pi."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := lines(m.withFindings(nil, standing{})); !strings.Contains(got, "is waiting for pi") {

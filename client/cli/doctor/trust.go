@@ -57,7 +57,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	if o.Node != "" {
 		request, _ = files.RequestRenewal(nil)
 	}
-	s = standing{node: o.Node, invited: m.joinedAsNode(), hasCAKey: files.HasAuthorityKey(),
+	s = standing{node: o.Node, invited: JoinedAsNode(m.Config), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
@@ -199,7 +199,8 @@ func (s standing) findings() (list []Finding) {
 	case s.missing && !s.online:
 		list = append(list, Finding{"peers", Bad, "this machine reaches no other", s.ifCALost()})
 	case s.missing:
-		list = append(list, Finding{check, Bad, "the CA key may be on a node that cannot be reached", s.ifCALost()})
+		list = append(list, Finding{check, Warn,
+			"the CA key may be on a node that cannot be reached, but only invitations and renewals need it", s.ifCALost()})
 	default:
 		list = append(list, Finding{check, Warn, "no running node has the CA key, so certificates do not renew themselves",
 			s.ifCALost()})
@@ -222,7 +223,7 @@ func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 		return append(list, s.findings()...)
 	}
 	certificates := m.certificates(s)
-	if m.joinedAsNode() && len(m.Nodes) == 1 {
+	if JoinedAsNode(m.Config) && len(m.Nodes) == 1 {
 		adviseInvitation(certificates, m.Nodes[0].Name, s)
 	}
 	return slices.Concat(list, certificates, s.findings())

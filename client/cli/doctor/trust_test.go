@@ -20,7 +20,7 @@ func TestStanding_NamesACommand(t *testing.T) {
 		{standing{newerCA: []string{"mac"}}, Bad, "run: dht recover TOKEN"},
 		{standing{olderCA: []string{"pi", "pi"}, hasCAKey: true}, Bad, "run on pi: dht recover TOKEN"},
 		{standing{noLogin: true, hasCAKey: true}, Bad, "run: dht recover"},
-		{standing{invited: true, online: true, listener: "mac", missing: true}, Bad,
+		{standing{invited: true, online: true, listener: "mac", missing: true}, Warn,
 			"restore the backup of its cluster directory and start its node; " +
 				"if it is lost and has no backup, run: dht recover"},
 		{standing{invited: true, online: true, listener: "mac"}, Warn, "run: dht recover"},

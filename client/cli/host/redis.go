@@ -34,14 +34,19 @@ func (o Options) checkRedis() (err error) {
 // listenLocal binds [Options.Redis], if it is set. An address that has worked before does not keep the node from
 // serving its cluster: after a boot, another program may have taken it first.
 func (n *Node) listenLocal() error {
+	last := n.config.Machine(n.self.Name).Redis
 	if n.o.Redis == "" {
+		if last != "" {
+			n.log.Warn("this node last ran with --redis: if applications still use that address, restart it with the flag",
+				"address", last)
+		}
 		return nil
 	}
 
 	listener, err := local.Listen(n.o.Redis)
 	switch {
 	case err == nil:
-	case n.o.Redis == n.config.Machine(n.self.Name).Redis:
+	case n.o.Redis == last:
 		n.log.Warn("cannot listen on the --redis address; the node serves its cluster, and keeps trying", "err", err)
 		listener = local.Defer(local.Addr(n.o.Redis), err)
 	default:

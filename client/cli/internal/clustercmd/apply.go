@@ -248,6 +248,7 @@ func planChange(ctx context.Context, a *app.App, c *client.Client, o changeOptio
 		}
 		a.Notef("Waiting for the change to epoch %d to finish.%s", before.Epoch(), advice)
 		if err := watchChange(ctx, a, c); err != nil {
+			a.Notef("This command was still waiting for that earlier change, and has changed nothing.")
 			return nil, nil, nil, err
 		}
 	}

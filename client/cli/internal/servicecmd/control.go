@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/client/cli/internal/app"
+	"dht/configs"
 	"dht/events"
 	"dht/events/shellword"
 )
@@ -141,11 +142,12 @@ func status(ctx context.Context, a *app.App, o options) error {
 	return nil
 }
 
-// StartCommand returns the command that starts the service of a node, or "" if none is installed.
-func StartCommand(ctx context.Context, a *app.App, node string) string {
+// StartCommand returns the command that starts a node of c: as a service if one is installed, and otherwise with the
+// Redis port of its last run.
+func StartCommand(ctx context.Context, a *app.App, c *configs.Config, node string) string {
 	s, p, err := prepareInstalled(ctx, a, options{node: node})
 	if err != nil {
-		return ""
+		return shellword.Join(append([]string{"dht", "node", node}, redisFlags(c.Machine(node).Redis)...)...)
 	}
 	if hasMoved(s, p) {
 		return "dht service install " + node
