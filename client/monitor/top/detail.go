@@ -14,11 +14,19 @@ import (
 	"dht/events"
 )
 
+// minRows is the number of rows of the table that take precedence over the details.
+const minRows = 3
+
 // details describes the selected node in at most half the screen's height.
 func (m Model) details(cards []monitor.Card) []string {
 	if m.folded || m.height < minFullHeight || len(cards) == 0 {
 		return nil
 	}
+	space := min(m.height/2, m.tableHeight(0)-min(len(cards), minRows))
+	if space < 2 { // for the caption and one line
+		return nil
+	}
+
 	c := cards[m.cursor(cards)]
 	lines := []string{m.caption(c), "rule      " + c.Rule + dim(shareNote(c))}
 	if c.Up {
@@ -27,7 +35,7 @@ func (m Model) details(cards []monitor.Card) []string {
 		lines = append(lines, fmt.Sprintf("had       %s, at %s", holds(last.card), last.at.Format(time.TimeOnly)),
 			"ran       "+runs(last.card))
 	}
-	if space := m.height / 2; len(lines) > space {
+	if len(lines) > space {
 		lines = append(lines[:space-1],
 			dim(fmt.Sprintf("          … %d more lines on a taller screen", len(lines)-space+1)))
 	}

@@ -261,6 +261,16 @@ func TestView_PhoneShowsWholeVerdict(t *testing.T) {
 	v.wantShown("All keys are available. If linux, mac or\nandroid fails, some will not be.", "33300")
 }
 
+func TestView_ProblemsLeaveSpaceForTheNodes(t *testing.T) {
+	v := newViewer(t, 44, 24)
+	list := three(100)
+	for i := range list {
+		list[i].Info.RedisError = "address already in use"
+	}
+	v.poll(0, list)
+	v.wantShown("cannot listen", "50000", "16700", "33300", "── linux")
+}
+
 func TestView_NodeDown(t *testing.T) {
 	v := newViewer(t, 80, 24)
 	v.poll(0, three(100))
