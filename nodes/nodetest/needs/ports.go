@@ -5,6 +5,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"runtime"
+	"syscall"
 	"testing"
 )
 
@@ -55,6 +57,12 @@ func lockPorts(first, n int) (locks []io.Closer) {
 }
 
 func isFree(port int) bool {
+	// A child that is forked meanwhile would keep the port until its exec. On macOS, package net takes this lock itself.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+
 	l, err := net.Listen("tcp", loopback(port))
 	return err == nil && l.Close() == nil
 }
