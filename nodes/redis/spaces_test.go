@@ -23,6 +23,10 @@ type applications struct {
 }
 
 func withApplications(t *testing.T) applications {
+	return serveApplications(t, redistest.Options{Meet: true, Timeout: 20 * time.Second})
+}
+
+func serveApplications(t *testing.T, options redistest.Options) applications {
 	t.Parallel()
 	hash, err := bcrypt.GenerateFromPassword([]byte("wiki.secret"), bcrypt.MinCost)
 	if err != nil {
@@ -51,7 +55,7 @@ func withApplications(t *testing.T) applications {
 	three.Nodes[1].Rule = `prefix "redis-"`
 	c := nodetest.NewCluster(t, three)
 	c.Notify = bus.notify
-	s := serveEach(t, c, redistest.Options{Meet: true, Timeout: 20 * time.Second}, func(o *redistest.Options) {
+	s := serveEach(t, c, options, func(o *redistest.Options) {
 		o.Channels = &busEndpoint{bus}
 		o.Users = nil
 		if o.Proposer.Node.Name == "linux" {
@@ -235,10 +239,14 @@ func TestSpaces_ScriptsAreDelegatedOnlyToNewNodes(t *testing.T) {
 		incr    = `EVAL "return {KEYS[1], redis.call('incr', KEYS[1])}" 1 k`
 		incrIn1 = `EVAL "redis.call('select', 1) return redis.call('incr', KEYS[1])" 1 k`
 	)
-	a := withApplications(t)
+
+	// The nodes connect once, now. A later exchange of their infos would replace the revision that is set below.
+	a := serveApplications(t, redistest.Options{Timeout: 20 * time.Second})
+	admin := a.login("admin")
+	admin.expect(t, "DEL redis-db1/k", ":0")
+
 	monitor := connect(t, a.addr("mac"))
 	monitor.want("MONITOR", "+OK\r\n")
-	admin := a.login("admin")
 
 	for _, revision := range []int{2, events.RedisRevision()} {
 		for _, c := range []struct{ user, script, key, want string }{
