@@ -82,7 +82,7 @@ func TestTerminal_AsksForAdmin(t *testing.T) {
 		return s
 	}
 
-	for _, line := range []string{"history k", "dump --at now", "users add eve", "monitor --for 3s"} {
+	for _, line := range []string{"history k", "dump --at now", "users add eve", "users list", "monitor --for 3s"} {
 		s := logIn(line, "", password)
 		s.wantExit(0)
 		if strings.Contains(s.all, password) {

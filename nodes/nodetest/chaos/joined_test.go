@@ -20,7 +20,7 @@ func TestJoinedMachine_Advice(t *testing.T) {
 	node, _ := linux.admit(t, pi, "pi")
 
 	// Its users file lacks the users that were added since.
-	pi.start(t, "dht users list --json").wait(false).await("requires an admin")
+	pi.start(t, "dht users list --json").wait(true).await("warning: .* may lack users: .*requires an admin")
 
 	// Applications need the Redis port of the node's last run.
 	node.stop()

@@ -55,7 +55,7 @@ func TestMove_WhileRunning(t *testing.T) {
 
 	linux.changeAddress(t)
 	pi.changeAddress(t)
-	pi.start(t, "dht doctor").wait(false).await("(?s)pi is listening.*run: dht reconnect HOST")
+	pi.start(t, "dht doctor").wait(false).await("(?s)run: dht reconnect HOST.*pi is listening")
 	pi.start(t, "dht reconnect "+pi.Addr().String()).wait(false).await("another machine")
 	for _, m := range []machine{pi, laptop} {
 		m.start(t, "dht reconnect "+linux.Addr().String()).wait(true)
