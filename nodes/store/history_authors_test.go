@@ -84,6 +84,29 @@ func TestAuthors_Crash(t *testing.T) {
 	}
 }
 
+// After a mark, the log of authors starts over. A kill before the next batch is stored must not lose the earlier ones.
+func TestAuthors_KilledWhenTheLogStartsOver(t *testing.T) {
+	withTimeline(t, 1, func(l *timeline) {
+		command := events.NewCommand("dht load", time.Now())
+		l.must(l.putAs(command))
+		l.pass(time.Millisecond) // for the mark that ends the pause before this write
+
+		last := l.disk.Steps() + 1 // the next entry of the log
+		l.disk.SetFault(func(s storetest.Step) error {
+			if s.N > last {
+				return storetest.ErrPower
+			}
+			return nil
+		})
+		if l.putAs(command) == nil {
+			l.Fatal("the second write was stored")
+		}
+
+		l.restart(l.disk.Killed())
+		l.checkAuthors(always)
+	})
+}
+
 // A power loss may bring back the authors of a batch that was never stored, after other lines have taken its place.
 func TestAuthors_StaleEntry(t *testing.T) {
 	withTimeline(t, 1, func(l *timeline) {

@@ -19,8 +19,9 @@ const (
 // synced. Each entry is written before its batch, and counts only if the journal has that batch.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
-	size int64        // 0 after a mark: the next entry replaces all others
+	size int64        // 0 after a mark: the log starts over with the next entry
 	end  place        // of the last entry
+	tail uint32       // of the last entry
 }
 
 // unmarkedEntry has the authors of the lines up to the end of a batch.
@@ -28,6 +29,11 @@ type unmarkedEntry struct {
 	place
 	Tail uint32 `json:"tail"` // see sumTail
 	authors
+}
+
+func (e unmarkedEntry) line() []byte {
+	text, _ := json.Marshal(e) // text and numbers cannot fail
+	return segment.EndLine(text[:len(text)-1], 0)
 }
 
 // saveUnmarked adds an entry for the pending runs from index first on. The caller holds marker.mu.
@@ -48,14 +54,20 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 		log.file = file
 	}
 
+	var text []byte
 	if log.size == 0 {
 		first = 0
+		// The new batch may never be stored, so the entries that it overwrites need one of their own.
+		if earlier := m.runs[:m.runs.countBefore(log.end)]; len(earlier) > 0 {
+			text = unmarkedEntry{log.end, log.tail, earlier.encode()}.line()
+		}
 	}
-	line, _ := json.Marshal(unmarkedEntry{end, tail, m.runs[first:].encode()}) // text and numbers cannot fail
-	line = segment.EndLine(line[:len(line)-1], 0)
-	if _, err := log.file.WriteAt(line, log.size); err == nil {
-		log.size += int64(len(line))
+	text = append(text, unmarkedEntry{end, tail, m.runs[first:].encode()}.line()...)
+
+	if _, err := log.file.WriteAt(text, log.size); err == nil {
+		log.size += int64(len(text))
 		log.end = end
+		log.tail = tail
 	}
 }
 
