@@ -67,6 +67,10 @@ func (p *Prompt) Ask(ctx context.Context, question string, secret bool) (string,
 		read = p.lines.PasswordPrompt
 	}
 
+	// The line editor does this only after it has shown the question, and would miss a Ctrl-C in between.
+	restore := disableSignalKeys()
+	defer restore()
+
 	line, err := AwaitLine(ctx, func() (string, error) { return read(question) })
 	if errors.Is(err, liner.ErrPromptAborted) {
 		return "", events.ErrInterrupted
