@@ -70,6 +70,15 @@ func TestFrozen_TimedOutWritesAreNotExecuted(t *testing.T) {
 // plainTimeout is the timeout of clients that send no deadline. A node notices a pause of that length.
 const plainTimeout = 4 * time.Second
 
+// timeoutAt returns how long such a client waits for a node. One that is awake must report the timeout itself, and its
+// write is valid until then, which is later if disks are slow.
+func timeoutAt(node int) time.Duration {
+	if node == 0 {
+		return plainTimeout
+	}
+	return time.Minute
+}
+
 // writersToFirstNode returns a function that puts a key for each path that leads to the first node.
 func (c *cluster) writersToFirstNode() map[string]func(key string) error {
 	ctx, value := c.t.Context(), []byte("old")
@@ -117,7 +126,7 @@ func (c *cluster) redisWriter(node int, command ...string) func(key string) erro
 			args = append(args, []byte(word))
 		}
 		args[slices.Index(command, "KEY")] = []byte(key)
-		_ = conn.SetDeadline(time.Now().Add(plainTimeout))
+		_ = conn.SetDeadline(time.Now().Add(timeoutAt(node)))
 		reply, err := resp.Once(conn, args...)
 		if reply.Kind == '-' {
 			return errors.New(string(reply.Text))
@@ -136,7 +145,7 @@ func (c *cluster) httpWriter(node int) func(key string) error {
 			return err
 		}
 		c.t.Cleanup(func() { _ = conn.Close() })
-		_ = conn.SetDeadline(time.Now().Add(plainTimeout))
+		_ = conn.SetDeadline(time.Now().Add(timeoutAt(node)))
 		r, _ := http.NewRequest(http.MethodPut, "http://"+addr+"/v1/keys/"+key, strings.NewReader("old"))
 		if err := r.Write(conn); err != nil {
 			return err
