@@ -38,7 +38,7 @@ func TestManual_Cron(t *testing.T) {
 			together.Go(machine)
 		}
 		together.Wait()
-		machine() // starts after the job has ended
+		machine() // starts after the job has finished
 
 		if runs := strings.Count(contents(t, filepath.Join(r.dir, "runs")), "\n"); runs != day+1 {
 			t.Fatalf("the job has run %d times by day %d", runs, day+1)

@@ -25,7 +25,8 @@ func groupsOfTheGuide(t *testing.T) (first, added []events.Member) {
 		t.Fatal(err)
 	}
 	var all []events.Member
-	for _, row := range regexp.MustCompile("(?m)^\\| (\\w1, .*) \\| `(.*)` \\|$").FindAllStringSubmatch(string(guide), -1) {
+	rowPattern := regexp.MustCompile("(?m)^\\| (\\w1, .*) \\| `(.*)` \\|$")
+	for _, row := range rowPattern.FindAllStringSubmatch(string(guide), -1) {
 		for name := range strings.SplitSeq(row[1], ", ") {
 			all = append(all, events.Member{Name: name, Rule: row[2]})
 		}
