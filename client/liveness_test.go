@@ -2,11 +2,15 @@ package client_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"dht/client"
 	"dht/events"
+	"dht/events/link"
 )
 
 // A long-lived client learns from heartbeats that a node has left. It then does not wait for that node, or send writes
@@ -40,6 +44,38 @@ func TestClient_LearnsThatANodeIsDown(t *testing.T) {
 	c.awaitReady(patient)
 	if got := c.get(patient, key); got != "x" {
 		t.Errorf("android is back, its key is %q", got)
+	}
+}
+
+// A node and its server stop together. The client needs longer to reconnect than it waits for a node that is down, and
+// must still blame the node and not the remaining servers.
+func TestClient_ListsADownNodeWhileReconnecting(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+
+	c := newCluster(t, example(1, 1))
+	mac := c.up["mac"].NATSAddr()
+	slowReconnect := func(pool []nats.Server, _ nats.ServerInfo) (*nats.Server, time.Duration) {
+		i := slices.IndexFunc(pool, func(s nats.Server) bool { return s.URL.String() == mac })
+		return &pool[i], 6 * link.MinHedgeDelay
+	}
+	cl := c.client(via(c.up["linux"].NATSAddr(), mac), func(o *client.Options) {
+		o.NATS = append(o.NATS, nats.ReconnectToServer(slowReconnect))
+	})
+	c.awaitReady(cl)
+	c.put(cl, c.keyOf("linux", 1), "x")
+
+	c.kill("linux")
+	cl.MarkDown("linux")
+	if _, err := cl.Page(watchdog(t), client.Listing{Node: "linux"}); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("listing of linux: %v, want owner-offline", err)
+	}
+
+	c.stop()
+	if _, err := cl.Page(watchdog(t), client.Listing{Node: "linux"}); !errors.Is(err, events.ErrUnreachable) {
+		t.Errorf("listing without any server: %v, want unreachable", err)
 	}
 }
 

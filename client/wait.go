@@ -85,6 +85,21 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 	return w.client.transport.Ask(ctx, to, m, take)
 }
 
+// askBriefly is like ask, for a node that is marked down: it waits only one hedge delay for the reply. That delay
+// starts over while the message cannot be sent, as during a reconnect, because it then says nothing about the node.
+func (w *wait) askBriefly(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
+	for {
+		brief, cancel := context.WithTimeout(ctx, w.client.links.HedgeDelay(to))
+		sent, err := w.ask(brief, to, m, e, take)
+		expiredUnsent := sent == 0 && brief.Err() != nil
+		cancel()
+
+		if !expiredUnsent || ctx.Err() != nil {
+			return sent, err
+		}
+	}
+}
+
 // expect records that e is awaited from now on, and reports whether the default timeout applies.
 func (w *wait) expect(e exchange) (patient bool) {
 	w.mu.Lock()
@@ -164,15 +179,18 @@ func (c *Client) requestNode(ctx context.Context, node string, op events.Op, tak
 	reqs ...events.Request) error {
 	caller := ctx
 	deadline, _ := c.deadline(ctx)
-	if !c.isUp(node) {
-		deadline = earlier(deadline, time.Now().Add(c.links.HedgeDelay(node)))
-	}
 	ctx, w := c.startWait(ctx, deadline, c.patient)
 	defer w.stop()
+
+	ask := w.ask
+	if !c.isUp(node) {
+		ask = w.askBriefly
+	}
+
 	answered := false
 	text := events.AppendRequests(nil, reqs...)
 	e := exchange{[]string{node}, len(text)}
-	_, err := w.ask(ctx, node, idempotentMessage(op, text), e, func(reply []byte) bool {
+	_, err := ask(ctx, node, idempotentMessage(op, text), e, func(reply []byte) bool {
 		answered = take(reply)
 		return answered
 	})
