@@ -5,8 +5,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"runtime"
-	"syscall"
 	"testing"
 )
 
@@ -54,17 +52,6 @@ func lockPorts(first, n int) (locks []io.Closer) {
 		locks = append(locks, lock)
 	}
 	return locks
-}
-
-func isFree(port int) bool {
-	// A child that is forked meanwhile would keep the port until its exec. On macOS, package net takes this lock itself.
-	if runtime.GOOS == "linux" {
-		syscall.ForkLock.RLock()
-		defer syscall.ForkLock.RUnlock()
-	}
-
-	l, err := net.Listen("tcp", loopback(port))
-	return err == nil && l.Close() == nil
 }
 
 func loopback(port int) string { return fmt.Sprint("127.0.0.1:", port) }

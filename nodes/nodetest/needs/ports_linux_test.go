@@ -27,3 +27,16 @@ func TestAddr_IsFreeWhileProcessesStart(t *testing.T) {
 		_ = l.Close()
 	}
 }
+
+func TestIsFree_NotWithAListener(t *testing.T) {
+	port := Ports(t, 1)
+	l, err := net.Listen("tcp", loopback(port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
+	if isFree(port) {
+		t.Errorf("port %d has a listener, but is reported as free", port)
+	}
+}
