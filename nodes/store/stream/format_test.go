@@ -37,7 +37,7 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.6.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.7.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
 	const settings = `{"entries":[]}`
 	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
@@ -48,6 +48,17 @@ func TestOpen_ReleasedFormat(t *testing.T) {
 			"set":                `{"$dht":"set","value":["a","b"]}`,
 			"zset":               `{"$dht":"zset","value":{"a":"1.5","b":"inf"}}`,
 			"redis-db1/greeting": "one",
+		})
+	})
+	t.Run("0.7.0", func(t *testing.T) {
+		const staged = `{"key":"redis-app-wiki/0/from","version":"01a2c71e-e904-7000-af56-5371233ef8ad","size":6}
+staged{"written":"01a2c71e-e904-7000-af56-5371233ef8ad","update":"delete","size":0}
+{"x-by":"c:c0cb0c25@wiki","update":"set","size":2}
+`
+		testReleasedFormat(t, "8c97960", settings, map[string]string{
+			"redis-app-wiki/0/greeting": "from the wiki",
+			"redis-app-wiki/0/from":     staged + `90{"key":"redis-app-wiki/0/to"}`,
+			"redis-app-wiki/0/to":       staged + "10",
 		})
 	})
 }
