@@ -8,7 +8,8 @@ import (
 )
 
 // WithGrace returns a context that is canceled two seconds after ctx. It lets the writes in flight finish after an
-// interrupt. Otherwise they could take effect after the end of their operation, and its undo would skip them.
+// interrupt. Otherwise they could take effect after the end of their operation, and its undo would skip them. It also
+// lets a cleanup run that the end of ctx has caused.
 func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	const grace = 2 * time.Second
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
