@@ -12,6 +12,9 @@ type Origin struct {
 	// writes do not change it. RestoredAt precedes the writes made since the latest such detection.
 	RestoredUpTo Version `json:"restored_up_to,omitzero"`
 	RestoredAt   Version `json:"restored_at,omitzero"`
+	// LostUpTo is the newest version that other nodes remember, and that the store lacked when it was accepted as an
+	// older copy. Their memory of it does not make the store outdated once keys have several copies.
+	LostUpTo Version `json:"lost_up_to,omitzero"`
 	// Peers has, for each other node, the ID of the store in which it first reported records.
 	Peers map[string]Version `json:"peers,omitempty"`
 }

@@ -86,7 +86,11 @@ func (n *Node) checkStore(peer *events.Info) {
 		_ = n.changeOrigin(func(o *events.Origin) { o.Missing = held }) // the peer still knows after a restart
 		_ = n.CountMisplaced(func() error { return nil })               // the node is not clean; repair surveys again
 	case storeOlder:
-		n.markRestored(peer.Node, held)
+		// If other nodes have copies, the store is set aside instead. If a rival is leaving, it hands the writes over.
+		if !view.ReplicatedAccordingTo(peer) && !n.members.RivalIsLeaving(n.Clock.Now()) {
+			n.markRestored(peer.Node, held)
+			n.acceptLossUpTo(held)
+		}
 	}
 }
 
@@ -129,9 +133,10 @@ func (n *Node) shouldHaveRefilled(m *placement.Map, earlier []*placement.Map) bo
 func (n *Node) markRestored(peer string, held events.Version) {
 	warning := fmt.Sprintf("its data is an older copy: %s remembers writes up to %s, which are not in it",
 		peer, held.Time().UTC().Format(time.DateTime+" MST"))
-	if n.members.RivalIsLeaving(n.Clock.Now()) || !n.warning.CompareAndSwap(nil, &warning) {
+	if !n.warning.CompareAndSwap(nil, &warning) {
 		return
 	}
+
 	_ = n.Clock.Admit(time.Time{}, held) // new writes must replace those of the original, should it return
 	// The zero version means no mark, so an empty copy gets one below those of all writes.
 	upTo := cmp.Or(n.restoredUpTo(), n.Store.Newest(), events.LastAt(time.UnixMilli(1)))
@@ -140,6 +145,18 @@ func (n *Node) markRestored(peer string, held events.Version) {
 		o.RestoredAt = later(n.id, held)
 	})
 	n.suspendPurge()
+}
+
+// acceptLossUpTo raises [events.Origin.LostUpTo] to held. Each peer may remember a different version.
+func (n *Node) acceptLossUpTo(held events.Version) {
+	if held.Compare(n.Store.Origin().LostUpTo) > 0 {
+		_ = n.changeOrigin(func(o *events.Origin) { o.LostUpTo = later(o.LostUpTo, held) }) // its next info retries
+	}
+}
+
+// newestOrLost returns the newest version that other nodes may remember of the store without it being outdated.
+func (n *Node) newestOrLost() events.Version {
+	return later(n.Store.Newest(), n.Store.Origin().LostUpTo)
 }
 
 // restoreIsFinalAfter is for how long an older copy must have taken writes to count as a deliberate restore, which the

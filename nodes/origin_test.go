@@ -132,6 +132,52 @@ func TestNode_AdoptsAMapWhenItCan(t *testing.T) {
 	}
 }
 
+// A store that was restored at one copy has the only copy of its keys until the change to three has finished. After
+// that, a store from the time of one copy is outdated like any other.
+func TestNode_RestoredAtOneCopy(t *testing.T) {
+	one, three := cluster(1, 1), cluster(2, 3)
+	peer := func(c events.Cluster, lost time.Duration, earlier ...events.Cluster) events.Info {
+		mac := newFixture(t, "mac", c)
+		info := mac.Info()
+		info.Earlier = append([]events.Cluster{}, earlier...)
+		info.Remembers = map[string]events.Version{"linux": events.LastAt(mac.now.Add(lost))}
+		return info
+	}
+	before := peer(one, time.Minute)
+	during := peer(three, time.Minute, one)
+	after := peer(three, time.Minute)
+
+	tests := []struct {
+		name  string
+		infos []events.Info
+		want  error // for the last
+	}{
+		{"before the change", []events.Info{before, during, after}, nil},
+		{"during the change", []events.Info{during, after}, nil},
+		{"peers remember different writes", []events.Info{peer(one, time.Second), before, after}, nil},
+		{"after the change", []events.Info{after}, members.ErrOlder},
+		{"again after later writes", []events.Info{before, peer(three, time.Hour)}, members.ErrOlder},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			linux := newFixture(t, "linux", one)
+			linux.put("lamp", "on", events.Version{})
+
+			var err error
+			for _, info := range test.infos {
+				if err != nil {
+					t.Fatalf("an earlier info caused: %v", err)
+				}
+				info.Origins = map[string]events.Version{"linux": linux.Info().Origin}
+				err = linux.HandlePeerInfo(info, events.PathNATS)
+			}
+			if !errors.Is(err, test.want) {
+				t.Errorf("HandlePeerInfo() = %v, want %v", err, test.want)
+			}
+		})
+	}
+}
+
 // An older copy stays marked across restarts, until it has taken writes for a day.
 func TestNode_RestoreBecomesFinal(t *testing.T) {
 	linux := newFixture(t, "linux", cluster(1, 1))

@@ -1,12 +1,15 @@
 package sim
 
 import (
+	"fmt"
 	"io"
 	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 // RunOldFolder is like [Run] with a single fault: one node's data directory is restored from a backup that is some
@@ -27,6 +30,19 @@ func RunRestoredMajority(seed uint64, trace io.Writer) Result {
 	s.params.clientsFrom = restoreMajorityAt + 2*time.Second
 	s.params.expiring = 0 // those are also written before the restore
 	s.after(2*time.Second, s.restoreMajority)
+	return s.simulate()
+}
+
+// RunRestoredAtOneCopy restores a node from a backup while keys have one copy, and then changes to three copies. The
+// node must keep its data directory, also when it restarts afterwards. The write that its backup lacks is of another
+// key, and may be the newest in the cluster.
+func RunRestoredAtOneCopy(seed uint64, trace io.Writer) Result {
+	s := &Simulation{loop: newLoop(seed, trace)}
+	s.params = s.drawRestoreParams()
+	s.params.copies = 1
+	s.params.expiring = 0 // those are also written between the backup and the restore
+	s.params.clientsFrom = restoreOneCopyAt + pick(s, 2*time.Second, 15*time.Second)
+	s.after(2*time.Second, s.restoreAtOneCopy)
 	return s.simulate()
 }
 
@@ -93,8 +109,74 @@ func (s *Simulation) restoreMajority() {
 	}
 
 	// The sleeper remembers that the others have stored this key.
-	put := events.Request{Key: []byte("lost"), Value: []byte("1"), To: sleeper.name}
-	sleeper.process.handleRequest(events.OpPut, events.AppendRequests(nil, put), func([]byte) {})
+	sleeper.putUnrecorded("lost")
+}
+
+// restoreOneCopyAt is when restoreAtOneCopy puts the backup in place.
+const restoreOneCopyAt = 8 * time.Second
+
+// restoreAtOneCopy returns the owner of two keys to a backup that has only the first, and then asks for three copies.
+func (s *Simulation) restoreAtOneCopy() {
+	owner := pick(s, s.machines...)
+	owner.putUnrecorded(s.keyOwnedBy(owner, "kept"))
+
+	var backup *disk
+	s.after(2*time.Second, func() {
+		backup = owner.copyDisk()
+		owner.putUnrecorded(s.keyOwnedBy(owner, "lost"))
+	})
+	s.after(restoreOneCopyAt-s.now, func() {
+		s.log(owner.name, "gets the copy back")
+		owner.crash()
+		owner.disk = backup
+		s.after(s.upTo(time.Second), owner.start)
+	})
+
+	// The change may also begin before the node is back.
+	s.after(restoreOneCopyAt-s.now+s.upTo(5*time.Second), func() { s.changeCopies(3) })
+
+	s.after(restoreOneCopyAt-s.now+10*time.Second, func() {
+		if owner.process != nil {
+			owner.stop()
+		}
+	})
+	s.after(faultPeriod-s.now, func() {
+		if owner.disk != backup {
+			s.violations = append(s.violations, owner.name+" has set aside a directory that was restored at one copy")
+		}
+	})
+}
+
+// keyOwnedBy returns a key with the given prefix whose first owner is m.
+func (s *Simulation) keyOwnedBy(m *machine, prefix string) string {
+	for i := 0; ; i++ {
+		key := fmt.Sprint(prefix, i)
+		if s.latestMap.NodeName(s.latestMap.Owners([]byte(key), nil)[0]) == m.name {
+			return key
+		}
+	}
+}
+
+// changeCopies makes one running node adopt a map that differs only in the number of copies.
+func (s *Simulation) changeCopies(copies events.Copies) {
+	c := s.latestMap.Cluster()
+	c.Epoch++
+	c.Copies = copies
+	if !s.accept(c) {
+		panic("no majority is running")
+	}
+	s.latestMap = mustParseMap(c)
+
+	serves := func(m *machine) bool { return m.process != nil && m.process.serves }
+	first := s.machines[slices.IndexFunc(s.machines, serves)]
+	s.log(first.name, "begins with map %s: copies = %s", s.latestMap.ID(), c.Copies)
+	first.process.handleError(first.process.node.AdoptMap(s.latestMap, []*placement.Map{}))
+}
+
+// putUnrecorded writes a key that no client reads, and so is not part of the history.
+func (m *machine) putUnrecorded(key string) {
+	put := events.Request{Key: []byte(key), Value: []byte("1"), To: m.name}
+	m.process.handleRequest(events.OpPut, events.AppendRequests(nil, put), func([]byte) {})
 }
 
 // copyDisk returns a backup of the machine's disk.
