@@ -155,6 +155,7 @@ func TestNode_RestoredAtOneCopy(t *testing.T) {
 		{"before the change", []events.Info{before, during, after}, nil},
 		{"during the change", []events.Info{during, after}, nil},
 		{"peers remember different writes", []events.Info{peer(one, time.Second), before, after}, nil},
+		{"a peer answers late", []events.Info{peer(three, time.Second, one), during, after}, nil},
 		{"after the change", []events.Info{after}, members.ErrOlder},
 		{"again after later writes", []events.Info{before, peer(three, time.Hour)}, members.ErrOlder},
 	}
