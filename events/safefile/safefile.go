@@ -85,14 +85,31 @@ func Adopt(path string) {
 	}
 }
 
+// Symlink creates a symbolic link at path that survives a power cut.
+func Symlink(target, path string) error {
+	if err := os.Symlink(target, path); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}
+
 // MkdirAll creates a private directory and its missing parents, and calls [Adopt] for each.
 func MkdirAll(dir string) error {
 	dir = filepath.Clean(dir)
-	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir {
-		if err := MkdirAll(filepath.Dir(dir)); err != nil {
-			return err
-		}
-		defer Adopt(dir)
+	parent := filepath.Dir(dir)
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
+		return os.MkdirAll(dir, 0o700)
 	}
-	return os.MkdirAll(dir, 0o700)
+
+	if err := MkdirAll(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	Adopt(dir)
+
+	// Without this, a power cut can remove the directory with all that was synced in it. The parent may be unreadable.
+	_ = syncDir(parent)
+	return nil
 }
