@@ -16,20 +16,23 @@ import (
 	"dht/events"
 )
 
-// DataFolder returns the data directory of node n. The default depends on HOME and XDG_DATA_HOME, so unless it holds
-// data, a node keeps the directory of its last run as long as that exists; see [Machine].
+// DataFolder returns the data directory of node n. The default depends on HOME and XDG_DATA_HOME, so a node keeps
+// the directory of its last run as long as that exists, unless only the default holds data; see [Machine].
 func (c *Config) DataFolder(n Node) string {
 	if n.Data != "" {
 		return c.path(n.Data)
 	}
+
 	dir := c.DefaultDataFolder(n)
-	if c.TLS == "" || isUsed(dir) {
+	last := c.Machine(n.Name).Data
+	if last == "" {
 		return dir
 	}
-	if last := c.Machine(n.Name).Data; last != "" {
-		if _, err := os.Stat(last); err == nil || errors.Is(err, fs.ErrPermission) {
-			return last
-		}
+	if isUsed(dir) && !isUsed(last) {
+		return dir
+	}
+	if _, err := os.Stat(last); err == nil || errors.Is(err, fs.ErrPermission) {
+		return last
 	}
 	return dir
 }

@@ -11,6 +11,8 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/events/shellword"
+	"dht/nodes/redis/local"
 )
 
 // chooseDataDir returns self with a fixed data directory, and checks that this belongs to the cluster.
@@ -27,18 +29,37 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 			events.ErrWrongFolder, self.Name, dir, c.DefaultDataFolder(self), c.RecordFile(self.Name))
 	}
 
-	if last != "" && !c.HasData(self) {
-		paths := []any{"was", last, "now", dir}
-		if abs, _ := filepath.Abs(dir); abs == last {
-			paths = []any{"dir", last}
-		}
-		log.Warn("this node has run before, but starts with an empty data directory", paths...)
+	if move := remembered.FindMove(c, self); move != nil {
+		return self, move.Refusal(nodeCommand(c, self.Name))
+	}
+
+	const startsEmpty = "this node has run before, but starts with an empty data directory"
+	switch abs, _ := filepath.Abs(dir); {
+	case last == "":
+	case !c.HasData(self) && abs == last:
+		log.Warn(startsEmpty, "dir", last)
+	case !c.HasData(self):
+		log.Warn(startsEmpty, "was", last, "now", dir)
+	case abs != last:
+		log.Warn("this node starts with another data directory than in its last run", "was", last, "now", dir)
 	}
 
 	if filepath.IsAbs(dir) {
 		self.Data = dir
 	}
 	return self, remembered.CheckIdentity(c, dir)
+}
+
+// nodeCommand returns the command that starts a node of c as in its last run.
+func nodeCommand(c *configs.Config, name string) string {
+	args := []string{"dht", "-c", c.File, "node", name}
+	if redis := c.Machine(name).Redis; redis != "" {
+		args = append(args, "--redis", redis)
+		if !local.Addr(redis).IsLocal() {
+			args = append(args, "--redis-insecure")
+		}
+	}
+	return shellword.Join(args...)
 }
 
 // recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.

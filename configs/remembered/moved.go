@@ -1,0 +1,98 @@
+package remembered
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"dht/configs"
+	"dht/events"
+	"dht/events/shellword"
+)
+
+// Move describes a node that must not start, because it might leave its keys behind in another data directory.
+//
+// The directory of the last run need not be the right one: that run may have been a look at a backup. So only the user
+// can choose.
+type Move struct {
+	node    string
+	last    string // the directory of the last run, which has data
+	other   string // the default directory, or the one that the user has named
+	isEmpty bool   // other has no data
+}
+
+// FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start.
+func FindMove(c *configs.Config, n configs.Node) *Move {
+	last := c.Machine(n.Name).Data
+	if c.InStream(n) || !hasDataOf(c, last) {
+		return nil
+	}
+
+	if n.Data == "" {
+		dir := c.DefaultDataFolder(n)
+		if hasDataOf(c, dir) && !isSameDir(dir, last) {
+			return &Move{node: n.Name, last: last, other: dir}
+		}
+		return nil
+	}
+
+	// At several copies, the other nodes fill an empty directory.
+	if !c.HasData(n) && hasOnlyCopies(c, last) {
+		return &Move{node: n.Name, last: last, other: c.DataFolder(n), isEmpty: true}
+	}
+	return nil
+}
+
+// Problem names both directories.
+func (m *Move) Problem() string {
+	if m.isEmpty {
+		return fmt.Sprintf("%s has no data, but %s last ran with its data in %s", m.other, m.node, m.last)
+	}
+	return fmt.Sprintf("%s has data both in %s, where it last ran, and in its default directory %s",
+		m.node, m.last, m.other)
+}
+
+// Advice says how to choose a directory. start is the command that starts the node, and accepts --data.
+func (m *Move) Advice(start string) string {
+	last := shellword.Path(m.last)
+	if m.isEmpty {
+		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
+			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(m.last+".old"))
+	}
+	return fmt.Sprintf("to choose for good, rename the outdated one; to use the first, run: %s --data %s; "+
+		"to use the second, run: %[1]s --data %[3]s", start, last, shellword.Path(m.other))
+}
+
+// Refusal returns the problem and the advice as an [events.ErrWrongFolder].
+func (m *Move) Refusal(start string) error {
+	return fmt.Errorf("%w: %s: %s", events.ErrWrongFolder, m.Problem(), m.Advice(start))
+}
+
+// hasDataOf reports whether a node of c has used dir. An earlier cluster of the same name does not count.
+func hasDataOf(c *configs.Config, dir string) bool {
+	return dir != "" && c.HasData(configs.Node{Data: dir}) && CheckIdentity(c, dir) == nil
+}
+
+// isSameDir follows links, because the default directory may be a link to the place where the data has moved.
+func isSameDir(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// hasOnlyCopies reports whether the data directory dir may have keys that no other node has. It prefers the maps in dir
+// to the cluster file, which may date from the machine's join. They include those of an unfinished change.
+func hasOnlyCopies(c *configs.Config, dir string) bool {
+	var stored struct {
+		Maps []events.Cluster `json:"maps"`
+	}
+	text, _ := os.ReadFile(filepath.Join(dir, "node.json"))
+	if json.Unmarshal(text, &stored) != nil || len(stored.Maps) == 0 {
+		return c.Copies < 2
+	}
+
+	// With every-match, which is negative, a key may have a single owner too.
+	return slices.ContainsFunc(stored.Maps, func(m events.Cluster) bool { return m.Copies < 2 })
+}
