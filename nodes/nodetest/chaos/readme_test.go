@@ -209,8 +209,10 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 		m := machines[step.machine]
 		run := func(command string) *process { return m.start(t, asUser+command) }
 		switch command := step.command; {
-		case command == "dht init home":
-			run(command + " linux=" + m.Addr().String()).wait(true) // the host name is that of the test's machine
+		case strings.HasSuffix(command, "dht init home"):
+			// The reader is still in the clone, which is deleted later. The host name is that of the test's machine.
+			const script = "sh -ec 'mkdir -p clone/.git; cd clone; %s linux=%s; rm -r ~/clone'"
+			run(fmt.Sprintf(script, command, m.Addr())).wait(true)
 		case strings.HasPrefix(command, "dht service install"):
 			install := run(command)
 			nodes[step.machine] = m.startUnit(t, step.machine)
