@@ -142,6 +142,57 @@ func TestService_MovedDirectoryAndRedis(t *testing.T) {
 	run("dht status").wait(true)
 }
 
+// TestService_MovedData follows the advice for a node whose data was copied, and for one whose data setting is new.
+func TestService_MovedData(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"].withUser(t)
+	run := func(command string) *process { return m.start(t, asUser+command) }
+	run("touch linger").wait(true)
+	run("dht init home a=" + m.Addr().String()).wait(true)
+	for _, command := range []string{"dht node", "sh -c 'cp -r dht/home/a big && exec dht node --data big'"} {
+		node := run(command)
+		node.await(readyPattern)
+		run("dht incr runs").wait(true)
+		node.stop()
+	}
+
+	install := run(run("dht service install").wait(false).await(`dht service install --data \S+/big`))
+	node := m.startUnit(t, "a")
+	install.wait(true)
+	run("dht get runs").wait(true).await("^2$")
+	node.stop()
+
+	run(`sh -c 'mv big bigger && echo "data = \"$PWD/bigger\"" >>home/cluster.toml'`).wait(true)
+	install = run(run("dht service restart").wait(false).await("dht service install"))
+	install.await("Installed")
+	m.startUnit(t, "a")
+	install.wait(true)
+	run("dht get runs").wait(true).await("^2$")
+}
+
+func TestService_ClusterFileIsGone(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	m := machines["linux"].withUser(t)
+	run := func(command string) *process { return m.start(t, asUser+command) }
+	for _, cluster := range []string{"my-home", "other"} {
+		run("dht init " + cluster + " my-pc=" + m.Addr().String()).wait(true)
+		run("sh -c 'touch linger; dht -c " + cluster + "/cluster.toml service install --print | sh'").wait(true)
+	}
+	run("rm -r my-home").wait(true)
+
+	run("dht service install").wait(false).await("is gone")
+	run("dht service restart").wait(false).await("is gone")
+	run("dht service status").wait(true).await("cannot start again.*is gone")
+	run("dht service uninstall").wait(true).await("Removed the service of my-pc")
+	run("dht service uninstall my-pc").wait(true).await("no service uses it")
+	run("ls .config/systemd/user").wait(true).await(`^dht-other-my-pc.service\s*$`)
+	run("cat calls").wait(true).await("disable --now dht-my-home-my-pc")
+}
+
 // TestService_OtherUserNeverStartsEmpty hands a node that has run to a service's user, by its directory in hosts.
 func TestService_OtherUserNeverStartsEmpty(t *testing.T) {
 	needs.Time(t)
