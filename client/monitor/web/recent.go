@@ -40,6 +40,7 @@ type Burst struct {
 	Rewritten bool               `json:"rewritten,omitempty"`
 	Steady    bool               `json:"steady,omitempty"`
 	Partial   bool               `json:"partial,omitempty"`
+	Pooled    bool               `json:"pooled,omitempty"`
 }
 
 func encodeBurst(b client.Burst) Burst {
@@ -58,6 +59,7 @@ func encodeBurst(b client.Burst) Burst {
 		Rewritten: b.Rewritten,
 		Steady:    b.Steady,
 		Partial:   b.Partial,
+		Pooled:    b.Pooled,
 	}
 }
 
@@ -82,6 +84,7 @@ func (b Burst) decode() (client.Burst, error) {
 		Expiring:  b.Expiring,
 		Rewritten: b.Rewritten,
 		Partial:   b.Partial,
+		Pooled:    b.Pooled,
 	}, nil
 }
 

@@ -21,6 +21,8 @@ const (
 	batchDeleters events.Author = "batch"
 )
 
+func (s source) isPool() bool { return s.writer == singleWriters || s.writer == batchDeleters }
+
 // CommandID returns the [Operation.ID] of a command.
 func CommandID(command events.Author) string { return hashID([]byte(command.Operation())) }
 

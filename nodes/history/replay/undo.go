@@ -12,7 +12,8 @@ import (
 // Undo selects the writes of one author between the time of a past state and Until. For their keys, that state has the
 // values that they have replaced, even if others wrote those after its time.
 type Undo struct {
-	Author events.Author // a command or a connection; a mere login stands for all its writes outside of commands
+	// Author is a command, a connection or [events.Anonymous]. A mere login stands for its writes outside of commands.
+	Author events.Author
 	Until  time.Time
 
 	// Found is called for each of these keys, before the first record. version is that of the author's last value, or
@@ -21,13 +22,18 @@ type Undo struct {
 }
 
 func (u *Undo) selects(v *version) bool {
+	return v.first().Earliest < u.Until.UnixMilli() && standsFor(u.Author, v.Author)
+}
+
+// standsFor reports whether an [Undo.Author] includes the author of a write.
+func standsFor(selector, author events.Author) bool {
 	switch {
-	case v.first().Earliest >= u.Until.UnixMilli():
-		return false
-	case u.Author.Operation() != "":
-		return v.Author.Operation() == u.Author.Operation()
+	case selector == events.Anonymous:
+		return author == ""
+	case selector.Operation() != "":
+		return author.Operation() == selector.Operation()
 	}
-	return v.Author.Command() == "" && v.Author.Login() == u.Author.Login()
+	return author.Command() == "" && author.Login() == selector.Login()
 }
 
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
