@@ -24,7 +24,10 @@ const (
 func (s source) isPool() bool { return s.writer == singleWriters || s.writer == batchDeleters }
 
 // CommandID returns the [Operation.ID] of a command.
-func CommandID(command events.Author) string { return hashID([]byte(command.Operation())) }
+func CommandID(command events.Author) string {
+	operation, _, _ := splitReverted(command)
+	return hashID([]byte(operation))
+}
 
 func hashID(name []byte) string {
 	sum := sha256.Sum256(name)

@@ -19,6 +19,11 @@ type Undo struct {
 	// Found is called for each of these keys, before the first record. version is that of the author's last value, or
 	// zero after a delete. overwritten reports that another write followed at once.
 	Found func(key []byte, version events.Version, overwritten bool)
+
+	// Later, if not nil, holds the writes since Until, and requires Reinstated. That is called instead of Found for a key
+	// to which undos have brought back a write of the author. version is that of the last undo, or zero if it deleted.
+	Later      *Writes
+	Reinstated func(key []byte, version events.Version)
 }
 
 func (u *Undo) selects(v *version) bool {
@@ -38,11 +43,22 @@ func standsFor(selector, author events.Author) bool {
 
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
 func (s *state) readUndo(c Cluster, sel Selection) error {
+	u := sel.Undo
+	end := u.Until.UnixMilli() + window
+	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
+
+	// Only these keys can belong to the author again. All later lines of the others might not fit in memory.
+	undone := u.Later.undone()
+	if len(undone) > 0 {
+		q.To = math.MaxInt64
+	}
+
 	records := map[string]versions{}
-	q := history.Query{From: s.at - window, To: sel.Undo.Until.UnixMilli() + window, Keys: sel.Keys, Prefix: sel.Prefix}
 	scan := c.newScan(q, func(node string, page *history.Page) error {
 		for i := range page.Lines {
-			if l := &page.Lines[i]; l.Known() && !l.IsIntent() {
+			l := &page.Lines[i]
+			needed := l.Earliest <= end || undone[string(l.Key)]
+			if needed && l.Known() && !l.IsIntent() {
 				records[string(l.Key)] = records[string(l.Key)].with(node, l)
 			}
 		}
@@ -60,14 +76,47 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 	}
 	s.replaced = map[string]*version{}
 	for name, vs := range records {
-		s.noteUndo(sel.Undo, name, foldCopies(vs), quorum-len(scan.missing))
+		vs = foldCopies(vs)
+		report := u.Found
+		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
+			vs, report = s.skipReverted(u, vs)
+		}
+		s.noteUndo(u, report, name, vs, quorum-len(scan.missing))
 	}
 	return nil
 }
 
+// foundFunc is the type of [Undo.Found].
+type foundFunc = func(key []byte, version events.Version, overwritten bool)
+
+// skipReverted returns the records of a key up to the write of the author that undos have brought back, or else all.
+// It also returns the function that reports the key.
+func (s *state) skipReverted(u *Undo, vs versions) (versions, foundFunc) {
+	var writes lineage
+	for _, v := range vs {
+		writes = writes.with(v.Author, v.first().Latest)
+	}
+
+	for _, i := range writes.reinstated() {
+		if vs[i].first().Latest > s.at && u.selects(vs[i]) {
+			current := vs[len(vs)-1].left()
+			return vs[:i+1], func(key []byte, _ events.Version, _ bool) { u.Reinstated(key, current) }
+		}
+	}
+	return vs, u.Found
+}
+
+// left returns the version that clients see after v, which is zero after a delete.
+func (v *version) left() events.Version {
+	if isTombstone(&v.Record) {
+		return events.Version{}
+	}
+	return v.Writing()
+}
+
 // noteUndo examines the records of one key. Of several writes, an undo reverts the last ones, back to a value of
 // somebody else. A record with fewer than minHolders is from a write that has failed.
-func (s *state) noteUndo(u *Undo, name string, vs versions, minHolders int) {
+func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, minHolders int) {
 	found := false
 	for i, v := range slices.Backward(vs) {
 		switch {
@@ -76,11 +125,7 @@ func (s *state) noteUndo(u *Undo, name string, vs versions, minHolders int) {
 
 		case u.selects(v) && !found:
 			found = true
-			left := v.Writing()
-			if isTombstone(&v.Record) {
-				left = events.Version{}
-			}
-			u.Found(v.Key, left, i < len(vs)-1)
+			report(v.Key, v.left(), i < len(vs)-1)
 
 		case found && !u.selects(v) && len(v.holders) >= minHolders:
 			s.key(v.Key)

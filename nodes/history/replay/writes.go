@@ -26,6 +26,9 @@ type keyWrites struct {
 	before    events.Record // marked by the time
 	value     events.Record // marked later
 	tombstone events.Record // marked later
+
+	authored events.Version // of the newest record with an author; a copy has none
+	undone   bool           // that author is an undo
 }
 
 // WritesSince reads the history of the selected keys from a time until now.
@@ -66,6 +69,11 @@ func (w *Writes) add(_ string, page *history.Page) error {
 			key = new(keyWrites)
 			w.keys[string(line.Key)] = key
 		}
+		if line.Author != "" && line.Version.Compare(key.authored) > 0 {
+			key.authored = line.Version
+			key.undone = isUndo(line.Author)
+		}
+
 		newest := &key.value
 		if line.Latest <= w.since {
 			newest = &key.before
@@ -84,7 +92,7 @@ func (w *Writes) add(_ string, page *history.Page) error {
 // Has reports whether a key may have been written or deleted after the time, even if it has the same value again.
 // Copying a record to another node is not a write. Has fails if too few of the key's owners have answered.
 func (w *Writes) Has(name []byte) (bool, error) {
-	if missing := w.layout.missingOwners(name, w.missing, &w.thinned); missing > 0 && missing >= w.quorum {
+	if w.mayMiss(name, w.missing, &w.thinned) {
 		cause := w.thinned.explain(Selection{Keys: [][]byte{name}}, w.missing)
 		return false, fmt.Errorf("look for later writes of %.64q: %w", name, cause)
 	}
@@ -96,4 +104,25 @@ func (w *Writes) Has(name []byte) (bool, error) {
 		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
 	}
 	return isWrite(&key.value) || isWrite(&key.tombstone), nil
+}
+
+// mayMiss reports whether a scan may lack a write of a key, because too few of its owners have answered.
+func (w *Writes) mayMiss(name []byte, missing map[string]error, thinned *thinned) bool {
+	n := w.layout.missingOwners(name, missing, thinned)
+	return n > 0 && n >= w.quorum
+}
+
+// undone returns the keys that an undo may have written last. w may be nil.
+func (w *Writes) undone() map[string]bool {
+	if w == nil {
+		return nil
+	}
+
+	names := map[string]bool{}
+	for name, key := range w.keys {
+		if key.undone {
+			names[name] = true
+		}
+	}
+	return names
 }

@@ -1,0 +1,122 @@
+package replay
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"dht/events"
+)
+
+// An undo stores an old value under a new version. To tell whose value that is without comparing values, the tag of its
+// author ends with one of these separators, and names what it has reverted. Release 0.7.0 wrote none.
+const (
+	revertsCommand = "=" // followed by the command's ID
+	revertsWriter  = "-" // a connection or [events.Anonymous], followed by the time that the undo went back to
+	revertsLogin   = "+" // likewise for a mere login
+)
+
+func isUndo(a events.Author) bool {
+	kind := a.Command()
+	return kind == events.KindUndo || kind == events.KindWebUndo
+}
+
+// Reverting returns the author for the writes with which a command reverts those of an [Undo.Author] since a time.
+// It has the same [CommandID]. A command that is not an undo is returned as it is.
+func Reverting(command, target events.Author, since time.Time) events.Author {
+	if !isUndo(command) {
+		return command
+	}
+
+	var suffix string
+	switch {
+	case target.Command() != "":
+		suffix = revertsCommand + CommandID(target)
+	case target.Operation() != "", target == events.Anonymous:
+		suffix = fmt.Sprintf("%s%x", revertsWriter, since.UnixMilli())
+	default:
+		suffix = fmt.Sprintf("%s%x", revertsLogin, since.UnixMilli())
+	}
+	operation, _, _ := splitReverted(command)
+	return events.Author(operation + suffix).As(command.Login())
+}
+
+// splitReverted separates what [Reverting] has added from the kind and the tag of an author.
+func splitReverted(a events.Author) (operation, separator, target string) {
+	operation = string(a.Operation())
+	i := strings.IndexAny(operation, revertsCommand+revertsWriter+revertsLogin)
+	if i < 0 || !isUndo(a) {
+		return operation, "", ""
+	}
+	return operation[:i], operation[i : i+1], operation[i+1:]
+}
+
+// lineage holds the writes of one key in the order of their versions, and links each undo to the write whose value it
+// has brought back. Following the links from the last write gives the writes that the key belongs to.
+type lineage []link
+
+type link struct {
+	author   events.Author
+	marked   int64
+	restored int // an index, or -1 for a write that is no undo or whose source is unknown
+}
+
+// with adds the next write.
+func (l lineage) with(author events.Author, marked int64) lineage {
+	restored := -1
+	if isUndo(author) && len(l) > 0 {
+		restored = l.restoredBy(author)
+	}
+	return append(l, link{author, marked, restored})
+}
+
+// restoredBy returns the index of the write that an undo after all of l has brought back, or -1. As in
+// [state.noteUndo], that is the one before the consecutive writes that it has reverted.
+func (l lineage) restoredBy(undo events.Author) int {
+	i := len(l) - 1
+	if l[i].author.Operation() == undo.Operation() { // a retry
+		return l[i].restored
+	}
+
+	_, separator, target := splitReverted(undo)
+	switch separator {
+	case "": // release 0.7.0 could revert only the last write
+		return i - 1
+	case revertsCommand:
+		for i >= 0 && CommandID(l[i].author) != target {
+			i = l[i].restored
+		}
+		for i >= 0 && CommandID(l[i].author) == target {
+			i--
+		}
+		return i
+	}
+
+	for i >= 0 && isUndo(l[i].author) {
+		i = l[i].restored
+	}
+	since, err := strconv.ParseInt(target, 16, 64)
+	if i < 0 || err != nil {
+		return -1
+	}
+
+	// The same writer's earlier writes were not part of the operation.
+	writer := l[i].author
+	reverted := func(a events.Author) bool { return a == writer }
+	if separator == revertsLogin {
+		reverted = func(a events.Author) bool { return standsFor(events.Author("").As(writer.Login()), a) }
+	}
+	for i >= 0 && l[i].marked > since && reverted(l[i].author) {
+		i--
+	}
+	return i
+}
+
+// reinstated returns the indexes of the earlier writes whose value undos have made current again, the newest first.
+func (l lineage) reinstated() (indexes []int) {
+	for i := l[len(l)-1].restored; i >= 0; i = l[i].restored {
+		indexes = append(indexes, i)
+	}
+	return indexes
+}
