@@ -4,7 +4,8 @@ import "hash/crc32"
 
 // Summary asks for just enough to list changes. Lines have no values, and a page has only the newest of a key's similar
 // lines between two marks. The baseline, intents and values with a TTL serve only to tell what a change has replaced,
-// so they are limited to the keys in Changed or on the same page.
+// so they are limited to the keys in Changed or on the same page. Those values also show that a change's author gave
+// its key a TTL afterwards, which release 0.7.0 mostly leaves out.
 type Summary struct {
 	Changed  KeyFilter
 	Expiring bool // values with a TTL count as changes too
