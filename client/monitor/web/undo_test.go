@@ -1,0 +1,53 @@
+package web_test
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+	"time"
+
+	"dht/client/dhttest"
+	"dht/client/internal/transport"
+	"dht/client/monitor/web"
+	"dht/configs"
+	"dht/events"
+)
+
+// The first mistake comes from short connections without a login, so its entry has no author.
+func TestRestore_TwoSteps(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	c := dhttest.NewCluster(t, 1, func(c *configs.Config) { c.History = time.Hour }).Client()
+	p := newPage(t, func(b *web.Backend) { b.Client = c })
+	_, err := c.Checkpoint(t.Context())
+	must(t, err)
+	for _, key := range []string{"k/a", "k/b"} {
+		_, err := c.Put(transport.WithAuthor(t.Context(), events.NewConnection()), []byte(key), []byte("wrong"))
+		must(t, err)
+	}
+	_, err = c.Checkpoint(t.Context())
+	must(t, err)
+	for _, key := range []string{"k/a", "k/b"} {
+		_, err := c.Delete(transport.WithAuthor(t.Context(), "c:1"), []byte(key))
+		must(t, err)
+	}
+
+	for _, author := range []events.Author{"c:1", ""} {
+		var list web.RecentChanges
+		p.request("GET", "/v1/changes?mistakes=true", nil).json(t, &list)
+		i := slices.IndexFunc(list.Mistakes, func(op web.Operation) bool { return op.Author == author })
+		if i < 0 || list.Mistakes[i].Superseded {
+			t.Fatalf("got %+v, want a mistake of %q that is not superseded", list.Mistakes, author)
+		}
+
+		request, err := json.Marshal(web.RestoreRequest{Mistake: &list.Mistakes[i]})
+		must(t, err)
+		var preview web.RestorePreview
+		p.request("POST", "/v1/restore/preview", request).json(t, &preview)
+		if len(preview.Steps) != 2 {
+			t.Fatalf("the undo of %q: got %+v, want two steps", author, preview)
+		}
+		p.request("POST", "/v1/restore/apply?id="+preview.ID, nil)
+	}
+}
