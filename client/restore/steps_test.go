@@ -105,7 +105,7 @@ type snapshot struct {
 	replaced map[int]*snapshot
 }
 
-// Commands write, delete and undo at random. Undos are undone too, and values repeat.
+// Commands write and delete random keys, with values that repeat. They are undone, and so are their undos.
 func TestOperationOptions_AnyNumberOfSteps(t *testing.T) {
 	for seed, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
@@ -116,7 +116,8 @@ func TestOperationOptions_AnyNumberOfSteps(t *testing.T) {
 }
 
 func undoAtRandom(f *fixture, random *rand.Rand) {
-	const keys, steps = 12, 20
+	const keys, write = 30, -1
+	targets := []int{write, write, write, write, 3, 2, 5, 1, 2, 1, 0, write, 11, 10, 0, 3} // what each step undoes
 
 	current := map[string]*snapshot{}
 	for i := range keys {
@@ -125,17 +126,15 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 	var commands []context.Context
 	f.checkpoint()
 
-	for step := range steps {
-		if step < 4 || random.IntN(4) == 0 {
+	for step, target := range targets {
+		if target == write {
 			commands = append(commands, writeAtRandom(f, random, current, step))
 			continue
 		}
 
-		target := step - 1 - random.IntN(min(step, 6))
 		op := f.find(commands[target])
-		if op == nil { // an undo that had nothing to write
-			commands = append(commands, commands[target])
-			continue
+		if op == nil {
+			f.Fatalf("step %d: command %d was not found", step, target)
 		}
 		commands = append(commands, f.undo(*op))
 
@@ -163,7 +162,7 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 
 func writeAtRandom(f *fixture, random *rand.Rand, current map[string]*snapshot, step int) context.Context {
 	ctx := client.WithOperation(f.Context(), "test")
-	for _, i := range random.Perm(len(current))[:len(current)/2] {
+	for _, i := range random.Perm(len(current))[:len(current)*2/3] {
 		key := fmt.Sprint("k/", i)
 		value := []string{"a", "b", "c", ""}[random.IntN(4)]
 		if value != "" || current[key].value != "" {
