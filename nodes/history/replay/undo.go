@@ -20,8 +20,8 @@ type Undo struct {
 	// zero after a delete. overwritten reports that another write followed at once.
 	Found func(key []byte, version events.Version, overwritten bool)
 
-	// Later, if not nil, holds the writes since Until, and requires Reinstated. That is called instead of Found for a key
-	// to which undos have brought back a write of the author. version is that of the last undo, or zero if it deleted.
+	// Later, if not nil, holds the writes since Until, and requires Reinstated. That is called instead of Found if
+	// undos have brought back a write of the author. version is that of the last undo, or zero if it deleted the key.
 	Later      *Writes
 	Reinstated func(key []byte, version events.Version)
 }
