@@ -58,6 +58,7 @@ type Message struct {
 	Epoch    uint64              `json:"epoch"`                   // of the node's cluster map
 	Streams  int                 `json:"streams,omitempty"`       // how many the node has
 	Ack      bool                `json:"ack,omitempty"`           // asks the subscriber to renew its request now
+	Late     bool                `json:"late,omitempty"`          // see [Request.Late]; set only while Seq is 0
 	Votes    []Vote              `json:"votes,omitempty"`
 	// Code ends the stream: the node is stopping, has too many subscribers, or refuses the user.
 	Code  events.Code `json:"code,omitempty"`

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +25,7 @@ type fakeBus struct {
 	listeners map[*busEndpoint]func(channel, message []byte)
 	votes     int
 	watch     map[*busEndpoint]*feed.Follower
+	behind    func(feed.Loss) // of the latest watch
 }
 
 // busEndpoint is one node's connection to a fakeBus.
@@ -55,6 +57,7 @@ func (w *busEndpoint) Watch(h feed.Handler) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.watch[w] = feed.NewFollower(h, nil)
+	w.behind = h.Behind
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -287,4 +290,40 @@ func TestSubscribe_WithoutReplies(t *testing.T) {
 	v.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
 	v.send("PING\r\n")
 	v.want("UNSUBSCRIBE news", "*3\r\n$11\r\nunsubscribe\r\n$4\r\nnews\r\n:0\r\n")
+}
+
+// After a loss, even a slow subscriber of notifications receives what is queued before it is disconnected.
+func TestKeyspaceNotifications_LossDisconnects(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a write to time out")
+	}
+	t.Parallel()
+	bus := &fakeBus{listeners: map[*busEndpoint]func(_, _ []byte){}, watch: map[*busEndpoint]*feed.Follower{}}
+	s := serveEach(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{Meet: true},
+		func(o *redistest.Options) { o.Channels = &busEndpoint{bus} })
+	slow, cache, sender := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))
+	cache.do("HELLO 3")
+	cache.do("CLIENT TRACKING ON")
+	slow.do("HELLO 3")
+	slow.do("SUBSCRIBE __keyevent@0__:expired")
+	slow.do("SUBSCRIBE news")
+
+	const messages = 150 // more than the sockets hold
+	text := strings.Repeat("x", 50_000)
+	for range messages {
+		sender.do("PUBLISH news " + text)
+	}
+	slow.send("SUBSCRIBE other\r\n") // runs once the blocked write has moved to the outbox
+	needs.Until(t, "the subscription", func() bool { return strings.HasSuffix(sender.do("PUBSUB NUMSUB other"), ":1\r\n") })
+
+	bus.mu.Lock()
+	bus.behind(feed.Loss{Why: "mac was out of reach"})
+	bus.mu.Unlock()
+	received, err := io.ReadAll(slow.in)
+	if n := bytes.Count(received, []byte(text)); err != nil || n != messages {
+		t.Errorf("the connection ends with %v after %d messages, want a clean end after %d", err, n, messages)
+	}
+
+	cache.reply() // the flush
+	cache.want("PING", "+PONG\r\n")
 }

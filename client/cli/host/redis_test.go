@@ -274,6 +274,23 @@ func TestTracking_OwnerRestarts(t *testing.T) {
 	})
 }
 
+// A clean restart disconnects nobody, so the expiry that the node announces afterwards arrives.
+func TestKeyspaceNotifications_OwnerRestarts(t *testing.T) {
+	t.Parallel()
+	c, nodes := redisCluster(t, 1)
+	awaitRoutes(t, nodes)
+	subscriber := dialRedis(t, nodes["mac"])
+	subscriber.do("SUBSCRIBE __keyevent@0__:expired")
+	dialRedis(t, nodes["mac"]).do("SET l1 a PX 1500")
+
+	hosttest.Close(t, nodes["linux"])
+	nodes["linux"] = start(t, c, c.Nodes[0])
+	subscriber.want("message __keyevent@0__:expired l1")
+	if got := subscriber.do("PING"); got != "PONG" {
+		t.Errorf("PING returns %q", got)
+	}
+}
+
 func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
 	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
 		for i, write := range []string{"SET %s 2", "INCR %s", "DEL %s", "EXPIRE %s 100", "GETDEL %s", "SETBIT %s 9 1",

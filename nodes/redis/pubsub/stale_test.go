@@ -1,0 +1,113 @@
+package pubsub
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/nodes/database"
+	"dht/nodes/feed"
+)
+
+// lossyBus carries nothing, and lets the test report losses.
+type lossyBus struct{ feed.Handler }
+
+func (*lossyBus) Publish(_, _ []byte) error { return nil }
+
+func (*lossyBus) Listen(func(_, _ []byte)) (func(), error) { return func() {}, nil }
+
+func (b *lossyBus) Watch(h feed.Handler) (func(), error) {
+	b.Handler = h
+	return func() {}, nil
+}
+
+// lossHarness records which subscribers a hub disconnects.
+type lossHarness struct {
+	lossyBus
+	t   *testing.T
+	hub *Hub
+
+	mu     sync.Mutex
+	closed []string
+}
+
+func newLossHarness(t *testing.T) *lossHarness {
+	w := &lossHarness{t: t}
+	w.hub = NewHub(w)
+	return w
+}
+
+// subscribe adds a client. A channel that ends in * is a pattern.
+func (w *lossHarness) subscribe(name string, space database.Space, channels ...string) *Subscriber {
+	sub := w.hub.NewSubscriber(2, func([]byte) {}, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.closed = append(w.closed, name)
+	})
+	sub.SetSpace(space)
+	for _, channel := range channels {
+		if err := sub.Subscribe(channel, channel[len(channel)-1] == '*'); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	w.t.Cleanup(sub.UnsubscribeAll)
+	return sub
+}
+
+// want lets virtual time pass, and checks who has been disconnected.
+func (w *lossHarness) want(after time.Duration, names ...string) {
+	w.t.Helper()
+	<-time.After(after)
+	synctest.Wait()
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	slices.Sort(w.closed)
+	if !slices.Equal(w.closed, names) {
+		w.t.Errorf("disconnected %q, want %q", w.closed, names)
+	}
+	w.closed = nil
+}
+
+func TestHub_DisconnectsAfterALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const app = "redis-app-blog/"
+		w := newLossHarness(t)
+		w.subscribe("pattern", "", "__keyspace*", "__keyevent*")
+		w.subscribe("channel", "", "__keyevent@0__:expired")
+		w.subscribe("application", app, "__keyspace*")
+		w.subscribe("aware", "", "__keyspace*", BehindChannel)
+		w.subscribe("aware application", app, "__keyspace*", BehindChannel)
+		w.subscribe("chat", "", "news", "*")
+
+		w.Behind(feed.Loss{Restart: true})
+		w.Behind(feed.Loss{Ongoing: true})
+		w.want(time.Minute)
+
+		w.Behind(feed.Loss{})
+		w.want(0, "application", "channel", "pattern")
+		w.want(time.Minute)
+	})
+}
+
+// The limit outlasts the last subscriber, and a postponed disconnect spares those that came after the loss.
+func TestHub_PostponesFrequentDisconnects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLossHarness(t)
+		first := w.subscribe("first", "", "__keyspace*")
+		w.Behind(feed.Loss{})
+		w.want(0, "first")
+		first.UnsubscribeAll()
+
+		w.subscribe("second", "", "__keyspace*")
+		w.Behind(feed.Loss{})
+		w.want(10 * time.Second)
+		w.Behind(feed.Loss{})
+		w.subscribe("third", "", "__keyspace*")
+		w.want(19 * time.Second)
+		w.want(time.Second, "second")
+		w.want(time.Minute)
+	})
+}
