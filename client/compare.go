@@ -27,6 +27,10 @@ type differences struct {
 // compare lists the keys, and fetches those whose versions differ. It goes on after an error, to deliver what it can,
 // but only a complete listing shows which keys may be gone.
 func (v *view) compare(ctx context.Context) error {
+	if len(v.o.Key) > 0 { // a listing would include every key that begins with it
+		return v.fetch(ctx, []events.KeyInfo{{Key: v.o.Prefix}}, true)
+	}
+
 	v.mu.RLock()
 	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed
 	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()

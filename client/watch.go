@@ -51,6 +51,9 @@ func (e *LostError) Error() string {
 // WatchOptions configure [Client.WatchWith].
 type WatchOptions struct {
 	Prefix []byte // watch only keys with this prefix
+	// Key, if it is not empty, is the only key to watch, and Prefix is ignored. Longer keys that begin with it are
+	// neither fetched nor held. The watch still reports a loss if any node that could own one is out of reach.
+	Key []byte
 	// Values is the size in bytes of the largest value to deliver with a put, up to [events.MaxValue]. Zero delivers
 	// no values.
 	Values int
@@ -84,6 +87,9 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // WatchWith itself fails with [ErrNoBus], [events.ErrWrongCluster], [events.ErrUnreachable], [events.ErrPermission],
 // [events.ErrBusy] if the cluster has 1,024 watches and mirrors already, or the error of ctx.
 func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Change, error], error) {
+	if len(o.Key) > 0 {
+		o.Prefix = o.Key
+	}
 	o.Prefix = bytes.Clone(o.Prefix)
 	o.Values = max(0, min(o.Values, events.MaxValue))
 	q := newWatchQueue(c.clock)
@@ -179,7 +185,8 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 		timeout = c.links.ClusterTimeout(timeout)
 	}
 	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.Conn, Subjects: bus.ActiveSubjects(),
-		Prefix: o.Prefix, Values: o.Values, Timeout: timeout, Map: c.mapOfEpoch, Up: c.isUp, Read: c.readStates})
+		Prefix: o.Prefix, Exact: len(o.Key) > 0, Values: o.Values, Timeout: timeout, Map: c.mapOfEpoch, Up: c.isUp,
+		Read: c.readStates})
 	if err != nil {
 		return nil, cmp.Or(contextErr(ctx), err)
 	}

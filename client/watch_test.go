@@ -328,3 +328,33 @@ func TestClient_WatchValues(t *testing.T) {
 		c.stop()
 	}
 }
+
+// A watch of one key neither yields nor receives the keys that begin with it.
+func TestClient_WatchOneKey(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, oneNodeMap())
+	conn := c.connect()
+	writer, watcher := c.client(), c.client(func(o *client.Options) { o.Conn = conn })
+	long := strings.Repeat("x", 200_000)
+	c.put(writer, "app.bak", long)
+
+	o := client.WatchOptions{Key: []byte("app"), Values: events.MaxValue, Current: true}
+	changes, err := watcher.WatchWith(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, stop := iter.Pull2(changes)
+	defer stop()
+	if got, err, _ := next(); err != nil || got.Type != events.EventCurrent {
+		t.Fatalf("the watch of an absent key begins with %s %q, %v", got.Type, got.Key, err)
+	}
+
+	c.put(writer, "app.bak", long)
+	c.put(writer, "app", "new")
+	if got, err, _ := next(); err != nil || string(got.Key) != "app" || string(got.Value) != "new" {
+		t.Errorf("the change is %s %q, %v; want the put of app", got.Type, got.Key, err)
+	}
+	if received := conn.Stats().InBytes; received >= uint64(len(long)) {
+		t.Errorf("the watcher has received %d bytes, which include another key's value", received)
+	}
+}

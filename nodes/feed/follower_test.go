@@ -428,3 +428,13 @@ func TestLearner_ConfirmsTheExpiryOfAMovingKey(t *testing.T) {
 		w.want(want...)
 	}
 }
+
+// An older node sends all keys with the prefix, even if one key was requested.
+func TestFollower_ExactKey(t *testing.T) {
+	w := newHarness(t, 1)
+	w.Exact = true
+	longer := put(1)
+	longer.Key = []byte("k.bak")
+	w.send("a", longer, put(2))
+	w.want("put k 2")
+}

@@ -61,8 +61,8 @@ const monitorExample = `  dht monitor
 const watchHelp = `Print changes to keys as they happen, until interrupted.
 
 There is one line for each put, delete and expiry of a key that begins with
-PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
-line says so.
+PREFIX, or of any key if PREFIX is omitted. With --key, only that key is
+watched. If changes may have been missed, a line says so.
 
 With --current, the command first prints a put for each existing key, and then
 a line "current". If it may have missed changes, it prints "behind", then the
@@ -85,7 +85,7 @@ is empty for all but put. If CMD fails, the watch stops with its exit status.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values
-  dht watch config/app --current --on put --exec 'cat > app.conf'
+  dht watch --key config/app --current --on put --exec 'cat > app.conf'
   dht watch config/ --current --on put,delete,expire --exec ./on-change.sh
   dht watch user/ --values
   dht watch config/ --json | jq -r --unbuffered .key`
