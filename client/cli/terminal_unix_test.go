@@ -84,7 +84,7 @@ func TestTerminal_Values(t *testing.T) {
 	}
 }
 
-// TestTerminal_Dump checks that the lines of a dump are not mixed with its progress count.
+// TestTerminal_Dump checks that the lines of a dump are not mixed with its progress count or with notes.
 func TestTerminal_Dump(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -94,9 +94,34 @@ func TestTerminal_Dump(t *testing.T) {
 	c.dht("put", "a", "1")
 	c.dht("put", "b", "2")
 	got := c.terminalOutput("NO_COLOR=1", "dump")
-	if lines := strings.Split(got, "\r\n"); len(lines) != 4 || !strings.HasPrefix(lines[0], "{") ||
-		!strings.HasPrefix(lines[1], "{") || !strings.HasPrefix(lines[2], "dumped 2 keys") {
-		t.Errorf("got %q, want two JSON lines and their count", got)
+	if lines := strings.Split(got, "\r\n"); len(lines) != 3 || !strings.HasPrefix(lines[0], "{") ||
+		!strings.HasPrefix(lines[1], "{") || lines[2] != "" {
+		t.Errorf("got %q, want only two JSON lines", got)
+	}
+	file := filepath.Join(c.dir, "backup.jsonl")
+	if got := c.terminalOutput("NO_COLOR=1", "dump", "-o", file); !strings.Contains(got, "dumped 2 keys") {
+		t.Errorf("got %q, want the count of a dump to a file", got)
+	}
+
+	for want, args := range map[string][]string{
+		"a=1\r\nb=2\r\n": {"dump", "--format", "env", "--at", "0s"},
+		"1\r\n":          {"get", "a", "--at", "0s"},
+	} {
+		if got := c.terminalOutput("NO_COLOR=1", args...); strings.ReplaceAll(got, "'", "") != want {
+			t.Errorf("dht %v prints %q, want %q", args, got, want)
+		}
+	}
+
+	c.dht("put", "odd", "\x1b")
+	for want, args := range map[string][]string{
+		"warning: the dump is empty": {"dump", "--prefix", "none"},
+		"warning: unprintable bytes": {"dump", "--format", "env"},
+		"unprintable bytes":          {"get", "odd"},
+		"no keys begin with":         {"keys", "--prefix", "none"},
+	} {
+		if got := c.terminalOutput("NO_COLOR=1", args...); !strings.Contains(got, want) {
+			t.Errorf("dht %v prints %q, want %q", args, got, want)
+		}
 	}
 }
 

@@ -30,6 +30,17 @@ type Terminal struct {
 // Live reports whether it is a terminal, which may be animated.
 func (t *Terminal) Live() bool { return t.live }
 
+// SharesTerminal reports whether t and other are the same terminal.
+func (t *Terminal) SharesTerminal(other *Terminal) bool {
+	if !t.live || !other.live {
+		return false
+	}
+
+	own, ownErr := t.out.(*os.File).Stat() // only a file is live
+	theirs, theirErr := other.out.(*os.File).Stat()
+	return ownErr == nil && theirErr == nil && os.SameFile(own, theirs)
+}
+
 // Output returns the underlying writer.
 func (t *Terminal) Output() io.Writer { return t.out }
 

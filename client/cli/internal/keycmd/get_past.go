@@ -54,7 +54,7 @@ func (g *pastGetter) getVersion(ctx context.Context, a *app.App, c *client.Clien
 func (g *pastGetter) getPrefix(ctx context.Context, a *app.App, c *client.Client, prefix string) error {
 	found, err := g.each(ctx, a, c, client.DumpAtOptions{Prefix: []byte(prefix)}, printPair)
 	if err == nil && !found {
-		a.Notef("no key began with %q at that time", prefix)
+		a.Cautionf("no key began with %q at that time", prefix)
 	}
 	return err
 }

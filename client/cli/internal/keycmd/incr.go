@@ -33,6 +33,7 @@ func Incr(a *app.App) *cobra.Command {
 }
 
 func incr(ctx context.Context, a *app.App, key []byte, step int64) error {
+	a.PrintsData()
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err

@@ -68,6 +68,6 @@ func advisePast(err error) error {
 func noteRevision(a *app.App, r client.Revision) {
 	a.Notef("version of %s", r.Time.Format(timeLayout))
 	if r.Unconfirmed {
-		a.Notef("This version is unconfirmed: its write may have failed.")
+		a.Cautionf("This version is unconfirmed: its write may have failed.")
 	}
 }

@@ -70,6 +70,7 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 		return app.StartError(argv[0], err)
 	}
 
+	a.PrintsData() // the program's output may be
 	config, err := r.read(ctx, a)
 	if err != nil {
 		return fmt.Errorf("%s was not started: %w", argv[0], err)
@@ -107,7 +108,7 @@ func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
 		}
 
 		if attempt == 0 {
-			a.Notef("Waiting up to %v for the cluster: %s", r.wait, app.UserMessage(app.WithoutAdvice(err)))
+			a.Cautionf("Waiting up to %v for the cluster: %s", r.wait, app.UserMessage(app.WithoutAdvice(err)))
 		}
 		select {
 		case <-time.After(min(time.Second, time.Until(deadline))):
