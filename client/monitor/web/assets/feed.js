@@ -6,11 +6,16 @@ const DEAD_AFTER = 5000 // milliseconds without an event after which the connect
 
 // follow calls on.status, on.line and on.lost with each event. It calls on.live when the connection opens, and on.dead
 // when it is lost.
+//
+// A browser has six connections to a server for all its tabs, and each stream holds one. So a hidden tab closes its
+// stream and calls on.paused. When it is shown again, it resumes after the last event.
 export function follow(url, on) {
   let source, lastEventAt, retry, last = '', wait = FIRST_WAIT
 
   function open() {
     clearTimeout(retry)
+    if (document.hidden) return on.paused()
+
     lastEventAt = performance.now()
     source = new EventSource(last ? `${url}?after=${last}` : url)
     source.onopen = () => {
@@ -35,10 +40,15 @@ export function follow(url, on) {
     wait = Math.min(MAX_WAIT, wait * 2)
   }
 
-  const alive = () => source.readyState !== EventSource.CLOSED
+  function pause() {
+    source?.close()
+    on.paused()
+  }
+
+  const alive = () => source && source.readyState !== EventSource.CLOSED
   setInterval(() => alive() && performance.now() - lastEventAt > DEAD_AFTER && fail(), 1000)
   const reconnect = () => alive() || open()
-  document.addEventListener('visibilitychange', () => document.hidden || reconnect())
+  document.addEventListener('visibilitychange', () => (document.hidden ? pause() : reconnect()))
   addEventListener('online', reconnect)
   open()
 }

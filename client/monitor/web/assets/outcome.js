@@ -14,6 +14,7 @@ const failures = {
   unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. It is safe to retry.'],
   unreachable: ['bad', 'No node responds', 'The node that serves the web UI is disconnected from the bus.'],
   offline: ['bad', 'Not sent', 'Try again when the header shows “live”.'],
+  'no-answer': ['bad', 'No answer', 'Nothing was changed. Try again.'],
   superseded: ['warn', 'A newer version exists', 'Another client wrote this key in the meantime, and its value was kept.'],
   corrupt: ['bad', 'The value is damaged on the owner’s disk', 'Run dht fsck on that node to locate the damage.'],
   readonly: ['bad', 'The owner’s disk is full', 'Nothing was done. Reads still work. Free some disk space to write again.'],
