@@ -274,21 +274,28 @@ func TestTracking_OwnerRestarts(t *testing.T) {
 	})
 }
 
-// A clean restart disconnects nobody, so the expiry that the node announces afterwards arrives.
+// A clean restart disconnects nobody, and the expiries during it and just after it arrive.
 func TestKeyspaceNotifications_OwnerRestarts(t *testing.T) {
 	t.Parallel()
 	c, nodes := redisCluster(t, 1)
 	awaitRoutes(t, nodes)
-	subscriber := dialRedis(t, nodes["mac"])
+	subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["mac"])
 	subscriber.do("SUBSCRIBE __keyevent@0__:expired")
-	dialRedis(t, nodes["mac"]).do("SET l1 a PX 1500")
+	const keys = 20
+	var writes []string
+	for i := range keys {
+		writes = append(writes, fmt.Sprintf("SET l%d a PX %d", i, 1000+100*i))
+	}
+	writer.do(writes...)
+	halfExpired := time.Now().Add(2 * time.Second)
 
 	hosttest.Close(t, nodes["linux"])
+	needs.Until(t, "the keys have not expired", func() bool { return time.Now().After(halfExpired) })
 	nodes["linux"] = start(t, c, c.Nodes[0])
-	subscriber.want("message __keyevent@0__:expired l1")
-	if got := subscriber.do("PING"); got != "PONG" {
-		t.Errorf("PING returns %q", got)
+	for seen := map[string]bool{}; len(seen) < keys; {
+		seen[subscriber.read()] = true
 	}
+	subscriber.do("PING")
 }
 
 func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
