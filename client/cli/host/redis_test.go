@@ -274,6 +274,30 @@ func TestTracking_OwnerRestarts(t *testing.T) {
 	})
 }
 
+// A clean restart disconnects nobody, and the expiries during it and just after it arrive.
+func TestKeyspaceNotifications_OwnerRestarts(t *testing.T) {
+	t.Parallel()
+	c, nodes := redisCluster(t, 1)
+	awaitRoutes(t, nodes)
+	subscriber, writer := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["mac"])
+	subscriber.do("SUBSCRIBE __keyevent@0__:expired")
+	const keys = 20
+	var writes []string
+	for i := range keys {
+		writes = append(writes, fmt.Sprintf("SET l%d a PX %d", i, 1000+100*i))
+	}
+	writer.do(writes...)
+	halfExpired := time.Now().Add(2 * time.Second)
+
+	hosttest.Close(t, nodes["linux"])
+	needs.Until(t, "the keys have not expired", func() bool { return time.Now().After(halfExpired) })
+	nodes["linux"] = start(t, c, c.Nodes[0])
+	for seen := map[string]bool{}; len(seen) < keys; {
+		seen[subscriber.read()] = true
+	}
+	subscriber.do("PING")
+}
+
 func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
 	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
 		for i, write := range []string{"SET %s 2", "INCR %s", "DEL %s", "EXPIRE %s 100", "GETDEL %s", "SETBIT %s 9 1",
