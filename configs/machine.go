@@ -36,6 +36,8 @@ func (c *Config) ID() string {
 type Machine struct {
 	Cluster string `json:"cluster"`
 	Data    string `json:"data,omitempty"` // the data directory of the node's last run
+	// Previous is the data directory that the node used before it changed to Data, if any.
+	Previous string `json:"previous,omitempty"`
 	// OwnAddress is the address that the cluster file advertises for the node, if the machine has ever had it.
 	OwnAddress string `json:"own_address,omitempty"`
 	Redis      string `json:"redis,omitempty"` // the --redis address of the node's last run

@@ -19,21 +19,26 @@ import (
 type Move struct {
 	node    string
 	last    string // the directory of the last run, which has data
-	other   string // the default directory, or the one that the user has named
+	other   string // the default directory, the one before the last, or the one that the user has named
+	role    string // which of the first two that is
 	isEmpty bool   // other has no data
 }
 
 // FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start.
 func FindMove(c *configs.Config, n configs.Node) *Move {
-	last := c.Machine(n.Name).Data
+	machine := c.Machine(n.Name)
+	last := machine.Data
 	if c.InStream(n) || !hasDataOf(c, last) {
 		return nil
 	}
 
 	if n.Data == "" {
-		dir := c.DefaultDataFolder(n)
-		if hasDataOf(c, dir) && !isSameDir(dir, last) {
-			return &Move{node: n.Name, last: last, other: dir}
+		competes := func(dir string) bool { return hasDataOf(c, dir) && !isSameDir(dir, last) }
+		switch dir := c.DefaultDataFolder(n); {
+		case competes(dir):
+			return &Move{node: n.Name, last: last, other: dir, role: "default"}
+		case competes(machine.Previous) && !isSameDir(dir, last): // naming the default directory ends the doubt
+			return &Move{node: n.Name, last: last, other: machine.Previous, role: "previous"}
 		}
 		return nil
 	}
@@ -50,8 +55,8 @@ func (m *Move) Problem() string {
 	if m.isEmpty {
 		return fmt.Sprintf("%s has no data, but %s last ran with its data in %s", m.other, m.node, m.last)
 	}
-	return fmt.Sprintf("%s has data both in %s, where it last ran, and in its default directory %s",
-		m.node, m.last, m.other)
+	return fmt.Sprintf("%s has data both in %s, where it last ran, and in its %s directory %s",
+		m.node, m.last, m.role, m.other)
 }
 
 // Advice says how to choose a directory. start is the command that starts the node, and accepts --data.
@@ -59,7 +64,7 @@ func (m *Move) Advice(start string) string {
 	last := shellword.Path(m.last)
 	if m.isEmpty {
 		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
-			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(m.last+".old"))
+			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(unusedName(m.last)))
 	}
 	return fmt.Sprintf("to choose for good, rename the outdated one; to use the first, run: %s --data %s; "+
 		"to use the second, run: %[1]s --data %[3]s", start, last, shellword.Path(m.other))
@@ -68,6 +73,15 @@ func (m *Move) Advice(start string) string {
 // Refusal returns the problem and the advice as an [events.ErrWrongFolder].
 func (m *Move) Refusal(start string) error {
 	return fmt.Errorf("%w: %s: %s", events.ErrWrongFolder, m.Problem(), m.Advice(start))
+}
+
+// unusedName returns a new name for dir. mv would put it inside a directory that exists.
+func unusedName(dir string) string {
+	name := dir + ".old"
+	for configs.Find(name) != "" {
+		name += ".old"
+	}
+	return name
 }
 
 // hasDataOf reports whether a node of c has used dir. An earlier cluster of the same name does not count.

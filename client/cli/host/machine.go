@@ -65,7 +65,13 @@ func nodeCommand(c *configs.Config, name string) string {
 // recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.
 func recordMachine(c *configs.Config, self configs.Node, m configs.Machine, log *slog.Logger) {
 	if !c.InStream(self) {
+		last := c.Machine(self.Name)
 		m.Data, _ = filepath.Abs(c.DataFolder(self))
+		m.Previous = last.Previous
+		if last.Data != m.Data {
+			m.Previous = last.Data
+		}
+
 		if err := remembered.SaveIdentity(c, m.Data); err != nil {
 			log.Warn("cannot record the cluster's identity in the data directory", "err", err)
 		}

@@ -8,10 +8,12 @@ import (
 )
 
 // dumpNote matches the notes that dht dump printed up to release 0.7.0. They became part of a dump that went through
-// docker exec -t or ssh -t. Warnings and errors are not among them, because such a dump may lack keys.
+// docker exec -t or ssh -t. Other warnings and errors are not among them, because such a dump may lack keys.
+// That of an empty dump is, or it would be the whole file, and load as a key named warning.
 const dumpNote = `^(dumped \d+ keys?` +
 	`|as of \d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d), [\dhms]+ ago` +
 	`|resolved \d+ keys? of unfinished transactions from this directory alone` +
+	`|warning: the dump is empty, because [^\n]*` +
 	`|(this is the cluster|no key begins with) "([^"\\]|\\.)*")\r*$`
 
 func isDumpNote(line []byte) bool { return regexp.MustCompile(dumpNote).Match(line) }

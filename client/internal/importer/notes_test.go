@@ -28,8 +28,9 @@ func TestRead_SkipsTheNotesOfADump(t *testing.T) {
 	}
 
 	checkReads(t, client.ReadOptions{}, map[string]string{
-		"A='x\ndumped 2 keys\n'\n":           "A=x\ndumped 2 keys\n",
-		"no key begins with \"blog/\"\n{}\n": "",
+		"A='x\ndumped 2 keys\n'\n":                                    "A=x\ndumped 2 keys\n",
+		"warning: the dump is empty, because no keys were found.\r\n": "",
+		"no key begins with \"blog/\"\n{}\n":                          "",
 	})
 }
 

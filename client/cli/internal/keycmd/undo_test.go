@@ -47,5 +47,5 @@ func TestFindOperation_ListedWithoutExpiring(t *testing.T) {
 		t.Fatalf("got %+v, %v; want one expiring operation", list.Mistakes, err)
 	}
 	a := &app.App{Out: term.New(io.Discard), Err: term.New(io.Discard)}
-	must(findOperation(t.Context(), a, c, client.RecentOptions{Expiring: true}, list.Mistakes[0].ID))
+	must(new(undoFlags).find(t.Context(), a, c, client.RecentOptions{Expiring: true}, list.Mistakes[0].ID))
 }
