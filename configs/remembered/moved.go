@@ -9,7 +9,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
-	"dht/events/shellword"
+	"dht/events/util/shellword"
 )
 
 // Move describes a node that must not start, because it might leave its keys behind in another data directory.

@@ -11,7 +11,7 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
-	"dht/events/shellword"
+	"dht/events/util/shellword"
 	"dht/nodes/redis/local"
 )
 

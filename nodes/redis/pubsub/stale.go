@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"dht/events/sleep"
+	"dht/events/util/sleep"
 )
 
 // disconnectInterval is the shortest time between two rounds of disconnects. Each makes the clients read their keys

@@ -8,7 +8,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
-	"dht/client/cli/term"
+	"dht/client/cli/internal/term"
 	"dht/client/dhttest"
 	"dht/client/internal/transport"
 	"dht/configs"

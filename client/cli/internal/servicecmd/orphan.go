@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"dht/client/cli/internal/app"
-	"dht/events/shellword"
+	"dht/events/util/shellword"
 )
 
 // errNoOrphan means that no service was installed with the cluster file that is gone.

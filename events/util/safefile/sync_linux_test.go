@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"testing"
 
-	"dht/events/safefile"
+	"dht/events/util/safefile"
 	"dht/nodes/nodetest/needs"
 )
 
