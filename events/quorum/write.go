@@ -28,7 +28,7 @@ func Needed(l events.Level, owners int) int {
 //
 // After [Write.SetGroups], a round consists of [Write.Prepare], computing the new record from [Write.Base], and
 // [Write.Accept]. In each phase the caller sends requests to [Write.Missing], and passes answers to [Write.Add] while
-// [Write.Verdict] is Open. After a lost round it retries with a ballot above [Write.Heard].
+// [Write.Result] is Open. After a lost round it retries with a ballot above [Write.Heard].
 //
 // Invariants:
 //   - A node votes once per phase, and only for the current phase and ballot.
@@ -59,19 +59,19 @@ const (
 	Accepting              // phase 2: acceptors store the proposed record
 )
 
-// Verdict is the result of a phase.
-type Verdict int
+// Result is the outcome of a phase.
+type Result int
 
 const (
-	Open Verdict = iota
-	Won          // a quorum has agreed
-	Lost         // a quorum is no longer possible
+	Open Result = iota
+	Won         // a quorum has agreed
+	Lost        // a quorum is no longer possible
 )
 
 // vote is one node's answer in the current phase.
 type vote struct {
 	node    string
-	verdict Verdict
+	result  Result
 	version events.Version // of its record
 	next    bool           // it has also promised the next ballot
 }
@@ -157,7 +157,7 @@ func (w *Write) Missing() []string {
 	names := make([]string, 0, len(w.votes))
 	for i := range w.votes {
 		v := &w.votes[i]
-		if v.verdict == Open && (w.phase != Accepting || w.owns(v.node)) {
+		if v.result == Open && (w.phase != Accepting || w.owns(v.node)) {
 			names = append(names, v.node)
 		}
 	}
@@ -169,13 +169,13 @@ func (w *Write) Lacks() bool { return w.noValue }
 
 // Refused reports whether any node has rejected the current phase.
 func (w *Write) Refused() bool {
-	return slices.ContainsFunc(w.votes, func(v vote) bool { return v.verdict == Lost })
+	return slices.ContainsFunc(w.votes, func(v vote) bool { return v.result == Lost })
 }
 
 // Stored returns the owners that have accepted the current proposal.
 func (w *Write) Stored() (names []string) {
 	for i := range w.votes {
-		if v := &w.votes[i]; w.phase == Accepting && v.verdict == Won {
+		if v := &w.votes[i]; w.phase == Accepting && v.result == Won {
 			names = append(names, v.node)
 		}
 	}
@@ -189,16 +189,16 @@ func (w *Write) owns(node string) bool {
 // Add records a node's answer to phase p of ballot b. It ignores stale and duplicate answers.
 func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	v := w.vote(a.Node)
-	if p != w.phase || b != w.ballot || v == nil || v.verdict != Open {
+	if p != w.phase || b != w.ballot || v == nil || v.result != Open {
 		return
 	}
 	version := a.Under()
 	if version.Compare(w.highest) > 0 {
 		w.highest = version
 	}
-	v.verdict = w.judge(a)
+	v.result = w.judge(a)
 	v.next = a.Next
-	if v.verdict == Won && p != Accepting {
+	if v.result == Won && p != Accepting {
 		v.version = version
 		w.keepNewest(a)
 	}
@@ -229,7 +229,7 @@ func (w *Write) keepNewest(a *events.Answer) {
 func (w *Write) Ended() bool { return w.newest.Known() && w.expired == w.newest.Version }
 
 // judge converts an answer to a vote in the current phase.
-func (w *Write) judge(a *events.Answer) Verdict {
+func (w *Write) judge(a *events.Answer) Result {
 	switch a.Status {
 	case events.StatusStored:
 		if w.phase == Accepting {
@@ -251,20 +251,20 @@ func (w *Write) judge(a *events.Answer) Verdict {
 	return Lost
 }
 
-// Verdict returns the result of the current phase so far.
-func (w *Write) Verdict() Verdict {
+// Result returns the outcome of the current phase so far.
+func (w *Write) Result() Result {
 	groups := w.groups
-	verdict := Won
+	result := Won
 	if w.phase != Accepting && len(w.before) > 0 {
 		groups = slices.Concat(groups, w.before)
 	}
 	for _, g := range groups {
-		verdict = worse(verdict, w.count(g, func(v *vote) bool { return v.verdict == Won }))
+		result = worse(result, w.count(g, func(v *vote) bool { return v.result == Won }))
 	}
-	return verdict
+	return result
 }
 
-func worse(a, b Verdict) Verdict {
+func worse(a, b Result) Result {
 	switch {
 	case a == Lost || b == Lost:
 		return Lost
@@ -275,12 +275,12 @@ func worse(a, b Verdict) Verdict {
 }
 
 // count returns Won if a quorum of g agrees, Lost if that has become impossible, and Open otherwise.
-func (w *Write) count(g Group, agrees func(*vote) bool) Verdict {
+func (w *Write) count(g Group, agrees func(*vote) bool) Result {
 	yes := 0
 	open := 0
 	for _, node := range g.Nodes {
 		switch v := w.vote(node); {
-		case v.verdict == Open:
+		case v.result == Open:
 			open++
 		case agrees(v):
 			yes++
@@ -299,7 +299,7 @@ func (w *Write) count(g Group, agrees func(*vote) bool) Verdict {
 // chosen, and a read may return it.
 func (w *Write) Agreed() bool {
 	for _, g := range w.groups {
-		if w.count(g, func(v *vote) bool { return v.verdict == Won && v.version == w.newest.Version }) != Won {
+		if w.count(g, func(v *vote) bool { return v.result == Won && v.version == w.newest.Version }) != Won {
 			return false
 		}
 	}

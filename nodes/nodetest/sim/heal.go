@@ -147,7 +147,7 @@ func (p *process) overdue() (names []string) {
 	return names
 }
 
-// startHealer runs package heal in a process, as the host of a real node does.
+// startHealer runs package heal in a process, as the server of a real node does.
 func (p *process) startHealer() {
 	m := p.machine
 	p.witness = witness{map[string]time.Duration{}, map[string]time.Duration{}, map[string][]string{}}

@@ -163,16 +163,16 @@ func Judge(history []Operation, out io.Writer) porcupine.CheckResult {
 	if slices.ContainsFunc(history, func(o Operation) bool { return o.Kind == Transact }) {
 		model = oneTable()
 	}
-	verdict := porcupine.CheckOperationsTimeout(model, operations, judgeWithin)
-	if verdict == porcupine.Ok || out == nil {
-		return verdict
+	result := porcupine.CheckOperationsTimeout(model, operations, judgeWithin)
+	if result == porcupine.Ok || out == nil {
+		return result
 	}
 	for _, part := range model.Partition(operations) {
-		if verdict, info := porcupine.CheckOperationsVerbose(model, part, judgeWithin); verdict != porcupine.Ok {
+		if result, info := porcupine.CheckOperationsVerbose(model, part, judgeWithin); result != porcupine.Ok {
 			explain(part, &info, out)
 		}
 	}
-	return verdict
+	return result
 }
 
 // explain prints the longest partial linearization, and the operations that do not fit it.

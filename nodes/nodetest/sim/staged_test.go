@@ -62,7 +62,7 @@ func (s *scenario) acknowledgeAndCrash(t *testing.T) {
 
 func TestScenario_StagedCommitSurvivesChange(t *testing.T) {
 	for _, copies := range []events.Copies{1, 2, 3} {
-		s := newHostedCounter(t)
+		s := newGuestCounter(t)
 		s.acknowledgeAndCrash(t)
 		s.setCopies(copies)
 		s.machine("n3").start()
@@ -77,7 +77,7 @@ func TestScenario_StagedCommitSurvivesChange(t *testing.T) {
 }
 
 func TestScenario_StagedCommitInThePast(t *testing.T) {
-	s := newHostedCounter(t)
+	s := newGuestCounter(t)
 	s.params.history = true
 	s.add("n1", "1")
 	s.acknowledgeAndCrash(t)
@@ -157,14 +157,14 @@ func TestScenario_MissingLockAtOneCopy(t *testing.T) {
 	}
 }
 
-// A request that waits at the host for a guest's intent continues with the release, not with its next poll.
-func TestScenario_ReleaseWakesHost(t *testing.T) {
+// A request that waits at the coordinator for a guest's intent continues with the release, not with its next poll.
+func TestScenario_ReleaseWakesCoordinator(t *testing.T) {
 	s := newScenario(t, 3, 3)
 	s.do("n1", events.OpUpdate, events.Request{Update: events.UpdateSet, Expires: events.IntentExpires, Raw: true})
 
 	var got events.Answer
-	host := s.machine("n1").process.gateway.shared
-	host.DoOne(events.OpGet, events.Request{Key: s.key}, func(a events.Answer) { got = a })
+	shared := s.machine("n1").process.gateway.shared
+	shared.DoOne(events.OpGet, events.Request{Key: s.key}, func(a events.Answer) { got = a })
 	s.run(s.now + 10*time.Millisecond)
 
 	release := events.Request{Key: s.key, Value: []byte("7"), Version: s.machine("n3").process.clock.Next()}
@@ -177,14 +177,14 @@ func TestScenario_ReleaseWakesHost(t *testing.T) {
 	}
 }
 
-// A write that waits for a guest's intent must not keep the host from storing the release. At level one it would then
+// A write that waits for a guest's intent must not keep the coordinator from storing the release. At level one it would then
 // wait for repair.
 func TestScenario_WaitingWriteSparesRelease(t *testing.T) {
-	s := newHostedCounter(t)
+	s := newGuestCounter(t)
 	s.params.delay = 5 * time.Millisecond
 	s.network.tap = func(l link, op events.Op, _, answer []byte) {
 		if l == (link{"n1", "n3"}) && op == events.OpAccept && bytes.Contains(answer, []byte(events.StatusSuperseded)) {
-			t.Errorf("the host has rejected a write of its guest: %s", answer)
+			t.Errorf("the coordinator has rejected a write of its guest: %s", answer)
 		}
 	}
 

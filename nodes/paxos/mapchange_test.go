@@ -1,4 +1,4 @@
-package coordinator_test
+package paxos_test
 
 import (
 	"encoding/json"
@@ -28,7 +28,7 @@ func TestRounds_Change(t *testing.T) {
 				won  int
 				maps = map[events.MapID]int{}
 			)
-			for name, rounds := range r.rounds {
+			for name, rounds := range r.proposers {
 				wait.Go(func() {
 					c := r.Nodes[name].Map().Cluster()
 					c.Epoch = epoch
@@ -92,7 +92,7 @@ func TestRounds_ChangeAfterALateVote(t *testing.T) {
 	}
 	c := r.Map.Cluster()
 	c.Epoch, c.Nodes[1].Rule = 2, "otherwise"
-	if m, err := r.rounds["linux"].ChangeMap(c); err != nil || m.Epoch() != 2 {
+	if m, err := r.proposers["linux"].ChangeMap(c); err != nil || m.Epoch() != 2 {
 		t.Errorf("got map %s, %v; want epoch 2", m.ID(), err)
 	}
 }
@@ -104,7 +104,7 @@ func TestRounds_ChangeRejectsInvalidMaps(t *testing.T) {
 		c := r.Map.Cluster()
 		c.Epoch = 2
 		f(&c)
-		return r.rounds["linux"].ChangeMap(c)
+		return r.proposers["linux"].ChangeMap(c)
 	}
 	for name, tt := range map[string]struct {
 		change func(*events.Cluster)
@@ -174,7 +174,7 @@ func TestRounds_VotersAdoptTheMap(t *testing.T) {
 	rounds := r.Rounds("linux", func(name string) peers.Peer {
 		missesVote := new(atomic.Bool)
 		missesVote.Store(name == "android")
-		return voter{direct{r.Nodes[name], missesVote}, r.rounds[name]}
+		return voter{direct{r.Nodes[name], missesVote}, r.proposers[name]}
 	})
 	next := r.Map.Cluster()
 	next.Epoch, next.Nodes[1].Rule = 2, "otherwise"
@@ -198,7 +198,7 @@ func TestChangeMap_RejoinWaitsForRemoval(t *testing.T) {
 	removed := r.Map.Cluster()
 	removed.Epoch, removed.Nodes, removed.Lost = 2, removed.Nodes[1:], map[string]uint64{"linux": 2}
 	mac, android := r.Nodes["mac"], r.Nodes["android"]
-	m, err := r.rounds["mac"].ChangeMap(removed)
+	m, err := r.proposers["mac"].ChangeMap(removed)
 	if err := errors.Join(err, android.AdoptMap(m, []*placement.Map{})); err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +206,7 @@ func TestChangeMap_RejoinWaitsForRemoval(t *testing.T) {
 	back.Epoch, back.Lost = 3, removed.Lost
 	forgotten.Epoch, forgotten.Lost = 3, nil
 	for _, next := range []events.Cluster{back, forgotten} {
-		if _, err := r.rounds["mac"].ChangeMap(next); !errors.Is(err, events.ErrBusy) {
+		if _, err := r.proposers["mac"].ChangeMap(next); !errors.Is(err, events.ErrBusy) {
 			t.Fatalf("proposing %+v returned %v, want ErrBusy", next, err)
 		}
 		value, _ := json.Marshal(next)
@@ -222,7 +222,7 @@ func TestChangeMap_RejoinWaitsForRemoval(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := r.rounds["mac"].ChangeMap(back); err != nil {
+	if _, err := r.proposers["mac"].ChangeMap(back); err != nil {
 		t.Errorf("after the removal: %v", err)
 	}
 }

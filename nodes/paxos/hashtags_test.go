@@ -1,4 +1,4 @@
-package coordinator_test
+package paxos_test
 
 import (
 	"encoding/json"
@@ -24,12 +24,12 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 	next := r.Map.Cluster()
 	next.Epoch, next.HashTags = 2, true
 	exchangeInfo("mac")
-	if m, err := r.rounds["linux"].ChangeMap(next); !errors.Is(err, events.ErrRefused) ||
+	if m, err := r.proposers["linux"].ChangeMap(next); !errors.Is(err, events.ErrRefused) ||
 		!strings.Contains(err.Error(), "mac") || m.ID() != r.Map.ID() {
 		t.Errorf("with an older node: got map %s, %v; want ErrRefused that names mac", m.ID(), err)
 	}
 	exchangeInfo("")
-	if m, err := r.rounds["linux"].ChangeMap(next); err != nil || !m.HashTags() {
+	if m, err := r.proposers["linux"].ChangeMap(next); err != nil || !m.HashTags() {
 		t.Errorf("after its upgrade: got map %s, %v; want hash tags", m.ID(), err)
 	}
 }
@@ -55,7 +55,7 @@ func TestRounds_ConfineBesideOlderNode(t *testing.T) {
 		if vote := <-votes; (vote.Status == events.StatusStored) != supported {
 			t.Errorf("supported is %t, and the vote is %+v", supported, vote)
 		}
-		if m, err := r.rounds["linux"].ChangeMap(next); m.Confined("mac") != supported {
+		if m, err := r.proposers["linux"].ChangeMap(next); m.Confined("mac") != supported {
 			t.Errorf("supported is %t: map %s, %v", supported, m.ID(), err)
 		}
 	}

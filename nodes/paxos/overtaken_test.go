@@ -1,4 +1,4 @@
-package coordinator_test
+package paxos_test
 
 import (
 	"strings"
@@ -31,7 +31,7 @@ func TestRounds_OvertakenWriteGivesAdvice(t *testing.T) {
 		add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1")}
 		r.do(t, "mac", events.OpUpdate, add)
 		overtake := sync.OnceFunc(func() { r.do(t, "android", events.OpUpdate, add) })
-		r.rounds["linux"] = coordinator.NewProposer(paxos.Options{Node: r.Nodes["linux"],
+		r.proposers["linux"] = coordinator.NewProposer(paxos.Options{Node: r.Nodes["linux"],
 			Peer: func(name string) peers.Peer { return beforeAccept{direct{r.Nodes[name], &r.cut}, overtake} }})
 		got := r.do(t, "linux", events.OpUpdate, add)
 		if got.Code != events.ErrUnknown || !strings.Contains(got.Error, "read the key before you repeat it") {

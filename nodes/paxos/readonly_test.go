@@ -1,4 +1,4 @@
-package coordinator_test
+package paxos_test
 
 import (
 	"testing"

@@ -15,7 +15,7 @@ import (
 type intentKeys struct {
 	coord *Coordinator
 	level events.Level
-	guest bool // writes are first proposed by the local node; see guest.go
+	guest bool // writes are first proposed by the local node; see paxos/guest.go
 }
 
 func (k intentKeys) do(op events.Op, r events.Request, reply func(events.Answer, error)) {
@@ -78,8 +78,8 @@ func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Ver
 	})
 }
 
-// markCommitted records the commit in the intent of the primary, unless that has been replaced.
-func (k intentKeys) markCommitted(primary *keyIntent, done func(error)) {
+// storeCommit records the commit in the intent of the primary, unless that has been replaced.
+func (k intentKeys) storeCommit(primary *keyIntent, done func(error)) {
 	primary.State = intent.Committed
 	k.update(primary.replace(primary.store()), func(v events.Version, err error) {
 		if err == nil {

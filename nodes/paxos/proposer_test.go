@@ -1,4 +1,4 @@
-package coordinator_test
+package paxos_test
 
 import (
 	"bytes"
@@ -37,15 +37,15 @@ func (d direct) Send(op events.Op, reqs []events.Request, done func([]events.Ans
 // replicas is a cluster with several copies of each key, and a proposer on each node.
 type replicas struct {
 	*nodetest.Cluster
-	rounds map[string]*paxos.Proposer
-	cut    atomic.Bool // if set, no node can reach another
+	proposers map[string]*paxos.Proposer
+	cut       atomic.Bool // if set, no node can reach another
 }
 
 func newReplicas(tb testing.TB, copies events.Copies) *replicas {
 	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
-	r := &replicas{Cluster: c, rounds: map[string]*paxos.Proposer{}}
+	r := &replicas{Cluster: c, proposers: map[string]*paxos.Proposer{}}
 	for name, node := range c.Nodes {
-		r.rounds[name] = coordinator.NewProposer(paxos.Options{Node: node,
+		r.proposers[name] = coordinator.NewProposer(paxos.Options{Node: node,
 			Peer: func(name string) peers.Peer { return direct{c.Nodes[name], &r.cut} }})
 	}
 	return r
@@ -56,7 +56,7 @@ func (r *replicas) do(tb testing.TB, to string, op events.Op, q events.Request) 
 	tb.Helper()
 	q.To = to
 	answers := make(chan []events.Answer, 1)
-	r.rounds[to].Do(op, []events.Request{q}, func(a []events.Answer) { answers <- a })
+	r.proposers[to].Do(op, []events.Request{q}, func(a []events.Answer) { answers <- a })
 	select {
 	case a := <-answers:
 		return a[0]
@@ -97,7 +97,7 @@ func (a recordingPeer) Send(op events.Op, reqs []events.Request, done func([]eve
 func TestRounds_RoundTrips(t *testing.T) {
 	r := newReplicas(t, 2)
 	var ops []events.Op
-	r.rounds["linux"].Peer = func(name string) peers.Peer { return recordingPeer{direct{r.Nodes[name], &r.cut}, &ops} }
+	r.proposers["linux"].Peer = func(name string) peers.Peer { return recordingPeer{direct{r.Nodes[name], &r.cut}, &ops} }
 	key := []byte("l1")
 	for i, want := range []string{"[prepare accept]", "[accept]", "[accept]"} {
 		ops = nil
