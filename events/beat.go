@@ -59,7 +59,7 @@ type Beat struct {
 	Far *Distances `json:"far,omitempty"`
 	// Blocked is [Info.Blocked], separated by spaces. Those nodes miss the writes that this one coordinates.
 	Blocked string `json:"blocked,omitempty"`
-	// Health is the node's verdict if it is impaired, and otherwise empty.
+	// Health is the node's health if it is impaired, and otherwise empty.
 	Health Health `json:"health,omitempty"`
 
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]

@@ -1,10 +1,10 @@
 package events
 
-// Health is a node's verdict on what it can do. A heartbeat alone shows only that its process runs. The value is empty
-// for nodes of release 0.4.0 and earlier.
+// Health is a node's own report of what it can do. A heartbeat alone shows only that its process runs. The value is
+// empty for nodes of release 0.4.0 and earlier.
 type Health string
 
-// The verdicts. A node reports the first that applies.
+// The states of health. A node reports the first that applies.
 const (
 	HealthBadDisk        Health = "bad-disk"        // its disk hangs, is full or has failed
 	HealthBadCredentials Health = "bad-credentials" // its certificate has expired or was revoked

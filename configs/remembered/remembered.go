@@ -43,7 +43,7 @@ const FileName = "settings.json"
 
 // State is the contents of the file.
 type State struct {
-	settings.Snapshot
+	settings.Saved
 	Epoch   uint64   `json:"epoch"`   // of the node's cluster map
 	Members []string `json:"members"` // of that map, and of earlier ones that are still in use
 	// OwnAddress is the address that the cluster file advertises for the node, if this machine has ever had it.

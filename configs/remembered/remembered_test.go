@@ -22,7 +22,8 @@ func TestDialable(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := (remembered.State{Snapshot: store.Snapshot(), Epoch: 3, Members: []string{"a", "moved", "new"}}).Save(dir); err != nil {
+	written := remembered.State{Saved: store.Saved(), Epoch: 3, Members: []string{"a", "moved", "new"}}
+	if err := written.Save(dir); err != nil {
 		t.Fatal(err)
 	}
 	c := &configs.Config{Nodes: []configs.Node{
@@ -55,7 +56,7 @@ func TestLoad_ReleasedFormat(t *testing.T) {
 	if err != nil || state.Epoch != 5 || strings.Join(state.Members, " ") != "linux mac pi" {
 		t.Fatalf("Load returned %+v, %v", state, err)
 	}
-	store, err := settings.Restore(state.Snapshot, time.Now)
+	store, err := settings.Restore(state.Saved, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +79,7 @@ func TestLoad_ReleasedHistory(t *testing.T) {
 	if err != nil || state.Node != "b" || len(state.Maps) != 1 {
 		t.Fatalf("Load returned %+v, %v", state, err)
 	}
-	store, err := settings.Restore(state.Snapshot, time.Now)
+	store, err := settings.Restore(state.Saved, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,7 +47,7 @@ type Collection struct {
 	index    map[string]int // positions in elements, by name
 	unsorted bool           // sorting is deferred, so that many calls of Put cost one sort
 	writes   int
-	log      *changeLog // nil until the first snapshot
+	log      *changeLog // nil until the first lazy value
 
 	undoable bool     // since Savepoint, only Put has changed c
 	undo     []change // reverts each of those calls

@@ -18,7 +18,7 @@ func (c *Collection) logUndo(name []byte) {
 }
 
 // UndoPuts returns to the last savepoint, which is much cheaper than decoding that state again. It also restores
-// [Collection.Writes], so the caller must drop later snapshots. It may leave c as it is, which Writes then shows:
+// [Collection.Writes], so the caller must drop later lazy values. It may leave c as it is, which Writes then shows:
 // after a removal, or after too many changes.
 func (c *Collection) UndoPuts() {
 	if !c.undoable {

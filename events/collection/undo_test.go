@@ -18,7 +18,7 @@ func TestUndoPuts(t *testing.T) {
 			c.Remove(text())
 			put()
 			want := string(c.Append(nil))
-			before := c.Snapshot(0)
+			before := c.LazyValue(0)
 
 			c.Savepoint()
 			for range 3 {

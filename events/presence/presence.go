@@ -8,7 +8,7 @@
 // This view can be wrong. It only decides which node to try first and which to wait for, never which node owns a key.
 // The package has no clock and no network: the caller reports each message with its time.
 //
-// A verdict lasts until the next heartbeat. A forged shutdown notice works once per run of a node, and news in a
+// A decision lasts until the next heartbeat. A forged shutdown notice works once per run of a node, and news in a
 // heartbeat is confirmed with the node itself. A process that was paused or cut off treats all nodes as up.
 //
 // A client suspects its NATS server when a request is late, or when heartbeats stop together: those of all nodes or,

@@ -74,9 +74,9 @@ func TestUser_OwnKeys(t *testing.T) {
 		t.Errorf("rename to another user's key: got %v, want ErrPermission", err)
 	}
 
-	reserve := []events.Request{{Key: []byte("alice/x"), Update: events.UpdateRead, Reserve: true}}
-	if err := alice.Check(events.OpUpdate, reserve); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("a reservation: got %v, want ErrPermission", err)
+	hold := []events.Request{{Key: []byte("alice/x"), Update: events.UpdateRead, Reserve: true}}
+	if err := alice.Check(events.OpUpdate, hold); !errors.Is(err, events.ErrPermission) {
+		t.Errorf("a hold: got %v, want ErrPermission", err)
 	}
 
 	// A listing is narrowed to the user's prefix, if exactly one matches.

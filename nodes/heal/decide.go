@@ -115,7 +115,7 @@ func (s survey) fits(next *placement.Map, name string) error {
 			}
 			need = (gets - had) * stored / shares
 		}
-		need += disk.Reserve
+		need += disk.SpareSpace
 		switch {
 		case i.Disk.Size == 0:
 			return fmt.Errorf("%s does not report its free space", i.Node)

@@ -21,11 +21,11 @@ func TestRemovals_ClosingKeepsTheAcknowledgment(t *testing.T) {
 	}
 	save(operator, events.Removal{Node: "pi", Epoch: 2, Acknowledged: true})
 	save(node, events.Removal{Node: "pi", Epoch: 2, Closed: true})
-	if err := node.Merge(operator.Entries()); err != nil {
+	if err := node.Combine(operator.Entries()); err != nil {
 		t.Fatal(err)
 	}
 	if got := Removals(node); len(got) != 1 || !got[0].Acknowledged || !got[0].Closed {
-		t.Errorf("after the merge the records are %+v, want one that is acknowledged and closed", got)
+		t.Errorf("after combining the records are %+v, want one that is acknowledged and closed", got)
 	}
 	save(node, events.Removal{Node: "pi", Epoch: 4})
 	if got := Removals(node); len(got) != 1 || got[0].Acknowledged {

@@ -66,7 +66,7 @@ type Query struct {
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
 type Position struct {
-	Merge   uint64 // the generation in which the scan began; each merge ends one
+	Merge   uint64 // the generation in which the scan began; each merge ends one. The name is on the wire
 	Segment uint32
 	Offset  int64
 }

@@ -93,7 +93,7 @@ func (t *Table) LostSince(since, now time.Time) bool {
 	})
 }
 
-// SetHealth adopts the verdict of this node's next heartbeat, as the other nodes will.
+// SetHealth adopts the health of this node's next heartbeat, as the other nodes will.
 func (t *Table) SetHealth(h events.Health) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -61,7 +61,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	t.observeState(m, b, now)
 	t.setDistances(b.Node, b.Far)
 	t.observeBlocked(b, now)
-	return b.Run != m.run || b.Map != m.held || b.Clean != m.clean
+	return b.Run != m.run || b.Map != m.held || b.Clean != m.handedOver
 }
 
 // Draining records that the given process of a node has announced its shutdown by an event. Up to release 0.5.0 the

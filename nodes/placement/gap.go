@@ -66,7 +66,7 @@ func (m *Map) classes() (list []class) {
 	return list
 }
 
-// joined sorts runs and merges those that overlap or touch.
+// joined sorts runs and joins those that overlap or touch.
 func joined(runs []run) []run {
 	slices.SortFunc(runs, func(a, b run) int { return cmp.Compare(a.from, b.from) })
 	out := runs[:1]

@@ -24,7 +24,7 @@ func (m *Map) Ordinal(place int, key []byte) int {
 	return 0
 }
 
-// Judge returns the verdict on key for the node with index place, which is -1 for a node outside the map.
+// Judge returns the decision on key for the node with index place, which is -1 for a node outside the map.
 func (m *Map) Judge(place int, key []byte) Verdict {
 	var buf [8]int
 	d := digests{key: key, hashed: m.hashed(key)}

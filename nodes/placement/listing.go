@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// Listing merges the key listings of several nodes, without duplicates. Nodes are identified by their index in the
+// Listing combines the key listings of several nodes, without duplicates. Nodes are identified by their index in the
 // map, and those outside it by higher numbers.
 type Listing struct {
 	m       *Map
@@ -47,7 +47,7 @@ func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
 // Miss records that a node's listing is missing or incomplete.
 func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 
-// Keys returns the merged keys. It stops where the first truncated listing ends, because later keys may be missing.
+// Keys returns the combined keys. It stops where the first truncated listing ends, because later keys may be missing.
 func (l *Listing) Keys() (keys []Listed, more bool) {
 	slices.SortFunc(l.entries, func(a, b keyCopy) int { return bytes.Compare(a.Key, b.Key) })
 	rest := l.entries
@@ -64,14 +64,14 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 		for n < len(rest) && bytes.Equal(rest[n].Key, rest[0].Key) {
 			n++
 		}
-		keys = append(keys, l.merge(rest[:n]))
+		keys = append(keys, l.combine(rest[:n]))
 		rest = rest[n:]
 	}
 	return keys, more
 }
 
-// merge merges the copies of one key.
-func (l *Listing) merge(copies []keyCopy) Listed {
+// combine makes one entry of the copies of a key.
+func (l *Listing) combine(copies []keyCopy) Listed {
 	var buf [8]int
 	owners := l.m.Owners(copies[0].Key, buf[:0])
 	place := func(c keyCopy) int { // of an owner in the order of owners

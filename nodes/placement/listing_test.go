@@ -11,7 +11,8 @@ import (
 	"dht/nodes/placement"
 )
 
-// A listing merges the pages of all nodes, with each key once. It marks the keys whose existence only a get can decide.
+// A listing combines the pages of all nodes, with each key once. It marks the keys whose existence only a get can
+// decide.
 func TestListing(t *testing.T) {
 	clock := events.NewClock(time.Now)
 	older, newer := clock.Next(), clock.Next()

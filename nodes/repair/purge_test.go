@@ -50,7 +50,7 @@ func TestRepair_PurgesTombstones(t *testing.T) {
 
 // A tombstone that arrives during the last comparison before a purge may stay unknown to another owner. The node must
 // therefore have stopped accepting those versions before that comparison begins.
-func TestRepair_FencesBeforeItPurges(t *testing.T) {
+func TestRepair_RaisesFloorBeforeItPurges(t *testing.T) {
 	n := newNetwork(t, nil)
 	linux, purges := n.Nodes["linux"], 0
 	r := repair.New(repair.Options{Node: linux, Ask: n.request, Every: time.Nanosecond, Failed: func(error) {},
@@ -60,11 +60,11 @@ func TestRepair_FencesBeforeItPurges(t *testing.T) {
 		for name, node := range n.Nodes { // advance the durable reservations
 			n.one(t, name, events.OpPrepare, events.Request{Key: []byte("l2"), Version: node.Clock.Next()})
 		}
-		fence, before := linux.Promised([]byte("l1")), linux.PurgedUpTo()
+		floor, before := linux.Promised([]byte("l1")), linux.PurgedUpTo()
 		r.Round(t.Context())
 		if purged := linux.PurgedUpTo(); purged != before {
-			if purges++; purged.Compare(fence) > 0 {
-				t.Fatalf("purged up to %s, but accepted anything above %s during the comparison", purged, fence)
+			if purges++; purged.Compare(floor) > 0 {
+				t.Fatalf("purged up to %s, but accepted anything above %s during the comparison", purged, floor)
 			}
 		}
 	}

@@ -14,11 +14,11 @@ import (
 // one that is down may hold what the rest lacks.
 //
 // If any node has ever promised a ballot, this one may have lost a disk, and with it votes that are still being
-// counted. It then fences those rounds, and copies what they have stored meanwhile.
+// counted. It then makes the others reject those ballots, and copies what they have stored meanwhile.
 func (r *Repair) Refill(ctx context.Context) error {
 	r.hurry = true
 	defer func() { r.hurry = false }()
-	fenced := false
+	floorRaised := false
 	others := anew{}
 	for pause := minRefillPause; r.Node.Refilling(); {
 		promised := events.Version{}
@@ -30,10 +30,10 @@ func (r *Repair) Refill(ctx context.Context) error {
 		default:
 			promised, err = r.takeAll(ctx, others)
 		}
-		if err == nil && !promised.IsZero() && !fenced {
-			err = r.fenceOthers(ctx, promised)
-			fenced = err == nil
-			if fenced {
+		if err == nil && !promised.IsZero() && !floorRaised {
+			err = r.raiseFloors(ctx, promised)
+			floorRaised = err == nil
+			if floorRaised {
 				continue
 			}
 		}
@@ -58,22 +58,22 @@ func (r *Repair) Refill(ctx context.Context) error {
 const (
 	minRefillPause = 100 * time.Millisecond
 	maxRefillPause = time.Second
-	// unfencedWait is the time to wait for a node of release 0.2.0, which has no fences. It outlasts that release's
-	// requests.
-	unfencedWait = 5 * time.Second
+	// legacyFloorWait is the time to wait for a node of release 0.2.0, which has no ballot floor. It outlasts that
+	// release's requests.
+	legacyFloorWait = 5 * time.Second
 )
 
-// fenceOthers makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
+// raiseFloors makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
 // disk then gains no more votes.
-func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
+func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	open := r.partners()
 	begun := r.Node.Clock.Now()
 	for {
 		var unconfirmed []string
 		for _, name := range open {
 			// The range is almost empty: only the last answer matters.
-			fence := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
-			answers, err := r.ask(ctx, name, events.OpRecords, fence)
+			raise := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
+			answers, err := r.ask(ctx, name, events.OpRecords, raise)
 			if err != nil {
 				return err
 			}
@@ -85,7 +85,7 @@ func (r *Repair) fenceOthers(ctx context.Context, v events.Version) error {
 		if len(open) == 0 {
 			return nil
 		}
-		if r.Node.Clock.Now().Sub(begun) > unfencedWait {
+		if r.Node.Clock.Now().Sub(begun) > legacyFloorWait {
 			open = slices.DeleteFunc(open, r.Node.Members().IsLegacy)
 			if len(open) > 0 {
 				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", open[0])

@@ -2,10 +2,11 @@
 // like.
 //
 // Settings are a small map from names to JSON values. Each name has a version, and the newest version wins, so any node
-// can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has merged
-// the other, in whatever order. The package does no I/O; package host saves and exchanges stores.
+// can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has adopted
+// the newer entries of the other, in whatever order. The package does no I/O; package host saves and exchanges
+// stores.
 //
-// # Merging
+// # Combining
 //
 // A version is the time of the change, or one more than the previous version if the clock is behind.
 //
@@ -16,7 +17,7 @@
 // A node saves the settings in settings.json. One with a JetStream journal saves them in its stream, with the journal's
 // metadata.
 //
-// A node beside the CA key also copies them to settings/NAME in the cluster's directory, and merges that copy when it
+// A node beside the CA key also copies them to settings/NAME in the cluster's directory, and loads that copy when it
 // starts, so a backup of that directory restores users and revocations. dht invite and dht revoke save a copy there
 // too.
 //

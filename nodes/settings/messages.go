@@ -2,13 +2,16 @@ package settings
 
 // Management verbs about settings; see [events.EncodeVerb].
 const (
-	// VerbRead has no body. The answer is a [Snapshot].
+	// VerbRead has no body. The answer is a [Saved].
 	VerbRead = "read-settings"
-	// VerbChange has [Entries] as its body. The node merges them, and passes them on before it answers with [Spread].
+	// VerbChange has [Entries] as its body. The node combines them with its own, and passes them on before it answers
+	// with [Spread].
 	VerbChange = "change-settings"
-	// VerbExchange has all [Entries] of the sender as its body. The node merges them, and answers with [Exchanged].
+	// VerbExchange has all [Entries] of the sender as its body. The node combines them with its own, and answers with
+	// [Exchanged].
 	VerbExchange = "exchange-settings"
-	// VerbOffer has some [Entries] as its body, or none. The node merges them, and answers with [Offered].
+	// VerbOffer has some [Entries] as its body, or none. The node combines them with its own, and answers with
+	// [Offered].
 	VerbOffer = "offer-settings"
 )
 
@@ -25,6 +28,6 @@ type Exchanged struct {
 
 // Offered is the answer to [VerbOffer].
 type Offered struct {
-	Digest   string `json:"digest"`              // of the node's settings, after the merge
+	Digest   string `json:"digest"`              // of the node's settings, after combining
 	CaughtUp bool   `json:"caught_up,omitempty"` // as in [Exchanged]
 }

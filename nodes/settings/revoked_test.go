@@ -9,7 +9,7 @@ import (
 )
 
 func TestStore_RevokedNodes(t *testing.T) {
-	s, err := settings.Restore(settings.Snapshot{}, time.Now)
+	s, err := settings.Restore(settings.Saved{}, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}

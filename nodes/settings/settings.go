@@ -113,7 +113,7 @@ func (s *Store) Changed() <-chan struct{} {
 	return s.changed
 }
 
-// TakeEdits returns the changes that have originated in this store since the last call, as opposed to merged ones.
+// TakeEdits returns the changes that have originated in this store since the last call, as opposed to adopted ones.
 func (s *Store) TakeEdits() Entries {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,9 +139,9 @@ func (s *Store) Newer(than Entries) Entries {
 	return newer
 }
 
-// Merge adopts those entries that are newer than the store's own. It returns [events.ErrBadRequest] and changes nothing
-// if a value is not JSON.
-func (s *Store) Merge(entries Entries) error {
+// Combine adopts those entries that are newer than the store's own. It returns [events.ErrBadRequest] and changes
+// nothing if a value is not JSON.
+func (s *Store) Combine(entries Entries) error {
 	entries = maps.Clone(entries)
 	for name, e := range entries {
 		if e.Value == nil {
@@ -185,33 +185,33 @@ func encode(v any) json.RawMessage {
 	return text
 }
 
-// Snapshot is the whole state of a store, as it is saved and as commands read it.
-type Snapshot struct {
+// Saved is the whole state of a store, as it is saved and as commands read it.
+type Saved struct {
 	Entries  Entries         `json:"entries"`
 	Imported map[string]User `json:"imported_users"`           // see [Store.ImportUsers]; nil if no file was ever read
 	Revision int64           `json:"users_revision,omitempty"` // see [UsersFile]
 }
 
-// Snapshot returns the store's state.
-func (s *Store) Snapshot() Snapshot {
+// Saved returns the store's state, in the form in which it is saved.
+func (s *Store) Saved() Saved {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return Snapshot{maps.Clone(s.entries), maps.Clone(s.imported), s.revision}
+	return Saved{maps.Clone(s.entries), maps.Clone(s.imported), s.revision}
 }
 
-// Restore returns a store with the state of snapshot.
-func Restore(snapshot Snapshot, now func() time.Time) (*Store, error) {
+// Restore returns a store with the state of saved.
+func Restore(saved Saved, now func() time.Time) (*Store, error) {
 	s := New(now)
-	return s, s.Load(snapshot)
+	return s, s.Load(saved)
 }
 
-// Load merges the entries of a snapshot, and takes over its reading of the users file, if it has one.
-func (s *Store) Load(snapshot Snapshot) error {
-	if snapshot.Imported != nil {
+// Load adopts the newer entries of saved, and takes over its reading of the users file, if it has one.
+func (s *Store) Load(saved Saved) error {
+	if saved.Imported != nil {
 		s.mu.Lock()
-		s.imported = maps.Clone(snapshot.Imported)
-		s.revision = snapshot.Revision
+		s.imported = maps.Clone(saved.Imported)
+		s.revision = saved.Revision
 		s.mu.Unlock()
 	}
-	return s.Merge(snapshot.Entries)
+	return s.Combine(saved.Entries)
 }

@@ -20,10 +20,10 @@ func storeAt(second int64) *settings.Store {
 func exchange(t *testing.T, a, b *settings.Store) {
 	t.Helper()
 	sent := a.Entries()
-	if err := b.Merge(sent); err != nil {
+	if err := b.Combine(sent); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.Merge(b.Newer(sent)); err != nil {
+	if err := a.Combine(b.Newer(sent)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -91,17 +91,17 @@ func TestStore_SurvivesIndentedJSON(t *testing.T) {
 	importFile(t, s, settings.UsersFile{Accounts: file("admin:admin:0")})
 	s.SetUser(access.Account{User: access.User{Name: "alice", Role: access.Writer, Keys: []string{"<a>/"}}, Hash: "1"})
 	s.RemoveUser("bob")
-	text, err := json.MarshalIndent(s.Snapshot(), "", "  ")
+	text, err := json.MarshalIndent(s.Saved(), "", "  ")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var snapshot settings.Snapshot
-	if err := json.Unmarshal(text, &snapshot); err != nil {
+	var saved settings.Saved
+	if err := json.Unmarshal(text, &saved); err != nil {
 		t.Fatal(err)
 	}
-	restored, err := settings.Restore(snapshot, time.Now)
+	restored, err := settings.Restore(saved, time.Now)
 	if err != nil || restored.Digest() != s.Digest() || restored.UsersDigest() != s.UsersDigest() {
-		t.Errorf("restored %v, %v; want %v", restored.Snapshot(), err, s.Snapshot())
+		t.Errorf("restored %v, %v; want %v", restored.Saved(), err, s.Saved())
 	}
 }
 

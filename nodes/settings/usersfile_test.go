@@ -29,9 +29,9 @@ func TestImportUsers_Damaged(t *testing.T) {
 		s := storeAt(1)
 		importFile(t, s, revision(1, "admin:admin:0 alice:writer:1"))
 		s.SetUser(file(tt.elsewhere)[0])
-		before := s.Snapshot()
+		before := s.Saved()
 		_, err := s.ImportUsers(revision(0, tt.file))
-		if !errors.Is(err, settings.ErrNoAdmin) || !reflect.DeepEqual(s.Snapshot(), before) {
+		if !errors.Is(err, settings.ErrNoAdmin) || !reflect.DeepEqual(s.Saved(), before) {
 			t.Errorf("%q: users %q, %v", tt, usersOf(s), err)
 		}
 	}

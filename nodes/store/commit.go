@@ -20,7 +20,7 @@ type committer struct {
 	full     bool           // the last write found the log full
 	logging  rate.Sometimes // limits log messages about that
 	lookup   lookup
-	reserved bool // index memory is reserved for the batch
+	acquired bool // index memory is acquired for the batch
 
 	appended time.Time // when the last batch was written
 	trimAt   time.Time // see trimDelay
@@ -124,7 +124,7 @@ func (c *committer) answer(requests []request, err error) {
 	if err == nil {
 		c.publish()
 	}
-	c.releaseReserved()
+	c.releaseAcquired()
 	c.batch.reset()
 
 	for _, r := range requests {
@@ -198,7 +198,7 @@ func (c *committer) publish() {
 	}
 
 	for entries := range slices.Chunk(c.batch.entries, step) {
-		if err := c.journal.publish(entries); err != nil { // unexpected: the memory was reserved
+		if err := c.journal.publish(entries); err != nil { // unexpected: the memory was acquired
 			c.journal.fail(fmt.Errorf("index written records: %w", err))
 		}
 	}

@@ -58,7 +58,7 @@ func (c *committer) change(i int) error {
 	return nil
 }
 
-// fits checks the value's size and reserves index memory, so that publishing cannot fail after the write.
+// fits checks the value's size and acquires index memory, so that publishing cannot fail after the write.
 func (c *committer) fits(i int, next events.Record) error {
 	if len(next.Value) > c.journal.options.MaxValue {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
@@ -71,17 +71,17 @@ func (c *committer) fits(i int, next events.Record) error {
 	if r, _ := c.batch.find(key, c.lookup.hashes[i]); r.Known() {
 		return nil
 	}
-	if err := c.journal.reserve(len(key)); err != nil {
+	if err := c.journal.acquire(len(key)); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrReadOnly, err)
 	}
-	c.reserved = true
+	c.acquired = true
 	return nil
 }
 
-// reserve reserves index memory for a new key of size bytes.
-func (j *Journal) reserve(size int) error {
+// acquire sets aside index memory for a new key of size bytes.
+func (j *Journal) acquire(size int) error {
 	for {
-		if j.reserveSome(size) {
+		if j.acquireSome(size) {
 			return nil
 		}
 		if err := j.grow(size); err != nil {
@@ -90,10 +90,10 @@ func (j *Journal) reserve(size int) error {
 	}
 }
 
-func (j *Journal) reserveSome(size int) bool {
+func (j *Journal) acquireSome(size int) bool {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	return j.index.Reserve(size)
+	return j.index.Acquire(size)
 }
 
 func (j *Journal) grow(size int) error {
@@ -102,15 +102,15 @@ func (j *Journal) grow(size int) error {
 	return j.index.Grow(size)
 }
 
-// releaseReserved releases the batch's index reservations.
-func (c *committer) releaseReserved() {
-	if !c.reserved {
+// releaseAcquired releases the batch's unused index memory.
+func (c *committer) releaseAcquired() {
+	if !c.acquired {
 		return
 	}
-	c.reserved = false
+	c.acquired = false
 	c.journal.mu.Lock()
 	defer c.journal.mu.Unlock()
-	c.journal.index.KeepPromises()
+	c.journal.index.ReleaseAcquired()
 }
 
 // dropUntrusted drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would

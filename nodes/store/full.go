@@ -9,16 +9,16 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file decides which writes may use the space of a full disk. Values are written only while the reserve is
-// complete. Tombstones may use the reserve, except for what a merge needs. Merges and notes may use all of it. History
-// is given up before any of this applies.
+// This file decides which writes may use the space of a full disk. Values are written only while the spare space is
+// complete. Tombstones may use the spare space, except for what a merge needs. Merges and notes may use all of it.
+// History is given up before any of this applies.
 
-// errDiskFull is why values are refused after another write had to use the reserve.
+// errDiskFull is why values are refused after another write had to use the spare space.
 var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
 
-// reserveSize returns the size that the reserve must have before n more bytes are appended.
-func (f *files) reserveSize(n int) int64 {
-	return reserveFor(max(f.largest.Load(), f.active.End+int64(n)))
+// spareSize returns the size that the spare space must have before n more bytes are appended.
+func (f *files) spareSize(n int) int64 {
+	return spareFor(max(f.largest.Load(), f.active.End+int64(n)))
 }
 
 // measureSealed updates f.largest. The journal's mu must be held.
@@ -41,19 +41,19 @@ func (f *files) mergeSpace() (n int64) {
 	return n + frame
 }
 
-// spend is [reserve.spend] for the committer.
+// spend is [spareSpace.spend] for the committer.
 func (f *files) spend(n, floor int64, write func() error) error {
-	spent, err := f.reserve.spend(n, floor, write)
+	spent, err := f.spare.spend(n, floor, write)
 	if spent && f.full == nil {
 		f.full = errDiskFull
 	}
 	return err
 }
 
-// writeValues calls write, which appends n bytes, if the reserve can be completed first.
+// writeValues calls write, which appends n bytes, if the spare space can be completed first.
 func (f *files) writeValues(n int, write func() error) error {
-	f.reserve.limit(f.reserveSize(n))
-	err := f.reserve.fill(f.reserveSize(n))
+	f.spare.limit(f.spareSize(n))
+	err := f.spare.fill(f.spareSize(n))
 	if err == nil {
 		err = displacingHistory(f.journal.archive, write)
 	}
@@ -94,7 +94,7 @@ func (f *files) appendDeletes(batch []Entry) error {
 	}
 	for {
 		merges := f.merger.merges.Load()
-		_ = f.reserve.fill(f.reserveSize(0)) // take back what merges have freed
+		_ = f.spare.fill(f.spareSize(0)) // take back what merges have freed
 		floor := f.mergeSpace() + noteSpace
 		err := f.appendAbove(floor, batch)
 		if !noSpace(err) {
@@ -107,16 +107,16 @@ func (f *files) appendDeletes(batch []Entry) error {
 		if f.merger.merges.Load() != merges { // here or in the background
 			continue
 		}
-		_ = f.reserve.fill(f.reserveSize(0))
-		if f.reserve.size.Load() >= floor {
+		_ = f.spare.fill(f.spareSize(0))
+		if f.spare.size.Load() >= floor {
 			return err // the batch is too large
 		}
-		// The reserve has lost its space. Tombstones are the only chance to shrink a segment enough to merge it.
+		// The spare space is gone. Tombstones are the only chance to shrink a segment enough to merge it.
 		return f.appendAbove(noteSpace, batch)
 	}
 }
 
-// appendAbove appends a batch, and leaves floor bytes of the reserve.
+// appendAbove appends a batch, and leaves floor bytes of the spare space.
 func (f *files) appendAbove(floor int64, batch []Entry) error {
 	f.encode(batch)
 	return f.spend(int64(len(f.lines)), floor, f.withoutBlanks(func() error { return f.active.Append(f.lines) }))
@@ -156,7 +156,7 @@ func (f *files) sealGarbage() error {
 	return f.rotate()
 }
 
-// Probe also restores the reserve.
+// Probe also restores the spare space.
 func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.Probe) }
 
 func (f *files) Full() error { return f.full }
@@ -169,10 +169,10 @@ func (m *merger) urge() {
 	}
 }
 
-// reclaimAll runs the most profitable merge, and continues while merges are cheap or the reserve is incomplete.
+// reclaimAll runs the most profitable merge, and continues while merges are cheap or the spare space is incomplete.
 func (m *merger) reclaimAll() {
 	for f := m.files; m.reclaim(); {
-		if f.reserve.fill(reserveFor(f.largest.Load())) == nil && !m.hasCheapMerge() {
+		if f.spare.fill(spareFor(f.largest.Load())) == nil && !m.hasCheapMerge() {
 			return
 		}
 	}
@@ -198,16 +198,16 @@ func (m *merger) reclaim() bool {
 	if m.files.mayMerge() != nil {
 		return false
 	}
-	run, clean := m.files.bestMergeWhenFull()
-	return len(run) > 0 && m.succeeded(m.merge(run, clean, nil))
+	run, shadowsFrom := m.files.bestMergeWhenFull()
+	return len(run) > 0 && m.succeeded(m.merge(run, shadowsFrom, nil))
 }
 
 // bestMergeWhenFull is like worthMerging, for a full disk.
-func (f *files) bestMergeWhenFull() (run []*segment.Segment, clean uint32) {
+func (f *files) bestMergeWhenFull() (run []*segment.Segment, shadowsFrom uint32) {
 	j := f.journal
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	sealed, live := f.candidates()
-	from, to := planFull(sealed, min(f.reserve.size.Load()-noteSpace, rotateAt(live, j.options.Sealed)))
-	return slices.Clone(f.segments[from:to]), cleanBefore(sealed[:from])
+	from, to := planFull(sealed, min(f.spare.size.Load()-noteSpace, rotateAt(live, j.options.Sealed)))
+	return slices.Clone(f.segments[from:to]), firstShadowing(sealed[:from])
 }

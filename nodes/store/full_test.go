@@ -18,10 +18,10 @@ import (
 
 const smallDisk = 1 << 20
 
-// onSmallDisk opens a journal with a reserve on a disk of smallDisk bytes.
+// onSmallDisk opens a journal with spare space on a disk of smallDisk bytes.
 func onSmallDisk(t *testing.T) *model {
 	m := newModelOn(t, storetest.NewDisk(), 32<<10)
-	m.options.ReserveSpace = true
+	m.options.SpareSpace = true
 	m.disk.SetCapacity(smallDisk)
 	m.restartOn(m.disk)
 	return m
@@ -53,7 +53,7 @@ func (m *model) wantRecovery() {
 		m.t.Fatalf("not ready at %d bytes: %v", m.disk.Size(), err)
 	}
 	if size := len(m.disk.Content(filepath.Join("data", "reserve"))); size < 64<<10 {
-		m.t.Fatalf("the reserve has %d bytes, want at least 64 KiB", size)
+		m.t.Fatalf("the spare space has %d bytes, want at least 64 KiB", size)
 	}
 	for i := range smallDisk / 3 / 2000 {
 		if err := m.tryPut(fmt.Sprint("later", i), 2000, 0); err != nil {
@@ -70,7 +70,7 @@ func TestFull_Delete(t *testing.T) {
 		restart, foreign bool
 	}{
 		{name: "long values", size: 5000},
-		{name: "short values", size: 120}, // their tombstones need several times the reserve
+		{name: "short values", size: 120}, // their tombstones need several times the spare space
 		{name: "after a crash", size: 500, restart: true},
 		{name: "filled by another program", size: 500, restart: true, foreign: true},
 	} {
@@ -103,7 +103,7 @@ func TestFull_Delete(t *testing.T) {
 	}
 }
 
-// Puts cannot use the space that deletes take from the reserve, and do not make deletes in the same batch fail.
+// Puts cannot use the space that deletes take from the spare space, and do not make deletes in the same batch fail.
 func TestFull_ValuesBesideDeletes(t *testing.T) {
 	m := onSmallDisk(t)
 	m.fillDisk(5000, 0)
@@ -146,14 +146,14 @@ func TestFull_Overwrite(t *testing.T) {
 	}
 }
 
-// The reserve grows with the largest segment, and a check ignores it.
-func TestFull_ReserveOnDisk(t *testing.T) {
+// The spare space grows with the largest segment, and a check ignores it.
+func TestFull_SpareSpaceOnDisk(t *testing.T) {
 	dir := t.TempDir()
-	j := open(t, dir, store.Options{ReserveSpace: true})
+	j := open(t, dir, store.Options{SpareSpace: true})
 	storetest.NewHarness(t, j).Put("k", strings.Repeat("v", 100_000))
 	must(j.Close())
 	if info, err := os.Stat(filepath.Join(dir, "reserve")); err != nil || info.Size() < 200_000 || info.Size() > 300_000 {
-		t.Fatalf("the reserve is %+v, %v; want 200 to 300 kB", info, err)
+		t.Fatalf("the spare space is %+v, %v; want 200 to 300 kB", info, err)
 	}
 	if r, err := store.Check(dir, store.Options{}); err != nil || r.Damage != nil || r.Keys != 1 {
 		t.Errorf("Check = %+v, %v; want 1 key and no damage", r, err)

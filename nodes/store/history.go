@@ -98,7 +98,7 @@ func (j *Journal) markTime() (time.Time, error) {
 	}
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	if j.full != nil { // marks would take the space that the reserve gives up
+	if j.full != nil { // marks would take the space that the spare space gives up
 		return now, fmt.Errorf("%w: a full disk keeps no history", events.ErrReadOnly)
 	}
 	return now, j.err

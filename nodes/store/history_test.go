@@ -343,7 +343,7 @@ func TestHistory_IdleWritesNothing(t *testing.T) {
 
 func TestHistory_FullDisk(t *testing.T) {
 	withTimeline(t, 1, func(l *timeline) {
-		l.options.ReserveSpace = true
+		l.options.SpareSpace = true
 		l.restart(l.disk)
 		l.writeUntilMerges(10)
 		began := l.since()

@@ -116,11 +116,11 @@ func (m *merger) mergeNext() (merged, ok bool) {
 	if m.files.mayMerge() != nil {
 		return false, false
 	}
-	run, clean := m.files.worthMerging()
+	run, shadowsFrom := m.files.worthMerging()
 	if len(run) == 0 || m.journal.archive.Paused() {
 		return false, true
 	}
-	ok = m.succeeded(m.merge(run, clean, run))
+	ok = m.succeeded(m.merge(run, shadowsFrom, run))
 	return ok, ok
 }
 
@@ -164,16 +164,16 @@ func (f *files) sealed() []*segment.Segment {
 
 var errMergeStopped = errors.New("the journal is closing")
 
-// worthMerging picks the next run of segments to merge. Tombstones in segments numbered below clean shadow no record
-// before the run.
-func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
+// worthMerging picks the next run of segments to merge. Tombstones in segments numbered below shadowsFrom shadow no
+// record before the run.
+func (f *files) worthMerging() (run []*segment.Segment, shadowsFrom uint32) {
 	j := f.journal
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	sealed, live := f.candidates()
 	largest := j.options.Sealed
 	from, to := plan(sealed, live, sizeBudget(j.index.Stats().Bytes, live, largest), rotateAt(live, largest))
-	return slices.Clone(f.segments[from:to]), cleanBefore(sealed[:from])
+	return slices.Clone(f.segments[from:to]), firstShadowing(sealed[:from])
 }
 
 // candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
@@ -181,23 +181,23 @@ func (f *files) worthMerging() (run []*segment.Segment, clean uint32) {
 func (f *files) candidates() (sealed []candidate, live int64) {
 	index := f.journal.index
 	horizon := f.journal.Horizon()
-	clean := cleanBefore(nil)
+	shadowsFrom := firstShadowing(nil)
 	last := len(f.segments) - 1
 	for _, s := range f.segments[:last] {
 		u := index.UsageOf(s.ID)
 		live += u.Live
-		c := candidateOf(s, u, clean, s.Newest.Compare(horizon) <= 0)
+		c := candidateOf(s, u, shadowsFrom, s.Newest.Compare(horizon) <= 0)
 		c.excluded = s.Bad || s.Number <= f.hidden.segment
-		clean = min(clean, c.at)
+		shadowsFrom = min(shadowsFrom, c.at)
 		sealed = append(sealed, c)
 	}
 	return sealed, live + index.UsageOf(f.segments[last].ID).Live
 }
 
 // candidateOf describes a segment for the planner. ripe means that its tombstones are old enough to remove.
-func candidateOf(s *segment.Segment, u index.Usage, clean uint32, ripe bool) candidate {
+func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, ripe bool) candidate {
 	c := candidate{size: s.End, keep: u.Live + frame, through: s.Through, at: s.At}
-	hides := s.Through >= clean
+	hides := s.Through >= shadowsFrom
 	if hides {
 		c.keep += s.Dropped
 		c.blocked += s.Dropped
@@ -215,20 +215,20 @@ func candidateOf(s *segment.Segment, u index.Usage, clean uint32, ripe bool) can
 // frame is the maximum size of a merged segment's header and seal. They are not garbage, since a merge rewrites them.
 const frame = 256
 
-// merge replaces the segments of run by one. It may remove tombstones from segments numbered below clean. retire is
-// run, or nil to give up history.
-func (m *merger) merge(run []*segment.Segment, clean uint32, retire []*segment.Segment) error {
+// merge replaces the segments of run by one. It may remove tombstones from segments numbered below shadowsFrom.
+// retire is run, or nil to give up history.
+func (m *merger) merge(run []*segment.Segment, shadowsFrom uint32, retire []*segment.Segment) error {
 	j := m.journal
-	before := m.files.reserve.size.Load()
+	before := m.files.spare.size.Load()
 	defer func() { // take back what the merge has borrowed
-		_ = m.files.reserve.fill(min(before, reserveFor(m.files.largest.Load())))
+		_ = m.files.spare.fill(min(before, spareFor(m.files.largest.Load())))
 	}()
 	w, err := m.create(run)
 	if err != nil {
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
-		w.hides = s.Through >= clean
+		w.hides = s.Through >= shadowsFrom
 		w.forget = events.Version{}
 		if !w.hides {
 			w.forget = j.Horizon()

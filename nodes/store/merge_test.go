@@ -227,8 +227,8 @@ func TestMerge_RefusesDamage(t *testing.T) {
 	}
 }
 
-// A merge preserves lines with and without a sync mark, binary keys and values, escapes, tombstones and drops. Lines
-// that need no change are copied verbatim.
+// A merge preserves lines with and without a synced offset, binary keys and values, escapes, tombstones and drops.
+// Lines that need no change are copied verbatim.
 func TestMerge_EveryKindOfLine(t *testing.T) {
 	d := storetest.NewDisk()
 	m := newModelOn(t, d, 4096)
@@ -240,13 +240,13 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 		write(events.Record{Key: []byte("text"), Value: []byte("plain")}),
 		write(events.Record{Key: []byte("a \"quoted\" key\n"), Value: []byte("\\ and \t")}),
 		write(events.Record{Key: []byte{0xff, 0}, Value: []byte{1, 2, 3}}),
-		write(events.Record{Key: []byte("a mark?"), Value: []byte(`,"synced":7`)}),
+		write(events.Record{Key: []byte("an offset?"), Value: []byte(`,"synced":7`)}),
 		write(events.Record{Key: []byte("empty")}),
 		write(events.Record{Key: []byte("with time"), Value: []byte("v"), Expires: m.Now().Add(time.Hour).UnixMilli()}),
 		write(events.Record{Key: []byte("deleted"), Deleted: true}),
 		write(events.Record{Key: []byte("brought anew"), Value: []byte("v"), Written: m.Clock.Next()}),
 	}
-	for _, r := range want[:2] { // each is the first of its batch, so it has a sync mark
+	for _, r := range want[:2] { // each is the first of its batch, so it has a synced offset
 		if err := m.Apply(storetest.Write(r)); err != nil {
 			t.Fatal(err)
 		}
@@ -274,7 +274,7 @@ func TestMerge_EveryKindOfLine(t *testing.T) {
 		}
 	}
 	if bytes.Contains(merged, []byte(`,"synced":`)) {
-		t.Error("the merged segment still has a sync mark")
+		t.Error("the merged segment still has a synced offset")
 	}
 	for range 2 {
 		for _, r := range want {

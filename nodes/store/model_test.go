@@ -46,7 +46,7 @@ func newModel(t testing.TB, seed uint64) *model {
 		metadata: make([]metadata, 1)}
 	m.Harness = storetest.NewHarness(t, nil)
 	m.options = store.Options{Owner: owner, Now: m.Now, Sealed: 2048, KeepDeleted: time.Minute}
-	m.options.ReserveSpace = seed%3 == 0
+	m.options.SpareSpace = seed%3 == 0
 	if seed%2 == 1 {
 		m.options.Memory = 3000 // only some values are cached
 	}

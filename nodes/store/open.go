@@ -34,8 +34,8 @@ type Options struct {
 	// it.
 	ReadOnly bool
 
-	// ReserveSpace keeps disk space in a file of the data directory, so that deletes and merges work on a full disk.
-	ReserveSpace bool
+	// SpareSpace keeps disk space in a file of the data directory, so that deletes and merges work on a full disk.
+	SpareSpace bool
 
 	Sealed   int64 // largest size of a segment: 64 MiB
 	MaxValue int   // longest value, at most [events.MaxValue], which is the default
@@ -48,8 +48,8 @@ type Options struct {
 	// exceed the time that a record can be in transit between nodes.
 	KeepDeleted time.Duration
 
-	// History and HistorySize are the initial arguments of [Journal.KeepHistory], except that an age of 0 leaves existing
-	// files alone. History begins after [Journal.MarkFilled].
+	// History and HistorySize are the initial arguments of [Journal.KeepHistory], except that an age of 0 leaves
+	// existing files alone. History begins after [Journal.MarkFilled].
 	History     time.Duration
 	HistorySize int64
 	// HistoryClock gives the times of history, or the zero time while it is not set yet. The default is Date.

@@ -142,12 +142,12 @@ func rotateAt(live, largest int64) int64 {
 
 const smallestSegment = 512 << 10
 
-// cleanBefore returns the first segment number whose tombstones may shadow a record in older. A merged segment holds
+// firstShadowing returns the first segment number whose tombstones may shadow a record in older. A merged segment holds
 // no record that was deleted before the then active segment began.
-func cleanBefore(older []candidate) uint32 {
-	clean := uint32(math.MaxUint32)
+func firstShadowing(older []candidate) uint32 {
+	shadowsFrom := uint32(math.MaxUint32)
 	for _, c := range older {
-		clean = min(clean, c.at)
+		shadowsFrom = min(shadowsFrom, c.at)
 	}
-	return clean
+	return shadowsFrom
 }

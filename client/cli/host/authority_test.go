@@ -126,7 +126,7 @@ func TestBackup_HasUsersAndRevocations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := settings.Restore(saved.Snapshot, time.Now)
+	s, err := settings.Restore(saved.Saved, time.Now)
 	if err != nil || len(s.Users()) != 2 || !slices.Contains(s.RevokedKeys(), "1234") {
 		t.Errorf("restored %d users and the revocations %v: %v", len(s.Users()), s.RevokedKeys(), err)
 	}

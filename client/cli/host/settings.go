@@ -53,7 +53,7 @@ func (n *Node) loadSettings() (err error) {
 		}
 	}
 
-	n.settings, err = settings.Restore(r.saved.Snapshot, n.o.Now)
+	n.settings, err = settings.Restore(r.saved.Saved, n.o.Now)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (n *Node) settleSettings() error {
 
 	r.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{
-		Snapshot:   n.settings.Snapshot(),
+		Saved:      n.settings.Saved(),
 		Epoch:      n.node.Map().Epoch(),
 		Members:    n.node.Members().View().Names(),
 		OwnAddress: r.own,
@@ -98,7 +98,7 @@ func (n *Node) settleSettings() error {
 	}
 
 	if n.stream != nil {
-		if err := saveToJournal(n.store, state.Snapshot); err != nil {
+		if err := saveToJournal(n.store, state.Saved); err != nil {
 			return err
 		}
 	} else if err := state.Save(n.config.DataFolder(n.self)); err != nil {
@@ -166,7 +166,7 @@ func loadFromJournal(j *store.Journal, s *settings.Store, users *usersFile) erro
 	if j.Settings() == nil {
 		return nil
 	}
-	var saved settings.Snapshot
+	var saved settings.Saved
 	if err := json.Unmarshal(j.Settings(), &saved); err != nil {
 		return fmt.Errorf("read the settings in %s: %w", j.Name(), err)
 	}
@@ -178,7 +178,7 @@ func loadFromJournal(j *store.Journal, s *settings.Store, users *usersFile) erro
 
 // saveToJournal saves the settings of a node without a data directory. It waits only briefly, because a node must be
 // able to stop while the NATS servers are down.
-func saveToJournal(j *store.Journal, s settings.Snapshot) error {
+func saveToJournal(j *store.Journal, s settings.Saved) error {
 	const maxBytes = 512 << 10 // they share a NATS message with the rest of the metadata
 	text, _ := json.Marshal(s) // the values are valid JSON
 	if len(text) > maxBytes {

@@ -120,10 +120,10 @@ func unzipError(err error) error {
 	return err
 }
 
-// begins reports whether in begins with mark. It waits for no byte after the first that differs.
-func begins(in *bufio.Reader, mark string) bool {
-	for n := 1; n <= len(mark); n++ {
-		if peek(in, n) != mark[:n] {
+// begins reports whether in begins with bom. It waits for no byte after the first that differs.
+func begins(in *bufio.Reader, bom string) bool {
+	for n := 1; n <= len(bom); n++ {
+		if peek(in, n) != bom[:n] {
 			return false
 		}
 	}

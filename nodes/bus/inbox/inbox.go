@@ -53,17 +53,17 @@ type Request struct {
 	OnNotice func(bytes int)
 }
 
-// noticeMark begins a notice, and the last token of a reply subject that accepts one.
-const noticeMark = "+"
+// noticePrefix begins a notice, and the last token of a reply subject that accepts one.
+const noticePrefix = "+"
 
 // Notice returns the message that announces a long reply, or nil if the requester does not expect one. NATS delivers a
 // message only when it is complete, so without a notice a slow transfer looks like silence.
 func Notice(replySubject string, bytes int) []byte {
 	token := replySubject[strings.LastIndexByte(replySubject, '.')+1:]
-	if bytes < link.LongMessage || !strings.HasPrefix(token, noticeMark) {
+	if bytes < link.LongMessage || !strings.HasPrefix(token, noticePrefix) {
 		return nil
 	}
-	return strconv.AppendInt([]byte(noticeMark), int64(bytes), 10)
+	return strconv.AppendInt([]byte(noticePrefix), int64(bytes), 10)
 }
 
 // Call is a pending request.
@@ -149,7 +149,7 @@ func (in *Inbox) Close() error {
 }
 
 func (in *Inbox) receive(m *nats.Msg) {
-	number, err := strconv.ParseUint(strings.TrimPrefix(strings.TrimPrefix(m.Subject, in.prefix), noticeMark), 36, 64)
+	number, err := strconv.ParseUint(strings.TrimPrefix(strings.TrimPrefix(m.Subject, in.prefix), noticePrefix), 36, 64)
 	if err != nil {
 		return
 	}
@@ -170,10 +170,10 @@ func (in *Inbox) receive(m *nats.Msg) {
 
 // takeNotice handles data and reports true if it is a notice. The caller holds mu.
 func (c *Call) takeNotice(data []byte) bool {
-	if c.OnNotice == nil || !bytes.HasPrefix(data, []byte(noticeMark)) {
+	if c.OnNotice == nil || !bytes.HasPrefix(data, []byte(noticePrefix)) {
 		return false
 	}
-	if size, err := strconv.ParseUint(string(data[len(noticeMark):]), 10, 30); err == nil {
+	if size, err := strconv.ParseUint(string(data[len(noticePrefix):]), 10, 30); err == nil {
 		c.OnNotice(int(size))
 	}
 	return true
@@ -181,11 +181,11 @@ func (c *Call) takeNotice(data []byte) bool {
 
 // Send publishes the request, for the first time or again. After an error this message was not sent.
 func (c *Call) Send(message []byte) error {
-	mark := ""
+	notice := ""
 	if c.OnNotice != nil {
-		mark = noticeMark
+		notice = noticePrefix
 	}
-	return c.inbox.conn.PublishRequest(c.Subject, c.inbox.prefix+mark+strconv.FormatUint(c.number, 36), message)
+	return c.inbox.conn.PublishRequest(c.Subject, c.inbox.prefix+notice+strconv.FormatUint(c.number, 36), message)
 }
 
 // End ends the call with err, unless it is over. Take is not called after End has returned.

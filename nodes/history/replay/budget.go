@@ -21,7 +21,7 @@ type budget struct {
 
 	mu      sync.Mutex
 	used    int64
-	whole   int64           // reserved for the keys of the first third, on all their nodes
+	whole   int64           // the allowance for the keys of the first third, on all their nodes
 	sampled map[string]bool // has all keys that were kept; true for those after the first third
 	lines   map[writeID]int // of all nodes, that a write of a sampled key stands for
 }

@@ -81,8 +81,8 @@ func (l *load) checkHistory() {
 		l.t.Fatal(err)
 	}
 	defer details.Close()
-	if verdict := sim.Judge(l.history, details); verdict != porcupine.Ok {
-		l.t.Errorf("the history is %s, see %s (-artifacts keeps it)", verdict, path)
+	if result := sim.Judge(l.history, details); result != porcupine.Ok {
+		l.t.Errorf("the history is %s, see %s (-artifacts keeps it)", result, path)
 	}
 }
 

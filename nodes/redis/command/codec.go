@@ -14,7 +14,7 @@ const maxCodecBytes = 1 << 30
 // without it each of a thousand ZADDs would decode and encode the whole set. It saves both:
 //
 //   - It remembers the last collection that it has decoded, because consecutive commands tend to use the same key.
-//   - A write leaves a [collection.Snapshot], which is encoded only when its bytes are needed.
+//   - A write leaves a [collection.LazyValue], which is encoded only when its bytes are needed.
 //
 // Commands change a decoded collection in place, so each use checks that it still matches. The zero value is ready to
 // use.
@@ -22,7 +22,7 @@ type Codec struct {
 	Bytes int // decoded and encoded so far
 
 	lastRead    decodedValue
-	lastWritten *collection.Snapshot
+	lastWritten *collection.LazyValue
 	kept        []string               // the keys that may stay decoded
 	edited      *collection.Collection // the last one that was opened since Savepoint
 }
@@ -68,7 +68,7 @@ func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
 }
 
 // reopen returns the collection of a snapshot.
-func (c *Codec) reopen(s *collection.Snapshot) *collection.Collection {
+func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	if !s.IsCurrent() {
 		c.Bytes += s.Size()
 	}
@@ -76,9 +76,9 @@ func (c *Codec) reopen(s *collection.Snapshot) *collection.Collection {
 }
 
 // snapshot returns the new state of a collection. It counts as encoded, because any later command may need that.
-func (c *Codec) snapshot(opened openCollection) *collection.Snapshot {
+func (c *Codec) snapshot(opened openCollection) *collection.LazyValue {
 	const expectedGrowth = 128
-	c.lastWritten = opened.Snapshot(opened.oldSize + expectedGrowth)
+	c.lastWritten = opened.LazyValue(opened.oldSize + expectedGrowth)
 	c.Bytes += c.lastWritten.Size()
 	return c.lastWritten
 }

@@ -102,10 +102,10 @@ func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
 	parts := b.split()
 	slices.SortStableFunc(parts, func(x, y *branch) int { return cmp.Compare(x.busyness(), y.busyness()) })
 
-	reserved := limit / 4 // for the quiet keys of busy parts
+	allowance := limit / 4 // for the quiet keys of busy parts
 	var busy []*branch
 	for _, part := range parts {
-		if part.bytes <= limit-reserved {
+		if part.bytes <= limit-allowance {
 			limit -= part.bytes
 		} else {
 			busy = append(busy, part)

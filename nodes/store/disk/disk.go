@@ -8,8 +8,8 @@ type Usage struct {
 }
 
 const (
-	// Reserve is the free space that moving keys must leave, for new writes and for merging the journal.
-	Reserve = 64 << 20
+	// SpareSpace is the free space that moving keys must leave, for new writes and for merging the journal.
+	SpareSpace = 64 << 20
 	// recordOverhead is about what a line of the journal adds to a key and its value.
 	recordOverhead = 100
 )

@@ -30,7 +30,7 @@ type class struct {
 	left  int // how many of those remain in the page
 	idle  int // length of the free list
 
-	reserved int // reserved pieces, out of left + idle
+	acquired int // acquired pieces, out of left + idle
 }
 
 const (
@@ -63,7 +63,7 @@ func sameClass(n, m int) bool {
 }
 
 // alloc returns a piece of at least n bytes, up to maxPiece. Its content is undefined. It does not fail if the piece
-// was reserved.
+// was acquired.
 func (a *arena) alloc(n int) (Ref, error) {
 	i, size := classOf(n)
 	c := &a.classes[i]
@@ -90,31 +90,31 @@ func (c *class) take(size int) Ref {
 	return r
 }
 
-// reserve sets aside a piece of n bytes, if there is one without a new page.
-func (a *arena) reserve(n int) bool {
+// acquire sets aside a piece of n bytes, if there is one without a new page.
+func (a *arena) acquire(n int) bool {
 	i, _ := classOf(n)
 	c := &a.classes[i]
-	if c.idle+c.left <= c.reserved {
+	if c.idle+c.left <= c.acquired {
 		return false
 	}
-	c.reserved++
+	c.acquired++
 	return true
 }
 
-// grow ensures that an unreserved piece of n bytes is available.
+// grow ensures that a piece of n bytes is available to acquire.
 func (a *arena) grow(n int) error {
 	i, size := classOf(n)
 	c := &a.classes[i]
-	if c.idle+c.left > c.reserved {
+	if c.idle+c.left > c.acquired {
 		return nil
 	}
 	return a.addPage(c, size)
 }
 
-// clearReserved clears all reservations.
-func (a *arena) clearReserved() {
+// releaseAcquired gives back the acquired pieces that are still unused.
+func (a *arena) releaseAcquired() {
 	for i := range a.classes {
-		a.classes[i].reserved = 0
+		a.classes[i].acquired = 0
 	}
 }
 

@@ -157,18 +157,18 @@ func (x *Index) Record(key []byte, at Ref) events.Record {
 	return r
 }
 
-// Reserve reserves memory for a new key of size bytes, and returns false if that requires [Index.Grow]. The single
+// Acquire sets aside memory for a new key of size bytes, and returns false if that requires [Index.Grow]. The single
 // writer may call it concurrently with readers.
-func (x *Index) Reserve(size int) bool { return x.arena.reserve(entryHead + size) }
+func (x *Index) Acquire(size int) bool { return x.arena.acquire(entryHead + size) }
 
-// Grow allocates memory after a failed [Index.Reserve], or returns [ErrFull].
+// Grow allocates memory after a failed [Index.Acquire], or returns [ErrFull].
 func (x *Index) Grow(size int) error { return x.arena.grow(entryHead + size) }
 
-// KeepPromises clears all reservations.
-func (x *Index) KeepPromises() { x.arena.clearReserved() }
+// ReleaseAcquired gives back the acquired memory that is still unused.
+func (x *Index) ReleaseAcquired() { x.arena.releaseAcquired() }
 
 // Set makes r, stored at at, the current record of its key. ref is a possibly stale hint for the entry, or 0. Set may
-// return [ErrFull] for a new key that was not reserved.
+// return [ErrFull] for a new key that was not acquired.
 func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (err error) {
 	if ref == 0 || !x.is(ref, r.Key) {
 		ref = x.Find(r.Key, hash)

@@ -257,7 +257,7 @@ func TestIndex_FindAllWithCollidingHashes(t *testing.T) {
 	}
 }
 
-// When the system refuses memory, a new key fails without a trace, a value stays on disk, and reserved entries can
+// When the system refuses memory, a new key fails without a trace, a value stays on disk, and acquired entries can
 // still be used.
 func TestIndex_NoMemory(t *testing.T) {
 	x := New(0, 0)
@@ -277,22 +277,22 @@ func TestIndex_NoMemory(t *testing.T) {
 	}
 	x.arena.newPage = x.values.newPage
 	n := 1
-	for ; x.Reserve(8); n++ {
+	for ; x.Acquire(8); n++ {
 	}
 	if err := x.Grow(8); !errors.Is(err, ErrFull) || !errors.Is(err, refused) {
 		t.Errorf("grow: got %v, want %v", err, refused)
 	}
 	for i := 1; i < n; i++ {
 		if err := put(i); err != nil {
-			t.Fatalf("key %d of %d was reserved: %v", i, n, err)
+			t.Fatalf("key %d of %d was acquired: %v", i, n, err)
 		}
 	}
 	if err := put(n); !errors.Is(err, ErrFull) || x.Stats().Keys != n {
 		t.Errorf("one key too many: got %v and %d keys, want ErrFull and %d", err, x.Stats().Keys, n)
 	}
-	x.KeepPromises()
+	x.ReleaseAcquired()
 	x.Remove([]byte("00000000"), x.Hash([]byte("00000000")))
-	if !x.Reserve(8) || x.Reserve(8) {
+	if !x.Acquire(8) || x.Acquire(8) {
 		t.Error("removing a key did not free exactly one entry")
 	}
 	if err := put(n); err != nil {

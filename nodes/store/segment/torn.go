@@ -36,7 +36,7 @@ func Holed(raw []byte, off int64) bool {
 type Tail int
 
 const (
-	TailClean Tail = iota // nothing, or padding
+	TailEmpty Tail = iota // nothing, or padding
 	TailGood              // a good line that lacks its newline
 	TailTorn              // what a crash left of a line
 )
@@ -46,7 +46,7 @@ const (
 func ReadTail(raw []byte, l *Line) (Tail, int) {
 	raw = bytes.TrimRight(raw, padding)
 	if len(raw) == 0 {
-		return TailClean, 0
+		return TailEmpty, 0
 	}
 	if Parse(raw, l) == nil {
 		return TailGood, len(raw)
@@ -57,15 +57,15 @@ func ReadTail(raw []byte, l *Line) (Tail, int) {
 	return TailTorn, 0
 }
 
-// MarkedAfter reports whether a later valid line proves that data beyond off was durable.
-func MarkedAfter(f io.ReaderAt, off, size int64) (marked bool, err error) {
+// SyncedAfter reports whether a later valid line proves that data beyond off was durable.
+func SyncedAfter(f io.ReaderAt, off, size int64) (synced bool, err error) {
 	err = ScanLines(f, off, size, func(_ int64, raw []byte, ended bool) error {
 		var l Line
 		if ended && Parse(raw, &l) == nil && (l.Synced > off || l.Kind == KindSeal) {
-			marked = true
+			synced = true
 			return ErrStop
 		}
 		return nil
 	})
-	return marked, err
+	return synced, err
 }

@@ -7,7 +7,7 @@
 // number that it must follow, so if two processes act as the same node, one is refused and exits. An unacknowledged
 // message is resent with the same ID until its outcome is known. Meanwhile writes wait and reads continue.
 //
-// # Cleanup
+// # Compaction
 //
 // When the stream is more than twice the size of the live records, the live records of the oldest messages are
 // rewritten and those messages are purged. A tombstone in the oldest message therefore hides nothing, and is dropped

@@ -101,8 +101,8 @@ func TestOpen_IgnoresIncompleteBatch(t *testing.T) {
 	}
 }
 
-// Opening a stream fences off its previous writer, whose writes then fail with the reason.
-func TestOpen_FencesPreviousWriter(t *testing.T) {
+// Opening a stream stops its previous writer, whose writes then fail with the reason.
+func TestOpen_StopsPreviousWriter(t *testing.T) {
 	t.Parallel()
 	conn := serve(t)
 	old := open(t, conn, "linux", store.Options{})
@@ -222,7 +222,7 @@ func TestAppend_StreamIsGone(t *testing.T) {
 }
 
 // The stream stays small while a few keys are overwritten repeatedly and others never change.
-func TestClean_KeepsTheStreamSmall(t *testing.T) {
+func TestCompact_KeepsTheStreamSmall(t *testing.T) {
 	conn := serve(t)
 	h := storetest.NewHarness(t, nil)
 	h.Store = open(t, conn, "linux", store.Options{KeepDeleted: time.Minute, Now: h.Now})
@@ -258,7 +258,7 @@ func TestClean_KeepsTheStreamSmall(t *testing.T) {
 		return fmt.Errorf("the stream still has %d bytes for %d live bytes", info.State.Bytes, live)
 	})
 	if written < 30<<20 {
-		t.Fatal("the test wrote too little to trigger cleaning")
+		t.Fatal("the test wrote too little to trigger compaction")
 	}
 	newest := h.Store.Newest()
 	if err := h.Store.Close(); err != nil {

@@ -17,14 +17,14 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// Owner implements [store.Log]. It fences out earlier writers by appending the last metadata note again, which
+// Owner implements [store.Log]. It stops earlier writers by appending the last metadata note again, which
 // invalidates the sequence number that they expect.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
-	err := l.persist(ctx, "read the stream's owner", l.fenceWriters)
+	err := l.persist(ctx, "read the stream's owner", l.stopEarlierWriters)
 	return l.meta, err
 }
 
-func (l *log) fenceWriters(ctx context.Context) error {
+func (l *log) stopEarlierWriters(ctx context.Context) error {
 	l.writer = nuid.Next()
 	info, err := l.stream.Info(ctx)
 	if err != nil {
@@ -61,7 +61,7 @@ func (l *log) fenceWriters(ctx context.Context) error {
 		l.options.Log.Warn("the stream is full; opening it anyway", "stream", l.name, "err", err)
 		err = nil
 	}
-	l.fence = l.last
+	l.openedAt = l.last
 	return err
 }
 

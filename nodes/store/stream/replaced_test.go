@@ -63,14 +63,14 @@ func expireLease(t *testing.T, j *Journal) {
 	j.log.lease.until.Store(0)
 }
 
-// cleanAll rewrites the live records and purges all older messages.
-func cleanAll(t *testing.T, j *Journal) {
+// compactAll rewrites the live records and purges all older messages.
+func compactAll(t *testing.T, j *Journal) {
 	t.Helper()
 	err := j.log.confirm()
 	if err == nil {
 		var through uint64
-		if through, err = j.log.cleaner.renew(1, j.log.noteAt.Load()-1, 1<<30); err == nil {
-			err = j.log.cleaner.purge(through)
+		if through, err = j.log.compactor.renew(1, j.log.noteAt.Load()-1, 1<<30); err == nil {
+			err = j.log.compactor.purge(through)
 		}
 	}
 	if err != nil {
@@ -118,8 +118,8 @@ func TestOpen_StandbyFellBehind(t *testing.T) {
 	}
 	h.Drop("gone")
 	last := h.Put("k", "2")
-	cleanAll(t, j)
-	cleanAll(t, j)
+	compactAll(t, j)
+	compactAll(t, j)
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +200,7 @@ func TestReplaced_Fails(t *testing.T) {
 	}
 	other, next := open(t, o)
 	next.Put("k", "new")
-	cleanAll(t, other)
+	compactAll(t, other)
 	if err := h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()})); err == nil {
 		t.Error("the replaced process could write, want an error")
 	}
@@ -270,13 +270,13 @@ func TestPurge_KeepsMetadata(t *testing.T) {
 	limit(1)
 	purged, reserved, before := make(chan error, 1), make(chan error, 1), l.wanted.Load()
 	j.Reserve(h.Clock.Next(), func(err error) { reserved <- err })
-	go func() { _, err := l.cleaner.cleanSome(true); purged <- err }()
+	go func() { _, err := l.compactor.compactSome(true); purged <- err }()
 	for l.wanted.Load() == before {
 		runtime.Gosched()
 	}
 	close(resume)
 	if err := <-purged; err == nil || <-reserved == nil {
-		t.Errorf("cleaning a full stream: got %v, want it and the reservation to fail", err)
+		t.Errorf("compacting a full stream: got %v, want it and the reservation to fail", err)
 	}
 	limit(-1)
 	if err := j.Close(); err != nil {
@@ -288,8 +288,8 @@ func TestPurge_KeepsMetadata(t *testing.T) {
 	}
 }
 
-// Cleaning right after a batch of many messages loses none of its records.
-func TestClean_KeepsLongBatch(t *testing.T) {
+// Compaction right after a batch of many messages loses none of its records.
+func TestCompact_KeepsLongBatch(t *testing.T) {
 	o := options(t)
 	o.Lease = time.Minute // the renewal queues behind the batch, which may outlast the default lease
 	j, h := open(t, o)
@@ -304,7 +304,7 @@ func TestClean_KeepsLongBatch(t *testing.T) {
 	}
 	for more := true; more; {
 		var err error
-		if more, err = j.log.cleaner.cleanSome(true); err != nil {
+		if more, err = j.log.compactor.compactSome(true); err != nil {
 			t.Fatal(err)
 		}
 	}

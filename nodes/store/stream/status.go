@@ -96,7 +96,7 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 	if err != nil {
 		return s
 	}
-	if first := info.State.FirstSeq; first > l.first.Load() && first > l.fence {
+	if first := info.State.FirstSeq; first > l.first.Load() && first > l.openedAt {
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)
 	}

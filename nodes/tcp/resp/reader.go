@@ -145,7 +145,7 @@ func (r *Reader) compact() error {
 	return nil
 }
 
-// grow reserves memory for a buffer and for the given number of arguments.
+// grow acquires memory for a buffer and for the given number of arguments.
 func (r *Reader) grow(buffer, args int) error {
 	bytes := 0
 	if buffer > largestBuf {

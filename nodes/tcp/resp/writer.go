@@ -141,12 +141,12 @@ func (w *Writer) Command(args ...[]byte) {
 	}
 }
 
-func (w *Writer) line(mark byte, s string) {
-	w.Buf = append(append(append(w.Buf, mark), s...), '\r', '\n')
+func (w *Writer) line(kind byte, s string) {
+	w.Buf = append(append(append(w.Buf, kind), s...), '\r', '\n')
 }
 
-func (w *Writer) number(mark byte, n int64) {
-	w.Buf = append(strconv.AppendInt(append(w.Buf, mark), n, 10), '\r', '\n')
+func (w *Writer) number(kind byte, n int64) {
+	w.Buf = append(strconv.AppendInt(append(w.Buf, kind), n, 10), '\r', '\n')
 }
 
 // Is reports whether word is the upper-case name, in any case.

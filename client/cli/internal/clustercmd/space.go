@@ -40,7 +40,7 @@ func (u *usage) shortages(c placement.Change) (list []shortage) {
 	for _, n := range c.Nodes {
 		if gets := arriving[n.Name]; gets.Keys > 0 {
 			d := u.disks[n.Name]
-			needs := disk.Needed(gets.Keys, gets.Bytes) + disk.Reserve
+			needs := disk.Needed(gets.Keys, gets.Bytes) + disk.SpareSpace
 			if d.Size > 0 && d.Free < needs {
 				list = append(list, shortage{n.Name, needs, d.Free})
 			}

@@ -12,9 +12,9 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// cleaner compacts the stream: it rewrites the current records of the oldest messages, and then purges those messages.
-// It runs in one goroutine, concurrently with reads and writes.
-type cleaner struct {
+// compactor compacts the stream: it rewrites the current records of the oldest messages, and then purges those
+// messages. It runs in one goroutine, concurrently with reads and writes.
+type compactor struct {
 	log     *log
 	wake    chan struct{} // holds a token when there may be something to gain
 	written atomic.Int64  // bytes since the last check
@@ -22,13 +22,13 @@ type cleaner struct {
 }
 
 const (
-	// cleanEvery is the interval of the periodic check for expired values and old tombstones.
-	cleanEvery = time.Minute
+	// compactEvery is the interval of the periodic check for expired values and old tombstones.
+	compactEvery = time.Minute
 	// checkAfter is the number of written bytes that triggers a check, unless a quarter of the current data is more.
 	checkAfter = 1 << 20
 	// maxGarbage is the slack beyond twice the current data. Without it, a small stream would be purged every second.
 	maxGarbage = 16 << 20
-	// At least 1/step of the stream is cleaned at a time, because a purge blocks writes. atOnce and atOnceBytes limit
+	// At least 1/step of the stream is compacted at a time, because a purge blocks writes. atOnce and atOnceBytes limit
 	// a batch of rewritten entries.
 	step        = 4
 	atOnce      = 256
@@ -37,24 +37,24 @@ const (
 	perMessage = 200
 )
 
-func newCleaner(l *log) *cleaner { return &cleaner{log: l, wake: make(chan struct{}, 1)} }
+func newCompactor(l *log) *compactor { return &compactor{log: l, wake: make(chan struct{}, 1)} }
 
 // wrote notes how much was written.
-func (c *cleaner) wrote(n int) {
+func (c *compactor) wrote(n int) {
 	if c.written.Add(int64(n)) > max(checkAfter, c.enough.Load()) {
 		c.signal()
 	}
 }
 
-func (c *cleaner) signal() {
+func (c *compactor) signal() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (c *cleaner) run() {
-	tick := time.NewTicker(cleanEvery)
+func (c *compactor) run() {
+	tick := time.NewTicker(compactEvery)
 	defer tick.Stop()
 	for {
 		ripe := false
@@ -68,7 +68,7 @@ func (c *cleaner) run() {
 		c.written.Store(0)
 		for more := true; more; ripe = false {
 			var err error
-			if more, err = c.cleanSome(ripe); err != nil {
+			if more, err = c.compactSome(ripe); err != nil {
 				if c.log.ctx.Err() == nil {
 					c.log.options.Log.Warn("the stream could not be cleaned", "stream", c.log.name, "err", err)
 				}
@@ -78,9 +78,9 @@ func (c *cleaner) run() {
 	}
 }
 
-// cleanSome cleans the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones count
-// as garbage only if ripe is set.
-func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
+// compactSome compacts the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones
+// count as garbage only if ripe is set.
+func (c *compactor) compactSome(ripe bool) (more bool, err error) {
 	info, err := c.log.stream.Info(c.log.ctx)
 	if err != nil {
 		return false, err
@@ -106,8 +106,8 @@ func (c *cleaner) cleanSome(ripe bool) (more bool, err error) {
 	return through >= first, c.purge(through)
 }
 
-// sizeBudget returns the stream size above which cleaning starts.
-func (c *cleaner) sizeBudget(ripe bool, most int64) int64 {
+// sizeBudget returns the stream size above which compaction starts.
+func (c *compactor) sizeBudget(ripe bool, most int64) int64 {
 	usage := c.log.journal.Load().Usage()
 	keep := usage.Live
 	if !ripe {
@@ -115,14 +115,14 @@ func (c *cleaner) sizeBudget(ripe bool, most int64) int64 {
 	}
 	c.enough.Store(keep / 4)
 	room := 2*keep + maxGarbage
-	if most > 0 { // clean early: a full stream would refuse the rewrites
+	if most > 0 { // compact early: a full stream would refuse the rewrites
 		room = min(room, max(most/2, keep*5/4))
 	}
 	return room
 }
 
 // dead returns the end of the initial run of obsolete messages before note.
-func (c *cleaner) dead(first, note uint64) (through uint64) {
+func (c *compactor) dead(first, note uint64) (through uint64) {
 	through = first - 1
 	for next := first; ; next = through + 1 {
 		end := next | messageMask // of its file
@@ -136,7 +136,7 @@ func (c *cleaner) dead(first, note uint64) (through uint64) {
 var errEnough = errors.New("enough")
 
 // renew rewrites the current records in a limited number of bytes of messages, and returns the last sequence covered.
-func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err error) {
+func (c *compactor) renew(from, last uint64, most int64) (through uint64, err error) {
 	var changes []events.Change
 	pending := 0
 	read := int64(0)
@@ -173,7 +173,7 @@ func (c *cleaner) renew(from, last uint64, most int64) (through uint64, err erro
 }
 
 // rewrite returns a change that rewrites an entry if it is still current.
-func (c *cleaner) rewrite(a *events.Answer) events.Change {
+func (c *compactor) rewrite(a *events.Answer) events.Change {
 	r := a.Record()
 	return events.Change{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {
 		switch {
@@ -189,7 +189,7 @@ func (c *cleaner) rewrite(a *events.Answer) events.Change {
 }
 
 // purge removes all messages up to and including through.
-func (c *cleaner) purge(through uint64) error {
+func (c *compactor) purge(through uint64) error {
 	before := c.log.first.Load()
 	if through < before {
 		return nil

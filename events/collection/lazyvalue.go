@@ -2,10 +2,10 @@ package collection
 
 import "bytes"
 
-// Snapshot is the state of a collection at one moment. It knows its encoded size, but is encoded only on demand, so
-// that a series of small writes takes linear time. If the collection has changed since, the snapshot rebuilds its
+// LazyValue is the state of a collection at one moment. It knows its encoded size, but is encoded only on demand, so
+// that a series of small writes takes linear time. If the collection has changed since, the lazy value rebuilds its
 // state from a log. It is not safe for concurrent use.
-type Snapshot struct {
+type LazyValue struct {
 	of     *Collection
 	writes int // of.writes at that moment
 	log    changeLog
@@ -56,43 +56,43 @@ func (c *Collection) logChange(next change) {
 	}
 }
 
-// Snapshot returns the current state of c, which must not be empty. sizeHint estimates its encoded size.
-func (c *Collection) Snapshot(sizeHint int) *Snapshot {
-	s := &Snapshot{of: c, writes: c.writes}
+// LazyValue returns the current state of c, which must not be empty. sizeHint estimates its encoded size.
+func (c *Collection) LazyValue(sizeHint int) *LazyValue {
+	v := &LazyValue{of: c, writes: c.writes}
 	if c.log == nil {
-		s.value = c.Append(make([]byte, 0, sizeHint))
-		c.log = &changeLog{base: s.value, size: len(s.value)}
+		v.value = c.Append(make([]byte, 0, sizeHint))
+		c.log = &changeLog{base: v.value, size: len(v.value)}
 	}
-	s.log = *c.log
-	return s
+	v.log = *c.log
+	return v
 }
 
-// Size returns the length of [Snapshot.Value].
-func (s *Snapshot) Size() int { return s.log.size }
+// Size returns the length of [LazyValue.Value].
+func (v *LazyValue) Size() int { return v.log.size }
 
 // Value returns the stored form. It must not be modified.
-func (s *Snapshot) Value() []byte {
-	if s.value == nil {
-		s.value = s.Collection().Append(make([]byte, 0, s.Size()))
+func (v *LazyValue) Value() []byte {
+	if v.value == nil {
+		v.value = v.Collection().Append(make([]byte, 0, v.Size()))
 	}
-	return s.value
+	return v.value
 }
 
-// HasValue reports whether s has been encoded, with the given result.
-func (s *Snapshot) HasValue(value []byte) bool { return s.value != nil && bytes.Equal(s.value, value) }
+// HasValue reports whether v has been encoded, with the given result.
+func (v *LazyValue) HasValue(value []byte) bool { return v.value != nil && bytes.Equal(v.value, value) }
 
-// IsCurrent reports whether [Snapshot.Collection] has nothing to rebuild.
-func (s *Snapshot) IsCurrent() bool { return s.of.writes == s.writes }
+// IsCurrent reports whether [LazyValue.Collection] has nothing to rebuild.
+func (v *LazyValue) IsCurrent() bool { return v.of.writes == v.writes }
 
-// Collection returns a collection in the state of s. Changing it does not affect s.
-func (s *Snapshot) Collection() *Collection {
-	if s.IsCurrent() {
-		return s.of
+// Collection returns a collection in the state of v. Changing it does not affect v.
+func (v *LazyValue) Collection() *Collection {
+	if v.IsCurrent() {
+		return v.of
 	}
 
-	c, _ := Decode(s.log.base)
+	c, _ := Decode(v.log.base)
 	var removed [][]byte // consecutive removals share one pass
-	for _, next := range s.log.changes {
+	for _, next := range v.log.changes {
 		if next.removes {
 			removed = append(removed, next.Name)
 			continue
@@ -103,6 +103,6 @@ func (s *Snapshot) Collection() *Collection {
 	}
 	c.Remove(removed...)
 
-	*s = *c.Snapshot(s.Size())
+	*v = *c.LazyValue(v.Size())
 	return c
 }

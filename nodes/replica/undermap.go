@@ -20,7 +20,7 @@ type nodeUnderMap struct {
 	misplacedRecords int  // records that do, including tombstones
 	first            int  // live keys whose first owner it was under the previous map; see [events.Repair]
 	damaged          bool // damage may hide some records
-	clean            bool // no record is misplaced, and the owners have all that the node holds
+	handedOver       bool // no record is misplaced, and the owners have all that the node holds
 
 	lastExpired int64 // the latest expiry time up to the store's watermark, in unix milliseconds
 
@@ -31,8 +31,8 @@ type nodeUnderMap struct {
 // replicated reports whether each key has several copies, so that coordinators write.
 func (n *nodeUnderMap) replicated() bool { return n.Map.Copies() > 1 }
 
-// snapshotOf returns the snapshot for m, with nothing counted yet.
-func (n *Node) snapshotOf(m *placement.Map) *nodeUnderMap {
+// underMap returns the node under m, with nothing counted yet.
+func (n *Node) underMap(m *placement.Map) *nodeUnderMap {
 	return &nodeUnderMap{Node: n, Map: m, index: m.Index(n.Name), superseded: make(chan struct{})}
 }
 
@@ -48,7 +48,7 @@ func (n *Node) CountMisplaced(rest func() error) error {
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
 	if n.current.CompareAndSwap(before, s) { // otherwise the map has changed meanwhile
-		n.members.SetMap(s.Map, n.members.View().Earlier, s.clean)
+		n.members.SetMap(s.Map, n.members.View().Earlier, s.handedOver)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func (n *Node) barrier() {
 	<-done
 }
 
-// supersededError returns an error if writes may no longer be decided under this snapshot's map, because the new owners
+// supersededError returns an error if writes may no longer be decided under n.Map, because the new owners
 // may have read the records already. It is called from the store as it decides.
 func (n *nodeUnderMap) supersededError() error {
 	if m := n.writeMap.Load(); m != n.Map {
@@ -107,7 +107,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 	repaired := n.repaired.Load()
 	isRepaired := repaired != nil && *repaired == n.Map.ID()
 	needsNoRepair := n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1
-	n.clean = n.misplacedRecords == 0 && !n.damaged && !n.missing.Load() && (needsNoRepair || isRepaired)
+	n.handedOver = n.misplacedRecords == 0 && !n.damaged && !n.missing.Load() && (needsNoRepair || isRepaired)
 	return nil
 }
 

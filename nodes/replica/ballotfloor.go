@@ -19,8 +19,8 @@ func (n *Node) RejectBallotsUpTo(v events.Version) (done bool) {
 	return true
 }
 
-// fenceForPeer handles the fence that a refilling node has requested, and reports whether it is in effect.
-func (n *Node) fenceForPeer(v events.Version) bool {
+// raiseFloorForPeer sets the ballot floor that a refilling node has requested, and reports whether it is in effect.
+func (n *Node) raiseFloorForPeer(v events.Version) bool {
 	n.ticket.revoke()
 	if n.Refilling() { // it votes on nothing, and must accept old records
 		return true

@@ -8,20 +8,20 @@ import (
 	"dht/events/collection"
 )
 
-// A snapshot has the exact size and value of its moment, whatever happens to the collection afterwards.
-func TestSnapshot(t *testing.T) {
+// A lazy value has the exact size and value of its moment, whatever happens to the collection afterwards.
+func TestLazyValue(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	text := func() []byte {
 		return fmt.Append(nil, []string{"", "\xff", "\"\n", "base64:"}[random.IntN(4)], random.IntN(2))
 	}
 	for _, kind := range []collection.Kind{collection.Hash, collection.Set, collection.SortedSet} {
 		c := collection.New(kind)
-		want := map[*collection.Snapshot]string{}
+		want := map[*collection.LazyValue]string{}
 		for i := range 5000 {
 			c.Remove(text(), text())
 			c.Put(collection.Element{Name: text(), Value: text(), Score: random.NormFloat64()})
 			if i%200 == 0 {
-				want[c.Snapshot(0)] = string(c.Append(nil))
+				want[c.LazyValue(0)] = string(c.Append(nil))
 			}
 		}
 

@@ -1,0 +1,28 @@
+package txn
+
+import "dht/events/collection"
+
+// SetLazyValue replaces the value that the last request has written to key. The lazy value is encoded when a request or
+// the commit needs the value.
+func (v *View) SetLazyValue(key []byte, s *collection.LazyValue) error {
+	e := v.entries[string(key)]
+	growth := s.Size() - e.size
+	e.lazy = s
+	e.size = s.Size()
+	return v.memory.add(0, growth)
+}
+
+// LazyValue returns the value of key if that was set by [View.SetLazyValue], and otherwise nil.
+func (v *View) LazyValue(key []byte) *collection.LazyValue {
+	if e := v.entries[string(key)]; e != nil && v.Err() == nil {
+		return e.lazy
+	}
+	return nil
+}
+
+// encode makes the value of the record valid.
+func (e *entry) encode() {
+	if e.lazy != nil {
+		e.record.Value = e.lazy.Value()
+	}
+}
