@@ -70,7 +70,7 @@ func (o *outbox) enqueue(b []byte) error {
 	for len(b) > 0 && o.err == nil {
 		last := len(o.chunks) - 1
 		if last < 1 || len(o.chunks[last]) == chunkSize { // chunk 0 is being written
-			if !o.reserveChunk() {
+			if !o.acquireChunk() {
 				o.drained.Wait()
 				continue
 			}
@@ -88,8 +88,8 @@ func (o *outbox) enqueue(b []byte) error {
 	return o.err
 }
 
-// reserveChunk tries to reserve memory for one more chunk. mu must be held.
-func (o *outbox) reserveChunk() bool {
+// acquireChunk tries to acquire memory for one more chunk. mu must be held.
+func (o *outbox) acquireChunk() bool {
 	switch {
 	case len(o.chunks)-o.sharedChunks < privateChunks:
 		return true
@@ -250,14 +250,14 @@ func (f *feed) close() {
 	f.swap(nil) // release what a disconnected client left unread
 }
 
-// Limits on the memory of all connections together, which is reserved before it is allocated. Package coordinator
+// Limits on the memory of all connections together, which is acquired before it is allocated. Package coordinator
 // limits the values being read and the pending writes. Each connection also has a small private allowance, so that
 // small requests never wait for other connections.
 const (
-	maxUnreadBytes   = 128 << 20 // for unread replies
-	maxInputBytes    = 128 << 20 // for partly received commands
-	maxHugeCommands  = 2         // commands larger than inputReservation that may be received concurrently
-	inputReservation = 3 << 20   // per large command; fits the largest value
+	maxUnreadBytes  = 128 << 20 // for unread replies
+	maxInputBytes   = 128 << 20 // for partly received commands
+	maxHugeCommands = 2         // commands larger than inputAllowance that may be received concurrently
+	inputAllowance  = 3 << 20   // per large command; fits the largest value
 )
 
 // memoryLimits holds the semaphores that enforce the limits above.
@@ -268,24 +268,24 @@ func newMemoryLimits() *memoryLimits {
 		huge: semaphore.NewWeighted(maxHugeCommands)}
 }
 
-// reserveInput reserves memory for a command of the given size; 0 releases it. To avoid deadlock, a large command
-// reserves all of inputReservation at once. A still larger one also needs one of a few slots, whose holders never wait
+// acquireInput acquires memory for a command of the given size; 0 releases it. To avoid deadlock, a large command
+// acquires all of inputAllowance at once. A still larger one also needs one of a few slots, whose holders never wait
 // for more.
-func (s *session) reserveInput(bytes int) error {
+func (s *session) acquireInput(bytes int) error {
 	large := bytes > 0
-	huge := bytes > inputReservation
+	huge := bytes > inputAllowance
 	switch {
 	case huge && !s.holdsHuge:
 		s.holdsHuge = s.server.acquire(s.server.memory.huge, 1)
 		return s.inputError(s.holdsHuge)
 	case large && !s.holdsInput:
-		s.holdsInput = s.server.acquire(s.server.memory.input, inputReservation)
+		s.holdsInput = s.server.acquire(s.server.memory.input, inputAllowance)
 		return s.inputError(s.holdsInput)
 	case large:
 		return nil
 	}
 	if s.holdsInput {
-		s.server.memory.input.Release(inputReservation)
+		s.server.memory.input.Release(inputAllowance)
 	}
 	if s.holdsHuge {
 		s.server.memory.huge.Release(1)

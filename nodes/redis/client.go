@@ -175,11 +175,11 @@ type client struct {
 	libVersion string
 	since      time.Time
 	active     time.Time // time of the last write
-	snapshot   snapshot
+	published  publishedState
 }
 
-// snapshot is the state of a connection when it last sent replies.
-type snapshot struct {
+// publishedState is the state of a connection when it last sent replies.
+type publishedState struct {
 	user        string
 	command     *handler
 	protocol    int
@@ -191,7 +191,7 @@ type snapshot struct {
 }
 
 func replyClientInfo(s *session, _ *call) error {
-	s.updateSnapshot()
+	s.publishState()
 	s.out.Verbatim(s.describe())
 	return nil
 }
@@ -202,7 +202,7 @@ func replyList(s *session, c *call) error {
 	if err != nil {
 		return err
 	}
-	s.updateSnapshot()
+	s.publishState()
 	var text strings.Builder
 	for _, session := range s.server.clients() {
 		if keep(session.id) {
@@ -251,20 +251,20 @@ func (s *Server) clients() []*session {
 	return slices.SortedFunc(maps.Keys(s.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
 }
 
-// updateSnapshot makes the session's current state visible to other goroutines.
-func (s *session) updateSnapshot() {
+// publishState makes the session's current state visible to other goroutines.
+func (s *session) publishState() {
 	in, free := s.in.Room()
-	now := snapshot{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
+	now := publishedState{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
 		in: in, inFree: free, out: len(s.out.Buf), outCap: cap(s.out.Buf), database: s.database}
 	if s.user != nil {
 		now.user = s.user.Name
 	}
-	if now == s.snapshot {
+	if now == s.published {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.snapshot = now
+	s.published = now
 }
 
 // describe returns the session's line of CLIENT LIST. argv-mem is 0 because arguments alias the input buffer.
@@ -274,20 +274,20 @@ func (s *session) describe() string {
 	now := time.Now()
 	flags := "N"
 	name := "NULL"
-	snap := &s.snapshot
-	if snap.monitoring {
+	state := &s.published
+	if state.monitoring {
 		flags = "O"
 	}
-	if snap.command != nil {
-		name = strings.ToLower(snap.command.name)
+	if state.command != nil {
+		name = strings.ToLower(state.command.name)
 	}
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=%d sub=0 psub=0 ssub=0 multi=-1"+
 		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
 		s.id, s.conn.RemoteAddr(), s.conn.LocalAddr(), descriptor(s.conn), s.name, seconds(now.Sub(s.since)),
-		seconds(now.Sub(s.active)), flags, snap.database,
-		snap.in, snap.inFree, snap.outCap, snap.outCap, snap.out, snap.in+snap.inFree+snap.outCap, name,
-		cmp.Or(snap.user, "default"), max(snap.protocol, 2), s.library, s.libVersion)
+		seconds(now.Sub(s.active)), flags, state.database,
+		state.in, state.inFree, state.outCap, state.outCap, state.out, state.in+state.inFree+state.outCap, name,
+		cmp.Or(state.user, "default"), max(state.protocol, 2), s.library, s.libVersion)
 }
 
 func seconds(d time.Duration) int { return int(d.Seconds()) }
@@ -389,5 +389,5 @@ func (s *session) matchesFilter(v killFilter) bool {
 	named := v.id != 0 || v.addr != "" || v.laddr != ""
 	return (v.id == 0 || v.id == s.id) && (v.addr == "" || v.addr == s.conn.RemoteAddr().String()) &&
 		(v.laddr == "" || v.laddr == s.conn.LocalAddr().String()) &&
-		(v.user == "" || v.user == cmp.Or(s.snapshot.user, "default")) && (named || !s.snapshot.peer)
+		(v.user == "" || v.user == cmp.Or(s.published.user, "default")) && (named || !s.published.peer)
 }

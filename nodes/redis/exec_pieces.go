@@ -31,7 +31,7 @@ func (e *execution) spread(calls []call) (counts []int) {
 
 // isSpreadable reports whether the command handles each of its keys independently.
 func (c *call) isSpreadable() bool {
-	return c.err == nil && c.cmd.data != nil && c.cmd.data.Merge != command.MergeNone
+	return c.err == nil && c.cmd.data != nil && c.cmd.data.Combine != command.CombineNone
 }
 
 // pieces returns the command once for each of its keys, or once with an error if any key or value is invalid.
@@ -54,9 +54,9 @@ func (c *call) pieces() (pieces []call) {
 func writePieces(out *resp.Writer, c *call, pieces []result) {
 	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
 	switch {
-	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Merge == command.MergeFirst:
+	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Combine == command.CombineFirst:
 		out.Buf = append(out.Buf, pieces[max(failed, 0)].reply...)
-	case c.cmd.data.Merge == command.MergeArray:
+	case c.cmd.data.Combine == command.CombineArray:
 		out.Array(len(pieces))
 		for _, r := range pieces {
 			out.Buf = append(out.Buf, bytes.TrimPrefix(r.reply, []byte("*1\r\n"))...)

@@ -155,7 +155,7 @@ func replyConfigSet(s *session, c *call) error {
 	if len(c.Args) != 4 || !strings.EqualFold(string(c.Args[2]), pubsub.NotifySetting) {
 		return replyNoConfig(s, c)
 	}
-	if err := s.server.hub.SetNotifyFlags(s.space, string(c.Args[3])); err != nil {
+	if err := s.server.registry.SetNotifyFlags(s.space, string(c.Args[3])); err != nil {
 		return err
 	}
 	return replyOK(s, c)
@@ -172,7 +172,7 @@ func replyConfigGet(s *session, c *call) error {
 	settings := map[string]string{
 		"save": "", "appendonly": "yes", "appendfsync": "always", "databases": "16",
 		"maxmemory": "0", "maxclients": strconv.Itoa(s.server.MaxConns), "timeout": "0",
-		pubsub.NotifySetting: s.server.hub.NotifyFlags(s.space),
+		pubsub.NotifySetting: s.server.registry.NotifyFlags(s.space),
 		"port":               port(s.server.Addr().String()),
 	}
 	var names []string

@@ -73,7 +73,7 @@ func TestRefusals_AreCountedOnceOnTheClientsNode(t *testing.T) {
 			s := clusterOf(t, 3)
 			connect(t, s.addr("mac")).fillHash("mfull")
 
-			// Alone, and then in a pipeline in which it is merged with other writes.
+			// Alone, and then in a pipeline in which it is grouped with other writes.
 			alone := connect(t, s.addr("linux"))
 			for _, command := range c.commands {
 				alone.do(command)

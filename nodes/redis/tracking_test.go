@@ -83,7 +83,7 @@ func TestTracking_Broadcast(t *testing.T) {
 	}
 }
 
-// clientWithoutFeed returns a tracking client of nodes whose changes never reach the hub, so that the only
+// clientWithoutFeed returns a tracking client of nodes whose changes never reach the registry, so that the only
 // invalidations are those that a session sends for its own writes.
 func clientWithoutFeed(t *testing.T, options string) *rawClient {
 	s := clusterWithBus(t, 1, func(c *nodetest.Cluster) { c.Notify = func(events.Event) {} })
@@ -155,7 +155,7 @@ func TestTracking_OwnWriteInvalidatesBeforeItsReply(t *testing.T) {
 	}
 }
 
-// The change can reach the hub before the write has its reply. That invalidation is queued behind the reply.
+// The change can reach the registry before the write has its reply. That invalidation is queued behind the reply.
 func TestTracking_OwnWriteOvertakenByItsChange(t *testing.T) {
 	t.Parallel()
 	v := connect(t, clusterWithBus(t, 1).addr("linux"))

@@ -48,7 +48,7 @@ func (s *store) openRedis(ctx context.Context, addrs []string) (err error) {
 	return err
 }
 
-// redisPool has a connection for each caller, because a node would merge the transactions of a shared one.
+// redisPool has a connection for each caller, because a node would group the transactions of a shared one.
 type redisPool chan net.Conn
 
 func (p redisPool) commit(_ context.Context, keys []string, value string) error {

@@ -13,7 +13,7 @@ import (
 // modify atomically replaces the value of the command's key with the result of change, and then calls reply. The key
 // keeps its expiry time. If change returns nil, nothing is written.
 func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err error), reply func()) error {
-	return env.Host.Atomically(c, c.Args[1:2], func() error {
+	return env.Executor.Atomically(c, c.Args[1:2], func() error {
 		current, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
 		if err != nil {
 			return err

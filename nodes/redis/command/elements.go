@@ -61,11 +61,11 @@ func writePresence(env *Env, _ collection.Element, found bool) {
 
 // stream writes one string of a reply that may be too long to buffer.
 func (env *Env) stream(text []byte) {
-	if env.Host.Disconnected() {
+	if env.Executor.Disconnected() {
 		return
 	}
-	env.Host.Bulk(text)
-	_ = env.Host.FlushIfFull() // a failure disconnects the client
+	env.Executor.Bulk(text)
+	_ = env.Executor.FlushIfFull() // a failure disconnects the client
 }
 
 func (env *Env) streamNames(elements []collection.Element) {

@@ -102,7 +102,7 @@ func replyLCS(env *Env, c *Call) error {
 	if (len(a)+1)*(len(b)+1) > maxLCSCells {
 		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}
-	release, ok := env.Host.ReserveLarge()
+	release, ok := env.Executor.AcquireLarge()
 	if !ok {
 		return fmt.Errorf("%w: other clients are comparing long values; nothing was done", events.ErrBusy)
 	}

@@ -19,7 +19,7 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 		if env.View() != nil || !env.Txns.CanCommit(keys) {
 			return reply(env, c)
 		}
-		err := env.Host.Atomically(c, keys, func() error { return reply(env, c) })
+		err := env.Executor.Atomically(c, keys, func() error { return reply(env, c) })
 		if errors.Is(err, events.ErrTooLarge) {
 			return reply(env, c)
 		}
@@ -243,13 +243,13 @@ func (env *Env) writeElement(i int) {
 		env.writeValue(a)
 	}
 	env.Keyspace.ReleaseValues(i, i+1)
-	_ = env.Host.FlushIfFull()
+	_ = env.Executor.FlushIfFull()
 }
 
 // eachSlice submits cmd for MaxArgs arguments at a time, and calls done when each slice has completed.
 func (env *Env) eachSlice(cmd *Command, whole *Call, done func(*Call) error) error {
 	defer env.Keyspace.Reset()
-	for from := 1; from < len(whole.Args) && !env.Host.Disconnected(); from += MaxArgs {
+	for from := 1; from < len(whole.Args) && !env.Executor.Disconnected(); from += MaxArgs {
 		env.Keyspace.Reset()
 		part := Call{Command: cmd, Args: append([][]byte{whole.Args[0]},
 			whole.Args[from:min(from+MaxArgs, len(whole.Args))]...)}

@@ -111,7 +111,7 @@ func replySMove(env *Env, c *Call) error {
 		return Error("CROSSSLOT Keys in request don't hash to the same slot: " +
 			"SMOVE needs several copies, or keys with the same owner")
 	}
-	return env.Host.Atomically(c, keys, func() error {
+	return env.Executor.Atomically(c, keys, func() error {
 		moved, err := env.moveMember(keys[0], keys[1], c.Args[3])
 		if err == nil {
 			env.Out.Int(int64(moved))

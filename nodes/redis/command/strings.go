@@ -46,7 +46,7 @@ func replyValue(env *Env, c *Call) error {
 // writeValue writes the value that a get found, or null.
 func (env *Env) writeValue(a events.Answer) {
 	if a.Status == events.StatusFound {
-		env.Host.Bulk(a.Value)
+		env.Executor.Bulk(a.Value)
 	} else {
 		env.Out.Null()
 	}
@@ -74,7 +74,7 @@ func replyValues(env *Env, c *Call) error {
 			continue
 		}
 		env.writeValue(a)
-		if env.Host.FlushIfFull() != nil {
+		if env.Executor.FlushIfFull() != nil {
 			return nil // the client is gone
 		}
 	}
@@ -140,7 +140,7 @@ func replyRange(env *Env, c *Call) error {
 
 	from, _ := ParseInt(c.Args[2])
 	to, _ := ParseInt(c.Args[3])
-	env.Host.Bulk(substring(a.Value, from, to))
+	env.Executor.Bulk(substring(a.Value, from, to))
 	return nil
 }
 
@@ -223,7 +223,7 @@ func (env *Env) writeOld(a events.Answer) {
 	if a.Before.IsZero() {
 		env.Out.Null()
 	} else {
-		env.Host.Bulk(a.Value)
+		env.Executor.Bulk(a.Value)
 	}
 }
 
@@ -428,7 +428,7 @@ func (env *Env) OrderRename(from, to []byte) {
 
 func replyRename(env *Env, c *Call) error {
 	if c.Flags == flagTxn {
-		return env.Host.Atomically(c, c.Args[1:], func() error {
+		return env.Executor.Atomically(c, c.Args[1:], func() error {
 			inner := Call{Command: c.Command, Args: c.Args}
 			if err := beginRename(env, &inner); err != nil {
 				return err

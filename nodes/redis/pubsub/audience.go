@@ -6,7 +6,7 @@ import (
 	"dht/nodes/redis/glob"
 )
 
-// Audience is a snapshot of a hub's subscriptions. With it, another node can reply to PUBLISH as the hub would.
+// Audience is a copy of a registry's subscriptions. With it, another node can reply to PUBLISH as the registry would.
 type Audience struct {
 	Channels []Subscription `json:"channels,omitempty"`
 	Patterns []Subscription `json:"patterns,omitempty"`
@@ -22,13 +22,13 @@ type Subscription struct {
 const maxAudienceBytes = 320 << 10
 
 // Audience returns the current subscriptions, or nil if there are too many to send with a request.
-func (h *Hub) Audience() *Audience {
-	if h.size.Load() > maxAudienceBytes {
+func (r *Registry) Audience() *Audience {
+	if r.size.Load() > maxAudienceBytes {
 		return nil
 	}
-	h.mu.RLock()
-	defer h.mu.RUnlock()
-	return &Audience{Channels: countSubscribers(h.byName), Patterns: countSubscribers(h.patterns)}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return &Audience{Channels: countSubscribers(r.byName), Patterns: countSubscribers(r.patterns)}
 }
 
 func countSubscribers(table map[string]map[*Subscriber]bool) (list []Subscription) {
@@ -38,7 +38,7 @@ func countSubscribers(table map[string]map[*Subscriber]bool) (list []Subscriptio
 	return list
 }
 
-// Receivers is like [Hub.Receivers].
+// Receivers is like [Registry.Receivers].
 func (a *Audience) Receivers(channel []byte) (n int64) {
 	for _, s := range a.Channels {
 		if bytes.Equal(s.Name, channel) {

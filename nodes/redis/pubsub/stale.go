@@ -13,49 +13,49 @@ const disconnectInterval = 30 * time.Second
 
 // markStale schedules the disconnect of the subscribers that have not learned of a loss. A closed connection is the
 // only sign of lost notifications that programs written for Redis know.
-func (h *Hub) markStale() {
-	for sub := range h.unaware() {
+func (r *Registry) markStale() {
+	for sub := range r.unaware() {
 		sub.stale.Store(true)
 	}
 
 	select {
-	case h.lossEnded <- struct{}{}:
+	case r.lossEnded <- struct{}{}:
 	default:
 	}
 }
 
 // disconnectStale disconnects the stale subscribers until ctx is done. A round that comes too soon is postponed rather
 // than skipped, because no further loss may follow.
-func (h *Hub) disconnectStale(ctx context.Context) {
+func (r *Registry) disconnectStale(ctx context.Context) {
 	for {
 		select {
-		case <-h.lossEnded:
+		case <-r.lossEnded:
 		case <-ctx.Done():
 			return
 		}
-		if sleep.For(ctx, time.Until(h.nextDisconnect)) != nil {
+		if sleep.For(ctx, time.Until(r.nextDisconnect)) != nil {
 			return
 		}
 
-		for sub := range h.unaware() {
+		for sub := range r.unaware() {
 			if sub.stale.Swap(false) {
 				sub.disconnect()
-				h.nextDisconnect = time.Now().Add(disconnectInterval)
+				r.nextDisconnect = time.Now().Add(disconnectInterval)
 			}
 		}
 	}
 }
 
 // unaware returns the subscribers that receive notifications, and do not listen to [BehindChannel].
-func (h *Hub) unaware() map[*Subscriber]bool {
-	h.mu.RLock()
-	defer h.mu.RUnlock()
+func (r *Registry) unaware() map[*Subscriber]bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
 
 	found := map[*Subscriber]bool{}
-	for _, table := range []map[string]map[*Subscriber]bool{h.byName, h.patterns} {
+	for _, table := range []map[string]map[*Subscriber]bool{r.byName, r.patterns} {
 		for _, subscribers := range table {
 			for sub, notified := range subscribers {
-				if notified && !h.byName[string(sub.space)+BehindChannel][sub] {
+				if notified && !r.byName[string(sub.space)+BehindChannel][sub] {
 					found[sub] = true
 				}
 			}

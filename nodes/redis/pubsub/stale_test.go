@@ -23,11 +23,11 @@ func (b *lossyBus) Watch(h feed.Handler) (func(), error) {
 	return func() {}, nil
 }
 
-// lossHarness records which subscribers a hub disconnects.
+// lossHarness records which subscribers a registry disconnects.
 type lossHarness struct {
 	lossyBus
-	t   *testing.T
-	hub *Hub
+	t        *testing.T
+	registry *Registry
 
 	mu     sync.Mutex
 	closed []string
@@ -35,13 +35,13 @@ type lossHarness struct {
 
 func newLossHarness(t *testing.T) *lossHarness {
 	w := &lossHarness{t: t}
-	w.hub = NewHub(w)
+	w.registry = NewRegistry(w)
 	return w
 }
 
 // subscribe adds a client. A channel that ends in * is a pattern.
 func (w *lossHarness) subscribe(name string, space database.Space, channels ...string) *Subscriber {
-	sub := w.hub.NewSubscriber(2, func([]byte) {}, func() {
+	sub := w.registry.NewSubscriber(2, func([]byte) {}, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.closed = append(w.closed, name)
@@ -71,7 +71,7 @@ func (w *lossHarness) want(after time.Duration, names ...string) {
 	w.closed = nil
 }
 
-func TestHub_DisconnectsAfterALoss(t *testing.T) {
+func TestRegistry_DisconnectsAfterALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const app = "redis-app-blog/"
 		w := newLossHarness(t)
@@ -93,7 +93,7 @@ func TestHub_DisconnectsAfterALoss(t *testing.T) {
 }
 
 // The limit outlasts the last subscriber, and a postponed disconnect spares those that came after the loss.
-func TestHub_PostponesFrequentDisconnects(t *testing.T) {
+func TestRegistry_PostponesFrequentDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newLossHarness(t)
 		first := w.subscribe("first", "", "__keyspace*")

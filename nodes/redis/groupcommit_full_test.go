@@ -16,7 +16,7 @@ import (
 const overflow = `EVAL "redis.call('hincrby',KEYS[1],'n',100) ` +
 	`redis.pcall('hset',KEYS[2],'f',string.rep('x',300000))" 2 l l2`
 
-func TestMerge_RollsBackOnlyWhatMeetsAFullCollection(t *testing.T) {
+func TestGroupCommit_RollsBackOnlyWhatMeetsAFullCollection(t *testing.T) {
 	needs.Speed(t) // its scripts build megabytes, and a group that runs too long is split
 	t.Parallel()
 	const rounds = 8
@@ -45,7 +45,7 @@ func TestMerge_RollsBackOnlyWhatMeetsAFullCollection(t *testing.T) {
 	}
 }
 
-func TestMerge_RefusedBlockPublishesNothing(t *testing.T) {
+func TestGroupCommit_RefusedBlockPublishesNothing(t *testing.T) {
 	t.Parallel()
 	s := clusterWithBus(t, 1)
 	subscriber := connect(t, s.addr("mac"))
@@ -59,7 +59,7 @@ func TestMerge_RefusedBlockPublishesNothing(t *testing.T) {
 }
 
 // A collection that is decoded again is also encoded again, which shows in the allocated memory.
-func TestMerge_RefusesWithoutDecodingAgain(t *testing.T) {
+func TestGroupCommit_RefusesWithoutDecodingAgain(t *testing.T) {
 	v := connect(t, clusterOf(t, 3).addr("linux"))
 	v.fillHash("l")
 	lines := slices.Repeat([]string{"HSET l b 1 => -TOOLARGE"}, 200)
@@ -73,7 +73,7 @@ func TestMerge_RefusesWithoutDecodingAgain(t *testing.T) {
 	}
 }
 
-func TestMerge_FullCollectionsReplyAsWithoutMerging(t *testing.T) {
+func TestGroupCommit_FullCollectionsReplyAsWithoutGrouping(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	padding := strings.Repeat("x", 256<<10-100)
@@ -106,10 +106,10 @@ func TestMerge_FullCollectionsReplyAsWithoutMerging(t *testing.T) {
 		}
 
 		fill()
-		merged := connect(t, s.addr("mac"))
-		merged.send(strings.Join(commands, "\r\n") + "\r\n")
+		grouped := connect(t, s.addr("mac"))
+		grouped.send(strings.Join(commands, "\r\n") + "\r\n")
 		for i, command := range commands {
-			if got := merged.reply(); got != want[i] {
+			if got := grouped.reply(); got != want[i] {
 				short := strings.NewReplacer(padding, "...")
 				t.Errorf("%d: %s: got %q, want %q", i, command, short.Replace(got), short.Replace(want[i]))
 			}

@@ -12,30 +12,30 @@ import (
 	"dht/nodes/txn"
 )
 
-// mergeFailure reports that a group of a [groupCommitter] has had no effect. Its commands may succeed in smaller
+// groupFailure reports that a group of a [groupCommitter] has had no effect. Its commands may succeed in smaller
 // groups.
-type mergeFailure struct {
+type groupFailure struct {
 	LargeKeys [][]byte `json:"large_keys,omitempty"` // if these are the reason
 }
 
-func (*mergeFailure) Error() string { return "the commands could not be merged; nothing was done" }
-func (*mergeFailure) Unwrap() error { return txn.ErrAbandoned }
+func (*groupFailure) Error() string { return "the commands could not be merged; nothing was done" }
+func (*groupFailure) Unwrap() error { return txn.ErrAbandoned }
 
 const (
-	// maxMergedConflicts is how often a group on several keys may lose. A single key always gets its turn.
-	maxMergedConflicts = 3
-	// maxMergedTime is how long the commands of a group may run, while other transactions on its keys wait.
-	maxMergedTime = 250 * time.Millisecond
+	// maxGroupConflicts is how often a group on several keys may lose. A single key always gets its turn.
+	maxGroupConflicts = 3
+	// maxGroupTime is how long the commands of a group may run, while other transactions on its keys wait.
+	maxGroupTime = 250 * time.Millisecond
 )
 
-// executeMerged runs calls as one transaction. units divides them into the client's commands and MULTI blocks. It
+// executeGroup runs calls as one transaction. units divides them into the client's commands and MULTI blocks. It
 // writes one bulk string with the replies of each unit.
 //
-// The error is a *[mergeFailure] or [txn.ErrContended], or wraps [events.ErrUnknown].
-func (x *executor) executeMerged(calls []call, units []int) error {
+// The error is a *[groupFailure] or [txn.ErrContended], or wraps [events.ErrUnknown].
+func (x *executor) executeGroup(calls []call, units []int) error {
 	var t txn.Txn
 	t.Add(delegable{calls: calls}.keys()...)
-	failure := new(mergeFailure)
+	failure := new(groupFailure)
 	if !x.server.txns.CanCommit(t.Keys) { // the cluster map has changed
 		return failure
 	}
@@ -43,7 +43,7 @@ func (x *executor) executeMerged(calls []call, units []int) error {
 	replies, err := x.transact(&t, func() error {
 		if len(t.Keys) > 1 {
 			failure.LargeKeys = x.largeKeys(calls)
-			if len(failure.LargeKeys) > 0 || t.Conflicts >= maxMergedConflicts {
+			if len(failure.LargeKeys) > 0 || t.Conflicts >= maxGroupConflicts {
 				return failure
 			}
 		}
@@ -73,17 +73,17 @@ func (x *executor) largeKeys(calls []call) (large [][]byte) {
 	for _, key := range written.Keys {
 		view.Reset()
 		view.Submit(events.OpGet, events.Request{Key: key, Head: true})
-		if a, _ := view.Outcome(0); a.Bytes > maxMergedValue {
+		if a, _ := view.Outcome(0); a.Bytes > maxGroupedValue {
 			large = append(large, key)
 		}
 	}
 	return large
 }
 
-// runUnits is one attempt of [executor.executeMerged].
+// runUnits is one attempt of [executor.executeGroup].
 func (x *executor) runUnits(calls []call, units []int) error {
 	defer func() { x.unit = nil }()
-	deadline := time.Now().Add(maxMergedTime)
+	deadline := time.Now().Add(maxGroupTime)
 	view := x.env.View()
 
 	var replies []byte
@@ -122,7 +122,7 @@ func (x *executor) runUnit(deadline time.Time) error {
 			x.writeError(&c, err)
 		}
 		if len(x.out.Buf) > maxReplyBytes || time.Now().After(deadline) {
-			return new(mergeFailure)
+			return new(groupFailure)
 		}
 		if err := x.env.View().Err(); err != nil {
 			return err
@@ -145,7 +145,7 @@ func (x *executor) mayRefuseUnit() bool {
 	return !delegated || d.Revision >= fullUnitRevision
 }
 
-// cutUnitReply splits the result of [executor.executeMerged] after its first unit.
+// cutUnitReply splits the result of [executor.executeGroup] after its first unit.
 func cutUnitReply(result []byte) (replies, rest []byte) {
 	head, rest, _ := bytes.Cut(result, []byte("\r\n"))
 	n, err := strconv.Atoi(string(bytes.TrimPrefix(head, []byte("$"))))
@@ -155,7 +155,7 @@ func cutUnitReply(result []byte) (replies, rest []byte) {
 	return rest[:n], rest[n+2:]
 }
 
-// isDeclared reports whether a script may use key. Merging does not give it the keys of its neighbours.
+// isDeclared reports whether a script may use key. Group commit does not give it the keys of its neighbours.
 func (x *executor) isDeclared(key []byte) bool {
 	if x.unit == nil {
 		return x.env.View().Declared(key)

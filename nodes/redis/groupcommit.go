@@ -24,7 +24,7 @@ import (
 type groupCommitter struct {
 	session *session
 	held    []heldCall
-	planner mergePlanner
+	planner groupPlanner
 }
 
 // heldCall is a command that has been admitted, and not yet begun.
@@ -35,7 +35,7 @@ type heldCall struct {
 
 const maxHeld = 1024
 
-// hold takes c if it may be merged with its neighbours. If not, the caller must call [groupCommitter.run] and begin c.
+// hold takes c if it may be grouped with its neighbours. If not, the caller must call [groupCommitter.run] and begin c.
 func (m *groupCommitter) hold(c *call) bool {
 	s := m.session
 	if len(m.held) == 0 && !m.mayBeginWith(c) {
@@ -48,11 +48,11 @@ func (m *groupCommitter) hold(c *call) bool {
 	case c.cmd.name == "MULTI" && s.transaction == nil:
 		s.transaction = &transaction{database: s.database}
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
-	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canMergeBlock(s.transaction):
+	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canGroupBlock(s.transaction):
 		h.block = s.transaction
 		h.unit = h.block.calls
 		s.transaction = nil
-	case m.canMerge(c):
+	case m.canGroup(c):
 		h.unit = []call{*c}
 	default:
 		return false
@@ -65,7 +65,7 @@ func (m *groupCommitter) hold(c *call) bool {
 	return true
 }
 
-// mayBeginWith reports whether c would stall further commands, in a session that allows merging. No command that can
+// mayBeginWith reports whether c would stall further commands, in a session that allows group commit. No command that can
 // change the latter is ever held.
 func (m *groupCommitter) mayBeginWith(c *call) bool {
 	s := m.session
@@ -82,9 +82,9 @@ func (m *groupCommitter) mayBeginWith(c *call) bool {
 	return s.server.node.Map().Copies() == 1 || s.server.txns.HasIntents()
 }
 
-// canMerge reports whether a command has the same effect within a larger transaction, on any node.
-func (m *groupCommitter) canMerge(c *call) bool {
-	if !c.cmd.isTransactional() || c.cmd.name == "SELECT" || queuedSize(c.Args) > maxMergedValue {
+// canGroup reports whether a command has the same effect within a larger transaction, on any node.
+func (m *groupCommitter) canGroup(c *call) bool {
+	if !c.cmd.isTransactional() || c.cmd.name == "SELECT" || queuedSize(c.Args) > maxGroupedValue {
 		return false
 	}
 	if m.session.server.maySelect(c) { // the keys of a group are fixed in advance
@@ -94,11 +94,11 @@ func (m *groupCommitter) canMerge(c *call) bool {
 	return !c.namesScript() || m.session.server.scripts.find(string(c.Args[1])) != nil
 }
 
-func (m *groupCommitter) canMergeBlock(t *transaction) bool {
+func (m *groupCommitter) canGroupBlock(t *transaction) bool {
 	if t == nil || t.aborted || len(t.calls) == 0 {
 		return false
 	}
-	return !slices.ContainsFunc(t.calls, func(c call) bool { return !m.canMerge(&c) })
+	return !slices.ContainsFunc(t.calls, func(c call) bool { return !m.canGroup(&c) })
 }
 
 // run begins or completes all held commands, in order.
@@ -147,9 +147,9 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 
 	begun := s.startTiming()
 	replies, err := s.capture(s.out.Empty(), func() error {
-		return s.tryTransaction(t, func() error { return s.executeMerged(t.calls, t.units) })
+		return s.tryTransaction(t, func() error { return s.executeGroup(t.calls, t.units) })
 	})
-	if failure, ok := errors.AsType[*mergeFailure](err); ok {
+	if failure, ok := errors.AsType[*groupFailure](err); ok {
 		m.planner.failed(len(t.units), failure.LargeKeys)
 		return false
 	}
@@ -164,7 +164,7 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 		m.reply(&group[i], reply, err)
 	}
 	s.reportRefusals()
-	_ = commandHost{&s.executor}.FlushIfFull()
+	_ = commandExecutor{&s.executor}.FlushIfFull()
 	return true
 }
 

@@ -20,13 +20,13 @@ type Bus interface {
 	Publish(channel, message []byte) error
 	// Listen calls handle for each message from another node, until stop is called.
 	Listen(handle func(channel, message []byte)) (stop func(), err error)
-	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every
+	// Watch passes the change feed to r, until stop is called. While the feed is incomplete, it calls r.Behind every
 	// few seconds, possibly on another goroutine.
-	Watch(h feed.Handler) (stop func(), err error)
+	Watch(r feed.Handler) (stop func(), err error)
 }
 
-// Hub holds the subscriptions of all clients of a node. It is safe for concurrent use.
-type Hub struct {
+// Registry holds the subscriptions of all clients of a node. It is safe for concurrent use.
+type Registry struct {
 	bus         Bus // nil without a bus
 	tracking    tracking
 	notifyFlags sync.Map // notify-keyspace-events by database.Space, if it was set
@@ -45,22 +45,22 @@ type Hub struct {
 	patterns map[string]map[*Subscriber]bool
 }
 
-// NewHub returns a hub without subscribers. bus is nil if the node has none.
-func NewHub(bus Bus) *Hub { return &Hub{bus: bus, lossEnded: make(chan struct{}, 1)} }
+// NewRegistry returns a registry without subscribers. bus is nil if the node has none.
+func NewRegistry(bus Bus) *Registry { return &Registry{bus: bus, lossEnded: make(chan struct{}, 1)} }
 
 // Publish sends a message to all subscribers in the cluster, and returns the number on this node.
-func (h *Hub) Publish(channel, text []byte) (n int64, err error) {
-	if h.bus != nil {
-		if err := h.bus.Publish(channel, text); err != nil {
+func (r *Registry) Publish(channel, text []byte) (n int64, err error) {
+	if r.bus != nil {
+		if err := r.bus.Publish(channel, text); err != nil {
 			return 0, err
 		}
 	}
-	return h.deliver(channel, text), nil
+	return r.deliver(channel, text), nil
 }
 
-// Receivers returns the number that [Hub.Publish] would return.
-func (h *Hub) Receivers(channel []byte) (n int64) {
-	h.each(channel, func(*Subscriber, []byte, bool) { n++ })
+// Receivers returns the number that [Registry.Publish] would return.
+func (r *Registry) Receivers(channel []byte) (n int64) {
+	r.each(channel, func(*Subscriber, []byte, bool) { n++ })
 	return n
 }
 
@@ -88,11 +88,11 @@ func (l *sharedListener) release() {
 	}
 }
 
-func (h *Hub) table(patterns bool) *map[string]map[*Subscriber]bool {
+func (r *Registry) table(patterns bool) *map[string]map[*Subscriber]bool {
 	if patterns {
-		return &h.patterns
+		return &r.patterns
 	}
-	return &h.byName
+	return &r.byName
 }
 
 // maxSubscriptionBytes limits the memory of all subscriptions of a node.
@@ -105,28 +105,28 @@ func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
 
 // Subscribe adds a subscription to a channel or a pattern.
 func (sub *Subscriber) Subscribe(name string, patterns bool) error {
-	h := sub.hub
+	r := sub.registry
 	own := sub.table(patterns)
 	if _, known := own[name]; known {
 		return nil
 	}
-	notified := h.wantsNotifications(sub.space, name, patterns)
-	h.changeMu.Lock()
-	defer h.changeMu.Unlock()
-	if h.size.Load()+subscriptionSize(name) > maxSubscriptionBytes {
+	notified := r.wantsNotifications(sub.space, name, patterns)
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+	if r.size.Load()+subscriptionSize(name) > maxSubscriptionBytes {
 		return errSubscriptions
 	}
-	if h.bus != nil {
-		if err := h.listen(notified); err != nil {
+	if r.bus != nil {
+		if err := r.listen(notified); err != nil {
 			return err
 		}
 	}
 	own[name] = notified
 	name = string(sub.space) + name
-	h.size.Add(subscriptionSize(name))
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	all := h.table(patterns)
+	r.size.Add(subscriptionSize(name))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := r.table(patterns)
 	if *all == nil {
 		*all = map[string]map[*Subscriber]bool{}
 	}
@@ -138,25 +138,25 @@ func (sub *Subscriber) Subscribe(name string, patterns bool) error {
 }
 
 // listen acquires the message listener and, if notified is set, the change listener.
-func (h *Hub) listen(notified bool) error {
-	handle := func(channel, text []byte) { h.deliver(channel, text) }
-	if err := h.messages.acquire(func() (func(), error) { return h.bus.Listen(handle) }); err != nil {
+func (r *Registry) listen(notified bool) error {
+	handle := func(channel, text []byte) { r.deliver(channel, text) }
+	if err := r.messages.acquire(func() (func(), error) { return r.bus.Listen(handle) }); err != nil {
 		return err
 	}
 	if !notified {
 		return nil
 	}
-	if err := h.changes.acquire(h.watch); err != nil {
-		h.messages.release()
+	if err := r.changes.acquire(r.watch); err != nil {
+		r.messages.release()
 		return err
 	}
-	h.notified.Add(1)
+	r.notified.Add(1)
 	return nil
 }
 
 // Unsubscribe removes a subscription, if it exists.
 func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
-	h := sub.hub
+	r := sub.registry
 	own := sub.table(patterns)
 	notified, known := own[name]
 	if !known {
@@ -164,29 +164,29 @@ func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
 	}
 	delete(own, name)
 	name = string(sub.space) + name
-	h.size.Add(-subscriptionSize(name))
-	h.mu.Lock()
-	all := *h.table(patterns)
+	r.size.Add(-subscriptionSize(name))
+	r.mu.Lock()
+	all := *r.table(patterns)
 	delete(all[name], sub)
 	if len(all[name]) == 0 {
 		delete(all, name)
 	}
-	h.mu.Unlock()
-	if h.bus == nil {
+	r.mu.Unlock()
+	if r.bus == nil {
 		return
 	}
-	h.changeMu.Lock()
-	defer h.changeMu.Unlock()
-	h.messages.release()
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+	r.messages.release()
 	if notified {
-		h.changes.release()
-		h.notified.Add(-1)
+		r.changes.release()
+		r.notified.Add(-1)
 	}
 }
 
 // deliver sends a message to the local subscribers and returns their number.
-func (h *Hub) deliver(channel, text []byte) (n int64) {
-	h.each(channel, func(sub *Subscriber, pattern []byte, _ bool) {
+func (r *Registry) deliver(channel, text []byte) (n int64) {
+	r.each(channel, func(sub *Subscriber, pattern []byte, _ bool) {
 		sub.send(pattern, channel, text)
 		n++
 	})
@@ -195,13 +195,13 @@ func (h *Hub) deliver(channel, text []byte) (n int64) {
 
 // each calls do for each local subscriber of channel, with the matching pattern or nil, and whether the subscription
 // receives notifications.
-func (h *Hub) each(channel []byte, do func(sub *Subscriber, pattern []byte, notified bool)) {
-	h.mu.RLock()
-	defer h.mu.RUnlock()
-	for sub, notified := range h.byName[string(channel)] {
+func (r *Registry) each(channel []byte, do func(sub *Subscriber, pattern []byte, notified bool)) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for sub, notified := range r.byName[string(channel)] {
 		do(sub, nil, notified)
 	}
-	for pattern, all := range h.patterns {
+	for pattern, all := range r.patterns {
 		if !glob.Match([]byte(pattern), channel) {
 			continue
 		}
@@ -212,15 +212,15 @@ func (h *Hub) each(channel []byte, do func(sub *Subscriber, pattern []byte, noti
 }
 
 // Names returns the channels or patterns that have subscribers.
-func (h *Hub) Names(patterns bool) []string {
-	h.mu.RLock()
-	defer h.mu.RUnlock()
-	return slices.Sorted(maps.Keys(*h.table(patterns)))
+func (r *Registry) Names(patterns bool) []string {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.Sorted(maps.Keys(*r.table(patterns)))
 }
 
 // Count returns the number of subscribers of a channel.
-func (h *Hub) Count(name string) int {
-	h.mu.RLock()
-	defer h.mu.RUnlock()
-	return len(h.byName[name])
+func (r *Registry) Count(name string) int {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return len(r.byName[name])
 }

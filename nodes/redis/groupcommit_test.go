@@ -34,7 +34,7 @@ func (v *rawClient) wantPipeline(lines ...string) {
 	}
 }
 
-// amongHashWrites surrounds lines with enough writes to keys of linux for all to be merged.
+// amongHashWrites surrounds lines with enough writes to keys of linux for all to be grouped.
 func amongHashWrites(lines ...string) []string {
 	for i := range 4 {
 		write := fmt.Sprintf("HINCRBY l-other%d n 1 => :", i)
@@ -59,7 +59,7 @@ func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, 
 	return serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true}), &stored
 }
 
-func TestMerge_CommitsTogether(t *testing.T) {
+func TestGroupCommit_CommitsTogether(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
 		s, stored := countingCluster(t, copies, "l")
@@ -89,7 +89,7 @@ func TestMerge_CommitsTogether(t *testing.T) {
 	}
 }
 
-func TestMerge_FailuresStayAlone(t *testing.T) {
+func TestGroupCommit_FailuresStayAlone(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	setup := connect(t, s.addr("linux"))
@@ -120,7 +120,7 @@ func TestMerge_FailuresStayAlone(t *testing.T) {
 }
 
 // A large collection is written by itself, because an intent would hold it twice more.
-func TestMerge_LeavesOutLargeCollections(t *testing.T) {
+func TestGroupCommit_LeavesOutLargeCollections(t *testing.T) {
 	t.Parallel()
 	s, stored := countingCluster(t, 3, "l-large")
 	v := connect(t, s.addr("mac"))
@@ -131,7 +131,7 @@ func TestMerge_LeavesOutLargeCollections(t *testing.T) {
 	needs.Until(t, "a value for each of the three writes", func() bool { return stored.Load() >= 3 })
 }
 
-func TestMerge_ShowsEachCommandOnce(t *testing.T) {
+func TestGroupCommit_ShowsEachCommandOnce(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	monitor := connect(t, s.addr("mac"))
@@ -151,7 +151,7 @@ func TestMerge_ShowsEachCommandOnce(t *testing.T) {
 }
 
 // Pipelines through all nodes share a key with single commands. None fails, and readers see each pipeline's order.
-func TestMerge_Contention(t *testing.T) {
+func TestGroupCommit_Contention(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	const clients, rounds, writes = 6, 5, 8
@@ -181,7 +181,7 @@ func TestMerge_Contention(t *testing.T) {
 	connect(t, s.addr("linux")).want("HINCRBY shared n 0", fmt.Sprintf(":%d\r\n", 2*clients*rounds))
 }
 
-func TestMerge_RepeatsNothingAfterUnknown(t *testing.T) {
+func TestGroupCommit_RepeatsNothingAfterUnknown(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
@@ -211,7 +211,7 @@ func (s slowStore) Apply(changes []events.Change, done func(error)) {
 	})
 }
 
-func TestMerge_RepeatsNothingAfterAnUnconfirmedCommit(t *testing.T) {
+func TestGroupCommit_RepeatsNothingAfterAnUnconfirmedCommit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a timeout")
 	}
@@ -230,14 +230,14 @@ func TestMerge_RepeatsNothingAfterAnUnconfirmedCommit(t *testing.T) {
 	v.wantPipeline("HINCRBY l n 1 => -UNKNOWN", "PING => -UNKNOWN", "HINCRBY l n 1 => -UNKNOWN")
 }
 
-func TestMerge_NotAtLevelOne(t *testing.T) {
+func TestGroupCommit_NotAtLevelOne(t *testing.T) {
 	t.Parallel()
 	s, stored := countingCluster(t, 1, "l")
 	connect(t, s.addr("linux")).wantPipeline("DHT LEVEL one => +OK", "HINCRBY l n 1 => :1", "HINCRBY l n 1 => :2")
 	needs.Until(t, "a value for each write", func() bool { return stored.Load() == 2 })
 }
 
-func TestMerge_NotWhileMuted(t *testing.T) {
+func TestGroupCommit_NotWhileMuted(t *testing.T) {
 	t.Parallel()
 	v := connect(t, clusterOf(t, 3).addr("linux"))
 	v.send("CLIENT REPLY SKIP\r\nHINCRBY l n 1\r\nHINCRBY l n 1\r\n")
@@ -246,7 +246,7 @@ func TestMerge_NotWhileMuted(t *testing.T) {
 	}
 }
 
-func TestMerge_NotWhileTracking(t *testing.T) {
+func TestGroupCommit_NotWhileTracking(t *testing.T) {
 	t.Parallel()
 	const want = ". . !l ."
 	if got := clientWithoutFeed(t, "").transcript("HSET l f 1", "HGET l f", "HSET l f 2"); got != want {
@@ -254,7 +254,7 @@ func TestMerge_NotWhileTracking(t *testing.T) {
 	}
 }
 
-func TestMerge_KeepsMessagesAndNotifications(t *testing.T) {
+func TestGroupCommit_KeepsMessagesAndNotifications(t *testing.T) {
 	t.Parallel()
 	s := clusterWithBus(t, 1)
 	listener := connect(t, s.addr("mac"))

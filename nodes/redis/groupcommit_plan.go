@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// maxMergedValue is the size from which a command is not merged, and a key only with itself. A two-phase commit
+	// maxGroupedValue is the size from which a command is not grouped, and a key only with itself. A two-phase commit
 	// writes about five times the bytes.
-	maxMergedValue = 16 << 10
-	maxMergedBytes = 1 << 20 // of the commands of a group
+	maxGroupedValue = 16 << 10
+	maxGroupBytes   = 1 << 20 // of the commands of a group
 
 	// A two-phase commit takes as long as so many writes in a row, and one more for each keysPerStep keys.
 	atOnceSteps    = 2  // its keys are locked at once
@@ -23,15 +23,15 @@ const (
 	maxLargeKeys = 256
 )
 
-// mergePlanner chooses the groups of a connection. Their size adapts like a congestion window, because a group
+// groupPlanner chooses the groups of a connection. Their size adapts like a congestion window, because a group
 // conflicts with other clients more often than its commands would. The zero value is ready to use.
-type mergePlanner struct {
+type groupPlanner struct {
 	window float64         // the most units in a group; 0 means no limit
-	large  map[string]bool // keys that were found to exceed maxMergedValue
+	large  map[string]bool // keys that were found to exceed maxGroupedValue
 }
 
 // failed records that a group of so many units was not executed, perhaps because of large keys.
-func (p *mergePlanner) failed(units int, largeKeys [][]byte) {
+func (p *groupPlanner) failed(units int, largeKeys [][]byte) {
 	if len(largeKeys) == 0 {
 		p.window = float64(units / 2)
 		return
@@ -45,23 +45,23 @@ func (p *mergePlanner) failed(units int, largeKeys [][]byte) {
 	}
 }
 
-func (p *mergePlanner) succeeded() { p.widen(1 + p.window/4) }
+func (p *groupPlanner) succeeded() { p.widen(1 + p.window/4) }
 
-func (p *mergePlanner) widen(by float64) {
+func (p *groupPlanner) widen(by float64) {
 	if p.window > 0 {
 		p.window = min(p.window+by, maxHeld)
 	}
 }
 
-// next returns how many of the first held commands to merge so as to save the most time, or 0. A group begins and ends
+// next returns how many of the first held commands to group so as to save the most time, or 0. A group begins and ends
 // with a transaction, because the ordinary pipeline is faster for the commands around it.
-func (p *mergePlanner) next(s *session, held []heldCall) (n int) {
+func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 	isTransaction := func(h *heldCall) bool { return h.unit != nil && s.needsBarrier(h.cmd) }
 	if !isTransaction(&held[0]) {
 		return 0
 	}
 
-	g := mergeGroup{
+	g := candidateGroup{
 		txns:       s.server.txns,
 		contended:  &s.server.coordinator.Proposer.Contended,
 		twoPhase:   s.server.txns.HasIntents(),
@@ -70,7 +70,7 @@ func (p *mergePlanner) next(s *session, held []heldCall) (n int) {
 	if s.server.node.Members().View().HasGuests {
 		g.quietSteps = atOnceSteps
 	}
-	if s.server.hub.Notifies() {
+	if s.server.registry.Notifies() {
 		g.writers = map[string]bool{}
 	}
 
@@ -97,8 +97,8 @@ func (p *mergePlanner) next(s *session, held []heldCall) (n int) {
 	return n
 }
 
-// mergeGroup describes a candidate for merging.
-type mergeGroup struct {
+// candidateGroup describes commands that might commit together.
+type candidateGroup struct {
 	txns       *txn.Manager
 	contended  *paxos.Contention
 	quietSteps int  // of a two-phase commit without contended keys
@@ -116,11 +116,11 @@ type mergeGroup struct {
 	writers    map[string]bool
 	hidesEvent bool
 
-	steps   int  // how many rounds the commands would take in a row without merging
+	steps   int  // how many rounds the commands would take in a row without group commit
 	inBatch bool // the last one shares its round with the plain commands that follow
 }
 
-func (g *mergeGroup) add(unit []call, isTransaction bool, large map[string]bool) {
+func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]bool) {
 	var written txn.KeySet
 	for i := range unit {
 		c := &unit[i]
@@ -160,23 +160,23 @@ func (g *mergeGroup) add(unit []call, isTransaction bool, large map[string]bool)
 	g.inBatch = !isTransaction
 }
 
-func (g *mergeGroup) canCommit() bool {
+func (g *candidateGroup) canCommit() bool {
 	locksLargeKey := g.hasLargeKey && len(g.keys.Keys) > 1
 	if locksLargeKey || g.severalOwners || g.hidesEvent {
 		return false
 	}
-	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxMergedBytes
+	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxGroupBytes
 }
 
-// savedSteps returns how much sooner one commit is done than the commands would be without merging.
-func (g *mergeGroup) savedSteps() int {
+// savedSteps returns how much sooner one commit is done than the commands would be without group commit.
+func (g *candidateGroup) savedSteps() int {
 	if !g.twoPhase || len(g.keys.Keys) == 1 {
 		return g.steps - 1
 	}
 	return g.steps - g.twoPhaseSteps(g.hasContendedKey) - len(g.written.Keys)/keysPerStep
 }
 
-func (g *mergeGroup) twoPhaseSteps(contended bool) int {
+func (g *candidateGroup) twoPhaseSteps(contended bool) int {
 	if contended {
 		return contendedSteps
 	}

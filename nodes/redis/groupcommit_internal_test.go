@@ -3,7 +3,7 @@ package redis
 import "testing"
 
 // Release 0.6.0 would pass the marker of a refused unit on to its client.
-func TestMerge_RefusesUnitsOnlyForNodesThatUnderstandIt(t *testing.T) {
+func TestGroupCommit_RefusesUnitsOnlyForNodesThatUnderstandIt(t *testing.T) {
 	for revision, want := range map[int]bool{3: false, 4: true} {
 		x := executor{caller: &delegation{Revision: revision}}
 		if got := x.mayRefuseUnit(); got != want {
