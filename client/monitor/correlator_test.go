@@ -370,7 +370,7 @@ func TestCorrelator_OvertakesAnotherNodesRequest(t *testing.T) {
 		"1 dht.node.linux.keys keys@linux  linux:listed 2ms")
 }
 
-// Answers from several nodes that overtake their addressed requests are not merged into one line.
+// Answers from several nodes that overtake their addressed requests are not combined into one line.
 func TestCorrelator_OvertakeSeveralRequests(t *testing.T) {
 	b := newHarness(t, "").leased("linux", "mac", "android")
 	for ms := 0; ms < 200; ms += 10 {

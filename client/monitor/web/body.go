@@ -18,14 +18,14 @@ const (
 	minBodyBuffer = 4 << 10 // the initial buffer size
 )
 
-// body is a value being uploaded. It reserves memory as data arrives, so a large Content-Length alone costs nothing.
+// body is a value being uploaded. It acquires memory as data arrives, so a large Content-Length alone costs nothing.
 type body struct {
 	held  budget
 	taken int64
 	value []byte
 }
 
-// release frees the reserved memory. The value must not be used afterwards.
+// release frees the acquired memory. The value must not be used afterwards.
 func (b *body) release() { b.held.Release(b.taken) }
 
 // read reads the whole value. Meanwhile the connection does not count as busy, and may be evicted.

@@ -10,7 +10,7 @@ import (
 	"dht/events"
 )
 
-// The memory limits for all clients together, and the amounts that one request reserves, in bytes.
+// The memory limits for all clients together, and the amounts that one request acquires, in bytes.
 const (
 	uploadMemory  = 64 << 20 // uploads in progress
 	requestMemory = 128 << 20
@@ -37,7 +37,7 @@ func newBudget(bytes int64, what string, evictStalled func()) budget {
 	return budget{semaphore.NewWeighted(bytes), what, evictStalled}
 }
 
-// take reserves bytes, which the caller must release. It returns ErrBusy after maxBudgetWait.
+// take acquires bytes, which the caller must release. It returns ErrBusy after maxBudgetWait.
 func (s budget) take(ctx context.Context, bytes int64) error {
 	if s.TryAcquire(bytes) {
 		return nil

@@ -30,7 +30,7 @@ type connection struct {
 	since       time.Time // when the state last changed
 	used        bool      // the client has sent a request
 	busy        bool      // the server is working on a request, not waiting for the client
-	holdsMemory bool      // memory is reserved while the server waits for the client
+	holdsMemory bool      // memory is held while the server waits for the client
 
 	responding *atomic.Bool // see [wireConn]
 }

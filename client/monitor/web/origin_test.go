@@ -85,7 +85,7 @@ func TestServer_BeyondThisMachine(t *testing.T) {
 		}
 		g := p.request("GET", tt.path, nil, headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
-			t.Errorf("%s as %s for %q: %d %s, want the opposite verdict", tt.path, tt.host, tt.origin, g.status, g.body)
+			t.Errorf("%s as %s for %q: %d %s, want the opposite decision", tt.path, tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestServer_BehindProxy(t *testing.T) {
 		}
 		g := p.request("PUT", "/v1/keys/k", []byte("v"), headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
-			t.Errorf("as %s for %q: %d %s, want the opposite verdict", tt.host, tt.origin, g.status, g.body)
+			t.Errorf("as %s for %q: %d %s, want the opposite decision", tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (s search) page(ctx context.Context, l client.Listing) (page client.Page, n
 		if err != nil {
 			return client.Page{}, nil, err
 		}
-		page.Faults = mergeFaults(page.Faults, batch.Faults)
+		page.Faults = addFaults(page.Faults, batch.Faults)
 		for _, k := range batch.Keys {
 			if matches(k.Key) {
 				if len(page.Keys) == limit {

@@ -59,7 +59,7 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 		if err != nil {
 			return client.Page{}, nil, err
 		}
-		page.Faults = mergeFaults(page.Faults, batch.Faults)
+		page.Faults = addFaults(page.Faults, batch.Faults)
 		used := 0 // keys of the batch up to its last entry
 		for i, k := range batch.Keys {
 			if bytes.Compare(k.Key, l.After) <= 0 {
@@ -85,8 +85,8 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 	}
 }
 
-// mergeFaults adds the faults of nodes that have none yet.
-func mergeFaults(faults, more []client.Fault) []client.Fault {
+// addFaults adds the faults of nodes that have none yet.
+func addFaults(faults, more []client.Fault) []client.Fault {
 	for _, f := range more {
 		if !slices.ContainsFunc(faults, func(known client.Fault) bool { return known.Node == f.Node }) {
 			faults = append(faults, f)

@@ -43,9 +43,9 @@ function card({ name }, browse) {
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
-    const verdict = verdictOf(node)
-    root.dataset.state = state.dataset.state = verdict.state
-    setText(word, verdict.word)
+    const badge = badgeOf(node)
+    root.dataset.state = state.dataset.state = badge.state
+    setText(word, badge.word)
     setText(address, node.address ?? 'no address')
     setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
     setText(holds, `Holds ${holding(node, nodes, copies)}`)
@@ -66,8 +66,8 @@ const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' 
 // isFaulty reports whether the node runs, but cannot store writes.
 export const isFaulty = node => Object.hasOwn(FAULTS, node.health)
 
-// verdictOf returns the style and the text of a node's badge.
-function verdictOf(node) {
+// badgeOf returns the style and the text of a node's badge.
+function badgeOf(node) {
   if (!node.up && storesNothing(node)) return { state: 'away', word: 'away' }
   if (!node.up) return { state: 'down', word: 'down' }
   if (isFaulty(node)) return { state: 'unready', word: FAULTS[node.health] }

@@ -26,8 +26,8 @@ type event struct {
 }
 
 const (
-	maxHistoryEvents = 4096
-	maxHistoryBytes  = 4 << 20
+	maxReplayEvents = 4096
+	maxReplayBytes  = 4 << 20
 )
 
 func newReplayBuffer(now time.Time) replayBuffer {
@@ -41,7 +41,7 @@ func (p *replayBuffer) id() string { return fmt.Sprintf("%s-%d", p.run, p.last) 
 func (p *replayBuffer) keep(key, text []byte) {
 	p.events = append(p.events, event{p.last, key, text})
 	p.bytes += len(text)
-	for p.bytes > maxHistoryBytes || len(p.events) > maxHistoryEvents {
+	for p.bytes > maxReplayBytes || len(p.events) > maxReplayEvents {
 		p.bytes -= len(p.events[0].text)
 		p.events[0] = event{}
 		p.events = p.events[1:]
@@ -72,13 +72,13 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 	var events []event
 	var lost int64
 	if id != "" {
-		events, lost = h.history.since(id, v.from)
+		events, lost = h.replay.since(id, v.from)
 	}
 	var missed [][]byte
 	for _, e := range events {
 		switch {
 		case len(e.key) > 0 && !v.user.Owns(e.key):
-		case !h.reserve(e.text):
+		case !h.acquire(e.text):
 			lost++
 		default:
 			missed = append(missed, e.text)
@@ -92,11 +92,11 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 			Detail: "events sent while the stream was disconnected are no longer available"}))
 	}
 	v.missed = append(v.missed, missed...)
-	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.history.run, v.from))
+	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.replay.run, v.from))
 }
 
 func (v *viewer) replay(h *broadcaster, text []byte) {
-	if h.reserve(text) {
+	if h.acquire(text) {
 		v.missed = append(v.missed, text)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // The bytes queued for all viewers together are bounded. Lines that were sent, or whose viewer has left, no longer
 // count.
-func TestHub_WaitingIsBounded(t *testing.T) {
+func TestBroadcaster_WaitingIsBounded(t *testing.T) {
 	t.Parallel()
 	h := &broadcaster{fetchStatus: func(context.Context, seen) (Status, seen) {
 		return Status{}, seen{}

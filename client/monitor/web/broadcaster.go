@@ -26,12 +26,12 @@ const (
 	// maxWaiting limits the bytes queued for all viewers. A line counts once for each queue that it is in.
 	maxWaiting = 32 << 20
 
-	// hubLinger is how long the broadcaster keeps running after the last viewer has left, in case that viewer reconnects.
-	hubLinger = 10 * time.Second
+	// broadcasterLinger is how long the broadcaster keeps running after the last viewer has left, in case that viewer reconnects.
+	broadcasterLinger = 10 * time.Second
 )
 
 // broadcaster polls the cluster and watches the bus once on behalf of all viewers. It runs from the first join until
-// hubLinger after the last leave.
+// broadcasterLinger after the last leave.
 //
 // The broadcaster never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
 // accounted for in waiting until it is written or its viewer leaves.
@@ -44,7 +44,7 @@ type broadcaster struct {
 	mu        sync.Mutex // guards the fields below
 	viewers   map[*viewer]struct{}
 	last      *Status
-	history   replayBuffer
+	replay    replayBuffer
 	stop      context.CancelFunc // nil while nothing runs
 	idleTimer *time.Timer        // calls stop; nil until a viewer has left
 	closed    bool
@@ -67,7 +67,7 @@ func (h *broadcaster) join(user *access.User) (*viewer, error) {
 		h.begin()
 	}
 	v := newViewer(user)
-	v.from = h.history.last
+	v.from = h.replay.last
 	if h.last != nil {
 		v.setStatus(frame("status", h.last.forUser(user)))
 	}
@@ -80,7 +80,7 @@ func (h *broadcaster) begin() {
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
 	h.last = nil
-	h.history = newReplayBuffer(time.Now())
+	h.replay = newReplayBuffer(time.Now())
 	again := make(chan struct{}, 1)
 	h.running.Go(func() { h.poll(ctx, again) })
 	if h.watch != nil {
@@ -105,7 +105,7 @@ func (h *broadcaster) leave(v *viewer) {
 	if h.idleTimer != nil {
 		h.idleTimer.Stop()
 	}
-	h.idleTimer = time.AfterFunc(hubLinger, h.stopIfIdle)
+	h.idleTimer = time.AfterFunc(broadcasterLinger, h.stopIfIdle)
 }
 
 // stopIfIdle stops the goroutines if there is still no viewer.
@@ -115,7 +115,7 @@ func (h *broadcaster) stopIfIdle() {
 	if len(h.viewers) == 0 && h.stop != nil {
 		h.stop()
 		h.stop = nil
-		h.history = replayBuffer{}
+		h.replay = replayBuffer{}
 	}
 }
 
@@ -136,8 +136,8 @@ func (h *broadcaster) close() {
 	h.running.Wait()
 }
 
-// reserve accounts for a line that is about to be queued. It returns false if that would exceed maxWaiting.
-func (h *broadcaster) reserve(line []byte) bool {
+// acquire accounts for a line that is about to be queued. It returns false if that would exceed maxWaiting.
+func (h *broadcaster) acquire(line []byte) bool {
 	if h.waiting.Add(int64(len(line))) > maxWaiting {
 		h.release(line)
 		return false
@@ -218,19 +218,19 @@ func (h *broadcaster) show(l monitor.Line) {
 		h.setStatus(h.last.without(l.Node)) // the next poll would first wait for that node
 	}
 	var text []byte
-	h.history.last++
+	h.replay.last++
 	if l.Op == "" || !h.overRate(time.Now()) {
 		kind := "line"
 		if l.Lost > 0 {
 			kind = "lost"
 		}
-		text = fmt.Appendf(nil, "id: %s\n%s", h.history.id(), frame(kind, l))
-		h.history.keep(l.Key, text)
+		text = fmt.Appendf(nil, "id: %s\n%s", h.replay.id(), frame(kind, l))
+		h.replay.keep(l.Key, text)
 	}
 	for v := range h.viewers {
 		switch {
 		case len(l.Key) > 0 && !v.user.Owns(l.Key):
-		case text == nil || v.full() || !h.reserve(text):
+		case text == nil || v.full() || !h.acquire(text):
 			v.lost.Add(max(1, l.Lost))
 		default:
 			v.lines <- text

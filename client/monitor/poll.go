@@ -61,7 +61,7 @@ type NodeReport struct {
 
 	Requests map[events.Op]map[events.Status]int64 `json:"requests,omitempty"` // answered since the node started
 
-	// Rates and latencies cover the time since the previous snapshot, or else since the node started. A request counts
+	// Rates and latencies cover the time since the previous poll, or else since the node started. A request counts
 	// at one node even if several answer: a write at its coordinator, a get at the first owner that is up.
 	Reads  float64 `json:"reads_per_s"`
 	Writes float64 `json:"writes_per_s"`
@@ -90,22 +90,22 @@ type Sum struct {
 	P50US, P99US    float64
 }
 
-// Snapshot is the state that the nodes reported in one poll. Call Next on the zero value to get the first one.
-type Snapshot struct {
-	Cards []NodeReport // of all nodes, in map order
-	infos map[string]events.Info
-	took  events.Histogram // latencies of all nodes since the previous snapshot
+// Poll is the state that the nodes reported at one time. Call Next on the zero value to get the first one.
+type Poll struct {
+	Reports []NodeReport // of all nodes, in map order
+	infos   map[string]events.Info
+	took    events.Histogram // latencies of all nodes since the previous poll
 }
 
-// Next returns the snapshot for a new poll, with rates measured since s.
-func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
+// Next returns the poll that follows p, with rates measured since then.
+func (p Poll) Next(nodes []client.NodeStatus) Poll {
 	all := distinct(nodes)
-	next := Snapshot{Cards: make([]NodeReport, 0, len(nodes)), infos: map[string]events.Info{}}
+	next := Poll{Reports: make([]NodeReport, 0, len(nodes)), infos: map[string]events.Info{}}
 	for _, n := range nodes {
 		c := NodeReport{Name: n.Name, Up: n.Up, Rule: n.Rule, Expected: n.Expected, Pinned: n.Prefix}
 		if n.Up {
 			c.fill(n.Info)
-			next.took = next.took.Plus(c.measure(n.Info, s.infos[n.Name]))
+			next.took = next.took.Plus(c.measure(n.Info, p.infos[n.Name]))
 			next.infos[n.Name] = n.Info
 		} else {
 			c.Revoked = isRevoked(nodes, n.Name)
@@ -113,7 +113,7 @@ func (s Snapshot) Next(nodes []client.NodeStatus) Snapshot {
 		if all > 0 {
 			c.Share = float64(n.Info.Keys) / all
 		}
-		next.Cards = append(next.Cards, c)
+		next.Reports = append(next.Reports, c)
 	}
 	return next
 }
@@ -145,9 +145,9 @@ func distinct(nodes []client.NodeStatus) float64 {
 }
 
 // Sum adds up the cards.
-func (s Snapshot) Sum() Sum {
-	sum := Sum{Nodes: len(s.Cards), P50US: micros(s.took.Quantile(0.5)), P99US: micros(s.took.Quantile(0.99))}
-	for _, c := range s.Cards {
+func (p Poll) Sum() Sum {
+	sum := Sum{Nodes: len(p.Reports), P50US: micros(p.took.Quantile(0.5)), P99US: micros(p.took.Quantile(0.99))}
+	for _, c := range p.Reports {
 		if c.Up {
 			sum.Up++
 		}
