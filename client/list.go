@@ -117,7 +117,7 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	page := mergedPage(ctx, c, names, l)
+	page := combinedPage(ctx, c, names, l)
 	if err := contextErr(ctx); err != nil {
 		return Page{}, err
 	}

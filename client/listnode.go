@@ -64,40 +64,40 @@ func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
 	return p
 }
 
-// mergedPage returns one page of the keys of the named nodes.
-func mergedPage(ctx context.Context, c *Client, names []string, l Listing) Page {
+// combinedPage returns one page of the keys of the named nodes.
+func combinedPage(ctx context.Context, c *Client, names []string, l Listing) Page {
 	pages := make([]Page, len(names))
 	var wait sync.WaitGroup
 	for i, name := range names {
 		wait.Go(func() { pages[i] = nodeLister{c, name}.page(ctx, l) })
 	}
 	wait.Wait()
-	return mergePages(pages, l.Limit)
+	return combinePages(pages, l.Limit)
 }
 
-// mergePages merges the pages of several nodes. The result ends with the earliest last key of a page that has more,
+// combinePages combines the pages of several nodes. The result ends with the earliest last key of a page that has more,
 // because that node's keys are unknown beyond it.
-func mergePages(pages []Page, limit int) (merged Page) {
+func combinePages(pages []Page, limit int) (combined Page) {
 	var end []byte
 	for _, p := range pages {
-		merged.Keys = append(merged.Keys, p.Keys...)
-		merged.Faults = append(merged.Faults, p.Faults...)
+		combined.Keys = append(combined.Keys, p.Keys...)
+		combined.Faults = append(combined.Faults, p.Faults...)
 		if n := len(p.Keys); p.More && n > 0 && (end == nil || bytes.Compare(p.Keys[n-1].Key, end) < 0) {
 			end = p.Keys[n-1].Key
 		}
 	}
-	slices.SortStableFunc(merged.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
-	if n := len(merged.Keys); limit > 0 && n > limit && (end == nil ||
-		bytes.Compare(merged.Keys[limit-1].Key, end) < 0) {
-		end = merged.Keys[limit-1].Key
+	slices.SortStableFunc(combined.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
+	if n := len(combined.Keys); limit > 0 && n > limit && (end == nil ||
+		bytes.Compare(combined.Keys[limit-1].Key, end) < 0) {
+		end = combined.Keys[limit-1].Key
 	}
 	if end == nil {
-		return merged
+		return combined
 	}
-	cut := slices.IndexFunc(merged.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
+	cut := slices.IndexFunc(combined.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
 	if cut >= 0 {
-		merged.Keys = merged.Keys[:cut]
+		combined.Keys = combined.Keys[:cut]
 	}
-	merged.More = cut >= 0 || slices.ContainsFunc(pages, func(p Page) bool { return p.More })
-	return merged
+	combined.More = cut >= 0 || slices.ContainsFunc(pages, func(p Page) bool { return p.More })
+	return combined
 }

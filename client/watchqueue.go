@@ -30,11 +30,11 @@ type watchQueue struct {
 	bytes int
 
 	// The remaining fields serve watches with current values. A position counts all items that were ever queued.
-	head      int64            // position of items[0]
-	queued    map[string]int64 // position of each key's change
-	validFrom int64            // markers before this position are skipped
-	marked    Change           // the last marker that was queued
-	yielded   events.EventType // of the last marker that was taken
+	head       int64            // position of items[0]
+	queued     map[string]int64 // position of each key's change
+	validFrom  int64            // markers before this position are skipped
+	lastMarker Change           // the last marker that was queued
+	yielded    events.EventType // of the last marker that was taken
 }
 
 type watchItem struct {
@@ -94,12 +94,12 @@ func (q *watchQueue) push(item watchItem) bool {
 	return true
 }
 
-// mark queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only by
+// addMarker queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only by
 // adding the change that did not fit, or else the two markers cancel out.
-func (q *watchQueue) mark(c Change) {
+func (q *watchQueue) addMarker(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.marked = c
+	q.lastMarker = c
 	if n := len(q.items); n >= maxQueuedChanges && q.tail()-2 >= q.validFrom &&
 		q.items[n-2].change.Type == c.Type && q.items[n-1].isMarker() {
 		q.items = q.items[:n-1]
@@ -179,8 +179,8 @@ func (q *watchQueue) hasOldBacklog() bool {
 // postponeMarkers replaces the queued markers with the latest one, at the end of the queue.
 func (q *watchQueue) postponeMarkers() {
 	q.validFrom = q.tail()
-	q.marked.ID = q.clock.Next()
-	q.items = append(q.items, watchItem{change: q.marked})
+	q.lastMarker.ID = q.clock.Next()
+	q.items = append(q.items, watchItem{change: q.lastMarker})
 }
 
 // shift removes the first item.

@@ -35,7 +35,7 @@ func TestWatchQueue_SlowHandler(t *testing.T) {
 			}
 		}
 		put("abc", 0)
-		q.mark(Change{Type: events.EventCurrent})
+		q.addMarker(Change{Type: events.EventCurrent})
 		put("de", 0)
 		want(3*time.Second, "put a0, put b0, put c0, put d0, put e0, current") // it was not current in between
 
@@ -49,7 +49,7 @@ func TestWatchQueue_SlowHandler(t *testing.T) {
 		want(3*time.Second, "put a1, put b1, behind, put c1, put d1, current")
 
 		put("abcd", 2)
-		q.mark(Change{Type: events.EventBehind})
+		q.addMarker(Change{Type: events.EventBehind})
 		want(3*time.Second, "put a2, put b2, behind, put c2, put d2")
 	})
 }

@@ -67,8 +67,8 @@ def laravel_throttle(ports: list[int]) -> None:
     # One client opens the windows first, because Laravel may reset a window that several clients open at once.
     assert php("throttle.php", ports, 1, limit, clients=1) == ["allowed"]
     left = limit - 1
-    verdicts = Counter(php("throttle.php", ports, ROUNDS, limit))
-    assert verdicts == {"allowed": left, "throttled": CLIENTS * ROUNDS - left, "locked out": CLIENTS}, verdicts
+    decisions = Counter(php("throttle.php", ports, ROUNDS, limit))
+    assert decisions == {"allowed": left, "throttled": CLIENTS * ROUNDS - left, "locked out": CLIENTS}, decisions
     assert redis.Redis(port=ports[0]).type("redis-db1/api") == b"hash"
 
 

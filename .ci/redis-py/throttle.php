@@ -1,5 +1,5 @@
 <?php
-// One client of Laravel's two limiters in database 1. It prints their verdicts: php throttle.php PORT ROUNDS LIMIT
+// One client of Laravel's two limiters in database 1. It prints their decisions: php throttle.php PORT ROUNDS LIMIT
 declare(strict_types=1);
 
 require 'Illuminate/Cache/autoload.php';

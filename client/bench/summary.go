@@ -20,14 +20,14 @@ func Summarize(rounds []Measured) Summary {
 	s := Summary{PerSecond: median(each(rounds, Measured.PerSecond))}
 	s.P50 = time.Duration(median(each(rounds, latency(50))))
 	s.P99 = time.Duration(median(each(rounds, latency(99))))
-	all := Merge(rounds)
+	all := Combine(rounds)
 	s.Failed = all.Failed
 	s.First = all.First
 	return s
 }
 
-// Merge combines rounds into one.
-func Merge(rounds []Measured) Measured {
+// Combine adds up rounds into one.
+func Combine(rounds []Measured) Measured {
 	all := Measured{Took: hdrhistogram.New(1, int64(maxLatency), digits)}
 	for _, m := range rounds {
 		all.Took.Merge(m.Took)

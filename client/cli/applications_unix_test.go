@@ -27,8 +27,8 @@ func startSecured(t *testing.T, redis string, names ...string) (*workspace, *con
 		hosts = append(hosts, clustersetup.Host{Node: name, Address: "127.0.0.1"})
 	}
 	text := clustersetup.ClusterFile("home", len(names), hosts)
-	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
+	freeAddr := func([]byte) []byte { return []byte(needs.Addr(t)) }
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, freeAddr)
 	w := newWorkspace(t)
 	config, err := clustersetup.Create(filepath.Join(w.dir, "home"), text)
 	if err != nil {

@@ -65,10 +65,10 @@ func forget(t *testing.T, dir, key string) {
 	}
 }
 
-// snapshots records the whole output after each write, which is what a kill at that moment would leave.
-type snapshots []string
+// outputRecorder records the whole output after each write, which is what a kill at that moment would leave.
+type outputRecorder []string
 
-func (s *snapshots) Write(p []byte) (int, error) {
+func (s *outputRecorder) Write(p []byte) (int, error) {
 	*s = append(*s, (*s)[len(*s)-1]+string(p))
 	return len(p), nil
 }
@@ -78,7 +78,7 @@ func TestDump_Killed(t *testing.T) {
 	if err := os.CopyFS(dir, os.DirFS(repository(t, "nodes/store/testdata/folders/3f4739c/stopped"))); err != nil {
 		t.Fatal(err)
 	}
-	outputs := snapshots{""}
+	outputs := outputRecorder{""}
 	if status := cli.Run(t.Context(), []string{"dump", "--data", dir}, nil, &outputs, t.Output()); status != 0 {
 		t.Fatalf("exit status %d, want status 0", status)
 	}

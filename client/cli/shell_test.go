@@ -31,9 +31,9 @@ func TestShell(t *testing.T) {
 	t.Logf("prompt after %v", time.Since(began))
 
 	s.checkLineEditing()
-	s.typeKeys("put secret topsecret\r") // the history omits the value
+	s.typeKeys("put secret topsecret\r") // the command history omits the value
 	s.expect("stored on", "three> ")
-	s.typeKeys(" get secret\r") // a leading space keeps it out of the history
+	s.typeKeys(" get secret\r") // a leading space keeps it out of the command history
 	s.expect("topsecret", "three> ")
 	s.typeKeys("monitor\r")
 	s.expect("watching dht.>")
@@ -43,10 +43,10 @@ func TestShell(t *testing.T) {
 	s.expect(`unknown command "exlpain": did you mean explain?`, "three> ")
 	s.typeKeys("\x04") // Ctrl-D
 	s.wantExit(0)
-	c.wantHistory("explain greeting\nget 'greek fire'\nkeys --node mac\nget 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
+	c.wantRecentLines("explain greeting\nget 'greek fire'\nkeys --node mac\nget 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
 
 	s = c.shell("all up")
-	s.typeKeys("\x1b[A\x1b[A") // the history of the previous shell
+	s.typeKeys("\x1b[A\x1b[A") // the command history of the previous shell
 	s.expect("put secret")
 	s.typeKeys("\x15") // Ctrl-U
 	c.stop("linux")
@@ -64,7 +64,7 @@ func TestShell(t *testing.T) {
 	s.wantExit(130)
 }
 
-// checkLineEditing checks tab completion and the history keys.
+// checkLineEditing checks tab completion and the keys that recall recent lines.
 func (s *terminal) checkLineEditing() {
 	s.t.Helper()
 	s.typeKeys("exp\t") // commands
@@ -200,15 +200,15 @@ func (c *clusterProcess) stop(node string) {
 	}
 }
 
-func (c *clusterProcess) wantHistory(want string) {
+func (c *clusterProcess) wantRecentLines(want string) {
 	c.t.Helper()
 	path := filepath.Join(c.dir, "state", "dht", "history")
 	got, err := os.ReadFile(path)
 	if err != nil || string(got) != want {
-		c.t.Errorf("history is\n%s\n%v, want\n%s", got, err, want)
+		c.t.Errorf("the command history is\n%s\n%v, want\n%s", got, err, want)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		c.t.Errorf("history has mode %v, %v; want 0600", info.Mode(), err)
+		c.t.Errorf("the command history has mode %v, %v; want 0600", info.Mode(), err)
 	}
 }
 
@@ -222,7 +222,7 @@ func (c *clusterProcess) shell(greeting string) *terminal {
 		if strings.Contains(s.all, greeting) {
 			return s
 		}
-		s.typeKeys(" exit\r") // a leading space keeps it out of the history
+		s.typeKeys(" exit\r") // a leading space keeps it out of the command history
 		s.wantExit(0)
 		if time.Now().After(limit) {
 			c.t.Fatalf("the greeting is %q, want %q", s.all, greeting)

@@ -99,10 +99,10 @@ func TestOperationOptions_RevertsTheTTLsOfAnImport(t *testing.T) {
 	f.expect("", map[string]string{})
 }
 
-// snapshot is a value of a key, with the commands that it belongs to and the value that each has replaced.
-type snapshot struct {
+// keyState is a value of a key, with the commands that it belongs to and the value that each has replaced.
+type keyState struct {
 	value    string
-	replaced map[int]*snapshot
+	replaced map[int]*keyState
 }
 
 // Commands write and delete random keys, with values that repeat. They are undone, and so are their undos.
@@ -119,9 +119,9 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 	const keys, write = 30, -1
 	targets := []int{write, write, write, write, 3, 2, 5, 1, 2, 1, 0, write, 11, 10, 0, 3} // what each step undoes
 
-	current := map[string]*snapshot{}
+	current := map[string]*keyState{}
 	for i := range keys {
-		current[fmt.Sprint("k/", i)] = &snapshot{}
+		current[fmt.Sprint("k/", i)] = &keyState{}
 	}
 	var commands []context.Context
 	f.checkpoint()
@@ -144,7 +144,7 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 			before := now.replaced[target]
 			belongs = belongs || before != nil
 			if before != nil && before.value != now.value {
-				current[key] = &snapshot{before.value, map[int]*snapshot{step: now}}
+				current[key] = &keyState{before.value, map[int]*keyState{step: now}}
 				for command, replaced := range before.replaced {
 					current[key].replaced[command] = replaced
 				}
@@ -160,14 +160,14 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 	}
 }
 
-func writeAtRandom(f *fixture, random *rand.Rand, current map[string]*snapshot, step int) context.Context {
+func writeAtRandom(f *fixture, random *rand.Rand, current map[string]*keyState, step int) context.Context {
 	ctx := client.WithOperation(f.Context(), "test")
 	for _, i := range random.Perm(len(current))[:len(current)*2/3] {
 		key := fmt.Sprint("k/", i)
 		value := []string{"a", "b", "c", ""}[random.IntN(4)]
 		if value != "" || current[key].value != "" {
 			f.mustWrite(ctx, key, value)
-			current[key] = &snapshot{value, map[int]*snapshot{step: current[key]}}
+			current[key] = &keyState{value, map[int]*keyState{step: current[key]}}
 		}
 	}
 	return ctx

@@ -49,8 +49,8 @@ func (m Members) clone() Members {
 	return clone
 }
 
-// Merge returns m with the newer addresses of other and, if that knows a newer map, its further members.
-func (m Members) Merge(other Members) Members {
+// Combine returns m with the newer addresses of other and, if that knows a newer map, its further members.
+func (m Members) Combine(other Members) Members {
 	m = m.clone()
 	for name, theirs := range other.Nodes {
 		ours, listed := m.Nodes[name]

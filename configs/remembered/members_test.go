@@ -35,11 +35,11 @@ func TestMembers_Precedence(t *testing.T) {
 	seen := old.Observe([]events.Info{{Node: "a", Addresses: events.Addresses{TCP: "seen:7401", Bus: "seen:4222"}}})
 	replaced := remembered.Members{Superseded: events.Superseded{Addresses: []string{"a/198.51.100.1:7401"}}}
 	for want, m := range map[string]remembered.Members{
-		"seen":         old.Merge(replaced).Merge(seen),
-		"seen file":    old.Merge(seen),
-		"next file":    published(101, at("next")).Merge(seen.ReachedAt("a", "vpn")),
-		"vpn old file": old.Merge(old.ReachedAt("a", "vpn")),
-		"":             published(200, settings.Node{Leaf: true}).Merge(seen),
+		"seen":         old.Combine(replaced).Combine(seen),
+		"seen file":    old.Combine(seen),
+		"next file":    published(101, at("next")).Combine(seen.ReachedAt("a", "vpn")),
+		"vpn old file": old.Combine(old.ReachedAt("a", "vpn")),
+		"":             published(200, settings.Node{Leaf: true}).Combine(seen),
 	} {
 		servers := strings.Join(m.Candidates(c).Servers(), " ")
 		if got := strings.NewReplacer("nats://", "", ":4222", "", "198.51.100.1", "file").Replace(servers); got != want {

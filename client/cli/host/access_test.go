@@ -42,8 +42,8 @@ type securedNode struct {
 func newSecured(t testing.TB) securedNode {
 	t.Helper()
 	text := setup.ClusterFile("secured", 1, []setup.Host{{Node: "linux", Address: "127.0.0.1"}})
-	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
+	freeAddr := func([]byte) []byte { return []byte(needs.Addr(t)) }
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, freeAddr)
 	c, err := setup.Create(filepath.Join(t.TempDir(), "secured"), text)
 	if err != nil {
 		t.Fatal(err)

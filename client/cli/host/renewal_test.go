@@ -51,8 +51,8 @@ func newMachines(t *testing.T) machines {
 	t.Helper()
 	text := setup.ClusterFile("home", 3, []setup.Host{{Node: "a", Address: "127.0.0.1"},
 		{Node: "b", Address: "127.0.0.1"}, {Node: "c", Address: "127.0.0.1"}, {Node: "phone"}})
-	reserve := func([]byte) []byte { return []byte(needs.Addr(t)) }
-	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, reserve)
+	freeAddr := func([]byte) []byte { return []byte(needs.Addr(t)) }
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllFunc(text, freeAddr)
 	home := filepath.Join(t.TempDir(), "home")
 	c, err := setup.Create(home, text)
 	if err != nil {

@@ -97,7 +97,7 @@ func (c *latencyChart) panel(top int, list []series, class map[string]string) la
 	requests := int64(10)
 	all := make([]bench.Measured, len(list))
 	for i, s := range list {
-		all[i] = bench.Merge(s.rounds)
+		all[i] = bench.Combine(s.rounds)
 		if n := all[i].Took.TotalCount(); n > 0 {
 			least = min(least, all[i].At(minPercentile))
 			most = max(most, all[i].At(100))

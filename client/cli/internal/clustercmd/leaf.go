@@ -154,8 +154,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	return err
 }
 
-// checkReserves refuses a change after which a confined node that is down would have to take copies.
-func checkReserves(nodes []client.NodeStatus, before, after *placement.Map) error {
+// checkConfinedNodesUp refuses a change after which a confined node that is down would have to take copies.
+func checkConfinedNodesUp(nodes []client.NodeStatus, before, after *placement.Map) error {
 	for _, name := range after.Voters() {
 		if before.Confined(name) && after.NodeRule(after.Index(name)).Confines() && !statusOf(nodes, name).Up {
 			return fmt.Errorf("%w: copies = %s would need %s, which is down: start it, or add a machine first; "+

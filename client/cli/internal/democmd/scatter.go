@@ -27,7 +27,7 @@ type scatterJSON struct {
 func Scatter(a *app.App) *cobra.Command {
 	count := 100
 	chart := ""
-	clean := false
+	deleteKeys := false
 	cmd := &cobra.Command{
 		Use:     "scatter",
 		Short:   "Put random keys and verify their placement",
@@ -44,8 +44,8 @@ func Scatter(a *app.App) *cobra.Command {
 			s, m, err := scatter(a, cmd, c, count)
 			var removed *int
 			var left error
-			if clean {
-				removed, left = cleanScatter(a, cmd, c, s)
+			if deleteKeys {
+				removed, left = deleteScattered(a, cmd, c, s)
 			}
 			if err == nil {
 				err = showScatter(a, m, s, chart, removed)
@@ -57,7 +57,7 @@ func Scatter(a *app.App) *cobra.Command {
 		}),
 	}
 	cmd.Flags().IntVar(&count, "count", count, "number of keys")
-	cmd.Flags().BoolVar(&clean, "clean", false, "delete the keys afterwards")
+	cmd.Flags().BoolVar(&deleteKeys, "clean", false, "delete the keys afterwards")
 	cmd.Flags().StringVar(&chart, "svg", "", "write an SVG chart to `FILE`; - prints it instead of the table")
 	_ = cmd.MarkFlagFilename("svg", "svg")
 	return cmd
@@ -75,8 +75,8 @@ func scatter(a *app.App, cmd *cobra.Command, c *client.Client, count int) (
 	return s, m, err
 }
 
-// cleanScatter deletes the scattered keys, even after an interrupt.
-func cleanScatter(a *app.App, cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
+// deleteScattered deletes the scattered keys, even after an interrupt.
+func deleteScattered(a *app.App, cmd *cobra.Command, c *client.Client, s client.Scattered) (*int, error) {
 	step, end := a.Progress(len(s.Tried), "clean")
 	defer end()
 	removed, err := c.Clean(context.WithoutCancel(cmd.Context()), s, step)

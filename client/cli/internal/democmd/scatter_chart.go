@@ -30,7 +30,7 @@ type scatterChart struct {
 	Width, Height   int
 	Title, Subtitle string
 	Summary         string // for screen readers
-	Verdict         string
+	Outcome         string
 	Faulty          bool
 	Rows            []scatterRow
 	Ticks           []app.Tick
@@ -61,7 +61,7 @@ func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 		Title: fmt.Sprintf("Where %s went", app.Plural(s.Keys, "random key")),
 		Subtitle: truncate(fmt.Sprintf("Share of all keys, by node. Cluster %s, epoch %d, copies = %s", m.Name(), m.Epoch(),
 			m.Copies()), 90),
-		Verdict: scatterSummary(s), Faulty: s.Missing+s.Duplicates > 0,
+		Outcome: scatterSummary(s), Faulty: s.Missing+s.Duplicates > 0,
 		Left: app.ChartMargin, Right: app.ChartWidth - app.ChartMargin,
 		Top: chartTop, Bottom: chartTop + len(nodes)*chartRowHeight, Bar: chartBar,
 	}
@@ -85,7 +85,7 @@ func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 		c.Rows = append(c.Rows, row)
 		c.Summary += row.Title + " "
 	}
-	c.Summary += c.Verdict
+	c.Summary += c.Outcome
 	return c
 }
 

@@ -147,7 +147,7 @@ bus = "127.0.0.1:3"
 		t.Errorf("all keys are drawn %v long, %v", width, err)
 	}
 	if last := d.Texts[len(d.Texts)-1]; last.Class != "fault" || last.Text != "1 stored, 1 missing, 0 stored twice." {
-		t.Errorf("the verdict is %+v", last)
+		t.Errorf("the outcome is %+v", last)
 	}
 }
 

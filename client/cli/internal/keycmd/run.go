@@ -84,7 +84,7 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 	}
 
 	signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // one that is caught from here on would be lost
-	env := mergeEnvironment(os.Environ(), config.items, r.override)
+	env := addToEnvironment(os.Environ(), config.items, r.override)
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
 	}
@@ -118,8 +118,8 @@ func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
 	}
 }
 
-// mergeEnvironment adds items to env, whose elements are NAME=VALUE.
-func mergeEnvironment(env []string, items []client.Item, override bool) []string {
+// addToEnvironment adds items to env, whose elements are NAME=VALUE.
+func addToEnvironment(env []string, items []client.Item, override bool) []string {
 	inherited := len(env)
 	for _, item := range items {
 		variable := string(item.Key) + "=" + string(item.Value)

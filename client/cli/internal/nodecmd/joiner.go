@@ -161,15 +161,15 @@ func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Liste
 	}
 	for place := first; place < first+maxPortAttempts; place++ {
 		n = r.file.Listening(n, r.localHost, place)
-		if tcp, err = reserve(n); err == nil {
+		if tcp, err = claimAddresses(n); err == nil {
 			return n, tcp, nil
 		}
 	}
 	return n, nil, fmt.Errorf("find free ports on %s: %w", r.localHost, err)
 }
 
-// reserve checks that all addresses of n are free, and returns a listener on its TCP address, if it has one.
-func reserve(n configs.Node) (tcp net.Listener, err error) {
+// claimAddresses checks that all addresses of n are free, and returns a listener on its TCP address, if it has one.
+func claimAddresses(n configs.Node) (tcp net.Listener, err error) {
 	for _, addr := range []string{n.TCP, n.Bus, n.Route, n.HTTP} {
 		if addr == "" {
 			continue
