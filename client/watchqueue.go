@@ -94,8 +94,8 @@ func (q *watchQueue) push(item watchItem) bool {
 	return true
 }
 
-// addMarker queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only by
-// adding the change that did not fit, or else the two markers cancel out.
+// addMarker queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only
+// by adding the change that did not fit, or else the two markers cancel out.
 func (q *watchQueue) addMarker(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

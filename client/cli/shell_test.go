@@ -43,7 +43,8 @@ func TestShell(t *testing.T) {
 	s.expect(`unknown command "exlpain": did you mean explain?`, "three> ")
 	s.typeKeys("\x04") // Ctrl-D
 	s.wantExit(0)
-	c.wantRecentLines("explain greeting\nget 'greek fire'\nkeys --node mac\nget 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
+	c.wantRecentLines("explain greeting\nget 'greek fire'\nkeys --node mac\n" +
+		"get 'greek fire'\nexplain greeting\nput secret\nmonitor\n")
 
 	s = c.shell("all up")
 	s.typeKeys("\x1b[A\x1b[A") // the command history of the previous shell

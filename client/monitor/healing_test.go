@@ -18,7 +18,7 @@ func TestFindings_HealingAndSpace(t *testing.T) {
 			Removals: []events.Removal{{Node: "old", Epoch: 2, Time: time.Unix(0, 0)},
 				{Node: "seen", Epoch: 3, Acknowledged: true}, {Node: "pi", Epoch: 4}}}}
 	nodes := []client.NodeStatus{{Name: "nas", Up: true, Info: info}, {Name: "pi"}, {Name: "phone"}}
-	cards := Poll{}.Next(nodes).Reports
+	reports := Poll{}.Next(nodes).Reports
 	want := []string{
 		"The cluster removed old on 1970-01-01 at 00:00 UTC, because it stayed down. " +
 			"clear this with dht acknowledge old",
@@ -27,7 +27,7 @@ func TestFindings_HealingAndSpace(t *testing.T) {
 		"nas has only 900 MB of disk space left. free some, or run dht balance",
 	}
 	var got []string
-	for _, f := range Findings(cards, nil)[1:] {
+	for _, f := range Findings(reports, nil)[1:] {
 		got = append(got, strings.TrimSpace(f.Problem+" "+f.Advice))
 	}
 	if !slices.Equal(got, want) {

@@ -144,7 +144,7 @@ func distinct(nodes []client.NodeStatus) float64 {
 	return max(float64(copies)/expected, float64(most)) // copies may be missing
 }
 
-// Sum adds up the cards.
+// Sum adds up the reports.
 func (p Poll) Sum() Sum {
 	sum := Sum{Nodes: len(p.Reports), P50US: micros(p.took.Quantile(0.5)), P99US: micros(p.took.Quantile(0.99))}
 	for _, c := range p.Reports {

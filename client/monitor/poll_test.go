@@ -39,8 +39,8 @@ func TestPoll_Next(t *testing.T) {
 		{"after a restart", status(second, time.Second, 1, 4), 4, 1, false},
 	} {
 		poll = poll.Next([]client.NodeStatus{step.node, down, full})
-		cards := poll.Reports
-		linux, mac := cards[0], cards[1]
+		reports := poll.Reports
+		linux, mac := reports[0], reports[1]
 		if linux.Reads != step.reads || linux.Writes != step.writes {
 			t.Errorf("%s: %v reads and %v writes a second", step.name, linux.Reads, linux.Writes)
 		}
@@ -48,7 +48,7 @@ func TestPoll_Next(t *testing.T) {
 			t.Errorf("%s: median %v µs, p99 %v µs", step.name, linux.P50US, linux.P99US)
 		}
 		if linux.Share != 0.5625 || linux.Expected != 0.5 || mac.Up || mac.Share != 0 || mac.Expected != 0.25 {
-			t.Errorf("%s: cards %+v", step.name, cards)
+			t.Errorf("%s: reports %+v", step.name, reports)
 		}
 	}
 }

@@ -65,8 +65,8 @@ func (m *groupCommitter) hold(c *call) bool {
 	return true
 }
 
-// mayBeginWith reports whether c would stall further commands, in a session that allows group commit. No command that can
-// change the latter is ever held.
+// mayBeginWith reports whether c would stall further commands, in a session that allows group commit. No command that
+// can change the latter is ever held.
 func (m *groupCommitter) mayBeginWith(c *call) bool {
 	s := m.session
 	switch {

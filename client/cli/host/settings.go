@@ -57,7 +57,7 @@ func (n *Node) loadSettings() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := remembered.RestoreBackup(n.config, n.self.Name, n.settings); err != nil {
+	if err := remembered.CombineBackup(n.config, n.self.Name, n.settings); err != nil {
 		n.log.Warn("ignoring the copy of the settings beside the cluster file", "err", err)
 	}
 

@@ -26,7 +26,8 @@ const (
 	// maxWaiting limits the bytes queued for all viewers. A line counts once for each queue that it is in.
 	maxWaiting = 32 << 20
 
-	// broadcasterLinger is how long the broadcaster keeps running after the last viewer has left, in case that viewer reconnects.
+	// broadcasterLinger is how long the broadcaster keeps running after the last viewer has left, in case that viewer
+	// reconnects.
 	broadcasterLinger = 10 * time.Second
 )
 

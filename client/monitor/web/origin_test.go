@@ -85,7 +85,8 @@ func TestServer_BeyondThisMachine(t *testing.T) {
 		}
 		g := p.request("GET", tt.path, nil, headers...)
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
-			t.Errorf("%s as %s for %q: %d %s, want the opposite decision", tt.path, tt.host, tt.origin, g.status, g.body)
+			t.Errorf("%s as %s for %q: %d %s, want the opposite decision",
+				tt.path, tt.host, tt.origin, g.status, g.body)
 		}
 	}
 }
