@@ -20,9 +20,9 @@ type Bus interface {
 	Publish(channel, message []byte) error
 	// Listen calls handle for each message from another node, until stop is called.
 	Listen(handle func(channel, message []byte)) (stop func(), err error)
-	// Watch passes the change feed to r, until stop is called. While the feed is incomplete, it calls r.Behind every
+	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every
 	// few seconds, possibly on another goroutine.
-	Watch(r feed.Handler) (stop func(), err error)
+	Watch(h feed.Handler) (stop func(), err error)
 }
 
 // Registry holds the subscriptions of all clients of a node. It is safe for concurrent use.
