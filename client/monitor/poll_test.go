@@ -23,11 +23,11 @@ func status(id events.Version, uptime time.Duration, puts, gets int64) client.No
 		}}}
 }
 
-func TestSnapshot_Next(t *testing.T) {
+func TestPoll_Next(t *testing.T) {
 	first, second := events.Version{1}, events.Version{2}
 	down := client.NodeStatus{Name: "mac", Expected: 0.25, Info: events.Info{}}
 	full := client.NodeStatus{Name: "android", Up: true, Expected: 0.25, Info: events.Info{ID: first, Keys: 1}}
-	var snapshot monitor.Snapshot
+	var poll monitor.Poll
 	for _, step := range []struct {
 		name          string
 		node          client.NodeStatus
@@ -38,9 +38,9 @@ func TestSnapshot_Next(t *testing.T) {
 		{"two seconds later", status(first, 12*time.Second, 30, 100), 0, 5, true},
 		{"after a restart", status(second, time.Second, 1, 4), 4, 1, false},
 	} {
-		snapshot = snapshot.Next([]client.NodeStatus{step.node, down, full})
-		cards := snapshot.Cards
-		linux, mac := cards[0], cards[1]
+		poll = poll.Next([]client.NodeStatus{step.node, down, full})
+		reports := poll.Reports
+		linux, mac := reports[0], reports[1]
 		if linux.Reads != step.reads || linux.Writes != step.writes {
 			t.Errorf("%s: %v reads and %v writes a second", step.name, linux.Reads, linux.Writes)
 		}
@@ -48,7 +48,7 @@ func TestSnapshot_Next(t *testing.T) {
 			t.Errorf("%s: median %v µs, p99 %v µs", step.name, linux.P50US, linux.P99US)
 		}
 		if linux.Share != 0.5625 || linux.Expected != 0.5 || mac.Up || mac.Share != 0 || mac.Expected != 0.25 {
-			t.Errorf("%s: cards %+v", step.name, cards)
+			t.Errorf("%s: reports %+v", step.name, reports)
 		}
 	}
 }
