@@ -15,7 +15,7 @@ import (
 
 // One entry of a message cannot complete because mac is unreachable. The answer to the other entry does not wait for
 // it.
-func TestRounds_SlowEntryDoesNotDelayOthers(t *testing.T) {
+func TestProposer_SlowEntryDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
 		cut := map[string]*atomic.Bool{"linux": {}, "mac": {}, "android": {}}
@@ -43,7 +43,7 @@ func TestRounds_SlowEntryDoesNotDelayOthers(t *testing.T) {
 }
 
 // A write that needs an owner known to be down fails without waiting for the full timeout.
-func TestRounds_KnownToBeDown(t *testing.T) {
+func TestProposer_KnownToBeDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, nodetest.Three(1, 2))
 		var cut atomic.Bool

@@ -10,7 +10,7 @@ import (
 )
 
 // A change to hash tags is rejected until every node has reported that it supports them.
-func TestRounds_ChangeToHashTags(t *testing.T) {
+func TestProposer_ChangeToHashTags(t *testing.T) {
 	r := newReplicas(t, 1)
 	exchangeInfo := func(older string) {
 		for name, n := range r.Nodes {
@@ -35,7 +35,7 @@ func TestRounds_ChangeToHashTags(t *testing.T) {
 }
 
 // Beside an older release, both the proposer and a voter refuse to confine a node.
-func TestRounds_ConfineBesideOlderNode(t *testing.T) {
+func TestProposer_ConfineBesideOlderNode(t *testing.T) {
 	for _, supported := range []bool{false, true} {
 		r := newReplicas(t, 1)
 		linux := r.Nodes["linux"]

@@ -18,7 +18,7 @@ import (
 )
 
 // In each epoch, all nodes propose different maps at the same time. Exactly one wins, and all learn which.
-func TestRounds_Change(t *testing.T) {
+func TestProposer_Change(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {
 		r := newReplicas(t, copies)
 		for epoch := uint64(2); epoch < 12; epoch++ {
@@ -58,7 +58,7 @@ func TestRounds_Change(t *testing.T) {
 }
 
 // A node that missed the vote on the next map is not scheduled for repair: it lacks no record.
-func TestRounds_ChangeMissed(t *testing.T) {
+func TestProposer_ChangeMissed(t *testing.T) {
 	r := newReplicas(t, 3)
 	rounds := coordinator.NewProposer(paxos.Options{Node: r.Nodes["linux"],
 		Missed: func(key []byte) { t.Errorf("key %q was scheduled for repair", key) },
@@ -75,7 +75,7 @@ func TestRounds_ChangeMissed(t *testing.T) {
 }
 
 // Late votes for the current map do not count as votes for the next one.
-func TestRounds_ChangeAfterALateVote(t *testing.T) {
+func TestProposer_ChangeAfterALateVote(t *testing.T) {
 	r := newReplicas(t, 3)
 	value, err := json.Marshal(r.Map.Cluster())
 	if err != nil {
@@ -98,7 +98,7 @@ func TestRounds_ChangeAfterALateVote(t *testing.T) {
 }
 
 // ChangeMap rejects a map that is not a valid successor of the current one.
-func TestRounds_ChangeRejectsInvalidMaps(t *testing.T) {
+func TestProposer_ChangeRejectsInvalidMaps(t *testing.T) {
 	r := newReplicas(t, 1)
 	change := func(f func(*events.Cluster)) (*placement.Map, error) {
 		c := r.Map.Cluster()
@@ -125,7 +125,7 @@ func TestRounds_ChangeRejectsInvalidMaps(t *testing.T) {
 }
 
 // A resent write gets its original outcome, even if the cluster has changed to one copy meanwhile.
-func TestRounds_ResendAtOneCopy(t *testing.T) {
+func TestProposer_ResendAtOneCopy(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte("one"),
 		Map: r.Map.ID()}
@@ -169,9 +169,9 @@ func (v voter) Send(op events.Op, reqs []events.Request, done func([]events.Answ
 
 // Without heartbeats, a node that has voted for a map adopts it when it is announced. A node that has not voted ignores
 // the announcement.
-func TestRounds_VotersAdoptTheMap(t *testing.T) {
+func TestProposer_VotersAdoptTheMap(t *testing.T) {
 	r := newReplicas(t, 1)
-	rounds := r.Rounds("linux", func(name string) peers.Peer {
+	rounds := r.Proposer("linux", func(name string) peers.Peer {
 		missesVote := new(atomic.Bool)
 		missesVote.Store(name == "android")
 		return voter{direct{r.Nodes[name], missesVote}, r.proposers[name]}

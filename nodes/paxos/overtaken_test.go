@@ -25,7 +25,7 @@ func (p beforeAccept) Send(op events.Op, reqs []events.Request, done func([]even
 	p.Peer.Send(op, reqs, done)
 }
 
-func TestRounds_OvertakenWriteGivesAdvice(t *testing.T) {
+func TestProposer_OvertakenWriteGivesAdvice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplicas(t, 3)
 		add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1")}

@@ -66,7 +66,7 @@ func (r *replicas) do(tb testing.TB, to string, op events.Op, q events.Request) 
 	}
 }
 
-func TestRounds_AllOwnersStore(t *testing.T) {
+func TestProposer_AllOwnersStore(t *testing.T) {
 	r := newReplicas(t, 3)
 	key := []byte("l1")
 	a := r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: []byte("v")})
@@ -94,7 +94,7 @@ func (a recordingPeer) Send(op events.Op, reqs []events.Request, done func([]eve
 
 // The first write of a key takes two round trips between its owners. Later writes by the same coordinator take one, as
 // does a read.
-func TestRounds_RoundTrips(t *testing.T) {
+func TestProposer_RoundTrips(t *testing.T) {
 	r := newReplicas(t, 2)
 	var ops []events.Op
 	r.proposers["linux"].Peer = func(name string) peers.Peer { return recordingPeer{direct{r.Nodes[name], &r.cut}, &ops} }
@@ -113,7 +113,7 @@ func TestRounds_RoundTrips(t *testing.T) {
 }
 
 // A version has the time of its own write, not that of the previous write of the key.
-func TestRounds_VersionHasTimeOfWrite(t *testing.T) {
+func TestProposer_VersionHasTimeOfWrite(t *testing.T) {
 	r := newReplicas(t, 3)
 	for range 3 {
 		a := r.do(t, "linux", events.OpPut, events.Request{Key: []byte("l1"), Value: []byte("v")})
@@ -126,7 +126,7 @@ func TestRounds_VersionHasTimeOfWrite(t *testing.T) {
 
 // A node that sees that another one has coordinated the key meanwhile sends a new prepare, instead of relying on
 // obsolete promises.
-func TestRounds_CoordinatorsTakeTurns(t *testing.T) {
+func TestProposer_CoordinatorsTakeTurns(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), Level: events.LevelAll}
 	for i := range 30 {
@@ -139,7 +139,7 @@ func TestRounds_CoordinatorsTakeTurns(t *testing.T) {
 
 // A record that only the coordinator has is copied to the other owners with its value, even if the request that finds
 // it does not need the value.
-func TestRounds_WriteBackIncludesTheValue(t *testing.T) {
+func TestProposer_WriteBackIncludesTheValue(t *testing.T) {
 	r := newReplicas(t, 3)
 	for i, size := range []int{3, 100_000} { // the other owners omit a long value from their answers
 		key, value := fmt.Appendf(nil, "l%d", i), bytes.Repeat([]byte("v"), size)
@@ -161,7 +161,7 @@ func TestRounds_WriteBackIncludesTheValue(t *testing.T) {
 }
 
 // A node that lacks the newest record gets its value from another, however long it is.
-func TestRounds_CoordinatorLacksTheValue(t *testing.T) {
+func TestProposer_CoordinatorLacksTheValue(t *testing.T) {
 	r := newReplicas(t, 3)
 	value := bytes.Repeat([]byte("v"), 100_000)
 	for i, op := range []events.Op{events.OpGet, events.OpUpdate} {
@@ -222,7 +222,7 @@ func (r *replicas) counted(t *testing.T) int {
 }
 
 // Concurrent updates of a key are combined into one round, and each counts exactly once.
-func TestRounds_Count(t *testing.T) {
+func TestProposer_Count(t *testing.T) {
 	r := newReplicas(t, 3)
 	done, unknown := r.count(t, 16, 50, func(int) string { return "linux" })
 	if got := r.counted(t); got != 800 || done != 800 || unknown != 0 {
@@ -232,7 +232,7 @@ func TestRounds_Count(t *testing.T) {
 
 // Correctness does not depend on a single coordinator. When several compete, no sum is returned twice, and an update
 // with an unknown outcome counts at most once.
-func TestRounds_CompetingCoordinators(t *testing.T) {
+func TestProposer_CompetingCoordinators(t *testing.T) {
 	r := newReplicas(t, 3)
 	names := r.Map.Names(nil)
 	done, unknown := r.count(t, 6, 50, func(caller int) string { return names[caller%len(names)] })
@@ -242,7 +242,7 @@ func TestRounds_CompetingCoordinators(t *testing.T) {
 }
 
 // An update whose condition fails may still copy the current record to other owners. That copy must include the value.
-func TestRounds_FailedConditionKeepsTheValue(t *testing.T) {
+func TestProposer_FailedConditionKeepsTheValue(t *testing.T) {
 	r := newReplicas(t, 3)
 	key := []byte("l1")
 	r.do(t, "linux", events.OpPut, events.Request{Key: key, Value: []byte("v"), Level: events.LevelOne})
@@ -255,7 +255,7 @@ func TestRounds_FailedConditionKeepsTheValue(t *testing.T) {
 }
 
 // A duplicate of a write gets the outcome of the original, however late it arrives.
-func TestRounds_LateDuplicate(t *testing.T) {
+func TestProposer_LateDuplicate(t *testing.T) {
 	r := newReplicas(t, 3)
 	add := events.Request{Key: []byte("l1"), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte("once")}
 	first := r.do(t, "linux", events.OpUpdate, add)
@@ -281,7 +281,7 @@ func BenchmarkRounds(b *testing.B) {
 
 // A client whose write was rejected retries it under a new ID. A duplicate of the rejected message must therefore have
 // no effect, even if it arrives after the node has adopted the new map.
-func TestRounds_LateDuplicateOfARejectedWrite(t *testing.T) {
+func TestProposer_LateDuplicateOfARejectedWrite(t *testing.T) {
 	r := newReplicas(t, 3)
 	c := r.Map.Cluster()
 	c.Epoch = 2

@@ -23,7 +23,7 @@ func (s fullStore) Apply(changes []events.Change, done func(error)) {
 }
 
 // A write is refused if no owner can store it. If one owner has stored it, the outcome is unknown.
-func TestRounds_FullDisks(t *testing.T) {
+func TestProposer_FullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, full := range map[events.Code][]string{
 			events.ErrReadOnly: {"linux", "mac", "android"},

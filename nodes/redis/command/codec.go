@@ -67,7 +67,7 @@ func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
 	return decoded, ok
 }
 
-// reopen returns the collection of a snapshot.
+// reopen returns the collection of a lazy value.
 func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	if !s.IsCurrent() {
 		c.Bytes += s.Size()
@@ -75,8 +75,8 @@ func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	return s.Collection()
 }
 
-// snapshot returns the new state of a collection. It counts as encoded, because any later command may need that.
-func (c *Codec) snapshot(opened openCollection) *collection.LazyValue {
+// lazyValue returns the new state of a collection. It counts as encoded, because any later command may need that.
+func (c *Codec) lazyValue(opened openCollection) *collection.LazyValue {
 	const expectedGrowth = 128
 	c.lastWritten = opened.LazyValue(opened.oldSize + expectedGrowth)
 	c.Bytes += c.lastWritten.Size()
