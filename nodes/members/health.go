@@ -93,6 +93,18 @@ func (t *Table) LostSince(since, now time.Time) bool {
 	})
 }
 
+// justLostFor is how long after its last message a node that is down counts as just lost. That leaves two seconds even
+// if only its missing heartbeats show it.
+const justLostFor = 5 * events.BeatEvery
+
+// JustLost reports whether a node has gone down in the last few seconds. One that has been off for longer, such as a
+// sleeping leaf, does not count.
+func (t *Table) JustLost(now time.Time) bool {
+	return slices.ContainsFunc(t.Down(now), func(name string) bool {
+		return t.presence.WasHeard(name) && t.Silence(name, now) < justLostFor
+	})
+}
+
 // SetHealth adopts the health of this node's next heartbeat, as the other nodes will.
 func (t *Table) SetHealth(h events.Health) {
 	t.mu.Lock()
