@@ -1,0 +1,134 @@
+package sim
+
+import (
+	"errors"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/events/intent"
+	"dht/nodes/peers"
+)
+
+// Clients of n2 and n3 increment a key while its coordinator pauses. Both get a number, and n2 does not wait.
+func TestScenario_GuestsRaceBesidePausedCoordinator(t *testing.T) {
+	for seed := range uint64(30) {
+		s := newGuestCounter(t) // a pause makes the link count as slow, which would keep later guests away
+		s.Rand = rand.New(rand.NewPCG(seed, 0))
+		s.params.delay = time.Millisecond
+		pause := []time.Duration{80 * time.Millisecond, 350 * time.Millisecond, time.Second}[seed%3]
+		s.machine("n1").suspend(pause)
+
+		second := s.increment("n2", s.key, 1)
+		s.run(s.now + s.upTo(2*time.Millisecond))
+		third := s.increment("n3", s.key, 1)
+		s.run(s.now + 150*time.Millisecond)
+		if *second != nil {
+			t.Fatalf("seed %d, pause of %v: after 150 ms n2 has %v", seed, pause, *second)
+		}
+
+		s.run(s.now + 2*time.Second)
+		if *third != nil || s.stored("n2") != "102" {
+			t.Fatalf("seed %d, pause of %v: n3 has %v, and the value is %s", seed, pause, *third, s.stored("n2"))
+		}
+	}
+}
+
+// meddlingPeer lets a test delay or lose the answers of another node.
+type meddlingPeer struct {
+	peer
+	meddle func(op events.Op, deliver, lose func())
+}
+
+func (p meddlingPeer) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
+	p.peer.Send(op, reqs, func(answers []events.Answer, err error) {
+		lost := &peers.NoAnswer{Sent: true, Cause: errors.New("the connection broke")}
+		p.meddle(op, func() { done(answers, err) }, func() { done(nil, lost) })
+	})
+}
+
+// meddleWithAnswers passes the answers that the proposer of l.to gets from l.from through meddle.
+func (s *scenario) meddleWithAnswers(l link, meddle func(op events.Op, deliver, lose func())) {
+	p := s.machine(l.to).process
+	p.proposer.Router.Node(l.from).Peer = meddlingPeer{peer{p, s.machine(l.from)}, meddle}
+}
+
+// The coordinator stores a guest's offer, and builds a write on it with n2. The guest finds that write after or before
+// the answer to its offer. It must neither repeat its own, nor wait for ever.
+func TestScenario_OvertakenGuestWhoseOfferWasStored(t *testing.T) {
+	for _, delay := range []time.Duration{270 * time.Millisecond, time.Second} {
+		s := newGuestCounter(t)
+		s.meddleWithAnswers(link{"n1", "n3"}, func(_ events.Op, deliver, _ func()) { s.after(delay, deliver) })
+		s.meddleWithAnswers(link{"n2", "n3"}, func(_ events.Op, deliver, _ func()) {
+			s.after(40*time.Millisecond, deliver)
+		})
+
+		err := s.increment("n3", s.key, 1)
+		s.run(s.now + 10*time.Millisecond)
+		s.increment("n1", s.key, 1)
+		s.run(s.now + 5*time.Second)
+
+		if !errors.Is(*err, events.ErrUnknown) || s.stored("n2") != "102" {
+			t.Errorf("answer after %v: got %v and the value %s, want ErrUnknown and 102", delay, *err, s.stored("n2"))
+		}
+	}
+}
+
+// The coordinator's refusal says nothing about the attempt that a guest has made since as an ordinary proposer.
+func TestScenario_OvertakenGuestWithSecondAttempt(t *testing.T) {
+	s := newGuestCounter(t)
+	s.machine("n1").suspend(1500 * time.Millisecond)
+	s.meddleWithAnswers(link{"n2", "n3"}, func(op events.Op, deliver, lose func()) {
+		if op == events.OpAccept {
+			lose()
+		} else {
+			deliver()
+		}
+	})
+
+	err := s.increment("n3", s.key, 1)
+	s.run(s.now + 300*time.Millisecond)
+	s.increment("n2", s.key, 1)
+	s.run(s.now + 5*time.Second)
+
+	if !errors.Is(*err, events.ErrUnknown) || s.stored("n2") != "102" {
+		t.Errorf("got %v and the value %s, want ErrUnknown and 102", *err, s.stored("n2"))
+	}
+}
+
+// A lock is resolved sooner just after a node was lost, but not beside one that has been off for a while.
+func TestScenario_LockOfLostNode(t *testing.T) {
+	for _, tt := range []struct {
+		downFor  time.Duration
+		resolved bool
+	}{{3 * time.Second, true}, {time.Minute, false}} {
+		s := newGuestCounter(t)
+		s.machine("n3").crash()
+		s.run(s.now + tt.downFor)
+
+		in := intent.Intent{
+			Transaction: s.machine("n1").process.clock.Next(),
+			State:       intent.Pending,
+			Primary:     s.key,
+			Undo:        events.Request{Update: events.UpdateSet, Value: []byte("old")},
+		}
+		lock := events.Request{
+			Key:     s.key,
+			Update:  events.UpdateSet,
+			Value:   in.Encode(),
+			Expires: events.IntentExpires,
+			Raw:     true,
+		}
+		shared := s.machine("n1").process.gateway.shared
+		var got events.Answer
+		shared.DoOne(events.OpUpdate, lock, func(events.Answer) {
+			shared.DoOne(events.OpGet, events.Request{Key: s.key}, func(a events.Answer) { got = a })
+		})
+		s.run(s.now + 500*time.Millisecond)
+
+		if resolved := string(got.Value) == "old"; resolved != tt.resolved {
+			t.Errorf("n3 down for %v: resolved = %v after 500 ms, want %v", tt.downFor, resolved, tt.resolved)
+		}
+	}
+}
