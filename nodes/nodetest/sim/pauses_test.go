@@ -75,6 +75,21 @@ func TestScenario_OvertakenGuestWhoseOfferWasStored(t *testing.T) {
 	}
 }
 
+// A guest that has no attempt left when its coordinator returns forwards the write, instead of competing for the key.
+func TestScenario_GuestDefersToReturningCoordinator(t *testing.T) {
+	s := newGuestCounter(t)
+	s.machine("n1").suspend(300 * time.Millisecond)
+	s.machine("n3").suspend(time.Second)
+	forwarded := false
+	s.network.tap = func(_ link, op events.Op, _, _ []byte) { forwarded = forwarded || op == events.OpUpdate }
+
+	err := s.increment("n2", s.key, 1)
+	s.run(s.now + 2*time.Second)
+	if *err != nil || !forwarded || s.stored("n1") != "101" {
+		t.Errorf("got %v, forwarded = %v and the value %s, want a forwarded write of 101", *err, forwarded, s.stored("n1"))
+	}
+}
+
 // The coordinator's refusal says nothing about the attempt that a guest has made since as an ordinary proposer.
 func TestScenario_OvertakenGuestWithSecondAttempt(t *testing.T) {
 	s := newGuestCounter(t)
