@@ -36,6 +36,7 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	p.think = pick(s, 50*time.Millisecond, faultPeriod/60)
 	p.overtakes = true
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
+	s.favorGuests()
 	s.after(time.Second, s.freeze)
 	return s.simulate()
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/txn"
 )
 
 // expiring is a value with a TTL, written once under its own key. After any client has found it expired, it must never
@@ -26,11 +28,51 @@ const expiringPrefix = "e"
 // putExpiring puts a value with a TTL, and has clients poll it.
 func (s *Simulation) putExpiring() {
 	ttl := pick(s, 200*time.Millisecond, time.Second, 5*time.Second, 20*time.Second)
-	v := &expiring{key: fmt.Sprint(expiringPrefix, len(s.ttlValues)), ttl: ttl, put: s.now, unsure: s.now < s.pausedTo}
-	s.ttlValues = append(s.ttlValues, v)
+	if s.params.ttls {
+		s.commitExpiring(ttl)
+		return
+	}
+
+	v := s.newExpiring(ttl)
 	c := s.clients[s.IntN(len(s.clients))]
 	c.do(Operation{Client: c.number, Key: v.key, Kind: Put, Value: 1 + s.Int64N(1e9)}, func() {})
 	s.poll(v)
+}
+
+func (s *Simulation) newExpiring(ttl time.Duration) *expiring {
+	v := &expiring{key: fmt.Sprint(expiringPrefix, len(s.ttlValues)), ttl: ttl, put: s.now, unsure: s.now < s.pausedTo}
+	s.ttlValues = append(s.ttlValues, v)
+	return v
+}
+
+// commitExpiring is like putExpiring for two values, which one transaction writes.
+func (s *Simulation) commitExpiring(ttl time.Duration) {
+	p := s.machines[s.IntN(len(s.machines))].process
+	if p == nil || p.stopping || !p.serves {
+		return
+	}
+
+	values := []*expiring{s.newExpiring(ttl), s.newExpiring(ttl)}
+	t := &txn.Txn{Do: func(view *txn.View) error {
+		for _, v := range values {
+			s.putInTransaction(view, p.machine.name, []byte(v.key), 1+s.Int64N(1e9), ttl)
+		}
+		return nil
+	}}
+	for _, v := range values {
+		t.Add([]byte(v.key))
+		s.poll(v)
+	}
+
+	commit := func(b *coordinator.Batch) {
+		if p.gateway.transactions.Run(b, events.LevelQuorum, t) != nil {
+			return
+		}
+		for _, v := range values {
+			s.checkExpiring(&Operation{Key: v.key, Kind: Put, Return: s.steps}, &events.Answer{Status: events.StatusStored})
+		}
+	}
+	p.after(0, func() { p.gateway.run(commit) })
 }
 
 func (s *Simulation) poll(v *expiring) {

@@ -1,0 +1,190 @@
+package sim
+
+import (
+	"bytes"
+
+	"dht/events"
+	"dht/events/intent"
+	"dht/nodes/replica"
+)
+
+// Path is a branch of the protocol. A simulation proves nothing about one that its runs never take.
+type Path string
+
+// Paths are recognized by the messages between nodes. Those that a node takes without a message are not counted.
+const (
+	OfferStored      Path = "an offer is stored"
+	OfferRefused     Path = "an offer is refused"
+	PreparedBallot   Path = "a write uses a prepared ballot"
+	WriteBack        Path = "a record is written back"
+	GuestStored      Path = "a guest's write is stored"
+	GuestRefused     Path = "a guest is refused"
+	GuestContinues   Path = "a guest continues as an ordinary proposer"
+	GuestLocks       Path = "a guest's lock is stored"
+	StagedCommit     Path = "a staged transaction commits"
+	UnorderedCommit  Path = "an unordered transaction commits"
+	PendingCommit    Path = "a pending transaction commits"
+	ResolverCommits  Path = "a resolver commits"
+	ResolverAborts   Path = "a resolver aborts"
+	Fence            Path = "a fence is left for a missing lock"
+	Withdraw         Path = "a staged transaction withdraws"
+	ExpiryTimeStored Path = "a transaction's expiry time is stored"
+)
+
+// observer counts the paths of a run. It draws nothing from the random source, and so does not change the run.
+type observer struct {
+	paths      map[Path]int
+	prepared   map[events.Version]bool // the next ballots of all accepts
+	unanswered map[guest]events.Record // what a guest has offered
+	origins    map[string]origin       // by the values that transactions write
+	lockers    map[events.Version]*locker
+}
+
+// guest is a process that writes a key as a guest.
+type guest struct {
+	process *process
+	key     string
+}
+
+// locker is a transaction that has sent a lock.
+type locker struct {
+	node     string // that runs it; empty while no lock has identified it
+	state    intent.State
+	unsureAt int64 // the step at which a lock last ended with an unknown outcome
+}
+
+func newObserver() *observer {
+	return &observer{
+		paths:      map[Path]int{},
+		prepared:   map[events.Version]bool{},
+		unanswered: map[guest]events.Record{},
+		origins:    map[string]origin{},
+		lockers:    map[events.Version]*locker{},
+	}
+}
+
+func (o *observer) count(path Path, taken bool) {
+	if taken {
+		o.paths[path]++
+	}
+}
+
+// observeAll notes requests that are being sent. The result takes their answers, or nil after a timeout.
+func (o *observer) observeAll(p peer, op events.Op, reqs []events.Request) func([]events.Answer) {
+	handlers := make([]func(*events.Answer), len(reqs))
+	for i := range reqs {
+		switch r := &reqs[i]; {
+		case o == nil: // a scenario
+		case op == events.OpAccept:
+			handlers[i] = o.observeAccept(p.process, r)
+		case op == events.OpUpdate && r.Raw:
+			handlers[i] = o.observeIntentUpdate(p, r)
+		}
+	}
+
+	return func(answers []events.Answer) {
+		for i, handle := range handlers {
+			switch {
+			case handle == nil:
+			case answers == nil:
+				handle(&events.Answer{Code: events.ErrUnknown})
+			default:
+				handle(&answers[i])
+			}
+		}
+	}
+}
+
+func (o *observer) observeAccept(from *process, r *events.Request) func(*events.Answer) {
+	g := guest{from, string(r.Key)}
+	in, _ := o.lockerOf(r.Value, r.Expires)
+	isIntent := in.State != ""
+	if !replica.IsOffer(r) {
+		o.count(PreparedBallot, o.prepared[r.Version])
+		o.count(WriteBack, r.Cause == events.CauseCopy && !r.Repair && !r.Next.IsZero()) // repair has no next ballot
+	}
+	if offer, ok := o.unanswered[g]; ok && r.Version != offer.Version {
+		o.count(GuestContinues, len(r.Value) > 0 && bytes.Equal(r.Value, offer.Value))
+		delete(o.unanswered, g)
+	}
+	o.prepared[r.Next] = true
+
+	current := from.machine.disk.records[g.key]
+	isClientWrite := r.Guest && !isIntent && !current.IsIntent()
+	if isClientWrite {
+		o.unanswered[g] = events.Record{Value: bytes.Clone(r.Value), Version: r.Version}
+	}
+
+	isGuest, isOffer := r.Guest, replica.IsOffer(r)
+	return func(a *events.Answer) {
+		stored := a.Status == events.StatusStored
+		refused := a.Status == events.StatusSuperseded
+		o.count(OfferStored, isOffer && !isGuest && stored)
+		o.count(OfferRefused, isOffer && !isGuest && refused)
+		o.count(GuestStored, isClientWrite && stored)
+		o.count(GuestRefused, isGuest && refused)
+		o.count(GuestLocks, isGuest && in.State.LocksAtOnce() && stored)
+		if isClientWrite && (stored || refused) {
+			delete(o.unanswered, g)
+		}
+	}
+}
+
+// observeIntentUpdate handles the updates that a transaction or a resolver forwards to a coordinator.
+func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.Answer) {
+	from := p.process.machine
+	if r.Update == events.UpdateRead {
+		t := o.lockers[r.Fence]
+		o.count(Withdraw, t != nil && t.state == intent.Staged && t.node == from.name && t.unsureAt == from.steps)
+		return func(a *events.Answer) { o.count(Fence, t != nil && a.Code == "" && a.Expires != events.IntentExpires) }
+	}
+
+	in, t := o.lockerOf(r.Value, r.Expires)
+	if in.State.LocksAtOnce() {
+		return func(a *events.Answer) {
+			if a.Code == events.ErrUnknown {
+				t.unsureAt = from.steps
+			}
+		}
+	}
+
+	aborts := false
+	if r.Restores() {
+		current := p.to.disk.records[string(r.Key)]
+		in, t = o.lockerOf(current.Value, current.Expires)
+		aborts = in.State != intent.Committed && bytes.Equal(in.Primary, r.Key)
+	}
+	commits := !r.Restores() && in.State == intent.Committed
+	byResolver := t != nil && t.node != "" && t.node != from.name
+	return func(a *events.Answer) {
+		applied := a.Status == events.StatusStored || a.Status == events.StatusDeleted
+		o.count(ResolverCommits, byResolver && commits && applied)
+		o.count(ResolverAborts, byResolver && aborts && applied)
+	}
+}
+
+// lockerOf returns the intent in a record and its transaction, or zero values if it has none. It counts the first
+// committed intent of each transaction.
+func (o *observer) lockerOf(value []byte, expires int64) (intent.Intent, *locker) {
+	if expires != events.IntentExpires {
+		return intent.Intent{}, nil
+	}
+
+	in, _ := intent.Parse(bytes.Clone(value))
+	t := o.lockers[in.Transaction]
+	if t == nil {
+		t = &locker{state: in.State}
+		o.lockers[in.Transaction] = t
+	}
+	if origin, known := o.origins[string(in.Redo.Value)]; known {
+		t.node = origin.node
+	}
+
+	if in.State == intent.Committed {
+		o.count(StagedCommit, t.state == intent.Staged)
+		o.count(UnorderedCommit, t.state == intent.Unordered)
+		o.count(PendingCommit, t.state == intent.Pending)
+		t.state = in.State
+	}
+	return in, t
+}
