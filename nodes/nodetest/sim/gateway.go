@@ -139,7 +139,7 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
 	p.gateway.served++
-	redis := p.gateway.served%2 == 1
+	redis := c.params.onlyRedis || p.gateway.served%2 == 1
 	if !redis && r.Cutoff != 0 {
 		forwarded.Cutoff = c.withCutoffs(r, m.name).Cutoff
 		c.after(c.params.timeout(), passDeadline)
