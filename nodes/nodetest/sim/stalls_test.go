@@ -20,13 +20,15 @@ type stall struct {
 	after    int // the number of messages about the keys
 	duration time.Duration
 	rivalAt  string // the node that acts meanwhile
+
+	mayBeUnknown bool // even if the stall is shorter than the timeout
 }
 
 // forEachStall calls try for each stall, until that reports that the write has had fewer messages.
 func forEachStall(t *testing.T, durations []time.Duration, try func(stall) (reached bool)) {
 	step := 1
 	if testing.Short() {
-		step = 12
+		step = 6
 	}
 
 	nodes := []string{"n1", "n2", "n3"}
@@ -41,6 +43,9 @@ func forEachStall(t *testing.T, durations []time.Duration, try func(stall) (reac
 		}
 	}
 	t.Logf("%d stalls", runs)
+	if runs == 0 {
+		t.Error("the write has sent no message")
+	}
 }
 
 // newCounters returns a cluster in which both keys are 100 and have rested, and every node can be a guest.
@@ -59,13 +64,16 @@ func newCounters(t *testing.T) *scenario {
 }
 
 // runStalled calls write, and calls rival during the stall. It reports whether the stall began.
-func (s *scenario) runStalled(c stall, write, rival func()) (reached bool) {
+func (s *scenario) runStalled(t *testing.T, c stall, write, rival func()) (reached bool) {
 	messages := 0
 	s.network.tap = func(_ link, op events.Op, request, _ []byte) {
 		var r events.Request
 		_, _ = events.NextRequest(bytes.Clone(request), &r)
 		if bytes.Equal(r.Key, s.key) || bytes.Equal(r.Key, s.other) {
 			messages++
+			if messages == 1 && !r.Guest {
+				t.Errorf("the write is not that of a guest: %s %s", op, request)
+			}
 		}
 		if messages == c.after {
 			s.Rand = newLoop(uint64(c.after), nil).Rand // so that the timing of the rival varies
@@ -154,8 +162,11 @@ func (a *addition) note(answer events.Answer) {
 // checkAdditions returns an error unless the disks and the replies agree with some order of the additions, in which
 // each is applied to all its keys once. One that has failed must be left out, and one with an unknown outcome may be.
 func (s *scenario) checkAdditions(c stall, a, b *addition) error {
-	if c.duration < peerTimeout && (a.outcome != nil || b.outcome != nil) {
-		return fmt.Errorf("a stall within the timeout has caused the outcomes %v and %v", a.outcome, b.outcome)
+	for _, w := range []*addition{a, b} {
+		isExcused := c.mayBeUnknown && errors.Is(w.outcome, events.ErrUnknown)
+		if w.outcome != nil && c.duration < peerTimeout && !isExcused {
+			return fmt.Errorf("a stall within the timeout has failed a write: %w", w.outcome)
+		}
 	}
 
 	got := map[string]string{}
@@ -194,10 +205,13 @@ func TestStalledGuest(t *testing.T) {
 		s := newCounters(t)
 		own := &addition{amount: 1, keys: [][]byte{s.key}}
 		rival := &addition{amount: 10, keys: own.keys}
-		if !s.runStalled(c, func() { s.addAlone("n3", own) }, func() { s.addAlone(c.rivalAt, rival) }) {
+		if !s.runStalled(t, c, func() { s.addAlone("n3", own) }, func() { s.addAlone(c.rivalAt, rival) }) {
 			return false
 		}
 
+		// The third message is the coordinator's promise, on which the guest stores its record. If either stalls before
+		// a second owner has that record, the rival can build on it.
+		c.mayBeUnknown = c.after == 3 && c.party != "n2"
 		if err := s.checkAdditions(c, own, rival); err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
@@ -230,10 +244,13 @@ func TestStalledCommit(t *testing.T) {
 				s := newCounters(t)
 				own := &addition{amount: 1, keys: s.bothKeys()}
 				rival := &addition{amount: 10}
-				if !s.runStalled(c, func() { s.addInTransaction("n3", own) }, func() { act(s, c.rivalAt, rival) }) {
+				if !s.runStalled(t, c, func() { s.addInTransaction("n3", own) }, func() { act(s, c.rivalAt, rival) }) {
 					return false
 				}
 
+				// A transaction whose locks the coordinator has not answered cannot tell whether it has committed, once
+				// the rival has replaced all its keys.
+				c.mayBeUnknown = len(rival.keys) == 2 && c.party == "n1" && c.after <= 3
 				if err := s.checkAdditions(c, own, rival); err != nil {
 					t.Fatalf("%+v: %v", c, err)
 				}
