@@ -69,7 +69,8 @@ func (s *Simulation) commitExpiring(ttl time.Duration) {
 			return
 		}
 		for _, v := range values {
-			s.checkExpiring(&Operation{Key: v.key, Kind: Put, Return: s.steps}, &events.Answer{Status: events.StatusStored})
+			put := Operation{Key: v.key, Kind: Put, Return: s.steps}
+			s.checkExpiring(&put, &events.Answer{Status: events.StatusStored})
 		}
 	}
 	p.after(0, func() { p.gateway.run(commit) })

@@ -34,7 +34,8 @@ func forEachStall(t *testing.T, durations []time.Duration, try func(stall) (reac
 	nodes := []string{"n1", "n2", "n3"}
 	runs := 0
 	for _, party := range nodes {
-		for _, rivalAt := range slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return name == party }) {
+		others := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return name == party })
+		for _, rivalAt := range others {
 			for _, d := range durations {
 				for after := 1; try(stall{party: party, after: after, duration: d, rivalAt: rivalAt}); after += step {
 					runs++
