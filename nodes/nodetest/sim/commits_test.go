@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"dht/events/intent"
 	"dht/nodes/coordinator"
 	"dht/nodes/paxos"
+	"dht/nodes/replica"
 )
 
 // newPair returns four nodes whose two keys hold 100, are cold, and have the coordinators n1 and n2. The third owner,
@@ -92,7 +94,8 @@ func (s *scenario) setTo7() (changes []coordinator.Change) {
 // startCommit makes one attempt to commit the changes at a node. The outcome is set when there is one.
 func (s *scenario) startCommit(node string, changes []coordinator.Change) (outcome *error) {
 	outcome = new(errEnded)
-	s.machine(node).process.gateway.shared.Commit(changes, events.LevelQuorum, func(err error) { *outcome = err }, func() {})
+	reply := func(err error) { *outcome = err }
+	s.machine(node).process.gateway.shared.Commit(changes, events.LevelQuorum, reply, func() {})
 	return outcome
 }
 
@@ -156,7 +159,7 @@ func TestScenario_GuestMissesAnswerInCommit(t *testing.T) {
 // A guest's offers are lost, and it repeats its locks through the coordinators.
 func TestScenario_GuestRepeatsLock(t *testing.T) {
 	s := newPair(t)
-	s.loseIf(func(p *packet) bool { return p.Guest || p.isFence() })
+	s.loseIf(func(p *packet) bool { return p.Guest || p.isFence() || p.from == "n3" && p.op == events.OpPrepare })
 	outcome := s.startCommit("n3", s.setTo7())
 	s.run(s.now + time.Second)
 	wantOutcome(t, *outcome, nil)
@@ -362,6 +365,90 @@ func TestScenario_Resolver(t *testing.T) {
 	}
 }
 
+// A guest misses the votes on a release. When it repeats that, the intent is gone, and it goes on to the primary.
+func TestScenario_GuestRepeatsRelease(t *testing.T) {
+	s := newPair(t)
+	s.loseIf(func(p *packet) bool {
+		isVote := p.op == events.OpPrepare && !p.Guest || p.op == events.OpAccept && string(p.Value) == "7"
+		return p.isAnswer && p.to == "n3" && p.isFor(s.other) && isVote
+	})
+	s.startCommit("n3", s.setTo7())
+	s.run(s.now + 6*time.Second)
+	if n := s.intents(); n > 0 {
+		t.Errorf("%d intents are left", n)
+	}
+}
+
+// Listings show intents as keys, so the reply waits for the release of a key that ends up absent.
+func TestScenario_ReplyFollowsRemoval(t *testing.T) {
+	for _, removal := range []events.Request{
+		{Update: events.UpdateDelete},
+		{Update: events.UpdateSet, Expires: replica.Erased},
+	} {
+		s := newPair(t)
+		changes := s.setTo7()
+		changes[1].Write.Update = removal.Update
+		changes[1].Write.Expires = removal.Expires
+		s.loseIf((*packet).isCommit)
+		outcome := s.startCommit("n4", changes)
+		s.run(s.now + time.Second)
+		wantOutcome(t, *outcome, errEnded)
+	}
+}
+
+// The caller reuses its buffers after the reply, which comes before the release.
+func TestScenario_CommitCopiesValues(t *testing.T) {
+	s := newPair(t)
+	changes := s.setTo7()
+	reuse := func(error) { clear(changes[1].Write.Value) }
+	s.machine("n4").process.gateway.shared.Commit(changes, events.LevelQuorum, reuse, func() {})
+	s.wantPair(t, "7 7")
+}
+
+// A transaction at level one locks its keys on a quorum.
+func TestScenario_CommitAtLevelOne(t *testing.T) {
+	s := newPair(t)
+	s.loseIf(func(p *packet) bool { return p.op == events.OpPrepare || p.op == events.OpAccept })
+	outcome := errEnded
+	reply := func(err error) { outcome = err }
+	s.machine("n4").process.gateway.shared.Commit(s.setTo7(), events.LevelOne, reply, func() {})
+	s.run(s.now + 20*time.Second)
+	if outcome == nil {
+		t.Error("the transaction has committed without a quorum")
+	}
+}
+
+// A key has changed, which is locked in the first of two groups, or only read.
+func TestScenario_ConflictAmongManyKeys(t *testing.T) {
+	for _, update := range []events.Update{events.UpdateSet, events.UpdateRead} {
+		s := newPair(t)
+		changes := s.setTo7()
+		changes[1].Write.Update = update
+		for i := range 257 {
+			write := events.Request{Key: fmt.Append(nil, "a", i), Update: events.UpdateSet}
+			changes = append(changes, coordinator.Change{Write: write})
+		}
+		s.raw(events.Request{Key: s.other, To: "n2", Update: events.UpdateSet, Value: []byte("5")})
+
+		outcome := s.startCommit("n4", changes)
+		s.run(s.now + time.Second)
+		wantOutcome(t, *outcome, coordinator.ErrConflict)
+		if !s.machine("n4").process.proposer.Contended.Has(s.other) {
+			t.Errorf("%s: the key is not contended", update)
+		}
+	}
+}
+
+// An intent that would be too large is refused before any key is locked.
+func TestScenario_IntentTooLarge(t *testing.T) {
+	s := newPair(t)
+	for i := range s.bothKeys() {
+		changes := s.setTo7()
+		changes[i].Write.Value = make([]byte, events.MaxValue)
+		wantOutcome(t, *s.startCommit("n4", changes), events.ErrTooLarge)
+	}
+}
+
 // A fence stops a lock even if the clock of the transaction's node is ahead.
 func TestScenario_FenceOfClockAhead(t *testing.T) {
 	s := newPair(t)
@@ -430,11 +517,17 @@ func TestScenario_StateOfFirstLock(t *testing.T) {
 		}, intent.Pending, false},
 		{"many keys", func(_ *scenario, c changes) changes {
 			for i := range 255 {
-				write := events.Request{Key: []byte{'z', 'a' + byte(i/16), 'a' + byte(i%16)}, Update: events.UpdateSet}
+				write := events.Request{Key: fmt.Append(nil, "z", i), Update: events.UpdateSet}
 				c = append(c, coordinator.Change{Write: write})
 			}
 			return c
 		}, intent.Pending, false},
+		{"a prepared ballot", func(s *scenario, _ changes) changes {
+			for _, key := range s.bothKeys() {
+				s.raw(events.Request{Key: key, To: "n3", Update: events.UpdateSet, Value: []byte("100")})
+			}
+			return s.setTo7()
+		}, intent.Staged, true},
 		{"a node that was never heard", func(s *scenario, c changes) changes {
 			s.restartWithout("n3", "n4")
 			return c
