@@ -245,7 +245,8 @@ func TestScenario_WithdrawalFindsNoLock(t *testing.T) {
 		changes[0].Lock = true
 		s.loseIf(func(p *packet) bool {
 			if p.isAnswer && p.to == "n4" && p.isFence() {
-				s.machine("n4").suspend(3 * time.Minute)
+				s.machine("n4").suspend(200 * time.Millisecond)
+				s.after(100*time.Millisecond, s.dropTombstones)
 			}
 			return missesLocks(p)
 		})
@@ -253,9 +254,18 @@ func TestScenario_WithdrawalFindsNoLock(t *testing.T) {
 		outcome := s.startCommit("n4", changes)
 		s.run(s.now + 100*time.Millisecond)
 		s.resolveAt("n1")
-		s.run(s.now + 4*time.Minute)
+		s.run(s.now + 8*time.Second)
 		wantOutcome(t, *outcome, events.ErrUnknown)
 		s.wantPair(t, tt.want)
+	}
+}
+
+// dropTombstones removes the key's tombstones, as a purge does after some minutes.
+func (s *scenario) dropTombstones() {
+	for _, m := range s.machines {
+		if m.disk.records[string(s.key)].Deleted {
+			delete(m.disk.records, string(s.key))
+		}
 	}
 }
 
@@ -365,7 +375,7 @@ func TestScenario_Resolver(t *testing.T) {
 	}
 }
 
-// A guest misses the votes on a release. When it repeats that, the intent is gone, and it goes on to the primary.
+// A guest misses the votes on a release. When it repeats that, the key has a later value. It goes on to the primary.
 func TestScenario_GuestRepeatsRelease(t *testing.T) {
 	s := newPair(t)
 	s.loseIf(func(p *packet) bool {
@@ -373,6 +383,8 @@ func TestScenario_GuestRepeatsRelease(t *testing.T) {
 		return p.isAnswer && p.to == "n3" && p.isFor(s.other) && isVote
 	})
 	s.startCommit("n3", s.setTo7())
+	s.run(s.now + 20*time.Millisecond)
+	s.raw(events.Request{Key: s.other, To: "n2", Update: events.UpdateSet, Value: []byte("9")})
 	s.run(s.now + 6*time.Second)
 	if n := s.intents(); n > 0 {
 		t.Errorf("%d intents are left", n)
@@ -503,6 +515,10 @@ func TestScenario_StateOfFirstLock(t *testing.T) {
 		guest bool
 	}{
 		{"plain", func(_ *scenario, c changes) changes { return c }, intent.Staged, true},
+		{"a key is only read", func(_ *scenario, c changes) changes {
+			c[1].Write.Update = events.UpdateRead
+			return c
+		}, intent.Unordered, true},
 		{"retried", func(_ *scenario, c changes) changes {
 			c[1].Retried = true
 			return c

@@ -198,3 +198,41 @@ func TestScenario_WaitingWriteSparesRelease(t *testing.T) {
 		t.Errorf("after 100 ms the answer is %+v, want 8", got)
 	}
 }
+
+// The release arrives while the coordinator is reading the intent. The request must not wait for the next poll.
+func TestScenario_ReleaseOvertakesRead(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	s.do("n1", events.OpUpdate, events.Request{Update: events.UpdateSet, Expires: events.IntentExpires, Raw: true})
+	s.machine("n2").suspend(10 * time.Millisecond)
+	s.machine("n3").suspend(10 * time.Millisecond)
+
+	var got events.Answer
+	get := []events.Request{{Key: s.key, To: "n1"}}
+	s.machine("n1").process.proposer.Do(events.OpGet, get, func(answers []events.Answer) { got = answers[0] })
+	s.run(s.now + time.Millisecond)
+
+	release := events.Request{Key: s.key, Value: []byte("7"), Version: s.machine("n3").process.clock.Next()}
+	for _, m := range s.machines {
+		s.network.request("n3", m, events.OpAccept, events.AppendRequests(nil, release), func([]byte) {})
+	}
+	s.run(s.now + 30*time.Millisecond)
+	if string(got.Value) != "7" {
+		t.Errorf("30 ms after the release the answer is %+v, want 7", got)
+	}
+}
+
+// A coordinator refuses a guest's commit because a request is waiting for the intent. That is no contention.
+func TestScenario_RefusedCommitIsNoConflict(t *testing.T) {
+	s := newGuestCounter(t)
+	s.machine("n2").crash() // so that the guest makes an offer, instead of using its prepared ballot
+	s.run(s.now + 10*time.Second)
+
+	s.putAll("n3", "7", s.bothKeys(), func(error) {
+		get := []events.Request{{Key: s.key, To: "n1"}}
+		s.machine("n1").process.proposer.Do(events.OpGet, get, func([]events.Answer) {})
+	})
+	s.run(s.now + time.Second)
+	if s.stored("n1") != "7" || s.machine("n3").process.proposer.Contended.Has(s.key) {
+		t.Errorf("the key is %q, want 7 and not contended", s.stored("n1"))
+	}
+}
