@@ -67,7 +67,8 @@ func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Ver
 			return
 		}
 
-		// The first attempt may be why the condition has failed.
+		// The first attempt may be why the condition has failed. The value decides, because it names the transaction;
+		// the other terms only make sure that it is an intent.
 		k.do(events.OpUpdate, paxos.Fence(r.Key, k.coord.Node.Clock.Next()), func(a events.Answer, err error) {
 			if err != nil || a.Expires != r.Expires || !bytes.Equal(a.Value, r.Value) {
 				done(events.Version{}, unknown)
@@ -91,7 +92,7 @@ func (k intentKeys) storeCommit(primary *keyIntent, done func(error)) {
 
 // release removes an intent. It is not an error if another node has done so.
 func (k intentKeys) release(in *keyIntent, committed bool, done func(error)) {
-	if in.version.IsZero() {
+	if in.version.IsZero() { // no version is known on which to make the write conditional
 		done(nil)
 		return
 	}
