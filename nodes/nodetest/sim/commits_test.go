@@ -126,7 +126,13 @@ func wantOutcome(t *testing.T, got, want error) {
 func lockOf(key []byte, in intent.Intent, value string) events.Request {
 	in.Undo = events.Request{Update: events.UpdateSet, Value: []byte("100")}
 	in.Redo = events.Request{Update: events.UpdateSet, Value: []byte(value)}
-	return events.Request{Key: key, To: "n1", Update: events.UpdateSet, Value: in.Encode(), Expires: events.IntentExpires}
+	return events.Request{
+		Key:     key,
+		To:      "n1",
+		Update:  events.UpdateSet,
+		Value:   in.Encode(),
+		Expires: events.IntentExpires,
+	}
 }
 
 // rivalLock returns the update that locks key for a transaction that will never commit.
