@@ -210,9 +210,9 @@ func TestStalledGuest(t *testing.T) {
 			return false
 		}
 
-		// The third message is the coordinator's promise, on which the guest stores its record. If either stalls before
-		// a second owner has that record, the rival can build on it.
-		c.mayBeUnknown = c.after == 3 && c.party != "n2"
+		// The third message is the coordinator's promise, on which the guest stores its record. If either stalls for
+		// longer than a hold before a second owner has that record, the rival can build on it.
+		c.mayBeUnknown = c.after == 3 && c.party != "n2" && c.duration > 250*time.Millisecond
 		if err := s.checkAdditions(c, own, rival); err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
