@@ -88,6 +88,11 @@ const (
 type Conn struct {
 	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before use.
 	Link *link.Estimate
+	// NodeSilent reports whether the node has fallen silent on every path. Long requests then extend no timeout. The
+	// connection cannot tell that itself, because it is just as quiet while a slow link carries a long request.
+	//
+	// It may be set before use. It is polled while long requests are unanswered, and must not block.
+	NodeSilent func() bool
 
 	sending, receiving atomic.Bool // a long message
 

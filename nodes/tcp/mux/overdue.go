@@ -14,6 +14,8 @@ const (
 	maxLate = 30 * time.Second
 	// minSilence is how long nothing must have arrived before an overdue request also ends the connection.
 	minSilence = 250 * time.Millisecond
+	// transferPoll is how soon a sweep notices that the allowance for long requests has ended.
+	transferPoll = 100 * time.Millisecond
 )
 
 // waiting is a request without a reply.
@@ -110,10 +112,17 @@ func (c *Conn) sweepBy(t time.Time) {
 // sweep fails the overdue requests, and pings the node for the patient ones. It ends a connection that has been silent
 // for the whole timeout of a request.
 func (c *Conn) sweep() {
+	nodeSilent := c.sending.Load() && c.NodeSilent != nil && c.NodeSilent()
+
 	c.mu.Lock()
-	overdue, silent, ping := c.removeOverdue(time.Now())
+	a := c.activity
+	if nodeSilent {
+		a.transferred = time.Time{}
+	}
+	overdue, silent, ping := c.removeOverdue(a, time.Now())
 	sent := c.conn != nil
 	c.mu.Unlock()
+
 	if silent { // first, so that a caller that retries at once gets a new connection
 		c.Fail(ErrOverdue)
 	}
@@ -126,19 +135,19 @@ func (c *Conn) sweep() {
 }
 
 // removeOverdue removes the overdue requests and schedules the next sweep. The caller holds mu.
-func (c *Conn) removeOverdue(now time.Time) (overdue []Receiver, silent, ping bool) {
+func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, silent, ping bool) {
 	c.sweepAt = time.Time{}
 	next := now.Add(link.MaxWait)
 	for number, w := range c.pending {
 		if w.sent.IsZero() {
 			continue
 		}
-		end, pingAt := w.schedule(c.activity, c.Link)
+		end, pingAt := w.schedule(a, c.Link)
 		switch {
 		case !end.After(now):
 			delete(c.pending, number)
 			overdue = append(overdue, w.to)
-			silent = silent || c.isSilent(&w, now)
+			silent = silent || c.isSilent(&w, a, now)
 		case pingAt.After(now):
 			next = earlier(next, earlier(pingAt, end))
 		case !pingAt.IsZero():
@@ -147,8 +156,8 @@ func (c *Conn) removeOverdue(now time.Time) (overdue []Receiver, silent, ping bo
 		default:
 			next = earlier(next, end)
 		}
-		if !c.transferred.IsZero() { // that allowance ends when the transfer does
-			next = earlier(next, now.Add(stalled))
+		if !c.transferred.IsZero() { // that allowance ends when the transfer does, or the node falls silent
+			next = earlier(next, now.Add(transferPoll))
 		}
 	}
 	if len(c.pending) > 0 && c.err == nil {
@@ -160,14 +169,14 @@ func (c *Conn) removeOverdue(now time.Time) (overdue []Receiver, silent, ping bo
 }
 
 // isSilent reports whether the overdue request w shows that the connection is dead. The caller holds mu.
-func (c *Conn) isSilent(w *waiting, now time.Time) bool {
-	quiet := now.Sub(later(c.heard, w.sent))
+func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
+	quiet := now.Sub(later(a.heard, w.sent))
 	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
-	if c.conn == nil || now.Before(c.transferred) || shortDeadline {
+	if c.conn == nil || now.Before(a.transferred) || shortDeadline {
 		return false
 	}
 	stoppedResponding := w.mode == whileAlive && quiet >= w.timeout
-	return !c.heard.After(w.sent) || stoppedResponding
+	return !a.heard.After(w.sent) || stoppedResponding
 }
 
 // pong receives the reply to a ping of the connection itself.

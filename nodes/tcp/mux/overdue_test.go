@@ -97,3 +97,21 @@ func TestConn_Patient(t *testing.T) {
 		})
 	}
 }
+
+// The allowance for a long request ends when the node falls silent, but each request keeps its own timeout.
+func TestConn_LongRequestToSilentNode(t *testing.T) {
+	for _, patient := range []bool{false, true} {
+		for _, silentAfter := range []time.Duration{0, 7250 * time.Millisecond} {
+			want := max(timeout, silentAfter)
+			connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+				begun := time.Now()
+				c.NodeSilent = func() bool { return time.Since(begun) >= silentAfter }
+				_, short := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, Patient: patient})
+				_, long := send(t, c, mux.Request{Op: events.OpPut, Message: make([]byte, 500_000), Timeout: time.Minute})
+
+				wantOverdue(t, short, begun, want, want+100*time.Millisecond)
+				wantOverdue(t, long, begun, want, want+100*time.Millisecond) // the connection is closed
+			})
+		}
+	}
+}

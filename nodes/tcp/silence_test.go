@@ -1,0 +1,88 @@
+package tcp
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/events/link"
+	"dht/nodes/nodetest"
+	"dht/nodes/tcp/mux"
+	"dht/nodes/tcp/resp"
+)
+
+// A long message gets its allowance only while the peer shows a sign of life.
+func TestPeer_LongMessageToSilentPeer(t *testing.T) {
+	const size, timeout = 200_000, 2 * time.Second
+	allowed := link.TransferTime(size) + timeout
+	for _, c := range []struct {
+		name                    string
+		heartbeats, pongs, leaf bool
+		roundTrip, want         time.Duration
+	}{
+		{name: "silent", want: timeout},
+		{name: "far and silent", roundTrip: 200 * time.Millisecond, want: 4 * time.Second},
+		{name: "sends heartbeats", heartbeats: true, want: allowed},
+		{name: "answers pings", pongs: true, want: allowed},
+		{name: "seen from a leaf", leaf: true, want: allowed},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes := nodetest.NewCluster(t, nodetest.Three(1, 3)).Nodes
+				if c.leaf {
+					nodes["linux"].BeatInterval = events.LeafInterval
+				}
+				var running sync.WaitGroup
+				defer running.Wait()
+				pool := NewPool(nodes["linux"], Options{Peers: map[string]string{"mac": "127.0.0.1:0"}})
+				defer pool.Close()
+
+				begun := time.Now()
+				mac := pool.peer("mac")
+				mac.estimate().Observe(begun.Add(-c.roundTrip), begun)
+				for l, pongs := range map[*lane]bool{&mac.main: false, &mac.express: c.pongs} {
+					near, far := net.Pipe()
+					conn := mac.newConn(mac.estimate())
+					defer conn.Fail(net.ErrClosed)
+					l.conn.Store(conn)
+					running.Go(func() { _ = l.serve(conn, near, false) })
+					running.Go(func() { answerPings(far, pongs) })
+				}
+
+				var took time.Duration
+				done := make(chan error, 1)
+				mac.send(events.OpPut, make([]byte, size), func(_ []byte, err error) {
+					took = time.Since(begun)
+					done <- err
+				})
+				for ; c.heartbeats && len(done) == 0; time.Sleep(events.BeatEvery) {
+					nodes["linux"].HandleHeartbeat(nodes["mac"].Heartbeat(), events.PathNATS)
+				}
+				if err := <-done; !errors.Is(err, mux.ErrOverdue) || took != c.want {
+					t.Errorf("%v after %s, want a timeout after %s", err, took, c.want)
+				}
+			})
+		})
+	}
+}
+
+// answerPings reads conn until it is closed, and replies to every request if pongs is set.
+func answerPings(conn net.Conn, pongs bool) {
+	if !pongs {
+		_, _ = io.Copy(io.Discard, conn)
+		return
+	}
+
+	in := resp.NewReader(conn, resp.Limits{Args: 4, Bulk: 1 << 10, Command: 1 << 10})
+	for in.Fill() == nil {
+		for args, ok, _ := in.Next(); ok; args, ok, _ = in.Next() {
+			number, _, _ := mux.ParseRequest(args)
+			_, _ = conn.Write(mux.AppendReply(nil, number, nil))
+		}
+	}
+}
