@@ -21,13 +21,14 @@ func TestPeer_LongMessageToSilentPeer(t *testing.T) {
 	const size, timeout = 200_000, 2 * time.Second
 	allowed := link.TransferTime(size) + timeout
 	for _, c := range []struct {
-		name                    string
-		heartbeats, pongs, leaf bool
-		roundTrip, want         time.Duration
+		name            string
+		pongs, leaf     bool
+		lastHeartbeat   time.Duration
+		roundTrip, want time.Duration
 	}{
 		{name: "silent", want: timeout},
-		{name: "far and silent", roundTrip: 200 * time.Millisecond, want: 4 * time.Second},
-		{name: "sends heartbeats", heartbeats: true, want: allowed},
+		{name: "far", roundTrip: 200 * time.Millisecond, lastHeartbeat: time.Second, want: 5 * time.Second},
+		{name: "sends heartbeats", lastHeartbeat: allowed, want: allowed},
 		{name: "answers pings", pongs: true, want: allowed},
 		{name: "seen from a leaf", leaf: true, want: allowed},
 	} {
@@ -60,7 +61,8 @@ func TestPeer_LongMessageToSilentPeer(t *testing.T) {
 					took = time.Since(begun)
 					done <- err
 				})
-				for ; c.heartbeats && len(done) == 0; time.Sleep(events.BeatEvery) {
+				for time.Since(begun) < c.lastHeartbeat {
+					time.Sleep(events.BeatEvery)
 					nodes["linux"].HandleHeartbeat(nodes["mac"].Heartbeat(), events.PathNATS)
 				}
 				if err := <-done; !errors.Is(err, mux.ErrOverdue) || took != c.want {

@@ -25,7 +25,7 @@ import (
 const (
 	connections = 14
 	interval    = 140 * time.Millisecond // between the requests of a connection, on average
-	keys        = 1000
+	keys        = 30                     // of each kind; few enough that most writes are forwarded to their coordinator
 	shortValue  = 100
 	recovery    = 5 * time.Second // from the end of a fault until the next, at least
 	redisAddr   = "127.0.0.1:6379"
@@ -239,18 +239,22 @@ func (c *cluster) take() (longest time.Duration, failed int) {
 
 // randomCommand returns a read, a write, an update or a transaction.
 func randomCommand(longValue int) [][]byte {
-	key := func(prefix string, count int) []byte { return fmt.Append(nil, prefix, rand.N(count)) }
+	key := func(prefix string) []byte { return fmt.Append(nil, prefix, rand.N(keys)) }
+	value := randomValue(shortValue)
+
 	switch n := rand.N(20); {
 	case n < 1:
-		return [][]byte{[]byte("SET"), key("value:", keys), randomValue(longValue)}
+		return [][]byte{[]byte("SET"), key("value:"), randomValue(longValue)}
 	case n < 5:
-		return [][]byte{[]byte("SET"), key("value:", keys), randomValue(shortValue)}
+		return [][]byte{[]byte("SET"), key("value:"), value}
 	case n < 8:
-		return [][]byte{[]byte("INCR"), key("counter:", keys/50)} // busy enough to be forwarded
+		return [][]byte{[]byte("INCR"), key("counter:")}
 	case n < 10:
-		return [][]byte{[]byte("HSET"), key("hash:", keys), []byte("field"), randomValue(shortValue)}
+		return [][]byte{[]byte("HSET"), key("hash:"), []byte("field"), value}
+	case n < 12:
+		return [][]byte{[]byte("MSET"), key("value:"), value, key("other:"), value}
 	}
-	return [][]byte{[]byte("GET"), key("value:", keys)}
+	return [][]byte{[]byte("GET"), key("value:")}
 }
 
 func randomValue(size int) []byte {
