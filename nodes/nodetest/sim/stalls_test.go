@@ -199,7 +199,7 @@ func (s *scenario) checkAdditions(c stall, a, b *addition) error {
 }
 
 // A guest adds 1, and a client of another node adds 10.
-func TestStalledGuest(t *testing.T) {
+func TestScenario_StalledGuest(t *testing.T) {
 	// These outlast, in turn: a guest's wait for its coordinator, a hold, and a request.
 	durations := []time.Duration{80 * time.Millisecond, 400 * time.Millisecond, 5 * time.Second}
 	forEachStall(t, durations, func(c stall) bool {
