@@ -3,10 +3,16 @@
 package cli_test
 
 import (
+	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/creack/pty"
 
 	"dht/configs"
 )
@@ -70,6 +76,50 @@ func TestShell_Asks(t *testing.T) {
 	if err != nil || strings.Contains(s.all+string(history), password) || strings.Contains(string(history), "\ny\n") {
 		t.Errorf("the password was shown, or an answer was saved: %q, %q, %v", s.all, history, err)
 	}
+}
+
+func TestShell_AsksForPasswordOnAnyTerminal(t *testing.T) {
+	w, password, _ := startAsWriter(t)
+	w.dht("put", "k", "first-value")
+	w.env = append(w.env, "NO_COLOR=1")
+
+	for name, size := range map[string]pty.Winsize{"dumb": {Rows: 24, Cols: 80}, "xterm": {}} {
+		s := w.startInTerminalOfSize(size, "TERM="+name, "shell")
+		s.answer("> ", "history k\r")
+		s.answer("user name [admin]: ", "\r")
+		s.answer("password: ", password+"\r")
+		s.expect("first-value")
+		s.answer("> ", "exit\r")
+		s.wantExit(0)
+		if strings.Contains(s.all, password) {
+			t.Errorf("TERM=%s shows the password: %q", name, s.all)
+		}
+	}
+}
+
+func TestUI_KnowsThePrefixes(t *testing.T) {
+	w, _, _ := startAsWriter(t)
+	w.env = append(w.env, "NATS_USER=", "NATS_PASSWORD=") // the admin
+	password := strings.TrimSpace(w.dht("users", "add", "two", "--role", "writer", "--keys", "a/", "--keys", "b/", "-q"))
+	w.env = append(w.env, "NATS_USER=two", "NATS_PASSWORD="+password)
+
+	s := w.startInTerminal("NO_COLOR=1", "ui", "--no-browser")
+	s.expect("Press Ctrl-C")
+	response, err := http.Get(regexp.MustCompile(`http://\S+`).FindString(s.all) + "v1/status")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	var status struct{ Scope []string }
+	if err := json.NewDecoder(response.Body).Decode(&status); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(status.Scope, []string{"a/", "b/"}) {
+		t.Errorf("the scope is %q; want a/ and b/", status.Scope)
+	}
+	s.typeKeys("\x03")
+	s.wantExit(0)
 }
 
 func TestTerminal_AsksForAdmin(t *testing.T) {

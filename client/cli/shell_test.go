@@ -244,10 +244,15 @@ type terminal struct {
 // startInTerminal starts a command in a pseudo-terminal.
 func (w *workspace) startInTerminal(env string, args ...string) *terminal {
 	w.t.Helper()
+	return w.startInTerminalOfSize(pty.Winsize{Rows: 24, Cols: 80}, env, args...)
+}
+
+func (w *workspace) startInTerminalOfSize(size pty.Winsize, env string, args ...string) *terminal {
+	w.t.Helper()
 	s := &terminal{t: w.t, cmd: w.command(args...), output: make(chan string)}
 	s.cmd.Env = append(w.env, env)
 	var err error
-	if s.tty, err = pty.StartWithSize(s.cmd, &pty.Winsize{Rows: 24, Cols: 80}); err != nil {
+	if s.tty, err = pty.StartWithSize(s.cmd, &size); err != nil {
 		w.t.Fatal(err)
 	}
 	go func() {

@@ -36,7 +36,7 @@ func TestDialNATS_WrongPasswordAndStaleAddress(t *testing.T) {
 			conn.Close()
 		}
 	})
-	_, err = DialNATS([]string{l.Addr().String()}, []nats.Option{nats.Timeout(time.Minute)}, time.Minute)
+	_, err = DialNATS(t.Context(), []string{l.Addr().String()}, []nats.Option{nats.Timeout(time.Minute)}, time.Minute)
 	if !errors.Is(err, events.ErrPermission) {
 		t.Errorf("got %v, want %v", err, events.ErrPermission)
 	}

@@ -18,9 +18,9 @@ import (
 	"dht/events/link"
 )
 
-// connectNearest is like [nats.Connect], but begins with the server that responds first. timeout limits the wait for a
-// TCP connection. reached is false if no server has responded. Options that select the server or the dialer are obeyed.
-func connectNearest(servers []string, options []nats.Option, timeout time.Duration) (
+// connectNearest is like [nats.Connect], but begins with the server that responds first. timeout is that of [DialNATS].
+// reached is false if no server has responded. Options that select the server or the dialer are obeyed.
+func connectNearest(ctx context.Context, servers []string, options []nats.Option, timeout time.Duration) (
 	_ *nats.Conn, reached bool, err error) {
 	o := nats.GetDefaultOptions()
 	for _, server := range servers {
@@ -39,9 +39,11 @@ func connectNearest(servers []string, options []nats.Option, timeout time.Durati
 		conn, err := o.Connect()
 		return conn, true, err
 	}
+
+	d.hosts.Patience = timeout
 	if !o.NoRandomize && o.InProcessServer == nil && !o.RetryOnFailedConnect {
 		orderServers(o.Servers)
-		first, err := d.race(context.Background(), o.Servers, max(timeout, o.Timeout))
+		first, err := d.race(ctx, o.Servers, max(cmp.Or(timeout, DefaultTimeout), o.Timeout))
 		if err != nil {
 			return nil, false, err
 		}
@@ -54,7 +56,7 @@ func connectNearest(servers []string, options []nats.Option, timeout time.Durati
 			}
 		}()
 	}
-	conn, err := d.connect()
+	conn, err := d.connect(ctx)
 	return conn, true, err
 }
 

@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -16,6 +17,24 @@ const (
 	// maxHosts limits how many hosts a Dialer remembers.
 	maxHosts = 1024
 )
+
+type patienceKey struct{}
+
+// WithPatience returns a context whose users wait at most d for a look-up. Unlike a deadline, it limits nothing else.
+// It overrides [Dialer.Patience], unless d is 0.
+func WithPatience(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, patienceKey{}, d)
+}
+
+func patienceOf(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(patienceKey{}).(time.Duration)
+	return d
+}
+
+// LookupContext returns the context for a look-up without a [Dialer]. It obeys [WithPatience].
+func LookupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, cmp.Or(patienceOf(ctx), LookupTimeout))
+}
 
 // Dialer dials hosts, and remembers their addresses. The zero value is ready for concurrent use.
 //
@@ -64,8 +83,8 @@ func (d *Dialer) await(ctx context.Context, host string) (ips []string, stale bo
 	var late <-chan time.Time
 	if l.last != nil {
 		late = time.After(time.Until(l.begun.Add(promptly)))
-	} else if d.Patience > 0 {
-		late = time.After(d.Patience)
+	} else if patience := cmp.Or(patienceOf(ctx), d.Patience); patience > 0 {
+		late = time.After(patience)
 	}
 
 	select {

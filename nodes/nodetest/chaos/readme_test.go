@@ -97,14 +97,9 @@ func (m machine) natsRequest(t *testing.T, command string, login ...nats.Option)
 	return replies
 }
 
-// tourOneMachine runs the steps that use the Procfile's nodes, and then stops those.
+// tourOneMachine runs the steps that use the nodes of dht up, and then stops those.
 func tourOneMachine(t *testing.T, m machine, steps []tourStep, login ...nats.Option) {
 	t.Helper()
-	procfile, err := filepath.Abs("../../../Procfile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.start(t, "install -m 644 '"+procfile+"' .").wait(true)
 	run := func(command string) *process { return m.start(t, asUser+command) }
 
 	up := run(steps[0].command)
@@ -156,6 +151,12 @@ func TestManual_ReadmeTour(t *testing.T) {
 		machines[name] = m
 	}
 
+	procfile, err := filepath.Abs("../../../Procfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	machines["linux"].start(t, "install -m 644 '"+procfile+"' .").wait(true)
+
 	steps := readmeTour(t)
 	second := slices.IndexFunc(steps, func(s tourStep) bool { return s.machine != "" })
 	tourOneMachine(t, machines["linux"], steps[:second])
@@ -163,7 +164,7 @@ func TestManual_ReadmeTour(t *testing.T) {
 }
 
 // TestManual_ReadmeSecured types the README's part about one machine against a cluster as dht init makes it: with TLS,
-// users and three copies.
+// users and three copies. Without a Procfile, dht up starts that cluster, because it is the default.
 func TestManual_ReadmeSecured(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -171,7 +172,6 @@ func TestManual_ReadmeSecured(t *testing.T) {
 	m := machines["linux"].withUser(t)
 	m.start(t, asUser+"dht init home linux=127.0.0.1 mac=127.0.0.1 android=127.0.0.1").wait(true)
 	home := filepath.Join(m.dir, "home")
-	m.env = append(m.env, "DHT_CONFIG="+filepath.Join(home, "cluster.toml"))
 	user, password, err := configs.LoadLogin(filepath.Join(home, "login"))
 	if err != nil {
 		t.Fatal(err)

@@ -30,14 +30,53 @@ func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
 
 // Connect is like [Flags.Client], but always opens a new connection.
 func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
+	return Dial(ctx, g, g.connect)
+}
+
+// Dial calls connect with the cluster file that applies, and its options. If the user named only a server, that is the
+// default file if its CA has signed the server's certificate, and otherwise the example.
+func Dial[T any](ctx context.Context, g *Flags,
+	connect func(context.Context, *configs.Config, client.Options) (T, error)) (none T, _ error) {
+	if c, o, ok := g.pinnedDefault(); ok {
+		if conn, err := connect(ctx, c, o); !failedHandshake(err) {
+			return conn, err
+		}
+	}
+
 	c, err := g.loadClientConfig()
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	o, err := g.ClientOptions(c)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
+	return connect(ctx, c, o)
+}
+
+// pinnedDefault returns the default cluster file if it is worth trying on a named server. The options accept only
+// certificates of its CA. A file that is unusable must not keep the user from other clusters, so there is no error.
+func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
+	if !g.namesOnlyServer() {
+		return nil, o, false
+	}
+	c, err := g.LoadConfig()
+	if err != nil || c.TLS == "" {
+		return nil, o, false
+	}
+	o, err = g.ClientOptions(c)
+	return c, o, err == nil
+}
+
+// failedHandshake reports whether other TLS settings may avoid err. After a failed dial they would double the wait.
+func failedHandshake(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return false
+	}
+	return errors.Is(err, events.ErrUnreachable)
+}
+
+func (g *Flags) connect(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
 	if g.TCP != "" {
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
@@ -164,7 +203,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
-	if err := setCredentials(c, g.Login, &o); err != nil {
+	if err := setCredentials(c, g.Login, g.namesOnlyServer(), &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
@@ -237,15 +276,26 @@ func (s *Session) matches(g *Flags) bool {
 // share returns a client that uses the session's connection. The caller must close it.
 func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, error) {
 	s.mu.Lock()
+	conn := s.conn
+	s.mu.Unlock()
+	if conn != nil {
+		return conn.Share(o), nil
+	}
+
+	// Dial without the lock, or Tab and Ctrl-C would wait for the dial of the shell's greeting.
+	g := s.Flags
+	g.Bulk = true // a later line may be a bulk command
+	conn, err := g.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn == nil {
-		g := s.Flags
-		g.Bulk = true // a later line may be a bulk command
-		c, err := g.Connect(ctx)
-		if err != nil {
-			return nil, err
-		}
-		s.conn = c
+		s.conn = conn
+	} else {
+		_ = conn.Close()
 	}
 	return s.conn.Share(o), nil
 }

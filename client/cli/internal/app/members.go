@@ -63,7 +63,7 @@ func rememberAddresses(c *configs.Config, infos []events.Info) {
 // saves the current members, so that the machine can outlive those in its cluster file.
 func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
 	if !g.followsMembers(c) {
-		return client.Connect(o)
+		return client.ConnectContext(ctx, o)
 	}
 	hasNews := make(chan bool, 1)
 	o.NATS = append(o.NATS, nats.ConnectHandler(func(conn *nats.Conn) {
@@ -72,7 +72,7 @@ func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Opti
 		default:
 		}
 	}))
-	conn, err := client.Connect(o)
+	conn, err := client.ConnectContext(ctx, o)
 	if err != nil {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 	if w.Respond == nil {
 		return serveStore(ctx, w.Serve, ready)
 	}
-	conn, err := client.Dial(client.Options{Servers: w.Respond.Servers, NATS: app.Credentials()})
+	conn, err := client.DialContext(ctx, client.Options{Servers: w.Respond.Servers, NATS: app.Credentials()})
 	if err != nil {
 		return err
 	}

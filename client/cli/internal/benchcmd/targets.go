@@ -8,6 +8,7 @@ import (
 	"dht/client"
 	"dht/client/bench"
 	"dht/client/cli/internal/app"
+	"dht/configs"
 	"dht/events"
 )
 
@@ -89,16 +90,12 @@ func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error
 }
 
 // dialBus connects a client and exposes its NATS connection.
-func dialBus(a *app.App) (*bench.Bus, error) {
-	config, err := a.LoadConfig()
-	if err != nil {
-		return nil, err
-	}
-	o, err := a.ClientOptions(config)
-	if err != nil {
-		return nil, err
-	}
-	o.Conn, err = client.Dial(o)
+func dialBus(ctx context.Context, a *app.App) (*bench.Bus, error) {
+	o, err := app.Dial(ctx, &a.Flags, func(ctx context.Context, _ *configs.Config, o client.Options) (
+		_ client.Options, err error) {
+		o.Conn, err = client.DialContext(ctx, o)
+		return o, err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +109,7 @@ func dialBus(a *app.App) (*bench.Bus, error) {
 
 // startRaw starts one responder process per node, to measure the bus alone.
 func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err error) {
-	bus, err := dialBus(a)
+	bus, err := dialBus(ctx, a)
 	if err != nil {
 		return c, err
 	}

@@ -30,7 +30,7 @@ type discoveredCluster struct {
 // discover finds the cluster on the NATS server. Without --prefix it tries the default prefix, then listens for
 // heartbeats.
 func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
-	conn, err := client.Dial(client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
+	conn, err := client.DialContext(ctx, client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
 	if errors.Is(err, nats.ErrTLS) {
 		return r, credentialsRequiredError(j.server)
 	} else if err != nil {

@@ -7,7 +7,7 @@ import { DELIMITERS, matches } from './listing.js'
 import { Level } from './tree.js'
 import { legible, listed, plural, toBytes, toHex } from './words.js'
 
-// dht ui does not know whether its login is limited to some prefixes.
+// Nodes of v0.7.0 and older do not report to dht ui whether its login is limited to some prefixes.
 const NO_KEYS = servedByCommand ? 'This login sees no keys yet. Put one.' : 'There are no keys yet. Put one.'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
