@@ -1,10 +1,13 @@
 package local
 
 import (
+	"encoding/hex"
 	"errors"
 	"maps"
 	"net"
 	"net/netip"
+	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -140,8 +143,13 @@ func (w *wildcard) Close() error {
 	return err
 }
 
-// machineAddresses returns the addresses of all interfaces. Link-local ones have their zone.
+// machineAddresses returns the addresses of all interfaces, or at least those of IPv6. Link-local ones have their zone.
 func machineAddresses() (all []netip.Addr, _ error) {
+	// On Linux, [net.Interface.Addrs] fetches the addresses of all interfaces, so the loop below takes quadratic time.
+	if table, err := os.ReadFile("/proc/net/if_inet6"); err == nil {
+		return parseIPv6Table(string(table)), nil
+	}
+
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, err
@@ -165,4 +173,21 @@ func machineAddresses() (all []netip.Addr, _ error) {
 		}
 	}
 	return all, nil
+}
+
+// parseIPv6Table parses /proc/net/if_inet6. Each line begins with an address in hex, and ends with its interface.
+func parseIPv6Table(table string) (all []netip.Addr) {
+	for line := range strings.Lines(table) {
+		digits, _, _ := strings.Cut(line, " ")
+		raw, _ := hex.DecodeString(digits) // an error leaves too few bytes
+		ip, ok := netip.AddrFromSlice(raw)
+		if ip.IsLinkLocalUnicast() {
+			fields := strings.Fields(line)
+			ip = ip.WithZone(fields[len(fields)-1])
+		}
+		if ok {
+			all = append(all, ip)
+		}
+	}
+	return all
 }

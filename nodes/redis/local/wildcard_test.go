@@ -2,6 +2,7 @@ package local
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"runtime"
@@ -66,5 +67,13 @@ func TestWildcard_FailsIfIPv6PortIsTaken(t *testing.T) {
 
 	if _, err := Listen("0.0.0.0:" + port); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("got %v, want EADDRINUSE", err)
+	}
+}
+
+func TestParseIPv6Table(t *testing.T) {
+	got := parseIPv6Table("fd000db8000000000000000000000001 02 40 00 80     eth0\n" +
+		"fe800000000000000000000000000002 1a3 40 20 80 veth0123456789a\n\n")
+	if want := "[fd00:db8::1 fe80::2%veth0123456789a]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
 	}
 }
