@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,6 +17,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	clustersetup "dht/configs/setup"
+	"dht/nodes/access"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -57,6 +59,38 @@ func awaitReply(t *testing.T, url, want string, command ...string) {
 		}
 		return nil
 	})
+}
+
+func TestUsersAdd_SamePasswordKeepsTheHash(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	w, config, _ := startSecured(t, "", "linux")
+	hashAfter := func(password string, flags ...string) string {
+		cmd := w.command(append([]string{"users", "add", "blog", "--password-stdin"}, flags...)...)
+		cmd.Stdin = strings.NewReader(password)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		users, err := configs.LoadUsers(config.UsersFile())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return users[slices.IndexFunc(users, func(a access.Account) bool { return a.Name == "blog" })].Hash
+	}
+
+	first := hashAfter("the-first-password")
+	if hashAfter("the-first-password", "--role", "writer") != first {
+		t.Error("the same password got a new hash")
+	}
+	second := hashAfter("the-second-password")
+	if second == first {
+		t.Error("another password kept the hash")
+	}
+	if hashAfter("the-second-password", "--file-only") == second {
+		t.Error("--file-only kept a hash, although the nodes may have retired it")
+	}
 }
 
 func TestTerminal_RedisURL(t *testing.T) {

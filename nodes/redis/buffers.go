@@ -146,11 +146,12 @@ func (s *session) writeSlowly(b []byte) error {
 // feed pushes data from other goroutines to a client. Producers never block.
 type feed struct {
 	session      *session
-	user         *access.User    // nil if the server has no users
-	usersChanged <-chan struct{} // closed when user may have been removed
-	done         chan struct{}   // closed when run returns
-	wake         chan struct{}   // holds a token while there is something to write
-	spare        []byte          // the data of the last flush
+	account      *access.Account                // nil without a password login, or after logins as several users
+	usersChanged <-chan struct{}                // closed when account may have changed
+	adopt        func(now *access.Account) bool // reports whether the feed can go on with other rights; may be nil
+	done         chan struct{}                  // closed when run returns
+	wake         chan struct{}                  // holds a token while there is something to write
+	spare        []byte                         // the data of the last flush
 
 	mu     sync.Mutex // guards the fields below
 	unread []byte
@@ -161,7 +162,7 @@ type feed struct {
 const maxQueuedBytes = 128 << 20
 
 func newFeed(s *session) feed {
-	return feed{session: s, user: s.user, usersChanged: s.usersChanged, done: make(chan struct{}),
+	return feed{session: s, account: s.account.Load(), usersChanged: s.usersChanged, done: make(chan struct{}),
 		wake: make(chan struct{}, 1)}
 }
 
@@ -211,23 +212,29 @@ func (f *feed) run(flush func() error) {
 	}
 }
 
-// flush writes what swap returns, unless the user has been removed.
+// flush writes what swap returns, unless a change of the user ends the feed.
 func (f *feed) flush(swap func(spare []byte) []byte) error {
 	f.spare = swap(f.spare)
-	if f.userRemoved() {
+	if !f.revalidate() {
 		return events.ErrRefused
 	}
 	return f.session.write(f.spare)
 }
 
-func (f *feed) userRemoved() bool {
+// revalidate reports whether the feed may go on.
+func (f *feed) revalidate() bool {
 	select {
 	case <-f.usersChanged:
-		f.usersChanged = f.session.server.Users.Changed()
-		return !f.session.server.Users.IsCurrent(f.user)
 	default:
+		return true
+	}
+
+	f.usersChanged = f.session.server.Users.Changed()
+	if f.account == nil {
 		return false
 	}
+	now := f.session.server.Users.Renew(f.account)
+	return now == f.account || now != nil && f.adopt != nil && f.adopt(now)
 }
 
 // swap returns the queued data and reuses spare as the next buffer.

@@ -96,7 +96,7 @@ func (s *session) admit(args [][]byte) (call, error) {
 		c = resolveCall(cmd, args, s.nextDatabase())
 	}
 	if err == nil || !s.authenticated.Load() {
-		err = s.authorize(cmd, c.Args)
+		err = s.authorize(cmd, c.Args, c.db)
 	}
 	switch {
 	case s.in.Oversize() > 0:

@@ -171,7 +171,7 @@ func TestAccess_Pipelined(t *testing.T) {
 	}
 }
 
-// TestAccess_UserRemoved checks that a removed user's open connections are closed or lose their rights.
+// TestAccess_UserRemoved checks that a removed user's open connections are closed.
 func TestAccess_UserRemoved(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -199,8 +199,8 @@ func TestAccess_UserRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-closed // its reconnect is rejected
-	if got := send("SET", "x", "2"); !strings.HasPrefix(got, "-NOAUTH") {
-		t.Errorf("after the removal: got %s, want -NOAUTH", got)
+	if got := send("SET", "x", "2"); got == "+OK" || strings.HasPrefix(got, "-NOAUTH") {
+		t.Errorf("after the removal: got %s, want a closed connection", got)
 	}
 }
 
