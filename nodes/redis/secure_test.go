@@ -127,7 +127,11 @@ func TestSecure_MonitorRemoved(t *testing.T) {
 	v := s.connect(t, access.Admin)
 	v.want("MONITOR", "+OK\r\n")
 	writer := s.connect(t, access.Writer)
-	s.users.Replace(nil)
+	remaining, err := s.users.LogIn(t.Context(), "", "writer", "secret")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.users.Replace([]access.Account{*remaining})
 	writer.send("PING secret\r\n")
 	writer.reply()
 	if text, err := io.ReadAll(v.in); err != nil || strings.Contains(string(text), "secret") {
