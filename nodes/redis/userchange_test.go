@@ -28,7 +28,8 @@ func withChangingUser(t *testing.T) *changingUser {
 	u.rehash()
 	u.set(access.Writer, "l", "a")
 
-	bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){}, watch: map[*busEndpoint]*feed.Follower{}}
+	bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){},
+		watch: map[*busEndpoint]*feed.Follower{}}
 	bus.copies = 1
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	c.Notify = bus.notify
