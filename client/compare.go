@@ -141,6 +141,9 @@ func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) 
 		}
 		var changes []Change
 		for i, r := range v.client.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
+			if errors.Is(r.Err, events.ErrTooLarge) {
+				r = v.readUnwanted(ctx, &reqs[i], r)
+			}
 			if r.Err == nil || errors.Is(r.Err, events.ErrNotFound) {
 				changes = append(changes, v.changeFrom(&reqs[i], &r))
 			} else {
@@ -150,6 +153,17 @@ func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) 
 		failure = cmp.Or(v.applyAll(ctx, changes, overrule), failure)
 	}
 	return cmp.Or(failure, ctx.Err())
+}
+
+// readUnwanted repeats a read whose value did not fit in a message, without the value. It returns failed unless that
+// value also exceeds [WatchOptions.Values], and so is not needed.
+func (v *view) readUnwanted(ctx context.Context, req *events.Request, failed Each) Each {
+	req.Head = true
+	r := v.client.doMany(ctx, events.OpGet, []events.Request{*req}, []Option{Level(events.LevelQuorum)})[0]
+	if r.size <= int64(v.o.Values) {
+		return failed
+	}
+	return r
 }
 
 // applyAll applies the results of reads, and waits for the watcher whenever its queue is full.

@@ -66,6 +66,11 @@ type WatchOptions struct {
 	//
 	// The watch keeps the version of each key in memory, and ends with [events.ErrTooLarge] beyond four million keys.
 	Current bool
+	// Buffer lowers the bytes of keys and values that may wait for a slow caller. Zero means the maximum, 64 MiB.
+	Buffer int
+	// OnMemory, if it is set together with Current, is called before each change is yielded, with an estimate of the
+	// bytes that the watch holds.
+	OnMemory func(bytes int64)
 }
 
 // Watch is like [Client.WatchWith] for the keys with prefix, without values.
@@ -93,10 +98,15 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	o.Prefix = bytes.Clone(o.Prefix)
 	o.Values = max(0, min(o.Values, events.MaxValue))
 	q := newWatchQueue(c.clock)
+	if o.Buffer > 0 {
+		q.maxBytes = min(o.Buffer, maxQueuedBytes)
+	}
+	var v *view
 	var w *watch
 	var err error
 	if o.Current {
-		w, err = c.follow(ctx, newView(c, o, q))
+		v = newView(c, o, q)
+		w, err = c.follow(ctx, v)
 	} else {
 		w, err = c.subscribe(ctx, o, feed.Handler{Change: q.addOrDrop, Behind: q.addLoss})
 	}
@@ -112,6 +122,9 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 			}
 			if next.err == nil && !o.Current {
 				c.fetchMissingValue(w.ctx, &next.change, o.Values)
+			}
+			if o.Current && o.OnMemory != nil {
+				o.OnMemory(v.memory() + q.memory())
 			}
 			if !yield(next.change, next.err) {
 				return

@@ -23,6 +23,7 @@ var errSlowWatcher = errors.New("the watcher is too slow")
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
 	clock           *events.Clock // for the IDs of markers
+	maxBytes        int
 
 	mu    sync.Mutex // guards the fields below
 	items []watchItem
@@ -49,7 +50,15 @@ func (i *watchItem) isMarker() bool {
 
 func newWatchQueue(clock *events.Clock) *watchQueue {
 	return &watchQueue{filled: make(chan struct{}, 1), drained: make(chan struct{}, 1), clock: clock,
-		queued: map[string]int64{}}
+		maxBytes: maxQueuedBytes, queued: map[string]int64{}}
+}
+
+// memory estimates the bytes that q holds. It keeps the space of items that have been taken.
+func (q *watchQueue) memory() int64 {
+	const itemOverhead = 250 // in items and queued
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return int64(q.bytes + cap(q.start)*itemOverhead)
 }
 
 // add queues a change, unless the queue is full.
@@ -64,7 +73,7 @@ func (q *watchQueue) add(c Change) bool {
 func (q *watchQueue) combine(c Change) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < maxQueuedBytes {
+	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < q.maxBytes {
 		item := &q.items[at-q.head]
 		q.bytes += len(c.Value) - len(item.change.Value)
 		item.change = c
@@ -81,7 +90,7 @@ func (q *watchQueue) combine(c Change) bool {
 func (q *watchQueue) tail() int64 { return q.head + int64(len(q.items)) }
 
 func (q *watchQueue) push(item watchItem) bool {
-	if len(q.items) >= maxQueuedChanges || q.bytes >= maxQueuedBytes {
+	if len(q.items) >= maxQueuedChanges || q.bytes >= q.maxBytes {
 		return false
 	}
 	grows := len(q.items) == cap(q.items)
@@ -194,7 +203,7 @@ func (q *watchQueue) shift() (item watchItem) {
 		q.items = q.start
 	}
 	q.bytes -= len(item.change.Key) + len(item.change.Value)
-	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= maxQueuedBytes/2 {
+	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= q.maxBytes/2 {
 		signal(q.drained)
 	}
 	return item

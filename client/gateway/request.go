@@ -25,6 +25,8 @@ type request struct {
 	After64  []byte  `json:"after64,omitempty"`
 	Limit    int     `json:"limit,omitempty"`
 	Values   bool    `json:"values,omitempty"`
+
+	nullKey bool // "key" or "key64" is null
 }
 
 // parseRequest decodes a message that may have the given fields, and others that begin with "x-". An empty message has
@@ -45,6 +47,9 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		plain, isBase64 := strings.CutSuffix(name, "64")
 		mayBeBase64 := plain == "key" || plain == "prefix" || plain == "after"
+		if plain == "key" && string(fields[name]) == "null" {
+			r.nullKey = true
+		}
 		switch {
 		case strings.HasPrefix(name, "x-"):
 		case !slices.Contains(valid, plain), isBase64 && !mayBeBase64:
