@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { createInterface } from 'node:readline'
 import { isDeepStrictEqual } from 'node:util'
-import { ServiceError } from 'nats'
+import { delay, headers, ServiceError } from 'nats'
 
 const dir = process.argv[2]
 const rules = { linux: 'otherwise', mac: 'otherwise', android: 'prefix "phone/"' }
@@ -80,6 +80,66 @@ async function checkFollow({ nc, dht, list, follow }) {
   assert.deepEqual(listed, ['greeting', 'visits', 'w/android'])
 }
 
+// checkAskAgain plays the node for a request that real nodes refuse. A watcher that has left its inbox ignores a marker there.
+async function checkAskAgain({ nc, follow }) {
+  const requests = nc.subscribe('dht.any.follow')
+  let accepted = 0
+  follow({ mock: true }, () => accepted++)
+
+  const failure = headers()
+  failure.set('Nats-Service-Error', 'a mock error')
+  const codes = ['unreachable', 'busy']
+  for await (const request of requests) {
+    if (!request.string().includes('mock')) continue
+    assert.equal(accepted, codes.length ? 0 : 1)
+    if (!codes.length) break
+    request.respond(JSON.stringify({ code: codes.shift() }), { headers: failure })
+    request.respond('{"seq":1,"event":"current"}')
+    request.respond('{"seq":0}') // a gap
+  }
+}
+
+// slowLink relays 2 Mbit/s from a server. After cut, its connections stay open and carry nothing, as after a power cut.
+async function slowLink(address) {
+  const [host, port] = address.split(':')
+  const link = { connections: 0, cut: false }
+  const server = net.createServer(async near => {
+    link.connections++
+    const far = net.connect(port, host)
+    near.on('error', () => {}).on('data', data => link.cut || far.write(data))
+    try {
+      for await (const data of far) {
+        if (!link.cut) near.write(data)
+        await delay(data.length / 250)
+      }
+    } catch { near.destroy() }
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  link.address = `127.0.0.1:${server.address().port}`
+  return link
+}
+
+// checkSlowLink expects the watcher to keep a slow server, and to leave a dead one long before the library's pings would.
+async function checkSlowLink({ dht }) {
+  for (let i = 0; i < 30; i++) await dht('put', { key: `slow/${i}`, value: 'v'.repeat(100_000) })
+  const link = await slowLink(process.env.NATS_URL)
+  process.env.NATS_URL = link.address
+  const log = console.log
+  console.log = () => {}
+  const { nc, follow } = await import(`${dir}/example.mjs?slow`)
+  console.log = log
+  assert.equal(nc.options.timeout, 3000) // or a dial of the dead server takes 20 s
+
+  const changes = new EventEmitter()
+  follow({ prefix: 'slow/' }, values => changes.emit(`${values.size} keys`))
+  await once(changes, '30 keys')
+  assert.deepEqual([nc.getServer(), link.connections], [link.address, 1])
+
+  link.cut = true
+  await Promise.all([once(changes, '29 keys'), dht('delete', { key: 'slow/0' })])
+  await nc.close()
+}
+
 async function check(example) {
   const { nc, dht } = example
   await Promise.all(Array.from({ length: 100 }, async (_, i) => {
@@ -101,6 +161,8 @@ async function check(example) {
   assert.deepEqual({ instances, puts }, { instances: 3, puts: 102 })
 
   await checkFollow(example)
+  await checkSlowLink(example)
+  await checkAskAgain(example)
 
   nodes.android.kill()
   await once(nodes.android, 'exit')

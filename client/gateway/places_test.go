@@ -81,7 +81,7 @@ func TestPlaces_Memory(t *testing.T) {
 
 	refused := hold("b", answering, 10)
 	wantEnded(t, events.ErrBusy, refused)
-	p.resize(refused.stream, 50, true) // it has not noticed yet
+	p.resize(refused.stream, 1, true) // it has not noticed yet
 
 	p.resize(old.stream, 70, false)
 	p.resize(newer.stream, 30, true) // it has not grown
