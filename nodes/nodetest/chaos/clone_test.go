@@ -23,6 +23,22 @@ func TestClone_BootsFirst(t *testing.T) {
 	}
 }
 
+// cloneDisk gives m the files of the original. The machines of a test share a file system, so their paths differ, which
+// those of a real clone do not. The record of the last run must therefore name the clone's data directory.
+func (m machine) cloneDisk(t *testing.T, original machine) {
+	t.Helper()
+	m.start(t, "cp -a '"+original.dir+"/.' .").wait(true)
+	for path, text := range m.files(t) {
+		if !strings.HasPrefix(filepath.Base(path), "machine-") {
+			continue
+		}
+		text = strings.ReplaceAll(text, original.dir, m.dir)
+		if err := os.WriteFile(filepath.Join(m.dir, path), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func testClone(t *testing.T, writes bool) {
 	_, machines := addMachines(t, "linux", "pi", "clone")
 	linux, pi, clone := machines["linux"], machines["pi"], machines["clone"]
@@ -42,7 +58,7 @@ func testClone(t *testing.T, writes bool) {
 	dht("put pi/lamp old")
 	dht("put pi/door open")
 	original.stop()
-	clone.start(t, "cp -a '"+pi.dir+"/.' .").wait(true)
+	clone.cloneDisk(t, pi)
 	original = boot(pi)
 	dht("put pi/lamp new")
 	original.stop()

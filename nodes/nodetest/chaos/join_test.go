@@ -46,7 +46,12 @@ func (p *process) output() string {
 
 func (m machine) start(t *testing.T, command string) *process {
 	t.Helper()
-	p := &process{t: t, cmd: exec.Command("sh", "-c", "exec "+command), exited: make(chan struct{})}
+	script := "exec " + command // so that signals reach the program
+	if rest, ok := strings.CutPrefix(command, "cd && "); ok {
+		script = "cd && exec " + rest
+	}
+
+	p := &process{t: t, cmd: exec.Command("sh", "-c", script), exited: make(chan struct{})}
 	p.cmd.Dir, p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = m.dir, m.environ(), p, p
 	if err := m.Do(p.cmd.Start); err != nil {
 		t.Fatal(err)
