@@ -57,7 +57,7 @@ func Dial[T any](ctx context.Context, g *Flags,
 // pinnedDefault returns the default cluster file if it is worth trying on a named server. The options accept only
 // certificates of its CA. A file that is unusable must not keep the user from other clusters, so there is no error.
 func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
-	if !g.namesOnlyServer() {
+	if !g.NamesOnlyServer() {
 		return nil, o, false
 	}
 	c, err := g.LoadConfig()
@@ -68,9 +68,13 @@ func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
 	return c, o, err == nil
 }
 
-// failedHandshake reports whether other TLS settings may avoid err. After a failed dial they would double the wait.
+// failedHandshake reports whether other TLS settings may avoid err. After a failed dial, or with a frozen server, they
+// would only double the wait.
 func failedHandshake(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return false
+	}
+	if cause, ok := errors.AsType[net.Error](err); ok && cause.Timeout() {
 		return false
 	}
 	return errors.Is(err, events.ErrUnreachable)
@@ -203,7 +207,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
-	if err := setCredentials(c, g.Login, g.namesOnlyServer(), &o); err != nil {
+	if err := setCredentials(c, g.Login, g.NamesOnlyServer(), &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))

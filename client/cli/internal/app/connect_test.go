@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"dht/client"
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
@@ -174,5 +175,31 @@ func TestSession_DoesNotWaitForAnotherDial(t *testing.T) {
 	cancel()
 	if _, err := g.Client(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v; want the error of the context", err)
+	}
+}
+
+// A second attempt, with the example's settings, would double the timeout.
+func TestDial_FrozenServerIsTriedOnce(t *testing.T) {
+	frozen, err := net.Listen("tcp", "127.0.0.1:0") // the kernel completes connections, and nothing reads them
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+
+	file := createCluster(t).File
+	addr := frozen.Addr().String()
+	for _, g := range []*Flags{{TCP: addr}, {servers: []string{addr}}} {
+		g.ConfigFile = file
+		g.foundFile = file
+		g.setTimeout(100 * time.Millisecond)
+
+		attempts := 0
+		_, err := Dial(t.Context(), g, func(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
+			attempts++
+			return g.connect(ctx, c, o)
+		})
+		if attempts != 1 || !errors.Is(err, events.ErrUnreachable) {
+			t.Errorf("tcp=%q: %d attempts, and then %v; want 1 and no answer", g.TCP, attempts, err)
+		}
 	}
 }
