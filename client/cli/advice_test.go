@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -22,5 +23,17 @@ func TestAdvice_NoNodeAnswers(t *testing.T) {
 		if status != 5 || !strings.Contains(stderr.String(), ": is the cluster up? run dht doctor to diagnose") {
 			t.Errorf("dht %s: status %d, stderr %q; want status 5 and advice to run dht doctor", line, status, &stderr)
 		}
+	}
+}
+
+// Checks that were canceled say nothing about the cluster.
+func TestDoctor_Interrupted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	var stdout strings.Builder
+	status := cli.Run(ctx, []string{"-c", "example", "doctor"}, nil, &stdout, t.Output())
+	if status != 130 || stdout.Len() > 0 {
+		t.Errorf("exit status %d, want 130 and no findings:\n%s", status, &stdout)
 	}
 }
