@@ -36,7 +36,7 @@ type Beat struct {
 	Run          Version      `json:"run"`                     // identifies the process
 	Map          MapID        `json:"map"`                     // the node's cluster map
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"` // until the next one
-	Clean        bool         `json:"clean,omitempty"`         // it owns all its records, including tombstones
+	Clean        bool         `json:"clean,omitempty"`         // it has no record left to hand over
 	Going        bool         `json:"going,omitempty"`         // the last heartbeat before shutdown
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
 	Date         int64        `json:"date,omitempty"`          // its expiry clock, see [Calendar]; 0 until that has begun

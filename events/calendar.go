@@ -17,7 +17,8 @@ import (
 //   - [Calendar.Follow] sets it ahead to the expiry clocks of other nodes.
 //   - [Calendar.Hear] corrects its drift from the wall clocks of at least half of the nodes.
 //
-// The nodes' clocks still differ a little. [Calendar.Bounds], [Calendar.Agreed] and [Calendar.Ahead] say by how much.
+// Clocks of different nodes still differ a little. [Calendar.Bounds], [Calendar.Agreed] and [Calendar.Ahead] say by how
+// much. A step sets the clock ahead at once, and a slew changes its rate. See docs/design/clocks.md.
 //
 // It is safe for concurrent use.
 type Calendar struct {

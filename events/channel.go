@@ -7,9 +7,12 @@ import "strings"
 func (s Subjects) Channel(name []byte) string {
 	const hex = "0123456789ABCDEF"
 	b := append(make([]byte, 0, len(s.prefix)+len(name)+16), s.prefix+channelToken...)
+
+	// A subject cannot end with an empty token, and a lone % is no valid escape.
 	if len(name) == 0 {
 		return string(append(b, '%'))
 	}
+
 	for i, c := range name {
 		separates := i > 0 && b[len(b)-1] != '.' && i+1 < len(name) && name[i+1] != '.'
 		strayDot := c == '.' && !separates
@@ -19,6 +22,7 @@ func (s Subjects) Channel(name []byte) string {
 			b = append(b, c)
 		}
 	}
+
 	return string(b)
 }
 
@@ -33,6 +37,7 @@ func (s Subjects) ChannelOf(subject string) []byte {
 	if text == "%" {
 		return []byte{}
 	}
+
 	name := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
 		if text[i] == '%' && i+2 < len(text) {

@@ -2,7 +2,7 @@ package events
 
 import "strings"
 
-// condition defines how an error code appears in each interface.
+// condition defines how an error code appears in each interface. One table keeps the interfaces from disagreeing.
 type condition struct {
 	code   Code
 	words  string // the error message

@@ -3,7 +3,12 @@
 //
 // A message is one or more entries. An entry is a line of JSON, its head, followed by the raw bytes of the value.
 // [AppendRequests] and [DecodeRequests] encode and decode requests, [AppendAnswers] and [DecodeAnswers] answers. The
-// format and every field are specified in docs/reference/messages.md.
+// format and every field are specified in docs/reference/messages.md. Read request.go and answer.go first, and then
+// record.go and version.go. Terms such as owner, coordinator, ballot and intent are defined in
+// docs/reference/glossary.md.
+//
+// Nodes and clients of all releases talk to each other, so nothing on the wire is ever renamed or removed. Some Go
+// names therefore keep older words: a calendar is the expiry clock, a date is its reading, and a beat is a heartbeat.
 //
 // Errors wrap a [Code], which survives the trip over the network, so [errors.Is] works on both sides.
 //

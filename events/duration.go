@@ -20,10 +20,14 @@ func ParseDuration(text string) (time.Duration, error) {
 		}
 		return d, nil
 	}
+
+	// The groups are the sign, the weeks, the days, and a rest that package time can parse.
 	parts := regexp.MustCompile(`^([+-]?)(?:([\d.]+)w)?(?:([\d.]+)d)?([\d.][^dw]*)?$`).FindStringSubmatch(text)
 	if parts == nil {
 		return 0, invalid
 	}
+
+	// Weeks and days are parsed as hours and then multiplied, which allows fractions such as 1.5d.
 	var sum time.Duration
 	for _, p := range []struct {
 		number, unit string
@@ -38,6 +42,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		}
 		sum += d * p.factor
 	}
+
 	if parts[1] == "-" {
 		sum = -sum
 	}

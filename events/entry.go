@@ -12,6 +12,10 @@ import (
 	"dht/events/jsontext"
 )
 
+// An entry of a message is a head, which is one line of JSON, and a value. The value is either a field of the head,
+// which is easier to write by hand, or the raw bytes after the line. This file has the parts that requests, answers and
+// events share: scanner and body decode an entry, and head encodes one.
+
 // body collects the fields of a head that describe its value.
 type body struct {
 	size   int64 // -1 if absent
@@ -19,6 +23,7 @@ type body struct {
 	inHead bool // the value is in the head
 }
 
+// field reads a field that describes the value, and skips any other.
 func (b *body) field(s *scanner, name []byte) (err error) {
 	switch string(name) {
 	case "size":
@@ -43,6 +48,7 @@ func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	if err := s.EndOfLine(); err != nil {
 		return nil, nil, unreadable("the head", err)
 	}
+
 	rest = s.Rest()
 	switch {
 	case b.inHead && b.size > 0:
@@ -50,6 +56,7 @@ func (b *body) split(s *scanner) (value, rest []byte, err error) {
 	case b.inHead:
 		return b.inline, rest, nil
 	case b.size < 0:
+		// Without a size, the value is the rest of the message.
 		return rest, nil, nil
 	case b.size > int64(len(rest)):
 		return nil, nil, fmt.Errorf("%w: size is %d bytes, but %d follow", ErrBadRequest, b.size, len(rest))
@@ -153,6 +160,8 @@ type head struct {
 	sep byte
 }
 
+// name returns the head so far, followed by the name of a new field. The caller appends its value, and stores the
+// result.
 func (h *head) name(name string) []byte {
 	b := append(h.buf, h.sep, '"')
 	h.sep = ','
@@ -228,10 +237,13 @@ func (h *head) end(value []byte, last bool) []byte {
 	if len(value) > 0 || !last {
 		h.buf = strconv.AppendInt(h.name("size"), int64(len(value)), 10)
 	}
+
+	// A head without fields has not been opened yet.
 	if h.sep == '{' {
 		h.buf = append(h.buf, '{')
 	}
 	h.buf = append(h.buf, '}')
+
 	if len(value) == 0 && last {
 		return h.buf
 	}

@@ -8,7 +8,7 @@ type Disk struct {
 	Size int64 `json:"size"`
 }
 
-// Healing is a node's state in the automatic removal of nodes that stay down.
+// Healing is a node's state in the automatic removal of nodes that stay down. Package heal does that work.
 type Healing struct {
 	AfterMS int64 `json:"after_ms,omitempty"` // its heal_after setting; 0: off
 	// DownMS is how long each other node has been down, excluding the time that this node was asleep or cut off.

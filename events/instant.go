@@ -7,7 +7,7 @@ import (
 )
 
 // Instant is a time on the cutoff clock of one process, in milliseconds from a random origin. That clock counts sleep
-// and is never set. See [Request.Cutoff].
+// and is never set. A node refuses a write whose cutoff has passed on it; see [Request.Cutoff].
 type Instant int64
 
 // Add returns t+d, rounded toward t.

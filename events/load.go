@@ -46,8 +46,8 @@ type Histogram struct {
 }
 
 const (
-	shortest = 8 // 256 ns, as a power of two
-	octaves  = 26
+	shortest = 8  // 256 ns, as a power of two
+	octaves  = 26 // powers of two, up to 17 s
 
 	// Buckets is the number of buckets. The last one has no upper bound.
 	Buckets = 1 + 2*octaves + 1
@@ -58,6 +58,8 @@ func BucketOf(d time.Duration) int {
 	if d < 1<<shortest {
 		return 0
 	}
+
+	// The highest bit gives the power of two, and the next one the half of that range.
 	n := bits.Len64(uint64(d))
 	upperHalf := int(d>>(n-2)) & 1
 	return min(1+2*(n-1-shortest)+upperHalf, Buckets-1)
@@ -89,6 +91,8 @@ func (h Histogram) Quantile(q float64) time.Duration {
 			below += float64(c)
 			continue
 		}
+
+		// The samples are assumed to be spread evenly over their bucket.
 		lower := time.Duration(0)
 		if i > 0 {
 			lower = BucketBound(i - 1)
@@ -112,8 +116,10 @@ func (h Histogram) Plus(other Histogram) Histogram {
 
 func (h Histogram) since(earlier Histogram) Histogram {
 	if h.Count() < earlier.Count() {
+		// The node has restarted.
 		return h
 	}
+
 	since := Histogram{Counts: append([]int64(nil), h.Counts...), SumNS: h.SumNS - earlier.SumNS}
 	for i, c := range earlier.Counts {
 		if i < len(since.Counts) {

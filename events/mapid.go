@@ -34,10 +34,12 @@ func (id MapID) appendTo(b []byte) []byte {
 
 // ParseMapID reads "epoch-hash". Anything else is [ErrBadRequest].
 func ParseMapID(b []byte) (id MapID, err error) {
+	// The hyphen is followed by 16 digits.
 	cut := len(b) - 17
 	if cut < 1 || b[cut] != '-' {
 		return MapID{}, fmt.Errorf("%w: map %q is not of the form epoch-hash", ErrBadRequest, clip(b))
 	}
+
 	var hash [8]byte
 	id.Epoch, err = strconv.ParseUint(string(b[:cut]), 10, 64)
 	if err == nil {

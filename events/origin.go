@@ -2,6 +2,9 @@ package events
 
 // Origin identifies a node's store. It distinguishes the store that holds the node's keys from an empty one that was
 // created by mistake, for example because a disk was not mounted.
+//
+// Nodes remember the newest version that each peer has reported; see [Beat.Newest]. A store that lacks that version is
+// either a different one, or an older copy of the same one, such as a restored backup.
 type Origin struct {
 	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
 	// that of an earlier release.

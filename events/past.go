@@ -6,7 +6,8 @@ import (
 )
 
 // Past records the newest version at recent points in time. It converts an age on the monotonic clock to a version,
-// which can be compared with others even if wall clocks are wrong. It is safe for concurrent use.
+// which can be compared with others even if wall clocks are wrong. A store thereby finds the tombstones that are old
+// enough to purge. It is safe for concurrent use.
 type Past struct {
 	keep time.Duration // length of the history
 
@@ -30,9 +31,13 @@ func NewPast(keep time.Duration) *Past { return &Past{keep: keep} }
 func (p *Past) Note(now time.Time, v Version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// Keep one point that is older than keep, so that At has an answer for that age.
 	for len(p.points) > 1 && now.Sub(p.points[1].at) >= p.keep {
 		p.points = p.points[1:]
 	}
+
+	// Move the last point forward until it is far enough from the one before. That bounds the number of points.
 	last := len(p.points) - 1
 	if last > 0 && now.Sub(p.points[last-1].at) < p.keep/pastPoints {
 		p.points[last] = point{now, v}

@@ -10,6 +10,7 @@ import (
 // ScanPlace returns a key's position in scan order, which is never 0. It is a hash that all nodes share, so a scan can
 // resume on any node from a numeric cursor. It must not change between releases.
 func ScanPlace(key []byte) uint32 {
+	// The constant is 2⁶⁴ divided by the golden ratio, as in Fibonacci hashing.
 	h := uint64(len(key)) * 0x9e3779b97f4a7c15
 	for ; len(key) >= 8; key = key[8:] {
 		h = mix(h ^ binary.LittleEndian.Uint64(key))

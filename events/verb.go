@@ -5,6 +5,9 @@ import (
 	"regexp"
 )
 
+// A verb is a management task that is sent as an [OpApply] request in place of a cluster map. Its value is the name of
+// the task on one line, followed by a body.
+
 // verbLine matches the beginning of a value that [EncodeVerb] has returned. No cluster map begins like that.
 var verbLine = regexp.MustCompile(`^[a-z][a-z-]{0,63}\n`)
 

@@ -65,7 +65,8 @@ func ParseVersion(b []byte) (v Version, err error) {
 	if len(b) != 36 || b[8] != '-' || b[13] != '-' || b[18] != '-' || b[23] != '-' {
 		return Version{}, fmt.Errorf("%w: version %q is not a UUID of 36 characters", ErrBadRequest, clip(b))
 	}
-	// Three times as fast as uuid.ParseBytes, which takes other spellings too.
+
+	// This is three times as fast as uuid.ParseBytes, which accepts other spellings too.
 	var digits [32]byte
 	copy(digits[copy(digits[:], b[:8]):], b[9:13])
 	copy(digits[12:], b[14:18])
@@ -74,20 +75,24 @@ func ParseVersion(b []byte) (v Version, err error) {
 	if _, err := hex.Decode(v[:], digits[:]); err != nil {
 		return Version{}, fmt.Errorf("%w: version %q: %v", ErrBadRequest, clip(b), err)
 	}
+
 	if u := uuid.UUID(v); u.Version() != 7 || u.Variant() != uuid.RFC4122 {
 		return Version{}, fmt.Errorf("%w: version %q is not a UUIDv7", ErrBadRequest, clip(b))
 	}
 	return v, nil
 }
 
+// counterBits is the width of the counter that orders the versions of one millisecond.
 const counterBits = 12
 
-// tick is the clock part of v: milliseconds, then the counter.
+// tick returns the clock part of v as one number: the milliseconds, and then the counter. It skips the four bits of the
+// UUID's version between them.
 func (v Version) tick() uint64 {
 	hi := binary.BigEndian.Uint64(v[:8])
 	return hi>>16<<counterBits | hi&(1<<counterBits-1)
 }
 
+// newVersion is the inverse of [Version.tick], and adds the random bits and those that RFC 9562 prescribes.
 func newVersion(tick, random uint64) (v Version) {
 	const version7, variant = 7 << 12, 2 << 62
 	binary.BigEndian.PutUint64(v[:8], tick>>counterBits<<16|version7|tick&(1<<counterBits-1))
@@ -112,6 +117,7 @@ func LastAt(t time.Time) Version { return newVersion(tickAt(t)|(1<<counterBits-1
 // was coalesced into write v and is never stored.
 func (v Version) Earlier(n int) Version {
 	const random = 1<<62 - 1
+	// The bits above the random ones are the UUID's variant. The subtraction stops at zero, to leave them intact.
 	bits := binary.BigEndian.Uint64(v[8:])
 	binary.BigEndian.PutUint64(v[8:], bits&^random|(bits&random-min(bits&random, uint64(n))))
 	return v
@@ -165,6 +171,7 @@ func (c *Clock) NextAt(now time.Time) Version {
 // EventID returns an ID for an event at time now. Users see its time, so it uses the wall clock if a wrong clock has
 // pushed the counter far ahead.
 func (c *Clock) EventID(now time.Time) Version {
+	// The limit is one second.
 	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
 		return newVersion(wall, c.random())
 	}

@@ -46,8 +46,8 @@ type Collection struct {
 	elements []Element
 	index    map[string]int // positions in elements, by name
 	unsorted bool           // sorting is deferred, so that many calls of Put cost one sort
-	writes   int
-	log      *changeLog // nil until the first lazy value
+	writes   int            // see [Collection.Writes]
+	log      *changeLog     // nil until the first lazy value
 
 	undoable bool     // since Savepoint, only Put has changed c
 	undo     []change // reverts each of those calls
@@ -98,8 +98,10 @@ func (c *Collection) Put(e Element) {
 	if e.Score == 0 {
 		e.Score = 0 // Redis drops the sign of a negative zero
 	}
+
 	c.logUndo(e.Name)
 	c.logChange(change{Element: e})
+
 	c.writes++
 	c.unsorted = c.kind == SortedSet
 	if i, found := c.index[string(e.Name)]; found {
@@ -121,6 +123,7 @@ func (c *Collection) Remove(names ...[]byte) int {
 		delete(c.index, string(name))
 	}
 
+	// The index has lost the removed names, and the elements have not yet.
 	removed := len(c.elements) - len(c.index)
 	if removed > 0 {
 		c.writes++
@@ -141,6 +144,7 @@ func Names(elements []Element) [][]byte {
 	return names
 }
 
+// sort brings a sorted set into order, if a Put may have disturbed it.
 func (c *Collection) sort() {
 	if c.unsorted && !slices.IsSortedFunc(c.elements, byScore) {
 		slices.SortFunc(c.elements, byScore)

@@ -29,6 +29,7 @@ func KindOf(value []byte) Kind {
 // Decode parses a stored value, and reports whether it is a collection. Users may edit values, so it accepts
 // whitespace and elements in any order. The last of several elements with one name wins. The result aliases value.
 func Decode(value []byte) (c *Collection, ok bool) {
+	// The kind must come first, so that most other values are recognized as strings by their first field.
 	s := jsontext.NewScanner(value)
 	fields := 0
 	err := s.Object(func(field []byte) error {
@@ -50,9 +51,11 @@ func Decode(value []byte) (c *Collection, ok bool) {
 }
 
 func (c *Collection) decodeElements(s *jsontext.Scanner) error {
+	// Each element ends with a quote, so this estimate spares the slice and the map their growth.
 	expected := bytes.Count(s.Rest(), []byte(`",`)) + 1
 	c.elements = make([]Element, 0, expected)
 	c.index = make(map[string]int, expected)
+
 	switch c.kind {
 	case Set:
 		return s.Array(func() error {
@@ -92,6 +95,7 @@ func (c *Collection) decodeElement(name, value []byte) error {
 	return nil
 }
 
+// decodeText is the inverse of [appendText], after the JSON string has been read.
 func decodeText(text []byte) ([]byte, error) {
 	if encoded, ok := bytes.CutPrefix(text, []byte(binaryPrefix)); ok {
 		return base64.StdEncoding.AppendDecode(nil, encoded)
@@ -102,6 +106,7 @@ func decodeText(text []byte) ([]byte, error) {
 // ParseScore parses a number or an infinity. It rejects NaN and numbers that overflow.
 func ParseScore(text []byte) (float64, error) {
 	score, err := strconv.ParseFloat(string(text), 64)
+	// Go accepts underscores between digits, and Redis does not.
 	if math.IsNaN(score) || bytes.ContainsRune(text, '_') {
 		return 0, strconv.ErrSyntax
 	}
@@ -145,6 +150,7 @@ func (c *Collection) appendElement(dst []byte, e Element) []byte {
 	return dst
 }
 
+// appendText appends text as a JSON string. It uses base64 for binary text, and for text that looks like base64 itself.
 func appendText(dst, text []byte) []byte {
 	if !bytes.HasPrefix(text, []byte(binaryPrefix)) {
 		if out, ok := jsontext.AppendReadable(dst, text); ok {

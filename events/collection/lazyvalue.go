@@ -20,6 +20,7 @@ type changeLog struct {
 	memory  int // held by the changes
 }
 
+// change puts an element, or removes the one with that name.
 type change struct {
 	Element
 	removes bool
@@ -50,6 +51,7 @@ func (c *Collection) logChange(next change) {
 
 	c.log.changes = append(c.log.changes, next)
 	c.log.memory += changeOverhead + len(next.Name) + len(next.Value)
+	// Lazy values keep their copies of the log. The next one is encoded at once, and begins a new log.
 	if c.log.memory > maxLogMemory {
 		c.log = nil
 		c.undoable = false // bounds the memory of that log too
@@ -103,6 +105,7 @@ func (v *LazyValue) Collection() *Collection {
 	}
 	c.Remove(removed...)
 
+	// Make v current again, so that a second call rebuilds nothing.
 	*v = *c.LazyValue(v.Size())
 	return c
 }

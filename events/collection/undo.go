@@ -24,6 +24,8 @@ func (c *Collection) UndoPuts() {
 	if !c.undoable {
 		return
 	}
+
+	// The calls below must not be logged for undoing themselves.
 	c.undoable = false
 	writes := c.writes - len(c.undo)
 

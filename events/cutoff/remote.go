@@ -15,8 +15,10 @@ const (
 	keepFor = 5 * time.Second
 )
 
-// Remote is what a process knows about another one's [Clock]. The zero value knows nothing. It is safe for concurrent
-// use.
+// Remote is what a process knows about another one's [Clock]: one reading of it, and when that arrived. A message takes
+// time, so the other clock is always further than the reading suggests. The least delayed reading is the best.
+//
+// The zero value knows nothing. A Remote is safe for concurrent use.
 type Remote struct{ best atomic.Pointer[reading] }
 
 // reading records that the other clock had reached remote when the local one showed local.

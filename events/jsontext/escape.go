@@ -98,6 +98,7 @@ func CutReadable(b []byte) (text, rest []byte, ok bool) {
 	return text, b[end+1:], true
 }
 
+// cutEscaped is the slow path of [CutReadable]. b begins after the opening quote.
 func cutEscaped(b []byte) (text, rest []byte, ok bool) {
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; c {
@@ -129,10 +130,12 @@ func unescape(raw []byte) ([]byte, error) {
 			out = append(out, raw[i])
 			continue
 		}
+
 		i++
 		if i == len(raw) {
 			return nil, errors.New("a lone backslash at its end")
 		}
+
 		if raw[i] != 'u' {
 			c := unescapeByte(raw[i])
 			if c == 0 {
@@ -141,16 +144,19 @@ func unescape(raw []byte) ([]byte, error) {
 			out = append(out, c)
 			continue
 		}
+
 		r, n := unescapeRune(raw[i-1:])
 		if n == 0 {
 			return nil, errors.New("a bad \\u escape")
 		}
 		out = utf8.AppendRune(out, r)
+		// n includes the backslash, which i has passed, and the loop advances by one more.
 		i += n - 2
 	}
 	return out, nil
 }
 
+// unescapeByte returns the byte that a backslash and letter stand for, or 0 if that is no escape.
 func unescapeByte(letter byte) byte {
 	switch letter {
 	case '"', '\\', '/':
@@ -185,6 +191,7 @@ func unescapeRune(b []byte) (rune, int) {
 	return pair, 12
 }
 
+// hexRune decodes the \uXXXX at the start of b, or returns -1.
 func hexRune(b []byte) rune {
 	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
 		return -1

@@ -78,20 +78,24 @@ func (s *Scanner) Object(field func(name []byte) error) error {
 	if s.accept('}') {
 		return nil
 	}
+
 	for {
 		s.space()
 		name, err := s.Text()
 		if err != nil {
 			return err
 		}
+
 		s.space()
 		if !s.accept(':') {
 			return s.fail("':'")
 		}
+
 		s.space()
 		if err := field(name); err != nil {
 			return err
 		}
+
 		s.space()
 		if s.accept('}') {
 			return nil
@@ -131,9 +135,11 @@ func (s *Scanner) Text() ([]byte, error) {
 	if !s.accept('"') {
 		return nil, s.fail("a string")
 	}
+
 	buf := s.buf
 	start := s.pos
 	plain := true
+	// all is the union of all bytes. It shows whether the string is ASCII, and so needs no check for UTF-8.
 	all := byte(0)
 	for i := start; i < len(buf); i++ {
 		c := buf[i]
@@ -150,6 +156,7 @@ func (s *Scanner) Text() ([]byte, error) {
 		}
 		all |= c
 	}
+
 	s.pos = len(buf)
 	return nil, s.fail("'\"'")
 }
@@ -202,6 +209,7 @@ func (s *Scanner) Integer() (int64, error) {
 	n := int64(0)
 	negative := s.accept('-')
 	digits := s.pos
+
 	for ; s.pos < len(s.buf) && '0' <= s.buf[s.pos] && s.buf[s.pos] <= '9'; s.pos++ {
 		digit := int64(s.buf[s.pos] - '0')
 		if n > (math.MaxInt64-digit)/10 {
@@ -209,6 +217,7 @@ func (s *Scanner) Integer() (int64, error) {
 		}
 		n = 10*n + digit
 	}
+
 	if c := s.Peek(); s.pos == digits || c == '.' || c|0x20 == 'e' {
 		return 0, s.fail("a whole number")
 	}

@@ -3,6 +3,9 @@
 // A process keeps one [Estimate] for each peer. Everything that waits for that peer uses it, so that no fixed time
 // assumes a fast link. The package has no clock and no network: the caller reports each exchange with its times.
 //
+// The hedge delay is how long a sender waits for one peer before it tries another as well. The distance is the shortest
+// recent round trip, which unlike the average does not grow with load. Read link.go first.
+//
 // TCP reports every loss, so nothing is sent twice over it. The bus may lose a message silently. A proposer therefore
 // repeats a phase there after two hedge delays, but not while its link carries a long message or requests are queued
 // for it. A read that is overdue by as much stops counting against the window of messages in flight once its node

@@ -60,11 +60,15 @@ type Estimate struct {
 func (e *Estimate) Observe(sent, answered time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	took := max(answered.Sub(sent), 0)
 	e.updateDistance(took, sent, answered)
+
+	// The exchange overlaps one that was late, so it may have met the same pause.
 	if sent.Before(e.lastLate) {
 		return
 	}
+
 	e.samples++
 	improvesEarly := e.samples <= 3 && took < e.RoundTrip() // the first sample may have met a pause
 	if e.samples == 1 || improvesEarly {
@@ -74,10 +78,13 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 		e.smoothed.Store(int64(min(took, maxFirstSample)))
 		return
 	}
+
 	if delay := e.HedgeDelay(); took > delay {
 		e.lastLate = answered
 		took = min(took, 2*delay)
 	}
+
+	// These are the formulas of RFC 6298, section 2.
 	smoothed := e.RoundTrip()
 	variation := time.Duration(e.variation.Load())
 	e.variation.Store(int64(variation + ((took-smoothed).Abs()-variation)/4))
@@ -86,6 +93,8 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 
 // updateDistance adds a sample to the current period, or begins the next. The caller holds mu.
 func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) {
+	// A period begins only with an exchange that was sent during the last one, so the answers after one pause cannot
+	// fill several.
 	last := len(e.shortest) - 1
 	switch {
 	case last < 0, !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
@@ -96,6 +105,7 @@ func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) 
 	default:
 		return
 	}
+
 	distance := slices.Min(e.shortest)
 	agree := 0
 	for _, d := range e.shortest {
@@ -103,6 +113,7 @@ func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) 
 			agree++
 		}
 	}
+
 	e.distance.Store(int64(distance))
 	if agree >= periods-1 || distance < e.SteadyDistance() {
 		e.steady.Store(int64(distance))

@@ -52,7 +52,8 @@ type Nodes struct {
 	mu sync.Mutex // serializes changes
 }
 
-// node is the state of one node.
+// node is the state of one node. Its times are nanoseconds since [Nodes.begun]. Fields that are not atomic are guarded
+// by the mutex of Nodes.
 type node struct {
 	name         string
 	upFor        int64          // after a message
@@ -152,6 +153,7 @@ func (p *Nodes) Listen(now time.Time) {
 	p.listen(now)
 }
 
+// listen is like [Nodes.Listen], and returns now as a time since p.begun. The caller holds mu.
 func (p *Nodes) listen(now time.Time) (at int64) {
 	at = int64(now.Sub(p.begun))
 	if p.isIsolated(at) {
@@ -167,6 +169,7 @@ func (p *Nodes) listen(now time.Time) (at int64) {
 func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInterval, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
 		switch {
@@ -176,6 +179,7 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 		case at < n.going:
 			return
 		}
+
 		n.heard = at
 		n.upFor = int64(max(p.upFor, UpFor(interval), n.minUpFor))
 		n.until.Store(at + n.upFor)

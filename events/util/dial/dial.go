@@ -53,8 +53,11 @@ func race(ctx context.Context, addrs []string, timeout time.Duration) (result at
 	if timeout > 0 {
 		dialer.Deadline = time.Now().Add(timeout)
 	}
+
+	// A short timeout is divided, so that every address gets its turn.
 	delay := min(headStart, timeout/time.Duration(len(addrs)))
 
+	// The loop waits for every dial that it has started, and closes the connections that come too late.
 	attempts := make(chan attempt)
 	canDialNext := func() bool { return result.conn == nil && len(addrs) > 0 }
 	for running := 0; running > 0 || canDialNext(); {

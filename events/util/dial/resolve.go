@@ -119,6 +119,7 @@ func (d *Dialer) lookUp(host string) *lookup {
 			return previous
 		}
 	} else if d.lookups == nil || len(d.lookups) == maxHosts {
+		// Forgetting all hosts at once bounds the memory.
 		d.lookups = map[string]*lookup{}
 	}
 	d.lookups[host] = l

@@ -16,10 +16,12 @@ import (
 // Write replaces the file at path with data. A crash leaves the old file or the new one. perm applies to a new file.
 func Write(path string, data []byte, perm fs.FileMode) error {
 	defer lockDir(filepath.Dir(path))() // a node and a command may write the same file
+
 	temp := path + ".new"
 	if info, err := os.Lstat(temp); err == nil && !info.IsDir() {
 		_ = os.Remove(temp) // left by a crash, perhaps with another owner
 	}
+
 	f, err := os.OpenFile(temp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, perm)
 	if err != nil {
 		return err
@@ -46,11 +48,13 @@ func replace(path string, f *os.File, write func(io.Writer) error) error {
 	inherit(f, path)
 	err := write(f)
 	if err == nil {
+		// Without this, a power cut can leave the new name with an empty file.
 		err = f.Sync()
 	}
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
+
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
@@ -58,6 +62,7 @@ func replace(path string, f *os.File, write func(io.Writer) error) error {
 		_ = os.Remove(f.Name())
 		return err
 	}
+
 	return syncDir(filepath.Dir(path))
 }
 

@@ -35,11 +35,13 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 	malformed := regexp.MustCompile(`=|^\S+:\s`)
 	values := newValueParser()
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
+
 	for number := 1; rest != ""; number++ {
 		rest = strings.TrimLeft(rest, " \t\ufeff")
 		line, next, _ := strings.Cut(rest, "\n")
 		l := EnvLine{Number: number, Value: strings.TrimSpace(line)}
 		parts := assignment.FindStringSubmatch(line)
+
 		switch {
 		case l.Value == "", l.Value[0] == '#':
 			rest = next
@@ -47,6 +49,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 		case parts != nil:
 			l.Name = parts[2]
 			l.Value, next, err = values.parse(rest[len(parts[0]):], parts[1] != "")
+			// The value as it was written lies between the name and the next line. A quoted one may span several lines.
 			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
@@ -55,6 +58,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 				err = fmt.Errorf("%w: %s", err, meant)
 			}
 		}
+
 		lines = append(lines, l)
 		rest = next
 		if err != nil {

@@ -12,6 +12,10 @@ import (
 var errTwoAssignments = errors.New("the line sets several variables: write one per line, or quote the whole value")
 
 // valueParser parses the values of a .env file.
+//
+// That format has no standard: shells and the dotenv libraries read quotes, backslashes and # differently. A value is
+// accepted if its meaning is clear. Otherwise the error says how to write it, because a guess would silently store a
+// wrong setting. The regular expressions recognize the doubtful cases, and the exceptions to those.
 type valueParser struct {
 	hashInValue, escape, windowsPath, assignments, nextAssignment, apostrophes, reference *regexp.Regexp
 }
@@ -46,16 +50,20 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	case Meant(first) != "":
 		return "", "", errors.New(Meant(first))
 	}
+
+	// The value is not quoted. A # after white space begins a comment.
 	line, rest, _ := strings.Cut(text, "\n")
 	value = line
 	if at := strings.Index(strings.ReplaceAll(line, "\t", " "), " #"); at >= 0 {
 		value = line[:at]
 	}
 	value = strings.TrimSpace(value)
+
 	switch {
 	case p.hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
+	// Backslashes, quotes and = are no cause for doubt in JSON. Nor are the backslashes of a Windows path.
 	case p.escape.MatchString(value) && !p.windowsPath.MatchString(value):
 		err = ErrBackslash
 	case p.assignments.MatchString(value), shell && p.nextAssignment.MatchString(value):
@@ -72,11 +80,15 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 	if rest, ok := endOfLine(after); err == nil && ok {
 		return value, rest, nil
 	}
+
 	if body, after, closed := cutQuoted(text, true); closed && text[0] == '\'' { // as python-dotenv writes it
 		if rest, ok := endOfLine(after); ok {
 			return strings.NewReplacer(`\'`, "'", `\\`, `\`).Replace(body), rest, nil
 		}
 	}
+
+	// No rule for quoting applies. Two common mistakes are still unambiguous: JSON in quotes, and an apostrophe within
+	// a word.
 	line, rest, _ := strings.Cut(text, "\n")
 	tail, _, _ := strings.Cut(after, "\n")
 	line = strings.TrimSpace(line)
@@ -123,6 +135,7 @@ func shellWord(text string) (value, after string, err error) {
 		default:
 			return word.String(), text, nil
 		}
+
 		if !closed {
 			return "", "", ErrOpenQuote
 		}

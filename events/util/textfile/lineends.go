@@ -6,6 +6,8 @@ import (
 )
 
 // lineEnds converts classic Mac line endings (\r alone) to \n. The first line ending determines the style.
+//
+// known is set once that ending has been seen, and old if it was \r alone.
 type lineEnds struct {
 	in         *bufio.Reader
 	known, old bool
@@ -18,6 +20,7 @@ func (l *lineEnds) Read(p []byte) (int, error) {
 		}
 		p = p[:min(len(p), l.look())]
 	}
+
 	n, err := l.in.Read(p)
 	for i, c := range p[:n] {
 		if l.old && c == '\r' {
@@ -27,22 +30,26 @@ func (l *lineEnds) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// look tries to detect the style, and returns how many bytes can safely be read.
+// look tries to detect the style, and returns how many bytes can safely be read. It waits for more input only if the
+// buffer has nothing but a \r, so that a line from a pipe or terminal is not held back.
 func (l *lineEnds) look() int {
 	some, _ := l.in.Peek(l.in.Buffered())
 	at := bytes.IndexAny(some, "\r\n")
 	switch {
 	case at < 0:
+		// There is no line ending yet.
 		return len(some)
 	case some[at] == '\n':
 	case at < len(some)-1:
 		l.old = some[at+1] != '\n'
 	case at > 0:
+		// The byte after the \r has not arrived, so stop before the \r.
 		return at
 	default:
 		next := peek(l.in, 2)
 		l.old = next == "\r" || next[1] != '\n'
 	}
+
 	l.known = true
 	return l.in.Size()
 }

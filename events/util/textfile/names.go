@@ -26,6 +26,7 @@ func CheckUTF8(text []byte) (line int, err error) {
 
 // onWindows decodes the first invalid word as windows-1252. It returns "" if that is implausible.
 func onWindows(text []byte) string {
+	// Find the word around the first invalid byte.
 	at := firstWrong(text)
 	isEnd := func(r rune) bool { return r < utf8.RuneSelf && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	from := max(bytes.LastIndexFunc(text[:at], isEnd)+1, at-wordAround)
@@ -33,6 +34,7 @@ func onWindows(text []byte) string {
 	if end := bytes.IndexFunc(word[at-from:], isEnd); end >= 0 {
 		word = word[:at-from+end]
 	}
+
 	read, err := charmap.Windows1252.NewDecoder().Bytes(word)
 	if err != nil || bytes.ContainsFunc(read, unicode.IsControl) || bytes.ContainsRune(read, utf8.RuneError) {
 		return ""
@@ -43,6 +45,7 @@ func onWindows(text []byte) string {
 // wordAround is the context shown on each side of an invalid byte.
 const wordAround = 20
 
+// firstWrong returns the index of the first byte that is not valid UTF-8, or len(text).
 func firstWrong(text []byte) int {
 	for at := 0; at < len(text); {
 		r, n := utf8.DecodeRune(text[at:])
@@ -66,6 +69,7 @@ func Meant(r rune) string {
 			return fmt.Sprintf("found %c, expected %s", r, l.meant)
 		}
 	}
+
 	switch {
 	case r == '\u00a0' || r == '\u202f':
 		return "found a no-break space, expected a plain one"

@@ -82,6 +82,8 @@ func (t *reader) Read(p []byte) (n int, err error) {
 	return n, t.err
 }
 
+// begin detects compression and the encoding, and returns the text in UTF-8. A byte order mark overrides the caller's
+// encoding.
 func (t *reader) begin() (text io.Reader, err error) {
 	if begins(t.in, "\x1f\x8b") {
 		content, err := gzip.NewReader(t.in)
@@ -90,6 +92,7 @@ func (t *reader) begin() (text io.Reader, err error) {
 		}
 		t.in = bufio.NewReader(unzipped{content})
 	}
+
 	switch head := peek(t.in, 2); {
 	case begins(t.in, "\xef\xbb\xbf"):
 		_, err = t.in.Discard(3)

@@ -12,7 +12,7 @@ import (
 type utf16Reader struct {
 	in        *bufio.Reader
 	bigEndian bool
-	left      []byte // of the last character
+	left      []byte // the bytes of the last character that did not fit into the last read
 }
 
 func (u *utf16Reader) Read(p []byte) (n int, err error) {
@@ -33,6 +33,7 @@ func (u *utf16Reader) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
+// next reads one character, which is one unit or a surrogate pair.
 func (u *utf16Reader) next() (rune, error) {
 	first, err := u.unit()
 	if err != nil || !utf16.IsSurrogate(first) {
@@ -48,6 +49,7 @@ func (u *utf16Reader) next() (rune, error) {
 	return 0, errors.New("it is UTF-16, and has half a character")
 }
 
+// unit reads one 16-bit code unit.
 func (u *utf16Reader) unit() (rune, error) {
 	a, err := u.in.ReadByte()
 	if err != nil {
