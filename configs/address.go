@@ -34,6 +34,7 @@ func (n Node) Reached() Node {
 		scheme = overWebSocket
 	}
 	n.Hub = strings.TrimPrefix(n.Hub, scheme)
+
 	for _, addr := range []*string{&n.TCP, &n.Bus, &n.Route, &n.Hub, &n.HTTP} {
 		_, port, err := net.SplitHostPort(*addr)
 		switch {
@@ -43,6 +44,7 @@ func (n Node) Reached() Node {
 			*addr = net.JoinHostPort(n.Advertise, port)
 		}
 	}
+
 	if n.Hub != "" {
 		n.Hub = scheme + n.Hub
 	}
@@ -110,7 +112,7 @@ func (n Node) conflictKey(l Listen) string {
 	switch {
 	case n.Leaf:
 		return n.Name + " " + l.normalized()
-	case n.Advertise == "":
+	case n.Advertise == "": // a wildcard must be advertised, so this address names its machine
 		return l.normalized()
 	case Loopback(l.Addr):
 		return n.Advertise + " " + l.normalized()

@@ -7,13 +7,14 @@ import (
 	"dht/events"
 )
 
-// binding converts one setting between a field of a [Config] and the corresponding field of a [file].
+// binding converts one setting between a field of a [Config], which has the type that programs use, and the
+// corresponding field of a [file], which has the type that TOML stores. [Config.keys] creates one for each key.
 type binding interface {
 	decode(key string) error // sets the field of the Config
 	encode()                 // sets the field of the file
 }
 
-// numberBinding is the binding of an [Option].
+// numberBinding is the binding of an [Option]. get reports whether the file states a value at all.
 type numberBinding interface {
 	get() (value int64, stated bool)
 	set(value int64)
@@ -97,6 +98,7 @@ func (b durationBinding) decode(key string) (err error) {
 	if *b.text == "" {
 		return nil
 	}
+
 	var d time.Duration
 	if *b.text != "off" {
 		d, err = events.ParseDuration(*b.text)
@@ -106,6 +108,7 @@ func (b durationBinding) decode(key string) (err error) {
 		return fmt.Errorf(`%w: %s = %q: write a duration of at least %v, such as "24h" or "7d", or "off"`,
 			events.ErrConfig, key, *b.text, b.min)
 	}
+
 	*b.field = d
 	if b.off != nil {
 		*b.off = d == 0
@@ -120,6 +123,7 @@ func (b durationBinding) encode() {
 	}
 }
 
+// get counts an absent key as "off" if the setting does not distinguish the two.
 func (b durationBinding) get() (ms int64, stated bool) {
 	return b.field.Milliseconds(), *b.field != 0 || b.off == nil || *b.off
 }

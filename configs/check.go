@@ -22,6 +22,7 @@ func (c *Config) check() error {
 			return inKey("prefix", err)
 		}
 	}
+
 	for i, server := range c.NATS {
 		if u, err := url.Parse(server); err != nil || u.Hostname() == "" {
 			// Do not quote the URL: it may contain a password.
@@ -29,12 +30,14 @@ func (c *Config) check() error {
 				events.ErrConfig, i+1, len(c.NATS)))
 		}
 	}
+
 	// One reachable node is enough. Nodes that were offline when this one joined are known only by name.
 	isReached := func(n Node) bool { return n.Bus != "" || n.TCP != "" || n.Leaf }
 	if len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isReached) {
 		return inTable(0, "bus", fmt.Errorf("%w: no bus address; give each node one, or name NATS servers with "+
 			"nats = […], or give tcp addresses for --no-bus", events.ErrConfig))
 	}
+
 	if c.Users != "" && c.TLS == "" {
 		return inKey("users", fmt.Errorf("%w: users requires tls, which nodes use to authenticate each other: "+
 			"write tls = \"tls\" and run dht certs", events.ErrConfig))
@@ -43,6 +46,7 @@ func (c *Config) check() error {
 		return inKey("redis_view",
 			fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView))
 	}
+
 	if err := c.checkDurations(); err != nil {
 		return err
 	}
@@ -58,7 +62,8 @@ func (c *Config) check() error {
 	return c.checkAddresses()
 }
 
-// checkDurations checks that each duration could be read from a file.
+// checkDurations checks that each duration could be read from a file. Its receiver is a copy, because decoding writes
+// to it.
 func (c Config) checkDurations() error {
 	for _, key := range c.keys(new(file)) {
 		if duration, ok := key.value.(durationBinding); ok {
@@ -82,6 +87,7 @@ func (c *Config) wrongInMap() setting {
 			return setting{i, "rule"}
 		}
 	}
+
 	switch {
 	case len(c.Nodes) == 0:
 		return setting{topLevel, "node"}
@@ -93,12 +99,14 @@ func (c *Config) wrongInMap() setting {
 	return setting{topLevel, "name"}
 }
 
+// checkAddresses checks the addresses of each node, and that no two services would listen on the same one.
 func (c *Config) checkAddresses() error {
 	taken := map[string]string{} // address to its user
 	for i, n := range c.Nodes {
 		if key, err := n.check(); err != nil {
 			return inTable(i, key, fmt.Errorf("node %s: %w", n.Name, err))
 		}
+
 		for _, l := range n.Listens() {
 			whose := l.Key + " of " + n.Name
 			address := n.conflictKey(l)
@@ -115,11 +123,13 @@ func (c *Config) checkAddresses() error {
 // maxReplicas is how many copies of a stream JetStream keeps at most.
 const maxReplicas = 5
 
+// checkJournals checks where the nodes store their records, and the number of replicas, which only streams have.
 func (c *Config) checkJournals() error {
 	if c.Replicas < 0 || c.Replicas > maxReplicas {
 		return inKey("replicas",
 			fmt.Errorf("%w: replicas = %d: a stream has 1 to %d", events.ErrConfig, c.Replicas, maxReplicas))
 	}
+
 	inStream := false
 	for i, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) { // i-1 is topLevel for the first
 		switch {
@@ -134,6 +144,7 @@ func (c *Config) checkJournals() error {
 			inStream = true
 		}
 	}
+
 	if !inStream && c.Replicas > 0 {
 		return inKey("replicas", fmt.Errorf("%w: replicas = %d is for journal = \"jetstream\"; "+
 			"copies sets how many nodes store a key", events.ErrConfig, c.Replicas))
@@ -163,10 +174,12 @@ func (n Node) check() (key string, err error) {
 		return "leaf", fmt.Errorf("%w: a leaf only dials out: leave out advertise, route and hub, or leaf = true",
 			events.ErrConfig)
 	}
+
 	for _, l := range n.Listens() {
 		if err := CheckAddress(l.Addr); err != nil && !l.anyPort() {
 			return l.Key, fmt.Errorf("%w: %s = %q %w", events.ErrConfig, l.Key, l.Addr, err)
 		}
+		// Other nodes and clients dial the addresses in this file, except that of the web UI.
 		if l.Key != "http" && l.isWildcard() && n.Advertise == "" && !n.Leaf {
 			return l.Key, fmt.Errorf("%w: %s = %q is not an address that others can dial: "+
 				"write one of the machine's addresses, or set advertise", events.ErrConfig, l.Key, l.Addr)

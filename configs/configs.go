@@ -3,6 +3,9 @@
 // A cluster file is one TOML file, the same on every machine. It lists the nodes, the rule by which each stores keys,
 // and their addresses; docs/reference/configuration.md describes every key. The package also reads the users file and
 // the login file. It starts nothing, and reads no flags.
+//
+// People edit these files, so every error names the file and the line, and says what to write instead. Read configs.go
+// first, and then keys.go, whose table has one row for each top-level key.
 package configs
 
 import (
@@ -112,17 +115,20 @@ func Load(path string) (*Config, error) {
 
 // Parse is like [Load] for a file's contents. name is used in errors.
 func Parse(name string, saved []byte) (*Config, error) {
+	// These are the defaults, which the file overrides.
 	f := file{Epoch: 1, Copies: int64(1)}
 	text, err := decode(name, saved, &f)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Config{File: name, nameLine: lineOf(text, "name"), epochLine: lineOf(text, "epoch")}
 	for _, key := range c.keys(&f) {
 		if err := key.value.decode(key.name); err != nil {
 			return nil, located(name, text, inKey(key.name, err))
 		}
 	}
+
 	if err := c.check(); err != nil {
 		return nil, located(name, text, err)
 	}

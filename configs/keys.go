@@ -10,8 +10,11 @@ import (
 	"dht/events"
 )
 
-// fileKey is a top-level key of a cluster file. dht apply changes it as part of the cluster map, unless it has atStart
-// or reported.
+// fileKey is a top-level key of a cluster file. There are three kinds, by how a change reaches the running nodes:
+//
+//   - a key with atStart takes effect when a node restarts;
+//   - a key with reported is an [Option], which dht apply sends to the nodes;
+//   - any other is part of the cluster map, which dht apply proposes.
 type fileKey struct {
 	name  string
 	value binding
@@ -93,17 +96,22 @@ func hostsOf(urls []string) (hosts []string) {
 	return hosts
 }
 
-// StartSettings returns a checksum of each setting that node n reads only when it starts, by key. It omits the
-// addresses and the data directory that c does not specify, since a machine's file may lack those of other machines.
+// StartSettings returns a checksum of each setting that node n reads only when it starts, by key. A running node
+// reports them in its [events.Info], so a comparison shows whether it needs a restart.
+//
+// It omits the addresses and the data directory that c does not specify, since a machine's file may lack those of other
+// machines.
 func (c Config) StartSettings(n Node) map[string]uint32 {
 	sums := map[string]uint32{}
 	add := func(key string, value any) { sums[key] = crc32.ChecksumIEEE(fmt.Append(nil, value)) }
+
 	c.Journal = cmp.Or(n.Journal, c.Journal)
 	for _, key := range c.keys(new(file)) {
 		if key.atStart != nil {
 			add(key.name, key.atStart)
 		}
 	}
+
 	for _, l := range n.Reached().Listens() {
 		if !l.anyPort() {
 			add(l.Key, l.Addr)
@@ -143,6 +151,7 @@ func (o Option) Value() (value int64, stated bool) { return o.number.get() }
 
 // Set changes the Config. The default value removes the key, which older releases may reject.
 func (o Option) Set(value int64) {
+	// An empty info reports the default.
 	if byDefault, _ := o.Reported(new(events.Info)); value == byDefault {
 		value = 0
 	}

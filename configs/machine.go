@@ -16,6 +16,7 @@ func (c *Config) StateFile(name string) string {
 	if c.TLS == "" {
 		return ""
 	}
+
 	file := Find(c.File)
 	if file == "" { // dht init and dht join write it last
 		file = c.File
@@ -62,6 +63,7 @@ func (c *Config) SaveMachine(node string, m Machine) (err error) {
 	if file == "" {
 		return nil
 	}
+
 	m.Cluster = c.Name
 	text, _ := json.Marshal(m) // strings always encode
 	text = append(text, '\n')
@@ -76,4 +78,5 @@ func (c *Config) SaveMachine(node string, m Machine) (err error) {
 // HasData reports whether node n has a data directory on this machine that it has used.
 func (c *Config) HasData(n Node) bool { return isUsed(c.DataFolder(n)) }
 
+// isUsed reports whether a node has run with the data directory dir.
 func isUsed(dir string) bool { return exists(filepath.Join(dir, "node.json")) }

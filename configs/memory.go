@@ -18,6 +18,7 @@ func parseSize(key, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
+
 	if parts := thousands.FindStringSubmatch(text); parts != nil {
 		fraction := strings.TrimRight(parts[1]+"."+parts[2], "0")
 		return 0, fmt.Errorf("%w: %s = %q is ambiguous: write \"%s%s%s\" or \"%s%[6]s\"", events.ErrConfig, key, text,
@@ -26,6 +27,7 @@ func parseSize(key, text string) (int64, error) {
 	if strings.Count(text, ",") == 1 { // the library would ignore the comma
 		return 0, fmt.Errorf("%w: %s = %q: write %q", events.ErrConfig, key, text, strings.Replace(text, ",", ".", 1))
 	}
+
 	n, err := humanize.ParseBytes(text)
 	if err != nil || n < 1<<20 || n > 1<<50 {
 		return 0, fmt.Errorf("%w: %s = %q: write a size of at least 1MiB, as in \"64MB\"", events.ErrConfig, key, text)

@@ -76,6 +76,7 @@ func expandHome(path, name string) string {
 	return filepath.Join(xdg.Home, rest)
 }
 
+// beside resolves a relative path against the directory of the cluster file.
 func (c *Config) beside(name string) string {
 	if name == "" || filepath.IsAbs(name) || c.File == Default {
 		return name
@@ -104,6 +105,7 @@ func (c *Config) checkPaths() error {
 		}
 		return nil
 	}
+
 	if err := check("tls", c.TLS); err != nil {
 		return inKey("tls", err)
 	}

@@ -8,6 +8,9 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
+// The checks of a file work on decoded values, which have no positions. So a check attaches the setting to its error,
+// and [located] looks up the line afterwards.
+
 // setting identifies a key in a TOML file.
 type setting struct {
 	table int // index of the [[node]] or [[user]], or topLevel
@@ -54,6 +57,7 @@ func located(name string, text []byte, err error) error {
 func settingLines(text []byte) map[setting]int {
 	var p unstable.Parser
 	lines := map[setting]int{}
+	// note records the line of n for its key, and for its table if it is the first line of that.
 	note := func(table int, n *unstable.Node) {
 		keys := n.Key()
 		keys.Next()
@@ -64,6 +68,7 @@ func settingLines(text []byte) map[setting]int {
 			}
 		}
 	}
+
 	p.Reset(text)
 	table := topLevel
 	count := 0

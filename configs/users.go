@@ -39,6 +39,7 @@ func LoadUsers(path string) (list []access.Account, err error) {
 	if text, err = decode(path, text, &f); err != nil {
 		return nil, err
 	}
+
 	for i, u := range f.Users {
 		if err := u.check(); err != nil {
 			return nil, located(path, text, inTable(i, "", fmt.Errorf("%w: user %q %w", events.ErrConfig, u.Name, err)))
@@ -47,6 +48,7 @@ func LoadUsers(path string) (list []access.Account, err error) {
 			err := fmt.Errorf("%w: two users are named %q", events.ErrConfig, u.Name)
 			return nil, located(path, text, inTable(i, "name", err))
 		}
+
 		list = append(list, access.Account{User: access.User{Name: u.Name, Role: access.Role(u.Role), Keys: u.Keys},
 			Hash: u.Password, Nkey: u.Nkey})
 	}
@@ -117,6 +119,8 @@ func SaveUsers(path string, list []access.Account) error {
 		}
 		f.Users = append(f.Users, userOf(l))
 	}
+
+	// The revision follows the clock, but rises even if the clock has gone back.
 	revision := max(time.Now().UnixMilli(), UsersRevision(path)+1)
 	text, err := toml.Marshal(f)
 	if err == nil {
@@ -140,6 +144,7 @@ func LoadLogin(path string) (name, password string, err error) {
 	case err != nil:
 		return "", "", fmt.Errorf("%w: read the login file: %w", events.ErrConfig, err)
 	}
+
 	line, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
 	line = strings.TrimSpace(line)
 	end := strings.IndexFunc(line, unicode.IsSpace)

@@ -4,7 +4,9 @@
 // certificates are created: it can sign a certificate for any node. Nodes verify each other by name, not by address, so
 // an address may change. A certificate also lists host names and addresses, for other programs such as curl. Only TLS
 // 1.3 is used. A renewal keeps the node's key, and a revocation denies that key.
-// See docs/guides/certificates.md.
+// See docs/guides/certificates.md and docs/design/trust.md.
+//
+// Read [Files] first, which is what a node uses, and then [Authority], which signs.
 //
 // The package opens no connection.
 package certs
@@ -73,6 +75,7 @@ func OpenWith(o Options) (*Files, error) {
 	if f.wall == nil {
 		f.wall = time.Now
 	}
+
 	text, err := os.ReadFile(f.path(caFile))
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's CA: %w", err)
@@ -81,6 +84,7 @@ func OpenWith(o Options) (*Files, error) {
 	if len(f.ca.Load().roots) == 0 {
 		return nil, fmt.Errorf("read the cluster's CA: %s holds no certificate in PEM", f.path(caFile))
 	}
+
 	f.LoadTime(o.Data)
 	if o.Node == "" {
 		return f, nil
@@ -115,6 +119,7 @@ func (f *Files) read() error {
 	if err == nil && f.pair != nil && info.ModTime().Equal(f.modTime) {
 		return nil
 	}
+
 	var pair *tls.Certificate
 	if err == nil {
 		pair, err = f.load(path)
@@ -122,12 +127,15 @@ func (f *Files) read() error {
 	if err != nil {
 		return fmt.Errorf("read the certificate of node %s: %w", f.node, err)
 	}
+
+	// A renewal is saved in the data directory if the certificate directory is read-only.
 	if f.data != "" {
 		renewed, err := f.load(filepath.Join(f.data, renewedFile))
 		if err == nil && !renewed.Leaf.NotAfter.Before(pair.Leaf.NotAfter) {
 			pair = renewed
 		}
 	}
+
 	f.pair = pair
 	f.modTime = info.ModTime()
 	return nil
@@ -175,6 +183,7 @@ func (f *Files) HasAuthorityKey() bool {
 	return err == nil
 }
 
+// signal notifies the receiver of c, unless a notification is pending.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

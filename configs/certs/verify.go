@@ -62,6 +62,7 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
 	o := x509.VerifyOptions{Intermediates: x509.NewCertPool(), DNSName: anyNode,
 		CurrentTime: later(now, f.ca.Load().notBefore)}
+
 	chain := make([]*x509.Certificate, len(raw))
 	for i, der := range raw {
 		c, err := x509.ParseCertificate(der)
@@ -70,11 +71,13 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 		}
 		chain[i] = c
 		if i > 0 {
+			// The chain may carry the CA's renewed certificate.
 			f.adopt(c)
 			o.Intermediates.AddCert(c)
 		}
 		o.CurrentTime = later(o.CurrentTime, c.NotBefore)
 	}
+
 	o.Roots = f.ca.Load().pool
 	if _, err := chain[0].Verify(o); err != nil {
 		return nil, &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
@@ -86,6 +89,7 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 func (f *Files) admit(c *x509.Certificate) error {
 	id := KeyID(c)
 	name := c.Subject.CommonName
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.revoked[id] {

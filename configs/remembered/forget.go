@@ -19,6 +19,7 @@ func Forget(c *configs.Config, self configs.Node, id string) error {
 	if idIn(data) == id {
 		paths = append(paths, filepath.Join(data, FileName), filepath.Join(data, MembersFile))
 	}
+
 	for _, path := range paths {
 		if _, err := os.Lstat(path); err != nil { // the node cannot read it either
 			continue

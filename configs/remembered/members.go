@@ -57,6 +57,8 @@ func (m Members) Combine(other Members) Members {
 		if !listed && other.Epoch <= m.Epoch {
 			continue
 		}
+
+		// From here on, ours is the newer entry. It inherits Via unless the node has moved since.
 		if theirs.Version > ours.Version {
 			ours, theirs = theirs, ours
 		}
@@ -65,6 +67,7 @@ func (m Members) Combine(other Members) Members {
 		}
 		m.Nodes[name] = ours
 	}
+
 	m.Epoch = max(m.Epoch, other.Epoch)
 	m.Superseded = m.Superseded.Union(other.Superseded)
 	return m
@@ -73,6 +76,8 @@ func (m Members) Combine(other Members) Members {
 // Observe returns m with the members and addresses that running nodes have just reported.
 func (m Members) Observe(infos []events.Info) Members {
 	m = m.clone()
+
+	// The newest map decides who is a member.
 	for _, info := range infos {
 		if known := m; info.Map.Epoch >= m.Epoch {
 			m = Members{info.Map.Epoch, map[string]Member{}, m.Superseded}
@@ -81,16 +86,21 @@ func (m Members) Observe(infos []events.Info) Members {
 			}
 		}
 	}
+
+	// Each node's own report decides its addresses.
 	for _, info := range infos {
 		m.Superseded = m.Superseded.Union(info.Superseded)
 		old, listed := m.Nodes[info.Node]
+
 		at := info.Addresses
 		now := settings.Node{TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP, Hub: cmp.Or(at.Hub, old.Hub)}
+		// A node without addresses is a leaf if it has the long heartbeat interval of one.
 		if addr := cmp.Or(at.Route, at.TCP); addr == "" {
 			now.Leaf = info.BeatInterval.Duration() > events.BeatEvery
 		} else if !configs.Loopback(addr) {
 			now.Advertise, _, _ = net.SplitHostPort(addr)
 		}
+
 		if listed && (now.TCP != old.TCP || now.Route != old.Route || now.Bus != old.Bus || now.Leaf != old.Leaf) {
 			if old.Version > 0 { // it has moved
 				old.Via = ""
@@ -116,6 +126,7 @@ func (m Members) ReachedAt(name, host string) Members {
 func (m Members) Current(c *configs.Config) *configs.Config {
 	current := *c
 	current.Nodes = nil
+
 	joined := maps.Clone(m.Nodes)
 	for _, n := range c.Nodes {
 		member, listed := m.Nodes[n.Name]
@@ -124,6 +135,7 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 			current.Nodes = append(current.Nodes, member.over(n))
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(joined)) {
 		current.Nodes = append(current.Nodes, joined[name].over(configs.Node{Name: name}))
 	}
@@ -144,6 +156,8 @@ func (m Member) over(n configs.Node) configs.Node {
 	if m.Hub == "" && m.Advertise != "" { // v0.3.0 does not report it
 		moved.Hub = n.Hub
 	}
+
+	// Version 0 means that nothing is known beyond the cluster file.
 	if m.Version == 0 {
 		return n
 	}

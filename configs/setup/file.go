@@ -11,7 +11,8 @@ import (
 // Host is a machine on which a node is to run. One without an address only dials out: a phone.
 type Host struct{ Node, Address string }
 
-// binding returns the host that the node listens on, and the one that it advertises, if any.
+// binding returns the host that the node listens on, and the one that it advertises, if any. A node that other machines
+// reach listens on all interfaces.
 func (h Host) binding() (listen, advertise string) {
 	switch ip := net.ParseIP(h.Address); {
 	case h.Address == "":
@@ -24,6 +25,8 @@ func (h Host) binding() (listen, advertise string) {
 	return "0.0.0.0", h.Address
 }
 
+// head and node are the templates of a cluster file. They are text, and not encoded TOML, because they have comments
+// for the user.
 const head = `# The cluster %[1]s. Every machine has the same file. After a change, check it with
 # "dht rules FILE", then send it to the running nodes with "dht apply FILE".
 
@@ -66,7 +69,8 @@ func ClusterFile(name string, copies int, hosts []Host) []byte {
 	return append(fmt.Appendf(nil, head, name, copies), nodesText(nil, hosts)...)
 }
 
-// nodesText returns the [[node]] tables for hosts, with ports that follow those of the existing nodes.
+// nodesText returns the [[node]] tables for hosts. there are the existing nodes. Nodes that share a machine get
+// consecutive ports.
 func nodesText(there []configs.Node, hosts []Host) []byte {
 	var text strings.Builder
 	before := map[string]int{} // nodes on a machine; leaves are alone on theirs
@@ -75,6 +79,7 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 			before[n.Advertise]++
 		}
 	}
+
 	for i, h := range hosts {
 		fmt.Fprintf(&text, node, h.Node)
 		listen, machine := h.binding()
@@ -83,6 +88,7 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 		} else if machine != "" {
 			fmt.Fprintf(&text, address, "advertise", h.Address)
 		}
+
 		for _, p := range ports() {
 			if h.Address == "" && !p.leaf {
 				continue
@@ -92,11 +98,13 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 				number += before[machine]
 			}
 			at := fmt.Sprintf("%-9s = %q", p.key, net.JoinHostPort(listen, fmt.Sprint(number)))
+			// Only the first node of a file explains its ports.
 			if i == 0 && there == nil {
 				at = fmt.Sprintf("%-28s # %s", at, p.what)
 			}
 			fmt.Fprintln(&text, at)
 		}
+
 		if h.Address != "" {
 			before[machine]++
 		}

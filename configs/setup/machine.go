@@ -42,6 +42,7 @@ func addressesOf(interfaces []net.Interface, routed netip.Addr, minRank int) (li
 	if len(interfaces) == 0 && routed.IsGlobalUnicast() {
 		return []netip.Addr{routed}
 	}
+
 	ranks := map[netip.Addr]int{}
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
@@ -54,6 +55,7 @@ func addressesOf(interfaces []net.Interface, routed netip.Addr, minRank int) (li
 			}
 		}
 	}
+
 	slices.SortStableFunc(list, func(a, b netip.Addr) int {
 		return cmp.Or(ranks[b]-ranks[a], StableFirst(a, b))
 	})
@@ -136,7 +138,7 @@ func nodeName(host string) string {
 	return host[:min(len(host), 63)]
 }
 
-// The kinds of networks, from worst to best.
+// The kinds of networks, from worst to best. They are two apart, which leaves a rank for the IPv4 addresses of each.
 const (
 	rankBridge = 1 + 2*iota // of containers and virtual machines
 	rankVPN
@@ -149,6 +151,7 @@ func rank(i net.Interface, ip netip.Addr, hasDefaultRoute bool) int {
 	if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagRunning == 0 || !ip.IsGlobalUnicast() {
 		return 0
 	}
+
 	n := rankPhysical
 	switch {
 	case hasDefaultRoute && ip.Is4(): // the only IPv6 route may be that of a tunnel
@@ -159,6 +162,7 @@ func rank(i net.Interface, ip netip.Addr, hasDefaultRoute bool) int {
 	case i.Flags&net.FlagPointToPoint != 0:
 		n = rankVPN
 	}
+
 	if ip.Is4() {
 		n++
 	}

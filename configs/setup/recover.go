@@ -47,17 +47,20 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 	if err != nil {
 		return err
 	}
+	// The shared names were listed on the machine with the old CA, but this node's certificate has them too.
 	shared := slices.DeleteFunc(certs.AddedNames(old), func(name string) bool {
 		return slices.Contains(self.Hosts(), name)
 	})
 	if err := AddNames(c, shared); err != nil {
 		return err
 	}
+
 	for _, n := range c.Nodes { // all keep their keys, so Certify must create none
 		if err := configs.WriteFile(invitedFile(c, n.Name), nil); err != nil {
 			return err
 		}
 	}
+
 	if err := retireCAKey(c.TLSFolder()); err != nil {
 		return err
 	}
@@ -70,6 +73,7 @@ func CatchUp(c *configs.Config, m events.Cluster, local []configs.Node) (*config
 	if c.Epoch >= m.Epoch {
 		return c, nil
 	}
+
 	next := c.Under(m, nil)
 	known := remembered.Known(c).Current(next)
 	for i, n := range next.Nodes {
@@ -78,9 +82,11 @@ func CatchUp(c *configs.Config, m events.Cluster, local []configs.Node) (*config
 			next.Nodes[i] = current
 		}
 	}
+
 	if err := next.Validate(); err != nil {
 		return nil, err
 	}
+
 	old, err := configs.ReadFile(c.File)
 	if err != nil {
 		return nil, err

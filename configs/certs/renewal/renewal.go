@@ -1,5 +1,6 @@
 // Package renewal keeps the certificates of a running node current: it renews the node's own, signs those of its peers
-// if it has the CA key, and enforces revocations.
+// if it has the CA key, and enforces revocations. Read renewal.go first. service.go has the port for nodes whose
+// certificate has expired, and standing.go tells a node that its own key was revoked.
 //
 // If the tls directory is read-only, a renewed certificate is saved in the data directory, and the newer of the two is
 // used. An expired certificate is accepted only for a renewal request, on the TCP port of the node with the CA key.
@@ -84,16 +85,21 @@ func (t *timer) due(now time.Time) bool { return now.Sub(t.last).Abs() >= t.wait
 // Run renews the node's certificate, and stores the time. It polls, because a timer of the runtime follows
 // neither a change of the clock nor a machine's sleep.
 func (r *Renewer) Run(ctx context.Context) {
+	// routine times the requests that are sent without a need, retry those that follow a failure, and store the saving
+	// of the time. Round(0) drops the monotonic reading, so that they follow the wall clock.
 	routine := timer{r.Now().Round(0), firstRoutineRenewal}
 	var retry, store timer
 	var logged string // the last failure
+
 	for !r.Files.Replaced() {
 		now := r.Now().Round(0)
 		needed := r.Files.NeedsRenewal(r.Hosts())
+
 		if store.due(now) && r.CanStore() {
 			store = timer{now, storeTimeEvery}
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
+
 		mustRetry := retry.due(now) && (needed || r.Files.Clock().IsZero())
 		if routine.due(now) || mustRetry {
 			before := r.Files.Certificate()
@@ -104,6 +110,7 @@ func (r *Renewer) Run(ctx context.Context) {
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
 					"expires", r.Files.Ends().Format(time.DateOnly))
 			}
+
 			routine = timer{now, routineRenewalEvery}
 			retry = timer{now, r.renewalBackoff(retry.wait)}
 			renewed := r.Files.Certificate() != before
@@ -113,7 +120,9 @@ func (r *Renewer) Run(ctx context.Context) {
 				logged = ""
 			}
 		}
+
 		pause := r.UntilPoll(now)
+		// The node is out of service until it has a valid certificate.
 		if r.Check() != nil {
 			pause = min(pause, time.Second)
 		}
@@ -146,6 +155,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var peersClock time.Time
 	walls := map[string]time.Time{}
 	err = errNoSigner
@@ -164,9 +174,11 @@ func (r *Renewer) renew(ctx context.Context) error {
 			}
 		}
 	}
+
 	if r.hasListeningPeers(walls) { // all clocks may have been ahead together, or there is no other
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
 	}
+
 	// The request carries this node's clock, and the earlier of both counts.
 	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
 		return r.accept(reply)
@@ -207,6 +219,7 @@ func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	replies := make(chan *Reply, len(peers))
 	for _, peer := range peers {
 		wg.Go(func() { replies <- r.requestRenewal(ctx, peer, request) })
@@ -231,6 +244,7 @@ func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byt
 			return &reply
 		}
 	}
+
 	for _, addr := range r.Addrs(peer) {
 		if call(ctx, r.Files, addr, timeout, request, &reply) == nil {
 			return &reply
@@ -262,6 +276,7 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	default:
 		reply.Certificate, err = r.renewMember(authority, renewal, clock)
 	}
+
 	if err != nil && reply.Signer {
 		reply.Error = fmt.Sprintf("%s: %v", r.Name, err)
 	}

@@ -28,13 +28,16 @@ func (r *Revoker) Load() (connected bool) {
 // dht revoke finds a machine's key without trusting that machine to report it.
 func (r *Revoker) Run(ctx context.Context) {
 	for {
+		// Take the channel first, so that a change during this pass is not missed.
 		changed := r.Settings.Changed()
 		if r.Load() {
 			r.Disconnect()
 		}
+
 		for id, name := range r.Files.Seen() {
 			r.Settings.AddKey(name, id, r.Listens(name))
 		}
+
 		select {
 		case <-ctx.Done():
 			return
