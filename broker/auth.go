@@ -45,10 +45,12 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		state := c.GetTLSConnectionState()
 		return state != nil && len(state.PeerCertificates) > 0
 	}
+
 	sent := c.GetOpts()
 	if sent.Token != "" {
 		return subtle.ConstantTimeCompare([]byte(sent.Token), []byte(a.token)) == 1
 	}
+
 	creds := Credentials{User: sent.Username, Password: sent.Password}
 	if address := c.RemoteAddress(); address != nil {
 		creds.Address = address.String()
@@ -59,6 +61,7 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		}
 		creds = Credentials{Nkey: sent.Nkey}
 	}
+
 	perms, err := a.authenticate(creds)
 	if errors.Is(err, ErrTryLater) {
 		_ = a.server.DisconnectClientByID(c.GetID()) // before the server reports a violation
@@ -66,6 +69,7 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	if err != nil {
 		return false
 	}
+
 	c.RegisterUser(&server.User{Username: sent.Username, Permissions: &server.Permissions{
 		Publish:   &server.SubjectPermission{Allow: perms.Publish},
 		Subscribe: &server.SubjectPermission{Allow: perms.Subscribe},

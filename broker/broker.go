@@ -4,7 +4,8 @@
 // servers: it dials one hub, and fails over to another. The caller decides whether a server requires TLS and a login
 // from clients, and certificates from other servers.
 //
-// The package knows nothing of keys, nodes or subjects, and imports no other package of this module.
+// The package knows nothing of keys, nodes or subjects. Read broker.go first, and then options.go. Most other files add
+// what nats-server has no call for, by reloading its options or by reading its log.
 package broker
 
 import (
@@ -48,6 +49,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var auth *authenticator
 	if o.Authenticate != nil {
 		auth = newAuthenticator(o.Authenticate)
@@ -57,6 +59,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 			return nil, err
 		}
 	}
+
 	s, err := server.NewServer(opts)
 	if err != nil {
 		return nil, fmt.Errorf("configure nats server %s: %w", o.Name, err)
@@ -64,10 +67,12 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if auth != nil {
 		auth.server = s
 	}
+
 	// Bind errors reach only Fatalf, whose default exits the process.
 	log := newLogger(o.Logger)
 	s.SetLoggerV2(log, false, false, false)
 	s.Start()
+
 	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts}, dials: o.dials(opts)}
 	b.resting.Store(len(o.Hubs) > 0)
 	if err = b.ready(ctx); err == nil {
@@ -77,10 +82,12 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 		b.Close()
 		return nil, fmt.Errorf("start nats server %s: %w", o.Name, err)
 	}
+
 	b.watcher = watch(b, o.PollEvery, o.Alive)
 	return b, nil
 }
 
+// ready waits until the server accepts clients, or has reported a fatal error.
 func (b *Broker) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
@@ -96,6 +103,7 @@ func (b *Broker) ready(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
+
 	select {
 	case err := <-b.log.fatal: // it was ready for clients, but not for routes
 		return err
@@ -178,10 +186,12 @@ func (b *Broker) Close() error {
 		if b.watcher != nil {
 			b.watcher.close()
 		}
+
 		var timeout <-chan time.Time
 		if !b.server.JetStreamEnabled() { // its files must be closed first
 			timeout = time.After(closeWithin)
 		}
+		// Shutdown may block for as long as a write does, so it runs beside the timeout.
 		stopped := make(chan struct{})
 		go func() {
 			defer close(stopped)
@@ -252,6 +262,7 @@ func (l *logger) noteRefusal(arg any) {
 	}
 }
 
+// hint signals [Broker.News], unless a signal is pending.
 func (l *logger) hint() {
 	select {
 	case l.news <- struct{}{}:

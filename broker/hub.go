@@ -12,11 +12,13 @@ func (b *Broker) Dial(on bool) error {
 	if b.resting.Load() == !on {
 		return nil
 	}
+
 	err := b.change(func(o *server.Options) {
 		for _, hub := range o.LeafNode.Remotes {
 			hub.Disabled = !on
 		}
 	})
+
 	if err == nil {
 		b.resting.Store(!on)
 	}
@@ -28,6 +30,7 @@ func (b *Broker) SetHubs(hubs []string) error {
 	if len(hubs) == 0 {
 		return nil
 	}
+
 	err := b.change(func(o *server.Options) {
 		for _, hub := range o.LeafNode.Remotes {
 			if urls := (Options{Hubs: hubs, Nodes: hub.TLSConfig}).hubs(); !reflect.DeepEqual(urls, hub.URLs) {
@@ -40,6 +43,7 @@ func (b *Broker) SetHubs(hubs []string) error {
 	if err != nil {
 		return err
 	}
+
 	b.resting.Store(true)
 	return b.Dial(true)
 }

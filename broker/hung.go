@@ -7,6 +7,11 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
+// A route is a connection between two servers. If the other machine hangs or vanishes, the route stays open, and
+// messages queue up in it. The server closes a route after some unanswered pings, but a limit that notices a dead route
+// quickly would also close a slow one. So the limit is high, and is lowered while a route that was busy has fallen
+// silent.
+
 const (
 	listenEvery = time.Second
 	// Nodes send a heartbeat every second. A route is suspect if it had traffic in steadyPolls consecutive polls, and
@@ -58,27 +63,34 @@ func (w *watcher) checkRoutes(now time.Time) {
 	if w.broker.RouteAddr() == nil || now.Sub(w.listened) < listenEvery*9/10 {
 		return
 	}
+
 	w.listened = now
 	list, err := w.broker.server.Routez(nil)
 	if err != nil { // only for invalid options
 		return
 	}
+
 	var silent bool
 	w.traffic, silent = trackTraffic(w.traffic, list.Routes)
 	w.large = w.large || len(list.Routes) > maxHastyRoutes
 	silent = silent && !w.large
+	// A server that is known to be running is probably sending a long message.
 	if silent && w.alive != nil {
 		silent = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
 			return w.traffic[r.Rid].silent >= silentPolls && !w.alive(r.RemoteName)
 		})
 	}
+
+	// After a change of address, every route is suspect for a few polls.
 	if w.broker.probePolls.Load() > 0 {
 		w.broker.probePolls.Add(-1)
 		silent = !w.large
 	}
+
 	if silent == w.hasty {
 		return
 	}
+
 	pings := patientPings
 	if silent {
 		pings = hastyPings

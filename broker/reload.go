@@ -15,6 +15,7 @@ type settings struct {
 	opts *server.Options
 }
 
+// cloneHubs returns a deep copy of the options of a leaf's hubs.
 func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
 	hubs = slices.Clone(hubs)
 	for i, hub := range hubs {
@@ -29,11 +30,13 @@ func (b *Broker) change(set func(*server.Options)) error {
 	s := b.settings
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	opts := s.opts.Clone()
 	opts.LeafNode.Remotes = cloneHubs(opts.LeafNode.Remotes) // Clone shares them
 	if opts.DontListen {
 		opts.Port = server.RANDOM_PORT // the server has set it to 0, which a reload takes for a change to 4222
 	}
+
 	set(opts)
 	if err := b.server.ReloadOptions(opts); err != nil {
 		return fmt.Errorf("change the options of nats server %s: %w", opts.ServerName, err)

@@ -46,16 +46,19 @@ type sweeper struct {
 func (s *sweeper) begin(keep []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	id, err := nextConnectionID(s.broker.server)
 	if err != nil {
 		return fmt.Errorf("connect to the embedded nats server: %w", err)
 	}
+
 	s.before = id
 	s.checked = nil
 	s.keep = server.PinnedCertSet{}
 	for _, key := range keep {
 		s.keep[key] = struct{}{}
 	}
+
 	select {
 	case s.begun <- struct{}{}:
 	default:
@@ -74,9 +77,11 @@ func (s *sweeper) run(ctx context.Context, slowInterval time.Duration) {
 			sweeps = 0
 		case <-due:
 		}
+
 		s.mu.Lock()
 		_ = s.sweep() // the next sweep retries
 		s.mu.Unlock()
+
 		if sweeps < quickSweeps {
 			due = time.After(quickSweepInterval)
 		} else {
@@ -106,15 +111,18 @@ func (s *sweeper) sweepRoutes() error {
 	if err != nil {
 		return err
 	}
+
 	var unchecked []uint64
 	for _, route := range routes.Routes {
 		if route.Rid < s.before && !slices.Contains(s.checked, route.Rid) {
 			unchecked = append(unchecked, route.Rid)
 		}
 	}
+
 	if len(unchecked) == 0 {
 		return nil
 	}
+
 	// The server has no call that closes a route, but it checks them all when the pinned keys change.
 	pin := func(set server.PinnedCertSet) error {
 		return s.broker.change(func(o *server.Options) { o.Cluster.TLSPinnedCerts = set })

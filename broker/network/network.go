@@ -11,15 +11,16 @@ import (
 	"time"
 )
 
-// Link leads to an address. What goes there is carried at once, what comes from there at most so many bytes a second.
+// Link is a proxy for one address. It forwards data to that address at once, and limits the rate of the data that comes
+// back.
 type Link struct {
 	to        string
-	perSecond int // 0: any number
+	perSecond int // bytes; 0 is unlimited
 	listener  net.Listener
 
 	mu    sync.Mutex // guards what follows
 	conns []net.Conn
-	cut   int // of these, the first ones carry nothing any more
+	cut   int // how many of conns, from the first, drop their data
 }
 
 // Open opens a link that lasts as long as the test.
@@ -49,10 +50,10 @@ func (l *Link) Close() {
 	}
 }
 
-// Addr is where to dial instead.
+// Addr returns the address to dial instead of the server's.
 func (l *Link) Addr() string { return l.listener.Addr().String() }
 
-// Cut has all connections so far carry nothing any more, without a word to their ends. Later ones do.
+// Cut makes all existing connections drop their data without closing them. Later connections work.
 func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,21 +78,24 @@ func (l *Link) accept(carriers *sync.WaitGroup) {
 			near.Close()
 			continue
 		}
+
 		l.mu.Lock()
 		l.conns = append(l.conns, near, far)
 		n := len(l.conns)
 		l.mu.Unlock()
+
 		carriers.Go(func() { l.carry(n, far, near, 0) })
 		carriers.Go(func() { l.carry(n, near, far, l.perSecond) })
 	}
 }
 
-// carry brings what comes from one end to the other.
+// carry copies data from one end to the other. n is the position of the connection in conns, from 1.
 func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 	part := make([]byte, 64<<10)
 	for {
 		size, err := from.Read(part)
 		begun := time.Now()
+
 		l.mu.Lock()
 		cut := n <= l.cut
 		l.mu.Unlock()
@@ -99,6 +103,7 @@ func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 			_, _ = io.Copy(io.Discard, from)
 			return
 		}
+
 		if err == nil {
 			_, err = to.Write(part[:size])
 		}
@@ -107,6 +112,7 @@ func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 			from.Close()
 			return
 		}
+
 		if perSecond > 0 {
 			time.Sleep(time.Duration(size)*time.Second/time.Duration(perSecond) - time.Since(begun))
 		}
