@@ -11,20 +11,23 @@ import (
 	"dht/nodes/paxos"
 )
 
-// intentKeys reads and writes keys whether they hold an intent or a value.
+// intentKeys reads and writes keys whether they hold a value or an intent, the record by which a [transaction] locks a
+// key. Ordinary requests would wait for the intent to go.
 type intentKeys struct {
 	coord *Coordinator
 	level events.Level
 	guest bool // writes are first proposed by the local node; see paxos/guest.go
 }
 
+// do completes r, and treats an intent as a value.
 func (k intentKeys) do(op events.Op, r events.Request, reply func(events.Answer, error)) {
 	r.Raw = true
 	r.Level = k.level
 	k.coord.Do(op, r, 0, reply)
 }
 
-// update passes the version that r has written to done, or [ErrConflict] if its condition does not hold.
+// update passes the version that r has written to done, or [ErrConflict] if its condition does not hold. A guest
+// proposes the write itself, which saves the round trip to the key's coordinator, and forwards it only if that fails.
 func (k intentKeys) update(r events.Request, done func(events.Version, error)) {
 	if !k.guest {
 		k.forward(r, done)
@@ -59,6 +62,7 @@ func writtenVersion(a *events.Answer, err error) (events.Version, error) {
 }
 
 // repeat forwards an update after an attempt with an unknown outcome. Its condition keeps it from applying twice.
+// unknown is the error of that attempt, which stands if a read with a fence (see staged.go) does not find its intent.
 func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Version, error)) {
 	k.forward(r, func(v events.Version, err error) {
 		isRelease := r.Expires != events.IntentExpires // it does not matter which attempt has made that
@@ -136,6 +140,7 @@ func (k intentKeys) forEach(n int, task func(i int, done func(error)), done func
 		}
 	}
 
+	// The last tasks run first, so that the remaining ones are again numbered from 0.
 	k.coord.Coalesce(func() {
 		for i := rest; i < n; i++ {
 			task(i, finish)

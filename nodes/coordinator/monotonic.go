@@ -4,6 +4,10 @@ import (
 	"dht/events"
 )
 
+// Two gets of one key in a pipeline are sent together. If the first needs another round, it may return a newer value
+// than the answers to the second hold, and the client would see time run backward. The second get then reuses the
+// outcome of the first, or is sent again.
+
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
 
@@ -16,6 +20,7 @@ type lateRead struct {
 }
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
+// late reports that a itself took more than the first answers.
 func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
 	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
@@ -28,6 +33,7 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 			}
 			return a, nil
 		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
+			// No later item writes the key, so a new read cannot see a write that follows it in the pipeline.
 			if a, err = b.resubmit(i); err != nil {
 				return a, err
 			}

@@ -5,6 +5,9 @@ import (
 	"dht/events/intent"
 )
 
+// The store of a stopped node may hold intents, the records by which a [transaction] locks its keys. A tool that reads
+// such a store cannot ask other nodes for the outcome, so it looks for the transaction's primary key in the same store.
+
 // PrimaryOf returns the key whose record decides the transaction of the intent in r.
 func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }
 
@@ -41,6 +44,8 @@ func (in *keyIntent) hasCommitted(stored map[string]events.Record) (committed, k
 	}
 
 	record := stored[string(in.Primary)]
+	// A committed primary is released last, so one that is not locked shows an abort. But the lock of a staged primary
+	// (see staged.go) may only have missed this replica, if the record here is older than the transaction.
 	if !isLocked(in.Primary) {
 		mayLag := in.State == intent.Staged && record.Version.Compare(in.Transaction) < 0
 		return false, record.Known() && !mayLag
