@@ -6,6 +6,10 @@ import (
 	"dht/events"
 )
 
+// Any client of the bus can answer a query in a node's name, and a conflict (see [Table.Conflict]) may stop this node.
+// So a conflicting answer is only a claim at first, and the real node has [ClaimFor] to deny it by its own answer.
+// Queries are identified by a string that the caller chooses, the question.
+
 // claim is an answer that conflicts with this node. It counts as forged if another answer to the same query has no
 // conflict.
 type claim struct {
@@ -15,7 +19,8 @@ type claim struct {
 
 const (
 	// ClaimFor is how long a claim may be denied.
-	ClaimFor  = 200 * time.Millisecond
+	ClaimFor = 200 * time.Millisecond
+	// maxClaims bounds the memory that forged answers can take.
 	maxClaims = 16
 	// maxDenials allows for an ordinary answer from every node at once.
 	maxDenials = 4096
@@ -29,7 +34,8 @@ func (t *Table) Claim(question string, info events.Info, now time.Time) (first b
 	return t.claim(question, info, now)
 }
 
-// Deny records an answer without a conflict. It refutes earlier and later claims for the same query.
+// Deny records an answer without a conflict. It refutes earlier and later claims for the same query. Like
+// [Table.Claim], it reports whether that is the query's first answer.
 func (t *Table) Deny(question string, now time.Time) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,6 +46,7 @@ func (t *Table) Deny(question string, now time.Time) (first bool) {
 	return t.claim(question, events.Info{}, now)
 }
 
+// claim records the first answer to a query, if there is space. An empty info is a denial. The caller holds mu.
 func (t *Table) claim(question string, info events.Info, now time.Time) (first bool) {
 	if _, claimed := t.claims[question]; claimed || len(t.claims) >= maxClaims+maxDenials {
 		return false

@@ -8,11 +8,14 @@ import (
 	"dht/events/presence"
 )
 
-// reading is a time that another node has reported, and when the report arrived.
+// Nodes report two clocks to each other: the wall clock, and the expiry clock, which decides when values with a TTL
+// expire. A time on the expiry clock is called a date. See docs/design/clocks.md.
+
+// reading is a time that another node has reported (reportedAt), and when the report arrived by the local clock (at).
 type reading struct{ at, reportedAt time.Time }
 
 const (
-	// clocksFor is how long a reading stays valid.
+	// clocksFor is how long a reading stays valid: for three heartbeats of a leaf.
 	clocksFor = 3 * time.Duration(events.LeafInterval) * events.BeatEvery
 	// Another node's expiry clock runs slower by at most one part in maxDrift.
 	maxDrift = 1000
@@ -27,6 +30,7 @@ func (r *reading) set(reportedAt int64, now time.Time) {
 	}
 }
 
+// counts reports whether the reading is recent enough to be used.
 func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(r.at) < clocksFor }
 
 // expiryClock estimates the expiry clock of another node's process.
@@ -46,6 +50,7 @@ func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 	if date == 0 {
 		return
 	}
+
 	known := c.atLeast(now)
 	c.set(date, now)
 	c.late = max(0, known.Sub(c.reportedAt))
@@ -86,8 +91,10 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 		if !m.clock.counts(now) {
 			continue
 		}
+
 		age := now.Sub(m.clock.at)
 		c := PeerClocks{Wall: m.clock.reportedAt.Add(age), Age: age, Delay: t.measured(name).RoundTrip()}
+
 		if m.date.counts(now) {
 			c.Date = m.date.atLeast(now)
 			if c.Date.Sub(date).Abs() <= maxDateOffset {
@@ -111,6 +118,7 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	var offs []time.Duration
 	for _, m := range t.members {
 		if m.clock.counts(now) {
+			// Round(0) drops the monotonic reading, so that the wall clocks are compared.
 			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.reportedAt))
 		}
 	}
@@ -124,5 +132,6 @@ func Middle(offs []time.Duration) time.Duration {
 		return 0
 	}
 	slices.Sort(offs)
+	// Of the two medians, take the one nearer to zero, or zero if their signs differ.
 	return min(max(0, offs[(len(offs)-1)/2]), offs[len(offs)/2])
 }

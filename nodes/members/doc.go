@@ -4,6 +4,15 @@
 // It has no clock, goroutine or socket. The caller reports each message with its time, and packages nodes and bus act
 // on the result. Liveness steers requests, but never changes which node owns a key.
 //
+// Read table.go first: a [Table] collects the reports, and publishes a [View] for requests. change.go covers changes of
+// the map, and holdings.go detects outdated data directories.
+//
+// # Words
+//
+// A node's info ([events.Info]) is its full description of itself, which it sends in answer to a query. A run is the ID
+// of one process of a node. A path is the way that a message took: the bus (NATS) or TCP. A leaf is a node that only
+// dials out, such as a phone, and its hub is the node that it is connected to.
+//
 // # Heartbeats
 //
 // A heartbeat names the node's process and map, and carries a digest of its settings. A node requests another's info
@@ -23,7 +32,7 @@
 // missing route to such a peer within seconds.
 //
 // A starting node waits up to 5 s for its first route. Before it serves, it looks for a conflicting process and for a
-// peer that knows its data directory to be outdated, for up to 250 ms plus the time to connect. It is ready once it has
-// met the nodes that are up and they have confirmed that they count it as up, or after 10 s. A stopping node announces
+// peer that knows its data directory to be outdated, for up to 250 ms plus the time to connect. It is ready once the
+// nodes that are up have answered and confirmed that they count it as up, or after 10 s. A stopping node announces
 // that, and keeps answering for one more round trip.
 package members

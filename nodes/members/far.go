@@ -9,6 +9,10 @@ import (
 	"dht/events/link"
 )
 
+// Nodes announce their distances, so that all of them choose the same near owner to coordinate a key. A distance is a
+// round trip, and [link.IsFar] says from when it counts as far. A node is remote if it should coordinate no writes at
+// all; see [Table.IsRemote].
+
 // Far lists the other nodes of the map that are remote or not near this one; see [events.Info.Far].
 func (t *Table) Far() (list []events.FarNode) {
 	view := t.View()
@@ -34,10 +38,12 @@ func (t *Table) UpdateDistances() *events.Distances {
 			distances[far.Node] = far.DistanceMS
 		}
 	}
+
 	var announced *events.Distances
 	if len(distances) > 0 {
 		announced = &distances
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setDistances(t.self.Name, announced)
@@ -49,6 +55,8 @@ func (t *Table) setDistances(name string, announced *events.Distances) {
 	if announced == nil && t.next.distances[name] == nil {
 		return
 	}
+
+	// Published views share the map, so change a copy.
 	all := map[string]*events.Distances{}
 	maps.Copy(all, t.next.distances)
 	all[name] = announced

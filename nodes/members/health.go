@@ -50,6 +50,7 @@ func (t *Table) Blocked(now time.Time) []string {
 // holds mu.
 func (t *Table) isBlocked(name string) bool {
 	if m := t.members[name]; m != nil && m.beatInterval.Duration() > events.BeatEvery {
+		// Only a leaf has a longer interval. Its messages still arrive over TCP, but no longer on the bus.
 		return m.heard[events.PathTCP].Sub(m.heard[events.PathNATS]) > presence.UpFor(m.beatInterval)
 	}
 	return slices.Contains(t.next.Undialable, name)
@@ -63,8 +64,8 @@ func (t *Table) SetDialFailed(name string, failed bool, now time.Time) {
 	t.setListed(&t.next.Undialable, name, failed && t.presence.WasHeard(name) && t.Up(name, now))
 }
 
-// observeBlocked notes whether the sender of b cannot connect to this node, and drops the reports of nodes that are
-// down. The caller holds mu.
+// observeBlocked notes in shutOut whether the sender of the heartbeat b cannot connect to this node, and drops the
+// reports of nodes that are down. The caller holds mu.
 func (t *Table) observeBlocked(b events.Beat, now time.Time) {
 	for _, name := range t.next.shutOut {
 		t.setListed(&t.next.shutOut, name, t.knows(name) && t.Up(name, now))
@@ -88,6 +89,7 @@ func (t *Table) LostSince(since, now time.Time) bool {
 		interval := max(m.beatInterval, t.self.BeatInterval) // a leaf receives heartbeats only in reply to its own
 		silence := t.Silence(name, now)
 		wasUp := silence < now.Sub(since)+presence.UpFor(interval)
+		// Half an interval allows for a heartbeat that is merely delayed.
 		overdue := silence > 3*interval.Duration()/2
 		return wasUp && (overdue || !t.Up(name, now))
 	})
@@ -118,6 +120,8 @@ func (t *Table) setListed(list *[]string, name string, listed bool) {
 	if slices.Contains(*list, name) == listed {
 		return
 	}
+
+	// Published views share the list, so change a copy.
 	*list = slices.DeleteFunc(slices.Clone(*list), func(other string) bool {
 		departed := other != t.self.Name && !t.knows(other)
 		return other == name || departed

@@ -35,32 +35,39 @@ func (t *Table) Unanswered(name string, asked, now time.Time) {
 // Beat records a heartbeat. Heartbeats can be forged, so one only makes a member count as up or down for a while. Beat
 // reports whether to query the sender, because its state has changed or it is another process with this node's name.
 func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bool) {
+	// The node's own heartbeat has come back, or another process uses its name.
 	if b.Node == t.self.Name {
 		t.presence.Listen(now)
 		return b.Run != t.self.Run
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.knows(b.Node) {
 		return false
 	}
+
 	m := t.member(b.Node)
 	t.observeHolding(b.Node, b.Run, b.Newest, b.Origin, b.Filling)
+
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false
 	}
+
 	m.heard[path] = now
 	if path == events.PathNATS {
 		m.lastBeat = now
 	}
 	m.clock.set(b.Time, now)
+	// Only an info identifies a new process, and observe would reset the estimate for one.
 	if b.Run == m.run {
 		m.date.observe(b.Run, b.Date, now)
 	}
 	t.observeState(m, b, now)
 	t.setDistances(b.Node, b.Far)
 	t.observeBlocked(b, now)
+
 	return b.Run != m.run || b.Map != m.held || b.Clean != m.handedOver
 }
 

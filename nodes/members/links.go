@@ -13,9 +13,13 @@ func (t *Table) Link(name string) *link.Estimate {
 	if e, ok := t.links.Load(name); ok {
 		return e.(*link.Estimate)
 	}
+
+	// A node without a link gets an estimate that is not kept.
 	if name == t.self.Name {
 		return &link.Estimate{}
 	}
+
+	// The lock keeps SetMap from removing the node between the check and the store.
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.knows(name) {
@@ -25,7 +29,7 @@ func (t *Table) Link(name string) *link.Estimate {
 	return e.(*link.Estimate)
 }
 
-// linkSummary describes the worst links and disks of the nodes that were up at some time.
+// linkSummary describes the worst links and disks of the nodes that were up at the time at. A distance is a round trip.
 type linkSummary struct {
 	at                time.Time
 	timeout, distance time.Duration
@@ -38,10 +42,12 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 	if s := t.summary.Load(); s != nil && now.Sub(s.at).Abs() <= validFor {
 		return s
 	}
+
 	s := &linkSummary{at: now}
 	if t.self.SyncTime != nil {
 		s.syncTime = t.self.SyncTime()
 	}
+
 	t.links.Range(func(name, e any) bool {
 		if e := e.(*link.Estimate); t.Up(name.(string), now) {
 			s.timeout = max(s.timeout, e.Timeout(0))
@@ -50,6 +56,7 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 		}
 		return true
 	})
+
 	t.summary.Store(s)
 	return s
 }

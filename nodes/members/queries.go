@@ -8,7 +8,8 @@ import (
 	"dht/events/link"
 )
 
-// strangerInterval is how often a node outside the map is queried while it uses another map. It is well below doubtFor.
+// strangerInterval is how often a node outside the map is queried while it uses another map. It is well below doubtFor,
+// so that absent keys stay uncertain for as long as that node reports a newer map; see [Table.Yield].
 const strangerInterval = 5 * time.Second
 
 // stranger identifies a process outside the map, and the map that it uses.
@@ -41,7 +42,7 @@ func (t *Table) Knows(name string) bool {
 	return t.knows(name)
 }
 
-// HasMet reports whether the given run of a member has answered a query on the bus.
+// HasMet reports whether the given process of a member has answered a query on the bus.
 func (t *Table) HasMet(name string, run events.Version) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

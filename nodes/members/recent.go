@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	// lately is how long maps and processes are remembered.
 	lately   = time.Minute
 	maxNamed = 64 // forged maps must not exhaust the memory
 	maxRuns  = 256
@@ -14,7 +15,8 @@ const (
 	maxAskers = 16_384
 )
 
-// recent remembers what was seen within a period. When it is full, it forgets everything.
+// recent remembers what was seen within a period. When it is full, it forgets everything, so that forged IDs take
+// bounded memory.
 type recent[K comparable] struct {
 	limit  int
 	period time.Duration
