@@ -12,6 +12,9 @@
 // The package has no sockets, goroutines or clock, and stores nothing: the caller supplies the means to send requests
 // and to wait. See docs/design/repair.md.
 //
+// Read [Repair.Round] in repair.go first. It calls catchup.go (fetching after an absence), compare.go (comparing all
+// keys), agree.go (single keys), purge.go (tombstones) and handover.go (records that belong elsewhere).
+//
 // # Finding differences
 //
 // A comparison goes through the keys that two nodes both own, in key order. A page is as much as the other node scans

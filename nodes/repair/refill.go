@@ -10,14 +10,15 @@ import (
 	"dht/events"
 )
 
-// Refill copies the node's records from the others, if its data directory is new. It needs all partners, because
-// one that is down may hold what the rest lacks.
+// Refill copies the node's records from the others, if its data directory is new. It needs all [Repair.partners],
+// because one that is down may hold what the rest lacks.
 //
 // If any node has ever promised a ballot, this one may have lost a disk, and with it votes that are still being
 // counted. It then makes the others reject those ballots, and copies what they have stored meanwhile.
 func (r *Repair) Refill(ctx context.Context) error {
 	r.hurry = true
 	defer func() { r.hurry = false }()
+
 	floorRaised := false
 	others := anew{}
 	for pause := minRefillPause; r.Node.Refilling(); {
@@ -30,6 +31,8 @@ func (r *Repair) Refill(ctx context.Context) error {
 		default:
 			promised, err = r.takeAll(ctx, others)
 		}
+
+		// Once the others reject those ballots, copy again what they have stored until then.
 		if err == nil && !promised.IsZero() && !floorRaised {
 			err = r.raiseFloors(ctx, promised)
 			floorRaised = err == nil
@@ -37,6 +40,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 				continue
 			}
 		}
+
 		if err != nil {
 			r.note(err)
 			if err := r.wait(ctx, pause); err != nil {
@@ -45,6 +49,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			pause = min(pause+pause/4, maxRefillPause)
 			continue
 		}
+
 		if err := r.salvage(ctx, others); err != nil {
 			r.note(fmt.Errorf("recover records from the older data directory: %w", err))
 		}
@@ -81,10 +86,12 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 				unconfirmed = append(unconfirmed, name)
 			}
 		}
+
 		open = unconfirmed
 		if len(open) == 0 {
 			return nil
 		}
+		// A node of release 0.2.0 never confirms, but its requests have ended by now.
 		if r.Node.Clock.Now().Sub(begun) > legacyFloorWait {
 			open = slices.DeleteFunc(open, r.Node.Members().IsLegacy)
 			if len(open) > 0 {
@@ -105,24 +112,29 @@ func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Vers
 	lost := false
 	since := map[string]events.Version{}
 	run := r.Node.Info().ID
+
 	partners := r.partners()
 	for _, name := range partners {
 		since[name] = events.Version{}
 	}
 	r.expect(ctx, since)
 	defer r.expectNothing()
+
 	for _, name := range partners {
 		last, failed := r.take(ctx, name, events.Version{})
 		err = cmp.Or(err, failed)
 		if failed == nil {
 			others.note(name, &last, run)
 		}
+
+		// The status is absent if that node has never promised a ballot, and Before is its clock.
 		lost = lost || last.Status != events.StatusAbsent
 		if last.Before.IsZero() { // an older release, which accepts no version further ahead
 			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))
 		}
 		promised = later(promised, last.Before)
 	}
+
 	if !lost {
 		return events.Version{}, err
 	}
