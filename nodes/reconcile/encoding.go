@@ -113,7 +113,9 @@ func appendEntries(b []byte, entries []Entry) []byte {
 		hasWritten := !e.Written.IsZero()
 		hasExpiry := e.Expires != 0
 		hasValue := len(e.Value) > 0
+
 		b = append(b, byte(e.State), flags(e.Deleted, hasKey, e.Known(), hasWritten, hasExpiry, hasValue))
+
 		if hasKey {
 			shared := 0
 			for shared < min(len(previous), len(e.Key)) && previous[shared] == e.Key[shared] {
@@ -122,6 +124,7 @@ func appendEntries(b []byte, entries []Entry) []byte {
 			b = appendBytes(appendInts(b, shared), e.Key[shared:])
 			previous = e.Key
 		}
+
 		if e.Known() {
 			b = append(b, e.Version[:]...)
 		}
@@ -208,6 +211,7 @@ func (d *decoder) ascending() (numbers []uint32) {
 // version reads a UUIDv7. A journal could not load anything else.
 func (d *decoder) version() (v events.Version) {
 	copy(v[:], d.take(len(v)))
+	// These bits are the UUID's version and variant.
 	if v[6]>>4 != 7 || v[8]>>6 != 2 {
 		d.fail("has a malformed version")
 	}
@@ -218,17 +222,21 @@ func (d *decoder) entries() (entries []Entry) {
 	if n := d.int(min(len(d.rest), MaxEntries)); n > 0 {
 		entries = make([]Entry, n)
 	}
+
 	var previous []byte
 	for i := range entries {
 		e := &entries[i]
 		e.State = State(d.byte())
 		var hasKey, hasVersion, hasWritten, hasExpiry, hasValue bool
 		d.flags(&e.Deleted, &hasKey, &hasVersion, &hasWritten, &hasExpiry, &hasValue)
+
 		if hasKey {
 			shared := d.int(len(previous))
+			// The capacity limit makes append copy, so that the previous key stays intact.
 			e.Key = append(previous[:shared:shared], d.take(d.int(events.MaxKey-shared))...)
 			previous = e.Key
 		}
+
 		if hasVersion {
 			e.Version = d.version()
 		}

@@ -30,7 +30,8 @@ const (
 // MaxEntries is the largest number of entries in a request or reply.
 const MaxEntries = 4096
 
-// Request is a request of one node's repair to another node.
+// Request is a request of one node's repair to another node. A field whose comment names kinds is used only by those. A
+// place is a hash of a key, its [events.ScanPlace], as [Sketch.Diff] returns it.
 type Request struct {
 	Kind   Kind
 	IfFree bool  // decline the request while catching up
@@ -143,8 +144,8 @@ func StateOf(a *events.Answer) State {
 	return Unchanged
 }
 
-// Writes returns the requests that store entries at an owner with their versions: accepts, or installs where keys have
-// no coordinator.
+// Writes returns the requests that store entries at an owner with their versions. At several copies those are the
+// accepts of Paxos. Otherwise keys have no coordinator, and each is an [events.UpdateInstall].
 func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request) {
 	reqs := make([]events.Request, len(entries))
 	for i := range entries {
@@ -155,17 +156,20 @@ func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request)
 		r.Version = e.Version
 		r.Written = e.Written
 		r.Expires = e.Expires
+
 		if copies > 1 {
 			r.Deleted = e.Deleted
 			r.Cause = events.CauseCopy
 			continue
 		}
+
 		r.Update = events.UpdateInstall
 		r.Raw = true
 		if e.Deleted {
 			r.Expires = 1 // an expired record is a tombstone of its version
 		}
 	}
+
 	if copies > 1 {
 		return events.OpAccept, reqs
 	}
