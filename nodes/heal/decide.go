@@ -14,7 +14,8 @@ import (
 // minCopies is the least number of copies at which every acknowledged write is on another node too.
 const minCopies = 3
 
-// without returns the successor of m that gives the named node up, or why m does not allow that.
+// without returns the successor of m that gives the named node up, or why m does not allow that. down are the nodes
+// that are down, and listens reports whether others can dial a node.
 func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
 	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
@@ -31,6 +32,7 @@ func without(m *placement.Map, name string, down []string, listens func(string) 
 	case otherDown >= 0:
 		return nil, errAlsoDown(remaining[otherDown])
 	}
+
 	c := m.Cluster()
 	at := m.Index(name)
 	c.Epoch++
@@ -38,6 +40,7 @@ func without(m *placement.Map, name string, down []string, listens func(string) 
 	c.Lost = map[string]uint64{}
 	maps.Copy(c.Lost, m.Cluster().Lost)
 	c.Lost[name] = c.Epoch
+
 	next, err := placement.New(c)
 	if err != nil {
 		return nil, errors.New("the rules of the other nodes do not cover every key")
@@ -49,6 +52,7 @@ func errAlsoDown(name string) error {
 	return fmt.Errorf("%s is down too, and the two may have the only copies of some writes", name)
 }
 
+// isOverdue reports whether the node that has reported h has seen the named one down for its heal_after.
 func isOverdue(h events.Healing, name string) bool {
 	return h.AfterMS > 0 && h.DownMS[name] >= h.AfterMS
 }
@@ -66,14 +70,17 @@ func (s survey) allows(next *placement.Map, name string, listens func(string) bo
 	if len(s.older) > 0 {
 		return fmt.Errorf("%s runs an older release, which reports neither downtime nor free space", s.older[0])
 	}
+
 	voters := len(s.m.Voters())
 	if agree := s.count(func(i *events.Info) bool { return isOverdue(i.Healing, name) }); !isMajority(agree, voters) {
 		return fmt.Errorf("only %d of %d nodes have heal_after set and have seen it down for that long",
 			agree, voters)
 	}
+
 	if i := slices.IndexFunc(s.absent, listens); i >= 0 {
 		return errAlsoDown(s.absent[i])
 	}
+
 	if err := s.settled(); err != nil {
 		return err
 	}
@@ -99,12 +106,15 @@ func (s survey) settled() error {
 func (s survey) fits(next *placement.Map, name string) error {
 	before := s.m.Shares().Nodes
 	after := next.Shares().Nodes
+
+	// A share is the fraction of all keys that a node owns. stored/shares estimates the size of one copy of all keys.
 	var stored, shares float64
 	for _, i := range s.infos {
 		share, _ := before[s.m.Index(i.Node)].Share.Float64()
 		stored += float64(disk.Needed(i.Keys, i.Bytes))
 		shares += share
 	}
+
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()
 		gets, _ := after[next.Index(i.Node)].Share.Float64()
@@ -116,6 +126,7 @@ func (s survey) fits(next *placement.Map, name string) error {
 			need = (gets - had) * stored / shares
 		}
 		need += disk.SpareSpace
+
 		switch {
 		case i.Disk.Size == 0:
 			return fmt.Errorf("%s does not report its free space", i.Node)

@@ -20,6 +20,8 @@ func (d *downtime) advance(now time.Time, silent []string, nodes int, maxStep ti
 	case !isMajority(nodes-len(silent), nodes):
 		return
 	}
+
+	// A node that has sent a message drops out, so its count starts again.
 	counts := make(map[string]time.Duration, len(silent))
 	for _, name := range silent {
 		if before, known := d.counts[name]; known {

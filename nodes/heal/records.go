@@ -7,7 +7,8 @@ import (
 	"dht/nodes/settings"
 )
 
-// Each prefix is followed by a node's name.
+// The record of a removal is kept in the cluster's settings, which spread to all nodes. A user acknowledges it, and the
+// nodes close it when the removed node is a member again. Each prefix is followed by a node's name.
 const (
 	settingPrefix = "healed/" // the value is its record
 	// The value is the epoch of the removal that was acknowledged. It is a separate setting because the last writer of
