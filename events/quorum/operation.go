@@ -50,6 +50,7 @@ func Begin(q Question, r events.Request) *Operation {
 	return o
 }
 
+// begin starts a step with a new tally. It returns true, which its callers pass on as the result of Next.
 func (o *Operation) begin(s step, ask Ask) bool {
 	q := o.q
 	q.Op = ask.Op
@@ -91,6 +92,7 @@ func (o *Operation) afterRequest() bool {
 	if o.q.Need > 0 {
 		return o.coordinate()
 	}
+
 	if o.q.Op == events.OpGet {
 		others := o.tally.SilentOf(o.tally.earlierOwners())
 		if o.q.Broadcast || len(others) == 0 {
@@ -100,18 +102,23 @@ func (o *Operation) afterRequest() bool {
 		o.ask = Ask{events.OpGet, &o.request, others} // counted with the owners' answers
 		return true
 	}
+
 	if o.q.Op == events.OpPut { // independent of the current value
 		return false
 	}
+
+	// An update needs the earlier owners only if the owner has found no record, and a delete always does.
 	first := o.tally.Outcome()
 	named := o.tally.namedByOwners()
 	done := first.Status != events.StatusAbsent && o.q.Op != events.OpDelete
 	if done || first.Err != nil || len(named) == 0 {
 		return false
 	}
+
 	o.first = &first
 	r := events.Request{Key: o.request.Key, Map: o.request.Map, Left: o.request.Left,
 		Head: o.q.Op == events.OpDelete, Raw: o.request.Raw}
+
 	nodes := slices.Clone(o.q.Owners)
 	for _, name := range named {
 		if !slices.Contains(nodes, name) {
@@ -129,6 +136,8 @@ func (o *Operation) deletedValue() bool {
 	newest := events.Answer{}
 	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
 		before := a.Under().Compare(o.first.Winner.Version) < 0
+		// An owner now holds the tombstone, so use the record that it has replaced. "Deleted" means that this was a
+		// value.
 		if slices.Contains(o.q.Owners, a.Node) {
 			before = true
 			a = (events.Answer{Version: a.Before, Status: a.Status})
@@ -158,6 +167,7 @@ func (o *Operation) afterNewest() bool {
 		}
 		return false
 	}
+
 	got := o.tally.Outcome()
 	newest := got.Winner
 	switch {
@@ -171,6 +181,7 @@ func (o *Operation) afterNewest() bool {
 		newest.Value = nil
 		newest.Expires = 1
 	}
+
 	record := newest.Record()
 	r := events.Request{Key: o.request.Key, Update: events.UpdateInstall, Value: record.Value, Version: record.Version,
 		Written: record.Written, Expires: record.Expires, Map: o.request.Map, Left: o.request.Left, Raw: o.request.Raw}

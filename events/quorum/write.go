@@ -192,10 +192,13 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 	if p != w.phase || b != w.ballot || v == nil || v.result != Open {
 		return
 	}
+
+	// A rejection counts here too: it names the ballot that the next round must exceed.
 	version := a.Under()
 	if version.Compare(w.highest) > 0 {
 		w.highest = version
 	}
+
 	v.result = w.judge(a)
 	v.next = a.Next
 	if v.result == Won && p != Accepting {
@@ -207,15 +210,19 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 // keepNewest keeps the record in a if it is the newest so far.
 func (w *Write) keepNewest(a *events.Answer) {
 	record := a.Record()
+	// The answer gives the size of the value, but has left the value out.
 	lacks := a.Bytes > int64(len(a.Value))
 	order := record.Version.Compare(w.newest.Version)
 	if order < 0 || !record.Known() {
 		return
 	}
+
+	// Two records of one version differ only if the value has expired on one node, and left a tombstone.
 	oneHasExpired := order == 0 && record.Deleted != w.newest.Deleted
 	if a.HasEnded() || oneHasExpired {
 		w.expired = record.Version
 	}
+
 	suppliesValue := w.noValue && !lacks
 	if order > 0 || suppliesValue {
 		w.newest = record
@@ -244,6 +251,7 @@ func (w *Write) judge(a *events.Answer) Result {
 			return Won
 		}
 	case events.StatusNotStored:
+		// An earlier owner that no longer holds the key has nothing newer.
 		if w.phase != Accepting && !w.owns(a.Node) {
 			return Won
 		}
@@ -286,6 +294,7 @@ func (w *Write) count(g Group, agrees func(*vote) bool) Result {
 			yes++
 		}
 	}
+
 	switch {
 	case yes >= g.Need:
 		return Won
