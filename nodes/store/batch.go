@@ -6,7 +6,8 @@ import (
 	"dht/events"
 )
 
-// batch holds the entries that are decided but not yet durable.
+// batch holds the entries that are decided but not yet durable. A change must see the earlier writes of its batch,
+// which the index lacks. So entries with the same key hash form a list, from last through [Entry.before].
 type batch struct {
 	entries []Entry
 	bytes   int            // estimated size in the log
@@ -59,6 +60,7 @@ func (b *batch) undo(n int) {
 	b.entries = b.entries[:n]
 }
 
+// add appends e, and makes it the head of the list for its hash.
 func (b *batch) add(e Entry) {
 	before, ok := b.last[e.hash]
 	if !ok {
@@ -70,5 +72,5 @@ func (b *batch) add(e Entry) {
 	b.bytes += e.size()
 }
 
-// size estimates the entry's size in the log.
+// size estimates the entry's size in the log. The constant stands for the version, the checksum and the field names.
 func (e *Entry) size() int { return len(e.Record.Key) + len(e.Record.Value) + 100 }

@@ -65,6 +65,7 @@ func CheckHistory(dir string, o Options, repair bool) (found []Damage, err error
 	if err != nil {
 		return nil, err
 	}
+
 	damage, err := archive.Check(o.FS, dir)
 	for _, d := range damage {
 		found = append(found, Damage{
@@ -72,9 +73,11 @@ func CheckHistory(dir string, o Options, repair bool) (found []Damage, err error
 			Reason: d.Err.Error(), History: true,
 		})
 	}
+
 	if err == nil && repair && len(damage) > 0 {
 		err = archive.Discard(o.FS, dir, damage)
 	}
+
 	if err := errors.Join(err, dataDir.release()); err != nil {
 		return nil, fmt.Errorf("check the history in %s: %w", dir, err)
 	}
@@ -92,7 +95,7 @@ func Dump(dir string, o Options, each func(events.Record) error) error {
 	return nil
 }
 
-// offline loads a data directory without making it ready for writes.
+// offline locks and loads a data directory, and calls use. It starts no goroutine, and does not recover from a crash.
 func offline(dir string, o Options, use func(*files, *loader) error) error {
 	o = o.WithDefaults()
 	names, err := o.FS.Names(dir)
@@ -102,16 +105,19 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 	if err != nil {
 		return err
 	}
+
 	dataDir, err := lockDir(o.FS, dir, o.ReadOnly)
 	if err != nil {
 		return err
 	}
+
 	f := newFiles(dataDir, o)
 	owner, err := dataDir.readOwner()
 	if errors.Is(err, events.ErrWrongFolder) {
 		return errors.Join(err, f.journal.release())
 	}
 	f.journal.owner.Store(&owner) // report returns the error for a missing owner
+
 	l, err := f.load()
 	if err == nil {
 		err = use(f, l)
@@ -122,6 +128,7 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 // dumpPage is how many keys are listed at once.
 const dumpPage = 1000
 
+// dump calls each with every live record that no damage affects. If there is damage, it returns that error at the end.
 func (j *Journal) dump(each func(events.Record) error) error {
 	var after []byte
 	for {
@@ -142,12 +149,14 @@ func (j *Journal) dump(each func(events.Record) error) error {
 	}
 }
 
+// report describes the directory that l has loaded.
 func (f *files) report(l *loader) (Report, error) {
 	owner, err := f.dataDir.readOwner()
 	r := Report{Owner: owner.Owner, Segments: len(f.segments), Torn: l.torn}
 	if err != nil {
 		return r, err
 	}
+
 	for _, s := range f.segments {
 		r.Bytes += s.End
 	}
@@ -161,11 +170,12 @@ func (f *files) report(l *loader) (Report, error) {
 			Reason: d.why.Error(), Key: segment.SeemingKey(raw),
 		})
 	}
+
 	r.Keys, err = f.journal.countCertain()
 	return r, err
 }
 
-// countCertain counts the live keys that no damage hides.
+// countCertain counts the live keys that no damage affects; see [files.certain].
 func (j *Journal) countCertain() (n int, err error) {
 	err = j.dump(func(events.Record) error {
 		n++

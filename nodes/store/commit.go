@@ -13,7 +13,8 @@ import (
 )
 
 // committer implements group commit: it evaluates queued changes in order, appends the resulting records to the log as
-// one batch, updates the index, and then runs the callbacks. Only the writer goroutine uses it.
+// one batch, updates the index, and then runs the callbacks. Only the writer goroutine uses it. The evaluation is in
+// decide.go, and the writes of metadata ("notes") are in metadata.go.
 type committer struct {
 	journal  *Journal
 	batch    batch
@@ -29,8 +30,9 @@ type committer struct {
 // idleAfter is the idle time after which new keys are sorted, and a full log is probed.
 const idleAfter = time.Second
 
-// trimDelay returns how long after a write the log is trimmed for external readers. Trimming takes a sync and makes the
-// next one slower, so it waits longer than the pause before that write, unless writes are rare.
+// trimDelay returns how long after a write the log's padding is trimmed for external readers; see [Log.Rest]. Trimming
+// takes a sync and makes the next one slower, so it waits longer than the pause before that write, unless writes are
+// rare.
 func trimDelay(pause time.Duration) time.Duration {
 	if pause > 90*time.Second {
 		pause = 0
@@ -60,6 +62,7 @@ func (j *Journal) write() {
 			continue
 		}
 
+		// requests still holds the previous round, whose size says how many callers may be about to write again.
 		j.queue.linger(len(requests))
 		requests, open = j.queue.take(requests)
 
@@ -157,6 +160,7 @@ func (c *committer) handleError(err error) error {
 		return c.journal.stopped()
 	}
 	c.journal.fail(err)
+	// The batch may have been stored, so the caller must not be told that it failed.
 	if errors.Is(err, events.ErrUnknown) {
 		return err
 	}
@@ -204,6 +208,7 @@ func (c *committer) publish() {
 	}
 }
 
+// publish applies durable entries to the index.
 func (j *Journal) publish(entries []Entry) (err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -221,6 +226,7 @@ func (j *Journal) publish(entries []Entry) (err error) {
 		j.Observe(e.Record.Version)
 	}
 
+	// Horizon needs to know how far the versions had come at each time.
 	j.past.Note(j.options.Now(), j.newest)
 	j.expirer.look()
 	return err

@@ -20,10 +20,13 @@ func Copy(from, to *Journal) (n int, err error) {
 	if there, _, err := to.Scan(nil, 1); err != nil || len(there) > 0 {
 		return 0, errors.Join(err, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name()))
 	}
+
 	n, err = from.pages(func(records []events.Record) error { return to.take(records) })
 	if err != nil {
 		return n, fmt.Errorf("copy %s to %s: %w", from.Name(), to.Name(), err)
 	}
+
+	// The metadata is copied as it is, except for the end of the log, which refers to the segments of each journal.
 	meta := from.Owner()
 	err = to.wait(func(done func(error)) {
 		to.note(func(o *Ownership) {
@@ -34,6 +37,7 @@ func Copy(from, to *Journal) (n int, err error) {
 	if err != nil {
 		return n, fmt.Errorf("copy the journal's metadata to %s: %w", to.Name(), err)
 	}
+
 	there, err := from.pages(to.compare)
 	if err == nil && there != n {
 		err = fmt.Errorf("%w: copied %d records, then found %d", events.ErrInternal, n, there)
@@ -52,6 +56,7 @@ func (j *Journal) pages(each func([]events.Record) error) (n int, err error) {
 		if records, more, err = j.Scan(after, copyPage); err != nil {
 			return n, err
 		}
+		// Scan leaves out the values.
 		for i := range records {
 			after = records[i].Key
 			records[i], err = j.Get(records[i].Key)
@@ -77,6 +82,7 @@ func (j *Journal) take(records []events.Record) error {
 	return j.wait(func(done func(error)) { j.Apply(changes, done) })
 }
 
+// wait calls begin, and returns the error that it passes to done.
 func (j *Journal) wait(begin func(done func(error))) error {
 	done := make(chan error, 1)
 	begin(func(err error) { done <- err })

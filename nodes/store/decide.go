@@ -8,6 +8,9 @@ import (
 	"dht/nodes/store/index"
 )
 
+// This file turns queued requests into the entries of a batch. The keys of several requests are looked up at once, and
+// "change i" is the ith of their changes; see [lookup].
+
 // join returns how many of the requests to look up together.
 func join(requests []request) (n int) {
 	for changes := 0; n < len(requests) && changes < index.Together; n++ {
@@ -20,6 +23,8 @@ func join(requests []request) (n int) {
 func (c *committer) decide(requests []request) (n int) {
 	requests = requests[:join(requests)]
 	c.lookup.look(c.journal, requests)
+
+	// i is the index of the request's first change in the lookup.
 	for i := 0; n < len(requests) && c.batch.bytes < maxBytes; n++ {
 		before := len(c.batch.entries)
 		err := requests[n].err
@@ -29,11 +34,14 @@ func (c *committer) decide(requests []request) (n int) {
 			}
 		}
 		i += len(requests[n].changes)
+
+		// A request is written entirely or not at all.
 		if err != nil {
 			c.batch.undo(before)
 			requests[n].err = err
 		}
 	}
+
 	c.lookup.reset()
 	return n
 }
@@ -44,6 +52,7 @@ func (c *committer) change(i int) error {
 	if err != nil {
 		return err
 	}
+
 	next, write := c.lookup.changes[i].Decide(current)
 	if !write {
 		return nil
@@ -51,6 +60,7 @@ func (c *committer) change(i int) error {
 	if err := c.fits(i, next); err != nil {
 		return err
 	}
+
 	if current.Corrupt && next.Known() {
 		c.dropUntrusted(i, next.Version)
 	}
@@ -64,6 +74,8 @@ func (c *committer) fits(i int, next events.Record) error {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
 			events.ErrTooLarge, c.journal.options.MaxValue, len(next.Value))
 	}
+
+	// Only a new key needs memory. One that is earlier in this batch already has it.
 	if c.lookup.refs[i] != 0 || !next.Known() {
 		return nil
 	}
@@ -71,6 +83,7 @@ func (c *committer) fits(i int, next events.Record) error {
 	if r, _ := c.batch.find(key, c.lookup.hashes[i]); r.Known() {
 		return nil
 	}
+
 	if err := c.journal.acquire(len(key)); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrReadOnly, err)
 	}
@@ -79,6 +92,7 @@ func (c *committer) fits(i int, next events.Record) error {
 }
 
 // acquire sets aside index memory for a new key of size bytes.
+// Usually some is free, and readers need not be locked out. Only growing the index takes the write lock.
 func (j *Journal) acquire(size int) error {
 	for {
 		if j.acquireSome(size) {
@@ -120,6 +134,7 @@ func (c *committer) dropUntrusted(i int, healed events.Version) {
 	key := c.lookup.changes[i].Key
 	j.mu.RLock()
 	defer j.mu.RUnlock()
+
 	r := j.index.Find(key, c.lookup.hashes[i])
 	if r == 0 {
 		return
@@ -136,6 +151,8 @@ func (c *committer) current(i int) (events.Record, error) {
 	if r, ok := c.batch.find(change.Key, hash); ok {
 		return r, nil
 	}
+
+	// A blind change does not look at the current value, which therefore need not be read from disk.
 	r := c.lookup.heads[i].record
 	err := c.lookup.heads[i].err
 	if !change.Blind {
@@ -144,6 +161,8 @@ func (c *committer) current(i int) (events.Record, error) {
 	if !errors.Is(err, events.ErrCorrupt) {
 		return r, err
 	}
+
+	// Damage hides the current record. The change gets a placeholder, so that it can store an intact record.
 	version := c.journal.Newest() // upper bound on the damaged record's version
 	if d := c.journal.corruption; d != nil {
 		version = d.floor

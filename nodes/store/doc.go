@@ -3,8 +3,17 @@
 // docs/reference/data-format.md.
 //
 // Concurrent writers share one fsync. The store does not compare versions, which is the job of [events.Change], and
-// knows neither the network nor placement. Package segment implements the lines and files, and package index the
-// index.
+// knows neither the network nor placement. Package segment implements the lines and files, package index the index, and
+// package archive the history.
+//
+// Read journal.go first, which states the invariants. Then follow a write through commit.go and files.go, a start
+// through load.go, and compaction through merge.go.
+//
+// # Words
+//
+// A segment is one file of the log. Only the last, active one is appended to; the others are sealed by a final line. A
+// merge rewrites sealed segments without their obsolete lines. A tombstone records a delete. A dropped line records
+// only that this node no longer holds a key. A note is a write of the metadata, [Ownership].
 //
 // # Durability
 //
@@ -44,8 +53,8 @@
 // Sealed segments are merged in the background when that frees a quarter of the live data, and at least 2 MiB. For
 // long values, whose lines have little overhead, the threshold is three quarters of their size.
 //
-// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and every older segment
-// was merged after its own was sealed, so that no segment still holds a record that it hides. If only that last
+// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and every older segment was
+// merged after its own was sealed, so that no segment still holds an older record of its key. If only that last
 // condition prevents freeing a quarter, the oldest of those segments is merged. A damaged segment is left untouched,
 // and so are the tombstones after it.
 package store

@@ -35,7 +35,8 @@ func classify(err error) errClass {
 	return classifyOS(err)
 }
 
-// noSpace reports whether err may go away when space is freed on the disk.
+// noSpace reports whether err may go away when space is freed on the disk. That is not so for the other errors of
+// classFull: a read-only disk or log, a limit on file sizes, and exhausted segment numbers.
 func noSpace(err error) bool {
 	return classify(err) == classFull && !writeProtected(err) && !errors.Is(err, syscall.EFBIG) &&
 		!errors.Is(err, errNumbers) && !errors.Is(err, events.ErrReadOnly)

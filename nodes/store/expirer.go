@@ -27,6 +27,7 @@ func newExpirer(j *Journal) *expirer {
 	return &expirer{journal: j, armed: index.Never, sooner: make(chan struct{}, 1), stop: make(chan struct{})}
 }
 
+// run expires values as they become due, until stop is closed.
 func (e *expirer) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -40,6 +41,7 @@ func (e *expirer) run() {
 			e.journal.expire()
 			last = e.journal.options.Date()
 		}
+
 		timer.Stop()
 		if wait, armed := e.arm(last.Add(expirePause)); armed {
 			timer.Reset(wait)
@@ -56,6 +58,7 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	if e.armed == index.Never {
 		return 0, false
 	}
+
 	now := e.journal.options.Date()
 	at := time.UnixMilli(e.armed)
 	if at.Before(earliest) {
@@ -64,8 +67,7 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	return min(at.Sub(now), expireSleep), true
 }
 
-// look wakes the expirer when there is an earlier deadline than it sleeps for.
-// The journal's mu must be held.
+// look wakes the expirer if a value expires before the time that it is waiting for. The journal's mu must be held.
 func (e *expirer) look() {
 	if e.journal.index.NextExpiry() < e.armed {
 		e.wake()

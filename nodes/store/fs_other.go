@@ -17,11 +17,11 @@ func openShared(name string, flag int) (*os.File, error) {
 
 func rename(from, to string) error { return os.Rename(from, to) }
 
-// finishRenames is for Windows, where a crash may end a renaming half way.
+// finishRenames does nothing. Only on Windows can a crash interrupt a rename.
 func finishRenames(string) error { return nil }
 
 // writeProtected reports whether err means a read-only file system, as after a remount on a disk fault.
 func writeProtected(err error) bool { return errors.Is(err, syscall.EROFS) }
 
-// classifyOS is for Windows, whose errors have other numbers.
+// classifyOS classifies the errors that [classify] does not know. Only Windows has any that are not fatal.
 func classifyOS(error) errClass { return classFatal }

@@ -33,6 +33,7 @@ func rename(from, to string) error {
 		return err
 	}
 	defer root.Close()
+
 	for wait := time.Millisecond; ; wait *= 2 {
 		err = replace(root, filepath.Base(from), filepath.Base(to))
 		if !keptBusy(err) || wait > maxWait {
@@ -43,6 +44,7 @@ func rename(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := root.OpenFile(filepath.Base(to), os.O_RDWR, fileMode)
 	if err != nil {
 		return err
@@ -53,6 +55,7 @@ func rename(from, to string) error {
 // maxWait limits the exponential backoff of rename.
 const maxWait = 500 * time.Millisecond
 
+// keptBusy reports whether err may be caused by a handle that is open on the file.
 func keptBusy(err error) bool {
 	return errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
 }

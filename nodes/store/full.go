@@ -9,9 +9,10 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file decides which writes may use the space of a full disk. Values are written only while the spare space is
-// complete. Tombstones may use the spare space, except for what a merge needs. Merges and notes may use all of it.
-// History is given up before any of this applies.
+// This file decides which writes may use the space of a full disk. The spare space is a file that can be shortened to
+// free some; see [spareSpace]. Values are written only while it has its full size. Tombstones may use it, except for
+// what a merge needs. Merges and notes, which are writes of node.json, may use all of it. History is given up before
+// any of this applies.
 
 // errDiskFull is why values are refused after another write had to use the spare space.
 var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
@@ -41,7 +42,7 @@ func (f *files) mergeSpace() (n int64) {
 	return n + frame
 }
 
-// spend is [spareSpace.spend] for the committer.
+// spend is [spareSpace.spend] for the committer. Once it has used spare space, values are refused.
 func (f *files) spend(n, floor int64, write func() error) error {
 	spent, err := f.spare.spend(n, floor, write)
 	if spent && f.full == nil {
@@ -57,6 +58,7 @@ func (f *files) writeValues(n int, write func() error) error {
 	if err == nil {
 		err = displacingHistory(f.journal.archive, write)
 	}
+
 	f.full = nil
 	if noSpace(err) {
 		f.full = err
@@ -73,6 +75,7 @@ func (f *files) appendValues(batch []Entry) error {
 		if !noSpace(err) || f.active.Sealed {
 			return err
 		}
+
 		if f.merger.hasCheapMerge() {
 			f.merger.reclaim()
 		}
@@ -92,6 +95,8 @@ func (f *files) appendDeletes(batch []Entry) error {
 		}
 		f.full = errDiskFull
 	}
+
+	// The disk is full. The batch may use the spare space down to floor, which leaves enough for a merge and a note.
 	for {
 		merges := f.merger.merges.Load()
 		_ = f.spare.fill(f.spareSize(0)) // take back what merges have freed
@@ -100,6 +105,8 @@ func (f *files) appendDeletes(batch []Entry) error {
 		if !noSpace(err) {
 			return err
 		}
+
+		// It does not fit. Merge, and try again for as long as merges succeed.
 		if err := f.sealGarbage(); err != nil {
 			return err
 		}
@@ -107,10 +114,12 @@ func (f *files) appendDeletes(batch []Entry) error {
 		if f.merger.merges.Load() != merges { // here or in the background
 			continue
 		}
+
 		_ = f.spare.fill(f.spareSize(0))
 		if f.spare.size.Load() >= floor {
 			return err // the batch is too large
 		}
+
 		// The spare space is gone. Tombstones are the only chance to shrink a segment enough to merge it.
 		return f.appendAbove(noteSpace, batch)
 	}
@@ -122,7 +131,8 @@ func (f *files) appendAbove(floor int64, batch []Entry) error {
 	return f.spend(int64(len(f.lines)), floor, f.withoutBlanks(func() error { return f.active.Append(f.lines) }))
 }
 
-// withoutBlanks returns a function that calls write while no blanks are written ahead.
+// withoutBlanks returns a function that calls write while the active segment adds no padding after its lines, which
+// would use up spare space.
 func (f *files) withoutBlanks(write func() error) func() error {
 	return func() error {
 		f.active.FillUpTo(0)
@@ -131,6 +141,7 @@ func (f *files) withoutBlanks(write func() error) func() error {
 	}
 }
 
+// onlyDeletes reports whether the batch has nothing but tombstones and dropped keys.
 func onlyDeletes(batch []Entry) bool {
 	return !slices.ContainsFunc(batch, func(e Entry) bool { return !e.Dropped && !e.Record.Deleted })
 }

@@ -26,8 +26,10 @@ func (j *Journal) History(q history.Query, maxBytes int) (history.Page, error) {
 	case j.stopped() != nil:
 		return history.Page{}, j.stopped()
 	}
+
 	page, err := j.archive.Query(q, maxBytes)
 	page.Since = j.afterRestore(page.Since)
+	// A query without an end time asks only for the state of history.
 	if q.To == 0 && len(q.Fetch) == 0 {
 		page.Clock = j.archive.ClockReadings()
 	}
@@ -42,7 +44,8 @@ func (j *Journal) ClockLog() timeline.Log {
 	return j.archive
 }
 
-// afterRestore limits the reach of an older copy of a data directory, whose marks show its lost writes as a pause.
+// afterRestore returns the time from which history can be trusted, given that it begins at since. If the directory is a
+// restored copy, that is the time of the restore: the writes that the copy lacks would look like a time without any.
 func (j *Journal) afterRestore(since int64) int64 {
 	if at := j.Origin().RestoredAt; since != 0 && !at.IsZero() {
 		return max(since, at.Time().UnixMilli())
@@ -66,6 +69,8 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 	s := j.archive.Status()
 	s.Supported = true
 	s.Since = j.afterRestore(s.Since)
+
+	// The archive's times are on the expiry clock. Report them in wall time.
 	then, now := j.archive.ClockOffsets(s.Since)
 	s.Since -= then
 	s.OffsetMS = now
@@ -76,6 +81,7 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 	return s
 }
 
+// newArchive returns the history of f, which records nothing until [Journal.KeepHistory] is called.
 func newArchive(f *files) *archive.Archive {
 	j := f.journal
 	d := f.dataDir
@@ -90,12 +96,14 @@ func newArchive(f *files) *archive.Archive {
 		}})
 }
 
-// markTime returns the time for a mark, or why none may be written.
+// markTime returns the time for a mark, or why none may be written. A mark is a note in the history that the journal
+// ended at some position at some time.
 func (j *Journal) markTime() (time.Time, error) {
 	now := j.options.HistoryClock()
 	if now.IsZero() || j.IsNew() {
 		return now, errHistoryNotBegun
 	}
+
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	if j.full != nil { // marks would take the space that the spare space gives up

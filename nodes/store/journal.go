@@ -43,7 +43,7 @@ type Journal struct {
 	committer committer
 	expirer   *expirer
 	forgotten atomic.Pointer[events.Version] // see Forget
-	past      *events.Past                   // history of newest
+	past      *events.Past                   // the value of newest at recent times; see Horizon
 
 	// notifyMu is held from an index update (a commit or an expiry) until its notifications are delivered, so that
 	// those of each key are in order. Lock it before mu.
@@ -62,7 +62,8 @@ type Journal struct {
 	closed     bool
 }
 
-// corruption describes the effect of the damage that Open found.
+// corruption describes the effect of the damage that Open found. A damaged line may have been a newer record of any
+// key, so only the records after the last damage can be trusted.
 type corruption struct {
 	why     error
 	certain func(segment.Place) bool // reports whether a record can be trusted; called with mu held
@@ -98,6 +99,7 @@ func (j *Journal) expire() {
 	if !j.due(date) {
 		return
 	}
+
 	j.AdvanceExpiryWatermark(date, func(error) {}) // a read may not have done so yet
 	for j.due(date) {
 		j.notifyExpired(date)
@@ -237,14 +239,19 @@ func (j *Journal) Fail(err error) {
 // closeWithin is how long Close waits for a remote log.
 const closeWithin = 5 * time.Second
 
+// finish implements Close.
 func (j *Journal) finish() error {
+	// Let the writer complete the queued changes. A remote log may never answer, so its calls are canceled after a
+	// while.
 	j.queue.close()
 	patience := time.AfterFunc(closeWithin, j.cancel)
 	j.writer.Wait()
 	patience.Stop()
+
 	close(j.expirer.stop)
 	j.expirer.running.Wait()
 	j.log.Finish()
+
 	err := j.Err()
 	if errors.Is(err, events.ErrReadOnly) { // nothing is lost
 		err = nil
@@ -258,10 +265,12 @@ func (j *Journal) finish() error {
 // Abandon releases a journal that was not opened.
 func (j *Journal) Abandon() error { return j.forgetAll() }
 
+// release frees the index and closes the log.
 func (j *Journal) release() error {
 	return errors.Join(j.forgetAll(), j.log.Close())
 }
 
+// forgetAll marks the journal as closed, which keeps readers away from the index, and frees that.
 func (j *Journal) forgetAll() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -270,7 +279,8 @@ func (j *Journal) forgetAll() error {
 	return j.index.Close()
 }
 
-// Horizon returns the version up to which tombstones may be removed.
+// Horizon returns the version up to which tombstones may be removed: the newest one that is both [Options.KeepDeleted]
+// old and allowed by [Journal.Forget].
 func (j *Journal) Horizon() events.Version {
 	oldest := j.past.At(j.options.Now().Add(-j.options.KeepDeleted))
 	if allowed := j.forgotten.Load(); allowed.Compare(oldest) < 0 {
@@ -287,7 +297,8 @@ func (j *Journal) Forget(v events.Version) {
 	j.log.Tidy()
 }
 
-// Observe raises [Journal.Newest] to v. [Log.Load] calls it for versions whose records are gone.
+// Observe raises [Journal.Newest] to v. [Log.Load] calls it for versions whose records are gone. It takes no lock:
+// after the load, the caller must hold mu.
 func (j *Journal) Observe(v events.Version) {
 	if v.Compare(j.newest) > 0 {
 		j.newest = v

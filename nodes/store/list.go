@@ -25,6 +25,8 @@ func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, 
 func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
 	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
+
+	// Read either all keys with the prefix, or a stretch of the hash table; see [index.HashPage].
 	if len(prefix) > 0 && j.isRare(&page) {
 		_, err = j.walk(nil, func(after []byte) index.Page { return page.StepByKey(j.index, after) })
 	} else {
@@ -33,6 +35,7 @@ func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []even
 			_, err = j.walkSome(nil, func([]byte) index.Page { goOn = page.Step(j.index); return index.Page{} })
 		}
 	}
+
 	if err != nil && events.CodeOf(err) != events.ErrCorrupt {
 		return nil, false, err
 	}
@@ -73,6 +76,7 @@ func (j *Journal) walk(after []byte, page func(after []byte) index.Page) (more b
 	}
 }
 
+// walkSome calls page once, with the read lock held.
 func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (index.Page, error) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -89,7 +93,8 @@ func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (in
 // sortStep bounds how long others wait for new keys to be sorted in.
 const sortStep = 512
 
-// sort makes the keys added until now show in listings.
+// sort makes the keys added until now show in listings. The index defers that work; see [index.Added]. It takes the
+// lock for one short step at a time, and does the slow part, Arrange, without it.
 func (j *Journal) sort() {
 	j.sortMu.Lock()
 	defer j.sortMu.Unlock()

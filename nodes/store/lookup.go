@@ -5,7 +5,8 @@ import (
 	"dht/nodes/store/index"
 )
 
-// lookup holds the results of one batched index lookup for several changes.
+// lookup holds the results of one batched index lookup for several changes. Looking keys up together overlaps their
+// cache misses. The slices are parallel: element i of each belongs to change i.
 type lookup struct {
 	changes []events.Change
 	hashes  []uint64
@@ -13,7 +14,7 @@ type lookup struct {
 	heads   []head
 }
 
-// head is the current record without its value. It is set only for blind changes.
+// head is the current record without its value. It is set only for blind changes, which do not look at the value.
 type head struct {
 	record events.Record
 	err    error
@@ -28,6 +29,7 @@ func (l *lookup) look(j *Journal, requests []request) {
 	for i := range l.changes {
 		l.hashes = append(l.hashes, j.index.Hash(l.changes[i].Key))
 	}
+
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	l.refs = j.index.FindAll(l.hashes, l.refs, func(i int) []byte { return l.changes[i].Key })

@@ -104,14 +104,17 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	if o.Owner.Cluster == "" || o.Owner.Node == "" {
 		return nil, fmt.Errorf("open store: %w: the owner needs a cluster and a node name: %s", events.ErrConfig, o.Owner)
 	}
+
 	dataDir, err := acquireDir(dir, o)
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
+
 	f := newFiles(dataDir, o)
 	if err := f.journal.Open(context.Background()); err != nil {
 		return nil, err
 	}
+
 	if !dataDir.readOnly {
 		f.merger.running.Go(f.merger.run)
 		f.merger.signal()
@@ -153,6 +156,7 @@ func (j *Journal) Open(ctx context.Context) error {
 	j.committer = committer{journal: j, logging: rate.Sometimes{Interval: time.Minute}}
 	j.committer.batch.reset()
 	j.expirer = newExpirer(j)
+
 	err := j.claim(ctx, j.options.Owner, j.options.Map)
 	if err == nil {
 		err = j.log.Load(ctx, j)
@@ -160,6 +164,7 @@ func (j *Journal) Open(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("open store: %w", err), j.release())
 	}
+
 	j.close = sync.OnceValue(j.finish)
 	j.writer.Go(j.write)
 	j.expirer.running.Go(j.expirer.run)
@@ -189,8 +194,10 @@ const manyKeys = 100_000
 // maxAhead is how far ahead of its clock a node accepts versions.
 const maxAhead = 500 * time.Millisecond
 
-// latest is a version that is not older than v nor than any stamped up to t.
+// latest returns a version that is at least v, and at least every version whose time is up to t.
 func latest(t time.Time, v events.Version) events.Version {
+	// Build the highest UUIDv7 of that millisecond: 48 bits of time, and then all ones except for the bits that give
+	// the UUID's version and variant.
 	w := events.Version{6: 0x7f, 7: 0xff, 8: 0xbf}
 	for i := range 6 {
 		w[i] = byte(t.UnixMilli() >> (40 - 8*i))
@@ -198,6 +205,7 @@ func latest(t time.Time, v events.Version) events.Version {
 	for i := 9; i < len(w); i++ {
 		w[i] = 0xff
 	}
+
 	if w.Compare(v) < 0 {
 		return v
 	}

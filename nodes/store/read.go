@@ -23,6 +23,8 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 		if err != nil || at.Size == 0 {
 			return r, err
 		}
+
+		// The value is not cached. Read it without the lock, so that the disk delays no writer.
 		r, err = j.log.Read(key, at)
 		switch {
 		case errors.Is(err, ErrMoved): // merged meanwhile
@@ -44,6 +46,7 @@ func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i
 		j.getSome(keys, take, each)
 		return
 	}
+
 	for from := 0; from < len(keys); from += readBatch {
 		taken := take
 		if take != nil {
@@ -53,15 +56,17 @@ func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i
 	}
 }
 
-// readBatch is how many keys are read at a time: their hashes and refs stay on
-// the stack.
+// readBatch is how many keys are read at a time. Their hashes and refs stay on the stack, and each has a bit in the
+// result of [Journal.getInMemory].
 const readBatch = 32
 
+// getSome is GetAll for up to readBatch keys.
 func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
 	var hashes [readBatch]uint64
 	for i, key := range keys {
 		hashes[i] = j.index.Hash(key)
 	}
+
 	onDisk := j.getInMemory(keys, hashes[:len(keys)], take, each)
 	for i, key := range keys {
 		if onDisk&(1<<i) != 0 {
@@ -71,8 +76,8 @@ func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(
 	}
 }
 
-// getInMemory reads what need not be read from disk, and returns a bit for each
-// key that must be.
+// getInMemory calls each for the keys that need no read from the log, under one acquisition of the lock. It returns a
+// bit for each of the other keys.
 func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size int) bool, each func(i int, r events.Record, err error)) (onDisk uint32) {
 	var room [readBatch]index.Ref
 	j.mu.RLock()
@@ -83,10 +88,12 @@ func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size 
 		}
 		return 0
 	}
+
 	refs := j.index.FindAll(hashes, room[:0], func(i int) []byte { return keys[i] })
 	for _, at := range refs {
 		j.index.Prefetch(at)
 	}
+
 	for i, at := range refs {
 		blind := take != nil && at != 0 && !take(i, j.index.ValueSize(at))
 		r, from, err := j.recordAt(keys[i], at, blind)
@@ -119,9 +126,11 @@ func (j *Journal) lookup(key []byte, hash uint64) (events.Record, segment.Place,
 // recordAt returns the record for index entry r, or its place if it must be read from the log. If blind is set, the
 // record has no value and aliases key. mu must be held.
 func (j *Journal) recordAt(key []byte, r index.Ref, blind bool) (events.Record, segment.Place, error) {
+	// In a damaged log, a key without an entry may be one whose only line was lost.
 	if j.corruption != nil && (r == 0 || !j.corruption.certain(j.index.PlaceOf(r))) {
 		return events.Record{}, segment.Place{}, j.corruption.why
 	}
+
 	switch {
 	case r == 0:
 		return events.Record{}, segment.Place{}, nil

@@ -25,8 +25,8 @@ func spareFor(largest int64) int64 {
 }
 
 // spareSpace is a file that only occupies space. When the disk is full, it is shortened to make room for the writes
-// that free space: tombstones, merges, and the notes that these need. It gives up space just before each such write, so
-// that another program has little chance to take it. Safe for concurrent use.
+// that free space: tombstones, merges, and the writes of node.json that these need. It gives up space just before each
+// such write, so that another program has little chance to take it. Safe for concurrent use.
 type spareSpace struct {
 	dataDir *dataDir         // nil: there is no spare space
 	archive *archive.Archive // gives up its space first
@@ -36,7 +36,7 @@ type spareSpace struct {
 	file File       // nil until it could be opened
 }
 
-// open must be called with mu held.
+// open opens or creates the file, unless it is open. mu must be held.
 func (s *spareSpace) open() error {
 	if s.file != nil {
 		return nil
@@ -48,6 +48,7 @@ func (s *spareSpace) open() error {
 	if err != nil {
 		return err
 	}
+
 	s.file = file
 	s.measure()
 	// A copy of the directory may have made the file sparse.
@@ -57,6 +58,7 @@ func (s *spareSpace) open() error {
 	return nil
 }
 
+// measure updates size from the file. mu must be held.
 func (s *spareSpace) measure() {
 	if size, err := s.file.Size(); err == nil {
 		s.size.Store(size)
@@ -79,7 +81,9 @@ func (s *spareSpace) fill(size int64) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	err := s.open()
+	// Halve the step after each failure, to take what space is left.
 	for step := size; err == nil && s.size.Load() < size; {
 		before := s.size.Load()
 		step = min(step, size-before)
@@ -92,6 +96,7 @@ func (s *spareSpace) fill(size int64) error {
 			break
 		}
 	}
+
 	if noSpace(err) {
 		return err
 	}
@@ -116,11 +121,14 @@ func (s *spareSpace) spend(n, floor int64, write func() error) (spent bool, err 
 	if err = displacingHistory(s.archive, write); !noSpace(err) || s.dataDir == nil {
 		return false, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open() != nil {
 		return false, err
 	}
+
+	// n is only an estimate, so each attempt gives up twice as much as the last.
 	for n += diskBlock; noSpace(err) && s.size.Load() > floor; n *= 2 {
 		before := s.size.Load()
 		s.truncate(max(floor, before-n))

@@ -32,6 +32,7 @@ func (t *diskTimer) measure(syncs int, operation func() error) error {
 	started := t.watch.start()
 	err := operation()
 	took := t.watch.stop() - started
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil && syncs > 0 {
