@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 	"time"
-
-	"dht/nodes/store/segment"
 )
 
 // This file decides which writes may use the space of a full disk. The spare space is a file that can be shortened to
@@ -39,7 +37,7 @@ func (f *files) mergeSpace() (n int64) {
 		u := f.journal.index.UsageOf(s.ID)
 		n = max(n, u.Live+u.Dead+s.Dropped)
 	}
-	return n + frame
+	return n + headerAndSeal
 }
 
 // spend is [spareSpace.spend] for the committer. Once it has used spare space, values are refused.
@@ -209,16 +207,16 @@ func (m *merger) reclaim() bool {
 	if m.files.mayMerge() != nil {
 		return false
 	}
-	run, shadowsFrom := m.files.bestMergeWhenFull()
-	return len(run) > 0 && m.succeeded(m.merge(run, shadowsFrom, nil))
+	p := m.files.planMergeWhenFull()
+	return len(p.run) > 0 && m.succeeded(m.merge(p))
 }
 
-// bestMergeWhenFull is like worthMerging, for a full disk.
-func (f *files) bestMergeWhenFull() (run []*segment.Segment, shadowsFrom uint32) {
+// planMergeWhenFull is like planMerge, for a full disk. It gives up history, where the inputs would keep their space.
+func (f *files) planMergeWhenFull() mergePlan {
 	j := f.journal
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	sealed, live := f.candidates()
 	from, to := planFull(sealed, min(f.spare.size.Load()-noteSpace, rotateAt(live, j.options.Sealed)))
-	return slices.Clone(f.segments[from:to]), firstShadowing(sealed[:from])
+	return mergePlan{run: slices.Clone(f.segments[from:to]), shadowsFrom: firstShadowing(sealed[:from])}
 }

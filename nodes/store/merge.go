@@ -13,8 +13,16 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// merger compacts sealed segments by rewriting them without obsolete records. It runs in its own goroutine, beside
-// reads and writes. On a full disk the committer may merge too.
+// This file compacts the journal. A merge rewrites a run of adjacent sealed segments as one, without their obsolete
+// lines. plan.go chooses the run, and mergewriter.go writes the output.
+//
+// The difficulty is deletes, which are tombstones and dropped lines. A delete shadows the older records of its key: a
+// start replays all segments, and without the delete such a record would return. So a delete is pinned, and must be
+// copied, while a segment before the run may still hold one; see [firstShadowing]. A tombstone must also stay until it
+// is behind [Journal.Horizon], because other nodes may hold older records too.
+
+// merger decides when to merge, and puts the result in place. It runs in its own goroutine, beside reads and writes. On
+// a full disk the committer may merge too; see full.go.
 type merger struct {
 	files   *files
 	journal *Journal
@@ -25,19 +33,26 @@ type merger struct {
 	merges  atomic.Int64 // completed so far
 
 	mu     sync.Mutex // held while a merge is planned and done
-	nextID uint32
-	logged time.Time // when a failure was last logged
+	nextID uint32     // the last segment ID that was assigned; see mergeIDs
+	logged time.Time  // when a failure was last logged
 }
 
 // mergeEvery is the interval of the periodic check, which finds garbage from expired values.
 const mergeEvery = time.Minute
 
-// mergeIDs separates the ids of merged segments from those of new ones.
+// mergeIDs is where the IDs of merged segments begin. The committer counts those of new segments from 1, so the two
+// need no common counter.
 const mergeIDs = 1 << 31
 
 func newMerger(f *files) *merger {
-	return &merger{files: f, journal: f.journal, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
-		stop: make(chan struct{}), nextID: mergeIDs}
+	return &merger{
+		files:   f,
+		journal: f.journal,
+		wake:    make(chan struct{}, 1),
+		urgent:  make(chan struct{}, 1),
+		stop:    make(chan struct{}),
+		nextID:  mergeIDs,
+	}
 }
 
 // signal makes the merger check for work.
@@ -54,10 +69,12 @@ func (m *merger) end() {
 	m.running.Wait()
 }
 
+// run merges whenever it is signaled, and at each tick, until stop is closed.
 func (m *merger) run() {
 	tick := time.NewTicker(mergeEvery)
 	defer tick.Stop()
 	ok := true
+
 	for {
 		select {
 		case <-m.stop:
@@ -88,6 +105,7 @@ func (f *files) shrinkActive() {
 
 // mergeAll runs all worthwhile merges, and reports whether they succeeded.
 func (m *merger) mergeAll() (ok bool) {
+	// Expired values count as garbage only once the index has noticed them.
 	m.journal.expire()
 	for {
 		m.fitHistory()
@@ -97,10 +115,11 @@ func (m *merger) mergeAll() (ok bool) {
 	}
 }
 
-// fitHistory makes space in history for the next merge. Merges wait for it, so that they cannot outrun it.
+// fitHistory makes space in history, which will keep the inputs of the next merge. Merges wait for it, so that they
+// cannot outrun it.
 func (m *merger) fitHistory() {
 	m.mu.Lock()
-	run, _ := m.files.worthMerging()
+	run := m.files.planMerge().run
 	m.mu.Unlock()
 
 	incoming := int64(0)
@@ -110,21 +129,24 @@ func (m *merger) fitHistory() {
 	m.journal.archive.Fit(incoming, m.stop)
 }
 
+// mergeNext runs the most worthwhile merge, if any is due. ok is false after a failure.
 func (m *merger) mergeNext() (merged, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.files.mayMerge() != nil {
 		return false, false
 	}
-	run, shadowsFrom := m.files.worthMerging()
-	if len(run) == 0 || m.journal.archive.Paused() {
+
+	p := m.files.planMerge()
+	if len(p.run) == 0 || m.journal.archive.Paused() { // a merge now would destroy the history
 		return false, true
 	}
-	ok = m.succeeded(m.merge(run, shadowsFrom, run))
+
+	ok = m.succeeded(m.merge(p))
 	return ok, ok
 }
 
-// succeeded handles the result of a merge.
+// succeeded counts a completed merge, or reports its error. It returns whether err is nil.
 func (m *merger) succeeded(err error) bool {
 	switch j := m.journal; {
 	case err == nil:
@@ -149,6 +171,7 @@ func (f *files) mayMerge() error {
 			err = f.dataDir.holds(s)
 		}
 	}
+
 	if err != nil {
 		f.journal.stop(err)
 	}
@@ -164,16 +187,27 @@ func (f *files) sealed() []*segment.Segment {
 
 var errMergeStopped = errors.New("the journal is closing")
 
-// worthMerging picks the next run of segments to merge. Tombstones in segments numbered below shadowsFrom shadow no
-// record before the run.
-func (f *files) worthMerging() (run []*segment.Segment, shadowsFrom uint32) {
+// mergePlan says what one merge is to do.
+type mergePlan struct {
+	run []*segment.Segment // the inputs; empty if no merge is due
+
+	// shadowsFrom is the lowest segment number whose deletes may shadow a record before the run. Those deletes are
+	// kept, so 0 keeps all.
+	shadowsFrom uint32
+
+	keepHistory bool // history gets the inputs; otherwise it is given up
+}
+
+// planMerge returns the next merge that is worthwhile.
+func (f *files) planMerge() mergePlan {
 	j := f.journal
 	j.mu.RLock()
 	defer j.mu.RUnlock()
+
 	sealed, live := f.candidates()
 	largest := j.options.Sealed
 	from, to := plan(sealed, live, sizeBudget(j.index.Stats().Bytes, live, largest), rotateAt(live, largest))
-	return slices.Clone(f.segments[from:to]), firstShadowing(sealed[:from])
+	return mergePlan{run: slices.Clone(f.segments[from:to]), shadowsFrom: firstShadowing(sealed[:from]), keepHistory: true}
 }
 
 // candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
@@ -181,80 +215,102 @@ func (f *files) worthMerging() (run []*segment.Segment, shadowsFrom uint32) {
 func (f *files) candidates() (sealed []candidate, live int64) {
 	index := f.journal.index
 	horizon := f.journal.Horizon()
-	shadowsFrom := firstShadowing(nil)
+	shadowsFrom := firstShadowing(nil) // of the segments before s
 	last := len(f.segments) - 1
+
 	for _, s := range f.segments[:last] {
 		u := index.UsageOf(s.ID)
 		live += u.Live
-		c := candidateOf(s, u, shadowsFrom, s.Newest.Compare(horizon) <= 0)
-		c.excluded = s.Bad || s.Number <= f.hidden.segment
-		shadowsFrom = min(shadowsFrom, c.at)
+		c := candidateOf(s, u, shadowsFrom, horizon)
+		c.excluded = s.Bad || s.Number <= f.hidden.segment // it has damage, or precedes some
 		sealed = append(sealed, c)
+		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
 	}
 	return sealed, live + index.UsageOf(f.segments[last].ID).Live
 }
 
-// candidateOf describes a segment for the planner. ripe means that its tombstones are old enough to remove.
-func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, ripe bool) candidate {
-	c := candidate{size: s.End, keep: u.Live + frame, through: s.Through, at: s.At}
-	hides := s.Through >= shadowsFrom
-	if hides {
-		c.keep += s.Dropped
-		c.blocked += s.Dropped
+// candidateOf estimates what a merge would keep of s. The index counts only the bytes of a segment's tombstones, u.Dead,
+// so they are all taken to be as new as its newest record.
+func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
+	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
+	c.keep = u.Live + headerAndSeal
+
+	mayShadow := s.Through >= shadowsFrom
+	if mayShadow {
+		c.pinned = s.Dropped
 	}
-	if hides || !ripe {
+	switch {
+	case s.Newest.Compare(horizon) > 0: // the tombstones are too new, so merging older segments would not free them
 		c.keep += u.Dead
+	case mayShadow:
+		c.pinned += u.Dead
 	}
-	if hides && ripe {
-		c.blocked += u.Dead
-	}
-	c.keep = min(c.keep, c.size)
+
+	c.keep = min(c.keep+c.pinned, c.size)
 	return c
 }
 
-// frame is the maximum size of a merged segment's header and seal. They are not garbage, since a merge rewrites them.
-const frame = 256
+// headerAndSeal is the maximum size of a merged segment's first and last lines. They are not garbage, since a merge
+// rewrites them.
+const headerAndSeal = 256
 
-// merge replaces the segments of run by one. It may remove tombstones from segments numbered below shadowsFrom.
-// retire is run, or nil to give up history.
-func (m *merger) merge(run []*segment.Segment, shadowsFrom uint32, retire []*segment.Segment) error {
+// merge replaces the segments of p by one. If an input turns out to be damaged, merge marks it as bad, leaves all of
+// them as they are, and returns nil.
+func (m *merger) merge(p mergePlan) error {
 	j := m.journal
-	before := m.files.spare.size.Load()
-	defer func() { // take back what the merge has borrowed
-		_ = m.files.spare.fill(min(before, spareFor(m.files.largest.Load())))
-	}()
+	run := p.run
+
+	// On a full disk the output uses up spare space. Restore that once the inputs are gone.
+	spareBefore := m.files.spare.size.Load()
+	defer func() { _ = m.files.spare.fill(min(spareBefore, spareFor(m.files.largest.Load()))) }()
+
+	// Copy the lines that are still needed to a temporary file.
 	w, err := m.create(run)
 	if err != nil {
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
-		w.hides = s.Through >= shadowsFrom
+		w.mayShadow = s.Through >= p.shadowsFrom
 		w.forget = events.Version{}
-		if !w.hides {
+		if !w.mayShadow {
 			w.forget = j.Horizon()
 		}
 		if err := w.copyLive(s); err != nil {
 			return errors.Join(fmt.Errorf("merge %s: %w", segment.Name(s.Number), err), w.abandon())
 		}
 		if s.Bad {
-			j.options.Log.Error("a segment is damaged; it is left as it is", "segment", segment.Name(s.Number))
-			j.options.Notify(events.Event{Type: events.EventCorrupt,
-				Detail: segment.Name(s.Number) + " is damaged; it is left as it is"})
+			m.reportDamaged(s)
 			return w.abandon()
 		}
 	}
+
+	// History must take the inputs before the output overwrites the first of them.
+	var forHistory []*segment.Segment
+	if p.keepHistory {
+		forHistory = run
+	}
 	if err = w.finish(); err == nil {
-		err = j.archive.Retire(retire, func() error { return w.install(run) })
+		err = j.archive.Retire(forHistory, func() error { return w.install(run) })
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("merge into %s: %w", segment.Name(run[0].Number), err), w.abandon())
 	}
-	m.files.replace(run, w)
-	j.options.Notify(merged(run, w.segment))
+
+	// The inputs may be closed only when the index no longer points to them.
+	m.files.moveEntries(run, w)
+	j.options.Notify(mergeEvent(run, w.segment))
 	return m.removeMerged(run)
 }
 
-func merged(run []*segment.Segment, into *segment.Segment) events.Event {
+func (m *merger) reportDamaged(s *segment.Segment) {
+	o := &m.journal.options
+	name := segment.Name(s.Number)
+	o.Log.Error("a segment is damaged; it is left as it is", "segment", name)
+	o.Notify(events.Event{Type: events.EventCorrupt, Detail: name + " is damaged; it is left as it is"})
+}
+
+// mergeEvent describes a completed merge.
+func mergeEvent(run []*segment.Segment, into *segment.Segment) events.Event {
 	before := int64(0)
 	names := segment.Name(run[0].Number)
 	for _, s := range run {
@@ -263,6 +319,7 @@ func merged(run []*segment.Segment, into *segment.Segment) events.Event {
 	if len(run) > 1 {
 		names += " to " + segment.Name(run[len(run)-1].Number)
 	}
+
 	return events.Event{Type: events.EventMerge, Bytes: before - into.Space,
 		Detail: fmt.Sprintf("%s: of %d bytes %d are left", names, before, into.Space)}
 }
@@ -271,6 +328,7 @@ func merged(run []*segment.Segment, into *segment.Segment) events.Event {
 func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 	for i, s := range run {
 		err = errors.Join(err, s.File.Close())
+		// If the directory was replaced, the name may be that of another process's file.
 		if i > 0 && m.files.dataDir.checkPath() == nil {
 			err = errors.Join(err, m.files.dataDir.fs.Remove(m.files.dataDir.path(segment.Name(s.Number))))
 		}
@@ -284,15 +342,16 @@ func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 // moveStep bounds how long readers wait while entries move.
 const moveStep = 1024
 
-// replace moves the index entries of run to the merged segment. Entries that
-// changed meanwhile stay as they are.
-func (f *files) replace(run []*segment.Segment, w *mergeWriter) {
+// moveEntries points the index entries of run to the merged segment, except for those that have changed meanwhile.
+// Until it has finished, entries point to both the inputs and the output, so byID must have all of them.
+func (f *files) moveEntries(run []*segment.Segment, w *mergeWriter) {
 	j := f.journal
 	for _, moves := range w.moves {
 		j.mu.Lock()
 		j.index.MoveAll(moves)
 		j.mu.Unlock()
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, s := range run {
@@ -301,11 +360,12 @@ func (f *files) replace(run []*segment.Segment, w *mergeWriter) {
 	}
 }
 
-// insert replaces run by s in the list of segments.
+// insert replaces run by s in the list of segments. The inputs stay readable until [files.moveEntries].
 func (f *files) insert(run []*segment.Segment, s *segment.Segment) {
 	f.journal.mu.Lock()
 	defer f.journal.mu.Unlock()
 	f.byID[s.ID] = s
+
 	kept := make([]*segment.Segment, 0, len(f.segments))
 	for _, old := range f.segments {
 		switch {

@@ -7,45 +7,47 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// candidate describes a sealed segment for the merge planner.
+// candidate describes a sealed segment for the merge planner. See merge.go for the words.
 type candidate struct {
-	size     int64  // of the file
-	keep     int64  // bytes that a merge would keep
-	blocked  int64  // the part of keep that only shadows records in older segments
-	through  uint32 // the last segment number that it covers
-	at       uint32 // the active segment when it was merged, or 0
-	excluded bool   // damaged: it stays as it is
+	size          int64  // of the file
+	keep          int64  // bytes that a merge would keep
+	pinned        int64  // the part of keep that only shadows records in older segments
+	through       uint32 // the last segment number that it covers
+	activeAtMerge uint32 // the active segment when it was merged, or 0
+	excluded      bool   // it has damage or precedes some, and stays as it is
 }
 
 func (c candidate) garbage() int64 { return c.size - c.keep }
 
 // plan chooses the segments [from, to) to merge. A merge is due when garbage exceeds a share of the retained data and
-// the total size exceeds room. live is the live size of all segments, and largest limits the output.
+// the total size exceeds budget. live is the live size of all segments, and largest limits the output.
 //
 // It starts from the segment with the highest garbage ratio. If the space is instead taken by tombstones that older
 // segments pin, it merges the oldest of those, even without gain, to remove the records that the tombstones shadow.
-func plan(sealed []candidate, live, room, largest int64) (from, to int) {
+func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
 	best := -1
 	garbage := int64(0)
-	blocked := int64(0)
+	pinned := int64(0)
 	kept := int64(0)
 	for i, c := range sealed {
-		kept += c.keep - c.blocked
+		kept += c.keep - c.pinned
 		if c.excluded {
 			continue
 		}
 		garbage += c.garbage()
-		blocked += c.blocked
+		pinned += c.pinned
+		// This compares the ratios of garbage to size without dividing.
 		if best < 0 || c.garbage()*sealed[best].size > sealed[best].garbage()*c.size {
 			best = i
 		}
 	}
+
 	limit := max(live, kept, largest) / garbageShare
 	switch {
-	case garbage > max(limit, room-kept-blocked):
+	case garbage > max(limit, budget-kept-pinned):
 		return widen(sealed, best, largest)
-	case blocked > limit:
-		if i := blocker(sealed); i >= 0 {
+	case pinned > limit:
+		if i := oldestPinning(sealed); i >= 0 {
 			return widen(sealed, i, largest)
 		}
 	}
@@ -56,18 +58,19 @@ func plan(sealed []candidate, live, room, largest int64) (from, to int) {
 // bytes, unless one segment alone keeps more.
 func planFull(sealed []candidate, largest int64) (from, to int) {
 	best := -1
-	blocked := int64(0)
+	pinned := int64(0)
 	for i, c := range sealed {
 		if c.excluded {
 			continue
 		}
-		blocked += c.blocked
+		pinned += c.pinned
 		if c.garbage() >= diskBlock && (best < 0 || c.garbage()*sealed[best].size > sealed[best].garbage()*c.size) {
 			best = i
 		}
 	}
-	if best < 0 && blocked >= diskBlock {
-		best = blocker(sealed)
+
+	if best < 0 && pinned >= diskBlock {
+		best = oldestPinning(sealed)
 	}
 	if best < 0 {
 		return 0, 0
@@ -75,12 +78,14 @@ func planFull(sealed []candidate, largest int64) (from, to int) {
 	return widen(sealed, best, largest)
 }
 
-// widen extends a merge of segment i to neighbours that are small or have enough garbage.
+// widen extends a merge of segment i to the neighbours that are at least a quarter garbage, or at most a quarter of
+// largest in size. The output stays within largest.
 func widen(sealed []candidate, i int, largest int64) (from, to int) {
 	from = i
 	to = i + 1
 	kept := sealed[i].keep
 	size := sealed[i].size
+
 	worth := func(i int) bool {
 		if i < 0 || i >= len(sealed) {
 			return false
@@ -95,6 +100,7 @@ func widen(sealed []candidate, i int, largest int64) (from, to int) {
 		kept += sealed[i].keep
 		size += sealed[i].size
 	}
+
 	for {
 		switch {
 		case worth(to):
@@ -109,13 +115,14 @@ func widen(sealed []candidate, i int, largest int64) (from, to int) {
 	}
 }
 
-// blocker returns the oldest segment that pins the oldest blocked tombstones, or -1 if any such segment is damaged.
-func blocker(sealed []candidate) int {
-	hides := slices.IndexFunc(sealed, func(c candidate) bool { return !c.excluded && c.blocked > 0 })
+// oldestPinning finds the first segment with pinned tombstones, and returns the oldest segment that may hold a record
+// which they shadow. It returns -1 if any such segment is damaged, and so cannot be merged.
+func oldestPinning(sealed []candidate) int {
+	first := slices.IndexFunc(sealed, func(c candidate) bool { return !c.excluded && c.pinned > 0 })
 	oldest := -1
-	for i := hides - 1; i >= 0; i-- {
+	for i := first - 1; i >= 0; i-- {
 		switch {
-		case sealed[i].at > sealed[hides].through:
+		case sealed[i].activeAtMerge > sealed[first].through: // merged after those deletes, so it holds nothing that they shadow
 		case sealed[i].excluded:
 			return -1
 		default:
@@ -140,14 +147,16 @@ func rotateAt(live, largest int64) int64 {
 	return max(min(live/16, largest), min(smallestSegment, largest))
 }
 
+// smallestSegment is the lower bound of [rotateAt].
 const smallestSegment = 512 << 10
 
-// firstShadowing returns the first segment number whose tombstones may shadow a record in older. A merged segment holds
-// no record that was deleted before the then active segment began.
+// firstShadowing returns the lowest segment number whose deletes may shadow a record in one of the older segments. A
+// merged segment holds no record that was deleted before the then active segment began. One that was never merged has
+// an activeAtMerge of 0, so all later deletes count.
 func firstShadowing(older []candidate) uint32 {
 	shadowsFrom := uint32(math.MaxUint32)
 	for _, c := range older {
-		shadowsFrom = min(shadowsFrom, c.at)
+		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
 	}
 	return shadowsFrom
 }
