@@ -60,6 +60,8 @@ func TestServers_LoseTheLastWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(conn.Close)
+
+	// Store one key, and copy the server's files.
 	active := open(t, conn, "linux", store.Options{})
 	h := storetest.NewHarness(t, active)
 	kept := h.Put("kept", "1")
@@ -69,6 +71,8 @@ func TestServers_LoseTheLastWrites(t *testing.T) {
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
 	}
+
+	// Store another key, and put the copy back, as if a power loss had undone those writes.
 	s = start(t, o)
 	h.Put("lost", "1")
 	h.Put("lost", "2")
@@ -77,6 +81,8 @@ func TestServers_LoseTheLastWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = start(t, o)
+
+	// The next write detects the loss, and fails the journal.
 	err = within(t, "a write after the loss", func() error {
 		return h.Apply(storetest.Write(events.Record{Key: []byte("k"), Version: h.Clock.Next()}))
 	})
@@ -89,6 +95,8 @@ func TestServers_LoseTheLastWrites(t *testing.T) {
 		t.Fatal("the journal did not close Failed()")
 	}
 	_ = active.Close() // returns the same error
+
+	// A new process has what the server still has, and can write.
 	h.Store = open(t, conn, "linux", store.Options{})
 	h.Want(kept)
 	h.WantUnknown("lost")
@@ -126,27 +134,18 @@ func TestOpen_OneServerDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until := func(what string, succeeds bool) { // waits until creating a stream with 3 replicas succeeds, or fails
-		t.Helper()
-		_ = within(t, what, func() error {
-			for done := !succeeds; done != succeeds; {
-				_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "another", Replicas: 3})
-				done = err == nil
-				if !succeeds { // it must fail for the same reason as the node's stream
-					done = !strings.Contains(fmt.Sprint(err), "no suitable peers")
-				}
-				_ = js.DeleteStream(t.Context(), "another")
-			}
-			return nil
-		})
-	}
-	until("waiting for the servers to form a cluster", true)
+
+	// Form the cluster, and restart it without its third server.
+	awaitCreate(t, js, "waiting for the servers to form a cluster", func(err error) bool { return err == nil })
 	for _, s := range servers {
 		stop(s)
 	}
 	start(t, all[0])
 	start(t, all[1])
-	until("waiting until the third server is missed", false)
+	awaitCreate(t, js, "waiting until the third server is missed", func(err error) bool {
+		return strings.Contains(fmt.Sprint(err), "no suitable peers") // as the node's own stream will fail
+	})
+
 	opened := make(chan error, 1)
 	open := func(replicas int) {
 		o := options(conn, "linux", store.Options{})
@@ -163,6 +162,8 @@ func TestOpen_OneServerDown(t *testing.T) {
 		t.Fatalf("Open returned %v with a server down, want it to wait", err)
 	case <-time.After(3 * time.Second):
 	}
+
+	// With the third server the waiting Open completes. Each later one starts when the previous has closed its journal.
 	start(t, all[2])
 	for _, replicas := range []int{3, 1, 3} {
 		if err := <-opened; err != nil {
@@ -173,6 +174,20 @@ func TestOpen_OneServerDown(t *testing.T) {
 	if err := <-opened; err != nil {
 		t.Error(err)
 	}
+}
+
+// awaitCreate tries to create a stream with three replicas until wanted accepts the result.
+func awaitCreate(t *testing.T, js jetstream.JetStream, what string, wanted func(error) bool) {
+	t.Helper()
+	_ = within(t, what, func() error {
+		for {
+			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "another", Replicas: 3})
+			_ = js.DeleteStream(t.Context(), "another")
+			if wanted(err) {
+				return nil
+			}
+		}
+	})
 }
 
 // clustered returns the options of three servers that form a cluster.
