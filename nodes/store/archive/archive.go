@@ -10,6 +10,8 @@
 // their busiest keys. That file acts as generation FIRST. A scan from it, or from an earlier one, lacks those keys too.
 //
 // A failure shortens history. It never fails a write or a merge.
+//
+// Read archive.go first, then marks.go for how history is written, and scan.go for how it is read and for the words.
 package archive
 
 import (
@@ -143,6 +145,7 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 	if a.closed {
 		return
 	}
+
 	wasOff := a.age == 0
 	a.age = age
 	a.maxBytes = maxBytes
@@ -269,6 +272,7 @@ func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error 
 	for i := 0; keep && err == nil && i < len(inputs); i++ {
 		err = a.stage(inputs[i]) // without the lock, because a copy would delay marks
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if keep && err == nil {
@@ -278,6 +282,7 @@ func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error 
 	if err != nil || beginsAnew {
 		a.warn(errors.Join(err, a.clear()))
 	}
+
 	if err := replace(); err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ const (
 	thinFiles = 7 // so many thin files cover the age limit
 )
 
-// Fit applies the limits: it removes expired generations, and folds the oldest whole ones until there is space for the
-// incoming bytes of the next merge. It gives up when stop is closed.
+// Fit applies the limits: it removes expired generations, and shrinks the oldest whole ones by a [fold] until there is
+// space for the incoming bytes of the next merge. It gives up when stop is closed.
 //
 // Call it around each merge, after [Options.Overfull], and periodically: time passes and disks fill without writes.
 func (a *Archive) Fit(incoming int64, stop <-chan struct{}) {

@@ -40,6 +40,7 @@ func Check(fs FS, dataDir string) (damage []Damage, err error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		if _, ok := generationOf(name); !ok {

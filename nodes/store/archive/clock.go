@@ -10,8 +10,8 @@ import (
 // maxReadings limits the clock readings in memory. A drifting clock causes about a hundred a day.
 const maxReadings = 2048
 
-// clockLog holds the clock readings that history needs. Each is saved with the next mark, and the first mark of a file
-// repeats the one that is valid then. It is safe for concurrent use.
+// clockLog holds the clock readings that history needs to translate the times of marks to wall time. Each is saved with
+// the next [mark], and the first mark of a file repeats the one that is valid then. It is safe for concurrent use.
 type clockLog struct {
 	mu       sync.Mutex
 	readings []history.ClockReading // oldest first

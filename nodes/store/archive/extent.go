@@ -15,7 +15,8 @@ import (
 )
 
 // extent is an open file with a part of the journal as it was in some generation: one segment, or consecutive segments
-// of a thin file.
+// of a thin file. A generation retires a segment by keeping it when a merge replaces it. See scan.go for the other
+// words.
 type extent struct {
 	segment.File
 	name     string
@@ -189,6 +190,7 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 			return errDamaged(e.name, segment.ErrNoEnd)
 		}
 
+		// A digest covers one stretch up to the end of the file, so only the line just before that can extend it.
 		extendsDigest := at == known.from
 		at = off
 		if extendsDigest {

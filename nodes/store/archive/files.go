@@ -272,6 +272,7 @@ func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 }
 
 // loadGeneration decodes only the marks that the summary needs.
+// retired has the numbers of the segments that the generation's merge has replaced.
 func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation, layouts []history.Layout, err error) {
 	g = generation{number: number, retired: map[uint32]int64{}, digests: map[uint32]*digest{}}
 	for _, n := range retired {
@@ -282,6 +283,7 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 		_ = f.Close()
 		g.retired[n] = size
 	}
+
 	lines, err := a.readMarks(number)
 	for i, line := range lines {
 		g.size += int64(len(line))

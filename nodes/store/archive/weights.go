@@ -9,7 +9,8 @@ import (
 	"dht/nodes/history"
 )
 
-// weight describes what the lines of some keys would add to a thin file.
+// weight describes what the lines of some keys would add to a thin file. A [fold] uses it to choose the keys to cut,
+// that is, to leave out.
 type weight struct {
 	bytes   int64
 	periods uint64 // has a bit for each 64th of the file's time in which they were written
