@@ -24,7 +24,7 @@ func (x *Index) Unsorted() int { return len(x.order.added) }
 // Sort makes up to n new keys show in listings, the oldest first.
 func (x *Index) Sort(n int) { x.order.sort(&x.arena, x.order.take(n)) }
 
-// Take moves up to n new keys to l, the oldest first, for SortIn.
+// Take moves up to n new keys to l, the oldest first, for [Index.SortIn].
 func (x *Index) Take(l *Added, n int) {
 	waiting := x.Unsorted()
 	refs := x.order.take(n)

@@ -8,7 +8,8 @@ import (
 )
 
 // arena is a slab allocator whose pieces are addressed by 32-bit references, so that the garbage collector has nothing
-// to scan. Freed pieces are reused within their size class.
+// to scan. Freed pieces are reused within their size class. A piece can be acquired, that is, promised ahead of its
+// allocation, so that indexing a durable record cannot fail.
 type arena struct {
 	pages   [][]byte
 	classes [classes]class

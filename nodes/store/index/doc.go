@@ -4,4 +4,6 @@
 // limit. Entries live in memory that the garbage collector does not scan, and are addressed by [Ref].
 //
 // The package does no I/O and no locking; package store guards it. It compares versions only in [Index.Replay].
+//
+// Read index.go first, which states the invariants, and then entry.go.
 package index

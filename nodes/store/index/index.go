@@ -178,6 +178,8 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 			return err
 		}
 	}
+
+	// Take the old record out of the counts, overwrite it, and count the new one.
 	e := x.entry(ref)
 	x.account(e, -1)
 	x.unlist(e, r.Deleted)
@@ -185,9 +187,11 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 		x.expiry.forget(ref)
 	}
 	x.forgetWrite(ref, e)
+
 	e.setVersion(r.Version)
 	e.setPlace(at)
 	x.setValue(ref, e, r.Value)
+
 	flags := e.flags() & (flagListed | flagAdded)
 	if r.Deleted {
 		flags |= flagDeleted
@@ -201,12 +205,14 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 		x.writes[ref] = r.Written
 	}
 	e.setFlags(flags)
+
 	x.list(e)
 	x.account(e, 1)
 	return nil
 }
 
-// Prefetch loads an entry's value into the CPU cache. Consecutive calls overlap their cache misses.
+// Prefetch loads an entry's value into the CPU cache. Consecutive calls overlap their cache misses. The result only
+// keeps the compiler from removing the loads.
 func (x *Index) Prefetch(r Ref) (sum byte) {
 	if r == 0 {
 		return 0
@@ -234,6 +240,7 @@ func (x *Index) account(e entry, sign int64) {
 	}
 }
 
+// UsageOf returns how much of one file current records occupy.
 func (x *Index) UsageOf(file uint32) Usage {
 	if u := x.usage[file]; u != nil {
 		return *u
@@ -267,6 +274,7 @@ func (x *Index) MoveAll(moves []Move) (sum byte) {
 // move applies m, unless the entry has changed since.
 func (x *Index) move(m Move) {
 	e := x.entry(m.Ref)
+	// The key was written or removed during the merge.
 	if e.place() != m.From {
 		return
 	}
@@ -363,6 +371,7 @@ func (x *Index) Replay(l *segment.Line, at segment.Place) error {
 	hash := x.Hash(l.Record.Key)
 	r := x.Find(l.Record.Key, hash)
 	switch {
+	// The index already has a newer record.
 	case r != 0 && bytes.Compare(x.entry(r)[:16], l.Record.Version[:]) > 0:
 	case l.Kind == segment.KindDrop:
 		x.Remove(l.Record.Key, hash)

@@ -50,7 +50,8 @@ func (o *order) sort(a *arena, added []Ref) {
 	}
 }
 
-// counted removes stale and duplicate refs in place, and clears flagAdded on the rest.
+// counted removes stale and duplicate refs in place, and clears flagAdded on the rest. A ref is stale if its key was
+// removed while it waited.
 func (o *order) counted(a *arena, refs []Ref) []Ref {
 	return slices.DeleteFunc(refs, func(r Ref) bool {
 		e := entry(a.at(r))
@@ -69,6 +70,7 @@ func (o *order) prune(a *arena) {
 	}
 }
 
+// maxRun is the number of entries at which a run is split.
 const maxRun = 512
 
 // position is one in the order; i may be the length of the run.

@@ -10,8 +10,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// HashPage collects one page of the live keys with a prefix, in the order of [events.ScanPlace]. It works in short
-// steps, between which the index may change.
+// HashPage collects one page of the live keys with a prefix, in the order of their places. A place here is the hash
+// [events.ScanPlace] of a key. It works in short steps, between which the index may change.
 //
 // It usually reads the table from the first place on, which costs the same however many keys there are. If few keys
 // have the prefix, it is cheaper to read all of those in key order, and to keep the first.
@@ -59,6 +59,7 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 			return false
 		}
 		h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32))
+		// Bound the memory: keys after the first Limit+1 cannot be on the page.
 		if len(h.keys) > 2*h.Limit+16 {
 			h.sort()
 			h.upTo = h.keys[h.Limit].place

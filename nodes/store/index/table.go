@@ -90,6 +90,7 @@ const Together = 256
 
 // likely finds the first candidate entry for each hash, or 0. It makes several passes so that cache misses overlap.
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
+	// The first pass only loads the home slots into the CPU cache, and the last one the keys.
 	for i, hash := range hashes {
 		if p := t.part(hash); p.size > 0 {
 			refs[i] = p.at(p.home(p.tag(hash))).ref()
