@@ -5,5 +5,5 @@
 // exactly what [Line.AppendTo] writes. One goroutine appends to a [Segment], and any may read it.
 //
 // The package does not know the other segments, or which records are current: package store and its index do. It opens
-// no file, but is given a [File].
+// no file, but is given a [File]. Read line.go first, and then segment.go.
 package segment
