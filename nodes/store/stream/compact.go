@@ -79,7 +79,7 @@ func (c *compactor) run() {
 }
 
 // compactSome compacts the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones
-// count as garbage only if ripe is set.
+// count as garbage only if ripe is set, which it is at the periodic check.
 func (c *compactor) compactSome(ripe bool) (more bool, err error) {
 	info, err := c.log.stream.Info(c.log.ctx)
 	if err != nil {
@@ -89,10 +89,12 @@ func (c *compactor) compactSome(ripe bool) (more bool, err error) {
 	if total <= c.sizeBudget(ripe, info.Config.MaxBytes) {
 		return false, nil
 	}
+
 	// Write a fresh metadata note, which survives the purge. All messages before it are indexed.
 	if err := c.log.confirm(); err != nil {
 		return false, err
 	}
+
 	first := max(info.State.FirstSeq, 1)
 	note := c.log.noteAt.Load()
 	through := c.dead(first, note)
@@ -146,7 +148,9 @@ func (c *compactor) renew(from, last uint64, most int64) (through uint64, err er
 		pending = 0
 		return err
 	}
+
 	err = c.log.scan(c.log.ctx, from, last, func(m message) error {
+		// Stop only between batches, because a purge must not split one.
 		if read > most && m.part.i == 1 {
 			return errEnough
 		}
@@ -166,6 +170,7 @@ func (c *compactor) renew(from, last uint64, most int64) (through uint64, err er
 		}
 		return err
 	})
+
 	if err != nil && !errors.Is(err, errEnough) {
 		return 0, err
 	}

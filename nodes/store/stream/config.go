@@ -43,6 +43,7 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 	prefix := events.PrefixOf(l.records())
 	both := prefix + "_" + owner.Cluster
 	free := both
+
 	for _, cluster := range []string{both, owner.Cluster} {
 		l.name = Name(cluster, owner.Node)
 		l.stream, err = l.js.Stream(ctx, l.name)
@@ -57,6 +58,7 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 			return "", err
 		}
 	}
+
 	l.name = Name(free, owner.Node)
 	l.stream, err = l.js.CreateStream(ctx, jetstream.StreamConfig{
 		Name:        l.name,

@@ -1,6 +1,8 @@
 // Package stream keeps a node's journal in a JetStream stream on external NATS servers, which replicate it, so that the
 // node needs no disk. It implements [store.Log]. The names and messages are specified in docs/reference/data-format.md.
 //
+// Read stream.go first, and then publish.go. A note is a message with the journal's metadata, [store.Ownership].
+//
 // # Durability
 //
 // A record is stored when a majority of the stream's servers have acknowledged it. Each message carries the sequence

@@ -56,6 +56,7 @@ func classify(err error) errClass {
 	case !errors.As(err, &api):
 		return classRetry
 	}
+
 	switch api.ErrorCode {
 	case jetstream.JSErrCodeStreamWrongLastSequence, jetstream.JSErrCodeStreamWrongLastSequenceConstant,
 		codeAnotherStream:

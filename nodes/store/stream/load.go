@@ -24,6 +24,7 @@ func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
 	return l.meta, err
 }
 
+// stopEarlierWriters is one attempt of [log.Owner].
 func (l *log) stopEarlierWriters(ctx context.Context) error {
 	l.writer = nuid.Next()
 	info, err := l.stream.Info(ctx)
@@ -36,6 +37,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	l.last = info.State.LastSeq
 	l.created = info.Created
 	l.first.Store(max(info.State.FirstSeq, 1))
+
 	note, err := l.stored(ctx, request{Last: l.notes()})
 	switch {
 	case errors.Is(err, jetstream.ErrMsgNotFound) && info.State.LastSeq == 0: // a new stream has no previous holder
@@ -52,6 +54,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: owner of stream %s: %w", events.ErrCorrupt, l.name, err)
 	}
+
 	err = l.Note(ctx, l.meta)
 	switch {
 	case errors.Is(err, errAnother): // a last write by the previous holder; retry

@@ -30,6 +30,7 @@ func (l *log) Read(key []byte, at segment.Place) (events.Record, error) {
 	case !errors.Is(err, jetstream.ErrMsgNotFound):
 		return events.Record{}, fmt.Errorf("%w: read message %d of stream %s: %w", events.ErrUnreachable, seq, l.name, err)
 	}
+
 	// The answer may have come from a lagging replica.
 	late, err := l.stored(ctx, request{Seq: seq})
 	switch {

@@ -37,6 +37,7 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 		return fmt.Errorf("read stream %s: %w", l.name, err)
 	}
 	defer end()
+
 	var seq, delivered uint64
 	for seq < through {
 		m, err := messages.Next(jetstream.NextContext(ctx))
@@ -47,6 +48,8 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 		if err != nil {
 			return fmt.Errorf("read stream %s after message %d: %w", l.name, seq, err)
 		}
+
+		// Messages are not acknowledged, so only the consumer's own numbering reveals a loss.
 		delivered++
 		if meta.Sequence.Consumer != delivered {
 			return fmt.Errorf("read stream %s after message %d: some were lost in transit", l.name, seq)
@@ -55,6 +58,7 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 		if seq > through {
 			return nil
 		}
+
 		batch := message{seq: seq, part: part{1, 1}}
 		if m.Subject() == l.records() {
 			batch.data = m.Data()

@@ -54,6 +54,7 @@ func (l *log) watch(ctx context.Context) {
 				news = w.Updates()
 			}
 		}
+
 		l.status.Store(l.fetchStatus(ctx, standby))
 		l.checkConfig(ctx, l.stream.CachedInfo())
 		select {
@@ -90,6 +91,7 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 		}
 	}
 	slices.Sort(s.Standby)
+
 	ctx, cancel := context.WithTimeout(ctx, ackWithin)
 	defer cancel()
 	info, err := l.stream.Info(ctx)
@@ -100,6 +102,7 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)
 	}
+
 	s.Bytes = info.State.Bytes
 	s.Replicas = info.Config.Replicas
 	if info.Cluster == nil { // a server alone
