@@ -4,6 +4,7 @@ package disk
 
 import "syscall"
 
+// mntLocal is MNT_LOCAL, the flag of a file system on a local disk.
 const mntLocal = 0x1000
 
 // Measure returns the usage of the file system that holds dir.

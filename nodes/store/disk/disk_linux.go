@@ -13,7 +13,7 @@ func Measure(dir string) Usage {
 }
 
 // remoteKind names the file systems that another machine or a program provides. FUSE includes sshfs, and the storage
-// that the apps of a phone share.
+// that the apps of a phone share. magic is the type that statfs(2) reports.
 func remoteKind(magic uint32) string {
 	switch magic {
 	case 0x6969:
