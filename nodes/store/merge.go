@@ -207,7 +207,8 @@ func (f *files) planMerge() mergePlan {
 	sealed, live := f.candidates()
 	largest := j.options.Sealed
 	from, to := plan(sealed, live, sizeBudget(j.index.Stats().Bytes, live, largest), rotateAt(live, largest))
-	return mergePlan{run: slices.Clone(f.segments[from:to]), shadowsFrom: firstShadowing(sealed[:from]), keepHistory: true}
+	run := slices.Clone(f.segments[from:to])
+	return mergePlan{run: run, shadowsFrom: firstShadowing(sealed[:from]), keepHistory: true}
 }
 
 // candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
@@ -229,8 +230,8 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 	return sealed, live + index.UsageOf(f.segments[last].ID).Live
 }
 
-// candidateOf estimates what a merge would keep of s. The index counts only the bytes of a segment's tombstones, u.Dead,
-// so they are all taken to be as new as its newest record.
+// candidateOf estimates what a merge would keep of s. The index counts only the bytes of a segment's tombstones,
+// u.Dead, so they are all taken to be as new as its newest record.
 func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
 	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
 	c.keep = u.Live + headerAndSeal

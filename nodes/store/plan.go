@@ -122,7 +122,7 @@ func oldestPinning(sealed []candidate) int {
 	oldest := -1
 	for i := first - 1; i >= 0; i-- {
 		switch {
-		case sealed[i].activeAtMerge > sealed[first].through: // merged after those deletes, so it holds nothing that they shadow
+		case sealed[i].activeAtMerge > sealed[first].through: // merged since, so it has nothing that they shadow
 		case sealed[i].excluded:
 			return -1
 		default:
