@@ -35,12 +35,14 @@ func sourceOf(address string) string {
 func (f *fairMutex) lock(ctx context.Context, address string) error {
 	source := sourceOf(address)
 	turn := make(chan struct{})
+
 	f.mu.Lock()
 	if !f.locked {
 		f.locked = true
 		f.mu.Unlock()
 		return nil
 	}
+
 	if f.waiting == nil {
 		f.waiting = map[string][]chan struct{}{}
 	}
@@ -49,6 +51,7 @@ func (f *fairMutex) lock(ctx context.Context, address string) error {
 	}
 	f.waiting[source] = append(f.waiting[source], turn)
 	f.mu.Unlock()
+
 	select {
 	case <-turn:
 		return nil
@@ -67,6 +70,7 @@ func (f *fairMutex) cancel(source string, turn chan struct{}) {
 		f.next()
 		return
 	}
+
 	f.waiting[source] = slices.Delete(f.waiting[source], at, at+1)
 	if len(f.waiting[source]) == 0 {
 		delete(f.waiting, source)
@@ -86,10 +90,13 @@ func (f *fairMutex) next() {
 	if !f.locked {
 		return
 	}
+
 	source := f.order[0]
 	f.order = f.order[1:]
 	close(f.waiting[source][0])
 	f.waiting[source] = f.waiting[source][1:]
+
+	// A source with further waiters goes to the end of the line.
 	if len(f.waiting[source]) == 0 {
 		delete(f.waiting, source)
 		return
