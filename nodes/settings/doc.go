@@ -4,7 +4,7 @@
 // Settings are a small map from names to JSON values. Each name has a version, and the newest version wins, so any node
 // can change a setting without a majority. A deleted name keeps a tombstone. Two stores are equal once each has adopted
 // the newer entries of the other, in whatever order. The package does no I/O; package host saves and exchanges
-// stores.
+// stores. Read settings.go first, and then replicator.go.
 //
 // # Combining
 //

@@ -7,6 +7,8 @@ import (
 	"dht/events"
 )
 
+// The keys of this file are the public keys of nodes, each known by its ID; see certs.KeyID.
+
 // Verbs with which dht certs renews the certificate of a running node.
 const (
 	VerbRequestRenewal     = "request-renewal"     // returns a request that is signed with the node's key

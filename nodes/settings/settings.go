@@ -87,6 +87,7 @@ func (s *Store) put(name string, value json.RawMessage) {
 	s.notify()
 }
 
+// notify invalidates the digest, and wakes those that wait for a change. mu must be held.
 func (s *Store) notify() {
 	s.digest = ""
 	close(s.changed)
@@ -153,6 +154,7 @@ func (s *Store) Combine(entries Entries) error {
 		}
 		entries[name] = Entry{e.Version, value}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, e := range entries {

@@ -38,6 +38,8 @@ const (
 	removed  retirement = "removed"
 )
 
+// retiredName returns the name of the entry that retires the credentials of u. It does not depend on the role or the
+// keys, so a change of rights retires nothing.
 func retiredName(name string, u User) string {
 	return retiredPrefix + digestOf([]string{name, u.Hash, u.Nkey})
 }
@@ -72,6 +74,7 @@ func (s *Store) users() (list []access.Account) {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if u, ok := s.user(name); ok && slices.Contains(access.Roles(), u.Role) {

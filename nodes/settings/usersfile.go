@@ -36,6 +36,7 @@ var ErrNoAdmin = errors.New("it has no admin")
 func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	wasImported := func(a access.Account) bool {
 		_, ok := s.imported[a.Name]
 		return ok
@@ -43,6 +44,8 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	if len(s.imported) > 0 && !HasAdmin(f.Accounts) && !slices.ContainsFunc(f.Accounts, wasImported) {
 		return nil, ErrNoAdmin // it was emptied, though an admin from another file might remain
 	}
+
+	// Try the import on a copy, which is dropped if it would leave no admin.
 	draft := New(s.now)
 	draft.entries = maps.Clone(s.entries)
 	draft.imported = s.imported
@@ -51,6 +54,7 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	if HasAdmin(s.users()) && !HasAdmin(draft.users()) {
 		return nil, ErrNoAdmin
 	}
+
 	if !reflect.DeepEqual(s.imported, draft.imported) || s.revision != f.Revision {
 		s.entries = draft.entries
 		s.imported = draft.imported
@@ -68,6 +72,8 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	for _, a := range f.Accounts {
 		file[a.Name] = userOf(a)
 	}
+
+	// First the users that the file no longer has.
 	for name, u := range s.imported {
 		_, kept := file[name]
 		_, exists := s.user(name)
@@ -80,10 +86,14 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 			s.keepUser(name)
 		}
 	}
+
 	// Backdate the edit, so that it also loses to later changes that have not arrived yet.
 	if !f.Modified.IsZero() && f.Modified.Before(s.now()) {
 		s.now = func() time.Time { return f.Modified }
 	}
+
+	// Then those that it has. The first case is no change: this is the first import, the user is the same as in the
+	// previous one, or the cluster already has the user in that form.
 	for name, u := range file {
 		current, exists := s.user(name)
 		e, hasEntry := s.entries[userPrefix+name]
@@ -97,6 +107,7 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 			s.setUser(name, u)
 		}
 	}
+
 	s.imported = file
 	slices.Sort(outdated)
 	return outdated
@@ -126,6 +137,7 @@ func (s *Store) removeByFile(name, node string) {
 func (s *Store) RemovedByFiles() (list []events.RemovedUser) {
 	const reportFor, maxReported = 7 * 24 * time.Hour, 100
 	names := s.Names(removalPrefix)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range names {
