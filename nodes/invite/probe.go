@@ -13,7 +13,7 @@ import (
 	"dht/events"
 )
 
-// Probe asks a node whether it can dial the newcomer.
+// Probe asks a node whether it can dial the newcomer. A machine that cannot be dialed joins as a leaf.
 type Probe struct {
 	Addrs []string `json:"addrs"`
 	Nonce string   `json:"nonce"` // distinguishes the newcomer from another machine with the same private address
@@ -31,6 +31,7 @@ func HandleProbe(body []byte) ([]byte, error) {
 	if json.Unmarshal(body, &p) != nil || len(p.Addrs) > maxProbes || len(p.Nonce) < minNonce {
 		return nil, fmt.Errorf("%w: this is not a probe of dht invite", events.ErrBadRequest)
 	}
+
 	reached := make([]bool, len(p.Addrs))
 	var wg sync.WaitGroup
 	for i, addr := range p.Addrs {
@@ -47,6 +48,7 @@ func sendsNonce(addr, nonce string) bool {
 		return false
 	}
 	defer conn.Close()
+
 	_ = conn.SetDeadline(dialer.Deadline)
 	got := make([]byte, len(nonce))
 	_, err = io.ReadFull(conn, got)
@@ -63,6 +65,7 @@ func ServeProbes(addrs []string, nonce string) (stop func(), err error) {
 		}
 		wg.Wait()
 	}
+
 	for _, addr := range addrs {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {

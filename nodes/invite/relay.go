@@ -55,8 +55,10 @@ const (
 var errNoInvitation = fmt.Errorf("%w: the token was used or has expired, or its dht invite has ended: "+
 	"run dht invite again", events.ErrRefused)
 
-// Relay passes requests from newcomers to inviters. It holds no secret. The zero value is ready, and safe for
-// concurrent use.
+// Relay passes requests from newcomers to inviters. An inviter listens on no port, so it polls: each poll keeps its
+// invitation open, delivers its replies, and fetches the requests that are waiting.
+//
+// A Relay holds no secret. The zero value is ready, and safe for concurrent use.
 type Relay struct {
 	mu          sync.Mutex // guards what follows
 	invitations map[string]*invitation
@@ -82,11 +84,13 @@ func (r *Relay) Poll(body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, &p); err != nil {
 		return nil, fmt.Errorf("%w: %v", events.ErrBadRequest, err)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.invitations, func(id string, i *invitation) bool {
 		return id != p.ID && time.Since(i.polled) > lease
 	})
+
 	i := r.invitations[p.ID]
 	if i == nil {
 		if r.countOpen() >= maxInvitations {
@@ -98,10 +102,13 @@ func (r *Relay) Poll(body []byte) ([]byte, error) {
 		i = &invitation{waiting: map[uint64]waiter{}}
 		r.invitations[p.ID] = i
 	}
+
 	i.polled = time.Now()
 	for _, reply := range p.Replies {
 		i.deliver(reply)
 	}
+
+	// Closing answers the waiting requests with a refusal.
 	pending := []Pending{}
 	for _, seq := range slices.Sorted(maps.Keys(i.waiting)) {
 		if p.Close {
@@ -137,6 +144,7 @@ func (r *Relay) Forward(ctx context.Context, from string, message []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	select {
@@ -153,18 +161,22 @@ func (r *Relay) Forward(ctx context.Context, from string, message []byte) ([]byt
 	}
 }
 
+// enqueue adds a request to its invitation. Anybody can send one, so every resource is limited.
 func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error) {
 	at, _ := netip.ParseAddrPort(from) // all unparsable addresses count as one source
 	source := at.Addr().Unmap()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.allow(source) {
 		return nil, waiter{}, fmt.Errorf("%w: too many attempts to join: wait a minute", events.ErrBusy)
 	}
+
 	var e envelope
 	if len(message) > maxRequest || json.Unmarshal(message, &e) != nil {
 		return nil, waiter{}, fmt.Errorf("%w: this is not a request of dht join", events.ErrBadRequest)
 	}
+
 	i := r.invitations[e.ID]
 	switch {
 	case i == nil || i.closed || time.Since(i.polled) > lease:
@@ -172,6 +184,7 @@ func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error
 	case len(i.waiting) >= maxPending:
 		return nil, waiter{}, fmt.Errorf("%w: other requests with this token are waiting: try again", events.ErrBusy)
 	}
+
 	r.seq++
 	w := waiter{Pending{Seq: r.seq, From: source.String(), Message: slices.Clone(message)}, make(chan []byte, 1)}
 	i.waiting[w.Seq] = w
@@ -184,6 +197,7 @@ func (r *Relay) allow(source netip.Addr) bool {
 		r.attempts = map[netip.Prefix]int{}
 		r.windowStart = time.Now()
 	}
+
 	network, _ := source.Prefix(min(source.BitLen(), 64)) // one machine may have a whole IPv6 network
 	n := r.attempts[network]
 	tooManySources := n == 0 && len(r.attempts) >= maxSources

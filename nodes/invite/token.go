@@ -5,7 +5,8 @@
 // one of them with [Dial], which verifies the CA, and sends its public key. The inviter replies with a [Grant].
 //
 // The secret is never sent. It authenticates each request and reply with an HMAC, so a relaying node can neither use
-// the token nor change a message. The newcomer's clock plays no part. The package reads and writes no file.
+// the token nor change a message. The newcomer's clock plays no part. The package reads and writes no file. See
+// docs/design/trust.md, and read token.go first.
 package invite
 
 import (
@@ -77,7 +78,8 @@ func encoding() *base32.Encoding {
 	return base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 }
 
-// Encode returns the text of the token, which includes the secret.
+// Encode returns the text of the token, which includes the secret. The bytes are the kind, the fingerprint, the secret,
+// the name and the addresses with spaces between them, and a checksum that detects a mistake in copying.
 func (t Token) Encode() string {
 	b := slices.Concat([]byte{byte(t.Kind)}, t.fingerprint[:], t.secret[:])
 	b = append(b, strings.Join(append([]string{t.Name}, t.Addrs...), " ")...)
@@ -93,6 +95,7 @@ func ParseToken(text string) (t Token, err error) {
 		return t, fmt.Errorf("%w: this is not a token: tokens begin with %s, and dht invite prints them",
 			events.ErrUsage, tokenPrefix)
 	}
+
 	damaged := fmt.Errorf("%w: the token is cut off or mistyped: copy the whole line that dht invite printed",
 		events.ErrUsage)
 	b, err := encoding().DecodeString(text)
@@ -100,12 +103,14 @@ func ParseToken(text string) (t Token, err error) {
 	if err != nil || end < headerSize || crc32.ChecksumIEEE(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
 		return t, damaged
 	}
+
 	words := strings.Fields(string(b[headerSize:end]))
 	t.Kind = Kind(b[0])
 	if !slices.Contains([]Kind{ForNode, ForUser, ForRecovery}, t.Kind) || len(words) < 2 ||
 		placement.CheckName("node", words[0]) != nil {
 		return Token{}, damaged
 	}
+
 	t.Name = words[0]
 	t.Addrs = words[1:]
 	t.fingerprint = [fingerprintSize]byte(b[1:])
