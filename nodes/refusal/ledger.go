@@ -55,11 +55,13 @@ type Ledger struct {
 	counts map[group]*count
 }
 
+// group is what refusals are counted by.
 type group struct {
 	user   string
 	reason Reason
 }
 
+// count describes the recent refusals of a group.
 type count struct {
 	group
 	n              int64
