@@ -12,6 +12,9 @@ import (
 	"dht/events"
 )
 
+// A plan compares two sources: the present, which it reads first, and the past, which history supplies. Either may be
+// incomplete, because nodes are down or history has gaps.
+
 // state describes a value without holding it. It is zero for a key that does not exist.
 type state struct {
 	version events.Version
@@ -35,6 +38,7 @@ func readPresent(ctx context.Context, c *client.Client, o Options) (*present, er
 	if len(o.Keys) > 0 {
 		return p, p.readKeys(ctx, c, o.Keys)
 	}
+
 	for item, err := range c.Dump(ctx, "", o.Prefix) {
 		switch {
 		case err == nil:
@@ -48,12 +52,14 @@ func readPresent(ctx context.Context, c *client.Client, o Options) (*present, er
 			o.Progress()
 		}
 	}
+
 	if p.err != nil {
 		return p, p.findOutage(ctx, c)
 	}
 	return p, nil
 }
 
+// readKeys reads the named keys. It fails if none can be read, or for another cause than an offline owner.
 func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte) error {
 	failed := map[string]bool{}
 	p.isUnavailable = func(key []byte) bool { return failed[string(key)] }
@@ -75,12 +81,14 @@ func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte)
 	return nil
 }
 
-// findOutage finds the nodes that have caused p.err. It returns that error if there are none.
+// findOutage finds the nodes that have caused p.err, because a listing does not say which keys it has missed. It
+// returns that error if there are none.
 func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 	nodes, err := c.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	down := map[string]bool{}
 	for _, n := range nodes {
 		if !n.Up || n.Info.Unavailable {
@@ -90,6 +98,7 @@ func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 	if len(down) == 0 {
 		return p.err
 	}
+
 	m, err := c.Map(ctx)
 	if err != nil {
 		return err
@@ -108,6 +117,7 @@ func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 
 // revisionItems yields the state that restoring r leads to at time now.
 func revisionItems(r client.Revision, now time.Time, o Options) iter.Seq2[client.Item, error] {
+	// A value that has expired returns without a TTL; see [PrepareRevision].
 	if o.Expiring && r.Expires <= now.UnixMilli() {
 		r.Expires = 0
 	}
@@ -143,6 +153,7 @@ func readPast(items iter.Seq2[client.Item, error], visit func(client.Item) error
 			}
 		}
 	}
+
 	for _, key := range u.Keys {
 		u.named[string(key)] = true
 	}
