@@ -17,7 +17,8 @@ const (
 	maxPage     = 1000
 )
 
-// page is the reply to dht.any.keys.
+// page is the reply to dht.any.keys. It must fit in one NATS message, so it may have fewer keys than the request
+// allows.
 type page struct {
 	Node string   `json:"node"`
 	Keys []entry  `json:"keys"`
@@ -141,6 +142,7 @@ func (g *Gateway) newPage(r request, entries []entry, more bool, maxBytes int) p
 			break
 		}
 
+		// The first entry is always sent, if necessary without its value, so that the listing makes progress.
 		if size > space && r.Values {
 			e.Value = nil
 			e.Value64 = nil

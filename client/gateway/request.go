@@ -57,6 +57,7 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 				events.ErrBadRequest, name, strings.Join(valid, ", "))
 		case isBase64 && fields[plain] != nil:
 			return r, fmt.Errorf("%w: send either %q or %q", events.ErrBadRequest, plain, name)
+		// Fields are decoded one at a time, so that the error can name the wrong one.
 		case json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, fields[name]), &r) != nil:
 			return r, fmt.Errorf("%w: field %q has the wrong type or encoding", events.ErrBadRequest, name)
 		}
