@@ -60,6 +60,7 @@ func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 	tb.Helper()
 	c := &Cluster{tb: tb, config: &configs.Config{Name: "test"}, log: needs.Logger(tb)}
 	dir := tb.TempDir()
+
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		n := configs.Node{Name: name, Rule: "otherwise", Data: filepath.Join(dir, name),
@@ -68,12 +69,14 @@ func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 		c.Nodes = append(c.Nodes, &Node{Name: name, NATS: "nats://" + n.Bus, Redis: n.TCP, HTTP: "http://" + n.HTTP,
 			cluster: c})
 	}
+
 	if size < 1 {
 		tb.Fatalf("dhttest: a cluster needs at least one node, not %d", size)
 	}
 	for _, opt := range opts {
 		opt(c.config)
 	}
+
 	tb.Cleanup(func() {
 		if err := c.each((*Node).stop); err != nil {
 			tb.Errorf("dhttest: %v", err)

@@ -57,11 +57,14 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := start(ctx, opts)
 	obsolete, ok := errors.AsType[*members.ObsoleteError](err)
 	if !ok {
 		return n, err
 	}
+
+	// The node has found that its data must not be used. Keep that under another name, and start again.
 	kept, failed := host.SetAside(opts.Config, opts.Node)
 	if failed != nil {
 		return nil, errors.Join(err, failed)
@@ -70,6 +73,7 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 	if obsolete.Diverged {
 		host.ReportDiverged(opts, kept)
 	}
+
 	opts.Maps = obsolete.Maps
 	if !obsolete.GivenUp {
 		opts.Older = kept
@@ -77,18 +81,21 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 	return start(ctx, opts)
 }
 
+// start opens the node, and waits until it serves.
 func start(ctx context.Context, o host.Options) (*Node, error) {
 	h, err := host.Open(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(h.Filled(ctx), context.Cause(ctx)); err != nil {
+		// The node's own failure is the better explanation.
 		select {
 		case err = <-h.Failed():
 		default:
 		}
 		return nil, errors.Join(fmt.Errorf("start node %s: %w", o.Node.Name, err), h.Close())
 	}
+
 	c, err := h.Connect(ctx)
 	if err != nil {
 		return nil, errors.Join(err, h.Close())
@@ -117,6 +124,7 @@ func (o Options) config() (*configs.Config, error) {
 	case o.File != "":
 		return configs.Load(o.File)
 	}
+
 	c := *o.Config
 	c.File = cmp.Or(c.File, "the configuration")
 	c.Epoch = cmp.Or(c.Epoch, 1)
