@@ -25,7 +25,8 @@ func IsLate(begun, now time.Time) bool {
 var errLate = fmt.Errorf("%w: the key was being moved, and the read took too long to be certain; try again",
 	events.ErrStaleMap)
 
-// mayHaveMissed reports whether a record may have moved past the answers so far.
+// mayHaveMissed reports whether a record may have moved past the answers so far: an earlier owner holds nothing, and
+// the read is so late that it may have dropped the record after the owners answered.
 func (t *Tally) mayHaveMissed() bool {
 	holdsNothing := func(name string) bool { return t.answer(name).Status == events.StatusNotStored }
 	return t.q.Late != nil && slices.ContainsFunc(t.earlierOwners(), holdsNothing) && t.q.Late()
