@@ -12,6 +12,10 @@ import (
 	"dht/nodes/placement"
 )
 
+// The Redis server follows the change feed for keyspace notifications and for clients that cache values. The feed is
+// incomplete while too few owners of some key stream their changes. A loss tells the subscriber that it may have missed
+// changes. See package feed.
+
 // behindInterval is how often a loss is reported while the feed is incomplete. It limits how long a client keeps a
 // value that it has read meanwhile.
 const behindInterval = 3 * time.Second
@@ -23,6 +27,7 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	o := natsfeed.Options{Handler: h, Conn: conn, Subjects: c.subjects, Up: c.isUp, Read: c.readStates,
 		Timeout: c.timeout(),
 		Map: func(context.Context, uint64) (*placement.Map, []*placement.Map, error) {
@@ -33,6 +38,7 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { superviseFeed(ctx, sub, o) })
@@ -54,9 +60,12 @@ func superviseFeed(ctx context.Context, sub *natsfeed.Subscription, o natsfeed.O
 		case <-ctx.Done():
 			return
 		}
+
 		if !sub.Complete() {
 			o.Behind(feed.Loss{Why: "the change feed is incomplete", Ongoing: true})
 		}
+
+		// A subscription that has failed stays in place until another succeeds, so the next tick tries again.
 		if sub.Err() == nil {
 			continue
 		}
@@ -71,7 +80,7 @@ func superviseFeed(ctx context.Context, sub *natsfeed.Subscription, o natsfeed.O
 // maxStateReads limits the reads that readStates has in flight.
 const maxStateReads = 256
 
-// readStates implements [natsfeed.Options.Read].
+// readStates implements [natsfeed.Options.Read]. It returns the current version of each key, by quorum reads.
 func (c *Channels) readStates(ctx context.Context, keys [][]byte) (states []feed.State) {
 	for chunk := range slices.Chunk(keys, maxStateReads) {
 		results := make([]chan feed.State, len(chunk))
@@ -85,6 +94,7 @@ func (c *Channels) readStates(ctx context.Context, keys [][]byte) (states []feed
 				results[i] <- feed.State{Version: a.Version, Live: a.Status == events.StatusFound, Err: err}
 			})
 		}
+
 		for _, result := range results {
 			select {
 			case state := <-result:

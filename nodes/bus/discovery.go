@@ -28,6 +28,8 @@ func (s *Server) serveDiscovery() error {
 		micro.InfoVerb:  s.serviceInfo,
 		micro.StatsVerb: s.serviceStats,
 	}
+
+	// Each verb has three subjects: for all services, for this service, and for this process.
 	id := s.identity(s.node.Info()).ID
 	for verb, answer := range answers {
 		for _, target := range [][2]string{{"", ""}, {serviceName, ""}, {serviceName, id}} {
@@ -118,15 +120,18 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		took := info.Took[op]
 		e := &micro.EndpointStats{Name: string(op), Subject: s.Subjects.Broadcast(op),
 			ProcessingTime: time.Duration(took.SumNS)}
+
 		for status, n := range info.Requests[op] {
 			e.NumRequests += int(n)
 			if isFailure(status) {
 				e.NumErrors += int(n)
 			}
 		}
+
 		if n := took.Count(); n > 0 { // requests refused immediately are not timed
 			e.AverageProcessingTime = time.Duration(took.SumNS / n)
 		}
+
 		data := endpointData{Answers: info.Requests[op], P50: took.Quantile(0.5).Microseconds(),
 			P99: took.Quantile(0.99).Microseconds()}
 		if op == events.OpKeys {
@@ -136,6 +141,7 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		e.Data, _ = json.Marshal(data) // cannot fail
 		answer.Endpoints = append(answer.Endpoints, e)
 	}
+
 	if s.servesAny() {
 		for _, op := range s.anyOps() {
 			answer.Endpoints = append(answer.Endpoints, s.queue.stats.endpoint(op, s.Subjects.Any(op)))
@@ -152,6 +158,7 @@ type anyStats struct {
 	byOp map[events.Op]anyCounts
 }
 
+// anyCounts are the statistics of one operation.
 type anyCounts struct {
 	messages, failures int
 	lastCode           events.Code // not the message, which may contain a key
@@ -182,6 +189,7 @@ func (a *anyStats) record(op events.Op, answers []events.Answer, failure events.
 	a.byOp[op] = c
 }
 
+// endpoint returns the statistics of op in the form of the discovery protocol.
 func (a *anyStats) endpoint(op events.Op, subject string) *micro.EndpointStats {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -192,6 +200,7 @@ func (a *anyStats) endpoint(op events.Op, subject string) *micro.EndpointStats {
 		ProcessingTime: c.took, AverageProcessingTime: c.took / time.Duration(max(1, c.messages))}
 }
 
+// isFailure reports whether an answer counts as an error in the statistics.
 func isFailure(s events.Status) bool {
 	switch s {
 	case events.StatusError, events.StatusCorrupt, events.StatusStaleMap, events.StatusBusy, events.StatusReadOnly:

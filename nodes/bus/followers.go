@@ -11,9 +11,9 @@ import (
 	"dht/events"
 )
 
-// followers are the clients of release 0.2.0 that have requested changes with values; later ones use the feed.
-// Values go to each follower's own inbox, because a
-// user who may see that a key changed may not be allowed to read it. The publisher's mutex guards this type.
+// followers are the clients of release 0.2.0 that have requested changes with values; later ones use the feed. Values
+// go to each follower's own inbox, because a user who may see that a key changed may not be allowed to read it. The
+// publisher's mutex guards this type.
 type followers struct {
 	list  []follower
 	bytes int // size of the queued values
@@ -38,8 +38,10 @@ func (p *Publisher) addFollower(m *nats.Msg, r *events.Request) {
 	if last < 0 {
 		return
 	}
+
 	f := follower{m.Reply[:last] + events.ValuesToken, bytes.Clone(r.Prefix), int(r.Values),
 		p.clock.Now().Add(events.WatchFor)}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list := slices.DeleteFunc(p.followers.list, func(old follower) bool {
@@ -72,6 +74,7 @@ func (p *Publisher) sendValue(e *events.Event) (sent bool) {
 	p.followers.bytes -= len(e.Value)
 	list := slices.Clone(p.followers.list)
 	p.mu.Unlock()
+
 	for i := range list {
 		if f := &list[i]; f.wants(e) && f.expires.After(p.clock.Now()) {
 			p.buf = append(append(e.AppendTo(p.buf[:0]), '\n'), e.Value...)

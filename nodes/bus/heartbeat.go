@@ -52,6 +52,8 @@ func (s *Server) handleHeartbeat(m *nats.Msg) {
 	if err != nil || m.Subject != s.Subjects.Beat(b.Node) {
 		return
 	}
+
+	// Only a leaf's heartbeat has a reply subject; see [handshake.sendHeartbeat].
 	if m.Reply != "" && !s.isLeaf() {
 		s.logError("answer heartbeat", m.Respond(s.node.Heartbeat().Message()))
 	}
@@ -66,10 +68,11 @@ func (s *Server) receiveHeartbeat(b events.Beat) {
 	}
 }
 
-// Probe schedules a request for the named node's info. If that node answers, it counts as up.
+// Probe schedules a query, a request for the info of the named node; see [handshake]. If that node answers, it counts
+// as up.
 func (s *Server) Probe(name string) { s.scheduleProbe(name) }
 
-// scheduleProbe queues a probe without blocking. If the queue is full, the node's next heartbeat repeats it.
+// scheduleProbe queues a query without blocking. If the queue is full, the node's next heartbeat repeats it.
 func (s *Server) scheduleProbe(name string) {
 	select {
 	case s.toProbe <- name:

@@ -11,6 +11,9 @@ import (
 	"dht/events"
 )
 
+// NATS reports a denied subscription or publication only asynchronously, so a node that lacks a permission would look
+// healthy and receive nothing. This file detects that at the start, and while the node serves.
+
 // denial records that the NATS server has revoked a subscription that this node needs.
 type denial struct {
 	err        error
@@ -25,6 +28,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	defer cancel()
 	retry := time.NewTicker(interval)
 	defer retry.Stop()
+
 	h.queryNode(s.node.Name)
 	for {
 		select {

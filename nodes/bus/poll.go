@@ -11,6 +11,9 @@ import (
 	"dht/nodes/members"
 )
 
+// A poll is a round of queries for the info of other nodes; see [handshake]. A leaf, such as a phone, should sleep
+// between its heartbeats, so polls and heartbeats avoid waking it; see [Server.isLeaf].
+
 const (
 	// broadcastPolls is how many polls go to all nodes after the start, or after [Server.ProbeAll].
 	broadcastPolls = 3
@@ -23,7 +26,7 @@ const (
 
 // poller is the state of the handshake's periodic queries.
 type poller struct {
-	polls  int                           // that were not broadcasts
+	polls  int                           // number of polls that were not broadcasts
 	next   int                           // position of the next node to query
 	leaves map[string]*nats.Subscription // a leaf's subscriptions to the heartbeats of the other leaves
 }
@@ -44,6 +47,7 @@ func (h *handshake) querySome() {
 	s := h.server
 	view := h.members.View()
 	leaves := h.members.Leaves()
+
 	h.polls++
 	withLeaves := h.polls%leafPollRatio == 0 || view.Newer != nil || len(view.Earlier) > 0
 	names := slices.DeleteFunc(view.Names(), func(name string) bool {
@@ -52,6 +56,7 @@ func (h *handshake) querySome() {
 		}
 		return !withLeaves && (s.isLeaf() || slices.Contains(leaves, name))
 	})
+
 	if h.polls == 1 {
 		h.next = rand.N(len(names) + 1) // or all nodes would query the same ones
 	}
@@ -61,24 +66,27 @@ func (h *handshake) querySome() {
 	}
 }
 
-// pollInterval returns the pause after the given number of polls. A leaf polls while it is awake for a heartbeat. Long
-// intervals of other nodes end within a second after that, with jitter so that the nodes do not all poll at once.
+// pollInterval returns the pause after the given number of polls. A leaf polls while it is awake for a heartbeat. A
+// long pause of another node ends within a second after the leaves' heartbeat, with jitter so that the nodes do not all
+// poll at once.
 func (h *handshake) pollInterval(tries int) time.Duration {
 	now := h.server.node.Clock.Now()
 	pause := members.Backoff(tries)
 	pause -= rand.N(pause / 8)
+
 	switch {
 	case h.server.isLeaf():
 		return min(pause, h.server.node.UntilHeartbeat())
 	case pause < events.LeafInterval.Duration():
 		return pause
 	}
+
 	pause /= 2
 	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
 }
 
 // sendHeartbeat publishes the periodic heartbeat. A leaf's has a reply subject, to which the nodes that are not leaves
-// send their own. The leaf queries those that did not last time: releases up to 0.2.0 do not reply.
+// send their own. The leaf queries the nodes that did not reply to its previous one, as releases up to 0.2.0 never do.
 func (h *handshake) sendHeartbeat() {
 	s := h.server
 	if !s.isLeaf() {
@@ -88,11 +96,13 @@ func (h *handshake) sendHeartbeat() {
 	if !s.conn.IsConnected() {
 		return
 	}
+
 	h.followLeaves(h.members.Leaves())
 	interval := s.node.BeatInterval.Duration()
 	inbox := h.openQuery(query{heartbeat: true}, s.timeout(interval))
 	s.logError("publish heartbeat",
 		s.conn.PublishRequest(s.Subjects.Beat(s.node.Name), inbox, s.node.Heartbeat().Message()))
+
 	for _, name := range h.members.WithoutHeartbeat(s.node.Clock.Now().Add(-3 * interval / 2)) {
 		h.queryNode(name)
 	}
@@ -104,6 +114,7 @@ func (h *handshake) handleHeartbeatReply(message []byte, sent, now time.Time) {
 	if err != nil {
 		return
 	}
+
 	link := h.members.Link(b.Node)
 	if now.Sub(sent) > events.BeatEvery+link.HedgeDelay() {
 		b.Time = 0 // it was queued behind a long message, and would make the sender's clock seem slow
@@ -127,6 +138,7 @@ func (h *handshake) followLeaves(names []string) {
 			subs[name] = sub
 		}
 	}
+
 	for name, sub := range h.leaves {
 		if subs[name] == nil {
 			_ = sub.Unsubscribe() // fails only if the connection is closed

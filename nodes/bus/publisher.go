@@ -22,16 +22,17 @@ type Publisher struct {
 	node    string
 	source  string // the Source of every event
 	clock   *events.Clock
-	watch   watch
+	watch   watch         // whether answers are published too
 	reprobe chan struct{} // signals the handshake to query all nodes
 
+	// startPublishing sets these. From then on, only the goroutine that runs [Publisher.run] changes them.
 	conn          *nats.Conn                // nil until startPublishing
 	interest      func(subject string) bool // nil means that every subject may have a subscriber
 	subjects      map[events.EventType]string
 	hasSubscriber map[events.EventType]bool // caches interest for the current batch
 	buf           []byte                    // for encoding an event
 	users         *access.Users             // nil if there are no users
-	baseSubjects  events.Subjects
+	baseSubjects  events.Subjects           // from which those of each user are derived
 
 	wake   chan struct{} // signaled when the queue becomes non-empty
 	urgent chan struct{} // signaled when the queue reaches urgentQueued, or has an event that cannot wait
@@ -82,12 +83,14 @@ func (s *Server) startPublishing() (err error) {
 	if err != nil {
 		return fmt.Errorf("connect node %s to the bus for its events: %w", p.node, err)
 	}
+
 	p.interest = s.Interest
 	p.users = s.Users
 	p.baseSubjects = s.Subjects
 	for _, kind := range events.EventTypes() {
 		p.subjects[kind] = s.Subjects.Event(p.node, kind)
 	}
+
 	p.feed.Interval = s.node.BeatInterval
 	s.background.Go(func() { p.run(s.done) })
 	s.background.Go(s.runFeed)
@@ -98,15 +101,20 @@ func (s *Server) startPublishing() (err error) {
 func (p *Publisher) add(e events.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	w := &p.queue
 	if len(w.events) >= maxQueued || len(w.keys) >= maxQueuedKeyBytes {
 		p.lost++
 		return
 	}
+
+	// The next event that is queued reports the losses. An EventLost has a count of its own.
 	if e.Type != events.EventLost {
 		e.Lost = p.lost
 		p.lost = 0
 	}
+
+	// The caller may reuse its buffers, so the key, the request ID and the value are copied.
 	begin := len(w.keys)
 	w.keys = append(w.keys, e.Key...)
 	mid := len(w.keys)
@@ -117,6 +125,7 @@ func (p *Publisher) add(e events.Event) {
 	e.Key = w.keys[begin:mid:mid]
 	e.Request = w.keys[mid:]
 	w.events = append(w.events, e)
+
 	switch len(w.events) {
 	case 1:
 		signal(p.wake)
@@ -132,6 +141,7 @@ func (p *Publisher) countLost(n int64) {
 	p.lost += n
 }
 
+// signal puts a token into c without blocking, unless one is there already.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -145,6 +155,7 @@ func (p *Publisher) run(gone <-chan struct{}) {
 	defer pause.Stop()
 	var batch backlog
 	for open := true; open; {
+		// Wait for an event, and then for the end of the pause, during which more events join the batch.
 		select {
 		case <-p.wake:
 		case <-gone:
@@ -155,6 +166,7 @@ func (p *Publisher) run(gone <-chan struct{}) {
 		case <-gone:
 			open = false
 		}
+
 		batch = p.swapQueue(batch)
 		switch delivered := p.send(batch.events); {
 		case !delivered:
@@ -184,6 +196,8 @@ func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 // counted as lost.
 func (p *Publisher) send(batch []events.Event) (delivered bool) {
 	clear(p.hasSubscriber)
+	// lost counts rejected events, and the earlier losses that they would have reported. unsent counts the earlier
+	// losses that events without a subscriber would have reported.
 	lost := int64(0)
 	unsent := int64(0)
 	for i := range batch {
@@ -192,6 +206,7 @@ func (p *Publisher) send(batch []events.Event) (delivered bool) {
 			delivered = p.sendValue(e) || delivered
 		}
 		delivered = p.sendToUsers(e) || delivered
+
 		if !p.isSubscribed(e.Type) {
 			unsent += e.Lost
 			continue
@@ -203,6 +218,7 @@ func (p *Publisher) send(batch []events.Event) (delivered bool) {
 		}
 		delivered = true
 	}
+
 	if delivered { // also report the losses carried by unsent events
 		lost += unsent
 	}

@@ -10,7 +10,8 @@ import (
 	"dht/events"
 )
 
-// watch tracks whether an observer has requested the node's answers, and limits the rate at which they are published.
+// watch tracks whether an observer, a client that monitors requests, has asked for the node's answers with
+// [events.OpWatch]. It limits the rate at which they are published.
 type watch struct {
 	on   atomic.Bool
 	lost func(n int64) // receives the number of dropped answers, one tick after the first
@@ -46,6 +47,7 @@ func (p *Publisher) startWatch(limit int) {
 func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// A lower rate takes over only when the request for the higher one has expired.
 	if perSecond >= w.rate || now.After(w.until) {
 		if perSecond != w.rate {
 			w.tokens = rate.NewLimiter(rate.Every(tick)*rate.Limit(max(1, perSecond/ticksPerSecond)), perSecond)
@@ -53,6 +55,7 @@ func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 		w.rate = perSecond
 		w.until = now.Add(duration)
 	}
+
 	w.on.Store(true)
 	if w.offTimer == nil {
 		w.offTimer = time.AfterFunc(duration, func() { w.on.Store(false) })
@@ -71,6 +74,7 @@ func (w *watch) admit(n int, now time.Time) (admitted int) {
 		admitted = min(n, int(w.tokens.TokensAt(now)+roundingError))
 		w.tokens.AllowN(now, admitted)
 	}
+
 	w.missed += int64(n - admitted)
 	if admitted < n && w.reportTimer == nil {
 		w.reportTimer = time.AfterFunc(tick, w.reportMissed)

@@ -22,7 +22,7 @@ import (
 	"dht/events/link"
 )
 
-// Why a call ends without its reply.
+// These errors say why a call has ended without its reply.
 var (
 	ErrOverdue = errors.New("no answer in time")
 	ErrClosed  = errors.New("the connection is closing")
@@ -34,8 +34,8 @@ type Inbox struct {
 	sub    *nats.Subscription
 	prefix string // of all reply subjects, including the last dot; unguessable
 
-	mu      sync.Mutex // guards what follows
-	last    uint64
+	mu      sync.Mutex       // guards what follows
+	last    uint64           // number of the latest call
 	pending map[uint64]*Call // nil when the inbox is closed
 }
 
@@ -74,7 +74,7 @@ type Call struct {
 
 	mu    sync.Mutex // guards what follows; held while Take runs
 	timer *time.Timer
-	over  bool
+	over  bool // it has ended; the goroutine that sets this calls finish
 }
 
 // New subscribes to an inbox. The caller closes conn, after the inbox.
@@ -93,6 +93,8 @@ func (in *Inbox) Subject() string { return in.prefix + "*" }
 // Open registers a call without sending it. If it returns [ErrClosed], Done is not called.
 func (in *Inbox) Open(r Request) (*Call, error) {
 	c := &Call{Request: r, inbox: in}
+
+	// The timer may fire at once, and expire must not run before c.timer is set.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	in.mu.Lock()
@@ -100,6 +102,7 @@ func (in *Inbox) Open(r Request) (*Call, error) {
 	if in.pending == nil {
 		return nil, ErrClosed
 	}
+
 	in.last++
 	c.number = in.last
 	in.pending[in.last] = c
@@ -120,6 +123,7 @@ func (c *Call) expire() {
 		c.timer.Reset(more)
 	}
 	c.mu.Unlock()
+
 	if more <= 0 {
 		c.End(ErrOverdue)
 	}
@@ -138,9 +142,11 @@ func (in *Inbox) Close() error {
 	pending := in.pending
 	in.pending = nil
 	in.mu.Unlock()
+
 	for _, c := range pending {
 		c.End(ErrClosed)
 	}
+
 	err := in.sub.Unsubscribe()
 	if err == nil || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrBadSubscription) {
 		return nil
@@ -148,17 +154,20 @@ func (in *Inbox) Close() error {
 	return fmt.Errorf("close inbox: %w", err)
 }
 
+// receive passes a reply to the call whose number is the last token of its subject. It drops a reply to no such call.
 func (in *Inbox) receive(m *nats.Msg) {
 	number, err := strconv.ParseUint(strings.TrimPrefix(strings.TrimPrefix(m.Subject, in.prefix), noticePrefix), 36, 64)
 	if err != nil {
 		return
 	}
+
 	in.mu.Lock()
 	c := in.pending[number]
 	in.mu.Unlock()
 	if c == nil {
 		return
 	}
+
 	c.mu.Lock()
 	enough := !c.over && !c.takeNotice(m.Data) && c.Take(m.Data)
 	c.over = c.over || enough
@@ -199,6 +208,7 @@ func (c *Call) End(err error) {
 	}
 }
 
+// finish forgets the call, and reports its result.
 func (c *Call) finish(err error) {
 	if c.timer != nil {
 		c.timer.Stop()
