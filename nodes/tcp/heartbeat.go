@@ -8,6 +8,10 @@ import (
 	"dht/events"
 )
 
+// Heartbeats normally travel over the bus. Over TCP, a node exchanges them only with the peers that are unreachable,
+// have been quiet for too long, or are behind, which means that they use an older map. A node without a bus exchanges
+// them with all peers; see [Options.Meet].
+
 // connStatus tracks whether a peer is reachable, judging by the connection attempts so far.
 type connStatus struct {
 	conns      atomic.Int32 // established connections
@@ -59,12 +63,15 @@ func (pl *Pool) heartbeatLoop() {
 		maxSilence = pl.node.BeatInterval.Duration() / 2
 		pl.sendHeartbeats(pl.Others())
 	}
+
 	next := time.NewTimer(pl.node.UntilHeartbeat())
 	defer next.Stop()
 	catchUp := time.NewTicker(catchUpInterval)
 	defer catchUp.Stop()
+
 	changed := pl.node.MapChanged()
-	until := time.Now()
+	until := time.Now() // when catchUp stops
+
 	for {
 		select {
 		case <-next.C:
@@ -91,6 +98,7 @@ func (pl *Pool) heartbeatLoop() {
 		case <-pl.ctx.Done():
 			return
 		}
+
 		pl.heartbeatRound(maxSilence)
 	}
 }
@@ -100,10 +108,12 @@ func (pl *Pool) heartbeatLoop() {
 func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	members := pl.node.Members()
 	now := pl.node.Clock.Now()
+
 	if pl.Meet { // without a bus, nothing else marks this node as up
 		members.Beat(pl.node.Heartbeat(), events.PathTCP, now)
 	}
 	pl.removeDeparted()
+
 	silent := members.Silent("", now.Add(-maxSilence))
 	lost := []*peer(nil)
 	for _, name := range pl.Others() {
@@ -116,10 +126,13 @@ func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 			pl.Beat(name)
 		}
 	}
+
+	// Dial some of the unreachable peers again; see maxRetriedPeers.
 	for i := range min(len(lost), maxRetriedPeers) {
 		lost[(pl.nextRetry+i)%len(lost)].sendHeartbeat()
 	}
 	pl.nextRetry += maxRetriedPeers
+
 	pl.sendHeartbeats(members.View().Behind)
 }
 
@@ -134,6 +147,7 @@ func (pl *Pool) Beat(name string) (tried bool) {
 	if !slices.Contains(pl.Others(), name) {
 		return false
 	}
+
 	p := pl.peer(name)
 	tried = p.hasAddress()
 	if tried {
@@ -152,6 +166,7 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	if !p.status.exchanging.CompareAndSwap(false, true) {
 		return
 	}
+
 	sentAt := time.Now()
 	connected := p.status.state() == events.LinkUp
 	p.send(op, message, func(text []byte, err error) {
@@ -166,7 +181,7 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	})
 }
 
-// HandleHeartbeat records another node's heartbeat, and requests that node's description if it has changed.
+// HandleHeartbeat records another node's heartbeat, and requests that node's info if it has changed.
 func (pl *Pool) HandleHeartbeat(message []byte) {
 	b, err := events.DecodeBeat(message)
 	if err != nil || !pl.node.HandleHeartbeat(b, events.PathTCP) {
@@ -180,13 +195,14 @@ func (pl *Pool) HandleHeartbeat(message []byte) {
 	}
 }
 
-// Greet sends a heartbeat to another node, and then requests its description.
+// Greet sends a heartbeat to another node, and then requests its info.
 func (pl *Pool) Greet(name string) {
 	if p := pl.peer(name); p.hasAddress() {
 		p.exchange(OpBeat, pl.node.Heartbeat().Message(), func([]byte) { p.requestInfo() })
 	}
 }
 
+// requestInfo requests the peer's info, its description of itself, and passes it to the node.
 func (p *peer) requestInfo() {
 	query := p.pool.node.NewInfoQuery()
 	p.exchange(events.OpInfo, query.Message(), func(reply []byte) {

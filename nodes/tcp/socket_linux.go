@@ -52,6 +52,7 @@ func wrapRawSocket(conn net.Conn) net.Conn {
 	if err != nil {
 		return conn
 	}
+
 	s := &socket{Conn: conn, raw: raw}
 	s.in.wait = raw.Read
 	s.in.try = s.in.read
@@ -71,6 +72,7 @@ func (s *socket) Read(b []byte) (int, error) {
 	case s.fd != 0:
 		return s.recv(b[:min(len(b), maxSyscallBytes)])
 	}
+
 	n, err := s.in.do("read", b[:min(len(b), maxSyscallBytes)])
 	if n == 0 && err == nil {
 		err = io.EOF
@@ -81,6 +83,7 @@ func (s *socket) Read(b []byte) (int, error) {
 // Write writes all of b.
 func (s *socket) Write(b []byte) (int, error) { return s.out.do("write", b) }
 
+// do reads into b or writes it, and waits in Go's poller while the socket is not ready. op names the call in an error.
 func (h *direction) do(op string, b []byte) (int, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -88,6 +91,7 @@ func (h *direction) do(op string, b []byte) (int, error) {
 	h.n = 0
 	h.errno = 0
 	defer func() { h.buf = nil }()
+
 	if err := h.wait(h.try); err != nil {
 		return h.n, err
 	}
@@ -153,11 +157,13 @@ func (s *socket) Hold(next func() (more bool)) error {
 		return net.ErrClosed
 	}
 	defer s.release()
+
 	return s.raw.Read(func(fd uintptr) bool {
 		if s.fd == 0 { // have recvmsg report queued bytes and EOF; older kernels do not support it
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_INQ, 1)
 			s.fd = fd
 		}
+		// Returning false makes the poller wait for more data, and then call this function again.
 		for next() {
 			if !s.more {
 				return false
@@ -168,6 +174,7 @@ func (s *socket) Hold(next func() (more bool)) error {
 	})
 }
 
+// acquire marks the socket as held. It reports false if the socket is closed.
 func (s *socket) acquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,6 +182,7 @@ func (s *socket) acquire() bool {
 	return s.held
 }
 
+// release ends the hold, and completes a Close that was called meanwhile.
 func (s *socket) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,9 +211,11 @@ func (h *hold) recv(b []byte) (int, error) {
 	h.buffer.SetLen(len(b))
 	h.message = syscall.Msghdr{Iov: &h.buffer, Iovlen: 1, Control: &h.control[0]}
 	h.message.SetControllen(len(h.control))
+
 	n, errno := transfer(unix.SYS_RECVMSG, h.fd, unsafe.Pointer(&h.message), 0)
 	h.buffer.Base = nil
 	h.more = errno == 0 && !h.drained()
+
 	switch {
 	case errno == syscall.EAGAIN:
 		return 0, ErrNoData
@@ -217,7 +227,8 @@ func (h *hold) recv(b []byte) (int, error) {
 	return n, nil
 }
 
-// drained reports whether the last recvmsg left the receive queue empty.
+// drained reports whether the last recvmsg left the receive queue empty. The kernel reports the number of queued bytes
+// in a control message. Without that message, more data may be queued.
 func (h *hold) drained() bool {
 	head := (*syscall.Cmsghdr)(unsafe.Pointer(&h.control[0]))
 	return int(h.message.Controllen) >= syscall.CmsgLen(4) && head.Level == unix.IPPROTO_TCP &&

@@ -2,8 +2,8 @@ package tcp
 
 import "crypto/tls"
 
-// VerifyAgain repeats the verification of a peer's certificate. Call it once the connection can be found by its
-// certificate: a revocation during the handshake has missed it.
+// VerifyAgain repeats the verification of a peer's certificate. Call it once the connection is registered where a
+// revocation would find and close it, as [Pool.Disconnect] does. A revocation during the handshake could not do that.
 func VerifyAgain(config *tls.Config, state tls.ConnectionState) error {
 	if config.VerifyPeerCertificate == nil {
 		return nil

@@ -13,13 +13,15 @@ const (
 	frameOverhead = 128 // approximate bytes of a request besides its message, with a TLS record
 )
 
-// append appends the encoded request. ordered selects the format for nodes without numbered requests.
+// append appends the encoded request: NUMBER OP MESSAGE [NODE]. ordered selects the format for older nodes, which know
+// no numbered requests.
 func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
 	w := resp.Writer{Buf: dst}
 	if ordered {
 		r.command(&w)
 		return w.Buf
 	}
+
 	var digits [20]byte
 	if r.Node == "" {
 		w.Array(3)
@@ -35,7 +37,8 @@ func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
 	return w.Buf
 }
 
-// command encodes the request for a node without numbered requests.
+// command encodes the request for a node without numbered requests, as the Redis command DHT [NODE name | PEER] OP
+// MESSAGE.
 func (r *Request) command(w *resp.Writer) {
 	words := []string{"DHT"}
 	switch {
@@ -44,6 +47,7 @@ func (r *Request) command(w *resp.Writer) {
 	case r.Op.Peer():
 		words = append(words, "PEER")
 	}
+
 	words = append(words, string(r.Op))
 	w.Array(len(words) + 1)
 	for _, word := range words {
@@ -60,6 +64,7 @@ func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
 	if number, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil || number == 0 {
 		return 0, r, fmt.Errorf("%w: %.20q is not a request number", events.ErrBadRequest, args[0])
 	}
+
 	r = Request{Op: opNamed(args[1]), Message: args[2]}
 	if len(args) == 4 {
 		r.Node = string(args[3])
@@ -67,7 +72,7 @@ func ParseRequest(args [][]byte) (number uint64, r Request, err error) {
 	return number, r, nil
 }
 
-// opNamed allocates nothing for the frequent operations.
+// opNamed converts name to an operation. It allocates nothing for the frequent ones.
 func opNamed(name []byte) events.Op {
 	for _, op := range [...]events.Op{events.OpGet, events.OpPut, events.OpAccept, events.OpPrepare} {
 		if string(name) == string(op) {

@@ -34,10 +34,12 @@ func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 	if err != nil {
 		return answer, fmt.Errorf("write a hello: %w", err)
 	}
+
 	reply, err := resp.Once(conn, []byte("DHT"), []byte("HELLO"), message)
 	if err != nil {
 		return answer, err
 	}
+
 	if reply.Kind != '$' || json.Unmarshal(reply.Text, &answer) != nil {
 		return answer, fmt.Errorf("%w: the server is not a dht node, it replied %.100q", events.ErrConfig, reply.Text)
 	}

@@ -8,16 +8,18 @@
 //
 // An optional fourth string names another node, to which the request is forwarded.
 //
-// A [Conn] is the sending side, for both clients and nodes. The package opens no socket.
+// A [Conn] is the sending side, for both clients and nodes. The package opens no socket. Read this file first;
+// overdue.go decides when a request has timed out.
 //
 // # Protocol
 //
-// A hello has cluster, node (empty for a client), to, map, run, tcp (the sender's address), and asked, a nonce that the
-// reply echoes. If both sides set "numbered":true, the connection switches to numbered requests, which nodes and the Go
-// client use. A request is then the array NUMBER OP MESSAGE [NODE], and its reply, in any order, NUMBER ANSWER. Numbers
-// start at 1. The receiver coordinates a client's request, and executes a node's request alone. Between nodes OP may
-// also be a peer operation, beat, script, which fetches a Lua script by its SHA-1, or execute, which runs a transaction
-// of a far Redis client.
+// A connection begins with an exchange of [Hello]. If both sides set "numbered":true, it switches to numbered requests,
+// which nodes and the Go client use. Numbers start at 1. An older node does not set it, and replies in the order of the
+// requests; such a connection is called ordered.
+//
+// The receiver coordinates a client's request, and executes a node's request alone. Between nodes OP may also be a peer
+// operation, beat, script, which fetches a Lua script by its SHA-1, or execute, which runs a transaction of a far Redis
+// client.
 package mux
 
 import (
@@ -94,30 +96,31 @@ type Conn struct {
 	// It may be set before use. It is polled while long requests are unanswered, and must not block.
 	NodeSilent func() bool
 
-	sending, receiving atomic.Bool // a long message
+	// A message is long from [link.LongMessage] bytes. On a slow link it delays those behind it.
+	sending, receiving atomic.Bool // a long request is unanswered; a long reply is arriving
 
 	wake chan struct{} // holds a token while the writer has something to do
 	gone chan struct{} // closed when the connection has failed
 
-	mu      sync.Mutex // guards what follows
-	conn    net.Conn   // nil until it runs
-	early   []Request  // queued until then
-	ordered bool       // the node does not number its replies, and sends them in order
-	order   []uint64   // numbers of the unanswered requests, if ordered
-	pending map[uint64]waiting
-	sweeper *time.Timer // fails overdue requests
-	sweepAt time.Time   // when it fires; zero if it is not set
-	last    uint64      // number of the latest request
-	before  uint64      // last at the previous check for idleness
-	written uint64      // number of the latest request that was written
-	open    int         // requests without a reply, including abandoned ones
-	unacked int         // bytes of those requests, or more
-	out     []byte      // not yet written
-	spare   []byte      // replaces out during a write
-	writing bool
-	pinging bool           // a ping for patient requests is in flight
-	long    map[uint64]int // sizes of the long requests without a reply
-	err     error          // why it failed
+	mu      sync.Mutex         // guards what follows
+	conn    net.Conn           // nil until it runs
+	early   []Request          // requests that were sent before it runs
+	ordered bool               // the node does not number its replies, and sends them in order
+	order   []uint64           // numbers of the unanswered requests, if ordered
+	pending map[uint64]waiting // by number; without the abandoned requests, which were forgotten or overdue
+	sweeper *time.Timer        // fails overdue requests
+	sweepAt time.Time          // when it fires; zero if it is not set
+	last    uint64             // number of the latest request
+	before  uint64             // the value of last at the previous check for idleness
+	written uint64             // number of the latest request that was written
+	open    int                // requests without a reply, including abandoned ones
+	unacked int                // bytes of those requests, or more
+	out     []byte             // not yet written
+	spare   []byte             // replaces out during a write
+	writing bool               // a goroutine is in write, and has released mu
+	pinging bool               // a ping is in flight; see [Request.Patient]
+	long    map[uint64]int     // sizes of the long requests without a reply
+	err     error              // why it failed
 	activity
 }
 
@@ -151,6 +154,7 @@ type Request struct {
 func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	w := newWaiting(&r, to)
 	w.size = len(r.Message) + frameOverhead
+
 	c.mu.Lock()
 	switch {
 	case c.err != nil:
@@ -162,10 +166,14 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		c.mu.Unlock()
 		return 0, &Error{Cause: err}
 	}
+
+	// A request need not wait for others to share its write if there are none, or if its sender has batched it.
 	immediate := (c.open == 0 || r.Batched) && !c.writing && len(c.out) == 0
 	if c.open == 0 {
 		c.unacked = 0 // it may still count requests that were given up
 	}
+
+	// Register the request. The first sweep comes at half its timeout, when a ping may be due.
 	c.last++
 	c.open++
 	c.unacked += w.size
@@ -177,12 +185,15 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	if len(r.Message) >= link.LongMessage {
 		c.beginTransfer(number, len(r.Message))
 	}
+
+	// While the dial lasts, it is not known which format the node understands.
 	if c.conn == nil {
 		r.Message = bytes.Clone(r.Message)
 		c.early = append(c.early, r)
 		c.mu.Unlock()
 		return number, nil
 	}
+
 	c.encode(number, &r)
 	if immediate && c.unacked <= smallWrite { // this cannot block, and saves waking the writer
 		c.write()
@@ -242,9 +253,12 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 		_ = conn.Close()
 		return failed
 	}
+
 	c.conn = conn
 	c.ordered = ordered
 	c.heard = time.Now()
+
+	// Encode the requests that were made during the dial.
 	for i := range c.early {
 		number := c.firstEarly() + uint64(i)
 		if _, waits := c.pending[number]; waits {
@@ -256,8 +270,10 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	}
 	c.early = nil
 	c.mu.Unlock()
+
 	c.wakeWriter()
 	_ = conn.SetReadDeadline(time.Now().Add(idleFor))
+
 	var writer sync.WaitGroup
 	writer.Go(c.writeAll)
 	c.Fail(c.read(conn))
@@ -281,6 +297,7 @@ func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 			c.failAndUnlock(err)
 			return false
 		}
+
 		var failed []Receiver
 		for number := c.firstEarly(); number <= last; number++ {
 			if w, waits := c.pending[number]; waits {
@@ -291,6 +308,7 @@ func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 			c.early = c.early[1:]
 			c.open--
 		}
+
 		c.mu.Unlock()
 		for _, to := range failed {
 			to.Receive(nil, &Error{Cause: err})
@@ -319,16 +337,19 @@ func (c *Conn) writeAll() {
 // write flushes the output buffer. The caller holds mu, which is released meanwhile.
 func (c *Conn) write() {
 	out := c.out
+
 	c.out = c.spare[:0]
 	c.spare = nil
 	c.writing = true
 	c.written = c.last
+
 	c.mu.Unlock()
 	_ = c.conn.SetWriteDeadline(time.Now().Add(c.Link.Timeout(writeWithin) + link.TransferTime(len(out))))
 	_, err := c.conn.Write(out)
 	if err != nil {
 		c.Fail(err)
 	}
+
 	c.mu.Lock()
 	c.writing = false
 	if cap(out) <= keptBuffer {
@@ -344,6 +365,7 @@ func (c *Conn) read(conn net.Conn) error {
 	if c.ordered {
 		next = c.nextOrdered
 	}
+
 	for {
 		for more := true; more; {
 			var err error
@@ -351,6 +373,8 @@ func (c *Conn) read(conn net.Conn) error {
 				return err
 			}
 		}
+
+		// Part of a reply may remain in the buffer. A large part shows that a long reply is arriving.
 		in.Release()
 		c.receiving.Store(in.Buffered() >= link.LongMessage/4)
 		if err := c.fill(in, conn); err != nil {
@@ -369,6 +393,7 @@ func (c *Conn) fill(in *resp.Reader, conn net.Conn) error {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
+
 		c.mu.Lock()
 		unused := c.last == c.before && c.open == 0
 		c.before = c.last
@@ -386,6 +411,7 @@ func (c *Conn) next(in *resp.Reader) (ok bool, err error) {
 	if !ok || err != nil {
 		return false, err
 	}
+
 	if len(args) != 2 {
 		return false, errReply
 	}
@@ -405,6 +431,7 @@ func (c *Conn) nextOrdered(in *resp.Reader) (ok bool, err error) {
 	if reply.Kind != '$' {
 		err = &Refusal{string(reply.Text)}
 	}
+
 	c.mu.Lock()
 	number := uint64(0)
 	if len(c.order) > 0 {
@@ -422,12 +449,15 @@ func (c *Conn) deliver(number uint64, reply []byte, refused error) error {
 		c.mu.Unlock()
 		return fmt.Errorf("%w: a reply to unknown request %d", events.ErrBadRequest, number)
 	}
+
+	// An abandoned request is not in pending. Its reply still counts, but has no receiver.
 	w := c.pending[number]
 	delete(c.pending, number)
 	c.open--
 	c.unacked -= w.size
 	c.endTransfer(number)
 	c.mu.Unlock()
+
 	if w.size >= link.LongMessage && !w.sent.IsZero() {
 		c.Link.ObserveTransfer(w.size, time.Since(w.sent))
 	}
@@ -446,11 +476,13 @@ func (c *Conn) Fail(err error) {
 	c.failAndUnlock(err)
 }
 
+// failAndUnlock is like Fail for a caller that holds mu. It releases mu before it calls the receivers.
 func (c *Conn) failAndUnlock(err error) {
 	if c.err != nil {
 		c.mu.Unlock()
 		return
 	}
+
 	c.err = err
 	all := c.pending
 	written := c.written
@@ -463,6 +495,7 @@ func (c *Conn) failAndUnlock(err error) {
 		_ = c.conn.Close()
 	}
 	c.mu.Unlock()
+
 	close(c.gone)
 	for number, w := range all {
 		w.to.Receive(nil, &Error{Sent: number <= written, Cause: err})

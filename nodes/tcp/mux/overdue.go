@@ -6,6 +6,14 @@ import (
 	"dht/events/link"
 )
 
+// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So a request is overdue
+// only if the connection makes no progress: bytes that arrive extend its timeout, and so does an allowance for the time
+// that the long requests in flight may take. A patient request ([Request.Patient]) waits as long as the node answers
+// pings.
+//
+// One timer serves all requests of a connection. It runs a sweep, which checks each of them. See
+// docs/design/links.md.
+
 const (
 	// stalled is how long a node may pause while it sends: a request behind long replies is not overdue while bytes
 	// arrive.
@@ -61,20 +69,24 @@ func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Tim
 	if w.mode == untilDeadline {
 		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
 	}
+
 	timeout := e.Timeout(w.timeout)
 	limit := w.sent.Add(max(link.MaxWait, w.timeout))
 	if w.onDisk {
 		timeout = e.WriteTimeout(w.timeout)
 	}
+
 	since := later(w.sent, a.transferred)
 	if w.mode == whileProgress {
 		return earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
 	}
+
 	since = later(since, a.heard)
 	return earlier(since.Add(timeout), limit), since.Add(timeout / 2)
 }
 
-// extend moves the end of a timeout to pause after the last bytes that have arrived.
+// extend postpones the end of a timeout until pause after the last bytes have arrived, by at most maxLate. Bytes that
+// arrived before the request was sent do not count.
 func (w *waiting) extend(end, heard time.Time, pause time.Duration) time.Time {
 	if !heard.After(w.sent) {
 		return end
@@ -134,14 +146,17 @@ func (c *Conn) sweep() {
 	}
 }
 
-// removeOverdue removes the overdue requests and schedules the next sweep. The caller holds mu.
+// removeOverdue removes the overdue requests and schedules the next sweep. silent reports that the connection is dead,
+// and ping that the caller must ping the node. The caller holds mu.
 func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, silent, ping bool) {
 	c.sweepAt = time.Time{}
 	next := now.Add(link.MaxWait)
+
 	for number, w := range c.pending {
 		if w.sent.IsZero() {
 			continue
 		}
+
 		end, pingAt := w.schedule(a, c.Link)
 		switch {
 		case !end.After(now):
@@ -156,13 +171,17 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 		default:
 			next = earlier(next, end)
 		}
+
 		if !c.transferred.IsZero() { // that allowance ends when the transfer does, or the node falls silent
 			next = earlier(next, now.Add(transferPoll))
 		}
 	}
+
 	if len(c.pending) > 0 && c.err == nil {
 		c.sweepBy(next)
 	}
+
+	// One ping serves all requests. On an ordered connection, its reply would wait behind theirs.
 	ping = ping && !c.pinging && c.conn != nil && !c.ordered
 	c.pinging = c.pinging || ping
 	return overdue, silent, ping
@@ -171,10 +190,12 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 // isSilent reports whether the overdue request w shows that the connection is dead. The caller holds mu.
 func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
 	quiet := now.Sub(later(a.heard, w.sent))
+	// Silence proves nothing during the dial, while a long request may be on its way, or after a very short deadline.
 	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
 	if c.conn == nil || now.Before(a.transferred) || shortDeadline {
 		return false
 	}
+
 	stoppedResponding := w.mode == whileAlive && quiet >= w.timeout
 	return !a.heard.After(w.sent) || stoppedResponding
 }

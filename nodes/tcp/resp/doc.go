@@ -6,5 +6,5 @@
 // client side of a connection.
 //
 // The package knows no commands, opens no socket, and imports only the standard library. Only a running Pipe has a
-// goroutine.
+// goroutine. Read reader.go first.
 package resp

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// inline reads a command that a person typed: words on a line, which may be
-// quoted.
+// inline reads a command in the inline format, which people type: words on a line, which may be quoted.
 func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 	b := r.buf[r.start:r.end]
 	i := bytes.IndexByte(b, '\n')
@@ -18,12 +17,14 @@ func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 	if i < 0 {
 		return nil, false, nil
 	}
+
 	r.start += i + 1
 	first := len(r.args)
 	if args, err = words(r.args, bytes.TrimSuffix(b[:i], []byte{'\r'})); err == nil {
 		r.args = args
 		args = args[first:len(args):len(args)]
 	}
+
 	if err == nil && len(args) > r.limits.Args {
 		err = fmt.Errorf("%w: too many arguments", ErrProtocol)
 	}
@@ -32,8 +33,8 @@ func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 
 const blanks = " \t\v\f\r\x00"
 
-// words splits a line as Redis does: "…" with escapes, '…' with \' only. They are
-// appended to args; those without quotes are parts of the line.
+// words splits a line as Redis does, and appends the words to args. Double quotes allow all escapes, and single quotes
+// only \'. Words without quotes alias the line.
 func words(args [][]byte, line []byte) ([][]byte, error) {
 	for {
 		line = bytes.TrimLeft(line, blanks)
@@ -49,6 +50,7 @@ func words(args [][]byte, line []byte) ([][]byte, error) {
 	}
 }
 
+// cutWord returns the first word of line, which must not begin with a blank.
 func cutWord(line []byte) (word, rest []byte, err error) {
 	i := bytes.IndexAny(line, blanks+`"'`)
 	switch {
@@ -57,6 +59,8 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 	case line[i] != '"' && line[i] != '\'':
 		return line[:i:i], line[i:], nil
 	}
+
+	// A quote may begin in the middle of a word, but must end it.
 	if word, rest, err = quoted(bytes.Clone(line[:i]), line[i+1:], line[i]); err != nil {
 		return nil, nil, err
 	}
@@ -68,7 +72,7 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 
 func errUnbalanced() error { return fmt.Errorf("%w: unbalanced quotes in request", ErrProtocol) }
 
-// quoted appends the text up to the closing quote.
+// quoted appends the text of line up to the closing quote to word, and returns what follows that quote.
 func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 	for len(line) > 0 {
 		c := line[0]
@@ -99,6 +103,7 @@ func escape(b []byte) (c byte, n int) {
 			return byte(high<<4 | low), 4
 		}
 	}
+
 	switch b[1] {
 	case 'n':
 		return '\n', 2
@@ -114,6 +119,7 @@ func escape(b []byte) (c byte, n int) {
 	return b[1], 2
 }
 
+// hex returns the value of a hexadecimal digit, or -1.
 func hex(c byte) int {
 	switch {
 	case '0' <= c && c <= '9':

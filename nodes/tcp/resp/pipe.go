@@ -51,20 +51,21 @@ func NewPipe() *Pipe {
 	return &Pipe{wake: make(chan struct{}, 1), gone: make(chan struct{}), idle: true}
 }
 
-// Send queues a command; it reports false when the pipe has failed. done is
-// called once, from another goroutine, with the reply or a *[PipeError], and
-// must not block; it may keep the reply. When no reply has come by until, the
-// pipe fails. The arguments are not used after Send has returned.
+// Send queues a command, and reports false if the pipe has failed. done is called once, from another goroutine, with
+// the reply or a *[PipeError]. It must not block, and may keep the reply. If no reply has arrived by until, the pipe
+// fails. Send does not retain args.
 func (p *Pipe) Send(until time.Time, done func(Reply, error), args ...[]byte) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil {
 		return false
 	}
+
 	w := Writer{Buf: p.out}
 	w.Command(args...)
 	p.out = w.Buf
 	p.waiting = append(p.waiting, waiting{done, until})
+
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -82,6 +83,7 @@ func (p *Pipe) Run(conn net.Conn) error {
 		_ = conn.Close()
 		return failed
 	}
+
 	var writer sync.WaitGroup
 	writer.Go(p.write)
 	p.Fail(p.read(NewReader(conn, replyLimits())))
@@ -104,6 +106,7 @@ func (p *Pipe) write() {
 		case <-p.gone:
 			return
 		}
+
 		runtime.Gosched() // let the callers that were just answered add their next requests
 		out := p.take(spare)
 		if len(out) > 0 {
@@ -113,6 +116,7 @@ func (p *Pipe) write() {
 				return
 			}
 		}
+
 		spare = out
 		if cap(spare) > maxSpare {
 			spare = nil
@@ -149,6 +153,7 @@ func (p *Pipe) read(in *Reader) error {
 				return err
 			}
 		}
+
 		p.watch()
 		if err := in.Fill(); err != nil {
 			return err
@@ -165,7 +170,8 @@ const (
 	maxLate = 30 * time.Second
 )
 
-// watch sets the read deadline to when the oldest request is overdue.
+// watch sets the read deadline to when the oldest request is overdue. Without a request it clears the deadline, and
+// [Pipe.take] sets the next.
 func (p *Pipe) watch() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,6 +206,8 @@ func (p *Pipe) deliver(reply Reply) error {
 	p.waiting = p.waiting[1:]
 	p.sent--
 	p.mu.Unlock()
+
+	// The receiver may keep the reply, but the reader reuses its buffer.
 	reply.Text = append([]byte(nil), reply.Text...)
 	first.done(reply, nil)
 	return nil
@@ -212,6 +220,7 @@ func (p *Pipe) Fail(err error) {
 		p.mu.Unlock()
 		return
 	}
+
 	var overdue net.Error
 	switch {
 	case errors.As(err, &overdue) && overdue.Timeout() && p.sent > 0:
@@ -219,6 +228,7 @@ func (p *Pipe) Fail(err error) {
 	case errors.Is(err, io.EOF):
 		err = errors.New("the connection was closed")
 	}
+
 	p.err = err
 	all := p.waiting
 	sent := p.sent
@@ -228,6 +238,7 @@ func (p *Pipe) Fail(err error) {
 		_ = p.conn.Close()
 	}
 	p.mu.Unlock()
+
 	close(p.gone)
 	for i, w := range all {
 		w.done(Reply{}, &PipeError{i < sent, err})

@@ -26,15 +26,17 @@ const (
 	maxInline  = 64 << 10 // as in Redis
 	maxLine    = 64       // of a length, with its type byte
 	maxError   = 4 << 10  // of a one-line reply
-	restBuf    = 512
-	firstBuf   = 16 << 10
-	largestBuf = 64 << 10 // that an idle reader keeps
+	restBuf    = 512      // buffer size after [Reader.Rest]
+	firstBuf   = 16 << 10 // buffer size once input arrives
+	largestBuf = 64 << 10 // largest buffer that is kept between commands, and for which Grow is not called
 )
 
 // Reader parses commands or replies from a stream. It is not safe for concurrent use.
 //
-// Next and NextReply parse what has arrived; Fill waits for more. What they
-// return aliases the buffer and stays valid until the next Fill.
+// Next and NextReply parse what has arrived, and Fill waits for more. What they return aliases the buffer, and stays
+// valid until the next Fill.
+//
+// A command is an array of bulk strings, each of which has its length in front: "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".
 type Reader struct {
 	// Grow, if not nil, is called with the number of bytes before a command takes unusually much memory, and with 0
 	// when that is released. It may block; an error ends the reading.
@@ -50,21 +52,22 @@ type Reader struct {
 	end    int // of the buffered input
 
 	// The state of a partly received command, which avoids parsing it again. Positions are relative to start.
-	pos   int
-	left  int // arguments to come
-	spans []span
-	args  [][]byte
-	skip  int // remaining bytes of an oversized argument
-	over  int // size of the command's longest skipped argument
-	last  int // likewise for the last command returned
+	pos   int      // where parsing continues
+	left  int      // arguments to come
+	spans []span   // the arguments so far; positions stay valid when the buffer is moved
+	args  [][]byte // the arguments of the commands that were returned since Release
+	skip  int      // remaining bytes of an oversized argument
+	over  int      // size of the command's longest skipped argument
+	last  int      // likewise for the last command returned
 }
 
 type span struct{ from, to uint32 } // commands are shorter than 4 GiB
 
 const (
+	// The bytes that each argument takes in spans and in args.
 	spanSize = 8
 	argSize  = 24
-	fewArgs  = 4096 // for which Grow is not called
+	fewArgs  = 4096 // up to this many arguments, Grow is not called
 )
 
 // NewReader reads from src.
@@ -122,9 +125,9 @@ func (r *Reader) compact() error {
 	rest := r.buf[r.start:r.end]
 	size := len(r.buf)
 	switch {
-	case len(rest) == 0 && size > max(largestBuf, r.Keep):
+	case len(rest) == 0 && size > max(largestBuf, r.Keep): // a large command is over
 		size = firstBuf
-	case size == 0, size < firstBuf && r.end > 0:
+	case size == 0, size < firstBuf && r.end > 0: // the first read, or input has arrived after Rest
 		size = firstBuf
 	case size < largestBuf && r.end == size: // the last read has filled the buffer
 		size = largestBuf
@@ -134,6 +137,7 @@ func (r *Reader) compact() error {
 	if err := r.grow(size, len(r.spans)); err != nil {
 		return err
 	}
+
 	switch {
 	case size != len(r.buf):
 		r.buf = make([]byte, size)
@@ -145,7 +149,8 @@ func (r *Reader) compact() error {
 	return nil
 }
 
-// grow acquires memory for a buffer and for the given number of arguments.
+// grow reports to [Reader.Grow] how much memory a buffer and the given number of arguments take. Small amounts count as
+// nothing, and a decrease is reported only when it reaches zero.
 func (r *Reader) grow(buffer, args int) error {
 	bytes := 0
 	if buffer > largestBuf {
@@ -154,6 +159,7 @@ func (r *Reader) grow(buffer, args int) error {
 	if args > fewArgs {
 		bytes += args * (spanSize + argSize)
 	}
+
 	shrinksPartly := bytes < r.grown && bytes > 0
 	if r.Grow == nil || bytes == r.grown || shrinksPartly {
 		return nil
@@ -162,11 +168,11 @@ func (r *Reader) grow(buffer, args int) error {
 	return r.Grow(bytes)
 }
 
-// Next returns the next command, and whether there was one. It skips empty
-// ones. Errors wrap [ErrProtocol].
+// Next returns the next command, and whether there was one. It skips empty ones. Errors wrap [ErrProtocol].
 func (r *Reader) Next() (args [][]byte, ok bool, err error) {
 	r.last = 0
 	for r.end > r.start {
+		// At the start of a command, the first byte tells an array from an inline command.
 		if r.left == 0 && r.pos == 0 {
 			if r.buf[r.start] != '*' {
 				args, ok, err = r.inline()
@@ -179,6 +185,7 @@ func (r *Reader) Next() (args [][]byte, ok bool, err error) {
 				return nil, false, err
 			}
 		}
+
 		if ok, err = r.bulks(); !ok || err != nil {
 			return nil, false, err
 		}
@@ -203,8 +210,7 @@ func (r *Reader) begin() (ok bool, err error) {
 	return true, nil
 }
 
-// bulks reads as many arguments as have arrived, and reports whether the
-// command is complete.
+// bulks reads as many arguments as have arrived, and reports whether the command is complete.
 func (r *Reader) bulks() (ok bool, err error) {
 	for ; r.left > 0; r.left-- {
 		if r.skip == 0 {
@@ -228,10 +234,14 @@ func (r *Reader) bulk() (ok bool, err error) {
 	if c := r.buf[r.start+at]; c != '$' {
 		return false, fmt.Errorf("%w: expected '$', got '%s'", ErrProtocol, printable(c))
 	}
+
 	size, ok, err := r.length("invalid bulk length")
 	if !ok || err != nil {
 		return false, err
 	}
+
+	// Unless the whole argument is here, pos returns to its length line. That is then skipped with it, or parsed again
+	// when more has arrived.
 	switch tooLong := size > r.limits.Bulk || r.pos+size > r.limits.Command; {
 	case size < 0, tooLong && size > r.limits.Skip:
 		return false, fmt.Errorf("%w: invalid bulk length", ErrProtocol)
@@ -244,10 +254,13 @@ func (r *Reader) bulk() (ok bool, err error) {
 		r.pos = at
 		return false, nil
 	}
+
 	end := r.pos + size
 	if r.buf[r.start+end] != '\r' || r.buf[r.start+end+1] != '\n' {
 		return false, fmt.Errorf("%w: expected CRLF after a bulk string", ErrProtocol)
 	}
+
+	// Many small arguments take more memory in spans and args than in the buffer.
 	if len(r.spans) == cap(r.spans) && len(r.spans) >= fewArgs {
 		if err := r.grow(len(r.buf), 2*len(r.spans)); err != nil {
 			return false, err
@@ -285,8 +298,8 @@ func (r *Reader) command() [][]byte {
 	return r.args[first:len(r.args):len(r.args)]
 }
 
-// Release lets the reader use the memory of the commands it has returned again;
-// their arguments must not be used any more.
+// Release lets the reader reuse the memory of the commands that it has returned. Their arguments must not be used
+// afterwards.
 func (r *Reader) Release() {
 	clear(r.args)
 	r.args = r.args[:0]
@@ -298,13 +311,15 @@ func (r *Reader) Release() {
 	}
 }
 
-// length parses a line such as "*3" at pos, and advances past it if it is complete.
+// length parses a line such as "*3" at pos, and advances past it if it is complete. Any negative number is returned as
+// -1. complaint is the text of the error for an invalid line.
 func (r *Reader) length(complaint string) (n int, ok bool, err error) {
 	b := r.buf[r.start+r.pos : r.end]
 	if n, size := shortLength(b); size > 0 {
 		r.pos += size
 		return n, true, nil
 	}
+
 	line, ok, err := cutLine(b, maxLine, complaint)
 	if !ok || err != nil {
 		return 0, ok, err
@@ -333,7 +348,8 @@ func shortLength(b []byte) (n, size int) {
 	return 0, 0
 }
 
-// cutLine returns the line at the front of b without its CRLF.
+// cutLine returns the line at the front of b without its CRLF. ok is false if it has not arrived completely. A line
+// that exceeds limit or lacks the CR is an error, with the text complaint.
 func cutLine(b []byte, limit int, complaint string) (line []byte, ok bool, err error) {
 	i := bytes.IndexByte(b, '\n')
 	switch {
@@ -357,9 +373,12 @@ func parseInt(b []byte) (n int64, err error) {
 	if digits[0] == '0' && len(b) > 1 { // a leading zero, or "-0"
 		return 0, strconv.ErrSyntax
 	}
+
+	// Up to 18 digits cannot overflow.
 	if len(digits) > 18 {
 		return strconv.ParseInt(string(b), 10, 64)
 	}
+
 	for _, c := range digits {
 		if c < '0' || c > '9' {
 			return 0, strconv.ErrSyntax

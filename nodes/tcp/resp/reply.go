@@ -11,18 +11,20 @@ type Reply struct {
 	Text []byte // without the type byte; aliases the reader's buffer
 }
 
-// NextReply returns the next reply, and whether there was one. Aggregates
-// violate the protocol here: peers do not send them to each other.
+// NextReply returns the next reply, and whether there was one. Arrays and other aggregates violate the protocol here,
+// because peers do not send them to each other.
 func (r *Reader) NextReply() (reply Reply, ok bool, err error) {
 	if r.end == r.start {
 		return Reply{}, false, nil
 	}
+
 	b := r.buf[r.start:r.end]
 	reply.Kind = b[0]
 	line, ok, err := cutLine(b, maxError, "a reply's line does not end")
 	if !ok || err != nil {
 		return Reply{}, false, err
 	}
+
 	switch b[0] {
 	case '+', '-', ':', '_':
 		reply.Text = line[1:]
@@ -34,11 +36,13 @@ func (r *Reader) NextReply() (reply Reply, ok bool, err error) {
 	return Reply{}, false, fmt.Errorf("%w: a reply begins with '%s'", ErrProtocol, printable(b[0]))
 }
 
+// bulkReply reads a bulk string or a null. It consumes nothing until the whole reply has arrived.
 func (r *Reader) bulkReply() (reply Reply, ok bool, err error) {
 	r.pos = 0
 	size, ok, err := r.length("invalid bulk length")
 	from := r.pos
 	r.pos = 0
+
 	switch {
 	case !ok || err != nil:
 		return Reply{}, false, err
@@ -48,6 +52,7 @@ func (r *Reader) bulkReply() (reply Reply, ok bool, err error) {
 		r.start += from
 		return Reply{Kind: '_'}, true, nil
 	}
+
 	b := r.buf[r.start:r.end]
 	end := from + size
 	if len(b) < end+2 {
@@ -67,6 +72,7 @@ func Once(conn io.ReadWriter, args ...[]byte) (Reply, error) {
 	if _, err := conn.Write(w.Buf); err != nil {
 		return Reply{}, err
 	}
+
 	in := NewReader(conn, replyLimits())
 	for {
 		reply, ok, err := in.NextReply()

@@ -6,11 +6,10 @@ import (
 	"strconv"
 )
 
-// Writer appends replies to a buffer. The zero Writer speaks RESP2. It is not
-// safe for concurrent use.
+// Writer appends replies to a buffer. The zero Writer uses RESP2. It is not safe for concurrent use.
 type Writer struct {
 	Buf   []byte
-	Proto int // 3, or RESP2
+	Proto int // 3 selects RESP3, and any other value RESP2
 }
 
 // Empty returns a Writer with the same protocol and a new buffer.
