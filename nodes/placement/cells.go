@@ -9,13 +9,20 @@ import (
 	"slices"
 )
 
-// maxCells bounds the exact count.
+// There are too many keys to count them one by one. But keys that the same hash rules claim (match) behave alike, so it
+// suffices to know how large each such set is. That set is a cell.
+//
+// A hash rule depends only on a residue: the remainder of the hash, divided by the rule's modulus. The rules of one
+// hash thus repeat with a period, the least common multiple of their moduli, and the cells can be counted within one
+// period. Different hashes are independent, so their counts multiply. Prefix rules are left out.
+
+// maxCells bounds the work of an exact count. Beyond it, keys are sampled.
 const maxCells = 1 << 16
 
 // claimants is a set of node indexes, one bit each. It is a string so that it can be the key of a map.
 type claimants string
 
-// places lists the claimants in map order.
+// places returns the indexes of the claimants, in map order.
 func (c claimants) places() (list []int) {
 	for i := range len(c) {
 		for b := c[i]; b != 0; b &= b - 1 {
@@ -27,9 +34,9 @@ func (c claimants) places() (list []int) {
 
 // cells partitions the key space by the set of nodes that claim a key.
 type cells struct {
-	weights map[claimants]*big.Int
+	weights map[claimants]*big.Int // a cell holds weight/total of all keys
 	total   *big.Int
-	exact   bool
+	exact   bool // false if the weights were sampled
 }
 
 // cells computes the partition: exactly if feasible, and otherwise by sampling.
@@ -40,7 +47,7 @@ func (m *Map) cells() cells {
 	return m.sample()
 }
 
-// count divides all keys exactly; it reports false when that takes too many steps.
+// count computes the partition exactly. It reports false if that takes too many steps.
 func (m *Map) count() (c cells, ok bool) {
 	c = cells{map[claimants]*big.Int{m.emptySet(): big.NewInt(1)}, big.NewInt(1), true}
 	for _, h := range Hashes() {
@@ -55,7 +62,7 @@ func (m *Map) count() (c cells, ok bool) {
 
 func (m *Map) emptySet() claimants { return claimants(make([]byte, (len(m.nodes)+7)/8)) }
 
-// cross divides each cell by another hash, which is independent of those before.
+// cross divides each cell by the result of [Map.partition] for another hash, which is independent of those before.
 func (c *cells) cross(parts map[claimants]uint64, period uint64) {
 	crossed := make(map[claimants]*big.Int, len(c.weights)*len(parts))
 	var weight, width big.Int
@@ -88,6 +95,8 @@ func union(a, b claimants) claimants {
 // their interval bounds, and otherwise every residue of the least common multiple. period is 0 if there are too many.
 func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	rules := m.rulesOf(h)
+
+	// Find the period, and the residues at which a rule begins or ceases to match.
 	bounds := []uint64{0}
 	same := true
 	period = 1
@@ -102,6 +111,8 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 		}
 		bounds = append(bounds, r.lo, r.hi+1)
 	}
+
+	// With different moduli, the claimants may change at any residue.
 	if !same {
 		if period > maxCells {
 			return nil, 0
@@ -114,6 +125,8 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	bounds = append(bounds, period)
 	slices.Sort(bounds)
 	bounds = slices.Compact(bounds)
+
+	// All residues between two bounds have the same claimants.
 	parts = map[claimants]uint64{}
 	set := []byte(m.emptySet())
 	for i, from := range bounds[:len(bounds)-1] {
@@ -165,16 +178,18 @@ const (
 	sampleSteps = 1 << 23 // rules tried on random keys, at most
 )
 
-// sample counts random keys, of which only the hashes matter: 128 bits of each.
+// sample estimates the partition from random keys. Only their hashes matter, so it draws 128 bits for each hash.
 func (m *Map) sample() cells {
 	random := rand.New(rand.NewPCG(1, 2)) // the same figures at every call
 	counts := map[claimants]int64{}
 	set := []byte(m.emptySet())
 	keys := min(sampleKeys, sampleSteps/len(m.nodes))
+
 	var rules [][]int
 	for _, h := range Hashes() {
 		rules = append(rules, m.rulesOf(h))
 	}
+
 	for range keys {
 		clear(set)
 		for _, list := range rules {
@@ -184,6 +199,7 @@ func (m *Map) sample() cells {
 		}
 		counts[claimants(set)]++
 	}
+
 	c := cells{map[claimants]*big.Int{}, big.NewInt(int64(keys)), false}
 	for claimedBy, n := range counts {
 		c.weights[claimedBy] = big.NewInt(n)
@@ -191,7 +207,7 @@ func (m *Map) sample() cells {
 	return c
 }
 
-// sorted lists the cells, the largest first.
+// sorted returns the cells, the largest first.
 func (c *cells) sorted() []claimants {
 	return slices.SortedFunc(maps.Keys(c.weights), func(a, b claimants) int {
 		return cmp.Or(c.weights[b].Cmp(c.weights[a]), cmp.Compare(a, b))

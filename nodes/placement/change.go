@@ -49,6 +49,7 @@ func Compare(before, after *Map) Change {
 	wanted := after.Shares()
 	c := Change{before: before, after: after, Prefixes: prefixesOf(before, after),
 		Tagged: before.hashTags != after.hashTags}
+
 	for i := range wanted.Nodes {
 		n := &wanted.Nodes[i]
 		change := NodeChange{Name: n.Name, After: n}
@@ -57,6 +58,7 @@ func Compare(before, after *Map) Change {
 		}
 		c.Nodes = append(c.Nodes, change)
 	}
+
 	for i := range old.Nodes {
 		n := &old.Nodes[i]
 		if after.Index(n.Name) >= 0 {
@@ -67,9 +69,12 @@ func Compare(before, after *Map) Change {
 			c.Stranded = append(c.Stranded, *n)
 		}
 	}
+
+	// Fewer nodes than a majority cannot hold all copies of a quorum write.
 	if len(c.Stranded) < before.Majority() {
 		c.Stranded = nil
 	}
+
 	c.Moves, c.Exact = moves(before, after)
 	c.Exact = c.Exact && old.Exact && wanted.Exact
 	return c
@@ -83,6 +88,7 @@ func (c *Change) Of(key []byte) (list []Move) {
 			m.Prefix = p
 		}
 	}
+
 	for m.From, m.To = range passages(c.before.Names(c.before.Owners(key, nil)), c.after.Names(c.after.Owners(key, nil))) {
 		list = append(list, m)
 	}
@@ -110,7 +116,7 @@ func (m *Map) Majority() int {
 	return int(m.copies)/2 + 1
 }
 
-// moves lists the moves between two maps.
+// moves lists the moves between two maps, in the order of [Change.Moves].
 func moves(before, after *Map) (list []Move, exact bool) {
 	t := newTransfer(before, after)
 	exact = t.count()
@@ -118,12 +124,16 @@ func moves(before, after *Map) (list []Move, exact bool) {
 		t = newTransfer(before, after)
 		t.sample(false)
 	}
+
+	// Keys with a hash tag move differently if only one of the maps hashes tags.
 	if before.hashTags != after.hashTags {
 		t.sample(true)
 	}
+
 	for p, share := range t.moved {
 		list = append(list, Move{p.prefix, p.from, p.to, share, p.tagged})
 	}
+
 	slices.SortFunc(list, func(a, b Move) int {
 		if a.Tagged != b.Tagged {
 			if a.Tagged {

@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// Confined reports whether the named node stores only the keys that its rule claims, and has no vote on the next map.
-// That is so if [Rule.Confines], unless the other nodes are too few for all copies. In that case the first such nodes
-// in the map make up the number, as ordinary nodes.
+// Confined reports whether the named node stores only the keys that its rule claims (matches), and has no vote on the
+// next map. That is so if [Rule.Confines], unless the other nodes are too few for all copies. In that case the first
+// such nodes in the map make up the number, as ordinary nodes.
 func (m *Map) Confined(name string) bool {
 	i := m.Index(name)
 	return i >= 0 && m.nodes[i].confined
 }
 
-// confine decides which nodes are confined.
+// confine decides which nodes are confined. It goes backward, so that the first ones remain if some are needed.
 func (m *Map) confine() {
 	surplus := len(m.nodes) - max(1, int(m.copies))
 	for _, i := range slices.Backward(m.claiming) {
@@ -60,6 +60,7 @@ func (m *Map) Unaffected(name string, earlier []*Map) bool {
 		if at < 0 || e.StoresNothing(name) {
 			return false
 		}
+		// It held keys under e. It keeps them all only if it was their sole owner, and still comes first for them.
 		return !e.SharesNothing(name) || e.nodes[at].rule != m.nodes[i].rule || !m.leadsPrefix(i)
 	})
 }

@@ -8,17 +8,20 @@ import (
 	"dht/events"
 )
 
-// contest is one partial assignment of a key's owner slots in two maps. Claimants take slots in map order, and
-// rendezvous hashing fills the rest.
+// contest is a partial choice of a key's owners under two maps, from which [transfer.follow] computes how likely each
+// move is. In all pairs, index 0 is the map before the change, and 1 the map after; that index is called the side.
 //
-// A node has one draw per unit of weight, and its draws for a key are the same in both maps. The highest remaining
-// draw thus wins a slot in each map that includes it.
+// A key has one slot for each copy. The nodes whose rules match it, its claimants, take slots in map order. Rendezvous
+// hashing fills the rest: a node has one draw, a random number, per unit of weight; see [node.score]. Its draws for a
+// key are the same in both maps. The highest remaining draw thus wins a slot in each map that includes it, and each
+// draw is equally likely to be that one.
 type contest struct {
 	entrants []entrant
-	free     [2][groups]int      // open slots, by map
+	free     [2][groups]int      // open slots, by side and group
 	owners   [2][groups][]string // holders of the filled slots
 }
 
+// entrant is a node of either map that competes for a slot.
 type entrant struct {
 	name  string
 	group [2]int
@@ -27,8 +30,8 @@ type entrant struct {
 
 // The groups of nodes, in the order in which a key prefers them.
 const (
-	claiming = iota
-	taking   // otherwise nodes
+	claiming = iota // nodes whose rule matches the key
+	taking          // otherwise nodes
 	others
 	groups
 )
@@ -40,6 +43,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 	for i, name := range t.names {
 		c.entrants[i].name = name
 	}
+
 	first := 0 // place of the map's first node
 	for side, m := range t.maps {
 		var size [groups]int
@@ -55,6 +59,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			case n.confined:
 				continue
 			}
+
 			size[group]++
 			at, _ := slices.BinarySearch(t.names, n.name)
 			c.entrants[at].group[side] = group
@@ -66,16 +71,19 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 	return c
 }
 
-// open divides one map's slots among the groups.
+// open divides one map's slots among the groups, whose numbers of nodes are in size. Earlier groups are served first.
 func (c *contest) open(side int, copies events.Copies, size [groups]int) {
 	places := int(copies)
 	if copies == events.EveryMatch {
 		places = max(1, size[claiming])
 	}
+
 	for group, n := range size {
 		c.free[side][group] = min(places, n)
 		places -= c.free[side][group]
 	}
+
+	// The claimants need no draws: the first ones take their slots at once.
 	claimants := &c.owners[side][claiming]
 	*claimants = (*claimants)[:c.free[side][claiming]]
 	c.free[side][claiming] = 0
@@ -127,14 +135,19 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 	if t.steps > maxSteps || c.same() {
 		return
 	}
+
 	total := 0
 	for _, e := range c.entrants {
 		total += max(e.draws[0], e.draws[1])
 	}
+	// Once no draws are left, the owners are final.
 	if total == 0 {
 		t.add(passage{prefix: begin}, slices.Concat(c.owners[0][:]...), slices.Concat(c.owners[1][:]...), share)
 		return
 	}
+
+	// Any remaining draw may be the highest. A node's draws count in both maps, except for those that it has in only
+	// one, for example because its weight differs.
 	for i, e := range c.entrants {
 		both := min(e.draws[0], e.draws[1])
 		most := max(e.draws[0], e.draws[1])

@@ -7,14 +7,18 @@ import (
 	"strings"
 )
 
+// A gap is a set of keys that no rule claims (matches), in a map without an otherwise node. A hash rule claims a range
+// of residues: remainders of the key's hash, divided by the rule's modulus. This file tries to prove that the rules
+// cover all keys. If it cannot, it searches for an example to show to the user.
+
 const (
 	gapProbes = 1 << 20 // keys tried, at most
 	gapSteps  = 1 << 22 // rules tried on them, at most
-	maxPeriod = 1 << 20 // of moduli that are looked at residue by residue
+	maxPeriod = 1 << 20 // largest common multiple of moduli whose residues are checked one by one
 )
 
-// Gap looks for a key that no node would keep. It returns gap = true with an empty key when it cannot show that there
-// is none.
+// Gap looks for a key that no node would store. If it can neither find one nor prove that there is none, gap is true
+// and key is empty.
 //
 // Hashes are independent of each other: an unclaimed key exists unless the rules of one hash, or the prefixes, claim
 // all keys by themselves.
@@ -24,6 +28,7 @@ func (m *Map) Gap() (key string, gap bool) {
 			return "", false
 		}
 	}
+
 	classes := m.classes()
 	for _, h := range Hashes() {
 		if cover(slices.DeleteFunc(slices.Clone(classes), func(c class) bool { return c.hash != h })) {
@@ -33,6 +38,7 @@ func (m *Map) Gap() (key string, gap bool) {
 	if m.prefixesCover() {
 		return "", false
 	}
+
 	return m.unclaimed(classes), true
 }
 
@@ -40,12 +46,13 @@ func (m *Map) Gap() (key string, gap bool) {
 type class struct {
 	hash Hash
 	mod  uint64
-	runs []run // of residues: in order, none next to another
+	runs []run // sorted; no two overlap or touch
 }
 
-type run struct{ from, to uint64 } // both included
+// run is a range of residues, including both ends.
+type run struct{ from, to uint64 }
 
-// classes gathers the rules by hash and modulus, those that claim most first.
+// classes groups the hash rules by hash and modulus. The classes that claim the most keys come first.
 func (m *Map) classes() (list []class) {
 	for i := range m.nodes {
 		r := &m.nodes[i].rule
@@ -59,6 +66,7 @@ func (m *Map) classes() (list []class) {
 		}
 		list[at].runs = append(list[at].runs, run{r.lo, r.hi})
 	}
+
 	for i := range list {
 		list[i].runs = joined(list[i].runs)
 	}
@@ -80,6 +88,7 @@ func joined(runs []run) []run {
 	return out
 }
 
+// share returns the fraction of all keys that the class claims.
 func (c *class) share() (sum float64) {
 	for _, r := range c.runs {
 		sum += (float64(r.to-r.from) + 1) / float64(c.mod)
@@ -102,8 +111,8 @@ func (c *class) claims(residue uint64) bool {
 	return found
 }
 
-// cover reports whether classes of one hash surely claim every key. Moduli without
-// a common factor are independent of each other, like hashes.
+// cover reports whether classes of one hash certainly claim every key. Moduli without a common factor are independent
+// of each other, like hashes, so one group of related classes must cover all keys by itself.
 func cover(classes []class) bool {
 	for len(classes) > 0 {
 		var kin []class
@@ -136,7 +145,8 @@ func related(classes []class) (kin, rest []class) {
 	return kin, rest
 }
 
-// coverTogether looks at each residue of the moduli's least common multiple.
+// coverTogether reports whether classes claim each residue of the least common multiple of their moduli. It reports
+// false if that exceeds maxPeriod.
 func coverTogether(classes []class) bool {
 	period := uint64(1)
 	sum := 0.0
@@ -147,10 +157,13 @@ func coverTogether(classes []class) bool {
 			return false
 		}
 	}
+
+	// Classes whose shares add up to less than one cannot cover all keys.
 	const rounding = 1e-9
 	if sum < 1-rounding {
 		return false
 	}
+
 	claimed := make([]bool, period)
 	for _, c := range classes {
 		for start := uint64(0); start < period; start += c.mod {
@@ -164,8 +177,8 @@ func coverTogether(classes []class) bool {
 	return !slices.Contains(claimed, false)
 }
 
-// prefixesCover reports whether every key begins with a prefix of a rule: no key is
-// empty, and one of a single byte has no longer prefix.
+// prefixesCover reports whether every key begins with the prefix of a rule. That takes all 256 prefixes of one byte,
+// because no longer prefix matches a key of one byte. No key is empty.
 func (m *Map) prefixesCover() bool {
 	first := map[string]bool{}
 	for i := range m.nodes {
@@ -176,7 +189,7 @@ func (m *Map) prefixesCover() bool {
 	return len(first) == 1<<8
 }
 
-// unclaimed finds a key that no rule claims, "" when it takes too long.
+// unclaimed tries numbered keys until it finds one that no rule claims. It returns "" if that takes too long.
 func (m *Map) unclaimed(classes []class) string {
 	steps := 0
 	stem := m.stem()
@@ -205,6 +218,7 @@ func (m *Map) stem() string {
 			number = number || isDigit(r.prefix[0])
 		}
 	}
+
 	if !number {
 		return ""
 	}
@@ -213,7 +227,7 @@ func (m *Map) stem() string {
 }
 
 // free extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all extend
-// stem.
+// stem. No key that begins with the result matches one of them. It reports false if there is no such string.
 func free(prefixes []string, stem string) (string, bool) {
 	if len(prefixes) == 0 {
 		return stem, true

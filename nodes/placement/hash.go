@@ -35,9 +35,9 @@ func (h Hash) Hex(key []byte) string {
 
 // digests computes each hash of one key at most once, and lazily.
 type digests struct {
-	key    []byte // what prefix rules match
-	hashed []byte // the key, or its tag
-	known  [5]bool
+	key    []byte  // what prefix rules match
+	hashed []byte  // the key, or its tag
+	known  [5]bool // which of the following are computed
 	md5    [md5.Size]byte
 	sha1   [sha1.Size]byte
 	sha256 [sha256.Size]byte
@@ -45,6 +45,7 @@ type digests struct {
 	xxh3   [8]byte
 }
 
+// sum returns the hash h of the key.
 func (d *digests) sum(h Hash) []byte {
 	switch h {
 	case MD5:
@@ -68,12 +69,14 @@ func (d *digests) sum(h Hash) []byte {
 		}
 		return d.sha512[:]
 	}
+
 	if d.first(4) {
 		binary.BigEndian.PutUint64(d.xxh3[:], xxh3.Hash(d.hashed))
 	}
 	return d.xxh3[:]
 }
 
+// first reports whether hash number i is yet to be computed, and marks it as computed.
 func (d *digests) first(i int) bool {
 	first := !d.known[i]
 	d.known[i] = true
@@ -83,9 +86,12 @@ func (d *digests) first(i int) bool {
 // residue is the hash of the key, read as one big number, modulo m.
 func (d *digests) residue(h Hash, m uint64) uint64 {
 	sum := d.sum(h)
+	// For a power of two, the last bits are the remainder.
 	if m&(m-1) == 0 {
 		return binary.BigEndian.Uint64(sum[len(sum)-8:]) & (m - 1)
 	}
+
+	// Otherwise divide eight bytes at a time, carrying the remainder.
 	var rem uint64
 	if odd := len(sum) % 8; odd != 0 { // SHA-1 has 20 bytes
 		rem = uint64(binary.BigEndian.Uint32(sum)) % m

@@ -15,12 +15,14 @@ func (m *Map) After(before *Map) *Map {
 	note := func(kind events.MapChangeKind, node string) {
 		changes = append(changes, events.MapChange{Epoch: m.epoch, Kind: kind, Node: node})
 	}
+
 	if m.copies != before.copies {
 		note(events.ChangedCopies, "")
 	}
 	if m.hashTags != before.hashTags {
 		note(events.ChangedHashTags, "")
 	}
+
 	for i := range m.nodes {
 		switch at := before.Index(m.nodes[i].name); {
 		case at < 0:
@@ -34,6 +36,7 @@ func (m *Map) After(before *Map) *Map {
 			note(events.NodeLeft, before.nodes[i].name)
 		}
 	}
+
 	next := *m
 	next.changes = changes[max(0, len(changes)-maxChanges):]
 	return &next
@@ -43,6 +46,7 @@ func (m *Map) After(before *Map) *Map {
 // detects edits to an outdated cluster file. If the history is too short, nodes that by lacks are reported as having
 // joined at epoch 0.
 func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
+	// Newest first, so that the latest change of each node or setting is the one that is reported.
 	for _, c := range slices.Backward(m.changes) {
 		here := m.Index(c.Node)
 		there := by.Index(c.Node)
@@ -59,6 +63,7 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 		case events.ChangedRule:
 			undone = here >= 0 && there >= 0 && m.nodes[here].rule.String() != by.nodes[there].rule.String()
 		}
+
 		known := slices.ContainsFunc(list, func(l events.MapChange) bool {
 			return l.Node == c.Node && (c.Node != "" || l.Kind == c.Kind)
 		})
@@ -67,10 +72,12 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 		}
 	}
 	slices.Reverse(list)
+
 	remembersAll := len(m.changes) > 0 && m.changes[0].Epoch <= since+1
 	if m.epoch <= since || remembersAll {
 		return list
 	}
+
 	for i := range m.nodes {
 		name := m.nodes[i].name
 		isKnown := slices.ContainsFunc(m.changes, func(c events.MapChange) bool { return c.Node == name })

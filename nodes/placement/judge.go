@@ -53,6 +53,7 @@ func (m *Map) Judge(place int, key []byte) Verdict {
 	return v
 }
 
+// comeFirst returns the reason why a node whose rule would accept a key does not own it.
 func comeFirst(owners []string) string {
 	verb := " comes first"
 	if len(owners) > 1 {
@@ -85,6 +86,7 @@ func (m *Map) Explain(key []byte) Explanation {
 	if m.hashTags {
 		e.Tag = Tag(key)
 	}
+
 	claimed := len(m.claimants(&d, nil, len(m.nodes))) > 0
 	for i := range m.nodes {
 		rule := &m.nodes[i].rule
@@ -102,6 +104,7 @@ func (m *Map) Explain(key []byte) Explanation {
 	return e
 }
 
+// why explains whether the rule takes the key of d. claimed reports whether any rule of the map matches that key.
 func (r *Rule) why(d *digests, claimed bool) string {
 	switch {
 	case r.IsOtherwise() && claimed:

@@ -50,6 +50,7 @@ func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
 // Keys returns the combined keys. It stops where the first truncated listing ends, because later keys may be missing.
 func (l *Listing) Keys() (keys []Listed, more bool) {
 	slices.SortFunc(l.entries, func(a, b keyCopy) int { return bytes.Compare(a.Key, b.Key) })
+
 	rest := l.entries
 	more = len(l.ends) > 0
 	if more {
@@ -58,6 +59,8 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 			rest = rest[:i]
 		}
 	}
+
+	// The copies of a key are now adjacent.
 	keys = slices.Grow(keys, len(rest)/max(1, int(l.m.copies)))
 	for len(rest) > 0 {
 		n := 1
@@ -74,7 +77,9 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 func (l *Listing) combine(copies []keyCopy) Listed {
 	var buf [8]int
 	owners := l.m.Owners(copies[0].Key, buf[:0])
-	place := func(c keyCopy) int { // of an owner in the order of owners
+
+	// Sort the copies by version, newest first. Among equals, owners come in their order, and then other nodes.
+	place := func(c keyCopy) int {
 		if i := slices.Index(owners, c.node); i >= 0 {
 			return i
 		}
@@ -86,6 +91,8 @@ func (l *Listing) combine(copies []keyCopy) Listed {
 		}
 		return place(a) - place(b)
 	})
+
+	// Count the owners that have the newest version. A node may have listed the key more than once.
 	k := Listed{KeyInfo: copies[0].KeyInfo, Nodes: make([]int, 0, len(copies))}
 	have := 0
 	for _, c := range copies {

@@ -20,23 +20,24 @@ type Map struct {
 	epoch  uint64
 	copies events.Copies
 	nodes  []node
-	lost   map[string]uint64
+	lost   map[string]uint64 // see [Map.Lost]
 	id     events.MapID
 
-	hashTags bool
+	hashTags bool // see [Map.HashTags]
 
-	changes []events.MapChange // the last ones; no part of the id
+	changes []events.MapChange // the most recent changes, which are no part of the id; see [Map.After]
 
+	// A key's owners come from claiming, takers and fillers in turn; see [Map.Preference].
 	claiming, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
-	fillers          []int // those of claiming that take further copies
+	fillers          []int // those of claiming that are not confined, and so also take further copies
 
-	classCache *hashClasses
+	classCache *hashClasses // for [Map.Needs]
 }
 
 type node struct {
 	name  string
 	rule  Rule
-	seeds []uint64 // one for each unit of weight, see score
+	seeds []uint64 // one for each unit of weight; see [node.score]
 
 	confined bool // see [Map.Confined]
 
@@ -62,6 +63,7 @@ func New(c events.Cluster) (*Map, error) {
 func Parse(c events.Cluster) (*Map, error) {
 	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes, hashTags: c.HashTags,
 		classCache: &hashClasses{}}
+
 	for _, member := range c.Nodes {
 		if m.Index(member.Name) >= 0 {
 			return nil, fmt.Errorf("%w: two nodes are named %q", events.ErrConfig, member.Name)
@@ -70,6 +72,7 @@ func Parse(c events.Cluster) (*Map, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		m.nodes = append(m.nodes, n)
 		if n.rule.IsOtherwise() {
 			m.takers = append(m.takers, len(m.nodes)-1)
@@ -77,9 +80,11 @@ func Parse(c events.Cluster) (*Map, error) {
 			m.claiming = append(m.claiming, len(m.nodes)-1)
 		}
 	}
+
 	if err := m.check(); err != nil {
 		return nil, err
 	}
+
 	m.confine()
 	m.id = events.MapID{Epoch: m.epoch, Hash: m.hash()}
 	return m, nil
@@ -108,6 +113,7 @@ func newNode(member events.Member) (node, error) {
 	if err != nil {
 		return node{}, fmt.Errorf("node %s: %w", member.Name, err)
 	}
+
 	n := node{name: member.Name, rule: rule, seeds: make([]uint64, max(1, rule.weight))}
 	for i := range n.seeds {
 		n.seeds[i] = xxh3.HashStringSeed(n.name, uint64(i))
@@ -117,8 +123,8 @@ func newNode(member events.Member) (node, error) {
 	return n, nil
 }
 
-// CheckName returns [events.ErrConfig] unless name is 1 to 63 of [a-z0-9-]: it
-// becomes part of subjects and of paths.
+// CheckName returns [events.ErrConfig] unless name has 1 to 63 characters of [a-z0-9-]. Names become part of subjects
+// and of paths.
 func CheckName(what, name string) error {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789-"
 	if len(name) >= 1 && len(name) <= 63 && strings.Trim(name, letters) == "" {
@@ -141,6 +147,7 @@ func (m *Map) check() error {
 	return CheckName("cluster", m.name)
 }
 
+// hash returns the hash in the map's ID. Nodes compare IDs, so its input must be the same in all releases.
 func (m *Map) hash() uint64 {
 	h := sha256.New()
 	fmt.Fprintf(h, "%s %d %s\n", m.name, m.epoch, m.copies)
@@ -192,7 +199,7 @@ func (m *Map) NodeName(i int) string { return m.nodes[i].name }
 // NodeRule is the rule of node i, in map order.
 func (m *Map) NodeRule(i int) Rule { return m.nodes[i].rule }
 
-// Index returns the index (place) of the named node, or -1.
+// Index returns the position of the named node in the map, which is also called its place, or -1.
 func (m *Map) Index(name string) int {
 	for i := range m.nodes {
 		if m.nodes[i].name == name {
@@ -202,8 +209,7 @@ func (m *Map) Index(name string) int {
 	return -1
 }
 
-// Names returns the names of the nodes at the given places, of all nodes when
-// places is nil.
+// Names returns the names of the nodes at the given indexes, or of all nodes if places is nil.
 func (m *Map) Names(places []int) []string {
 	if places == nil {
 		places = make([]int, len(m.nodes))

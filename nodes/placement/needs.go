@@ -17,7 +17,8 @@ type Needs struct {
 	unknown bool // any node may hold any key
 }
 
-// ownerGroup describes the owners of a class of keys: all nodes of fixed, and any draw other nodes of pool.
+// ownerGroup describes the owners of a class of keys. Each key is owned by all nodes in fixed, and by some nodes of
+// pool that are not in fixed. draw is the number of those, and any choice of them may occur.
 type ownerGroup struct {
 	fixed, pool []string // sorted
 	draw        int
@@ -101,16 +102,20 @@ func has(sorted []string, node string) bool {
 	return found
 }
 
-// ownerGroups divides the keys with a prefix by their stem, the longest prefix of a rule that they match.
+// ownerGroups describes the owners of all keys with a prefix. It divides those keys by their stem, the longest prefix
+// of a rule that they match, and then by the hash rules that claim (match) them.
 func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 	stems := slices.DeleteFunc(prefixesOf(m), func(p string) bool { return p == prefix || !strings.HasPrefix(p, prefix) })
 	stems = append(stems, prefix)
 	classes := m.hashClasses()
+
 	for _, stem := range stems {
+		// The prefix rules that match the stem claim all its keys.
 		pinned := slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool {
 			r := &m.nodes[i].rule
 			return !r.IsPrefix() || !strings.HasPrefix(stem, r.prefix)
 		})
+
 		switch {
 		case m.hashTags && Tag([]byte(stem)) != nil: // the rest of the key is not hashed
 			groups = append(groups, ownerGroup{fixed: m.sortedNames(m.Owners([]byte(stem), nil))})
@@ -122,6 +127,7 @@ func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 			}
 		}
 	}
+
 	for i := range groups {
 		groups[i].spare = Spare(m.copies)
 	}
@@ -129,7 +135,7 @@ func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 }
 
 // exactGroup returns the owners of the keys that exactly the given nodes claim. It mirrors [Map.owners], and allows for
-// any order of rendezvous scores.
+// any order of rendezvous scores. The copies that the claimants leave go to the otherwise nodes, and then to the rest.
 func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 	slices.Sort(claimed)
 	claimed = m.owning(claimed)
@@ -143,7 +149,8 @@ func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 	}
 }
 
-// boundingGroup returns a superset of the owners of the keys that pinned claim, regardless of the hash rules.
+// boundingGroup returns a superset of the owners of the keys that the prefix rules of pinned claim, regardless of the
+// hash rules. It serves where those are too intricate to enumerate.
 func (m *Map) boundingGroup(pinned []int) ownerGroup {
 	draw := max(1, int(m.copies))
 	pool := slices.DeleteFunc(slices.Concat(m.takers, m.claiming), func(i int) bool {
@@ -151,6 +158,7 @@ func (m *Map) boundingGroup(pinned []int) ownerGroup {
 		if len(pinned) < draw {
 			return !mayClaim && m.nodes[i].confined
 		}
+		// The prefix rules alone claim all copies, so only another claimant can be an owner.
 		comesTooLate := m.copies != events.EveryMatch && i > pinned[draw-1]
 		return !mayClaim || comesTooLate
 	})
@@ -186,10 +194,12 @@ func (m *Map) hashClasses() *hashClasses {
 	h.once.Do(func() {
 		h.takers = m.sortedNames(m.takers)
 		h.all = m.sortedNames(slices.Concat(m.takers, m.fillers))
+
 		cells, exact := m.count()
 		if !exact {
 			return
 		}
+
 		seen := map[string]bool{}
 		for set := range cells.weights {
 			claimed := m.owning(set.places())

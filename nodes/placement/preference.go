@@ -8,9 +8,12 @@ import (
 	"dht/events"
 )
 
-// Preference returns the indexes of all nodes, ordered for key: those whose rule claims it, in map order; then the
-// otherwise nodes, then all others, both by their rendezvous score, highest first. Confined nodes that do not
-// claim the key come last.
+// Preference returns the indexes of all nodes, ordered for key. The key's owners are the first of them.
+//
+// The nodes whose rule claims (matches) the key come first, in map order. The otherwise nodes follow, and then all
+// others, both by descending score. That is rendezvous hashing: a score depends only on the key and the node, so a node
+// that joins or leaves does not reorder the others. Confined nodes (see [Map.Confined]) that do not claim the key come
+// last.
 func (m *Map) Preference(key []byte) []int {
 	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
 	if len(list) < len(m.nodes) {
@@ -28,6 +31,8 @@ func (m *Map) owners(d *digests, dst []int) []int {
 	if m.copies != events.EveryMatch {
 		return m.preferred(d, dst, int(m.copies))
 	}
+
+	// At every-match, all claimants own the key. A key without any has one owner.
 	start := len(dst)
 	dst = m.claimants(d, dst, len(m.nodes))
 	if len(dst) == start {
@@ -69,6 +74,7 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	start := len(dst)
 	scores := buf[:0] // of those appended
 	h := xxh3.Hash(key)
+
 	for _, i := range group {
 		s := m.nodes[i].score(h)
 		full := len(dst) == end
@@ -76,10 +82,12 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 		if outranked || slices.Contains(but, i) {
 			continue
 		}
+
 		if full {
 			dst = dst[:end-1]
 			scores = scores[:len(scores)-1]
 		}
+		// Insert the node behind those with the same or a higher score.
 		at := len(scores)
 		for at > 0 && scores[at-1] < s {
 			at--
@@ -90,12 +98,12 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	return dst
 }
 
-// score is the node's rendezvous score for a key's hash: the highest of one
-// draw for each unit of its weight, so that a node of weight 2 wins twice as
-// often as one of weight 1 (Thaler and Ravishankar, 1998, for the draws). The
-// usual -weight/ln(draw) is floating point, whose last bit differs between
-// processors that fuse multiplication and addition and those that do not; two
-// nodes must never disagree about an owner.
+// score is the node's rendezvous score for a key's hash. It is the highest of one pseudo-random draw for each unit of
+// weight, so that a node of weight 2 wins twice as often as one of weight 1 (Thaler and Ravishankar, 1998, for the
+// draws).
+//
+// The usual formula, -weight/ln(draw), needs floating point, whose last bit differs between processors that fuse
+// multiplication and addition and those that do not. Two nodes must never disagree about an owner.
 func (n *node) score(keyHash uint64) uint64 {
 	var best uint64
 	for _, seed := range n.seeds {

@@ -5,8 +5,10 @@ import (
 	"strconv"
 )
 
-// Rule determines which keys a node claims. Its text round-trips: Parse(r.String()) is r. Rules are comparable values.
+// Rule determines which keys a node claims, that is, matches and wants to store. [ParseRule] of r.String() returns r.
+// Rules are comparable values.
 type Rule struct {
+	// The comment of each field names the kind of rule that uses it.
 	kind   kind
 	hash   Hash   // residue
 	mod    uint64 // residue: at least 1
@@ -16,6 +18,7 @@ type Rule struct {
 	only   bool   // the node declines further copies; always set for nothing, never for otherwise
 }
 
+// kind is the form of a rule. A residue is the remainder of a key's hash, divided by the rule's modulus.
 type kind uint8
 
 const (
@@ -46,6 +49,7 @@ func (r Rule) String() string {
 		r.only = false
 		return r.String() + " only"
 	}
+
 	switch r.kind {
 	case nothing:
 		return "nothing"

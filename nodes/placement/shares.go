@@ -59,8 +59,8 @@ func (m *Map) evenWeights(places []int) bool {
 	})
 }
 
-// tally adds up the keys that each node owns. A cell is a set of keys that the same rules match. Its copies go to
-// three groups of nodes, until all are placed:
+// tally adds up the keys that each node owns. A cell is a set of keys that the same rules match; see cells.go. Its
+// copies go to three groups of nodes, until all are placed:
 //
 //  1. claimants, whose rules match, in map order;
 //  2. takers, whose rule is otherwise, drawn by weight;
@@ -212,8 +212,8 @@ func (t *tally) orders(n int) int {
 	return orders
 }
 
-// drawExactly gives share to the first n nodes of a group in every order in which
-// rendezvous hashing may rank them, each by its probability.
+// drawExactly gives share to the first n nodes of a group, in every order in which rendezvous hashing may rank them,
+// weighted by the probability of that order.
 func (t *tally) drawExactly(group []int, n int, share *big.Rat) {
 	if n == 0 {
 		return

@@ -34,6 +34,7 @@ func (m *Map) hashed(key []byte) []byte {
 // that after declares lost are exempt.
 func (m *Map) NeedHashTags(after *Map) []string { return m.needSupport(after, (*Map).HashTags) }
 
+// needSupport is like [Map.NeedHashTags] for any feature. uses reports whether a map uses that feature.
 func (m *Map) needSupport(after *Map, uses func(*Map) bool) []string {
 	joining := without(after.Names(nil), m.Names(nil))
 	switch {

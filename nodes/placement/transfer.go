@@ -9,18 +9,21 @@ import (
 	"strings"
 )
 
-// maxSteps bounds the contests that are followed exactly.
+// maxSteps bounds the calls of [transfer.follow] in an exact count. Beyond it, keys are sampled.
 const maxSteps = 1 << 16
 
-// transfer sums the copies that move between two maps.
+// transfer sums the copies that move between two maps. It counts them exactly if it can: for each prefix and each cell,
+// a set of keys that the same hash rules match (see cells.go), it goes through all ways in which the owners may be
+// drawn (see [contest]). Otherwise it places sample keys under both maps.
 type transfer struct {
-	maps     [2]*Map  // before and after
-	names    []string // of the nodes of both
-	prefixes []string // of the rules of both, and the empty one
-	moved    map[passage]*big.Rat
-	steps    int
+	maps     [2]*Map              // before and after
+	names    []string             // of the nodes of both
+	prefixes []string             // of the rules of both, and the empty one
+	moved    map[passage]*big.Rat // the share of the keys with the passage's prefix
+	steps    int                  // see maxSteps
 }
 
+// passage identifies a [Move]: a copy goes from one node to another, for the keys with a prefix.
 type passage struct {
 	prefix, from, to string
 	tagged           bool
@@ -35,11 +38,13 @@ func newTransfer(before, after *Map) *transfer {
 
 // count computes the moves exactly. If that takes too many steps, it returns false and leaves a partial result.
 func (t *transfer) count() bool {
+	// The cells of a map with the nodes of both tell which rules match before and after.
 	both := Map{nodes: slices.Concat(t.maps[0].nodes, t.maps[1].nodes)}
 	cells, ok := both.count()
 	if !ok || len(cells.weights)*len(t.prefixes) > maxCells {
 		return false
 	}
+
 	for _, begin := range t.prefixes {
 		for claimedBy, keys := range cells.weights {
 			t.follow(begin, t.contest(claimedBy.places(), begin), new(big.Rat).SetFrac(keys, cells.total))
@@ -53,6 +58,7 @@ func (t *transfer) count() bool {
 
 // sample estimates the moves for each prefix from a bounded number of keys, with or without a hash tag.
 func (t *transfer) sample(tagged bool) {
+	// Placing a key costs one draw for each unit of weight in both maps. The more that is, the fewer keys are tried.
 	draws := 0
 	for _, m := range t.maps {
 		for i := range m.nodes {
@@ -61,11 +67,14 @@ func (t *transfer) sample(tagged bool) {
 	}
 	keys := max(1000, min(sampleKeys, sampleSteps/4/draws/len(t.prefixes)))
 	each := big.NewRat(1, int64(keys))
+
 	for _, begin := range t.prefixes {
+		// The keys must match this prefix, and no longer one.
 		longer := slices.DeleteFunc(slices.Clone(t.prefixes), func(p string) bool {
 			return p == begin || !strings.HasPrefix(p, begin)
 		})
 		stem, ok := free(longer, begin)
+
 		for i := 0; ok && i < keys; i++ {
 			key := strconv.AppendInt([]byte(stem), int64(i), 10)
 			if tagged {
@@ -109,6 +118,7 @@ func passages(before, after []string) iter.Seq2[string, string] {
 	}
 }
 
+// without returns the names that are not in others.
 func without(names, others []string) (rest []string) {
 	for _, name := range names {
 		if !slices.Contains(others, name) {
