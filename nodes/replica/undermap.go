@@ -10,8 +10,11 @@ import (
 	"dht/nodes/placement"
 )
 
-// nodeUnderMap is the node under one cluster map. It is immutable. An operation loads the current one once, and so uses
-// the same map throughout.
+// nodeUnderMap is the node under one cluster map. An operation loads the current one once, and so uses the same map
+// throughout. Only the counter dropped changes after it is published.
+//
+// A record is misplaced if an earlier map has left it here, and this map gives its key to other nodes. Package repair
+// hands such records over to their owners, and then drops them.
 type nodeUnderMap struct {
 	*Node
 	Map              *placement.Map
@@ -45,6 +48,7 @@ func (n *Node) CountMisplaced(rest func() error) error {
 		return fmt.Errorf("survey the keys of %s: %w", n.Name, err)
 	}
 	s.first = max(s.first, before.first) // some may have been dropped
+
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
 	if n.current.CompareAndSwap(before, s) { // otherwise the map has changed meanwhile
@@ -71,11 +75,13 @@ func (n *nodeUnderMap) supersededError() error {
 }
 
 // countRecords counts the records that an earlier map has left here. They never increase, because a node stores no
-// writes for keys that it does not own.
+// writes for keys that it does not own. The same scan finds the stored intents, and the latest expiry that may have
+// been reported.
 func (n *nodeUnderMap) countRecords(rest func() error) error {
 	now := n.ExpiryNow()
 	before := n.previousMap()
 	watermark := n.Store.ExpiryWatermark().UnixMilli()
+
 	var after []byte
 	for more := true; more; {
 		records, left, err := n.Store.Scan(after, countPage)
@@ -85,6 +91,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 		} else if err != nil {
 			return err
 		}
+
 		for i := range records {
 			n.count(&records[i], now)
 			n.noteIntent(&records[i])
@@ -96,6 +103,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 			}
 			after = records[i].Key
 		}
+
 		more = left && len(records) > 0
 		if more {
 			err = rest()
@@ -104,6 +112,9 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 			return err
 		}
 	}
+
+	// With several copies, a new owner may also lack records that this node keeps, so repair must have compared them
+	// first.
 	repaired := n.repaired.Load()
 	isRepaired := repaired != nil && *repaired == n.Map.ID()
 	needsNoRepair := n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1
