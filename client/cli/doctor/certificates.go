@@ -26,7 +26,8 @@ const (
 	copyBoth  = "copy both from the machine where you ran dht certs"
 )
 
-// adviseInvitation replaces the advice to copy files for a node that has joined by token. Only it has its key.
+// adviseInvitation replaces the advice to copy files for a node that has joined by token. Only it has its key, so there
+// is nothing to copy. For s, see [standing].
 func adviseInvitation(list []Finding, node string, s standing) {
 	for i, f := range list {
 		if f.Do == copyFiles || f.Do == copyBoth {
@@ -47,6 +48,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 	if m.Config.TLS == "" {
 		return nil
 	}
+
 	dir := m.Config.TLSFolder()
 	failed := func(name string, err error) Finding {
 		return Finding{"tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(), copyFiles}
@@ -55,6 +57,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 	if err != nil {
 		return []Finding{failed("ca.pem", err)}
 	}
+
 	for _, n := range m.Nodes {
 		p := pair{name: n.Name}
 		p.cert, err = configs.ReadFile(filepath.Join(dir, n.Name+".pem"))
@@ -62,6 +65,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 			list = append(list, failed(n.Name+".pem", err))
 			continue
 		}
+
 		key := filepath.Join(dir, n.Name+".key")
 		p.key, err = configs.ReadFile(key)
 		if err != nil {
@@ -71,6 +75,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 		if info, err := os.Stat(key); err == nil && runtime.GOOS != "windows" { // Windows has no permission bits
 			p.mode = info.Mode()
 		}
+
 		now := time.Now()
 		if files, err := certs.OpenWith(certs.Options{Dir: dir, Node: n.Name, Data: m.Config.DataFolder(n)}); err == nil {
 			now = files.Now() // the time that the node uses for verification
@@ -78,6 +83,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 				p.cert = encoded(c) // renewed into the data directory
 			}
 		}
+
 		list = append(list, checkCertificate(ca, p, now, s))
 	}
 	return list
@@ -98,12 +104,15 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	if err != nil {
 		return Finding{check, Bad, p.name + ".pem: " + err.Error(), renew}
 	}
+
+	// The CA may expire first, which ends the node's certificate too.
 	end := chain[0].NotAfter
 	whose := "the certificate of " + p.name
 	if roots[0].NotAfter.Before(end) {
 		end = roots[0].NotAfter
 		whose = "the certificate authority"
 	}
+
 	_, unpaired := tls.X509KeyPair(p.cert, p.key)
 	switch {
 	case !signed(chain, roots):

@@ -21,7 +21,9 @@ import (
 	"dht/events"
 )
 
-// standing is what the nodes report about this machine's credentials. They report it without a login.
+// standing is what the nodes report about this machine's credentials, and what follows from that for the advice: for
+// example, where the CA key is. A machine with an expired or revoked certificate cannot log in, so the facts come from
+// the renewal service, which needs no login. See package renewal.
 type standing struct {
 	node      string // on this machine; empty for a client or for several
 	invited   bool   // the machine has joined by token
@@ -53,14 +55,18 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	if m.Config.TLS == "" || err != nil { // the check of the certificates reports it
 		return s
 	}
+
+	// A request that is signed with this node's key makes a peer say whether that key is revoked.
 	var request []byte
 	if o.Node != "" {
 		request, _ = files.RequestRenewal(nil)
 	}
+
 	s = standing{node: o.Node, invited: JoinedAsNode(m.Config), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
+
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
 	replies := make([]renewal.Reply, len(nodes))
 	errs := make([]error, len(nodes))
@@ -69,6 +75,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		wg.Go(func() { replies[i], errs[i] = renewal.Query(ctx, files, n.Reached().TCP, m.Within, request) })
 	}
 	wg.Wait()
+
 	ca := certs.Read(filepath.Join(o.Dir, "ca.pem"))
 	for i, n := range nodes {
 		s.note(n.Name, replies[i], errs[i], ca)
@@ -77,9 +84,11 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 			s.skewed = n.Name
 		}
 	}
+
 	if !slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Name != s.node && !n.Leaf }) {
 		s.online = true // there is no node to reach
 	}
+
 	for _, n := range m.Status {
 		if !n.Up && n.Name != s.node {
 			s.missing = true
@@ -100,6 +109,7 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	if reached && peer != s.node {
 		s.online = true
 	}
+
 	s.revoked = s.revoked || reply.Revoked
 	if reply.Node == peer {
 		s.located = append(s.located, peer)
@@ -112,6 +122,9 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	} else if reply.Expired && !slices.Contains(s.expired, peer) {
 		s.expired = append(s.expired, peer)
 	}
+
+	// The rest is about a peer whose certificate is from another CA of this cluster, as after dht recover. A successor
+	// expires later, and is in the peer's chain.
 	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok || ca == nil || peer == s.node || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return
@@ -174,6 +187,8 @@ func (s standing) findings() (list []Finding) {
 	for _, peer := range s.expired {
 		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired", s.atCA("dht certs")})
 	}
+
+	// Each of the first four cases explains everything else, and so is the only finding.
 	switch {
 	case len(s.newerCA) > 0 && s.hasCAKey:
 		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
@@ -219,9 +234,11 @@ func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 			return f.Check == "cluster" || f.Check == "peers" || f.Check == "ports"
 		})
 	}
+
 	if rejected {
 		return append(list, s.findings()...)
 	}
+
 	certificates := m.certificates(s)
 	if JoinedAsNode(m.Config) && len(m.Nodes) == 1 {
 		adviseInvitation(certificates, m.Nodes[0].Name, s)
