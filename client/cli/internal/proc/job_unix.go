@@ -65,15 +65,18 @@ func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	exited := make(chan int, 1)
 	tree.Group = Group(cmd.Process.Pid)
 	j := &Job{Group: tree.Group, Tree: tree, Exited: exited, cmd: cmd, closed: make(chan struct{})}
+
 	blocked := make(chan struct{}, 1)
 	if tty, err := os.Open("/dev/tty"); err == nil {
 		j.tty = tty
 		signal.Ignore(syscall.SIGTTOU) // or taking the terminal back would stop this process
 		j.running.Go(func() { j.lendTerminal(blocked) })
 	}
+
 	j.running.Go(func() { exited <- j.wait(blocked) })
 	return j, nil
 }
@@ -84,6 +87,7 @@ func (j *Job) wait(blocked chan<- struct{}) int {
 	if j.Tree.Complete() {
 		awaited = -1 // adopted orphans would remain as zombies
 	}
+
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(awaited, &status, syscall.WUNTRACED, nil)
@@ -97,6 +101,7 @@ func (j *Job) wait(blocked chan<- struct{}) int {
 		case status.Signaled():
 			return 128 + int(status.Signal())
 		case status.StopSignal() == syscall.SIGTSTP:
+			// The lock would stay held by a command that does nothing.
 			j.Signal(syscall.SIGCONT)
 		case status.StopSignal() == syscall.SIGTTIN, status.StopSignal() == syscall.SIGTTOU:
 			select {
@@ -120,6 +125,7 @@ func (j *Job) lendTerminal(blocked <-chan struct{}) {
 		case <-j.closed:
 			return
 		}
+
 		retry = nil
 		if j.moveTerminal(syscall.Getpgrp(), int(j.Group)) {
 			j.Signal(syscall.SIGCONT)
@@ -148,6 +154,7 @@ func (j *Job) Close() {
 	close(j.closed)
 	j.running.Wait()
 	_ = j.cmd.Wait() // the process is already reaped; this releases the command's other resources
+
 	if j.tty != nil {
 		j.moveTerminal(int(j.Group), syscall.Getpgrp())
 		_ = j.tty.Close()

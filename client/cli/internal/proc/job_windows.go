@@ -56,16 +56,19 @@ func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
 	if err := KillChildrenOnExit(); err != nil {
 		return nil, err
 	}
+
 	handle, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return nil, fmt.Errorf("create a job object: %w", err)
 	}
+
 	exited := make(chan int, 1)
 	j := &Job{Tree: &Tree{handle}, Exited: exited}
 	if err := cmd.Start(); err != nil {
 		j.Close()
 		return nil, err
 	}
+
 	var assignErr error
 	err = cmd.Process.WithHandle(func(process uintptr) {
 		assignErr = windows.AssignProcessToJobObject(handle, windows.Handle(process))
@@ -73,6 +76,7 @@ func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
 			assignErr = nil // it has already exited
 		}
 	})
+
 	j.running.Go(func() {
 		_ = cmd.Wait()
 		exited <- cmd.ProcessState.ExitCode()

@@ -43,6 +43,7 @@ func newTree(marker string) *Tree {
 	if !adoptOrphans() {
 		return t
 	}
+
 	all, _ := listProcesses()
 	for _, p := range withDescendants(all, func(p processInfo) bool { return p.ID == os.Getpid() }) {
 		if p.ID == os.Getpid() {
@@ -79,6 +80,8 @@ func (t *Tree) scan() []processInfo {
 	case err != nil:
 		return []processInfo{{Process: Process{ID: int(t.Group)}, group: int(t.Group)}}
 	}
+
+	// While the reaper lives, the job's orphans are its children. Otherwise only the marker identifies them.
 	adopting := slices.ContainsFunc(all, func(p processInfo) bool { return p.Process == t.Reaper })
 	found := withDescendants(all, func(p processInfo) bool {
 		switch {
@@ -89,10 +92,12 @@ func (t *Tree) scan() []processInfo {
 		}
 		return !adopting && t.Marker != "" && hasEnv(p.ID, t.Marker)
 	})
+
 	t.known = make(map[Process]bool, len(found))
 	for _, p := range found {
 		t.known[p.Process] = true
 	}
+
 	return slices.DeleteFunc(found, func(p processInfo) bool {
 		session, err := unix.Getsid(p.ID)
 		return t.Session != nil && err == nil && session != *t.Session
