@@ -11,23 +11,26 @@ type Word struct {
 	From int // where it begins in the line, in bytes
 }
 
-// Split cuts a line into words as a POSIX shell does: at blanks, but not within
-// '…' or "…" or after a backslash. open is the last word when a letter more
-// would belong to it, and an empty one otherwise; closed is false when its quote
-// or backslash still waits for more.
+// Split splits a line into words as a POSIX shell does: at blanks, but not within '…' or "…" or after a backslash.
+//
+// open is for completion: it is the last word if the next character would extend it, and otherwise an empty word at the
+// end of the line. closed is false if the line ends within quotes or after a backslash.
 func Split(line string) (words []Word, open Word, closed bool) {
 	var text strings.Builder
 	within := false
 	escaped := false
 	quote := rune(0)
+
 	for i, r := range line {
 		blank := quote == 0 && !escaped && unicode.IsSpace(r)
 		if !blank && !within {
 			within = true
 			open = Word{From: i}
 		}
+
 		switch {
 		case escaped:
+			// Within double quotes, a backslash escapes only a quote or a backslash.
 			if quote == '"' && r != '"' && r != '\\' {
 				text.WriteByte('\\')
 			}
@@ -47,6 +50,7 @@ func Split(line string) (words []Word, open Word, closed bool) {
 			within = false
 		}
 	}
+
 	if !within {
 		return words, Word{From: len(line)}, true
 	}

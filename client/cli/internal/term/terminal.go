@@ -1,8 +1,7 @@
 // Package term formats output for terminals, pipes and files. It uses colours where they are supported, fits columns to
 // the width, and escapes control characters in untrusted text.
 //
-// It reads nothing, and knows nothing of keys or nodes. It imports none of our
-// packages.
+// It reads nothing, and knows nothing of keys or nodes.
 package term
 
 import (
@@ -88,6 +87,7 @@ func (t *Terminal) Styled(text string, style lipgloss.Style) string {
 	return style.Render(text)
 }
 
+// Colour is like [Terminal.Styled] with the ANSI colour of that number.
 func (t *Terminal) Colour(text, ansi string) string {
 	return t.Styled(text, lipgloss.NewStyle().Foreground(lipgloss.Color(ansi)))
 }
@@ -150,6 +150,7 @@ const barWidth, barLeast = 32, 8
 
 // Bars is like Table with a bar at the end of each row whose share is not negative.
 func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
+	// The bars get the columns that the cells leave.
 	room := t.Columns()
 	for i := range head {
 		widest := lipgloss.Width(head[i])
@@ -158,6 +159,7 @@ func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 		}
 		room -= widest + 2
 	}
+
 	width := min(max(room, barLeast), barWidth)
 	for i := range rows {
 		rows[i] = append(rows[i], t.Good(bar(max(shares[i], 0), width)))

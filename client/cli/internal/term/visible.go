@@ -32,6 +32,7 @@ func Escaped(text, kept string) string {
 	if utf8.ValidString(text) && strings.IndexFunc(text, hidden) < 0 {
 		return text
 	}
+
 	var out strings.Builder
 	for at := 0; at < len(text); {
 		if n := ordinaryLen(text[:at], text[at:]); n > 0 {
@@ -93,11 +94,13 @@ func WriteJSON(w io.Writer, v any) error {
 	if err := out.Encode(v); err != nil {
 		return err
 	}
+
 	text := bytes.TrimSuffix(line.Bytes(), []byte("\n"))
 	escape := hidden
 	if t, ok := w.(*Terminal); runtime.GOOS == "windows" && !(ok && t.Live()) {
 		escape = isForeign
 	}
+
 	if bytes.IndexFunc(text, escape) < 0 {
 		_, err := w.Write(line.Bytes())
 		return err

@@ -58,6 +58,7 @@ func Parse(text string, now time.Time) (time.Time, error) {
 	if age, ok := Age(text); ok {
 		return now.Add(-age), nil
 	}
+
 	if m := unixSeconds.FindStringSubmatch(text); m != nil {
 		sinceEpoch, err := time.ParseDuration(m[1] + "s")
 		if err != nil {
@@ -65,10 +66,12 @@ func Parse(text string, now time.Time) (time.Time, error) {
 		}
 		return time.Unix(0, int64(sinceEpoch)).In(now.Location()), nil
 	}
+
 	clock, daysAgo, isRelative := cutDay(text)
 	if !isRelative {
 		return parseDate(text, text, now)
 	}
+
 	onDayOf := func(today time.Time) string { return today.AddDate(0, 0, -daysAgo).Format(time.DateOnly) + " " + clock }
 	t, err := parseDate(text, onDayOf(now), now)
 	if err != nil {
@@ -117,6 +120,8 @@ func inZone(text string, written time.Time, zone *time.Location) (time.Time, err
 		return time.Time{}, fmt.Errorf("%q needs an offset, because this machine's time zone is unknown: write it like "+
 			"'%s +01:00', or set TZ to a name such as Europe/Berlin", text, written.Format(time.DateTime))
 	}
+
+	// Try the offsets of the day before and the day after, which differ around a change of the clocks.
 	var found time.Time
 	for _, days := range []int{-1, 1} {
 		_, offset := written.AddDate(0, 0, days).In(zone).Zone()
@@ -130,6 +135,7 @@ func inZone(text string, written time.Time, zone *time.Location) (time.Time, err
 		}
 		found = t
 	}
+
 	if found.IsZero() {
 		return time.Time{}, fmt.Errorf("%q was skipped when the clocks went forward: choose another time", text)
 	}

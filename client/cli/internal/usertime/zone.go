@@ -37,6 +37,7 @@ type system struct {
 	androidZone func() string
 }
 
+// zone returns the local zone from the first source that names one.
 func (s system) zone() *time.Location {
 	if name, set := s.lookupEnv("TZ"); set {
 		return s.load(strings.TrimPrefix(name, ":"))
