@@ -9,7 +9,7 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// writeOwner saves the metadata so that a crash leaves the old or the new content.
+// writeOwner saves the journal's metadata, its [Ownership], so that a crash leaves the old or the new content.
 //
 // Most changes replace one version by another. They are written in place if they fit in one sector, which a disk writes
 // atomically. Replacing the file would wear the disk as much as three writes of keys.
@@ -21,6 +21,7 @@ func (f *dataDir) writeOwner(w Ownership) error {
 	}
 	content = append(content, '\n')
 
+	// Only content that is known to be durable may be changed in place. After a failure, the file is replaced.
 	if start, end, ok := changedSector(f.durableOwner(), content); ok {
 		err = f.overwrite(path, content[start:end], int64(start))
 	} else {
@@ -45,7 +46,8 @@ func (f *dataDir) durableOwner() []byte {
 	return content
 }
 
-// changedSector returns the bounds of the only sector in which two contents of equal length differ.
+// changedSector returns the bounds of the only sector in which two contents differ. ok is false if their lengths
+// differ, or if there is not exactly one such sector.
 func changedSector(before, after []byte) (start, end int, ok bool) {
 	if len(before) != len(after) {
 		return 0, 0, false

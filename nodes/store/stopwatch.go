@@ -12,8 +12,9 @@ const (
 	minPause = 250 * time.Millisecond
 )
 
-// stopwatch measures time without the pauses of the process, such as by SIGSTOP or a frozen container. It tells them
-// from a blocked system call by a timer, which keeps firing only during the latter.
+// stopwatch measures time without the pauses of the process, such as by SIGSTOP or a frozen container. While it runs, a
+// timer reads the clock every stopwatchTick. A blocked system call does not stop that timer, but a pause does, so a gap
+// of minPause or more between two readings is left out.
 //
 // The zero value is stopped. It is safe for concurrent use.
 type stopwatch struct {
@@ -53,6 +54,7 @@ func (s *stopwatch) elapsed() time.Duration {
 	return s.total
 }
 
+// tick is the timer's function. It lets the timer end once the stopwatch has stopped.
 func (s *stopwatch) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,8 +7,9 @@ import (
 	"dht/nodes/history"
 )
 
-// digest summarizes the keys in a part of an immutable file, so that later scans for other keys can skip it. Digests
-// exist only in memory, and are guarded by [Archive.scanMu].
+// digest summarizes the keys in a part of an immutable file, so that later backward scans for other keys can skip it.
+// The part is the end of a segment that a merge has retired, or one [block] of a thin file (see the package comment).
+// Digests exist only in memory, and are guarded by [Archive.scanMu].
 type digest struct {
 	from    int64    // in a retired segment, it covers the lines from this offset on
 	folders [][]byte // the first folders of the keys; the list is incomplete if it has maxFolders
@@ -16,11 +17,13 @@ type digest struct {
 }
 
 const (
+	// maxFolders limits the folders that a digest lists. A folder is the start of a key; see [history.Folder].
 	maxFolders = 32
 	// filterShare is the ratio of a file's size to that of its filter, so 1 GB of history takes up to 2 MB.
 	filterShare = 512
 )
 
+// newDigest returns the digest for a file or block of the given size. It covers no lines yet.
 func newDigest(size int64) *digest {
 	return &digest{from: endOfSegment, keys: make(history.KeyFilter, 1+size/filterShare)}
 }
@@ -39,6 +42,7 @@ func (d *digest) mayHaveFolder(folder []byte) bool {
 
 // mayMatch reports whether q may select any of the lines.
 func (d *digest) mayMatch(q *history.Query) bool {
+	// The query selects the intents of all keys, and a digest does not say whether there are any.
 	if q.Intents {
 		return true
 	}
@@ -47,6 +51,8 @@ func (d *digest) mayMatch(q *history.Query) bool {
 			return d.mayHaveFolder(history.Folder(key, 0)) && d.keys.MayContain(key)
 		})
 	}
+
+	// A prefix either reaches into a first folder, or is the start of one.
 	return d.mayHaveFolder(history.Folder(q.Prefix, 0)) ||
 		slices.ContainsFunc(d.folders, func(f []byte) bool { return bytes.HasPrefix(f, q.Prefix) })
 }

@@ -12,11 +12,15 @@ import (
 
 const (
 	unmarkedName     = "unmarked"
-	maxUnmarkedBytes = 8 << 20 // for a node that cannot write marks
+	maxUnmarkedBytes = 8 << 20 // bounds the file on a node that cannot write marks
 )
 
-// unmarkedLog saves the authors of commands until a mark has them, so that a killed process loses none. It is never
-// synced. Each entry is written before its batch, and counts only if the journal has that batch.
+// unmarkedLog is a file that saves who wrote the newest lines of the journal, until a [mark] has these authors. It is
+// written for each batch with a write of a dht command, so that a killed process loses no command's author. The authors
+// are encoded as runs; see authors.go.
+//
+// The file is never synced. Each entry is written before its batch, and counts only if the journal has that batch, as
+// the entry's checksum of the batch's last bytes shows. After a mark, new entries overwrite the file from its start.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
 	size int64        // 0 after a mark: the log starts over with the next entry
@@ -36,13 +40,16 @@ func (e unmarkedEntry) line() []byte {
 	return segment.EndLine(text[:len(text)-1], 0)
 }
 
-// saveUnmarked adds an entry for the pending runs from index first on. The caller holds marker.mu.
+// saveUnmarked adds an entry with marker.runs from index first on, for a batch that will end at end. tail is the
+// checksum of that batch's last bytes. The caller holds marker.mu.
 func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	m := &a.marker
 	log := &m.unmarked
+	// Since is 0 while there is no history.
 	if a.Status().Since == 0 || log.size > maxUnmarkedBytes {
 		return
 	}
+
 	if log.file == nil {
 		if a.o.Owned() != nil {
 			return
@@ -64,6 +71,7 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	}
 	text = append(text, unmarkedEntry{end, tail, m.runs[first:].encode()}.line()...)
 
+	// If the write fails, the next entry takes its place.
 	if _, err := log.file.WriteAt(text, log.size); err == nil {
 		log.size += int64(len(text))
 		log.end = end
@@ -88,6 +96,7 @@ func (a *Archive) readUnmarked() (rs runs) {
 	defer f.Close()
 	text, _ := io.ReadAll(io.NewSectionReader(f, 0, size)) // each entry has a checksum
 
+	// Keep the entries that are intact, and whose batches have reached the journal.
 	active := map[uint32]*segment.Segment{}
 	for _, s := range a.o.Segments() {
 		active[s.Number] = s
@@ -102,10 +111,13 @@ func (a *Archive) readUnmarked() (rs runs) {
 			entries = append(entries, e)
 		}
 	}
+
+	// The file is overwritten from its start, so older entries may follow newer ones.
 	slices.SortFunc(entries, func(a, b unmarkedEntry) int {
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
 	})
 
+	// Entries overlap, and the later one wins. The lines after an entry's batch have no known author.
 	for _, e := range entries {
 		for _, r := range e.decode() {
 			rs = rs[:rs.countBefore(r.place)].with(r.place, r.author)

@@ -9,19 +9,22 @@ import (
 // compared with sending it.
 const MaxCachedValue = 4 << 10
 
-// setValue replaces the value of the entry at r.
+// setValue replaces the value of the entry at r. If the new value has the size class of the cached one, it reuses that
+// memory.
 func (x *Index) setValue(r Ref, e entry, value []byte) {
 	if old := e.value(); old != 0 && sameClass(e.valueSize(), len(value)) {
 		e.setValueSize(len(value))
 		copy(x.values.at(old), value)
 		return
 	}
+
 	x.evict(e)
 	e.setValueSize(len(value))
 	x.admit(r, e, value)
 }
 
-// CacheValue takes a value that was read from at into memory.
+// CacheValue caches a value that the caller has read from the line at the given place. It does nothing if the key has
+// changed or expired since, or if the value is cached already.
 func (x *Index) CacheValue(r *events.Record, hash uint64, at segment.Place) {
 	found := x.Find(r.Key, hash)
 	if found == 0 {

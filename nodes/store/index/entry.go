@@ -7,7 +7,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// entry is the state of one key, stored in the arena. It never moves while the key exists.
+// entry is the state of one key, stored in the [arena]. It never moves while the key exists. The place says where the
+// key's line is in the journal. Numbers are little-endian, and the fields have these byte offsets:
 //
 //	 0  version     16 bytes
 //	16  place       file, offset, 3 bytes of size
@@ -18,8 +19,9 @@ import (
 //	36  key
 type entry []byte
 
+// lineSize and valueSize are bit masks, and so also the largest sizes that an entry can hold.
 const (
-	entryHead     = 36
+	entryHead     = 36        // the bytes before the key
 	lineSize      = 1<<24 - 1 // a line is at most six times as long as key and value
 	valueSizeBits = 21
 	valueSize     = 1<<valueSizeBits - 1 // [events.MaxValue] is half of that
@@ -29,7 +31,7 @@ const (
 	flagDeleted byte = 1 << iota // a tombstone
 	flagExpires                  // has an expiry time in Index.expiry
 	flagListed                   // live: counted, and shown in listings
-	flagAdded                    // not sorted into the order yet
+	flagAdded                    // a new key that ordered listings lack so far; see added.go
 	flagWritten                  // has a Written version in Index.writes
 )
 
@@ -46,6 +48,7 @@ func (e entry) place() segment.Place {
 func (e entry) setPlace(p segment.Place) {
 	e.setWord(16, p.File)
 	e.setWord(20, p.Off)
+	// The flags are the highest byte of this word, and must be kept.
 	e.setWord(24, p.Size&lineSize|uint32(e.flags())<<24)
 }
 
@@ -61,6 +64,7 @@ func (e entry) setFlags(flags byte)  { e[27] = flags }
 func (e entry) inMemory() bool       { return e.value() != 0 || e.valueSize() == 0 }
 func (e entry) liveBytes() (n int64) { return int64(e.keySize() + e.valueSize()) }
 
+// setKey is for a new entry: it also resets the value size, which shares a word with the key size.
 func (e entry) setKey(key []byte) {
 	e.setWord(32, uint32(len(key))<<valueSizeBits)
 	copy(e[entryHead:], key)

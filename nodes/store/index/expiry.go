@@ -12,7 +12,8 @@ import (
 // Never is later than all times.
 const Never = math.MaxInt64
 
-// expiry holds the expiry times of entries, with a min-heap to find the earliest.
+// expiry holds the expiry times of entries, with a min-heap to find the earliest. A changed or removed time leaves its
+// deadline in the heap. Such a deadline is stale, and pop skips it.
 type expiry struct {
 	times map[Ref]int64 // unix milliseconds
 	heap  deadlines     // may hold stale deadlines; times is authoritative
@@ -39,6 +40,7 @@ func (d *deadlines) Pop() any {
 // set records that r expires at at.
 func (e *expiry) set(r Ref, at int64) {
 	e.times[r] = at
+	// Rebuilding only when about half of the heap is stale keeps the average cost per call constant.
 	if len(e.heap) >= 2*len(e.times)+64 {
 		e.rebuild()
 		return
@@ -58,7 +60,7 @@ func (e *expiry) rebuild() {
 	heap.Init(&e.heap)
 }
 
-// due reports whether pop may have something.
+// due reports whether the earliest deadline has passed. It may be stale, so that pop finds nothing.
 func (e *expiry) due(now int64) bool { return e.next() <= now }
 
 // next returns the earliest deadline, which may be stale, or Never.
@@ -69,8 +71,8 @@ func (e *expiry) next() int64 {
 	return e.heap[0].at
 }
 
-// pop returns an entry that has expired, 0 when there is none. Its time stays
-// known.
+// pop returns an entry that has expired, or 0 if there is none. Its time stays in times, because the expired record
+// still has it.
 func (e *expiry) pop(now int64) Ref {
 	for e.due(now) {
 		d := heap.Pop(&e.heap).(deadline)
@@ -94,9 +96,12 @@ func (x *Index) Expire(now time.Time, limit int) (gone []events.Event) {
 		if r == 0 {
 			break
 		}
+
 		e := x.entry(r)
 		gone = append(gone, events.Event{Type: events.EventExpire, Key: bytes.Clone(e.key()), Version: x.writing(r, e),
 			Expires: x.expiry.times[r], Bytes: int64(e.valueSize())})
+
+		// The entry stays in the index as an expired record. Take it out of the statistics while its state changes.
 		x.account(e, -1)
 		x.unlist(e, true)
 		x.evict(e)

@@ -7,21 +7,22 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// maxStale bounds the unsorted list at twice the number of entries plus this. Without listings, removed keys would
-// accumulate there.
+// maxStale bounds the list of new keys that are not sorted into the order yet (see added.go) at twice the number of
+// entries plus this. Without listings, removed keys would accumulate there.
 const maxStale = 1 << 16
 
-// Page is the result of one step of an ordered listing.
+// Page says how an ordered listing goes on after one call. If At is set, the call has looked at walkStep entries
+// without reaching the limit or the end, and the caller calls again.
 type Page struct {
-	At   []byte // the key to resume after; nil if the listing is complete
+	At   []byte // the key to resume after; nil at the limit or the end
 	More bool   // the limit was reached, and more keys follow
 }
 
-// walkStep is how many entries a walk looks at.
+// walkStep is how many entries one call of a listing looks at. It bounds how long the caller holds its lock.
 const walkStep = 1000
 
-// walk calls each with the entries that are sorted in, from start on, until it returns
-// false. It looks at a bounded number of them.
+// walk calls each with the entries in key order, from start on, until it returns false. New keys that are not sorted
+// into the order yet are missing. After walkStep entries it stops, and returns the last key.
 func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	looked := 0
 	for refs := range x.order.from(x.order.seek(&x.arena, start)) {
@@ -40,7 +41,7 @@ func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	return nil
 }
 
-// successor returns the smallest key greater than after.
+// successor returns the smallest key greater than after. For an empty one it returns nil, which precedes all keys.
 func successor(after []byte) []byte {
 	if len(after) == 0 {
 		return nil
@@ -48,7 +49,8 @@ func successor(after []byte) []byte {
 	return append(bytes.Clone(after), 0)
 }
 
-// Keys appends the sorted, live, visible keys that have prefix and follow after, until there are limit.
+// Keys appends the live keys that have prefix and follow after, in order, until there are limit. It skips those for
+// whose line visible returns false.
 func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
 	start := prefix
@@ -56,6 +58,7 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	if bytes.Compare(after, prefix) >= 0 {
 		start = successor(after)
 	}
+
 	at := x.walk(start, func(r Ref, e entry) bool {
 		if !bytes.HasPrefix(e.key(), prefix) {
 			return false
@@ -80,6 +83,7 @@ func (x *Index) Scan(records []events.Record, after []byte, limit int,
 	}
 	keys := make([]byte, 0, 24*min(limit-len(records), walkStep, x.known)) // one allocation for many
 	more := false
+
 	at := x.walk(successor(after), func(r Ref, e entry) bool {
 		if !visible(e.place()) {
 			return true

@@ -7,7 +7,9 @@ import (
 	"slices"
 )
 
-// valueArena holds the cached values. Unlike an [arena], it returns freed memory to the system.
+// valueArena holds the cached values. Unlike an [arena], it returns freed memory to the system. Values are rounded up
+// to a size class, and each class has its own pages, which are divided into pieces of equal size. A piece holds the Ref
+// of the entry that the value belongs to, its owner, and then the value.
 //
 // Invariants:
 //   - The pieces of a size class have no gaps: the last one moves into the place of one that is released.
@@ -48,7 +50,7 @@ func (c *valueClass) ref(i int) Ref {
 	return Ref(c.pages[i/perPage]*pageRefs + (i%perPage*c.size+ownerSize)/unit)
 }
 
-// at is the value r, and what follows it in its page.
+// at returns the memory from the value r to the end of its page.
 func (a *valueArena) at(r Ref) []byte { return a.pages[r/pageRefs][r%pageRefs*unit:] }
 
 // piece is like at, but begins with the owner.
@@ -108,6 +110,7 @@ func (a *valueArena) release(r Ref, n int) (moved Ref) {
 	a.count--
 	a.used -= int64(size)
 
+	// Close the gap with the last piece of the class.
 	if last := c.ref(c.count); last != r {
 		copy(a.piece(r), a.piece(last)[:size])
 		moved = a.owner(r)

@@ -2,7 +2,8 @@ package index
 
 import "dht/events"
 
-// writing returns [events.Record.Writing] for the entry at r.
+// writing returns [events.Record.Writing] for the entry at r: the version of the write that has produced its value.
+// That differs from the entry's own version only for the few records in Index.writes.
 func (x *Index) writing(r Ref, e entry) events.Version {
 	if e.has(flagWritten) {
 		return x.writes[r]
@@ -10,6 +11,7 @@ func (x *Index) writing(r Ref, e entry) events.Version {
 	return e.version()
 }
 
+// forgetWrite removes the entry at r from Index.writes. It leaves the entry's flag to the caller.
 func (x *Index) forgetWrite(r Ref, e entry) {
 	if e.has(flagWritten) {
 		delete(x.writes, r)

@@ -5,10 +5,14 @@ import (
 	"io"
 )
 
+// This file recognizes what a crash leaves of an unfinished write, which is called torn. A segment is extended ahead of
+// its lines with blanks, its padding. A disk may store the sectors of one write in any order, so each of them has
+// either the new bytes, or still padding or zeros.
+
 // Sector is the smallest unit that a disk writes atomically.
 const Sector = 512
 
-// padding are the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
+// padding holds the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
 const padding = "\x00" + string(blank)
 
 // Holed reports whether raw, read at off, looks like a torn write: it has padding or zeros from the start of the line
@@ -19,11 +23,14 @@ func Holed(raw []byte, off int64) bool {
 		if hole < 0 {
 			return false
 		}
+
 		start := i + hole
 		end := start
 		for end < len(raw) && (raw[end] == 0 || raw[end] == blank) {
 			end++
 		}
+
+		// A line may begin in the middle of a sector, so a hole at its start need not be aligned.
 		if (start == 0 || (off+int64(start))%Sector == 0) && (off+int64(end))%Sector == 0 {
 			return true
 		}
@@ -57,7 +64,8 @@ func ReadTail(raw []byte, l *Line) (Tail, int) {
 	return TailTorn, 0
 }
 
-// SyncedAfter reports whether a later valid line proves that data beyond off was durable.
+// SyncedAfter reports whether a later valid line proves that data beyond off was durable. If so, a bad line at off is
+// damage, and not a torn write.
 func SyncedAfter(f io.ReaderAt, off, size int64) (synced bool, err error) {
 	err = ScanLines(f, off, size, func(_ int64, raw []byte, ended bool) error {
 		var l Line
