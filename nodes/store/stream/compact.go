@@ -57,18 +57,18 @@ func (c *compactor) run() {
 	tick := time.NewTicker(compactEvery)
 	defer tick.Stop()
 	for {
-		ripe := false
+		periodic := false
 		select {
 		case <-c.log.ctx.Done():
 			return
 		case <-c.wake:
 		case <-tick.C:
-			ripe = true
+			periodic = true
 		}
 		c.written.Store(0)
-		for more := true; more; ripe = false {
+		for more := true; more; periodic = false {
 			var err error
-			if more, err = c.compactSome(ripe); err != nil {
+			if more, err = c.compactSome(periodic); err != nil {
 				if c.log.ctx.Err() == nil {
 					c.log.options.Log.Warn("the stream could not be cleaned", "stream", c.log.name, "err", err)
 				}
@@ -79,14 +79,14 @@ func (c *compactor) run() {
 }
 
 // compactSome compacts the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones
-// count as garbage only if ripe is set, which it is at the periodic check.
-func (c *compactor) compactSome(ripe bool) (more bool, err error) {
+// count as garbage only at the periodic check.
+func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 	info, err := c.log.stream.Info(c.log.ctx)
 	if err != nil {
 		return false, err
 	}
 	total := int64(info.State.Bytes)
-	if total <= c.sizeBudget(ripe, info.Config.MaxBytes) {
+	if total <= c.sizeBudget(periodic, info.Config.MaxBytes) {
 		return false, nil
 	}
 
@@ -97,34 +97,34 @@ func (c *compactor) compactSome(ripe bool) (more bool, err error) {
 
 	first := max(info.State.FirstSeq, 1)
 	note := c.log.noteAt.Load()
-	through := c.dead(first, note)
+	through := c.obsoleteThrough(first, note)
 	if (through+1-first)*step < note-first { // too few messages are entirely obsolete
-		renewed, err := c.renew(through+1, note-1, total/step)
+		rewritten, err := c.rewriteLive(through+1, note-1, total/step)
 		if err != nil {
 			return false, err
 		}
-		through = max(through, renewed)
+		through = max(through, rewritten)
 	}
 	return through >= first, c.purge(through)
 }
 
-// sizeBudget returns the stream size above which compaction starts.
-func (c *compactor) sizeBudget(ripe bool, most int64) int64 {
+// sizeBudget returns the stream size above which compaction starts. maxBytes is the stream's limit, if positive.
+func (c *compactor) sizeBudget(periodic bool, maxBytes int64) int64 {
 	usage := c.log.journal.Load().Usage()
 	keep := usage.Live
-	if !ripe {
+	if !periodic {
 		keep += usage.Dead
 	}
 	c.enough.Store(keep / 4)
-	room := 2*keep + maxGarbage
-	if most > 0 { // compact early: a full stream would refuse the rewrites
-		room = min(room, max(most/2, keep*5/4))
+	budget := 2*keep + maxGarbage
+	if maxBytes > 0 { // compact early: a full stream would refuse the rewrites
+		budget = min(budget, max(maxBytes/2, keep*5/4))
 	}
-	return room
+	return budget
 }
 
-// dead returns the end of the initial run of obsolete messages before note.
-func (c *compactor) dead(first, note uint64) (through uint64) {
+// obsoleteThrough returns the end of the initial run of obsolete messages before note.
+func (c *compactor) obsoleteThrough(first, note uint64) (through uint64) {
 	through = first - 1
 	for next := first; ; next = through + 1 {
 		end := next | messageMask // of its file
@@ -137,8 +137,8 @@ func (c *compactor) dead(first, note uint64) (through uint64) {
 
 var errEnough = errors.New("enough")
 
-// renew rewrites the current records in a limited number of bytes of messages, and returns the last sequence covered.
-func (c *compactor) renew(from, last uint64, most int64) (through uint64, err error) {
+// rewriteLive appends anew the current records of about maxBytes of messages, and returns the last sequence covered.
+func (c *compactor) rewriteLive(from, last uint64, maxBytes int64) (through uint64, err error) {
 	var changes []events.Change
 	pending := 0
 	read := int64(0)
@@ -151,7 +151,7 @@ func (c *compactor) renew(from, last uint64, most int64) (through uint64, err er
 
 	err = c.log.scan(c.log.ctx, from, last, func(m message) error {
 		// Stop only between batches, because a purge must not split one.
-		if read > most && m.part.i == 1 {
+		if read > maxBytes && m.part.i == 1 {
 			return errEnough
 		}
 		err := decode(m.seq, m.data, func(a *events.Answer, at segment.Place) error {

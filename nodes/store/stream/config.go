@@ -97,13 +97,13 @@ func (l *log) measure(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("look up stream %s: %w", l.name, err)
 	}
-	most := min(int(l.options.Conn.MaxPayload()), maxMessage)
+	maxBytes := min(int(l.options.Conn.MaxPayload()), maxMessage)
 	if limit := int(info.Config.MaxMsgSize); limit > 0 {
-		most = min(most, limit)
+		maxBytes = min(maxBytes, limit)
 	}
-	l.largest = most - headerRoom
-	if l.largest <= headRoom {
-		return fmt.Errorf("%w: the NATS servers limit messages to %d bytes", events.ErrConfig, most)
+	l.largest = maxBytes - maxHeaderBytes
+	if l.largest <= maxEntryOverhead {
+		return fmt.Errorf("%w: the NATS servers limit messages to %d bytes", events.ErrConfig, maxBytes)
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func compactAll(t *testing.T, j *Journal) {
 	err := j.log.confirm()
 	if err == nil {
 		var through uint64
-		if through, err = j.log.compactor.renew(1, j.log.noteAt.Load()-1, 1<<30); err == nil {
+		if through, err = j.log.compactor.rewriteLive(1, j.log.noteAt.Load()-1, 1<<30); err == nil {
 			err = j.log.compactor.purge(through)
 		}
 	}

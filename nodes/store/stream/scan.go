@@ -98,12 +98,12 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 		defer cancel()
 		return l.stream.DeleteConsumer(ctx, consumer.CachedInfo().Name)
 	}
-	most := consumer.CachedInfo().Config // the servers may have limits for it
+	limits := consumer.CachedInfo().Config // the servers may have limits for it
 	messages, err = consumer.Messages(
-		jetstream.PullMaxMessagesWithBytesLimit(within(messagesAhead, most.MaxRequestBatch),
-			within(readAhead, most.MaxRequestMaxBytes)),
-		jetstream.PullExpiry(within(4*heartbeat, most.MaxRequestExpires)),
-		jetstream.PullHeartbeat(within(4*heartbeat, most.MaxRequestExpires)/4))
+		jetstream.PullMaxMessagesWithBytesLimit(within(messagesAhead, limits.MaxRequestBatch),
+			within(readAhead, limits.MaxRequestMaxBytes)),
+		jetstream.PullExpiry(within(4*heartbeat, limits.MaxRequestExpires)),
+		jetstream.PullHeartbeat(within(4*heartbeat, limits.MaxRequestExpires)/4))
 	if err != nil {
 		return nil, nil, errors.Join(err, forget())
 	}
