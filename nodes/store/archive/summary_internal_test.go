@@ -15,7 +15,7 @@ func TestSummary_KeepsTheTTLThatAnAuthorGave(t *testing.T) {
 		"c:2": "k expires 0, marked 1; ",
 	} {
 		s := newSummary(history.Query{Summary: &history.Summary{}})
-		to := &scan{space: 1 << 20}
+		to := &scan{bytesLeft: 1 << 20}
 		for i, r := range []events.Record{
 			{Key: []byte("session"), Author: author, Expires: 9},
 			{Key: []byte("k"), Author: author, Expires: 9},

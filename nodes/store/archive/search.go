@@ -1,0 +1,80 @@
+package archive
+
+import (
+	"errors"
+	"sort"
+)
+
+var errMarksMissing = errors.New("marks are missing")
+
+// markFinder searches the marks of generations; scan.go defines these words. Only the first and the last mark of each
+// generation are in memory. The others are read in parts: a part is the file of a whole generation, or one [block] of
+// a thin one. The finder keeps the last part, because the next line of a scan usually needs the same.
+type markFinder struct {
+	archive *Archive
+	part    markPart
+	marks   []mark // of part
+}
+
+// markPart identifies a result of [Archive.decodeMarks].
+type markPart struct {
+	generation uint64
+	index      int
+}
+
+// around returns the first mark for which past is true, and the mark before it. past must also be true for all later
+// marks. Where one of the two does not exist, around returns the other twice.
+func (f *markFinder) around(all []generation, past func(mark) bool) (before, found mark, err error) {
+	i := sort.Search(len(all), func(i int) bool { return past(all[i].last) })
+	switch {
+	case i == len(all):
+		return all[i-1].last, all[i-1].last, nil
+	case i == 0 && past(all[0].first):
+		return all[0].first, all[0].first, nil
+	}
+
+	g := &all[i]
+	if err := f.loadPart(g, past); err != nil {
+		return before, found, err
+	}
+
+	j := sort.Search(len(f.marks), func(j int) bool { return past(f.marks[j]) })
+	if j < len(f.marks) && past(g.first) {
+		// The two marks are in different generations. g.first would not do, because it lacks its authors.
+		return all[i-1].last, f.marks[0], nil
+	}
+	if j == 0 || j == len(f.marks) { // the file contradicts the marks in memory
+		return before, found, errDamaged(f.archive.path(g.fileName()), errMarksMissing)
+	}
+	return f.marks[j-1], f.marks[j], nil
+}
+
+// loadPart reads the part of g that has the first mark for which past is true.
+func (f *markFinder) loadPart(g *generation, past func(mark) bool) error {
+	part := markPart{generation: g.number}
+	if g.thin != nil {
+		part.index = sort.Search(g.markParts()-1, func(k int) bool { return past(mark{point: g.thin.Marks[k].Last}) })
+	}
+	if f.part == part {
+		return nil
+	}
+
+	marks, err := f.archive.decodeMarks(g, part.index)
+	if err != nil {
+		return err
+	}
+	f.marks = marks
+	f.part = part
+	return nil
+}
+
+// after returns the mark from which all are after t on the clock of every node, or else the last one.
+func (f *markFinder) after(all []generation, t int64) (mark, error) {
+	// The earliest times of marks are sorted only within a generation, so find that from the end.
+	i := len(all) - 1
+	for i > 0 && all[i].first.Earliest() > t {
+		i--
+	}
+	_, found, err := f.around(all[i:], func(m mark) bool { return m.Earliest() > t })
+	return found, err
+}
