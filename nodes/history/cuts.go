@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Separators end the folders of a key.
+// Separators end the folders of a key. A folder is a prefix that ends with one of them, such as "app/" or "app/user:".
 const Separators = "/:"
 
 // Folder returns key up to and including the first separator after its first n bytes, or else just those bytes.
@@ -44,6 +44,7 @@ func (c Cut) Has(key []byte) bool {
 
 // Intersect returns the keys that are in both sets, and reports whether there are any.
 func (c Cut) Intersect(other Cut) (Cut, bool) {
+	// The sets overlap only if the one with the shorter name has the other's name.
 	if len(c.Name) > len(other.Name) {
 		c, other = other, c
 	}
@@ -77,6 +78,7 @@ func (cs Cuts) Simplify() Cuts {
 	}
 
 	cs = cs.withoutNested()
+	// Replace many cuts in one folder by their common prefix.
 	cs = cs.merge(maxSimilar, func(c Cut) ([]byte, bool) { return Parent(c.Name), c.Scope != ScopePrefix })
 
 	// Cuts in many folders are merged by ever shorter prefixes, at first only where many share one.
@@ -88,7 +90,8 @@ func (cs Cuts) Simplify() Cuts {
 	return cs
 }
 
-// merge replaces each group that has more than the tolerated number of cuts by a single cut. cs must be sorted.
+// merge replaces each group that has more than the tolerated number of cuts by a single cut. groupOf returns the name
+// of a cut's group, or false to leave the cut alone. cs must be sorted.
 func (cs Cuts) merge(tolerated int, groupOf func(Cut) (name []byte, ok bool)) Cuts {
 	groups := map[string]Cuts{}
 	for _, c := range cs {
@@ -101,6 +104,7 @@ func (cs Cuts) merge(tolerated int, groupOf func(Cut) (name []byte, ok bool)) Cu
 		if len(group) <= tolerated {
 			continue
 		}
+		// The group is sorted, so the common prefix of its first and last name is that of all.
 		prefix := group[0].Name
 		for !bytes.HasPrefix(group[len(group)-1].Name, prefix) {
 			prefix = prefix[:len(prefix)-1]
@@ -121,6 +125,7 @@ func cover(prefix []byte, cuts Cuts) Cut {
 
 // withoutNested sorts cs in place, and removes the cuts that others contain.
 func (cs Cuts) withoutNested() Cuts {
+	// In this order, a cut follows all those that contain it.
 	slices.SortFunc(cs, func(a, b Cut) int { return cmp.Or(bytes.Compare(a.Name, b.Name), cmp.Compare(b.Scope, a.Scope)) })
 
 	kept := cs[:0]

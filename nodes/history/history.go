@@ -1,8 +1,14 @@
 // Package history defines what a node reports about its past: the lines of its journal, with the times at which they
-// were stored. Package replay combines the reports of several nodes. The design is in docs/design/history.md.
+// were stored. Package store/archive answers these queries, and package replay combines the reports of several nodes.
+// The design is in docs/design/history.md. Read history.go first.
 //
-// All times are Unix milliseconds on the expiry clock, until package timeline translates them. Versions only order the
-// records of one key: they can be ahead of that clock or behind it.
+// A line has no time of its own. Instead a node regularly writes a mark, which says that its journal ended at some
+// position at some time. So each line was stored in the [Interval] between two marks. To save space, a node may remove
+// its busiest keys from older history; each such set of keys is a [Cut].
+//
+// All times are Unix milliseconds on the expiry clock, the one that decides when values with a TTL expire, until
+// package timeline translates them. Versions only order the records of one key: they can be ahead of that clock or
+// behind it.
 package history
 
 import (
@@ -59,8 +65,9 @@ type Query struct {
 
 	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
 
-	// Thin states that the client heeds [Page.Cuts]. Without it, history begins where it has all keys. So it does for
-	// the Keys of a backward scan, if they are cut. Releases up to 0.5.0 cut nothing, and ignore the field.
+	// Thin states that the client heeds [Page.Cuts]. Without it, history begins where it has all keys. With it, a
+	// backward scan for Keys still ends where one of them is cut. Releases up to 0.5.0 cut nothing, and ignore the
+	// field.
 	Thin bool `json:",omitempty"`
 }
 
@@ -100,7 +107,7 @@ type Page struct {
 type Interval struct {
 	Earliest int64 // the change was not acknowledged before this time; 0 if it precedes the scan's first mark
 	Latest   int64 // it was durable at this time
-	Offset   int64 // how far the expiry clock was ahead of these times
+	Offset   int64 // how far the expiry clock was ahead of these times; set by package timeline
 }
 
 // Stamp is the time of a mark. It covers the clocks of slower nodes too, or else a node whose clock is ahead would seem
@@ -117,10 +124,14 @@ func (s Stamp) Earliest() int64 { return s.Time - s.Ahead }
 // the mark covers no write that began after it. Earliest decreases only if the node has met clocks that are far behind.
 func (s Stamp) Next(now time.Time, ahead time.Duration) Stamp {
 	next := Stamp{Time: max(now.UnixMilli()+1, s.Time)}
+
+	// Keep the earliest times in order despite small differences, because a scan does a binary search on them.
 	earliest := max(1, now.Add(-ahead).UnixMilli())
 	if s.Earliest()-earliest <= Precision.Milliseconds() {
 		earliest = max(earliest, s.Earliest())
 	}
+
+	// A difference of up to one mark interval is not recorded.
 	if next.Time-earliest > MarkInterval.Milliseconds() {
 		next.Ahead = next.Time - earliest
 	}

@@ -2,19 +2,22 @@ package history
 
 import "hash/crc32"
 
-// Summary asks for just enough to list changes. Lines have no values, and a page has only the newest of a key's similar
-// lines between two marks. The baseline, intents and values with a TTL serve only to tell what a change has replaced,
-// so they are limited to the keys in Changed or on the same page. Those values also show that a change's author gave
-// its key a TTL afterwards, which release 0.7.0 mostly leaves out.
+// Summary asks a backward scan for just enough to list changes. Lines have no values. Of the lines of a key that are of
+// one kind and lie between the same two marks, a page has only the newest.
+//
+// Some lines are no changes, and only tell what a change has replaced: those of a [Query.Baseline], the intents with
+// which transactions lock keys, and values with a TTL. They are limited to the keys that are in Changed or on the same
+// page. Values with a TTL also show that a change's author gave its key a TTL afterwards, which release 0.7.0 mostly
+// leaves out.
 type Summary struct {
-	Changed  KeyFilter
-	Expiring bool // values with a TTL count as changes too
+	Changed  KeyFilter // the keys of the changes on earlier pages
+	Expiring bool      // values with a TTL count as changes too
 }
 
 // KeyFilter is a Bloom filter of keys, with one hash function. The zero KeyFilter is empty.
 type KeyFilter []byte
 
-// Add adds a key.
+// Add adds a key. A zero filter first gets a default size.
 func (f *KeyFilter) Add(key []byte) {
 	const size = 32 << 10
 	if len(*f) == 0 {

@@ -11,7 +11,8 @@ import (
 	"dht/events"
 )
 
-// Verb is the management verb that carries a [Query]. Like all verbs it requires an admin with access to all keys.
+// Verb is the name of the management request that carries a [Query]. Like all of those, it requires an admin with
+// access to all keys.
 const Verb = "history"
 
 // MaxPage limits the bytes of a page, unless a single line is longer.
@@ -40,6 +41,7 @@ func Handler(read func(q Query, maxBytes int) (Page, error)) func(body []byte) (
 		if err != nil {
 			return nil, err
 		}
+
 		var reply bytes.Buffer
 		w, _ := flate.NewWriter(&reply, flate.BestSpeed) // the level is valid
 		err = errors.Join(gob.NewEncoder(w).Encode(page), w.Close())

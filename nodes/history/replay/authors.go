@@ -9,13 +9,15 @@ import (
 	"dht/events"
 )
 
-// source is who made a change, as far as a list tells authors apart. No operation has changes from two sources.
+// source is who made a change, as far as a list tells authors apart. No [Operation] has changes from two sources. An
+// [events.Author] names a login, and either one run of a dht command or one Redis connection.
 type source struct {
 	login  string
 	writer events.Author // a command, a connection, a pool of connections, or empty
 }
 
-// A shell that runs redis-cli for each key, or for each batch of keys, makes many connections. They count as one.
+// A shell that runs redis-cli for each key, or for each batch of keys, makes many connections. They count as one, which
+// is called a pool.
 const (
 	singleWriters events.Author = "single"
 	batchDeleters events.Author = "batch"
@@ -69,7 +71,7 @@ func splitCommands(changes []*change) (commands [][]*change, others []*change) {
 	return commands, others
 }
 
-// pooled returns the pool of a connection with some changes, or else the connection.
+// pooled returns the pool to which a connection with these changes belongs, or else the connection itself.
 func pooled(connection events.Author, changes []*change) events.Author {
 	const maxBatchTime = 5 * second
 
@@ -96,6 +98,7 @@ func commandBursts(commands [][]*change) (bursts []Burst) {
 		}
 	}
 
+	// Set aside the commands that write a single key, since they may be the runs of a script.
 	scripts := map[script][][]*change{}
 	for _, command := range commands {
 		first := command[0]

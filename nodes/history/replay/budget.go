@@ -13,17 +13,18 @@ import (
 // budget bounds the memory for the lines of a list of changes. A nil budget keeps all lines.
 //
 // The first third of the limit holds lines as they come. After that, it keeps only a sample of each crowd, which is
-// many similar lines between two marks, and counts the others. A scan thus reaches the start of a bulk operation that
-// would not fit. Once a key has been kept, so are its older lines, which tell what its changes have replaced.
+// many similar lines between two marks of a node's history, and counts the others. A scan thus reaches the start of a
+// bulk operation that would not fit. Once a key has been kept, so are its older lines, which tell what its changes have
+// replaced. Those include its line in the baseline, the journal from before the scanned period.
 type budget struct {
 	limit  int64
 	copies int // of each key
 
 	mu      sync.Mutex
 	used    int64
-	whole   int64           // the allowance for the keys of the first third, on all their nodes
+	whole   int64           // the expected cost of the keys of the first third, on all their nodes
 	sampled map[string]bool // has all keys that were kept; true for those after the first third
-	lines   map[writeID]int // of all nodes, that a write of a sampled key stands for
+	lines   map[writeID]int // how many lines of all nodes a write of a sampled key stands for
 }
 
 // writeID identifies a write in both its lines and its change.
@@ -71,6 +72,7 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 		case known:
 			keep(l, 1)
 		case max(b.used, b.whole) < b.limit/3:
+			// The key's other owners will send their copies of the line too.
 			b.whole += cost(&l) * int64(b.copies)
 			b.sampled[string(l.Key)] = false
 			keep(l, 1)
@@ -138,6 +140,7 @@ func (b *budget) weigh(changes []*change) {
 
 	for _, c := range changes {
 		if lines, ok := b.lines[writeID{c.key, c.written}]; ok {
+			// The lines were counted on all nodes, and include this change's own.
 			c.omitted = float64(lines)/float64(b.copies) - 1
 		}
 	}
@@ -193,6 +196,7 @@ func splitCrowd(lines []history.Line) (runs [][]history.Line) {
 	for i := range shared {
 		shared[i] = sharedLength(lines[i].Key, lines[i+1].Key)
 	}
+	// Splitting only below the maxRuns-th smallest length gives at most maxRuns runs.
 	threshold := slices.Sorted(slices.Values(shared))[maxRuns-1]
 
 	start := 0

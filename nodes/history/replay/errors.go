@@ -27,6 +27,7 @@ func (e *UncertainError) Error() string {
 	if len(e.Keys) > maxNamed {
 		names = append(names, fmt.Sprintf("and %d more", len(e.Keys)-maxNamed))
 	}
+
 	cause := "they were written as a node crashed or slept, or while keys moved or clocks disagreed; " +
 		"choose a time or a version that dht history shows for them"
 	if e.Cause != nil {
@@ -64,6 +65,7 @@ func (e *GapError) Unwrap() error { return e.Uncertain.Cause }
 // Hides reports whether a key that the state lacks may have existed.
 func (e *GapError) Hides(key []byte) bool {
 	_, named := slices.BinarySearchFunc(e.Uncertain.Keys, key, bytes.Compare)
+	// Without the test for missing owners, any key may be hidden.
 	return named || e.unanswered == nil || e.unanswered(key)
 }
 

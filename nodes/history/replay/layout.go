@@ -13,7 +13,9 @@ import (
 // layout holds the cluster maps under which records may have been stored at some time, the oldest first.
 type layout []*placement.Map
 
-// mapsAt returns the maps that any node used before t, except those that a node had finished with a while before.
+// mapsAt returns the cluster maps that were in use at t, the oldest first. Those are the maps that any node used before
+// t, except those that some node had finished with by [history.Precision] before. layouts has the changes of maps that
+// each node has reported.
 func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster) {
 	byEpoch := map[uint64]events.Cluster{}
 	oldest := uint64(0)
@@ -22,6 +24,8 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 			if l.Earliest >= t || len(l.Maps) == 0 {
 				continue
 			}
+
+			// A node lists the earlier maps as long as keys are moving from them.
 			needed := l.Maps[0].Epoch
 			for _, m := range l.Maps {
 				byEpoch[m.Epoch] = m
@@ -32,6 +36,7 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 			}
 		}
 	}
+
 	for _, epoch := range slices.Sorted(maps.Keys(byEpoch)) {
 		if epoch >= oldest {
 			used = append(used, byEpoch[epoch])
@@ -88,7 +93,8 @@ func (l layout) owns(node string, key []byte) bool {
 	})
 }
 
-// missingOwners returns the highest number of a key's owners under any one map that are missing, or have cut the key.
+// missingOwners returns the highest number of a key's owners under any one map that are missing, or have removed the
+// key from their history.
 func (l layout) missingOwners(key []byte, missing map[string]error, thinned *thinned) (highest int) {
 	if len(missing) == 0 && len(thinned.byNode) == 0 {
 		return 0

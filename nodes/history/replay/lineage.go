@@ -10,7 +10,7 @@ import (
 )
 
 // An undo stores an old value under a new version. To tell whose value that is without comparing values, the tag of its
-// author ends with one of these separators, and names what it has reverted. Release 0.7.0 wrote none.
+// [events.Author] ends with one of these separators, and names what it has reverted. Release 0.7.0 wrote none.
 const (
 	revertsCommand = "=" // followed by the command's ID
 	revertsWriter  = "-" // a connection or [events.Anonymous], followed by the time that the undo went back to
@@ -56,10 +56,11 @@ func splitReverted(a events.Author) (operation, separator, target string) {
 // has brought back. Following the links from the last write gives the writes that the key belongs to.
 type lineage []link
 
+// link is one write of a lineage.
 type link struct {
 	author   events.Author
-	marked   int64
-	restored int // an index, or -1 for a write that is no undo or whose source is unknown
+	marked   int64 // by when the first node had stored it
+	restored int   // an index, or -1 for a write that is no undo or whose source is unknown
 }
 
 // with adds the next write.
@@ -84,6 +85,7 @@ func (l lineage) restoredBy(undo events.Author) int {
 	case "": // release 0.7.0 could revert only the last write
 		return i - 1
 	case revertsCommand:
+		// Follow earlier undos back to a write of the command, and then skip all its consecutive writes.
 		for i >= 0 && CommandID(l[i].author) != target {
 			i = l[i].restored
 		}
@@ -93,6 +95,7 @@ func (l lineage) restoredBy(undo events.Author) int {
 		return i
 	}
 
+	// The undo names no writer, only a time. Its target is the last write that is no undo, reached through the links.
 	for i >= 0 && isUndo(l[i].author) {
 		i = l[i].restored
 	}

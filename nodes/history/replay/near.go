@@ -7,6 +7,10 @@ import (
 	"dht/nodes/history"
 )
 
+// This file implements [Selection.Near]. A write is near if a past [state] lacks it, although it may have been
+// acknowledged just before the state's time. That happens if no node had covered it with a mark yet; see package
+// history.
+
 // nearUntil returns the time before which a write may have preceded the moment that somebody noted as at. A time in
 // whole seconds has probably been rounded down.
 func nearUntil(at int64) int64 {
@@ -30,6 +34,7 @@ func (s *state) reportNear(sel Selection, all transactions) {
 		return
 	}
 
+	// Add the keys that have only later lines, so that selected returns them.
 	for name := range s.later {
 		s.key([]byte(name))
 	}
@@ -40,6 +45,7 @@ func (s *state) reportNear(sel Selection, all transactions) {
 	}
 }
 
+// hasNearWrite reports whether a near write or transaction would give a key another value than it has in the state.
 func (s *state) hasNearWrite(name []byte, all transactions) bool {
 	k := s.key(name)
 	value := all.resolve(k.chosen)

@@ -2,7 +2,8 @@ package replay
 
 import "dht/nodes/history"
 
-// owners tells which nodes owned the keys at some time, and how many of them must show a record.
+// owners tells which nodes owned the keys at some time, and how many of them must show a record. An owner is missing if
+// it could not answer, or has removed the key from its history; see [thinned].
 type owners struct {
 	layout               layout
 	missing              map[string]error // the nodes that could not answer
@@ -15,7 +16,8 @@ func (o *owners) missingOwners(key []byte) int {
 	return o.layout.missingOwners(key, o.missing, &o.thinned)
 }
 
-// hasGap reports whether there may be keys with a prefix that no node has named.
+// hasGap reports whether there may be keys with a prefix that no node has named, because too many of their owners are
+// missing.
 func (o *owners) hasGap(prefix []byte) bool {
 	lacksOwners := func(prefix []byte, missing map[string]error) bool {
 		// Any quorum includes a node that has answered, so every acknowledged write has been seen.
@@ -23,6 +25,7 @@ func (o *owners) hasGap(prefix []byte) bool {
 		return !sawAll && !o.layout.covers(prefix, missing)
 	}
 
+	// A cut of one key names it, so that key is uncertain instead. Wider cuts may hide keys.
 	for _, c := range o.thinned.within(Selection{Prefix: prefix}) {
 		if c.Scope != history.ScopeKey && lacksOwners(c.Name, o.thinned.missingFor(c, o.missing)) {
 			return true

@@ -26,6 +26,7 @@ type Undo struct {
 	Reinstated func(key []byte, version events.Version)
 }
 
+// selects reports whether v is one of the writes to undo, provided that it is later than the past state.
 func (u *Undo) selects(v *version) bool {
 	return v.first().Earliest < u.Until.UnixMilli() && standsFor(u.Author, v.Author)
 }
@@ -74,6 +75,7 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 	if err != nil {
 		return err
 	}
+
 	s.replaced = map[string]*version{}
 	for name, vs := range records {
 		vs = foldCopies(vs)
@@ -89,8 +91,8 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 // foundFunc is the type of [Undo.Found].
 type foundFunc = func(key []byte, version events.Version, overwritten bool)
 
-// skipReverted returns the records of a key up to the write of the author that undos have brought back, or else all.
-// It also returns the function that reports the key.
+// skipReverted returns the records of a key up to the write of the author that undos have brought back (see [lineage]),
+// or else all. It also returns the function that reports the key.
 func (s *state) skipReverted(u *Undo, vs versions) (versions, foundFunc) {
 	var writes lineage
 	for _, v := range vs {
@@ -114,8 +116,9 @@ func (v *version) left() events.Version {
 	return v.Writing()
 }
 
-// noteUndo examines the records of one key. Of several writes, an undo reverts the last ones, back to a value of
-// somebody else. A record with fewer than minHolders is from a write that has failed.
+// noteUndo examines the records of one key, the newest first. It reports the author's last write. An undo reverts that
+// and the author's writes directly before it. If they have replaced a record that is newer than the past state,
+// noteUndo saves it in s.replaced. A record with fewer than minHolders is from a write that has failed.
 func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, minHolders int) {
 	found := false
 	for i, v := range slices.Backward(vs) {

@@ -18,10 +18,11 @@ type Writes struct {
 	layout  layout // the maps at that time and now
 	quorum  int
 	missing map[string]error
-	thinned thinned
+	thinned thinned // the keys that nodes have removed from their history
 }
 
-// keyWrites holds the newest records of one key, without their keys and values.
+// keyWrites holds the newest records of one key, without their keys and values. A record is marked by a time if the
+// [history.Interval] of its line has ended by then.
 type keyWrites struct {
 	before    events.Record // marked by the time
 	value     events.Record // marked later
@@ -39,6 +40,8 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	if len(scan.layouts) == 0 {
 		return nil, noAnswer(scan.missing)
 	}
+
+	// The owners under both the map of that time and the present one may have seen writes.
 	then := mapsAt(scan.layouts, since)
 	used := slices.Concat(then, mapsAt(scan.layouts, math.MaxInt64))
 	var err error
@@ -50,6 +53,7 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	scan.run(w.layout.nodes()) // some may have left the cluster
 	w.missing = scan.missing
 	w.thinned = scan.thinned
@@ -61,9 +65,11 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 
 func (w *Writes) add(_ string, page *history.Page) error {
 	for _, line := range page.Lines {
+		// Neither a dropped key nor a transaction's lock is a write.
 		if !line.Known() || line.IsIntent() {
 			continue
 		}
+
 		key := w.keys[string(line.Key)]
 		if key == nil {
 			key = new(keyWrites)
@@ -100,6 +106,7 @@ func (w *Writes) Has(name []byte) (bool, error) {
 	if key == nil {
 		return false, nil
 	}
+
 	isWrite := func(r *events.Record) bool {
 		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
 	}

@@ -7,11 +7,16 @@ import (
 	"dht/nodes/history"
 )
 
-// run is a period whose length the node has measured itself, usually the life of one process. The wall clocks may have
-// jumped during it. Each of their shifts is a hypothesis about which time was right, and dates the whole run.
+// run is a stretch of time whose length the node has measured itself, usually the life of one process. So one right
+// wall time dates all of it.
+//
+// The wall clocks may have jumped during a run. A shift is the sum of their jumps up to some moment (see
+// [history.ClockReading]). Each shift is a hypothesis: the wall clocks were right while they had it. The functions in
+// this file refute the hypotheses that contradict other runs. The remaining ones bound the true time; see [run.span].
+// docs/design/history.md has a table of the cases.
 type run struct {
 	periods []period
-	current bool
+	current bool // it goes on until now
 
 	// The run overlaps another, so none of its shifts may be right.
 	mayBeEarlier, mayBeLater bool
@@ -25,10 +30,12 @@ type period struct {
 }
 
 // correction returns what must be added to the expiry clock during p, if the wall clocks were right at a shift.
+// Subtracting Offset gives the wall time as it was then, and the difference of the shifts applies the jumps in between.
 func (p period) correction(shift int64) int64 { return shift - p.Shift - p.Offset }
 
 func (r *run) last() period { return r.periods[len(r.periods)-1] }
 
+// start and end return the wall times at which the run began and ended, if the given shift is right.
 func (r *run) start(shift int64) int64 { return r.periods[0].Time + r.periods[0].correction(shift) }
 
 func (r *run) end(shift int64) int64 { return r.last().end + r.last().correction(shift) }
@@ -40,16 +47,19 @@ func runsOf(readings []history.ClockReading, now int64) (runs []*run) {
 		p := period{ClockReading: reading, end: now}
 		isLast := i == len(readings)-1
 		if !isLast {
+			// A period ends before the step or the downtime that precedes the next reading.
 			p.end = readings[i+1].Time - readings[i+1].Skipped
 		}
 		p.end = max(p.end, p.Time)
 		process = append(process, p)
 		cancelExcursion(process)
+
 		if isLast || readings[i+1].Run != reading.Run {
 			runs = append(runs, splitAtPauses(process)...)
 			process = nil
 		}
 	}
+
 	runs[len(runs)-1].current = true
 	return runs
 }
@@ -105,7 +115,8 @@ func (r *run) finalShift() (shift int64, ok bool) {
 	return shifts[len(shifts)-1], true
 }
 
-// trusted reports whether the last shift counts as right: the user can check it, or it has lasted for a long time.
+// trusted reports whether the last shift counts as right: it is the present one, which the user can check, or it has
+// lasted for trustedAfter.
 func (r *run) trusted() bool {
 	last := r.last()
 	first := slices.IndexFunc(r.periods, func(p period) bool { return p.Shift == last.Shift })
@@ -150,12 +161,14 @@ func doubtOverlaps(runs []*run) {
 		*run
 		end int64
 	}
+	// Compare each run with all earlier ones, each dated by its final shift.
 	var earlier []dated
 	for _, r := range runs {
 		final, ok := r.finalShift()
 		if !ok || r.current {
 			continue
 		}
+
 		for _, before := range earlier {
 			if before.end <= r.start(final)+tolerance {
 				continue
@@ -167,6 +180,7 @@ func doubtOverlaps(runs []*run) {
 				r.mayBeLater = true
 			}
 		}
+
 		earlier = append(earlier, dated{r, r.end(final)})
 	}
 }
@@ -183,7 +197,7 @@ func doubtOldest(runs []*run) {
 	}
 }
 
-// span returns the range of true times for period i.
+// span returns the range of true times for period i. It is unbounded if all shifts are refuted.
 func (r *run) span(i int) span {
 	p := r.periods[i]
 	s := span{from: p.Time, to: p.end, low: -unbounded, high: unbounded}
@@ -191,17 +205,20 @@ func (r *run) span(i int) span {
 	if len(all) == 0 {
 		return s
 	}
+
 	// A jump forward is a correction or the end of a pause. Both leave the later periods right.
 	later := r.shifts(i)
 	if len(later) == 0 {
 		later = all
 	}
 	lowest := slices.Min(later)
+
 	// A jump back is a correction, unless the machine has overestimated a sleep.
 	highest := slices.Max(all)
 	if last := r.last(); r.trusted() {
 		highest = min(slices.Max(later), last.Shift+last.Slept-p.Slept)
 	}
+
 	if !r.mayBeEarlier {
 		s.low = p.correction(lowest)
 	}

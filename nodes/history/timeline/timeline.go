@@ -1,9 +1,12 @@
 // Package timeline translates the times in a node's history to the time on the user's watch.
 //
-// Marks use the expiry clock, which never goes back. It is behind after a boot without a clock, and stays ahead once
-// the wall clocks have been ahead. A [Tracker] records how the two relate. A [Timeline] assumes that most wall clocks
-// are right now, and works back from there. Where the readings allow several times, it widens the intervals of the
-// lines, so that package replay reports their keys as uncertain. See docs/design/history.md.
+// A node dates its history by marks (see package history), which use the expiry clock. That clock never goes back. It
+// is behind after a boot without a clock, and stays ahead once the wall clocks have been ahead. On the node, a
+// [Tracker] takes readings of how the two relate. On the client, a [Timeline] assumes that most wall clocks are right
+// now, and works back from there. Where the readings allow several times, it widens the intervals of the lines, so that
+// package replay reports their keys as uncertain. See docs/design/history.md.
+//
+// Read tracker.go first, then timeline.go, and run.go for how the readings are judged.
 package timeline
 
 import (
@@ -21,7 +24,7 @@ const (
 	tolerance = 1500
 	// maxDrift is the error of a recorded offset that causes a new reading.
 	maxDrift = 500
-	// trustedAfter is how long wall clocks can be wrong without being corrected.
+	// trustedAfter is how long wall clocks must have run without a jump to count as right.
 	trustedAfter = int64(24 * time.Hour / time.Millisecond)
 	// unbounded exceeds every time, and sums of a few do not overflow.
 	unbounded = 1 << 50
@@ -30,7 +33,8 @@ const (
 // Timeline maps one node's expiry clock to wall time. Both are in Unix milliseconds. The zero Timeline changes nothing.
 type Timeline struct{ spans []span }
 
-// span is a range of the expiry clock without a step.
+// span is a range of the expiry clock without a step. A time t in it is a wall time between t+low and t+high, limited
+// to the range from floor to ceiling.
 type span struct {
 	from, to       int64 // on the expiry clock
 	low, high      int64 // bounds on what must be added to it
@@ -42,6 +46,8 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	if len(readings) == 0 {
 		return Timeline{}
 	}
+
+	// Rule out the wall times that contradict each other, and note where doubt remains; see [run].
 	runs := runsOf(readings, now)
 	refuteAhead(runs)
 	refuteBehind(runs)
@@ -55,6 +61,7 @@ func New(readings []history.ClockReading, now int64) Timeline {
 		}
 	}
 	spans[len(spans)-1].to = unbounded
+
 	// Release 0.4.0 took no readings. If the expiry clock was ahead afterwards, it is unknown since when.
 	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].low)}
 	return Timeline{ordered(slices.Insert(spans, 0, before))}
@@ -63,6 +70,7 @@ func New(readings []history.ClockReading, now int64) Timeline {
 // ordered sets the floors and ceilings so that wall time never decreases. A span without a bound of its own must
 // fit between its neighbours.
 func ordered(spans []span) []span {
+	// A span ends at the latest when the next one begins.
 	ceiling := int64(math.MaxInt64)
 	for i := len(spans) - 1; i >= 0; i-- {
 		s := &spans[i]
@@ -73,6 +81,8 @@ func ordered(spans []span) []span {
 		}
 		ceiling = s.latest(s.from)
 	}
+
+	// Likewise, it begins at the earliest when the previous one ends.
 	floor := int64(1)
 	for i := range spans {
 		s := &spans[i]
@@ -85,12 +95,14 @@ func ordered(spans []span) []span {
 	return spans
 }
 
+// earliest and latest bound the wall time at which the expiry clock showed a time.
 func (s span) earliest(expiry int64) int64 {
 	return max(s.floor, min(min(expiry, s.to)+s.low, s.ceiling))
 }
 
 func (s span) latest(expiry int64) int64 { return max(1, min(expiry+s.high, s.ceiling)) }
 
+// spanAt returns the last span that begins by the given time.
 func (t Timeline) spanAt(expiry int64) span {
 	if len(t.spans) == 0 {
 		return span{to: unbounded, ceiling: unbounded}
@@ -99,7 +111,8 @@ func (t Timeline) spanAt(expiry int64) span {
 	return t.spans[max(next-1, 0)]
 }
 
-// earliest returns the earliest wall time at which the expiry clock can have shown a time. It keeps 0.
+// earliest returns the earliest wall time at which the expiry clock can have shown a time. 0, which pages use for a
+// missing time, stays 0.
 func (t Timeline) earliest(expiry int64) int64 {
 	if expiry == 0 {
 		return 0
@@ -123,6 +136,8 @@ func invert(f func(int64) int64, wall int64) int64 {
 	if wall <= 0 || wall >= unbounded {
 		return wall
 	}
+
+	// f never decreases, so do a binary search, one bit at a time.
 	var found int64
 	for bit := int64(unbounded / 2); bit > 0; bit /= 2 {
 		if f(found+bit) <= wall {
