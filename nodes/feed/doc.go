@@ -2,11 +2,12 @@
 // have missed one. Watches, mirrors, keyspace notifications and client tracking are all built on it.
 //
 // Each node's [Source] sends each subscriber a numbered stream of its votes, the records that it has stored, with
-// progress markers in between. The subscriber's [Follower] detects gaps and silence in those streams, and acts as a
-// Paxos learner: a vote becomes a change when a quorum of the key's owners has cast it.
+// progress markers in between: messages without votes, which show that nothing is missing so far. The subscriber's
+// [Follower] detects gaps and silence in those streams, and acts as a Paxos learner: a vote becomes a change when a
+// quorum of the key's owners has cast it. A change that may have been missed is always reported as a [Loss].
 //
 // The package has no sockets, goroutines or clocks; package natsfeed connects it to the bus. docs/design/events.md
-// explains the protocol.
+// explains the protocol. Read feed.go first, for the messages, and then source.go, follower.go and learner.go.
 //
 // # Copies, moves and expiry
 //

@@ -46,7 +46,8 @@ const (
 	Unsure Kind = "unsure"
 )
 
-// Message is one message of a stream. One without votes is a progress marker.
+// Message is one message of a stream, which a node's [Source] sends to one subscriber. One without votes is a progress
+// marker: it shows that the subscriber has missed nothing so far, or how much.
 type Message struct {
 	Node   string         `json:"node"`
 	Stream events.Version `json:"stream"` // changes when the node restarts or has forgotten the subscriber
@@ -76,18 +77,21 @@ func (v *Vote) encode() []byte {
 	return text
 }
 
+// appendTo appends the encoded message. It splices the votes in by hand, so that their cached encodings are used.
 func (m *Message) appendTo(data []byte) []byte {
 	head := *m
 	head.Votes = nil
 	text, _ := json.Marshal(&head) // these fields always encode
 	data = append(data, text...)
 	if len(m.Votes) > 0 {
+		// Reopen the object by dropping its closing brace. The last comma is dropped likewise.
 		data = append(data[:len(data)-1], votesField...)
 		for i := range m.Votes {
 			data = append(append(data, m.Votes[i].encode()...), ',')
 		}
 		data = append(data[:len(data)-1], "]}"...)
 	}
+
 	data = append(data, '\n')
 	for i := range m.Votes {
 		if m.Votes[i].Sent {
@@ -103,6 +107,7 @@ func Decode(data []byte) (m Message, err error) {
 	if !found {
 		values = []byte{} // an empty value that was sent is not nil
 	}
+
 	m, ok := parseWrites(head)
 	if !ok {
 		err = json.Unmarshal(head, &m)
@@ -113,6 +118,8 @@ func Decode(data []byte) (m Message, err error) {
 	if m.Node == "" || m.Stream.IsZero() {
 		return Message{}, fmt.Errorf("%w: decode feed message: it names no node or stream", events.ErrBadRequest)
 	}
+
+	// The values follow the line in the order of their votes.
 	for i := range m.Votes {
 		v := &m.Votes[i]
 		v.Node = m.Node

@@ -13,9 +13,9 @@ const (
 	maxPendingBytes = 64 << 20 // of the values of open votes
 
 	readAfter     = 500 * time.Millisecond // a write without a quorum of votes is then looked up
-	readInterval  = time.Second
-	giveUpAfter   = 10 * time.Second // on a write that is neither chosen nor replaced
-	suspectWithin = 3 * time.Second  // a suspect copy must turn out to be a change, or a loss is reported
+	readInterval  = time.Second            // between reads of one key
+	giveUpAfter   = 10 * time.Second       // on a write that is neither chosen nor replaced
+	suspectWithin = 3 * time.Second        // a suspect copy must turn out to be a change, or a loss is reported
 )
 
 // State is what a quorum read found under a key.
@@ -25,30 +25,34 @@ type State struct {
 	Err     error // why the key could not be read
 }
 
-// learner turns votes into changes. It reports the changes of one key in the order of their versions, each once. A
-// version whose quorum arrives after that of a newer one is skipped.
+// learner turns votes into changes. A version is chosen once a quorum of the key's owners has voted for it under one
+// ballot. Until it is reported, it is a [candidate], and its votes are open. The learner reports the changes of one key
+// in the order of their versions, each once. A version whose quorum arrives after that of a newer one is skipped.
 //
 // A chosen write always has a vote in some intact stream, but its other votes may be in broken ones. So a write that
 // stays short of a quorum is decided by reading the key.
+//
+// Not every chosen version is a change: owners also vote when they merely receive a copy of an old record.
 type learner struct {
 	changed func(Change)
 
 	keys    map[string]*keyState
-	order   []string             // the keys of keys, oldest first
+	order   []string             // the names in keys, oldest first, for eviction
 	pending map[string]*keyState // those with a candidate that must be decided
 	bytes   int                  // of the candidates' values
 }
 
+// keyState is what the learner remembers of one key.
 type keyState struct {
-	decided    position     // of the last change that was reported
-	candidates []*candidate // newer versions, in ascending order
-	readAt     time.Duration
+	decided    position      // of the last change that was reported
+	candidates []*candidate  // newer versions, in ascending order
+	readAt     time.Duration // when due last returned the key
 }
 
 // position orders the changes of a key. The expiry of a value follows its put.
 type position struct {
 	version events.Version
-	gone    bool
+	gone    bool // a delete or an expiry
 }
 
 func positionOf(c *Change) position { return position{c.Version, c.Type != events.EventPut} }
@@ -67,12 +71,12 @@ func (p position) compare(q position) int {
 type candidate struct {
 	Change
 	voters  []voter
-	since   time.Duration
-	copies  int  // owners that lacked it before a read or repair
-	quorum  bool // some ballot has a quorum of votes
-	isNew   bool // it was not chosen before the subscription, so it is a change once it is chosen
-	suspect bool // it is a copy whose write may be hidden in a gap of some stream
-	exact   bool // a read confirms it only if it finds no newer tombstone
+	since   time.Duration // when its first vote arrived
+	copies  int           // owners that lacked it before a read or repair
+	quorum  bool          // some ballot has a quorum of votes
+	isNew   bool          // it was not chosen before the subscription, so it is a change once it is chosen
+	suspect bool          // it is a copy whose write may be hidden in a gap of some stream
+	exact   bool          // an unsure expiry, which a read confirms only if it finds no newer tombstone
 }
 
 type voter struct {
@@ -91,9 +95,11 @@ func (l *learner) reset() {
 // if the learner is out of memory, and has forgotten a vote that matters.
 func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	k, ok := l.stateOf(v.Key, now)
+	// A late vote for a change that has been reported, or for an older one.
 	if positionOf(&v.Change).compare(k.decided) <= 0 {
 		return ok
 	}
+
 	i, found := slices.BinarySearchFunc(k.candidates, positionOf(&v.Change),
 		func(c *candidate, p position) int { return positionOf(&c.Change).compare(p) })
 	if !found {
@@ -101,11 +107,13 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 		l.bytes += len(v.Value)
 	}
 	c := k.candidates[i]
+	// Only some votes carry the value.
 	if c.Value == nil && v.Value != nil {
 		c.Value = v.Value
 		c.Touch = v.Touch
 		l.bytes += len(v.Value)
 	}
+
 	c.count(v)
 	c.isNew = c.isNew || isNew
 	switch {
@@ -117,7 +125,9 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	return ok && l.bytes <= maxPendingBytes && len(k.candidates) <= maxCandidates
 }
 
+// count adds a vote to the candidate. Each node counts once for each ballot.
 func (c *candidate) count(v *Vote) {
+	// An unsure expiry never counts toward a quorum. Only a read confirms it.
 	if v.Kind == Unsure {
 		c.exact = v.Owners == 0 // with several copies, the read itself writes a tombstone
 		return
@@ -126,6 +136,7 @@ func (c *candidate) count(v *Vote) {
 		return
 	}
 	c.voters = append(c.voters, voter{v.Node, v.Ballot})
+
 	agree := 0
 	need := v.Owners/2 + 1
 	for _, other := range c.voters {
@@ -133,6 +144,7 @@ func (c *candidate) count(v *Vote) {
 			agree++
 		}
 	}
+
 	if v.Kind == Copy {
 		c.copies++
 	}
@@ -151,9 +163,11 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) 
 	if k != nil {
 		return k, true
 	}
+
 	ok = true
 	if len(l.order) >= maxRecentKeys {
 		oldest := l.keys[l.order[0]]
+		// An expiry is not marked as new, but becomes a change if its other votes still arrive.
 		ok = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
 			recentExpiry := c.Type == events.EventExpire && now-c.since < giveUpAfter
 			return c.isNew || c.suspect || recentExpiry
@@ -162,6 +176,7 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) 
 		delete(l.keys, l.order[0])
 		l.order = l.order[1:]
 	}
+
 	name := string(key)
 	k = &keyState{}
 	l.keys[name] = k
@@ -185,6 +200,7 @@ func (l *learner) drop(k *keyState, n int) {
 	for _, c := range k.candidates[:n] {
 		l.bytes -= len(c.Value)
 	}
+
 	key := k.candidates[0].Key
 	k.candidates = slices.Delete(k.candidates, 0, n)
 	if !slices.ContainsFunc(k.candidates, func(c *candidate) bool { return c.isNew || c.suspect }) {
@@ -225,6 +241,8 @@ func (l *learner) resolve(key []byte, s State) {
 	if k == nil {
 		return
 	}
+
+	// Find the newest candidate that the read confirms, or shows to be obsolete.
 	for i, c := range slices.Backward(k.candidates) {
 		live := c.Type == events.EventPut
 		replaced := c.Version.Compare(s.Version) < 0

@@ -17,10 +17,13 @@ const votesField = `,"votes":[`
 func parseWrites(text []byte) (m Message, ok bool) {
 	head, rest, _ := bytes.Cut(text, []byte(votesField))
 	p := parser{rest: rest}
+	// Each vote has one opening brace. The limit keeps malformed input from causing a large allocation.
 	votes := make([]Vote, 0, min(bytes.Count(rest, []byte("{")), maxMessageBytes/voteOverhead))
 	for more := true; more; more = !p.failed && p.skip(",") {
 		votes = append(votes, p.vote())
 	}
+
+	// The fields before the votes occur once, so package json is fast enough for them.
 	if p.failed || string(p.rest) != "]}" || json.Unmarshal(append(bytes.Clone(head), '}'), &m) != nil {
 		return Message{}, false
 	}
@@ -28,12 +31,14 @@ func parseWrites(text []byte) (m Message, ok bool) {
 	return m, true
 }
 
-// parser reads fields in a fixed order. Its methods return zero for a field that is absent.
+// parser reads JSON fields in a fixed order. Its methods return zero for a field that is absent. After anything
+// unexpected, failed stays set, and the results must be discarded.
 type parser struct {
 	rest   []byte
 	failed bool
 }
 
+// vote reads the fields of a [Vote] in the order of their declaration. A kind or an expiry makes it fail.
 func (p *parser) vote() (v Vote) {
 	p.check(p.skip(`{`) && v.ID.UnmarshalText(p.text(`"id":"`)) == nil && !v.ID.IsZero())
 	v.Type = events.EventPut
@@ -54,6 +59,7 @@ func (p *parser) vote() (v Vote) {
 	return v
 }
 
+// check makes the parser fail unless ok is true.
 func (p *parser) check(ok bool) { p.failed = p.failed || !ok }
 
 func (p *parser) skip(prefix string) (found bool) {

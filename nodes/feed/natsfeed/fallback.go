@@ -12,22 +12,25 @@ import (
 )
 
 // fallback follows the nodes that send no stream: those of release 0.2.0 and earlier, and all of them if the NATS
-// server forbids the request. It takes their plain events for votes, and their heartbeats for markers. Those are not
-// numbered, so it assumes a gap whenever a heartbeat is missing or the connection was lost.
+// server forbids the request. It makes up the messages of a stream (see [feed.Message]): a plain event becomes a vote,
+// and a heartbeat a progress marker. Those are not numbered, so it assumes a gap whenever a heartbeat is missing or the
+// connection was lost. Only the subscription's goroutine uses it.
 type fallback struct {
 	s          *Subscription
 	nodes      map[string]*oldNode
 	messages   chan *nats.Msg // nil until there is such a node
-	reconnects uint64
+	reconnects uint64         // of the connection, at the last check
 }
 
+// oldNode is a node that is followed by its plain events.
 type oldNode struct {
 	events, beats *nats.Subscription
-	last          feed.Message // the latest marker
-	heardAt       time.Duration
-	dropped       int // events that did not fit into the channel
+	last          feed.Message  // the latest marker
+	heardAt       time.Duration // when the last heartbeat arrived
+	dropped       int           // events that did not fit into the channel
 }
 
+// maxOldNodes bounds the subscriptions, since a reply may name any node.
 const maxOldNodes = 4096
 
 // receiveAnswer handles a reply that is not part of a stream, and therefore comes from a node without a feed.
@@ -47,18 +50,21 @@ func (f *fallback) add(name string, epoch uint64) {
 	if f.messages == nil {
 		f.messages = make(chan *nats.Msg, maxMessages)
 	}
+
 	n := &oldNode{last: feed.Message{Node: name, Epoch: epoch}, heardAt: s.clock.Elapsed()}
 	var err error
 	n.beats, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Beat(name), f.messages)
 	if err != nil {
 		return
 	}
-	// Last, because only the last refusal is known. All types, because any event may report losses.
+	// Subscribe to the events last, because the NATS client remembers only the last refusal. Take all types, because
+	// any event may report losses.
 	n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), f.messages)
 	if err != nil {
 		_ = n.beats.Unsubscribe()
 		return
 	}
+
 	f.nodes[name] = n
 	f.reconnects = s.o.Conn.Stats().Reconnects
 	s.flush()
@@ -90,9 +96,11 @@ func (f *fallback) needs(subject string) bool {
 	return false
 }
 
+// tick adds nodes if necessary, and reports gaps that no message would show.
 func (f *fallback) tick() {
 	s := f.s
 	now := f.s.clock.Elapsed()
+	// If the server has forbidden every kind of request, no node answers, so follow all of them.
 	if m := s.follower.Map(); m != nil && len(s.ops) == 0 {
 		for _, name := range m.Names(nil) {
 			f.add(name, m.Epoch())
@@ -101,6 +109,7 @@ func (f *fallback) tick() {
 	if len(f.nodes) == 0 {
 		return
 	}
+
 	reconnects := s.o.Conn.Stats().Reconnects
 	for name, n := range f.nodes {
 		if reconnects != f.reconnects {
@@ -134,9 +143,10 @@ func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
 	switch {
 	case e.Type == events.EventUp:
 		s.follower.Skip(e.Node, 0, now, e.Node+" has restarted")
-	case e.Lost > 0 && e.Type != events.EventLost: // that type counts answers
+	case e.Lost > 0 && e.Type != events.EventLost: // in an EventLost, Lost counts answers, and not events
 		s.follower.Skip(e.Node, e.Lost, now, e.Node+" had more events than it could publish")
 	}
+
 	changes := []events.EventType{events.EventPut, events.EventDelete, events.EventExpire}
 	if !slices.Contains(changes, e.Type) || !bytes.HasPrefix(e.Key, s.o.Prefix) {
 		return
@@ -146,6 +156,8 @@ func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
 	if m := s.follower.Map(); m != nil && m.Copies() > 1 {
 		v.Owners = int(m.Copies())
 	}
+
+	// An event does not show that the stream is complete, so its time stays that of the last heartbeat.
 	message := n.last
 	message.Votes = []feed.Vote{v}
 	s.follower.Receive(&message, n.heardAt, now)
@@ -155,9 +167,11 @@ func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
 func (f *fallback) receiveHeartbeat(n *oldNode, b *events.Beat) {
 	s := f.s
 	now := f.s.clock.Elapsed()
+	// A heartbeat that is three quarters of a second late counts as missing.
 	if now-n.heardAt > b.BeatInterval.Duration()+events.BeatEvery*3/4 {
 		s.follower.Skip(b.Node, 0, now, b.Node+" was out of reach")
 	}
+
 	n.heardAt = now
 	n.last.Stream = b.Run
 	n.last.Epoch = b.Map.Epoch
