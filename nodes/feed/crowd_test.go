@@ -103,26 +103,30 @@ func TestSource_WaitsForAcknowledgments(t *testing.T) {
 
 func TestFollower_WaitsForLateVotes(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
-		w := newHarness(t, 3)
-		for _, m := range w.streams {
-			m.Streams = 1000
+		h, a, b, c := newHarness(t, 3)
+		for _, n := range []*fakeNode{a, b, c} {
+			n.next.Streams = 1000
 		}
-		w.Start()
-		w.send("abc")
-		w.now += 250 * time.Millisecond
-		w.send("a", put(2))
-		w.advance(2*time.Second, "a")
-		if keys, probes := w.Undecided(w.now), w.Tick(w.now+750*time.Millisecond); len(keys)+len(probes) > 0 {
+		h.Start()
+		sendMarkers(a, b, c)
+
+		h.now += 250 * time.Millisecond
+		a.send(put(2))
+		h.advance(2*time.Second, a)
+		if keys, probes := h.Undecided(h.now), h.Tick(h.now+750*time.Millisecond); len(keys)+len(probes) > 0 {
 			t.Errorf("it reads %q and probes %q, which adds to the load of late nodes", keys, probes)
 		}
-		w.advance(20*time.Second, "a")
-		w.want("behind 0")
-		want := []string{"lost 0", "put k 2"}
+		h.advance(20*time.Second, a)
+		h.wantReports(ongoingLoss)
+
+		// The late vote completes the write, unless a restart has made the follower forget the first one.
+		want := []report{possibleLoss, changeOf(put(2))}
 		if restarted {
-			w.stream("b").Stream, want = version(2), want[:1]
+			b.restart()
+			want = []report{possibleLoss}
 		}
-		w.send("b", put(2))
-		w.want(want...)
+		b.send(put(2))
+		h.wantReports(want...)
 	}
 }
 

@@ -3,8 +3,6 @@ package feed_test
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,316 +11,255 @@ import (
 	"dht/nodes/placement"
 )
 
-// harness is a follower with scripted nodes.
-type harness struct {
-	*feed.Follower
-	t       *testing.T
-	now     time.Duration
-	copies  int
-	streams map[string]*feed.Message
-	got     []string
-}
+// Most of these tests play the nodes of a cluster for a follower; see harness_test.go. put(n), deletion(n) and
+// expiry(n) are votes for version n of one key. The nodes that are not passed to advance are silent meanwhile, and a
+// stream breaks after four seconds of silence.
 
-// settled is the list of earlier maps when no map change is in progress.
-var settled = []*placement.Map{}
-
-func version(n int) (v events.Version) {
-	v[6], v[8], v[15] = 0x70, 0x80, byte(n) // a UUIDv7
-	return v
-}
-
-func mapOf(t *testing.T, epoch uint64, copies int, names ...string) *placement.Map {
-	t.Helper()
-	c := events.Cluster{Name: "test", Epoch: epoch, Copies: events.Copies(copies)}
-	for _, name := range names {
-		c.Nodes = append(c.Nodes, events.Member{Name: name, Rule: "otherwise"})
-	}
-	m, err := placement.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
-}
-
-// newHarness starts a follower of the nodes a, b and c.
-func newHarness(t *testing.T, copies int, lacks ...func(*feed.Change) bool) *harness {
-	w := &harness{t: t, copies: copies, streams: map[string]*feed.Message{}}
-	h := feed.Handler{
-		Change: func(c feed.Change) { w.got = append(w.got, fmt.Sprintf("%s %s %d", c.Type, c.Key, c.Version[15])) },
-		Behind: func(l feed.Loss) {
-			w.got = append(w.got, fmt.Sprintf("%s %d", map[bool]string{true: "behind", false: "lost"}[l.Ongoing], l.Changes))
-		}}
-	if len(lacks) > 0 {
-		h.Lacks = lacks[0]
-	}
-	w.Follower = feed.NewFollower(h, []byte("k"))
-	w.SetMap(mapOf(t, 1, copies, "a", "b", "c"), settled, 0)
-	w.send("abc")
-	w.Start()
-	w.advance(5*time.Second, "abc")
-	return w
-}
-
-func (w *harness) stream(node string) *feed.Message {
-	if w.streams[node] == nil {
-		w.streams[node] = &feed.Message{Node: node, Stream: version(1), Epoch: 1}
-	}
-	return w.streams[node]
-}
-
-// send delivers one message from each of the nodes, whose names are single letters.
-func (w *harness) send(nodes string, votes ...feed.Vote) {
-	for _, node := range strings.Split(nodes, "") {
-		m := *w.stream(node)
-		for _, v := range votes {
-			if v.Node = node; w.copies > 1 {
-				v.Owners = w.copies
-			}
-			m.Votes = append(m.Votes, v)
-		}
-		w.stream(node).Seq += uint64(len(votes))
-		w.Receive(&m, w.now, w.now)
-	}
-}
-
-// advance moves the time forward while the given nodes send markers.
-func (w *harness) advance(d time.Duration, nodes string) {
-	for end := w.now + d; w.now < end; {
-		w.now += 250 * time.Millisecond
-		if w.now%time.Second == 0 {
-			w.send(nodes)
-		}
-		w.Tick(w.now)
-	}
-}
-
-func (w *harness) want(reports ...string) {
-	w.t.Helper()
-	if !slices.Equal(w.got, reports) {
-		w.t.Errorf("at %v the follower reports %q, want %q", w.now, w.got, reports)
-	}
-	w.got = nil
-}
-
-// read answers the follower's request to read key k.
-func (w *harness) read(state feed.State) {
-	w.t.Helper()
-	keys := w.Undecided(w.now)
-	if len(keys) != 1 || string(keys[0]) != "k" {
-		w.t.Fatalf("the follower wants to read %q, want k", keys)
-	}
-	w.Resolve(keys, []feed.State{state})
-}
-
-func vote(kind feed.Kind, t events.EventType, n int) feed.Vote {
-	return feed.Vote{Kind: kind, Change: feed.Change{Type: t, Key: []byte("k"), Version: version(n)}}
-}
-
-func put(n int) feed.Vote { return vote(feed.Write, events.EventPut, n) }
-
-func under(ballot int, v feed.Vote) feed.Vote {
-	v.Ballot = version(ballot)
-	return v
-}
-
+// At one copy, every vote is a change, and every gap in a stream is a loss.
 func TestFollower_OneCopy(t *testing.T) {
-	w := newHarness(t, 1)
-	w.send("a", put(1), vote(feed.Write, events.EventDelete, 2), put(3), vote(feed.Write, events.EventExpire, 3))
-	w.want("put k 1", "delete k 2", "put k 3", "expire k 3")
+	h, a, b, c := newHarness(t, 1)
+	a.send(put(1), deletion(2), put(3), expiry(3))
+	h.wantReports(changeOf(put(1)), changeOf(deletion(2)), changeOf(put(3)), changeOf(expiry(3)))
 
-	w.stream("a").Seq += 7 // a marker shows the gap, although no later change comes
-	w.send("a")
-	w.want("lost 7")
+	// A marker shows the gap, although no later change comes.
+	a.dropVotes(7)
+	sendMarkers(a)
+	h.wantReports(lossOf(7))
 
-	w.stream("b").Stream = version(2)
-	w.send("b")
-	w.want("lost 0")
+	b.restart()
+	sendMarkers(b)
+	h.wantReports(possibleLoss)
 
-	w.advance(3750*time.Millisecond, "ab")
-	w.want()
-	if until := w.CompleteUntil(); until != w.now+250*time.Millisecond {
-		t.Errorf("complete until %v at %v", until, w.now)
+	// c may be silent for just under four seconds.
+	h.advance(3750*time.Millisecond, a, b)
+	h.wantNoReports()
+	if until := h.CompleteUntil(); until != h.now+250*time.Millisecond {
+		t.Errorf("complete until %v at %v", until, h.now)
 	}
-	w.advance(time.Minute, "ab")
-	w.want("behind 0")
-	w.send("c")
-	w.want("lost 0")
 
-	w.stream("c").Code = events.ErrStopped
-	w.send("c", put(4))
-	w.want("put k 4", "behind 0")
+	// Then the loss goes on until it is back.
+	h.advance(time.Minute, a, b)
+	h.wantReports(ongoingLoss)
+	sendMarkers(c)
+	h.wantReports(possibleLoss)
+
+	// The votes in the last message of a stream still count.
+	c.next.Code = events.ErrStopped
+	c.send(put(4))
+	h.wantReports(changeOf(put(4)), ongoingLoss)
 }
 
 func TestFollower_LateMessagesProveNothing(t *testing.T) {
-	w := newHarness(t, 1)
-	for sent := w.now; w.now < time.Minute; sent += 100 * time.Millisecond { // the link falls further and further behind
-		w.advance(time.Second, "ab")
-		w.Receive(w.stream("c"), sent, w.now)
+	h, a, b, c := newHarness(t, 1)
+
+	// The link to c falls further and further behind: in each second it delivers a tenth of a second.
+	for sent := h.now; h.now < time.Minute; sent += 100 * time.Millisecond {
+		h.advance(time.Second, a, b)
+		h.Receive(&c.next, sent, h.now)
 	}
-	w.want("behind 0")
+	h.wantReports(ongoingLoss)
 }
 
+// A leaf may be silent for 25 seconds.
 func TestFollower_LeafMaySleepLonger(t *testing.T) {
-	w := newHarness(t, 1)
-	w.stream("c").Interval = events.LeafInterval
-	w.send("c")
-	if w.advance(10*time.Second, "ab"); len(w.Tick(w.now)) > 0 {
+	h, a, b, leaf := newHarness(t, 1)
+	leaf.next.Interval = events.LeafInterval
+	sendMarkers(leaf)
+
+	h.advance(10*time.Second, a, b)
+	if probes := h.Tick(h.now); len(probes) > 0 {
 		t.Error("a leaf is woken between its markers")
 	}
-	w.advance(14*time.Second, "ab")
-	w.want()
-	w.advance(5*time.Second, "ab")
-	w.want("behind 0")
+	h.advance(14*time.Second, a, b)
+	h.wantNoReports()
+
+	h.advance(5*time.Second, a, b)
+	h.wantReports(ongoingLoss)
 }
 
 func TestFollower_ThreeCopiesNeedTwoStreams(t *testing.T) {
-	w := newHarness(t, 3)
-	w.advance(time.Minute, "ab")
-	w.send("ab", put(1))
-	w.advance(time.Minute, "abc")
-	w.advance(time.Minute, "bc")
-	w.want("put k 1")
+	h, a, b, c := newHarness(t, 3)
 
-	w.send("a") // a write may have reached a and b just now, and be in neither stream
-	w.stream("b").Stream = version(2)
-	w.send("b")
-	w.want("lost 0")
+	// One node at a time may be away: first c, and later a.
+	h.advance(time.Minute, a, b)
+	sendFromEach(put(1), a, b)
+	h.advance(time.Minute, a, b, c)
+	h.advance(time.Minute, b, c)
+	h.wantReports(changeOf(put(1)))
 
-	w.advance(time.Minute, "abc")
-	w.advance(time.Minute, "a")
-	w.want("behind 0")
-	w.send("b")
-	w.want("lost 0")
+	// a returns just as b restarts. A write may have reached both, and be in neither stream.
+	sendMarkers(a)
+	b.restart()
+	sendMarkers(b)
+	h.wantReports(possibleLoss)
+
+	// With two nodes away, the loss goes on until one returns.
+	h.advance(time.Minute, a, b, c)
+	h.advance(time.Minute, a)
+	h.wantReports(ongoingLoss)
+	sendMarkers(b)
+	h.wantReports(possibleLoss)
 }
 
 func TestFollower_MapChanges(t *testing.T) {
-	w := newHarness(t, 1)
-	w.send("d") // d is joining, and not in the map yet
-	w.stream("a").Epoch = 2
-	w.send("a")
-	if epoch, needed := w.NeedsMap(); epoch != 2 || !needed {
+	h, a, b, c := newHarness(t, 1)
+
+	// Map 2 replaces c by d. Nothing is lost, because d's stream begins under map 1, and c announces that it has left.
+	d := h.newNode("d")
+	sendMarkers(d)
+	a.next.Epoch = 2
+	sendMarkers(a)
+	if epoch, needed := h.NeedsMap(); epoch != 2 || !needed {
 		t.Errorf("NeedsMap = %d, %v", epoch, needed)
 	}
-	w.SetMap(mapOf(t, 2, 1, "a", "b", "d"), settled, w.now)
-	w.stream("c").Epoch = 2
-	w.send("c")
-	w.advance(time.Minute, "abd")
-	w.want()
+	h.SetMap(mapOf(t, 2, 1, "a", "b", "d"), settled, h.now)
+	c.next.Epoch = 2
+	sendMarkers(c)
+	h.advance(time.Minute, a, b, d)
+	h.wantNoReports()
 
-	w.stream("e").Epoch = 3 // e has owned keys since before its stream began
-	w.send("e")
-	w.SetMap(mapOf(t, 3, 1, "a", "b", "d", "e"), settled, w.now)
-	w.want("lost 0")
+	// Map 3 adds e, which has owned keys since before its stream began.
+	e := h.newNode("e")
+	e.next.Epoch = 3
+	sendMarkers(e)
+	h.SetMap(mapOf(t, 3, 1, "a", "b", "d", "e"), settled, h.now)
+	h.wantReports(possibleLoss)
 
-	w.SetMap(mapOf(t, 4, 1, "a", "b", "d"), settled, w.now+time.Minute) // e dies before it learns that it has left
-	w.advance(time.Minute, "abd")
-	w.want("lost 0")
+	// Map 4 removes e, which dies before it learns that.
+	h.SetMap(mapOf(t, 4, 1, "a", "b", "d"), settled, h.now+time.Minute)
+	h.advance(time.Minute, a, b, d)
+	h.wantReports(possibleLoss)
 
-	w.stream("a").Epoch = 5 // and that map cannot be fetched
-	w.advance(4*time.Second, "abd")
-	w.want("behind 0")
+	// a uses map 5, which the follower never gets.
+	a.next.Epoch = 5
+	h.advance(4*time.Second, a, b, d)
+	h.wantReports(ongoingLoss)
 }
 
 func TestLearner_WaitsForAQuorum(t *testing.T) {
-	w := newHarness(t, 3)
-	w.send("a", put(1), put(1))
-	w.want()
-	w.send("b", put(1))
-	w.want("put k 1")
-	w.send("c", put(1))
-	w.want()
+	h, a, b, c := newHarness(t, 3)
 
-	w.send("a", put(2)) // the same value under two ballots is not chosen
-	w.send("b", under(3, vote(feed.Copy, events.EventPut, 2)))
-	w.want()
-	w.send("a", under(3, vote(feed.Held, events.EventPut, 2)))
-	w.want("put k 2")
+	// A node counts once. The second node makes a quorum, and the third adds nothing.
+	a.send(put(1), put(1))
+	h.wantNoReports()
+	b.send(put(1))
+	h.wantReports(changeOf(put(1)))
+	c.send(put(1))
+	h.wantNoReports()
 
-	w.send("a", put(4)) // it never gets a quorum
-	w.send("bc", put(5))
-	w.advance(time.Minute, "abc")
-	w.want("put k 5")
+	// Votes for one value add up only under the same ballot.
+	a.send(put(2))
+	b.send(withBallot(3, withKind(feed.Copy, put(2))))
+	h.wantNoReports()
+	a.send(withBallot(3, withKind(feed.Held, put(2))))
+	h.wantReports(changeOf(put(2)))
+
+	// A write that is replaced before it has a quorum is neither a change nor a loss.
+	a.send(put(4))
+	sendFromEach(put(5), b, c)
+	h.advance(time.Minute, a, b, c)
+	h.wantReports(changeOf(put(5)))
 }
 
+// Each write here gets only the vote of a.
 func TestLearner_ReadsKeysThatVotesLeaveUndecided(t *testing.T) {
-	w := newHarness(t, 3)
-	w.send("a", put(2))
-	if keys := w.Undecided(w.now); len(keys) > 0 {
+	h, a, b, _ := newHarness(t, 3)
+	a.send(put(2))
+	if keys := h.Undecided(h.now); len(keys) > 0 {
 		t.Errorf("it reads %q without waiting for votes", keys)
 	}
-	w.advance(time.Second, "ab")
-	w.read(feed.State{Version: version(1), Live: true})
-	w.want()
-	w.advance(time.Second, "ab")
-	w.read(feed.State{Version: version(2), Live: true})
-	w.want("put k 2")
 
-	w.send("a", vote(feed.Write, events.EventDelete, 3))
-	w.advance(time.Second, "ab")
-	w.read(feed.State{Version: version(4)})
-	w.want("delete k 3")
+	// A read that finds an older value decides nothing, so the key is read again.
+	h.advance(time.Second, a, b)
+	h.answerRead(feed.State{Version: version(1), Live: true})
+	h.wantNoReports()
+	h.advance(time.Second, a, b)
+	h.answerRead(feed.State{Version: version(2), Live: true})
+	h.wantReports(changeOf(put(2)))
 
-	w.send("a", put(5))
-	w.advance(time.Second, "ab")
-	w.read(feed.State{Err: errors.New("offline")})
-	w.want("lost 0")
+	// A tombstone confirms a delete even under a newer version.
+	a.send(deletion(3))
+	h.advance(time.Second, a, b)
+	h.answerRead(feed.State{Version: version(4)})
+	h.wantReports(changeOf(deletion(3)))
 
-	w.send("a", put(6))
-	w.advance(11*time.Second, "ab")
-	w.want("lost 0")
+	// The read fails.
+	a.send(put(5))
+	h.advance(time.Second, a, b)
+	h.answerRead(feed.State{Err: errors.New("offline")})
+	h.wantReports(possibleLoss)
+
+	// No read is answered for over ten seconds.
+	a.send(put(6))
+	h.advance(11*time.Second, a, b)
+	h.wantReports(possibleLoss)
 }
 
 func TestLearner_CopiesAreNotChanges(t *testing.T) {
-	w := newHarness(t, 3)
-	w.send("c", vote(feed.Copy, events.EventPut, 1)) // c catches up
-	w.send("ab", vote(feed.Held, events.EventPut, 1))
-	w.send("abc", under(3, vote(feed.Held, events.EventDelete, 3)))
-	w.advance(time.Minute, "abc")
-	w.want()
+	h, a, b, c := newHarness(t, 3)
 
-	w.send("ab", vote(feed.Held, events.EventPut, 4)) // new owners report it before the old ones
-	w.send("c", put(4))
-	w.want("put k 4")
+	// c catches up on an old value, and then an old tombstone is written back.
+	c.send(withKind(feed.Copy, put(1)))
+	sendFromEach(withKind(feed.Held, put(1)), a, b)
+	sendFromEach(withBallot(3, withKind(feed.Held, deletion(3))), a, b, c)
+	h.advance(time.Minute, a, b, c)
+	h.wantNoReports()
 
-	w.send("ab", vote(feed.Copy, events.EventPut, 5)) // only c had it, so repair has completed it
-	w.want("put k 5")
+	// A write is a change even if new owners report it before the old ones.
+	sendFromEach(withKind(feed.Held, put(4)), a, b)
+	c.send(put(4))
+	h.wantReports(changeOf(put(4)))
+
+	// Only c can have had this record, so the copies have completed its write.
+	sendFromEach(withKind(feed.Copy, put(5)), a, b)
+	h.wantReports(changeOf(put(5)))
 }
 
+// a gets a copy from c, whose stream is broken, and so may have had the vote for a new write.
 func TestLearner_CopyThatMayHideAWrite(t *testing.T) {
-	for _, knowsVersions := range []bool{false, true} {
-		w := newHarness(t, 3)
-		if knowsVersions {
-			w = newHarness(t, 3, func(*feed.Change) bool { return true })
-		}
-		w.advance(time.Minute, "ab")
-		w.send("a", vote(feed.Copy, events.EventPut, 1)) // from c, which is out of reach
-		w.advance(4*time.Second, "ab")
-		if !knowsVersions {
-			w.want("lost 0")
-			continue
-		}
-		w.read(feed.State{Version: version(1), Live: true})
-		w.want("put k 1")
+	receiveCopy := func(h *harness, a, b *fakeNode) {
+		h.advance(time.Minute, a, b)
+		a.send(withKind(feed.Copy, put(1)))
+		h.advance(4*time.Second, a, b)
 	}
+
+	t.Run("a subscriber that knows no versions gets a loss", func(t *testing.T) {
+		h, a, b, _ := newHarness(t, 3)
+		receiveCopy(h, a, b)
+		h.wantReports(possibleLoss)
+	})
+
+	t.Run("one that knows that it lacks the version gets the change", func(t *testing.T) {
+		h, a, b, _ := newHarnessWithLacks(t, 3, func(*feed.Change) bool { return true })
+		receiveCopy(h, a, b)
+		h.answerRead(feed.State{Version: version(1), Live: true})
+		h.wantReports(changeOf(put(1)))
+	})
 }
 
+// Neither repeated votes for an expiry nor the tombstone that records it are further changes.
 func TestLearner_ExpiresOnce(t *testing.T) {
-	w := newHarness(t, 3)
-	w.send("abc", put(1))
-	w.send("aabc", vote(feed.Write, events.EventExpire, 1))
-	w.send("abc", vote(feed.Write, events.EventExpire, 1), vote(feed.Held, events.EventDelete, 2))
-	w.advance(time.Minute, "abc")
-	w.want("put k 1", "expire k 1")
+	h, a, b, c := newHarness(t, 3)
+	sendFromEach(put(1), a, b, c)
+	a.send(expiry(1))
+	sendFromEach(expiry(1), a, b, c)
+	for _, n := range []*fakeNode{a, b, c} {
+		n.send(expiry(1), withKind(feed.Held, deletion(2)))
+	}
+
+	h.advance(time.Minute, a, b, c)
+	h.wantReports(changeOf(put(1)), changeOf(expiry(1)))
 }
 
 func TestLearner_ReportsLossOnOverflow(t *testing.T) {
-	w := newHarness(t, 3)
+	const keys = 70_000 // the learner remembers 65,536
+	h, a, _, _ := newHarness(t, 3)
 	v := put(1)
-	for i := range 70_000 {
+	for i := range keys {
 		v.Key = fmt.Append(nil, i)
-		w.send("a", v)
+		a.send(v)
 	}
-	w.want("lost 0")
+	h.wantReports(possibleLoss)
 }
 
 // Markers that take 400 ms to arrive are not late, but missing ones are.
@@ -330,6 +267,7 @@ func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 	const trip, tick = 400 * time.Millisecond, 100 * time.Millisecond
 	f := feed.NewFollower(feed.Handler{Behind: func(l feed.Loss) { t.Errorf("a loss: %+v", l) }}, nil)
 	f.SetMap(mapOf(t, 1, 1, "a"), settled, 0)
+
 	now := time.Second
 	for ; now <= 10*time.Second; now += tick {
 		if now%time.Second == 0 {
@@ -340,53 +278,40 @@ func TestFollower_DistantNodeIsNotProbed(t *testing.T) {
 			t.Fatalf("a probe at %v", now)
 		}
 	}
+
 	if probe := f.Tick(now + 3*time.Second/2); len(probe) != 1 {
 		t.Errorf("after a missing marker it probes %v", probe)
 	}
 }
 
-// pinnedTo returns a map of a, b and c in which one node owns all keys that the harness follows.
-func pinnedTo(t *testing.T, epoch uint64, owner string) *placement.Map {
-	t.Helper()
-	c := mapOf(t, epoch, 1, "a", "b", "c").Cluster()
-	c.Nodes[owner[0]-'a'].Rule = `prefix "k"`
-	m, err := placement.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
-}
-
-func (w *harness) adopt(nodes string, m *placement.Map) {
-	w.SetMap(m, settled, w.now)
-	for _, node := range strings.Split(nodes, "") {
-		w.stream(node).Epoch = m.Epoch()
-	}
-	w.send(nodes)
-}
-
 func TestFollower_NeedsOnlyTheOwnersOfItsPrefix(t *testing.T) {
-	w := newHarness(t, 1)
-	w.adopt("abc", pinnedTo(t, 2, "a"))
-	w.advance(time.Minute, "a")
-	w.adopt("a", pinnedTo(t, 3, "a"))
-	w.advance(time.Minute, "ab")
-	w.want()
-	if w.CompleteUntil() <= w.now {
-		t.Errorf("complete until %v at %v", w.CompleteUntil(), w.now)
+	h, a, b, c := newHarness(t, 1)
+
+	// While a owns the prefix, the others may be away, even during a change of the map.
+	h.adoptMap(pinnedTo(t, 2, "a"), a, b, c)
+	h.advance(time.Minute, a)
+	h.adoptMap(pinnedTo(t, 3, "a"), a)
+	h.advance(time.Minute, a, b)
+	h.wantNoReports()
+	if h.CompleteUntil() <= h.now {
+		t.Errorf("complete until %v at %v", h.CompleteUntil(), h.now)
 	}
 
-	w.adopt("b", pinnedTo(t, 4, "b")) // a may go on writing under the old map
-	w.advance(time.Minute, "b")
-	w.want("behind 0")
-	w.adopt("a", pinnedTo(t, 4, "b"))
-	w.advance(time.Minute, "b")
-	w.want("lost 0")
+	// The prefix moves to b. a is needed until it has the new map, because it may go on writing under the old one.
+	h.adoptMap(pinnedTo(t, 4, "b"), b)
+	h.advance(time.Minute, b)
+	h.wantReports(ongoingLoss)
+	h.adoptMap(pinnedTo(t, 4, "b"), a)
+	h.advance(time.Minute, b)
+	h.wantReports(possibleLoss)
 
-	w.adopt("b", pinnedTo(t, 6, "b")) // map 5 may have had another owner
-	w.want("lost 0")
-	w.adopt("b", pinnedTo(t, 7, "c"))
-	w.want("behind 0")
+	// The follower skips map 5, which may have had another owner.
+	h.adoptMap(pinnedTo(t, 6, "b"), b)
+	h.wantReports(possibleLoss)
+
+	// The prefix moves to c, which is still away.
+	h.adoptMap(pinnedTo(t, 7, "c"), b)
+	h.wantReports(ongoingLoss)
 }
 
 // A client may begin with a map that the cluster has left long ago. Its owners are not needed.
@@ -402,39 +327,48 @@ func TestFollower_BeginsWithAnOutdatedMap(t *testing.T) {
 	}
 }
 
+// The owner under the earlier map is needed too. Only b, the new owner, sends a stream.
 func TestFollower_BeginsDuringAMove(t *testing.T) {
-	for before, complete := range map[string]bool{"a": false, "b": true} {
+	for oldOwner, wantComplete := range map[string]bool{"a": false, "b": true} {
 		f := feed.NewFollower(feed.Handler{}, []byte("k"))
-		f.SetMap(pinnedTo(t, 2, "b"), []*placement.Map{pinnedTo(t, 1, before)}, 0)
+		f.SetMap(pinnedTo(t, 2, "b"), []*placement.Map{pinnedTo(t, 1, oldOwner)}, 0)
 		f.Receive(&feed.Message{Node: "b", Stream: version(1), Epoch: 2}, 0, 0)
-		if f.Complete() != complete {
-			t.Errorf("keys move from %s to b, and only b is up: complete = %v", before, !complete)
+		if got := f.Complete(); got != wantComplete {
+			t.Errorf("keys move from %s to b, and only b is up: complete = %v", oldOwner, got)
 		}
 	}
 }
 
+// A value that expires while its key moves may have been replaced on another node, so only a read decides.
 func TestLearner_ConfirmsTheExpiryOfAMovingKey(t *testing.T) {
-	for state, want := range map[feed.State][]string{
-		{Version: version(2), Live: true}: nil,
-		{Version: version(2)}:             nil, // deleted before the subscription
-		{Version: version(1)}:             {"expire k 1"},
+	for name, test := range map[string]struct {
+		read feed.State
+		want []report
+	}{
+		"it was overwritten":                     {feed.State{Version: version(2), Live: true}, nil},
+		"it was deleted before the subscription": {feed.State{Version: version(2)}, nil},
+		"it has expired":                         {feed.State{Version: version(1)}, []report{changeOf(expiry(1))}},
 	} {
-		w := newHarness(t, 1)
-		w.send("a", vote(feed.Unsure, events.EventExpire, 1))
-		w.advance(time.Second, "abc")
-		w.want()
-		w.read(state)
-		w.advance(time.Minute, "abc")
-		w.want(want...)
+		t.Run(name, func(t *testing.T) {
+			h, a, b, c := newHarness(t, 1)
+			a.send(withKind(feed.Unsure, expiry(1)))
+			h.advance(time.Second, a, b, c)
+			h.wantNoReports()
+
+			h.answerRead(test.read)
+			h.advance(time.Minute, a, b, c)
+			h.wantReports(test.want...)
+		})
 	}
 }
 
 // An older node sends all keys with the prefix, even if one key was requested.
 func TestFollower_ExactKey(t *testing.T) {
-	w := newHarness(t, 1)
-	w.Exact = true
-	longer := put(1)
-	longer.Key = []byte("k.bak")
-	w.send("a", longer, put(2))
-	w.want("put k 2")
+	h, a, _, _ := newHarness(t, 1)
+	h.Exact = true
+	otherKey := put(1)
+	otherKey.Key = []byte("k.bak")
+
+	a.send(otherKey, put(2))
+	h.wantReports(changeOf(put(2)))
 }
