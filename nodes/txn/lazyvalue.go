@@ -2,8 +2,9 @@ package txn
 
 import "dht/events/collection"
 
-// SetLazyValue replaces the value that the last request has written to key. The lazy value is encoded when a request or
-// the commit needs the value.
+// SetLazyValue replaces the value that the last request has written to key by a collection that is not encoded yet. It
+// is encoded only when a request or the commit needs the bytes, so that a series of changes does not encode it each
+// time.
 func (v *View) SetLazyValue(key []byte, s *collection.LazyValue) error {
 	e := v.entries[string(key)]
 	growth := s.Size() - e.size
@@ -20,7 +21,7 @@ func (v *View) LazyValue(key []byte) *collection.LazyValue {
 	return nil
 }
 
-// encode makes the value of the record valid.
+// encode brings record.Value up to date with the lazy value, if there is one.
 func (e *entry) encode() {
 	if e.lazy != nil {
 		e.record.Value = e.lazy.Value()

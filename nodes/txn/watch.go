@@ -37,7 +37,8 @@ func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, keys [][]b
 }
 
 // Renew confirms that the watched keys which were absent have not been written. Without it such a watch counts as
-// changed after 50 seconds, when a tombstone may be gone. It resets batch.
+// changed after 50 seconds, because a key that was set and deleted leaves only a tombstone, which may be purged by
+// then. It resets batch.
 func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []Watch) {
 	defer batch.Reset()
 	for i := range watches {
@@ -68,16 +69,20 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	case found:
 		return now.Version != w.Version, nil
 	case now.Version == w.Version && !w.Version.IsZero():
+		// The key has the same tombstone as before.
 		return false, nil
 	case m.node.ExpiryNow().Sub(w.Since) > tombstoneLifetime || m.node.Map().ID() != w.Map:
 		return true, nil // a write in between may have left no trace
 	case now.Version.IsZero():
+		// There is no tombstone, and that of a write would still be there.
 		return false, nil
 	case e.pending || m.node.Map().Copies() < 2:
+		// The new tombstone is from a write of this group, or there is no coordinator that could tell otherwise.
 		return true, nil
 	}
 
-	// The key's coordinator knows whether the tombstone is new because of a write.
+	// A tombstone also gets a new version without a client's write, as when a transaction locks and unlocks the key.
+	// The key's coordinator knows that, and then returns the version of the last real write as Before.
 	defer batch.Reset()
 	batch.Reset()
 	a, err := do(batch, "", events.OpUpdate, events.Request{Key: w.Key, Update: events.UpdateRead, Head: true})
