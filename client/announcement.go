@@ -9,8 +9,10 @@ import (
 	"dht/events"
 )
 
-// announcement lists the nodes that have named one map in a short info, which lacks everything else. The nodes of a
-// large cluster answer that way, and the client requests the full info of those that answered first.
+// announcement lists the nodes that have named one map in a short info. An info is a node's report on itself, which a
+// [discovery] collects. A full one grows with the cluster, and a client that only needs the map uses just two of them.
+// So the nodes of a large cluster may answer with a short info, which only identifies their map. The client then
+// requests the full info of those that answered first.
 type announcement struct {
 	id    events.MapID
 	nodes []string // in the order of their answers
@@ -51,8 +53,9 @@ func (d *discovery) awaitsMap() bool {
 	return slices.ContainsFunc(d.announced, func(a *announcement) bool { return d.maps[a.id] == nil })
 }
 
-// followUp requests the full info of two nodes for each announced map, and of one more in each further round. It
-// reports whether it has sent a request, which makes another broadcast unnecessary. The caller holds r.mu.
+// followUp requests the full info of two nodes for each announced map, because a map is adopted when two nodes report
+// it. In each further round it tries one more node. It reports whether it has sent a request, which makes another
+// broadcast unnecessary. The caller holds r.mu.
 func (r *infoRounds) followUp(ctx context.Context) (sent bool) {
 	for _, a := range r.announced {
 		for r.short && a.asked < min(len(a.nodes), 2+r.round) {
@@ -76,7 +79,8 @@ func (r *infoRounds) requestFull(ctx context.Context, node string) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.short && errors.Is(err, events.ErrRefused) { // this user may only broadcast
+	// If this user may only broadcast, the full infos must come in answer to a broadcast.
+	if r.short && errors.Is(err, events.ErrRefused) {
 		r.short = false
 		r.startBroadcast(ctx)
 	}

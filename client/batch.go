@@ -47,12 +47,14 @@ func requestsFor(keys [][]byte) []events.Request {
 	return reqs
 }
 
+// doMany executes reqs in batches, and returns one result for each.
 func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request, opts []Option) []Each {
 	results := make([]Each, len(reqs))
 	for begin := 0; begin < len(reqs); begin += batchSize {
 		end := min(begin+batchSize, len(reqs))
 		c.doBatch(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
 	}
+
 	o := c.optionsOf(opts)
 	for i := range reqs {
 		c.mirrors.applyWrite(op, &reqs[i], &o, &results[i].Result)
@@ -60,12 +62,16 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 	return results
 }
 
-// doBatch sends up to batchSize requests, and then waits for each.
+// doBatch sends up to batchSize requests, and then waits for each. A request that one node answers promptly needs no
+// goroutine. Any other continues on a goroutine of its own.
 func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
-	var others sync.WaitGroup
+	var others sync.WaitGroup // the goroutines of those requests
 	defer others.Wait()
+
 	o.deadline, o.explicit = c.deadline(ctx)
 	repeatable(&o)
+
+	// Send each request to its node. Each has its own options, because they also hold its state.
 	sent := make([]*pending, len(reqs))
 	each := make([]options, len(reqs))
 	for i := range reqs {
@@ -74,11 +80,13 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 		if each[i].check(reqs[i].Key) == nil { // otherwise do reports the error
 			sent[i] = c.direct.start(ctx, op, reqs[i], &each[i])
 		}
-		o.mapErr = each[i].mapErr // one attempt to fetch it is enough
+		o.mapErr = each[i].mapErr // if the map cannot be fetched, the remaining requests do not try again
 		if sent[i] == nil {
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}
 	}
+
+	// Collect the answers in order.
 	end := func(i int) {
 		results[i] = c.direct.finish(ctx, sent[i], &each[i])
 		if needsFallback(results[i].Err) {
@@ -87,7 +95,7 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	}
 	for i, q := range sent {
 		switch {
-		case q == nil:
+		case q == nil: // it has a goroutine already
 		case q.answersPromptly(ctx):
 			end(i)
 		default: // it must not delay the requests behind it

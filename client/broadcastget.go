@@ -12,6 +12,9 @@ import (
 	"dht/events/link"
 )
 
+// This file has two special cases of a broadcast get: a value that is too long for every owner to send it, and a get
+// that is sent before the client has the cluster map.
+
 // maxBroadcastValue is the longest value that owners return to a broadcast get. They refuse a longer one, so that
 // only one of them has to send it.
 const maxBroadcastValue = 2 * link.LongMessage
@@ -28,29 +31,34 @@ func (br broadcastRoute) getLongValue(ctx context.Context, r events.Request, o *
 	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !br.canComplete(ctx, node) {
 		return br.retry(ctx, events.OpGet, r, o)
 	}
+
 	direct := r
 	c.fillRequest(m, events.OpGet, &direct, o, time.Now())
 	direct.Outcome = true
 	limited, cancel := withDeadline(ctx, o.deadline)
 	defer cancel()
+
 	var a events.Answer
 	err := c.requestNode(limited, node, events.OpGet, func(reply []byte) (ok bool) {
 		a, ok = parseAnswer(reply, events.OpGet)
 		return ok
 	}, direct)
+
 	if err != nil || a.Code != "" || a.Status == events.StatusNotStored {
 		return br.retry(ctx, events.OpGet, r, o)
 	}
 	return c.direct.result(events.OpGet, &a, r.Key, m, o)
 }
 
-// canComplete reports whether a node that has just answered a broadcast supports [events.Request.Outcome]. A new client
-// has the infos of only two nodes, so it may have to request this one's.
+// canComplete reports whether a node that has just answered a broadcast can complete a request with the other owners;
+// see [events.Request.Outcome]. A node reports that in its info. A new client has the infos of only two nodes, so it
+// may have to request this one's.
 func (br broadcastRoute) canComplete(ctx context.Context, node string) bool {
 	c := br.client
 	if c.isUp(node) && c.links.CompletesRequests(node) {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/2)
 	defer cancel()
 	if info, _ := c.requestInfo(ctx, node); info != nil {
@@ -60,7 +68,7 @@ func (br broadcastRoute) canComplete(ctx context.Context, node string) bool {
 }
 
 // earlyGet is a broadcast get that is sent together with the first request for the map, which saves a round trip. Its
-// answers name their maps, and are kept until the client can judge them.
+// answers are kept until the map has arrived, without which the client does not know the key's owners.
 type earlyGet struct {
 	sent    time.Time
 	replies chan []byte
@@ -79,13 +87,16 @@ func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *opt
 		!link.IsFar(c.links.Server.Distance(), 0) {
 		return nil
 	}
-	if host, _, _ := net.SplitHostPort(bus.Conn.ConnectedAddr()); transport.IsLoopback(host) { // it is merely busy
+	// A server on this machine that seems far away is merely busy.
+	if host, _, _ := net.SplitHostPort(bus.Conn.ConnectedAddr()); transport.IsLoopback(host) {
 		return nil
 	}
+
 	r.Level = o.level
 	r.Left = c.timeLeft(o, 0, time.Now())
 	m := idempotentMessage(events.OpGet, events.AppendRequests(nil, r))
 	m.resendAfter = c.timeoutFor() / 2
+
 	e := &earlyGet{sent: time.Now(), replies: make(chan []byte, maxEarlyReplies), done: make(chan struct{})}
 	ctx, e.cancel = context.WithCancel(ctx)
 	go func() {

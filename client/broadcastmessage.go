@@ -12,12 +12,13 @@ import (
 	"dht/events/quorum"
 )
 
-// broadcastMessage is a message to all nodes, and the answers so far.
+// broadcastMessage is a message to all nodes, and the answers so far. Its tally derives the outcome from the answers.
+// The message decides for how long to wait for the nodes that have not answered; see [broadcastMessage.add].
 type broadcastMessage struct {
 	client     *Client
 	ask        quorum.Ask
 	firstSent  int64          // when a write was first sent, in Unix milliseconds
-	cutoff     events.Instant // of a write, on the client's clock
+	cutoff     events.Instant // after which nodes must refuse a write, on the client's clock; see [validity]
 	begun      time.Time
 	allAnswers bool // see [AllAnswers]
 
@@ -48,26 +49,31 @@ func (br broadcastRoute) newMessage(ask *quorum.Ask, tally *quorum.Tally, o *opt
 func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *options) (sent int, err error) {
 	c := br.client
 	defer b.stopTimer()
+
 	r := b.ask.Request
 	if b.ask.Op.Writes() {
 		b.cutoff = o.valid.nextCutoff(c.links, c.links.Server, len(r.Value), o.deadline)
 		c.links.SetCutoffs(r, b.cutoff, b.ask.Nodes)
 	}
+
 	text := r.AppendTo(make([]byte, 0, len(r.Key)+len(r.Value)+usualHead), true)
 	m := idempotentMessage(b.ask.Op, text)
 	if limit := c.transport.MaxMessage(); len(text) > limit {
 		const why = "%w: a value of %d bytes with a key of %d exceeds the NATS message limit of %d"
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(r.Value), len(r.Key), limit)
 	}
+
 	m.Again = nil
 	// A coordinator deduplicates requests. Without one, an update must not be resent, since it depends on the value.
 	if b.ask.Op != events.OpUpdate || r.To != "" {
 		m.Again = b.encodeResend
 	}
 	m.Reached = b.recordReachability
+
 	ctx, b.stop = context.WithCancel(ctx)
 	defer b.stop()
 	e := exchange{b.ask.Nodes, len(text)}
+	// If the get was sent before the map was known, its answers are already on their way.
 	if early := o.early; early != nil {
 		o.early = nil // it stands for the first message only
 		o.wait.expect(e)

@@ -14,15 +14,18 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// busConn carries requests to one node over the bus, batching those of the same operation. While one message awaits
-// its first reply, new requests are queued for the next. It is safe for concurrent use.
+// busConn carries requests to one node over the bus, batching those of the same operation. While one message awaits its
+// first reply, new requests are queued for the next. It is safe for concurrent use.
+//
+// A request is removed from pending before its receiver is called, which thus happens at most once. A request that was
+// removed while it was queued stays in the queue, and is left out when its message is encoded.
 type busConn struct {
 	client *Client
 	node   string
 
 	mu         sync.Mutex // guards the fields below, the queues and the requests
 	lastNumber uint64
-	pending    map[uint64]*busRequest
+	pending    map[uint64]*busRequest // by number; the requests whose callers still wait
 	queues     map[events.Op]*busQueue
 }
 
@@ -53,6 +56,7 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 		return 0, &mux.Error{Cause: fmt.Errorf("%w: a request of %d bytes exceeds the NATS message limit of %d",
 			events.ErrTooLarge, len(r.Message), limit)}
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := b.queues[r.Op]
@@ -60,6 +64,7 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 		q = &busQueue{op: r.Op}
 		b.queues[r.Op] = q
 	}
+
 	b.lastNumber++
 	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to, until: r.Until}
 	b.pending[one.number] = one
@@ -95,6 +100,8 @@ func (b *busConn) flush(q *busQueue) {
 	q.inFlight = true
 	b.client.spawn(func() {
 		runtime.Gosched() // let the callers that were just answered join this batch
+
+		// The next message may go after the first reply, after a short delay, or when this exchange ends.
 		resume := sync.OnceFunc(func() { b.resume(q) })
 		defer resume()
 		defer time.AfterFunc(link.MinHedgeDelay, resume).Stop() // an unresponsive node must not block the queue
@@ -121,11 +128,14 @@ const (
 func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	limit := min(maxBatchBytes, b.client.transport.MaxMessage())
 	maxEntries := events.MaxEntries
 	if b.client.unshared {
 		maxEntries = 1
 	}
+
+	// The first request is always taken, whatever its size.
 	n := 0
 	for ; n < min(len(q.waiting), maxEntries); n++ {
 		limit -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
@@ -133,6 +143,7 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 			break
 		}
 	}
+
 	batch := slices.Clone(q.waiting[:n])
 	q.waiting = slices.Delete(q.waiting, 0, n)
 	return batch
@@ -142,12 +153,13 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 type busMessage struct {
 	conn     *busConn
 	queue    *busQueue
-	requests []*busRequest // in the order of the answers; nil once answered
+	requests []*busRequest // in the order of the answers; an entry is nil once it is answered
 	text     []byte        // nil until sent
 	cancel   func()
 }
 
-// deadlineOf returns how long to wait for the answers to requests, and whether they all have the default timeout.
+// deadlineOf returns until when to wait for the answers to requests. patient reports that they all have the default
+// timeout, which measures lack of progress; see [wait].
 func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
 	now := time.Now()
 	patient = true
@@ -167,6 +179,7 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 	deadline, patient := deadlineOf(requests)
 	ctx, w := b.client.startWait(b.client.ctx, deadline, patient)
 	defer w.stop()
+
 	m := &busMessage{conn: b, queue: q, requests: requests, cancel: w.cancel}
 	e := exchange{nodes: []string{b.node}}
 	for _, r := range requests {
@@ -176,10 +189,13 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 	if !q.op.Writes() { // a read can be resent, for example after a reconnect
 		out.Again = m.encode
 	}
+
 	sent, err := w.ask(ctx, b.node, out, e, func(reply []byte) (enough bool) {
 		defer replied()
 		return m.handleReply(reply)
 	})
+
+	// Fail the requests that are left without an answer. The error says whether the node may have received them.
 	switch {
 	case err == nil:
 		err = mux.ErrOverdue
@@ -198,9 +214,11 @@ func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) 
 func (m *busMessage) encode() []byte {
 	m.conn.mu.Lock()
 	defer m.conn.mu.Unlock()
+	// A resend must have the same entries, because answers are matched to requests by their position.
 	if m.text != nil {
 		return m.text
 	}
+
 	m.requests = slices.DeleteFunc(m.requests, func(r *busRequest) bool { return m.conn.pending[r.number] == nil })
 	if len(m.requests) == 0 {
 		m.cancel()
@@ -231,27 +249,31 @@ type busAnswer struct {
 
 // handleReply delivers the answers in reply, and reports whether all requests have been answered.
 func (m *busMessage) handleReply(reply []byte) (enough bool) {
-	var limit [64]busAnswer
+	var limit [64]busAnswer // avoids an allocation for small batches
 	list, refused := splitReply(limit[:0], m.queue.op, reply)
+
 	b := m.conn
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if refused { // one refusal answers the whole batch
 		list = slices.Repeat(list, len(m.requests))
 	}
 	if len(list) != len(m.requests) {
 		return false
 	}
+
 	enough = true
 	m.queue.answerSize = 0
 	for i, r := range m.requests {
 		m.queue.answerSize = max(m.queue.answerSize, list[i].size)
 		switch {
-		case r == nil || b.pending[r.number] == nil:
+		case r == nil || b.pending[r.number] == nil: // answered earlier, or abandoned
 		case list[i].text == nil:
 			enough = false
 			continue
 		case list[i].tooLarge && len(list) > 1:
+			// The value did not fit beside the other answers, so request it alone.
 			b.client.spawn(func() { b.exchange(m.queue, []*busRequest{r}, func() {}) })
 		default:
 			delete(b.pending, r.number)
@@ -271,11 +293,13 @@ func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, re
 		if err != nil || len(list) == events.MaxEntries || !isAnswerTo(op, &a) {
 			return nil, false
 		}
+
 		entry := busAnswer{text: reply[:len(reply)-len(rest)], tooLarge: op == events.OpGet && a.Code == events.ErrTooLarge}
 		entry.size = len(entry.text)
 		if entry.tooLarge {
 			entry.size += int(min(a.Bytes, events.MaxValue))
 		}
+		// A node that names itself as the coordinator is still working on the request.
 		if a.Status == events.StatusLeft && a.To == a.Node {
 			entry.text = nil
 		}

@@ -12,7 +12,15 @@ import (
 	"dht/nodes/placement"
 )
 
-// A batch of keys to fetch has at most so many keys, and about so many bytes of values.
+// This file brings a [view] up to date with the cluster, at its start and after it may have missed changes. A
+// comparison lists the keys, reads those whose versions differ from the view's, and finally reads those that the
+// listing lacks. Only a read that finds nothing counts as a delete.
+//
+// The change feed keeps updating the view meanwhile. Each comparison has a number, view.round, and an entry gets that
+// number when it is changed or confirmed. An entry with an older number has thus not been seen since the comparison
+// began, and the cluster overrules it even with an older version, as it must after a restore.
+
+// A batch of keys to fetch has at most fetchKeys keys, and about fetchBytes bytes of values.
 const (
 	fetchKeys  = 1024
 	fetchBytes = 8 << 20
@@ -32,9 +40,11 @@ func (v *view) compare(ctx context.Context) error {
 	}
 
 	v.mu.RLock()
-	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed
+	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed, so the listing should include them
 	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()
 	v.mu.RUnlock()
+
+	// List the next pages while the keys of this one are read.
 	pages := make(chan differences, 2)
 	var listErrs []error
 	var listing sync.WaitGroup
@@ -42,19 +52,23 @@ func (v *view) compare(ctx context.Context) error {
 		defer close(pages)
 		listErrs = v.listDifferences(ctx, inline, mayRelist, pages)
 	})
+
 	var failure error
 	for page := range pages {
 		failure = cmp.Or(failure, v.applyAll(ctx, page.known, true), v.fetch(ctx, page.unknown, true))
 	}
 	listing.Wait()
+
 	if len(listErrs) > 0 {
 		return listErrs[0]
 	}
 	return cmp.Or(failure, v.fetch(ctx, v.unconfirmed(), true))
 }
 
-// listDifferences sends the differences of each page of a listing, and returns why that is incomplete. If many
-// subscribers lack many keys, listing again with values costs far less than reading each, and mayRelist allows that.
+// listDifferences sends the differences of each page of a listing to pages, and returns why the listing is incomplete,
+// if it is. inline makes the listing include short values. mayRelist allows it to start over with inline set, if more
+// than an eighth of a page would have to be read. When many subscribers lack many keys, that costs far less than
+// reading each.
 func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, pages chan<- differences) []error {
 	l, err := newLister(ctx, v.client, v.o.Prefix)
 	if err != nil {
@@ -62,6 +76,7 @@ func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, page
 	}
 	l.inline = inline
 	l.skipFarNodes()
+
 	relist := false
 	errs := l.eachPage(ctx, v.o.Prefix, func(keys []placement.Listed) bool {
 		d := v.differences(l, keys)
@@ -71,12 +86,14 @@ func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, page
 		}
 		return !relist
 	})
+
 	if relist {
 		return v.listDifferences(ctx, true, false, pages)
 	}
 	return errs
 }
 
+// differences compares one page of a listing with the view.
 func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 	id := v.client.clock.Next()
 	for i := range keys {
@@ -86,12 +103,14 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
 		}
+
 		c := Change{ID: id, Type: events.EventPut, Key: k.Key, Node: l.names[k.Nodes[0]], Version: k.Version,
 			Bytes: k.Bytes, Expires: k.Expires}
 		if l.inline && k.Bytes <= int64(v.o.Values) {
 			c.Value = l.value(k)
 		}
-		if !certain || k.Bytes == 0 || lacksValue(&c, v.o.Values) { // a locked key is listed as empty
+		// A key that a transaction has locked is listed as empty, so an empty value must be read too.
+		if !certain || k.Bytes == 0 || lacksValue(&c, v.o.Values) {
 			d.unknown = append(d.unknown, k.KeyInfo)
 			continue
 		}
@@ -103,7 +122,8 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 	return d
 }
 
-// confirm reports whether the view has this version of a key, or has since received a newer one.
+// confirm reports whether the view has this version of a key, or has received a newer one during this comparison. In
+// the first case it records that the comparison has seen the entry.
 func (v *view) confirm(key []byte, version events.Version) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -128,17 +148,19 @@ func (v *view) unconfirmed() (keys []events.KeyInfo) {
 	return keys
 }
 
-// fetch reads keys at level quorum and applies the results. overrule is set during a comparison.
+// fetch reads keys at level quorum and applies the results. For overrule, see [view.apply].
 func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) (failure error) {
 	for len(keys) > 0 && ctx.Err() == nil {
 		var reqs []events.Request
 		for size := int64(0); len(keys) > 0 && len(reqs) < fetchKeys && size < fetchBytes; keys = keys[1:] {
+			// Head requests only the version and the size, for a value that is not wanted.
 			head := v.o.Values == 0 || keys[0].Bytes > int64(v.o.Values)
 			reqs = append(reqs, events.Request{Key: keys[0].Key, Head: head})
 			if !head {
 				size += keys[0].Bytes
 			}
 		}
+
 		var changes []Change
 		for i, r := range v.client.doMany(ctx, events.OpGet, reqs, []Option{Level(events.LevelQuorum)}) {
 			if errors.Is(r.Err, events.ErrTooLarge) {
@@ -150,6 +172,7 @@ func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) 
 				failure = r.Err
 			}
 		}
+
 		failure = cmp.Or(v.applyAll(ctx, changes, overrule), failure)
 	}
 	return cmp.Or(failure, ctx.Err())
@@ -192,13 +215,16 @@ func (v *view) changeFrom(req *events.Request, r *Each) Change {
 	if !req.Head && len(r.Value) <= v.o.Values {
 		c.Value = r.Value
 		if c.Value == nil {
+			// A nil value would mean that the value is missing; see lacksValue.
 			c.Value = []byte{}
 		}
 	}
 	return c
 }
 
-// apply stores the result of a read, unless the view knows better. It returns false if the queue is full.
+// apply stores the result of a read, unless the view has a newer version. If overrule is set, as it is during a
+// comparison, a newer version is kept only if it was seen during that comparison. apply returns false if the watcher's
+// queue is full.
 func (v *view) apply(c Change, overrule bool) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -211,7 +237,7 @@ func (v *view) apply(c Change, overrule bool) bool {
 		return true
 	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
 		return true
-	case lacksValue(&c, v.o.Values): // it has shrunk since it was listed
+	case lacksValue(&c, v.o.Values): // it was too long to request when it was listed, and has shrunk since
 		v.missing[string(c.Key)] = true
 		signal(v.work)
 		return true

@@ -12,12 +12,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// validity tracks how long the attempts of one write may still be executed; see package cutoff.
+// validity tracks how long the attempts of one write may still be executed.
+//
+// A write may wait in a queue or a frozen process while its caller times out and writes again. So each attempt carries
+// a cutoff: a time after which the node refuses it as late. An attempt that was refused has had no effect, and can be
+// sent again. See package cutoff and docs/design/deadlines.md.
 type validity struct {
 	begun   events.Instant // of the first attempt, on the client's clock
 	until   events.Instant // the latest cutoff of any attempt
 	resends int            // after refusals for a missed cutoff
-	outlast bool           // an unknown outcome is reported only after until
+	outlast bool           // an unknown outcome is reported only once until has passed
 }
 
 // mayResend reports whether an attempt that has missed its cutoff should be repeated, and counts that.
@@ -26,7 +30,8 @@ func (v *validity) mayResend() bool {
 	return v.resends <= cutoff.MaxResends
 }
 
-// repeatable is for a write that is repeated automatically if its outcome is unknown.
+// repeatable is an [Option] for a write that is followed by another one at once if its outcome is unknown. That outcome
+// is then reported only when the write cannot be executed any more; see [Client.outlastAttempts].
 func repeatable(o *options) { o.valid.outlast = true }
 
 // nextCutoff returns the cutoff for an attempt to send size bytes over a link, on the client's clock. It follows the
@@ -36,6 +41,7 @@ func (v *validity) nextCutoff(l *transport.Links, via *link.Estimate, size int, 
 	if v.resends == 0 {
 		v.begun = now
 	}
+
 	t := now.Add(min(via.Validity(l.ClusterTimeout(DefaultTimeout), size, now.Sub(v.begun)), time.Until(deadline)))
 	v.until = max(v.until, t)
 	return t
@@ -47,6 +53,7 @@ func (c *Client) outlastAttempts(ctx context.Context, v *validity, err error) {
 	if !v.outlast || !errors.Is(err, events.ErrUnknown) {
 		return
 	}
+
 	select {
 	case <-time.After(c.links.Clock.Until(v.until)):
 	case <-ctx.Done():

@@ -79,6 +79,7 @@ func importedItem(i *importer.Item) Item {
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
+
 		if node == "" {
 			l, err := newLister(ctx, c, prefix)
 			if err != nil {
@@ -90,6 +91,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 			d.dumpCluster(l, prefix)
 			return
 		}
+
 		for k, err := range c.Keys(ctx, node, prefix) {
 			if !d.add(k, err) {
 				return
@@ -99,7 +101,8 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 	}
 }
 
-// dumper batches the keys listed by one node, and fetches their values.
+// dumper batches the keys listed by one node, fetches their values from that node, and yields them. Its methods return
+// false when the caller has ended the iteration.
 type dumper struct {
 	client       *Client
 	ctx          context.Context
@@ -114,15 +117,19 @@ type dumper struct {
 func (d *dumper) add(k Key, err error) bool {
 	requestBytes := len(events.AppendRequests(nil, events.Request{Key: k.Key})) + sizeField
 	answers := k.Bytes + maxAnswerHeader
+
+	// Send the batch first if this key cannot join it. An error also waits for the keys that were listed before it.
 	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
 		!d.fits(requestBytes, answers)) {
 		if !d.flush() {
 			return false
 		}
 	}
+
 	if err != nil {
 		return d.yield(Item{}, err)
 	}
+
 	d.batch = append(d.batch, k)
 	d.requestBytes += requestBytes
 	d.replyBytes += answers
@@ -130,10 +137,10 @@ func (d *dumper) add(k Key, err error) bool {
 }
 
 const (
-	// maxDumpBytes limits the size of one reply, if the bus allows more.
+	// maxDumpBytes limits the size of one reply, even if the bus allows more.
 	maxDumpBytes    = 256 << 10
-	sizeField       = len(`,"size":0`) + 1
-	maxAnswerHeader = 512
+	sizeField       = len(`,"size":0`) + 1 // allowance for the rest of an entry in a request
+	maxAnswerHeader = 512                  // allowance for an answer without its value
 )
 
 // fits reports whether the request and its reply still fit in a message with one more key.
@@ -158,6 +165,7 @@ func (d *dumper) fetch(batch []Key) bool {
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
 		return d.yield(Item{}, err)
 	}
+
 	for i := range batch {
 		var proceed bool
 		if err != nil || (len(batch) > 1 && answers[i].Code == events.ErrTooLarge) {
@@ -221,6 +229,7 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 			return
 		}
 	}
+
 	for _, f := range l.missing() {
 		if !d.yield(Item{}, f.Err) {
 			return
@@ -228,9 +237,11 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	}
 }
 
-// dumpPage dumps keys, grouped by node. If too few nodes answer to settle disagreements, it dumps the keys as listed.
+// dumpPage dumps one page of a listing. If too few nodes answer to settle disagreements, it dumps the keys as listed.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	tooFew := l.missing() != nil
+
+	// Only a regular get can tell the value of a key on whose version too few owners agree.
 	var agreed []placement.Listed
 	var disputed [][]byte
 	size := int64(0)
@@ -240,6 +251,7 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 			agreed = append(agreed, k)
 			continue
 		}
+
 		disputed = append(disputed, k.Key)
 		size += k.Bytes
 		if size > maxDumpBytes {
@@ -253,6 +265,8 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	if !d.getAndYield(disputed...) {
 		return false
 	}
+
+	// Sort the others by node, because a batch goes to a single node.
 	slices.SortStableFunc(agreed, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
 	for _, k := range agreed {
 		if !d.add(l.key(k), nil) {

@@ -39,6 +39,7 @@ func (c *Client) Delete(ctx context.Context, key []byte, opts ...Option) (Result
 // [events.ErrConditionFailed], with the status [events.StatusUnchanged] and the current version in [Result.Before]. It
 // is shorthand for [Client.Put] with [IfAbsent].
 func (c *Client) Create(ctx context.Context, key, value []byte, opts ...Option) (Result, error) {
+	// The full slice expression keeps append from writing to the caller's array.
 	return c.Put(ctx, key, value, append(opts[:len(opts):len(opts)], IfAbsent())...)
 }
 

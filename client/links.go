@@ -14,7 +14,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// isChanging reports whether the recent round trips of a link are well above its distance.
+// This file measures the links to the nodes, and ranks the owners of a key by them. The distance of a node is its
+// shortest recent round trip, and a node is far if that is well above another's; see [link.IsFar]. The links are
+// uneven if any node is far or remote. Otherwise the order of the map decides. See docs/design/links.md.
+
+// isChanging reports whether the recent round trips of a link are well above its distance, so that it may have become
+// slower.
 func isChanging(e *link.Estimate) bool { return link.IsFar(e.RoundTrip(), e.SteadyDistance()) }
 
 // remeasure pings a node in the background, unless its estimate is younger than maxAge.
@@ -22,6 +27,7 @@ func (c *Client) remeasure(node string, maxAge time.Duration) {
 	if !c.links.BeginPing(node, maxAge) {
 		return
 	}
+
 	started := c.spawn(func() {
 		defer c.links.EndPing(node)
 		if c.router != nil && c.router.pingOverTCP(node) {
@@ -36,8 +42,8 @@ func (c *Client) remeasure(node string, maxAge time.Duration) {
 	}
 }
 
-// requestInfo sends one request for a node's info, and measures the link by it. The info is nil if ctx ends first.
-// It lacks the map and the statistics if the node has the client's map.
+// requestInfo sends one request for a node's info (its report on itself), and measures the link by it. The info is nil
+// if ctx ends first. It lacks the map and the statistics if the node has the client's map.
 func (c *Client) requestInfo(ctx context.Context, node string) (*events.Info, error) {
 	var query []byte
 	if m, _ := c.cachedMap(); m != nil {
@@ -46,6 +52,7 @@ func (c *Client) requestInfo(ctx context.Context, node string) (*events.Info, er
 	return c.queryInfo(ctx, node, query)
 }
 
+// queryInfo is like requestInfo with the given request body. A nil query requests the full info.
 func (c *Client) queryInfo(ctx context.Context, node string, query []byte) (got *events.Info, err error) {
 	sent := time.Now()
 	_, err = c.transport.Ask(ctx, node, infoRequest(query), func(reply []byte) bool {
@@ -86,7 +93,7 @@ func (c *Client) quorumOf(m *placement.Map, owners []string) []string {
 	return up[:need]
 }
 
-// isBeyond reports whether node is far compared with all of near, which must not be empty for that.
+// isBeyond reports whether node is far compared with every node in near. It is false if near is empty.
 func (c *Client) isBeyond(node string, near []string) bool {
 	if len(near) == 0 || !c.links.Uneven() {
 		return false
@@ -98,8 +105,8 @@ func (c *Client) isBeyond(node string, near []string) bool {
 	return c.links.IsFar(node, reference)
 }
 
-// rankOwners returns the owners of a key in the order in which to try them. Impaired owners come after the others,
-// and those that are down last.
+// rankOwners returns the owners of a key in the order in which to try them. Owners that have reported that they cannot
+// complete writes come after the others, and those that are down last.
 //
 // For a write it follows the order in which the nodes choose the coordinator. A new client has not received their
 // heartbeats yet, so it also passes over an owner that is far beyond a quorum. For a read the nearest owners come
@@ -108,14 +115,18 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 	if !c.links.Uneven() {
 		return c.upFirst(owners)
 	}
+
 	near := c.quorumOf(m, owners)
 	if !write && len(near) > 0 {
 		near = near[:1]
 	}
+	// An owner objects to another as coordinator if that is far compared with its own nearest quorum.
 	var objections map[string]int
 	if write && len(near) > 0 {
 		objections = link.Objections(c.nearest(owners), len(near), c.links.Announced)
 	}
+
+	// A lower rank comes first.
 	rank := make(map[string]int, len(owners))
 	for _, node := range owners {
 		c.remeasure(node, transport.RemeasureAfter)
@@ -126,7 +137,7 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 			rank[node] = 3
 		case objections[node] > 0, c.isBeyond(node, near):
 			rank[node] = 2
-		case c.links.IsRemote(node):
+		case c.links.IsRemote(node): // such as a leaf, which leaves coordinating to others
 			rank[node] = 1
 		}
 	}

@@ -113,11 +113,13 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 		}
 		return lister.distinctPage(ctx, l)
 	}
+
 	names, err := c.nodeNames(ctx, l.Node)
 	if err != nil {
 		return Page{}, err
 	}
 	page := combinedPage(ctx, c, names, l)
+
 	if err := contextErr(ctx); err != nil {
 		return Page{}, err
 	}

@@ -24,14 +24,16 @@ func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, err
 		if err != nil {
 			return yield(Key{}, err) && ctx.Err() == nil
 		}
+
 		for _, a := range keys {
 			if !yield(Key{KeyInfo: infoOfKey(&a), Node: n.node}, nil) {
 				return false
 			}
 			r.After = a.Key
 		}
+
 		switch {
-		case last.More && len(keys) > 0:
+		case last.More && len(keys) > 0: // request the next page
 		case last.Code != "":
 			return yield(Key{}, quorum.Refusal(last))
 		default:
@@ -40,7 +42,8 @@ func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, err
 	}
 }
 
-// fetch requests one page of keys.
+// fetch requests one page of keys. last is the final entry of the reply, which says whether more keys follow or holds
+// an error.
 func (n nodeLister) fetch(ctx context.Context, r events.Request) (keys []events.Answer, last events.Answer, err error) {
 	err = n.client.requestNode(ctx, n.node, events.OpKeys, func(reply []byte) (ok bool) {
 		keys, last, ok = parsePage(reply, n.node, r)
@@ -49,11 +52,13 @@ func (n nodeLister) fetch(ctx context.Context, r events.Request) (keys []events.
 	return keys, last, err
 }
 
+// page returns one page of the node's keys, and reports a failure as a fault.
 func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
 	list, last, err := n.fetch(ctx, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
 	if err != nil {
 		return Page{Faults: []Fault{{n.node, err}}}
 	}
+
 	for i := range list {
 		p.Keys = append(p.Keys, Key{KeyInfo: infoOfKey(&list[i]), Node: n.node})
 	}
@@ -78,6 +83,7 @@ func combinedPage(ctx context.Context, c *Client, names []string, l Listing) Pag
 // combinePages combines the pages of several nodes. The result ends with the earliest last key of a page that has more,
 // because that node's keys are unknown beyond it.
 func combinePages(pages []Page, limit int) (combined Page) {
+	// end is the last key to return, or nil to return all.
 	var end []byte
 	for _, p := range pages {
 		combined.Keys = append(combined.Keys, p.Keys...)
@@ -86,14 +92,18 @@ func combinePages(pages []Page, limit int) (combined Page) {
 			end = p.Keys[n-1].Key
 		}
 	}
+
+	// The limit may end the page earlier. It cuts at a key, so that the copies of that key stay together.
 	slices.SortStableFunc(combined.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
 	if n := len(combined.Keys); limit > 0 && n > limit && (end == nil ||
 		bytes.Compare(combined.Keys[limit-1].Key, end) < 0) {
 		end = combined.Keys[limit-1].Key
 	}
+
 	if end == nil {
 		return combined
 	}
+
 	cut := slices.IndexFunc(combined.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
 	if cut >= 0 {
 		combined.Keys = combined.Keys[:cut]

@@ -45,6 +45,8 @@ func (o *Once) IsNew(e *events.Event) bool {
 	if _, known := o.seen[c]; known || isCopy {
 		return false
 	}
+
+	// Remember the change. Once the ring is full, it takes the place of the oldest.
 	o.seen[c] = struct{}{}
 	if len(o.ring) < maxRemembered {
 		o.ring = append(o.ring, c)

@@ -63,6 +63,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 	if err != nil || len(list) == 0 {
 		return nil, last, false
 	}
+
+	// The keys come first, and one final entry follows them.
 	keys = list[:len(list)-1]
 	last = list[len(list)-1]
 	before := r.After
@@ -74,6 +76,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 		}
 		before = k.Key
 	}
+
+	// A missing field "more" decodes as false, so only the text shows whether the entry has it.
 	refused := last.Code != ""
 	whole := last.Status == "" && bytes.Contains(reply, []byte(`"more":`)) && (len(keys) > 0 || !last.More)
 	return keys, last, last.Node == node && len(last.Key) == 0 && (refused || whole)
@@ -84,10 +88,12 @@ func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
 	if info, err = events.DecodeInfo(reply); err != nil {
 		return info, nil, err
 	}
+
 	// The nodes have already checked that the rules cover every key.
 	if m, err = placement.Parse(info.Cluster); err != nil {
 		return info, nil, fmt.Errorf("cluster map of %s: %w", info.Node, err)
 	}
+
 	if m.ID() != info.Map || !slices.Contains(involvedNodes(info), info.Node) {
 		return info, nil, fmt.Errorf("%w: %s reports map %s, but is not a member of it",
 			events.ErrUnreachable, info.Node, info.Map)

@@ -139,7 +139,8 @@ type ChangeReport struct {
 	Detail  string         `json:"detail,omitempty"` // why the watch is behind
 }
 
-// MarshalJSON omits the fields of a key from a marker.
+// MarshalJSON omits the fields of a key if the change is only a marker of the watch's state; see
+// [WatchOptions.Current].
 func (r ChangeReport) MarshalJSON() ([]byte, error) {
 	type fields ChangeReport // without this method
 	var v any = fields(r)
@@ -150,6 +151,7 @@ func (r ChangeReport) MarshalJSON() ([]byte, error) {
 			Detail string           `json:"detail,omitempty"`
 		}{r.Time, r.Event, r.Detail}
 	}
+
 	var buf bytes.Buffer
 	out := json.NewEncoder(&buf)
 	out.SetEscapeHTML(false) // that is the choice of the caller's encoder

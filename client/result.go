@@ -21,7 +21,7 @@ type Result struct {
 	size    int64           // of a value that was not requested
 	owners  []string        // the nodes that stored a write, if its coordinator reported them
 	answers []events.Answer // one per node; nil if only Node answered
-	m       *placement.Map
+	m       *placement.Map  // set if only Node answered; [Result.Answers] then derives the answers from it
 }
 
 // Answers returns one answer per node, in the order of the cluster map. A node that had not answered when the outcome
@@ -63,6 +63,7 @@ func (r Result) Holders() (names []string) {
 	return names
 }
 
+// resultOf converts the outcome of a broadcast.
 func resultOf(key []byte, o quorum.Outcome) Result {
 	return Result{Key: key, Status: o.Status, Version: o.Winner.Version, Value: o.Winner.Value,
 		Expires: o.Winner.Expires, Node: o.Winner.Node, Before: o.Winner.Before, size: o.Winner.Bytes,

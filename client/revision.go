@@ -17,15 +17,19 @@ func (c *Client) Revision(ctx context.Context, key []byte, version events.Versio
 		if err != nil {
 			return Revision{}, err
 		}
+
 		for _, r := range h.Revisions {
 			if r.Version == version {
 				return r, nil
 			}
 		}
+
 		if h.More {
 			continue
 		}
+
 		err = events.ErrNotFound
+		// An owner that has not answered may have the revision.
 		if nodes := slices.Sorted(maps.Keys(h.Missing)); len(nodes) > 0 {
 			err = h.Missing[nodes[0]]
 		}

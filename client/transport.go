@@ -77,8 +77,10 @@ func busOf(t Transport) *busTransport {
 	return bus
 }
 
+// lacksHeartbeats reports whether t uses the bus, and the nodes' heartbeats have stopped arriving on it.
 func lacksHeartbeats(t Transport) bool { return busOf(t) != nil && busOf(t).LacksHeartbeats() }
 
+// newLinks returns the estimates of the links, which include t's own measurements if it makes any.
 func newLinks(t Transport) *transport.Links {
 	if measured, ok := t.(interface{ NewLinks() *transport.Links }); ok {
 		return measured.NewLinks()

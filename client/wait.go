@@ -10,7 +10,7 @@ import (
 	"dht/events/link"
 )
 
-// wait ends a request that goes through the [Transport].
+// wait decides when to give up a request that goes through the [Transport], and then cancels its context.
 //
 // An explicit timeout is a deadline. The default timeout measures lack of progress: it follows the links to the awaited
 // nodes, and does not run while a long message is in transit or while the connection to the server has a backlog. A
@@ -34,8 +34,8 @@ type exchange struct {
 	bytes int // of the request
 }
 
-// startWait returns a context that is done when a request should be given up, at deadline at the latest. If patient is
-// false, that is the only limit. The caller must stop the wait.
+// startWait returns a context that is done when a request should be given up, at deadline at the latest. patient
+// selects the default timeout, which may end the request earlier. The caller must stop the wait.
 func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool) (context.Context, *wait) {
 	w := &wait{client: c, end: deadline, progress: time.Now()}
 	ctx, w.cancel = withDeadline(ctx, deadline)
@@ -57,12 +57,15 @@ func (w *wait) stop() {
 	}
 }
 
-// maxAnnounced limits the size of the long replies that one call allows for.
+// maxAnnounced limits the size of the long replies that one call allows time for. A node announces such a reply with a
+// short notice before it sends it.
 const maxAnnounced = 2 * events.MaxValue
 
 // ask is [Transport.Ask] for a message that the wait keeps track of. ctx must derive from the wait's.
 func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
 	links := w.client.links
+
+	// Count a long request, and any long replies that are announced, as in flight. That lengthens the timeouts.
 	if e.bytes >= link.LongMessage {
 		links.Server.AddInFlight(e.bytes)
 		defer links.Server.AddInFlight(-e.bytes)
@@ -76,6 +79,8 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 		}
 		defer func() { links.AddInFlight(e.nodes, -announced) }()
 	}
+
+	// Resend halfway to the timeout, plus the time for what is in flight.
 	patient := w.expect(e)
 	m.resendAfter = max(time.Until(w.end)/2, 2*links.HedgeDelay(e.nodes...))
 	if patient {
@@ -85,8 +90,9 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 	return w.client.transport.Ask(ctx, to, m, take)
 }
 
-// askBriefly is like ask, for a node that is marked down: it waits only one hedge delay for the reply. That delay
-// starts over while the message cannot be sent, as during a reconnect, because it then says nothing about the node.
+// askBriefly is like ask, for a node that is marked down: it waits only for the hedge delay, the time within which the
+// node normally answers. That delay starts over while the message cannot be sent, as during a reconnect, because it
+// then says nothing about the node.
 func (w *wait) askBriefly(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
 	for {
 		brief, cancel := context.WithTimeout(ctx, w.client.links.HedgeDelay(to))
@@ -114,13 +120,15 @@ func (w *wait) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer == nil {
-		return
+		return // the wait has been stopped
 	}
+
 	left := time.Until(w.overdueAt(time.Now()))
 	if left <= 0 {
 		w.cancel()
 		return
 	}
+
 	if bus := busOf(w.client.transport); bus != nil {
 		bus.Ping()
 	}
@@ -134,6 +142,7 @@ func (w *wait) check() {
 func (w *wait) overdueAt(now time.Time) time.Time {
 	c := w.client
 	nodes := w.current.nodes
+	// The time in which long messages may still be in transit counts as progress, and so does a backlog.
 	transfer := link.TransferTime(c.links.InFlight(nodes))
 	// Heartbeats travel in the other direction, so a long request does not delay them.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
@@ -143,11 +152,15 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 		w.progress = now
 	}
 	w.progress = later(w.progress, congestedAt(c.transport))
+
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
-	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 { // retries are no progress
+	// Retries are no progress, so a message that was sent only recently gets extra time just for slow disks.
+	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 {
 		return end.Add(c.links.DiskTime(nodes...))
 	}
+
+	// Otherwise signs of life from the nodes extend it, until the request must have been lost.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
 }

@@ -97,10 +97,13 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	}
 	o.Prefix = bytes.Clone(o.Prefix)
 	o.Values = max(0, min(o.Values, events.MaxValue))
+
 	q := newWatchQueue(c.clock)
 	if o.Buffer > 0 {
 		q.maxBytes = min(o.Buffer, maxQueuedBytes)
 	}
+
+	// With Current, a view stands between the change feed and the queue, and repairs losses. Otherwise they are queued.
 	var v *view
 	var w *watch
 	var err error
@@ -113,6 +116,7 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 	if err != nil {
 		return nil, fmt.Errorf("watch %q: %w", o.Prefix, err)
 	}
+
 	return func(yield func(Change, error) bool) {
 		defer w.stop(context.Canceled)
 		for {
@@ -130,6 +134,7 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 				return
 			}
 		}
+
 		if ctx.Err() == nil {
 			yield(Change{}, context.Cause(w.ctx))
 		}
@@ -146,6 +151,7 @@ func (c *Client) fetchMissingValue(ctx context.Context, change *Change, limit in
 	}
 }
 
+// lacksValue reports whether c is a put whose value is wanted under limit, but has not arrived with it.
 func lacksValue(c *Change, limit int) bool {
 	return limit > 0 && c.Type == events.EventPut && c.Bytes <= int64(limit) && c.Value == nil
 }
@@ -184,15 +190,19 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if bus == nil {
 		return nil, ErrNoBus
 	}
-	if c.cluster != "" || bus.Conn.Opts.User != "" { // fetching the map also selects the user's subjects
+
+	// A user who is limited to some keys has subjects of its own, and fetching the map finds out which ones apply.
+	if c.cluster != "" || bus.Conn.Opts.User != "" {
 		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) || errors.Is(err, events.ErrRefused) {
 			return nil, err
 		}
 	}
+
 	err := bus.MayWatch(ctx)
 	if err = cmp.Or(contextErr(ctx), err); err != nil {
 		return nil, err
 	}
+
 	timeout := c.timeout
 	if c.patient {
 		timeout = c.links.ClusterTimeout(timeout)
@@ -203,6 +213,7 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if err != nil {
 		return nil, cmp.Or(contextErr(ctx), err)
 	}
+
 	w := &watch{feed: sub}
 	w.ctx, w.stop = context.WithCancelCause(ctx)
 	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); sub.Close() }) {
@@ -215,6 +226,7 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 
 // supervise waits until the watch must end, and returns why.
 func (w *watch) supervise(c *Client, bus *busTransport) error {
+	// A revoked login is not signaled, so it is polled.
 	check := time.NewTicker(time.Second)
 	defer check.Stop()
 	for {
@@ -246,7 +258,7 @@ func (c *Client) mapOfEpoch(ctx context.Context, epoch uint64) (m *placement.Map
 	return m, earlier, err
 }
 
-// readStates reads keys at level quorum, without their values.
+// readStates reads keys at level quorum, without their values. It implements [natsfeed.Options.Read].
 func (c *Client) readStates(ctx context.Context, keys [][]byte) []feed.State {
 	reqs := requestsFor(keys)
 	states := make([]feed.State, len(keys))

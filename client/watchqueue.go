@@ -20,6 +20,11 @@ const (
 var errSlowWatcher = errors.New("the watcher is too slow")
 
 // watchQueue buffers what an iterator has yet to yield. It is safe for concurrent use.
+//
+// A plain watch uses addOrDrop and addLoss: a change that does not fit is reported as lost. A watch with
+// [WatchOptions.Current] uses combine and addMarker. A marker is an item that says whether the watch is current or
+// behind. While old changes are waiting, the watcher is behind whatever the markers say, so the queue yields a marker
+// of its own and postpones the others.
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
 	clock           *events.Clock // for the IDs of markers
@@ -27,8 +32,8 @@ type watchQueue struct {
 
 	mu    sync.Mutex // guards the fields below
 	items []watchItem
-	start []watchItem // empty, and at the start of the memory of items
-	bytes int
+	start []watchItem // empty, and at the start of the memory of items, which is reused once they are all taken
+	bytes int         // of the keys and values in items
 
 	// The remaining fields serve watches with current values. A position counts all items that were ever queued.
 	head       int64            // position of items[0]
@@ -38,6 +43,7 @@ type watchQueue struct {
 	yielded    events.EventType // of the last marker that was taken
 }
 
+// watchItem is a change, a marker, or a loss in err.
 type watchItem struct {
 	change Change
 	err    error
@@ -79,6 +85,7 @@ func (q *watchQueue) combine(c Change) bool {
 		item.change = c
 		return true
 	}
+
 	if !q.push(watchItem{change: c, since: time.Now()}) {
 		return false
 	}
@@ -93,6 +100,7 @@ func (q *watchQueue) push(item watchItem) bool {
 	if len(q.items) >= maxQueuedChanges || q.bytes >= q.maxBytes {
 		return false
 	}
+
 	grows := len(q.items) == cap(q.items)
 	q.items = append(q.items, item)
 	q.bytes += len(item.change.Key) + len(item.change.Value)
@@ -109,11 +117,14 @@ func (q *watchQueue) addMarker(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.lastMarker = c
+
+	// In a full queue, the markers A, B, A are reduced to A, unless they are going to be skipped.
 	if n := len(q.items); n >= maxQueuedChanges && q.tail()-2 >= q.validFrom &&
 		q.items[n-2].change.Type == c.Type && q.items[n-1].isMarker() {
 		q.items = q.items[:n-1]
 		return
 	}
+
 	q.items = append(q.items, watchItem{change: c})
 	signal(q.filled)
 }
@@ -156,19 +167,23 @@ func (q *watchQueue) take(ctx context.Context) (watchItem, bool) {
 	}
 }
 
+// pop returns the next item to yield, or false if there is none.
 func (q *watchQueue) pop() (item watchItem, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.items) > 0 {
+		// The watcher was told that it is current, but it has become too slow.
 		if q.yielded == events.EventCurrent && q.hasOldBacklog() {
 			q.postponeMarkers()
 			q.yielded = events.EventBehind
 			return watchItem{change: Change{ID: q.clock.Next(), Type: events.EventBehind, Why: errSlowWatcher.Error()}}, true
 		}
+
 		item = q.shift()
 		switch {
 		case !item.isMarker():
 			return item, true
+		// Skip a marker that was postponed, or that repeats the last one. head is already past this item.
 		case q.head <= q.validFrom, item.change.Type == q.yielded:
 		case item.change.Type == events.EventCurrent && q.hasOldBacklog():
 			q.postponeMarkers()
@@ -202,6 +217,7 @@ func (q *watchQueue) shift() (item watchItem) {
 	if len(q.items) == 0 {
 		q.items = q.start
 	}
+
 	q.bytes -= len(item.change.Key) + len(item.change.Value)
 	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= q.maxBytes/2 {
 		signal(q.drained)
@@ -209,6 +225,7 @@ func (q *watchQueue) shift() (item watchItem) {
 	return item
 }
 
+// signal wakes the receiver of c without blocking. c must have a buffer of one.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
