@@ -8,7 +8,8 @@ import (
 
 type authorKey struct{}
 
-// WithAuthor returns a context whose writes name author. Nodes believe its login only from another node.
+// WithAuthor returns a context whose writes name author as their origin in the nodes' history. A node trusts the login
+// in it only if the write comes from another node.
 func WithAuthor(ctx context.Context, author events.Author) context.Context {
 	return context.WithValue(ctx, authorKey{}, author)
 }

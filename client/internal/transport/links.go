@@ -15,11 +15,15 @@ import (
 
 // Links holds the client's one estimate for its server, and one for each node. Timeouts, hedging, resends and the
 // choice of nodes derive from them. It is safe for concurrent use.
+//
+// The distance of a node is its shortest recent round trip, and a node is far if that is well above another's; see
+// [link.IsFar]. A cutoff is the time on a node's clock after which it refuses a write; see package cutoff.
+// docs/design/links.md describes the timeouts.
 type Links struct {
 	Clock   *cutoff.Clock  // the client's own
 	Server  *link.Estimate // the NATS server, or the entry node of [TCP]
-	uneven  atomic.Bool
-	slowest atomic.Int64 // the longest timeout that a node's link and disk call for
+	uneven  atomic.Bool    // see [Links.Uneven]
+	slowest atomic.Int64   // the longest timeout that a node's link and disk call for
 
 	ignoreCutoffs atomic.Bool // some node has described itself as one of release 0.3.0 or earlier
 
@@ -30,7 +34,7 @@ type Links struct {
 // peer is what a client knows about the link to one node.
 type peer struct {
 	estimate link.Estimate
-	measured bool
+	measured bool              // the client has timed a round trip to it
 	reported bool              // another node has reported it as far
 	remote   bool              // see [events.Beat.Remote]
 	impaired bool              // see [events.Health.Impaired]; implies remote
@@ -66,7 +70,7 @@ func (t *TCP) NewLinks() *Links {
 	return &Links{Clock: t.clock, Server: &t.estimate, peers: map[string]*peer{}}
 }
 
-// Uneven reports whether some node is remote or not near, so that the order of the owners matters.
+// Uneven reports whether some node is far or remote, so that the order of the owners matters. See [Links.IsRemote].
 func (l *Links) Uneven() bool { return l.uneven.Load() }
 
 // peer returns the state of a node. l.mu must be held.
@@ -86,7 +90,7 @@ func (l *Links) Of(node string) *link.Estimate {
 	return &l.peer(node).estimate
 }
 
-// Keep forgets the nodes that are not in m.
+// Keep forgets the nodes that are not in m, except those with bytes in flight, which have yet to be subtracted.
 func (l *Links) Keep(m *placement.Map) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,6 +128,7 @@ func (l *Links) Observe(node string, sent time.Time) {
 func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.Observe(info.Node, sent)
 	l.observeClocks(info)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reporter := l.peer(info.Node)
@@ -131,6 +136,8 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	reporter.remote = info.Remote
 	reporter.outcomes = info.Outcomes
 	reporter.impaired = info.Health.Impaired()
+
+	// The client reaches a far node in about its own distance to the reporter plus the reported one.
 	for _, far := range info.Far {
 		if !slices.ContainsFunc(info.Cluster.Nodes, func(n events.Member) bool { return n.Name == far.Node }) {
 			continue
@@ -143,6 +150,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 		}
 		p.reported = true
 	}
+
 	l.summarize()
 }
 
@@ -154,10 +162,13 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	if p == nil {
 		return l.Server.Distance()
 	}
+
 	p.heard = time.Now()
 	p.far = b.Far
 	p.impaired = b.Health.Impaired()
 	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
+
+	// summarize visits every peer, so it runs only if one of its inputs has changed.
 	diskTime := link.DiskTime(p.estimate.SyncTime())
 	p.estimate.ObserveSync(b.SyncMS)
 	remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery
@@ -265,6 +276,7 @@ func (l *Links) IsFar(node string, reference time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peer(node)
+	// A measured distance counts only if it is steady, because a busy machine also answers slowly.
 	if link.IsFar(p.estimate.SteadyDistance(), reference) {
 		return true
 	}
@@ -277,9 +289,11 @@ func (l *Links) BeginPing(node string, maxAge time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peer(node)
+	// A node that seems far, but not steadily so, is measured again sooner.
 	if !p.reported && link.IsFar(p.estimate.Distance(), p.estimate.SteadyDistance()) {
 		maxAge = min(maxAge, ConfirmAfter)
 	}
+
 	if p.pinging || time.Since(p.checked) < maxAge {
 		return false
 	}
@@ -295,7 +309,7 @@ func (l *Links) EndPing(node string) {
 	l.peer(node).pinging = false
 }
 
-// SetCutoffs gives r the cutoff t on the clock of each of nodes.
+// SetCutoffs gives r the cutoff t, which is on the client's clock, as a time on the clock of each of nodes.
 func (l *Links) SetCutoffs(r *events.Request, t events.Instant, nodes []string) {
 	r.Cutoff = l.Of(nodes[0]).Clock.Translate(t)
 	r.OtherCutoffs = nil
@@ -318,7 +332,8 @@ func (l *Links) observeClocks(info *events.Info) {
 	}
 }
 
-// LingerTime returns for how long a write may be executed after its timeout was reported.
+// LingerTime returns for how long a write may be executed after its timeout was reported. That is 0, unless a node is
+// of a release that ignores cutoffs.
 func (l *Links) LingerTime() time.Duration {
 	if l.ignoreCutoffs.Load() {
 		return link.MaxWait

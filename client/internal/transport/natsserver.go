@@ -18,6 +18,9 @@ import (
 	"dht/events/link"
 )
 
+// This file chooses the NATS server to connect to, by a race in which the first to respond wins. It also measures the
+// link to that server, and detects a backlog on it; see [serverPinger].
+
 // connectNearest is like [nats.Connect], but begins with the server that responds first. timeout is that of [DialNATS].
 // reached is false if no server has responded. Options that select the server or the dialer are obeyed.
 func connectNearest(ctx context.Context, servers []string, options []nats.Option, timeout time.Duration) (
@@ -34,6 +37,7 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 			return nil, false, err
 		}
 	}
+
 	d, ours := o.CustomDialer.(*idleDialer)
 	if !ours {
 		conn, err := o.Connect()
@@ -47,6 +51,8 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 		if err != nil {
 			return nil, false, err
 		}
+
+		// Make nats.go dial the winner first, and hand it the connection that is open already.
 		o.Servers[0], o.Servers[first.index] = o.Servers[first.index], o.Servers[0]
 		o.NoRandomize = true
 		d.ready.Store(d.watch(first.conn, first.greeting))
@@ -56,6 +62,7 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 			}
 		}()
 	}
+
 	conn, err := d.connect(ctx)
 	return conn, true, err
 }
@@ -79,7 +86,8 @@ func orderServers(servers []string) {
 	slices.SortStableFunc(servers, func(a, b string) int { return rank(a) - rank(b) })
 }
 
-// serverAddress returns the host and port of a server's URL, and whether the server speaks first.
+// serverAddress returns the host and port of a server's URL, and whether the server speaks first. Over WebSocket it
+// does not.
 func serverAddress(server string) (addr string, greets bool) {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server
@@ -108,9 +116,13 @@ type dialed struct {
 func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Duration) (winner dialed, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	results := make(chan dialed, len(servers))
 	next := 0
 	canDialNext := func() bool { return winner.conn == nil && next < len(servers) }
+
+	// Each pass starts one more dial, and waits for a result or for the head start to pass. The loop goes on until all
+	// dials have ended, so that the losers' connections are closed.
 	for running := 0; running > 0 || canDialNext(); {
 		var due <-chan time.Time
 		if canDialNext() {
@@ -120,6 +132,7 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 			running++
 			due = time.After(headStart)
 		}
+
 		select {
 		case <-due:
 		case r := <-results:
@@ -137,6 +150,7 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 			}
 		}
 	}
+
 	if winner.conn == nil {
 		return winner, err
 	}
@@ -153,16 +167,19 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 	if r.err != nil || !greets || d.options.TLSHandshakeFirst {
 		return r
 	}
+
 	var path link.Estimate
 	connected := time.Now()
 	path.Observe(connected.Add(-r.roundTrip), connected)
 	_ = r.conn.SetReadDeadline(connected.Add(path.Timeout(d.options.Timeout)))
 	defer context.AfterFunc(ctx, func() { _ = r.conn.Close() })()
+
 	r.greeting = make([]byte, 1)
 	_, r.err = io.ReadFull(r.conn, r.greeting)
 	if r.err != nil {
 		_ = r.conn.Close()
 	}
+	// The greeting took a second round trip, so use the mean of both.
 	r.roundTrip = (r.roundTrip + time.Since(connected)) / 2
 	return r
 }
@@ -221,6 +238,7 @@ func (p *serverPinger) ping() <-chan struct{} {
 	if p.answered != nil || p.ctx.Err() != nil {
 		return p.answered
 	}
+
 	p.answered = make(chan struct{})
 	p.sent = time.Now()
 	signal(p.recheck)
@@ -228,8 +246,10 @@ func (p *serverPinger) ping() <-chan struct{} {
 		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)
 		defer cancel()
 		ok := p.conn.IsConnected() && p.conn.FlushWithContext(ctx) == nil
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		// A late ping has measured the backlog, and not the link.
 		if ok && p.isLate() {
 			p.congested = time.Now()
 		} else if ok {
@@ -248,7 +268,8 @@ func (p *serverPinger) isPinging() bool {
 	return p.answered != nil
 }
 
-// isLate reports whether the current ping is waiting behind other data. p.mu must be held.
+// isLate reports whether the current ping has taken so long that it must be waiting behind other data. p.mu must be
+// held.
 func (p *serverPinger) isLate() bool {
 	return time.Since(p.sent) > p.estimate.Timeout(DefaultTimeout)/8
 }
@@ -265,6 +286,7 @@ func (p *serverPinger) congestedAt() time.Time {
 }
 
 func (p *serverPinger) close() {
+	// With the lock held, ping cannot add a goroutine after the wait has begun.
 	p.mu.Lock()
 	p.cancel()
 	p.mu.Unlock()

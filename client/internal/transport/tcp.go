@@ -18,13 +18,16 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// TCP carries messages over TCP to one node, the entry node. That node answers for itself
-// and forwards messages for other nodes, by one hop.
+// TCP carries messages over TCP to one node, the entry node. That node answers for itself and forwards messages for
+// other nodes, by one hop. It is safe for concurrent use.
+//
+// Connections are dialed on demand, and again after they have failed. Long messages use a second connection, so that
+// short ones do not wait behind them.
 type TCP struct {
 	Addr       string
 	cluster    string // required cluster name; empty accepts any
 	timeout    time.Duration
-	patient    bool // the timeout is the default one
+	patient    bool // the timeout is the default one, which measures lack of progress
 	estimate   link.Estimate
 	clock      *cutoff.Clock // the client's own
 	dialer     NodeDialer
@@ -36,7 +39,7 @@ type TCP struct {
 	conn     *EntryConn // nil if not connected
 	second   *EntryConn // see [PrefersSecond]; nil if not connected
 	greeting *Greeting  // of the latest handshake; nil once used
-	noSecond time.Time  // until when not to dial it, after a failure
+	noSecond time.Time  // until when not to dial second, after a failure
 }
 
 // EntryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
@@ -85,15 +88,19 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	if err != nil {
 		return 0, err
 	}
+
 	names := []string{to}
 	if to == "" {
 		names = conn.names
 	}
+
 	text := m.Text()
 	if ctx.Err() != nil { // the caller has given up
 		m.unsent(0)
 		return 0, ErrNotSentInTime
 	}
+
+	// The channel has space for every reply, so that none blocks the connection after Ask has returned.
 	replies := make(chan nodeReply, len(names))
 	r := mux.Request{Op: m.Op, Message: text, Until: time.Now().Add(t.timeout + replyGrace)}
 	if t.patient {
@@ -104,6 +111,8 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	for _, r.Node = range names {
 		t.send(r, replies)
 	}
+
+	// It is an error only if nothing at all was sent, or if the request was refused.
 	unsent := 0
 	for range names {
 		select {
@@ -141,6 +150,7 @@ func (t *TCP) send(r mux.Request, replies chan<- nodeReply) {
 			take(nodeReply{node: r.Node, err: err})
 		}
 	}
+
 	try(t.Connection(len(r.Message)), func(first nodeReply) {
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
@@ -171,6 +181,7 @@ func parseNodeReply(node string, text []byte, err error) nodeReply {
 		r.err = parseRefusal(refused.Text)
 		return r
 	}
+
 	var a events.Answer
 	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
 		r.text = nil
@@ -214,6 +225,7 @@ func (r nodeReply) isUnsent() bool {
 func (t *TCP) Connection(size int) *EntryConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	slot := &t.conn
 	var second *mux.Conn
 	if t.second != nil {
@@ -222,11 +234,14 @@ func (t *TCP) Connection(size int) *EntryConn {
 	if t.conn != nil && PrefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecond) {
 		slot = &t.second
 	}
+
 	if *slot != nil {
 		return *slot
 	}
+
 	conn := &EntryConn{Conn: mux.New(), ready: make(chan struct{})}
 	conn.Link = &t.estimate
+	// Close may already be waiting for the goroutines, so none must be added.
 	if t.ctx.Err() != nil {
 		conn.err = ErrClosed
 		close(conn.ready)
@@ -245,13 +260,16 @@ func (t *TCP) run(conn *EntryConn) {
 	if errors.Is(err, errDisconnected) { // the node has restarted
 		wire, ordered, err = t.dial(conn)
 	}
+
 	if err != nil {
 		conn.err = err
+		// Forget the connection before failing it, so that a request that is retried gets a new one.
 		t.forget(conn)
 		close(conn.ready)
 		conn.Fail(err)
 		return
 	}
+
 	close(conn.ready)
 	_ = conn.Run(wire, ordered)
 	t.forget(conn)
@@ -285,7 +303,7 @@ func (t *TCP) CongestedAt() (at time.Time) {
 }
 
 // dial connects to the entry node and records the names of the nodes in conn. ordered reports that the node is of a
-// release without numbered requests.
+// release without numbered requests, and so replies in order.
 func (t *TCP) dial(conn *EntryConn) (_ net.Conn, ordered bool, err error) {
 	var info events.Info
 	to := NodeAddress{t.Addr, &t.estimate, t.timeout}
@@ -296,6 +314,7 @@ func (t *TCP) dial(conn *EntryConn) (_ net.Conn, ordered bool, err error) {
 	if err != nil {
 		return nil, false, t.unreachable(err)
 	}
+
 	for _, member := range info.Cluster.Nodes {
 		conn.names = append(conn.names, member.Name)
 	}
@@ -317,6 +336,7 @@ func (t *TCP) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	case reply.Kind != '$':
 		return info, fmt.Errorf("unexpected reply %q", reply.Text)
 	}
+
 	if info, err = events.DecodeInfo(reply.Text); err != nil {
 		return info, err
 	}
@@ -324,6 +344,7 @@ func (t *TCP) fetchInfo(wire net.Conn) (info events.Info, err error) {
 		return info, fmt.Errorf("%w: the node at %s belongs to cluster %q, not %q",
 			events.ErrWrongCluster, t.Addr, name, t.cluster)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.estimate.Clock.Set(info.Clock, t.clock.Now())
@@ -344,6 +365,8 @@ func (t *TCP) TakeGreeting() *Greeting {
 	defer t.mu.Unlock()
 	g := t.greeting
 	t.greeting = nil
+
+	// A node on this machine that seems far away is merely busy.
 	if host, _, _ := net.SplitHostPort(t.Addr); g == nil || IsLoopback(host) || !link.IsFar(t.estimate.Distance(), 0) ||
 		time.Since(g.Sent) > 2*t.estimate.HedgeDelay() {
 		return nil
@@ -375,6 +398,7 @@ func (t *TCP) MaxMessage() int { return 1 << 20 }
 
 // Close cancels the calls in flight. It is idempotent.
 func (t *TCP) Close() error {
+	// With the lock held, Connection cannot add a goroutine after the wait has begun.
 	t.mu.Lock()
 	t.cancel()
 	t.mu.Unlock()

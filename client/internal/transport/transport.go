@@ -1,5 +1,11 @@
 // Package transport connects a client to a cluster, over NATS ([Bus]) or through one node ([TCP]), and measures the
 // links to the nodes. It dials, reconnects and resends; package client decides what to send and what replies mean.
+//
+// A message is never sent after its caller has given up, and an error says whether it may have been sent. The client
+// relies on that to tell a write that has failed from one whose outcome is unknown.
+//
+// Begin with bus.go or tcp.go. natsdial.go and natsserver.go connect to the nearest NATS server, failover.go leaves one
+// that has failed, and links.go holds the measurements.
 package transport
 
 import (
@@ -11,7 +17,7 @@ import (
 // DefaultTimeout is how long a request may go without progress on a fast link.
 const DefaultTimeout = 2 * time.Second
 
-// Message is a request to send. The first five fields are those of client.Message.
+// Message is a request to send. The first five fields are documented at client.Message.
 type Message struct {
 	Op          events.Op
 	Text, Again func() []byte
@@ -30,12 +36,14 @@ func (m *Message) next(sent int) []byte {
 	return m.Again()
 }
 
+// unsent reports that the first send has certainly failed. After an earlier send, a node may have the message anyway.
 func (m *Message) unsent(sent int) {
 	if sent == 0 && m.Unsent != nil {
 		m.Unsent()
 	}
 }
 
+// signal wakes the receiver of c without blocking. c must have a buffer of one.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
