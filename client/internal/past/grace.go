@@ -22,6 +22,7 @@ func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 		case <-extended.Done():
 		}
 	})
+	// The cancel function waits for the goroutine of AfterFunc, unless that was never started.
 	return extended, func() {
 		cancel(nil)
 		if stop() {
@@ -31,8 +32,9 @@ func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// End returns the time on the cluster's clock at which an operation has ended, also if ctx is canceled. If checkpoint
-// fails, it returns a time by which the nodes have marked the writes up to the estimated end.
+// End returns the time on the cluster's clock at which an operation has ended, also if ctx is canceled. checkpoint is
+// client.Client.Checkpoint. If that fails, End returns a time by which the nodes have recorded the writes up to the
+// estimated end in their history.
 func End(ctx context.Context, checkpoint func(context.Context) (time.Time, error), estimate time.Time) time.Time {
 	ctx, cancel := WithGrace(ctx)
 	defer cancel()
