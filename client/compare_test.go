@@ -19,7 +19,7 @@ func TestDifferences_ReadsWhatTheListingDoesNotProve(t *testing.T) {
 		v := newView(c, WatchOptions{}, nil)
 		v.update(Change{Type: events.EventPut, Key: known.Key, Version: known.Version})
 		v.round++
-		d := v.differences(&lister{names: []string{"a"}, moving: tt.moving},
+		d := v.differences(&lister{listState: listState{names: []string{"a"}, moving: tt.moving}},
 			[]placement.Listed{{KeyInfo: known, Nodes: []int{0}, Agreed: tt.agreed}})
 		if len(d.unknown) != tt.reads || len(d.known) > 0 || len(v.unconfirmed()) != tt.reads {
 			t.Errorf("%+v: %d keys to read, %d changes, %d unconfirmed", tt, len(d.unknown), len(d.known), len(v.unconfirmed()))
