@@ -13,7 +13,7 @@ import (
 )
 
 // broadcastMessage is a message to all nodes, and the answers so far. Its tally derives the outcome from the answers.
-// The message decides for how long to wait for the nodes that have not answered; see [broadcastMessage.add].
+// The message decides for how long to wait for the nodes that have not answered; see [broadcastMessage.limitWait].
 type broadcastMessage struct {
 	client     *Client
 	ask        quorum.Ask
@@ -115,36 +115,57 @@ func (b *broadcastMessage) handleReply(reply []byte) (enough bool) {
 	return ok && b.add(a)
 }
 
-// add records an answer, and reports whether no more are needed. Concluding that a key is absent takes every node that
-// is up, because one may hold a newer map with other owners. A node believed down is awaited only briefly, and only if
-// the outcome depends on it: a write may have reached it anyway. A far node is not awaited if the near owners suffice.
+// add records an answer, and reports whether no more are needed.
 func (b *broadcastMessage) add(a events.Answer) (enough bool) {
+	// A get that was refused only for its limit is completed in another way; see [broadcastRoute.getLongValue].
 	if a.Code == events.ErrTooLarge && b.ask.Op == events.OpGet && b.ask.Request.Limit > 0 {
 		b.longValueAt = a.Node
 		return true
 	}
+
+	// The refusal of a late write has a reading of the node's clock, from which the next attempt's cutoff is derived.
 	if links := b.client.links; a.MissedCutoff() && slices.Contains(b.ask.Nodes, a.Node) {
 		links.Of(a.Node).Clock.Set(a.Clock, links.Clock.Now())
 	}
+
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
-	certain := b.tally.Certain()
-	switch {
-	case !certain && len(b.down) == 0 && !b.tally.Coordinated():
+	return b.limitWait()
+}
+
+// limitWait decides for how long to wait for the nodes that have not answered. It returns true if not at all.
+// Otherwise it may start the grace period, and without that the request's timeout applies.
+func (b *broadcastMessage) limitWait() (enough bool) {
+	certain := b.tally.Certain()         // no further answer can change the outcome
+	canFallBack := b.tally.Coordinated() // it is a get that a coordinator can complete if owners do not answer
+	if !certain && !canFallBack && len(b.down) == 0 {
 		return false
-	case certain && !b.allAnswers && !(b.ask.Op == events.OpGet && b.sawAbsent && b.isAbsent()):
+	}
+
+	// Concluding that a key is absent takes every node that is up, because one may hold a newer map with other owners.
+	decided := certain && !b.allAnswers
+	if decided && !b.foundNothing() {
 		return true
 	}
+
+	// Far nodes are not awaited if the near owners suffice. allFar also holds if no node is awaited.
 	silent := b.tally.Silent()
 	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
+	onlyDown := len(awaited) == 0
 	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
-	switch others := len(awaited) > 0; {
-	case allFar && certain, allFar && others && b.tally.Coordinated():
+	if allFar && (certain || canFallBack && !onlyDown) {
 		return true
-	case !others && !b.ask.Op.Writes(),
-		certain && !b.allAnswers && b.tally.Coordinated() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
+	}
+
+	// The hedge delay is the time within which a node normally answers. The grace period is usually longer.
+	switch {
+	case onlyDown && !b.ask.Op.Writes():
 		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
-	case !others, certain, b.tally.Coordinated():
+	case decided && canFallBack && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
+		// The key is absent, unless a node objects from which this client has never heard.
+		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
+	case onlyDown, certain, canFallBack:
+		// This includes a write, which may have reached a node although that is believed down.
 		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}
 	return false
@@ -169,10 +190,12 @@ type unreachedError struct{ error }
 
 func (e *unreachedError) Unwrap() error { return e.error }
 
-func (b *broadcastMessage) isAbsent() bool {
-	return errors.Is(b.tally.Outcome().Err, events.ErrNotFound)
+// foundNothing reports whether b is a get whose outcome so far is that the key does not exist.
+func (b *broadcastMessage) foundNothing() bool {
+	return b.ask.Op == events.OpGet && b.sawAbsent && errors.Is(b.tally.Outcome().Err, events.ErrNotFound)
 }
 
+// giveUpAfter stops collecting answers after d. Only the first call counts.
 func (b *broadcastMessage) giveUpAfter(d time.Duration) {
 	if b.grace == nil {
 		b.grace = time.AfterFunc(d, b.stop)
