@@ -119,11 +119,9 @@ func (d *dumper) add(k Key, err error) bool {
 	answers := k.Bytes + maxAnswerHeader
 
 	// Send the batch first if this key cannot join it. An error also waits for the keys that were listed before it.
-	if len(d.batch) > 0 && (err != nil || k.Node != d.batch[0].Node || len(d.batch) == events.MaxEntries ||
-		!d.fits(requestBytes, answers)) {
-		if !d.flush() {
-			return false
-		}
+	joins := err == nil && d.canJoin(k, requestBytes, answers)
+	if !joins && !d.flush() {
+		return false
 	}
 
 	if err != nil {
@@ -143,10 +141,15 @@ const (
 	maxAnswerHeader = 512                  // allowance for an answer without its value
 )
 
-// fits reports whether the request and its reply still fit in a message with one more key.
-func (d *dumper) fits(requestBytes int, answers int64) bool {
+// canJoin reports whether k can be added to the batch, given the bytes that it adds to the request and to the reply.
+func (d *dumper) canJoin(k Key, requestBytes int, answers int64) bool {
+	if len(d.batch) == 0 {
+		return true
+	}
+
 	limit := d.client.transport.MaxMessage()
-	return d.requestBytes+requestBytes <= limit && d.replyBytes+answers <= int64(min(limit, maxDumpBytes))
+	fits := d.requestBytes+requestBytes <= limit && d.replyBytes+answers <= int64(min(limit, maxDumpBytes))
+	return fits && k.Node == d.batch[0].Node && len(d.batch) < events.MaxEntries
 }
 
 // flush fetches and yields the values of the batch.
