@@ -14,6 +14,9 @@ import (
 	"dht/nodes/access"
 )
 
+// This file bounds the memory that slow or greedy clients can occupy. An [outbox] holds the replies that a client has
+// not read, a [feed] holds the messages that are pushed to it, and [memoryLimits] are shared by all connections.
+
 // outbox buffers the replies that a client has not read yet. Writes go directly to the connection while the client
 // keeps up. Otherwise they are queued, up to a limit, and the session keeps reading, because a client may send its
 // whole pipeline before it reads any reply. It is safe for concurrent use.
@@ -31,6 +34,7 @@ type outbox struct {
 }
 
 const (
+	// An outbox queues replies in chunks of this size.
 	chunkSize          = 16 << 10
 	maxUnreadChunks    = 64 << 20 / chunkSize // per client
 	directWriteTimeout = time.Second          // how long a write may block before the rest is queued
@@ -46,6 +50,7 @@ func (o *outbox) init(s *session) {
 func (o *outbox) write(b []byte) error {
 	o.writeMu.Lock()
 	defer o.writeMu.Unlock()
+
 	o.mu.Lock()
 	running := o.running
 	err := o.err
@@ -53,6 +58,8 @@ func (o *outbox) write(b []byte) error {
 	if err != nil {
 		return err
 	}
+
+	// Write directly only if nothing is queued, which would otherwise be overtaken.
 	if !running {
 		o.session.setWriteDeadline(time.Now(), min(directWriteTimeout, o.session.server.ClientTimeout))
 		n, err := o.session.conn.Write(b)
@@ -64,6 +71,7 @@ func (o *outbox) write(b []byte) error {
 	return o.enqueue(b)
 }
 
+// enqueue copies b into chunks, and starts the writer goroutine. Without memory for a chunk it waits for the writer.
 func (o *outbox) enqueue(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -77,9 +85,11 @@ func (o *outbox) enqueue(b []byte) error {
 			o.chunks = append(o.chunks, make([]byte, 0, chunkSize))
 			last++
 		}
+
 		n := min(len(b), chunkSize-len(o.chunks[last]))
 		o.chunks[last] = append(o.chunks[last], b[:n]...)
 		b = b[n:]
+
 		if !o.running {
 			o.running = true
 			o.writer.Go(o.run)
@@ -106,25 +116,31 @@ func (o *outbox) run() {
 		o.mu.Lock()
 		first := o.chunks[0]
 		o.mu.Unlock()
+
 		err := o.session.writeSlowly(first)
 		if err != nil { // otherwise the client might wait forever for the remaining replies
 			_ = o.session.conn.Close()
 		}
+
 		o.mu.Lock()
 		o.err = err
-		if err != nil {
+		if err != nil { // nothing more can be sent, so drop the other chunks too
 			o.chunks = o.chunks[:1]
 		}
 		o.chunks[0] = nil
 		o.chunks = o.chunks[1:]
+
+		// Return the shared memory that the remaining chunks cannot need.
 		for o.sharedChunks > len(o.chunks) {
 			o.sharedChunks--
 			o.session.server.memory.unread.Release(chunkSize)
 		}
+
 		o.running = len(o.chunks) > 0
 		o.drained.Broadcast()
 		running := o.running
 		o.mu.Unlock()
+
 		if !running {
 			return
 		}
@@ -143,7 +159,12 @@ func (s *session) writeSlowly(b []byte) error {
 	}
 }
 
-// feed pushes data from other goroutines to a client. Producers never block.
+// feed pushes data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. It has
+// nothing to do with the change feed. Producers only append to a buffer, and never block. The feed's goroutine swaps
+// that buffer for an empty one, and writes it.
+//
+// That goroutine also notices changes of the user, because a client that only listens sends no command on which its
+// rights would be checked.
 type feed struct {
 	session      *session
 	account      *access.Account                // nil without a password login, or after logins as several users
@@ -173,11 +194,13 @@ func (f *feed) add(text []byte, limit int) bool {
 	if f.closed {
 		return true
 	}
+
 	fits := len(f.unread)+len(text) <= limit && f.queuedBytes().Add(int64(len(text))) <= maxQueuedBytes
 	switch {
 	case fits:
 		f.unread = append(f.unread, text...)
 	case len(f.unread)+len(text) <= limit:
+		// Only the shared limit was exceeded, and the text has been charged to it.
 		f.queuedBytes().Add(-int64(len(text)))
 	}
 	signal(f.wake)
@@ -214,6 +237,7 @@ func (f *feed) run(flush func() error) {
 
 // flush writes what swap returns, unless a change of the user ends the feed.
 func (f *feed) flush(swap func(spare []byte) []byte) error {
+	// Check the rights after the swap, so that nothing is sent that was queued after they were lost.
 	f.spare = swap(f.spare)
 	if !f.revalidate() {
 		return events.ErrRefused
@@ -221,7 +245,7 @@ func (f *feed) flush(swap func(spare []byte) []byte) error {
 	return f.session.write(f.spare)
 }
 
-// revalidate reports whether the feed may go on.
+// revalidate reports whether the feed may go on: its user is unchanged, or the feed adopts the new rights.
 func (f *feed) revalidate() bool {
 	select {
 	case <-f.usersChanged:
@@ -291,6 +315,7 @@ func (s *session) acquireInput(bytes int) error {
 	case large:
 		return nil
 	}
+
 	if s.holdsInput {
 		s.server.memory.input.Release(inputAllowance)
 	}

@@ -16,6 +16,7 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
+// clientCommands returns CLIENT and its subcommands, which concern the connection.
 func clientCommands() []handler {
 	return []handler{container("CLIENT", "2.4.0",
 		handler{name: "CACHING", arity: 3, barrier: true, reply: replyCaching, since: "6.0.0",
@@ -114,7 +115,8 @@ func replyIgnoredSwitch(s *session, c *call) error {
 	return replyOK(s, c)
 }
 
-// mute is the CLIENT REPLY mode: it selects the replies to suppress.
+// mute is the CLIENT REPLY mode: it selects the replies to suppress. They are written to the buffer as usual, and
+// discarded instead of being sent. SKIP sets muteNext, which [session.start] turns into muteThis for one command.
 type mute int
 
 const (
@@ -141,6 +143,7 @@ func replyReply(s *session, c *call) error {
 	default:
 		return command.ErrSyntax
 	}
+
 	_ = s.flush() // earlier replies are still sent
 	s.mute = mode
 	return nil
@@ -168,7 +171,8 @@ func unmuted(reply func(*session, *call) error) func(*session, *call) error {
 	}
 }
 
-// client is the part of a session that CLIENT LIST shows. Only the session itself modifies it.
+// client is the part of a session that CLIENT LIST shows. Only the session itself modifies it, under its mu, and other
+// sessions read it under that lock.
 type client struct {
 	name       string
 	library    string
@@ -178,7 +182,8 @@ type client struct {
 	published  publishedState
 }
 
-// publishedState is the state of a connection when it last sent replies.
+// publishedState is the state of a connection when it last sent replies. It is a copy, because the session changes the
+// originals without a lock.
 type publishedState struct {
 	user        string
 	command     *handler
@@ -202,6 +207,7 @@ func replyList(s *session, c *call) error {
 	if err != nil {
 		return err
 	}
+
 	s.publishState()
 	var text strings.Builder
 	for _, session := range s.server.clients() {
@@ -219,6 +225,7 @@ func clientFilter(args [][]byte) (keep func(id int64) bool, err error) {
 	if len(args) > 0 {
 		word = strings.ToUpper(string(args[0]))
 	}
+
 	switch {
 	case len(args) == 0:
 		return func(int64) bool { return true }, nil
@@ -259,6 +266,8 @@ func (s *session) publishState() {
 	if s.user != nil {
 		now.user = s.user.Name
 	}
+
+	// Only this goroutine writes s.published, so it can compare without the lock.
 	if now == s.published {
 		return
 	}
@@ -267,7 +276,8 @@ func (s *session) publishState() {
 	s.published = now
 }
 
-// describe returns the session's line of CLIENT LIST. argv-mem is 0 because arguments alias the input buffer.
+// describe returns the session's line of CLIENT LIST. Fields that the session does not publish have fixed values.
+// argv-mem is 0 because arguments alias the input buffer.
 func (s *session) describe() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -281,6 +291,7 @@ func (s *session) describe() string {
 	if state.command != nil {
 		name = strings.ToLower(state.command.name)
 	}
+
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%d idle=%d flags=%s db=%d sub=0 psub=0 ssub=0 multi=-1"+
 		" qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=%d rbp=%d obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s"+
 		" user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
@@ -319,6 +330,7 @@ func replyKill(s *session, c *call) error {
 		}
 		return replyOK(s, c)
 	}
+
 	v, err := parseKillFilter(s, c.Args[2:])
 	if err == nil {
 		s.out.Int(killClients(s, v))
@@ -330,6 +342,7 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 	if len(args)%2 != 0 {
 		return v, command.ErrSyntax
 	}
+
 	for ; len(args) > 0; args = args[2:] {
 		switch text := string(args[1]); strings.ToUpper(string(args[0])) {
 		case "ID":
@@ -351,6 +364,7 @@ func parseKillFilter(s *session, args [][]byte) (v killFilter, err error) {
 			if err != nil {
 				return v, err
 			}
+			// The filter for a type keeps all clients or none, whatever their ID.
 			v.none = v.none || !keep(0)
 		case "SKIPME":
 			v.includeSelf = resp.Is(args[1], "NO")

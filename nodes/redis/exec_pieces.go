@@ -9,8 +9,9 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// spread fills e.calls and returns the number of pieces of each call. With one copy, MGET, MSET, DEL and the like are
-// split into one command per key if their keys have different owners, so that each owner still commits once.
+// spread fills e.calls and returns the number of pieces of each call. Most calls are their own only piece. With one
+// copy, MGET, MSET, DEL and the like are split into one command per key if their keys have different owners. Each piece
+// can then join the other commands for its owner, so that each owner still commits once.
 func (e *execution) spread(calls []call) (counts []int) {
 	server := e.executor.server
 	for i := range calls {
@@ -34,7 +35,8 @@ func (c *call) isSpreadable() bool {
 	return c.err == nil && c.cmd.data != nil && c.cmd.data.Combine != command.CombineNone
 }
 
-// pieces returns the command once for each of its keys, or once with an error if any key or value is invalid.
+// pieces returns the command once for each of its keys. If any key or value is invalid, it returns the whole command
+// with an error instead, so that no key is changed.
 func (c *call) pieces() (pieces []call) {
 	_, _, width := c.cmd.keys.Span()
 	if len(c.Args[1:])%width != 0 {
@@ -57,11 +59,13 @@ func writePieces(out *resp.Writer, c *call, pieces []result) {
 	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Combine == command.CombineFirst:
 		out.Buf = append(out.Buf, pieces[max(failed, 0)].reply...)
 	case c.cmd.data.Combine == command.CombineArray:
+		// Each piece has replied with an array of one element.
 		out.Array(len(pieces))
 		for _, r := range pieces {
 			out.Buf = append(out.Buf, bytes.TrimPrefix(r.reply, []byte("*1\r\n"))...)
 		}
 	default:
+		// Each piece has replied with an integer.
 		sum := int64(0)
 		for _, r := range pieces {
 			n, _ := strconv.ParseInt(string(bytes.Trim(r.reply, ":\r\n")), 10, 64)

@@ -16,6 +16,10 @@ import (
 // From the first such command on, the group committer holds back those that have already arrived. It then runs
 // consecutive ones as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
 //
+// The commands of one such transaction are a group. It consists of units: single commands, or whole MULTI blocks. This
+// file holds the commands and writes their replies, groupcommit_plan.go chooses the groups, and groupcommit_execute.go
+// executes one.
+//
 // Invariants:
 //
 //   - It never waits for input, and holds nothing when the session reads again.
@@ -33,6 +37,7 @@ type heldCall struct {
 	unit []call // what it executes: itself, or the block of an EXEC; nil if its reply is known already
 }
 
+// maxHeld limits the held commands. At that number they are run, even if more have arrived.
 const maxHeld = 1024
 
 // hold takes c if it may be grouped with its neighbours. If not, the caller must call [groupCommitter.run] and begin c.
@@ -45,7 +50,9 @@ func (m *groupCommitter) hold(c *call) bool {
 	h := heldCall{call: *c}
 	switch {
 	case c.err != nil, c.cmd.name == "QUEUED":
+		// The reply is known already, and only has to keep its place.
 	case c.cmd.name == "MULTI" && s.transaction == nil:
+		// The next commands must be queued, so the block opens now. Only the reply is held.
 		s.transaction = &transaction{database: s.database}
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
 	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canGroupBlock(s.transaction):
@@ -65,8 +72,8 @@ func (m *groupCommitter) hold(c *call) bool {
 	return true
 }
 
-// mayBeginWith reports whether c would stall further commands, in a session that allows group commit. No command that
-// can change the latter is ever held.
+// mayBeginWith reports whether holding may begin with c: c would stall further commands that have arrived, and the
+// state of the session allows group commit. That state is checked only here, because no held command changes it.
 func (m *groupCommitter) mayBeginWith(c *call) bool {
 	s := m.session
 	switch {
@@ -79,6 +86,8 @@ func (m *groupCommitter) mayBeginWith(c *call) bool {
 		// A group needs a quorum, and must not fail for a watched key.
 		return false
 	}
+
+	// Keys can commit together if they have one owner, or can be locked for a two-phase commit.
 	return s.server.node.Map().Copies() == 1 || s.server.txns.HasIntents()
 }
 
@@ -109,6 +118,7 @@ func (m *groupCommitter) run() {
 
 	s := m.session
 	for rest := m.held; len(rest) > 0 && !s.abandoned(); {
+		// If a commit fails, rest stays as it is, and the planner chooses a smaller group.
 		n := m.planner.next(s, rest)
 		switch {
 		case n == 0:
@@ -119,6 +129,7 @@ func (m *groupCommitter) run() {
 		}
 	}
 
+	// The blocks were taken from the session, so [session.discardTransaction] does not release their memory.
 	for _, h := range m.held {
 		if h.block != nil {
 			s.server.queuedBytes.Add(-h.block.size)
@@ -131,6 +142,7 @@ func (m *groupCommitter) run() {
 // smaller group.
 func (m *groupCommitter) commit(group []heldCall) bool {
 	s := m.session
+	// The group must follow all earlier commands.
 	s.finish()
 	if s.abandoned() {
 		return false
@@ -145,6 +157,7 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 		}
 	}
 
+	// Execute the group, here or on the node that coordinates its keys.
 	begun := s.startTiming()
 	replies, err := s.capture(s.out.Empty(), func() error {
 		return s.tryTransaction(t, func() error { return s.executeGroup(t.calls, t.units) })
@@ -156,6 +169,7 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 	m.planner.succeeded()
 	recordTiming(begun, t.calls)
 
+	// Any other error, such as an unknown outcome, is the reply of every unit.
 	for i := range group {
 		var reply []byte
 		if group[i].unit != nil {
@@ -198,6 +212,7 @@ func (m *groupCommitter) reply(h *heldCall, replies []byte, err error) {
 	default:
 		s.out.Buf = append(s.out.Buf, replies...)
 	}
+
 	if len(s.out.Buf) > start && s.out.Buf[start] == '-' {
 		h.cmd.counts.failed.Add(1)
 	}

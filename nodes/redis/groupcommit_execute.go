@@ -12,6 +12,9 @@ import (
 	"dht/nodes/txn"
 )
 
+// This file executes a group that a [groupCommitter] has formed, on the client's node or in a [delegation]. A group is
+// one transaction. It consists of units, each of which is one command or one MULTI block of the client.
+
 // groupFailure reports that a group of a [groupCommitter] has had no effect. Its commands may succeed in smaller
 // groups.
 type groupFailure struct {
@@ -22,7 +25,8 @@ func (*groupFailure) Error() string { return "the commands could not be merged; 
 func (*groupFailure) Unwrap() error { return txn.ErrAbandoned }
 
 const (
-	// maxGroupConflicts is how often a group on several keys may lose. A single key always gets its turn.
+	// maxGroupConflicts is how often a group on several keys may lose to other writes before it is given up. A group on
+	// one key has no limit, because it always gets its turn.
 	maxGroupConflicts = 3
 	// maxGroupTime is how long the commands of a group may run, while other transactions on its keys wait.
 	maxGroupTime = 250 * time.Millisecond
@@ -50,6 +54,8 @@ func (x *executor) executeGroup(calls []call, units []int) error {
 		return x.runUnits(calls, units)
 	})
 
+	// An unknown outcome must not be repeated, and a contended group moves to another node as it is. After any other
+	// error nothing was done, and smaller groups will show to which command it belongs.
 	switch {
 	case errors.Is(err, events.ErrUnknown), errors.Is(err, txn.ErrContended):
 		return err
@@ -80,7 +86,8 @@ func (x *executor) largeKeys(calls []call) (large [][]byte) {
 	return large
 }
 
-// runUnits is one attempt of [executor.executeGroup].
+// runUnits is one attempt of [executor.executeGroup]. A unit that would overfill a collection is rolled back alone, so
+// that the others still commit together.
 func (x *executor) runUnits(calls []call, units []int) error {
 	defer func() { x.unit = nil }()
 	deadline := time.Now().Add(maxGroupTime)
@@ -108,6 +115,7 @@ func (x *executor) runUnits(calls []call, units []int) error {
 			return err
 		}
 
+		// Wrap the unit's replies in one bulk string, so that [cutUnitReply] need not parse them.
 		replies = append(replies[:0], x.out.Buf[start:]...)
 		x.out.Buf = x.out.Buf[:start]
 		x.out.Bulk(replies)
@@ -145,7 +153,8 @@ func (x *executor) mayRefuseUnit() bool {
 	return !delegated || d.Revision >= fullUnitRevision
 }
 
-// cutUnitReply splits the result of [executor.executeGroup] after its first unit.
+// cutUnitReply splits the result of [executor.executeGroup] after its first unit. It returns nil if there is none, as
+// after an error of the whole group.
 func cutUnitReply(result []byte) (replies, rest []byte) {
 	head, rest, _ := bytes.Cut(result, []byte("\r\n"))
 	n, err := strconv.Atoi(string(bytes.TrimPrefix(head, []byte("$"))))
@@ -155,7 +164,8 @@ func cutUnitReply(result []byte) (replies, rest []byte) {
 	return rest[:n], rest[n+2:]
 }
 
-// isDeclared reports whether a script may use key. Group commit does not give it the keys of its neighbours.
+// isDeclared reports whether a script may use key. In a group, the transaction also has the keys of the other units,
+// which the script must not reach.
 func (x *executor) isDeclared(key []byte) bool {
 	if x.unit == nil {
 		return x.env.View().Declared(key)

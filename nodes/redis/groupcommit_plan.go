@@ -8,18 +8,24 @@ import (
 	"dht/nodes/txn"
 )
 
+// This file decides which of the commands that a [groupCommitter] holds are committed together. A unit is one command
+// or one MULTI block. Time is estimated in steps, each of which is the duration of one ordinary write. A group saves
+// the steps that its units would take one after the other, but one with several keys pays for a two-phase commit. A key
+// is contended if writes to it have conflicted lately.
+
 const (
-	// maxGroupedValue is the size from which a command is not grouped, and a key only with itself. A two-phase commit
-	// writes about five times the bytes.
+	// maxGroupedValue is the size from which a command is not grouped, and a value is grouped only with other writes of
+	// its key. A group with several keys needs a two-phase commit, which writes about five times the bytes.
 	maxGroupedValue = 16 << 10
 	maxGroupBytes   = 1 << 20 // of the commands of a group
 
-	// A two-phase commit takes as long as so many writes in a row, and one more for each keysPerStep keys.
-	atOnceSteps    = 2  // its keys are locked at once
-	orderedSteps   = 5  // beside older nodes
+	// The cost of a two-phase commit in steps. Every keysPerStep written keys add one more.
+	atOnceSteps    = 2  // all its keys are locked at the same time
+	orderedSteps   = 5  // some node runs a release that cannot do that
 	contendedSteps = 10 // it also waits for the commits of other clients
 	keysPerStep    = 16
 
+	// maxLargeKeys limits [groupPlanner.large], which starts over when it is full.
 	maxLargeKeys = 256
 )
 
@@ -27,10 +33,11 @@ const (
 // conflicts with other clients more often than its commands would. The zero value is ready to use.
 type groupPlanner struct {
 	window float64         // the most units in a group; 0 means no limit
-	large  map[string]bool // keys that were found to exceed maxGroupedValue
+	large  map[string]bool // keys whose values were found to exceed maxGroupedValue
 }
 
-// failed records that a group of so many units was not executed, perhaps because of large keys.
+// failed records that a group of so many units was not executed. If large keys were the reason, later groups avoid
+// them. Otherwise the window becomes half of that group.
 func (p *groupPlanner) failed(units int, largeKeys [][]byte) {
 	if len(largeKeys) == 0 {
 		p.window = float64(units / 2)
@@ -74,6 +81,7 @@ func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 		g.writers = map[string]bool{}
 	}
 
+	// Extend the group one unit at a time, and remember the length that saves the most.
 	best := 0
 	for i := range held {
 		h := &held[i]
@@ -112,14 +120,16 @@ type candidateGroup struct {
 	severalOwners   bool
 
 	// A commit causes one notification for each key. While clients listen, a plain write such as EXPIRE therefore
-	// shares its key with no other write. writers then tells for each key whether a transaction writes it.
-	writers    map[string]bool
-	hidesEvent bool
+	// shares its key with no other write, which would hide its event.
+	writers    map[string]bool // by written key, whether a transaction writes it; nil if no client listens
+	hidesEvent bool            // a plain write shares its key
 
-	steps   int  // how many rounds the commands would take in a row without group commit
-	inBatch bool // the last one shares its round with the plain commands that follow
+	steps   int  // how long the commands would take without group commit
+	inBatch bool // the last one is a plain command, so further plain ones would share its step
 }
 
+// add extends the group by a unit. isTransaction is false for a plain command, which the ordinary pipeline would
+// execute together with its neighbours. large has the keys whose values exceed maxGroupedValue.
 func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]bool) {
 	var written txn.KeySet
 	for i := range unit {
@@ -136,6 +146,7 @@ func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]b
 			}
 		}
 	}
+
 	g.written.Add(written.Keys...)
 	g.units++
 	isContended := slices.ContainsFunc(written.Keys, g.contended.Has)
@@ -151,6 +162,7 @@ func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]b
 		}
 	}
 
+	// Count what the unit would cost outside a group.
 	switch {
 	case isTransaction && len(written.Keys) > 1:
 		g.steps += g.twoPhaseSteps(isContended)
@@ -160,6 +172,7 @@ func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]b
 	g.inBatch = !isTransaction
 }
 
+// canCommit reports whether the commands may be one transaction.
 func (g *candidateGroup) canCommit() bool {
 	locksLargeKey := g.hasLargeKey && len(g.keys.Keys) > 1
 	if locksLargeKey || g.severalOwners || g.hidesEvent {
@@ -168,7 +181,7 @@ func (g *candidateGroup) canCommit() bool {
 	return len(g.keys.Keys) <= txn.MaxAcrossOwners && g.bytes <= maxGroupBytes
 }
 
-// savedSteps returns how much sooner one commit is done than the commands would be without group commit.
+// savedSteps returns by how many steps one commit is faster than the commands would be without group commit.
 func (g *candidateGroup) savedSteps() int {
 	if !g.twoPhase || len(g.keys.Keys) == 1 {
 		return g.steps - 1

@@ -14,7 +14,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// handler is an entry of the command table: a command of this package, or an adapted data command.
+// handler is an entry of the command table: a command of this package, or a data command, which is one of package
+// command. It runs in up to two phases, begin and reply; see pipeline.go.
 type handler struct {
 	data *command.Command // nil unless it is a data command
 
@@ -28,7 +29,7 @@ type handler struct {
 	run func(*executor, *call) error
 
 	quiet    bool // MONITOR does not show it verbatim
-	keyspace bool // refused after MONITOR
+	keyspace bool // it reads or writes keys, and so is refused after MONITOR
 	inMulti  bool // executed immediately, even inside MULTI
 	preAuth  bool // allowed before authentication
 
@@ -44,7 +45,7 @@ type handler struct {
 
 	counts *counts
 
-	write bool
+	write bool // it may change keys, or publish
 	keys  command.KeySpec
 	group string // Redis command group: string, generic, connection …
 	since string // the Redis version that introduced it
@@ -53,6 +54,7 @@ type handler struct {
 // commands returns the command table, keyed by name.
 func commands() map[string]*handler {
 	table := map[string]*handler{}
+	// keyspace is set for the groups whose commands read or write keys.
 	add := func(group string, keyspace bool, lists ...[]handler) {
 		for _, c := range slices.Concat(lists...) {
 			c.group = group
@@ -69,6 +71,7 @@ func commands() map[string]*handler {
 			table[c.name] = &c
 		}
 	}
+
 	add("connection", false, connectionCommands(), clientCommands())
 	add("pubsub", false, pubSubCommands())
 	add("transactions", false, multiCommands())
@@ -95,9 +98,11 @@ func (s *session) admit(args [][]byte) (call, error) {
 	if err == nil {
 		c = resolveCall(cmd, args, s.nextDatabase())
 	}
+	// A client that has not logged in gets NOAUTH even for an unknown command.
 	if err == nil || !s.authenticated.Load() {
 		err = s.authorize(cmd, c.Args, c.db)
 	}
+
 	switch {
 	case s.in.Oversize() > 0:
 		err = oversizeError(s.in.Oversize())
@@ -106,9 +111,12 @@ func (s *session) admit(args [][]byte) (call, error) {
 	case err == nil && s.monitor != nil && cmd.keyspace:
 		err = errMonitors
 	}
+
+	// As in Redis, a command that cannot be queued makes the EXEC fail.
 	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
 		s.transaction.aborted = true
 	}
+
 	switch {
 	case cmd == nil:
 	case err != nil:
@@ -140,6 +148,7 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 		}
 		c = sub
 	}
+
 	switch {
 	case c == nil:
 		return nil, unknownCommand(args)
@@ -352,7 +361,7 @@ func dataHandler(data *command.Command) handler {
 		barrier: data.Barrier, begin: adapt(data.Begin), reply: adapt(data.Reply), help: data.Help, since: data.Since}
 }
 
-// sliced returns the handler for a call with more than [command.MaxArgs] arguments.
+// sliced returns the handler for a call with more than [command.MaxArgs] arguments, which handles that many at a time.
 func (c *handler) sliced() *handler {
 	if c.data == nil {
 		return c

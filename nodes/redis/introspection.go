@@ -29,8 +29,11 @@ func introspectionCommands() []handler {
 		handler{name: "LIST", arity: -2, reply: replyCommandList, since: "7.0.0",
 			help: "[FILTERBY PATTERN <pattern>]\nReturn the names of all commands."},
 	)
+
+	// Unlike other containers, COMMAND can be sent without a subcommand.
 	list.reply = replyCommands
 	list.arity = -1
+
 	return []handler{list, queueableContainer("CONFIG", "2.0.0",
 		handler{name: "GET", arity: -3, quiet: true, reply: replyConfigGet, since: "2.0.0",
 			help: "<pattern>\nReturn parameters matching the glob-like <pattern> and their values."},
@@ -106,9 +109,11 @@ func replyCommandList(s *session, c *call) error {
 	default:
 		return command.ErrSyntax
 	}
+
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.server.commands)), func(name string) bool {
 		return !glob.Match([]byte(pattern), []byte(strings.ToLower(name)))
 	})
+
 	s.out.Array(len(names))
 	for _, name := range names {
 		s.out.Text(strings.ToLower(name))
@@ -123,6 +128,7 @@ func writeCommandInfo(out *resp.Writer, c *handler) {
 		return
 	}
 	first, last, step := c.keys.Span()
+
 	out.Array(10)
 	out.Text(strings.ToLower(c.name))
 	out.Int(int64(c.arity))
@@ -175,6 +181,7 @@ func replyConfigGet(s *session, c *call) error {
 		pubsub.NotifySetting: s.server.registry.NotifyFlags(s.space),
 		"port":               port(s.server.Addr().String()),
 	}
+
 	var names []string
 	for name := range settings {
 		wanted := func(pattern []byte) bool { return glob.Match(bytes.ToLower(pattern), []byte(name)) }
@@ -183,6 +190,7 @@ func replyConfigGet(s *session, c *call) error {
 		}
 	}
 	slices.Sort(names)
+
 	s.out.Map(len(names))
 	for _, name := range names {
 		s.out.Text(name)
@@ -199,6 +207,7 @@ func replyCommandDocs(s *session, c *call) error {
 			named = append(named, cmd)
 		}
 	}
+
 	if len(c.Args) == 2 {
 		named = sortedHandlers(s.server.commands)
 	}
@@ -214,12 +223,15 @@ func sortedHandlers(table map[string]*handler) []*handler {
 	return list
 }
 
+// writeDocs writes the reply to COMMAND DOCS, which is derived from each command's help text.
 func writeDocs(out *resp.Writer, commands []*handler) {
 	out.Map(len(commands))
 	for _, c := range commands {
 		text, what, _ := strings.Cut(c.help, "\n")
 		args := command.ParseArguments(text)
 		out.Text(strings.ToLower(c.name))
+
+		// A map begins with its length. Summary, since and group are always present.
 		fields := 3
 		if len(args) > 0 {
 			fields++
@@ -227,6 +239,7 @@ func writeDocs(out *resp.Writer, commands []*handler) {
 		if len(c.subs) > 0 {
 			fields++
 		}
+
 		out.Map(fields)
 		command.WriteTexts(out, "summary", strings.ReplaceAll(what, "\n", " "), "since", c.since, "group", c.group)
 		if len(args) > 0 {

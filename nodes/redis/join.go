@@ -13,7 +13,7 @@ func isJoin(c *handler, args [][]byte) bool {
 	return c.name == "DHT" && len(args) > 1 && resp.Is(args[1], "JOIN")
 }
 
-// replyJoin handles DHT JOIN [MESSAGE].
+// replyJoin handles DHT JOIN [MESSAGE], with which a new machine joins the cluster; see docs/design/trust.md.
 func replyJoin(s *session, c *call) error {
 	var message []byte
 	switch {
@@ -24,6 +24,7 @@ func replyJoin(s *session, c *call) error {
 	case len(c.Args) == 3:
 		message = c.Args[2]
 	}
+
 	reply, err := s.server.Join(s.server.ctx, s.conn.RemoteAddr().String(), message)
 	if err != nil {
 		return command.Error("ERR " + err.Error())

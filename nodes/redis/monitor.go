@@ -56,7 +56,8 @@ func (m *monitors) remove(mon *monitor) {
 	m.active.Store(&rest)
 }
 
-// monitor is a client that sent MONITOR. Lines that it does not read in time are dropped, and their count is reported.
+// monitor is a client that sent MONITOR, to which a [feed] pushes the lines. Lines that it does not read in time are
+// dropped, and their count is reported.
 type monitor struct {
 	feed
 	lost atomic.Int64 // dropped lines
@@ -89,6 +90,7 @@ func replyMonitor(s *session, _ *call) error {
 	if err := s.server.monitors.add(m); err != nil {
 		return err
 	}
+
 	s.monitor = m
 	s.out.Simple("OK")
 	_ = s.flush() // OK must precede the first line
@@ -125,15 +127,19 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 	if active == nil {
 		return
 	}
+
+	// Each line begins with the command's words before the message.
 	prefix := c.Args
 	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may have no message
 		prefix = prefix[:last]
 	}
+	// Without spare capacity, each append below makes a copy.
 	prefix = slices.Clip(prefix)
 	if op == events.OpInfo {
 		s.monitorLine(*active, prefix...)
 		return
 	}
+
 	reqs, err := events.DecodeRequests(message)
 	if err != nil {
 		s.monitorLine(*active, append(prefix, []byte("(unreadable)"))...)
@@ -169,6 +175,7 @@ func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 			return append(words, []byte(r.Update), r.Key)
 		}
 	}
+
 	switch op {
 	case events.OpPut:
 		return append(words, r.Key, r.Value)
@@ -194,6 +201,7 @@ func (s *session) monitorLine(active []*monitor, words ...[]byte) {
 
 // redacted returns args with the passwords replaced.
 func redacted(name string, args [][]byte) [][]byte {
+	// secrets counts the next arguments to hide: all of AUTH, and the two after the option AUTH of HELLO.
 	secrets := 0
 	switch name {
 	case "AUTH":
@@ -202,6 +210,7 @@ func redacted(name string, args [][]byte) [][]byte {
 	default:
 		return args
 	}
+
 	args = slices.Clone(args)
 	for i := 1; i < len(args); i++ {
 		switch {
@@ -231,6 +240,7 @@ func appendLine[T ~string | ~[]byte](dst []byte, at time.Time, client string, wo
 			dst = appendQuoted(dst, fmt.Sprintf("... (%d more arguments)", len(words)-i), "")
 			break
 		}
+
 		cut := ""
 		if more := len(word) - maxMonitorArg; more > 0 {
 			word = word[:maxMonitorArg]
@@ -241,7 +251,7 @@ func appendLine[T ~string | ~[]byte](dst []byte, at time.Time, client string, wo
 	return append(dst, '\r', '\n')
 }
 
-// appendQuoted appends word between quotes, escaped as Redis does.
+// appendQuoted appends word between quotes, escaped as Redis does. cut is a notice of truncation, which follows word.
 func appendQuoted[T ~string | ~[]byte](dst []byte, word T, cut string) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')

@@ -70,11 +70,13 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 	if code != nil && !loaded {
 		return code, nil
 	}
+
 	if code == nil {
 		if code, err = lua.Compile(bytes.Clone(text)); err != nil {
 			return nil, command.Error("ERR " + err.Error())
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.cache[code.SHA]
@@ -84,31 +86,38 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 		s.cache[code.SHA] = known
 		s.size += len(code.Text)
 	}
+
+	// A script that several users have loaded belongs to none of them.
 	if loaded && !known.loaded {
 		known.loaded = true
 		known.loader = loader
 	} else if loaded && known.loader != loader {
 		known.loader = ""
 	}
+
 	for len(s.cache) > maxScripts || s.size > maxScriptBytes {
 		s.evict()
 	}
 	return code, nil
 }
 
+// evict removes one script. mu must be held.
 func (s *scripts) evict() {
+	// A short script counts as its part of maxScripts, so that a share reflects both limits.
 	shares := map[string]int{}
 	for _, known := range s.cache {
 		if known.loaded {
 			shares[known.loader] += max(len(known.Text), maxScriptBytes/maxScripts)
 		}
 	}
+
 	var oldest *cachedScript
 	for _, known := range s.cache {
 		if oldest == nil || known.evictedBefore(oldest, shares) {
 			oldest = known
 		}
 	}
+
 	delete(s.cache, oldest.SHA)
 	s.size -= len(oldest.Text)
 }
@@ -130,12 +139,14 @@ func (s *scripts) handleScriptOp(sha []byte) []byte {
 	return nil
 }
 
-// findScript returns the script with the given SHA-1 from the cache or from another node, or nil.
+// findScript returns the script with the given SHA-1 from the cache or from another node, or nil. A client may have
+// loaded it through any node. A name without the 40 digits of a SHA-1 is not worth a request.
 func (s *Server) findScript(name []byte) *lua.Script {
 	sha := strings.ToLower(string(name))
 	if known := s.scripts.find(sha); known != nil || len(sha) != 40 {
 		return known
 	}
+
 	text := s.broadcastScriptOp([]byte(sha))
 	if text == nil {
 		return nil
@@ -148,7 +159,8 @@ func (s *Server) findScript(name []byte) *lua.Script {
 // result sends the source.
 const scriptWait = 250 * time.Millisecond
 
-// broadcastScriptOp sends [tcp.OpScript] to the other live nodes, and waits for the script or for all responses.
+// broadcastScriptOp sends [tcp.OpScript] to the other live nodes, and waits for the script or for all responses. An
+// empty sha makes them flush their caches.
 func (s *Server) broadcastScriptOp(sha []byte) (text []byte) {
 	texts, n := s.pool.Broadcast(tcp.OpScript, sha)
 	var timeout <-chan time.Time

@@ -20,6 +20,8 @@ func (r tlsReader) Read(b []byte) (int, error) {
 	if err != nil {
 		return n, err
 	}
+
+	// Add the records that TLS has buffered, without waiting for the network.
 	r.wire.paused = true
 	defer func() { r.wire.paused = false }()
 	for n < len(b) {

@@ -24,9 +24,11 @@ type turns struct {
 	byKey map[string]*turn
 }
 
+// turn is the time in which one client may retry without competition.
 type turn struct {
 	losses int
-	over   chan struct{}
+	// over is closed when a client with at least so many losses wins, or after turnLength.
+	over chan struct{}
 }
 
 // await waits for the current turn at key, if that belongs to a client with more losses.
@@ -45,12 +47,14 @@ func (t *turns) lost(key string, losses int) {
 	if losses < minLosses {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if current := t.byKey[key]; current != nil {
 		current.losses = max(current.losses, losses)
 		return
 	}
+
 	if t.byKey == nil {
 		t.byKey = map[string]*turn{}
 	}
@@ -81,6 +85,7 @@ func (x *executor) executeInTurn(calls []call, watched []txn.Watch) error {
 	turns := &x.server.turns
 	key := string(watched[0].Key)
 	turns.await(key, x.losses)
+
 	err := x.executeAll(calls, watched)
 	switch err {
 	case nil:

@@ -25,6 +25,7 @@ func (s *session) revalidate() {
 	s.groupCommitter.run()
 	s.finish()
 
+	// Get the channel before the account, so that a change in between is noticed.
 	s.usersChanged = s.server.Users.Changed()
 	before := s.account.Load()
 	switch now := s.server.Users.Renew(before); {
@@ -37,8 +38,8 @@ func (s *session) revalidate() {
 	}
 }
 
-// canAdopt reports whether the session can go on with the rights of now. A peer was admitted for its role, and a
-// client's cache and subscriptions have names of one space.
+// canAdopt reports whether the session can go on with the rights of now. Another node cannot, because it was admitted
+// for its role. A client that caches or subscribes must stay in its [database.Space], to which those names refer.
 func (s *session) canAdopt(now *access.Account) bool {
 	return !s.peer && (s.subscriber == nil || database.FirstSpace(now.Keys) == s.space)
 }
@@ -85,6 +86,7 @@ func (sub *subscriber) adoptRights(now *access.Account) bool {
 // closeEndedLogins closes the connections whose login is no longer valid, even idle ones, until the server stops.
 func (s *Server) closeEndedLogins() {
 	for {
+		// Get the channel before the check, so that a change during it causes another one.
 		changed := s.Users.Changed()
 		s.mu.Lock()
 		for session := range s.sessions {

@@ -44,6 +44,7 @@ func Pipeline(conn net.Conn, commands ...[]string) ([]Reply, error) {
 	return replies, <-sent
 }
 
+// read reads one reply. missing counts the values that are still to come, to which each array adds its elements.
 func (r *Reply) read(in *bufio.Reader) error {
 	for missing := 1; missing > 0; missing-- {
 		line, err := in.ReadString('\n')
