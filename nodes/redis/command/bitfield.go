@@ -15,17 +15,20 @@ type fieldOp struct {
 	encoding encoding
 	offset   int64
 	operand  int64
-	overflow string
+	overflow string // WRAP, SAT or FAIL
 }
 
 const errEncoding Error = "ERR Invalid bitfield type. Use something like i16 u8. " +
 	"Note that u64 is not supported but i64 is."
 
+// replyBitField implements BITFIELD and BITFIELD_RO.
 func replyBitField(env *Env, c *Call) error {
 	ops, err := parseFieldOps(c.Args[2:], c.Command.Name == "BITFIELD_RO")
 	if err != nil {
 		return err
 	}
+
+	// size is the length that the value needs for the writes. It stays 0 if there are none.
 	results := make([]*int64, len(ops))
 	size := int64(0)
 	for _, op := range ops {
@@ -33,6 +36,7 @@ func replyBitField(env *Env, c *Call) error {
 			size = max(size, (op.offset+int64(op.encoding.bits)+7)/8)
 		}
 	}
+
 	change := func(current []byte) (next []byte, err error) {
 		if next, err = padded(current, size); err != nil {
 			return nil, err
@@ -42,9 +46,12 @@ func replyBitField(env *Env, c *Call) error {
 		}
 		return next, nil
 	}
+
 	if size > 0 {
 		return env.modify(c, change, func() { writeFields(env.Out, results) })
 	}
+
+	// Reads need no transaction. change works on a copy, which is dropped.
 	defer env.Keyspace.Reset()
 	a, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
 	if err == nil {
@@ -73,13 +80,16 @@ func (op *fieldOp) apply(value []byte) *int64 {
 	if op.name == "GET" {
 		return &old
 	}
+
 	next, ok := op.encoding.add(old, op.operand, op.overflow)
+	// A SET overflows if the operand itself does not fit.
 	if op.name == "SET" {
 		next, ok = op.encoding.add(op.operand, 0, op.overflow)
 		if op.operand < 0 && !op.encoding.signed && op.overflow == "SAT" {
 			next, _ = op.encoding.add(math.MaxInt64, 0, "SAT") // Redis treats it as a very large number
 		}
 	}
+
 	if !ok {
 		return nil
 	}
@@ -90,6 +100,7 @@ func (op *fieldOp) apply(value []byte) *int64 {
 	return &next
 }
 
+// parseFieldOps parses the subcommands. OVERFLOW is not among the results: it sets the mode of those that follow.
 func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 	overflow := "WRAP"
 	for len(args) > 0 {
@@ -98,6 +109,7 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 		if arity == 0 || len(args) < arity {
 			return nil, ErrSyntax
 		}
+
 		if op.name == "OVERFLOW" {
 			overflow = strings.ToUpper(string(args[1]))
 			if overflow != "WRAP" && overflow != "SAT" && overflow != "FAIL" {
@@ -106,6 +118,7 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 			args = args[2:]
 			continue
 		}
+
 		op.encoding, err = parseEncoding(args[1])
 		if err == nil {
 			op.offset, err = op.encoding.parseOffset(args[2])
@@ -116,6 +129,7 @@ func parseFieldOps(args [][]byte, readOnly bool) (ops []fieldOp, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if readOnly && op.name != "GET" {
 			return nil, Error("ERR BITFIELD_RO only supports the GET subcommand")
 		}
@@ -133,6 +147,7 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 	if arg[0] != 'i' && arg[0] != 'u' {
 		return e, errEncoding
 	}
+
 	n, err := ParseInt(arg[1:])
 	e.signed = arg[0] == 'i'
 	maxBits := int64(63)
@@ -150,6 +165,7 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 func (e encoding) parseOffset(arg []byte) (int64, error) {
 	text, inFields := bytes.CutPrefix(arg, []byte("#"))
 	n, err := ParseInt(text)
+	// A larger n is refused below, and could overflow here.
 	if inFields && n < maxBits {
 		n *= int64(e.bits)
 	}

@@ -57,6 +57,7 @@ func replySetBit(env *Env, c *Call) error {
 	if err != nil || bit&^1 != 0 {
 		return errBit
 	}
+
 	old := int64(0)
 	return env.modify(c, func(current []byte) (next []byte, err error) {
 		old = bitAt(current, offset)
@@ -83,6 +84,7 @@ func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 			return 0, 0, ErrSyntax
 		}
 	}
+
 	ends := [2]int64{0, -1}
 	for i := range min(len(args), 2) {
 		ends[i], err = ParseInt(args[i])
@@ -90,6 +92,8 @@ func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 			return 0, 0, err
 		}
 	}
+
+	// Negative positions count from the end.
 	for i, end := range ends {
 		if end < 0 {
 			ends[i] = max(0, size+end)
@@ -113,10 +117,12 @@ func replyBitCount(env *Env, c *Call) error {
 	case len(c.Args) == 3:
 		return ErrSyntax
 	}
+
 	from, to, err := parseBitRange(a.Value, c.Args[2:])
 	if err != nil {
 		return err
 	}
+
 	if len(c.Args) > 3 { // a reversed negative range is empty, even if both ends are clamped to the first byte
 		start, _ := ParseInt(c.Args[2])
 		if end, _ := ParseInt(c.Args[3]); end < start && start < 0 {
@@ -135,20 +141,24 @@ func replyBitPos(env *Env, c *Call) error {
 	if bit&^1 != 0 {
 		return Error("ERR The bit argument must be 1 or 0.")
 	}
+
 	a, err := env.Outcome(c.First)
 	switch {
 	case err != nil:
 		return err
 	case a.Status != events.StatusFound: // an absent key is all zeros
+		// The first 0 is at offset 0, and there is no 1.
 		env.Out.Int(-bit)
 		return nil
 	}
+
 	from, to, err := parseBitRange(a.Value, c.Args[3:])
 	if err != nil {
 		return err
 	}
+
 	offset := findBit(a.Value, bit, from, to)
-	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // the value counts as padded with zeros
+	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // without an end, the value counts as padded with zeros
 		offset = int64(len(a.Value)) * 8
 	}
 	env.Out.Int(offset)
@@ -167,6 +177,7 @@ func replyBitOp(env *Env, c *Call) error {
 	default:
 		return ErrSyntax
 	}
+
 	defer env.Keyspace.Reset()
 	var result []byte
 	for i, key := range sources { // hold only one source in memory at a time
@@ -181,6 +192,8 @@ func replyBitOp(env *Env, c *Call) error {
 			result = combine(operation, result, valueOrNil(a))
 		}
 	}
+
+	// An empty result deletes the destination, as in Redis.
 	r := events.Request{Key: c.Args[2], Value: result}
 	op := events.OpPut
 	if len(result) == 0 {
@@ -214,6 +227,7 @@ func setBit(value []byte, offset, bit int64) {
 
 // countOnes counts the set bits in the inclusive range.
 func countOnes(value []byte, from, to int64) (n int64) {
+	// Count single bits up to a byte boundary, then 64 at a time, and then the rest.
 	for ; from <= to && from&7 != 0; from++ {
 		n += bitAt(value, from)
 	}
@@ -302,18 +316,20 @@ func (e encoding) set(value []byte, offset, n int64) {
 // add returns n+by, wrapped or saturated according to overflow. ok is false if it overflows and the mode is FAIL.
 func (e encoding) add(n, by int64, overflow string) (sum int64, ok bool) {
 	lowest := int64(0)
-	highest := int64(1)<<(e.bits-1)<<1 - 1 // 63 bits at most
+	highest := int64(1)<<(e.bits-1)<<1 - 1 // an unsigned field has 63 bits at most
 	if e.signed {
 		highest = int64(uint64(1)<<(e.bits-1) - 1)
 		lowest = -highest - 1
 	}
+
 	sum = n + by
 	tooHigh := sum > highest
 	tooLow := sum < lowest
-	if (n^sum)&(by^sum) < 0 { // the sum overflows int64
+	if (n^sum)&(by^sum) < 0 { // the sum overflows int64: its sign differs from that of both terms
 		tooHigh = n > 0
 		tooLow = n < 0
 	}
+
 	switch {
 	case !tooHigh && !tooLow:
 		return sum, true

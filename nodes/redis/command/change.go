@@ -10,6 +10,9 @@ import (
 	"dht/nodes/txn"
 )
 
+// This file has the string commands that compute a new value from the current one in a transaction, such as SETRANGE
+// and INCRBYFLOAT, and the subcommands of OBJECT and MEMORY.
+
 // modify atomically replaces the value of the command's key with the result of change, and then calls reply. The key
 // keeps its expiry time. If change returns nil, nothing is written.
 func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err error), reply func()) error {
@@ -18,10 +21,12 @@ func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err er
 		if err != nil {
 			return err
 		}
+
 		next, err := change(valueOrNil(current))
 		if err == nil && next != nil {
 			_, err = env.do(events.OpUpdate, events.Request{Key: c.Args[1], Value: next, Update: events.UpdateSet, Keep: true})
 		}
+
 		if err == nil {
 			reply()
 		}
@@ -58,6 +63,7 @@ func replySetRange(env *Env, c *Call) error {
 	if offset < 0 {
 		return Error("ERR offset is out of range")
 	}
+
 	part := c.Args[3]
 	size := 0
 	return env.modify(c, func(current []byte) (next []byte, err error) {
@@ -65,6 +71,7 @@ func replySetRange(env *Env, c *Call) error {
 		if len(part) == 0 {
 			return nil, nil
 		}
+		// The offset is capped so that the sum cannot overflow. It is then still too large for padded.
 		if next, err = padded(current, min(offset, events.MaxValue)+int64(len(part))); err != nil {
 			return nil, err
 		}
@@ -86,6 +93,8 @@ func replyIncrByFloat(env *Env, c *Call) error {
 	}, func() { env.Out.Bulk(sum) })
 }
 
+// beginGetSubKey and beginHeadSubKey request the key that follows a subcommand of OBJECT or MEMORY. The second omits
+// the value.
 func beginGetSubKey(env *Env, c *Call) error {
 	env.Submit(events.OpGet, events.Request{Key: c.Args[2]})
 	return nil
@@ -112,6 +121,7 @@ func (env *Env) replyFound(c *Call, reply func(events.Answer) error) error {
 // maxEmbedded is the length of the longest value that Redis encodes as embstr.
 const maxEmbedded = 44
 
+// replyEncoding implements OBJECT ENCODING. Values have no such encodings here, so it names one that Redis has.
 func replyEncoding(env *Env, c *Call) error {
 	return env.replyFound(c, func(a events.Answer) error {
 		kind := env.kindOf(a.Value)
@@ -131,6 +141,7 @@ func replyEncoding(env *Env, c *Call) error {
 	})
 }
 
+// replyIdleTime implements OBJECT IDLETIME. It counts from the last write, whose time is in the version.
 func replyIdleTime(env *Env, c *Call) error {
 	return env.replyFound(c, func(a events.Answer) error {
 		env.Out.Int(max(0, int64(env.Node.Clock.Now().Sub(a.Version.Time()).Seconds())))
@@ -156,6 +167,7 @@ func replyRefCount(env *Env, c *Call) error {
 // entrySize is the approximate memory overhead of a key, in bytes.
 const entrySize = 48
 
+// replyUsage implements MEMORY USAGE. SAMPLES is checked and ignored.
 func replyUsage(env *Env, c *Call) error {
 	if more := c.Args[3:]; len(more) > 0 {
 		if len(more) != 2 || !resp.Is(more[0], "SAMPLES") {
@@ -165,6 +177,7 @@ func replyUsage(env *Env, c *Call) error {
 			return ErrNotInteger
 		}
 	}
+
 	return env.replyFound(c, func(a events.Answer) error {
 		env.Out.Int(int64(entrySize+len(c.Args[2])) + a.Bytes)
 		return nil
@@ -191,9 +204,12 @@ func parseFloat(text []byte) (*big.Float, error) {
 	if (word == "inf" || word == "infinity") && len(text)-len(word) <= 1 {
 		return new(big.Float).SetInf(text[0] == '-'), nil
 	}
+
+	// big.ParseFloat accepts more forms than these characters can spell, such as a binary exponent.
 	if strings.Trim(string(text), floatAlphabet) != "" || len(text) > maxFloatLen {
 		return nil, errNotFloat
 	}
+
 	f, _, err := big.ParseFloat(string(text), 10, floatPrecision, big.ToNearestEven)
 	if err != nil || f.IsInf() || f.MantExp(nil) > maxExponent {
 		return nil, errNotFloat
@@ -211,9 +227,11 @@ func addFloat(value []byte, by *big.Float) ([]byte, error) {
 		}
 		sum.Set(number)
 	}
+
 	if sum.IsInf() || by.IsInf() || sum.Add(sum, by).MantExp(nil) > maxExponent {
 		return nil, errNotFinite
 	}
+
 	text := sum.Text('f', floatDigits)
 	text = strings.TrimRight(strings.TrimRight(text, "0"), ".")
 	if text == "" || text == "-0" || text == "-" {

@@ -16,10 +16,10 @@ const maxCodecBytes = 1 << 30
 //   - It remembers the last collection that it has decoded, because consecutive commands tend to use the same key.
 //   - A write leaves a [collection.LazyValue], which is encoded only when its bytes are needed.
 //
-// Commands change a decoded collection in place, so each use checks that it still matches. The zero value is ready to
-// use.
+// Commands change a decoded collection in place, so each use checks that it still matches its value. The check compares
+// [collection.Collection.Writes], which grows with each change. The zero value is ready to use.
 type Codec struct {
-	Bytes int // decoded and encoded so far
+	Bytes int // decoded and encoded so far; see maxCodecBytes
 
 	lastRead    decodedValue
 	lastWritten *collection.LazyValue
@@ -39,10 +39,12 @@ func (d *decodedValue) matches(value []byte) bool {
 	return d.collection != nil && d.collection.Writes() == d.writes && bytes.Equal(value, d.value)
 }
 
-// Savepoint must accompany a savepoint of the transaction, if that is to be followed by [Codec.Rollback].
+// Savepoint marks the state to which [Codec.Rollback] returns. The caller takes a savepoint of the transaction at the
+// same time.
 func (c *Codec) Savepoint() { c.edited = nil }
 
-// Rollback spares the next command from decoding a collection again, after the transaction has been rolled back.
+// Rollback undoes the changes to the last opened collection, after the transaction has been rolled back. That only
+// spares the next command from decoding it again: any other changed collection no longer matches, and is not reused.
 func (c *Codec) Rollback() {
 	if c.edited != nil {
 		c.edited.UndoPuts()
@@ -67,7 +69,7 @@ func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
 	return decoded, ok
 }
 
-// reopen returns the collection of a lazy value.
+// reopen returns the collection of a lazy value. If that has changed since, it is decoded again, which counts in Bytes.
 func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	if !s.IsCurrent() {
 		c.Bytes += s.Size()
@@ -77,6 +79,7 @@ func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 
 // lazyValue returns the new state of a collection. It counts as encoded, because any later command may need that.
 func (c *Codec) lazyValue(opened openCollection) *collection.LazyValue {
+	// The encoded size is estimated as the old one, plus this many bytes for new elements.
 	const expectedGrowth = 128
 	c.lastWritten = opened.LazyValue(opened.oldSize + expectedGrowth)
 	c.Bytes += c.lastWritten.Size()
@@ -86,7 +89,7 @@ func (c *Codec) lazyValue(opened openCollection) *collection.LazyValue {
 // maxKeptDecoded limits the collections that a transaction keeps decoded, which takes several times their size.
 const maxKeptDecoded = 8
 
-// keepDecoded reports whether the collection at key may stay decoded. The first keys that ask may.
+// keepDecoded reports whether the collection at key may stay decoded. That is granted to the first maxKeptDecoded keys.
 func (c *Codec) keepDecoded(key []byte) bool {
 	if slices.Contains(c.kept, string(key)) {
 		return true

@@ -105,11 +105,13 @@ func replyScan(kind collection.Kind) func(*Env, *Call) error {
 		if _, err := ParseCursor(c.Args[2]); err != nil {
 			return err
 		}
+
 		return env.inspect(c, kind, func(all *collection.Collection) error {
 			matches, err := scanElements(all, c.Args[3:])
 			if err != nil {
 				return err
 			}
+
 			env.Out.Array(2)
 			env.Out.Text("0")
 			env.Out.Array(len(matches))
@@ -129,6 +131,7 @@ func scanElements(all *collection.Collection, args [][]byte) (matches [][]byte, 
 	if all.Len() == 0 {
 		return nil, nil // Redis does not check the options either
 	}
+
 	o, err := ParseScanOptions(args)
 	switch {
 	case err != nil:
@@ -138,6 +141,7 @@ func scanElements(all *collection.Collection, args [][]byte) (matches [][]byte, 
 	case len(o.Pattern) > maxElementPattern:
 		return nil, Error(fmt.Sprintf("ERR the pattern is longer than %d bytes", maxElementPattern))
 	}
+
 	for _, e := range all.Elements() {
 		if !glob.Match(o.Pattern, e.Name) {
 			continue

@@ -8,6 +8,9 @@ import (
 	"dht/events"
 )
 
+// This file has the options and commands that set or read a key's expiry time. In their names, a leading P means
+// milliseconds instead of seconds, and a trailing AT means a Unix time instead of a TTL.
+
 // expiry is an absolute expiry time, with the TTL that it was computed from, if any.
 type expiry struct{ at, ttl int64 } // Unix milliseconds, milliseconds
 
@@ -113,9 +116,11 @@ func (env *Env) toExpiry(n int64, seconds, absolute bool) (e expiry, ok bool) {
 		}
 		n *= 1000
 	}
+
 	if absolute {
 		return expiry{at: n}, true
 	}
+
 	now := env.expiryNow().UnixMilli()
 	return expiry{now + n, max(n, 0)}, n <= math.MaxInt64-now
 }
@@ -129,21 +134,26 @@ func beginExpire(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	name := c.Command.Name
 	expires, ok := env.toExpiry(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
 	if !ok {
 		return invalidExpiry(name)
 	}
+
+	// A TTL of zero or less deletes the key, so use a time that has passed on every clock.
 	if expires.ttl == 0 && !strings.HasSuffix(name, "AT") {
 		expires.at = 1
 	}
 	expires.at = max(expires.at, 1) // a time in the past deletes the key, but 0 would mean never
+
 	r := events.Request{Key: c.Args[1], Update: events.UpdateTouch, If: condition}
 	env.Submit(events.OpUpdate, expires.apply(r))
 	return nil
 }
 
-// expireCondition parses NX, XX, GT and LT. No expiry counts as an infinite TTL, so GT implies XX.
+// expireCondition parses NX, XX, GT and LT. A key without an expiry time counts as having an infinite TTL, so GT
+// implies XX.
 func expireCondition(args [][]byte) (events.Condition, error) {
 	var nx, xx, gt, lt bool
 	for _, arg := range args {
@@ -160,6 +170,7 @@ func expireCondition(args [][]byte) (events.Condition, error) {
 			return "", Error("ERR Unsupported option " + string(arg))
 		}
 	}
+
 	switch {
 	case nx && (xx || gt || lt):
 		return "", Error("ERR NX and XX, GT or LT options at the same time are not compatible")
@@ -184,11 +195,14 @@ func beginPersist(env *Env, c *Call) error {
 	return nil
 }
 
+// replyTTL implements TTL, PTTL, EXPIRETIME and PEXPIRETIME. As in Redis, the reply is -2 for an absent key, and -1 for
+// one that does not expire.
 func replyTTL(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
 	if err != nil {
 		return err
 	}
+
 	n := a.Expires
 	name := c.Command.Name
 	switch {
@@ -201,6 +215,8 @@ func replyTTL(env *Env, c *Call) error {
 	case strings.HasSuffix(name, "TTL"):
 		n = max(0, n-env.expiryNow().UnixMilli())
 	}
+
+	// Round to the nearest second. Adding 500 to n itself could overflow.
 	if name[0] != 'P' {
 		n = n/1000 + (n%1000+500)/1000
 	}

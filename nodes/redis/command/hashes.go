@@ -93,6 +93,7 @@ func replyHRandField(env *Env, c *Call) error {
 	if len(c.Args) == 2 {
 		return env.replyRandomName(c, collection.Hash)
 	}
+
 	count, err := parseSampleCount(c.Args[2])
 	if err != nil {
 		return err
@@ -101,6 +102,7 @@ func replyHRandField(env *Env, c *Call) error {
 	if len(c.Args) > 3 && !withValues {
 		return ErrSyntax
 	}
+
 	return env.inspect(c, collection.Hash, func(hash *collection.Collection) error {
 		fields := sample(hash, count)
 		if !withValues {
@@ -108,6 +110,7 @@ func replyHRandField(env *Env, c *Call) error {
 			env.streamNames(fields)
 			return nil
 		}
+
 		env.beginPairs(len(fields))
 		for _, field := range fields {
 			env.beginPair()
@@ -149,7 +152,8 @@ func replyHSetNX(env *Env, c *Call) error {
 	})
 }
 
-// counterValue returns the value of a field, or "0" if it is absent. It never returns nil.
+// counterValue returns the value of a field, or "0" if it is absent. It never returns nil, which [addFloat] would take
+// for 0, although an empty value is not a number.
 func counterValue(hash *collection.Collection, name []byte) []byte {
 	if field, found := hash.Get(name); found {
 		return append([]byte{}, field.Value...)
@@ -162,12 +166,14 @@ func replyHIncrBy(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	return env.edit(c, collection.Hash, func(hash *collection.Collection) error {
 		current, err := ParseInt(counterValue(hash, c.Args[2]))
 		if err != nil {
 			return Error("ERR hash value is not an integer")
 		}
 		sum := current + by
+		// The sum has wrapped around if it has not moved in the direction of by.
 		if (sum > current) != (by > 0) {
 			return Error("ERR increment or decrement would overflow")
 		}
@@ -185,6 +191,7 @@ func replyHIncrByFloat(env *Env, c *Call) error {
 	if by.IsInf() {
 		return Error("ERR value is NaN or Infinity")
 	}
+
 	return env.edit(c, collection.Hash, func(hash *collection.Collection) error {
 		sum, err := addFloat(counterValue(hash, c.Args[2]), by)
 		if errors.Is(err, errNotFloat) {

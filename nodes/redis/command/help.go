@@ -7,6 +7,9 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
+// Each command describes its arguments in one line of [Command.Help], such as "key [NX|XX] score member". This file
+// parses that line, and writes it as the tree that COMMAND DOCS returns.
+
 // WriteTexts writes each string as a reply.
 func WriteTexts(out *resp.Writer, list ...string) {
 	for _, text := range list {
@@ -16,7 +19,7 @@ func WriteTexts(out *resp.Writer, list ...string) {
 
 // Argument documents one argument of a command, or a choice or a sequence of several.
 type Argument struct {
-	name, token        string
+	name, token        string // a token is a literal word, such as EX, which may precede a named argument
 	optional, multiple bool
 	oneOf              bool // args are alternatives
 	args               []Argument
@@ -38,6 +41,7 @@ func WriteArguments(out *resp.Writer, args []Argument) {
 		case strings.HasPrefix(a.name, "key") || strings.HasSuffix(a.name, "key"):
 			kind = "key"
 		}
+
 		var flags []string
 		if a.optional {
 			flags = append(flags, "optional")
@@ -45,6 +49,9 @@ func WriteArguments(out *resp.Writer, args []Argument) {
 		if a.multiple {
 			flags = append(flags, "multiple")
 		}
+
+		// A map begins with its length. Name and type are always present, and the other three only if they are not
+		// empty.
 		fields := 2 + min(len(a.token), 1) + min(len(flags), 1) + min(len(a.args), 1)
 		out.Map(fields)
 		WriteTexts(out, "name", a.name, "type", kind)
@@ -75,6 +82,7 @@ func ParseArguments(text string) []Argument {
 	return p.choices()
 }
 
+// argumentParser is a recursive-descent parser. words is the rest of its input, in which each bracket and | is a word.
 type argumentParser struct{ words []string }
 
 func (p *argumentParser) next() (word string) {
@@ -85,9 +93,11 @@ func (p *argumentParser) next() (word string) {
 	return word
 }
 
-// choices parses alternatives up to the end of the current group.
+// choices parses alternatives up to the end of the current group. If there is only one, it returns that one's
+// arguments.
 func (p *argumentParser) choices() []Argument {
 	choices := [][]Argument{nil}
+
 	for {
 		last := &choices[len(choices)-1]
 		switch word := p.next(); word {
@@ -117,13 +127,16 @@ func (p *argumentParser) argument(word string) Argument {
 	if word != strings.ToUpper(word) {
 		return Argument{name: word}
 	}
+
+	// The next word is a name if it is in lower case, and is not punctuation.
 	if len(p.words) > 0 && p.words[0] == strings.ToLower(p.words[0]) && !strings.Contains("[]()|...", p.words[0]) {
 		return Argument{token: word, name: p.next()}
 	}
 	return Argument{token: word}
 }
 
-// optional parses a [] group and appends it to before. A group that repeats the end of before replaces it.
+// optional parses a [] group and appends it to before. A group that ends with ... may repeat. If it also equals the end
+// of before, as in "key [key ...]", the two become one argument that is required and may repeat.
 func (p *argumentParser) optional(before []Argument) []Argument {
 	group := p.choices()
 	n := len(group) - 1
@@ -132,6 +145,7 @@ func (p *argumentParser) optional(before []Argument) []Argument {
 		one.optional = true
 		return append(before, one)
 	}
+
 	group = group[:n]
 	same := func(a, b Argument) bool { return a.name == b.name }
 	repeats := len(before) >= n && slices.EqualFunc(before[len(before)-n:], group, same)

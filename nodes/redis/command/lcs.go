@@ -16,6 +16,7 @@ type match struct{ from, to [2]int }
 
 // longestCommonSubsequence returns the LCS of a and b, and its contiguous parts in reverse order.
 func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
+	// Fill the usual table of dynamic programming, row by row.
 	width := len(b) + 1
 	lengths := make([]uint32, (len(a)+1)*width) // LCS length for each pair of prefixes
 	for i := range a {
@@ -28,6 +29,8 @@ func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 			}
 		}
 	}
+
+	// Walk back from the end. A common byte extends the current part if it is adjacent to it in both values.
 	i := len(a)
 	j := len(b)
 	for i > 0 && j > 0 {
@@ -93,20 +96,25 @@ func replyLCS(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	answers, err := env.outcomes(c)
 	if err != nil {
 		return err
 	}
+
 	a := valueOrNil(answers[0])
 	b := valueOrNil(answers[1])
 	if (len(a)+1)*(len(b)+1) > maxLCSCells {
 		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}
+
+	// The table can take 64 MiB, so only a few clients may have one at a time.
 	release, ok := env.Executor.AcquireLarge()
 	if !ok {
 		return fmt.Errorf("%w: other clients are comparing long values; nothing was done", events.ErrBusy)
 	}
 	defer release()
+
 	seq, parts := longestCommonSubsequence(a, b)
 	switch {
 	case o.length:
@@ -119,9 +127,11 @@ func replyLCS(env *Env, c *Call) error {
 	return nil
 }
 
+// writeMatches writes the reply to LCS with IDX.
 func (env *Env) writeMatches(o lcsOptions, parts []match, length int) {
 	size := func(m match) int64 { return int64(m.to[0] - m.from[0] + 1) }
 	parts = slices.DeleteFunc(parts, func(m match) bool { return size(m) < o.minMatchLen })
+
 	env.Out.Map(2)
 	env.Out.Text("matches")
 	env.Out.Array(len(parts))

@@ -10,6 +10,10 @@ import (
 	"dht/events"
 )
 
+// This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. Keys with
+// different owners cannot always be in one transaction, so each is written to work without one too; see
+// [atomicIfPossible]. The second half executes commands with very many keys a slice at a time.
+
 // atomicIfPossible wraps a command whose result depends on several keys. It runs the command in a transaction if
 // the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients
 // may see intermediate states.
@@ -19,6 +23,7 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 		if env.View() != nil || !env.Txns.CanCommit(keys) {
 			return reply(env, c)
 		}
+
 		err := env.Executor.Atomically(c, keys, func() error { return reply(env, c) })
 		if errors.Is(err, events.ErrTooLarge) {
 			return reply(env, c)
@@ -27,8 +32,9 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	}
 }
 
-// replyMSetNX writes all keys, or none if any exists. It writes in sorted order, so that one of two competing clients
-// gets all keys. On a conflict it undoes its earlier writes.
+// replyMSetNX writes all keys, or none if any exists. Outside a transaction that takes several steps: it writes one key
+// at a time, and undoes its earlier writes if one exists. It writes in sorted order, so that one of two competing
+// clients gets all keys.
 func replyMSetNX(env *Env, c *Call) error {
 	if len(c.Args)%2 == 0 {
 		return WrongArity(c.Command.Name)
@@ -36,14 +42,18 @@ func replyMSetNX(env *Env, c *Call) error {
 	if err := CheckEntries(c.Args[1:], 2); err != nil {
 		return err
 	}
+
 	// Check first where that is atomic, because an undone write leaves a tombstone.
 	if view := env.View(); view != nil && slices.ContainsFunc(c.Command.Keys.List(c.Args), view.Exists) {
 		env.Out.Int(0)
 		return nil
 	}
+
 	entries := slices.Collect(slices.Chunk(c.Args[1:], 2))
 	slices.SortStableFunc(entries, func(a, b [][]byte) int { return bytes.Compare(a[0], b[0]) })
+
 	defer env.Keyspace.Reset()
+	// written is parallel to entries. A skipped duplicate has a zero version.
 	var written []events.Answer
 	for i, entry := range entries {
 		if i+1 < len(entries) && bytes.Equal(entry[0], entries[i+1][0]) { // the last duplicate wins
@@ -56,6 +66,9 @@ func replyMSetNX(env *Env, c *Call) error {
 			written = append(written, a)
 			continue
 		}
+
+		// The key exists, or the write has failed. Delete the earlier keys, unless another client has written them
+		// since.
 		for i, a := range written {
 			if !a.Version.IsZero() {
 				_, undoErr := env.deleteIfUnchanged(entries[i][0], &a)
@@ -80,6 +93,7 @@ func (env *Env) deleteIfUnchanged(key []byte, written *events.Answer) (done bool
 	return a.Status == events.StatusDeleted, err
 }
 
+// replyCopy implements COPY. The copy keeps the expiry time of the source.
 func replyCopy(env *Env, c *Call) error {
 	replace := false
 	for i := 3; i < len(c.Args); i++ {
@@ -95,16 +109,19 @@ func replyCopy(env *Env, c *Call) error {
 			return ErrSyntax
 		}
 	}
+
 	from := c.Args[1]
 	to := c.Args[2]
 	if bytes.Equal(from, to) {
 		return Error("ERR source and destination objects are the same")
 	}
+
 	defer env.Keyspace.Reset()
 	source, err := env.do(events.OpGet, events.Request{Key: from})
 	if err != nil {
 		return err
 	}
+
 	done := source.Status == events.StatusFound
 	if done {
 		op := events.OpPut
@@ -141,6 +158,7 @@ func replyRenameNX(env *Env, c *Call) error {
 			env.Out.Int(0)
 			return nil
 		}
+
 		a, err := env.do(events.OpUpdate, events.Request{Key: to, Value: source.Value, Expires: source.Expires,
 			Update: events.UpdateSet, If: events.IfAbsent})
 		if err != nil {
@@ -150,11 +168,13 @@ func replyRenameNX(env *Env, c *Call) error {
 			env.Out.Int(0)
 			return nil
 		}
+
 		moved, err := env.deleteIfUnchanged(from, &source)
 		if err == nil && moved {
 			env.Out.Int(1)
 			return nil
 		}
+		// The old key has changed, or its delete has failed. Remove the new one.
 		if _, undoErr := env.deleteIfUnchanged(to, &a); err != nil || undoErr != nil {
 			return cmp.Or(err, undoErr)
 		}
@@ -178,6 +198,8 @@ func (c *Command) Sliced() *Command {
 	return c
 }
 
+// replySliced executes DEL, EXISTS, MSET or the like slice by slice. It checks all arguments of a write first, so that
+// an invalid one changes nothing.
 func (env *Env) replySliced(cmd *Command, whole *Call) error {
 	if cmd.Keys == PairKeys && len(whole.Args)%2 == 0 {
 		return WrongArity(cmd.Name)
@@ -188,10 +210,13 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 			return err
 		}
 	}
+
+	// The reply counts the keys that were found or deleted, except that of MSET.
 	counted := events.StatusFound
 	if cmd.Write {
 		counted = events.StatusDeleted
 	}
+
 	count := int64(0)
 	err := env.eachSlice(cmd, whole, func(part *Call) error {
 		answers, err := env.outcomes(part)
@@ -202,6 +227,7 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 		}
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -224,6 +250,7 @@ func replySlicedValues(env *Env, whole *Call) error {
 	if err != nil {
 		return err
 	}
+
 	env.Out.Array(len(whole.Args) - 1)
 	values := &Command{Name: whole.Command.Name, Begin: beginGet, Keys: AllKeys}
 	return env.eachSlice(values, whole, func(part *Call) error {

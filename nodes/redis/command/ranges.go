@@ -44,6 +44,7 @@ func replyZRange(preset rangeQuery) func(*Env, *Call) error {
 		if err != nil {
 			return err
 		}
+
 		return env.inspect(c, collection.SortedSet, func(set *collection.Collection) error {
 			members := q.page(within(set.Elements()))
 			if q.withScores {
@@ -85,7 +86,8 @@ func replyZRemRange(unit rangeUnit) func(*Env, *Call) error {
 	}
 }
 
-// parseOptions parses what follows the bounds. Only the general command may choose its unit and direction.
+// parseOptions parses what follows the bounds. general is set for ZRANGE, which alone may choose its unit and
+// direction.
 func (q *rangeQuery) parseOptions(args [][]byte, general bool) error {
 	q.count = -1
 	for i := 0; i < len(args); i++ {
@@ -110,6 +112,7 @@ func (q *rangeQuery) parseOptions(args [][]byte, general bool) error {
 			return ErrSyntax
 		}
 	}
+
 	switch {
 	case q.unit == byName && q.withScores:
 		return ErrSyntax + ", WITHSCORES not supported in combination with BYLEX"
@@ -142,6 +145,7 @@ func (q *rangeQuery) parseRange(start, stop []byte) (selector, error) {
 	if q.unit == byRank {
 		return parseRanks(start, stop, q.reverse)
 	}
+
 	if q.reverse {
 		start, stop = stop, start
 	}
@@ -154,6 +158,7 @@ func (q *rangeQuery) parseRange(start, stop []byte) (selector, error) {
 	if err := cmp.Or(errLow, errHigh); err != nil {
 		return nil, err
 	}
+
 	return func(members []collection.Element) []collection.Element {
 		members = members[low.search(members, low.exclusive):]
 		return members[:high.search(members, !high.exclusive)]
@@ -167,6 +172,7 @@ func parseRanks(start, stop []byte, reverse bool) (selector, error) {
 	if err := cmp.Or(errFirst, errLast); err != nil {
 		return nil, err
 	}
+	// Position i from the highest score is position -1-i from the lowest.
 	if reverse {
 		first, last = -1-last, -1-first
 	}
@@ -215,6 +221,8 @@ func parseScoreBound(arg []byte) (rangeBound, error) {
 	return rangeBound{compare: compare, exclusive: exclusive}, nil
 }
 
+// parseNameBound parses a bound of BYLEX: "-" is below all names, "+" is above them, "[" begins an inclusive bound, and
+// "(" an exclusive one.
 func parseNameBound(arg []byte) (rangeBound, error) {
 	switch text := string(arg); {
 	case text == "-":

@@ -19,6 +19,7 @@ type ScanOptions struct {
 // ParseScanOptions parses MATCH, COUNT and TYPE.
 func ParseScanOptions(args [][]byte) (ScanOptions, error) {
 	o := ScanOptions{Pattern: []byte("*"), Count: 10}
+
 	for option := range slices.Chunk(args, 2) {
 		if len(option) < 2 {
 			return o, ErrSyntax
@@ -50,11 +51,13 @@ func ParseCursor(arg []byte) (uint64, error) {
 	if len(arg) == 0 {
 		return 0, nil
 	}
+
 	digits := strings.TrimLeft(string(arg), "+-")
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || len(arg)-len(digits) > 1 {
 		return 0, Error("ERR invalid cursor")
 	}
+
 	if arg[0] == '-' {
 		n = -n
 	}

@@ -74,10 +74,12 @@ func replySRandMember(env *Env, c *Call) error {
 	if len(c.Args) > 3 {
 		return ErrSyntax
 	}
+
 	count, err := parseSampleCount(c.Args[2])
 	if err != nil {
 		return err
 	}
+
 	return env.inspect(c, collection.Set, func(set *collection.Collection) error {
 		members := sample(set, count)
 		env.Out.Array(len(members))
@@ -91,6 +93,7 @@ func replySPop(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	hasCount := len(c.Args) > 2
 	return env.edit(c, collection.Set, func(set *collection.Collection) error {
 		members := sample(set, count)
@@ -111,6 +114,7 @@ func replySMove(env *Env, c *Call) error {
 		return Error("CROSSSLOT Keys in request don't hash to the same slot: " +
 			"SMOVE needs several copies, or keys with the same owner")
 	}
+
 	return env.Executor.Atomically(c, keys, func() error {
 		moved, err := env.moveMember(keys[0], keys[1], c.Args[3])
 		if err == nil {
@@ -126,11 +130,14 @@ func (env *Env) moveMember(from, to, member []byte) (moved int, err error) {
 	if err != nil || source.Len() == 0 {
 		return 0, err
 	}
+
 	moved = source.Remove(member) // before the next open, which might otherwise return the same collection
 	target, err := env.open(to, collection.Set)
+	// For a move onto itself nothing is saved, so the removal above has no effect.
 	if err != nil || moved == 0 || bytes.Equal(from, to) {
 		return moved, err
 	}
+
 	addMembers(target.Collection, member)
 	if err := env.save(target); err != nil {
 		return 0, err
@@ -148,23 +155,28 @@ func replyCombined(combine func(result, next *collection.Collection)) func(*Env,
 		defer env.Keyspace.Reset()
 		result := collection.New(collection.Set)
 		size := 0
+
 		for i, key := range c.Args[1:] {
+			// Release the value of the previous set.
 			env.Keyspace.Reset()
 			next, err := env.open(key, collection.Set)
 			if err != nil {
 				return err
 			}
+
 			size += next.oldSize
 			if size > maxCombinedBytes {
 				return limitError(fmt.Sprintf("the sets of one command have at most %d MiB together: name fewer keys",
 					maxCombinedBytes>>20))
 			}
+
 			if i == 0 {
 				unite(result, next.Collection)
 			} else {
 				combine(result, next.Collection)
 			}
 		}
+
 		env.Out.Set(result.Len())
 		env.streamNames(result.Elements())
 		return nil

@@ -92,6 +92,7 @@ func replyZPop(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	hasCount := len(c.Args) > 2
 	query := rangeQuery{reverse: c.Command.Name == "ZPOPMAX", count: count}
 	return env.edit(c, collection.SortedSet, func(set *collection.Collection) error {
@@ -99,6 +100,7 @@ func replyZPop(env *Env, c *Call) error {
 		if hasCount || len(members) == 0 {
 			env.writeScored(members)
 		} else {
+			// Without a count, the member and its score are not nested in a pair.
 			env.Out.Array(2)
 			env.stream(members[0].Name)
 			env.Out.Double(members[0].Score)
@@ -154,6 +156,7 @@ func (o zaddOptions) parseMembers(args [][]byte) (members []collection.Element, 
 	case o.increment && len(args) > 2:
 		return nil, Error("ERR INCR option supports a single increment-element pair")
 	}
+
 	for pair := range slices.Chunk(args, 2) {
 		score, err := collection.ParseScore(pair[0])
 		if err != nil {
@@ -183,10 +186,12 @@ func replyZAdd(env *Env, c *Call) error {
 	if err != nil {
 		return err
 	}
+
 	return env.edit(c, collection.SortedSet, func(set *collection.Collection) error {
 		if o.increment {
 			return env.incrementScore(set, o, members[0])
 		}
+
 		count := int64(0)
 		for _, member := range members {
 			old, exists := set.Get(member.Name)
@@ -204,15 +209,18 @@ func replyZAdd(env *Env, c *Call) error {
 	})
 }
 
+// incrementScore implements ZADD INCR. The reply is the new score, or null if the options forbid the change.
 func (env *Env) incrementScore(set *collection.Collection, o zaddOptions, member collection.Element) error {
 	old, exists := set.Get(member.Name)
 	if exists {
 		member.Score += old.Score
 	}
+
 	if !o.allows(exists, old.Score, member.Score) {
 		env.Out.Null()
 		return nil
 	}
+	// This is the sum of two opposite infinities.
 	if math.IsNaN(member.Score) {
 		return Error("ERR resulting score is not a number (NaN)")
 	}

@@ -10,6 +10,9 @@ import (
 	"dht/nodes/coordinator"
 )
 
+// This file has the commands that submit their requests in a begin function, and turn the outcomes into a reply in a
+// reply function; see [Command]. table.go pairs the two.
+
 // beginGet requests the value of each key of the call.
 func beginGet(env *Env, c *Call) error {
 	keys := c.Args[1:]
@@ -138,6 +141,7 @@ func replyRange(env *Env, c *Call) error {
 		return err
 	}
 
+	// beginRange has checked both numbers.
 	from, _ := ParseInt(c.Args[2])
 	to, _ := ParseInt(c.Args[3])
 	env.Executor.Bulk(substring(a.Value, from, to))
@@ -408,6 +412,8 @@ func replySum(env *Env, c *Call) error {
 	return err
 }
 
+// beginRename submits a rename as one request. If the keys have different owners and a two-phase commit is available,
+// it submits nothing, and replyRename runs a transaction instead.
 func beginRename(env *Env, c *Call) error {
 	if env.View() == nil && env.Txns.HasIntents() && !env.Txns.SameOwners(c.Args[1:]) {
 		c.Flags = flagTxn
@@ -419,8 +425,9 @@ func beginRename(env *Env, c *Call) error {
 	return nil
 }
 
-// OrderRename waits for earlier requests for both keys. Ordering the second key may drop the record of the first. That
-// is safe: submission records it again, and no earlier request conflicts with it by then.
+// OrderRename waits for the earlier requests for both keys. While it waits for the second, the keyspace may forget that
+// the first is about to be written. That is safe: submitting the rename records it again, and no earlier request
+// conflicts with it by then.
 func (env *Env) OrderRename(from, to []byte) {
 	env.Keyspace.Order(from, true)
 	env.Keyspace.Order(to, true)
@@ -429,6 +436,7 @@ func (env *Env) OrderRename(from, to []byte) {
 func replyRename(env *Env, c *Call) error {
 	if c.Flags == flagTxn {
 		return env.Executor.Atomically(c, c.Args[1:], func() error {
+			// Within the transaction, both phases take their ordinary path.
 			inner := Call{Command: c.Command, Args: c.Args}
 			if err := beginRename(env, &inner); err != nil {
 				return err
