@@ -6,7 +6,8 @@ import (
 	"dht/nodes/redis/glob"
 )
 
-// Audience is a copy of a registry's subscriptions. With it, another node can reply to PUBLISH as the registry would.
+// Audience is a copy of a registry's subscriptions. PUBLISH replies with the number of subscribers on the client's
+// node, so that node sends an Audience along when another one executes its client's transaction.
 type Audience struct {
 	Channels []Subscription `json:"channels,omitempty"`
 	Patterns []Subscription `json:"patterns,omitempty"`

@@ -1,5 +1,13 @@
 // Package pubsub pushes published messages, keyspace notifications and cache invalidations to the Redis clients of a
 // node. It knows no connection: a [Subscriber] is a function that takes the encoded messages.
+//
+// Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed),
+// which can lose changes. A client must not stay unaware of such a loss: its cache is flushed, and a subscriber of
+// notifications is told or disconnected.
+//
+// Read registry.go first, then notify.go for notifications, and tracking.go for client-side caching. A space is the
+// prefix of an application's keys and channels; see package database. The registry stores channels with that prefix,
+// and clients name them without it.
 package pubsub
 
 import (
@@ -31,16 +39,19 @@ type Registry struct {
 	tracking    tracking
 	notifyFlags sync.Map // notify-keyspace-events by database.Space, if it was set
 
-	changeMu sync.Mutex // serializes subscribing and unsubscribing
-	messages sharedListener
-	changes  sharedListener
-	size     atomic.Int64 // estimated bytes of all subscriptions
-	notified atomic.Int64 // the subscriptions that receive keyspace notifications
+	// The node listens to the bus only while some client needs it.
+	changeMu sync.Mutex     // serializes subscribing and unsubscribing
+	messages sharedListener // for published messages
+	changes  sharedListener // for the change feed
+	size     atomic.Int64   // estimated bytes of all subscriptions
+	notified atomic.Int64   // the subscriptions that receive keyspace notifications
 
+	// See stale.go.
 	lossEnded      chan struct{} // holds a token while subscribers may be stale
 	nextDisconnect time.Time     // used only by disconnectStale
 
-	mu       sync.RWMutex // guards the fields below
+	mu sync.RWMutex // guards the fields below; if both are held, it is locked after changeMu
+	// The subscribers of each channel and each pattern. The value is true if the subscription receives notifications.
 	byName   map[string]map[*Subscriber]bool
 	patterns map[string]map[*Subscriber]bool
 }
@@ -103,27 +114,32 @@ const errSubscriptions command.Error = "ERR the clients of this node have too ma
 // subscriptionSize estimates the memory that a subscription uses.
 func subscriptionSize(name string) int64 { return int64(len(name)) + 256 }
 
-// Subscribe adds a subscription to a channel or a pattern.
+// Subscribe adds a subscription to a channel or, if patterns is set, to a pattern.
 func (sub *Subscriber) Subscribe(name string, patterns bool) error {
 	r := sub.registry
 	own := sub.table(patterns)
 	if _, known := own[name]; known {
 		return nil
 	}
+
 	notified := r.wantsNotifications(sub.space, name, patterns)
+
 	r.changeMu.Lock()
 	defer r.changeMu.Unlock()
 	if r.size.Load()+subscriptionSize(name) > maxSubscriptionBytes {
 		return errSubscriptions
 	}
+	// Listen before anything is recorded, because that can fail.
 	if r.bus != nil {
 		if err := r.listen(notified); err != nil {
 			return err
 		}
 	}
+
 	own[name] = notified
 	name = string(sub.space) + name
 	r.size.Add(subscriptionSize(name))
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := r.table(patterns)
@@ -162,9 +178,11 @@ func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
 	if !known {
 		return
 	}
+
 	delete(own, name)
 	name = string(sub.space) + name
 	r.size.Add(-subscriptionSize(name))
+
 	r.mu.Lock()
 	all := *r.table(patterns)
 	delete(all[name], sub)
@@ -172,6 +190,7 @@ func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
 		delete(all, name)
 	}
 	r.mu.Unlock()
+
 	if r.bus == nil {
 		return
 	}

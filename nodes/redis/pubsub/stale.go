@@ -7,12 +7,15 @@ import (
 	"dht/events/util/sleep"
 )
 
+// When the change feed has lost changes, subscribers of keyspace notifications have missed events. Those that listen to
+// [BehindChannel] are told. The others are stale, and are disconnected: a closed connection is the only sign of lost
+// notifications that programs written for Redis know.
+
 // disconnectInterval is the shortest time between two rounds of disconnects. Each makes the clients read their keys
 // again, which an unstable link must not cause all the time.
 const disconnectInterval = 30 * time.Second
 
-// markStale schedules the disconnect of the subscribers that have not learned of a loss. A closed connection is the
-// only sign of lost notifications that programs written for Redis know.
+// markStale schedules the disconnect of the subscribers that have not learned of a loss.
 func (r *Registry) markStale() {
 	for sub := range r.unaware() {
 		sub.stale.Store(true)
