@@ -7,7 +7,7 @@ import (
 )
 
 // Deferred is a listener on an address that is not available yet. Each call of Accept tries to listen until that has
-// succeeded, so the caller must pause after an error.
+// succeeded, so the caller must pause after an error. It is safe for concurrent use.
 type Deferred struct {
 	addr Addr
 

@@ -11,6 +11,7 @@ import (
 	"time"
 )
 
+// listenSocket listens on a Unix socket that the owner and the group may use.
 func listenSocket(path string) (net.Listener, error) {
 	if err := makeDirectory(filepath.Dir(path)); err != nil {
 		return nil, err
@@ -18,6 +19,7 @@ func listenSocket(path string) (net.Listener, error) {
 	if err := removeStale(path); err != nil {
 		return nil, err
 	}
+
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
 	if err != nil {
 		return nil, err
@@ -42,7 +44,8 @@ func makeDirectory(dir string) error {
 // wsaECONNREFUSED is what Windows returns instead of ECONNREFUSED.
 const wsaECONNREFUSED = syscall.Errno(10061)
 
-// removeStale removes the socket of a process that was killed. It leaves a socket that may be in use.
+// removeStale removes the socket of a process that was killed, which it recognizes by a refused connection. It leaves a
+// socket that may be in use, so that listening on it fails.
 func removeStale(path string) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -53,6 +56,7 @@ func removeStale(path string) error {
 	case info.Mode()&fs.ModeSocket == 0:
 		return fmt.Errorf("%s exists and is not a socket", path)
 	}
+
 	conn, err := net.DialTimeout("unix", path, time.Second)
 	if err == nil {
 		return conn.Close()
@@ -63,6 +67,7 @@ func removeStale(path string) error {
 	return nil
 }
 
+// socketListener accepts connections as [socketConn].
 type socketListener struct{ *net.UnixListener }
 
 func (l socketListener) Accept() (net.Conn, error) {

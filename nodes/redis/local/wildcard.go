@@ -19,8 +19,9 @@ const rescanInterval = 2 * time.Second
 
 // wildcard listens on 0.0.0.0, and on each private IPv6 address of the machine.
 //
-// One socket for both families would also accept connections to global IPv6 addresses. Neighbours make those from
-// their own global addresses, and would be rejected too late to try IPv4.
+// One socket for both families would also accept connections to global IPv6 addresses. Machines on the same network
+// make those from their own global addresses, which the server rejects as public. By then they have connected, and no
+// longer fall back to IPv4.
 type wildcard struct {
 	net.Listener // IPv4
 
@@ -49,6 +50,8 @@ func listenWildcard(addr string) (net.Listener, error) {
 		accepted: make(chan acceptResult),
 		closed:   make(chan struct{}),
 	}
+
+	// Start the goroutines even after an error, because followAddresses is what closes the IPv6 listeners.
 	err = w.rescan()
 	w.running.Go(func() { w.forward(ipv4) })
 	w.running.Go(w.followAddresses)
@@ -78,6 +81,7 @@ func (w *wildcard) followAddresses() {
 // because a machine may lack IPv6, and an address may not be usable yet.
 func (w *wildcard) rescan() (inUse error) {
 	current, err := machineAddresses()
+	// Whatever the loop below does not find again is lost. If the addresses are unknown, keep all listeners.
 	lost := maps.Clone(w.ipv6)
 	if err != nil { // as on Android, which hides its interfaces
 		clear(lost)
