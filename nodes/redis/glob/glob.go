@@ -1,4 +1,5 @@
-// Package glob matches the patterns of KEYS, SCAN and PSUBSCRIBE.
+// Package glob matches the patterns of KEYS, SCAN and PSUBSCRIBE as Redis does. Clients choose the patterns, so none is
+// invalid, and a match takes at most the product of the lengths of pattern and key.
 package glob
 
 // Prefix returns the prefix shared by all keys that match pattern.
@@ -15,11 +16,14 @@ func Prefix(pattern []byte) []byte {
 // Match reports whether key matches a Redis glob pattern: * matches any bytes, ? one byte, [a-z] and [^a-z] one byte
 // of a class, and \x a literal x.
 func Match(pattern, key []byte) bool {
-	// The position of the last star, and the end of what it has consumed. Backtracking further cannot help.
+	// p and k are the positions in pattern and key. A star first matches nothing, and one more byte after each
+	// mismatch. Only the last star needs to be retried, because it can absorb whatever an earlier one could. star is
+	// its position, and resume the end of what it has matched.
 	star := -1
 	resume := 0
 	p := 0
 	k := 0
+
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
 			star = p
@@ -27,6 +31,7 @@ func Match(pattern, key []byte) bool {
 			p++
 			continue
 		}
+
 		if p < len(pattern) {
 			if size, ok := matchOne(pattern[p:], key[k]); ok {
 				p += size
@@ -34,6 +39,8 @@ func Match(pattern, key []byte) bool {
 				continue
 			}
 		}
+
+		// This is a mismatch, so let the last star match one more byte.
 		if star < 0 {
 			return false
 		}
@@ -41,6 +48,8 @@ func Match(pattern, key []byte) bool {
 		p = star + 1
 		k = resume
 	}
+
+	// The key is used up, so only stars may remain.
 	for p < len(pattern) && pattern[p] == '*' {
 		p++
 	}
@@ -69,6 +78,7 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 	if negated {
 		i++
 	}
+
 	for ; i < len(pattern) && pattern[i] != ']'; i++ {
 		low := pattern[i]
 		high := low
@@ -81,6 +91,7 @@ func matchClass(pattern []byte, c byte) (size int, ok bool) {
 			i += 2
 			high = pattern[i]
 		}
+		// As in Redis, the ends of a range may be in either order.
 		if min(low, high) <= c && c <= max(low, high) {
 			ok = true
 		}
