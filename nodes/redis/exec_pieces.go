@@ -9,15 +9,17 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// spread fills e.calls and returns the number of pieces of each call. Most calls are their own only piece. With one
-// copy, MGET, MSET, DEL and the like are split into one command per key if their keys have different owners. Each piece
-// can then join the other commands for its owner, so that each owner still commits once.
-func (e *execution) spread(calls []call) (counts []int) {
+// With one copy, keys with different owners cannot be in one transaction. Within MULTI, a command such as MGET, MSET or
+// DEL on such keys is therefore split into pieces: the same command once for each key. Each piece joins the other
+// commands for its owner, so that each owner still commits once. See exec.go for the other steps.
+
+// splitByKey fills e.calls, and returns the number of pieces of each call. That is 1 for a call that stays whole.
+func (e *execution) splitByKey(calls []call) (counts []int) {
 	server := e.executor.server
 	for i := range calls {
 		c := &calls[i]
 		pieces := calls[i : i+1]
-		if c.isSpreadable() && server.node.Map().Copies() == 1 && !server.txns.SameOwners(c.keys()) {
+		if c.isSplittable() && server.node.Map().Copies() == 1 && !server.txns.SameOwners(c.keys()) {
 			pieces = c.pieces()
 		}
 
@@ -30,8 +32,8 @@ func (e *execution) spread(calls []call) (counts []int) {
 	return counts
 }
 
-// isSpreadable reports whether the command handles each of its keys independently.
-func (c *call) isSpreadable() bool {
+// isSplittable reports whether the command handles each of its keys independently.
+func (c *call) isSplittable() bool {
 	return c.err == nil && c.cmd.data != nil && c.cmd.data.Combine != command.CombineNone
 }
 

@@ -1,0 +1,114 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/txn"
+)
+
+// A listing (DBSIZE, KEYS, SCAN or RANDOMKEY) within MULTI cannot run inside a transaction, because it names no keys.
+// It must not split one either, which would cost atomicity. So it runs after the transactions of its [stage] have
+// committed. It then sees the effects of later commands too, which are undone in its result. For that, each command
+// records which keys it has created or deleted.
+
+// keyState records whether a key existed before a command.
+type keyState struct {
+	key     []byte
+	existed bool
+}
+
+// keyStates returns the states of c's keys before it runs.
+func keyStates(view *txn.View, c *call) (states []keyState) {
+	var set txn.KeySet
+	set.Add(c.keys()...)
+	for _, key := range set.Keys {
+		states = append(states, keyState{key, view.Exists(key)})
+	}
+	return states
+}
+
+// createdOrDeleted returns those of the states from before a command that it has changed.
+func createdOrDeleted(view *txn.View, before []keyState) []keyState {
+	return slices.DeleteFunc(before, func(s keyState) bool { return view.Exists(s.key) == s.existed })
+}
+
+// runListings executes the listings of a stage after its parts have committed. It goes through the commands from last
+// to first, so that at each listing the executor's rewind undoes exactly those that follow it.
+func (e *execution) runListings(listings []int, parts []*part) {
+	if len(listings) == 0 {
+		return
+	}
+
+	calls := slices.Clone(listings)
+	for _, p := range parts {
+		calls = append(calls, p.calls...)
+	}
+	slices.Sort(calls)
+
+	x := e.executor
+	x.rewind = rewind{existed: map[string]bool{}}
+	defer func() { x.rewind = rewind{} }()
+
+	// After DHT VIEW node, a listing shows only this node's keys.
+	m := x.server.node.Map()
+	isListed := func(key []byte) bool { return !x.ownView || m.Ordinal(m.Index(x.server.node.Name), key) > 0 }
+
+	for _, i := range slices.Backward(calls) {
+		if isListing := !e.calls[i].cmd.isTransactional(); isListing {
+			e.runStandalone(i)
+		}
+		for _, before := range e.results[i].createdOrDeleted {
+			if isListed(before.key) {
+				x.rewind.undo(before)
+			}
+		}
+	}
+}
+
+// rewind is how the keys at some point of a MULTI block differ from those after its commit. The zero value changes
+// nothing.
+type rewind struct {
+	existed map[string]bool // for each key that was created or deleted later, whether it existed at that point
+	surplus int64           // how many more keys there were; may be negative
+}
+
+// undo moves r back to before a command has created or deleted a key.
+func (r *rewind) undo(before keyState) {
+	r.existed[string(before.key)] = before.existed
+	if before.existed {
+		r.surplus++
+	} else {
+		r.surplus--
+	}
+}
+
+// apply corrects p, the page returned for req.
+func (r *rewind) apply(p *page, req *events.Request) {
+	if len(r.existed) == 0 {
+		return
+	}
+
+	p.keys = slices.DeleteFunc(p.keys, func(key []byte) bool {
+		_, changed := r.existed[string(key)]
+		return changed
+	})
+	for key, existed := range r.existed {
+		if existed && p.covers([]byte(key), req) {
+			p.keys = append(p.keys, []byte(key))
+		}
+	}
+	slices.SortFunc(p.keys, bytes.Compare)
+}
+
+// covers reports whether key would be on the page if it existed.
+func (p *page) covers(key []byte, req *events.Request) bool {
+	switch place := events.ScanPlace(key); {
+	case !bytes.HasPrefix(key, req.Prefix):
+		return false
+	case req.Scan > 0:
+		return place >= req.Scan && (!p.more || place < p.next.Scan)
+	}
+	return bytes.Compare(key, req.After) > 0 && (!p.more || bytes.Compare(key, p.next.After) <= 0)
+}

@@ -1,0 +1,167 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"dht/events"
+	"dht/events/quorum"
+	"dht/nodes/txn"
+)
+
+// This file plans an [execution]: it divides the commands of a MULTI block into stages and parts, which exec.go defines.
+// The aim is as few transactions as possible, so that as much as possible is atomic.
+
+// planMode selects whether commands with different owners may share a part.
+type planMode int
+
+const (
+	// acrossOwners makes one part of all keys if a two-phase commit can change them together. Otherwise there is a part
+	// for each set of owners, which the pieces of a command such as MSET join too.
+	acrossOwners planMode = iota
+	// byOwner is the fallback for a part that was too large. It makes a part for each set of owners, and executes each
+	// piece alone.
+	byOwner
+)
+
+// plan divides the given calls into stages.
+func (e *execution) plan(indices []int, mode planMode) []*stage {
+	txns := e.executor.server.txns
+	onePart := mode == acrossOwners && e.commitsAcrossOwners(indices)
+	partition := txns.Partition // keys with the same result can commit together
+	if onePart {
+		partition = func([]byte) string { return "" }
+	}
+
+	// The watched keys must be in the transaction, so that it fails if one of them changes.
+	st := &stage{}
+	stages := []*stage{st}
+	for _, w := range e.watched {
+		st.partNamed(partition(w.Key)).Add(w.Key)
+	}
+
+	for _, i := range indices {
+		c := &e.calls[i]
+		keys := c.keys()
+		writesAnyKey := len(keys) == 0 && c.cmd.write && !c.cmd.isTransactional() // such as FLUSHDB
+		spansParts := len(keys) > 0 && !onePart && !txns.SameOwners(keys)
+		lonePiece := mode == byOwner && e.isPiece[i]
+
+		switch {
+		case writesAnyKey, spansParts, lonePiece:
+			st.barrier = []int{i}
+			st = &stage{}
+			stages = append(stages, st)
+		case len(keys) == 0:
+			st.addKeyless(i, c.cmd)
+		default:
+			p := st.partNamed(partition(keys[0]))
+			p.Add(keys...)
+			p.calls = append(p.calls, i)
+			p.divisible = p.divisible || onePart || e.isPiece[i]
+		}
+	}
+
+	for _, st := range stages {
+		st.assignKeyless()
+		e.hasListings = e.hasListings || len(st.listings) > 0
+	}
+	return stages
+}
+
+// commitsAcrossOwners reports whether the calls' keys and the watched keys have different owners, but can still commit
+// atomically.
+func (e *execution) commitsAcrossOwners(indices []int) bool {
+	server := e.executor.server
+	if !server.txns.HasIntents() {
+		return false
+	}
+
+	var set txn.KeySet
+	for _, w := range e.watched {
+		set.Add(w.Key)
+	}
+	for _, i := range indices {
+		set.Add(e.calls[i].keys()...)
+		if len(set.Keys) > txn.MaxAcrossOwners {
+			return false
+		}
+	}
+	return len(set.Keys) <= txn.MaxAcrossOwners && !server.txns.SameOwners(set.Keys)
+}
+
+// partNamed returns the part for the keys of a partition, and creates it if necessary.
+func (st *stage) partNamed(name string) *part {
+	p := st.byName[name]
+	if p == nil {
+		p = &part{}
+		if st.byName == nil {
+			st.byName = map[string]*part{}
+		}
+		st.parts = append(st.parts, p)
+		st.byName[name] = p
+	}
+	return p
+}
+
+// addKeyless places a command without keys so that it does not split a part. One that cannot be in a transaction runs
+// before the parts if nothing precedes it in them, and otherwise after them.
+func (st *stage) addKeyless(i int, cmd *handler) {
+	switch {
+	case cmd.isTransactional():
+		st.keyless = append(st.keyless, i)
+	case len(st.parts)+len(st.keyless) == 0:
+		st.before = append(st.before, i)
+	case cmd.keyspace:
+		st.listings = append(st.listings, i)
+	default:
+		st.after = append(st.after, i)
+	}
+}
+
+// assignKeyless adds the keyless commands to the last part, so that nothing is published unless all parts commit.
+func (st *stage) assignKeyless() {
+	if len(st.keyless) > 0 {
+		if len(st.parts) == 0 {
+			st.partNamed("")
+		}
+		last := st.parts[len(st.parts)-1]
+		last.calls = append(last.calls, st.keyless...)
+		slices.Sort(last.calls)
+	}
+}
+
+// isSplit reports whether a plan has more than one stage or part.
+func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].parts) > 1 }
+
+// checkOwners returns an error if any key of the calls has too many owners that are known to be down, because a split
+// transaction would then be executed only in part.
+func (e *execution) checkOwners(indices []int) error {
+	server := e.executor.server
+	m := server.node.Map()
+	down := map[string]bool{}
+	isUp := func(name string) bool {
+		if _, known := down[name]; !known {
+			down[name] = server.coordinator.Unreachable(name)
+		}
+		return !down[name]
+	}
+
+	for _, i := range indices {
+		for _, key := range e.calls[i].keys() {
+			owners := m.Names(m.Owners(key, nil))
+			spare := 0 // how many of them may be down
+			if m.Copies() > 1 && e.executor.env.Level != events.LevelAll {
+				spare = len(owners) - quorum.Needed(events.LevelQuorum, len(owners))
+			}
+
+			missing := slices.DeleteFunc(owners, isUp)
+			if len(missing) > spare {
+				return fmt.Errorf("%w: %s cannot be reached, and the transaction needs %.64q; nothing was done",
+					events.ErrOwnerOffline, strings.Join(missing, ", "), key)
+			}
+		}
+	}
+	return nil
+}
