@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -182,6 +181,15 @@ type feed struct {
 // maxQueuedBytes limits the total size of all feeds and queued MULTI commands.
 const maxQueuedBytes = 128 << 20
 
+// acquireQueued adds size to s.queuedBytes. It reports false, and adds nothing, if that would exceed maxQueuedBytes.
+func (s *Server) acquireQueued(size int64) bool {
+	if s.queuedBytes.Add(size) > maxQueuedBytes {
+		s.queuedBytes.Add(-size)
+		return false
+	}
+	return true
+}
+
 func newFeed(s *session) feed {
 	return feed{session: s, account: s.account.Load(), usersChanged: s.usersChanged, done: make(chan struct{}),
 		wake: make(chan struct{}, 1)}
@@ -195,20 +203,15 @@ func (f *feed) add(text []byte, limit int) bool {
 		return true
 	}
 
-	fits := len(f.unread)+len(text) <= limit && f.queuedBytes().Add(int64(len(text))) <= maxQueuedBytes
-	switch {
-	case fits:
+	fits := len(f.unread)+len(text) <= limit && f.session.server.acquireQueued(int64(len(text)))
+	if fits {
 		f.unread = append(f.unread, text...)
-	case len(f.unread)+len(text) <= limit:
-		// Only the shared limit was exceeded, and the text has been charged to it.
-		f.queuedBytes().Add(-int64(len(text)))
 	}
 	signal(f.wake)
 	return fits
 }
 
-func (f *feed) queuedBytes() *atomic.Int64 { return &f.session.server.queuedBytes }
-
+// signal puts a token into c, unless it has one.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -267,7 +270,7 @@ func (f *feed) swap(spare []byte) (text []byte) {
 	defer f.mu.Unlock()
 	text = f.unread
 	f.unread = spare[:0]
-	f.queuedBytes().Add(-int64(len(text)))
+	f.session.server.queuedBytes.Add(-int64(len(text)))
 	return text
 }
 

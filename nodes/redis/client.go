@@ -400,8 +400,18 @@ func killClients(s *session, v killFilter) (n int64) {
 func (s *session) matchesFilter(v killFilter) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	named := v.id != 0 || v.addr != "" || v.laddr != ""
-	return (v.id == 0 || v.id == s.id) && (v.addr == "" || v.addr == s.conn.RemoteAddr().String()) &&
-		(v.laddr == "" || v.laddr == s.conn.LocalAddr().String()) &&
-		(v.user == "" || v.user == cmp.Or(s.published.user, "default")) && (named || !s.published.peer)
+
+	switch {
+	case v.id != 0 && v.id != s.id:
+		return false
+	case v.addr != "" && v.addr != s.conn.RemoteAddr().String():
+		return false
+	case v.laddr != "" && v.laddr != s.conn.LocalAddr().String():
+		return false
+	case v.user != "" && v.user != cmp.Or(s.published.user, "default"):
+		return false
+	}
+
+	byIDOrAddress := v.id != 0 || v.addr != "" || v.laddr != ""
+	return byIDOrAddress || !s.published.peer
 }

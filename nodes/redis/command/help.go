@@ -97,9 +97,9 @@ func (p *argumentParser) next() (word string) {
 // arguments.
 func (p *argumentParser) choices() []Argument {
 	choices := [][]Argument{nil}
-
 	for {
 		last := &choices[len(choices)-1]
+
 		switch word := p.next(); word {
 		case "", "]", ")":
 			if len(choices) == 1 {

@@ -137,7 +137,12 @@ func replyCopy(env *Env, c *Call) error {
 		}
 		done = a.Status == events.StatusStored
 	}
-	env.Out.Int(map[bool]int64{true: 1}[done])
+
+	if done {
+		env.Out.Int(1)
+	} else {
+		env.Out.Int(0)
+	}
 	return nil
 }
 
@@ -205,7 +210,7 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 		return WrongArity(cmd.Name)
 	}
 	if cmd.Write {
-		step := map[KeySpec]int{AllKeys: 1, PairKeys: 2}[cmd.Keys]
+		_, _, step := cmd.Keys.Span()
 		if err := CheckEntries(whole.Args[1:], step); err != nil {
 			return err
 		}

@@ -19,11 +19,11 @@ type ScanOptions struct {
 // ParseScanOptions parses MATCH, COUNT and TYPE.
 func ParseScanOptions(args [][]byte) (ScanOptions, error) {
 	o := ScanOptions{Pattern: []byte("*"), Count: 10}
-
 	for option := range slices.Chunk(args, 2) {
 		if len(option) < 2 {
 			return o, ErrSyntax
 		}
+
 		switch value := option[1]; strings.ToUpper(string(option[0])) {
 		case "MATCH":
 			o.Pattern = value
