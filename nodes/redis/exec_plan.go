@@ -10,8 +10,8 @@ import (
 	"dht/nodes/txn"
 )
 
-// This file plans an [execution]: it divides the commands of a MULTI block into stages and parts, which exec.go defines.
-// The aim is as few transactions as possible, so that as much as possible is atomic.
+// This file plans an [execution]: it divides the commands of a MULTI block into stages and parts, which exec.go
+// defines. The aim is as few transactions as possible, so that as much as possible is atomic.
 
 // planMode selects whether commands with different owners may share a part.
 type planMode int

@@ -140,8 +140,9 @@ func (x *executor) runUnit(deadline time.Time) error {
 }
 
 const (
-	// fullUnitPrefix and a key replace the replies of a unit that a [command.FullError] has aborted. No RESP reply begins
-	// with a letter. The client's node reports the error, because only it can tell a command from a MULTI block.
+	// fullUnitPrefix and a key replace the replies of a unit that a [command.FullError] has aborted. No RESP reply
+	// begins with a letter. The client's node reports the error, because only it can tell a command from a MULTI
+	// block.
 	fullUnitPrefix = "full "
 	// fullUnitRevision is the [events.RedisRevision] from which a node understands that.
 	fullUnitRevision = 4

@@ -158,7 +158,8 @@ func replyBitPos(env *Env, c *Call) error {
 	}
 
 	offset := findBit(a.Value, bit, from, to)
-	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to { // without an end, the value counts as padded with zeros
+	// Unless the client has named an end, the value counts as padded with zeros.
+	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to {
 		offset = int64(len(a.Value)) * 8
 	}
 	env.Out.Int(offset)
