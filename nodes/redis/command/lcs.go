@@ -104,7 +104,7 @@ func replyLCS(env *Env, c *Call) error {
 
 	a := valueOrNil(answers[0])
 	b := valueOrNil(answers[1])
-	if (len(a)+1)*(len(b)+1) > maxLCSCells {
+	if int64(len(a)+1)*int64(len(b)+1) > maxLCSCells { // the product can overflow a 32-bit int
 		return Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 	}
 
