@@ -22,6 +22,10 @@ import (
 	"dht/nodes/settings"
 )
 
+// A node's certificate is signed by the cluster's certificate authority (CA), whose key is on this machine. dht certs
+// writes certificates into the cluster's directory, from which the user copies them, and also renews those of running
+// nodes over the network. See [courier].
+
 // Certs returns the certs command.
 func Certs(a *app.App) *cobra.Command {
 	var names []string
@@ -38,6 +42,8 @@ func Certs(a *app.App) *cobra.Command {
 				if err := setup.AddNames(c, names); err != nil {
 					return err
 				}
+
+				// Without a CA there is nothing to renew, and Certify creates one.
 				if authority, err := certs.LoadAuthority(c.TLSFolder()); err == nil {
 					if extended, err := authority.Extend(time.Now()); err != nil {
 						return err
@@ -48,6 +54,7 @@ func Certs(a *app.App) *cobra.Command {
 						undelivered = (&courier{App: a, config: c, authority: authority}).run(cmd.Context())
 					}
 				}
+
 				made, err := setup.Certify(c)
 				none := "all certificates are valid for 60 days or more"
 				if slices.ContainsFunc(c.Nodes, func(n configs.Node) bool { return setup.InvitedCertificate(c, n.Name) != nil }) {
@@ -61,12 +68,18 @@ func Certs(a *app.App) *cobra.Command {
 			return errors.Join(err, undelivered)
 		},
 	}
+
 	cmd.Flags().StringSliceVar(&names, "name", nil, "add the name or IP address `HOST` to all certificates; repeatable")
 	cmd.Flags().BoolVar(&offline, "offline", false, "write only the files, and contact no node")
 	return cmd
 }
 
-// courier renews the certificates of nodes over the network.
+// courier renews the certificates of nodes over the network. A node sends a renewal request and gets a certificate for
+// the key that it already has. There are three ways to reach it:
+//
+//   - deliver, through a client, if the node is up;
+//   - deliverToExpired, directly at its TCP port, if its certificate has expired;
+//   - deposit, in the cluster's settings, from which a node that is down fetches it later.
 type courier struct {
 	*app.App
 	config    *configs.Config
@@ -80,10 +93,13 @@ func (d *courier) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
+	// These come first, because no client can connect to a node whose certificate has expired.
 	revived, failed := d.deliverToExpired(ctx)
 	if len(revived) > 0 {
 		d.Notef("renewed the expired certificates of %s", strings.Join(revived, ", "))
 	}
+
 	c, err := d.ClientWithFallback(ctx)
 	var nodes []client.NodeStatus
 	if err == nil {
@@ -94,6 +110,7 @@ func (d *courier) run(ctx context.Context) (err error) {
 		d.Notef("cannot check the certificates of the running nodes: %s", app.UserMessage(err))
 		return failed
 	}
+
 	var renewed, missed []string
 	for _, n := range nodes {
 		if slices.Contains(revived, n.Name) {
@@ -110,6 +127,7 @@ func (d *courier) run(ctx context.Context) (err error) {
 	if len(renewed) > 0 || len(revived) == 0 {
 		d.Notef("%s", listOrNone(renewed, "delivered certificates to ", "no running node needs a new certificate"))
 	}
+
 	for _, name := range missed {
 		failed = errors.Join(failed, d.deposit(ctx, c, name))
 	}
@@ -118,9 +136,11 @@ func (d *courier) run(ctx context.Context) (err error) {
 
 // deliverToExpired renews the certificates of listening nodes that no client can connect to, and returns their names.
 func (d *courier) deliverToExpired(ctx context.Context) (names []string, err error) {
+	// A node is listed once for each host at which it may be.
 	nodes := remembered.Known(d.config).Candidates(d.config).Nodes
 	names = make([]string, len(nodes))
 	errs := make([]error, len(nodes))
+
 	var wg sync.WaitGroup
 	var signing sync.Mutex
 	for i, n := range nodes {
@@ -138,6 +158,7 @@ func (d *courier) deliverToExpired(ctx context.Context) (names []string, err err
 		})
 	}
 	wg.Wait()
+
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), errors.Join(errs...)
 }
 

@@ -18,12 +18,14 @@ func restoreDefault(c *configs.Config, log *slog.Logger) {
 	if !doctor.HasKey(c, "ca") || configs.Find(configs.UserFile(), configs.MachineFile()) != "" {
 		return
 	}
+
 	const noDefault = "this user has no default cluster: pass the cluster file to commands with -c"
 	dir := filepath.Dir(configs.UserFile())
 	if _, _, used := setup.Identity(dir); used {
 		log.Info(noDefault, "file", c.File, "because", dir+" has files of another cluster")
 		return
 	}
+
 	file, err := configs.MakeFound(configs.Find(c.File))
 	if err != nil {
 		log.Info(noDefault, "file", c.File, "because", err)

@@ -19,6 +19,9 @@ import (
 	"dht/nodes/placement"
 )
 
+// dht node --join is given only the address of a NATS server. This file finds the cluster behind that address, and
+// builds a cluster file from what its nodes report.
+
 // discoveredCluster describes the running cluster that a node is about to join.
 type discoveredCluster struct {
 	file      *configs.Config // an equivalent cluster file
@@ -37,6 +40,7 @@ func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) 
 		return r, err
 	}
 	defer conn.Close()
+
 	r, err = j.queryCluster(ctx, conn, j.prefix)
 	if !errors.Is(err, events.ErrUnreachable) || j.prefix != "" {
 		return r, err
@@ -69,6 +73,7 @@ func discoverPrefixes(ctx context.Context, conn *nats.Conn) (prefixes []string) 
 	if err != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
 	defer cancel()
 	for {
@@ -90,11 +95,13 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 		return r, fmt.Errorf("find this machine's address: %w", err)
 	}
 	r.localHost = setup.StableHost(r.localHost)
+
 	c, err := client.Connect(client.Options{Conn: conn, Prefix: prefix, Timeout: j.timeout})
 	if err != nil {
 		return r, err
 	}
 	defer c.Close()
+
 	nodes, err := c.Status(ctx)
 	if err != nil {
 		return r, err
@@ -103,15 +110,20 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	if err != nil {
 		return r, err
 	}
+
 	for _, n := range nodes {
 		if n.Info.Map == r.m.ID() && n.Info.Earlier != nil {
 			r.maps = append([]events.Cluster{r.m.Cluster()}, n.Info.Earlier...)
 		}
 	}
+
 	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), app.NodeAddresses(nodes))
+	// Use the longest retention of history that any node reports.
 	for _, n := range nodes {
 		r.file.History = max(r.file.History, time.Duration(n.Info.History.KeepMS)*time.Millisecond)
 	}
+
+	// If no node has a NATS server of its own, the cluster uses the external one that --join names.
 	if len(r.file.Servers()) == 0 {
 		r.file.NATS = []string{j.server}
 	} else if conn.TLSRequired() || conn.AuthRequired() { // without its own files this node would be unprotected

@@ -14,14 +14,15 @@ import (
 
 var errHangup = errors.New("the terminal was closed")
 
-// handleHangup keeps SIGHUP from stopping a daemon, and signals again instead, so that it reloads its settings. again
-// is nil if there is nothing to reload. The returned context is done when ctx is, or when the command's terminal is
-// closed.
+// handleHangup keeps SIGHUP from stopping a daemon, and sends on the channel again instead, so that the daemon reloads
+// its settings. again is nil if there is nothing to reload. The returned context is done when ctx is, or when the
+// command's terminal is closed.
 func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<- struct{}) (_ context.Context,
 	stop func()) {
 	signal.Reset(syscall.SIGHUP) // undo Main, which treats SIGHUP as termination
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wait sync.WaitGroup
 	wait.Go(func() {
@@ -31,10 +32,13 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 				return
 			case <-hangups:
 			}
+
+			// SIGHUP has two meanings: the terminal has hung up, or an operator requests a reload.
 			if a.Err.Closed() {
 				cancel(errHangup)
 				return
 			}
+
 			if again == nil {
 				log.Info("SIGHUP: nothing to reload; restart to change a flag")
 				continue
@@ -45,6 +49,7 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 			}
 		}
 	})
+
 	return ctx, func() {
 		signal.Stop(hangups)
 		cancel(nil)

@@ -25,7 +25,12 @@ import (
 	"dht/nodes/store"
 )
 
-// joiner adds a node that is in no cluster file to a running cluster, for dht node --join and dht join.
+// joiner adds a node that is in no cluster file to a running cluster, for dht node --join and dht join. The node first
+// starts as a non-member, under the cluster's current map. It then proposes a map that includes it, and saves a cluster
+// file for later starts.
+//
+// dht node --join sets server, and dht join sets invited. If neither is set, the node starts from a cluster file and
+// the joiner is not used.
 type joiner struct {
 	server string // a NATS server of the cluster; empty without --join
 	rule   string
@@ -76,10 +81,13 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 	if err := placement.CheckName("node", name); err != nil {
 		return err
 	}
+
+	// A node that has joined before can start while the cluster is unreachable.
 	r, err := j.discover(ctx)
 	if err != nil && !errors.Is(err, events.ErrUnreachable) {
 		return err
 	}
+
 	dir := data
 	if dir == "" && err == nil {
 		dir = r.file.DataFolder(configs.Node{Name: name})
@@ -101,6 +109,7 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 	case err != nil:
 		return err
 	}
+
 	givenUp, err := r.checkJoin(name, dir)
 	if err != nil {
 		return err
@@ -112,6 +121,7 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 		}
 		j.log.Warn(startsAsNew, "old data kept as", aside)
 	}
+
 	r.file.File = filepath.Join(dir, configs.Kept)
 	opts.Config = r.file
 	if r.m.Index(name) < 0 {
@@ -122,12 +132,14 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 }
 
 // checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
-// givenUp reports that the node was removed while it was down, so its directory must be set aside.
+// givenUp reports that the cluster has removed the node while it was down, and has declared its data lost. The caller
+// must then move the directory away, so that none of its records return.
 func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
 	hasPlace := r.m.Index(name) >= 0
 	report, err := store.Check(dir, store.Options{})
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
+		// There is no data here, so a member of that name must be another machine, or must have lost its disk.
 		if hasPlace {
 			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: choose another name\n"+
 				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
@@ -137,11 +149,14 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 		return false, err
 	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
 		r.m.Lost(name) > report.Owner.Map.Epoch:
+		// The directory is this node's, and is older than the map that declared it lost.
 		givenUp = true
 	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, dir, name)
 	}
+
+	// A new node needs to know the earlier maps that are still in use. See [host.Options].
 	if !hasPlace && r.maps == nil {
 		return false, fmt.Errorf("%w: the nodes of %s have not all adopted the newest cluster map: wait until all are up",
 			events.ErrBusy, r.m.Name())
@@ -149,7 +164,7 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 	return givenUp, nil
 }
 
-// maxPortAttempts is how many ports are tried of each kind.
+// maxPortAttempts is how many sets of ports a new node tries, each one higher than the last.
 const maxPortAttempts = 100
 
 // listen finds free ports for n. It keeps the listener on the TCP address open, so that a node joining at the same time
@@ -203,10 +218,12 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	defer own.Close()
 	c := own.Share(client.Options{Timeout: j.timeout})
 	defer c.Close()
+
 	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
+
 	j.joined = true
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
 	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil {
@@ -238,6 +255,7 @@ func joinedMessage(cluster string, n configs.Node) string {
 // being removed.
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
 	n configs.Node) (requested bool, err error) {
+	// logged is the last error in the log, which is not repeated.
 	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
 		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
@@ -249,6 +267,7 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 			logged = err.Error()
 			pause = joinRetryInterval
 		}
+
 		select {
 		case <-time.After(pause):
 		case err := <-r.Failed():
@@ -273,6 +292,7 @@ func requestMembership(ctx context.Context, c *client.Client, cluster string, n 
 	if err != nil || m.Index(n.Name) >= 0 {
 		return err
 	}
+
 	next, err := setup.MapWith(m, n.Name, n.Rule)
 	if err != nil {
 		return err
@@ -280,7 +300,8 @@ func requestMembership(ctx context.Context, c *client.Client, cluster string, n 
 	return c.Apply(ctx, next)
 }
 
-// saveConfig writes the cluster file to the data directory if it has changed.
+// saveConfig writes the cluster file if it has changed. m is the current map, and at has the addresses that the nodes
+// report.
 func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
 	file := *opts.Config
 	self := opts.Node
@@ -289,6 +310,7 @@ func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, op
 	}
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
+
 	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config) // an invited node has no file yet
 	if j.keepFile || upToDate {
 		return nil

@@ -9,6 +9,8 @@ import (
 	"dht/nodes/access"
 )
 
+// This file implements --dry-run for dht users add and dht users remove.
+
 // known returns the users of the running nodes, followed by those in the users file.
 func (e *userEditor) known() []access.Account {
 	inFile, _ := configs.LoadUsers(e.config.UsersFile()) // this machine need not have the file
