@@ -15,6 +15,10 @@ import (
 	"dht/nodes/settings"
 )
 
+// Healing is the automatic removal of a node that stays down. It leaves a record, an [events.Removal], in the cluster's
+// settings. The removal is shown until the record is acknowledged, and the node may rejoin by itself until the record
+// is closed.
+
 // Acknowledge returns the acknowledge command.
 func Acknowledge(a *app.App) *cobra.Command {
 	var noRejoin, refusals bool
@@ -58,12 +62,14 @@ func Acknowledge(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// acknowledge marks the record of a node's removal, and returns it.
+// acknowledge marks the record of a node's removal, and returns it. It also closes the record if noRejoin is set, or if
+// the node has rejoined.
 func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bool) (r events.Removal, err error) {
 	m, err := c.Map(ctx)
 	if err != nil {
 		return r, err
 	}
+
 	err = app.ChangeSettings(ctx, c, func(s *settings.Store) error {
 		list := heal.Removals(s)
 		i := slices.IndexFunc(list, func(r events.Removal) bool { return r.Node == node && r.Done(m.Cluster()) })
@@ -78,8 +84,9 @@ func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bo
 	return r, err
 }
 
-// overruleHealing closes the records of nodes that healing was about to remove when the operator did so. Otherwise
-// the new map would confirm those records, and the nodes would rejoin.
+// overruleHealing closes the record of a node that healing was about to remove when the operator did so. Healing writes
+// its record before the map changes, so the operator's map would pass for healing's own, and the node would rejoin by
+// itself.
 func overruleHealing(ctx context.Context, c *client.Client, nodes []client.NodeStatus, after *placement.Map) error {
 	for _, n := range nodes {
 		for _, r := range n.Info.Healing.Removals {

@@ -55,6 +55,7 @@ func balance(ctx context.Context, a *app.App, o changeOptions) error {
 	if err != nil {
 		return err
 	}
+
 	showSpace(a, nodes)
 	proposal, why, err := proposeWeights(m, nodes)
 	if err != nil {
@@ -67,6 +68,7 @@ func balance(ctx context.Context, a *app.App, o changeOptions) error {
 		}
 		return nil
 	}
+
 	o.ifEpoch = m.Epoch()
 	err = changeMap(ctx, a, o, func(*placement.Map) (events.Cluster, error) { return proposal.Cluster(), nil })
 	if err == nil && o.dryRun {
@@ -99,8 +101,11 @@ func showSpace(a *app.App, nodes []client.NodeStatus) {
 // minGain is the factor by which other weights must relieve the fullest node to be worth moving keys.
 const minGain = 1.1
 
-// proposeWeights returns m with the weights under which the most data fits before an otherwise node is full. If the
-// current weights should stay, it returns nil and the reason.
+// proposeWeights returns m with the weights under which the most data fits before a node is full. If the current
+// weights should stay, it returns nil and the reason.
+//
+// Only nodes with the rule "otherwise" have a weight. They share the keys that no other rule claims. The search gives
+// the largest disk the weight scale, and the others less according to their capacity.
 func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placement.Map, why string, err error) {
 	if why := idleWeights(m); why != "" {
 		return nil, why, nil
@@ -109,8 +114,10 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 	if err != nil {
 		return nil, "", err
 	}
+
 	largest := slices.Max(slices.Collect(maps.Values(capacity)))
 	limit := fullest(m, capacity) / minGain
+
 	// Small weights come first, because each unit of weight costs a hash per key. With several copies a share grows
 	// more slowly than its weight, which the higher powers make up for.
 	for _, scale := range []float64{1, 2, 3, 4, 6, 8, 12, 20} {
@@ -127,7 +134,8 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 	return best, "the weights match the disk space", nil
 }
 
-// idleWeights returns why weights can have no effect in m, or "".
+// idleWeights returns why weights can have no effect in m, or "". It tests whether doubling one weight changes any
+// share.
 func idleWeights(m *placement.Map) string {
 	first := slices.IndexFunc(m.Names(nil), func(name string) bool { return m.NodeRule(m.Index(name)).IsOtherwise() })
 	even := withWeights(m, func(int) int { return 1 })
@@ -137,6 +145,7 @@ func idleWeights(m *placement.Map) string {
 		}
 		return 1
 	})
+
 	sameShare := func(a, b placement.NodeShare) bool { return a.Share.Cmp(b.Share) == 0 }
 	switch {
 	case int(m.Copies()) >= len(m.Voters()):
@@ -147,7 +156,7 @@ func idleWeights(m *placement.Map) string {
 	return ""
 }
 
-// capacities returns the bytes that each otherwise node could hold in all, by its index in m.
+// capacities returns the bytes that each node with the rule "otherwise" could hold in all, by its index in m.
 func capacities(m *placement.Map, nodes []client.NodeStatus) (map[int]float64, error) {
 	capacity := map[int]float64{}
 	for i, name := range m.Names(nil) {

@@ -12,13 +12,15 @@ import (
 	"dht/nodes/settings"
 )
 
-// register makes the cluster accept the credentials in r, and revokes those of the machine that had the name before.
-// For a node, it adds the users to g. i.mu must be held.
+// register makes the cluster accept the credentials in a new machine's request r, and revokes those of the machine that
+// had the name before. For a node, it adds the users to the reply g. i.mu must be held.
 func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Grant) error {
 	nodes, err := i.client.Status(ctx)
 	if err != nil {
 		return err
 	}
+
+	// A machine may repeat its request. By then its new key is among the name's known keys, and must not be revoked.
 	key := certs.PublicKeyID(r.Key)
 	isNewKey := func(id string) bool { return id == key }
 	old := app.Revocation{Node: i.token.Name, Keys: slices.DeleteFunc(slices.Clone(g.OldKeys), isNewKey)}
@@ -26,6 +28,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	wasRevoked := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
 		return slices.Contains(n.Info.Revoked, i.token.Name)
 	})
+
 	missed, err := app.SpreadSettings(ctx, i.client, func(s *settings.Store) error {
 		if revokes {
 			if err := old.Apply(s); err != nil {
@@ -33,17 +36,22 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			}
 			s.SupersedeAddress(i.token.Name, i.node.Reached().TCP)
 		}
+
 		s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.o.role)}, Hash: r.Hash})
 		if i.token.Kind != invite.ForNode {
 			return nil
 		}
+
+		// Pass the retention of history on as a setting, unless the settings have one. See prepareGrant.
 		if i.history > 0 && s.Duration(settings.History, -1) < 0 {
 			_ = s.SetDuration(settings.History, i.history) // a number always encodes
 		}
+
 		s.AddKey(i.token.Name, key, false)
 		g.Users = s.Users()
 		return nil
 	})
+
 	if err == nil && revokes {
 		i.revoked = true
 		if !wasRevoked { // otherwise dht revoke has reported it, and has removed the login

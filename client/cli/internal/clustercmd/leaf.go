@@ -16,7 +16,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// leafRule returns the rule under which a leaf stores only what the given one claims. That may be empty.
+// A leaf is a node that only dials out, such as a phone. It is often away, so it should also be confined: with the rule
+// "nothing", or a rule that ends in "only", it stores no keys beyond those that its rule claims, and has no vote on the
+// cluster map. Releases up to v0.3.0 cannot parse such rules, which is the reason for most checks here.
+
+// leafRule returns the rule under which a leaf stores only what the given rule claims. If given is empty, that is
+// "nothing".
 func leafRule(given string) string {
 	if rule, err := placement.ParseRule(given + " only"); err == nil {
 		return rule.String()
@@ -64,7 +69,9 @@ func warnOlderClients(a *app.App, m *placement.Map, members ...events.Member) {
 var errAskingAboutLeaf = fmt.Errorf("%w: the nodes cannot dial this machine, and dht invite asks whether to add it as "+
 	"a leaf: answer there", events.ErrBusy)
 
-// leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf.
+// leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf. A request cannot
+// wait for the user, so chooseRule only marks the question as pending, and has the machine retry. askAboutLeaf asks it
+// from the command's main loop.
 type leafQuestion int
 
 const (
@@ -74,20 +81,26 @@ const (
 	leafDeclined
 )
 
-// chooseRule sets the rule of the new node, once it is known whether that is a leaf. The caller holds mu.
+// chooseRule sets the rule of the new node, once it is known whether that is a leaf. from describes the address that
+// could not be dialed. The caller holds mu.
 func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
+	// The new machine's release must support the rule too.
 	nodes = append(slices.Clip(nodes),
 		client.NodeStatus{Name: i.node.Name, Up: true, Info: events.Info{Confines: r.Confines}})
+
 	if !i.returning { // a member keeps its rule until confineReturned
 		i.node.Rule = i.o.nodeRule()
 	}
 	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !i.node.Leaf || i.o.leaf {
 		return err
 	}
+
+	// The machine cannot be dialed, and the user has not passed --leaf.
 	// The rule of a leaf locks out older clients, so it needs consent. Without it, describeLeaf warns.
 	if !i.returning && (i.o.yes || i.a.CanPrompt()) && checkRuleSupport(leafRule(i.o.rule), nodes) == nil {
 		i.node.Rule = leafRule(i.o.rule)
 	}
+
 	if i.leaf == leafUnasked {
 		i.a.Notef("%s Not all nodes can dial %s at %s, so it becomes a leaf, with the rule %#q. "+
 			"That suits a phone, but a server should open its ports.", i.a.Err.Warn("Warning:"), i.node.Name, from,
@@ -100,6 +113,7 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 			i.leaf = leafPending
 		}
 	}
+
 	switch i.leaf {
 	case leafPending:
 		return errAskingAboutLeaf
@@ -118,6 +132,8 @@ func (i *inviter) askAboutLeaf(ctx context.Context) {
 	if !pending {
 		return
 	}
+
+	// The lock is released meanwhile, so that requests are still answered.
 	yes, _ := i.a.Confirm(ctx, "add it as a leaf? [y/N] ") // it fails only if ctx is done
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -131,15 +147,18 @@ func (i *inviter) askAboutLeaf(ctx context.Context) {
 func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus, m *placement.Map) error {
 	at := m.Index(i.node.Name)
 	rule := m.NodeRule(at)
+	// A change of the map does not complete while a node that stores keys is down.
 	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
 	choseOtherwise := rule.IsOtherwise() && i.o.ruleGiven
 	if !i.o.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
+
 	i.node.Rule = "nothing"
 	if !rule.IsOtherwise() {
 		i.node.Rule = leafRule(rule.String())
 	}
+
 	wanted := m.Cluster()
 	wanted.Nodes[at].Rule = i.node.Rule
 	err := changeMap(ctx, i.a, changeOptions{yes: true, ifEpoch: m.Epoch()},
@@ -147,6 +166,7 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	if _, now, statusErr := i.status(ctx); err == nil && statusErr == nil {
 		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, now))
 	}
+
 	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrConfig) { // it is back all the same
 		i.a.Notef("%s keeps its rule: %s", i.node.Name, app.UserMessage(err))
 		return nil
@@ -171,6 +191,7 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	name := i.node.Name
 	warning := i.a.Err.Warn("Warning:")
 	switch at := m.Index(name); {
@@ -189,6 +210,8 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 		i.a.Notef("%s %s stores a share of all keys, and counts as a failed node while it is away. To avoid that, "+
 			"once no node or client runs v0.3.0 or older, stop it and run: dht invite %[2]s --leaf", warning, name)
 	}
+
+	// Leaves that vote can be needed for a majority.
 	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
 		return n.Leaf || n.Name == name || m.Confined(n.Name)
 	})

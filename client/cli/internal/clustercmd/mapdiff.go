@@ -13,6 +13,10 @@ import (
 	"dht/nodes/placement"
 )
 
+// This file shows the difference between two cluster maps, as tables or as JSON. A share is a fraction of all keys, and
+// a move is the transfer of a share from one node to another; see [placement.Change]. The parameter now is what the
+// nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out.
+
 type changeJSON struct {
 	Before   mapJSON          `json:"before"`
 	After    mapJSON          `json:"after"`
@@ -65,6 +69,7 @@ func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := showChange(a, before, after, placement.Compare(before, after), nil); err != nil {
 		return err
 	}
@@ -86,6 +91,7 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
 		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
 		Exact:  c.Exact, Moves: []moveJSON{}, NoSpace: now.shortages(c)}
+
 	kept := func(n *placement.NodeShare) *shareJSON {
 		if n == nil {
 			return nil
@@ -95,6 +101,7 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 	for _, n := range c.Nodes {
 		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), now.ofNode(n.Name)})
 	}
+
 	sizes := now.moveSizes(c)
 	for i, m := range c.Moves {
 		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To,
@@ -103,6 +110,7 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 			out.Moves[i].amount = sizes[i]
 		}
 	}
+
 	for _, n := range c.Stranded {
 		out.Stranded = append(out.Stranded, n.Name)
 	}
@@ -112,10 +120,12 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 func drawChange(a *app.App, before, after *placement.Map, c placement.Change, now *usage) {
 	fmt.Fprintf(a.Out, "%s, epoch %s, copies = %s%s\n\n", a.Out.Bold(transition(before.Name(), after.Name())),
 		transition(before.Epoch(), after.Epoch()), transition(before.Copies(), after.Copies()), hashTagsText(before, after))
+
 	head := []string{"NODE", "RULE", "BEFORE", "AFTER", ""}
 	if now != nil {
 		head = slices.Insert(head, 2, "KEYS", "DATA")
 	}
+
 	var rows [][]string
 	prefixes := false
 	for _, n := range c.Nodes {
@@ -130,9 +140,11 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 	}
 	a.Out.Table(head, rows)
 	fmt.Fprintln(a.Out)
+
 	if len(c.Moves) > 0 {
 		drawMoves(a, c, prefixes, now)
 	}
+
 	notes := changeNotes(a, before, after, c, now)
 	if prefixes {
 		notes = append(notes, prefixNote)
@@ -153,6 +165,7 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
 		notes = totalNote(c, copies, now)
 	}
+
 	if c.Tagged {
 		notes = append(notes, "Keys that contain a {tag} may get new owners, because hash_tags changes.")
 	}
@@ -162,6 +175,7 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	if slices.Contains(now.moveSizes(c), nil) {
 		notes = append(notes, "A size is shown as ? if the nodes that may store those keys are down.")
 	}
+
 	for _, n := range c.Stranded {
 		if now != nil && now.ofNode(n.Name) == nil {
 			notes = append(notes, fmt.Sprintf("%s is down, so keys that are stored only there will be lost.", n.Name))
@@ -170,6 +184,7 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they have moved.", n.Name,
 			a.Out.Bad(describeShare(n, c.Exact))))
 	}
+
 	if !c.Exact {
 		notes = append(notes, "Estimated from random keys: there are too many cases to count exactly.")
 	}
@@ -184,6 +199,7 @@ func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 		sum := total(sizes)
 		return []string{"In total, about " + sum.estimate() + " will move."}
 	}
+
 	for _, m := range c.Moves {
 		if m.Prefix == "" && !m.Tagged {
 			sum.Add(sum, m.Share)
@@ -192,11 +208,13 @@ func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 	if sum.Sign() == 0 {
 		return nil
 	}
+
 	what := "keys"
 	if copies > 1 {
 		what = "copies"
 		sum.Quo(sum, big.NewRat(int64(copies), 1))
 	}
+
 	text := fmt.Sprintf("In total, %s of the %s will move", fraction(sum, c.Exact), what)
 	if sizes != nil {
 		sum := total(sizes)
@@ -266,6 +284,7 @@ func describeShare(n placement.NodeShare, exact bool) string {
 
 const maxMoves = 20 // rows in the table of moves
 
+// drawMoves prints the table of moves. prefixes reports that some node has a prefix rule.
 func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 	head := []string{"FROM", "TO", "SHARE"}
 	isCopyOrDelete := func(m placement.Move) bool { return m.From == "" || m.To == "" }
@@ -280,6 +299,7 @@ func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 	if sizes != nil {
 		head = append(head, "ESTIMATE")
 	}
+
 	var rows [][]string
 	var shares []float64
 	for i, m := range c.Moves[:min(maxMoves, len(c.Moves))] {

@@ -10,7 +10,8 @@ import (
 	"dht/nodes/refusal"
 )
 
-// clearRefusals implements dht acknowledge --refusals.
+// clearRefusals implements dht acknowledge --refusals. It resets each node's counts of the Redis requests that the node
+// has refused, which dht doctor lists.
 func clearRefusals(ctx context.Context, a *app.App, c *client.Client) error {
 	nodes, err := c.Status(ctx)
 	if err != nil {

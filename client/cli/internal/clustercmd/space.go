@@ -37,6 +37,7 @@ func (u *usage) shortages(c placement.Change) (list []shortage) {
 			arriving[c.Moves[i].To] = arriving[c.Moves[i].To].plus(*size)
 		}
 	}
+
 	for _, n := range c.Nodes {
 		if gets := arriving[n.Name]; gets.Keys > 0 {
 			d := u.disks[n.Name]
@@ -66,6 +67,7 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 	for _, s := range list {
 		fmt.Fprintf(a.Err, "%s: %s.\n", a.Err.Warn("The keys will not fit on "+s.Node), s.sizes())
 	}
+
 	confirmed := o.yes && !o.offered
 	if len(list) == 0 || confirmed || o.dryRun {
 		return nil
@@ -76,11 +78,13 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 	return nil
 }
 
-// checkSpace refuses a new node if its keys will not fit on its disk d, or the further copies on the other nodes.
+// checkSpace refuses a new node if its keys will not fit on its disk d. With --copies, it also refuses if the further
+// copies will not fit on the other nodes.
 func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.NodeStatus, m *placement.Map) error {
 	if m.Index(i.node.Name) >= 0 { // a returning member may still have its keys
 		return nil
 	}
+
 	next, err := setup.MapWith(m, i.node.Name, i.node.Rule)
 	if err != nil {
 		return err
@@ -90,6 +94,7 @@ func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 3*client.DefaultTimeout) // the new machine is waiting
 	defer cancel()
 	change := placement.Compare(m, after)

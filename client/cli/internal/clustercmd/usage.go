@@ -15,7 +15,12 @@ import (
 	"dht/nodes/placement"
 )
 
-// usage describes what the nodes store. A nil *usage means that they were not queried.
+// usage describes what the nodes store, in order to estimate how much a change of the map moves. A nil *usage means
+// that they were not queried.
+//
+// Most keys are placed by their hash, so a move takes a known share of them, and its size follows from the nodes'
+// totals. Other keys are "pinned": a prefix rule or a hash tag decides where they go. Their number depends on the data,
+// so they are listed and counted.
 type usage struct {
 	nodes      map[string]*amount        // by name; omits nodes that are down
 	pinned     map[string]amount         // the part that is placed by a prefix rule or hash tag
@@ -41,13 +46,17 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 			u.disks[n.Name] = n.Info.Disk
 		}
 	}
+
+	// A key has no reachable copy only if as many nodes are down as there are copies.
 	isDown := func(name string) bool { return u.nodes[name] == nil }
 	down := slices.DeleteFunc(before.Names(nil),
 		func(name string) bool { return !isDown(name) || before.StoresNothing(name) })
 	u.incomplete = len(down) >= max(1, int(before.Copies()))
+
 	if len(change.Moves) == 0 {
 		return u
 	}
+
 	prefixes := change.Prefixes
 	if change.Tagged { // a tag can be anywhere in a key
 		prefixes = []string{""}
@@ -75,8 +84,10 @@ func (u *usage) count(key client.Key, before *placement.Map, change *placement.C
 	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
 		return
 	}
+
 	size := amount{1, int64(len(key.Key)) + key.Bytes}
 	u.pinned[key.Node] = u.pinned[key.Node].plus(size)
+
 	owners := before.Names(before.Owners(key.Key, nil))
 	first := slices.IndexFunc(owners, func(name string) bool { return u.nodes[name] != nil })
 	if first < 0 || owners[first] != key.Node {
@@ -98,6 +109,8 @@ func (u *usage) moveSizes(c placement.Change) (list []*amount) {
 			list = append(list, u.countedMove(m))
 			continue
 		}
+
+		// Scale the unpinned keys of the source by the part of its share that moves.
 		held, share := u.hashedUsage(c, m.From)
 		if share == 0 {
 			return nil
