@@ -11,9 +11,9 @@ import (
 	"dht/events"
 )
 
-// plistTemplate restarts the node at most every 30 s, because launchd cannot stop on a particular exit status.
-// Without ProcessType, launchd would throttle its processor time and disk access. It omits NumberOfFiles, which in a
-// daemon also sets the limit of the whole Mac. Go raises its own limit.
+// plistTemplate restarts the node at most every 30 s, because launchd cannot stop on a particular exit status. Without
+// ProcessType, launchd would throttle its processor time and disk access. It omits NumberOfFiles, which in a daemon
+// also sets the limit of the whole Mac. Go raises its own limit. Umask is decimal: 63 is 077.
 const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 <plist version="1.0">
 <dict>
@@ -64,12 +64,14 @@ func launchd(s service) plan {
 		must("sh", "-c", "! launchctl print "+target+" >/dev/null 2>&1").retriedFor(stopTimeout + managerTimeout),
 	}
 	start := must("sudo", "launchctl", "bootstrap", "system", path).retriedFor(managerTimeout)
+
 	return plan{
 		refusal: checkReadableByDaemon(s),
 		check:   []step{sudo},
 		install: []step{
 			must("mkdir", "-p", logs),
 			must("touch", log),
+			// Only root may write to path, so the file is written elsewhere first.
 			writeFile{draft, plist(s, log), 0o600},
 			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path),
 			remove(draft),

@@ -71,6 +71,7 @@ func logs(ctx context.Context, a *app.App, o options) error {
 func readLog(ctx context.Context, args []string, each func(line []byte) error, stderr io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Stderr = stderr
 	out, err := cmd.StdoutPipe()
@@ -80,6 +81,7 @@ func readLog(ctx context.Context, args []string, each func(line []byte) error, s
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
+
 	lines := bufio.NewScanner(out)
 	lines.Buffer(nil, maxLogLine)
 	for err == nil && lines.Scan() {
@@ -90,6 +92,7 @@ func readLog(ctx context.Context, args []string, each func(line []byte) error, s
 		_ = cmd.Wait() // it was killed
 		return err
 	}
+
 	if err := cmd.Wait(); err != nil {
 		return fmt.Errorf("read the log with %s: %w", args[0], err)
 	}

@@ -13,6 +13,8 @@ import (
 	"dht/events/util/shellword"
 )
 
+// An orphan is an installed service whose cluster file is gone. It must still be possible to stop and uninstall it.
+
 // errNoOrphan means that no service was installed with the cluster file that is gone.
 var errNoOrphan = errors.New("no service uses that file")
 
@@ -45,8 +47,9 @@ func describeOrphan(gone *app.GoneError, node string) (service, error) {
 		app.ErrUsage, gone.File, found[0].node)
 }
 
-// named returns s with the cluster and node of the installed service name, if that runs the cluster file of s. Both
-// may contain hyphens, so it looks for the node in the service's command line.
+// named returns s with the cluster and node of the installed service name, if that runs the cluster file of s. A name
+// has the form dht-CLUSTER-NODE, and both parts may contain hyphens. So it tries each split, and looks for the node in
+// the service's command line.
 func (s service) named(name string) (_ service, ok bool) {
 	words := strings.Split(name, "-")
 	for i := 2; i < len(words) && words[0] == "dht"; i++ {
