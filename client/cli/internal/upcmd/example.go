@@ -12,6 +12,8 @@ import (
 	"dht/events"
 )
 
+// The example is the built-in cluster of three nodes, which dht up runs if there is no cluster file.
+
 const (
 	portStep     = 100 // offset between the port ranges to try
 	maxPortSteps = 50  // how many ranges to try
@@ -40,9 +42,11 @@ func prepareExample(ctx context.Context, a *app.App, list []process, copies even
 	if !a.IsExample() || !slices.ContainsFunc(list, func(p process) bool { return p.node() != "" }) {
 		return forget, nil
 	}
+
 	if anyNodeUp(ctx, a) {
 		return forget, checkRunningCopies(a, copies)
 	}
+
 	if err := configs.ForgetExample(); err != nil { // left over if dht up was killed
 		return forget, err
 	}
@@ -50,6 +54,7 @@ func prepareExample(ctx context.Context, a *app.App, list []process, copies even
 	if err != nil {
 		return forget, err
 	}
+
 	c := withFreePorts(a, usual)
 	if copies > 1 {
 		c.Name = exampleNames[copies]
@@ -78,6 +83,7 @@ func withFreePorts(a *app.App, c *configs.Config) *configs.Config {
 	if taken == "" {
 		return c
 	}
+
 	for n := portStep; n <= portStep*maxPortSteps; n += portStep {
 		if higher := c.Higher(n); busyAddress(higher) == "" {
 			a.Notef("%s is in use, so all ports are raised by %d. To reach these nodes, run commands like this: %s",

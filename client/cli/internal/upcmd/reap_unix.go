@@ -20,9 +20,11 @@ func runAsInit() error {
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
+
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer signal.Stop(signals)
+
 	child, err := os.StartProcess(self, os.Args, &os.ProcAttr{
 		Files: []*os.File{os.Stdin, os.Stdout, os.Stderr},
 		Sys:   &syscall.SysProcAttr{Setpgid: true}, // so that Ctrl-C reaches it only once, forwarded
@@ -30,6 +32,7 @@ func runAsInit() error {
 	if err != nil {
 		return fmt.Errorf("start a child process: %w", err)
 	}
+
 	exited := make(chan error, 1)
 	go func() { exited <- reap(child.Pid) }()
 	for {
@@ -53,6 +56,7 @@ func reap(pid int) error {
 			return fmt.Errorf("wait for process %d: %w", pid, err)
 		case exited != pid:
 		case status.Signaled():
+			// Shells report a death by a signal in the same way.
 			return app.Reported(app.ExitError(128 + int(status.Signal())))
 		case status.ExitStatus() != app.ExitOK:
 			return app.Reported(app.ExitError(status.ExitStatus()))

@@ -1,4 +1,8 @@
 // Package upcmd implements dht up, which runs the processes of a Procfile or the nodes of a cluster file.
+//
+// Each node is a process of its own, so that one can fail while the others keep running. The command combines their
+// output, reports when the nodes are ready, and stops all processes when it ends. Without a cluster file it runs "the
+// example", a built-in cluster of three nodes. Read runAll in up.go first.
 package upcmd
 
 import (
@@ -41,6 +45,7 @@ func Up(a *app.App) *cobra.Command {
 			if err := a.RequireBus(cmd); err != nil {
 				return err
 			}
+
 			list, err := listProcesses(cmd.Context(), a, procfile, names)
 			if err != nil {
 				return err
@@ -55,6 +60,7 @@ func Up(a *app.App) *cobra.Command {
 					list[i].env = append(list[i].env, app.InsecureVariable+"=1")
 				}
 			}
+
 			if os.Getpid() == 1 { // PID 1 must reap orphans
 				return runAsInit()
 			}
@@ -62,6 +68,7 @@ func Up(a *app.App) *cobra.Command {
 			return runAll(cmd.Context(), a, list, events.Copies(copies))
 		},
 	}
+
 	cmd.Flags().StringVarP(&procfile, "file", "f", "", "run the Procfile `FILE` instead of ./Procfile")
 	cmd.Flags().IntVar(&copies, "copies", 0,
 		"run the example cluster with `N` copies of each key: 1 (the default), 2 or 3")
@@ -73,12 +80,15 @@ func reportDroppedLines(w io.Writer, n int) {
 	fmt.Fprintf(w, "dht: dropped %s, because stderr was blocked or closed\n", app.Plural(n, "line"))
 }
 
+// listProcesses returns the named processes, or all, from a Procfile if one applies and otherwise from the cluster
+// file.
 func listProcesses(ctx context.Context, a *app.App, procfile string, names []string) (list []process, err error) {
 	if procfile == "" && !a.ConfigGiven() {
 		if _, err := os.Stat("Procfile"); err == nil {
 			procfile = "Procfile"
 		}
 	}
+
 	if procfile != "" {
 		list, err = loadProcfile(a, procfile)
 	} else {
@@ -90,9 +100,10 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 	return selectProcesses(list, names)
 }
 
-// exampleByDefault begins a Procfile command that runs the example rather than the user's default cluster. dht up
-// interprets it without a shell, because it must wait for the same cluster, also on Windows.
-// DHT_LOG is meant for other process managers: dht up chooses the log format itself.
+// exampleByDefault matches the beginning of a Procfile command that runs the built-in example cluster, unless
+// DHT_CONFIG names another. dht up removes it and selects the cluster itself instead of leaving that to a shell,
+// because it must wait for the same cluster, also on Windows. DHT_LOG is meant for other process managers: dht up
+// chooses the log format itself.
 var exampleByDefault = regexp.MustCompile(`^exec (env DHT_LOG=text )?dht -c "\$\{DHT_CONFIG:-example\}" `)
 
 // loadProcfile reads a Procfile and the .env file beside it, which may select the cluster file.
@@ -105,6 +116,7 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if file := env["DHT_CONFIG"]; file != "" && !a.ConfigGiven() {
 		a.SetConfig(file)
 	}
@@ -116,6 +128,7 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 			}
 		}
 	}
+
 	_, err = a.LoadConfig() // fail once here instead of in every node
 	return list, err
 }
@@ -127,6 +140,7 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 	if err != nil {
 		return nil, err
 	}
+
 	nodes := config.Nodes
 	if !chosen && slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Advertise != "" }) {
 		nodes = a.LocalNodes(ctx, config)
@@ -135,6 +149,7 @@ func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process
 				events.ErrConfig, config.File, config.Nodes[0].Name)
 		}
 	}
+
 	for _, n := range nodes {
 		list = append(list, process{name: n.Name, command: "dht node " + n.Name})
 	}
@@ -152,6 +167,7 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 		return err
 	}
 	defer forget()
+
 	if err := proc.KillChildrenOnExit(); err != nil {
 		return err
 	}
@@ -160,6 +176,9 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 		return err
 	}
 	defer remove()
+
+	// running is done as soon as any process exits, which ends the wait for the nodes to be ready. The processes
+	// themselves run under ctx, so the others continue.
 	began := time.Now()
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -173,8 +192,11 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 		})
 	}
 	announcing.Go(func() { announceReady(ctx, running, a, list, began) })
+
 	wait.Wait()
 	announcing.Wait()
+
+	// A node fails if it is running already, so look for that cause.
 	failure := errors.Join(failures...)
 	if failure != nil && ctx.Err() == nil {
 		failure = errors.Join(failure, alreadyRunningError(ctx, a, list, began))
@@ -189,6 +211,8 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("find this program: %w", err)
 	}
+
+	// A program with another name, such as a test binary, needs a directory in which it is called dht.
 	dir := filepath.Dir(self)
 	remove = func() {}
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
@@ -200,10 +224,12 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 			return nil, remove, fmt.Errorf("put dht on the PATH of the Procfile: %w", err)
 		}
 	}
+
 	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 	if a.DNS != "" {
 		env = append(env, app.DNSVariable+"="+a.DNS)
 	}
+
 	if a.IsExample() {
 		return append(env, "DHT_CONFIG="+app.ExampleConfig), remove, nil
 	}
@@ -222,8 +248,10 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.WaitDelay = killAfter
+
 	err := cmd.Run()
 	proc.KillGroup(cmd)
+
 	if ctx.Err() != nil {
 		return nil
 	}
