@@ -55,28 +55,35 @@ var demoIntro = map[events.Copies]string{
 	3: "Putting %d random keys over the bus, three copies of each; a put is done when two are on disk:",
 }
 
+// runDemo starts a cluster in dir, puts random keys, and shows that they survive a restart.
 func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) error {
 	began := time.Now()
 	c, err := startCluster(cmd.Context(), a, dir, copies)
 	if err != nil {
 		return err
 	}
+	// c is replaced below, so it must be evaluated late.
 	defer func() { c.Close() }()
+
 	text := io.Writer(a.Out)
 	if a.JSON {
 		text = io.Discard
 	}
 	fmt.Fprintf(text, "Three nodes, each with its own NATS server: no central server.\n"+demoIntro[copies]+"\n\n",
 		demoKeys)
+
 	keys, err := demoScatter(a, cmd, c.Client)
 	if err != nil {
 		return err
 	}
+
+	// With two copies a request needs both, so only three survive the loss of a node.
 	if copies > 2 {
 		if err := readWithNodeDown(cmd.Context(), a, c, keys, text); err != nil {
 			return err
 		}
 	}
+
 	if err := c.Close(); err != nil {
 		return err
 	}
@@ -88,6 +95,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 		return err
 	}
 	fmt.Fprintf(text, "All nodes stopped and started again: %d of %d keys read back.\n", found, demoKeys)
+
 	for _, n := range c.nodes {
 		if err := readBackOverTCP(cmd.Context(), a, n, keys); err != nil {
 			return app.OneLine(err)
@@ -95,6 +103,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 	}
 	fmt.Fprintf(text, "Read back over TCP through each node, as a Redis client would: %d of %d keys.\n",
 		found, demoKeys)
+
 	next := "Next: " + a.CommandLine("dht up")
 	if copies > 1 {
 		next = fmt.Sprintf("%s --copies %s", next, copies)
@@ -143,8 +152,7 @@ func readBack(ctx context.Context, a *app.App, c *client.Client, keys [][]byte) 
 	return found, app.OneLine(err)
 }
 
-// readBackOverTCP gets every key through one node, which forwards what it does
-// not own.
+// readBackOverTCP gets every key through one node, which forwards the requests for keys that it does not own.
 func readBackOverTCP(ctx context.Context, a *app.App, n *host.Node, keys [][]byte) error {
 	c, err := client.ConnectTCP(ctx, n.TCPAddr().String(), client.Options{Timeout: a.Timeout})
 	if err != nil {
@@ -167,6 +175,7 @@ func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNo
 		}
 		listed[k.Node]++
 	}
+
 	for name, n := range byNode {
 		if listed[name] != n {
 			return fmt.Errorf("%s acknowledged %d keys, but lists %d", name, n, listed[name])
@@ -190,12 +199,14 @@ func startCluster(ctx context.Context, a *app.App, dir string, copies events.Cop
 		return nil, err
 	}
 	config.Copies = copies
+
 	c := &demoCluster{config: config}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
 		}
 	}()
+
 	if err := c.listen(len(config.Nodes)); err != nil {
 		return nil, err
 	}
@@ -204,6 +215,7 @@ func startCluster(ctx context.Context, a *app.App, dir string, copies events.Cop
 		*n = configs.Node{Name: n.Name, Rule: n.Rule, TCP: c.listeners[i].Addr().String(), Bus: app.FreePort,
 			Data: filepath.Join(dir, n.Name)}
 	}
+
 	for i := range config.Nodes {
 		started, err := c.start(ctx, i)
 		if err != nil {
@@ -211,17 +223,20 @@ func startCluster(ctx context.Context, a *app.App, dir string, copies events.Cop
 		}
 		c.nodes = append(c.nodes, started)
 	}
+
+	// Filled waits until a node has reached its peers and serves.
 	for _, n := range c.nodes {
 		if err := n.Filled(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	c.Client, err = client.Connect(client.Options{Servers: []string{c.nodes[0].NATSAddr()}, Timeout: a.Timeout,
 		Route: client.RouteBroadcast})
 	return c, err
 }
 
-// start starts node i, which joins the running nodes.
+// start starts node i, whose NATS server connects to those of the running nodes.
 func (c *demoCluster) start(ctx context.Context, i int) (*host.Node, error) {
 	c.config.Nodes[i].Route = app.FreePort
 	known := *c.config // a copy, because the node keeps reading it

@@ -13,6 +13,7 @@ import (
 	"dht/nodes/placement"
 )
 
+// scatterJSON is the output of dht scatter --json. See [client.Scattered] for the fields.
 type scatterJSON struct {
 	Keys       int            `json:"keys"`
 	Stored     int            `json:"stored"`
@@ -42,11 +43,13 @@ func Scatter(a *app.App) *cobra.Command {
 		},
 		RunE: a.WithClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			s, m, err := scatter(a, cmd, c, count)
+
 			var removed *int
 			var left error
 			if deleteKeys {
 				removed, left = deleteScattered(a, cmd, c, s)
 			}
+
 			if err == nil {
 				err = showScatter(a, m, s, chart, removed)
 			}
@@ -56,6 +59,7 @@ func Scatter(a *app.App) *cobra.Command {
 			return app.OneLine(errors.Join(err, left))
 		}),
 	}
+
 	cmd.Flags().IntVar(&count, "count", count, "number of keys")
 	cmd.Flags().BoolVar(&deleteKeys, "clean", false, "delete the keys afterwards")
 	cmd.Flags().StringVar(&chart, "svg", "", "write an SVG chart to `FILE`; - prints it instead of the table")
@@ -87,6 +91,7 @@ func deleteScattered(a *app.App, cmd *cobra.Command, c *client.Client, s client.
 	return &removed, nil
 }
 
+// showScatter prints the result. chart is the value of --svg, and removed is nil without --clean.
 func showScatter(a *app.App, m *placement.Map, s client.Scattered, chart string, removed *int) error {
 	switch {
 	case chart == "-":
@@ -99,13 +104,14 @@ func showScatter(a *app.App, m *placement.Map, s client.Scattered, chart string,
 	default:
 		drawScatter(a, m, s)
 	}
+
 	if chart == "" {
 		return nil
 	}
 	return app.SaveChart(chart, func(w io.Writer) error { return writeSVG(w, m, s) })
 }
 
-// scatterError returns an error if any key is missing or misplaced.
+// scatterError returns an error if any key is missing, or is stored on a node that does not own it.
 func scatterError(s client.Scattered) error {
 	if s.Missing+s.Duplicates == 0 {
 		return nil
@@ -139,11 +145,13 @@ func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {
 		rows = append(rows, []string{n.Name, n.Rule, fmt.Sprint(s.ByNode[n.Name]), app.Percent(kept), expectation})
 		shares = append(shares, kept)
 	}
+
 	held := "KEYS"
 	if m.Copies() > 1 { // the column sums to more than the number of keys
 		held = "COPIES"
 	}
 	a.Out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)
+
 	style := a.Out.Good
 	if s.Missing+s.Duplicates > 0 {
 		style = a.Out.Bad

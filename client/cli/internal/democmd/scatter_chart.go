@@ -25,7 +25,8 @@ const (
 	chartChars     = 44 // limit for a node's name and rule, to leave space for the numbers
 )
 
-// scatterChart is the input of the SVG template, with all positions computed.
+// scatterChart is the input of the SVG template, with all positions computed. The chart has a horizontal bar for each
+// node's actual share of the keys, and a mark at the share that the rules predict.
 type scatterChart struct {
 	Width, Height   int
 	Title, Subtitle string
@@ -40,9 +41,11 @@ type scatterChart struct {
 	Foot            int
 }
 
+// Inner and InnerHeight are the size of the frame, which is drawn half a unit inside each edge.
 func (c scatterChart) Inner() int       { return c.Width - 1 }
 func (c scatterChart) InnerHeight() int { return c.Height - 1 }
 
+// scatterRow is the bar of one node. Bar is its length, and Mark is the x position of the expected share.
 type scatterRow struct {
 	Name, Rule, Title string
 	Kept, Expected    string
@@ -66,16 +69,21 @@ func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 		Top: chartTop, Bottom: chartTop + len(nodes)*chartRowHeight, Bar: chartBar,
 	}
 	c.Foot = c.Bottom + 56
+
+	// The axis ends at the first tick beyond the largest share, and at 100% at the latest.
 	most := 0.01
 	for _, n := range nodes {
 		most = max(most, ratio(s.ByNode[n.Name], s.Keys), app.Float(n.Share))
 	}
 	step := tickStep(most)
 	end := min(1, math.Ceil(most*1.02/step)*step)
+
 	position := func(share float64) float64 { return float64(c.Left) + share/end*float64(c.Right-c.Left) }
+	// Half a step of tolerance keeps rounding errors from dropping the last tick.
 	for at := 0.0; at < end+step/2; at += step {
 		c.Ticks = append(c.Ticks, app.Tick{X: position(at), Text: fmt.Sprintf("%.0f%%", 100*at)})
 	}
+
 	for i, n := range nodes {
 		row := newScatterRow(n, s.ByNode[n.Name], s.Keys)
 		row.Text = c.Top + i*chartRowHeight + 18
@@ -101,7 +109,8 @@ func newScatterRow(n placement.NodeShare, kept, keys int) scatterRow {
 	return row
 }
 
-// tickStep returns a tick spacing that divides an axis up to most into at most six parts.
+// tickStep returns a tick spacing that divides an axis up to the share most, with a margin of 2%, into at most six
+// parts.
 func tickStep(most float64) float64 {
 	for _, step := range []float64{0.01, 0.02, 0.05, 0.1} {
 		if most*1.02 <= 6*step {
