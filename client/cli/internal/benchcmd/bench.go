@@ -1,4 +1,9 @@
 // Package benchcmd implements dht bench, which measures a cluster and compares it with other stores.
+//
+// A target is a store to measure: the cluster, or one that --against or --raw adds. A round measures each operation
+// once on each target. All targets get the same keys and load, and take turns within a round, so that a comparison is
+// fair on a busy machine. Package bench generates the load. This package starts the targets, and prints the results.
+// Read runBench in bench.go first.
 package benchcmd
 
 import (
@@ -44,9 +49,11 @@ func Bench(a *app.App) *cobra.Command {
 			for _, arg := range args {
 				b.ops = append(b.ops, bench.Op(arg))
 			}
+
 			if b.raw && a.TCP != "" {
 				return fmt.Errorf("%w--raw measures the bus: omit --tcp", app.ErrUsage)
 			}
+
 			err := b.check()
 			a.Bulk = true
 			if b.route != "auto" {
@@ -55,6 +62,7 @@ func Bench(a *app.App) *cobra.Command {
 			if err == nil {
 				err = a.CheckChart(b.chart)
 			}
+
 			if b.Count > 0 && !cmd.Flags().Changed("duration") {
 				b.Duration = 0
 			}
@@ -62,6 +70,7 @@ func Bench(a *app.App) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return runBench(cmd.Context(), a, b) },
 	}
+
 	b.register(cmd)
 	cmd.Flags().BoolVar(&a.Unshared, "unshared", false, "send each request in its own bus message")
 	return cmd
@@ -122,12 +131,14 @@ func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	if err != nil {
 		return err
 	}
+
 	var list []series
 	for _, op := range b.ops {
 		for _, c := range contenders {
 			list = append(list, series{op: op, target: c})
 		}
 	}
+
 	if !b.keep {
 		defer func() {
 			if !errors.Is(err, events.ErrRefused) { // without write permission nothing was stored
@@ -135,6 +146,7 @@ func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 			}
 		}()
 	}
+
 	err = forEachTarget(a, contenders, "put", b.keys, func(c target, step func()) error {
 		return keys.Fill(ctx, c.store, step)
 	})

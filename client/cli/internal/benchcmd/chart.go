@@ -42,11 +42,13 @@ type latencyChart struct {
 func (c latencyChart) Inner() int       { return c.Width - 1 }
 func (c latencyChart) InnerHeight() int { return c.Height - 1 }
 
+// chartStore is an entry of the legend. Class is the CSS class that gives the store its colour.
 type chartStore struct {
 	X           int
 	Name, Class string
 }
 
+// latencyPanel is the plot of one operation. Latencies are the ticks of its y axis, and Shares those of its x axis.
 type latencyPanel struct {
 	Op                string
 	Head, Top, Bottom int
@@ -61,6 +63,8 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 	c := latencyChart{Width: app.ChartWidth, Title: "How long requests take", Margin: app.ChartMargin,
 		Subtitle: b.String() + ". Latency by percentile:",
 		Left:     latencyLeft, Right: app.ChartWidth - app.ChartMargin - 12}
+
+	// The legend has one entry for each store. Its width is estimated from the length of the name.
 	class := map[string]string{}
 	at := app.ChartMargin
 	for _, s := range list {
@@ -70,6 +74,8 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 			at += 50 + 8*len(s.name)
 		}
 	}
+
+	// list is ordered by operation, and the series of each operation begin with the cluster's.
 	for top := panelTop; len(list) > 0; top += panelHead + panelHeight + panelFoot {
 		next := slices.IndexFunc(list[1:], func(s series) bool { return s.name == selfName }) + 1
 		if next == 0 {
@@ -83,6 +89,7 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 		c.Height = panel.Bottom + panelFoot
 		list = list[next:]
 	}
+
 	if err := template.Must(template.New("bench").Parse(benchSVG)).Execute(w, c); err != nil {
 		return fmt.Errorf("write chart: %w", err)
 	}

@@ -47,6 +47,8 @@ func Child(a *app.App) *cobra.Command {
 			if err = errors.Join(err, json.Unmarshal(line, &w)); err != nil {
 				return fmt.Errorf("read the task: %w", err)
 			}
+
+			// The end of stdin stops the task, and the end of the task stops the reading.
 			var working sync.WaitGroup
 			working.Go(func() {
 				defer stop()
@@ -68,6 +70,7 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 	if w.Respond == nil {
 		return serveStore(ctx, w.Serve, ready)
 	}
+
 	conn, err := client.DialContext(ctx, client.Options{Servers: w.Respond.Servers, NATS: app.Credentials()})
 	if err != nil {
 		return err
@@ -82,10 +85,12 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 	if err != nil {
 		return "", nil, fmt.Errorf("encode the task: %w", err)
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return "", nil, fmt.Errorf("find this program: %w", err)
 	}
+
 	cmd := exec.Command(self, "bench-child")
 	var stderr strings.Builder
 	cmd.Args[0] = "dht"
@@ -101,6 +106,7 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 	if err != nil {
 		return "", nil, fmt.Errorf("start a benchmark process: %w", err)
 	}
+
 	stop = func() error {
 		_ = in.Close() // fails if the process has already exited
 		if err := cmd.Wait(); err != nil {
@@ -108,6 +114,7 @@ func startChild(a *app.App, w childTask) (readyLine string, stop func() error, e
 		}
 		return nil
 	}
+
 	if _, err = in.Write(append(task, '\n')); err == nil {
 		readyLine, err = bufio.NewReader(out).ReadString('\n')
 	}

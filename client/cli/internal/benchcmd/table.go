@@ -44,6 +44,7 @@ func showBench(a *app.App, b benchmark, list []series) (err error) {
 		}
 		line := benchJSON{Op: s.op, Route: s.route, Callers: b.Callers, Bytes: b.bytes, Rate: b.Rate,
 			PerSecond: math.Round(sum.PerSecond), P50: sum.P50.Microseconds(), P99: sum.P99.Microseconds(), Errors: sum.Failed}
+
 		if s.name == selfName {
 			ours = s
 		} else {
@@ -55,6 +56,7 @@ func showBench(a *app.App, b benchmark, list []series) (err error) {
 		}
 		lines = append(lines, line)
 	}
+
 	draw := func(w io.Writer) error { return writeLatencies(w, b, list) }
 	switch {
 	case b.chart == "-":
@@ -62,6 +64,7 @@ func showBench(a *app.App, b benchmark, list []series) (err error) {
 	case b.chart != "":
 		err = errors.Join(err, app.SaveChart(b.chart, draw))
 	}
+
 	if !a.JSON {
 		drawBench(a, b, lines)
 		return err
@@ -82,6 +85,7 @@ func drawBench(a *app.App, b benchmark, lines []benchJSON) {
 	if compared {
 		head = append(slices.Insert(head, 1, "STORE"), "DHT HAS")
 	}
+
 	var rows [][]string
 	var notes []string
 	for _, l := range lines {
@@ -99,6 +103,7 @@ func drawBench(a *app.App, b benchmark, lines []benchJSON) {
 		}
 		rows = append(rows, row)
 	}
+
 	a.Out.Table(head, rows)
 	for i, note := range notes {
 		if i == 0 {

@@ -32,6 +32,7 @@ func startTargets(ctx context.Context, a *app.App, b benchmark, keys *bench.Keys
 		raw, err = startRaw(ctx, a, keys)
 		list = append(list, raw)
 	}
+
 	for _, name := range b.against {
 		if err != nil {
 			return list, err
@@ -79,6 +80,7 @@ func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error
 	if err != nil {
 		return "", err
 	}
+
 	if a.TCP != "" || len(o.Servers) == 0 {
 		return overTCP, nil
 	}
@@ -89,7 +91,7 @@ func routeName(ctx context.Context, a *app.App, c *client.Client) (string, error
 	return string(c.RouteIn(m)), nil
 }
 
-// dialBus connects a client and exposes its NATS connection.
+// dialBus connects a client to the cluster's NATS servers, and exposes its connection.
 func dialBus(ctx context.Context, a *app.App) (*bench.Bus, error) {
 	o, err := app.Dial(ctx, &a.Flags, func(ctx context.Context, _ *configs.Config, o client.Options) (
 		_ client.Options, err error) {
@@ -107,7 +109,8 @@ func dialBus(ctx context.Context, a *app.App) (*bench.Bus, error) {
 	return &bench.Bus{Client: c, Conn: o.Conn, Subjects: events.NewSubjects(o.Prefix), Timeout: a.Timeout}, nil
 }
 
-// startRaw starts one responder process per node, to measure the bus alone.
+// startRaw starts the target of --raw, which measures NATS alone: one process for each node replies without doing any
+// work. See [bench.Raw].
 func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err error) {
 	bus, err := dialBus(ctx, a)
 	if err != nil {
@@ -117,10 +120,13 @@ func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err 
 		defer bus.Conn.Close()
 		return bus.Client.Close()
 	}
+
 	raw, responders, err := bench.NewRaw(ctx, bus, keys)
 	if err != nil {
 		return c, err
 	}
+
+	// close sees the later additions to stops, so it also ends the children that were started before a failure.
 	stops := []func() error{raw.Close, c.close}
 	c = target{name: "raw", route: broadcast, store: raw, ephemeral: true, close: func() (err error) {
 		for _, stop := range stops {
@@ -130,6 +136,7 @@ func startRaw(ctx context.Context, a *app.App, keys *bench.Keys) (c target, err 
 	}}
 	c.about = fmt.Sprintf("the same messages, answered by %s that do nothing else, each at a node's NATS server",
 		app.Count(len(responders), "process", "processes"))
+
 	for _, r := range responders {
 		_, stop, err := startChild(a, childTask{Respond: &r})
 		if err != nil {
