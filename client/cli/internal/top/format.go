@@ -25,7 +25,8 @@ func colour(text string, c color.Color) string {
 	return lipgloss.NewStyle().Foreground(c).Render(text)
 }
 
-// short formats a number in at most five cells: 3.2, 512, 9999, 12.3k, 1.2M.
+// short formats a number in at most five cells: 3.2, 512, 9999, 12.3k, 1.2M. Here and in latency, a limit such as 9.95
+// is the value from which rounding would add a digit.
 func short(n float64) string {
 	switch {
 	case n < 9.95 && n != math.Trunc(n):
@@ -73,7 +74,8 @@ func duration(d time.Duration) string {
 	return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
 }
 
-// percents formats the actual share with the expected one in parentheses: 48% (50%).
+// percents formats the actual share with the expected one in parentheses: 48% (50%). An expected share below 10% gives
+// both a decimal.
 func percents(actual, expected float64) string {
 	digits := 0
 	if expected < 0.0995 {
@@ -91,6 +93,7 @@ func sparkline(values []float64, width int) string {
 	for _, v := range values {
 		highest = max(highest, v)
 	}
+
 	var b strings.Builder
 	for _, v := range values {
 		level := 0
