@@ -125,6 +125,7 @@ func (k *Keys) Do(s Store, op Op) func(ctx context.Context, i int) error {
 		if op == Put || putsTurn {
 			return s.Put(ctx, key, k.value)
 		}
+
 		value, err := s.Get(ctx, key)
 		if err == nil && len(value) != len(k.value) {
 			err = fmt.Errorf("%s has %d bytes, and was put with %d", key, len(value), len(k.value))

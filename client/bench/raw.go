@@ -17,8 +17,8 @@ import (
 	"dht/events"
 )
 
-// Raw is a [Store] that measures the bus alone. It broadcasts copies of real requests to [Responder]s that do no work,
-// and waits for the answer of the key's owner.
+// Raw is a [Store] that measures the bus alone: the NATS servers, without the work of the nodes. It broadcasts copies
+// of real requests to [Responder]s that do no work, and waits for the answer of the key's owner.
 type Raw struct {
 	conn    *nats.Conn
 	subject string
@@ -49,6 +49,7 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	broadcaster := b.Client.Share(client.Options{Route: client.RouteBroadcast, Timeout: b.Timeout})
 	defer broadcaster.Close()
 	key := k.names[0]
@@ -64,6 +65,8 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// The subject is random, so that only these responders receive the requests, and no node.
 	r := &Raw{conn: b.Conn, subject: "bench-" + strings.ToLower(rand.Text()[:8]), value: k.value, timeout: b.Timeout,
 		payload: map[Op][]byte{Put: put.payload, Get: get.payload}, inbox: b.Conn.NewInbox() + ".",
 		calls: map[uint64]chan struct{}{},
@@ -75,6 +78,7 @@ func NewRaw(ctx context.Context, b *Bus, k *Keys) (*Raw, []Responder, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("subscribe to an inbox: %w", err)
 	}
+
 	var responders []Responder
 	for _, n := range nodes {
 		servers := b.Conn.Servers() // external servers, shared by the nodes
@@ -101,6 +105,7 @@ func (r *Raw) Meet(ctx context.Context, responders []Responder) error {
 	return nil
 }
 
+// meetTimeout is how long Meet waits for an answer before it repeats its request.
 const meetTimeout = 50 * time.Millisecond
 
 // Close unsubscribes. It leaves the client's connection open.
@@ -121,6 +126,8 @@ func (r *Raw) request(ctx context.Context, op Op, key []byte) error {
 	return r.send(ctx, op, r.owner(key), r.timeout)
 }
 
+// send publishes the sample request for op, and waits for the responder of owner. The number in the reply subject leads
+// the answer back to this call.
 func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Duration) error {
 	answered := make(chan struct{}, 1)
 	r.mu.Lock()
@@ -133,11 +140,13 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 		delete(r.calls, id)
 		r.mu.Unlock()
 	}()
+
 	err := r.conn.PublishMsg(&nats.Msg{Subject: r.subject + "." + string(op) + "." + owner,
 		Reply: r.inbox + strconv.FormatUint(id, 36), Data: r.payload[op]})
 	if err != nil {
 		return fmt.Errorf("request to the responders: %w", err)
 	}
+
 	select {
 	case <-answered:
 		return nil
@@ -151,6 +160,8 @@ func (r *Raw) send(ctx context.Context, op Op, owner string, timeout time.Durati
 // refused identifies the answer of a node that does not own the key.
 var refused = []byte(`"status":"` + events.StatusNotStored + `"`)
 
+// receive wakes the call that an answer belongs to, if the answer is the owner's. It does not parse the answer, and
+// looks for the status only near its beginning.
 func (r *Raw) receive(m *nats.Msg) {
 	if bytes.Contains(m.Data[:min(len(m.Data), 128)], refused) {
 		return
@@ -159,6 +170,7 @@ func (r *Raw) receive(m *nats.Msg) {
 	if err != nil {
 		return
 	}
+
 	r.mu.Lock()
 	answered := r.calls[id]
 	r.mu.Unlock()

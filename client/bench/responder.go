@@ -30,6 +30,7 @@ func (r Responder) Serve(ctx context.Context, conn *nats.Conn, ready func() erro
 			_ = m.Respond(reply) // fails only if the connection has failed
 		}
 	})
+
 	if err == nil {
 		err = conn.Flush()
 	}
@@ -39,6 +40,7 @@ func (r Responder) Serve(ctx context.Context, conn *nats.Conn, ready func() erro
 	if err != nil {
 		return fmt.Errorf("start a responder for %s: %w", r.Node, err)
 	}
+
 	<-ctx.Done()
 	return sub.Unsubscribe()
 }

@@ -21,7 +21,9 @@ type Bus struct {
 	Timeout  time.Duration
 }
 
-// shape holds samples of the cluster's messages for one operation.
+// shape holds samples of the cluster's messages for one operation, which [Raw] sends in place of real ones: the
+// request, the owner's reply, and the reply of a node that does not own the key. refusal is nil if no such node has
+// answered.
 type shape struct{ payload, reply, refusal []byte }
 
 // refusalWait is how long to wait for the nodes that do not own a key, which may not answer at all.
@@ -32,12 +34,14 @@ const refusalWait = 250 * time.Millisecond
 func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s shape, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
+
 	subject := b.Subjects.Broadcast(events.Op(op))
 	requests, err := b.Conn.SubscribeSync(subject)
 	if err != nil {
 		return s, fmt.Errorf("subscribe to %s: %w", subject, err)
 	}
 	defer func() { err = errors.Join(err, requests.Unsubscribe()) }()
+
 	if err := do(); err != nil {
 		return s, err
 	}
@@ -48,6 +52,7 @@ func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s
 		}
 		s.payload = m.Data
 	}
+
 	inbox := b.Conn.NewInbox()
 	answers, err := b.Conn.SubscribeSync(inbox)
 	if err == nil {
@@ -71,6 +76,7 @@ func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s
 			s.reply = m.Data
 		}
 	}
+
 	if err == nil && s.reply == nil {
 		err = fmt.Errorf("%w: no owner answers %s", events.ErrOwnerOffline, subject)
 	}

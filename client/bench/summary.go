@@ -44,6 +44,7 @@ func latency(percent float64) func(Measured) float64 {
 	return func(m Measured) float64 { return float64(m.At(percent)) }
 }
 
+// each returns one figure from every round.
 func each(rounds []Measured, figure func(Measured) float64) (figures []float64) {
 	for _, m := range rounds {
 		figures = append(figures, figure(m))
