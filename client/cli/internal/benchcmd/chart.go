@@ -96,47 +96,78 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 	return nil
 }
 
-// panel lays out one operation. Both axes are logarithmic; x is the fraction of requests that were slower.
+// panel lays out one operation.
 func (c *latencyChart) panel(top int, list []series, class map[string]string) latencyPanel {
 	p := latencyPanel{Op: string(list[0].op), Head: top + 12, Top: top + panelHead, Bottom: top + panelHead + panelHeight}
-	least := time.Hour
-	most := time.Microsecond
-	requests := int64(10)
 	all := make([]bench.Measured, len(list))
 	for i, s := range list {
 		all[i] = bench.Combine(s.rounds)
-		if n := all[i].Took.TotalCount(); n > 0 {
-			least = min(least, all[i].At(minPercentile))
-			most = max(most, all[i].At(100))
+	}
+	ax := axes{left: c.Left, right: c.Right, bottom: p.Bottom}
+	ax.fit(all)
+
+	for _, percentile := range []float64{50, 90, 99, 99.9, 99.99, 99.999} {
+		if nines := -math.Log10(1 - percentile/100); nines <= ax.nines+0.001 { // allow for rounding errors
+			p.Shares = append(p.Shares, app.Tick{X: ax.x(nines), Text: fmt.Sprint(percentile, "%")})
+		}
+	}
+	for _, took := range latencyTicks(ax.least, ax.most) {
+		p.Latencies = append(p.Latencies, app.Tick{X: ax.y(took), Text: app.FormatLatency(took)})
+	}
+
+	for i, m := range all {
+		title := fmt.Sprintf("%s, %s: half took up to %s, 99%% up to %s.", list[i].name, p.Op,
+			app.FormatLatency(m.At(50)), app.FormatLatency(m.At(99)))
+		p.Lines = append(p.Lines, latencyLine{Title: title, Class: class[list[i].name], Points: ax.points(m)})
+	}
+	return p
+}
+
+// axes maps percentiles and latencies to positions in a panel. Both are logarithmic. The x axis counts the nines of a
+// percentile: 90% has one, 99% two and 99.9% three.
+type axes struct {
+	left, right, bottom int           // the edges of the plot
+	nines               float64       // the end of the x axis
+	least, most         time.Duration // the ends of the y axis
+}
+
+// fit sets the ends of the axes to cover all measurements.
+func (ax *axes) fit(all []bench.Measured) {
+	least := time.Hour
+	ax.most = time.Microsecond
+	requests := int64(10)
+	for _, m := range all {
+		if n := m.Took.TotalCount(); n > 0 {
+			least = min(least, m.At(minPercentile))
+			ax.most = max(ax.most, m.At(100))
 			requests = max(requests, n)
 		}
 	}
-	least = min(max(least, time.Microsecond), most/2)
-	nines := min(math.Log10(float64(requests)), 5)
-	x := func(rarity float64) float64 { return float64(c.Left) + rarity/nines*float64(c.Right-c.Left) }
-	y := func(took time.Duration) float64 {
-		share := math.Log(float64(max(took, least))/float64(least)) / math.Log(float64(most)/float64(least))
-		return float64(p.Bottom) - share*panelHeight
+
+	// The y axis needs a range even if all requests took equally long.
+	ax.least = min(max(least, time.Microsecond), ax.most/2)
+	// A thousand requests show nothing beyond three nines, and the last tick is at five.
+	ax.nines = min(math.Log10(float64(requests)), 5)
+}
+
+func (ax *axes) x(nines float64) float64 {
+	return float64(ax.left) + nines/ax.nines*float64(ax.right-ax.left)
+}
+
+func (ax *axes) y(took time.Duration) float64 {
+	share := math.Log(float64(max(took, ax.least))/float64(ax.least)) / math.Log(float64(ax.most)/float64(ax.least))
+	return float64(ax.bottom) - share*panelHeight
+}
+
+// points returns the line of m in the format of an SVG polyline.
+func (ax *axes) points(m bench.Measured) string {
+	var points strings.Builder
+	for step := range latencySteps + 1 {
+		nines := ax.nines * float64(step) / latencySteps
+		percentile := max(minPercentile, 100*(1-math.Pow(10, -nines)))
+		fmt.Fprintf(&points, "%.1f,%.1f ", ax.x(nines), ax.y(m.At(percentile)))
 	}
-	for _, share := range []float64{50, 90, 99, 99.9, 99.99, 99.999} {
-		if rarity := -math.Log10(1 - share/100); rarity <= nines+0.001 {
-			p.Shares = append(p.Shares, app.Tick{X: x(rarity), Text: fmt.Sprint(share, "%")})
-		}
-	}
-	for _, took := range latencyTicks(least, most) {
-		p.Latencies = append(p.Latencies, app.Tick{X: y(took), Text: app.FormatLatency(took)})
-	}
-	for i, m := range all {
-		var points strings.Builder
-		for step := range latencySteps + 1 {
-			rarity := nines * float64(step) / latencySteps
-			fmt.Fprintf(&points, "%.1f,%.1f ", x(rarity), y(m.At(max(minPercentile, 100*(1-math.Pow(10, -rarity))))))
-		}
-		p.Lines = append(p.Lines, latencyLine{Class: class[list[i].name], Points: strings.TrimSpace(points.String()),
-			Title: fmt.Sprintf("%s, %s: half took up to %s, 99%% up to %s.", list[i].name, p.Op, app.FormatLatency(m.At(50)),
-				app.FormatLatency(m.At(99)))})
-	}
-	return p
+	return strings.TrimSpace(points.String())
 }
 
 // latencyTicks returns the powers of ten in the range, and their multiples of 2 and 5 if the range is narrow.
