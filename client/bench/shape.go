@@ -53,32 +53,45 @@ func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s
 		s.payload = m.Data
 	}
 
+	s.reply, s.refusal, err = b.replay(subject, s.payload)
+	return s, err
+}
+
+// replay broadcasts a request, and returns the answer of an owner of its key and that of another node, if any.
+func (b *Bus) replay(subject string, request []byte) (reply, refusal []byte, err error) {
 	inbox := b.Conn.NewInbox()
 	answers, err := b.Conn.SubscribeSync(inbox)
-	if err == nil {
-		defer func() { err = errors.Join(err, answers.Unsubscribe()) }()
-		err = b.Conn.PublishRequest(subject, inbox, s.payload)
+	if err != nil {
+		return nil, nil, err
 	}
-	for end := time.Now().Add(refusalWait); err == nil && (s.reply == nil || s.refusal == nil); {
+	defer func() { err = errors.Join(err, answers.Unsubscribe()) }()
+	if err := b.Conn.PublishRequest(subject, inbox, request); err != nil {
+		return nil, nil, err
+	}
+
+	for end := time.Now().Add(refusalWait); reply == nil || refusal == nil; {
 		wait := time.Until(end)
-		if s.reply == nil { // the owner may be far away
+		if reply == nil { // the owner may be far away
 			wait += b.Timeout
 		}
 		m, late := answers.NextMsg(wait)
 		if late != nil {
 			break
 		}
+
 		var a events.Answer
-		_, err = events.NextAnswer(m.Data, &a)
+		if _, err := events.NextAnswer(m.Data, &a); err != nil {
+			return nil, nil, err
+		}
 		if a.Status == events.StatusNotStored {
-			s.refusal = m.Data
+			refusal = m.Data
 		} else {
-			s.reply = m.Data
+			reply = m.Data
 		}
 	}
 
-	if err == nil && s.reply == nil {
-		err = fmt.Errorf("%w: no owner answers %s", events.ErrOwnerOffline, subject)
+	if reply == nil {
+		return nil, nil, fmt.Errorf("%w: no owner answers %s", events.ErrOwnerOffline, subject)
 	}
-	return s, err
+	return reply, refusal, nil
 }
