@@ -193,32 +193,32 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 
 // totalNote sums up the moves. Without key counts it covers only the keys that no prefix rule claims.
 func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
-	sum := new(big.Rat)
 	sizes := now.moveSizes(c)
-	if (len(c.Prefixes) > 0 || c.Tagged) && sizes != nil {
-		sum := total(sizes)
-		return []string{"In total, about " + sum.estimate() + " will move."}
+	size := total(sizes)
+	dependsOnData := len(c.Prefixes) > 0 || c.Tagged // so no share describes all moves
+	if dependsOnData && sizes != nil {
+		return []string{"In total, about " + size.estimate() + " will move."}
 	}
 
+	share := new(big.Rat)
 	for _, m := range c.Moves {
 		if m.Prefix == "" && !m.Tagged {
-			sum.Add(sum, m.Share)
+			share.Add(share, m.Share)
 		}
 	}
-	if sum.Sign() == 0 {
+	if share.Sign() == 0 {
 		return nil
 	}
 
 	what := "keys"
-	if copies > 1 {
+	if copies > 1 { // each move transfers one copy of its keys
 		what = "copies"
-		sum.Quo(sum, big.NewRat(int64(copies), 1))
+		share.Quo(share, big.NewRat(int64(copies), 1))
 	}
 
-	text := fmt.Sprintf("In total, %s of the %s will move", fraction(sum, c.Exact), what)
+	text := fmt.Sprintf("In total, %s of the %s will move", fraction(share, c.Exact), what)
 	if sizes != nil {
-		sum := total(sizes)
-		text += ": about " + sum.estimate()
+		text += ": about " + size.estimate()
 	}
 	return []string{text + "."}
 }
