@@ -62,8 +62,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 	if err != nil {
 		return err
 	}
-	// c is replaced below, so it must be evaluated late.
-	defer func() { c.Close() }()
+	defer c.Close()
 
 	text := io.Writer(a.Out)
 	if a.JSON {
@@ -90,6 +89,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 	if c, err = startCluster(cmd.Context(), a, dir, copies); err != nil {
 		return fmt.Errorf("start again: %w", err)
 	}
+	defer c.Close()
 	found, err := readBack(cmd.Context(), a, c.Client, keys)
 	if err != nil {
 		return err
