@@ -11,7 +11,7 @@ import (
 	"dht/nodes/access"
 )
 
-// dialTracker keeps two NATS servers from opening routes to each other at the same time.
+// dialTracker keeps two NATS servers from opening routes, their connections to each other, at the same time.
 //
 // Of two such connections, each server keeps the one that it sees first and closes the other. With high latency they
 // choose differently, so both are closed, and this repeats every second until the timing happens to differ. To break
@@ -36,6 +36,7 @@ func (d *dialTracker) install(c *tls.Config) *tls.Config {
 	return c
 }
 
+// recordDial notes that the server is dialing the node that has presented its certificate.
 func (d *dialTracker) recordDial(to tls.ConnectionState) error {
 	if node := access.ByCertificate(to); node != nil {
 		d.mu.Lock()
@@ -45,11 +46,13 @@ func (d *dialTracker) recordDial(to tls.ConnectionState) error {
 	return nil
 }
 
+// accept rejects a connection from a node whose name sorts later, if the server has just dialed that node.
 func (d *dialTracker) accept(from tls.ConnectionState) error {
 	node := access.ByCertificate(from)
 	if node == nil || node.Name <= d.self { // includes connections from this node itself
 		return nil
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if time.Since(d.last[node.Name]) < dialWindow {

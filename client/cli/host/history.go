@@ -9,7 +9,8 @@ import (
 	"dht/nodes/settings"
 )
 
-// retention returns how long a node keeps history, and whether the settings or the cluster file say so.
+// retention returns for how long a node keeps history, the overwritten values that undo needs. The settings override
+// the cluster file. stated is false if neither has a value.
 func retention(s *settings.Store, c *configs.Config) (age time.Duration, stated bool) {
 	age = s.Duration(settings.History, -1)
 	if age >= 0 {
@@ -23,7 +24,7 @@ func historySize(s *settings.Store, c *configs.Config) int64 {
 	return s.Number(settings.HistorySize, cmp.Or(c.HistorySize, events.DefaultHistorySize))
 }
 
-// historyClock returns a function that reads c, or returns the zero time before c has begun.
+// historyClock returns a function that reads the expiry clock c, or returns the zero time before c has been started.
 func historyClock(c *events.Calendar) func() time.Time {
 	return func() time.Time {
 		if c.Begun().IsZero() {

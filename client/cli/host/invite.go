@@ -12,8 +12,10 @@ import (
 	"dht/nodes/settings"
 )
 
-// openRelay returns the handler of DHT JOIN, or nil if the cluster cannot invite. Without a message the handler returns
-// the CA's certificate. With one, it relays the message to dht invite.
+// openRelay returns the handler of the Redis command DHT JOIN, or nil if the cluster cannot invite. A joining machine
+// sends that command, because dht invite listens on no port, and polls a node instead; see docs/design/trust.md.
+//
+// Without a message the handler returns the CA's certificate. With one, it relays the message to dht invite.
 func (n *Node) openRelay() func(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !n.config.Secured() {
 		return nil

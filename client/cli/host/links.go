@@ -20,7 +20,7 @@ func nodeOf(server string) string {
 	return server[:max(0, len(server)-len(uuid.Nil.String())-1)]
 }
 
-// links describes the node's connections to the other nodes.
+// links describes the node's connections to the other nodes, as dht status shows them.
 func (n *Node) links() (links []events.Link) {
 	switch {
 	case n.broker != nil:
@@ -35,8 +35,8 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routeLinks describes the routes to the other nodes' NATS servers, given the names of the connected ones. A route
-// without a known address is listed only while it is up, as are all routes of a leaf.
+// routeLinks describes the routes, which are the connections to the other nodes' NATS servers, given the names of the
+// connected servers. A route without a known address is listed only while it is up, as are all routes of a leaf.
 func (n *Node) routeLinks(joined []string) (links []events.Link) {
 	for i := range joined {
 		joined[i] = nodeOf(joined[i])
@@ -64,6 +64,7 @@ func (n *Node) routeRefused(name string) bool {
 	return n.broker.Refused(n.book.route(name))
 }
 
+// externalLink describes the connection to the external NATS servers.
 func externalLink(connected bool, url string, servers []string) events.Link {
 	if connected {
 		return events.Link{To: url, Path: events.PathNATS, State: events.LinkUp}
@@ -78,6 +79,7 @@ func (n *Node) answersOverTCP(name string) bool {
 	if node == nil || node.Map().Index(name) < 0 || name == n.self.Name {
 		return false
 	}
+
 	since := node.Clock.Now().Add(-3*events.BeatEvery - node.Members().Link(name).HedgeDelay())
 	return !slices.Contains(node.Members().Silent(events.PathTCP, since), name)
 }

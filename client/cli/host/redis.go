@@ -31,8 +31,8 @@ func (o Options) checkRedis() (err error) {
 	return nil
 }
 
-// listenLocal binds [Options.Redis], if it is set. An address that has worked before does not keep the node from
-// serving its cluster: after a boot, another program may have taken it first.
+// listenLocal binds [Options.Redis], if it is set. If that fails for the address of the last run, the node starts
+// anyway and keeps trying: after a boot, another program may have taken the address first.
 func (n *Node) listenLocal() error {
 	last := n.config.Machine(n.self.Name).Redis
 	if n.o.Redis == "" {

@@ -18,7 +18,8 @@ import (
 // caller should close the node and open it again.
 var ErrCAReplaced = errors.New("the cluster's CA was replaced")
 
-// openCertificates reads the node's certificate, which may have expired.
+// openCertificates reads the node's certificate, and prepares its renewal and the handling of revoked keys. An expired
+// certificate is no error, so that the node can start and have it renewed.
 func (n *Node) openCertificates(dir string) (err error) {
 	o := certs.Options{Dir: dir, Node: n.self.Name, Now: n.o.Now}
 	if !n.config.InStream(n.self) {
@@ -54,6 +55,7 @@ func (n *Node) openCertificates(dir string) (err error) {
 	return nil
 }
 
+// newRenewer returns the watcher that renews the node's certificate. See [renewal.Renewer] for the callbacks.
 func (n *Node) newRenewer(dir string) *renewal.Renewer {
 	return &renewal.Renewer{Name: n.self.Name, Dir: dir, Files: n.certs, Logger: n.log, Now: n.o.Now,
 		Check: n.certificate.check, Hosts: n.book.ownHosts, Timeout: n.timeout, Send: n.verbs.send,
@@ -74,7 +76,8 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		}}
 }
 
-// withHealed returns members and the nodes that healing has removed, unless they must not rejoin.
+// withHealed returns members and the nodes that may rejoin by themselves: those that were removed automatically for
+// staying down (see package heal). Only these get their certificates renewed.
 func withHealed(members []string, s *settings.Store) []string {
 	for _, r := range heal.Removals(s) {
 		if !r.Closed && !slices.Contains(members, r.Node) {
@@ -84,6 +87,7 @@ func withHealed(members []string, s *settings.Store) []string {
 	return members
 }
 
+// disconnectRevoked closes the connections that were authenticated with a key that has since been revoked.
 func (n *Node) disconnectRevoked() {
 	n.log.Info("closing the connections of a revoked key")
 	if n.redis != nil {

@@ -13,9 +13,10 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 		return nil
 	}
 
+	// Peers reject the handshake of a revoked key without a reason, so the node has to query them.
 	standing := &renewal.Standing{Name: n.self.Name, Files: n.certs, Peers: n.book.listeningPeers, Logger: n.log}
 	inContact := func(peer string) bool {
-		if n.self.Leaf && n.broker != nil { // it receives heartbeats too rarely
+		if n.self.Leaf && n.broker != nil { // a leaf receives heartbeats too rarely to judge by them
 			return n.isOnBus(peer)
 		}
 		return n.node.Members().Up(peer, n.node.Clock.Now())

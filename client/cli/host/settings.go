@@ -18,6 +18,10 @@ import (
 	"dht/nodes/store"
 )
 
+// The settings are the users, revocations, addresses and options, which the nodes combine without a majority; see
+// package settings. This file loads them, keeps them in step with the peers, and settles them after each change: it
+// puts them into effect, and saves them.
+
 // settingsFile is the state of the file in which a node saves its settings.
 type settingsFile struct {
 	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
@@ -28,7 +32,8 @@ type settingsFile struct {
 	noBackup bool   // that attempt failed
 }
 
-// backUp copies changed settings to the directory with the CA key. saveMu must be held.
+// backUp copies changed settings to the directory with the CA key. It warns only of the first of several failures in a
+// row. saveMu must be held.
 func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store, log *slog.Logger) {
 	if digest := s.Digest(); digest != f.backedUp {
 		err := remembered.BackUp(c, node, s.Entries())
@@ -77,7 +82,7 @@ func (n *Node) settleSettings() error {
 	defer r.saveMu.Unlock()
 
 	n.applyUsers()
-	if age, stated := retention(n.settings, n.config); stated { // an absent setting deletes nothing
+	if age, stated := retention(n.settings, n.config); stated { // an absent setting must not delete history
 		n.store.KeepHistory(age, historySize(n.settings, n.config))
 	}
 
@@ -93,6 +98,7 @@ func (n *Node) settleSettings() error {
 	if reflect.DeepEqual(state, r.saved) {
 		return nil
 	}
+	// The directory was removed or replaced, so what is at its path now is not this node's open store.
 	if n.stream == nil && !n.directoryInPlace() {
 		return nil
 	}
@@ -111,6 +117,7 @@ func (n *Node) settleSettings() error {
 // watchSettings settles the settings after each change, and sends the node's own edits to its peers.
 func (n *Node) watchSettings(ctx context.Context) {
 	for failing := false; ; {
+		// Take the channels before settling, so that no change is missed.
 		changed := n.settings.Changed()
 		mapChanged := n.node.MapChanged()
 		moving := len(n.store.Maps()) > 1

@@ -8,8 +8,9 @@ import (
 	"dht/events"
 )
 
-// checkStandbyAddresses returns an error if this machine lacks an address on which node listens, so that a standby
-// would fail at the takeover. It tries a free port, because the active process may hold the real one.
+// checkStandbyAddresses returns an error if this machine lacks an address on which node listens. A standby, which waits
+// to take over from the node's active process, would otherwise fail only at the takeover. It tries a free port, because
+// the active process may hold the real one.
 func checkStandbyAddresses(node configs.Node) error {
 	for _, l := range node.Listens() {
 		host, _, _ := net.SplitHostPort(l.Addr) // the cluster file was validated

@@ -8,10 +8,12 @@ import (
 	"dht/events/quorum"
 )
 
-// verbHandler executes a management verb, and returns the value of the answer. See [events.EncodeVerb].
+// verbHandler executes a verb, and returns the value of the answer.
 type verbHandler = func(body []byte) ([]byte, error)
 
-// verbRouter dispatches management verbs to this node's handlers, or to other nodes.
+// verbRouter dispatches verbs to this node's handlers, or to other nodes. A verb is a named management request, such as
+// a change of users. It travels in an [events.OpApply] request, which only admins and nodes may send; see
+// [events.EncodeVerb].
 type verbRouter struct {
 	self     string
 	handlers map[string]verbHandler
@@ -21,6 +23,7 @@ type verbRouter struct {
 // handle registers the handler of a verb. It must be called before the node serves.
 func (v *verbRouter) handle(verb string, handler verbHandler) { v.handlers[verb] = handler }
 
+// serve executes a verb on this node.
 func (v *verbRouter) serve(verb string, body []byte) ([]byte, error) {
 	handler := v.handlers[verb]
 	if handler == nil {
@@ -34,6 +37,7 @@ func (v *verbRouter) send(ctx context.Context, node, verb string, body []byte) (
 	if node == v.self {
 		return v.serve(verb, body)
 	}
+
 	answers, err := v.request(ctx, node, events.OpApply, []events.Request{{Value: events.EncodeVerb(verb, body)}})
 	switch {
 	case err != nil:

@@ -66,7 +66,7 @@ func (f *Fixture) Start(opts ...host.Options) {
 	}
 }
 
-// AwaitFilled waits until every node has received its keys.
+// AwaitFilled waits until every node has reached its peers and received its keys; see [host.Node.Filled].
 func (f *Fixture) AwaitFilled() {
 	f.tb.Helper()
 	if err := awaitFilled(f.tb.Context(), f.Nodes); err != nil {
@@ -80,6 +80,7 @@ func (f *Fixture) Stop(name string) {
 	f.tb.Helper()
 	Close(f.tb, f.Nodes[name])
 	delete(f.Nodes, name)
+
 	open := events.Link{To: name, Path: events.PathTCP, State: events.LinkUp}
 	for peer, n := range f.Nodes {
 		needs.Until(f.tb, peer+" stays connected to "+name, func() bool { return !slices.Contains(n.Info().Links, open) })
@@ -138,6 +139,7 @@ func openAll(ctx context.Context, nodes map[string]*host.Node, opts []host.Optio
 			nodes[o.Node.Name] = n
 		})
 	}
+
 	wait.Wait()
 	return failed
 }
