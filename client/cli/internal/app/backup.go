@@ -8,8 +8,9 @@ import (
 	"dht/configs/remembered"
 )
 
-// BackUpSettings copies the settings to the directory with the CA key, if that is here: no node may be running beside
-// it to do so. It does not rely on the nodes in avoid.
+// BackUpSettings copies the cluster's settings, such as its users and revocations, to the directory with the CA key, if
+// that is on this machine. A node there would do so itself, but none may be running. It does not read from the nodes in
+// avoid.
 func (a *App) BackUpSettings(ctx context.Context, c *client.Client, config *configs.Config, avoid ...string) {
 	store, _, err := readSettings(ctx, c, avoid...)
 	if err == nil {

@@ -57,6 +57,8 @@ func checkWritable(path string) error {
 	if err == nil && !info.Mode().IsRegular() {
 		return nil
 	}
+
+	// Opening without O_TRUNC leaves an existing file as it is.
 	missing := errors.Is(err, fs.ErrNotExist)
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
 	if err == nil {

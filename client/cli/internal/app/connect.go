@@ -33,8 +33,11 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 	return Dial(ctx, g, g.connect)
 }
 
-// Dial calls connect with the cluster file that applies, and its options. If the user named only a server, that is the
-// default file if its CA has signed the server's certificate, and otherwise the example.
+// Dial calls connect with the cluster file that applies, and the client options for it.
+//
+// If the user named only a server, it is unknown whether that belongs to the cluster of the default file. Dial then
+// first tries that file, and accepts only a certificate of its CA, so that the login cannot reach a stranger. If the
+// handshake fails, it tries again with the built-in example, which has no login.
 func Dial[T any](ctx context.Context, g *Flags,
 	connect func(context.Context, *configs.Config, client.Options) (T, error)) (none T, _ error) {
 	if c, o, ok := g.pinnedDefault(); ok {
@@ -54,8 +57,9 @@ func Dial[T any](ctx context.Context, g *Flags,
 	return connect(ctx, c, o)
 }
 
-// pinnedDefault returns the default cluster file if it is worth trying on a named server. The options accept only
-// certificates of its CA. A file that is unusable must not keep the user from other clusters, so there is no error.
+// pinnedDefault returns the default cluster file if it is worth trying on a named server. The options are pinned: they
+// accept only certificates of the file's CA. A file that is unusable must not keep the user from other clusters, so
+// there is no error.
 func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
 	if !g.NamesOnlyServer() {
 		return nil, o, false
@@ -80,10 +84,12 @@ func failedHandshake(err error) bool {
 	return errors.Is(err, events.ErrUnreachable)
 }
 
+// connect connects over TCP if --tcp was given or the cluster has no bus, and otherwise over the bus.
 func (g *Flags) connect(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
 	if g.TCP != "" {
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
+
 	if g.followsMembers(c) {
 		o.OnInfo = func(infos []events.Info) { rememberAddresses(c, infos) }
 	}
@@ -101,6 +107,7 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	if err == nil || g.TCP != "" || g.serversGiven() {
 		return conn, err
 	}
+
 	c, loadErr := g.LoadConfig()
 	if loadErr != nil {
 		return nil, loadErr
@@ -109,6 +116,7 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 	if optionsErr != nil {
 		return nil, optionsErr
 	}
+
 	if conn, tcpErr := connectAny(ctx, Dialable(c), o); tcpErr == nil {
 		return conn, nil
 	}
@@ -135,7 +143,8 @@ func (g *Flags) WithClient(
 // headStart is how long a node has to accept a connection before the next one is tried too.
 const headStart = 100 * time.Millisecond
 
-// connectAny connects to the first node of c that responds over TCP. It begins with those on this machine.
+// connectAny connects to the first node of c that responds over TCP. It begins with those on this machine, and starts
+// the next attempt when one has failed, or after headStart.
 func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn *client.Client, err error) {
 	var local, others []string
 	for _, n := range c.Nodes {
@@ -146,16 +155,19 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 			others = append(others, addr)
 		}
 	}
+
 	type attempt struct {
 		conn *client.Client
 		err  error
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan attempt)
 	decided := false
 	untried := append(local, others...)
 	canDialNext := func() bool { return !decided && len(untried) > 0 }
+	// Wait for all attempts, so that the connections of the losers are closed.
 	for running := 0; running > 0 || canDialNext(); {
 		var due <-chan time.Time
 		if canDialNext() {
@@ -167,6 +179,7 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 			running++
 			due = time.After(headStart)
 		}
+
 		select {
 		case <-due:
 		case r := <-results:
@@ -175,6 +188,7 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 			case !decided:
 				conn = r.conn
 				err = r.err
+				// A node of another cluster ends the search too.
 				decided = r.err == nil || errors.Is(r.err, events.ErrWrongCluster)
 			case r.err == nil:
 				_ = r.conn.Close()
@@ -205,12 +219,15 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	if len(servers) == 0 {
 		servers = Dialable(c).Servers()
 	}
+
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
 	if err := setCredentials(c, g.Login, g.NamesOnlyServer(), &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
+
+	// A cluster file of the user must match the cluster. The built-in example need not, and only causes a note.
 	if c.File != configs.Default {
 		o.Cluster = c.Name
 		return o, nil
@@ -248,7 +265,7 @@ func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	return at
 }
 
-// NodeStatus connects, and returns the status of every node. Refusals have their keys if the user may see them.
+// NodeStatus connects, and returns the status of every node.
 func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	c, err := a.ClientWithFallback(ctx)
 	if err != nil {
@@ -259,10 +276,10 @@ func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	return c.Status(ctx)
 }
 
-// Session is the connection that the lines of one shell share. It connects on first use, and is safe for concurrent
-// use.
+// Session is the connection that the command lines of one dht shell share. It connects on first use, and is safe for
+// concurrent use.
 type Session struct {
-	Flags // those that the shell was started with
+	Flags // the flags that the shell was started with
 
 	// admin is the login that was typed for an earlier line, for later ones that need it. Only the running line uses it.
 	admin *Login
@@ -286,7 +303,7 @@ func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, 
 		return conn.Share(o), nil
 	}
 
-	// Dial without the lock, or Tab and Ctrl-C would wait for the dial of the shell's greeting.
+	// Dial without the lock, or Tab and Ctrl-C would wait while the shell connects for its opening message.
 	g := s.Flags
 	g.Bulk = true // a later line may be a bulk command
 	conn, err := g.Connect(ctx)
@@ -296,6 +313,7 @@ func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, 
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Another goroutine may have connected meanwhile.
 	if s.conn == nil {
 		s.conn = conn
 	} else {

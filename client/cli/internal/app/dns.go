@@ -29,6 +29,7 @@ func (g *Flags) UseDNS() {
 			return
 		}
 	}
+
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, server)
 	}
@@ -47,8 +48,8 @@ func dnsServer(text string) (string, error) {
 	return netip.AddrPortFrom(ip, 53).String(), nil
 }
 
-// termuxDNS returns the first server in Termux's resolv.conf. It returns "" if there is none, or if the system has its
-// own resolv.conf.
+// termuxDNS returns the first server in the resolv.conf of Termux, the terminal app for Android, whose files are below
+// prefix. It returns "" if there is none, or if the system has its own resolv.conf.
 func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	if _, err := read(resolvConf); !errors.Is(err, os.ErrNotExist) || prefix == "" {
 		return ""
@@ -57,6 +58,7 @@ func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	if err != nil {
 		return ""
 	}
+
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); len(words) > 1 && words[0] == "nameserver" {
 			if server, err := dnsServer(words[1]); err == nil {

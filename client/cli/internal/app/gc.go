@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// By default Go collects garbage whenever the heap has doubled. That is too often for a small, busy heap, and wastes
+// memory with a large index. This file sets the GC percentage anew after each collection; see [gcPercent].
+
 const (
 	// minGarbage is how many bytes of garbage may always accumulate between collections. Compared with Go's default for
 	// small heaps, a put with three copies costs an eighth less and a load takes a seventh less time.
@@ -35,18 +38,21 @@ type gcCycle struct {
 	allocated uint64
 }
 
-// tuneGC sets the GC percentage, and arranges to be called again after the next collection.
+// tuneGC sets the GC percentage, and arranges to be called again after the next collection. last is the previous cycle.
 func tuneGC(last gcCycle) {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(heap)
 	live := heap[0].Value.Uint64()
 	scanned := heap[1].Value.Uint64()
-	now := heap[2].Value.Uint64()
-	added := max(now, live) - live // allocated since the collection, so not known to be live
+	now := heap[2].Value.Uint64() // live objects, and all that were allocated since
+	// What was allocated since the collection is not known to be live, so it does not count as scanned.
+	added := max(now, live) - live
+
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}
 	debug.SetGCPercent(gcPercent(live, max(scanned, added)-added, this.projectedAlloc(last)))
-	runtime.AddCleanup(new([64]byte), tuneGC, this) // runs after the next collection
+	// The object is garbage at once, so its cleanup runs after the next collection.
+	runtime.AddCleanup(new([64]byte), tuneGC, this)
 }
 
 // projectedAlloc returns the bytes that would be allocated in minGCInterval at the rate between last and c.
@@ -56,8 +62,12 @@ func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 }
 
 // gcPercent returns the GC percentage for a heap of live bytes, of which scanned contain pointers, when soon bytes are
-// about to be allocated. The cost of a collection is proportional to what it scans, so that much garbage is allowed.
-// Most of a large index is not scanned; there a quarter of the live heap is enough.
+// about to be allocated. The garbage that it allows is the largest of:
+//
+//   - minGarbage;
+//   - scanned, because the cost of a collection is proportional to what it scans;
+//   - a quarter of the live heap, which is enough for a large index, most of which is not scanned;
+//   - soon, as far as the heap stays within maxBusyHeap.
 func gcPercent(live, scanned, soon uint64) int {
 	if limit := maxBusyGarbage.Load(); limit > 0 {
 		soon = min(soon, limit)

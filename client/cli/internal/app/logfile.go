@@ -11,6 +11,7 @@ import (
 // bound its size. dht service sets it for launchd, which does not rotate logs.
 const LogFileVariable = "DHT_LOG_FILE"
 
+// maxLogSize is the size at which a log is rotated.
 const maxLogSize = 5 << 20
 
 // rotatingLog is a writer whose output ends up in the file at path.

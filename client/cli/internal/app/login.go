@@ -35,6 +35,7 @@ func (a *App) LogInAsAdmin(ctx context.Context) (err error) {
 	inSession := a.Session.matches(&a.Flags)
 	if inSession && a.Session.admin != nil {
 		a.Login = a.Session.admin
+		// If that login is no longer accepted, ask for another.
 		if err := a.checkLogin(ctx); !errors.Is(err, events.ErrPermission) {
 			return err
 		}

@@ -48,8 +48,8 @@ type logQueue struct {
 	mu      sync.Mutex // guards the fields below
 	changed sync.Cond
 	lines   [][]byte
-	size    int // of lines, in bytes
-	dropped int // before the first of lines
+	size    int // the bytes in lines
+	dropped int // how many lines were dropped before lines[0]
 	closed  bool
 }
 
@@ -67,6 +67,7 @@ func (q *logQueue) Write(line []byte) (int, error) {
 		q.pop()
 		q.dropped++
 	}
+
 	q.lines = append(q.lines, bytes.Clone(line))
 	q.size += len(line)
 	q.changed.Signal()
@@ -102,18 +103,20 @@ func (q *logQueue) next() (line []byte, dropped int, ok bool) {
 // a full disk gets space, and a named pipe a new reader.
 func (q *logQueue) drain() {
 	defer close(q.drained)
-	unreported := 0
+	unreported := 0 // dropped lines that the output has not been told of
 	for {
 		line, dropped, ok := q.next()
 		if !ok {
 			return
 		}
+
 		unreported += dropped
 		var text bytes.Buffer
 		if unreported > 0 {
 			q.report(&text, unreported)
 		}
 		text.Write(line)
+
 		if _, err := text.WriteTo(q.out); err != nil {
 			unreported++
 		} else {
@@ -128,6 +131,7 @@ func (q *logQueue) close() {
 	q.closed = true
 	q.changed.Signal()
 	q.mu.Unlock()
+
 	select {
 	case <-q.drained:
 	case <-time.After(flushTimeout):

@@ -14,10 +14,15 @@ import (
 	"dht/events"
 )
 
+// The members of a cluster and their addresses change, but the cluster file does not. Commands therefore save the
+// members that they learn of beside that file, and dial those too; see package remembered.
+
 // Dialable returns c with every address that a command should try. This machine's nodes come first, at a loopback
 // address, which works without a network.
 func Dialable(c *configs.Config) *configs.Config {
 	all := remembered.Known(c).Candidates(c)
+
+	// A node counts as this machine's if its data is here, or if it is the only one whose private key is here.
 	withKey := slices.DeleteFunc(slices.Clone(c.Nodes), func(n configs.Node) bool { return !doctor.HasKey(c, n.Name) })
 	for _, n := range c.Nodes {
 		local := OverLoopback(n)
@@ -49,8 +54,8 @@ func (g *Flags) followsMembers(c *configs.Config) bool {
 	return c.Secured() && len(c.NATS) == 0 && !g.serversGiven()
 }
 
-// rememberAddresses saves the members if infos change where this machine would dial them. The greeting of a NATS server
-// cannot show that a running node has moved, because a server lists the addresses that it had at its start.
+// rememberAddresses saves the members if infos change where this machine would dial them. The check in connectBus
+// cannot show that a running node has moved, because a NATS server lists the addresses that it had at its start.
 func rememberAddresses(c *configs.Config, infos []events.Info) {
 	known := remembered.Known(c)
 	current := known.Observe(infos)
@@ -59,12 +64,15 @@ func rememberAddresses(c *configs.Config, infos []events.Info) {
 	}
 }
 
-// connectBus connects to a NATS server. If its greeting lists a server that this machine does not know, connectBus
-// saves the current members, so that the machine can outlive those in its cluster file.
+// connectBus connects to a NATS server. Such a server greets a client with the addresses of the others. If one of those
+// is new to this machine, connectBus saves the current members, so that commands still find the cluster when the nodes
+// in the cluster file are gone.
 func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Options) (*client.Client, error) {
 	if !g.followsMembers(c) {
 		return client.ConnectContext(ctx, o)
 	}
+
+	// The NATS library calls the handler on another goroutine.
 	hasNews := make(chan bool, 1)
 	o.NATS = append(o.NATS, nats.ConnectHandler(func(conn *nats.Conn) {
 		select {
@@ -76,6 +84,7 @@ func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Opti
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, g.Timeout)
 	defer cancel()
 	select {
@@ -91,8 +100,8 @@ func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Opti
 	return conn, nil
 }
 
-// RememberRevocations saves the members if the nodes report a revoked key that this machine does not know of. A
-// server's greeting shows only new addresses.
+// RememberRevocations saves the members if the nodes report a revoked key that this machine does not know of.
+// connectBus would not, because it notices only new addresses.
 func (g *Flags) RememberRevocations(status []client.NodeStatus) {
 	c, err := g.loadClientConfig()
 	if err != nil || c.TLS == "" {

@@ -23,7 +23,7 @@ type Revocation struct {
 	Keys []string // see [NodeKeys]
 
 	removedLogin bool
-	repeated     bool // all keys were revoked before
+	repeated     bool // all keys were revoked before; Apply sets both fields for Report
 }
 
 func (r *Revocation) login() string { return invite.Token{Name: r.Node}.Login() }
@@ -55,6 +55,9 @@ func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) 
 		a.Notef("That machine had no login of its own, so the passwords on it stay valid.")
 		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
 	}
+
+	// older are the nodes whose release knows no revocations: they leave CAKey empty. later will learn of it from a
+	// peer.
 	var older, later []string
 	for _, n := range nodes {
 		switch {
@@ -68,6 +71,7 @@ func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) 
 			later = append(later, n.Name)
 		}
 	}
+
 	if len(later) > 0 {
 		a.Notef("Not confirmed by %s: a node learns of it when it next reaches a peer.", strings.Join(later, ", "))
 	}

@@ -30,6 +30,7 @@ func (e startError) Error() string {
 	return fmt.Sprintf("cannot run %s: %v", e.name, cause)
 }
 
+// Unwrap supplies the exit status of a shell: 127 for a missing command, and 126 for one that cannot be executed.
 func (e startError) Unwrap() []error {
 	if e.notFound() {
 		return []error{ErrUsage, ExitError(127)}
