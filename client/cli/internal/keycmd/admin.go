@@ -20,6 +20,8 @@ func AdviseAdmin(a *app.App, err error) error {
 	} else if !errors.Is(err, past.ErrNotAdmin) {
 		return err
 	}
+
+	// The environment overrides the login file, which may hold the admin's login.
 	if c, loadErr := a.LoadConfig(); loadErr == nil && os.Getenv("NATS_USER") != "" {
 		if user, _, _ := configs.LoadLogin(c.LoginFile()); user == "admin" {
 			return app.WithAdvice(err, fmt.Sprintf("to use the admin's login in %s, unset NATS_USER and NATS_PASSWORD",

@@ -17,7 +17,8 @@ type dumpWriter struct {
 
 // Write writes one line.
 func (w *dumpWriter) Write(line []byte) (int, error) {
-	// A pipe may accept any part of a longer write, such as only the end of the previous line.
+	// The end of the previous line and the start of this one go out in one write. A pipe may accept any part of a write
+	// that is longer than this, such as only the end of the previous line.
 	const maxAtomic = 512
 
 	body := bytes.TrimSuffix(line, []byte(lineEnd))
@@ -31,6 +32,7 @@ func (w *dumpWriter) Write(line []byte) (int, error) {
 			return head, err
 		}
 	}
+
 	w.pending = append(w.pending, line[len(body):]...)
 	return len(line), nil
 }

@@ -12,10 +12,11 @@ import (
 // pastGetter holds the flags of dht get --at.
 type pastGetter struct {
 	at          string
-	version     events.Version // if at is one
+	version     events.Version // set if at is a version instead of a time
 	unconfirmed bool
 }
 
+// check validates the flags for a number of keys, which is 0 for a prefix.
 func (g *pastGetter) check(keys int) (err error) {
 	if g.at != "" {
 		g.version, err = checkPast(g.at, keys)
@@ -32,6 +33,7 @@ func (g *pastGetter) getKey(ctx context.Context, a *app.App, c *client.Client, k
 	if !g.version.IsZero() {
 		return g.getVersion(ctx, a, c, key)
 	}
+
 	found, err := g.each(ctx, a, c, client.DumpAtOptions{Keys: [][]byte{key}}, printValue)
 	if err == nil && !found {
 		return fmt.Errorf("%w: %.64q did not exist at that time; dht history KEY lists its values", events.ErrNotFound, key)

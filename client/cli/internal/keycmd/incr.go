@@ -39,10 +39,12 @@ func incr(ctx context.Context, a *app.App, key []byte, step int64) error {
 		return err
 	}
 	defer c.Close()
+
 	sum, result, err := c.Add(ctx, key, step)
 	if err != nil {
 		return err
 	}
+
 	if a.JSON {
 		return printValue(a, result)
 	}

@@ -8,7 +8,8 @@ import (
 	"dht/nodes/history"
 )
 
-// nearKeys counts the keys that [client.DumpAtOptions.Near] reports, and holds the first few.
+// nearKeys counts the keys that were written so near a requested time that history cannot tell whether before or after;
+// see [client.DumpAtOptions.Near]. It holds the first few, for a warning.
 type nearKeys struct {
 	count int
 	first [][]byte
@@ -27,6 +28,7 @@ func (n *nearKeys) describe(at time.Time, flag string) string {
 		return ""
 	}
 
+	// A write is sure to be part of the state this much later.
 	later := at.Add(history.Precision)
 	if at.Nanosecond() == 0 { // it may have been rounded down
 		later = later.Add(time.Second)

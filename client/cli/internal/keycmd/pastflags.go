@@ -28,6 +28,7 @@ func registerPast(cmd *cobra.Command, when *string, unconfirmed *bool, name, usa
 
 var errUnconfirmedAlone = fmt.Errorf("%w--unconfirmed requires --at", app.ErrUsage)
 
+// versionStart matches the start of a version, even a truncated one, and no time.
 var versionStart = regexp.MustCompile(`^[[:xdigit:]]{8}-`)
 
 // checkPast validates a time or a version for a number of keys, which is 0 for a prefix. It returns the zero version
@@ -37,6 +38,7 @@ func checkPast(text string, keys int) (events.Version, error) {
 		_, err := parseTime(text, time.Now())
 		return events.Version{}, err
 	}
+
 	version, err := events.ParseVersion([]byte(text))
 	if err != nil {
 		return version, fmt.Errorf("%w%q is not a version: copy all 36 characters from dht history KEY", app.ErrUsage, text)
@@ -64,7 +66,7 @@ func advisePast(err error) error {
 	return app.WithAdvice(err, "dht history KEY lists the versions that remain; others can only come from a dump")
 }
 
-// noteRevision tells the user which revision a version has selected.
+// noteRevision tells the user when the value that a version has selected was written, and whether that is certain.
 func noteRevision(a *app.App, r client.Revision) {
 	a.Notef("version of %s", r.Time.Format(timeLayout))
 	if r.Unconfirmed {

@@ -55,6 +55,7 @@ func Run(a *app.App) *cobra.Command {
 			return r.run(cmd.Context(), a, args)
 		},
 	}
+
 	cmd.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveDefault)
 	cmd.Flags().SetInterspersed(false) // flags after COMMAND are its own
 	cmd.Flags().StringVar(&r.config.prefix, "prefix", "", "set a variable for each key that begins with `PREFIX`")
@@ -70,7 +71,7 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 		return app.StartError(argv[0], err)
 	}
 
-	a.PrintsData() // the program's output may be
+	a.PrintsData() // the program's output may be data that is saved
 	config, err := r.read(ctx, a)
 	if err != nil {
 		return fmt.Errorf("%s was not started: %w", argv[0], err)
@@ -83,7 +84,8 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 		return err
 	}
 
-	signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // one that is caught from here on would be lost
+	// Stop catching signals before the last check of ctx. One that was caught after it would be lost.
+	signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	env := addToEnvironment(os.Environ(), config.items, r.override)
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
@@ -101,6 +103,7 @@ func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
 	deadline := time.Now().Add(r.wait)
 
 	for attempt := 0; ; attempt++ {
+		// Each attempt starts with a copy that has no items.
 		config := r.config
 		err := source.each(ctx, a, config.add)
 		if !transient.Is(err) || time.Until(deadline) <= 0 {
@@ -118,7 +121,8 @@ func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
 	}
 }
 
-// addToEnvironment adds items to env, whose elements are NAME=VALUE.
+// addToEnvironment adds items to env, whose elements are NAME=VALUE. A variable that is set already keeps its value,
+// unless override is set.
 func addToEnvironment(env []string, items []client.Item, override bool) []string {
 	inherited := len(env)
 	for _, item := range items {
@@ -133,6 +137,7 @@ func addToEnvironment(env []string, items []client.Item, override bool) []string
 	return env
 }
 
+// hasName reports whether variable, which is NAME=VALUE, has the name. Windows ignores the case of names.
 func hasName(variable, name string) bool {
 	own, _, _ := strings.Cut(variable, "=")
 	if runtime.GOOS == "windows" {

@@ -16,6 +16,10 @@ import (
 	"dht/nodes/store/disk"
 )
 
+// History, the replaced values that an undo needs, has a size limit. A large change may not fit at all. Near the
+// limit, older history is also thinned: it loses the busy keys, which are written most, and keeps the quiet ones. This
+// file warns before a command whose undo would suffer from that. See docs/design/history.md.
+
 // replaced is a current value that a command is about to overwrite or delete.
 type replaced struct {
 	key   []byte
@@ -36,9 +40,11 @@ func replacedBy(p *restore.Plan) (values []replaced) {
 // words that introduce the command that undoes the change.
 func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values []replaced) (intro string) {
 	const promise = "to undo"
+
 	if len(values) == 0 {
 		return promise
 	}
+	// The warning is only advice, so an error does not stop the command.
 	m, err := c.Map(ctx)
 	if err != nil {
 		return promise
@@ -47,6 +53,8 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 	if err != nil {
 		return promise
 	}
+
+	// Report only the first of these limits.
 	if warning := historyOverflow(m, nodes, values); warning != "" {
 		a.Notef("warning: %s", warning)
 		return "to try an undo before history drops the values"
@@ -62,7 +70,8 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 	return promise
 }
 
-// mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned.
+// mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned: they
+// belong to the busy keys, or would take much of the space that remains for the quiet ones.
 func mayBeCut(thin *monitor.ThinHistory, nodes []client.NodeStatus, values []replaced) bool {
 	var needed int64
 	for _, v := range values {
@@ -88,8 +97,10 @@ func historyOverflow(m *placement.Map, nodes []client.NodeStatus, values []repla
 			removed[m.NodeName(owner)] += disk.Needed(1, int64(len(v.key))+v.bytes)
 		}
 	}
+
 	for _, n := range nodes {
-		needed := min(mergeFactor*removed[n.Name], disk.Needed(2*n.Info.Keys, n.Info.Bytes)) // with their tombstones
+		// At most all of the node's keys can move into history, each with a tombstone.
+		needed := min(mergeFactor*removed[n.Name], disk.Needed(2*n.Info.Keys, n.Info.Bytes))
 		limit := monitor.LimitOf(&n.Info)
 		if n.Up && n.Info.History.Since != 0 && needed > history.WholeBytes(limit.Bytes) {
 			return fmt.Sprintf("this may be impossible to undo: it needs up to %s of history on %s, which is limited "+
