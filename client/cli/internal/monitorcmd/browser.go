@@ -39,6 +39,7 @@ func browserWords(value string) []string {
 	return slices.DeleteFunc(strings.Fields(value), func(word string) bool { return word == "%s" })
 }
 
+// redirectPage is a format string that takes the link.
 const redirectPage = `<!doctype html>
 <title>dht</title>
 <meta http-equiv="refresh" content="0; url=%[1]s">
