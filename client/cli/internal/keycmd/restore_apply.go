@@ -1,0 +1,87 @@
+package keycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/restore"
+	"dht/events"
+)
+
+// apply executes the plan, after asking for confirmation. It adds the outcome to sum, and prints the command
+// that undoes the restore. An error ends with the command that finishes it, if there is one.
+func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, p *restore.Plan,
+	sum *restoreSummary) error {
+	intro := warnOfShortUndo(ctx, a, c, replacedBy(p))
+	if err := f.confirm(ctx, a, p.Steps()); err != nil {
+		return err
+	}
+
+	step, end := a.Progress(len(p.Steps()), "restore")
+	result, err := p.Apply(ctx, step)
+	end()
+
+	printAction(a, "conflict", result.Conflicts...)
+	sum.Restored = result.Restored
+	_, outcome := restoreVerbs(p.Steps())
+	a.Notef("%s %s", outcome, app.Plural(result.Restored, "key"))
+	if !result.Undo.IsZero() {
+		sum.Undo = ownUndoCommand(ctx, a, c, result.Undo, abbreviate(p.UndoOptions(result), f.operation))
+		a.Notef("%s: %s", intro, sum.Undo)
+	}
+
+	unfinished := result.Restored+len(result.Conflicts) < len(p.Steps())
+	if err != nil && unfinished {
+		resume := cmp.Or(f.again, restoreCommandTo(a, f.target(sum.To), p.ResumeOptions()))
+		return fmt.Errorf("%w; to restore the rest: %s", err, resume)
+	}
+
+	// A conflict is a key that has changed since the plan was made, and was left alone.
+	if len(result.Conflicts) > 0 {
+		sum.Overwrite = overwriteCommand(a, f.target(sum.To), p, result.Conflicts)
+		err = errors.Join(err, fmt.Errorf("to discard those changes: %s", sum.Overwrite))
+	}
+	return advisePast(app.OneLine(err))
+}
+
+// confirm returns an error unless the user agrees to the steps, or has passed --yes.
+func (f *restoreFlags) confirm(ctx context.Context, a *app.App, steps []restore.Step) error {
+	if f.yes {
+		return nil
+	}
+	keys := app.Plural(len(steps), "key")
+	if !a.CanPrompt() {
+		return fmt.Errorf("%wcannot prompt before restoring %s: pass --yes", app.ErrUsage, keys)
+	}
+
+	question, outcome := restoreVerbs(steps)
+	sure, err := a.Confirm(ctx, question+" "+keys+"? [y/N] ")
+	if err == nil && !sure {
+		return fmt.Errorf("%w: nothing was %s", events.ErrRefused, outcome)
+	}
+	return err
+}
+
+// restoreVerbs returns the verb for what the steps do, for the question before them and for the report afterwards.
+func restoreVerbs(steps []restore.Step) (question, outcome string) {
+	if slices.ContainsFunc(steps, func(s restore.Step) bool { return s.Action != restore.Delete }) {
+		return "restore", "restored"
+	}
+	return "delete", "deleted"
+}
+
+// abbreviate shortens the options that revert a restore by dht undo of op: it replaces many keys by their prefix. That
+// is safe, because those options skip the keys that the restore has not written. op is nil for dht restore.
+func abbreviate(undo restore.Options, op *client.Operation) restore.Options {
+	const maxNamed = 5
+	if op != nil && len(undo.Keys) > maxNamed {
+		undo.Keys = nil
+		undo.Prefix = op.Prefix
+	}
+	return undo
+}
