@@ -1,0 +1,171 @@
+package keycmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/term"
+	"dht/events"
+	"dht/events/util/prose"
+	"dht/nodes/history/replay"
+)
+
+// This file prints the operations that dht undo offers to revert. An operation is the writes of one command or author,
+// and consists of bursts, which are groups of changes with one action; see [client.Operation].
+
+// operationJSON is one line of dht undo --json without an ID.
+type operationJSON struct {
+	ID    string    `json:"id"`
+	Time  time.Time `json:"time"`
+	Count int       `json:"count"`
+	authorJSON
+	Superseded bool        `json:"superseded,omitempty"`
+	Undo       string      `json:"undo"`
+	Changes    []burstJSON `json:"changes"`
+}
+
+// print lists the operations: numbered if the user is about to choose one, and otherwise each with its command. It
+// leaves errors in a.Out.
+func (f *undoFlags) print(a *app.App, list []client.Operation) {
+	now := time.Now()
+	var authors []events.Author
+	for _, op := range list {
+		authors = append(authors, op.Author)
+	}
+	columns := authorColumns(authors)
+
+	for i, op := range list {
+		text := formatRecent(op.End, now) + "  " + columns[i] + describeOperation(op)
+		switch {
+		case a.JSON:
+			j := operationJSON{ID: op.ID, Time: op.End, Count: op.Count, Superseded: op.Superseded}
+			j.authorJSON = newAuthorJSON(op.Author)
+			j.Undo = f.command(a, op)
+			for _, b := range op.Bursts {
+				j.Changes = append(j.Changes, newBurstJSON(b, f.burstCommand(a, b)))
+			}
+			_ = a.PrintJSON(j)
+		case a.CanPrompt() && a.Out.Live():
+			fmt.Fprintf(a.Out, "%d  %s\n", i+1, text)
+		default:
+			fmt.Fprintf(a.Out, "%s\n  %s\n", text, f.command(a, op))
+		}
+	}
+}
+
+// authorColumns returns the login and the kind of each author, such as "dht delete", aligned and followed by a gap. It
+// leaves out a column that is empty.
+func authorColumns(authors []events.Author) []string {
+	var loginWidth, kindWidth int
+	for _, author := range authors {
+		login, kind := author.Columns()
+		loginWidth = max(loginWidth, len(login))
+		kindWidth = max(kindWidth, len(kind))
+	}
+
+	pad := func(text string, width int) string {
+		if width == 0 {
+			return ""
+		}
+		return fmt.Sprintf("%-*s  ", width, cmp.Or(text, "-"))
+	}
+	var rows []string
+	for _, author := range authors {
+		login, kind := author.Columns()
+		rows = append(rows, pad(login, loginWidth)+pad(kind, kindWidth))
+	}
+	return rows
+}
+
+// command returns the command line that undoes op.
+func (f *undoFlags) command(a *app.App, op client.Operation) string {
+	expiring := slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Expiring })
+	return undoSearchCommand(a, f.prefix, f.expiring || expiring, op.ID)
+}
+
+// burstCommand returns the command line that undoes b: that of its operation, if it has one, because a restore
+// cannot tell authors apart.
+func (f *undoFlags) burstCommand(a *app.App, b client.Burst) string {
+	if b.OperationID == "" {
+		return burstRestoreCommand(a, b)
+	}
+	return undoSearchCommand(a, f.prefix, f.expiring || b.Expiring, b.OperationID)
+}
+
+// describeOperation returns a text such as "deleted 5 keys under a/".
+func describeOperation(op client.Operation) string {
+	text := fmt.Sprintf("%s %s", op.Bursts[0].Action, describeBurst(op.Bursts[0]))
+	if len(op.Bursts) > 1 {
+		text = describeBursts(op.Bursts)
+		if slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Expiring }) {
+			text += " (TTL)"
+		}
+		if isCutOff(op) {
+			text += " (may have begun earlier)"
+		}
+	}
+	if op.Superseded {
+		text += " (undone or overwritten)"
+	}
+	return text
+}
+
+// describeBursts returns a text such as "changed 3 and created 5 keys: a/, b/".
+func describeBursts(bursts []client.Burst) string {
+	const maxPlaces = 4
+
+	counts := map[client.BurstAction]int64{}
+	var places []string
+	for _, b := range bursts {
+		counts[b.Action] += int64(b.Count)
+		if len(b.Prefix) > 0 {
+			places = append(places, term.Legible(b.Prefix))
+		} else {
+			places = append(places, "…")
+		}
+	}
+	slices.Sort(places)
+	places = slices.Compact(places)
+	if len(places) > maxPlaces {
+		places = append(places[:maxPlaces], "…")
+	}
+
+	var actions []string
+	for _, action := range []client.BurstAction{client.BurstDeleted, client.BurstChanged, client.BurstCreated} {
+		if n := counts[action]; n > 0 {
+			actions = append(actions, fmt.Sprintf("%s %s", action, humanize.Comma(n)))
+		}
+	}
+	return prose.List(actions) + " keys: " + strings.Join(places, ", ")
+}
+
+// noteReach says how far back the search went, and how to see more.
+func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requested time.Time) {
+	if len(search.Mistakes) == 0 {
+		a.Notef("nothing to undo; dht history --expiring also lists routine work and all keys with a TTL")
+		a.NoteWildcard(f.prefix)
+	}
+
+	reach := "looked back to " + search.Since.Format(time.DateTime)
+	switch {
+	case search.More, search.Done && search.Bounded:
+		noteIncomplete(a, reach+"; there may be more: narrow the search with --prefix")
+	case !search.Done:
+		noteIncomplete(a, reach+": pass --since with an earlier time to look further")
+	case len(search.Truncated) > 0, search.Since.UnixMilli() == requested.UnixMilli():
+		a.Notef("%s", reach)
+	default:
+		a.Notef("%s, where history begins", reach)
+	}
+	if len(search.Mistakes) == replay.MaxMistakes && !search.More {
+		a.Notef("these are the likeliest mistakes: to find another, pass --prefix")
+	}
+	noteListGaps(a, search.RecentChanges)
+}

@@ -1,0 +1,180 @@
+package keycmd
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+)
+
+// This file finds the operation that dht undo reverts; see [client.Operation]. A search reads history backward, one
+// stretch at a time, and collects mistakes: the operations that are not the routine work of a program. Reading all of
+// it can take long, so the search stops once it has probably found what the user wants.
+
+// find returns the operation with an ID.
+func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o client.RecentOptions,
+	id string) (*client.Operation, error) {
+	search, err := searchFor(ctx, a, c, o, id)
+	if err != nil {
+		return nil, err
+	}
+	others := search.Mistakes
+
+	// A list without --expiring prints commands with it, and the additional changes may be grouped differently.
+	if o.Expiring && search.Find(id) == nil {
+		o.Expiring = false
+		search, err = searchFor(ctx, a, c, o, id)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	op := search.Find(id)
+	if op == nil {
+		noteListGaps(a, search.RecentChanges)
+		return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
+	}
+
+	for _, other := range others {
+		if isRemainder(other, *op) {
+			a.Cautionf("The same writer also %s. To undo that too: %s", describeOperation(other), f.command(a, other))
+		}
+	}
+	return op, nil
+}
+
+// searchFor searches history until it has found the operation with an ID, or has ended.
+func searchFor(ctx context.Context, a *app.App, c *client.Client, o client.RecentOptions,
+	id string) (*client.MistakeSearch, error) {
+	search, err := c.SearchMistakes(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return search, searchUntil(a, search, func() bool { return search.Find(id) != nil })
+}
+
+// isRemainder reports whether the author of op has made other at the same time, and the undo of op leaves some of its
+// keys. That happens because writes to keys that already had a TTL form an operation of their own, which only
+// --expiring lists.
+func isRemainder(other, op client.Operation) bool {
+	simultaneous := other.RestoreTo.Before(op.End) && op.RestoreTo.Before(other.End)
+	if other.ID == op.ID || other.Author != op.Author || !simultaneous {
+		return false
+	}
+	if len(op.Keys) == 0 { // the undo takes the whole prefix
+		return !bytes.HasPrefix(other.Prefix, op.Prefix)
+	}
+
+	isLeft := func(key []byte) bool {
+		return !slices.ContainsFunc(op.Keys, func(own []byte) bool { return bytes.Equal(own, key) })
+	}
+	return len(other.Keys) == 0 || slices.ContainsFunc(other.Keys, isLeft)
+}
+
+// choose lists the likely mistakes, and on a terminal asks for one. It returns nil if none was chosen.
+func (f *undoFlags) choose(ctx context.Context, a *app.App, c *client.Client,
+	o client.RecentOptions) (*client.Operation, error) {
+	search, err := c.SearchMistakes(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+
+	// The first round may stop at a recent mistake, unless --since asks for more. Later ones are requested by the user.
+	for hurry := o.Since.IsZero(); ; hurry = false {
+		start := time.Now()
+		err := searchUntil(a, search, func() bool {
+			return hasEnough(search.RecentChanges, hurry, start, time.Since(start))
+		})
+		if err != nil {
+			return nil, err
+		}
+
+		f.print(a, search.Mistakes)
+		f.noteReach(a, search, o.Since)
+		if len(search.Mistakes) == 0 || !a.CanPrompt() || !a.Out.Live() {
+			return nil, a.Out.Err()
+		}
+
+		op, err := askForOperation(ctx, a, search.Mistakes, !search.Done)
+		if op != nil || err != nil {
+			return op, err
+		}
+	}
+}
+
+// askForOperation returns the operation that the user chooses, or nil if the user wants to look further back. more says
+// whether that is possible.
+func askForOperation(ctx context.Context, a *app.App, list []client.Operation, more bool) (*client.Operation, error) {
+	choices := "1"
+	if len(list) > 1 {
+		choices += fmt.Sprint("-", len(list))
+	}
+	if more {
+		choices += ", m for more"
+	}
+
+	for {
+		answer, err := a.Ask(ctx, "undo which? ["+choices+", Enter for none] ")
+		n, _ := strconv.Atoi(answer)
+		switch {
+		case err != nil:
+			return nil, err
+		case 1 <= n && n <= len(list):
+			return &list[n-1], nil
+		case answer == "m" && more:
+			return nil, nil
+		case answer == "", answer == "n", answer == "q":
+			return nil, fmt.Errorf("%w: nothing was undone", events.ErrRefused)
+		}
+	}
+}
+
+// searchUntil continues a search until it ends or has found enough, and shows its progress on a terminal.
+func searchUntil(a *app.App, search *client.MistakeSearch, enough func() bool) error {
+	defer showReading(a)()
+	status := a.StatusLine()
+	for {
+		if err := search.Next(); err != nil || search.Done || enough() {
+			return err
+		}
+		if a.Err.Live() {
+			status("reading history… back to " + search.Since.Format(time.DateTime))
+		}
+	}
+}
+
+// minSearch is how long a search goes on in any case, since older mistakes of other authors may still get on the list.
+const minSearch = 2 * time.Second
+
+// hasEnough reports whether a search may stop: the list is full, or hurry is set and there is a recent mistake. It must
+// also have reached the start of each likely mistake, or an undo would revert only a part.
+func hasEnough(list client.RecentChanges, hurry bool, now time.Time, spent time.Duration) bool {
+	full := list.More && spent > minSearch
+	found := hurry && hasFreshMistake(list, now, spent)
+	return (full || found) && !slices.ContainsFunc(list.Mistakes, isCutOff)
+}
+
+// hasFreshMistake reports whether a search may stop early, because it has probably found what the user is looking for:
+// a likely mistake of the last minutes. It first tries to read all of those minutes, for at most maxSpent.
+func hasFreshMistake(list client.RecentChanges, now time.Time, spent time.Duration) bool {
+	const (
+		fresh    = 15 * time.Minute
+		maxSpent = 10 * time.Second
+	)
+	found := slices.ContainsFunc(list.Mistakes, func(op client.Operation) bool {
+		return op.Likely && now.Sub(op.End) < fresh
+	})
+	sawAllFresh := now.Sub(list.Since) > fresh && spent > minSearch
+	return found && (sawAllFresh || spent > maxSpent)
+}
+
+// isCutOff reports whether a likely mistake may have begun before the history that was read.
+func isCutOff(op client.Operation) bool {
+	return op.Likely && slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Partial })
+}
