@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -37,7 +35,7 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 //
 // If the user named only a server, it is unknown whether that belongs to the cluster of the default file. Dial then
 // first tries that file, and accepts only a certificate of its CA, so that the login cannot reach a stranger. If the
-// handshake fails, it tries again with the built-in example, which has no login.
+// handshake fails, it tries again with the built-in example, which has no login file.
 func Dial[T any](ctx context.Context, g *Flags,
 	connect func(context.Context, *configs.Config, client.Options) (T, error)) (none T, _ error) {
 	if c, o, ok := g.pinnedDefault(); ok {
@@ -146,16 +144,6 @@ const headStart = 100 * time.Millisecond
 // connectAny connects to the first node of c that responds over TCP. It begins with those on this machine, and starts
 // the next attempt when one has failed, or after headStart.
 func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn *client.Client, err error) {
-	var local, others []string
-	for _, n := range c.Nodes {
-		addr := n.Reached().TCP
-		if host, _, _ := net.SplitHostPort(addr); net.ParseIP(host) != nil && doctor.Local(ctx, host) {
-			local = append(local, addr)
-		} else {
-			others = append(others, addr)
-		}
-	}
-
 	type attempt struct {
 		conn *client.Client
 		err  error
@@ -165,7 +153,7 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 	defer cancel()
 	results := make(chan attempt)
 	decided := false
-	untried := append(local, others...)
+	untried := tcpAddrs(ctx, c)
 	canDialNext := func() bool { return !decided && len(untried) > 0 }
 	// Wait for all attempts, so that the connections of the losers are closed.
 	for running := 0; running > 0 || canDialNext(); {
@@ -199,6 +187,20 @@ func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn 
 		}
 	}
 	return conn, err
+}
+
+// tcpAddrs returns the TCP addresses of the nodes of c, those on this machine first.
+func tcpAddrs(ctx context.Context, c *configs.Config) []string {
+	var local, others []string
+	for _, n := range c.Nodes {
+		addr := n.Reached().TCP
+		if host, _, _ := net.SplitHostPort(addr); net.ParseIP(host) != nil && doctor.Local(ctx, host) {
+			local = append(local, addr)
+		} else {
+			others = append(others, addr)
+		}
+	}
+	return append(local, others...)
 }
 
 // requestRoute returns how requests are routed. Single requests are broadcast, so that the user can see each node's
@@ -274,60 +276,4 @@ func (a *App) NodeStatus(ctx context.Context) ([]client.NodeStatus, error) {
 	defer c.Close()
 
 	return c.Status(ctx)
-}
-
-// Session is the connection that the command lines of one dht shell share. It connects on first use, and is safe for
-// concurrent use.
-type Session struct {
-	Flags // the flags that the shell was started with
-
-	// admin is the login that was typed for an earlier line, for later ones that need it. Only the running line uses it.
-	admin *Login
-
-	mu   sync.Mutex     // guards conn
-	conn *client.Client // nil while disconnected
-}
-
-// matches reports whether g selects the same cluster and servers as the session. A nil session matches nothing.
-func (s *Session) matches(g *Flags) bool {
-	return s != nil && s.ConfigFile == g.ConfigFile && s.foundFile == g.foundFile && s.TCP == g.TCP &&
-		slices.Equal(s.servers, g.servers)
-}
-
-// share returns a client that uses the session's connection. The caller must close it.
-func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, error) {
-	s.mu.Lock()
-	conn := s.conn
-	s.mu.Unlock()
-	if conn != nil {
-		return conn.Share(o), nil
-	}
-
-	// Dial without the lock, or Tab and Ctrl-C would wait while the shell connects for its opening message.
-	g := s.Flags
-	g.Bulk = true // a later line may be a bulk command
-	conn, err := g.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// Another goroutine may have connected meanwhile.
-	if s.conn == nil {
-		s.conn = conn
-	} else {
-		_ = conn.Close()
-	}
-	return s.conn.Share(o), nil
-}
-
-// Disconnect closes the connection. The next use reconnects, possibly to another node.
-func (s *Session) Disconnect() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn != nil {
-		_ = s.conn.Close()
-		s.conn = nil
-	}
 }
