@@ -34,6 +34,7 @@ func TestUserMessage(t *testing.T) {
 		&net.OpError{Op: "read", Net: "tcp", Err: os.NewSyscallError("read", syscall.ECONNRESET)}:                  "connection closed by the peer",
 		&net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}:                                          "timed out",
 		&net.OpError{Op: "listen", Net: "tcp", Addr: addr, Err: os.NewSyscallError("bind", syscall.EACCES)}:        "no permission to listen on 127.0.0.1:1",
+		&net.OpError{Op: "dial", Net: "tcp", Addr: addr, Err: os.NewSyscallError("connect", syscall.EACCES)}:       "dial tcp 127.0.0.1:1: connect: permission denied",
 		&net.OpError{Op: "dial", Net: "tcp", Err: &net.DNSError{Name: "nohost", Err: "no such host"}}:              `unknown host "nohost"`,
 		&fs.PathError{Op: "lock", Path: "x/lock", Err: syscall.ENOLCK}:                                             "x/lock is on a file system without locks",
 		&fs.PathError{Op: "mkdir", Path: "x", Err: syscall.EROFS}:                                                  "x is on a read-only disk",
