@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"dht/configs"
 	"dht/events"
 	"dht/nodes/access"
 )
@@ -59,15 +58,4 @@ func (d *dialTracker) accept(from tls.ConnectionState) error {
 		return fmt.Errorf("%w: %s is joining %s already", events.ErrBusy, d.self, node.Name)
 	}
 	return nil
-}
-
-// routeAddrs returns the addresses that a node's NATS server dials. They include its own advertised address, to detect
-// another process that runs as this node. A server that dials itself notices and stops trying.
-func routeAddrs(c *configs.Config, self configs.Node) (list []string) {
-	for _, other := range c.Nodes {
-		if route := other.Reached().Route; route != "" && (other.Name != self.Name || self.Advertise != "") {
-			list = append(list, route)
-		}
-	}
-	return list
 }

@@ -30,14 +30,3 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 
 	return standing.Check(ctx)
 }
-
-// listeningPeers returns the TCP addresses of the other members that have any, by name.
-func (b *addressBook) listeningPeers() map[string][]string {
-	peers := map[string][]string{}
-	for name, location := range b.locations() {
-		if name != b.self.Name && len(location.Addrs) > 0 {
-			peers[name] = location.Addrs
-		}
-	}
-	return peers
-}

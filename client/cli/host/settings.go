@@ -201,11 +201,3 @@ func saveToJournal(j *store.Journal, s settings.Saved) error {
 		return fmt.Errorf("save the settings: %w from %s", events.ErrUnreachable, j.Name())
 	}
 }
-
-// startSettings returns the value of [events.Info.StartSettings].
-func startSettings(c *configs.Config, self configs.Node) map[string]uint32 {
-	if inFile, err := c.Node(self.Name); err == nil {
-		self.Data = inFile.Data // as it was written, not the resolved path
-	}
-	return c.StartSettings(self)
-}
