@@ -172,10 +172,10 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 		return err
 	}
 	env, remove, err := childEnv(a)
+	defer remove()
 	if err != nil {
 		return err
 	}
-	defer remove()
 
 	// running is done as soon as any process exits, which ends the wait for the nodes to be ready. The processes
 	// themselves run under ctx, so the others continue.
@@ -205,16 +205,16 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 }
 
 // childEnv returns the environment for the processes. It puts this binary first on PATH as dht, selects text logs, and
-// passes on the cluster file. remove deletes any temporary files.
+// passes on the cluster file. remove deletes any temporary files, and must be called even after an error.
 func childEnv(a *app.App) (env []string, remove func(), err error) {
+	remove = func() {}
 	self, err := os.Executable()
 	if err != nil {
-		return nil, nil, fmt.Errorf("find this program: %w", err)
+		return nil, remove, fmt.Errorf("find this program: %w", err)
 	}
 
 	// A program with another name, such as a test binary, needs a directory in which it is called dht.
 	dir := filepath.Dir(self)
-	remove = func() {}
 	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
 		if dir, err = os.MkdirTemp("", "dht-up-"); err == nil {
 			remove = func() { _ = os.RemoveAll(dir) }
