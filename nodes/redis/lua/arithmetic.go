@@ -49,12 +49,16 @@ func operator(event string, f func(a, b float64) float64) glua.LGFunction {
 			l.Push(glua.LNumber(f(a, b)))
 			return 1
 		}
+
+		// Only a table's metamethod counts. That of a string is this function itself; see stringOperators.
 		for _, operand := range []glua.LValue{left, right} {
 			if handler := l.GetMetaField(operand, event); handler != glua.LNil && operand.Type() == glua.LTTable {
 				l.Push(callValue(l, handler, left, right))
 				return 1
 			}
 		}
+
+		// Name the operand that is not a number.
 		if leftOK {
 			left = right
 		}
@@ -72,6 +76,7 @@ func stringOperators() map[string]glua.LGFunction {
 		"__mul": operator("__mul", func(a, b float64) float64 { return a * b }),
 		"__div": operator("__div", func(a, b float64) float64 { return a / b }),
 		"__unm": func(l *glua.LState) int {
+			// operator takes two operands, so repeat the only one.
 			l.Push(l.Get(1))
 			return minus(l)
 		},
@@ -94,11 +99,14 @@ func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 // power is x^y. For an integer exponent it rounds once, as C does, whereas math.Pow rounds every partial product.
 func power(x, y float64) float64 {
 	result := math.Pow(x, y)
+	// Keep math.Pow's result if it is exact already, or if the multiplication below does not apply.
 	smallInteger := x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
 	exact := x == 2 || smallInteger
 	if exact || y != math.Trunc(y) || math.Abs(y) > 1<<16 || result == 0 || math.IsInf(result, 0) || math.IsNaN(result) {
 		return result
 	}
+
+	// Exponentiate by squaring, with more bits than a float64 has, and round at the end.
 	const precision = 128
 	product := big.NewFloat(1).SetPrec(precision)
 	square := big.NewFloat(x).SetPrec(precision)
@@ -111,6 +119,7 @@ func power(x, y float64) float64 {
 	if y < 0 {
 		product.Quo(big.NewFloat(1), product)
 	}
+
 	result, _ = product.Float64()
 	return result
 }
@@ -118,6 +127,7 @@ func power(x, y float64) float64 {
 // log10 is exact for powers of ten, unlike math.Log10.
 func log10(x float64) float64 {
 	result := math.Log10(x)
+	// 1e308 is the largest power of ten in a float64.
 	if n := math.Round(result); math.Abs(n) <= 308 && power(10, n) == x {
 		return n
 	}

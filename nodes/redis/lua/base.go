@@ -10,6 +10,9 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
+// This file implements Lua's base library, the operator "..", and the conversions between strings and numbers. To
+// charge is to count steps or memory against the limits of the run; see [budget].
+
 // threadCost is the estimated size of a Lua thread in bytes.
 const threadCost = 32 << 10
 
@@ -32,6 +35,7 @@ func (m *machine) builtins(open glua.LGFunction, library string, names ...string
 	m.lua.Call(1, 1)
 	from := m.lua.Get(-1).(*glua.LTable)
 	m.lua.Pop(1)
+
 	all := map[string]glua.LValue{}
 	for _, name := range names {
 		all[name] = from.RawGetString(name)
@@ -39,6 +43,7 @@ func (m *machine) builtins(open glua.LGFunction, library string, names ...string
 	return all
 }
 
+// openBase returns the global functions. Like the other open methods, it returns the library's name and its fields.
 func (m *machine) openBase() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{
 		"assert": assert, "error": raiseValue, "collectgarbage": returnZero, "gcinfo": returnZero,
@@ -52,8 +57,8 @@ func (m *machine) openBase() (string, map[string]glua.LValue) {
 	return "", all
 }
 
-// newEnv returns the environment of scripts: the globals, and the functions that rewritten code calls. These trust
-// their arguments, so the table must never become a value of a script.
+// newEnv returns the environment of scripts: the globals, and the functions that the [rewriter] makes scripts call.
+// These trust their arguments, so the table must never become a value of a script.
 func (m *machine) newEnv() *glua.LTable {
 	env := m.freeze(m.globals)
 	for name, f := range map[string]glua.LGFunction{
@@ -96,12 +101,14 @@ func (m *machine) baseRawSet(l *glua.LState) int {
 	return 1
 }
 
+// selectArgs implements select. Its results are the last of its arguments, which are on the stack already.
 func selectArgs(l *glua.LState) int {
 	count := l.GetTop() - 1
 	if s, ok := l.Get(1).(glua.LString); ok && strings.HasPrefix(string(s), "#") {
 		l.Push(glua.LNumber(count))
 		return 1
 	}
+
 	from := checkInt(l, 1)
 	if from < 0 {
 		from += count + 1
@@ -112,7 +119,7 @@ func selectArgs(l *glua.LState) int {
 	return max(0, count-from+1)
 }
 
-// pushString returns s as the only result of a library function, which has counted its memory.
+// pushString returns s as the only result of a library function. The caller has already charged for its memory.
 func (m *machine) pushString(l *glua.LState, s string) int {
 	m.budget.trackString(s)
 	l.Push(glua.LString(s))
@@ -153,6 +160,7 @@ func assert(l *glua.LState) int {
 	return l.GetTop()
 }
 
+// raiseValue implements error.
 func raiseValue(l *glua.LState) int {
 	value := l.Get(1)
 	level := optInt(l, 2, 1)
@@ -170,6 +178,7 @@ func (m *machine) loadString(l *glua.LState) int {
 	return m.loadChunk(l, checkString(l, 1), l.OptString(2, "string"))
 }
 
+// load implements load, which calls a function for the pieces of a chunk until it returns none.
 func (m *machine) load(l *glua.LState) int {
 	f := l.CheckFunction(1)
 	name := l.OptString(2, "=(load)")
@@ -185,9 +194,12 @@ func (m *machine) load(l *glua.LState) int {
 		m.budget.chargeBytes(l, len(part))
 		all.WriteString(string(part))
 	}
+
 	return m.loadChunk(l, all.String(), name)
 }
 
+// loadChunk compiles a chunk, and pushes it as a function, or else nil and the error. It charges an estimate in
+// advance, because the compiler itself counts neither memory nor steps.
 func (m *machine) loadChunk(l *glua.LState, chunk, name string) int {
 	m.budget.chargeBytes(l, 100*len(chunk)+len(name)) // an error message repeats the name
 	m.budget.chargeSteps(l, 10*len(chunk))
@@ -201,7 +213,7 @@ func (m *machine) loadChunk(l *glua.LState, chunk, name string) int {
 	return 1
 }
 
-// concat implements a..b..c.
+// concat implements a..b..c. It charges for the result before it allocates it.
 func (m *machine) concat(l *glua.LState) int {
 	const numberSize = 24 // at most
 	n := l.GetTop()
@@ -216,6 +228,7 @@ func (m *machine) concat(l *glua.LState) int {
 			size += numberSize
 		}
 	}
+
 	m.budget.chargeBytes(l, size+stringCost)
 	var joined strings.Builder
 	joined.Grow(size)
@@ -236,6 +249,7 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 			right = glua.LString(joined)
 			continue
 		}
+
 		join := l.GetMetaField(left, "__concat")
 		if join == glua.LNil {
 			join = l.GetMetaField(right, "__concat")
@@ -249,6 +263,7 @@ func (m *machine) concatPairs(l *glua.LState, n int) int {
 		}
 		right = callValue(l, join, left, right)
 	}
+
 	l.Push(right)
 	return 1
 }
@@ -260,6 +275,7 @@ func isStringOrNumber(v glua.LValue) bool {
 // appendString appends a string, or a number in Lua's format.
 func appendString(dst []byte, v glua.LValue) []byte {
 	if n, ok := v.(glua.LNumber); ok {
+		// Lua 5.1 prints numbers with "%.14g".
 		return appendNumber(dst, float64(n), 14)
 	}
 	return append(dst, v.(glua.LString)...)
@@ -283,6 +299,7 @@ func checkString(l *glua.LState, n int) string {
 // appendNumber formats n like C's "%.14g" or "%.17g".
 func appendNumber(dst []byte, n float64, digits int) []byte {
 	switch {
+	// An integer is printed in full. Negative zero is left out, because int64 would lose its sign.
 	case n == math.Trunc(n) && math.Abs(n) < 1e14 && (n != 0 || !math.Signbit(n)):
 		return strconv.AppendInt(dst, int64(n), 10)
 	case math.IsInf(n, 1):
@@ -308,6 +325,7 @@ func toString(l *glua.LState) int {
 	return 1
 }
 
+// toNumber implements tonumber. In a base other than 10, it reads only integers.
 func toNumber(l *glua.LState) int {
 	v := l.CheckAny(1)
 	base := optInt(l, 2, 10)
@@ -319,9 +337,11 @@ func toNumber(l *glua.LState) int {
 		if base == 16 {
 			digits = strings.TrimPrefix(digits, "0x")
 		}
+
 		if base < 2 || base > 36 {
 			l.ArgError(2, "base out of range")
 		}
+
 		if n, err := strconv.ParseUint(digits, base, 64); err == nil || errors.Is(err, strconv.ErrRange) {
 			if negative && err == nil {
 				n = -n // wraps around, like C's strtoul
@@ -332,6 +352,7 @@ func toNumber(l *glua.LState) int {
 		l.Push(glua.LNil)
 		return 1
 	}
+
 	if n, ok := asNumber(v); ok {
 		l.Push(glua.LNumber(n))
 	} else {
@@ -344,12 +365,15 @@ func toNumber(l *glua.LState) int {
 func parseNumber(s string) (float64, bool) {
 	s = strings.Trim(s, " \t\n\v\f\r")
 	digits := strings.TrimLeft(s, "+-")
+	// Go accepts underscores in some numbers, and C does not.
 	if len(s)-len(digits) > 1 || strings.Contains(s, "_") {
 		return 0, false
 	}
 	if len(digits) > 2 && digits[0] == '0' && digits[1]|0x20 == 'x' && !strings.ContainsAny(digits, "pP") {
 		s += "p0" // Go requires the exponent of a hexadecimal number
 	}
+
+	// Like strtod, return an infinity for a number that is out of range.
 	n, err := strconv.ParseFloat(s, 64)
 	return n, err == nil || math.IsInf(n, 0)
 }

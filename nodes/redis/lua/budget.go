@@ -12,7 +12,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// limits are the resources that one run may use.
+// limits are the resources that one run, an execution of a script, may use. A step is one instruction of the
+// interpreter, or a comparable amount of work in a library function.
 type limits struct {
 	maxSteps, maxBytes int
 	timeout            time.Duration
@@ -50,6 +51,8 @@ func (b *budget) begin() {
 	b.steps = b.maxSteps
 	b.bytes = b.maxBytes
 	b.err = nil
+
+	// Reuse the timer of the previous run, unless it has fired; see end.
 	if b.timer != nil {
 		b.timer.Reset(b.timeout)
 		return
@@ -141,6 +144,7 @@ func (b *budget) trackString(s string) {
 	}
 }
 
+// track notes that bytes are freed with object. It does nothing during the first quarter of the limit; see [budget].
 func (b *budget) track(object *byte, bytes int) {
 	if b.tracked == nil {
 		if b.bytes > b.maxBytes-b.maxBytes/4 {

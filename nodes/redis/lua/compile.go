@@ -40,6 +40,7 @@ func Compile(text []byte) (*Script, error) {
 	if len(text) > MaxText {
 		return nil, fmt.Errorf("a script is at most %d bytes long, this one %d", MaxText, len(text))
 	}
+
 	s := &Script{SHA: Name(text), Text: text}
 	if bytes.HasPrefix(text, []byte("#!")) {
 		line, _, _ := bytes.Cut(text, []byte("\n"))
@@ -48,6 +49,7 @@ func Compile(text []byte) (*Script, error) {
 		}
 		text = text[len(line):] // keep the newline, to preserve line numbers
 	}
+
 	var err error
 	s.code, err = compile(string(text), chunkName, math.MaxInt)
 	if err != nil {
@@ -75,6 +77,7 @@ func (s *Script) parseShebang(line string) error {
 			switch flag {
 			case "no-writes":
 				s.ReadOnly = true
+			// These flags are accepted, and have no effect.
 			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
 			default:
 				return replyError("Unexpected flag in script shebang: " + flag)
@@ -93,9 +96,13 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 			err = fmt.Errorf("%s: %v", name, r)
 		}
 	}()
+	// Precompiled Lua begins with ESC.
 	if strings.HasPrefix(text, "\x1b") {
 		return nil, errors.New("bytecode is not loaded")
 	}
+
+	// If the text does not parse, try again with "goto" replaced by a name that contains the hash of the text, and so
+	// does not occur in it. The rewriter changes it back in strings.
 	chunk, err := parse.Parse(strings.NewReader(text), name)
 	var r rewriter
 	if err != nil && strings.Contains(text, "goto") { // a keyword in gopher-lua, but a name in Lua 5.1
@@ -106,6 +113,7 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 			r.gotoAlias = alias
 		}
 	}
+
 	if parseErr := (*parse.Error)(nil); errors.As(err, &parseErr) {
 		near := parseErr.Token
 		if parseErr.Pos.Line == parse.EOF {
@@ -116,6 +124,7 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 	if err != nil {
 		return nil, err
 	}
+
 	chunk = r.chunk(chunk)
 	if n := int64(r.constants); n*n/32 > int64(maxSteps) { // the compiler searches its constants linearly
 		return nil, fmt.Errorf("%s: chunk has too many constants", name)

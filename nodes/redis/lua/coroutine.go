@@ -40,6 +40,7 @@ func (m *machine) checkCoroutine(l *glua.LState) *glua.LState {
 	return thread
 }
 
+// create implements coroutine.create. The function starts at the first resume.
 func (m *machine) create(l *glua.LState) int {
 	f := l.CheckFunction(1)
 	thread := m.newThread(l)
@@ -50,6 +51,7 @@ func (m *machine) create(l *glua.LState) int {
 		co.err = thread.PCall(push(thread, co.values), glua.MultRet, nil)
 		co.values = arguments(thread, 1)
 	})
+
 	m.coroutines[thread] = co
 	l.Push(thread)
 	return 1
@@ -75,12 +77,15 @@ func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []
 	if co.status != "suspended" {
 		return []glua.LValue{glua.LString("cannot resume " + co.status + " coroutine")}, false
 	}
+
+	// In Lua, a coroutine that has resumed another one has the status "normal".
 	if caller != nil {
 		m.coroutines[caller].status = "normal"
 	}
 	co.status = "running"
 	co.values = args
 	m.current = thread
+
 	_, yielded := co.resume()
 	co.status = "suspended"
 	m.current = caller
@@ -90,6 +95,8 @@ func (m *machine) resume(l, thread *glua.LState, args []glua.LValue) (results []
 	if caller != nil {
 		m.coroutines[caller].status = "running"
 	}
+
+	// A script must not be able to catch the error of an exceeded limit.
 	m.budget.check(l)
 	if co.err != nil {
 		return []glua.LValue{m.errorValue(l, co.err)}, false
@@ -104,6 +111,7 @@ func (m *machine) yield(l *glua.LState) int {
 		return 0
 	}
 	co.values = arguments(l, 1)
+	// yield returns false once stopCoroutines has run. The error unwinds the coroutine, so that its goroutine ends.
 	if !co.yield(struct{}{}) {
 		l.Error(glua.LString("the script has ended"), 0)
 	}

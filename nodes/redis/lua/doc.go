@@ -12,5 +12,10 @@
 // rewritten before it is compiled, and the libraries are implemented here. TestDo_MatchesRedis compares the result
 // with redis-server on generated programs.
 //
+// Read machine.go first, then budget.go for the limits, and rewrite.go for the changes to a script. Most other files
+// implement one library each. Their functions follow gopher-lua's convention: they take the arguments from the Lua
+// stack, push the results, and return the number of results. RaiseError, ArgError and Error panic, so they do not
+// return.
+//
 // docs/reference/redis.md lists the differences that remain.
 package lua

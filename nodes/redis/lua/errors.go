@@ -21,6 +21,7 @@ func (m *machine) raise(l *glua.LState, text string) {
 	l.Error(m.commandError(l, text), 0)
 }
 
+// linePattern finds the script's line number in a stack trace.
 var linePattern = regexp.MustCompile(chunkName + `:(\d+)`)
 
 // errorMessage returns the error reply for an error that ended a script.
@@ -36,6 +37,7 @@ func errorMessage(err error, sha string) string {
 			text = "ERR nil"
 		}
 	}
+
 	at := linePattern.FindStringSubmatch(trace)
 	if at == nil {
 		return text + " script: " + sha
@@ -44,6 +46,7 @@ func errorMessage(err error, sha string) string {
 	return text + " script: " + sha + ", on @" + chunkName + ":" + at[1] + "."
 }
 
+// These match the messages of gopher-lua that rewordError translates.
 var (
 	operationPattern = regexp.MustCompile(`cannot perform \S+ operation between (\S+) and (\S+)`)
 	indexPattern     = regexp.MustCompile(`attempt to index a non-table object\((\S+)\) with key '(.*)'`)
@@ -56,6 +59,7 @@ func rewordError(text string) string {
 	if len(text) > maxReworded {
 		return text
 	}
+
 	if at := operationPattern.FindStringSubmatch(text); at != nil {
 		invalid := at[1]
 		if invalid == "number" {
@@ -63,6 +67,7 @@ func rewordError(text string) string {
 		}
 		text = strings.Replace(text, at[0], "attempt to perform arithmetic on a "+invalid+" value", 1)
 	}
+
 	text = strings.Replace(text, "__unm undefined", "attempt to perform arithmetic on a non-numeric value", 1)
 	text = indexPattern.ReplaceAllString(text, "attempt to index a $1 value (by '$2')")
 	text = strings.Replace(text, "attempt to call a non-function object",

@@ -8,7 +8,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// format implements string.format.
+// format implements string.format. It charges the [budget] after each directive, so that a result that is too long
+// stops the run early.
 func (m *machine) format(l *glua.LState) int {
 	layout := checkString(l, 1)
 	next := 1
@@ -24,6 +25,8 @@ func (m *machine) format(l *glua.LState) int {
 			out = append(out, '%')
 			continue
 		}
+
+		// Find the verb, which follows the flags, the width and the precision, and its argument.
 		end := i
 		for end < len(layout) && strings.IndexByte("-+ #0123456789.", layout[end]) >= 0 {
 			end++
@@ -35,6 +38,8 @@ func (m *machine) format(l *glua.LState) int {
 		if next > l.GetTop() {
 			l.ArgError(next, "no value")
 		}
+
+		// Check that the longest possible result fits before building it. The actual size is charged below.
 		if layout[end] == 'q' { // a byte may become four
 			longest := 4 * min(len(checkString(l, next)), m.budget.maxBytes)
 			m.budget.chargeBytes(l, longest)
@@ -45,6 +50,7 @@ func (m *machine) format(l *glua.LState) int {
 		i = end
 		counted = len(out)
 	}
+
 	m.budget.chargeBytes(l, len(out)-counted)
 	return m.pushString(l, string(out))
 }
@@ -52,14 +58,17 @@ func (m *machine) format(l *glua.LState) int {
 // appendFormat appends argument n, formatted by verb. flags is the text between the % and the verb.
 func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []byte {
 	width, digits, precise := strings.Cut(strings.TrimLeft(flags, "-+ #0"), ".")
+	// As in Lua, the width and the precision have at most two digits.
 	if len(width) > 2 || len(digits) > 2 || strings.ContainsAny(width+digits, "-+ #.") {
 		l.RaiseError("invalid format (width or precision too long)")
 	}
+
 	switch verb {
 	case 'c':
 		return pad(out, []byte{byte(checkInt(l, n))}, width, flags)
 	case 'd', 'i':
 		i := truncated(checkNumber(l, n))
+		// With a precision of 0, C prints no digits for the number 0.
 		if sign := strings.IndexAny(flags, "+ "); i == 0 && sign >= 0 && precise && strings.Trim(digits, "0") == "" {
 			return pad(out, []byte{flags[sign]}, width, flags) // Go would omit the sign too
 		}
@@ -68,9 +77,11 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 		return appendUnsigned(out, flags, verb, checkNumber(l, n))
 	case 'e', 'E', 'f', 'g', 'G':
 		f := checkNumber(l, n)
+		// Go spells these +Inf and NaN.
 		if math.IsInf(f, 0) || math.IsNaN(f) {
 			return pad(out, appendNumber(nil, f, 14), width, flags)
 		}
+		// C's default precision is 6, whereas Go's %g prints as many digits as the number needs.
 		if !precise {
 			flags += ".6"
 		}
@@ -81,6 +92,7 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 		s := []byte(checkString(l, n))
 		if precise {
 			precision := 0
+			// Without digits, the precision stays 0.
 			_, _ = fmt.Sscan(digits, &precision)
 			s = s[:min(precision, len(s))]
 		}
@@ -93,10 +105,12 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 // appendUnsigned formats f by one of C's verbs for unsigned integers, which never print a sign.
 func appendUnsigned(out []byte, flags string, verb byte, f float64) []byte {
 	u := uint64(truncated(f))
+	// These numbers fit only an unsigned integer.
 	if f >= 1<<63 && f < 1<<64 {
 		u = uint64(f)
 	}
 	flags = strings.NewReplacer("+", "", " ", "").Replace(flags)
+	// C prints no prefix such as 0x for zero.
 	if u == 0 {
 		flags = strings.ReplaceAll(flags, "#", "")
 	}
@@ -109,6 +123,7 @@ func appendUnsigned(out []byte, flags string, verb byte, f float64) []byte {
 // pad appends s, padded with spaces on the left, or on the right if flags contains "-".
 func pad(out, s []byte, width, flags string) []byte {
 	size := 0
+	// Without a width, size stays 0.
 	_, _ = fmt.Sscan(width, &size)
 	spaces := strings.Repeat(" ", max(0, size-len(s)))
 	if strings.Contains(flags, "-") {

@@ -11,6 +11,7 @@ import (
 // maxJSONDepth limits the nesting of arrays and objects.
 const maxJSONDepth = 1000
 
+// openJSON returns the library cjson. Its limits and error messages are those of lua-cjson, which Redis embeds.
 func (m *machine) openJSON() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{"encode": m.encodeJSON, "decode": m.decodeJSON})
 	all["null"] = m.null
@@ -29,6 +30,7 @@ func (m *machine) encodeJSON(l *glua.LState) int {
 	return m.pushString(l, string(e.out))
 }
 
+// jsonEncoder implements cjson.encode. It charges the run's [budget] while its output grows.
 type jsonEncoder struct {
 	m       *machine
 	l       *glua.LState
@@ -41,6 +43,7 @@ func (e *jsonEncoder) charge() {
 	e.charged = len(e.out)
 }
 
+// chargeIfDue charges once for every 64 KiB of output, so that it is cheap enough to call for each byte.
 func (e *jsonEncoder) chargeIfDue() {
 	if len(e.out)-e.charged > 1<<16 {
 		e.charge()
@@ -50,6 +53,7 @@ func (e *jsonEncoder) chargeIfDue() {
 func (e *jsonEncoder) value(v glua.LValue, depth int) {
 	e.m.budget.chargeSteps(e.l, 1)
 	e.chargeIfDue()
+
 	switch v := v.(type) {
 	case glua.LString:
 		e.string(string(v))
@@ -62,6 +66,7 @@ func (e *jsonEncoder) value(v glua.LValue, depth int) {
 		if depth > maxJSONDepth {
 			e.l.RaiseError("Cannot serialise, excessive nesting (%d)", depth)
 		}
+		// An empty table is encoded as an object.
 		if n := e.arrayLength(v); n > 0 {
 			e.array(v, n, depth)
 		} else {
@@ -84,6 +89,7 @@ func (e *jsonEncoder) number(f float64) {
 
 // arrayLength returns the length of t as a JSON array, or 0 if t must be encoded as an object.
 func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
+	// Like cjson, refuse an array of which more than half would be null, unless it has at most 10 elements.
 	const dense, alwaysTaken = 2, 10
 	maxIndex := 0
 	n := 0
@@ -95,6 +101,7 @@ func (e *jsonEncoder) arrayLength(t *glua.LTable) int {
 		maxIndex = max(maxIndex, int(min(i, math.MaxInt32)))
 		n++
 	}
+
 	if maxIndex > dense*n && maxIndex > alwaysTaken {
 		e.l.RaiseError("Cannot serialise table: excessively sparse array")
 	}

@@ -9,6 +9,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
+// decodeJSON implements cjson.decode.
 func (m *machine) decodeJSON(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		l.ArgError(1, "expected 1 argument")
@@ -38,6 +39,8 @@ const (
 	jsonBad       = "invalid token"
 )
 
+// jsonDecoder is a recursive-descent parser that builds Lua values, and charges the run's [budget] for them. scalar is
+// the value of the current token, if that is a string, a number, a boolean or null.
 type jsonDecoder struct {
 	m    *machine
 	l    *glua.LState
@@ -86,6 +89,7 @@ func (d *jsonDecoder) array(t *glua.LTable, depth int) glua.LValue {
 		return t
 	}
 	for i := 1; ; i++ {
+		// This is an estimate in bytes, as is the charge for a field of an object.
 		d.m.budget.chargeTable(d.l, t, 32)
 		t.RawSetInt(i, d.value(depth))
 		d.next()
@@ -125,12 +129,14 @@ func (d *jsonDecoder) next() {
 	for d.pos < len(d.text) && strings.IndexByte(" \t\r\n", d.text[d.pos]) >= 0 {
 		d.pos++
 	}
+
 	d.start = d.pos
 	d.scalar = glua.LNil
 	if d.pos == len(d.text) {
 		d.kind = jsonEnd
 		return
 	}
+
 	const marks = "[]{},:"
 	c := d.text[d.pos]
 	if i := strings.IndexByte(marks, c); i >= 0 {
@@ -142,6 +148,7 @@ func (d *jsonDecoder) next() {
 		d.readString()
 		return
 	}
+
 	switch rest := d.text[d.pos:]; {
 	case strings.HasPrefix(rest, "true"):
 		d.kind = jsonBool
@@ -166,6 +173,8 @@ func (d *jsonDecoder) readNumber() {
 	for end < len(d.text) && strings.IndexByte("+-.0123456789abcdefABCDEFxXinftyINFTY", d.text[end]) >= 0 {
 		end++
 	}
+
+	// Shorten the candidate until it parses. That takes quadratic time, so the loop checks the timer.
 	for ; end > d.pos; end-- {
 		d.m.budget.check(d.l)
 		if n, ok := parseNumber(d.text[d.pos:end]); ok && d.text[d.pos] != '+' {
@@ -178,7 +187,9 @@ func (d *jsonDecoder) readNumber() {
 	d.kind = jsonBad
 }
 
+// readString reads the string token that begins at d.pos. For an invalid one, it sets d.kind to the error.
 func (d *jsonDecoder) readString() {
+	// A string without escapes shares the memory of the input, so it is not charged.
 	rest := d.text[d.pos+1:]
 	if end := strings.IndexAny(rest, `"\`); end >= 0 && rest[end] == '"' {
 		d.kind = jsonString
@@ -186,6 +197,7 @@ func (d *jsonDecoder) readString() {
 		d.pos += end + 2
 		return
 	}
+
 	var out []byte
 	for d.pos++; ; {
 		if d.pos >= len(d.text) {
@@ -206,6 +218,8 @@ func (d *jsonDecoder) readString() {
 			d.pos++
 			continue
 		}
+
+		// An error is reported at the backslash.
 		d.start = d.pos
 		plain := ""
 		if d.pos+1 < len(d.text) {
@@ -251,6 +265,7 @@ func (d *jsonDecoder) unicode() (r rune, size int) {
 		}
 		return rune(n)
 	}
+
 	r = unit(d.pos)
 	if !utf16.IsSurrogate(r) {
 		if r < 0 {

@@ -32,6 +32,7 @@ type Machines struct {
 // NewMachines returns a pool that stops each run after timeout.
 func NewMachines(timeout time.Duration) *Machines {
 	n := max(2, runtime.GOMAXPROCS(0))
+	// A run may take 10 million steps and 64 MiB.
 	all := &Machines{make(chan *machine, n), limits{10_000_000, 64 << 20, timeout}}
 	for range n {
 		all.free <- nil
@@ -48,7 +49,8 @@ func (all *Machines) Do(s *Script, r *Run) error {
 		m = newMachine(all.limits)
 	}
 	err := m.do(s, r)
-	if err != nil { // it may hold much memory
+	// A script that exceeded a limit may have left much memory behind, so its interpreter is replaced.
+	if err != nil {
 		m.lua.Close()
 		m = nil
 	}
@@ -56,7 +58,8 @@ func (all *Machines) Do(s *Script, r *Run) error {
 	return err
 }
 
-// machine is a Lua state that runs scripts one at a time.
+// machine is a Lua state that runs scripts one at a time. Scripts see its globals and libraries only through read-only
+// views; see freeze.
 type machine struct {
 	lua    *glua.LState
 	budget budget
@@ -67,8 +70,8 @@ type machine struct {
 	env      *glua.LTable                  // the read-only view of globals that scripts use
 	frozen   map[*glua.LTable]*glua.LTable // read-only tables, and the tables that hold their fields
 	null     *glua.LUserData               // cjson.null
-	random   uint64
-	replyBuf []byte // reused for the replies to commands
+	random   uint64                        // the state of math.random
+	replyBuf []byte                        // reused for the replies to commands
 
 	threads   []*glua.LState // idle threads for protected calls, see protect
 	protected int            // protected calls in progress
@@ -77,6 +80,7 @@ type machine struct {
 	current    *glua.LState                // the running coroutine, or nil
 }
 
+// The initial and the largest size of a thread's value stack, which gopher-lua calls its registry.
 const (
 	initialRegisters = 1 << 10
 	maxRegisters     = 1 << 18
@@ -88,6 +92,8 @@ func newMachine(allowed limits) *machine {
 	m.lua = glua.NewState(glua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, MinimizeStackMemory: true,
 		RegistrySize: initialRegisters, RegistryMaxSize: maxRegisters, RegistryGrowStep: initialRegisters})
 	m.null = m.lua.NewUserData()
+
+	// Open the libraries. The base library has no name, and its functions become globals.
 	m.globals = m.lua.NewTable()
 	for _, open := range []func() (name string, functions map[string]glua.LValue){m.openBase, m.openTable, m.openMath,
 		m.openCoroutine, m.openString, m.openBit, m.openJSON, m.openPack, m.openRedis} {
@@ -101,10 +107,13 @@ func newMachine(allowed limits) *machine {
 			library.RawSetString(name, f)
 		}
 	}
+
+	// As in Redis, reading an undefined global is an error.
 	unknown := m.lua.NewTable()
 	unknown.RawSetString("__index", m.lua.NewFunction(noGlobal))
 	m.globals.Metatable = unknown
 	m.env = m.newEnv()
+	// _G needs a view of its own, because m.env also holds the functions that rewritten code calls; see newEnv.
 	m.globals.RawSetString("_G", m.freeze(m.globals))
 	m.lua.SetContext(&m.budget)
 	return m
@@ -115,7 +124,8 @@ func noGlobal(l *glua.LState) int {
 	return 0
 }
 
-// freeze returns a read-only view of t.
+// freeze returns a read-only view of t. The view is an empty table, so every access to it goes to its metamethods.
+// Functions that bypass metamethods must get their table from writable or readable.
 func (m *machine) freeze(t *glua.LTable) *glua.LTable {
 	cover := m.lua.NewTable()
 	meta := m.lua.NewTable()
@@ -124,6 +134,7 @@ func (m *machine) freeze(t *glua.LTable) *glua.LTable {
 		l.RaiseError(readOnly)
 		return 0
 	}))
+	// This hides the metatable, through which a script could reach t.
 	meta.RawSetString("__metatable", glua.LFalse)
 	cover.Metatable = meta
 	m.frozen[cover] = t
@@ -150,26 +161,33 @@ func (m *machine) readable(l *glua.LState, n int) *glua.LTable {
 	return t
 }
 
+// do runs one script. For its result, see [Machines.Do].
 func (m *machine) do(s *Script, r *Run) error {
 	m.budget.begin()
 	defer m.budget.end()
+
 	m.run = &Run{Keys: r.Keys, Args: r.Args, ReadOnly: r.ReadOnly || s.ReadOnly, Call: r.Call}
 	m.proto = 2
 	m.random = rand.Uint64()
 	m.globals.RawSetString("KEYS", m.stringArray(r.Keys))
 	m.globals.RawSetString("ARGV", m.stringArray(r.Args))
+
+	// Run the script, and write its result.
 	begun := len(r.Out.Buf)
 	m.lua.Push(m.function(s.code))
 	err := m.lua.PCall(0, 1, nil)
 	if err == nil {
 		err = m.reply(r.Out, m.lua.Get(-1))
 	}
+
 	m.stopCoroutines()
 	m.run = nil
 	m.lua.SetTop(0)
 	if err == nil {
 		return nil
 	}
+
+	// Discard what was written of the result. An exceeded limit is reported to the caller instead of the client.
 	r.Out.Buf = r.Out.Buf[:begun]
 	if m.budget.err == nil {
 		r.Out.Error(errorMessage(err, s.SHA))

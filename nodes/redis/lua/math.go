@@ -13,6 +13,7 @@ func (m *machine) openMath() (string, map[string]glua.LValue) {
 		"random": m.rand, "randomseed": m.seed, "frexp": frexp, "modf": modf,
 		"max": extreme(func(a, b float64) bool { return a > b }), "min": extreme(func(a, b float64) bool { return a < b }),
 	}
+
 	for name, f := range map[string]func(float64) float64{
 		"abs": math.Abs, "acos": math.Acos, "asin": math.Asin, "atan": math.Atan, "ceil": math.Ceil, "cos": math.Cos,
 		"cosh": math.Cosh, "exp": math.Exp, "floor": math.Floor, "log": math.Log, "log10": log10, "sin": math.Sin,
@@ -22,12 +23,14 @@ func (m *machine) openMath() (string, map[string]glua.LValue) {
 	} {
 		functions[name] = func(l *glua.LState) int { return pushNumbers(l, f(checkNumber(l, 1))) }
 	}
+
 	for name, f := range map[string]func(a, b float64) float64{
 		"atan2": math.Atan2, "fmod": math.Mod, "mod": math.Mod, "pow": power,
 		"ldexp": func(a, b float64) float64 { return math.Ldexp(a, int(b)) },
 	} {
 		functions[name] = func(l *glua.LState) int { return pushNumbers(l, f(checkNumber(l, 1), checkNumber(l, 2))) }
 	}
+
 	all := m.library(functions)
 	all["huge"] = glua.LNumber(math.Inf(1))
 	all["pi"] = glua.LNumber(math.Pi)
@@ -67,7 +70,8 @@ func extreme(beats func(a, b float64) bool) glua.LGFunction {
 	}
 }
 
-// nextRandom returns the next number of Redis's generator, which is below 2^31. The seed determines the sequence.
+// nextRandom returns the next number of Redis's generator, which is below 2^31. The seed determines the sequence. The
+// constants here and in seed are those of lrand48 and srand48 in POSIX.
 func (m *machine) nextRandom() float64 {
 	m.random = (m.random*0x5DEECE66D + 0xB) & (1<<48 - 1)
 	return float64(m.random >> 17)
@@ -78,7 +82,9 @@ func (m *machine) seed(l *glua.LState) int {
 	return 0
 }
 
+// rand implements math.random.
 func (m *machine) rand(l *glua.LState) int {
+	// Scale to [0, 1) as Redis does, so that the same seed gives the same numbers.
 	r := math.Mod(m.nextRandom(), 1<<31-1) / (1<<31 - 1)
 	from := 1
 	to := 0
@@ -94,13 +100,16 @@ func (m *machine) rand(l *glua.LState) int {
 	default:
 		l.RaiseError("wrong number of arguments")
 	}
+
 	if from > to {
 		l.ArgError(l.GetTop(), "interval is empty")
 	}
 	return pushNumbers(l, math.Floor(r*(float64(to)-float64(from)+1))+float64(from))
 }
 
+// openBit returns the library bit (LuaBitOp), whose operations work on signed 32-bit integers.
 func (m *machine) openBit() (string, map[string]glua.LValue) {
+	// fold combines any number of arguments with f.
 	fold := func(f func(a, b int32) int32) glua.LGFunction {
 		return func(l *glua.LState) int {
 			n := checkBits(l, 1)
@@ -111,12 +120,15 @@ func (m *machine) openBit() (string, map[string]glua.LValue) {
 			return 1
 		}
 	}
+
+	// shift uses only the lowest five bits of the count.
 	shift := func(f func(a int32, by int) int32) glua.LGFunction {
 		return func(l *glua.LState) int {
 			l.Push(glua.LNumber(f(checkBits(l, 1), int(checkBits(l, 2)&31))))
 			return 1
 		}
 	}
+
 	return "bit", m.library(map[string]glua.LGFunction{
 		"tobit":   fold(func(a, _ int32) int32 { return a }),
 		"band":    fold(func(a, b int32) int32 { return a & b }),
@@ -145,6 +157,7 @@ func checkBits(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }
 
+// toHex implements bit.tohex. A negative number of digits selects upper case.
 func toHex(l *glua.LState) int {
 	value := uint32(checkBits(l, 1))
 	digits := 8
@@ -156,6 +169,7 @@ func toHex(l *glua.LState) int {
 			letters = "0123456789ABCDEF"
 		}
 	}
+
 	digits = min(digits, 8)
 	hex := make([]byte, max(digits, 0))
 	for i := len(hex) - 1; i >= 0; i-- {

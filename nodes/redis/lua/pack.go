@@ -7,6 +7,15 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
+// This file implements the library cmsgpack. The hexadecimal constants are the type bytes of MessagePack, with which
+// each value begins:
+//
+//   - 0x00 to 0x7f, 0xe0 to 0xff: a small integer, which is the byte itself
+//   - 0x80, 0x90, 0xa0: a short map, array or string, with its length in the low bits
+//   - 0xc0: nil; 0xc2, 0xc3: false and true; 0xc4 to 0xc6: binary data
+//   - 0xca, 0xcb: floats; 0xcc to 0xcf: unsigned integers; 0xd0 to 0xd3: signed integers
+//   - 0xd9 to 0xdb: longer strings; 0xdc, 0xdd: longer arrays; 0xde, 0xdf: longer maps
+
 // maxPackDepth limits the nesting of MessagePack tables. Deeper ones are packed as nil, as in Redis.
 const maxPackDepth = 16
 
@@ -29,6 +38,8 @@ func (m *machine) pack(l *glua.LState) int {
 	return m.pushString(l, string(out))
 }
 
+// appendPacked appends v, or nil if MessagePack has no type for it. It charges the run's [budget] for the longest
+// possible encoding: a string has a header of up to 5 bytes, and a number takes up to 9.
 func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth int) []byte {
 	m.budget.chargeSteps(l, 1)
 	switch v := v.(type) {
@@ -73,6 +84,7 @@ func appendSize(out []byte, n int, short byte, limit int, long byte) []byte {
 	return binary.BigEndian.AppendUint32(append(out, long+1), uint32(n))
 }
 
+// packNumber appends f in the shortest form that represents it exactly.
 func packNumber(out []byte, f float64) []byte {
 	if f != math.Trunc(f) || math.Abs(f) >= 1<<63 {
 		if float64(float32(f)) == f {
@@ -80,6 +92,7 @@ func packNumber(out []byte, f float64) []byte {
 		}
 		return binary.BigEndian.AppendUint64(append(out, 0xcb), math.Float64bits(f))
 	}
+
 	switch n := int64(f); {
 	case n >= -32 && n < 128:
 		return append(out, byte(n))
@@ -114,6 +127,7 @@ func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth in
 		n++
 	}
 	m.budget.chargeSteps(l, n)
+
 	if list && limit == glua.LNumber(n) {
 		out = appendSize(out, n, 0x90, 15, 0xdc)
 		for i := range n {
@@ -121,6 +135,7 @@ func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth in
 		}
 		return out
 	}
+
 	out = appendSize(out, n, 0x80, 15, 0xde)
 	for key, v := range eachField(t) {
 		out = m.appendPacked(l, m.appendPacked(l, out, key, depth), v, depth)
@@ -147,12 +162,14 @@ func (m *machine) unpack(l *glua.LState, limit, from int, withOffset bool) int {
 	if from < 0 || from > len(data) {
 		l.RaiseError("Start offset %d greater than input length %d.", from, len(data))
 	}
+
 	u := unpacker{m: m, l: l, data: data[from:]}
 	values := []glua.LValue{}
 	for len(u.data) > 0 && len(values) < limit {
 		m.budget.chargeBytes(l, 2*itemCost) // here and on the stack
 		values = append(values, u.value(0))
 	}
+
 	n := 0
 	if withOffset {
 		at := glua.LNumber(-1)
@@ -168,6 +185,7 @@ func (m *machine) unpack(l *glua.LState, limit, from int, withOffset bool) int {
 	return n + len(values)
 }
 
+// unpacker decodes MessagePack. data is the input that it has not read yet.
 type unpacker struct {
 	m    *machine
 	l    *glua.LState
@@ -191,11 +209,13 @@ func (u *unpacker) uint(size int) (n uint64) {
 	return n
 }
 
+// value decodes one value. Within a range of type bytes, each next one doubles the size of the number or length.
 func (u *unpacker) value(depth int) glua.LValue {
 	u.m.budget.chargeSteps(u.l, 1)
 	if depth > maxJSONDepth {
 		u.l.RaiseError("Bad data format in input.")
 	}
+
 	switch c := byte(u.uint(1)); {
 	case c < 0x80 || c >= 0xe0:
 		return glua.LNumber(int8(c))
@@ -218,6 +238,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 	case c >= 0xcc && c <= 0xcf:
 		return glua.LNumber(u.uint(1 << (c - 0xcc)))
 	case c >= 0xd0 && c <= 0xd3:
+		// Shift left and back to extend the sign.
 		bytes := 1 << (c - 0xd0)
 		free := 64 - 8*bytes
 		return glua.LNumber(int64(u.uint(bytes)<<free) >> free)
@@ -230,6 +251,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 	return nil
 }
 
+// table decodes n elements of an array, or n pairs of a map if pairs is set.
 func (u *unpacker) table(n int, pairs bool, depth int) glua.LValue {
 	t := u.l.CreateTable(0, 0)
 	u.m.budget.chargeTable(u.l, t, tableCost)
@@ -238,6 +260,7 @@ func (u *unpacker) table(n int, pairs bool, depth int) glua.LValue {
 		if pairs {
 			key = u.value(depth + 1)
 		}
+		// Neither nil nor NaN can be the key of a Lua table.
 		if key == glua.LNil {
 			u.l.RaiseError("Bad data format in input.")
 		}

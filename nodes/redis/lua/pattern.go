@@ -4,8 +4,11 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// matcher matches Lua patterns, with the semantics of Lua's string library. It charges its steps to the budget,
-// because some patterns take exponential time.
+// matcher matches Lua patterns by backtracking, with the semantics of Lua's string library. It charges its steps to the
+// run's [budget], because some patterns take exponential time.
+//
+// In its methods, s is an offset in the text and p one in the pattern. The pattern from p to end is a class, which
+// matches a single character: a literal, ".", an escape such as "%a", or a set in brackets.
 type matcher struct {
 	l         *glua.LState
 	budget    *budget
@@ -13,7 +16,7 @@ type matcher struct {
 	pattern   string
 	captures  [maxCaptures]capture
 	n         int // number of captures
-	depth     int
+	depth     int // of the recursion in match
 	remaining int // steps already charged
 }
 
@@ -35,6 +38,7 @@ func (m *machine) matcher(l *glua.LState, text, pattern string) *matcher {
 func (m *matcher) step() {
 	m.budget.check(m.l)
 	m.remaining--
+	// Charge in advance for 1,000 steps of matching, four of which count as one instruction.
 	if m.remaining < 0 {
 		m.remaining = 1000
 		m.budget.chargeSteps(m.l, m.remaining/4)
@@ -49,6 +53,7 @@ func (m *matcher) find(at int) (from, to int) {
 		p = 1
 		anchored = true
 	}
+
 	for ; at <= len(m.text); at++ {
 		m.n = 0
 		m.depth = 0
@@ -71,6 +76,7 @@ func (m *matcher) match(s, p int) int {
 		m.l.RaiseError("pattern too complex")
 	}
 	defer func() { m.depth-- }()
+
 	for p < len(m.pattern) {
 		m.step()
 		switch c := m.pattern[p]; {
@@ -107,6 +113,8 @@ func (m *matcher) match(s, p int) int {
 			p += 2
 			continue
 		}
+
+		// What remains is a class, perhaps with a quantifier.
 		end := m.classEnd(p)
 		suffix := byte(0)
 		if end < len(m.pattern) {
@@ -151,6 +159,7 @@ func (m *matcher) classEnd(p int) int {
 		if p < len(m.pattern) && m.pattern[p] == '^' {
 			p++
 		}
+		// The first character belongs to the set even if it is a "]".
 		for first := true; first || p >= len(m.pattern) || m.pattern[p] != ']'; first = false {
 			if p >= len(m.pattern) {
 				m.l.RaiseError("malformed pattern (missing ']')")
@@ -183,12 +192,14 @@ func (m *matcher) matchOne(s, p, end int) bool {
 
 // inSet reports whether c is in the set that begins at p and ends at end.
 func (m *matcher) inSet(c byte, p, end int) bool {
+	// in is the result for a character that the set lists.
 	in := true
 	p++
 	if m.pattern[p] == '^' {
 		in = false
 		p++
 	}
+
 	for ; p < end; p++ {
 		switch {
 		case m.pattern[p] == '%':
@@ -208,6 +219,7 @@ func (m *matcher) inSet(c byte, p, end int) bool {
 	return !in
 }
 
+// matchGreedy matches a class with * or +. It takes as many characters as possible, and gives them back one by one.
 func (m *matcher) matchGreedy(s, p, end, minCount int) int {
 	n := 0
 	for m.matchOne(s+n, p, end) {
@@ -222,6 +234,7 @@ func (m *matcher) matchGreedy(s, p, end, minCount int) int {
 	return -1
 }
 
+// matchLazy matches a class with -. It takes as few characters as possible.
 func (m *matcher) matchLazy(s, p, end int) int {
 	for {
 		if to := m.match(s, end+1); to >= 0 {
@@ -234,6 +247,7 @@ func (m *matcher) matchLazy(s, p, end int) int {
 	}
 }
 
+// startCapture opens a capture and matches the rest of the pattern. It undoes the former if the latter fails.
 func (m *matcher) startCapture(s, p, kind int) int {
 	if m.n == maxCaptures {
 		m.l.RaiseError("too many captures")
@@ -247,6 +261,7 @@ func (m *matcher) startCapture(s, p, kind int) int {
 	return to
 }
 
+// endCapture closes the innermost open capture and matches the rest of the pattern. It too undoes that on failure.
 func (m *matcher) endCapture(s, p int) int {
 	i := m.n - 1
 	for i >= 0 && m.captures[i].size != captureOpen {
@@ -273,6 +288,7 @@ func (m *matcher) matchBalance(s, p int) int {
 	if s >= len(m.text) || m.text[s] != begin {
 		return -1
 	}
+
 	for open := 1; s+1 < len(m.text); {
 		m.step()
 		s++
@@ -301,6 +317,7 @@ func (m *matcher) matchFrontier(s, p int) int {
 	if s < len(m.text) {
 		here = m.text[s]
 	}
+	// The frontier is where the text enters the set. Both ends of the text count as NUL.
 	if m.inSet(before, p, end-1) || !m.inSet(here, p, end-1) {
 		return -1
 	}
@@ -355,6 +372,7 @@ func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
 // inClass reports whether c is in a class such as %a. Any other class character matches only itself.
 func inClass(c, class byte) bool {
+	// The bit 0x20 is set in a lower-case ASCII letter, and clear in an upper-case one.
 	lower := c | 0x20
 	letter := 'a' <= lower && lower <= 'z'
 	var is bool
@@ -382,6 +400,8 @@ func inClass(c, class byte) bool {
 	default:
 		return class == c
 	}
+
+	// An upper-case class, such as %A, is the complement.
 	if class&0x20 == 0 {
 		return !is
 	}

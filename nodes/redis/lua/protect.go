@@ -18,15 +18,18 @@ func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (r
 		l.RaiseError("stack overflow")
 	}
 	defer func() { m.protected-- }()
+
 	thread := m.idleThread(l)
 	thread.Push(f)
 	err := thread.PCall(push(thread, args), glua.MultRet, nil)
+	// A script must not be able to catch the error of an exceeded limit, so raise it again in the caller.
 	m.budget.check(l)
 	if err != nil {
 		thread.SetTop(0)
 		m.threads = append(m.threads, thread)
 		return []glua.LValue{m.errorValue(l, err)}, false
 	}
+
 	results = arguments(thread, 1)
 	thread.SetTop(0)
 	m.threads = append(m.threads, thread)
@@ -43,6 +46,7 @@ func (m *machine) idleThread(l *glua.LState) *glua.LState {
 	return m.newThread(l)
 }
 
+// newThread returns a Lua thread that shares the run's [budget].
 func (m *machine) newThread(l *glua.LState) *glua.LState {
 	m.budget.chargeBytes(l, threadCost)
 	l.RemoveContext() // otherwise the thread gets a derived context, which needs a goroutine

@@ -44,6 +44,7 @@ func returnFalse(l *glua.LState) int {
 	return 1
 }
 
+// log implements redis.log. It checks its arguments, and logs nothing.
 func (m *machine) log(l *glua.LState) int {
 	if l.GetTop() < 2 {
 		m.raise(l, "ERR redis.log() requires two arguments or more.")
@@ -51,6 +52,7 @@ func (m *machine) log(l *glua.LState) int {
 	return 0
 }
 
+// setProto implements redis.setresp, which selects the protocol of the replies that the script's commands get.
 func (m *machine) setProto(l *glua.LState) int {
 	if l.GetTop() != 1 {
 		m.raise(l, "ERR redis.setresp() requires one argument.")
@@ -77,6 +79,7 @@ func (m *machine) statusReply(l *glua.LState) int {
 	return m.replyTable(l, "ok", func(s string) string { return s })
 }
 
+// errorReply implements redis.error_reply. A Redis error begins with a code, so a single word gets the code ERR.
 func (m *machine) errorReply(l *glua.LState) int {
 	return m.replyTable(l, "err", func(s string) string {
 		if len(s) > 0 && s[0] == '-' {
@@ -118,11 +121,14 @@ func (m *machine) redisPCall(l *glua.LState) int {
 	return 1
 }
 
+// command executes the command whose name and arguments are on the stack. It returns the reply as a Lua value, in which
+// an error is a table with the field err. It charges the run's [budget] for the arguments and the reply.
 func (m *machine) command(l *glua.LState) glua.LValue {
 	n := l.GetTop()
 	if n == 0 {
 		return m.commandError(l, "ERR Please specify at least one argument for this redis lib call")
 	}
+
 	args := make([][]byte, n)
 	for i := range args {
 		switch v := l.Get(i + 1).(type) {
@@ -130,21 +136,27 @@ func (m *machine) command(l *glua.LState) glua.LValue {
 			m.budget.chargeBytes(l, len(v)) // before the copy: all arguments may be the same long string
 			args[i] = []byte(v)
 		case glua.LNumber:
+			// 17 digits preserve every float64, unlike the 14 of tostring.
 			args[i] = appendNumber(nil, float64(v), 17)
 			m.budget.chargeBytes(l, len(args[i]))
 		default:
 			return m.commandError(l, "ERR Lua redis lib command arguments must be strings or integers")
 		}
 	}
+
+	// Every command counts as 100 steps, and Call reports what it has cost beyond that.
 	m.budget.chargeSteps(l, 100)
 	out := resp.Writer{Buf: m.replyBuf[:0], Proto: m.proto}
 	steps := m.run.Call(&out, args, m.run.ReadOnly)
 	m.budget.chargeSteps(l, steps)
 	m.budget.chargeBytes(l, len(out.Buf))
+
+	// Reuse the buffer, unless a large reply has grown it.
 	m.replyBuf = out.Buf
 	if cap(m.replyBuf) > 1<<16 {
 		m.replyBuf = nil
 	}
+
 	value, _ := m.parseReply(out.Buf)
 	switch v := value.(type) {
 	case glua.LString:

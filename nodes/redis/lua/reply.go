@@ -12,8 +12,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// parseReply converts the first reply in b to a Lua value, and returns the rest of b. It assumes that b is
-// well-formed, because this node wrote it.
+// parseReply converts the first reply in b to a Lua value, and returns the rest of b. It assumes that b is well-formed,
+// because this node wrote it. The first byte of a reply is its type in RESP, the Redis protocol.
 func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 	kind := b[0]
 	head, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
@@ -33,6 +33,9 @@ func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 	case '_':
 		return glua.LNil, rest
 	}
+
+	// The other types begin with a length: a string ($), a verbatim string (=), a map (%), a set (~) or an array. A
+	// negative length is the null of RESP2.
 	n, _ := strconv.Atoi(string(head))
 	switch {
 	case n < 0:
@@ -40,17 +43,20 @@ func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 	case kind == '$':
 		return glua.LString(rest[:n]), rest[n+2:]
 	case kind == '=':
+		// A verbatim string begins with three letters and a colon, as in "txt:".
 		text := m.singleField("format", glua.LString(rest[:3]))
 		text.RawSetString("string", glua.LString(rest[4:n]))
 		return m.singleField("verbatim_string", text), rest[n+2:]
 	case kind == '%' || kind == '~':
 		return m.parseMembers(kind, n, rest)
 	}
+
 	list := m.lua.CreateTable(n, 0)
 	for i := range n {
 		v, rest = m.parseReply(rest)
 		list.RawSetInt(i+1, v)
 	}
+	// Nulls of RESP3 at the end would leave nils there, which table.go forbids.
 	trim(list, n)
 	return list, rest
 }
@@ -94,6 +100,8 @@ func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
 	return m.budget.err
 }
 
+// write converts v to a reply. limit is the length that out.Buf may reach. The depth is limited too, because a table
+// may contain itself.
 func (m *machine) write(out *resp.Writer, v glua.LValue, limit, depth int) error {
 	if m.budget.exhausted() {
 		return m.budget.err
@@ -102,12 +110,15 @@ func (m *machine) write(out *resp.Writer, v glua.LValue, limit, depth int) error
 		return fmt.Errorf("%w: its reply is longer than %d bytes, or deeper than %d tables", ErrStopped, maxReplyBytes,
 			maxReplyDepth)
 	}
+
 	switch v := v.(type) {
 	case glua.LString:
 		out.Text(string(v))
 	case glua.LNumber:
 		out.Int(truncated(float64(v)))
 	case glua.LBool:
+		// m.proto is the version that the script has chosen with redis.setresp, and out.Proto is the client's. Unless
+		// both are 3, a boolean becomes an integer or a null.
 		switch {
 		case m.proto == 3 && out.Proto == 3:
 			out.Buf = append(out.Buf, map[glua.LBool]string{true: "#t\r\n", false: "#f\r\n"}[v]...)
@@ -134,6 +145,7 @@ func truncated(f float64) int64 {
 	return int64(f)
 }
 
+// oneLine removes line breaks, which would end a status reply or a big number early.
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
 // writeTable writes t as the reply type that a special field selects, or else as an array up to the first nil.
@@ -158,12 +170,14 @@ func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, limit, depth int)
 		}
 		return nil
 	}
+
 	if all, ok := t.RawGetString("map").(*glua.LTable); ok {
 		return m.writeMembers(out, all, true, limit, depth)
 	}
 	if all, ok := t.RawGetString("set").(*glua.LTable); ok {
 		return m.writeMembers(out, all, false, limit, depth)
 	}
+
 	n := 0
 	for t.RawGetInt(n+1) != glua.LNil {
 		n++
@@ -177,6 +191,7 @@ func (m *machine) writeTable(out *resp.Writer, t *glua.LTable, limit, depth int)
 	return nil
 }
 
+// writeMembers writes t as a map if pairs is set, and otherwise its keys as a set.
 func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, limit, depth int) (err error) {
 	n := 0
 	for range eachField(t) {
@@ -187,6 +202,7 @@ func (m *machine) writeMembers(out *resp.Writer, t *glua.LTable, pairs bool, lim
 	} else {
 		out.Set(n)
 	}
+
 	for key, value := range eachField(t) {
 		if err == nil {
 			err = m.write(out, key, limit, depth+1)

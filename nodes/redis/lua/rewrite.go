@@ -40,6 +40,7 @@ const (
 	maxListItems = 511 * listGroup
 )
 
+// chunk rewrites a whole script, and declares the variable nameNil before it.
 func (r *rewriter) chunk(stmts []ast.Stmt) []ast.Stmt {
 	return append([]ast.Stmt{&ast.LocalAssignStmt{Names: []string{nameNil}}}, r.block(stmts)...)
 }
@@ -59,11 +60,13 @@ func (r *rewriter) exprs(list []ast.Expr) {
 	}
 }
 
+// expr returns the rewritten form of expr, which it may modify in place.
 func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	if expr == nil {
 		return nil
 	}
 	defer r.enter()()
+
 	switch e := expr.(type) {
 	case *ast.NilExpr:
 		// gopher-lua merges adjacent instructions that load nil, even if a jump lands between them.
@@ -81,6 +84,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.AttrGetExpr:
 		e.Object = r.expr(e.Object)
 		e.Key = r.expr(e.Key)
+		// Any other key may be an integer in the table's [sparse] part, where gopher-lua would not look.
 		if !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
@@ -165,7 +169,8 @@ func (r *rewriter) concat(e *ast.StringConcatOpExpr) ast.Expr {
 	return call(nameConcat, e, append(parts, single(r.expr(rest)))...)
 }
 
-// table turns a constructor into a call of [machine.completeTable].
+// table turns a constructor into a call of [machine.completeTable]. Items are the fields without a key. A final call or
+// "..." is passed as further arguments, because the number of its values is not known yet.
 func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 	var keyed, items []*ast.Field
 	var tail []ast.Expr
@@ -187,12 +192,14 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 			items = append(items, field)
 		}
 	}
+
 	if len(items) > maxListItems {
 		panic("too many items in a constructor")
 	}
 	if len(items) >= listGroup { // a keyed field after a full group would overwrite that group
 		e.Fields = append(keyed, items...)
 	}
+
 	count := &ast.NumberExpr{Value: strconv.Itoa(len(items))}
 	return call(nameTable, e, append([]ast.Expr{e, at(count, e)}, tail...)...)
 }
@@ -230,6 +237,7 @@ func single(expr ast.Expr) ast.Expr {
 	return expr
 }
 
+// call returns a call of a function such as nameGet, which yields exactly one value.
 func call(name string, pos ast.PositionHolder, args ...ast.Expr) ast.Expr {
 	return at(&ast.FuncCallExpr{Func: ident(name, pos), Args: args, AdjustRet: true}, pos)
 }

@@ -7,10 +7,13 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
+// block rewrites a list of statements. This file is the part of the [rewriter] that handles statements.
 func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer r.enter()()
 	for _, stmt := range stmts {
 		if s, ok := stmt.(*ast.LocalAssignStmt); ok && localFunction(s) != nil {
+			// A local function must see its own name, so it cannot be wrapped in the call that counts its memory. A
+			// separate statement counts it.
 			r.function(localFunction(s))
 			rewritten = append(rewritten, s, countStmt(s.Names[0], s))
 		} else {
@@ -20,6 +23,7 @@ func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	return rewritten
 }
 
+// stmt returns the rewritten form of stmt, which it may modify in place.
 func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
 	switch s := stmt.(type) {
 	case *ast.AssignStmt:
@@ -103,6 +107,8 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 		}
 	}
 	r.exprs(s.Rhs)
+
+	// A single assignment needs no temporaries if it cannot overwrite a local variable too early.
 	if len(s.Lhs) == 1 && len(s.Rhs) == 1 {
 		_, toField := s.Lhs[0].(*ast.AttrGetExpr)
 		switch s.Rhs[0].(type) {
@@ -113,6 +119,8 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 			return store(s.Lhs[0], single(s.Rhs[0]))
 		}
 	}
+
+	// Evaluate the tables and keys of the targets first, and then the right-hand side.
 	temps := at(&ast.LocalAssignStmt{}, s)
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
@@ -124,6 +132,8 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 			}
 		}
 	}
+
+	// The statements are collected backwards, so that the declaration ends up first and the leftmost store last.
 	var stmts []ast.Stmt
 	for _, target := range s.Lhs {
 		stmts = append(stmts, store(target, declare(temps)))
@@ -157,6 +167,7 @@ func (r *rewriter) bound(expr ast.Expr, role string) ast.Expr {
 func (r *rewriter) genericFor(s *ast.GenericForStmt) ast.Stmt {
 	r.exprs(s.Exprs)
 	s.Stmts = r.loopBody(s.Stmts, s)
+	// The compiler takes all three values from a single call, such as pairs(t).
 	if len(s.Exprs) == 1 && isMultiple(s.Exprs[0]) {
 		return s
 	}
@@ -175,6 +186,7 @@ func (r *rewriter) loopBody(stmts []ast.Stmt, loop ast.Stmt) []ast.Stmt {
 	if r.functions == before {
 		return stmts
 	}
+
 	temps := at(&ast.LocalAssignStmt{}, loop)
 	v := declare(temps)
 	body := []ast.Stmt{at(&ast.ReturnStmt{Exprs: []ast.Expr{v}}, loop)}

@@ -29,7 +29,8 @@ type internal struct{}
 func (internal) String() string        { return "internal" }
 func (internal) Type() glua.LValueType { return glua.LTUserData }
 
-// sparse holds the integer keys of a table that lie beyond its slice. It is stored under the key internal{}.
+// sparse holds the integer keys of a table that lie beyond its slice. It is stored under the key internal{}. keys lists
+// the keys of values for traversal. It is sorted only when needed, and unsorted notes that this is due.
 type sparse struct {
 	internal
 	values   map[int]glua.LValue // a deleted key stays, with the value nil
@@ -90,6 +91,7 @@ func rawGet(t *glua.LTable, key glua.LValue) glua.LValue {
 	return t.RawGet(key)
 }
 
+// item returns t[i], without metamethods.
 func item(t *glua.LTable, i int) glua.LValue { return rawGet(t, glua.LNumber(i)) }
 
 // rawSet stores a field without metamethods, and counts its memory.
@@ -119,6 +121,8 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 		}
 		return
 	}
+
+	// Appending may close the gap to keys of the sparse part, which then move to the slice.
 	s := sparsePart(t)
 	if i == size+1 {
 		for value != glua.LNil {
@@ -132,6 +136,8 @@ func (m *machine) setItem(l *glua.LState, t *glua.LTable, i int, value glua.LVal
 		}
 		return
 	}
+
+	// Any higher key belongs to the sparse part.
 	if s == nil {
 		s = &sparse{values: map[int]glua.LValue{}}
 		t.RawSetH(internal{}, s)
@@ -164,11 +170,14 @@ func nextField(t *glua.LTable, key glua.LValue) (k, v glua.LValue) {
 		if k != glua.LNil {
 			return k, v
 		}
+		// The integer keys are exhausted. gopher-lua continues with the others after the last index of the slice.
 		key = glua.LNil
 		if size > 0 {
 			key = glua.LNumber(size)
 		}
 	}
+
+	// Skip the field that holds the sparse part.
 	k, v = t.Next(key)
 	if k == (internal{}) {
 		return t.Next(k)
@@ -224,11 +233,13 @@ func callValue(l *glua.LState, f glua.LValue, args ...glua.LValue) glua.LValue {
 	return result
 }
 
+// getField implements t[k] for the [rewriter].
 func getField(l *glua.LState) int {
 	l.Push(index(l, l.Get(1), l.Get(2)))
 	return 1
 }
 
+// setField implements t[k] = v for the [rewriter], with metamethods.
 func (m *machine) setField(l *glua.LState) int {
 	object := l.Get(1)
 	key := l.Get(2)
@@ -284,6 +295,8 @@ func (m *machine) completeTable(l *glua.LState) int {
 	}
 	m.budget.chargeTable(l, t, tableCost+items*itemCost)
 	trim(t, items)
+
+	// Store the fields that constructorKey has disguised. They come after the slice in a traversal.
 	last := glua.LValue(glua.LNil)
 	if t.Len() > 0 {
 		last = glua.LNumber(t.Len())
@@ -296,6 +309,7 @@ func (m *machine) completeTable(l *glua.LState) int {
 			}
 		}
 	}
+
 	l.SetTop(1)
 	return 1
 }

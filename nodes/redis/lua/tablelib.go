@@ -6,6 +6,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
+// openTable returns the library table. Its functions keep the invariants that table.go describes, and charge their work
+// to the run's [budget]. Moving 16 elements within a slice counts as one step.
 func (m *machine) openTable() (string, map[string]glua.LValue) {
 	return "table", m.library(map[string]glua.LGFunction{
 		"concat": m.join, "foreach": m.forEach, "foreachi": m.forEachI, "getn": getN, "insert": m.insert,
@@ -29,6 +31,7 @@ func maxN(l *glua.LState) int {
 	return 1
 }
 
+// join implements table.concat.
 func (m *machine) join(l *glua.LState) int {
 	t := l.CheckTable(1)
 	separator := ""
@@ -37,6 +40,7 @@ func (m *machine) join(l *glua.LState) int {
 	}
 	from := optInt(l, 3, 1)
 	to := optInt(l, 4, t.Len())
+
 	var joined []byte
 	for i := from; i <= to; i++ {
 		v := item(t, i)
@@ -66,6 +70,7 @@ func (m *machine) insert(l *glua.LState) int {
 	default:
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
+
 	if at >= 1 && at < end { // shift within the slice, and append the last element separately
 		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)
@@ -73,11 +78,13 @@ func (m *machine) insert(l *glua.LState) int {
 		value = t.Remove(end)
 		trim(t, end-1)
 	} else {
+		// A position below 1 is outside the slice, so move the elements one by one. From end on, nothing moves.
 		for i := end; i > at; i-- {
 			m.budget.chargeSteps(l, 1)
 			m.rawSet(l, t, glua.LNumber(i), item(t, i-1))
 		}
 	}
+
 	m.rawSet(l, t, glua.LNumber(at), value)
 	return 0
 }
@@ -95,6 +102,7 @@ func (m *machine) remove(l *glua.LState) int {
 	return 1
 }
 
+// sort implements table.sort. It sorts a copy, whose memory it refunds at the end.
 func (m *machine) sort(l *glua.LState) int {
 	t := m.writable(l, 1)
 	less := l.LessThan
@@ -102,6 +110,7 @@ func (m *machine) sort(l *glua.LState) int {
 		f := l.CheckFunction(2)
 		less = func(a, b glua.LValue) bool { return glua.LVAsBool(callValue(l, f, a, b)) }
 	}
+
 	values := make([]glua.LValue, t.Len())
 	m.budget.chargeBytes(l, itemCost*len(values))
 	for i := range values {
@@ -111,6 +120,7 @@ func (m *machine) sort(l *glua.LState) int {
 		m.budget.chargeSteps(l, 1)
 		return less(values[i], values[j])
 	})
+
 	for i, v := range values {
 		m.setItem(l, t, i+1, v)
 	}
@@ -150,6 +160,7 @@ func (m *machine) visit(l *glua.LState, f, key, value glua.LValue) (pushed bool)
 	return result != glua.LNil
 }
 
+// baseNext implements next.
 func (m *machine) baseNext(l *glua.LState) int {
 	key, value := nextField(m.readable(l, 1), l.Get(2))
 	l.Push(key)
@@ -160,6 +171,7 @@ func (m *machine) baseNext(l *glua.LState) int {
 	return 2
 }
 
+// nextItem is the iterator function of ipairs.
 func nextItem(l *glua.LState) int {
 	i := checkInt(l, 2) + 1
 	value := item(l.CheckTable(1), i)
@@ -187,6 +199,7 @@ func unpack(l *glua.LState) int {
 	t := l.CheckTable(1)
 	from := optInt(l, 2, 1)
 	to := optInt(l, 3, t.Len())
+	// Use 64 bits, because int may have only 32, which the difference and the loop below could overflow.
 	if int64(to)-int64(from) >= maxRegisters {
 		l.RaiseError("too many results to unpack")
 	}

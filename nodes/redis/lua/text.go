@@ -7,13 +7,15 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// openString returns the string library, and installs it as the methods of strings.
+// openString returns the string library, and installs it as the methods of strings. Its functions charge the run's
+// [budget] for each new string. Lua's positions start at 1, and a range includes its end.
 func (m *machine) openString() (string, map[string]glua.LValue) {
 	all := m.library(map[string]glua.LGFunction{
 		"byte": stringByte, "char": m.stringChar, "find": m.find, "format": m.format, "gmatch": m.gmatch,
 		"gfind": m.gmatch, "gsub": m.gsub, "len": stringLen, "lower": m.mapBytes(lowerByte), "match": m.firstMatch,
 		"rep": m.repeat, "reverse": m.reverse, "sub": substring, "upper": m.mapBytes(upperByte),
 	})
+
 	methods := m.lua.NewTable()
 	meta := m.lua.SetFuncs(m.lua.NewTable(), stringOperators())
 	for name, f := range all {
@@ -82,12 +84,14 @@ func (m *machine) stringChar(l *glua.LState) int {
 	return m.pushString(l, string(s))
 }
 
+// repeat implements string.rep.
 func (m *machine) repeat(l *glua.LState) int {
 	s := checkString(l, 1)
 	n := max(0, checkInt(l, 2))
 	if len(s) == 0 {
 		n = 0
 	} else if n > m.budget.maxBytes/len(s) {
+		// This stops the run. The product below could overflow.
 		m.budget.chargeBytes(l, m.budget.maxBytes+1)
 	}
 	m.budget.chargeBytes(l, n*len(s))
@@ -116,6 +120,7 @@ func upperByte(c byte) byte {
 	return c
 }
 
+// mapBytes returns a function that applies f to each byte of a string.
 func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 	return func(l *glua.LState) int {
 		s := checkString(l, 1)
@@ -131,10 +136,13 @@ func (m *machine) mapBytes(f func(byte) byte) glua.LGFunction {
 // patternSpecials are the characters with a special meaning in a pattern.
 const patternSpecials = "^$*+?.([%-"
 
+// find implements string.find.
 func (m *machine) find(l *glua.LState) int {
 	s := checkString(l, 1)
 	pattern := checkString(l, 2)
 	at := max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s)))
+
+	// A plain search needs no matcher. It counts one step for every 16 bytes.
 	if l.ToBool(4) || !strings.ContainsAny(pattern, patternSpecials) {
 		m.budget.chargeSteps(l, len(s)/16)
 		from := strings.Index(s[at:], pattern)
@@ -146,6 +154,7 @@ func (m *machine) find(l *glua.LState) int {
 		l.Push(glua.LNumber(at + from + len(pattern)))
 		return 2
 	}
+
 	match := m.matcher(l, s, pattern)
 	from, to := match.find(at)
 	if from < 0 {
@@ -157,6 +166,7 @@ func (m *machine) find(l *glua.LState) int {
 	return 2 + match.push(l, from, to, false)
 }
 
+// firstMatch implements string.match.
 func (m *machine) firstMatch(l *glua.LState) int {
 	s := checkString(l, 1)
 	match := m.matcher(l, s, checkString(l, 2))
@@ -168,6 +178,7 @@ func (m *machine) firstMatch(l *glua.LState) int {
 	return match.push(l, from, to, true)
 }
 
+// gmatch implements string.gmatch, which returns an iterator over the matches.
 func (m *machine) gmatch(l *glua.LState) int {
 	s := checkString(l, 1)
 	pattern := checkString(l, 2)
@@ -176,6 +187,7 @@ func (m *machine) gmatch(l *glua.LState) int {
 		m.budget.chargeBytes(l, len(pattern))
 		pattern = "%" + pattern
 	}
+
 	iterator := l.NewFunction(func(l *glua.LState) int {
 		match := m.matcher(l, s, pattern)
 		from := -1
@@ -187,16 +199,19 @@ func (m *machine) gmatch(l *glua.LState) int {
 			return 0
 		}
 		at = to
+		// Advance past an empty match, or it would be found forever.
 		if from == to {
 			at++
 		}
 		return match.push(l, from, to, true)
 	})
+
 	m.budget.chargeFunction(l, iterator)
 	l.Push(iterator)
 	return 1
 }
 
+// gsub implements string.gsub. It returns the new string and the number of replacements.
 func (m *machine) gsub(l *glua.LState) int {
 	s := checkString(l, 1)
 	pattern := checkString(l, 2)
@@ -205,6 +220,7 @@ func (m *machine) gsub(l *glua.LState) int {
 		l.ArgError(3, "string/function/table expected")
 	}
 	limit := optInt(l, 4, len(s)+1)
+
 	match := m.matcher(l, s, pattern)
 	anchored := strings.HasPrefix(pattern, "^")
 	var out []byte
@@ -219,6 +235,7 @@ func (m *machine) gsub(l *glua.LState) int {
 		before := len(out)
 		out = match.substitute(append(out, s[at:from]...), with, from, to)
 		at = to
+		// After an empty match, copy one byte, or the same match would be found again.
 		if from == to {
 			if at < len(s) {
 				out = append(out, s[at])
@@ -230,6 +247,7 @@ func (m *machine) gsub(l *glua.LState) int {
 			break
 		}
 	}
+
 	if at < len(s) {
 		m.budget.chargeBytes(l, len(s)-at)
 		out = append(out, s[at:]...)
@@ -251,6 +269,7 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 	default:
 		return m.expand(out, string(appendString(nil, with)), from, to)
 	}
+
 	if glua.LVIsFalse(value) {
 		return append(out, m.text[from:to]...)
 	}
@@ -260,7 +279,8 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 	return appendString(out, value)
 }
 
-// expand appends with, replacing %0 by the match and %1 to %9 by the captures.
+// expand appends with, replacing %0 by the match and %1 to %9 by the captures. It charges as it goes, because one
+// replacement can repeat a long match many times.
 func (m *matcher) expand(out []byte, with string, from, to int) []byte {
 	counted := 0
 	defer func() { m.budget.bytes += counted }() // the caller counts the whole replacement
