@@ -26,7 +26,7 @@ type Line struct {
 	Lost    int64         // number of messages or lines lost
 }
 
-// Answer is one node's answer to a request.
+// Answer is one node's report of how it has handled a request.
 type Answer struct {
 	Node   string
 	Status events.Status // StatusSilent if an expected answer was not published
@@ -34,6 +34,8 @@ type Answer struct {
 	Took   time.Duration // as measured by the node
 }
 
+// lineJSON is the JSON form of a [Line]. Subject is a pointer, so that an empty subject can be printed. US is Took in
+// microseconds.
 type lineJSON struct {
 	Time    string           `json:"time"`
 	Subject *string          `json:"subject,omitempty"`

@@ -9,11 +9,11 @@ import (
 // lossEvery is how often losses are shown.
 const lossEvery = time.Second
 
-// losses counts the requests and answers that could not be shown.
+// losses counts the requests and answers that a [Correlator] could not show.
 type losses struct {
 	dropped     int64            // entries dropped because of maxOpen
 	unpublished map[string]int64 // answers not published, by node
-	shown       time.Time
+	shown       time.Time        // when the counts were last reported
 }
 
 func newLosses() losses { return losses{unpublished: map[string]int64{}} }

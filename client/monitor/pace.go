@@ -50,17 +50,21 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	if p.epoch != change.Map.Epoch {
 		p = Pace{epoch: change.Map.Epoch}
 	}
+
+	// The count grows while the nodes are still counting, so measure the rate from its peak.
 	if change.Keys > p.first {
 		p.first = change.Keys
 		p.since = now
 	}
 	p.total = max(p.total, change.Total)
+
 	if change.Keys > 0 {
 		p.idle = time.Time{}
 	} else if p.idle.IsZero() {
 		p.idle = now
 	}
 	settled := change.Keys == 0 && now.Sub(p.idle) >= settleTime
+
 	is := Progress{Epoch: p.epoch, Keys: change.Keys, Total: p.total, Bytes: change.Bytes,
 		RemainingMS: p.remaining(change.Keys, now).Milliseconds()}
 	for _, l := range change.Left {
@@ -71,6 +75,7 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	if p.first == 0 && !settled {
 		is.Total = 0 // not counted yet: a full bar would be wrong
 	}
+
 	is.Text = is.text(settled)
 	// Between its attempts, a node reports no keys left.
 	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && is.Keys == 0 {
@@ -100,6 +105,7 @@ func (p Progress) text(settled bool) string {
 	case p.Keys > 0:
 		parts = append(parts, fmt.Sprintf("%s of %s keys are still to move, %s", humanize.Comma(int64(p.Keys)),
 			humanize.Comma(int64(p.Total)), humanize.Bytes(uint64(p.Bytes))))
+	// A node that is down explains the wait, and nothing is added.
 	case len(parts) > 0:
 	case p.Total == 0:
 		return "Checking the placement of keys"
@@ -108,6 +114,7 @@ func (p Progress) text(settled bool) string {
 	default:
 		return "Checking for more keys to move"
 	}
+
 	if p.RemainingMS > 0 {
 		parts = append(parts, fmt.Sprintf("about %v left", time.Duration(p.RemainingMS)*time.Millisecond))
 	}

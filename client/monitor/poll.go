@@ -13,8 +13,8 @@ type NodeReport struct {
 	Name      string         `json:"name"`
 	Up        bool           `json:"up"`
 	Rule      string         `json:"rule"`
-	Keys      int            `json:"keys"` // stored here; the sum over all nodes counts every copy
-	Misplaced int            `json:"misplaced"`
+	Keys      int            `json:"keys"`      // stored here; the sum over all nodes counts every copy
+	Misplaced int            `json:"misplaced"` // stored here, but owned by other nodes
 	Bytes     int64          `json:"bytes"`
 	Share     float64        `json:"share"`             // actual fraction of all keys
 	Expected  float64        `json:"expected"`          // fraction of all keys that the rules predict
@@ -70,9 +70,9 @@ type NodeReport struct {
 
 	// These fields serve only [Judge] and [Findings].
 	cluster        events.Cluster
-	earlier        []events.Cluster
+	earlier        []events.Cluster // the maps from which keys are still moving
 	unreadySubcode events.Subcode
-	wasFull        bool
+	wasFull        bool // it has run out of space since it started
 	usersFileError string
 	shortHistory   *ShortHistory
 }
@@ -92,9 +92,9 @@ type Sum struct {
 
 // Poll is the state that the nodes reported at one time. Call Next on the zero value to get the first one.
 type Poll struct {
-	Reports []NodeReport // of all nodes, in map order
-	infos   map[string]events.Info
-	took    events.Histogram // latencies of all nodes since the previous poll
+	Reports []NodeReport           // of all nodes, in map order
+	infos   map[string]events.Info // by node, for the rates of the next poll
+	took    events.Histogram       // latencies of all nodes since the previous poll
 }
 
 // Next returns the poll that follows p, with rates measured since then.
@@ -138,10 +138,10 @@ func distinct(nodes []client.NodeStatus) float64 {
 			most = max(most, n.Info.Keys)
 		}
 	}
-	if expected == 0 { // only nodes whose rules are prefixes
+	if expected == 0 { // the running nodes have no predictable share, as with prefix rules
 		return 0
 	}
-	return max(float64(copies)/expected, float64(most)) // copies may be missing
+	return max(float64(copies)/expected, float64(most)) // copies may be missing, but no node has more than all keys
 }
 
 // Sum adds up the reports.
@@ -214,6 +214,8 @@ func (c *NodeReport) measure(now, before events.Info) (took events.Histogram) {
 	} else {
 		before = events.Info{}
 	}
+
+	// A get that several owners have answered counts at only one of them; see [events.Load].
 	load := now.Load.Since(before.Load)
 	reads := -load.Beside
 	writes := int64(0)
@@ -225,6 +227,7 @@ func (c *NodeReport) measure(now, before events.Info) (took events.Histogram) {
 			reads += h.Count()
 		}
 	}
+
 	if since > 0 {
 		c.Reads = float64(max(reads, 0)) * 1000 / float64(since)
 		c.Writes = float64(writes) * 1000 / float64(since)
@@ -236,6 +239,7 @@ func (c *NodeReport) measure(now, before events.Info) (took events.Histogram) {
 
 // distanceToMajority returns the round trip in milliseconds within which a node reaches a majority, itself included.
 func distanceToMajority(info *events.Info) int64 {
+	// Far lists only the distant nodes. The others, and the node itself, keep the distance 0.
 	distances := make([]int64, max(len(info.Cluster.Nodes), len(info.Far), 1))
 	for i, far := range info.Far {
 		distances[i] = far.DistanceMS

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// lease is the interval between requests to the nodes to keep publishing their answers.
+	// lease is the interval between requests to the nodes to keep publishing their answers, the events in which they
+	// report how they have handled each request. Two renewals fit into [events.WatchFor], so one may be lost.
 	lease = events.WatchFor * 2 / 5
 	// tickInterval is how often the deadlines of open entries are checked.
 	tickInterval = 25 * time.Millisecond
@@ -36,6 +37,7 @@ const (
 func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(Line) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	w := &watcher{conn: conn, filter: f, lease: events.AppendRequests(nil, events.Request{Limit: rate}),
 		messages: make(chan *nats.Msg), infos: make(chan *nats.Msg, 64), lines: make(chan Line, maxQueuedLines)}
 	w.correlator = NewCorrelator(f, w.queue)
@@ -43,6 +45,8 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 		w.unsubscribe()
 		return err
 	}
+
+	// Read the bus in another goroutine, so that a slow show cannot hold it up.
 	var failed, ended error
 	var wait sync.WaitGroup
 	wait.Go(func() {
@@ -51,6 +55,8 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 		ended = w.run(ctx)
 		w.finish()
 	})
+
+	// Drain the queue even after show has failed, because finish may be blocked on it.
 	for line := range w.lines {
 		if failed == nil {
 			failed = show(line)
@@ -59,11 +65,13 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 			cancel()
 		}
 	}
+
 	wait.Wait()
 	return errors.Join(failed, ended)
 }
 
-// watcher feeds messages to a Correlator and queues the resulting lines.
+// watcher feeds messages to a [Correlator] and queues the resulting lines. After subscribe, only the goroutine of run
+// uses its state.
 type watcher struct {
 	conn       *nats.Conn
 	filter     Filter
@@ -72,14 +80,15 @@ type watcher struct {
 	subs       []*nats.Subscription
 	infoSub    *nats.Subscription // nil until subscribed
 	status     chan nats.Status
-	inbox      string
+	inbox      string // the reply subject of the lease
 	messages   chan *nats.Msg
-	infos      chan *nats.Msg
+	infos      chan *nats.Msg // the confirmations of the lease
 	lines      chan Line
 	dropped    int   // messages dropped by the subscriptions, at the last count
 	lost       int64 // losses not reported yet
 }
 
+// subscribe subscribes to the filter's subjects, and requests the first lease. It fails if the user lacks the rights.
 func (w *watcher) subscribe(ctx context.Context) error {
 	w.inbox = events.NewInbox(w.conn.Opts.InboxPrefix)
 	w.status = w.conn.StatusChanged(nats.RECONNECTING, nats.CONNECTED, nats.CLOSED)
@@ -88,12 +97,16 @@ func (w *watcher) subscribe(ctx context.Context) error {
 			return err
 		}
 	}
+
+	// The nodes confirm a lease by sending their info to the inbox.
 	var err error
 	w.infoSub, err = w.conn.ChanSubscribe(w.inbox, w.infos)
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", w.filter, err)
 	}
 	w.renewLease()
+
+	// Wait for the server to accept the subscriptions. answers are the subjects without which the monitor cannot work.
 	answers := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
 	for _, t := range events.EventTypes() {
 		answers = append(answers, w.filter.subjects.Event("*", t))
@@ -137,11 +150,13 @@ func (w *watcher) unsubscribe() {
 	w.conn.RemoveStatusListener(w.status)
 }
 
+// run handles messages and timers until ctx is done or the connection is closed.
 func (w *watcher) run(ctx context.Context) error {
 	again := time.NewTicker(lease)
 	tick := time.NewTicker(tickInterval)
 	defer again.Stop()
 	defer tick.Stop()
+
 	last := time.Now()
 	for {
 		select {
@@ -182,6 +197,7 @@ func (w *watcher) renewLease() {
 func (w *watcher) handleMessage(m *nats.Msg) {
 	for _, s := range NewReader(w.filter.subjects).Read(m.Subject, m.Reply, m.Data, time.Now()) {
 		w.correlator.Add(s)
+		// A node that has just started has no lease yet.
 		if s.Event.Type == events.EventUp {
 			w.renewLease()
 		}
@@ -228,6 +244,7 @@ func (w *watcher) showLoss() {
 	}
 }
 
+// countLoss adds the messages that the subscriptions have newly dropped to w.lost, and returns that.
 func (w *watcher) countLoss() int64 {
 	total := 0
 	for _, sub := range w.subs {
