@@ -66,6 +66,7 @@ func mountAssets(mux *http.ServeMux) error {
 		if !known {
 			return fmt.Errorf("%s: unknown content type", name)
 		}
+
 		a := &asset{name, kind, content, fmt.Sprintf("\"%x\"", sha256.Sum256(content))}
 		mux.Handle("GET /"+name, a)
 		if name == "assets/index.html" {

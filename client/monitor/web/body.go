@@ -11,7 +11,8 @@ import (
 	"dht/events"
 )
 
-// An upload must sustain minUploadRate bytes per second, after a grace period of uploadGrace.
+// An upload must sustain minUploadRate bytes per second, after a grace period of uploadGrace. Otherwise a slow client
+// could hold its memory indefinitely.
 const (
 	uploadGrace   = 5 * time.Second
 	minUploadRate = 16 << 10
@@ -20,21 +21,23 @@ const (
 
 // body is a value being uploaded. It acquires memory as data arrives, so a large Content-Length alone costs nothing.
 type body struct {
-	held  budget
-	taken int64
+	held  budget // the limit from which the memory is acquired
+	taken int64  // bytes acquired so far
 	value []byte
 }
 
 // release frees the acquired memory. The value must not be used afterwards.
 func (b *body) release() { b.held.Release(b.taken) }
 
-// read reads the whole value. Meanwhile the connection does not count as busy, and may be evicted.
+// read reads the whole value. Meanwhile the server waits for the client, so the connection does not count as busy, and
+// may be evicted; see [connections].
 func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength > events.MaxValue {
 		w.Header().Set("Connection", "close") // so that net/http does not drain the body
 		return fmt.Errorf("%w: a value can be at most %d bytes, and this one has %d",
 			events.ErrTooLarge, events.MaxValue, r.ContentLength)
 	}
+
 	from := connectionOf(r)
 	err := b.readAll(w, r, from)
 	if err == nil && !from.markBusy(false) {
@@ -43,6 +46,7 @@ func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
+// readAll reads the body into b.value, until its end or until it is too large or too slow.
 func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection) error {
 	control := http.NewResponseController(w)
 	begun := time.Now()
@@ -50,10 +54,13 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 		if err := b.grow(r); err != nil {
 			return err
 		}
+
+		// Each byte received extends the deadline.
 		_ = control.SetReadDeadline(begun.Add(uploadGrace + time.Duration(len(b.value))*time.Second/minUploadRate))
 		from.markProgress()
 		n, err := r.Body.Read(b.value[len(b.value):cap(b.value)])
 		b.value = b.value[:len(b.value)+n]
+
 		switch {
 		case len(b.value) > events.MaxValue:
 			w.Header().Set("Connection", "close")
@@ -74,7 +81,8 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 // errSlow reports an upload that is slower than minUploadRate.
 var errSlow = fmt.Errorf("%w for a request", events.ErrLate)
 
-// grow enlarges the buffer if it is full.
+// grow doubles the buffer if it is full. It stops at one byte more than the largest value, which reveals a body that is
+// too long.
 func (b *body) grow(r *http.Request) error {
 	if len(b.value) < cap(b.value) {
 		return nil

@@ -31,8 +31,9 @@ const (
 	broadcasterLinger = 10 * time.Second
 )
 
-// broadcaster polls the cluster and watches the bus once on behalf of all viewers. It runs from the first join until
-// broadcasterLinger after the last leave.
+// broadcaster polls the cluster and watches the bus once on behalf of all viewers. A [viewer] is an open event stream,
+// and a line is an encoded [monitor.Line]. The broadcaster runs from the first join until broadcasterLinger after the
+// last leave.
 //
 // The broadcaster never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
 // accounted for in waiting until it is written or its viewer leaves.
@@ -44,7 +45,7 @@ type broadcaster struct {
 
 	mu        sync.Mutex // guards the fields below
 	viewers   map[*viewer]struct{}
-	last      *Status
+	last      *Status // the latest poll, for new viewers; nil before the first
 	replay    replayBuffer
 	stop      context.CancelFunc // nil while nothing runs
 	idleTimer *time.Timer        // calls stop; nil until a viewer has left
@@ -64,9 +65,11 @@ func (h *broadcaster) join(user *access.User) (*viewer, error) {
 	case len(h.viewers) >= maxViewers:
 		return nil, fmt.Errorf("%w: the limit of %d event streams is reached", events.ErrBusy, maxViewers)
 	}
+
 	if h.stop == nil {
 		h.begin()
 	}
+
 	v := newViewer(user)
 	v.from = h.replay.last
 	if h.last != nil {
@@ -82,6 +85,7 @@ func (h *broadcaster) begin() {
 	ctx, h.stop = context.WithCancel(context.Background())
 	h.last = nil
 	h.replay = newReplayBuffer(time.Now())
+
 	again := make(chan struct{}, 1)
 	h.running.Go(func() { h.poll(ctx, again) })
 	if h.watch != nil {
@@ -100,6 +104,7 @@ func (h *broadcaster) leave(v *viewer) {
 	for range len(v.lines) {
 		h.release(<-v.lines)
 	}
+
 	if len(h.viewers) > 0 || h.closed {
 		return
 	}
@@ -172,6 +177,7 @@ func (h *broadcaster) tail(ctx context.Context, again chan<- struct{}) {
 	for ctx.Err() == nil {
 		err := h.watch(ctx, func(l monitor.Line) error {
 			h.whileViewed(ctx, func() { h.show(l) })
+			// Poll at once, so that the status shows the change. One pending signal is enough.
 			if comesOrGoes(l) {
 				select {
 				case again <- struct{}{}:
@@ -187,6 +193,7 @@ func (h *broadcaster) tail(ctx context.Context, again chan<- struct{}) {
 	}
 }
 
+// comesOrGoes reports whether l says that a node has started, is being drained, or has stopped.
 func comesOrGoes(l monitor.Line) bool {
 	return l.Event == events.EventUp || l.Event == events.EventDrain || l.Event == events.EventDown
 }
@@ -218,6 +225,8 @@ func (h *broadcaster) show(l monitor.Line) {
 	if l.Event == events.EventDown && h.last != nil {
 		h.setStatus(h.last.without(l.Node)) // the next poll would first wait for that node
 	}
+
+	// Only requests are subject to MaxRate. One above it still takes a number, so that a replay counts it as lost.
 	var text []byte
 	h.replay.last++
 	if l.Op == "" || !h.overRate(time.Now()) {
@@ -228,12 +237,15 @@ func (h *broadcaster) show(l monitor.Line) {
 		text = fmt.Appendf(nil, "id: %s\n%s", h.replay.id(), frame(kind, l))
 		h.replay.keep(l.Key, text)
 	}
+
 	for v := range h.viewers {
 		switch {
+		// Skip the keys that the user may not read, without counting them as lost.
 		case len(l.Key) > 0 && !v.user.Owns(l.Key):
 		case text == nil || v.full() || !h.acquire(text):
 			v.lost.Add(max(1, l.Lost))
 		default:
+			// This cannot block: the queue has room, and every sender holds mu.
 			v.lines <- text
 		}
 	}

@@ -12,15 +12,16 @@ import (
 
 // The memory limits for all clients together, and the amounts that one request acquires, in bytes.
 const (
-	uploadMemory  = 64 << 20 // uploads in progress
-	requestMemory = 128 << 20
+	uploadMemory  = 64 << 20  // uploads in progress
+	requestMemory = 128 << 20 // all other work of the API
 
-	writeCost   = 64 << 10 // plus the size of the value
-	readCost    = events.MaxValue
-	listingCost = 4 << 20 // a page from each node
+	writeCost   = 64 << 10        // plus the size of the value
+	readCost    = events.MaxValue // the size of a value is not known before it is read
+	listingCost = 4 << 20         // a page from each node
 )
 
-// A request waits up to maxBudgetWait for memory. Meanwhile, stalled transfers are evicted every evictEvery.
+// A request waits up to maxBudgetWait for memory. Meanwhile, every evictEvery, the server closes the connections that
+// hold memory while their clients send or read nothing; see [connections.evictStalled].
 const (
 	maxBudgetWait = 2 * time.Second
 	evictEvery    = 250 * time.Millisecond
@@ -29,7 +30,7 @@ const (
 // budget is a memory limit that applies to all clients together.
 type budget struct {
 	*semaphore.Weighted
-	what         string
+	what         string // names the requests in the error
 	evictStalled func()
 }
 
@@ -42,6 +43,7 @@ func (s budget) take(ctx context.Context, bytes int64) error {
 	if s.TryAcquire(bytes) {
 		return nil
 	}
+
 	for begun := time.Now(); time.Since(begun) < maxBudgetWait && ctx.Err() == nil; {
 		s.evictStalled()
 		if s.acquireWithin(ctx, evictEvery, bytes) {

@@ -13,7 +13,8 @@ import (
 // connections tracks and limits the connections of a server.
 //
 // A new connection may carry a health check, which is unknown until its request is read. So at the limit, the
-// connection that has kept the server waiting longest is evicted. Busy connections are never evicted, and ordinary
+// connection that has kept the server waiting longest is evicted, that is, closed. A connection is busy while the
+// server works on its request instead of waiting for the client. Busy connections are never evicted, and ordinary
 // requests cannot make all connections busy.
 type connections struct {
 	limit int
@@ -42,6 +43,7 @@ const (
 	reservedShare = 8 // 1/reservedShare of the connections is reserved for health checks and metrics
 )
 
+// newConnections returns a limit that suits a process which may open the given number of files.
 func newConnections(files uint64) *connections {
 	limit := min(maxConns, max(minConns, files/filesShare))
 	return &connections{limit: int(limit), open: map[net.Conn]*connection{}}
@@ -66,6 +68,7 @@ func (c *connections) register(ctx context.Context, conn net.Conn) context.Conte
 	if full || c.closing {
 		abort(conn)
 	}
+
 	known := &connection{all: c, since: time.Now(), responding: new(atomic.Bool)}
 	if wire, ok := conn.(wireConn); ok {
 		known.responding = wire.responding
@@ -139,6 +142,7 @@ func (c *connection) markBusy(always bool) bool {
 	if !always && c.all.busy >= maxBusy {
 		return false
 	}
+
 	if !c.busy {
 		c.busy = true
 		c.holdsMemory = false
@@ -153,6 +157,7 @@ func (c *connection) markIdle() { c.wait(false) }
 // markProgress records progress of a transfer that holds memory, and that the server is waiting for the client again.
 func (c *connection) markProgress() { c.wait(true) }
 
+// wait records that the server waits for the client from now on, and whether it holds memory meanwhile.
 func (c *connection) wait(holds bool) {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"dht/client/restore"
 )
 
-// expiringKeys are the keys with a TTL that were written together with the keys that an undo names.
+// expiringKeys are the keys with a TTL that were written together with the keys that an undo names. An undo is the
+// restore of a [Burst] or an [Operation]. It skips keys with a TTL unless the user asks for them.
 type expiringKeys struct {
 	keys       [][]byte
 	incomplete string // why some may be missing
@@ -25,6 +26,7 @@ func findExpiring(ctx context.Context, c *client.Client, to time.Time, prefix []
 	o.Keys = nil
 	o.Prefix = prefix
 
+	// Plan the restore without and then with the keys that have a TTL. The difference is those keys.
 	lasting, err := prepareBounded(ctx, c, to, o)
 	if err != nil {
 		return found, err

@@ -12,8 +12,8 @@ import (
 	"dht/events"
 )
 
-// jsonErrors converts the plain-text errors of net/http to JSON. The NATS server's errors about its own parameters
-// pass through unchanged.
+// jsonErrors converts the plain-text errors of net/http to JSON. The NATS server's errors about its own parameters pass
+// through unchanged. Once failed is set, the JSON has been sent, and Write discards the plain text.
 type jsonErrors struct {
 	http.ResponseWriter
 	request *http.Request
@@ -30,6 +30,7 @@ func (w *jsonErrors) WriteHeader(status int) {
 		w.ResponseWriter.WriteHeader(status)
 		return
 	}
+
 	w.failed = true
 	harden(h) // net/http removes some of these headers from errors
 	f := Failure{Code: events.ErrBadRequest}
@@ -69,6 +70,8 @@ func (c wireConn) Write(text []byte) (int, error) {
 	if refusal == nil {
 		return c.TCPConn.Write(text)
 	}
+
+	// Report the length of the original, or net/http would see a short write.
 	_, err := c.TCPConn.Write(refusal)
 	return len(text), err
 }
@@ -81,6 +84,7 @@ func asJSON(text []byte) []byte {
 	if !found || !bytes.HasPrefix(line, []byte("HTTP/1.")) {
 		return nil
 	}
+
 	f := Failure{Error: fmt.Sprintf("%v: %s", events.ErrBadRequest, why), Code: events.ErrBadRequest}
 	if bytes.HasPrefix(why, []byte("400 Bad Request")) {
 		f.Error += ": in a URL, encode % as %25 and a space as %20"
@@ -89,6 +93,7 @@ func asJSON(text []byte) []byte {
 	if err != nil {
 		return nil
 	}
+
 	const asJSON = "%s\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s\n"
 	return fmt.Appendf(nil, asJSON, line, len(body)+1, body)
 }

@@ -19,7 +19,7 @@ import (
 // plainBase64 converts URL-safe base64 to the standard alphabet, and restores each + that was decoded as a space.
 var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 
-// keyOf returns the key from the path, or else from the key64 parameter.
+// keyOf returns the key from the path, or else from the parameter key64, which holds it in base64.
 func keyOf(escaped string, query url.Values) ([]byte, error) {
 	key, err := url.PathUnescape(escaped)
 	switch {
@@ -37,6 +37,7 @@ func keyOf(escaped string, query url.Values) ([]byte, error) {
 	return []byte(key), events.CheckKey([]byte(key))
 }
 
+// key serves /v1/keys/KEY.
 func (s *site) key(w http.ResponseWriter, r *http.Request, key []byte) {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
@@ -74,6 +75,8 @@ func (s *site) get(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
+
+	// The size of the value is not known yet. Acquire memory for the largest, and release the excess after the read.
 	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
@@ -98,9 +101,11 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 		h.Set("Dht-Expires", strconv.FormatInt(result.Expires, 10))
 	}
 	switch {
+	// If-Match has failed.
 	case wants.match != nil && !wants.match.matches(result.Version, false):
 		preconditionFailed(w, result.Version,
 			fmt.Errorf("%w: the key exists, and its current version is %s", events.ErrRefused, result.Version))
+	// If-None-Match has failed.
 	case !wants.allows(result.Version):
 		w.WriteHeader(http.StatusNotModified)
 	default:
@@ -121,6 +126,7 @@ func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
+
 	body := body{held: s.bodies}
 	defer body.release()
 	switch err := body.read(w, r); {
@@ -136,10 +142,12 @@ func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
 	}
 }
 
+// putOptions returns the options for the level and the expiry that a put requests.
 func putOptions(r *http.Request) ([]client.Option, error) {
 	values, err := query(r, "key64", "ttl", "expires", "level")
 	opts, errLevel := levelOf(values)
 	err = cmp.Or(err, errLevel)
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -173,6 +181,7 @@ func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
+
 	s.answerWrite(w, r, key, wants, 0, func(condition ...client.Option) (client.Result, error) {
 		return s.Client.Delete(r.Context(), key, slices.Concat(condition, opts, answerOptions(r))...)
 	})
@@ -199,7 +208,8 @@ func prefersMinimal(r *http.Request) bool {
 	return false
 }
 
-// answerWrite executes a put or delete, and responds with the result.
+// answerWrite executes a put or delete, and responds with the result. size is that of the value, and do sends the write
+// with the condition that it is given.
 func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	wants precondition, size int64, do func(...client.Option) (client.Result, error)) {
 	work := writeCost + size
@@ -208,12 +218,14 @@ func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 		return
 	}
 	defer s.work.Release(work)
+
 	result, err := s.write(r.Context(), key, wants, func(condition ...client.Option) (client.Result, error) {
-		if r.Context().Err() != nil { // see untilPause
+		if r.Context().Err() != nil { // the node may have been paused; see untilPause
 			return client.Result{}, context.Cause(r.Context())
 		}
 		return do(condition...)
 	})
+
 	switch {
 	case result.Status == events.StatusUnchanged:
 		preconditionFailed(w, result.Before, err)
@@ -242,16 +254,21 @@ func (s *site) explain(w http.ResponseWriter, r *http.Request, key []byte) {
 		fail(w, err)
 		return
 	}
+
 	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
 	}
 	defer s.work.Release(readCost)
+
 	e, err := s.Client.Explain(r.Context(), key)
+	// An error still leaves an explanation, if the owners are known.
 	if e.Owners == nil {
 		fail(w, err)
 		return
 	}
+
+	// From here on, the server waits for the client.
 	connectionOf(r).markProgress()
 	reply(w, http.StatusOK, e.Report(client.FromCluster))
 }

@@ -38,6 +38,7 @@ const (
 	maxDelimiters = 8
 )
 
+// list serves GET /v1/keys.
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
 	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "delimiters", "contains")
 	if err != nil {
@@ -49,16 +50,20 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
+
 	prefix, err := userOf(r).MayList([]byte(values.Get("prefix")))
 	if err != nil {
 		forbid(w, err)
 		return
 	}
+
 	if err := s.work.take(r.Context(), listingCost); err != nil {
 		fail(w, err)
 		return
 	}
 	defer s.work.Release(listingCost)
+
+	// Without a node, list each key once instead of once for each copy.
 	listing := client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
 	page, err := s.listPage(r.Context(), listing, values)
@@ -66,7 +71,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	connectionOf(r).markProgress() // from here on, the server waits for the client
+	connectionOf(r).markProgress() // from here on, the server waits for the client; see [connections]
 	reply(w, http.StatusOK, page)
 }
 

@@ -14,8 +14,8 @@ import (
 
 const acceptRetryDelay = 50 * time.Millisecond
 
-// listener keeps accepting when the process runs out of file descriptors. It evicts one of the server's connections,
-// and logs a warning at most once a minute.
+// listener keeps accepting when the process runs out of file descriptors. It evicts (closes) the connection that has
+// kept the server waiting longest, and logs a warning at most once a minute.
 type listener struct {
 	net.Listener
 	evict func()
@@ -27,6 +27,7 @@ type listener struct {
 	failures int // since the last warning; only Accept uses it
 }
 
+// Accept returns the next connection. It wraps it in a [wireConn], which turns the errors of net/http into JSON.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
@@ -36,6 +37,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 			return conn, err
 		}
+
 		l.warn(err)
 		l.evict()
 		select {

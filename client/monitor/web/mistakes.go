@@ -8,7 +8,9 @@ import (
 	"dht/events"
 )
 
-// Operation is the JSON form of a [client.Operation].
+// Operation is the JSON form of a [client.Operation]: the writes that one undo reverts, as groups of similar changes
+// (see [Burst]). GET /v1/changes lists the operations that may be mistakes, and a client sends one back to undo it.
+// Times are in Unix milliseconds.
 type Operation struct {
 	Author     events.Author `json:"author,omitempty"`
 	Bursts     []Burst       `json:"changes"`
@@ -31,7 +33,8 @@ func encodeOperation(op client.Operation) Operation {
 		Superseded: op.Superseded,
 	}
 
-	// The undo finds the keys of a command under its prefix, so they need not all be known, or travel.
+	// The undo of a dht command finds that command's keys under the prefix. So its list of keys is left out if it is
+	// incomplete or long.
 	const maxKeys = 1000
 	if op.Author.Command() != "" && op.Count > min(len(op.Keys), maxKeys) {
 		out.Keys = nil
@@ -43,11 +46,13 @@ func encodeOperation(op client.Operation) Operation {
 	return out
 }
 
+// decode validates an operation that a client has sent back.
 func (op Operation) decode() (client.Operation, error) {
 	if len(op.Bursts) == 0 || op.RestoreTo <= 0 || op.End < op.RestoreTo {
 		return client.Operation{},
 			fmt.Errorf("%w: mistake must be one of the mistakes of GET /v1/changes", events.ErrBadRequest)
 	}
+	// With an incomplete list of keys, the undo would revert only a part.
 	if 0 < len(op.Keys) && len(op.Keys) < op.Count {
 		return client.Operation{}, fmt.Errorf("%w: this mistake has too many keys for the node's memory, and others "+
 			"have written under its prefix; use dht undo", events.ErrTooLarge)

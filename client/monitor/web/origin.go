@@ -32,16 +32,19 @@ func harden(h http.Header) {
 
 // admit rejects cross-origin requests, and host names that could be used for DNS rebinding.
 func (s *Server) admit(r *http.Request) error {
+	// Supervisors and Prometheus may use any host name, unless the server listens only on a loopback address.
 	if !s.isSafeHost(r.Host) && (s.loopback || !isHealthOrMetrics(r.URL.Path)) {
 		return fmt.Errorf("%w: host %q is not allowed, to prevent DNS rebinding; %s",
 			events.ErrRefused, r.Host, s.hostAdvice())
 	}
+
 	if s.viaProxy(r) {
 		return nil
 	}
 	if err := s.foreign.Check(r); err != nil {
 		return fmt.Errorf("%w: %w", events.ErrRefused, err)
 	}
+	// s.foreign lets GET and HEAD pass, but other sites must not read the API either.
 	if strings.HasPrefix(r.URL.Path, "/v1/") && isCrossOrigin(r) {
 		return fmt.Errorf("%w: cross-origin requests to the API are not allowed", events.ErrRefused)
 	}
@@ -55,6 +58,8 @@ func (s *Server) viaProxy(r *http.Request) bool {
 	if err != nil || r.Header.Get("Sec-Fetch-Site") != "" || !s.isListed(origin.Hostname()) {
 		return false
 	}
+
+	// The proxy has dropped the port, or replaced the name.
 	host, port, err := net.SplitHostPort(r.Host)
 	if err != nil || !strings.EqualFold(host, origin.Hostname()) {
 		return true
@@ -63,6 +68,7 @@ func (s *Server) viaProxy(r *http.Request) bool {
 	return port == cmp.Or(origin.Port(), map[string]string{"http": "80", "https": "443"}[origin.Scheme])
 }
 
+// isListed reports whether host is one of [Options.Hosts].
 func (s *Server) isListed(host string) bool {
 	return host != "" && slices.ContainsFunc(s.Hosts, func(name string) bool { return strings.EqualFold(host, name) })
 }
@@ -73,6 +79,7 @@ func (s *Server) isSafeHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
+
 	ip := net.ParseIP(strings.Trim(host, "[]"))
 	switch {
 	case host == "" || strings.EqualFold(host, s.name) || strings.EqualFold(host, "localhost"):

@@ -5,8 +5,9 @@ import (
 	"net/http"
 )
 
-// untilPause returns r with a context that is canceled once the node has been paused. HTTP has no deadlines, so the
-// sender of a write that has waited through a pause may have given up and written again. The caller must call stop.
+// untilPause returns r with a context that is canceled once the node has been paused, as when its process is stopped or
+// its machine sleeps. HTTP has no deadlines, so the sender of a write that has waited through a pause may have given up
+// and written again. The old write must not overwrite that one. The caller must call stop.
 func (s *site) untilPause(r *http.Request) (_ *http.Request, stop func()) {
 	if s.AdmitWrite == nil {
 		return r, func() {}

@@ -9,6 +9,7 @@ import (
 	"dht/client/restore"
 )
 
+// A plan stays in the node's memory, so their number and lifetime are limited.
 const (
 	maxPlans     = 4
 	planLifetime = 10 * time.Minute
@@ -34,6 +35,7 @@ func (p *plans) add(plan *restore.Plan) string {
 	if len(p.held) == maxPlans {
 		p.removeLocked(0).Close()
 	}
+
 	id := rand.Text()
 	expiry := time.AfterFunc(planLifetime, func() {
 		if expired := p.take(id); expired != nil {

@@ -50,6 +50,7 @@ func parseTags(h http.Header, field string) (*tags, error) {
 	if text == "*" {
 		return &tags{any: true}, nil
 	}
+
 	t := &tags{}
 	for rest := strings.TrimLeft(text, listSeparators); rest != ""; {
 		one, after, ok := nextTag(rest)
@@ -81,6 +82,7 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 		return t, "", false
 	}
 	next := strings.TrimLeft(rest, listSeparators)
+	// Another tag may follow only after a comma.
 	return t, next, next == "" || strings.Contains(rest[:len(rest)-len(next)], ",")
 }
 
@@ -92,7 +94,8 @@ func (p precondition) allows(current events.Version) bool {
 	return p.noneMatch == nil || !p.noneMatch.matches(current, true)
 }
 
-// matches reports whether one of the tags matches the current version.
+// matches reports whether one of the tags matches the current version. A weak tag, W/"VERSION", counts only with
+// weakToo: RFC 9110 allows it for If-None-Match, but not for If-Match.
 func (t *tags) matches(current events.Version, weakToo bool) bool {
 	if current.IsZero() {
 		return false
@@ -101,7 +104,8 @@ func (t *tags) matches(current events.Version, weakToo bool) bool {
 		slices.ContainsFunc(t.list, func(t tag) bool { return t.text == current.String() && (weakToo || !t.weak) })
 }
 
-// asCondition returns the single write condition that is equivalent to p, or nil if there is none.
+// asCondition returns the single write condition that is equivalent to p, or nil if there is none. At least one header
+// must be set.
 func (p precondition) asCondition() client.Option {
 	switch {
 	case p.noneMatch == nil && p.match.any:
@@ -134,6 +138,9 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	if condition := p.asCondition(); condition != nil {
 		return do(condition)
 	}
+
+	// No single condition expresses p. So check it here against a version, and write only if that version is current. A
+	// write that fails returns the actual version, with which the next attempt begins.
 	current, err := s.guess(ctx, key, p)
 	if err != nil {
 		return client.Result{}, err

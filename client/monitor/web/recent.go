@@ -24,7 +24,8 @@ type RecentChanges struct {
 	Mistakes []Operation `json:"mistakes,omitempty"` // only on request, since they may name many keys
 }
 
-// Burst is the JSON form of a [client.Burst].
+// Burst is the JSON form of a [client.Burst], which documents the fields. A burst is a group of changes with one
+// action, such as the deletion of many keys. A client sends one back to undo it.
 type Burst struct {
 	Author    events.Author `json:"author,omitempty"`
 	Login     string        `json:"login,omitempty"` // for this and the next field, see [events.Author.Columns]
@@ -63,6 +64,7 @@ func encodeBurst(b client.Burst) Burst {
 	}
 }
 
+// decode validates a burst that a client has sent back.
 func (b Burst) decode() (client.Burst, error) {
 	known := b.Action == client.BurstCreated || b.Action == client.BurstChanged || b.Action == client.BurstDeleted
 	if !known || b.RestoreTo <= 0 || b.End < b.RestoreTo {
@@ -88,6 +90,7 @@ func (b Burst) decode() (client.Burst, error) {
 	}, nil
 }
 
+// recentChanges serves GET /v1/changes.
 func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 	values, err := query(r, "prefix", "since", "limit", "expiring", "mistakes")
 	if err != nil {
@@ -105,6 +108,7 @@ func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	// Up to maxScans of these requests run at once, and share the memory.
 	options.MaxBytes = s.changesBytes / maxScans
 	s.replyAfterScan(w, r, func() (any, error) {
 		list, err := s.Client.RecentChanges(r.Context(), options)
@@ -168,6 +172,7 @@ func (s *site) replyAfterScan(w http.ResponseWriter, r *http.Request, scan func(
 		return
 	}
 	defer s.scans.Release(1)
+
 	control := http.NewResponseController(w)
 	_ = control.SetWriteDeadline(time.Time{}) // fails only if the client is gone
 	result, err := scan()
@@ -176,6 +181,8 @@ func (s *site) replyAfterScan(w http.ResponseWriter, r *http.Request, scan func(
 		fail(w, err)
 		return
 	}
+
+	// From here on, the server waits for the client.
 	connectionOf(r).markProgress()
 	reply(w, http.StatusOK, result)
 }

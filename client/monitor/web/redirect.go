@@ -33,6 +33,7 @@ func (l redirectListener) Accept() (net.Conn, error) {
 	return &redirectConn{Conn: conn, admit: l.admit}, nil
 }
 
+// redirectConn inspects the first byte that it reads, and then sets sniffed.
 type redirectConn struct {
 	net.Conn
 	admit   func(*http.Request) error
@@ -57,10 +58,12 @@ func (c *redirectConn) Read(p []byte) (int, error) {
 // lingerFor is how long the client has to read the redirect. Closing a socket with unread data resets it.
 const lingerFor = 500 * time.Millisecond
 
+// redirect reads one plain HTTP request, and responds with a redirect or an error.
 func (c *redirectConn) redirect(request io.Reader) {
 	response := &http.Response{ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}, Close: true}
 	harden(response.Header)
 	response.Header.Set("Content-Type", "application/json")
+
 	r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(request, maxHeader)))
 	if err != nil || !isHost(r.Host) || !strings.HasPrefix(r.URL.RequestURI(), "/") {
 		response.StatusCode = http.StatusBadRequest
@@ -73,11 +76,14 @@ func (c *redirectConn) redirect(request io.Reader) {
 		response.Header.Set("Location", target)
 		err = fmt.Errorf("%w: this port requires TLS: use %s", events.ErrBadRequest, target)
 	}
+
 	body, _ := json.Marshal(Failure{err.Error(), events.CodeOf(err)}) // two strings cannot fail
 	body = append(body, '\n')
 	response.Request = r
 	response.Body = io.NopCloser(bytes.NewReader(body))
 	response.ContentLength = int64(len(body))
+
+	// Send the response, and discard the rest of the request, so that closing does not reset the connection.
 	_ = c.SetDeadline(time.Now().Add(lingerFor))
 	out := bufio.NewWriter(c.Conn)
 	if response.Write(out) == nil && out.Flush() == nil {

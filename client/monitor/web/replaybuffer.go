@@ -9,8 +9,8 @@ import (
 	"dht/client/monitor"
 )
 
-// replayBuffer holds the most recent events, so that a viewer that reconnects can resume after the last one it
-// received.
+// replayBuffer holds the most recent events of the [broadcaster], so that a [viewer] that reconnects can resume after
+// the last one it received. An event's ID is "RUN-NUMBER", which browsers send back as Last-Event-ID.
 type replayBuffer struct {
 	run    string // identifies an uninterrupted run of the broadcaster; numbers are valid only within it
 	last   uint64 // number of the newest line, shown or not
@@ -18,7 +18,7 @@ type replayBuffer struct {
 	bytes  int // total size of events
 }
 
-// event is an encoded line.
+// event is a [monitor.Line], encoded as a server-sent event.
 type event struct {
 	number uint64
 	key    []byte // the line's key, if any
@@ -43,6 +43,7 @@ func (p *replayBuffer) keep(key, text []byte) {
 	p.bytes += len(text)
 	for p.bytes > maxReplayBytes || len(p.events) > maxReplayEvents {
 		p.bytes -= len(p.events[0].text)
+		// Let the garbage collector free the text, which the slice's array would keep alive.
 		p.events[0] = event{}
 		p.events = p.events[1:]
 	}
@@ -69,14 +70,18 @@ func (p *replayBuffer) since(id string, until uint64) (events []event, lost int6
 func (h *broadcaster) catchUp(v *viewer, id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
+	// The lines after v.from are in the viewer's queue already.
 	var events []event
 	var lost int64
 	if id != "" {
 		events, lost = h.replay.since(id, v.from)
 	}
+
 	var missed [][]byte
 	for _, e := range events {
 		switch {
+		// Skip the keys that the user may not read.
 		case len(e.key) > 0 && !v.user.Owns(e.key):
 		case !h.acquire(e.text):
 			lost++
@@ -84,6 +89,8 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 			missed = append(missed, e.text)
 		}
 	}
+
+	// The report of a loss precedes the replayed events.
 	if lost > 0 {
 		if !v.user.Owns(nil) {
 			lost = 1 // do not reveal the activity of other users
@@ -95,6 +102,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.replay.run, v.from))
 }
 
+// replay adds text to the events that are written before the viewer's queue, unless that would exceed maxWaiting.
 func (v *viewer) replay(h *broadcaster, text []byte) {
 	if h.acquire(text) {
 		v.missed = append(v.missed, text)

@@ -17,6 +17,7 @@ type Failure struct {
 	Code  events.Code `json:"code"`
 }
 
+// reply responds with v as JSON.
 func reply(w http.ResponseWriter, status int, v any) {
 	body, err := json.Marshal(v)
 	if err != nil {
@@ -28,6 +29,7 @@ func reply(w http.ResponseWriter, status int, v any) {
 	_, _ = w.Write(append(body, '\n')) // the client may be gone
 }
 
+// fail responds with err, and the status that belongs to its code.
 func fail(w http.ResponseWriter, err error) {
 	if errors.Is(err, events.ErrPermission) { // from a node, for the login of a [ClientBackend]
 		forbid(w, err)
@@ -36,6 +38,7 @@ func fail(w http.ResponseWriter, err error) {
 	failWith(w, events.CodeOf(err).HTTPStatus(), err)
 }
 
+// failWith responds with err and the given status.
 func failWith(w http.ResponseWriter, status int, err error) {
 	code := events.CodeOf(err)
 	if code == events.ErrBusy {

@@ -25,7 +25,7 @@ type KeyHistory struct {
 	Revisions []Revision `json:"revisions"` // must be last; see sendHistory
 }
 
-// Revision is the JSON form of a [client.Revision].
+// Revision is the JSON form of a [client.Revision]: one value that a key has had, or its deletion.
 type Revision struct {
 	Time        int64          `json:"time"`
 	Version     events.Version `json:"version"`
@@ -49,11 +49,13 @@ func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 		forbid(w, err)
 		return
 	}
+
 	values, err := query(r, "key64", "limit")
 	limit, _ := strconv.Atoi(cmp.Or(values.Get("limit"), "20")) // 0 if malformed
 	if limit < 1 || limit > maxRevisions {
 		err = fmt.Errorf("%w: limit must be from 1 to %d", events.ErrBadRequest, maxRevisions)
 	}
+	// The sizes are not known yet, so acquire memory for the largest values.
 	if err == nil {
 		err = s.work.take(r.Context(), int64(limit)*readCost)
 	}
@@ -62,6 +64,7 @@ func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 		return
 	}
 	defer s.work.Release(int64(limit) * readCost)
+
 	if h, err := s.Client.History(r.Context(), key, limit); err != nil {
 		fail(w, err)
 	} else {
@@ -81,10 +84,13 @@ func silentNodes(errs map[string]error) (nodes []Silent) {
 func sendHistory(w http.ResponseWriter, r *http.Request, h client.History) {
 	head := KeyHistory{Since: h.Since.UnixMilli(), More: h.More, Revisions: []Revision{}}
 	head.Silent = slices.Concat(silentNodes(h.Missing), silentNodes(h.Truncated))
+
+	// Encode the history without revisions, and leave off the brackets that close their list and the object.
 	const end = "]}"
 	w.Header().Set("Content-Type", "application/json")
 	text, _ := json.Marshal(head) // these types always encode
 	send(w, r, text[:len(text)-len(end)])
+
 	for i, v := range h.Revisions {
 		if i > 0 {
 			send(w, r, []byte(","))

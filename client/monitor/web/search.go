@@ -19,10 +19,13 @@ type search struct {
 	fetch  func(context.Context, client.Listing) (client.Page, error)
 }
 
-// page returns up to l.Limit matches. If more keys follow, next is the last key that it has examined.
+// page returns up to l.Limit matches. If more keys follow, next is the last key that it has examined. The page may end
+// early, even without a match, once s.budget has passed.
 func (s search) page(ctx context.Context, l client.Listing) (page client.Page, next []byte, err error) {
 	deadline := time.Now().Add(s.budget)
 	matches := matcher(s.text)
+
+	// Fetch full batches whatever the limit is, since most keys may not match.
 	limit := l.Limit
 	l.Limit = maxPage
 	for {
@@ -31,6 +34,9 @@ func (s search) page(ctx context.Context, l client.Listing) (page client.Page, n
 			return client.Page{}, nil, err
 		}
 		page.Faults = addFaults(page.Faults, batch.Faults)
+
+		// A match beyond the limit shows that more follow. l.After is still the key before it, so the next page finds
+		// it.
 		for _, k := range batch.Keys {
 			if matches(k.Key) {
 				if len(page.Keys) == limit {
@@ -42,6 +48,7 @@ func (s search) page(ctx context.Context, l client.Listing) (page client.Page, n
 			}
 			l.After = k.Key
 		}
+
 		if !batch.More {
 			return page, nil, nil
 		}

@@ -17,7 +17,8 @@ const (
 	treeBudget = time.Second
 )
 
-// tree lists one level of the keys below prefix. Keys that contain a delimiter after the prefix form a subtree.
+// tree lists one level of the keys below prefix, like a directory. Keys that contain a delimiter after the prefix form
+// a subtree, which is listed as one entry: with the delimiter "/", the keys a/1 and a/2 appear as a/.
 type tree struct {
 	prefix     []byte
 	delimiters []string
@@ -31,6 +32,7 @@ func (t tree) subtreeOf(key []byte) []byte {
 		return nil
 	}
 
+	// Each match shortens rest, so the delimiter that ends first wins.
 	var subtree []byte
 	for _, delimiter := range t.delimiters {
 		if i := bytes.Index(rest, []byte(delimiter)); i >= 0 {
@@ -50,7 +52,8 @@ func (t tree) skip(key []byte) []byte {
 	return slices.Concat(subtree, bytes.Repeat([]byte{0xff}, max(0, events.MaxKey-len(subtree))))
 }
 
-// page returns up to l.Limit keys and subtrees. Its cost does not depend on the size of the subtrees.
+// page returns up to l.Limit keys and subtrees. Its cost does not depend on the size of the subtrees, because after the
+// first key of each it continues beyond that subtree.
 func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, subtrees [][]byte, err error) {
 	limit := l.Limit
 	deadline := time.Now().Add(treeBudget)
@@ -60,8 +63,10 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 			return client.Page{}, nil, err
 		}
 		page.Faults = addFaults(page.Faults, batch.Faults)
+
 		used := 0 // keys of the batch up to its last entry
 		for i, k := range batch.Keys {
+			// This key is in the subtree that was just listed.
 			if bytes.Compare(k.Key, l.After) <= 0 {
 				continue
 			}
@@ -77,10 +82,12 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 			l.After = t.skip(k.Key)
 			used = i + 1
 		}
+
 		if !batch.More || used == 0 || time.Now().After(deadline) {
 			page.More = batch.More
 			return page, subtrees, nil
 		}
+		// Fetch about twice as many keys as were useful this time.
 		l.Limit = min(maxPage, max(minBatch, 2*used))
 	}
 }

@@ -28,6 +28,8 @@ func checkSupported(r *http.Request) *refusal {
 				"%s is not supported: send the request with the intended method", field)
 		}
 	}
+
+	// Headers such as Dht-Expires occur only in responses.
 	for field := range r.Header {
 		if strings.HasPrefix(field, "Dht-") {
 			return refuse(http.StatusBadRequest,
@@ -35,12 +37,14 @@ func checkSupported(r *http.Request) *refusal {
 				field)
 		}
 	}
+
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodDelete:
 		if r.ContentLength != 0 {
 			return refuse(http.StatusBadRequest, "a %s request must not have a body", r.Method)
 		}
 	}
+
 	switch r.Method {
 	case http.MethodPut, http.MethodDelete:
 		return checkSupportedWrite(r)
@@ -51,8 +55,10 @@ func checkSupported(r *http.Request) *refusal {
 // integrityHeaders lists the headers that request integrity checks, which this server does not perform.
 var integrityHeaders = []string{"Content-Digest", "Content-Md5", "Digest", "Repr-Digest", "Signature-Input"}
 
+// checkSupportedWrite is the part of checkSupported for a put or delete.
 func checkSupportedWrite(r *http.Request) *refusal {
 	h := r.Header
+	// If a condition or a checksum were ignored, the write would succeed where the client wants it to fail.
 	for field := range h {
 		isCondition := field == "If" || strings.HasPrefix(field, "If-")
 		supported := field == "If-Match" || field == "If-None-Match"
@@ -64,6 +70,8 @@ func checkSupportedWrite(r *http.Request) *refusal {
 				"%s is not supported; the supported conditions are If-Match and If-None-Match", field)
 		}
 	}
+
+	// Partial writes, and an expiry time that would not be applied.
 	for _, field := range []string{"Content-Range", "Range"} {
 		if h.Get(field) != "" {
 			return refuse(http.StatusBadRequest, "%s is not supported: send the whole value", field)
@@ -72,6 +80,8 @@ func checkSupportedWrite(r *http.Request) *refusal {
 	if h.Get("Expires") != "" {
 		return refuse(http.StatusBadRequest, "Expires is not supported: use ?ttl=1h or ?expires=UNIX-MILLISECONDS")
 	}
+
+	// The body is stored as it is, so it would keep its compression or its multipart framing.
 	for _, coding := range h.Values("Content-Encoding") {
 		if !strings.EqualFold(strings.TrimSpace(coding), "identity") {
 			return refuse(http.StatusUnsupportedMediaType,
@@ -85,6 +95,7 @@ func checkSupportedWrite(r *http.Request) *refusal {
 	return nil
 }
 
+// answer sends the refusal.
 func (f *refusal) answer(w http.ResponseWriter) {
 	if f.status == http.StatusUnsupportedMediaType {
 		w.Header().Set("Accept-Encoding", "identity")
