@@ -9,6 +9,10 @@ import (
 	"strings"
 )
 
+// dht get --prefix prints a key, a tab and a value on each line, and quotes a cell as a Go string where necessary.
+// That is the format "escaped". It resembles a table, but CSV and TSV keep backslashes, so reading one as the other
+// would change the data. This file reads that format, and recognizes it where the user has not named it.
+
 // errEscapes reports a cell such as "a\nb" in a table without a header.
 var errEscapes = errors.New("a quoted cell has backslash escapes: --format escaped decodes them, as needed for " +
 	"the output of dht get --prefix; --format csv keeps the backslashes")
@@ -42,6 +46,7 @@ func hasEscapes(lines []string, separator string) bool {
 func resemblesEscapedTSV(cell string) bool {
 	_, rest, found := strings.Cut(cell, `\`)
 	for more := found; more; {
+		// The backslash must be followed by another one, or by n, r, t or 0.
 		if strings.IndexAny(rest, `\nrt0`) != 0 {
 			return cell == `\N` // NULL
 		}
@@ -79,6 +84,8 @@ func resemblesPairs(r *bufio.Reader) bool {
 	if !strings.Contains(text, "\t") {
 		return false
 	}
+
+	// Every complete line must have exactly one tab, and some line must not use it merely to align a setting.
 	aligned := regexp.MustCompile(`[:=,]\t|\t(= |#|$)|(=|: )\s*["'].*\t`) // a tab as other formats use it
 	found := false
 	for line := range strings.Lines(text[:strings.LastIndex(text, "\n")+1]) {
@@ -87,9 +94,11 @@ func resemblesPairs(r *bufio.Reader) bool {
 		}
 		found = found || !aligned.MatchString(trimLineEnd(line))
 	}
+
 	if !found || beginsWithHeader(text) {
 		return false
 	}
+	// Other input needs no special error, because it cannot be mistaken for JSON, .env or YAML.
 	return isBracket(text[0]) || syntaxOf(strings.Split(text, "\n")) != otherSyntax
 }
 

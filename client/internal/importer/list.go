@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// rowColumns returns the column names of an object in a list, in lower case, if they would be the header of a table.
-// It returns nil for other objects, and for the entries of a dump.
+// rowColumns returns the column names of an object in a list, in lower case, if they would be the header of a table. So
+// [{"Name":"a","Value":"1"}] is read like CSV with the columns Name and Value. It returns nil for other objects, and
+// for the entries of a dump, which have only key, value and expires.
 func rowColumns(fields []field) []string {
 	var columns []string
 	isDump := true
@@ -14,11 +15,13 @@ func rowColumns(fields []field) []string {
 		columns = append(columns, strings.ToLower(f.name))
 		isDump = isDump && slices.Contains([]string{columnKey, columnValue, columnExpires}, f.name)
 	}
+
 	at := keyColumn(columns)
 	value := slices.Index(columns, columnValue)
 	if isDump || at < 0 || value < 0 || hasDuplicates(columns) || !fields[value].isScalar() {
 		return nil
 	}
+
 	columns[at] = columnKey
 	return columns
 }
@@ -34,6 +37,8 @@ func (p *itemParser) row(columns []string, fields []field) ([]Item, error) {
 			}
 			continue
 		}
+
+		// A null is an empty cell. As the key it is an error, which scalar reports.
 		if f.is('n') && columns[i] != columnKey {
 			continue
 		}
@@ -43,6 +48,7 @@ func (p *itemParser) row(columns []string, fields []field) ([]Item, error) {
 		}
 		cells[i] = string(cell)
 	}
+
 	item, err := rowItem(columns, cells)
 	return []Item{item}, err
 }

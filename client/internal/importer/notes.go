@@ -7,9 +7,11 @@ import (
 	"regexp"
 )
 
-// dumpNote matches the notes that dht dump printed up to release 0.7.0. They became part of a dump that went through
-// docker exec -t or ssh -t. Other warnings and errors are not among them, because such a dump may lack keys.
-// That of an empty dump is, or it would be the whole file, and load as a key named warning.
+// dumpNote matches the notes, such as "dumped 3 keys", that dht dump printed up to release 0.7.0. They became part of a
+// dump that went through docker exec -t or ssh -t, which mix the standard error into the output.
+//
+// Warnings and errors do not match, because such a dump may lack keys. The exception is the warning about an empty
+// dump: it would be the whole file, and be loaded as a key named warning.
 const dumpNote = `^(dumped \d+ keys?` +
 	`|as of \d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d), [\dhms]+ ago` +
 	`|resolved \d+ keys? of unfinished transactions from this directory alone` +

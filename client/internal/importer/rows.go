@@ -11,7 +11,8 @@ import (
 var errQuote = errors.New(`a quote is not closed, or is inside a cell: write it as "" and put " around the cell`)
 
 // rowReader splits CSV or TSV into cells. Unlike encoding/csv it keeps a CRLF within a cell, and can accept the bare
-// quotes of TSV without also accepting a quote that is never closed.
+// quotes of TSV without also accepting a quote that is never closed. A bare quote is one in a cell that is not enclosed
+// in quotes. The second group of fields records what it has seen, from which [table.readRow] derives warnings.
 type rowReader struct {
 	in        *bufio.Reader
 	separator string
@@ -19,7 +20,7 @@ type rowReader struct {
 	escaped   bool // see formatEscaped
 	noEscapes bool // refuse a cell that has backslash escapes
 
-	hasEscapes     bool // some cell had them, and they were kept
+	hasEscapes     bool // some quoted cell had backslash escapes, and they were kept
 	hasBareEscapes bool // likewise, in a cell of TSV without quotes
 	lines          int  // read so far
 	size           int  // of the current row
@@ -39,6 +40,7 @@ func (r *rowReader) read() (cells []string, err error) {
 	return cells, err
 }
 
+// readLine returns the next line with its line ending, even if it is longer than the buffer.
 func (r *rowReader) readLine() (string, error) {
 	var line []byte
 	for r.lines++; ; {
@@ -64,16 +66,22 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 	if r.escaped {
 		return r.escapedCell(text)
 	}
+
 	r.hasEscapes = r.hasEscapes || beginsWithEscapes(text, r.separator)
 	if r.hasEscapes && r.noEscapes {
 		return "", "", errEscapes
 	}
+
+	// If the quotes do not enclose the cell, read it again as a plain one. That is impossible once further lines have
+	// been consumed.
 	if start := r.lines; strings.HasPrefix(text, `"`) {
 		if cell, rest, err = r.quotedCell(text[1:]); err == nil || r.lines > start {
 			r.quoted = true
 			return cell, rest, err
 		}
 	}
+
+	// Only TSV may have bare quotes.
 	cell, _, _ = strings.Cut(trimLineEnd(text), r.separator)
 	r.bare = r.bare || strings.Contains(cell, `"`)
 	if r.bare && r.separator != "\t" {
