@@ -70,8 +70,8 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 	return errors.Join(failed, ended)
 }
 
-// watcher feeds messages to a [Correlator] and queues the resulting lines. After subscribe, only the goroutine of run
-// uses its state.
+// watcher feeds messages to a [Correlator] and queues the resulting lines. Apart from its channels, only one
+// goroutine uses it at a time.
 type watcher struct {
 	conn       *nats.Conn
 	filter     Filter

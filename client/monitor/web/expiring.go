@@ -9,7 +9,7 @@ import (
 )
 
 // expiringKeys are the keys with a TTL that were written together with the keys that an undo names. An undo is the
-// restore of a [Burst] or an [Operation]. It skips keys with a TTL unless the user asks for them.
+// restore of a [Burst] or an [Operation]. A restore writes such keys only with [restore.Options.Expiring].
 type expiringKeys struct {
 	keys       [][]byte
 	incomplete string // why some may be missing

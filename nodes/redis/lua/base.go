@@ -299,7 +299,7 @@ func checkString(l *glua.LState, n int) string {
 // appendNumber formats n like C's "%.14g" or "%.17g".
 func appendNumber(dst []byte, n float64, digits int) []byte {
 	switch {
-	// An integer is printed in full. Negative zero is left out, because int64 would lose its sign.
+	// An integer of up to 14 digits is printed in full. Negative zero is left out, because int64 would lose its sign.
 	case n == math.Trunc(n) && math.Abs(n) < 1e14 && (n != 0 || !math.Signbit(n)):
 		return strconv.AppendInt(dst, int64(n), 10)
 	case math.IsInf(n, 1):

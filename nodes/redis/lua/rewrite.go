@@ -84,7 +84,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.AttrGetExpr:
 		e.Object = r.expr(e.Object)
 		e.Key = r.expr(e.Key)
-		// Any other key may be an integer in the table's [sparse] part, where gopher-lua would not look.
+		// Other keys than these may be integers in the table's [sparse] part, where gopher-lua would not look.
 		if !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
