@@ -102,7 +102,9 @@ func power(x, y float64) float64 {
 	// Keep math.Pow's result if it is exact already, or if the multiplication below does not apply.
 	smallInteger := x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
 	exact := x == 2 || smallInteger
-	if exact || y != math.Trunc(y) || math.Abs(y) > 1<<16 || result == 0 || math.IsInf(result, 0) || math.IsNaN(result) {
+	canMultiply := y == math.Trunc(y) && math.Abs(y) <= 1<<16
+	outOfRange := result == 0 || math.IsInf(result, 0) || math.IsNaN(result)
+	if exact || !canMultiply || outOfRange {
 		return result
 	}
 

@@ -45,7 +45,7 @@ func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth 
 	switch v := v.(type) {
 	case glua.LString:
 		m.budget.chargeBytes(l, len(v)+5)
-		out = appendSize(out, len(v), 0xa0, 31, 0xd9)
+		out = appendStringSize(out, len(v))
 		return append(out, v...)
 	case glua.LNumber:
 		m.budget.chargeBytes(l, 9)
@@ -64,24 +64,24 @@ func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth 
 }
 
 // appendSize appends the header for a length n. If n is at most limit, it is combined with the type byte short.
-// Otherwise it follows one of the consecutive type bytes from long, for lengths of 1, 2 and 4 bytes. Arrays and maps
-// have no 1-byte form.
+// Otherwise it follows the type byte long as 2 bytes, or long+1 as 4 bytes.
 func appendSize(out []byte, n int, short byte, limit int, long byte) []byte {
 	switch {
 	case n <= limit:
 		return append(out, short|byte(n))
-	case n <= math.MaxUint8 && long == 0xd9:
-		return append(out, long, byte(n))
 	case n <= math.MaxUint16:
-		if long == 0xd9 {
-			long++
-		}
 		return binary.BigEndian.AppendUint16(append(out, long), uint16(n))
 	}
-	if long == 0xd9 {
-		long++
-	}
 	return binary.BigEndian.AppendUint32(append(out, long+1), uint32(n))
+}
+
+// appendStringSize appends the header of a string. Unlike arrays and maps, strings also have a 1-byte length.
+func appendStringSize(out []byte, n int) []byte {
+	const maxShort = 31
+	if maxShort < n && n <= math.MaxUint8 {
+		return append(out, 0xd9, byte(n))
+	}
+	return appendSize(out, n, 0xa0, maxShort, 0xda)
 }
 
 // packNumber appends f in the shortest form that represents it exactly.
