@@ -161,7 +161,9 @@ func changeOf(c feed.Change) Change {
 		Expires: c.Expires, Value: c.Value}
 }
 
-// watch is a subscription to the change feed. Its context holds the reason why it has ended.
+// watch is a subscription to the change feed. Each node numbers its messages to the subscriber, and sends markers while
+// nothing changes, so package feed reports a gap or a silence as a loss. The context of a watch holds the reason why it
+// has ended.
 type watch struct {
 	ctx     context.Context
 	stop    context.CancelCauseFunc

@@ -1,11 +1,12 @@
 // Package members tracks what a node knows about the other nodes of its cluster: the time and path of each one's last
 // message, which map it uses, whether it holds misplaced records, and which newer maps were announced.
 //
-// It has no clock, goroutine or socket. The caller reports each message with its time, and packages nodes and bus act
-// on the result. Liveness steers requests, but never changes which node owns a key.
+// A [Table] has no clock, goroutine or socket. The caller reports each message with its time, and packages replica and
+// bus act on the result. Liveness steers requests, but never changes which node owns a key.
 //
 // Read table.go first: a [Table] collects the reports, and publishes a [View] for requests. change.go covers changes of
-// the map, and holdings.go detects outdated data directories.
+// the map, and holdings.go detects outdated data directories. This package only learns of new maps. A majority of the
+// voting nodes chooses each one by Paxos, so an epoch has one map; see mapchange.go in package paxos.
 //
 // # Words
 //

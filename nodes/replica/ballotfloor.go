@@ -11,8 +11,9 @@ import (
 // with a disk.
 
 // RejectBallotsUpTo makes the node reject ballots and copies up to v, for every key and also after a crash. From then
-// on no message, however late, changes what its store holds up to v. It reports false if it first has to extend the
-// [reservation], which is the durable bound of its promises. The caller then tries again later.
+// on no message, however late, changes what its store holds up to v, apart from the exceptions in
+// [nodeUnderMap.ballotsToReach]. It reports false if it first has to extend the [reservation], which is the durable
+// bound of its promises. The caller then tries again later.
 func (n *Node) RejectBallotsUpTo(v events.Version) (done bool) {
 	if n.promises.bound().Compare(v) < 0 {
 		n.promises.reserveUpTo(v, func(error) {})

@@ -139,9 +139,10 @@ func (j *Journal) Newest() events.Version {
 
 // Apply queues changes, which are evaluated sequentially in call order.
 //
-// done is called once. It receives nil when all that the changes wrote or read is durable. After an error, none of
-// them may be considered written: [events.ErrReadOnly] means that the disk is full, [events.ErrStopped] that it failed
-// or the journal is closed, and [events.ErrBadRequest] that a key has an invalid length.
+// done is called once. It receives nil when all that the changes wrote or read is durable. After an error, none of them
+// may be considered written: [events.ErrReadOnly] means that the disk is full, [events.ErrBusy] that a later attempt
+// may succeed, [events.ErrStopped] that the disk failed or the journal is closed, and [events.ErrBadRequest] that a key
+// has an invalid length. After [events.ErrUnknown] the changes may have been stored all the same.
 //
 // done runs on the writer goroutine, or on the caller's after Close. It must not block or call the journal.
 func (j *Journal) Apply(changes []events.Change, done func(error)) {

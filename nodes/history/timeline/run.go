@@ -79,7 +79,8 @@ func cancelExcursion(periods []period) {
 	}
 }
 
-// splitAtPauses begins a new run where clocks that had long been steady jumped forward. The machine was paused then.
+// splitAtPauses begins a new run where the clocks of a process that had long been running jumped forward. The machine
+// was paused then.
 func splitAtPauses(periods []period) (runs []*run) {
 	r := new(run)
 	shift := periods[0].Shift
