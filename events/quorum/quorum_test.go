@@ -524,3 +524,17 @@ func TestTally_DecidedIsFinal(t *testing.T) {
 		}
 	}
 }
+
+// Repeating a put or a delete does no harm, but a repeated update may count twice.
+func TestUnansweredWrite_Advice(t *testing.T) {
+	for op, advice := range map[events.Op]string{
+		events.OpPut:    ": repeat it",
+		events.OpDelete: ": repeat it",
+		events.OpUpdate: ": read the key before you repeat it",
+	} {
+		err := quorum.UnansweredWrite("mac", op)
+		if !errors.Is(err, events.ErrUnknown) || !strings.HasSuffix(err.Error(), advice) {
+			t.Errorf("%s: got %q, want an unknown outcome that ends with %q", op, err, advice)
+		}
+	}
+}
