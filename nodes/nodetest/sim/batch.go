@@ -7,8 +7,8 @@ import (
 	"dht/nodes/coordinator"
 )
 
-// RunBatches is like [Run], but clients also send pipelines of gets, which a node decides together. In some runs keys
-// have one copy, and clients run transactions on those of one owner.
+// RunBatches is like [Run], but clients also send pipelines of gets, which a node executes as one [coordinator.Batch].
+// In some runs keys have one copy, and clients run transactions on those of one owner.
 func RunBatches(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
@@ -24,7 +24,8 @@ func RunBatches(seed uint64, trace io.Writer) Result {
 	return s.simulate()
 }
 
-// getMany sends two to four gets, often of the same key, to some node as one pipeline.
+// getMany sends two to four gets, often of the same key, to some node as one pipeline. It calls then once, after the
+// answers or the timeout, or at once if that node is not serving.
 func (c *client) getMany(then func()) {
 	m := c.machines[c.IntN(len(c.machines))]
 	p := m.process
@@ -32,11 +33,13 @@ func (c *client) getMany(then func()) {
 		then()
 		return
 	}
+
 	gets := make([]Operation, 2+c.IntN(3))
 	pending := true
 	for i := range gets {
 		gets[i] = Operation{Client: c.number, Key: c.key(), Kind: Get, Call: c.steps}
 	}
+
 	end := func(answers []*events.Answer) {
 		if pending {
 			pending = false
@@ -44,6 +47,7 @@ func (c *client) getMany(then func()) {
 			then()
 		}
 	}
+
 	serve := func(b *coordinator.Batch) {
 		for _, o := range gets {
 			b.Submit(events.OpGet, events.Request{Key: []byte(o.Key)})
@@ -55,17 +59,20 @@ func (c *client) getMany(then func()) {
 		}
 		c.network.deliver(m.name, c.name, func() { end(answers) })
 	}
+
 	c.after(timeout, func() { end(nil) })
 	c.network.deliver(c.name, m.name, func() { p.do(func() { p.gateway.run(serve) }) })
 }
 
-// noteGets adds the gets of a pipeline to the history. They are concurrent there, so their order is checked here.
+// noteGets adds the gets of a pipeline to the history. They are concurrent there, so their order is checked here: a
+// later get must not return an older version of a key than an earlier one.
 func (c *client) noteGets(gets []Operation, answers []*events.Answer) {
 	newest := map[string]events.Version{}
 	for i, a := range answers {
 		o := &gets[i]
 		o.Return = c.steps
 		c.note(o, a)
+
 		if a.Status != events.StatusFound {
 			continue
 		}

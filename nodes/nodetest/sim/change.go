@@ -14,6 +14,7 @@ import (
 // change makes one node adopt a new cluster map, which adds or removes a node, or changes the rules or the number of
 // copies. The other nodes learn of it through the protocol.
 func (s *Simulation) change() {
+	// Find a running voter that uses the newest map. Without one, this change is skipped.
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		p := m.process
 		return p != nil && !p.stopping && s.now >= p.asleep && s.now >= p.resumes &&
@@ -22,38 +23,48 @@ func (s *Simulation) change() {
 	if i < 0 {
 		return
 	}
+
 	c := s.latestMap.Cluster()
 	c.Epoch++
 	switch s.IntN(4) {
+	// Add a node.
 	case 0:
 		c.Nodes = append(c.Nodes, s.member(len(s.machines)))
+	// Change all rules.
 	case 1:
 		for i := range c.Nodes {
 			c.Nodes[i].Rule = pick(s, s.params.rules...)
 		}
+	// Change the number of copies.
 	case 2:
 		minCopies := s.params.minCopies
 		c.Copies = events.Copies(minCopies + s.IntN(min(s.params.maxCopies, len(c.Nodes))+1-minCopies))
 		if c.Copies == 0 {
 			c.Copies = events.EveryMatch
 		}
+	// Remove a node, if enough remain.
 	case 3:
 		if out := s.IntN(len(c.Nodes)); len(c.Nodes) > max(2, int(c.Copies)) {
 			c.Nodes = slices.Delete(c.Nodes, out, out+1)
 		}
 	}
 	withoutGap(&c)
+
 	if !s.accept(c) {
 		return
 	}
+
 	s.latestMap = mustParseMap(c)
 	s.fewestNodes = min(s.fewestNodes, len(c.Nodes))
 	s.noteWrongClocks()
 	s.log(s.machines[i].name, "begins with map %s: copies = %s, %v", s.latestMap.ID(), c.Copies, c.Nodes)
 	s.machines[i].process.handleError(s.machines[i].process.node.AdoptMap(s.latestMap, []*placement.Map{}))
+
 	if s.params.stall > 0 {
 		s.after(s.upTo(time.Second), s.readAcrossStalls)
 	}
+
+	// An added node is the last in the map, and has no machine yet.
 	last := c.Nodes[len(c.Nodes)-1].Name
 	if !slices.ContainsFunc(s.machines, func(m *machine) bool { return m.name == last }) {
 		s.join(c)
@@ -63,6 +74,7 @@ func (s *Simulation) change() {
 // member returns the initial map entry of machine i.
 func (s *Simulation) member(i int) events.Member {
 	m := events.Member{Name: fmt.Sprint("n", i+1), Rule: "otherwise"}
+	// In a run that allows EveryMatch, the nodes start with different rules.
 	if s.params.minCopies == 0 {
 		m.Rule = s.params.rules[i%len(s.params.rules)]
 	}
@@ -94,10 +106,12 @@ func (s *Simulation) accept(c events.Cluster) bool {
 	if err != nil {
 		panic(err)
 	}
+
 	up := slices.DeleteFunc(s.latestMap.Voters(), func(name string) bool { return s.machine(name).process == nil })
 	if len(up) <= len(s.latestMap.Voters())/2 {
 		return false
 	}
+
 	for _, name := range up {
 		s.machine(name).disk.next = events.Record{Value: value}
 	}

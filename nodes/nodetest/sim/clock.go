@@ -37,7 +37,7 @@ func (s *Simulation) newSysClock(name string, node bool) *sysClock {
 	return c
 }
 
-// time is the simulated [time.Now].
+// time is the simulated [time.Now]. The wall clock's skew drifts from early[0] to early[1] during the fault period.
 func (c *sysClock) time() time.Time {
 	drift := time.Duration(float64(c.early[1]-c.early[0]) * min(1, c.now.Seconds()/faultPeriod.Seconds()))
 	return reading(time.UnixMilli(startMS).Add(c.now+c.early[0]+drift+c.off), c.monotonic())
@@ -72,6 +72,8 @@ func (s *Simulation) trueTime() time.Time { return time.UnixMilli(startMS).Add(s
 // reading returns a time with both a wall and a monotonic reading, like [time.Now]. It needs unsafe, because package
 // time has no such constructor.
 func reading(wall time.Time, monotonic time.Duration) (t time.Time) {
+	// The struct mirrors the layout of time.Time, whose wall field counts seconds from 1885 if it has a monotonic
+	// reading.
 	const hasMonotonic, secondBits, from1885 = 1 << 63, 30, 2_682_288_000 // seconds until 1970
 	inside := (*struct {
 		wall uint64
@@ -94,10 +96,12 @@ func (s *Simulation) offsetClocks(clocks []*sysClock, pCorrected float64, within
 	if s.chance(0.5) {
 		off = -min(off, startMS*time.Millisecond-time.Minute) // to 1970 at the earliest
 	}
+
 	correctAfter := s.upTo(within)
 	isCorrected := s.chance(pCorrected)
 	for _, c := range clocks {
 		c.setOff(off)
+		// The correction is skipped if the clock has been set again meanwhile.
 		if turn := c.turn; isCorrected {
 			s.after(correctAfter, func() {
 				if turn == c.turn {
@@ -114,6 +118,7 @@ func (s *Simulation) jumpClocks() {
 		return
 	}
 	s.after(s.about(s.params.steps), s.jumpClocks)
+
 	var clocks []*sysClock
 	for _, m := range s.machines {
 		if !s.params.clientJumpsOnly {
@@ -123,6 +128,8 @@ func (s *Simulation) jumpClocks() {
 	for _, c := range s.clients {
 		clocks = append(clocks, c.sysClock)
 	}
+
+	// Choose one clock, some or all, and give them either the same offset or each its own.
 	s.Shuffle(len(clocks), func(i, j int) { clocks[i], clocks[j] = clocks[j], clocks[i] })
 	clocks = clocks[:pick(s, 1, 1+s.IntN(len(clocks)), len(clocks))]
 	if s.chance(0.5) {

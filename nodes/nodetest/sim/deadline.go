@@ -8,34 +8,44 @@ import (
 	"dht/events/cutoff"
 )
 
+// A write must not take effect long after its client has given up. It therefore carries a cutoff: a time on the
+// receiving node's cutoff clock, after which that node refuses it. This file freezes nodes to provoke late writes, and
+// records when each write's deadline has passed, for [Judge]. See docs/design/deadlines.md.
+
 // RunFreezes is like [Run], but nodes freeze for longer than clients wait, while those keep writing.
 // Keys have one copy or three, and some runs have transactions.
 func RunFreezes(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
+
 	p := &s.params
 	p.copies = 3
 	if s.chance(0.4) {
 		s.oneCopy(p)
 		p.changes = pick(s, 0, 0, 1)
 	}
+
 	p.keys = 1
 	p.unknown = 3
 	if s.chance(0.4) {
 		s.withTransactions(p)
 		p.unknown = 2
 	}
+
+	// Freezes replace the random crashes and cuts.
 	p.duplicate = 0
 	p.faultEvery = 0
 	p.absence = 0
 	p.legacy = 0
 	p.expiring = 0
+
 	p.viaEntry = 0.6
 	p.clients = 3
 	p.requests = 60
 	p.think = pick(s, 50*time.Millisecond, faultPeriod/60)
 	p.overtakes = true
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
+
 	s.favorGuests()
 	s.after(time.Second, s.freeze)
 	return s.simulate()
@@ -48,6 +58,7 @@ func (s *Simulation) freeze() {
 	}
 	d := min(s.upTo(8*time.Second), faultPeriod-s.now)
 	s.after(d+s.about(time.Second), s.freeze)
+
 	switch m := s.machines[s.IntN(len(s.machines))]; {
 	case m.process == nil || !m.process.serves || s.now < m.wakes:
 	case s.chance(0.5):
@@ -98,6 +109,7 @@ func (m *machine) sendClockToClients(reading events.Instant) {
 	}
 }
 
+// clockOf returns the client's estimate of a node's cutoff clock.
 func (c *client) clockOf(node string) *cutoff.Remote {
 	if c.clocks[node] == nil {
 		c.clocks[node] = &cutoff.Remote{}
@@ -105,7 +117,7 @@ func (c *client) clockOf(node string) *cutoff.Remote {
 	return c.clocks[node]
 }
 
-// withCutoffs returns r with its cutoff, which is on the client's clock, translated for nodes.
+// withCutoffs returns r with its cutoff, which is on the client's clock, translated to the clock of each of nodes.
 func (c *client) withCutoffs(r events.Request, nodes ...string) events.Request {
 	if local := r.Cutoff; local != 0 {
 		r.Cutoff = c.clockOf(nodes[0]).Translate(local)

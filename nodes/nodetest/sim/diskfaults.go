@@ -18,6 +18,8 @@ func RunDisks(seed uint64, trace io.Writer) Result {
 	}
 	s.params.diskFaultEvery = pick(s, 300*time.Millisecond, time.Second, 5*time.Second)
 	s.params.think = pick(s, s.params.think, faultPeriod/time.Duration(s.params.requests))
+
+	// The network exists only once simulate has begun.
 	s.after(0, func() {
 		s.network.tap = s.checkVotes
 		s.injectDiskFault()
@@ -52,6 +54,7 @@ func (s *Simulation) injectDiskFault() {
 		return
 	}
 	s.after(s.about(s.params.diskFaultEvery), s.injectDiskFault)
+
 	m := s.machines[s.IntN(len(s.machines))]
 	until := min(s.now+s.about(3*s.params.diskFaultEvery), faultPeriod)
 	switch s.IntN(3) {
@@ -71,13 +74,15 @@ func (s *Simulation) hasDiskFaults() bool {
 	return s.params.diskFaultEvery > 0 && s.now < faultPeriod+2*recoveryTime
 }
 
-// checkVotes reports a vote that the reservation on the node's disk does not cover. A crash would make the node forget
-// it, but a history shows that only if the crash and a lower ballot follow at once.
+// checkVotes reports a vote that the reservation on the node's disk does not cover. The reservation is the ballot up to
+// which a node may vote; after a restart it stands in for the promises that were only in memory. A crash would make the
+// node forget an uncovered vote, but a history shows that only if the crash and a lower ballot follow at once.
 func (s *Simulation) checkVotes(l link, op events.Op, request, reply []byte) {
 	isVote := op == events.OpPrepare || op == events.OpAccept
 	if !isVote || reply == nil {
 		return
 	}
+
 	reqs, _ := events.DecodeRequestsOf(op, request) // the simulation sends only well-formed messages
 	answers, _ := events.DecodeAnswers(reply)
 	reserved := s.machine(l.from).disk.reserved

@@ -11,12 +11,16 @@ import (
 	"dht/events/quorum"
 )
 
+// This file simulates slow links in two ways. A party, which is a machine or a client, may be far from the others for
+// a whole run. And in [RunStalls], single messages stall for up to a minute.
+
 // distance returns the delay that a party's own link adds to each of its messages. In half of the runs some parties are
 // far from the rest. It draws from a generator of its own, so that it is the same for the whole run.
 func (s *Simulation) distance(party string) time.Duration {
 	if !s.hasFarParties() {
 		return 0
 	}
+
 	d, ok := s.distances[party]
 	if !ok {
 		name := fnv.New64()
@@ -42,6 +46,7 @@ func (m *machine) connectTime() time.Duration {
 	return 3 * slices.Min(roundTrips)
 }
 
+// hasFarParties reports whether this run has far parties. Scripted scenarios, which leave distances nil, have none.
 func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%2 == 1 }
 
 // RunStalls is like [Run], but some messages are delayed by up to a minute, and nodes and clients wait that long for
@@ -53,12 +58,14 @@ func RunStalls(seed uint64, trace io.Writer) Result {
 	if s.chance(0.4) {
 		s.oneCopy(p)
 	}
+
 	p.stall = netlink.MaxWait
 	p.late = pick(s, 0.01, 0.03, 0.1)
 	p.loss = 0
 	p.expiring = 0
 	p.viaEntry = 0.5
 	p.duplicate = 0 // an entry node does not deduplicate requests
+
 	p.clients = 8
 	p.keys = 3
 	p.requests = 10
@@ -73,6 +80,7 @@ func RunStalls(seed uint64, trace io.Writer) Result {
 func (s *Simulation) readAcrossStalls() {
 	for _, c := range s.clients {
 		for _, m := range s.machines {
+			// A client's messages stay in order, so a later arrival time for its last one holds up all that follow.
 			if l := (link{c.name, m.name}); s.chance(0.3) {
 				s.network.last[l] = max(s.network.last[l], s.now+s.upTo(s.params.stall))
 			}

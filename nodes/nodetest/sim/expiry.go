@@ -11,6 +11,11 @@ import (
 	"dht/nodes/txn"
 )
 
+// Values with a TTL are not part of the linearizability check. Clients poll them instead, and this file checks that
+// none returns after it has expired, and that none expires early or late. Nodes decide that by their expiry clocks
+// (docs/design/clocks.md), which can be right only if enough wall clocks are. The flags misled, blurred and pausedTo
+// of [Simulation] record when the checks of the times must be skipped or relaxed.
+
 // expiring is a value with a TTL, written once under its own key. After any client has found it expired, it must never
 // be read again, regardless of clocks.
 type expiring struct {
@@ -76,6 +81,7 @@ func (s *Simulation) commitExpiring(ttl time.Duration) {
 	p.after(0, func() { p.gateway.run(commit) })
 }
 
+// poll has random clients read v at intervals, one read at a time.
 func (s *Simulation) poll(v *expiring) {
 	// A read can cause a write, so polling pauses before tombstones are counted.
 	end := s.quietUntil()
@@ -83,6 +89,7 @@ func (s *Simulation) poll(v *expiring) {
 	if paused || s.now > end+finalPeriod/2 {
 		return
 	}
+
 	pause := min(s.about(v.ttl/2), 5*time.Second)
 	if v.gone > 0 { // a bug could revive it at any restart
 		pause = s.upTo(5 * time.Second)
@@ -105,8 +112,10 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 	if !strings.HasPrefix(o.Key, expiringPrefix) {
 		return false
 	}
+
 	v := s.expiringByKey(o.Key)
 	switch {
+	// A failed request shows nothing.
 	case a.Code != "" && a.Code != events.ErrNotFound:
 	case o.Kind == Put:
 		if a.Status == events.StatusStored {
@@ -118,9 +127,11 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 	case a.Status == events.StatusFound && v.gone > 0 && o.Call > v.gone:
 		s.revived = append(s.revived, v.key)
 	case a.Status == events.StatusFound:
+		// The get began at most one timeout ago.
 		if called := s.now - timeout; called > v.acked+v.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
 			s.late = append(s.late, v.key)
 		}
+	// This is the first get that finds the value expired.
 	case v.gone == 0:
 		v.gone = o.Return
 		if s.now-v.put < v.ttl-s.tolerance() && !s.misled && !v.unsure {
@@ -177,6 +188,7 @@ func (p *process) trackExpiryStart(f func()) {
 	if hadBegun || p.expiryClock.Begun().IsZero() {
 		return
 	}
+
 	m := p.machine
 	m.log(m.name, "its expiry clock begins at %v", p.expiryClock.Now().Sub(m.trueTime()))
 	m.blurred = m.blurred || m.sysClock.off != 0

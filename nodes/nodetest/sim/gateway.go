@@ -13,6 +13,9 @@ import (
 )
 
 // gateway serves clients that send all requests to one entry node, as over TCP, regardless of the key's owner.
+//
+// The coordinator blocks while it waits for other nodes, so each Redis request and transaction runs in a [routine]. A
+// blocked routine is listed in waits, and the process calls wake after each of its events.
 type gateway struct {
 	process      *process
 	shared       *coordinator.Coordinator
@@ -51,6 +54,7 @@ func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*
 		})
 		return
 	}
+
 	g.run(func(b *coordinator.Batch) {
 		b.Cutoff = g.process.node.Cutoffs.UntilPause()
 		b.Submit(op, r)
@@ -95,6 +99,7 @@ func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 			g.process.after(atMost, func() { g.end(w) })
 		}
 	})
+	// The coordinator's Await cannot return an error, so unwind to the recover in run.
 	if err != nil {
 		panic(errEnded)
 	}
@@ -113,6 +118,7 @@ func (g *gateway) wake() {
 	}
 }
 
+// end resumes the routine of w, unless its event or its timeout has done so already.
 func (g *gateway) end(w *wait) {
 	if i := slices.Index(g.waits, w); i >= 0 {
 		g.waits = slices.Delete(g.waits, i, i+1)
@@ -127,23 +133,28 @@ func (g *gateway) stop() {
 }
 
 // sendViaEntry sends a request to a random entry node, which assigns the version and finds the owner. It returns false
-// if that node is not serving.
+// if that node is not serving. It calls passDeadline once the write may no longer take effect; see
+// [Simulation.deadlineOf].
 func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
 	p := m.process
 	if p == nil || p.stopping || c.now < p.resumes {
 		return false
 	}
+
 	c.after(c.params.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
 	forwarded := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
+
+	// Requests alternate between the Redis protocol and the Go client. Only the latter sends a cutoff.
 	p.gateway.served++
 	redis := c.params.onlyRedis || p.gateway.served%2 == 1
 	if !redis && r.Cutoff != 0 {
 		forwarded.Cutoff = c.withCutoffs(r, m.name).Cutoff
 		c.after(c.params.timeout(), passDeadline)
 	}
+
 	c.network.deliver(c.name, m.name, func() {
 		if forwarded.Cutoff == 0 && m.willNoticePause() {
 			passDeadline()

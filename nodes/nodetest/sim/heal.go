@@ -16,6 +16,9 @@ import (
 	"dht/nodes/placement"
 )
 
+// Healing is the automatic removal of a node that stays down. This file runs package heal in the simulated nodes, and
+// checks each removal: a majority must really have missed that node for long enough, which a [witness] measures.
+
 // RunHealing is like [Run], but the nodes remove one that stays down, and it rejoins when it returns. Machines are away
 // for about as long as that takes, sleep, and are partitioned.
 //
@@ -24,11 +27,14 @@ import (
 func RunHealing(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
+
 	w := &s.params
 	w.nodes = 4 + s.IntN(2)
 	w.copies = 3
 	w.keys = 1 + s.IntN(3)
 	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
+
+	// Leave most faults to outage.
 	w.changes = 0
 	w.diskLoss = 0
 	w.absence = 0
@@ -36,10 +42,13 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	w.expiring = 0
 	w.faultEvery = pick(s, 0, 0, 5*time.Second)
 	w.loss = min(w.loss, 0.05)
+
 	w.requests = 40
 	w.think = faultPeriod / 40
+
 	s.after(s.upTo(3*time.Second), s.outage)
 	s.after(0, s.observe)
+
 	r := s.simulate()
 	r.Removed = s.removed
 	r.Violations = s.violations
@@ -57,8 +66,11 @@ func (s *Simulation) outage() {
 		return
 	}
 	s.after(s.about(12*time.Second), s.outage)
+
+	// The outage lasts from half to two and a half times healAfter, so that some end in a removal and some do not.
 	d := min(s.params.healAfter/2+s.upTo(2*s.params.healAfter), faultPeriod-s.now)
 	s.healthyFrom = max(s.healthyFrom, s.now+d+recoveryTime)
+
 	order := s.Perm(len(s.machines))
 	m := s.machines[order[0]]
 	switch kind := s.IntN(5); {
@@ -103,6 +115,7 @@ type witness struct {
 	agreed map[string][]string
 }
 
+// received notes a heartbeat from a node. The maps are nil while the process runs no healer.
 func (w *witness) received(from string, now time.Duration) {
 	if w.lastSeen != nil {
 		w.lastSeen[from] = now
@@ -119,6 +132,7 @@ func (s *Simulation) observe() {
 		if p == nil || s.now < m.wakes {
 			continue
 		}
+
 		names := p.node.Map().Names(nil)
 		reachable := 0
 		for _, name := range names {
@@ -128,6 +142,8 @@ func (s *Simulation) observe() {
 				reachable++
 			}
 		}
+
+		// Time counts only while this process reaches a majority.
 		if reachable > len(names)/2 {
 			for _, name := range names {
 				p.witness.downtime[name] += every
@@ -174,6 +190,8 @@ func (p *process) describe(info *events.Info) {
 	}
 }
 
+// askInfo requests a node's info for the healer, and blocks its routine until the answer or the timeout. With the
+// answer, it records which nodes were really overdue for that node.
 func (p *process) askInfo(_ context.Context, name string) (info events.Info, err error) {
 	m := p.machine
 	to := p.machine.machine(name)
@@ -182,6 +200,7 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 		p.witness.agreed[name] = p.overdue()
 		return p.node.Info(), nil
 	}
+
 	err = errors.New("no answer in time")
 	ended := p.heals.await(func(then func()) {
 		pending := true
@@ -192,6 +211,7 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 				then()
 			}
 		}
+
 		p.after(peerTimeout, func() { end(func() {}) })
 		m.network.deliver(m.name, name, func() {
 			if other := to.process; other != nil && other.serves {
@@ -214,7 +234,8 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 	return info, errors.Join(err, ended)
 }
 
-// proposeMap makes next the newest map, unless another one was decided first, and checks any removal.
+// proposeMap makes next the newest map, unless another one was decided first, and checks any removal. The healer of p
+// proposes it through the node called member.
 func (p *process) proposeMap(_ context.Context, member string, next events.Cluster) error {
 	s := p.machine.Simulation
 	via := s.machine(member).process
@@ -222,11 +243,14 @@ func (p *process) proposeMap(_ context.Context, member string, next events.Clust
 		next.Epoch != s.latestMap.Epoch()+1 || !s.accept(next) {
 		return events.ErrUnknown
 	}
+
 	before := s.latestMap
 	s.latestMap = mustParseMap(next).After(before)
 	s.fewestNodes = min(s.fewestNodes, len(next.Nodes))
 	s.noteWrongClocks()
 	s.log(member, "begins with map %s for %s: %v", s.latestMap.ID(), p.machine.name, next.Nodes)
+
+	// A majority of the old map must have found each removed node overdue.
 	for _, name := range before.Names(nil) {
 		if s.latestMap.Index(name) >= 0 {
 			continue
@@ -239,6 +263,7 @@ func (p *process) proposeMap(_ context.Context, member string, next events.Clust
 			s.violations = append(s.violations, fmt.Sprintf("%s was removed, but only %v had missed it", name, agreed))
 		}
 	}
+
 	return via.node.AdoptMap(s.latestMap, []*placement.Map{})
 }
 

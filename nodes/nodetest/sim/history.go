@@ -80,6 +80,8 @@ func (o *Operation) Apply(s State) (State, Answer) {
 		}
 		return s, Answer{Status: events.StatusUnchanged}
 	}
+
+	// The remaining kinds do nothing to an absent key.
 	switch {
 	case !s.Live:
 		return s, Answer{Status: events.StatusAbsent}
@@ -92,5 +94,6 @@ func (o *Operation) Apply(s State) (State, Answer) {
 	case o.Kind == Replace:
 		return State{true, o.Value}, Answer{Status: events.StatusStored}
 	}
+	// Only a Release whose value matches gets here.
 	return State{}, Answer{Status: events.StatusDeleted}
 }

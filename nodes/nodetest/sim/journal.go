@@ -11,6 +11,11 @@ import (
 	"dht/nodes/history"
 )
 
+// This file simulates the history that a node keeps for undo; see docs/design/history.md. Each stored record is a line
+// of the journal. A mark notes where the journal ended at some time, and so dates the lines before it. A merge removes
+// obsolete lines from the journal, but they stay readable as history until that is trimmed. Here no line is ever
+// deleted: it only carries the number of the merge that removed it.
+
 // journal simulates the lines and marks on a disk that keeps history.
 type journal struct {
 	lines   []journalLine
@@ -21,7 +26,7 @@ type journal struct {
 	folds   []fold  // the oldest first
 }
 
-// fold simulates a thin file.
+// fold simulates a thin file, which replaces a stretch of old history and omits some keys. Its cuts name those keys.
 type fold struct {
 	from, to int // it replaces the marks that follow at least from merges, and fewer than to
 	cuts     history.Cuts
@@ -58,6 +63,7 @@ type journalLine struct {
 	removedBy int // number of the merge, from 1; 0 while the line is in a current segment
 }
 
+// mark records the number of lines (end) and of merges at one time, and the cluster maps in use then.
 type mark struct {
 	history.Stamp
 	end, merges int
@@ -72,6 +78,7 @@ func (s *store) mark() bool {
 	if !p.machine.params.history || !s.filled || p.expiryClock.Begun().IsZero() {
 		return false
 	}
+
 	p.machine.sampleClocks()
 	var last mark
 	if len(j.marks) > 0 {
@@ -93,6 +100,7 @@ func (s *store) beforeChange() {
 	s.marked = false
 }
 
+// markChanges marks at intervals for as long as something has changed since the last mark.
 func (s *store) markChanges() {
 	s.marking = !s.marked
 	if s.marking {
@@ -108,11 +116,15 @@ func (s *store) mergeJournal() {
 	if !s.marked && !s.marking { // after a start or a refill
 		s.mark()
 	}
+
 	if !sim.chance(sim.params.merges) || !s.mark() {
 		return
 	}
 	j.merges = append(j.merges, j.marks[len(j.marks)-1].Time)
 	j.synced = len(j.marks)
+
+	// Walk backwards, so that hidden holds the keys that have a later line. The last line of a dropped key goes only in
+	// a merge from the first line, where all earlier lines of the key go with it.
 	from := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1))
 	hidden := map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
@@ -125,6 +137,7 @@ func (s *store) mergeJournal() {
 		}
 		hidden[string(l.Key)] = true
 	}
+
 	s.mark()
 	if sim.chance(sim.params.trims) {
 		j.trimmed += 1 + sim.IntN(len(j.merges)-j.trimmed)
@@ -135,6 +148,7 @@ var errNoHistory = errors.New("no history")
 
 // query answers a scan in one page.
 func (j *journal) query(q history.Query) (page history.Page, err error) {
+	// Skip the marks that have been trimmed.
 	oldest := slices.IndexFunc(j.marks, func(m mark) bool { return m.merges >= j.trimmed })
 	if oldest < 0 {
 		return page, errNoHistory
@@ -144,6 +158,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	if j.trimmed > 0 {
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
+
+	// Keep the marks that cover the requested period, and one on either side.
 	for len(marks) > 1 && marks[1].Time <= q.From {
 		marks = marks[1:]
 	}
@@ -154,6 +170,7 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	var view int
 	view, page.Cuts = j.viewAfter(marks[0].merges)
 
+	// Each line gets the interval between the two marks around it.
 	var previous mark
 	for _, m := range marks {
 		interval := previous.Until(m.Stamp)

@@ -14,6 +14,10 @@ import (
 	"dht/events"
 )
 
+// This file checks the clients' history. [Judge] has Porcupine search for an order of the operations in which a single
+// copy would have given the same answers. A write is unknown if its client never learned whether it took effect; see
+// [Operation]. [Outdated] is a weaker check, for runs whose owners decide independently.
+
 // register is the state of one key in a model.
 type register struct {
 	State
@@ -33,6 +37,7 @@ func withEnds(history []Operation) []Operation {
 			keys[part.Key] = true
 		}
 	}
+	// A transaction has no Key of its own.
 	delete(keys, "")
 	history = slices.Clip(history)
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
@@ -71,11 +76,13 @@ func (r *register) excludes(o *Operation) bool {
 func (r *register) apply(o *Operation) bool {
 	switch {
 	case o.Kind == end:
+		// Lift all deadlines, so that the unknown writes that are left can be placed after the end.
 		r.written = 0
 		return true
 	case r.excludes(o):
 		return false
 	}
+
 	var answer Answer
 	r.State, answer = o.Apply(r.State)
 	if !o.Unknown && (o.Kind == Delete || o.Status == events.StatusStored || o.Status == events.StatusDeleted) {
@@ -114,6 +121,9 @@ func oneTable() porcupine.Model {
 				ok := of(o.Key).apply(o)
 				return ok, table
 			}
+
+			// A transaction applies only if all keys are as it read them. If not, an unknown one has had no effect, and
+			// an acknowledged one does not fit here.
 			for _, part := range o.Parts {
 				r := of(part.Key)
 				if r.State != part.Before || r.excludes(o) {
@@ -129,6 +139,7 @@ func oneTable() porcupine.Model {
 	}
 }
 
+// byKey partitions the operations by key, in the order in which the keys first appear.
 func byKey(all []porcupine.Operation) (parts [][]porcupine.Operation) {
 	places := map[string]int{}
 	for _, o := range all {
@@ -159,14 +170,18 @@ func Judge(history []Operation, out io.Writer) porcupine.CheckResult {
 			operations[i].Return = math.MaxInt64
 		}
 	}
+
 	model := oneCopy()
 	if slices.ContainsFunc(history, func(o Operation) bool { return o.Kind == Transact }) {
 		model = oneTable()
 	}
+
 	result := porcupine.CheckOperationsTimeout(model, operations, judgeWithin)
 	if result == porcupine.Ok || out == nil {
 		return result
 	}
+
+	// Search again verbosely, to explain each partition that fails.
 	for _, part := range model.Partition(operations) {
 		if result, info := porcupine.CheckOperationsVerbose(model, part, judgeWithin); result != porcupine.Ok {
 			explain(part, &info, out)
@@ -185,12 +200,14 @@ func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, out 
 			}
 		}
 	}
+
 	placed := map[any]bool{}
 	fmt.Fprintln(out, "\nThe longest linearizable order:")
 	for _, o := range longest {
 		placed[o.Input] = true
 		fmt.Fprintln(out, o.Input)
 	}
+
 	fmt.Fprintln(out, "\nOperations that do not fit it:")
 	for _, o := range part {
 		if !placed[o.Input] {
@@ -212,6 +229,8 @@ func Outdated(history []Operation) (old []Operation) {
 			deletedIt := o.Kind == Delete && get.Status == events.StatusAbsent
 			return o.Key == get.Key && o.Call < get.Return && (putIt || deletedIt)
 		}
+
+		// Every key starts absent, as if a delete had ended at step 0.
 		valid := get.Status == events.StatusAbsent && !replaced(history, &Operation{Key: get.Key}, get.Call)
 		for i := range history {
 			if !valid && produced(&history[i]) {

@@ -40,6 +40,7 @@ type renewal struct {
 
 const renewalTTL = 2 * time.Second
 
+// start puts the value with a TTL, and once that is acknowledged, replaces it at a random time within the TTL.
 func (r *renewal) start() {
 	r.put(events.Request{Value: []byte("old"), TTL: renewalTTL.Milliseconds()}, func() {
 		r.probe()

@@ -46,6 +46,7 @@ func (l *loop) after(d time.Duration, do func()) (stop func() bool) {
 func (l *loop) run(until time.Duration) {
 	for len(l.queue.events) > 0 && l.queue.events[0].at <= until {
 		e := heap.Pop(&l.queue).(*event)
+		// A stopped event stays in the heap, and is skipped here.
 		if do := e.do; do != nil {
 			e.do = nil
 			l.now = e.at

@@ -9,7 +9,8 @@ import (
 	"dht/events/quorum"
 )
 
-// call executes a request as package client does with one copy: it is broadcast, and the key's owner decides.
+// call executes a request as package client does with one copy: it is broadcast, and the key's owner decides. A legacy
+// client is one of an older release; see [client].
 type call struct {
 	*client
 	operation *Operation
@@ -32,6 +33,7 @@ func (c *call) begin() {
 	if c.legacy && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
+
 	c.ask(quorum.Begin(quorum.Question{Op: c.op, Nodes: c.clusterMap.Names(nil),
 		Owners: c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil)),
 		Map:    c.clusterMap.ID(), Broadcast: true, Late: c.isLate()}, c.r))
@@ -48,6 +50,7 @@ func (c *call) ask(o *quorum.Operation) {
 			c.finish(o.Outcome())
 		}
 	})
+
 	if op != events.OpUpdate {
 		begun := c.now
 		c.after(min(left, timeout)/2, func() {
@@ -90,11 +93,13 @@ func (c *call) finish(o quorum.Outcome) {
 		c.partly = true
 	}
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
+
 	a := answer(o)
 	switch {
 	case o.Err == nil, errors.Is(o.Err, events.ErrNotFound):
 	case c.again: // the outcome of the first attempt is unknown
 		a.Code = events.ErrUnknown
+	// The map was stale, and the newer one has no quorums either.
 	case c.learn(o) && c.now < c.until:
 		c.after(c.about(c.params.delay), c.begin)
 		return

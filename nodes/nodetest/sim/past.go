@@ -15,6 +15,10 @@ import (
 	"dht/nodes/history/replay"
 )
 
+// This file checks that package replay reconstructs past states correctly from the nodes' history, which journal.go
+// simulates. A past state is requested for a time on the expiry clocks, while the clients' operations are ordered by
+// steps of the event loop. Samples of the clocks translate between the two.
+
 // RunPast is like [RunTransactions] or [RunOneCopy] with transactions, on nodes that keep, merge and trim history. At
 // the end it computes many past states, some with a node missing, and checks them against the clients' requests.
 func RunPast(seed uint64, trace io.Writer) Result {
@@ -23,7 +27,7 @@ func RunPast(seed uint64, trace io.Writer) Result {
 	return s.checkPast()
 }
 
-// RunPastThinned is like [RunPast], but each node has cut random keys from its older history.
+// RunPastThinned is like [RunPast], but each node has removed random keys from its older history; see [fold].
 func RunPastThinned(seed uint64, trace io.Writer) Result {
 	s := newPast(seed, trace)
 	s.simulate()
@@ -66,6 +70,7 @@ func (s *Simulation) splitClocks() {
 	}
 }
 
+// newPast returns a simulation with transactions, whose nodes keep history.
 func newPast(seed uint64, trace io.Writer) *Simulation {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
@@ -74,6 +79,7 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 		s.oneCopy(p)
 	}
 	s.withTransactions(p)
+
 	p.history = true
 	p.merges = pick(s, 0.1, 0.5)
 	p.trims = pick(s, 0, 0, 0.02)
@@ -82,6 +88,7 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 	p.within = faultPeriod
 	p.think = pick(s, 100*time.Millisecond, 500*time.Millisecond, 3*time.Second)
 	p.mix = mix{put: 50, get: 20, delete: 20, create: 10} // each value identifies its write
+
 	for t := time.Duration(0); t < faultPeriod+quietPeriod; t += 50 * time.Millisecond {
 		s.after(t, s.sampleClocks)
 	}
@@ -91,6 +98,7 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 // clockSample is the range of the running nodes' expiry clocks at one step.
 type clockSample struct{ step, slowest, fastest int64 }
 
+// sampleClocks records the range of the expiry clocks at the current step.
 func (s *Simulation) sampleClocks() {
 	if s.byTrueTime {
 		now := s.trueTime().UnixMilli()
@@ -115,8 +123,10 @@ func (s *Simulation) checkPast() (r Result) {
 	for _, m := range s.machines {
 		m.logJournal()
 	}
+
 	effects := effectsOf(s.history)
 	for i := range 100 {
+		// Prefer the first third of the samples, and often leave out a node or select a single key.
 		clocks := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))]
 		at := []int64{clocks.slowest, clocks.fastest}[i%2] + s.Int64N(50)
 		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
@@ -150,7 +160,8 @@ func (s *Simulation) stepsAround(at int64) (due, last int64) {
 	return due, last
 }
 
-// stateAt returns the values that can be determined, of one key or of all.
+// stateAt returns the values that can be determined, of the key only or of all if that is empty. The node called
+// missing does not answer. It returns nil if the replay fails.
 func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 	cluster := replay.Cluster{Nodes: s.latestMap.Names(nil)}
 	cluster.Query = func(node string, q history.Query) (history.Page, error) {
@@ -162,6 +173,8 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 		}
 		return s.machine(node).disk.journal.query(q)
 	}
+
+	// A key is absent unless the replay returns it, and is left out if the replay reports it as uncertain.
 	values := map[string]State{}
 	for k := range maxKeys {
 		if only == "" || only == key(k) {
@@ -233,6 +246,7 @@ type pastState struct {
 
 // check describes a wrong value or a partial transaction, if there is one.
 func (p *pastState) check(operations []Operation) string {
+	// Each known value needs a write that explains it.
 	sources := map[string][]effect{}
 	for k := range maxKeys {
 		if value, known := p.values[key(k)]; known {
@@ -242,6 +256,9 @@ func (p *pastState) check(operations []Operation) string {
 			}
 		}
 	}
+
+	// A transaction is partial if the state certainly has one of its writes, and certainly lacks another. A write that
+	// was overwritten since counts as present.
 	for i := range operations {
 		var has, lacks bool
 		for _, part := range operations[i].Parts {
@@ -249,6 +266,7 @@ func (p *pastState) check(operations []Operation) string {
 			if !part.Written || len(from) == 0 {
 				continue
 			}
+
 			write := effect{&operations[i], part}
 			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
 			mayHave := part.After == p.values[part.Key] ||
@@ -263,7 +281,8 @@ func (p *pastState) check(operations []Operation) string {
 	return ""
 }
 
-// sources returns the writes from which a key can have its value.
+// sources returns the writes from which a key can have its value: those that wrote this value, were called in time, and
+// had not certainly been replaced by step due.
 func (p *pastState) sources(key string) (writes []effect) {
 	for _, e := range p.effects[key] {
 		replaces := func(later effect) bool {

@@ -8,6 +8,10 @@ import (
 	"dht/nodes/replica"
 )
 
+// This file counts which branches of the protocol a run takes, by watching the messages between nodes. Offers, guests,
+// intents and fences are defined in docs/reference/glossary.md. A lock is the write of an intent, and package intent
+// explains its states. A resolver is a node that finds another node's intent, and commits or aborts the transaction.
+
 // Path is a branch of the protocol. A simulation proves nothing about one that its runs never take.
 type Path string
 
@@ -95,6 +99,7 @@ func (o *observer) observeAll(p peer, op events.Op, reqs []events.Request) func(
 	}
 }
 
+// observeAccept counts the paths that a Paxos accept shows, and returns the function that counts those of its answer.
 func (o *observer) observeAccept(from *process, r *events.Request) func(*events.Answer) {
 	g := guest{from, string(r.Key)}
 	in, _ := o.lockerOf(r.Value, r.Expires)
@@ -103,6 +108,8 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 		o.count(PreparedBallot, o.prepared[r.Version])
 		o.count(WriteBack, r.Cause == events.CauseCopy && !r.Repair && !r.Next.IsZero()) // repair has no next ballot
 	}
+
+	// A guest continues as an ordinary proposer if it sends its unanswered value again under another ballot.
 	if offer, ok := o.unanswered[g]; ok && r.Version != offer.Version {
 		o.count(GuestContinues, len(r.Value) > 0 && bytes.Equal(r.Value, offer.Value))
 		delete(o.unanswered, g)
@@ -133,6 +140,8 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 // observeIntentUpdate handles the updates that a transaction or a resolver forwards to a coordinator.
 func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.Answer) {
 	from := p.process.machine
+	// A read with a fence checks whether a lock has arrived. It is a withdrawal if the transaction's own node sends it
+	// in the step in which one of its locks ended with an unknown outcome.
 	if r.Update == events.UpdateRead {
 		t := o.lockers[r.Fence]
 		o.count(Withdraw, t != nil && t.state == intent.Staged && t.node == from.name && t.unsureAt == from.steps)
@@ -148,6 +157,7 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 		}
 	}
 
+	// The remaining updates end a transaction. Restoring the primary key of one that has not committed aborts it.
 	aborts := false
 	if r.Restores() {
 		current := p.to.disk.records[string(r.Key)]

@@ -20,7 +20,7 @@ func (c *client) read(r events.Request, end func(*events.Answer)) {
 // A client waits 1/agreementShare of its timeout for the owners to agree.
 const agreementShare = 4
 
-// ask completes an operation.
+// ask runs the rounds of a read until package quorum has its outcome, and passes that to end.
 func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 	c.gather(o, c.params.timeout()/agreementShare, (*quorum.Tally).Certain, func() {
 		if o.Next() {
@@ -38,6 +38,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 	begun := c.now
 	ask := *o.Ask()
 	tally := o.Tally()
+
 	pending := true
 	end := func() {
 		if pending {
@@ -45,6 +46,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 			next()
 		}
 	}
+
 	r := *ask.Request
 	sent := false
 	send := func() bool {
@@ -68,6 +70,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 		}
 		return true
 	}
+
 	send()
 	c.after(within, end)
 	return send

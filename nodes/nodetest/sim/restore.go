@@ -12,6 +12,10 @@ import (
 	"dht/nodes/placement"
 )
 
+// These runs replace a node's disk by an older copy, as a restore from a backup does. Such a node has forgotten writes
+// that it acknowledged. It can tell only because the others remember the newest version that it has reported; see
+// [events.Origin]. To set a data directory aside is to start again with an empty one.
+
 // RunOldFolder is like [Run] with a single fault: one node's data directory is restored from a backup that is some
 // seconds old, while a second node has missed the latest writes and the third is down.
 func RunOldFolder(seed uint64, trace io.Writer) Result {
@@ -74,6 +78,7 @@ func (s *Simulation) restoreBackup() {
 	behind := s.machines[1]
 	down := s.machines[2]
 	backup := old.copyDisk()
+
 	s.after(12*time.Second+s.upTo(time.Second), func() { // by then the others have saved its newest version
 		behind.crash()
 		s.after(s.upTo(5*time.Second), func() {

@@ -10,6 +10,7 @@ import (
 func RunSleep(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
+
 	p := &s.params
 	p.copies = 3
 	if s.chance(0.5) {
@@ -17,6 +18,8 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	}
 	p.changes = pick(s, 0, 0, 1)
 	p.within = faultPeriod
+
+	// Leave the faults to interrupt.
 	p.loss = 0
 	p.duplicate = 0
 	p.late = 0
@@ -27,10 +30,12 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	p.sync = min(p.sync, time.Millisecond)
 	p.skew = s.chance(0.2)
 	p.steps = pick(s, 0, 0, 20*time.Second)
+
 	p.requests = 60
 	p.think = faultPeriod / 60
 	p.expiring = 20
 	p.viaEntry = 0.5
+
 	s.after(time.Second, s.interrupt)
 	return s.simulate()
 }
@@ -42,10 +47,12 @@ func (s *Simulation) interrupt() {
 		return
 	}
 	s.after(s.about(3*time.Second), s.interrupt)
+
 	m := s.machines[s.IntN(len(s.machines))]
 	if m.process == nil || !m.process.serves || s.now < m.wakes || s.now < s.pausedTo {
 		return
 	}
+
 	switch d := min(s.upTo(longestSleep), faultPeriod-s.now); {
 	case s.chance(0.4):
 		m.sleep(d)
@@ -94,5 +101,6 @@ func (m *machine) pause(d time.Duration) {
 	m.sysClock.paused += d
 	m.sysClock.setOff(m.sysClock.off - d)
 	m.after(d+m.upTo(10*time.Second), func() { m.sysClock.setOff(0) })
+	// The node gets a heartbeat from each of the others within a second.
 	m.pausedTo = m.wakes + 1100*time.Millisecond
 }

@@ -8,6 +8,10 @@ import (
 	"dht/nodes/history/timeline"
 )
 
+// A node dates its history by the expiry clock, which can be far from the true time after wall clocks were wrong. It
+// therefore logs readings of its clocks, from which package timeline translates those dates to wall time. This file
+// checks past states as past.go does, but through that translation. Marks are explained in journal.go.
+
 // wallTolerance is how many milliseconds history may differ from the true time: what package timeline ignores, and the
 // skew of the wall clocks.
 const wallTolerance = 1500 + int64(maxSkew/time.Millisecond)
@@ -66,6 +70,7 @@ func (s *store) NoteClock(r history.ClockReading) {
 		return
 	}
 	m.log(m.name, "reads its clocks: %+v", r)
+
 	s.readings = append(s.readings, r)
 	if r.Shift != s.shift && s.mark() {
 		s.journal.synced = len(s.journal.marks)
