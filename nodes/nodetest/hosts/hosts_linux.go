@@ -97,6 +97,7 @@ func (n *Network) add(enter func() error) (*Host, error) {
 	h.up.queue = make(chan packet, maxQueued)
 	h.down.queue = make(chan packet, maxQueued)
 	h.Set(Link{})
+
 	err := onThread(func() (err error) {
 		if err := enter(); err != nil {
 			return err
@@ -114,6 +115,7 @@ func (n *Network) add(enter func() error) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.mu.Lock()
 	n.hosts = append(n.hosts, h)
 	number := uint64(len(n.hosts))
@@ -157,15 +159,19 @@ func (h *Host) Set(l Link) { h.link.Store(&l) }
 func (h *Host) Move() error {
 	h.moving.Lock()
 	defer h.moving.Unlock()
+
 	n := h.network
 	n.mu.Lock()
 	n.last = n.last.Next()
 	old := h.addr
 	addr := n.last
 	n.mu.Unlock()
+
+	// The address is assigned without the lock, which the router needs for every packet.
 	if err := h.Do(func() error { return assign(h.device.name, old, addr, n.subnet.Bits()) }); err != nil {
 		return fmt.Errorf("give a host the address %s: %w", addr, err)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.at, old)

@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// The router carries each packet from its sender's device, through the sender's up pipe and the receiver's down pipe,
+// to the receiver's device. The pipes add the delay and the bandwidth limits of a [Link].
+
 const (
 	largest = 64 << 10 // bytes of a packet
 	// maxQueued packets may be in transit in one direction of a link. Further ones are dropped.
@@ -122,6 +125,7 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 	if to == nil {
 		return
 	}
+
 	a := from.link.Load()
 	b := to.link.Load()
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
@@ -129,6 +133,8 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 	if apart || firewalled || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
 		return
 	}
+
+	// Count round trips; see [Traffic]. For the receiver, the packet completes the last trip that it has begun.
 	if p.trip > 0 {
 		raiseTo(&from.traffic.begun, p.trip)
 		p.trip = to.traffic.begun.Load()
