@@ -42,8 +42,10 @@ func answerQuery(conn net.Conn, answer func() []string) {
 		ips = answer()
 	}
 
+	// The header after the ID: the flags of an authoritative answer, and the counts of one question and its answers.
 	copy(reply[2:], []byte{0x85, 0x80, 0, 1, 0, byte(len(ips)), 0, 0, 0, 0})
 	for _, ip := range ips {
+		// A pointer to the question's name, type A, class IN, a TTL of 60 s, and the length of the address.
 		reply = append(reply, 0xc0, headerSize, 0, typeA, 0, 1, 0, 0, 0, 60, 0, 4)
 		reply = append(reply, netip.MustParseAddr(ip).AsSlice()...)
 	}
