@@ -12,6 +12,9 @@ import (
 	"dht/nodes/placement"
 )
 
+// These are cases of the suite that [Test] runs. Each gets a [probe] on a new cluster of [Three], where the first
+// letter of a key selects its first owner: l for linux, m for mac, and any other for android.
+
 func putGetDelete(p *probe) {
 	for _, key := range []string{"l1", "m1", "a1"} {
 		p.want(events.OpGet, request(key), "", events.ErrNotFound)
@@ -115,6 +118,7 @@ func severalEntries(p *probe) {
 		puts = append(puts, events.Request{Key: key, Value: key})
 		gets = append(gets, p.coordinated(string(key)))
 	}
+	// Entry 7 has another first owner, and must not affect the rest.
 	puts[7].Key = []byte("m")
 	gets[7].Key = []byte("m")
 	for i, a := range p.send("linux", events.OpPut, puts...) {
@@ -142,18 +146,22 @@ func listing(p *probe) {
 		everywhere(events.OpPut, fmt.Sprintf("m%d", i), "", events.StatusStored)
 	}
 	everywhere(events.OpDelete, "l2", "", events.StatusDeleted)
+
 	page := p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Limit: 3})
 	if got := listed(page); got != "l0:0 l1:1 l3:3 more" {
 		p.Errorf("first page = %s, want l0:0 l1:1 l3:3 more", got)
 	}
+
 	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), After: []byte("l3")})
 	if got := listed(page); got != "l4:4" {
 		p.Errorf("second page = %s, want l4:4", got)
 	}
+
 	page = p.send("linux", events.OpKeys, events.Request{Prefix: []byte("l"), Scan: events.ScanPlace([]byte("l1"))})
 	if got := listed(page); !strings.HasPrefix(got, "l1:1") {
 		p.Errorf("scan from l1 = %s, want l1 first", got)
 	}
+
 	page = p.send("linux", events.OpKeys, events.Request{Head: true})
 	if got := page[len(page)-1].Bytes; len(page) != 1 || got < 4 {
 		p.Errorf("got a count of %d keys in %d answers, want at least 4 in one", got, len(page))
@@ -217,8 +225,11 @@ func unsupportedFields(p *probe) {
 			p.Errorf("%s %s: got %q, %v; want bad-request that names the field", op, message, reply, err)
 		}
 	}
+
 	p.get("l1", "stays")
 	p.want(events.OpGet, request("l2"), "", events.ErrNotFound)
+
+	// Fields that begin with x- are the sender's own, and are accepted.
 	own := []byte(`{"key":"l1","value":"new","x-trace":{"a":[1]},"limit":null,"id":"r1","brief":true}`)
 	reply, err := p.path.Ask(p.Context(), "linux", events.OpPut, own)
 	if err != nil || !strings.Contains(string(reply), `"stored"`) {
@@ -255,6 +266,7 @@ func clocks(p *probe) {
 func newerMap(p *probe) {
 	p.put("l1", "one")
 	p.put("m1", "two")
+
 	info := p.cluster.Nodes["mac"].Info()
 	info.Cluster.Epoch++
 	info.Cluster.Nodes[2].Rule = `prefix "a"`
@@ -264,11 +276,13 @@ func newerMap(p *probe) {
 	}
 	info.Map = m.ID()
 	p.cluster.Nodes["linux"].AdoptNewerMap(info)
+
 	for name, want := range map[string]error{"linux": events.ErrStaleMap, "mac": nil} {
 		if err := p.cluster.Nodes[name].Ready(); !errors.Is(err, want) {
 			p.Errorf("%s: unexpected Ready() = %v", name, err)
 		}
 	}
+
 	for _, key := range []string{"l1", "l2"} {
 		p.one("linux", events.OpGet, request(key), events.StatusStaleMap, events.ErrStaleMap)
 		p.one("linux", events.OpPut, request(key), events.StatusStaleMap, events.ErrStaleMap)

@@ -12,6 +12,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
+// These are the cases of [Test] for replicated keys. They begin on a cluster of [Three] with three copies.
+
 // replicatedCases returns the cases for keys with several copies.
 func replicatedCases() map[string]func(*probe) {
 	return map[string]func(*probe){
@@ -40,12 +42,14 @@ func choiceOfCoordinator(p *probe) {
 		if to != "" {
 			executor = to
 		}
+
 		for _, op := range []events.Op{events.OpPut, events.OpDelete} {
 			r := events.Request{Key: []byte("l1"), To: to}
 			done := events.StatusStored
 			if op == events.OpDelete {
 				done = events.StatusDeleted
 			}
+
 			for i, name := range owners {
 				if name == executor {
 					if a := p.one(name, op, r, done, ""); a.Owner != i+1 || a.Version.IsZero() || len(a.Owners) < 2 {
@@ -216,6 +220,7 @@ func concurrentIfAbsent(p *probe) {
 				answers <- p.send(name, events.OpUpdate, r)[0]
 			}()
 		}
+
 		won := 0
 		unknown := 0
 		for range names {
@@ -228,6 +233,7 @@ func concurrentIfAbsent(p *probe) {
 				p.Errorf("round %d: %+v", round, a)
 			}
 		}
+
 		if won > 1 || won+unknown == 0 {
 			p.Errorf("round %d: %d winners and %d unknown outcomes, want exactly one possible winner",
 				round, won, unknown)
@@ -254,6 +260,8 @@ func otherCoordinators(p *probe) {
 		}
 		done <- n
 	}()
+
+	// Meanwhile, move the counter away repeatedly, and add up what was moved.
 	moved := 0
 	certain := true
 	take := func() {
@@ -275,6 +283,7 @@ func otherCoordinators(p *probe) {
 		}
 		moved += n
 	}
+
 	for {
 		select {
 		case n := <-done:

@@ -7,6 +7,9 @@ import (
 	"dht/events"
 )
 
+// These are cases of [Test] for conditional updates, and for records that a change of the map has left on a node that
+// no longer owns them. See [Three] for the owners of the keys.
+
 // update sends an update to one node, and requires the given status and code.
 func (p *probe) update(node string, r events.Request, status events.Status, code events.Code) events.Answer {
 	p.Helper()
@@ -22,12 +25,14 @@ func updates(p *probe) {
 	if a := p.update("linux", set, events.StatusUnchanged, ""); string(a.Value) != "7" || a.Before.IsZero() {
 		p.Errorf("second set: got %+v, want the current value 7 and its version", a)
 	}
+
 	at := p.cluster.Now().Add(time.Minute).UnixMilli()
 	p.update("linux", events.Request{Key: key, Update: events.UpdateTouch, Expires: at}, events.StatusStored, "")
 	if a := p.update("linux", events.Request{Key: key, Value: []byte("35"), Update: events.UpdateAdd},
 		events.StatusStored, ""); string(a.Value) != "42" || a.Expires != at {
 		p.Errorf("add: got %+v, want 42 with the same expiry time", a)
 	}
+
 	if a := p.update("linux", events.Request{Key: key, Value: []byte("!"), Update: events.UpdateAppend},
 		events.StatusStored, ""); a.Bytes != 3 {
 		p.Errorf("append: got %+v, want a length of 3", a)
@@ -35,6 +40,7 @@ func updates(p *probe) {
 	p.update("linux", events.Request{Key: key, Value: []byte("1"), Update: events.UpdateAdd}, events.StatusError,
 		events.ErrNotNumber)
 	p.get("l1", "42!")
+
 	p.update("linux", events.Request{Key: key, Update: events.UpdateDelete}, events.StatusDeleted, "")
 	p.update("linux", events.Request{Key: key, Update: events.UpdateDelete}, events.StatusAbsent, "")
 	p.update("linux", events.Request{Key: key, Update: "nonsense"}, events.StatusError, events.ErrBadRequest)
@@ -49,6 +55,7 @@ func rename(p *probe) {
 		r := events.Request{Key: []byte(from), Other: []byte(other), Update: events.UpdateRename}
 		return p.update("linux", r, status, code)
 	}
+
 	moved := to("l1", "l2", events.StatusStored, "")
 	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 	p.get("l2", "v")
@@ -56,6 +63,7 @@ func rename(p *probe) {
 	if a.Expires != at || a.Version != moved.Version {
 		p.Errorf("the target is %+v, want the same expiry time and the version of %+v", a, moved)
 	}
+
 	to("l1", "l3", events.StatusAbsent, "")
 	to("l2", "l2", events.StatusStored, "")
 	if p.cluster.Map.Copies() == 1 {
@@ -63,6 +71,7 @@ func rename(p *probe) {
 	}
 	to("l2", "", events.StatusError, events.ErrBadRequest)
 	p.get("l2", "v")
+
 	if a := p.update("linux", events.Request{Key: []byte("l2"), Other: []byte("l4"), Update: events.UpdateRename,
 		If: events.IfVersion, Before: p.versionAt(0)}, events.StatusUnchanged, ""); a.Before != moved.Version {
 		p.Errorf("failed rename: got %+v, want the current version", a)
@@ -80,16 +89,19 @@ func ifVersion(p *probe) {
 	if a := p.update("linux", set, events.StatusUnchanged, ""); a.Before != now {
 		p.Errorf("failed set: got %+v, want the current version %v", a, now)
 	}
+
 	gone := events.Request{Key: key, Update: events.UpdateDelete, If: events.IfVersion, Before: seen}
 	p.update("linux", gone, events.StatusUnchanged, "")
 	p.get("l3", "two")
 	gone.Before = now
 	p.update("linux", gone, events.StatusDeleted, "")
 	p.update("linux", gone, events.StatusAbsent, "")
+
 	set.Before = now
 	if a := p.update("linux", set, events.StatusUnchanged, ""); !a.Before.IsZero() {
 		p.Errorf("set of a deleted key: got %+v, want no previous version", a)
 	}
+
 	set.Before = events.Version{}
 	p.update("linux", set, events.StatusError, events.ErrBadRequest)
 	set.Before = now
@@ -143,6 +155,7 @@ func misplacedUpdate(p *probe) {
 	if a := p.update("mac", add, events.StatusAbsent, ""); !slices.Contains(a.AlsoAsk, "linux") {
 		p.Fatalf("got %+v, want the previous owner in AlsoAsk", a)
 	}
+
 	held := p.one("linux", events.OpGet, request("l1"), events.StatusFound, "")
 	install := events.Request{Key: held.Key, Value: held.Value, Version: held.Version, Update: events.UpdateInstall}
 	install.Key = []byte("l1")
@@ -151,12 +164,14 @@ func misplacedUpdate(p *probe) {
 		p.Errorf("install: got %+v, want the original version", a)
 	}
 	p.update("mac", install, events.StatusUnchanged, "")
+
 	add.AlsoAsked = true
 	if a := p.update("mac", add, events.StatusStored, ""); string(a.Value) != "42" {
 		p.Errorf("add: got %+v, want 42", a)
 	}
 	add.Key = []byte("l2")
 	p.update("mac", add, events.StatusStored, "")
+
 	// A tombstone is installed as well.
 	p.cluster.Advance(time.Second)
 	gone := events.Request{Key: []byte("l1"), Version: p.versionAt(0), Update: events.UpdateInstall, Expires: 1}
