@@ -114,12 +114,16 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 	d.PowerOff()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
+	// Each unsynced change of a name survives or not.
 	names := maps.Clone(d.durable)
 	for _, p := range d.pending {
 		if r.IntN(2) == 0 {
 			p.apply(names)
 		}
 	}
+
+	// So does each unsynced directory. Sorting puts parents first, and makes the outcome depend only on r.
 	after := NewDisk()
 	after.capacity = d.capacity
 	for _, path := range slices.Sorted(maps.Keys(d.dirs)) {
@@ -130,6 +134,7 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 		}
 		maps.DeleteFunc(names, func(name string, _ *inode) bool { return within(name, path) })
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		data := names[name].afterPowerLoss(r)
 		after.names[name] = &inode{data: data, durable: slices.Clone(data)}

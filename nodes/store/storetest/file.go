@@ -27,6 +27,7 @@ type write struct {
 	truncate bool
 }
 
+// afterPowerLoss returns the synced content, with a random subset of the unsynced sectors and changes of size.
 func (n *inode) afterPowerLoss(r *rand.Rand) []byte {
 	data := slices.Clone(n.durable)
 	for _, w := range n.pending {
@@ -90,6 +91,8 @@ func (f *file) ReadAt(b []byte, off int64) (int, error) {
 func (f *file) WriteAt(b []byte, off int64) (int, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
+
+	// An injected fault writes half of the data, unless it is that of a read-only file system.
 	err := f.disk.step("write", f.name)
 	if errors.Is(err, syscall.EROFS) {
 		return 0, err
@@ -98,6 +101,8 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 		f.inode.write(b[:len(b)/2], off)
 		return len(b) / 2, err
 	}
+
+	// A full disk takes as much as fits.
 	if f.disk.capacity > 0 {
 		f.disk.free = max(0, f.disk.capacity-f.disk.size())
 	}
@@ -110,6 +115,7 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 		}
 		f.disk.free -= grow
 	}
+
 	f.inode.write(b, off)
 	return len(b), nil
 }

@@ -18,6 +18,7 @@ func testListPages(t *testing.T, h *Harness) {
 	h.Put("b", "v")
 	h.Put("b0", "v")
 	h.Put("c", "v")
+
 	var after []byte
 	for page := 0; ; page++ {
 		keys, more, err := h.Store.List([]byte("b/"), after, 30)
@@ -37,6 +38,7 @@ func testListPages(t *testing.T, h *Harness) {
 		}
 		after = keys[len(keys)-1].Key
 	}
+
 	if keys, more, _ := h.Store.List([]byte("b/"), []byte("a"), 200); len(keys) != 100 || more {
 		t.Fatalf("after a: got %d keys, more = %v; want 100 and false", len(keys), more)
 	}
@@ -118,6 +120,7 @@ func testScanPages(t *testing.T, h *Harness) {
 		}
 	}
 	h.writeAll(want)
+
 	var after []byte
 	for page := 0; ; page++ {
 		some, more, err := h.Store.Scan(after, 700)
@@ -132,6 +135,7 @@ func testScanPages(t *testing.T, h *Harness) {
 		h.Put("0000a", "behind the place")
 		h.Delete("0000b")
 	}
+
 	wantScanned(t, got, want)
 	if some, more, err := h.Store.Scan(nil, 0); len(some) != 0 || !more || err != nil {
 		t.Fatalf("limit 0: got %d records, more = %v, %v; want 0 and true", len(some), more, err)
@@ -173,6 +177,7 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 			h.Put(key, value)
 		}
 		h.Advance(time.Millisecond)
+
 		keys, _, err := h.Store.List(nil, nil, 100)
 		var want events.StoreStats
 		for _, k := range keys {
@@ -204,6 +209,7 @@ func testListByHash(t *testing.T, h *Harness) {
 	h.Delete("user:0000")
 	delete(want, "user:0000")
 	h.Advance(time.Minute)
+
 	from := uint32(1)
 	seen := map[string]bool{}
 	for page := 0; ; page++ {
@@ -225,6 +231,7 @@ func testListByHash(t *testing.T, h *Harness) {
 		h.Put(fmt.Sprint("new ", page), "v")
 		h.Delete(string(some[0].Key)) // a key that the scan has passed
 	}
+
 	for key := range want {
 		if !seen[key] {
 			t.Errorf("%s existed throughout the scan but was not listed", key)

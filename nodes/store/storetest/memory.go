@@ -92,7 +92,7 @@ func (m *Memory) push(r request) bool {
 	return true
 }
 
-// signal must be called with waits held.
+// signal wakes the writer. It must be called with queueMu held.
 func (m *Memory) signal() {
 	select {
 	case m.wake <- struct{}{}:
@@ -109,6 +109,7 @@ func (m *Memory) take() (batch []request, open bool) {
 	return batch, !m.closed
 }
 
+// write executes the queued requests in order, on one goroutine, until the store is closed.
 func (m *Memory) write() {
 	for open := true; open; {
 		<-m.wake
@@ -127,6 +128,7 @@ func (m *Memory) apply(changes []events.Change) error {
 			return err
 		}
 	}
+
 	decided := map[string]events.Record{} // readers see them all at once
 	for _, c := range changes {
 		current, ok := decided[string(c.Key)]
@@ -140,6 +142,7 @@ func (m *Memory) apply(changes []events.Change) error {
 			decided[string(c.Key)] = stored(c.Key, next)
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key, r := range decided {

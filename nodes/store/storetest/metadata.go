@@ -22,6 +22,7 @@ func testReserve(t *testing.T, h *Harness) {
 			t.Fatalf("reserved %v, %v, want %v", h.Store.Reserved(), err, v)
 		}
 	}
+
 	var group sync.WaitGroup
 	calls := make([]int, 50)
 	for i := range calls {
@@ -41,6 +42,7 @@ func testReserve(t *testing.T, h *Harness) {
 		})
 	}
 	group.Wait()
+
 	if err := h.Reserve(earlier); err != nil || h.Store.Reserved() != earlier {
 		t.Fatalf("at last reserved %v, %v, want %v", h.Store.Reserved(), err, earlier)
 	}
@@ -97,6 +99,7 @@ func testSetMaps(t *testing.T, h *Harness) {
 		}
 		return before
 	}
+
 	first, one := mapID(7)
 	second, two := mapID(8)
 	v := h.Clock.Next()

@@ -176,6 +176,7 @@ func testGetAll(t *testing.T, h *Harness) {
 		}
 	}
 	keys = append(keys, keys[0])
+
 	calls := make([]int, len(keys))
 	records := make([]events.Record, len(keys))
 	each := func(i int, got events.Record, err error) {
@@ -196,6 +197,7 @@ func testGetAll(t *testing.T, h *Harness) {
 			t.Errorf("the callback for %s was called %d times, want 1", keys[i], n)
 		}
 	}
+
 	sizes := make([]int, len(keys))
 	h.Store.GetAll(keys, func(i, size int) bool {
 		sizes[i] = size
