@@ -57,6 +57,8 @@ func load(patterns []string) ([]*packages.Package, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load: %w", err)
 	}
+
+	// Report only this module's errors, because the emptied functions cause errors in the other modules.
 	var faults []error
 	for p := range packages.Postorder(ours) {
 		if p.Module != nil && p.Module.Main && !strings.HasSuffix(p.ID, ".test") {

@@ -54,6 +54,8 @@ func run(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
+	// The first client writes the batch, the second makes the unrelated puts, and the others hold the mirrors.
 	conns := make([]*client.Client, *clients+2)
 	for i := range conns {
 		if conns[i], err = client.Connect(client.Options{Servers: []string{busURL(i % 3)}}); err != nil {
@@ -67,6 +69,7 @@ func run(ctx context.Context, dir string) error {
 			return err
 		}
 	}
+
 	items := make([]client.Item, *keys)
 	for i := range items {
 		items[i] = client.Item{Key: fmt.Append(nil, "m/", i), Value: make([]byte, *size)}
@@ -78,6 +81,7 @@ func run(ctx context.Context, dir string) error {
 		return fmt.Errorf("write the batch: %w", results[i].Err)
 	}
 	measuring.Wait()
+
 	if *restart {
 		stop()
 		stopAgain, err := startNodes(ctx, dir)
@@ -97,6 +101,7 @@ func startNodes(ctx context.Context, dir string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	stop = func() { cancel(); running.Wait() }
+
 	file, config := filepath.Join(dir, "cluster.toml"), []byte("name = 'mirrors'\nepoch = 1\ncopies = 3\n")
 	for i := range 3 {
 		config = fmt.Appendf(config, "[[node]]\nname = 'n%d'\nrule = 'otherwise'\nbus = '127.0.0.1:%d'\n"+
@@ -105,11 +110,13 @@ func startNodes(ctx context.Context, dir string) (stop func(), err error) {
 	if err := os.WriteFile(file, config, 0o600); err != nil {
 		return stop, err
 	}
+
 	command := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, *program, append([]string{"-c", file}, args...)...)
 		cmd.Env = append(os.Environ(), "XDG_DATA_HOME="+dir, "XDG_CONFIG_HOME="+dir)
 		return cmd
 	}
+
 	for i := range 3 {
 		running.Go(func() {
 			if out, err := command("node", fmt.Sprint("n", i)).CombinedOutput(); ctx.Err() == nil {
@@ -118,6 +125,7 @@ func startNodes(ctx context.Context, dir string) (stop func(), err error) {
 			}
 		})
 	}
+
 	for command("put", "--level", "all", "ready", "yes").Run() != nil && ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -129,6 +137,7 @@ func startNodes(ctx context.Context, dir string) (stop func(), err error) {
 func measure(ctx context.Context, what string, c *client.Client, mirrors []*client.Mirror, items []client.Item) {
 	start, settled, failed := time.Now(), time.Now(), 0
 	var puts []time.Duration
+	// found counts the items that each mirror has so far. settled is the last time at which any was still catching up.
 	behind, found := map[int]bool{}, make([]int, len(mirrors))
 	for more := true; more; more = ctx.Err() == nil && time.Since(settled) < 4*time.Second {
 		time.Sleep(20 * time.Millisecond)
@@ -137,6 +146,7 @@ func measure(ctx context.Context, what string, c *client.Client, mirrors []*clie
 			failed++
 		}
 		puts = append(puts, time.Since(sent))
+
 		for i, m := range mirrors {
 			for ; found[i] < len(items); found[i]++ {
 				if _, ok := m.Get(items[found[i]].Key); !ok {
@@ -151,6 +161,7 @@ func measure(ctx context.Context, what string, c *client.Client, mirrors []*clie
 			}
 		}
 	}
+
 	fmt.Printf("%s: took %.1f s; %d of %d mirrors fell behind; of %d unrelated puts %d failed, the slowest took %v\n",
 		what, settled.Sub(start).Seconds(), len(behind), len(mirrors), len(puts), failed,
 		slices.Max(puts).Round(time.Millisecond))

@@ -15,6 +15,7 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
+// pipeline is a list of commands, each split into its words, that are sent at once.
 type pipeline = [][]string
 
 // row times one pipeline. The pipelines before and after it are not timed.

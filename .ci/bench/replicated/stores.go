@@ -64,6 +64,7 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	if s.copies, _ = strconv.Atoi(copies); s.copies != 1 && s.copies != 3 {
 		return nil, errors.New("use 1 or 3 copies, as in dht/3=127.0.0.1:4222")
 	}
+
 	switch name {
 	case "dht":
 		var c bench.Cluster
@@ -87,6 +88,7 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	default:
 		err = errors.New("unknown store: use dht, dht-init, dht-redis, jetstream, jetstream-sync, etcd or valkey")
 	}
+
 	if err == nil && *txn && s.commit == nil {
 		err = errors.New("with -txn, use dht-redis or etcd")
 	}
