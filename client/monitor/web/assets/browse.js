@@ -25,12 +25,14 @@ export function browse({ show, restore }) {
   const matchList = byId('browse-matches')
   const lists = byId('browse-scroll')
   const stops = arrows(lists)
+// tree is the state that all levels share; see Level in tree.js.
   const tree = { node: '', scope: [], opened: new Set(), selected: '', drawn, failed, restore }
   let root, known = [], typing, refreshing, busy = false
   let search // the level of the keys that contain the text elsewhere than at their start
   let copies
   let loading = false // until the first page arrives, the list is the previous one
 
+// drawn updates the note and the summary after a level has drawn a page. A silent node is one that was not listed.
   function drawn() {
     loading = false
     const levels = [...root.levels(), ...search?.levels() ?? []]
@@ -80,6 +82,7 @@ export function browse({ show, restore }) {
     return chosen?.up ? `${plural(chosen.keys, 'key')} on ${chosen.name}` : ''
   }
 
+// start lists the keys anew, for the chosen node and the typed text.
   function start() {
     clearTimeout(typing)
     root?.close()
@@ -128,6 +131,7 @@ export function browse({ show, restore }) {
     event.preventDefault()
     show(link.key)
   })
+
   return {
     changed,
     wrote() {
@@ -151,6 +155,7 @@ export function browse({ show, restore }) {
     },
     select(key) {
       tree.selected = toHex(key)
+// Open the folders above the key.
       const ends = [...key.keys()].filter(i => DELIMITERS.includes(String.fromCharCode(key[i]))).slice(0, REVEALED)
       for (const end of ends) tree.opened.add(toHex(key.subarray(0, end + 1)))
       root?.sync()

@@ -40,9 +40,11 @@ function card({ name }, browse) {
 
   let wasUp, count // count is the number of keys when the node was last up
   function update(node, nodes, { copies, server, limited, available }) {
+// This is false at the first update, when wasUp is undefined.
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
+
     const badge = badgeOf(node)
     root.dataset.state = state.dataset.state = badge.state
     setText(word, badge.word)
@@ -50,6 +52,7 @@ function card({ name }, browse) {
     setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
     setText(holds, `Holds ${holding(node, nodes, copies)}`)
     holds.title = `${holds.textContent} (rule: ${node.rule})`
+
     open.hidden = count === undefined
     keys.hidden = limited
     setText(keys, limited ? '' : number(count ?? 0))

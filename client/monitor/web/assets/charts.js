@@ -64,11 +64,13 @@ function lineChart(root, names, format, minTop) {
   function draw(now = last?.now, samples = last?.samples) {
     if (!samples) return
     last = { now, samples }
+
     const width = picture.clientWidth
     const top = niceTop(Math.max(0, ...samples.flatMap(s => s.values)), minTop)
     const x = at => EDGE.left + (width - EDGE.left - EDGE.right) * (1 - (now - at) / LENGTH)
     const y = v => HEIGHT - EDGE.bottom - (HEIGHT - EDGE.top - EDGE.bottom) * (v / top)
     const inside = samples.filter(s => now - s.at <= LENGTH)
+
     names.forEach((_, i) => {
       const runs = runsOf(inside.map(s => s.values[i] !== null && [x(s.at), y(s.values[i])]))
       paths[i].setAttribute('d', runs.map(run => `M${run.join('L')}h.1`).join('')) // h: a lone point shows as a dot
@@ -80,6 +82,7 @@ function lineChart(root, names, format, minTop) {
       setText(ticks[i], v === 0 ? '0' : format(v).replace(/\.0\b/, ''))
     })
     times.forEach((text, i) => text.setAttribute('x', x(now - LENGTH * (1 - i / 2))))
+
     const latest = names.map((_, i) => (samples.at(-1).values[i] === null ? NONE : format(samples.at(-1).values[i])))
     latest.forEach((text, i) => setText(values[i], text))
     picture.setAttribute('aria-label', names.map((name, i) => `${name} ${latest[i]}`).join(', '))

@@ -24,10 +24,13 @@ export function parseCollection(text) {
   } catch {
     return null
   }
+
+// The strings are "$dht", the type's name, "value", and then the elements.
   const [, name, field, ...elements] = text.match(STRING).map(token => JSON.parse(token))
   const type = TYPES.get(name)
   const shape = text.replace(STRING, 's').replace(/\s/g, '')
   if (field !== 'value' || !type?.shape.test(shape)) return null
+
   const { title, noun, columns } = type
   const byName = new Map()
   for (let i = 0; i < elements.length; i += columns.length) {

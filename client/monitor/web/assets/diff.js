@@ -9,9 +9,12 @@ const CONTEXT = 3 // unchanged lines around a change
 
 // edits returns [element name, line] for each line of a and b: del, ins, or span for a line in both.
 function edits(a, b) {
+// Skip the lines that both texts begin and end with.
   let start = 0, n = a.length, m = b.length
   while (start < n && a[start] === b[start]) start++
   while (n > start && m > start && a[n - 1] === b[m - 1]) [n, m] = [n - 1, m - 1]
+
+// common[i][j] is the length of the longest common subsequence of x from i and y from j.
   const [x, y] = [a.slice(start, n), b.slice(start, m)]
   const common = x.length * y.length > MAX_CELLS ? [] : x.map(() => new Uint16Array(y.length))
   const longest = (i, j) => common[i]?.[j] ?? 0
@@ -20,6 +23,8 @@ function edits(a, b) {
       common[i][j] = x[i] === y[j] ? longest(i + 1, j + 1) + 1 : Math.max(longest(i + 1, j), longest(i, j + 1))
     }
   }
+
+// Walk the table along a longest subsequence.
   const rows = a.slice(0, start).map(line => ['span', line])
   for (let i = 0, j = 0; i < x.length || j < y.length;) {
     const name = x[i] === y[j] ? 'span' : i < x.length && longest(i + 1, j) >= longest(i, j + 1) ? 'del' : 'ins'

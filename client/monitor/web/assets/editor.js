@@ -46,10 +46,12 @@ export class Editor {
 
   set value(bytes) {
     const text = plainText(bytes)
+// A text area turns all line endings into \n, so they can be restored only if there is one kind.
     const newlines = [...new Set(text?.match(/\r\n?|\n/g))]
     this.#bytes = text === null || newlines.length > 1 ? bytes : undefined
     this.#newline = newlines[0] ?? '\n'
     this.#area.value = this.#bytes ? '' : text
+
     const [body, caption] = this.#bytes ? preview(bytes, 'Value') : ['', this.#newline === '\r\n' ? 'CRLF' : '']
     byId('preview').replaceChildren(body)
     byId('value-kind').replaceChildren(newlines.length > 1 ? 'mixed line endings, read-only' : caption)

@@ -32,6 +32,7 @@ function hashList(hashes, rules) {
     el('div', null, el('dt', null, hashName(hash)), el('dd', null, el('code', null, hex.slice(0, -1), digit(hash, hex, rules))))))
 }
 
+// stop returns the row of one node: a round marker (the station), the node's rule, and its answer.
 function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, status: 'silent' }) {
   const rank = owners.indexOf(rule.node) + 1
   const owns = rank > 0

@@ -1,4 +1,5 @@
-// What the nodes hold, in plain words.
+// What the nodes hold, in plain words. A node's field expected is the fraction of all keys that the rules predict for
+// it, and pinned means that its rule is a prefix.
 
 import { plural, ruleInWords } from './words.js'
 

@@ -23,12 +23,14 @@ export class Place {
     const focused = this.#scroller.querySelector(':focus')
     const visible = before.filter(row => this.#isVisible(row))
     const first = this.#scroller.scrollTop > 0 ? visible[0] : undefined // at the top, new rows come into view
+// The anchor is the row that must stay where it is on the screen.
     const anchor = visible.includes(this.#current) ? this.#current : first
     const offset = anchor && top(anchor)
 
     redraw()
 
     const after = this.#rows()
+// A row's successor is the new row with its ID, or else the one in its position.
     const successor = row => row && (after.find(({ dataset }) => dataset.id === row.dataset.id)
       ?? after[before.indexOf(row)] ?? after.at(-1))
     if (successor(anchor)) this.#scroller.scrollTop += top(successor(anchor)) - offset

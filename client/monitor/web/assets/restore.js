@@ -77,11 +77,13 @@ export class RestoreDialog {
       delete: byId('restore-delete').checked,
       expiring: byId('restore-expiring').checked,
     })
+
     time.value = ''
     byId('restore-delete').checked = false
     byId('restore-options').classList.remove('undo')
     byId('restore-options').hidden = false
     this.#open(['Restore ', prefix.length ? keyName(prefix) : 'all keys'], 'Nothing is written until you confirm.')
+
     const { signal } = this.#request
     const list = await api.recentChanges({ prefix }, signal).catch(() => null) // the preview reports errors
     if (signal.aborted) return
@@ -106,6 +108,7 @@ export class RestoreDialog {
     this.#show([el('p', { class: 'quiet' }, 'Preparing the preview …')])
   }
 
+// show replaces the dialog's body, and sets its buttons. Only a preview with an id has writes to confirm.
   #show(parts, { preview = null, retry = false } = {}) {
     this.#preview = preview
     byId('restore-body').replaceChildren(...parts.filter(Boolean))
@@ -186,6 +189,7 @@ function previewed(preview) {
   ]
 }
 
+// nearNotice warns of the keys that changed so close to the chosen time that their state then is unclear.
 function nearNotice({ near, near_keys: keys }) {
   if (!near) return []
   const row = key => el('li', null, el('span', { class: 'chip warn' }, 'unclear'), keyName(keyOf(key)))

@@ -12,17 +12,21 @@ const when = revision => `${revision.before ? 'before ' : ''}${date(revision.tim
 // called with a revision; older, if given, loads more of them.
 export function revisions({ revisions: all, more }, current, { restore, older }) {
   if (!all.length) return [el('p', { class: 'quiet' }, 'No versions are recorded for this key.')]
+
   const base = el('select', { id: 'compare' }, all.map((r, i) => el('option', { value: i }, when(r))),
     el('option', { value: all.length }, 'nothing'))
   const body = el('div', { class: 'compared', role: 'region', 'aria-label': 'Difference', tabindex: 0 })
+
   let chosen
   const draw = () => body.replaceChildren(...compare(all[base.value], all[chosen]))
   const choose = i => {
     chosen = i
+// The list is newest first, so this compares with the previous version.
     base.value = i + 1
     rows.forEach((li, j) => li.setAttribute('aria-current', i === j))
     draw()
   }
+
   const rows = all.map((r, i) => row(r, r.version === current?.version, () => choose(i), restore))
   const rest = more && el('li', { class: 'hint' }, older ? button('Show older', older) : 'For more, run dht history.')
   base.addEventListener('change', draw)

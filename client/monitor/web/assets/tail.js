@@ -18,6 +18,7 @@ export function tail({ show, announce }) {
   const filter = { text: byId('tail-text'), op: byId('tail-op'), node: byId('tail-node') }
   const pause = byId('tail-pause')
   const keys = arrows(list)
+// kept holds the recent lines, fresh those not drawn yet, and stopped those from before a pause.
   let kept = [], fresh = [], seen = 0, lost = 0, stopped = [], scheduled = false, none = ''
   setOptions(filter.op, kinds, 1)
 

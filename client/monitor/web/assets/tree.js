@@ -78,6 +78,8 @@ export class Level {
   #draw({ keys, prefixes = [], more, silent = [], after }, next) {
     const entries = [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
       .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
+
+// Reuse the rows that remain, so that their open levels stay.
     const before = this.rows
     this.rows = new Map(next ? before : [])
     for (const entry of entries) {
@@ -86,11 +88,14 @@ export class Level {
       row.sync()
       this.rows.set(entry.id, row)
     }
+
     if (after) this.#after = after
     else if (entries.length) this.#after = keyOf(entries.at(-1))
     for (const [id, row] of before) if (!this.rows.has(id)) row.level?.close()
     this.more = more
     this.silent = next ? [...this.silent, ...silent] : silent
+
+// Replace the elements only if they differ, and then restore the focus.
     const items = [...[...this.rows.values()].map(row => row.li), ...(more && !this.searching ? [this.#moreRow] : [])]
     if (items.length !== this.list.children.length || items.some((li, i) => li !== this.list.children[i])) {
       const focused = this.list.querySelector(':focus')
