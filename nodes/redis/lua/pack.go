@@ -209,6 +209,9 @@ func (u *unpacker) uint(size int) (n uint64) {
 	return n
 }
 
+// length reads the length of a string or a table. On a 32-bit system a greater one would become negative.
+func (u *unpacker) length(size int) int { return int(min(u.uint(size), math.MaxInt32)) }
+
 // value decodes one value. Within a range of type bytes, each next one doubles the size of the number or length.
 func (u *unpacker) value(depth int) glua.LValue {
 	u.m.budget.chargeSteps(u.l, 1)
@@ -230,7 +233,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 	case c == 0xc2 || c == 0xc3:
 		return glua.LBool(c == 0xc3)
 	case c >= 0xc4 && c <= 0xc6:
-		return glua.LString(u.next(int(u.uint(1 << (c - 0xc4)))))
+		return glua.LString(u.next(u.length(1 << (c - 0xc4))))
 	case c == 0xca:
 		return glua.LNumber(math.Float32frombits(uint32(u.uint(4))))
 	case c == 0xcb:
@@ -243,9 +246,9 @@ func (u *unpacker) value(depth int) glua.LValue {
 		free := 64 - 8*bytes
 		return glua.LNumber(int64(u.uint(bytes)<<free) >> free)
 	case c >= 0xd9 && c <= 0xdb:
-		return glua.LString(u.next(int(u.uint(1 << (c - 0xd9)))))
+		return glua.LString(u.next(u.length(1 << (c - 0xd9))))
 	case c >= 0xdc && c <= 0xdf:
-		return u.table(int(u.uint(2<<(c&1))), c >= 0xde, depth)
+		return u.table(u.length(2<<(c&1)), c >= 0xde, depth)
 	}
 	u.l.RaiseError("Bad data format in input.")
 	return nil

@@ -266,3 +266,14 @@ func BenchmarkDo(b *testing.B) {
 		}
 	}
 }
+
+// A length of 2³² − 1 must not become negative where an int has 32 bits.
+func TestDo_UnpackLongLength(t *testing.T) {
+	all := NewMachines(time.Minute)
+	for _, kind := range []string{`\198`, `\219`, `\221`, `\223`} { // bytes, a string, an array and a map
+		got, err := run(t, all, "return select(2, pcall(cmsgpack.unpack, '"+kind+`\255\255\255\255'))`)
+		if err != nil || !strings.Contains(got, "Missing bytes in input") {
+			t.Errorf("type %s: got %q, %v; want that bytes are missing", kind, got, err)
+		}
+	}
+}
