@@ -9,7 +9,7 @@ import (
 )
 
 // Resolver returns a resolver that calls answer for the IPv4 addresses of any name that is not in the hosts file.
-// answer may block. If it returns none, the name does not exist.
+// answer may block. If it returns none, the name has no address.
 func Resolver(answer func() []string) *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
