@@ -36,7 +36,8 @@ type traffic struct {
 }
 
 // trackTraffic updates the traffic of each route, and reports whether any is suspect. It counts polls, not time,
-// because this machine may have slept.
+// because this machine may have slept. Once a route has had traffic in steadyPolls consecutive polls, it counts as busy
+// for good, and only its silent polls are counted from then on.
 func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now map[uint64]traffic, silent bool) {
 	now = map[uint64]traffic{}
 	for _, r := range routes {
@@ -58,8 +59,10 @@ func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now ma
 	return now, silent
 }
 
-// checkRoutes lowers the ping limit while a route is suspect.
+// checkRoutes lowers the ping limit while a route is suspect. The [watcher] calls it at each of its polls. w.hasty says
+// whether the low limit is set, and w.large whether the server has ever had more than maxHastyRoutes routes.
 func (w *watcher) checkRoutes(now time.Time) {
+	// Check about once per listenEvery. The margin keeps a poll that comes slightly early from being skipped.
 	if w.broker.RouteAddr() == nil || now.Sub(w.listened) < listenEvery*9/10 {
 		return
 	}
