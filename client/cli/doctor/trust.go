@@ -25,23 +25,23 @@ import (
 // example, where the CA key is. A machine with an expired or revoked certificate cannot log in, so the facts come from
 // the renewal service, which needs no login. See package renewal.
 type standing struct {
-	node      string // on this machine; empty for a client or for several
+	node      string // the node of this machine; empty if it has none or several
 	invited   bool   // the machine has joined by token
 	hasCAKey  bool
 	dialsOnly bool // the machine is a leaf or a client
 	noLogin   bool // the nodes reject this machine's login
 
-	stuck    bool     // node is running with an expired certificate
+	stuck    bool     // this machine's node is running with an expired certificate
 	skewed   string   // a node that is out of contact, and whose clock is far from this machine's
 	signer   string   // a running node with the CA key
 	listener string   // a node with this machine's CA that has replied
-	missing  bool     // a node has not
+	missing  bool     // some other member is down
 	online   bool     // another node has replied, or its machine has refused the connection
-	revoked  bool     // the key of node
+	revoked  bool     // the key of this machine's node is revoked
 	located  []string // nodes that have replied at their known addresses
 	expired  []string // other nodes whose certificates have expired
 	newerCA  []string // nodes with a successor of this machine's CA
-	olderCA  []string // nodes with a predecessor
+	olderCA  []string // nodes with a predecessor of this machine's CA
 }
 
 // queryStanding queries the renewal service of every node.
@@ -80,6 +80,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	for i, n := range nodes {
 		s.note(n.Name, replies[i], errs[i], ca)
 		up := slices.ContainsFunc(m.Status, func(n client.NodeStatus) bool { return n.Up && n.Name == nodes[i].Name })
+		// A difference of more than renewBefore, a month, can make valid certificates look expired.
 		if wall := replies[i].Wall; !up && !wall.IsZero() && time.Since(wall).Abs() > renewBefore {
 			s.skewed = n.Name
 		}
@@ -130,6 +131,7 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 		return
 	}
 	switch chain := rejected.UnverifiedCertificates; {
+	// The first case is a certificate of another node or another cluster, which shows nothing about the peer.
 	case chain[0].Subject.CommonName != peer || chain[0].Issuer.CommonName != ca.Subject.CommonName:
 		return
 	case len(chain) > 1 && chain[1].NotAfter.After(ca.NotAfter):
@@ -210,7 +212,9 @@ func (s standing) findings() (list []Finding) {
 		list = append(list, Finding{check, Bad, "the login of this machine was removed",
 			"stop its node, then " + s.atCA("dht invite "+s.node)})
 	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
-		// A cluster that was made from files usually keeps its CA key away from the nodes.
+		// Nothing to report: the CA key is here or on a running node, or no node has replied, or this machine was set
+		// up from files. Such a cluster usually keeps its CA key away from the nodes. In the remaining cases, a machine
+		// that has joined by token finds no node with the CA key.
 	case s.missing && !s.online:
 		list = append(list, Finding{"peers", Bad, "this machine reaches no other", s.ifCALost()})
 	case s.missing:
