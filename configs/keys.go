@@ -55,7 +55,7 @@ func (c *Config) keys(f *file) []fileKey {
 
 		{
 			name: "heal_after",
-			// Release 0.4.0 does not read days here.
+			// Release 0.4.0 cannot parse a value such as "7d" for this key, so it is written in hours.
 			value:    durationBinding{field: &c.HealAfter, text: &f.Heal, min: minHealAfter, hoursOnly: true},
 			reported: func(i *events.Info) (int64, bool) { return i.Healing.AfterMS, true },
 		},
