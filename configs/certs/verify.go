@@ -58,7 +58,8 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 }
 
 // verifyChain checks that the CA has signed a node's certificate, and that it has not expired at now. A start after now
-// is accepted: the CA does not sign in advance, so it only shows that the local clock is behind.
+// is accepted: the CA does not sign in advance, so it only shows that the local clock is behind. With a zero now, the
+// chain is verified as of its latest start, so that an expired certificate passes.
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
 	o := x509.VerifyOptions{Intermediates: x509.NewCertPool(), DNSName: anyNode,
 		CurrentTime: later(now, f.ca.Load().notBefore)}
