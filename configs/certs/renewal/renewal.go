@@ -100,6 +100,8 @@ func (r *Renewer) Run(ctx context.Context) {
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 
+		// Clock is zero while the machine's clock seems to be behind. The replies of the peers may show that it is
+		// right.
 		mustRetry := retry.due(now) && (needed || r.Files.Clock().IsZero())
 		if routine.due(now) || mustRetry {
 			before := r.Files.Certificate()
@@ -156,6 +158,8 @@ func (r *Renewer) renew(ctx context.Context) error {
 		return err
 	}
 
+	// Each reply has two times. Clock is zero if the peer believes that its clock is behind, and Wall is its clock
+	// regardless. peersClock is the latest Clock, and walls holds each peer's Wall.
 	var peersClock time.Time
 	walls := map[string]time.Time{}
 	err = errNoSigner
@@ -169,6 +173,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 		}
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
 		if reply.Signer || reply.Certificate != nil {
+			// Stop at the first good reply, unless this node's clock is still in doubt and so needs the other replies.
 			if err = r.accept(reply); err == nil && !r.Files.MayHaveBeenAhead() {
 				return nil
 			}
@@ -179,7 +184,8 @@ func (r *Renewer) renew(ctx context.Context) error {
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
 	}
 
-	// The request carries this node's clock, and the earlier of both counts.
+	// Sign the request here, if this node has the CA key. The peers' clock takes the place of the signer's: the request
+	// carries this node's clock, and the certificate is dated by the earlier of the two.
 	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
 		return r.accept(reply)
 	}
@@ -268,6 +274,7 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 		err = invalid
 		reply.Revoked = errors.Is(invalid, certs.ErrRevoked)
 	case !reply.Signer:
+		// Without the CA key, this node can only pass on a certificate that dht certs has signed in advance.
 		if text := r.Deposited(certs.KeyID(renewal.Certificate)); renewal.ExtendedBy(text) {
 			reply.Certificate = text
 		}
