@@ -58,7 +58,8 @@ func (m Members) Combine(other Members) Members {
 			continue
 		}
 
-		// From here on, ours is the newer entry. It inherits Via unless the node has moved since.
+		// From here on, ours is the newer entry. It inherits Via unless the node has moved since, which shows as
+		// another advertised host. An entry with version 0 has no addresses, and so shows no move.
 		if theirs.Version > ours.Version {
 			ours, theirs = theirs, ours
 		}
@@ -102,7 +103,8 @@ func (m Members) Observe(infos []events.Info) Members {
 		}
 
 		if listed && (now.TCP != old.TCP || now.Route != old.Route || now.Bus != old.Bus || now.Leaf != old.Leaf) {
-			if old.Version > 0 { // it has moved
+			// With an earlier entry, other addresses mean that the node has moved, so Via is out of date.
+			if old.Version > 0 {
 				old.Via = ""
 			}
 			m.Nodes[info.Node] = Member{Node: now, Version: old.Version + 1, Via: old.Via}
@@ -131,6 +133,7 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 	for _, n := range c.Nodes {
 		member, listed := m.Nodes[n.Name]
 		delete(joined, n.Name)
+		// A node that m does not list has left, unless the cluster file is at least as new as m.
 		if listed || m.Epoch <= c.Epoch {
 			current.Nodes = append(current.Nodes, member.over(n))
 		}
@@ -142,8 +145,9 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 	return &current
 }
 
-// over returns n with the member's addresses if it has moved. Without an advertised host, other ports on the same host
-// are no move: the cluster file may name a tunnel.
+// over returns n, a node of the cluster file, with the member's addresses if the node has moved. It has moved if its
+// hosts differ, or if it has become a leaf or ceased to be one. Other ports count as a move only if n advertises a
+// host, because otherwise the cluster file may name the ports of a tunnel.
 func (m Member) over(n configs.Node) configs.Node {
 	moved := n
 	moved.Advertise = m.Advertise

@@ -19,15 +19,23 @@ import (
 type Move struct {
 	node    string
 	last    string // the directory of the last run, which has data
-	other   string // the default directory, the one before the last, or the one that the user has named
-	role    string // which of the first two that is
+	other   string // the directory that the node could use instead of last
+	role    string // what the message calls other: "default" or "previous"; empty if isEmpty
 	isEmpty bool   // other has no data
 }
 
-// FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start.
+// FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start. If
+// the directory of the last run still has data, there are three cases in which the node may not:
+//
+//   - The user has named no directory, and the default directory is another one that also has data.
+//   - The user has named no directory, and the one that the node used before it changed to the last also has data.
+//   - The user has named a directory without data, and the last one may hold the only copy of some keys.
+//
+// The user names a directory with --data, or with data in the cluster file. Either sets n.Data.
 func FindMove(c *configs.Config, n configs.Node) *Move {
 	machine := c.Machine(n.Name)
 	last := machine.Data
+	// A node whose journal is a JetStream stream keeps no keys in a directory.
 	if c.InStream(n) || !hasDataOf(c, last) {
 		return nil
 	}
@@ -37,13 +45,16 @@ func FindMove(c *configs.Config, n configs.Node) *Move {
 		switch dir := c.DefaultDataFolder(n); {
 		case competes(dir):
 			return &Move{node: n.Name, last: last, other: dir, role: "default"}
-		case competes(machine.Previous) && !isSameDir(dir, last): // naming the default directory ends the doubt
+		case competes(machine.Previous) && !isSameDir(dir, last):
+			// This case does not apply if the last run used the default directory. That counts as the user's choice
+			// between the last directory and the previous one.
 			return &Move{node: n.Name, last: last, other: machine.Previous, role: "previous"}
 		}
 		return nil
 	}
 
-	// At several copies, the other nodes fill an empty directory.
+	// The user has named a directory. It may be empty if every key has several copies, because the other nodes then
+	// refill it.
 	if !c.HasData(n) && hasOnlyCopies(c, last) {
 		return &Move{node: n.Name, last: last, other: c.DataFolder(n), isEmpty: true}
 	}
@@ -96,8 +107,9 @@ func isSameDir(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// hasOnlyCopies reports whether the data directory dir may have keys that no other node has. It prefers the maps in dir
-// to the cluster file, which may date from the machine's join. They include those of an unfinished change.
+// hasOnlyCopies reports whether the data directory dir may have keys that no other node has. It prefers the cluster
+// maps in dir to the cluster file, which may be as old as the machine's join. During a change of the map, dir holds
+// several maps, and each counts.
 func hasOnlyCopies(c *configs.Config, dir string) bool {
 	var stored struct {
 		Maps []events.Cluster `json:"maps"`
@@ -107,6 +119,7 @@ func hasOnlyCopies(c *configs.Config, dir string) bool {
 		return c.Copies < 2
 	}
 
-	// With every-match, which is negative, a key may have a single owner too.
+	// Copies is negative for copies = "every-match", which stores a key on every node whose rule matches it. That may
+	// be a single node too.
 	return slices.ContainsFunc(stored.Maps, func(m events.Cluster) bool { return m.Copies < 2 })
 }
