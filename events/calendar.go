@@ -259,6 +259,7 @@ func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 
 // slewToward sets the clock's rate so that it reduces its offset to the wall clocks.
 func (a *anchor) slewToward(offset time.Duration) {
+	// offset is how far the target of Hear is ahead of this clock. ownOffset is the same for this machine's wall clock.
 	ownOffset := a.at.Round(0).Sub(a.date)
 	switch {
 	case offset > minOffset:

@@ -14,6 +14,8 @@ func (s Subjects) Channel(name []byte) string {
 	}
 
 	for i, c := range name {
+		// A dot is kept only where it separates two tokens: not at either end of the name, before another dot, or after
+		// a dot that was kept.
 		separates := i > 0 && b[len(b)-1] != '.' && i+1 < len(name) && name[i+1] != '.'
 		strayDot := c == '.' && !separates
 		if c <= ' ' || c >= 0x7f || c == '%' || c == '*' || c == '>' || strayDot {

@@ -171,7 +171,7 @@ func (c *Clock) NextAt(now time.Time) Version {
 // EventID returns an ID for an event at time now. Users see its time, so it uses the wall clock if a wrong clock has
 // pushed the counter far ahead.
 func (c *Clock) EventID(now time.Time) Version {
-	// The limit is one second.
+	// The last version may be up to one second, or 1000 ms of ticks, ahead of the wall clock.
 	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
 		return newVersion(wall, c.random())
 	}
