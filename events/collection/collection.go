@@ -47,10 +47,10 @@ type Collection struct {
 	index    map[string]int // positions in elements, by name
 	unsorted bool           // sorting is deferred, so that many calls of Put cost one sort
 	writes   int            // see [Collection.Writes]
-	log      *changeLog     // nil until the first lazy value
+	log      *changeLog     // the changes from which a [LazyValue] rebuilds an earlier state; may be nil
 
-	undoable bool     // since Savepoint, only Put has changed c
-	undo     []change // reverts each of those calls
+	undoable bool     // since [Collection.Savepoint], only Put has changed c
+	undo     []change // for each of those calls of Put, the change that reverts it
 }
 
 // New returns an empty collection.

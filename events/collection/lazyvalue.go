@@ -51,10 +51,11 @@ func (c *Collection) logChange(next change) {
 
 	c.log.changes = append(c.log.changes, next)
 	c.log.memory += changeOverhead + len(next.Name) + len(next.Value)
-	// Lazy values keep their copies of the log. The next one is encoded at once, and begins a new log.
+	// If the log has grown too large, the collection drops it. Existing lazy values keep their own copies of the log.
+	// The next lazy value is encoded at once, and begins a new log.
 	if c.log.memory > maxLogMemory {
 		c.log = nil
-		c.undoable = false // bounds the memory of that log too
+		c.undoable = false // bounds the memory of the undo log too
 	}
 }
 
