@@ -27,6 +27,7 @@ type reading struct{ remote, local events.Instant }
 // at returns a time that the other clock has certainly reached when the local one shows t.
 func (r *reading) at(t events.Instant) events.Instant {
 	elapsed := t - r.local
+	// Assume the worst drift: the other clock may have run slow since the reading, or fast before it.
 	return r.remote + elapsed - max(elapsed, -elapsed)/driftRate - 1 // both clocks round down
 }
 
@@ -34,6 +35,8 @@ func (r *reading) at(t events.Instant) events.Instant {
 // which older releases report.
 func (r *Remote) Observe(remote, now events.Instant) {
 	if best := r.best.Load(); best != nil && now.Sub(best.local) < keepFor {
+		// Keep the recent reading if it predicts a later time than the new one shows. A difference of maxAhead or more
+		// means instead that the other process has restarted with another origin.
 		if known := best.at(now); remote < known && known < remote.Add(maxAhead) {
 			return // it is from the same process, and has taken longer
 		}
