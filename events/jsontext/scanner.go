@@ -218,6 +218,7 @@ func (s *Scanner) Integer() (int64, error) {
 		n = 10*n + digit
 	}
 
+	// Refuse a number without digits, with a fraction, or with an exponent. c|0x20 is c in lower case.
 	if c := s.Peek(); s.pos == digits || c == '.' || c|0x20 == 'e' {
 		return 0, s.fail("a whole number")
 	}
