@@ -36,6 +36,10 @@ const (
 
 // Estimate describes the link to one peer. The zero value is a link that has not been measured and counts as fast. It
 // is safe for concurrent use, and reading takes no lock.
+//
+// It keeps two measures of the round trip. The smoothed one includes queueing, and determines timeouts and the hedge
+// delay, after which a caller tries another peer as well. The distance is the shortest recent round trip, and tells
+// near peers from far ones.
 type Estimate struct {
 	Clock cutoff.Remote // the peer's cutoff clock
 
@@ -69,6 +73,7 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 		return
 	}
 
+	// Start from the first sample. That may have met a pause, so a faster second or third sample replaces it.
 	e.samples++
 	improvesEarly := e.samples <= 3 && took < e.RoundTrip() // the first sample may have met a pause
 	if e.samples == 1 || improvesEarly {
@@ -79,6 +84,7 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 		return
 	}
 
+	// A late answer counts as at most twice the hedge delay, so that one pause raises the estimate only a little.
 	if delay := e.HedgeDelay(); took > delay {
 		e.lastLate = answered
 		took = min(took, 2*delay)
@@ -93,8 +99,9 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 
 // updateDistance adds a sample to the current period, or begins the next. The caller holds mu.
 func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) {
-	// A period begins only with an exchange that was sent during the last one, so the answers after one pause cannot
-	// fill several.
+	// The first case begins a new period, and drops the oldest if there are too many. That takes an exchange that was
+	// sent after the last period began, so the answers that arrive together after one pause cannot fill several
+	// periods. The second case is a new minimum for the current period.
 	last := len(e.shortest) - 1
 	switch {
 	case last < 0, !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
@@ -106,6 +113,8 @@ func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) 
 		return
 	}
 
+	// A period agrees with the distance if its shortest round trip is at most an eighth longer. The steady distance
+	// falls at once, but rises only if the agreeing periods are a full set, or all but one of it.
 	distance := slices.Min(e.shortest)
 	agree := 0
 	for _, d := range e.shortest {
@@ -156,7 +165,8 @@ func (e *Estimate) ObserveTransfer(bytes int, took time.Duration) {
 // and twice the time that earlier attempts have waited in vain. A short validity may cost a resend, and a long one
 // delays the report of a timeout.
 func (e *Estimate) Validity(timeout time.Duration, bytes int, waited time.Duration) time.Duration {
-	const slowdown = 8 // that a measured rate may suffer
+	// Allow for a link that is up to slowdown times slower than measured, but no slower than TransferTime assumes.
+	const slowdown = 8
 	bytes += e.InFlight()
 	transfer := TransferTime(bytes)
 	if rate := e.rate.Load(); rate > 0 {
