@@ -70,6 +70,7 @@ type node struct {
 // if that is longer. A caller that receives heartbeats passes UpFor of its interval; any other passes [Ever].
 func New(now time.Time, upFor time.Duration) *Nodes {
 	p := &Nodes{begun: now, upFor: upFor}
+	// Begin as if nothing had been received for upFor, so that all nodes count as up.
 	p.listened.Store(-int64(upFor))
 	p.nodes.Store(&[]*node{})
 	return p
@@ -173,10 +174,13 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
 		switch {
-		case n.run != run, p.upFor == Ever: // without heartbeats, only [Nodes.Gone] can mark it down again
+		// A new process of the node clears gone, so that it can be marked down early once more; see leave. A caller
+		// without heartbeats has no timeout, and depends on that, so for it every message clears gone.
+		case n.run != run, p.upFor == Ever:
 			n.run = run
 			n.gone = false
 		case at < n.going:
+			// The process has announced its shutdown, and its last messages must not make it count as up.
 			return
 		}
 
