@@ -84,6 +84,7 @@ func race(ctx context.Context, addrs []string, timeout time.Duration) (result at
 			case a.err == nil:
 				_ = a.conn.Close()
 			case result.conn == nil && !errors.Is(result.err, syscall.ECONNREFUSED):
+				// Keep the latest failure, unless an earlier one was a refusal.
 				result = a
 			}
 		}
