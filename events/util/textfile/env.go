@@ -32,6 +32,7 @@ type EnvLine struct {
 // are not expanded. After an error, the last line returned is the one that caused it.
 func ParseEnv(text string) (lines []EnvLine, err error) {
 	assignment := regexp.MustCompile(EnvAssignment)
+	// A line that is no assignment is an error if it seems meant as one: it has an =, or looks like "name: value".
 	malformed := regexp.MustCompile(`=|^\S+:\s`)
 	values := newValueParser()
 	rest := strings.ReplaceAll(text, "\r\n", "\n")

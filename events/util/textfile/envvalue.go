@@ -22,13 +22,27 @@ type valueParser struct {
 
 func newValueParser() *valueParser {
 	return &valueParser{
-		hashInValue:    regexp.MustCompile(`^\s+#[\pL\d]|^[^#]*\pL\s+#\d+\s*$`), // "COLOR = #fff", "TITLE=Room #5"
-		escape:         regexp.MustCompile(`\\([ :=#!'"$&;]|u[[:xdigit:]]{4}|$)`),
-		windowsPath:    regexp.MustCompile(`^([A-Za-z]:|\\|\.\.?|%\w+%)\\`),
-		assignments:    regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`),
+		// A # that may not be meant as a comment: it begins the value, or it precedes a number at the end of a text.
+		hashInValue: regexp.MustCompile(`^\s+#[\pL\d]|^[^#]*\pL\s+#\d+\s*$`), // "COLOR = #fff", "TITLE=Room #5"
+
+		// A backslash that a shell or a .properties file reads as an escape: a\ b, a\:b, \u00e9, or one at the end.
+		escape: regexp.MustCompile(`\\([ :=#!'"$&;]|u[[:xdigit:]]{4}|$)`),
+
+		// The start of a Windows path, whose backslashes are literal: C:\, \\, .\, ..\ or %HOME%\.
+		windowsPath: regexp.MustCompile(`^([A-Za-z]:|\\|\.\.?|%\w+%)\\`),
+
+		// A second assignment after the value, as in "A=1 B=2" or "A=1; export B".
+		assignments: regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`),
+
+		// A looser test for a second assignment, which also matches " b=2". It is used only after a keyword such as
+		// export, or after a closing quote.
 		nextAssignment: regexp.MustCompile(`\s\w+=`),
-		apostrophes:    regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`),
-		reference:      regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`),
+
+		// A value in single quotes with one apostrophe between two letters: 'it's'.
+		apostrophes: regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`),
+
+		// $NAME, ${ or $( whose $ is not escaped, because an even number of backslashes precedes it.
+		reference: regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`),
 	}
 }
 
@@ -48,6 +62,7 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	case first == '`':
 		return "", "", errors.New("backticks may be quotes or a command: put the value in single or double quotes")
 	case Meant(first) != "":
+		// The value begins with a look-alike of an ASCII character, such as a curly quote. Meant returns the message.
 		return "", "", errors.New(Meant(first))
 	}
 
@@ -63,7 +78,7 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	case p.hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
-	// Backslashes, quotes and = are no cause for doubt in JSON. Nor are the backslashes of a Windows path.
+	// Accept it: backslashes, quotes and = are no cause for doubt in JSON.
 	case p.escape.MatchString(value) && !p.windowsPath.MatchString(value):
 		err = ErrBackslash
 	case p.assignments.MatchString(value), shell && p.nextAssignment.MatchString(value):
@@ -74,7 +89,12 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	return value, rest, err
 }
 
-// quoted is parse for a text that begins with a quote. It takes the first reading under which the value ends its line.
+// quoted is parse for a text that begins with a quote. It tries three readings, and takes the first after which only
+// white space or a comment remains on the line:
+//
+//   - the quoting of a shell; see [shellWord];
+//   - that of python-dotenv, as in 'it\'s';
+//   - the whole line without its outer quotes, for two common mistakes.
 func (p *valueParser) quoted(text string) (value, rest string, err error) {
 	value, after, err := shellWord(text)
 	if rest, ok := endOfLine(after); err == nil && ok {
@@ -87,8 +107,9 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 		}
 	}
 
-	// No rule for quoting applies. Two common mistakes are still unambiguous: JSON in quotes, and an apostrophe within
-	// a word.
+	// No rule for quoting applies. Two common mistakes are still unambiguous: a JSON object or array in quotes whose
+	// own quotes are not escaped, and an apostrophe within a word. tail is the rest of the line after the closing
+	// quote.
 	line, rest, _ := strings.Cut(text, "\n")
 	tail, _, _ := strings.Cut(after, "\n")
 	line = strings.TrimSpace(line)
@@ -97,8 +118,10 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 		return "", "", err
 	case len(line) > 2 && line[len(line)-1] == line[0] && strings.Contains("{[", line[1:2]) &&
 		json.Valid([]byte(line[1:len(line)-1])), p.apostrophes.MatchString(line): // "{"a":1}" or 'it's'
+		// Either the line begins and ends with the same quote and has valid JSON between them, or it has an apostrophe.
 		return line[1 : len(line)-1], rest, nil
 	case p.nextAssignment.MatchString(tail):
+		// Another assignment follows the closing quote, as in A="1" B="2".
 		return "", "", errTwoAssignments
 	}
 	return "", "", errors.New("the quote is not closed, or text follows it")
@@ -111,10 +134,14 @@ func endOfLine(text string) (rest string, ok bool) {
 	return rest, line == "" || line[0] == '#'
 }
 
-// shellWord joins the adjacent quoted parts at the start of text. It stops between two parts with the same quote,
-// because other formats write a literal quote in that way.
+// shellWord joins the adjacent quoted parts at the start of text, as a shell does. It stops between two parts with the
+// same quote, because other formats write a literal quote in that way:
+//
+//	'it'\''s'   three parts, which are joined to it's
+//	'it''s'     the value ends after the first part
 func shellWord(text string) (value, after string, err error) {
 	var word strings.Builder
+	// last is the first byte of the previous part.
 	for last := byte(0); text != "" && err == nil; {
 		first := text[0]
 		part := ""
@@ -160,6 +187,8 @@ func cutQuoted(text string, escapes bool) (body, after string, closed bool) {
 // unescapeC decodes the body of $'…', in which bash writes values that have control characters.
 func unescapeC(text string) (string, error) {
 	var value []byte
+	// UnquoteChar lacks the escapes \" (within single quotes), \e and \E, so they are replaced first. Replacing \\ by
+	// itself consumes both backslashes, so that the second one in \\e is not taken for the start of \e.
 	for text = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b").Replace(text); text != ""; {
 		r, multibyte, rest, err := strconv.UnquoteChar(text, '\'')
 		text = rest
