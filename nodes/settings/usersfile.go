@@ -77,6 +77,8 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	for name, u := range s.imported {
 		_, kept := file[name]
 		_, exists := s.user(name)
+		// A user that is missing from the file is removed. But if the file is an older revision, it may merely predate
+		// the user, who is then kept and reported as outdated.
 		switch {
 		case kept, s.retired(name, u) == removed: // the user may have been added again since that removal
 		case !isOlder:
@@ -92,11 +94,13 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 		s.now = func() time.Time { return f.Modified }
 	}
 
-	// Then those that it has. The first case is no change: this is the first import, the user is the same as in the
-	// previous one, or the cluster already has the user in that form.
+	// Then the users that the file has. The first case is no change: this is the first import, the user is the same as
+	// in the previous one, or the cluster already has the user in that form. The second case is an outdated difference,
+	// as ImportUsers defines it.
 	for name, u := range file {
 		current, exists := s.user(name)
 		e, hasEntry := s.entries[userPrefix+name]
+		// changedSince means that the user's entry is newer than the edit, and was not known before the edit.
 		changedSince := e.Version > s.now().UnixMilli() && e.Version != f.Known[userPrefix+name].Version
 		switch {
 		case s.imported == nil, reflect.DeepEqual(s.imported[name], u), exists && reflect.DeepEqual(current, u):
@@ -113,7 +117,8 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	return outdated
 }
 
-// keepUser preserves a user that only the previous import has, in an entry that loses to every other.
+// keepUser preserves a user that only the previous import has, and that would vanish when the new import replaces that
+// one. It gives the user an entry with the lowest version, which loses to every real change.
 func (s *Store) keepUser(name string) {
 	if u, exists := s.user(name); exists && s.entries[userPrefix+name].Version == 0 {
 		s.entries[userPrefix+name] = Entry{Version: 1, Value: encode(u)}
@@ -143,6 +148,7 @@ func (s *Store) RemovedByFiles() (list []events.RemovedUser) {
 	for _, name := range names {
 		version := s.entries[name].Version
 		r := events.RemovedUser{User: strings.TrimPrefix(name, removalPrefix), Time: time.UnixMilli(version).UTC()}
+		// If the versions differ, the user has been changed or added again since the removal.
 		if s.get(name, &r.Node) && s.entries[userPrefix+r.User].Version == version && s.now().Sub(r.Time) < reportFor {
 			list = append(list, r)
 		}
