@@ -24,6 +24,7 @@ type lateRead struct {
 func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
 	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
+		// If neither case applies, a later item may have written the key already, and the get keeps its own answer.
 		switch {
 		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
 			a = earlier.answer
