@@ -82,6 +82,7 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 			if err != nil {
 				return err
 			}
+			// In this answer, Next confirms that the node has raised its ballot floor to Since.
 			if !answers[len(answers)-1].Next {
 				unconfirmed = append(unconfirmed, name)
 			}
