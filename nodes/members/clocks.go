@@ -51,6 +51,7 @@ func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 		return
 	}
 
+	// If the report is behind what earlier ones imply, keep the estimate, and record the difference as late.
 	known := c.atLeast(now)
 	c.set(date, now)
 	c.late = max(0, known.Sub(c.reportedAt))

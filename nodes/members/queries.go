@@ -29,6 +29,8 @@ func (t *Table) NeedsQuery(b events.Beat, now time.Time) bool {
 		return false
 	case t.knows(b.Node):
 		return !t.member(b.Node).answered[events.PathNATS]
+	// The doubter is a process that has reported a newer map. It is queried even if it now uses this node's map,
+	// because that answer ends the doubt about absent keys.
 	case b.Map == t.next.Map.ID() && b.Run != t.doubter: // it waits to join, or has left
 		return false
 	}

@@ -21,6 +21,9 @@ var ErrOutdated = errors.New("with newer data: leave this one stopped, " +
 //
 // It applies where no other node has copies. With several copies, an outdated store is refilled instead.
 func Outdated(a, b *events.Info) bool {
+	// Yields means that a process exits if it is outdated. Origin identifies a store and its copies, and Newest is the
+	// newest version in it. RestoredUpTo is zero unless other nodes have shown the store to be an older copy, and is
+	// then the newest version that it held at that time.
 	switch {
 	case a.Node != b.Node, a.Cluster.Name != b.Cluster.Name, !a.Yields, !b.Yields, b.Unavailable:
 		// They are no rivals, one would not act on the result, or b does not serve.
