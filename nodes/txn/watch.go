@@ -89,5 +89,7 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	if err != nil || a.Status == events.StatusFound {
 		return true, err
 	}
+	// The key has changed if that write is newer than what the watch has seen. Unwritten stands for a key that had no
+	// record.
 	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.Version, events.Unwritten())) > 0, nil
 }
