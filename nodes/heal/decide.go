@@ -14,8 +14,9 @@ import (
 // minCopies is the least number of copies at which every acknowledged write is on another node too.
 const minCopies = 3
 
-// without returns the successor of m that gives the named node up, or why m does not allow that. down are the nodes
-// that are down, and listens reports whether others can dial a node.
+// without returns the successor of m that gives the named node up, that is, removes it and declares its data lost.
+// Otherwise it returns why m does not allow that. down are the nodes that are down, and listens reports whether others
+// can dial a node.
 func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
 	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
@@ -118,7 +119,10 @@ func (s survey) fits(next *placement.Map, name string) error {
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()
 		gets, _ := after[next.Index(i.Node)].Share.Float64()
-		need := stored / float64(s.m.Copies()-1) // all keys, because a prefix may have any share of them
+		// If the removed node's rule is a prefix, its share says nothing about its data, so every node must have space
+		// for a whole copy of all keys. The same holds if there is no estimate. Otherwise a node needs space for the
+		// share that it gains.
+		need := stored / float64(s.m.Copies()-1) // the size of one copy of all keys
 		if !before[s.m.Index(name)].Prefix && shares > 0 {
 			if gets <= had {
 				continue
