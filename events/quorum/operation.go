@@ -89,6 +89,8 @@ func (o *Operation) Next() bool {
 // afterRequest queries earlier owners if an owner reports that they may hold a newer record. That matters to a get, to
 // an update that the owner has not applied, and to a delete, which must report whether the key existed.
 func (o *Operation) afterRequest() bool {
+	// Need is positive only for a get at several copies. The remaining cases are those without Paxos, at one copy or at
+	// every-match, where an owner names the nodes that held the key under an earlier map.
 	if o.q.Need > 0 {
 		return o.coordinate()
 	}
@@ -107,7 +109,8 @@ func (o *Operation) afterRequest() bool {
 		return false
 	}
 
-	// An update needs the earlier owners only if the owner has found no record, and a delete always does.
+	// An update needs the earlier owners only if the owner has found no record. A delete always needs them, to report
+	// whether the key existed.
 	first := o.tally.Outcome()
 	named := o.tally.namedByOwners()
 	done := first.Status != events.StatusAbsent && o.q.Op != events.OpDelete
@@ -134,6 +137,7 @@ func (o *Operation) afterRequest() bool {
 // tombstone. Owners report that record in their answer to the delete.
 func (o *Operation) deletedValue() bool {
 	newest := events.Answer{}
+	// former holds the answers of earlier owners that have left the map.
 	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
 		before := a.Under().Compare(o.first.Winner.Version) < 0
 		// An owner now holds the tombstone, so use the record that it has replaced. "Deleted" means that this was a
@@ -149,6 +153,7 @@ func (o *Operation) deletedValue() bool {
 			newest = a
 		}
 	}
+	// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
 	return newest.Status == events.StatusFound || newest.HasLeftoverIntent()
 }
 
@@ -174,6 +179,7 @@ func (o *Operation) afterNewest() bool {
 	case got.Err != nil && !errors.Is(got.Err, events.ErrNotFound):
 		o.err = got.Err
 		return false
+	// No node has a record, or an owner has the newest one already, so there is nothing to install.
 	case newest.Version.IsZero(), slices.Contains(o.q.Owners, newest.Node):
 		return o.again()
 	case newest.Status == events.StatusDeleted:

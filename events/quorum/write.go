@@ -223,6 +223,7 @@ func (w *Write) keepNewest(a *events.Answer) {
 		w.expired = record.Version
 	}
 
+	// An answer with the same version replaces the record only if it has the value that was missing so far.
 	suppliesValue := w.noValue && !lacks
 	if order > 0 || suppliesValue {
 		w.newest = record
@@ -337,6 +338,8 @@ const (
 
 // Base returns the newest record that the acceptors reported, and its relation to the earlier attempts.
 func (w *Write) Base() (events.Record, Basis) {
+	// A record below the first attempt cannot contain the write. One that is above it, and is none of the attempts,
+	// comes from another proposer, which may have read an attempt.
 	switch v := w.newest.Version; {
 	case len(w.attempts) == 0 || v.Compare(w.attempts[0]) < 0:
 		return w.newest, Untouched
