@@ -69,7 +69,7 @@ type Archive struct {
 	closed      bool
 }
 
-// generation summarizes the files with one number.
+// generation summarizes the files with one number. Its retired segments are the inputs of the merge that ended it.
 type generation struct {
 	number      uint64
 	first, last mark
@@ -123,7 +123,9 @@ func cutsOf(all []generation) (cuts history.Cuts) {
 	return cuts.Simplify()
 }
 
-// since returns the earliest time for which a chain that begins with g can answer.
+// since returns the earliest time for which a chain that begins with g can answer. If the journal had been merged
+// before g's first mark, the lines that were overwritten just before that mark may be gone. A past state needs those of
+// the preceding [history.Window].
 func (g *generation) since() int64 {
 	if g.first.Merged {
 		return g.first.Time + history.Window.Milliseconds()
@@ -195,6 +197,7 @@ func (a *Archive) trimTo(limit int64) {
 	if now, err := a.o.Now(); err == nil {
 		oldest = now.Add(-a.age).UnixMilli()
 	}
+	// The oldest generation is too old once the next one can answer for all times within the age limit.
 	for len(a.generations) > 1 && (s.Bytes > limit || a.generations[1].since() <= oldest) {
 		if len(a.generations) == 2 && a.file != nil { // or a power loss could leave no mark at all
 			a.warn(errors.Join(a.file.Sync(), a.o.SyncDir(a.path(""))))
@@ -213,11 +216,13 @@ func (a *Archive) trimTo(limit int64) {
 	if a.generations[0].thin != nil {
 		s.QuietSince = a.generations[0].since()
 	}
-	// A restart forgets truncatedAt, and a much higher limit outdates it.
+	// Truncated means that the size limit, and not the age limit, decides how far history reaches. That is assumed
+	// until the limit has grown by half since it last removed a generation, or until a restart, which forgets
+	// truncatedAt.
 	s.Truncated = a.truncatedAt > 0 && a.truncatedAt > a.limit()/3*2 && a.generations[0].since() > oldest
 }
 
-// layoutsFrom drops the layouts that had been replaced by time t.
+// layoutsFrom drops the layouts that had been replaced by time t. A layout lists the cluster maps that the node used.
 func layoutsFrom(layouts []history.Layout, t int64) []history.Layout {
 	for len(layouts) > 1 && layouts[1].Latest <= t {
 		layouts = layouts[1:]
@@ -267,6 +272,7 @@ func (a *Archive) Paused() bool {
 // Retire keeps the inputs of a merge, and then returns the result of replace, which must put the output in their
 // place, both on disk and in [Options.Segments]. Without inputs, history begins anew. Calls must not overlap.
 func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error {
+	// Since is 0 while there is no history that the inputs could continue.
 	keep := len(inputs) > 0 && a.Status().Since != 0
 	var err error
 	for i := 0; keep && err == nil && i < len(inputs); i++ {

@@ -8,6 +8,10 @@ import (
 	"dht/nodes/history"
 )
 
+// This file keeps history within its size limit. History is a chain of generations; see the package comment. A whole
+// generation has all keys. A fold replaces the oldest whole generations by a thin file, which lacks their busiest keys
+// and so is much smaller. Fit removes history for its size only if no fold is possible, or if a fold fails.
+
 const (
 	foldShare = 8 // one fold takes up to an eighth of the size limit
 	thinFiles = 7 // so many thin files cover the age limit
@@ -58,23 +62,32 @@ func (a *Archive) nextFold(incoming int64) *fold {
 // planFold returns the generations to fold next, if any. The first may be the newest thin file, which is rewritten.
 func planFold(all []generation, incoming, limit int64, age time.Duration) []generation {
 	headroom := incoming + history.ThinBytes(limit) // a later fold needs space for its own file
+	// start is the index of the oldest whole generation. spare is how many bytes of whole generations may be folded:
+	// those beyond the part of the limit that is reserved for the newest history with all keys.
 	start := len(all) - len(whole(all))
 	spare := totalBytes(all[start:]) + incoming - history.WholeBytes(limit)
+
+	// No fold is due if everything fits, if nothing may be folded, or if the only whole generation is the last one,
+	// which still receives marks.
 	if totalBytes(all)+headroom <= limit || spare <= 0 || start == len(all)-1 {
 		return nil
 	}
 
-	// A scan searches the marks of a file by their earliest time, so that must not decrease.
+	// mayJoin reports whether generation next may go into the thin file that begins with generation first. A scan does
+	// a binary search on the earliest times of a file's marks, so those must not decrease. A file expires as a whole,
+	// so it may span only a part of the age limit.
 	mayJoin := func(first, next int) bool {
 		ordered := all[next-1].last.Earliest() <= all[next].first.Earliest()
 		return ordered && all[next].first.Time-all[first].first.Time < age.Milliseconds()/thinFiles
 	}
 
+	// Rewrite the newest thin file together with the new inputs, unless it is large already.
 	first := start
 	if start > 0 && mayJoin(start-1, start) && all[start-1].size < 2*history.ThinBytes(limit) {
 		first--
 	}
 
+	// Take the oldest whole generation, and further ones until they have the spare bytes or the share of one fold.
 	end := start + 1
 	for taken := all[start].bytes(); taken < min(spare, limit/foldShare); end++ {
 		if end == len(all)-1 || !mayJoin(first, end) {

@@ -10,8 +10,10 @@ import (
 // maxReadings limits the clock readings in memory. A drifting clock causes about a hundred a day.
 const maxReadings = 2048
 
-// clockLog holds the clock readings that history needs to translate the times of marks to wall time. Each is saved with
-// the next [mark], and the first mark of a file repeats the one that is valid then. It is safe for concurrent use.
+// clockLog holds the clock readings that history needs to translate the times of marks to wall time. A [mark] notes
+// where the journal ended at some time on the expiry clock, and a reading says how that clock related to the wall
+// clocks. Each reading is saved with the next mark, and the first mark of a file repeats the reading that is valid
+// then. A clockLog is safe for concurrent use.
 type clockLog struct {
 	mu       sync.Mutex
 	readings []history.ClockReading // oldest first
@@ -44,6 +46,7 @@ func (a *Archive) ClockReadings() []history.ClockReading {
 func (c *clockLog) add(r history.ClockReading) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Run identifies the process, and Shift is the sum of the jumps of the wall clocks that it has seen.
 	if n := len(c.readings); n > 0 && c.readings[n-1].Run == r.Run && c.readings[n-1].Shift != r.Shift {
 		c.jumped = true
 	}

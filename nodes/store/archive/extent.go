@@ -52,8 +52,11 @@ func (a *Archive) openExtent(p history.Position) (_ *extent, err error) {
 	return e, err
 }
 
-// locate returns the first generation that has retired segment n, and the segments around n for which the same file is
-// the first.
+// locate returns the generation whose file holds segment n: the first of all that has retired it. It returns the zero
+// generation if n is still a current segment.
+//
+// It also returns the range of segments around n that must be read from the same file. That is just n, unless the file
+// is a thin one, which holds many segments. The range then excludes the segments that an earlier thin file holds.
 func locate(all []generation, n uint32) (generation, segmentRange) {
 	unclaimed := segmentRange{Last: math.MaxUint32}
 	for _, g := range all {
@@ -82,7 +85,8 @@ func (e *extent) damagedAt(off int64, why error) error {
 	return errDamaged(e.name, fmt.Errorf("the line at %d: %w", off, why))
 }
 
-// keyOf verifies a line, and returns its key. For a seal it returns the number of the next segment instead.
+// keyOf verifies a line, and returns its key. For a seal, the line that ends a segment, it returns the number of the
+// next segment instead. For any other line without a key, it returns nil and 0.
 func (e *extent) keyOf(l placedLine) (key []byte, next uint32, err error) {
 	if key, ok := segment.Key(l.raw); ok {
 		return key, 0, nil
@@ -174,6 +178,9 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		return errDamaged(e.name, segment.ErrNoEnd)
 	}
 
+	// The digest is a filter of the keys from offset known.from to the end of the file, built by earlier scans. If it
+	// shows that q selects none of them, skip that part. From here on, at is the start of what has been read or
+	// skipped.
 	known := e.digest()
 	at := end.Offset
 	if !known.mayMatch(q) {
@@ -186,6 +193,7 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		if err != nil {
 			return err
 		}
+		// A scan from the end of a segment must meet the seal first.
 		if at == endOfSegment && following == 0 {
 			return errDamaged(e.name, segment.ErrNoEnd)
 		}
@@ -205,6 +213,7 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		return visit(l, key)
 	})
 
+	// No line was read, so the seal is missing, unless the scan was to stop at the very end of the file.
 	endsAtStart := start.Offset > 0 && start.Offset == e.size
 	if err == nil && at == endOfSegment && !endsAtStart {
 		return errDamaged(e.name, segment.ErrNoEnd)

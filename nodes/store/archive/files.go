@@ -16,6 +16,10 @@ import (
 	"dht/nodes/store/segment"
 )
 
+// This file creates, loads and removes the files of history. The package comment explains generations, their files of
+// marks, retired segments and thin files. A whole generation is one that no thin file has replaced. A layout lists the
+// cluster maps that the node used.
+
 // FS is the part of the store's file system that an archive uses.
 type FS interface {
 	MkdirAll(dir string) error
@@ -209,6 +213,9 @@ func (a *Archive) loadWhole(files listing) {
 			continue
 		}
 
+		// A mark has a checksum of the sizes of the segments at its time. sizes now holds what those should have been:
+		// the current sizes, overridden by the segments that this and later generations have retired. The first mark of
+		// a file always has a layout, so a file without one is incomplete.
 		maps.Copy(sizes, g.retired)
 		matches := err == nil && len(layouts) > 0 && g.last.Sizes == sumSizes(sizes, g.last.Segment)
 		if matches && len(a.generations) == 0 {
@@ -261,6 +268,7 @@ func (a *Archive) addOlder(g generation, layouts []history.Layout) {
 // onlyAppendedSince reports whether the segment that was active at m, and all later ones, are as they were written.
 func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 	for _, s := range a.o.Segments() {
+		// A segment with an At above 0 is the output of a merge, which covers the segments up to Through.
 		if s.Through >= m.Segment && s.At > 0 {
 			return false
 		}
@@ -287,6 +295,7 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 	lines, err := a.readMarks(number)
 	for i, line := range lines {
 		g.size += int64(len(line))
+		// The last mark is needed, and those with a layout or clock readings. The first mark always has a layout.
 		needed := i == len(lines)-1 || bytes.Contains(line, []byte(`"layout"`)) || bytes.Contains(line, []byte(`"clock"`))
 		if !needed {
 			continue

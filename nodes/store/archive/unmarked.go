@@ -62,6 +62,7 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	}
 
 	var text []byte
+	// This entry overwrites the file from its start, so it must have all runs that no mark has saved.
 	if log.size == 0 {
 		first = 0
 		// The new batch may never be stored, so the entries that it overwrites need one of their own.

@@ -9,8 +9,11 @@ import (
 	"dht/nodes/history"
 )
 
-// weight describes what the lines of some keys would add to a thin file. A [fold] uses it to choose the keys to cut,
-// that is, to leave out.
+// This file chooses the keys that a [fold] cuts, that is, leaves out of the thin file by which it replaces old history.
+// The goal is to fit a size limit, and to keep the rarely written keys. It adds up the size of the lines of each key,
+// arranges the keys as a tree of folders, and cuts the busiest parts of that tree.
+
+// weight describes what the lines of some keys would add to a thin file.
 type weight struct {
 	bytes   int64
 	periods uint64 // has a bit for each 64th of the file's time in which they were written
@@ -21,7 +24,8 @@ func (w *weight) add(other weight) {
 	w.periods |= other.periods
 }
 
-// busyness ranks keys for cutting. Those that are written all the time go before larger ones that merges only copy.
+// busyness ranks keys for cutting: the highest value is cut first. The number of periods is squared, so that keys which
+// are written all the time go before larger ones that are not written at all, and that merges only copy.
 func (w *weight) busyness() int64 {
 	n := int64(1 + bits.OnesCount64(w.periods))
 	return w.bytes * n * n
@@ -40,6 +44,9 @@ const weightsMemory = 4 << 20
 func (ws *weights) add(key []byte, w weight) {
 	const entryOverhead = 64 // bytes
 
+	// A key is counted by itself while there is memory. Each further weightsMemory that is used up makes the sets for
+	// new keys coarser. For "app/user/7" they are the key, the keys directly in "app/user/", all under "app/", and all
+	// that begin with "a".
 	finestFirst := [...]history.Cut{
 		{Name: key, Scope: history.ScopeKey},
 		{Name: history.Parent(key), Scope: history.ScopeSiblings},
@@ -103,6 +110,8 @@ func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
 	parts := b.split()
 	slices.SortStableFunc(parts, func(x, y *branch) int { return cmp.Compare(x.busyness(), y.busyness()) })
 
+	// Keep whole parts, the quietest first, but hold back a quarter of the limit. The parts that do not fit then share
+	// what is left equally, and are divided in turn.
 	allowance := limit / 4 // for the quiet keys of busy parts
 	var busy []*branch
 	for _, part := range parts {
@@ -121,13 +130,16 @@ func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
 
 // split divides a branch of several leaves, if possible into its subfolders and one part for its other keys.
 func (b *branch) split() []*branch {
+	// The leaves are sorted, so the common prefix of the first and the last name is that of all.
 	first := b.leaves[0].Name
 	common := len(first)
 	for !bytes.HasPrefix(b.leaves[len(b.leaves)-1].Name, first[:common]) {
 		common--
 	}
 
-	// Each of very many generated names looks quiet, so they are judged together, by their next byte.
+	// Divide by subfolder if there are several, or else into single leaves. If that would give more than maxParts
+	// parts, the names are probably generated. Each would look quiet by itself, so they are grouped by their next byte
+	// instead.
 	const maxParts = 256
 	folders := b.groupBy(func(l leaf) []byte { return history.Folder(l.Name, common) })
 	switch {
