@@ -12,6 +12,16 @@ import (
 	"dht/nodes/store/segment"
 )
 
+// This file keeps the stream from growing without bound. A purge removes only the oldest messages, so the records in
+// them that are still current are first appended again. The words:
+//
+//   - A message is obsolete if none of its records is the current one of its key.
+//   - A batch is the entries that the journal appends in one write. It may span several messages, its parts, and is
+//     replayed only if all of them are there. So a purge must not split a batch.
+//   - A note is a message with the journal's metadata, such as its owner. The stream must always hold one.
+//   - A file is a group of 64 consecutive messages; see [fileOf]. The journal's index was made for files on disk, and
+//     counts current records only by file.
+
 // compactor compacts the stream: it rewrites the current records of the oldest messages, and then purges those
 // messages. It runs in one goroutine, concurrently with reads and writes.
 type compactor struct {
@@ -29,7 +39,7 @@ const (
 	// maxGarbage is the slack beyond twice the current data. Without it, a small stream would be purged every second.
 	maxGarbage = 16 << 20
 	// At least 1/step of the stream is compacted at a time, because a purge blocks writes. atOnce and atOnceBytes limit
-	// a batch of rewritten entries.
+	// the number and the size of the rewrites that are passed to the journal in one call.
 	step        = 4
 	atOnce      = 256
 	atOnceBytes = 64 << 10
@@ -78,8 +88,8 @@ func (c *compactor) run() {
 	}
 }
 
-// compactSome compacts the oldest part of the stream if that is worthwhile, and reports whether it did. Tombstones
-// count as garbage only at the periodic check.
+// compactSome compacts the oldest part of the stream if that is worthwhile, and reports whether it did. periodic is
+// true for the first call after each tick of compactEvery.
 func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 	info, err := c.log.stream.Info(c.log.ctx)
 	if err != nil {
@@ -90,11 +100,12 @@ func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 		return false, nil
 	}
 
-	// Write a fresh metadata note, which survives the purge. All messages before it are indexed.
+	// Write a fresh note, which survives the purge. The journal's index has all messages before that note.
 	if err := c.log.confirm(); err != nil {
 		return false, err
 	}
 
+	// Purge the obsolete messages at the start. If they are fewer than 1/step of all, make more of them obsolete first.
 	first := max(info.State.FirstSeq, 1)
 	note := c.log.noteAt.Load()
 	through := c.obsoleteThrough(first, note)
@@ -110,6 +121,10 @@ func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 
 // sizeBudget returns the stream size above which compaction starts. maxBytes is the stream's limit, if positive.
 func (c *compactor) sizeBudget(periodic bool, maxBytes int64) int64 {
+	// keep is the size that compaction is not expected to reduce. Dead counts tombstones and expired values, and a
+	// tombstone that is too young to be dropped is only rewritten. If those always counted as garbage, a stream with
+	// many of them would be compacted over and over. So they count only once at each periodic check, which drops the
+	// old ones.
 	usage := c.log.journal.Load().Usage()
 	keep := usage.Live
 	if !periodic {
@@ -117,6 +132,7 @@ func (c *compactor) sizeBudget(periodic bool, maxBytes int64) int64 {
 	}
 	c.enough.Store(keep / 4)
 	budget := 2*keep + maxGarbage
+	// With a limit, start at half of it, but not before there is a quarter as much garbage as data to keep.
 	if maxBytes > 0 { // compact early: a full stream would refuse the rewrites
 		budget = min(budget, max(maxBytes/2, keep*5/4))
 	}
@@ -128,6 +144,7 @@ func (c *compactor) obsoleteThrough(first, note uint64) (through uint64) {
 	through = first - 1
 	for next := first; ; next = through + 1 {
 		end := next | messageMask // of its file
+		// Stop at the file that has the note, or that still holds a current record. The result must not split a batch.
 		if end >= note || c.log.journal.Load().Stands(fileOf(next)) {
 			return c.log.batches.whole(through)
 		}
@@ -177,7 +194,9 @@ func (c *compactor) rewriteLive(from, last uint64, maxBytes int64) (through uint
 	return through, flush()
 }
 
-// rewrite returns a change that rewrites an entry if it is still current.
+// rewrite returns a change that rewrites an entry if it is still current. A value is appended as it is. A tombstone or
+// an expired value is dropped if the journal allows that (see [store.Journal.Horizon]), and is otherwise appended as a
+// tombstone. The decision returns false to write nothing, and the zero record to drop the key.
 func (c *compactor) rewrite(a *events.Answer) events.Change {
 	r := a.Record()
 	return events.Change{Key: r.Key, Blind: true, Decide: func(current events.Record) (events.Record, bool) {

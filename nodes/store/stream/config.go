@@ -42,6 +42,9 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 	owner := l.options.Owner
 	prefix := events.PrefixOf(l.records())
 	both := prefix + "_" + owner.Cluster
+	// free is the cluster part for a new stream. It is the plain cluster name if the prefix is the default and no
+	// stream has that name yet. An existing stream under either name is this node's only if it captures the node's
+	// subject.
 	free := both
 
 	for _, cluster := range []string{both, owner.Cluster} {

@@ -17,6 +17,10 @@ import (
 	"dht/nodes/store/segment"
 )
 
+// This file reads a stream into a journal. A note is a message with the journal's metadata. A batch is the entries of
+// one write. It may span several messages, and the part of each says that it is number i of n. A standby is a process
+// that replays the stream while it waits to take over as the node.
+
 // Owner implements [store.Log]. It stops earlier writers by appending the last metadata note again, which
 // invalidates the sequence number that they expect.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
@@ -41,6 +45,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	note, err := l.stored(ctx, request{Last: l.notes()})
 	switch {
 	case errors.Is(err, jetstream.ErrMsgNotFound) && info.State.LastSeq == 0: // a new stream has no previous holder
+		// The lease may be used at once, without waiting for an earlier one to end.
 		l.lease.from.Store(0)
 		return nil
 	case errors.Is(err, jetstream.ErrMsgNotFound):
@@ -59,6 +64,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	switch {
 	case errors.Is(err, errAnother): // a last write by the previous holder; retry
 		l.replaced.Store(false)
+		// Return only the text, because an error that wraps errAnother would mean that this process has been replaced.
 		return errors.New(err.Error())
 	case errors.Is(err, events.ErrReadOnly): // no other process can write either
 		l.options.Log.Warn("the stream is full; opening it anyway", "stream", l.name, "err", err)
@@ -96,6 +102,7 @@ var errPurged = errors.New("the stream was cleaned faster than it was read")
 func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) error {
 	logged := time.Now()
 	return l.scan(ctx, l.loaded+1, through, func(m message) error {
+		// A standby passes math.MaxUint64 to follow the stream without end, and has no progress to report.
 		if now := time.Now(); now.Sub(logged) > logAfter && through != math.MaxUint64 {
 			logged = now
 			l.options.Log.Info("reading the journal", "stream", l.name, "done", fmt.Sprintf("%d%%", 100*m.seq/through))

@@ -19,7 +19,7 @@ const (
 	consumerTTL = 30 * time.Second
 )
 
-// message is a batch, or a part of one.
+// message is a batch, which is the entries of one write of the journal, or one part of a batch that spans several.
 type message struct {
 	seq  uint64
 	part part

@@ -98,6 +98,9 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 	if err != nil {
 		return s
 	}
+	// The compactor raises l.first before it purges, so a stream that begins later was purged by another program. A
+	// purge that kept the message at openedAt, the first that this process wrote, may be a late one by the previous
+	// process.
 	if first := info.State.FirstSeq; first > l.first.Load() && first > l.openedAt {
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)
