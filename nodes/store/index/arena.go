@@ -50,6 +50,8 @@ func classOf(n int) (index, size int) {
 		units := max(1, (n+unit-1)/unit)
 		return units, units * unit
 	}
+	// Each doubling above fine has eight classes. For example, 300 bytes round up to 320, the second step of 32 above
+	// 256. The result counts the fine classes, eight for each lower doubling, and the steps within this one.
 	octave := bits.Len(uint(n-1)) - 1 // n is in (1<<octave, 2<<octave]
 	step := 1 << (octave - 3)
 	steps := (n - 1<<octave + step - 1) / step

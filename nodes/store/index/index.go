@@ -260,7 +260,8 @@ func (x *Index) Usage() (sum Usage) {
 // ForgetUsage forgets a file that is gone.
 func (x *Index) ForgetUsage(file uint32) { delete(x.usage, file) }
 
-// MoveAll updates the entries whose lines a merge has relocated.
+// MoveAll updates the entries whose lines a merge has relocated. The result only keeps the compiler from removing the
+// loads that prefetch the entries.
 func (x *Index) MoveAll(moves []Move) (sum byte) {
 	for _, m := range moves { // prefetch
 		sum += x.entry(m.Ref).flags()
@@ -310,6 +311,7 @@ func (x *Index) add(key []byte, hash uint64) (Ref, error) {
 		return r, nil
 	}
 	x.order.add(&x.arena, r)
+	// Keys that were removed before they were sorted in are still in the list of added ones. Do not let them pile up.
 	if len(x.order.added) > 2*x.known+maxStale {
 		x.order.prune(&x.arena)
 	}
@@ -355,7 +357,7 @@ func (x *Index) count(e entry, sign int) {
 	}
 }
 
-// unlist removes an entry from the counts. If gone is set, it also clears the live flag.
+// unlist removes a live entry from the counts. If gone is set, it also clears flagListed, which marks an entry as live.
 func (x *Index) unlist(e entry, gone bool) {
 	if !e.has(flagListed) {
 		return

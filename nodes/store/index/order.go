@@ -10,6 +10,8 @@ import (
 
 // order keeps entries sorted by key in runs of bounded length, at four bytes per entry. A lookup is two binary
 // searches, and an insertion shifts half a run. That would dominate the cost of a new key, so insertion is deferred.
+//
+// A new entry waits in added, with flagAdded set, until sort inserts it.
 type order struct {
 	runs  [][]Ref // none is empty
 	added []Ref   // entries with flagAdded, and some stale refs

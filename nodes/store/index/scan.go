@@ -44,8 +44,11 @@ func (h *HashPage) IsRare(x *Index) bool {
 		}
 		return 1
 	})
+	// runs counts the further runs of the sorted order that begin with the prefix. Assume that they are 3/4 full.
 	matches := int64(runs) * maxRun * 3 / 4
-	return matches*matches < int64(x.known)*int64(h.Limit) // Step examines known/matches entries for each key
+	// StepByKey examines all matches. Step examines about known/matches entries for each of the Limit keys that it
+	// finds. Compare the two costs, both multiplied by matches.
+	return matches*matches < int64(x.known)*int64(h.Limit)
 }
 
 // StepByKey examines some of the keys with the prefix that follow after.
@@ -73,6 +76,7 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 func (h *HashPage) Step(x *Index) (more bool) {
 	var buf [64]Ref
 	refs := buf[:0]
+	// Begin with a little more than one page of entries, and double the window each time, up to walkStep.
 	h.width = min(max(2*h.width, h.Limit+h.Limit/4+4), walkStep)
 	last := x.table.window(h.From, h.width, func(r Ref) { refs = append(refs, r) })
 	x.arena.fetch(refs)

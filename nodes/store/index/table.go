@@ -11,9 +11,11 @@ import (
 // table finds entries by key: open addressing with linear probing, in many small parts so that growing one never takes
 // long.
 //
-// A key's [events.ScanPlace] selects its part and its home slot, so the slots are almost in the order of a scan, and a
-// page of a scan reads only its own. But a client can compute that hash, and choose keys that collide. A part whose
-// probes get long therefore switches to a secret hash, at the price that a page has to read all of it.
+// A key's place is its hash [events.ScanPlace], in whose order a scan returns keys. The place selects the key's part
+// and its home slot, where probing begins. So the slots are almost in the order of a scan, and a page of a scan reads
+// only its own. Such a part is called ordered. But a client can compute that hash, and choose keys that collide. A part
+// whose probes get long therefore switches to a secret hash, and is then called shuffled. The price is that a page has
+// to read all of that part.
 type table struct {
 	seed  maphash.Seed
 	parts [1 << tableBits]part
@@ -124,7 +126,8 @@ func (p *part) likely(hash uint64) Ref {
 func (t *table) add(a *arena, hash uint64, r Ref) {
 	p := t.part(hash)
 	if p.count >= p.size*5/6 {
-		// Keys that arrive in the order of a scan collide only until the rest of the part has arrived.
+		// Keys that arrive in the order of a scan collide only until the rest of the part has arrived. So each time a
+		// shuffled part grows, try to make it ordered again.
 		p.grow()
 		if p.shuffled {
 			t.retag(a, p, false)
@@ -159,6 +162,7 @@ func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
 		p.each(f)
 		return from | partMask
 	}
+	// Tags are spread evenly, so a range of n/count of all tags holds about n entries.
 	low := uint16(from >> tagShift)
 	high := uint16(min(int(low)+n<<tagBits/p.count, lastTag))
 	// An entry is in its home slot or after it, with no free slot in between.
