@@ -9,6 +9,10 @@ import (
 	"dht/events"
 )
 
+// This file divides changes by their authors, before bursts.go groups them into bursts, the rows of a list of changes.
+// A command is one run of a dht command, whose writes all carry one tag. A steady burst is the routine work of a
+// program. The [weight] of some changes is their number, including those that a sample has left out.
+
 // source is who made a change, as far as a list tells authors apart. No [Operation] has changes from two sources. An
 // [events.Author] names a login, and either one run of a dht command or one Redis connection.
 type source struct {
@@ -71,7 +75,9 @@ func splitCommands(changes []*change) (commands [][]*change, others []*change) {
 	return commands, others
 }
 
-// pooled returns the pool to which a connection with these changes belongs, or else the connection itself.
+// pooled returns the pool to which a connection with these changes belongs, or else the connection itself. A connection
+// with a single change is one of the singleWriters. One that only deletes, more than maxNamedKeys keys within
+// maxBatchTime, is one of the batchDeleters. An unknown connection is empty, and is in no pool.
 func pooled(connection events.Author, changes []*change) events.Author {
 	const maxBatchTime = 5 * second
 
@@ -111,6 +117,7 @@ func commandBursts(commands [][]*change) (bursts []Burst) {
 	}
 
 	for _, runs := range scripts {
+		// Up to maxByHand earlier runs may be a person's work, so each keeps its own burst.
 		if earlier := len(runs) - 1; earlier > maxByHand {
 			slices.SortFunc(runs, func(a, b []*change) int { return a[0].ballot.Compare(b[0].ballot) })
 			routine := slices.Concat(runs[:earlier]...)

@@ -10,7 +10,8 @@ import (
 	"dht/nodes/history"
 )
 
-// budget bounds the memory for the lines of a list of changes. A nil budget keeps all lines.
+// budget bounds the memory for the lines of a list of changes. The lines come from backward scans of the nodes'
+// histories, the newest first. A nil budget keeps all lines.
 //
 // The first third of the limit holds lines as they come. After that, it keeps only a sample of each crowd, which is
 // many similar lines between two marks of a node's history, and counts the others. A scan thus reaches the start of a
@@ -71,6 +72,8 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 		switch {
 		case known:
 			keep(l, 1)
+		// The first third of the limit is not used up, neither by the lines so far nor by the copies that are still to
+		// come.
 		case max(b.used, b.whole) < b.limit/3:
 			// The key's other owners will send their copies of the line too.
 			b.whole += cost(&l) * int64(b.copies)
@@ -82,7 +85,8 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 	}
 
 	for _, run := range splitCrowds(surplus) {
-		// Both ends together have the prefix of the whole run.
+		// Keep only the first and the last line of the run. The keys are sorted, so these two have the common prefix of
+		// all. The first line stands for itself and for the lines in between.
 		first, last := run[0], run[len(run)-1]
 		b.sampled[string(first.Key)] = true
 		b.sampled[string(last.Key)] = true

@@ -59,6 +59,7 @@ func everOwners(layouts map[string][]history.Layout, key []byte) (names []string
 	return slices.Compact(names)
 }
 
+// errEveryMatch refuses a cluster that stores each key on every node whose rule matches it, and so has no quorums.
 var errEveryMatch = fmt.Errorf("%w: with copies = \"every-match\" each owner decides for itself, so a key has no "+
 	"single history; use dht dump and dht load", events.ErrRefused)
 

@@ -48,7 +48,8 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 	end := u.Until.UnixMilli() + window
 	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
 
-	// Only these keys can belong to the author again. All later lines of the others might not fit in memory.
+	// undone has the keys whose last write may be an earlier undo, which may have brought back a value of the author.
+	// For these keys, keep the lines up to the present. All later lines of the other keys might not fit in memory.
 	undone := u.Later.undone()
 	if len(undone) > 0 {
 		q.To = math.MaxInt64
@@ -80,6 +81,7 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 	for name, vs := range records {
 		vs = foldCopies(vs)
 		report := u.Found
+		// Earlier undos can be followed only if the scan cannot have missed a write of the key.
 		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
 			vs, report = s.skipReverted(u, vs)
 		}

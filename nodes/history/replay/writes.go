@@ -107,6 +107,7 @@ func (w *Writes) Has(name []byte) (bool, error) {
 		return false, nil
 	}
 
+	// A newer record is a write, unless it only copies the earlier record, or notes that it had expired by the time.
 	isWrite := func(r *events.Record) bool {
 		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
 	}
