@@ -121,6 +121,7 @@ func (r *run) finalShift() (shift int64, ok bool) {
 func (r *run) trusted() bool {
 	last := r.last()
 	first := slices.IndexFunc(r.periods, func(p period) bool { return p.Shift == last.Shift })
+	// The time from the first reading with the last shift to the end of the run.
 	lasted := last.Uptime + last.end - last.Time - r.periods[first].Uptime
 	return r.current || (!last.refuted && lasted >= trustedAfter)
 }
@@ -148,6 +149,7 @@ func refuteBehind(runs []*run) {
 			continue
 		}
 		for i, p := range r.periods {
+			// p.Time-p.Offset is the wall time that the clocks showed when p began.
 			if p.Shift < final && p.Time-p.Offset+tolerance < ended {
 				r.periods[i].refuted = true
 			}
@@ -187,7 +189,7 @@ func doubtOverlaps(runs []*run) {
 }
 
 // doubtOldest marks the oldest runs if their wall clocks may have been behind all along. They have no earlier run to
-// overlap with, so only their offsets show that.
+// overlap with, so only their offsets show that: the expiry clock was further ahead of the wall clocks than it is now.
 func doubtOldest(runs []*run) {
 	expected := max(0, runs[len(runs)-1].last().Offset)
 	for _, r := range runs {
@@ -207,14 +209,16 @@ func (r *run) span(i int) span {
 		return s
 	}
 
-	// A jump forward is a correction or the end of a pause. Both leave the later periods right.
+	// A jump forward is a correction or the end of a pause. In neither case can a shift from before period i date that
+	// period, so the lowest shift comes from period i or a later one, unless all of those are refuted.
 	later := r.shifts(i)
 	if len(later) == 0 {
 		later = all
 	}
 	lowest := slices.Min(later)
 
-	// A jump back is a correction, unless the machine has overestimated a sleep.
+	// A jump back is a correction, unless the machine has overestimated a sleep. So in a trusted run, the right shift
+	// for period i exceeds the last shift by at most the time slept since. In any other run, every shift may be right.
 	highest := slices.Max(all)
 	if last := r.last(); r.trusted() {
 		highest = min(slices.Max(later), last.Shift+last.Slept-p.Slept)
