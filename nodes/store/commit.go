@@ -30,9 +30,10 @@ type committer struct {
 // idleAfter is the idle time after which new keys are sorted, and a full log is probed.
 const idleAfter = time.Second
 
-// trimDelay returns how long after a write the log's padding is trimmed for external readers; see [Log.Rest]. Trimming
-// takes a sync and makes the next one slower, so it waits longer than the pause before that write, unless writes are
-// rare.
+// trimDelay returns how long after a write the padding at the end of the log is removed, for tools that read the file;
+// see [Log.Rest]. pause is the time between that write and the one before. Trimming takes a sync and makes the next
+// write slower. So the delay is half as long again as the pause, and a steady series of writes causes no trimming. If
+// writes are more than 90 seconds apart, the shortest delay applies.
 func trimDelay(pause time.Duration) time.Duration {
 	if pause > 90*time.Second {
 		pause = 0
@@ -138,6 +139,7 @@ func (c *committer) answer(requests []request, err error) {
 // handleError updates the journal's state after a log operation, and returns the error for the callbacks.
 func (c *committer) handleError(err error) error {
 	errClass := classify(err)
+	// A delete or a note may succeed while there is still no space for values.
 	if why := c.journal.log.Full(); err == nil && why != nil {
 		c.setFull(true, why)
 		return nil

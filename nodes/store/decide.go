@@ -8,8 +8,11 @@ import (
 	"dht/nodes/store/index"
 )
 
-// This file turns queued requests into the entries of a batch. The keys of several requests are looked up at once, and
-// "change i" is the ith of their changes; see [lookup].
+// This file turns queued requests into the entries of a batch, which is appended to the log in one write. A request is
+// a list of changes. Each change has a function Decide, which gets the key's current record and returns the next. A
+// next record that is not Known, because it has no version, drops the key without a tombstone.
+//
+// The keys of several requests are looked up at once, and "change i" is the ith of their changes; see [lookup].
 
 // join returns how many of the requests to look up together.
 func join(requests []request) (n int) {

@@ -70,6 +70,7 @@ func (f *files) appendValues(batch []Entry) error {
 	for {
 		merges := f.merger.merges.Load()
 		err := f.writeValues(len(f.lines), func() error { return f.active.Append(f.lines) })
+		// A sealed active segment means that the next one could not be created, so there is nowhere to append.
 		if !noSpace(err) || f.active.Sealed {
 			return err
 		}
@@ -154,7 +155,8 @@ func (f *files) relieve() error {
 	return f.sealGarbage()
 }
 
-// sealGarbage seals the active segment if a merge could free a part of it, now or when its tombstones may go.
+// sealGarbage seals the active segment if a merge could free a part of it, now or when its tombstones may go. That part
+// must be at least an eighth of the segment, and at least one block.
 func (f *files) sealGarbage() error {
 	f.journal.mu.RLock()
 	live := f.journal.index.UsageOf(f.active.ID).Live

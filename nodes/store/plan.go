@@ -7,7 +7,11 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// candidate describes a sealed segment for the merge planner. See merge.go for the words.
+// This file chooses the sealed segments that a merge rewrites. Garbage is the bytes that a merge would free. A delete
+// shadows the older records of its key, which a restart would bring back without it. The delete is pinned, and cannot
+// be freed, while an older segment may still hold such a record.
+
+// candidate describes a sealed segment for the merge planner.
 type candidate struct {
 	size          int64  // of the file
 	keep          int64  // bytes that a merge would keep
@@ -42,6 +46,8 @@ func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
 		}
 	}
 
+	// limit is the garbage that is always tolerated. The first case also requires the total size, which is garbage plus
+	// kept plus pinned, to exceed the budget.
 	limit := max(live, kept, largest) / garbageShare
 	switch {
 	case garbage > max(limit, budget-kept-pinned):
@@ -135,10 +141,12 @@ func oldestPinning(sealed []candidate) int {
 // garbageShare is the target ratio of live data to garbage.
 const garbageShare = 4
 
-// sizeBudget returns the directory size below which no merge is needed, for bytes of keys and values encoded in live
-// bytes of lines. It keeps space amplification below 2.5, including the merge's output. Short records use up the
-// allowance with line overhead, while long ones let merges wait. Small stores get 2 MiB of slack to avoid constant
-// merging.
+// sizeBudget returns the directory size below which no merge is needed. bytes is the size of the live keys and values,
+// live is the size of their lines, and largest is the size limit of a segment.
+//
+// The goal is a directory of less than 2.5 times bytes, including the output of a merge. The lines of short records
+// have so much overhead that they use up this allowance, whereas long values leave space for garbage and let merges
+// wait. The second term gives small stores some slack, by default 2 MiB, so that they do not merge constantly.
 func sizeBudget(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
 
 // rotateAt returns the size at which a segment is sealed: a sixteenth of the live data, within bounds, so that a merge

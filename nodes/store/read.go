@@ -20,6 +20,7 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 		j.mu.RLock()
 		r, at, err := j.lookup(key, hash)
 		j.mu.RUnlock()
+		// A zero place means that r is complete, and nothing has to be read from the log.
 		if err != nil || at.Size == 0 {
 			return r, err
 		}
