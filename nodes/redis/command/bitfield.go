@@ -81,6 +81,7 @@ func (op *fieldOp) apply(value []byte) *int64 {
 		return &old
 	}
 
+	// add applies the overflow mode to the sum: WRAP wraps around, SAT stops at the limit, and FAIL reports !ok.
 	next, ok := op.encoding.add(old, op.operand, op.overflow)
 	// A SET overflows if the operand itself does not fit.
 	if op.name == "SET" {

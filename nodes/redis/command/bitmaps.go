@@ -69,6 +69,8 @@ func replySetBit(env *Env, c *Call) error {
 }
 
 // parseBitRange parses [start [end [BYTE|BIT]]] into an inclusive range of bit offsets. It is empty if from > to.
+// The positions in args count bytes, or bits after BIT. size is the value's length in that unit, and unit is the number
+// of bits in one position.
 func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
 	size := int64(len(value))
 	unit := int64(8)
@@ -158,7 +160,8 @@ func replyBitPos(env *Env, c *Call) error {
 	}
 
 	offset := findBit(a.Value, bit, from, to)
-	// Unless the client has named an end, the value counts as padded with zeros.
+	// Unless the client has named an end, which is the fifth argument, the value counts as padded with zeros. A search
+	// for 0 in a range of only ones then finds the first bit after the value.
 	if offset < 0 && bit == 0 && len(c.Args) < 5 && from <= to {
 		offset = int64(len(a.Value)) * 8
 	}

@@ -200,6 +200,7 @@ const (
 
 // parseFloat parses a decimal number or infinity.
 func parseFloat(text []byte) (*big.Float, error) {
+	// Recognize "inf" and "infinity" in any case, after at most one sign. The first 16 bytes are enough for that.
 	word := strings.ToLower(strings.TrimLeft(string(text[:min(len(text), 16)]), "+-"))
 	if (word == "inf" || word == "infinity") && len(text)-len(word) <= 1 {
 		return new(big.Float).SetInf(text[0] == '-'), nil
@@ -232,6 +233,7 @@ func addFloat(value []byte, by *big.Float) ([]byte, error) {
 		return nil, errNotFinite
 	}
 
+	// Print without an exponent and without trailing zeros, so that 3.50 is "3.5" and 3.0 is "3".
 	text := sum.Text('f', floatDigits)
 	text = strings.TrimRight(strings.TrimRight(text, "0"), ".")
 	if text == "" || text == "-0" || text == "-" {

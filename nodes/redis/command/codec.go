@@ -43,8 +43,9 @@ func (d *decodedValue) matches(value []byte) bool {
 // same time.
 func (c *Codec) Savepoint() { c.edited = nil }
 
-// Rollback undoes the changes to the last opened collection, after the transaction has been rolled back. That only
-// spares the next command from decoding it again: any other changed collection no longer matches, and is not reused.
+// Rollback undoes the changes to the last opened collection, after the transaction has been rolled back. It is only an
+// optimization, which spares the next command from decoding that collection again. Other changed collections need no
+// undo: they no longer match their values, and so are not reused.
 func (c *Codec) Rollback() {
 	if c.edited != nil {
 		c.edited.UndoPuts()
@@ -69,7 +70,8 @@ func (c *Codec) decode(value []byte) (*collection.Collection, bool) {
 	return decoded, ok
 }
 
-// reopen returns the collection of a lazy value. If that has changed since, it is decoded again, which counts in Bytes.
+// reopen returns the collection of a lazy value. If a later command has changed that collection in place, the lazy
+// value's own state has to be decoded again, which counts in Bytes.
 func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	if !s.IsCurrent() {
 		c.Bytes += s.Size()
@@ -77,7 +79,8 @@ func (c *Codec) reopen(s *collection.LazyValue) *collection.Collection {
 	return s.Collection()
 }
 
-// lazyValue returns the new state of a collection. It counts as encoded, because any later command may need that.
+// lazyValue returns the new state of a collection, which is not encoded yet. Its size is added to Bytes anyway, because
+// any later command may cause it to be encoded.
 func (c *Codec) lazyValue(opened openCollection) *collection.LazyValue {
 	// The encoded size is estimated as the old one, plus this many bytes for new elements.
 	const expectedGrowth = 128

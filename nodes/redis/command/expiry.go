@@ -141,7 +141,8 @@ func beginExpire(env *Env, c *Call) error {
 		return invalidExpiry(name)
 	}
 
-	// A TTL of zero or less deletes the key, so use a time that has passed on every clock.
+	// A TTL of zero or less, which toExpiry has turned into 0, deletes the key. Use the first millisecond of 1970,
+	// which has passed on every clock.
 	if expires.ttl == 0 && !strings.HasSuffix(name, "AT") {
 		expires.at = 1
 	}
@@ -152,8 +153,9 @@ func beginExpire(env *Env, c *Call) error {
 	return nil
 }
 
-// expireCondition parses NX, XX, GT and LT. A key without an expiry time counts as having an infinite TTL, so GT
-// implies XX.
+// expireCondition parses the options of EXPIRE. NX requires that the key has no expiry time, and XX that it has one. GT
+// and LT require that the new time is later or earlier than the current one. A key without an expiry time counts as
+// having an infinite TTL, so GT implies XX.
 func expireCondition(args [][]byte) (events.Condition, error) {
 	var nx, xx, gt, lt bool
 	for _, arg := range args {

@@ -20,6 +20,7 @@ import (
 func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	return func(env *Env, c *Call) error {
 		keys := c.Command.Keys.List(c.Args)
+		// Start no transaction if one is running already, or if the keys cannot commit together.
 		if env.View() != nil || !env.Txns.CanCommit(keys) {
 			return reply(env, c)
 		}
@@ -43,7 +44,8 @@ func replyMSetNX(env *Env, c *Call) error {
 		return err
 	}
 
-	// Check first where that is atomic, because an undone write leaves a tombstone.
+	// Within a transaction, no other client can interfere, so check all keys before writing any. That avoids undoing a
+	// write, which would leave a tombstone.
 	if view := env.View(); view != nil && slices.ContainsFunc(c.Command.Keys.List(c.Args), view.Exists) {
 		env.Out.Int(0)
 		return nil

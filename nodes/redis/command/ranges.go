@@ -160,6 +160,8 @@ func (q *rangeQuery) parseRange(start, stop []byte) (selector, error) {
 	}
 
 	return func(members []collection.Element) []collection.Element {
+		// Cut off what lies below low, and then what lies above high. Members equal to a bound are skipped at an
+		// exclusive low bound, so that they are dropped, and at an inclusive high bound, so that they are kept.
 		members = members[low.search(members, low.exclusive):]
 		return members[:high.search(members, !high.exclusive)]
 	}, nil

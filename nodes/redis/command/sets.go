@@ -131,6 +131,7 @@ func (env *Env) moveMember(from, to, member []byte) (moved int, err error) {
 		return 0, err
 	}
 
+	// Two keys with equal values may share one decoded collection until it changes; see [Codec].
 	moved = source.Remove(member) // before the next open, which might otherwise return the same collection
 	target, err := env.open(to, collection.Set)
 	// For a move onto itself nothing is saved, so the removal above has no effect.

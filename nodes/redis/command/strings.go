@@ -12,6 +12,10 @@ import (
 
 // This file has the commands that submit their requests in a begin function, and turn the outcomes into a reply in a
 // reply function; see [Command]. table.go pairs the two.
+//
+// c.First is the number of the call's first request, and c.N is how many it has submitted. A put overwrites a key,
+// whereas an update depends on the key's current value. In an update, If is a condition, Keep preserves the TTL, and
+// Old requests the previous value.
 
 // beginGet requests the value of each key of the call.
 func beginGet(env *Env, c *Call) error {
@@ -151,6 +155,7 @@ func replyRange(env *Env, c *Call) error {
 // substring returns value[from:to+1], clamped to its bounds. Negative offsets count from the end.
 func substring(value []byte, from, to int64) []byte {
 	size := int64(len(value))
+	// A reversed range is empty, even if both ends would be clamped to the first byte below.
 	if from < 0 && to < 0 && from > to {
 		return nil
 	}
@@ -224,6 +229,7 @@ func replySet(env *Env, c *Call) error {
 
 // writeOld writes the value from before an update, or null.
 func (env *Env) writeOld(a events.Answer) {
+	// Before is the version that the key had before the update. It is zero if the key was absent.
 	if a.Before.IsZero() {
 		env.Out.Null()
 	} else {
@@ -425,9 +431,11 @@ func beginRename(env *Env, c *Call) error {
 	return nil
 }
 
-// OrderRename waits for the earlier requests for both keys. While it waits for the second, the keyspace may forget that
-// the first is about to be written. That is safe: submitting the rename records it again, and no earlier request
-// conflicts with it by then.
+// OrderRename waits for the earlier requests that use either key, so that the rename cannot overtake them.
+//
+// Order also records that its key is about to be written. While the second call waits, the keyspace may drop that
+// record for from. That is safe: submitting the rename records from again, and by then no earlier request for it is
+// pending.
 func (env *Env) OrderRename(from, to []byte) {
 	env.Keyspace.Order(from, true)
 	env.Keyspace.Order(to, true)
