@@ -122,6 +122,8 @@ func (sub *Subscriber) Subscribe(name string, patterns bool) error {
 		return nil
 	}
 
+	// notified is set if the subscription receives keyspace notifications, for which the node must follow the change
+	// feed.
 	notified := r.wantsNotifications(sub.space, name, patterns)
 
 	r.changeMu.Lock()

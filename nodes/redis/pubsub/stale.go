@@ -40,6 +40,8 @@ func (r *Registry) disconnectStale(ctx context.Context) {
 			return
 		}
 
+		// Check again who is unaware, because a stale subscriber may have unsubscribed, or subscribed to BehindChannel,
+		// during the wait.
 		for sub := range r.unaware() {
 			if sub.stale.Swap(false) {
 				sub.disconnect()
