@@ -19,9 +19,10 @@ const rescanInterval = 2 * time.Second
 
 // wildcard listens on 0.0.0.0, and on each private IPv6 address of the machine.
 //
-// One socket for both families would also accept connections to global IPv6 addresses. Machines on the same network
-// make those from their own global addresses, which the server rejects as public. By then they have connected, and no
-// longer fall back to IPv4.
+// One socket for both families would also accept connections to the machine's global IPv6 addresses. A client on the
+// same network makes such a connection from its own global address, which the server rejects as public. By then the
+// client has connected, so it does not fall back to IPv4. Without a listener the connection fails, and the client can
+// try IPv4.
 type wildcard struct {
 	net.Listener // IPv4
 
