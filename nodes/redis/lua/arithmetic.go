@@ -83,7 +83,8 @@ func stringOperators() map[string]glua.LGFunction {
 	}
 }
 
-// forBound takes a bound of a numeric for loop and its role, and returns the bound as a number.
+// forBound takes the start, the limit or the step of a numeric for loop, and returns it as a number. Its second
+// argument says which of the three it is, for the error message.
 func forBound(l *glua.LState) int {
 	n, ok := asNumber(l.Get(1))
 	if !ok {
@@ -99,7 +100,9 @@ func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 // power is x^y. For an integer exponent it rounds once, as C does, whereas math.Pow rounds every partial product.
 func power(x, y float64) float64 {
 	result := math.Pow(x, y)
-	// Keep math.Pow's result if it is exact already, or if the multiplication below does not apply.
+	// Keep math.Pow's result in three cases. It is exact already for base 2, and for an integer below 2^53, which a
+	// float64 holds without rounding. The multiplication below needs an integer exponent of moderate size. And a result
+	// that is 0, infinite or NaN has no digits to correct.
 	smallInteger := x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
 	exact := x == 2 || smallInteger
 	canMultiply := y == math.Trunc(y) && math.Abs(y) <= 1<<16

@@ -12,6 +12,10 @@ import (
 
 // This file implements Lua's base library, the operator "..", and the conversions between strings and numbers. To
 // charge is to count steps or memory against the limits of the run; see [budget].
+//
+// A Go function that Lua calls finds its arguments on the stack of l, numbered from 1. It pushes its results, and
+// returns their number. The globals and libraries are read-only views, so a table argument is fetched with
+// [machine.readable] or [machine.writable], which see through a view or refuse it.
 
 // threadCost is the estimated size of a Lua thread in bytes.
 const threadCost = 32 << 10
@@ -80,6 +84,7 @@ func (m *machine) chargeValue(l *glua.LState) int {
 	case *glua.LFunction:
 		m.budget.chargeFunction(l, v)
 	case *glua.LTable:
+		// The table arg holds the arguments of a variadic function, and its field n is their number.
 		m.budget.chargeTable(l, v, tableCost+int(glua.LVAsNumber(v.RawGetString("n")))*itemCost)
 	}
 	return 1
@@ -201,6 +206,7 @@ func (m *machine) load(l *glua.LState) int {
 // loadChunk compiles a chunk, and pushes it as a function, or else nil and the error. It charges an estimate in
 // advance, because the compiler itself counts neither memory nor steps.
 func (m *machine) loadChunk(l *glua.LState, chunk, name string) int {
+	// The estimate is 100 bytes and 10 steps for each byte of source.
 	m.budget.chargeBytes(l, 100*len(chunk)+len(name)) // an error message repeats the name
 	m.budget.chargeSteps(l, 10*len(chunk))
 	code, err := compile(chunk, name, m.budget.steps)
@@ -369,6 +375,7 @@ func parseNumber(s string) (float64, bool) {
 	if len(s)-len(digits) > 1 || strings.Contains(s, "_") {
 		return 0, false
 	}
+	// Setting the bit 0x20 turns "X" into "x", so this finds a number such as 0x1F without a binary exponent.
 	if len(digits) > 2 && digits[0] == '0' && digits[1]|0x20 == 'x' && !strings.ContainsAny(digits, "pP") {
 		s += "p0" // Go requires the exponent of a hexadecimal number
 	}

@@ -114,7 +114,9 @@ func (b *budget) chargeSteps(l *glua.LState, steps int) {
 
 // chargeBytes counts memory that is about to be allocated, and calls check.
 func (b *budget) chargeBytes(l *glua.LState, bytes int) {
-	// Require some headroom after a collection, or a script near its limit would collect all the time.
+	// If the allocation does not fit, collect garbage. The run is stopped if the allocation still does not fit, or if
+	// less than an eighth of the limit was freed. Without that headroom, a script near its limit would collect all the
+	// time.
 	if bytes > b.bytes && b.err == nil && (b.collect() < b.maxBytes/8 || bytes > b.bytes) {
 		b.err = fmt.Errorf("%w: it took more than %d MiB of memory", ErrStopped, b.maxBytes>>20)
 	}

@@ -101,8 +101,9 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 		return nil, errors.New("bytecode is not loaded")
 	}
 
-	// If the text does not parse, try again with "goto" replaced by a name that contains the hash of the text, and so
-	// does not occur in it. The rewriter changes it back in strings.
+	// "goto" is a keyword in gopher-lua, but Lua 5.1 lets a script use it as a name. If the text does not parse, try
+	// again with every "goto" replaced by an alias. The alias contains the hash of the text, so it cannot clash with a
+	// name in the text. The rewriter restores "goto" in string constants.
 	chunk, err := parse.Parse(strings.NewReader(text), name)
 	var r rewriter
 	if err != nil && strings.Contains(text, "goto") { // a keyword in gopher-lua, but a name in Lua 5.1
@@ -126,6 +127,7 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 	}
 
 	chunk = r.chunk(chunk)
+	// Compiling n constants takes time proportional to n*n. 32 of those comparisons count as one step.
 	if n := int64(r.constants); n*n/32 > int64(maxSteps) { // the compiler searches its constants linearly
 		return nil, fmt.Errorf("%s: chunk has too many constants", name)
 	}

@@ -45,6 +45,8 @@ func (m *machine) create(l *glua.LState) int {
 	f := l.CheckFunction(1)
 	thread := m.newThread(l)
 	co := &coroutine{status: "suspended"}
+	// iter.Pull provides the switch between goroutines: co.resume runs the body until it calls co.yield or returns. The
+	// Lua values travel in co.values, in both directions.
 	co.resume, co.stop = iter.Pull(func(yield func(struct{}) bool) {
 		co.yield = yield
 		thread.Push(f)

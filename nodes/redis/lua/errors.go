@@ -26,6 +26,8 @@ var linePattern = regexp.MustCompile(chunkName + `:(\d+)`)
 
 // errorMessage returns the error reply for an error that ended a script.
 func errorMessage(err error, sha string) string {
+	// A script can raise any value. A table is taken for a complete Redis error, whose text is in its field err. Any
+	// other value gets the code ERR.
 	text := err.Error()
 	trace := ""
 	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
@@ -38,6 +40,7 @@ func errorMessage(err error, sha string) string {
 		}
 	}
 
+	// at[0] is a position such as "user_script:3", and at[1] is its line number.
 	at := linePattern.FindStringSubmatch(trace)
 	if at == nil {
 		return text + " script: " + sha
@@ -46,7 +49,11 @@ func errorMessage(err error, sha string) string {
 	return text + " script: " + sha + ", on @" + chunkName + ":" + at[1] + "."
 }
 
-// These match the messages of gopher-lua that rewordError translates.
+// These match the messages of gopher-lua that rewordError translates. An example of each, in order:
+//
+//   - "cannot perform add operation between nil and number", which captures the two types
+//   - "attempt to index a non-table object(nil) with key 'x'", which captures the type and the key
+//   - "bad argument #1 to string.rep (", which captures the number and the function's name without its library
 var (
 	operationPattern = regexp.MustCompile(`cannot perform \S+ operation between (\S+) and (\S+)`)
 	indexPattern     = regexp.MustCompile(`attempt to index a non-table object\((\S+)\) with key '(.*)'`)

@@ -11,6 +11,7 @@ import (
 // format implements string.format. It charges the [budget] after each directive, so that a result that is too long
 // stops the run early.
 func (m *machine) format(l *glua.LState) int {
+	// next is the number of the last argument that was used, and counted is how much of out has been charged.
 	layout := checkString(l, 1)
 	next := 1
 	var out []byte
@@ -39,7 +40,8 @@ func (m *machine) format(l *glua.LState) int {
 			l.ArgError(next, "no value")
 		}
 
-		// Check that the longest possible result fits before building it. The actual size is charged below.
+		// Check that the longest possible result of %q fits before building it: charge that much, which stops the run
+		// if it does not fit, and refund it at once. The actual size is charged below.
 		if layout[end] == 'q' { // a byte may become four
 			longest := 4 * min(len(checkString(l, next)), m.budget.maxBytes)
 			m.budget.chargeBytes(l, longest)
@@ -57,6 +59,7 @@ func (m *machine) format(l *glua.LState) int {
 
 // appendFormat appends argument n, formatted by verb. flags is the text between the % and the verb.
 func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []byte {
+	// For "%-8.3f", flags is "-8.3", width is "8" and digits is "3". precise is set if there is a precision.
 	width, digits, precise := strings.Cut(strings.TrimLeft(flags, "-+ #0"), ".")
 	// As in Lua, the width and the precision have at most two digits.
 	if len(width) > 2 || len(digits) > 2 || strings.ContainsAny(width+digits, "-+ #.") {
@@ -68,7 +71,8 @@ func appendFormat(l *glua.LState, out []byte, flags string, verb byte, n int) []
 		return pad(out, []byte{byte(checkInt(l, n))}, width, flags)
 	case 'd', 'i':
 		i := truncated(checkNumber(l, n))
-		// With a precision of 0, C prints no digits for the number 0.
+		// With a precision of 0, C prints no digits for the number 0, but it does print a requested sign: "%+.0d" gives
+		// "+".
 		if sign := strings.IndexAny(flags, "+ "); i == 0 && sign >= 0 && precise && strings.Trim(digits, "0") == "" {
 			return pad(out, []byte{flags[sign]}, width, flags) // Go would omit the sign too
 		}

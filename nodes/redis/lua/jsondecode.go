@@ -169,6 +169,7 @@ func (d *jsonDecoder) next() {
 
 // readNumber reads the longest prefix that C's strtod would accept.
 func (d *jsonDecoder) readNumber() {
+	// Take all characters that can be part of a decimal or hexadecimal number, or of "inf", "infinity" and "nan".
 	end := d.pos
 	for end < len(d.text) && strings.IndexByte("+-.0123456789abcdefABCDEFxXinftyINFTY", d.text[end]) >= 0 {
 		end++
@@ -255,6 +256,7 @@ func unescape(c byte) (string, bool) {
 
 // unicode decodes one \uXXXX escape, or a surrogate pair. The size is 0 if the escape is invalid.
 func (d *jsonDecoder) unicode() (r rune, size int) {
+	// unit returns the value of the six-byte escape at the given offset, or -1 if there is no valid one.
 	unit := func(at int) rune {
 		if at+6 > len(d.text) || d.text[at:at+2] != `\u` {
 			return -1

@@ -117,6 +117,7 @@ func packNumber(out []byte, f float64) []byte {
 
 // packTable packs t as an array if its keys are 1 to n, and as a map otherwise.
 func (m *machine) packTable(l *glua.LState, out []byte, t *glua.LTable, depth int) []byte {
+	// The keys are 1 to n if all of them are positive integers (list), and the largest (limit) equals their number.
 	n := 0
 	list := true
 	limit := glua.LNumber(0)
@@ -248,6 +249,7 @@ func (u *unpacker) value(depth int) glua.LValue {
 	case c >= 0xd9 && c <= 0xdb:
 		return glua.LString(u.next(u.length(1 << (c - 0xd9))))
 	case c >= 0xdc && c <= 0xdf:
+		// An even type byte has a length of 2 bytes, and an odd one of 4. The last two of the four are maps.
 		return u.table(u.length(2<<(c&1)), c >= 0xde, depth)
 	}
 	u.l.RaiseError("Bad data format in input.")

@@ -34,7 +34,8 @@ func (m *machine) matcher(l *glua.LState, text, pattern string) *matcher {
 	return &matcher{l: l, budget: &m.budget, text: text, pattern: pattern}
 }
 
-// step counts one step of matching. It checks the timer each time, because a step takes as long as a set is long.
+// step counts one step of matching. It checks the timer each time, because one step can be slow: it may scan a set in
+// brackets, which can be as long as the pattern.
 func (m *matcher) step() {
 	m.budget.check(m.l)
 	m.remaining--
@@ -159,7 +160,8 @@ func (m *matcher) classEnd(p int) int {
 		if p < len(m.pattern) && m.pattern[p] == '^' {
 			p++
 		}
-		// The first character belongs to the set even if it is a "]".
+		// Look for the closing "]". The first character belongs to the set even if it is a "]", and so does any
+		// character after a "%". At the end of the pattern the loop is entered once more, to raise the error.
 		for first := true; first || p >= len(m.pattern) || m.pattern[p] != ']'; first = false {
 			if p >= len(m.pattern) {
 				m.l.RaiseError("malformed pattern (missing ']')")
@@ -247,7 +249,7 @@ func (m *matcher) matchLazy(s, p, end int) int {
 	}
 }
 
-// startCapture opens a capture and matches the rest of the pattern. It undoes the former if the latter fails.
+// startCapture opens a capture and matches the rest of the pattern. If the rest does not match, it removes the capture.
 func (m *matcher) startCapture(s, p, kind int) int {
 	if m.n == maxCaptures {
 		m.l.RaiseError("too many captures")
@@ -261,7 +263,8 @@ func (m *matcher) startCapture(s, p, kind int) int {
 	return to
 }
 
-// endCapture closes the innermost open capture and matches the rest of the pattern. It too undoes that on failure.
+// endCapture closes the innermost open capture and matches the rest of the pattern. If the rest does not match, it
+// reopens the capture.
 func (m *matcher) endCapture(s, p int) int {
 	i := m.n - 1
 	for i >= 0 && m.captures[i].size != captureOpen {
@@ -278,7 +281,8 @@ func (m *matcher) endCapture(s, p int) int {
 	return to
 }
 
-// matchBalance matches %bxy.
+// matchBalance matches %bxy: the text from an x to its matching y, with nesting, as %b() matches "(a(b)c)". p is the
+// offset of x. It returns the end of the match in the text, or -1.
 func (m *matcher) matchBalance(s, p int) int {
 	if p+1 >= len(m.pattern) {
 		m.l.RaiseError("unbalanced pattern")
@@ -331,6 +335,7 @@ func (m *matcher) matchBackReference(s int, digit byte) int {
 		m.l.RaiseError("invalid capture index")
 	}
 	c := m.captures[i]
+	// A position capture has a negative size, and matches the empty string.
 	if size := max(0, c.size); len(m.text)-s >= size && m.text[s:s+size] == m.text[c.from:c.from+size] {
 		return s + size
 	}

@@ -9,8 +9,9 @@ import (
 // maxProtectedDepth limits the nesting of protected calls.
 const maxProtectedDepth = 150
 
-// protect calls f, and returns its results or the error that it raised. It uses a separate thread, because after an
-// error gopher-lua closes the upvalues of the whole thread, so that functions would no longer share their variables.
+// protect calls f, and returns its results or the error that it raised. It uses a separate Lua thread to work around
+// gopher-lua: after an error, that detaches all captured variables (upvalues) of the whole thread, so that functions
+// outside the protected call would no longer share their variables.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
 	m.protected++
 	if m.protected > maxProtectedDepth {
@@ -63,6 +64,8 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 		return glua.LString(err.Error())
 	}
 	if msg, ok := api.Object.(glua.LString); ok {
+		// The message is copied, because the budget refunds a string through a weak pointer, which needs memory on the
+		// heap.
 		message := strings.Clone(rewordError(string(msg))) // a constant cannot be tracked
 		m.budget.chargeBytes(l, len(message))
 		m.budget.trackString(message)

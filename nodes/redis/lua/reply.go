@@ -56,7 +56,8 @@ func (m *machine) parseReply(b []byte) (v glua.LValue, rest []byte) {
 		v, rest = m.parseReply(rest)
 		list.RawSetInt(i+1, v)
 	}
-	// Nulls of RESP3 at the end would leave nils there, which table.go forbids.
+	// Nulls of RESP3 at the end would leave trailing nils in the table's slice. The functions of table.go rely on there
+	// being none, to find the table's length.
 	trim(list, n)
 	return list, rest
 }

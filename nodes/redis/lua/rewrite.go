@@ -69,7 +69,8 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 
 	switch e := expr.(type) {
 	case *ast.NilExpr:
-		// gopher-lua merges adjacent instructions that load nil, even if a jump lands between them.
+		// gopher-lua merges adjacent instructions that load nil, even if a jump lands between them. Reading a variable
+		// that is always nil avoids those instructions.
 		return ident(nameNil, e)
 	case *ast.NumberExpr:
 		r.constants++
@@ -84,7 +85,8 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.AttrGetExpr:
 		e.Object = r.expr(e.Object)
 		e.Key = r.expr(e.Key)
-		// Other keys than these may be integers in the table's [sparse] part, where gopher-lua would not look.
+		// Large integer keys are kept in the table's [sparse] part, where gopher-lua would not look, so the access
+		// becomes a call. A string constant and the literal 1 are never there, and need no call.
 		if !isString(e.Key) && !isOne(e.Key) {
 			return call(nameGet, e, e.Object, single(e.Key))
 		}
@@ -130,6 +132,7 @@ func (r *rewriter) function(e *ast.FunctionExpr) {
 	r.functions++
 	before := r.args
 	e.Stmts = r.block(e.Stmts)
+	// The table is counted only if the body mentions arg, which has then raised r.args.
 	if e.ParList.HasVargs && r.args > before {
 		e.Stmts = append([]ast.Stmt{countStmt("arg", e)}, e.Stmts...)
 	}
@@ -180,6 +183,8 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 		switch {
 		case field.Key != nil:
 			if !isString(field.Key) {
+				// A computed key may be a large integer. nameKey disguises it, so that gopher-lua does not grow a slice
+				// up to it.
 				field.Key = call(nameKey, e, single(field.Key))
 			}
 			single(field.Value)

@@ -80,7 +80,9 @@ func asAssignment(s *ast.FuncDefStmt) *ast.AssignStmt {
 	return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{s.Func}}, s)
 }
 
-// padValues gives each name of s an explicit value, and returns s. See [rewriter.expr] on nil.
+// padValues gives each name of s an explicit value, and returns s. The missing values become the variable nameNil,
+// which is always nil, because gopher-lua compiles a literal or implied nil incorrectly; see [rewriter.expr]. If the
+// last value is a call or "...", it supplies the missing values itself.
 func padValues(s *ast.LocalAssignStmt) *ast.LocalAssignStmt {
 	if n := len(s.Exprs); n == 0 || !isMultiple(s.Exprs[n-1]) {
 		for len(s.Exprs) < len(s.Names) {
@@ -90,7 +92,8 @@ func padValues(s *ast.LocalAssignStmt) *ast.LocalAssignStmt {
 	return s
 }
 
-// declare adds a temporary variable to s, and returns a reference to it.
+// declare adds a temporary variable to s, and returns a reference to it. Its name, such as "(0)", is not a valid
+// identifier, so it cannot clash with the script's own.
 func declare(s *ast.LocalAssignStmt) ast.Expr {
 	name := "(" + strconv.Itoa(len(s.Names)) + ")"
 	s.Names = append(s.Names, name)
@@ -98,7 +101,8 @@ func declare(s *ast.LocalAssignStmt) ast.Expr {
 }
 
 // assign evaluates all operands into temporaries, and then stores from right to left, as Lua does. gopher-lua would
-// write to a local variable while the right-hand side still needs its old value.
+// write to a local variable while the right-hand side still needs its old value. For example, "a, b = b, a" becomes "do
+// local t0, t1 = b, a; b = t1; a = t0 end".
 func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
@@ -144,7 +148,8 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	return at(&ast.DoBlockStmt{Stmts: stmts}, s)
 }
 
-// store returns a statement that assigns one value.
+// store returns a statement that assigns one value. Unless its key is a string constant, a field is set by a call of
+// nameSet, because the key may belong in the table's [sparse] part.
 func store(target, value ast.Expr) ast.Stmt {
 	if field, ok := target.(*ast.AttrGetExpr); ok && !isString(field.Key) {
 		return at(&ast.FuncCallStmt{Expr: call(nameSet, target, field.Object, field.Key, value)}, target)

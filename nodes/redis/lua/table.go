@@ -29,8 +29,9 @@ type internal struct{}
 func (internal) String() string        { return "internal" }
 func (internal) Type() glua.LValueType { return glua.LTUserData }
 
-// sparse holds the integer keys of a table that lie beyond its slice. It is stored under the key internal{}. keys lists
-// the keys of values for traversal. It is sorted only when needed, and unsorted notes that this is due.
+// sparse holds the integer keys of a table that lie beyond its slice. It is stored in the table itself, under the key
+// internal{}. keys lists the keys of values, so that a traversal can visit them in ascending order. Sorting is put off
+// until a traversal needs it, and unsorted is set while keys is out of order.
 type sparse struct {
 	internal
 	values   map[int]glua.LValue // a deleted key stays, with the value nil
@@ -60,6 +61,7 @@ func sparsePart(t *glua.LTable) *sparse {
 }
 
 func (s *sparse) get(i int) glua.LValue {
+	// Go's nil means that the key was never stored, whereas glua.LNil is the value of a deleted key.
 	if s == nil || s.values[i] == nil {
 		return glua.LNil
 	}
@@ -161,6 +163,8 @@ func trim(t *glua.LTable, size int) {
 
 // nextField is Lua's next. It yields positive integer keys in ascending order, then the others in insertion order.
 func nextField(t *glua.LTable, key glua.LValue) (k, v glua.LValue) {
+	// A nil key begins the traversal, and i is then 0. The slice comes first, then the sparse part, then all other
+	// keys.
 	if i, ok := sliceIndex(key); ok || key == glua.LNil {
 		size := t.Len()
 		if i < size {
@@ -276,7 +280,8 @@ func lengthOf(l *glua.LState) int {
 	return 1
 }
 
-// constructorKey keeps a computed key of a table constructor out of the slice.
+// constructorKey keeps a computed key of a table constructor, as in {[n] = v}, out of the slice. It disguises a
+// positive integer as a [pendingKey], which [machine.completeTable] resolves.
 func constructorKey(l *glua.LState) int {
 	if i, ok := sliceIndex(l.Get(1)); ok {
 		l.Replace(1, pendingKey{index: i})

@@ -71,6 +71,8 @@ func (m *machine) insert(l *glua.LState) int {
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
 
+	// Inserting before the end makes the table one longer. The element that is shifted to the new last position is
+	// taken out again and stored by rawSet below, which charges its memory and keeps the invariants of table.go.
 	if at >= 1 && at < end { // shift within the slice, and append the last element separately
 		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)

@@ -91,7 +91,7 @@ func (m *machine) repeat(l *glua.LState) int {
 	if len(s) == 0 {
 		n = 0
 	} else if n > m.budget.maxBytes/len(s) {
-		// This stops the run. The product below could overflow.
+		// The result cannot fit, and the product below could overflow. Charging more than the limit stops the run.
 		m.budget.chargeBytes(l, m.budget.maxBytes+1)
 	}
 	m.budget.chargeBytes(l, n*len(s))
@@ -140,9 +140,11 @@ const patternSpecials = "^$*+?.([%-"
 func (m *machine) find(l *glua.LState) int {
 	s := checkString(l, 1)
 	pattern := checkString(l, 2)
+	// The third argument is the position at which to start. at is the same as an offset from 0, clamped to the string.
 	at := max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s)))
 
-	// A plain search needs no matcher. It counts one step for every 16 bytes.
+	// A plain search, which the fourth argument requests, needs no matcher. Nor does a pattern without special
+	// characters. It counts one step for every 16 bytes.
 	if l.ToBool(4) || !strings.ContainsAny(pattern, patternSpecials) {
 		m.budget.chargeSteps(l, len(s)/16)
 		from := strings.Index(s[at:], pattern)
@@ -270,6 +272,7 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 		return m.expand(out, string(appendString(nil, with)), from, to)
 	}
 
+	// If the table or the function yields false or nil, the match stays as it is.
 	if glua.LVIsFalse(value) {
 		return append(out, m.text[from:to]...)
 	}
