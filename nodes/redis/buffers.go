@@ -75,6 +75,8 @@ func (o *outbox) enqueue(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(b) > 0 && o.err == nil {
+		// Start a new chunk if the last one is full, or if there are fewer than two. The writer goroutine reads chunk 0
+		// without the lock, so nothing may be appended to that chunk.
 		last := len(o.chunks) - 1
 		if last < 1 || len(o.chunks[last]) == chunkSize { // chunk 0 is being written
 			if !o.acquireChunk() {
@@ -248,7 +250,8 @@ func (f *feed) flush(swap func(spare []byte) []byte) error {
 	return f.session.write(f.spare)
 }
 
-// revalidate reports whether the feed may go on: its user is unchanged, or the feed adopts the new rights.
+// revalidate reports whether the feed may go on: its user is unchanged, or the feed adopts the new rights. A feed
+// without an account has no single user to check, so any change of the users ends it.
 func (f *feed) revalidate() bool {
 	select {
 	case <-f.usersChanged:
@@ -260,6 +263,8 @@ func (f *feed) revalidate() bool {
 	if f.account == nil {
 		return false
 	}
+
+	// Renew returns the same account if nothing has changed, nil if the login has ended, and otherwise the new rights.
 	now := f.session.server.Users.Renew(f.account)
 	return now == f.account || now != nil && f.adopt != nil && f.adopt(now)
 }
@@ -302,9 +307,13 @@ func newMemoryLimits() *memoryLimits {
 		huge: semaphore.NewWeighted(maxHugeCommands)}
 }
 
-// acquireInput acquires memory for a command of the given size; 0 releases it. To avoid deadlock, a large command
-// acquires all of inputAllowance at once. A still larger one also needs one of a few slots, whose holders never wait
-// for more.
+// acquireInput reserves memory for the command that is being received. The session's reader calls it as its buffer
+// grows, and with 0 to release everything. There are two levels:
+//
+//   - A large command, which is any with bytes > 0, acquires all of inputAllowance at once. Sessions that each held a
+//     part and waited for more could deadlock.
+//   - A huge command, which has grown beyond inputAllowance, also needs one of maxHugeCommands slots. The holder of a
+//     slot never waits for more.
 func (s *session) acquireInput(bytes int) error {
 	large := bytes > 0
 	huge := bytes > inputAllowance

@@ -55,6 +55,7 @@ func clientCommands() []handler {
 
 const errClientName command.Error = "ERR Client names cannot contain spaces, newlines or special characters."
 
+// isClientName reports whether name has at most 256 bytes, all of them printable ASCII other than a space.
 func isClientName(name string) bool {
 	return len(name) <= 256 && strings.IndexFunc(name, func(r rune) bool { return r < '!' || r > '~' }) < 0
 }
@@ -281,6 +282,8 @@ func (s *session) publishState() {
 func (s *session) describe() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// The flag N marks a normal client and O a monitor, as in Redis. NULL means that no command is known.
 	now := time.Now()
 	flags := "N"
 	name := "NULL"
@@ -314,7 +317,7 @@ func descriptor(conn net.Conn) (number int) {
 	return number
 }
 
-// killFilter selects the connections that CLIENT KILL closes.
+// killFilter selects the connections that CLIENT KILL closes. A zero id, or an empty address or user, matches any.
 type killFilter struct {
 	id                int64
 	addr, laddr, user string

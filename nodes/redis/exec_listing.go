@@ -51,11 +51,13 @@ func (e *execution) runListings(listings []int, parts []*part) {
 	x.rewind = rewind{existed: map[string]bool{}}
 	defer func() { x.rewind = rewind{} }()
 
-	// After DHT VIEW node, a listing shows only this node's keys.
+	// After DHT VIEW node, a listing shows only this node's keys. Ordinal is 0 for a node that does not own the key.
 	m := x.server.node.Map()
 	isListed := func(key []byte) bool { return !x.ownView || m.Ordinal(m.Index(x.server.node.Name), key) > 0 }
 
 	for _, i := range slices.Backward(calls) {
+		// calls has only listings and the commands of transactions, so a command that cannot be in a transaction is a
+		// listing.
 		if isListing := !e.calls[i].cmd.isTransactional(); isListing {
 			e.runStandalone(i)
 		}
@@ -84,7 +86,8 @@ func (r *rewind) undo(before keyState) {
 	}
 }
 
-// apply corrects p, the page returned for req.
+// apply corrects p, the page returned for req. It removes every key that a later command has created or deleted, and
+// then adds those of them that existed at the time of the listing.
 func (r *rewind) apply(p *page, req *events.Request) {
 	if len(r.existed) == 0 {
 		return
@@ -102,7 +105,9 @@ func (r *rewind) apply(p *page, req *events.Request) {
 	slices.SortFunc(p.keys, bytes.Compare)
 }
 
-// covers reports whether key would be on the page if it existed.
+// covers reports whether key would be on the page if it existed. A page reaches from the position in req to that in
+// p.next, or to the end if no page follows. For SCAN (req.Scan > 0) a position is a hash of the key, and otherwise it
+// is the key itself, in byte order.
 func (p *page) covers(key []byte, req *events.Request) bool {
 	switch place := events.ScanPlace(key); {
 	case !bytes.HasPrefix(key, req.Prefix):

@@ -40,6 +40,7 @@ func (c *call) isSplittable() bool {
 // pieces returns the command once for each of its keys. If any key or value is invalid, it returns the whole command
 // with an error instead, so that no key is changed.
 func (c *call) pieces() (pieces []call) {
+	// width is the number of arguments for each key: 2 for MSET, and otherwise 1.
 	_, _, width := c.cmd.keys.Span()
 	if len(c.Args[1:])%width != 0 {
 		return []call{newCall(c.cmd, c.Args, command.WrongArity(c.cmd.name))}
@@ -56,6 +57,8 @@ func (c *call) pieces() (pieces []call) {
 
 // writePieces combines the replies to the pieces of a command. If any piece failed, it writes the first error.
 func writePieces(out *resp.Writer, c *call, pieces []result) {
+	// An error reply begins with "-". The first case below copies one reply: the first error if there is one, or else
+	// the reply of the first piece, which is the only one or equal to all others, like the OK of MSET.
 	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
 	switch {
 	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Combine == command.CombineFirst:

@@ -12,6 +12,12 @@ import (
 
 // This file plans an [execution]: it divides the commands of a MULTI block into stages and parts, which exec.go
 // defines. The aim is as few transactions as possible, so that as much as possible is atomic.
+//
+//   - A part is the commands that commit as one transaction.
+//   - A stage is a run of consecutive commands, which are sorted into parts by the owners of their keys.
+//   - A barrier is a command that fits into no part. It runs alone, and ends its stage.
+//   - A piece is the share of one key in a command such as MSET, which was split because its keys have different
+//     owners.
 
 // planMode selects whether commands with different owners may share a part.
 type planMode int
@@ -59,6 +65,8 @@ func (e *execution) plan(indices []int, mode planMode) []*stage {
 			p := st.partNamed(partition(keys[0]))
 			p.Add(keys...)
 			p.calls = append(p.calls, i)
+			// A part that turns out too large can be planned again byOwner. That helps only if it spans owners or has
+			// pieces.
 			p.divisible = p.divisible || onePart || e.isPiece[i]
 		}
 	}
@@ -74,6 +82,7 @@ func (e *execution) plan(indices []int, mode planMode) []*stage {
 // atomically.
 func (e *execution) commitsAcrossOwners(indices []int) bool {
 	server := e.executor.server
+	// Without intents, the locks of a two-phase commit, keys with different owners cannot commit together.
 	if !server.txns.HasIntents() {
 		return false
 	}
@@ -113,6 +122,7 @@ func (st *stage) addKeyless(i int, cmd *handler) {
 		st.keyless = append(st.keyless, i)
 	case len(st.parts)+len(st.keyless) == 0:
 		st.before = append(st.before, i)
+	// A command that has no key arguments and still reads keys is a listing, such as KEYS.
 	case cmd.keyspace:
 		st.listings = append(st.listings, i)
 	default:

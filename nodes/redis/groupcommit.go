@@ -55,6 +55,7 @@ func (m *groupCommitter) hold(c *call) bool {
 		// The next commands must be queued, so the block opens now. Only the reply is held.
 		s.transaction = &transaction{database: s.database}
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
+	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again.
 	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canGroupBlock(s.transaction):
 		h.block = s.transaction
 		h.unit = h.block.calls
@@ -72,8 +73,9 @@ func (m *groupCommitter) hold(c *call) bool {
 	return true
 }
 
-// mayBeginWith reports whether holding may begin with c: c would stall further commands that have arrived, and the
-// state of the session allows group commit. That state is checked only here, because no held command changes it.
+// mayBeginWith reports whether holding may begin with c. That pays only if c must run alone, as a transaction must, and
+// more input is already waiting behind it (s.in.Partial). The state of the session must also allow group commit. That
+// state is checked only here, because no held command changes it.
 func (m *groupCommitter) mayBeginWith(c *call) bool {
 	s := m.session
 	switch {
@@ -93,6 +95,7 @@ func (m *groupCommitter) mayBeginWith(c *call) bool {
 
 // canGroup reports whether a command has the same effect within a larger transaction, on any node.
 func (m *groupCommitter) canGroup(c *call) bool {
+	// A SELECT has to change the session's database before the next command is admitted, so it cannot be held.
 	if !c.cmd.isTransactional() || c.cmd.name == "SELECT" || queuedSize(c.Args) > maxGroupedValue {
 		return false
 	}
@@ -119,6 +122,7 @@ func (m *groupCommitter) run() {
 	s := m.session
 	for rest := m.held; len(rest) > 0 && !s.abandoned(); {
 		// If a commit fails, rest stays as it is, and the planner chooses a smaller group.
+		// n is how many commands to commit together. If it is 0, the first command takes the ordinary pipeline.
 		n := m.planner.next(s, rest)
 		switch {
 		case n == 0:
@@ -198,6 +202,7 @@ func (m *groupCommitter) reply(h *heldCall, replies []byte, err error) {
 	}
 
 	start := len(s.out.Buf)
+	// In place of the replies of a unit that would have overfilled a collection, there is a marker with the key.
 	fullKey, isFull := bytes.CutPrefix(replies, []byte(fullUnitPrefix))
 	switch {
 	case h.unit == nil:

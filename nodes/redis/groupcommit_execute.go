@@ -45,6 +45,8 @@ func (x *executor) executeGroup(calls []call, units []int) error {
 	}
 
 	replies, err := x.transact(&t, func() error {
+		// Only a group on several keys is given up for large values or repeated conflicts. A group on one key needs no
+		// two-phase commit, and always gets its turn.
 		if len(t.Keys) > 1 {
 			failure.LargeKeys = x.largeKeys(calls)
 			if len(failure.LargeKeys) > 0 || t.Conflicts >= maxGroupConflicts {
@@ -66,7 +68,8 @@ func (x *executor) executeGroup(calls []call, units []int) error {
 	return nil
 }
 
-// largeKeys returns the keys that the calls may write, and whose values are too large to share a two-phase commit.
+// largeKeys returns the keys that the calls may write, and whose values are too large to share a two-phase commit. It
+// returns none if the cluster does not use two-phase commits, whose locks are called intents.
 func (x *executor) largeKeys(calls []call) (large [][]byte) {
 	if !x.server.txns.HasIntents() {
 		return nil
@@ -104,6 +107,9 @@ func (x *executor) runUnits(calls []call, units []int) error {
 		err := x.runUnit(deadline)
 
 		full, isFull := errors.AsType[*command.FullError](err)
+
+		// Undo the writes of a refused unit, and clear the abort that its error has caused. Any other error ends the
+		// group.
 		switch {
 		case isFull && x.mayRefuseUnit():
 			rollback()
@@ -144,7 +150,7 @@ const (
 	// begins with a letter. The client's node reports the error, because only it can tell a command from a MULTI
 	// block.
 	fullUnitPrefix = "full "
-	// fullUnitRevision is the [events.RedisRevision] from which a node understands that.
+	// fullUnitRevision is the [events.RedisRevision] from which a node understands fullUnitPrefix.
 	fullUnitRevision = 4
 )
 

@@ -12,6 +12,10 @@ import (
 // or one MULTI block. Time is estimated in steps, each of which is the duration of one ordinary write. A group saves
 // the steps that its units would take one after the other, but one with several keys pays for a two-phase commit. A key
 // is contended if writes to it have conflicted lately.
+//
+// A unit is either a transaction, such as HSET, a script or a MULTI block, or a plain command, such as SET. Outside a
+// group, each transaction takes at least one step of its own, whereas consecutive plain commands share one. For
+// example, ten HSETs of one key take ten steps separately and one as a group, which saves nine.
 
 const (
 	// maxGroupedValue is the size from which a command is not grouped, and a value is grouped only with other writes of
@@ -52,8 +56,11 @@ func (p *groupPlanner) failed(units int, largeKeys [][]byte) {
 	}
 }
 
+// succeeded records that a group was executed. The window grows by a quarter and one unit, so that it soon recovers
+// from a failure.
 func (p *groupPlanner) succeeded() { p.widen(1 + p.window/4) }
 
+// widen enlarges the window. A window of 0 is unlimited already.
 func (p *groupPlanner) widen(by float64) {
 	if p.window > 0 {
 		p.window = min(p.window+by, maxHeld)
@@ -74,6 +81,7 @@ func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 		twoPhase:   s.server.txns.HasIntents(),
 		quietSteps: orderedSteps,
 	}
+	// HasGuests shows that the nodes' releases can lock all keys of a commit at the same time.
 	if s.server.node.Members().View().HasGuests {
 		g.quietSteps = atOnceSteps
 	}
@@ -85,6 +93,7 @@ func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 	best := 0
 	for i := range held {
 		h := &held[i]
+		// A command without a unit, such as MULTI, has its reply already and costs nothing.
 		if h.unit == nil {
 			continue
 		}
@@ -99,6 +108,7 @@ func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 		}
 	}
 
+	// No group was formed. A window below two units permits none, so it must also grow without a success.
 	if n == 0 {
 		p.widen(1.0 / 8) // slowly, so that a lasting conflict wastes few attempts
 	}
@@ -155,6 +165,7 @@ func (g *candidateGroup) add(unit []call, isTransaction bool, large map[string]b
 	if g.writers != nil {
 		for _, key := range written.Keys {
 			byTransaction, again := g.writers[string(key)]
+			// A key may be written twice only if both writers are transactions; see the field writers.
 			if again && !(byTransaction && isTransaction) {
 				g.hidesEvent = true
 			}

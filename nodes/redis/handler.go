@@ -152,6 +152,7 @@ func (s *Server) lookup(args [][]byte) (*handler, error) {
 	switch {
 	case c == nil:
 		return nil, unknownCommand(args)
+	// A positive arity is the exact number of arguments, and a negative one is the minimum.
 	case c.arity > 0 && len(args) != c.arity, len(args) < -c.arity:
 		return c, command.WrongArity(c.name)
 	}
@@ -245,7 +246,8 @@ func (c *counts) micros() float64 {
 	return float64(c.nanos.Load()) / 1000 * float64(c.calls.Load()) / float64(max(c.timed.Load(), 1))
 }
 
-// timingInterval is the number of batches per timed batch. Reading the clock twice costs 1% of a GET.
+// timingInterval is how many batches of commands a session runs for each one that it times. Only a sample is timed,
+// because reading the clock twice costs 1% of a GET.
 const timingInterval = 16
 
 // startTiming returns the current time if this batch is sampled, and the zero time otherwise.

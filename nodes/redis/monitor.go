@@ -128,7 +128,8 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 		return
 	}
 
-	// Each line begins with the command's words before the message.
+	// Each line begins with the command's words before the message. The message is the last argument, unless the
+	// command has none, like DHT INFO. It is then empty, and the lengths differ.
 	prefix := c.Args
 	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may have no message
 		prefix = prefix[:last]
@@ -170,6 +171,7 @@ func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 	switch op {
 	case events.OpKeys:
 		return append(words, r.Prefix)
+	// A put or delete that is marked as UpdateRead is shown with that word and its key, without a value.
 	case events.OpPut, events.OpDelete:
 		if r.Update == events.UpdateRead {
 			return append(words, []byte(r.Update), r.Key)
@@ -257,6 +259,8 @@ func appendQuoted[T ~string | ~[]byte](dst []byte, word T, cut string) []byte {
 	dst = append(dst, '"')
 	for i := range len(word) {
 		c := word[i]
+		// The two string literals are parallel: a character of the first is escaped by the letter at its index in the
+		// second.
 		switch at := strings.IndexByte("\\\"\n\r\t\a\b", c); {
 		case at >= 0:
 			dst = append(dst, '\\', `\"nrtab`[at])

@@ -28,7 +28,12 @@ type cachedScript struct {
 	loader string // the user who loaded it, if that user is limited to some keys and is the only one
 }
 
-// evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses.
+// evictedBefore reports whether k is evicted before other. shares is how much of the cache each loader uses. The first
+// of these rules that tells the two apart decides:
+//
+//   - A script from SCRIPT LOAD goes after any other script.
+//   - The script whose loader has the larger share goes first.
+//   - The least recently used script goes first.
 func (k *cachedScript) evictedBefore(other *cachedScript, shares map[string]int) bool {
 	switch {
 	case k.loaded != other.loaded:

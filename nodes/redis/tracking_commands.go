@@ -90,6 +90,8 @@ func replyTracking(s *session, c *call) error {
 		return err
 	}
 
+	// onRead reports the keys that a transaction reads. OnWrite invalidates the client's own writes before their
+	// replies, which NOLOOP turns off.
 	s.tracker = &tracker{trackingOptions: o}
 	s.onRead = s.tracker.confirmRead
 	s.env.OnWrite = s.onWrite
@@ -223,6 +225,7 @@ func (s *session) startTracking(db database.DB, prefixes []string) error {
 	if s.subscriber == nil {
 		s.subscriber = newSubscriber(s)
 	}
+	// A client that tracks prefixes is disconnected when its rights change; see [subscriber.adoptRights].
 	s.subscriber.listens = s.subscriber.listens || len(prefixes) > 0
 	if err := s.subscriber.Track(keyPrefixes); err != nil {
 		return err

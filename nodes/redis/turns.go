@@ -17,6 +17,8 @@ const (
 // turns keeps clients that race with WATCH from starving. Without it the one with the shortest round trip, a client of
 // the key's coordinator, would win every race.
 //
+// A client loses when its EXEC is aborted because a watched key has changed.
+//
 // The client with the most losses in a row gets a turn at its watched key, during which EXECs with fewer losses wait.
 // Turns only delay transactions; the watches alone decide their outcome. The zero value is ready for concurrent use.
 type turns struct {
@@ -63,7 +65,7 @@ func (t *turns) lost(key string, losses int) {
 	time.AfterFunc(turnLength, func() { t.endIf(key, func(current *turn) bool { return current == started }) })
 }
 
-// won ends the turn at key, if the winner has had it.
+// won ends the turn at key, unless the turn belongs to a client with more losses than the winner.
 func (t *turns) won(key string, losses int) {
 	t.endIf(key, func(current *turn) bool { return losses >= current.losses })
 }

@@ -28,6 +28,7 @@ func (s *session) revalidate() {
 	// Get the channel before the account, so that a change in between is noticed.
 	s.usersChanged = s.server.Users.Changed()
 	before := s.account.Load()
+	// Renew returns the same account if nothing has changed, nil if the login has ended, and otherwise the new rights.
 	switch now := s.server.Users.Renew(before); {
 	case now == before:
 	case now != nil && s.canAdopt(now):
@@ -38,8 +39,9 @@ func (s *session) revalidate() {
 	}
 }
 
-// canAdopt reports whether the session can go on with the rights of now. Another node cannot, because it was admitted
-// for its role. A client that caches or subscribes must stay in its [database.Space], to which those names refer.
+// canAdopt reports whether the session can go on with the rights of now. A connection from another node cannot, because
+// it was admitted for its role. A client that caches or subscribes must stay in its [database.Space], because the names
+// of its cached keys and of its channels refer to that space.
 func (s *session) canAdopt(now *access.Account) bool {
 	return !s.peer && (s.subscriber == nil || database.FirstSpace(now.Keys) == s.space)
 }
@@ -49,6 +51,7 @@ func (s *session) setAccount(account *access.Account, usersChanged <-chan struct
 	space := s.space
 	s.account.Store(account)
 	s.setUser(&account.User, usersChanged)
+	// The client has logged in as another user while it has a subscriber, the part of a session that pushes messages.
 	if sub := s.subscriber; sub != nil && sub.account != nil && sub.account.Name != account.Name {
 		sub.account = nil // it may hold subscriptions of both users, so any change ends it
 	}
@@ -72,12 +75,14 @@ func (s *session) authorizeQueued(c *call) error {
 }
 
 // adoptRights lets a client that only caches its reads go on with the rights of now. It empties the cache, which may
-// have keys that the user has lost. writeMu must be held.
+// have keys that the user has lost. It reports false, which closes the connection, if the client has subscribed to
+// channels or tracked prefixes (sub.listens). writeMu must be held.
 func (sub *subscriber) adoptRights(now *access.Account) bool {
 	if sub.listens || !sub.session.canAdopt(now) {
 		return false
 	}
 	sub.account = now
+	// spare holds the messages that are about to be written.
 	sub.spare = sub.spare[:0] // these invalidations may report changes of lost keys
 	sub.ForgetAll()
 	return true
