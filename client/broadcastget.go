@@ -28,12 +28,15 @@ func (br broadcastRoute) getLongValue(ctx context.Context, r events.Request, o *
 	r.Limit = 0
 	node := o.longValueAt
 	m, _ := c.cachedMap()
+	// One node can complete the get only if keys have several copies, the client is on the bus, and the node supports
+	// it.
 	if m == nil || m.Copies() < 2 || busOf(c.transport) == nil || !br.canComplete(ctx, node) {
 		return br.retry(ctx, events.OpGet, r, o)
 	}
 
 	direct := r
 	c.fillRequest(m, events.OpGet, &direct, o, time.Now())
+	// Outcome makes the node consult the other owners, and return the final result.
 	direct.Outcome = true
 	limited, cancel := withDeadline(ctx, o.deadline)
 	defer cancel()
@@ -83,6 +86,7 @@ const maxEarlyReplies = 1024
 func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
 	c := br.client
 	bus := busOf(c.transport)
+	// Only the client's first map is worth it: stale means that it has had one, and mapErr that the fetch has failed.
 	if m, stale := c.cachedMap(); m != nil || stale || o.mapErr != nil || bus == nil ||
 		!link.IsFar(c.links.Server.Distance(), 0) {
 		return nil
@@ -112,7 +116,8 @@ func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *opt
 	return e
 }
 
-// collect passes the replies to take until that has enough or ctx is done. It returns false if the call has failed.
+// collect passes the replies to take until take returns true or ctx is done. It returns false if the early broadcast
+// has failed, so that the get must be sent normally.
 func (e *earlyGet) collect(ctx context.Context, take func([]byte) bool) bool {
 	for {
 		select {

@@ -92,13 +92,16 @@ func (b *broadcastMessage) encodeResend() []byte {
 	if r.Left > 0 {
 		r.Left = max(1, r.Left-time.Since(b.begun).Milliseconds())
 	}
+	// firstSent is 0 for a read.
 	if b.firstSent != 0 {
 		now := time.Now()
+		// Round(0) strips the monotonic reading, so the first duration is measured on the wall clock.
 		if hasSlept(now.Round(0).Sub(b.begun.Round(0)), now.Sub(b.begun)) {
 			b.stop()
 			return nil
 		}
 		r.Resend(b.firstSent, now.Sub(b.begun))
+		// Quiet had told the nodes that do not execute the write to send no answer.
 		r.Quiet = false
 		b.client.links.SetCutoffs(&r, b.cutoff, b.ask.Nodes) // a node may have restarted
 	}
@@ -134,7 +137,18 @@ func (b *broadcastMessage) add(a events.Answer) (enough bool) {
 }
 
 // limitWait decides for how long to wait for the nodes that have not answered. It returns true if not at all.
-// Otherwise it may start the grace period, and without that the request's timeout applies.
+// Otherwise it may start the grace period, and without that the request's timeout applies. The first rule that applies
+// decides:
+//
+//   - The outcome is certain, is not "not found", and the caller does not want all answers: do not wait.
+//   - The outcome is certain, and every silent node is down or far away: do not wait.
+//   - A get can fall back on a coordinator, and all silent nodes that are up (at least one) are far away: do not wait.
+//   - A read lacks only the answers of nodes that are down: wait for the hedge delay.
+//   - A get that can fall back has found nothing, and the client has never heard from the silent nodes that are up:
+//     wait for the hedge delay, unless all answers are wanted.
+//   - The outcome is certain, a get can fall back, or only nodes that are down are silent: wait for the grace period.
+//
+// Far away means much farther than the owners in b.near. If that list is nil, no node counts as far.
 func (b *broadcastMessage) limitWait() (enough bool) {
 	certain := b.tally.Certain()         // no further answer can change the outcome
 	canFallBack := b.tally.Coordinated() // it is a get that a coordinator can complete if owners do not answer

@@ -36,9 +36,12 @@ type differences struct {
 // but only a complete listing shows which keys may be gone.
 func (v *view) compare(ctx context.Context) error {
 	if len(v.o.Key) > 0 { // a listing would include every key that begins with it
+		// The watch is for a single key, which Prefix then holds as well.
 		return v.fetch(ctx, []events.KeyInfo{{Key: v.o.Prefix}}, true)
 	}
 
+	// Values is the size of the longest value that the view wants, or 0 if it wants none. Crowded means that the
+	// cluster has many subscribers.
 	v.mu.RLock()
 	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed, so the listing should include them
 	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()
@@ -95,10 +98,13 @@ func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, page
 
 // differences compares one page of a listing with the view.
 func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
+	// The changes that are made up here need an event ID, like those from the feed.
 	id := v.client.clock.Next()
 	for i := range keys {
 		k := &keys[i]
-		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key.
+		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key. Agreed means that a
+		// quorum of the owners have listed this version. While keys move after a change of the map, that is not relied
+		// on.
 		certain := k.Agreed && !l.moving
 		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
@@ -232,12 +238,15 @@ func (v *view) apply(c Change, overrule bool) bool {
 	deleted := c.Type != events.EventPut
 	switch {
 	case known && e.version == c.Version && e.deleted == deleted:
+		// The view has this state already. Record that the comparison has seen the entry.
 		e.round = v.round
 		v.entries[string(c.Key)] = e
 		return true
 	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
+		// The view's entry is newer, and stands.
 		return true
 	case lacksValue(&c, v.o.Values): // it was too long to request when it was listed, and has shrunk since
+		// Have the value fetched later.
 		v.missing[string(c.Key)] = true
 		signal(v.work)
 		return true

@@ -165,6 +165,7 @@ func (d *dumper) flush() bool {
 // bus, or if values have grown since they were listed.
 func (d *dumper) fetch(batch []Key) bool {
 	answers, err := d.client.fetchValues(d.ctx, batch)
+	// A batch that is too large is split below. Any other error, or that one for a single key, is yielded.
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
 		return d.yield(Item{}, err)
 	}
@@ -194,6 +195,8 @@ func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 		return true
 	case a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
+	// Owner is 0 if the node does not own the key. AlsoAsk names nodes that may have a newer record from an earlier
+	// map.
 	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // another node may have a newer value
 		return d.getAndYield(k.Key)
 	}

@@ -16,6 +16,9 @@ import (
 // nodes, and does not run while a long message is in transit or while the connection to the server has a backlog. A
 // node that shows signs of life gets up to twice the cluster's timeout, because it limits the time of a request itself.
 // If it has not answered by then, the request or the answer was lost.
+//
+// The cluster's timeout is the one that the slowest link or disk of any node calls for. The hedge delay is the time
+// within which a node normally answers.
 type wait struct {
 	client *Client
 	cancel context.CancelFunc
@@ -80,7 +83,8 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 		defer func() { links.AddInFlight(e.nodes, -announced) }()
 	}
 
-	// Resend halfway to the timeout, plus the time for what is in flight.
+	// Resend halfway to the timeout, plus the time for what is in flight. A short explicit timeout does not cause a
+	// resend before twice the hedge delay.
 	patient := w.expect(e)
 	m.resendAfter = max(time.Until(w.end)/2, 2*links.HedgeDelay(e.nodes...))
 	if patient {
@@ -138,13 +142,16 @@ func (w *wait) check() {
 	w.timer.Reset(min(left, DefaultTimeout/2))
 }
 
-// overdueAt returns when the request is overdue unless there is more progress. w.mu must be held.
+// overdueAt returns when the request is overdue unless there is more progress. That is one timeout after the last
+// progress, with one of two extensions: for slow disks, or for nodes that show signs of life. w.mu must be held.
 func (w *wait) overdueAt(now time.Time) time.Time {
 	c := w.client
 	nodes := w.current.nodes
 	// The time in which long messages may still be in transit counts as progress, and so does a backlog.
 	transfer := link.TransferTime(c.links.InFlight(nodes))
-	// Heartbeats travel in the other direction, so a long request does not delay them.
+	// Long messages on the link to the server count only if no awaited node is down. Heartbeats travel in the other
+	// direction, so a long request does not delay them, and cannot be why a node seems down. A client without
+	// heartbeats cannot tell, and always counts those messages.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
 		transfer += link.TransferTime(c.links.Server.InFlight())
 	}
@@ -155,12 +162,14 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
-	// Retries are no progress, so a message that was sent only recently gets extra time just for slow disks.
+	// A retry does not count as progress. So if the current message was sent only recently, or awaits no particular
+	// node, the only extension is the time that slow disks need.
 	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 {
 		return end.Add(c.links.DiskTime(nodes...))
 	}
 
-	// Otherwise signs of life from the nodes extend it, until the request must have been lost.
+	// Otherwise the timeout counts from when all awaited nodes were last heard, but only until the request must have
+	// been lost.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
 }

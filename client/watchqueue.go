@@ -25,6 +25,9 @@ var errSlowWatcher = errors.New("the watcher is too slow")
 // [WatchOptions.Current] uses combine and addMarker. A marker is an item that says whether the watch is current or
 // behind. While old changes are waiting, the watcher is behind whatever the markers say, so the queue yields a marker
 // of its own and postpones the others.
+//
+// To postpone the markers, the queue appends a copy of the last one, and sets validFrom to its position. The markers
+// before that position stay in items, and are skipped when their turn comes.
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
 	clock           *events.Clock // for the IDs of markers
@@ -104,6 +107,7 @@ func (q *watchQueue) push(item watchItem) bool {
 	grows := len(q.items) == cap(q.items)
 	q.items = append(q.items, item)
 	q.bytes += len(item.change.Key) + len(item.change.Value)
+	// append has moved the items to a new array, so remember where that begins.
 	if grows {
 		q.start = q.items[:0]
 	}
@@ -111,14 +115,16 @@ func (q *watchQueue) push(item watchItem) bool {
 	return true
 }
 
-// addMarker queues a marker, even if the queue is full. That cannot go on for ever: a watch becomes current again only
-// by adding the change that did not fit, or else the two markers cancel out.
+// addMarker queues a marker, even if the queue is full. Markers cannot pile up without limit. Before a watch becomes
+// current again, it either adds the change that did not fit, which needs free space, or it adds nothing, and then its
+// two markers are adjacent and cancel out.
 func (q *watchQueue) addMarker(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.lastMarker = c
 
-	// In a full queue, the markers A, B, A are reduced to A, unless they are going to be skipped.
+	// If a full queue ends in the markers A, B and c is A again, as in current, behind, current, drop B and do not add
+	// c. That needs the first A to be valid: it must not be one of the postponed markers, which are skipped.
 	if n := len(q.items); n >= maxQueuedChanges && q.tail()-2 >= q.validFrom &&
 		q.items[n-2].change.Type == c.Type && q.items[n-1].isMarker() {
 		q.items = q.items[:n-1]
@@ -186,6 +192,7 @@ func (q *watchQueue) pop() (item watchItem, ok bool) {
 		// Skip a marker that was postponed, or that repeats the last one. head is already past this item.
 		case q.head <= q.validFrom, item.change.Type == q.yielded:
 		case item.change.Type == events.EventCurrent && q.hasOldBacklog():
+			// The watcher is not current while old changes wait behind this marker.
 			q.postponeMarkers()
 		default:
 			q.yielded = item.change.Type
