@@ -17,7 +17,11 @@ import (
 // choice of nodes derive from them. It is safe for concurrent use.
 //
 // The distance of a node is its shortest recent round trip, and a node is far if that is well above another's; see
-// [link.IsFar]. A cutoff is the time on a node's clock after which it refuses a write; see package cutoff.
+// [link.IsFar], where the reference 0 stands for a node next to the client. The steady distance grows only when the
+// round trips are nearly equal, as they are on a long path but not on an overloaded machine.
+//
+// A node is remote if it leaves the coordination of writes to others, as a leaf does. An info is a node's report on
+// itself. A cutoff is the time on a node's clock after which it refuses a write; see package cutoff.
 // docs/design/links.md describes the timeouts.
 type Links struct {
 	Clock   *cutoff.Clock  // the client's own
@@ -171,6 +175,7 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	// summarize visits every peer, so it runs only if one of its inputs has changed.
 	diskTime := link.DiskTime(p.estimate.SyncTime())
 	p.estimate.ObserveSync(b.SyncMS)
+	// Only a leaf has a longer heartbeat interval. It is always remote, although its heartbeats do not say so.
 	remote := b.Remote || b.BeatInterval.Duration() > events.BeatEvery
 	if remote != p.remote || diskTime != link.DiskTime(p.estimate.SyncTime()) {
 		p.remote = remote
@@ -321,6 +326,7 @@ func (l *Links) SetCutoffs(r *events.Request, t events.Instant, nodes []string) 
 // observeClocks records the clock of a node, and those of the other nodes that have not reported their own.
 func (l *Links) observeClocks(info *events.Info) {
 	now := l.Clock.Now()
+	// Releases up to 0.3.0 report no clock, and do not check cutoffs.
 	if info.Clock == 0 {
 		l.ignoreCutoffs.Store(true)
 	}

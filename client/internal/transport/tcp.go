@@ -152,6 +152,8 @@ func (t *TCP) send(r mux.Request, replies chan<- nodeReply) {
 	}
 
 	try(t.Connection(len(r.Message)), func(first nodeReply) {
+		// Retry if the connection itself has failed. Do not retry after a timeout, a write that may have been sent, or
+		// Close.
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
 			try(t.Connection(len(r.Message)), func(second nodeReply) { replies <- second })
@@ -183,6 +185,7 @@ func parseNodeReply(node string, text []byte, err error) nodeReply {
 	}
 
 	var a events.Answer
+	// An answer with an error code that names another node than the addressed one comes from the entry node.
 	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
 		r.text = nil
 		r.err = a.Err()
