@@ -77,7 +77,8 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	}
 
 	is.Text = is.text(settled)
-	// Between its attempts, a node reports no keys left.
+	// A full disk stalls the change. A node reports no keys left between its attempts to move them, so a count of 0
+	// does not mean that it has finished.
 	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && is.Keys == 0 {
 		is.Text = fmt.Sprintf("No keys can move to %s, whose disk is full: free some space", change.Left[i].Node)
 	}
