@@ -26,6 +26,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 
 	dir := c.DataFolder(self)
 	last := c.Machine(self.Name).Data
+	// No data directory is configured, so the node uses the one of its last run, but this user cannot read it.
 	if _, err := os.ReadDir(dir); self.Data == "" && dir == last && errors.Is(err, fs.ErrPermission) {
 		return self, fmt.Errorf("%w: %s last ran with its data in %s, which this user cannot read: "+
 			"run it as the same user, or give the directory to this one as %s; if the data is lost, delete %s",
@@ -38,6 +39,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 
 	const startsEmpty = "this node has run before, but starts with an empty data directory"
 	switch abs, _ := filepath.Abs(dir); {
+	// An empty last means that there is no record of an earlier run on this machine.
 	case last == "":
 	case !c.HasData(self) && abs == last:
 		log.Warn(startsEmpty, "dir", last)
