@@ -76,6 +76,8 @@ func (s *Server) identity(info events.Info) micro.ServiceIdentity {
 		Version: serviceVersion(info.Build), Metadata: metadata}
 }
 
+// releasePattern matches a semantic version at the start of a build's description, up to a space or the end. It
+// captures "1.2.3" in "v1.2.3", and "1.2.3-rc.1" in "v1.2.3-rc.1 linux".
 var releasePattern = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:[-+][0-9A-Za-z.+-]+)?)(?: |$)`)
 
 // serviceVersion returns the version at the start of build. The protocol requires a semantic version even for an

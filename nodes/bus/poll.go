@@ -31,7 +31,8 @@ type poller struct {
 	leaves map[string]*nats.Subscription // a leaf's subscriptions to the heartbeats of the other leaves
 }
 
-// poll queries other nodes and retries denied permissions. It returns the interval until the next poll.
+// poll queries other nodes and retries denied permissions. It returns the interval until the next poll. tries counts
+// the polls since the start, or since the last [Server.ProbeAll].
 func (h *handshake) poll(tries int) time.Duration {
 	if tries <= broadcastPolls {
 		h.queryAll()
@@ -49,6 +50,7 @@ func (h *handshake) querySome() {
 	leaves := h.members.Leaves()
 
 	h.polls++
+	// The map is changing if a newer one is known, or if records are still moving from earlier ones.
 	withLeaves := h.polls%leafPollRatio == 0 || view.Newer != nil || len(view.Earlier) > 0
 	names := slices.DeleteFunc(view.Names(), func(name string) bool {
 		if name == s.node.Name || !h.members.Up(name, s.node.Clock.Now()) {
@@ -66,9 +68,12 @@ func (h *handshake) querySome() {
 	}
 }
 
-// pollInterval returns the pause after the given number of polls. A leaf polls while it is awake for a heartbeat. A
-// long pause of another node ends within a second after the leaves' heartbeat, with jitter so that the nodes do not all
-// poll at once.
+// pollInterval returns the pause after the given number of polls. It doubles with each poll up to a limit, and is
+// shortened at random so that the nodes do not all poll at once.
+//
+// A leaf should wake only for its heartbeat. So a leaf polls at its next heartbeat at the latest. Another node, once
+// its pause is as long as the interval of the leaves, polls within a second after their heartbeat, while they are
+// awake.
 func (h *handshake) pollInterval(tries int) time.Duration {
 	now := h.server.node.Clock.Now()
 	pause := members.Backoff(tries)
@@ -81,6 +86,7 @@ func (h *handshake) pollInterval(tries int) time.Duration {
 		return pause
 	}
 
+	// Wait for half of the pause, then for the next heartbeat of the leaves, and then for a random part of a second.
 	pause /= 2
 	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
 }
@@ -103,6 +109,7 @@ func (h *handshake) sendHeartbeat() {
 	s.logError("publish heartbeat",
 		s.conn.PublishRequest(s.Subjects.Beat(s.node.Name), inbox, s.node.Heartbeat().Message()))
 
+	// A node whose last heartbeat is older than one and a half intervals has not replied to the previous one.
 	for _, name := range h.members.WithoutHeartbeat(s.node.Clock.Now().Add(-3 * interval / 2)) {
 		h.queryNode(name)
 	}

@@ -196,12 +196,14 @@ func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 // counted as lost.
 func (p *Publisher) send(batch []events.Event) (delivered bool) {
 	clear(p.hasSubscriber)
-	// lost counts rejected events, and the earlier losses that they would have reported. unsent counts the earlier
-	// losses that events without a subscriber would have reported.
+	// The field Lost of an event counts the events that were dropped before it. If the event is not published, its
+	// count must pass to a later event. lost adds up the events that the connection rejects, and their counts. unsent
+	// adds up the counts of events that have no subscriber.
 	lost := int64(0)
 	unsent := int64(0)
 	for i := range batch {
 		e := &batch[i]
+		// Only an event that a follower wants has kept its value; see followers.go.
 		if e.Value != nil { // first, because a watcher ignores the second event for a change
 			delivered = p.sendValue(e) || delivered
 		}

@@ -50,6 +50,7 @@ func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 	// A lower rate takes over only when the request for the higher one has expired.
 	if perSecond >= w.rate || now.After(w.until) {
 		if perSecond != w.rate {
+			// Each tick adds a tenth of perSecond tokens, but at least one. The bucket holds perSecond of them.
 			w.tokens = rate.NewLimiter(rate.Every(tick)*rate.Limit(max(1, perSecond/ticksPerSecond)), perSecond)
 		}
 		w.rate = perSecond
