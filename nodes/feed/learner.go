@@ -32,7 +32,10 @@ type State struct {
 // A chosen write always has a vote in some intact stream, but its other votes may be in broken ones. So a write that
 // stays short of a quorum is decided by reading the key.
 //
-// Not every chosen version is a change: owners also vote when they merely receive a copy of an old record.
+// Not every chosen version is a change: owners also vote when they merely receive a copy of an old record. So a chosen
+// put or delete is reported only if it, or an older candidate that it replaces, is known to be new. A chosen expiry is
+// always reported. A suspect candidate is a copy whose write the subscriber may have missed in a gap of a stream.
+// Unless it is decided in time, it counts as a possible loss.
 type learner struct {
 	changed func(Change)
 
@@ -138,6 +141,7 @@ func (c *candidate) count(v *Vote) {
 	c.voters = append(c.voters, voter{v.Node, v.Ballot})
 
 	agree := 0
+	// Owners is 0 if the voter decides alone, so that its vote is a quorum.
 	need := v.Owners/2 + 1
 	for _, other := range c.voters {
 		if other.ballot == v.Ballot {
@@ -149,6 +153,7 @@ func (c *candidate) count(v *Vote) {
 		c.copies++
 	}
 	c.quorum = c.quorum || agree >= need
+	// With 3 owners a quorum is 2. If 2 of them lacked the record, it had no quorum before, so choosing it is a change.
 	c.isNew = c.isNew || c.copies > v.Owners-need // so many lacked it that the rest were no quorum
 }
 
@@ -243,12 +248,15 @@ func (l *learner) resolve(key []byte, s State) {
 	}
 
 	// Find the newest candidate that the read confirms, or shows to be obsolete.
+	//
+	// A put is confirmed if the read has found its version. A delete or an expiry cannot be matched by version, because
+	// a tombstone gets a new one whenever it is written back. It is confirmed if the key is absent, and the read began
+	// after its first vote. If the candidate is exact, the read must also have found no newer tombstone.
 	for i, c := range slices.Backward(k.candidates) {
 		live := c.Type == events.EventPut
 		replaced := c.Version.Compare(s.Version) < 0
 		switch {
 		case live && s.Live && c.Version == s.Version,
-			// A tombstone gets a new version whenever it is written back.
 			!live && !s.Live && c.since <= k.readAt && (!c.exact || !replaced):
 			if k.hasNews(i) {
 				l.decide(k, i)
