@@ -58,6 +58,9 @@ const (
 // heartbeatLoop runs a heartbeat round at each interval and after a lost connection, until the pool is canceled. When
 // this node adopts a newer map, it notifies all peers immediately.
 func (pl *Pool) heartbeatLoop() {
+	// A peer gets a heartbeat over TCP once it has been silent for maxSilence. With a bus that is one and a half
+	// intervals, which means that one heartbeat is missing. Without a bus it is half an interval, which applies in
+	// nearly every round.
 	maxSilence := 3 * pl.node.BeatInterval.Duration() / 2 // heartbeats normally arrive over the bus
 	if pl.Meet {
 		maxSilence = pl.node.BeatInterval.Duration() / 2

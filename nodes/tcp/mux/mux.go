@@ -167,7 +167,8 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		return 0, &Error{Cause: err}
 	}
 
-	// A request need not wait for others to share its write if there are none, or if its sender has batched it.
+	// A request is normally queued for the writer goroutine, so that several share one system call. It need not wait
+	// for others if none is unanswered, or if its sender has batched it. It must not overtake queued bytes either.
 	immediate := (c.open == 0 || r.Batched) && !c.writing && len(c.out) == 0
 	if c.open == 0 {
 		c.unacked = 0 // it may still count requests that were given up
@@ -195,6 +196,7 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	}
 
 	c.encode(number, &r)
+	// The caller writes by itself only while all unanswered requests fit into the socket's send buffer.
 	if immediate && c.unacked <= smallWrite { // this cannot block, and saves waking the writer
 		c.write()
 	}

@@ -11,6 +11,9 @@ import (
 // that the long requests in flight may take. A patient request ([Request.Patient]) waits as long as the node answers
 // pings.
 //
+// A request is long if it has [link.LongMessage] bytes or more. A connection is ordered if the node replies in the
+// order of the requests, as older releases do.
+//
 // One timer serves all requests of a connection. It runs a sweep, which checks each of them. See
 // docs/design/links.md.
 
@@ -64,7 +67,14 @@ type activity struct {
 	transferred time.Time // by when the long requests in flight should have arrived; zero if there are none
 }
 
-// schedule returns when w is overdue, and when the node should be pinged on its behalf, which may be never (zero).
+// schedule returns when w is overdue, and when the node should be pinged on its behalf, which may be never (zero). e
+// holds the measurements of the link. The result depends on the mode:
+//
+//   - untilDeadline: the deadline is fixed, but is extended while bytes keep arriving.
+//   - whileProgress: the timeout grows with a slow link, and begins only when the long requests in flight should have
+//     arrived. It too is extended while bytes keep arriving.
+//   - whileAlive: the timeout also begins anew whenever bytes arrive. Halfway through it the node is pinged, so that a
+//     node that is alive sends some.
 func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Time) {
 	if w.mode == untilDeadline {
 		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
@@ -128,6 +138,7 @@ func (c *Conn) sweep() {
 
 	c.mu.Lock()
 	a := c.activity
+	// A node that is silent on every path is not receiving the long requests either, so they extend no timeout.
 	if nodeSilent {
 		a.transferred = time.Time{}
 	}
@@ -158,6 +169,7 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 		}
 
 		end, pingAt := w.schedule(a, c.Link)
+		// The request is overdue, has its ping still ahead, needs a ping now, or is never pinged for.
 		switch {
 		case !end.After(now):
 			delete(c.pending, number)
@@ -196,6 +208,8 @@ func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
 		return false
 	}
 
+	// The connection is dead if nothing has arrived since the request was sent, or for a whole timeout in spite of
+	// pings.
 	stoppedResponding := w.mode == whileAlive && quiet >= w.timeout
 	return !a.heard.After(w.sent) || stoppedResponding
 }
