@@ -65,6 +65,7 @@ func Compare(before, after *Map) Change {
 			continue
 		}
 		c.Nodes = append(c.Nodes, NodeChange{Name: n.Name, Before: n})
+		// A departing node holds keys if it owns a share of them, or has a prefix rule, whose share is unknown.
 		if n.Prefix || n.Share.Sign() > 0 {
 			c.Stranded = append(c.Stranded, *n)
 		}
@@ -110,6 +111,7 @@ func prefixesOf(maps ...*Map) (list []string) {
 
 // Majority returns the minimum number of nodes that hold a quorum write.
 func (m *Map) Majority() int {
+	// With EveryMatch, each node whose rule matches a key owns it, so the number of owners varies.
 	if m.copies == events.EveryMatch {
 		return 1 // a key may have one owner only
 	}

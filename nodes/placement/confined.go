@@ -15,6 +15,8 @@ func (m *Map) Confined(name string) bool {
 
 // confine decides which nodes are confined. It goes backward, so that the first ones remain if some are needed.
 func (m *Map) confine() {
+	// surplus is how many nodes can be confined while enough remain for all copies. m.claiming lists all nodes whose
+	// rule is not otherwise. The field rule.only is set if the rule is "nothing" or ends in "only".
 	surplus := len(m.nodes) - max(1, int(m.copies))
 	for _, i := range slices.Backward(m.claiming) {
 		if surplus > 0 && m.nodes[i].rule.only {
@@ -22,6 +24,7 @@ func (m *Map) confine() {
 			surplus--
 		}
 	}
+	// The fillers take the copies that are left when the nodes that match a key and the otherwise nodes are too few.
 	m.fillers = slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool { return m.nodes[i].confined })
 }
 
@@ -60,12 +63,15 @@ func (m *Map) Unaffected(name string, earlier []*Map) bool {
 		if at < 0 || e.StoresNothing(name) {
 			return false
 		}
-		// It held keys under e. It keeps them all only if it was their sole owner, and still comes first for them.
+		// The node held keys under e. It has nothing to hand over only if it was their sole owner, its rule is
+		// unchanged, and no node before it in m can claim them.
 		return !e.SharesNothing(name) || e.nodes[at].rule != m.nodes[i].rule || !m.leadsPrefix(i)
 	})
 }
 
-// leadsPrefix reports whether node i has a prefix rule, and no node before it can claim one of those keys.
+// leadsPrefix reports whether node i has a prefix rule, and no node before it can claim one of those keys. A hash rule
+// (of kind residue) may claim any key. Another prefix rule may if one prefix begins with the other, as "eu/" and
+// "eu/de/".
 func (m *Map) leadsPrefix(i int) bool {
 	own := &m.nodes[i].rule
 	return own.IsPrefix() && !slices.ContainsFunc(m.nodes[:i], func(n node) bool {

@@ -36,8 +36,8 @@ const (
 	groups
 )
 
-// contest returns the initial contest for keys with the prefix begin that the hash rules in claimed match. claimed
-// indexes the concatenated nodes of both maps.
+// contest returns the initial contest for the keys that have the prefix begin, and that exactly the hash rules in
+// claimed match. claimed holds indexes into the nodes of both maps, with those of the first map first.
 func (t *transfer) contest(claimed []int, begin string) *contest {
 	c := &contest{entrants: make([]entrant, len(t.names))}
 	for i, name := range t.names {
@@ -56,6 +56,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			case slices.Contains(claimed, first+i), n.rule.IsPrefix() && strings.HasPrefix(begin, n.rule.prefix):
 				group = claiming
 				c.owners[side][claiming] = append(c.owners[side][claiming], n.name)
+			// A confined node takes no key that its rule does not match.
 			case n.confined:
 				continue
 			}
@@ -74,6 +75,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 // open divides one map's slots among the groups, whose numbers of nodes are in size. Earlier groups are served first.
 func (c *contest) open(side int, copies events.Copies, size [groups]int) {
 	places := int(copies)
+	// With EveryMatch, all claimants own a key, and a key without any has one owner.
 	if copies == events.EveryMatch {
 		places = max(1, size[claiming])
 	}
@@ -146,8 +148,10 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 		return
 	}
 
-	// Any remaining draw may be the highest. A node's draws count in both maps, except for those that it has in only
-	// one, for example because its weight differs.
+	// Any remaining draw may be the highest, so follow each node with a probability in proportion to its draws.
+	//
+	// A node may have more draws in one map than in the other, for example 3 before and 1 after a change of its weight.
+	// One of those draws then wins a slot in both maps, and the other two win a slot only in the first.
 	for i, e := range c.entrants {
 		both := min(e.draws[0], e.draws[1])
 		most := max(e.draws[0], e.draws[1])

@@ -42,9 +42,12 @@ func (m *Map) After(before *Map) *Map {
 	return &next
 }
 
-// Undone returns the changes after epoch since that the map by would revert or override, at most one per node. It
-// detects edits to an outdated cluster file. If the history is too short, nodes that by lacks are reported as having
-// joined at epoch 0.
+// Undone returns the changes that m has had after epoch since, and that the map by would revert or override. It reports
+// at most one for each node and setting. This detects the edit of an outdated cluster file: if a node joined in epoch
+// 5, a file from epoch 4 lacks it, and would remove it again.
+//
+// m remembers only its latest changes. If those do not reach back to since, each node that by lacks and that no
+// remembered change names is reported as having joined, with the epoch 0.
 func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 	// Newest first, so that the latest change of each node or setting is the one that is reported.
 	for _, c := range slices.Backward(m.changes) {
@@ -64,6 +67,7 @@ func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 			undone = here >= 0 && there >= 0 && m.nodes[here].rule.String() != by.nodes[there].rule.String()
 		}
 
+		// A change without a Node is that of a setting, which its Kind identifies.
 		known := slices.ContainsFunc(list, func(l events.MapChange) bool {
 			return l.Node == c.Node && (c.Node != "" || l.Kind == c.Kind)
 		})

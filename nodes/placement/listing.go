@@ -108,7 +108,8 @@ func (l *Listing) combine(copies []keyCopy) Listed {
 	return k
 }
 
-// quorum returns the quorum for a key: a majority of its owners, or at every-match all that answered.
+// quorum returns how many owners must agree on a key. That is a majority of them, except with [events.EveryMatch],
+// where every node whose rule matches stores the key by itself. Then it is all owners that have answered.
 func (l *Listing) quorum(owners []int) int {
 	if l.m.copies != events.EveryMatch {
 		return len(owners)/2 + 1

@@ -9,6 +9,11 @@ import (
 	"dht/events"
 )
 
+// A rule claims the keys that it matches, and a node with such a rule is a claimant of those keys. The owners of a key
+// are its first claimants in map order. If those are too few, nodes with the rule otherwise (m.takers) follow, and
+// then the other nodes that are not confined (m.fillers). Both are drawn by a hash of the key, so any of them may be
+// chosen. With [events.EveryMatch], called every-match, all claimants are owners, and m.copies is negative.
+
 // Needs describes which nodes a listing or watch of a prefix needs: a majority of the owners of every possible key, or
 // all of them at every-match. It is derived from the rules, never from samples. If the rules are too intricate to
 // enumerate, it errs towards needing a node. It is immutable.
@@ -64,7 +69,8 @@ func (n Needs) Blocking(down []string) []string {
 
 func (g ownerGroup) includes(node string) bool { return has(g.fixed, node) || has(g.pool, node) }
 
-// fails reports whether some key of the group has more owners in down than it can spare.
+// fails reports whether some key of the group has more owners in down than it can spare. The unluckiest key has drawn
+// as many of the nodes that are down as it can.
 func (g ownerGroup) fails(down []string) bool {
 	fixed := 0
 	drawn := 0
@@ -116,6 +122,8 @@ func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 			return !r.IsPrefix() || !strings.HasPrefix(stem, r.prefix)
 		})
 
+		// If the stem contains a whole hash tag, all its keys have the same owners. Otherwise there is one group for
+		// each set of hash rules that can match together, or a single, wider group if those sets are too many.
 		switch {
 		case m.hashTags && Tag([]byte(stem)) != nil: // the rest of the key is not hashed
 			groups = append(groups, ownerGroup{fixed: m.sortedNames(m.Owners([]byte(stem), nil))})
@@ -155,6 +163,8 @@ func (m *Map) boundingGroup(pinned []int) ownerGroup {
 	draw := max(1, int(m.copies))
 	pool := slices.DeleteFunc(slices.Concat(m.takers, m.claiming), func(i int) bool {
 		mayClaim := m.nodes[i].rule.kind == residue || slices.Contains(pinned, i)
+		// If the prefix rules leave copies over, any node may get one, except a confined node that cannot claim the
+		// key.
 		if len(pinned) < draw {
 			return !mayClaim && m.nodes[i].confined
 		}

@@ -32,7 +32,7 @@ func (m *Map) owners(d *digests, dst []int) []int {
 		return m.preferred(d, dst, int(m.copies))
 	}
 
-	// At every-match, all claimants own the key. A key without any has one owner.
+	// With EveryMatch, all nodes whose rule claims the key own it. A key that no rule claims has one owner.
 	start := len(dst)
 	dst = m.claimants(d, dst, len(m.nodes))
 	if len(dst) == start {
@@ -47,6 +47,7 @@ func (m *Map) preferred(d *digests, dst []int, n int) []int {
 	start := len(dst)
 	dst = m.claimants(d, dst, n)
 	claimed := dst[start:]
+	// The takers are the nodes with the rule otherwise. The fillers are all other nodes that are not confined.
 	if len(dst) < end {
 		dst = m.ranked(d.hashed, dst, end, m.takers, nil)
 	}

@@ -112,6 +112,7 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 		}
 	}
 
+	// A key has one slot for each copy. With EveryMatch all its claimants own it, or one taker if it has none.
 	slots := int(t.m.copies)
 	if t.m.copies == events.EveryMatch {
 		slots = max(1, len(claimants))
@@ -139,6 +140,7 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 
 // addToFillers gives keys to n of the fillers that are not claimants.
 func (t *tally) addToFillers(claimants []int, n int, keys *big.Int) {
+	// group is the number of nodes that can get one of these copies. A claimant has a copy already.
 	group := len(t.m.fillers)
 	for _, i := range claimants {
 		if !t.m.nodes[i].confined {
@@ -184,7 +186,8 @@ func (t *tally) toFractions() {
 	}
 }
 
-// draw divides share among the takers, when n of them own each key.
+// draw divides share among the takers, when n of them own each key. With equal weights they get equal parts. Otherwise
+// it goes through all their rankings, or samples them if those are too many.
 func (t *tally) draw(n int, share *big.Rat) {
 	switch {
 	case t.m.evenWeights(t.takers):
