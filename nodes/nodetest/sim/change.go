@@ -14,7 +14,8 @@ import (
 // change makes one node adopt a new cluster map, which adds or removes a node, or changes the rules or the number of
 // copies. The other nodes learn of it through the protocol.
 func (s *Simulation) change() {
-	// Find a running voter that uses the newest map. Without one, this change is skipped.
+	// Find a running voter that uses the newest map, and is neither asleep nor still starting. Without one, this change
+	// is skipped.
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		p := m.process
 		return p != nil && !p.stopping && s.now >= p.asleep && s.now >= p.resumes &&
@@ -37,6 +38,7 @@ func (s *Simulation) change() {
 		}
 	// Change the number of copies.
 	case 2:
+		// A minCopies of 0 lets the draw be 0, which stands for EveryMatch.
 		minCopies := s.params.minCopies
 		c.Copies = events.Copies(minCopies + s.IntN(min(s.params.maxCopies, len(c.Nodes))+1-minCopies))
 		if c.Copies == 0 {
@@ -113,6 +115,7 @@ func (s *Simulation) accept(c events.Cluster) bool {
 	}
 
 	for _, name := range up {
+		// disk.next is the node's vote for the next map.
 		s.machine(name).disk.next = events.Record{Value: value}
 	}
 	return true

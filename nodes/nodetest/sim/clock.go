@@ -46,7 +46,8 @@ func (c *sysClock) time() time.Time {
 // sleep returns how long the machine believes that it has slept.
 func (c *sysClock) sleep() time.Duration { return c.slept + c.overslept }
 
-// newCutoffClock returns the cutoff clock of a process that starts now. Its origin is far from all others.
+// newCutoffClock returns the cutoff clock of a process that starts now, by which it refuses late writes. Each process
+// starts its clock at a value far from all others, so that a cutoff for one process is not valid for another.
 func (c *sysClock) newCutoffClock() *cutoff.Clock {
 	c.processes++
 	return cutoff.NewSimulated(c.time, c.sleep, c.processes<<32)
@@ -114,6 +115,7 @@ func (s *Simulation) offsetClocks(clocks []*sysClock, pCorrected float64, within
 
 // jumpClocks sets some clocks wrong, and reschedules itself.
 func (s *Simulation) jumpClocks() {
+	// steps is the mean time between two jumps. It is 0 in a run without jumps.
 	if s.params.steps == 0 {
 		return
 	}

@@ -25,6 +25,7 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 		p.changes = pick(s, 0, 0, 1)
 	}
 
+	// unknown is the number of writes with an unknown outcome after which a client only reads; see params.go.
 	p.keys = 1
 	p.unknown = 3
 	if s.chance(0.4) {
@@ -94,6 +95,7 @@ func (m *machine) distortCutoffs() {
 }
 
 // willNoticePause reports whether the node is suspended for so long that it must refuse the writes that arrive now.
+// m.suspended and m.wakes are the beginning and the end of the suspension.
 func (m *machine) willNoticePause() bool {
 	return m.now < m.wakes && m.wakes-m.suspended > 2*time.Second+time.Millisecond
 }

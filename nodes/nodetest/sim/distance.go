@@ -100,8 +100,10 @@ func (s *Simulation) quietUntil() time.Duration {
 	return end
 }
 
-// pageSize draws how many records a repair compares per round trip. With far parties it grows with the keys that
-// expire, so that a comparison has about as many pages in every kind of run, and [Simulation.quietUntil] holds for all.
+// pageSize draws how many records a repair compares per round trip. 0 selects the default.
+//
+// Runs with many expiring values have more records. If round trips are also slow, small pages would keep the repair
+// from finishing by [Simulation.quietUntil]. So with far parties the size grows with the number of those values.
 func (s *Simulation) pageSize() int {
 	size := pick(s, 0, 1, 2, 100)
 	if s.hasFarParties() {

@@ -13,8 +13,14 @@ import (
 
 // Values with a TTL are not part of the linearizability check. Clients poll them instead, and this file checks that
 // none returns after it has expired, and that none expires early or late. Nodes decide that by their expiry clocks
-// (docs/design/clocks.md), which can be right only if enough wall clocks are. The flags misled, blurred and pausedTo
-// of [Simulation] record when the checks of the times must be skipped or relaxed.
+// (docs/design/clocks.md), which can be right only if enough wall clocks are. Three fields of [Simulation] record when
+// the checks of the times must be skipped or relaxed:
+//
+//   - misled: wrong wall clocks may have moved the expiry clocks, so no time is checked.
+//   - blurred: a node with a wrong wall clock has started its expiry clock from a message, so the tolerance is larger.
+//   - pausedTo: until this time a machine may not have noticed that it was paused.
+//
+// A step is a count of the simulation's events, and orders the operations. A step of 0 means not yet.
 
 // expiring is a value with a TTL, written once under its own key. After any client has found it expired, it must never
 // be read again, regardless of clocks.
@@ -124,16 +130,18 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 			v.unsure = v.unsure || s.now < s.pausedTo
 		}
 	case v.stored == 0 || o.Call < v.stored: // the put may still have been in flight
+	// A get that began after the value was found expired has returned it.
 	case a.Status == events.StatusFound && v.gone > 0 && o.Call > v.gone:
 		s.revived = append(s.revived, v.key)
 	case a.Status == events.StatusFound:
-		// The get began at most one timeout ago.
+		// The get began at most one timeout ago. The value is late if it had certainly expired by then.
 		if called := s.now - timeout; called > v.acked+v.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
 			s.late = append(s.late, v.key)
 		}
 	// This is the first get that finds the value expired.
 	case v.gone == 0:
 		v.gone = o.Return
+		// The value is early if its TTL has not passed yet, even when counted from the sending of the put.
 		if s.now-v.put < v.ttl-s.tolerance() && !s.misled && !v.unsure {
 			s.early = append(s.early, v.key)
 		}

@@ -69,6 +69,7 @@ func (s *Simulation) outage() {
 
 	// The outage lasts from half to two and a half times healAfter, so that some end in a removal and some do not.
 	d := min(s.params.healAfter/2+s.upTo(2*s.params.healAfter), faultPeriod-s.now)
+	// Requests may fail or be slow until the cluster has recovered from this outage.
 	s.healthyFrom = max(s.healthyFrom, s.now+d+recoveryTime)
 
 	order := s.Perm(len(s.machines))
@@ -239,6 +240,8 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 func (p *process) proposeMap(_ context.Context, member string, next events.Cluster) error {
 	s := p.machine.Simulation
 	via := s.machine(member).process
+	// The proposal fails if the healer has been stopped, if member is down, asleep or behind, if next does not follow
+	// the newest map, or if no majority is running to vote.
 	if p.heals.ended || via == nil || s.now < via.asleep || via.node.Map().ID() != s.latestMap.ID() ||
 		next.Epoch != s.latestMap.Epoch()+1 || !s.accept(next) {
 		return events.ErrUnknown

@@ -26,7 +26,8 @@ type journal struct {
 	folds   []fold  // the oldest first
 }
 
-// fold simulates a thin file, which replaces a stretch of old history and omits some keys. Its cuts name those keys.
+// fold simulates the thinning of old history, in which a node rewrites a stretch of it without some keys to save space.
+// The cuts name those keys. The stretch is given by the numbers of merges, and a mark knows how many preceded it.
 type fold struct {
 	from, to int // it replaces the marks that follow at least from merges, and fewer than to
 	cuts     history.Cuts
@@ -45,8 +46,9 @@ func (j *journal) fold(s *Simulation) {
 	}
 }
 
-// viewAfter returns how a scan that begins after so many merges sees the journal: as after which merge, and without
-// which keys.
+// viewAfter returns what a scan sees if its first mark follows the given number of merges. The scan sees the lines that
+// the first view merges have left, except for the keys in cuts. A fold that reaches beyond that mark adds its cuts, and
+// moves the view back to its own beginning.
 func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
 	view = merges
 	for _, f := range j.folds {
@@ -123,8 +125,12 @@ func (s *store) mergeJournal() {
 	j.merges = append(j.merges, j.marks[len(j.marks)-1].Time)
 	j.synced = len(j.marks)
 
-	// Walk backwards, so that hidden holds the keys that have a later line. The last line of a dropped key goes only in
-	// a merge from the first line, where all earlier lines of the key go with it.
+	// The merge covers the lines from the index from to the end. Walk backwards, so that hidden holds the keys that
+	// have a later line, which makes an earlier record obsolete.
+	//
+	// A key may also have been removed without a tombstone. That leaves a line that is not Known, or no current record.
+	// Such lines go only in a merge from the first line, because otherwise an earlier line of the key would count
+	// again.
 	from := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1))
 	hidden := map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
@@ -179,7 +185,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 			wantedIntent := q.Intents && l.IsIntent()
 			selected := bytes.HasPrefix(l.Key, q.Prefix) || wantedIntent
 			inView := l.removedBy == 0 || l.removedBy > view
-			// Some lines of a cut key get through, as when it is cut between two pages.
+			// A real scan may return the first lines of a key that is cut, if that happens between two of its pages. To
+			// simulate that, the first quarter of the journal ignores the cuts.
 			isCut := page.Cuts.Has(l.Key) && previous.end+i >= len(j.lines)/4
 			if selected && inView && !isCut {
 				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})

@@ -17,6 +17,10 @@ import (
 // This file checks the clients' history. [Judge] has Porcupine search for an order of the operations in which a single
 // copy would have given the same answers. A write is unknown if its client never learned whether it took effect; see
 // [Operation]. [Outdated] is a weaker check, for runs whose owners decide independently.
+//
+// All times are steps of the simulation. An operation begins at Call and ends at Return. An unknown write may have a
+// Deadline, after which it cannot replace a newer write, and a time at which it has Settled and can take no effect at
+// all. Each is 0 if there is none.
 
 // register is the state of one key in a model.
 type register struct {
@@ -85,9 +89,13 @@ func (r *register) apply(o *Operation) bool {
 
 	var answer Answer
 	r.State, answer = o.Apply(r.State)
+	// An acknowledged write shuts out the unknown writes whose deadline preceded its call. A delete counts even if it
+	// found nothing.
 	if !o.Unknown && (o.Kind == Delete || o.Status == events.StatusStored || o.Status == events.StatusDeleted) {
 		r.written = max(r.written, o.Call)
 	}
+	// Any answer is right if the client got none, or if a delete was sent twice (Again) and may have found its own
+	// result.
 	return o.Unknown || o.Again || answer == o.Answer
 }
 

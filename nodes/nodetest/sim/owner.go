@@ -95,6 +95,9 @@ func (c *call) finish(o quorum.Outcome) {
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
 
 	a := answer(o)
+	// A failed call is retried only after a stale map. Otherwise its outcome counts as unknown if an earlier message
+	// may have taken effect: the request was resent (again), or an earlier attempt may have reached some owners
+	// (partly).
 	switch {
 	case o.Err == nil, errors.Is(o.Err, events.ErrNotFound):
 	case c.again: // the outcome of the first attempt is unknown

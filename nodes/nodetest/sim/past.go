@@ -18,6 +18,10 @@ import (
 // This file checks that package replay reconstructs past states correctly from the nodes' history, which journal.go
 // simulates. A past state is requested for a time on the expiry clocks, while the clients' operations are ordered by
 // steps of the event loop. Samples of the clocks translate between the two.
+//
+// The clocks differ and history is dated only roughly, so a time corresponds to a range of steps, from due to last. A
+// past state must have every write that was acknowledged before due, and none that was called after last. An operation
+// is unknown if its client never learned whether it took effect.
 
 // RunPast is like [RunTransactions] or [RunOneCopy] with transactions, on nodes that keep, merge and trim history. At
 // the end it computes many past states, some with a node missing, and checks them against the clients' requests.
@@ -57,6 +61,7 @@ func RunPastClocks(seed uint64, trace io.Writer) Result {
 
 // splitClocks pauses some machines together, or makes them count a sleep that did not happen.
 func (s *Simulation) splitClocks() {
+	// A pause of 0 selects the second fault, in which the clocks jump ahead by excess.
 	pause := pick(s, 0, min(s.upTo(15*time.Second), faultPeriod-s.now))
 	excess := s.upTo(pick(s, time.Minute, day))
 	for _, i := range s.Perm(len(s.machines))[:1+s.IntN(len(s.machines)-1)] {
@@ -141,8 +146,9 @@ func (s *Simulation) checkPast() (r Result) {
 	return r
 }
 
-// stepsAround returns the last step that was [history.Precision] before a time on all expiry clocks, and the first
-// step from which all had passed that time.
+// stepsAround translates the time at into steps. due is the last sampled step at which even the fastest expiry clock
+// was more than [history.Precision] before that time. last is the first sampled step from which even the slowest clock
+// stayed past it.
 func (s *Simulation) stepsAround(at int64) (due, last int64) {
 	for _, c := range s.samples {
 		if c.fastest >= at-history.Precision.Milliseconds()-1 {
@@ -207,7 +213,8 @@ type effect struct {
 	Part
 }
 
-// effectsOf lists the effects of operations by key. Each key begins with one that makes it absent.
+// effectsOf lists the effects of operations by key. Each key begins with one that makes it absent. A get has an effect
+// too, which is not Written: it proves what the key held at that time.
 func effectsOf(operations []Operation) map[string][]effect {
 	effects := map[string][]effect{}
 	for k := range maxKeys {
@@ -267,6 +274,9 @@ func (p *pastState) check(operations []Operation) string {
 				continue
 			}
 
+			// from holds the writes that may have produced the key's value. The state may lack this write if one of
+			// them is neither this write nor certainly later. It may have the write if it shows its value, or if one of
+			// them is not certainly earlier.
 			write := effect{&operations[i], part}
 			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
 			mayHave := part.After == p.values[part.Key] ||

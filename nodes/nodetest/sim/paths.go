@@ -11,6 +11,10 @@ import (
 // This file counts which branches of the protocol a run takes, by watching the messages between nodes. Offers, guests,
 // intents and fences are defined in docs/reference/glossary.md. A lock is the write of an intent, and package intent
 // explains its states. A resolver is a node that finds another node's intent, and commits or aborts the transaction.
+//
+// A record is an intent if its expiry time is [events.IntentExpires]. A raw update is one that a node sends to write or
+// replace an intent. The primary is the key whose intent records the state of the transaction. An accept may name the
+// proposer's next ballot in Next, which lets its next write skip the prepare phase.
 
 // Path is a branch of the protocol. A simulation proves nothing about one that its runs never take.
 type Path string
@@ -116,6 +120,7 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 	}
 	o.prepared[r.Next] = true
 
+	// A guest's accept is a client's write unless it stores an intent or replaces one.
 	current := from.machine.disk.records[g.key]
 	isClientWrite := r.Guest && !isIntent && !current.IsIntent()
 	if isClientWrite {
@@ -145,6 +150,7 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 	if r.Update == events.UpdateRead {
 		t := o.lockers[r.Fence]
 		o.count(Withdraw, t != nil && t.state == intent.Staged && t.node == from.name && t.unsureAt == from.steps)
+		// If the read finds no intent, the lock is missing, and the fence keeps it from arriving later.
 		return func(a *events.Answer) { o.count(Fence, t != nil && a.Code == "" && a.Expires != events.IntentExpires) }
 	}
 
