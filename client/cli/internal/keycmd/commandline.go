@@ -67,8 +67,8 @@ func restoreCommandTo(a *app.App, target string, o restore.Options) string {
 	return commandLine(a, words)
 }
 
-// overwriteCommand returns the restore that sets back keys that p has left alone, because others have written them. For
-// many keys it has a placeholder.
+// overwriteCommand returns a restore with --overwrite for keys, which the plan p has left alone because others have
+// written them since. For many keys, the command has the placeholder KEY instead of their names.
 func overwriteCommand(a *app.App, target string, p *restore.Plan, keys [][]byte) string {
 	if len(keys) > maxPreviewKeys {
 		keys = [][]byte{[]byte("KEY")}
@@ -97,9 +97,10 @@ func undoSearchCommand(a *app.App, prefix string, expiring bool, args ...string)
 	return commandLine(a, words)
 }
 
-// ownUndoCommand returns the command line that reverts what the running command has written. That is dht undo with the
-// command's ID if history records the author of each write. Otherwise it is a restore to the given time with o, which
-// also reverts the same change by others at the same time.
+// ownUndoCommand returns the command line that reverts what the running command has written. If history records the
+// author of each write, that is dht undo with the ID of the running command. Otherwise it is a restore to the given
+// time with o. Such a restore cannot tell authors apart, so it also reverts what others did to the selected keys while
+// the command ran.
 func ownUndoCommand(ctx context.Context, a *app.App, c *client.Client, to time.Time, o restore.Options) string {
 	if id := client.OperationID(ctx); id != "" && recordsAuthors(ctx, c) {
 		return undoSearchCommand(a, string(o.Prefix), o.Expiring, id)

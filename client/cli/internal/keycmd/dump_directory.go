@@ -65,6 +65,8 @@ func dumpDirectory(ctx context.Context, a *app.App, dir string, prefix []byte, e
 // resolveIntents returns the values of the intents whose outcome dir shows. The error names the others. A transaction
 // records its outcome at one of its keys, the primary, so this takes a second pass over the directory.
 func resolveIntents(dir string, intents []events.Record) (resolved []events.Record, _ error) {
+	// stored gets the records that decide the outcomes: those of the primary keys, and all intents. An empty record
+	// stands for a primary key that the directory does not have.
 	stored := map[string]events.Record{}
 	for _, r := range intents {
 		stored[string(coordinator.PrimaryOf(r))] = events.Record{}

@@ -51,14 +51,17 @@ func checkPast(text string, keys int) (events.Version, error) {
 
 // advisePast adds the next step to an error about nodes whose history is unavailable.
 func advisePast(err error) error {
+	// Both kinds of error name keys whose past values are unknown. A GapError adds that further keys may be missing.
 	uncertain, _ := errors.AsType[*client.UncertainError](err)
 	if gap, ok := errors.AsType[*client.GapError](err); ok {
 		uncertain = &gap.Uncertain
 	}
 	switch {
 	case uncertain == nil || uncertain.Cause == nil:
+		// The error is of another kind, or all nodes have answered, so that no advice about missing nodes applies.
 		return err
 	case uncertain.Unconfirmed:
+		// The nodes that answered have values for some of the keys, but are too few to confirm them.
 		return app.WithAdvice(err, "to accept the values that the other nodes have, add --unconfirmed")
 	case errors.Is(uncertain.Cause, events.ErrOwnerOffline):
 		return app.WithAdvice(err, "start the missing nodes and try again, or take the rest from a dump")

@@ -17,6 +17,7 @@ import (
 // that undoes the restore. An error ends with the command that finishes it, if there is one.
 func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, p *restore.Plan,
 	sum *restoreSummary) error {
+	// intro is the words before the undo command: "to undo", or a weaker promise if history is short of space.
 	intro := warnOfShortUndo(ctx, a, c, replacedBy(p))
 	if err := f.confirm(ctx, a, p.Steps()); err != nil {
 		return err
@@ -30,11 +31,13 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, 
 	sum.Restored = result.Restored
 	_, outcome := restoreVerbs(p.Steps())
 	a.Notef("%s %s", outcome, app.Plural(result.Restored, "key"))
+	// result.Undo is a time before the first write of this restore, or zero if no write was attempted.
 	if !result.Undo.IsZero() {
 		sum.Undo = ownUndoCommand(ctx, a, c, result.Undo, abbreviate(p.UndoOptions(result), f.operation))
 		a.Notef("%s: %s", intro, sum.Undo)
 	}
 
+	// Some steps were neither written nor skipped as conflicts. dht undo resumes with its own command line, f.again.
 	unfinished := result.Restored+len(result.Conflicts) < len(p.Steps())
 	if err != nil && unfinished {
 		resume := cmp.Or(f.again, restoreCommandTo(a, f.target(sum.To), p.ResumeOptions()))

@@ -90,8 +90,9 @@ func (f *undoFlags) command(a *app.App, op client.Operation) string {
 	return undoSearchCommand(a, f.prefix, f.expiring || expiring, op.ID)
 }
 
-// burstCommand returns the command line that undoes b: that of its operation, if it has one, because a restore
-// cannot tell authors apart.
+// burstCommand returns the command line that undoes b. If b is part of an operation, that is dht undo with the
+// operation's ID, which reverts only the writes of one author. Otherwise it is a restore, which cannot tell authors
+// apart.
 func (f *undoFlags) burstCommand(a *app.App, b client.Burst) string {
 	if b.OperationID == "" {
 		return burstRestoreCommand(a, b)
@@ -146,7 +147,7 @@ func describeBursts(bursts []client.Burst) string {
 	return prose.List(actions) + " keys: " + strings.Join(places, ", ")
 }
 
-// noteReach says how far back the search went, and how to see more.
+// noteReach says how far back the search went, and how to see more. requested is the time of --since, or zero.
 func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requested time.Time) {
 	if len(search.Mistakes) == 0 {
 		a.Notef("nothing to undo; dht history --expiring also lists routine work and all keys with a TTL")
@@ -156,10 +157,14 @@ func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requeste
 	reach := "looked back to " + search.Since.Format(time.DateTime)
 	switch {
 	case search.More, search.Done && search.Bounded:
+		// The list is full of likely mistakes, or the search had to give up although there is older history.
 		noteIncomplete(a, reach+"; there may be more: narrow the search with --prefix")
 	case !search.Done:
+		// The search could go on. It was stopped because it had probably found enough.
 		noteIncomplete(a, reach+": pass --since with an earlier time to look further")
 	case len(search.Truncated) > 0, search.Since.UnixMilli() == requested.UnixMilli():
+		// The search has reached the requested time, or some node lacks its older history, which noteListGaps reports.
+		// Neither shows where history begins.
 		a.Notef("%s", reach)
 	default:
 		a.Notef("%s, where history begins", reach)

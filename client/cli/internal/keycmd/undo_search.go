@@ -13,9 +13,12 @@ import (
 	"dht/events"
 )
 
-// This file finds the operation that dht undo reverts; see [client.Operation]. A search reads history backward, one
-// stretch at a time, and collects mistakes: the operations that are not the routine work of a program. Reading all of
-// it can take long, so the search stops once it has probably found what the user wants.
+// This file finds the operation that dht undo reverts. An operation is the writes of one command, or simultaneous ones
+// of another author; see [client.Operation]. They were made between its times RestoreTo and End.
+//
+// A search reads history backward, one stretch at a time, and collects mistakes: the operations that are not the
+// routine work of a program. It also marks those that are likely to be real mistakes (Likely). Reading all of history
+// can take long, so the search stops once it has probably found what the user wants; see [hasEnough].
 
 // find returns the operation with an ID.
 func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o client.RecentOptions,
@@ -26,7 +29,9 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 	}
 	others := search.Mistakes
 
-	// A list without --expiring prints commands with it, and the additional changes may be grouped differently.
+	// The ID may come from a list that was made without --expiring, which still prints that flag for an operation that
+	// has keys with a TTL. A search with the flag sees more changes, and may group them into operations with other IDs.
+	// So search again without it.
 	if o.Expiring && search.Find(id) == nil {
 		o.Expiring = false
 		search, err = searchFor(ctx, a, c, o, id)
@@ -59,9 +64,11 @@ func searchFor(ctx context.Context, a *app.App, c *client.Client, o client.Recen
 	return search, searchUntil(a, search, func() bool { return search.Find(id) != nil })
 }
 
-// isRemainder reports whether the author of op has made other at the same time, and the undo of op leaves some of its
-// keys. That happens because writes to keys that already had a TTL form an operation of their own, which only
-// --expiring lists.
+// isRemainder reports whether other is a part of the same mistake that the undo of op leaves in place: both have the
+// same author, they overlap in time, and other has keys that the undo does not cover. That happens because writes to
+// keys that already had a TTL form an operation of their own, which only --expiring lists.
+//
+// The field Keys of an operation is empty if it has too many keys to list. Its Prefix then stands for them.
 func isRemainder(other, op client.Operation) bool {
 	simultaneous := other.RestoreTo.Before(op.End) && op.RestoreTo.Before(other.End)
 	if other.ID == op.ID || other.Author != op.Author || !simultaneous {
@@ -85,7 +92,8 @@ func (f *undoFlags) choose(ctx context.Context, a *app.App, c *client.Client,
 		return nil, err
 	}
 
-	// The first round may stop at a recent mistake, unless --since asks for more. Later ones are requested by the user.
+	// Each round searches further back, prints the list and asks. hurry lets the first round stop at a recent mistake,
+	// unless --since asks for more. A further round begins when the user answers "m".
 	for hurry := o.Since.IsZero(); ; hurry = false {
 		start := time.Now()
 		err := searchUntil(a, search, func() bool {
@@ -149,19 +157,26 @@ func searchUntil(a *app.App, search *client.MistakeSearch, enough func() bool) e
 	}
 }
 
-// minSearch is how long a search goes on in any case, since older mistakes of other authors may still get on the list.
+// minSearch is how long a search goes on even if it has found enough, since older mistakes of other authors may still
+// get on the list.
 const minSearch = 2 * time.Second
 
-// hasEnough reports whether a search may stop: the list is full, or hurry is set and there is a recent mistake. It must
-// also have reached the start of each likely mistake, or an undo would revert only a part.
+// hasEnough reports whether a search that has taken the time spent may stop. There are two reasons to stop:
+//
+//   - the list is full of likely mistakes (list.More), and minSearch has passed;
+//   - hurry is set, and the list has a recent mistake; see [hasFreshMistake].
+//
+// In both cases the search must also have reached the start of each likely mistake, or an undo would revert only a part
+// of it.
 func hasEnough(list client.RecentChanges, hurry bool, now time.Time, spent time.Duration) bool {
 	full := list.More && spent > minSearch
 	found := hurry && hasFreshMistake(list, now, spent)
 	return (full || found) && !slices.ContainsFunc(list.Mistakes, isCutOff)
 }
 
-// hasFreshMistake reports whether a search may stop early, because it has probably found what the user is looking for:
-// a likely mistake of the last minutes. It first tries to read all of those minutes, for at most maxSpent.
+// hasFreshMistake reports whether a search has probably found what the user is looking for: a likely mistake of the
+// last 15 minutes. Those minutes may have further mistakes. So it returns false until the search has read all of them
+// (list.Since is how far back it has come), or has taken longer than maxSpent.
 func hasFreshMistake(list client.RecentChanges, now time.Time, spent time.Duration) bool {
 	const (
 		fresh    = 15 * time.Minute

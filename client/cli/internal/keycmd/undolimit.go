@@ -16,9 +16,15 @@ import (
 	"dht/nodes/store/disk"
 )
 
-// History, the replaced values that an undo needs, has a size limit. A large change may not fit at all. Near the
-// limit, older history is also thinned: it loses the busy keys, which are written most, and keeps the quiet ones. This
-// file warns before a command whose undo would suffer from that. See docs/design/history.md.
+// History, the replaced values that an undo needs, has a size limit on each node. This file warns before a command
+// whose undo would suffer from that limit. It looks for three problems, in this order:
+//
+//   - The change is so large that it may not fit into history at all.
+//   - History is nearly full, so its older part is thinned: it loses the busy keys, which are written most, and keeps
+//     the other, quiet ones. The values of this change may be among those that are lost.
+//   - Some node's history reaches back less far than its setting says.
+//
+// See docs/design/history.md.
 
 // replaced is a current value that a command is about to overwrite or delete.
 type replaced struct {
@@ -70,8 +76,9 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 	return promise
 }
 
-// mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned: they
-// belong to the busy keys, or would take much of the space that remains for the quiet ones.
+// mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned. That is
+// so if one of them belongs to a busy key. It is also so if together they need more than half of the space that a
+// thinned part has for quiet keys, on a node that has thinned its history before (QuietSince is not 0).
 func mayBeCut(thin *monitor.ThinHistory, nodes []client.NodeStatus, values []replaced) bool {
 	var needed int64
 	for _, v := range values {
@@ -99,9 +106,11 @@ func historyOverflow(m *placement.Map, nodes []client.NodeStatus, values []repla
 	}
 
 	for _, n := range nodes {
-		// At most all of the node's keys can move into history, each with a tombstone.
+		// Estimate what the change adds to this node's history. It cannot be more than all of the node's keys, each
+		// with a tombstone.
 		needed := min(mergeFactor*removed[n.Name], disk.Needed(2*n.Info.Keys, n.Info.Bytes))
 		limit := monitor.LimitOf(&n.Info)
+		// Since is 0 on a node without history. WholeBytes is the part of the limit that is never thinned.
 		if n.Up && n.Info.History.Since != 0 && needed > history.WholeBytes(limit.Bytes) {
 			return fmt.Sprintf("this may be impossible to undo: it needs up to %s of history on %s, which is limited "+
 				"to %v, of which one change may use five eighths. "+
