@@ -134,7 +134,8 @@ func (d *courier) run(ctx context.Context) (err error) {
 	return failed
 }
 
-// deliverToExpired renews the certificates of listening nodes that no client can connect to, and returns their names.
+// deliverToExpired renews the expired certificates of listening nodes, and returns their names. It tries every address
+// of every node at once, and skips a node whose certificate has not expired.
 func (d *courier) deliverToExpired(ctx context.Context) (names []string, err error) {
 	// A node is listed once for each host at which it may be.
 	nodes := remembered.Known(d.config).Candidates(d.config).Nodes
@@ -192,7 +193,9 @@ func (d *courier) sign(node string, request []byte) ([]byte, error) {
 	return d.authority.Renew(r, hosts, d.files.Clock())
 }
 
-// deposit leaves a certificate with the other nodes for one that has joined by token and cannot be reached.
+// deposit leaves a new certificate in the cluster's settings for a node that cannot be reached. Without a renewal
+// request, the node's public key must be known here. It is for a node that has joined by token, because dht invite has
+// kept its certificate.
 func (d *courier) deposit(ctx context.Context, c *client.Client, node string) error {
 	first := setup.InvitedCertificate(d.config, node)
 	if first == nil {

@@ -111,12 +111,15 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 		return r, err
 	}
 
+	// A joining node needs the earlier maps under which keys may still be stored. Take them from a node that has the
+	// current map. Its Earlier is nil if it does not know them, and empty if there are none.
 	for _, n := range nodes {
 		if n.Info.Map == r.m.ID() && n.Info.Earlier != nil {
 			r.maps = append([]events.Cluster{r.m.Cluster()}, n.Info.Earlier...)
 		}
 	}
 
+	// Under fills in the map's nodes and rules, and the addresses that the nodes report.
 	r.file = configs.Config{Name: r.m.Name(), Prefix: prefix}.Under(r.m.Cluster(), app.NodeAddresses(nodes))
 	// Use the longest retention of history that any node reports.
 	for _, n := range nodes {

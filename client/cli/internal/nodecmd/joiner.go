@@ -88,6 +88,8 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 		return err
 	}
 
+	// A node that has joined before has saved a cluster file in its data directory. FindKept returns its path, or "".
+	// With an empty dir, it searches the default data directories of all clusters.
 	dir := data
 	if dir == "" && err == nil {
 		dir = r.file.DataFolder(configs.Node{Name: name})
@@ -124,6 +126,7 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 
 	r.file.File = filepath.Join(dir, configs.Kept)
 	opts.Config = r.file
+	// A member has its maps in its data directory. A new node gets them from the cluster.
 	if r.m.Index(name) < 0 {
 		opts.Maps = r.maps
 	}
@@ -135,6 +138,9 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 // givenUp reports that the cluster has removed the node while it was down, and has declared its data lost. The caller
 // must then move the directory away, so that none of its records return.
 func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
+	// hasPlace means that the current map has a node of this name. r.m.Lost(name) is the epoch of the map that last
+	// declared such a node and its data lost, or 0. report.Owner says which cluster, node and map the directory belongs
+	// to.
 	hasPlace := r.m.Index(name) >= 0
 	report, err := store.Check(dir, store.Options{})
 	switch {
@@ -152,6 +158,7 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 		// The directory is this node's, and is older than the map that declared it lost.
 		givenUp = true
 	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
+		// The directory has records, but the node is no longer a member, or was declared lost after it last used them.
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, dir, name)
 	}
@@ -305,6 +312,7 @@ func requestMembership(ctx context.Context, c *client.Client, cluster string, n 
 func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, opts host.Options) error {
 	file := *opts.Config
 	self := opts.Node
+	// On a first join, the file was built from the other nodes' reports, and lacks this node's addresses.
 	if !j.rejoining {
 		file.Nodes = append([]configs.Node{self}, file.Nodes...)
 	}
