@@ -72,6 +72,7 @@ func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bo
 
 	err = app.ChangeSettings(ctx, c, func(s *settings.Store) error {
 		list := heal.Removals(s)
+		// A record is written before the map changes. Done reports whether the removal then took place.
 		i := slices.IndexFunc(list, func(r events.Removal) bool { return r.Node == node && r.Done(m.Cluster()) })
 		if i < 0 {
 			return fmt.Errorf("%w: the cluster has not removed a node %q by itself", events.ErrRefused, node)
@@ -84,9 +85,11 @@ func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bo
 	return r, err
 }
 
-// overruleHealing closes the record of a node that healing was about to remove when the operator did so. Healing writes
-// its record before the map changes, so the operator's map would pass for healing's own, and the node would rejoin by
-// itself.
+// overruleHealing keeps a node that the operator has just removed, with the map after, from rejoining by itself.
+//
+// Healing may have been about to remove the same node. It writes its record, with the epoch of the next map, before it
+// changes the map. If the operator's map takes that epoch first, the record looks as if healing had made the removal,
+// which would let the node rejoin. So overruleHealing closes such a record.
 func overruleHealing(ctx context.Context, c *client.Client, nodes []client.NodeStatus, after *placement.Map) error {
 	for _, n := range nodes {
 		for _, r := range n.Info.Healing.Removals {

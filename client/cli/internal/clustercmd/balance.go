@@ -104,8 +104,11 @@ const minGain = 1.1
 // proposeWeights returns m with the weights under which the most data fits before a node is full. If the current
 // weights should stay, it returns nil and the reason.
 //
-// Only nodes with the rule "otherwise" have a weight. They share the keys that no other rule claims. The search gives
-// the largest disk the weight scale, and the others less according to their capacity.
+// Only nodes with the rule "otherwise" have a weight. They share the keys that no other rule claims. The goal is to
+// minimize the load of the fullest node, which is its share of the keys divided by its capacity.
+//
+// Each candidate gives a node the weight scale × (its capacity / the largest capacity)^power, rounded, and at least 1.
+// For example, with scale 4 and power 1, disks of 1 TB and 500 GB get the weights 4 and 2.
 func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placement.Map, why string, err error) {
 	if why := idleWeights(m); why != "" {
 		return nil, why, nil
@@ -116,6 +119,8 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 	}
 
 	largest := slices.Max(slices.Collect(maps.Values(capacity)))
+	// limit is the load that a candidate must beat. The first must improve on the current weights by minGain, and each
+	// later one on the best so far by 3%.
 	limit := fullest(m, capacity) / minGain
 
 	// Small weights come first, because each unit of weight costs a hash per key. With several copies a share grows
@@ -131,6 +136,7 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 			}
 		}
 	}
+	// best is nil if no candidate was good enough. The reason applies only then.
 	return best, "the weights match the disk space", nil
 }
 
@@ -149,6 +155,7 @@ func idleWeights(m *placement.Map) string {
 	sameShare := func(a, b placement.NodeShare) bool { return a.Share.Cmp(b.Share) == 0 }
 	switch {
 	case int(m.Copies()) >= len(m.Voters()):
+		// Voters are all nodes but the confined ones, such as phones, which store only what their rules claim.
 		return "weights have no effect, because every node stores every key"
 	case slices.EqualFunc(even.Shares().Nodes, uneven.Shares().Nodes, sameShare):
 		return `weights have no effect, because no two "otherwise" nodes compete for a copy`

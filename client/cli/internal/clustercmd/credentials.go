@@ -25,6 +25,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	isNewKey := func(id string) bool { return id == key }
 	old := app.Revocation{Node: i.token.Name, Keys: slices.DeleteFunc(slices.Clone(g.OldKeys), isNewKey)}
 	revokes := len(old.Keys) > 0 && !i.revoked
+	// wasRevoked means that dht revoke has already denied the old machine's key.
 	wasRevoked := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
 		return slices.Contains(n.Info.Revoked, i.token.Name)
 	})
@@ -42,11 +43,13 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			return nil
 		}
 
-		// Pass the retention of history on as a setting, unless the settings have one. See prepareGrant.
+		// The new node's cluster file omits the retention of history, because v0.3.0 refuses that setting in a file. So
+		// store it in the cluster's settings, unless they have one: Duration returns the default, -1, if they do not.
 		if i.history > 0 && s.Duration(settings.History, -1) < 0 {
 			_ = s.SetDuration(settings.History, i.history) // a number always encodes
 		}
 
+		// Record the new machine's key under its name, so that it can be revoked later.
 		s.AddKey(i.token.Name, key, false)
 		g.Users = s.Users()
 		return nil

@@ -19,9 +19,13 @@ import (
 // A leaf is a node that only dials out, such as a phone. It is often away, so it should also be confined: with the rule
 // "nothing", or a rule that ends in "only", it stores no keys beyond those that its rule claims, and has no vote on the
 // cluster map. Releases up to v0.3.0 cannot parse such rules, which is the reason for most checks here.
+//
+// Such a rule only asks for confinement (Rule.Confines). The map grants it (Map.Confined) unless the other nodes are
+// too few for the number of copies. The rule "otherwise" is the opposite: it takes a share of all keys.
 
-// leafRule returns the rule under which a leaf stores only what the given rule claims. If given is empty, that is
-// "nothing".
+// leafRule returns the rule under which a leaf stores only what the given rule claims. For example, `prefix "phone/"`
+// becomes `prefix "phone/" only`. If given is empty, the result is "nothing". A rule that cannot take "only" is
+// returned unchanged.
 func leafRule(given string) string {
 	if rule, err := placement.ParseRule(given + " only"); err == nil {
 		return rule.String()
@@ -82,7 +86,13 @@ const (
 )
 
 // chooseRule sets the rule of the new node, once it is known whether that is a leaf. from describes the address that
-// could not be dialed. The caller holds mu.
+// could not be dialed. The caller holds mu. The first case that applies decides:
+//
+//   - A member that is invited again (i.returning) keeps its rule.
+//   - With --leaf, or if the machine can be dialed, the node gets the rule that the flags ask for.
+//   - If the user can consent, at a terminal or with --yes, and all releases support it, the node gets the rule of a
+//     leaf.
+//   - Otherwise it gets the rule that the flags ask for, although it is a leaf.
 func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
 	// The new machine's release must support the rule too.
 	nodes = append(slices.Clip(nodes),
@@ -91,6 +101,7 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 	if !i.returning { // a member keeps its rule until confineReturned
 		i.node.Rule = i.o.nodeRule()
 	}
+	// Stop here after an error, if the machine can be dialed, or if the user has asked for a leaf.
 	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !i.node.Leaf || i.o.leaf {
 		return err
 	}
@@ -147,9 +158,12 @@ func (i *inviter) askAboutLeaf(ctx context.Context) {
 func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus, m *placement.Map) error {
 	at := m.Index(i.node.Name)
 	rule := m.NodeRule(at)
-	// A change of the map does not complete while a node that stores keys is down.
+	// A change of the map does not complete while a node that stores keys is down, or is still copying its keys into an
+	// empty data directory (Filling).
 	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
 	choseOtherwise := rule.IsOtherwise() && i.o.ruleGiven
+	// Keep the rule without --leaf, if it is a leaf's rule already, if the user has chosen "otherwise" with --rule, or
+	// if the change could not complete.
 	if !i.o.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
@@ -177,6 +191,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 // checkConfinedNodesUp refuses a change after which a confined node that is down would have to take copies.
 func checkConfinedNodesUp(nodes []client.NodeStatus, before, after *placement.Map) error {
 	for _, name := range after.Voters() {
+		// The node has been confined, and its rule still asks for that. Yet it votes in after, so after no longer
+		// confines it.
 		if before.Confined(name) && after.NodeRule(after.Index(name)).Confines() && !statusOf(nodes, name).Up {
 			return fmt.Errorf("%w: copies = %s would need %s, which is down: start it, or add a machine first; "+
 				"nothing was changed", events.ErrRefused, after.Copies(), name)
@@ -199,8 +215,10 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 	case m.StoresNothing(name):
 		i.a.Notef("%s stores no keys, so it can go offline at any time.", name)
 	case m.SharesNothing(name):
+		// With one copy of each key, the leaf owns no key together with another node.
 		i.a.Notef("%s stores only the keys that its rule claims. All other keys stay available while it is away.", name)
 	case m.Confined(name):
+		// With several copies, the leaf holds one copy of the keys that it claims.
 		i.a.Notef("%s stores only the keys that its rule claims. "+
 			"It must be online to refill a node that lost its disk.", name)
 	case m.NodeRule(at).Confines():
@@ -211,7 +229,8 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 			"once no node or client runs v0.3.0 or older, stop it and run: dht invite %[2]s --leaf", warning, name)
 	}
 
-	// Leaves that vote can be needed for a majority.
+	// Leaves that vote can be needed for a majority. They are if the other voting nodes, those that listen, are at most
+	// half of all voters.
 	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
 		return n.Leaf || n.Name == name || m.Confined(n.Name)
 	})

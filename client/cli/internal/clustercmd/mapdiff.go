@@ -16,6 +16,10 @@ import (
 // This file shows the difference between two cluster maps, as tables or as JSON. A share is a fraction of all keys, and
 // a move is the transfer of a share from one node to another; see [placement.Change]. The parameter now is what the
 // nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out.
+//
+// A move without From adds a copy of its keys, and one without To removes a copy. Most moves concern keys that are
+// placed by their hash. A move with a Prefix concerns only the keys of a prefix rule, and a Tagged one only keys with a
+// hash tag such as {u1}, when hash_tags is turned on or off. The rules do not show how many such keys there are.
 
 type changeJSON struct {
 	Before   mapJSON          `json:"before"`
@@ -163,6 +167,8 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	case len(c.Moves) == 0:
 		notes = append(notes, "No keys need to move.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
+		// A total is a fraction of all copies, so it needs a number of copies that is fixed, unlike "every-match", and
+		// that stays the same.
 		notes = totalNote(c, copies, now)
 	}
 
@@ -176,6 +182,8 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 		notes = append(notes, "A size is shown as ? if the nodes that may store those keys are down.")
 	}
 
+	// Stranded nodes leave the cluster, and may hold the only copies of some keys. ofNode is nil for a node that is
+	// down.
 	for _, n := range c.Stranded {
 		if now != nil && now.ofNode(n.Name) == nil {
 			notes = append(notes, fmt.Sprintf("%s is down, so keys that are stored only there will be lost.", n.Name))
@@ -191,7 +199,9 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	return notes
 }
 
-// totalNote sums up the moves. Without key counts it covers only the keys that no prefix rule claims.
+// totalNote sums up the moves. If some of them concern a prefix or hash tags, and the sizes are known, it gives only
+// the total size. Otherwise it gives the share that moves of the keys that are placed by their hash, with the size if
+// that is known.
 func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
 	sizes := now.moveSizes(c)
 	size := total(sizes)

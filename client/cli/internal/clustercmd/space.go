@@ -41,7 +41,10 @@ func (u *usage) shortages(c placement.Change) (list []shortage) {
 	for _, n := range c.Nodes {
 		if gets := arriving[n.Name]; gets.Keys > 0 {
 			d := u.disks[n.Name]
+			// The node must have the space for the arriving keys, and a reserve for new writes and for merging its
+			// journal.
 			needs := disk.Needed(gets.Keys, gets.Bytes) + disk.SpareSpace
+			// A size of 0 means that the node's disk is unknown.
 			if d.Size > 0 && d.Free < needs {
 				list = append(list, shortage{n.Name, needs, d.Free})
 			}
@@ -68,6 +71,7 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 		fmt.Fprintf(a.Err, "%s: %s.\n", a.Err.Warn("The keys will not fit on "+s.Node), s.sizes())
 	}
 
+	// With offered, the user has only accepted an offer of dht invite, without seeing what the change needs.
 	confirmed := o.yes && !o.offered
 	if len(list) == 0 || confirmed || o.dryRun {
 		return nil

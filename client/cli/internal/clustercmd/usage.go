@@ -18,9 +18,10 @@ import (
 // usage describes what the nodes store, in order to estimate how much a change of the map moves. A nil *usage means
 // that they were not queried.
 //
-// Most keys are placed by their hash, so a move takes a known share of them, and its size follows from the nodes'
-// totals. Other keys are "pinned": a prefix rule or a hash tag decides where they go. Their number depends on the data,
-// so they are listed and counted.
+// A move is the transfer of some keys from one node to another. Most keys are placed by their hash, so a move takes a
+// known share of them, and its size follows from the nodes' totals. Other keys are "pinned": a prefix rule decides
+// where they go, or a hash tag does while the change turns hash tags on or off. Their number depends on the data, so
+// they are listed and counted. A move of pinned keys has a Prefix, or is Tagged.
 type usage struct {
 	nodes      map[string]*amount        // by name; omits nodes that are down
 	pinned     map[string]amount         // the part that is placed by a prefix rule or hash tag
@@ -47,7 +48,8 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 		}
 	}
 
-	// A key has no reachable copy only if as many nodes are down as there are copies.
+	// A key has no reachable copy only if as many nodes are down as there are copies. With copies = "every-match",
+	// which is a negative number, one node is enough.
 	isDown := func(name string) bool { return u.nodes[name] == nil }
 	down := slices.DeleteFunc(before.Names(nil),
 		func(name string) bool { return !isDown(name) || before.StoresNothing(name) })
@@ -78,7 +80,8 @@ func measureUsage(ctx context.Context, c *client.Client, nodes []client.NodeStat
 	return u
 }
 
-// count adds one listed key. Only the copy on the first running owner counts toward the moves.
+// count adds one listed copy of a key to u, if the key is pinned. Every copy counts toward its node's pinned amount.
+// Only the copy on the key's first running owner counts toward the moves, so that each key counts there once.
 func (u *usage) count(key client.Key, before *placement.Map, change *placement.Change) {
 	hasPrefix := func(p string) bool { return strings.HasPrefix(string(key.Key), p) }
 	if !slices.ContainsFunc(change.Prefixes, hasPrefix) && placement.Tag(key.Key) == nil {
@@ -110,8 +113,10 @@ func (u *usage) moveSizes(c placement.Change) (list []*amount) {
 			continue
 		}
 
-		// Scale the unpinned keys of the source by the part of its share that moves.
+		// Scale the unpinned keys of the source by the part of its share that moves. For example, if a node has 1/2 of
+		// all keys, and 1/6 of all keys move from it, then a third of what it holds moves.
 		held, share := u.hashedUsage(c, m.From)
+		// The nodes that were measured have no share of the keys, so there is nothing to scale.
 		if share == 0 {
 			return nil
 		}
@@ -126,6 +131,7 @@ func (u *usage) countedMove(m placement.Move) *amount {
 	if u.incomplete && u.nodes[m.From] == nil {
 		return nil
 	}
+	// The keys of u.moves have no Share.
 	counted := u.moves[placement.Move{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To}]
 	return &counted
 }
@@ -138,14 +144,16 @@ func (u *usage) ofNode(node string) *amount {
 	return u.nodes[node]
 }
 
-// hashedUsage returns the amount of unpinned keys on a node, and the node's share of such keys. If the node is down or
-// the move creates a new copy, it returns the sums over all running nodes.
+// hashedUsage returns the amount of unpinned keys on a node, and the node's share of such keys before the change. If
+// the node is down, or is "" because the move adds a copy, it returns the sums over all running nodes instead. The
+// ratio of the two results is what matters: it estimates the size of all unpinned keys.
 func (u *usage) hashedUsage(c placement.Change, node string) (sum amount, share float64) {
 	for _, n := range c.Nodes {
 		held := u.nodes[n.Name]
 		if held == nil || n.Before == nil {
 			continue
 		}
+		// Subtract the pinned keys.
 		others := held.plus(u.pinned[n.Name].times(-1))
 		if n.Name == node {
 			return others, app.Float(n.Before.Share)
