@@ -70,8 +70,9 @@ func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
 	return c, o, err == nil
 }
 
-// failedHandshake reports whether other TLS settings may avoid err. After a failed dial, or with a frozen server, they
-// would only double the wait.
+// failedHandshake reports whether err may come from a failed TLS handshake, so that an attempt with other TLS settings
+// could succeed. It is false after a failed dial, and after a timeout, as with a frozen server: a second attempt would
+// only double the wait.
 func failedHandshake(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return false
@@ -88,6 +89,7 @@ func (g *Flags) connect(ctx context.Context, c *configs.Config, o client.Options
 		return client.ConnectTCP(ctx, g.TCP, o)
 	}
 
+	// The nodes may have moved since the cluster file was written. Save the addresses that they report; see members.go.
 	if g.followsMembers(c) {
 		o.OnInfo = func(infos []events.Info) { rememberAddresses(c, infos) }
 	}

@@ -9,14 +9,17 @@ import (
 )
 
 // By default Go collects garbage whenever the heap has doubled. That is too often for a small, busy heap, and wastes
-// memory with a large index. This file sets the GC percentage anew after each collection; see [gcPercent].
+// memory with a large index. This file sets the GC percentage anew after each collection; see [gcPercent]. That
+// percentage is how much garbage may accumulate before the next collection, relative to the live heap. More garbage
+// means fewer collections, so it trades memory for CPU time.
 
 const (
 	// minGarbage is how many bytes of garbage may always accumulate between collections. Compared with Go's default for
 	// small heaps, a put with three copies costs an eighth less and a load takes a seventh less time.
 	minGarbage = 16 << 20
-	// The heap may grow to maxBusyHeap to keep collections minGCInterval apart. Large values use up minGarbage in a few
-	// milliseconds, and their gets spent a fifth of their CPU time in the collector.
+	// A process that allocates quickly is "busy". Its heap may grow to maxBusyHeap in order to keep collections
+	// minGCInterval apart. Without that, large values would use up minGarbage in a few milliseconds, and gets of such
+	// values would spend a fifth of their CPU time in the collector.
 	maxBusyHeap   = 64 << 20
 	minGCInterval = 100 * time.Millisecond
 	// minHeap is the heap size to which Go applies the GC percentage when the live heap is smaller.
@@ -29,7 +32,8 @@ var maxBusyGarbage atomic.Uint64
 // TuneGC adapts the garbage collector to the heap from now on.
 func TuneGC() { tuneGC(gcCycle{}) }
 
-// LimitGarbage keeps a busy process from trading more than so many bytes for speed. 0 means no limit.
+// LimitGarbage limits the additional garbage that a busy process may keep in order to collect less often. It does not
+// lower the other allowances of [gcPercent]. 0 means no limit.
 func LimitGarbage(bytes int64) { maxBusyGarbage.Store(uint64(bytes)) }
 
 // gcCycle records the time of a collection and the total bytes allocated until then.
@@ -46,7 +50,8 @@ func tuneGC(last gcCycle) {
 	live := heap[0].Value.Uint64()
 	scanned := heap[1].Value.Uint64()
 	now := heap[2].Value.Uint64() // live objects, and all that were allocated since
-	// What was allocated since the collection is not known to be live, so it does not count as scanned.
+	// The metric for scanned also includes objects that were allocated since the collection, which may be garbage.
+	// added is their size, and is subtracted below. Both uses of max keep an unsigned difference from going below zero.
 	added := max(now, live) - live
 
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}
@@ -61,8 +66,9 @@ func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 	return uint64(float64(c.allocated-last.allocated) * float64(minGCInterval) / float64(took))
 }
 
-// gcPercent returns the GC percentage for a heap of live bytes, of which scanned contain pointers, when soon bytes are
-// about to be allocated. The garbage that it allows is the largest of:
+// gcPercent returns the GC percentage for a heap of live bytes. scanned is the part of them that contains pointers, and
+// soon is how many bytes the process is expected to allocate in the next minGCInterval. The garbage that the percentage
+// allows is the largest of:
 //
 //   - minGarbage;
 //   - scanned, because the cost of a collection is proportional to what it scans;

@@ -20,6 +20,7 @@ import (
 // Dialable returns c with every address that a command should try. This machine's nodes come first, at a loopback
 // address, which works without a network.
 func Dialable(c *configs.Config) *configs.Config {
+	// all has the current members as far as this machine knows them, each once for every host at which it may be.
 	all := remembered.Known(c).Candidates(c)
 
 	// A node counts as this machine's if its data is here, or if it is the only one whose private key is here.
@@ -27,6 +28,7 @@ func Dialable(c *configs.Config) *configs.Config {
 	for _, n := range c.Nodes {
 		local := OverLoopback(n)
 		sameAddresses := local.TCP == n.Reached().TCP && local.Bus == n.Reached().Bus
+		// Skip a node that is no longer a member, and one whose loopback addresses would add nothing.
 		if _, err := all.Node(n.Name); err != nil || sameAddresses {
 			continue
 		}
@@ -49,7 +51,8 @@ func OverLoopback(n configs.Node) configs.Node {
 	return local
 }
 
-// followsMembers reports whether commands dial the members of c at the addresses that this machine has learned.
+// followsMembers reports whether commands dial the members of c at the addresses that this machine has learned. They do
+// if the cluster has TLS and users, runs its own NATS servers, and the user has named no server.
 func (g *Flags) followsMembers(c *configs.Config) bool {
 	return c.Secured() && len(c.NATS) == 0 && !g.serversGiven()
 }
@@ -108,6 +111,7 @@ func (g *Flags) RememberRevocations(status []client.NodeStatus) {
 		return
 	}
 	members := doctor.Members(c, status)
+	// Superseded.Keys are the revoked keys.
 	if len(members.Superseded.Keys) > len(remembered.Known(c).Superseded.Keys) {
 		_ = members.Save(c) // the command works without it, and the next one tries again
 	}
