@@ -47,9 +47,11 @@ func describeOrphan(gone *app.GoneError, node string) (service, error) {
 		app.ErrUsage, gone.File, found[0].node)
 }
 
-// named returns s with the cluster and node of the installed service name, if that runs the cluster file of s. A name
-// has the form dht-CLUSTER-NODE, and both parts may contain hyphens. So it tries each split, and looks for the node in
-// the service's command line.
+// named tests whether the installed service of the given name runs the cluster file of s. If so, it returns s with that
+// service's cluster and node.
+//
+// A name has the form dht-CLUSTER-NODE, and both parts may contain hyphens: dht-my-home-pi is either node home-pi of
+// my, or node pi of my-home. So it tries each split, and looks for the node in the service's command line.
 func (s service) named(name string) (_ service, ok bool) {
 	words := strings.Split(name, "-")
 	for i := 2; i < len(words) && words[0] == "dht"; i++ {
@@ -58,6 +60,7 @@ func (s service) named(name string) (_ service, ok bool) {
 
 		p, _ := planFor(s) // the caller has planned for the same system
 		text, _ := os.ReadFile(p.definition)
+		// Split at white space, and at the angle brackets of launchd's XML.
 		args := strings.FieldsFunc(string(text), func(r rune) bool { return strings.ContainsRune(" \n<>", r) })
 		if slices.Contains(args, s.node) && mentions(string(text), s.config) {
 			return s, true
