@@ -35,6 +35,9 @@ const (
 // and a line is an encoded [monitor.Line]. The broadcaster runs from the first join until broadcasterLinger after the
 // last leave.
 //
+// It sends two things: the cluster's status, from the goroutine poll, and a line for each request or event on the bus,
+// from the goroutine tail. Lines are numbered, and the recent ones are kept in replay for viewers that reconnect.
+//
 // The broadcaster never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
 // accounted for in waiting until it is written or its viewer leaves.
 type broadcaster struct {
@@ -71,6 +74,7 @@ func (h *broadcaster) join(user *access.User) (*viewer, error) {
 	}
 
 	v := newViewer(user)
+	// The viewer's queue gets the lines after this number. Earlier ones can only be replayed, and wait in v.missed.
 	v.from = h.replay.last
 	if h.last != nil {
 		v.setStatus(frame("status", h.last.forUser(user)))
@@ -212,6 +216,7 @@ func (h *broadcaster) setStatus(s *Status) {
 	h.last = s
 	text := frame("status", s)
 	for v := range h.viewers {
+		// forUser returns s itself if the user may see everything. Such viewers share one encoding.
 		if visible := s.forUser(v.user); visible != s {
 			v.setStatus(frame("status", visible))
 		} else {
@@ -226,7 +231,8 @@ func (h *broadcaster) show(l monitor.Line) {
 		h.setStatus(h.last.without(l.Node)) // the next poll would first wait for that node
 	}
 
-	// Only requests are subject to MaxRate. One above it still takes a number, so that a replay counts it as lost.
+	// Only requests, the lines with an Op, are subject to MaxRate. For a request above that rate, text stays nil. It
+	// still takes a number, so that a replay counts it as lost.
 	var text []byte
 	h.replay.last++
 	if l.Op == "" || !h.overRate(time.Now()) {
@@ -243,6 +249,8 @@ func (h *broadcaster) show(l monitor.Line) {
 		// Skip the keys that the user may not read, without counting them as lost.
 		case len(l.Key) > 0 && !v.user.Owns(l.Key):
 		case text == nil || v.full() || !h.acquire(text):
+			// The line is above the rate, the viewer's queue is full, or all queues together are. A line that itself
+			// reports a loss stands for l.Lost lines.
 			v.lost.Add(max(1, l.Lost))
 		default:
 			// This cannot block: the queue has room, and every sender holds mu.

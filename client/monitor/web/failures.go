@@ -25,6 +25,7 @@ func (w *jsonErrors) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w *jsonErrors) WriteHeader(status int) {
 	h := w.Header()
+	// A bad request below /nats/ is the NATS server's own error.
 	own := status == http.StatusBadRequest && strings.HasPrefix(w.request.URL.Path, "/nats/")
 	if status < http.StatusBadRequest || own || strings.HasPrefix(h.Get("Content-Type"), "application/json") {
 		w.ResponseWriter.WriteHeader(status)

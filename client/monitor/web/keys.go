@@ -23,6 +23,7 @@ var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 func keyOf(escaped string, query url.Values) ([]byte, error) {
 	key, err := url.PathUnescape(escaped)
 	switch {
+	// The path is malformed, or else it has the key.
 	case err != nil || !query.Has("key64"):
 	case escaped != "":
 		err = errors.New("give it in the path or in key64, not both")
@@ -228,6 +229,7 @@ func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 
 	switch {
 	case result.Status == events.StatusUnchanged:
+		// The precondition does not hold, so nothing was written. Before is the key's current version.
 		preconditionFailed(w, result.Before, err)
 	case err != nil:
 		fail(w, err)

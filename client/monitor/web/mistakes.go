@@ -33,8 +33,8 @@ func encodeOperation(op client.Operation) Operation {
 		Superseded: op.Superseded,
 	}
 
-	// The undo of a dht command finds that command's keys under the prefix. So its list of keys is left out if it is
-	// incomplete or long.
+	// An undo needs no list of keys if the author is a dht command: it finds that command's keys in history, by their
+	// prefix and author. So the list is left out if it is incomplete or long.
 	const maxKeys = 1000
 	if op.Author.Command() != "" && op.Count > min(len(op.Keys), maxKeys) {
 		out.Keys = nil
@@ -52,7 +52,8 @@ func (op Operation) decode() (client.Operation, error) {
 		return client.Operation{},
 			fmt.Errorf("%w: mistake must be one of the mistakes of GET /v1/changes", events.ErrBadRequest)
 	}
-	// With an incomplete list of keys, the undo would revert only a part.
+	// An empty list of keys means that the prefix selects them. A list with fewer than Count keys is incomplete, and
+	// the undo would revert only a part.
 	if 0 < len(op.Keys) && len(op.Keys) < op.Count {
 		return client.Operation{}, fmt.Errorf("%w: this mistake has too many keys for the node's memory, and others "+
 			"have written under its prefix; use dht undo", events.ErrTooLarge)

@@ -51,8 +51,12 @@ func (s *Server) admit(r *http.Request) error {
 	return nil
 }
 
-// viaProxy reports whether r comes from this server's own web UI under one of s.Hosts. A reverse proxy may replace the
-// Host header or drop its port, so that it differs from the Origin. Sec-Fetch-Site takes precedence if it is sent.
+// viaProxy reports whether r comes from this server's own web UI, which the browser has loaded through a reverse proxy
+// under one of s.Hosts. Such a request can look cross-origin, because the proxy may replace the Host header or drop its
+// port, so that it differs from the Origin header.
+//
+// viaProxy returns false if the browser has sent Sec-Fetch-Site. That header is not affected by a proxy, so the usual
+// checks decide by it.
 func (s *Server) viaProxy(r *http.Request) bool {
 	origin, err := url.Parse(r.Header.Get("Origin"))
 	if err != nil || r.Header.Get("Sec-Fetch-Site") != "" || !s.isListed(origin.Hostname()) {

@@ -77,6 +77,7 @@ func nextTag(text string) (t tag, rest string, ok bool) {
 		return t, "", false
 	}
 	t.text, rest, ok = strings.Cut(text, `"`)
+	// The closing quote is missing, or the tag contains a space or a control character.
 	if !ok ||
 		strings.ContainsFunc(t.text, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return t, "", false

@@ -11,6 +11,9 @@ import (
 
 // replayBuffer holds the most recent events of the [broadcaster], so that a [viewer] that reconnects can resume after
 // the last one it received. An event's ID is "RUN-NUMBER", which browsers send back as Last-Event-ID.
+//
+// Each line of traffic on the bus takes the next number. A line that was dropped by the rate limit is not kept, so the
+// numbers of the events can have gaps, which count as lost.
 type replayBuffer struct {
 	run    string // identifies an uninterrupted run of the broadcaster; numbers are valid only within it
 	last   uint64 // number of the newest line, shown or not
@@ -71,7 +74,8 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	// The lines after v.from are in the viewer's queue already.
+	// v.from is the number of the last line before the viewer joined. The lines after it are in the viewer's queue
+	// already.
 	var events []event
 	var lost int64
 	if id != "" {
@@ -80,6 +84,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 
 	var missed [][]byte
 	for _, e := range events {
+		// acquire counts an event against the memory limit for all viewers' queues, and fails at that limit.
 		switch {
 		// Skip the keys that the user may not read.
 		case len(e.key) > 0 && !v.user.Owns(e.key):
@@ -92,6 +97,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 
 	// The report of a loss precedes the replayed events.
 	if lost > 0 {
+		// Owns(nil) is false for a user who is limited to some keys.
 		if !v.user.Owns(nil) {
 			lost = 1 // do not reveal the activity of other users
 		}
@@ -99,6 +105,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 			Detail: "events sent while the stream was disconnected are no longer available"}))
 	}
 	v.missed = append(v.missed, missed...)
+	// An event with only an ID tells the browser where to resume, even if no further event arrives.
 	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.replay.run, v.from))
 }
 

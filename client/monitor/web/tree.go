@@ -43,7 +43,9 @@ func (t tree) subtreeOf(key []byte) []byte {
 	return subtree
 }
 
-// skip returns the greatest possible key in the subtree of key, or key itself if it is in no subtree.
+// skip returns the position after which a listing continues once it has listed key. For a key in a subtree, that is the
+// greatest possible key of the subtree: its prefix, padded with 0xff bytes to the maximum length. For any other key, it
+// is the key itself.
 func (t tree) skip(key []byte) []byte {
 	subtree := t.subtreeOf(key)
 	if subtree == nil {
@@ -64,6 +66,8 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 		}
 		page.Faults = addFaults(page.Faults, batch.Faults)
 
+		// used counts the keys of the batch up to the last one that became an entry of the page. The rest were fetched
+		// in vain, because they lie in that entry's subtree.
 		used := 0 // keys of the batch up to its last entry
 		for i, k := range batch.Keys {
 			// This key is in the subtree that was just listed.
@@ -83,11 +87,13 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 			used = i + 1
 		}
 
+		// End the page if no keys remain, if the batch has brought no progress, or if the time is up.
 		if !batch.More || used == 0 || time.Now().After(deadline) {
 			page.More = batch.More
 			return page, subtrees, nil
 		}
-		// Fetch about twice as many keys as were useful this time.
+		// Fetch about twice as many keys as were useful this time. So batches shrink where subtrees are large, and grow
+		// where most keys become entries.
 		l.Limit = min(maxPage, max(minBatch, 2*used))
 	}
 }
