@@ -10,8 +10,8 @@ import (
 )
 
 // Nodes announce their distances, so that all of them choose the same near owner to coordinate a key. A distance is a
-// round trip, and [link.IsFar] says from when it counts as far. A node is remote if it should coordinate no writes at
-// all; see [Table.IsRemote].
+// round trip, and [link.IsFar] says from when it counts as far. A node is remote if it should leave the coordination
+// of writes to others; see [Table.IsRemote].
 
 // Far lists the other nodes of the map that are remote or not near this one; see [events.Info.Far].
 func (t *Table) Far() (list []events.FarNode) {

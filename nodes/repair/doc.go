@@ -4,7 +4,8 @@
 // both own, finds the keys that differ (see package reconcile), and copies the newer records in both directions. After
 // a start, an absence or a change of the map it first fetches what it lacks, and the other nodes hold back meanwhile. A
 // record is copied unchanged, including its version, and the owner treats it like an accept from a coordinator, so
-// repair needs no Paxos promise. It overrides one only for a record that is already chosen; see learn.go.
+// repair needs no Paxos promise. The exceptions, such as a record that is already chosen (learn.go) or one that
+// replaces a damaged record, are in ballotsToReach in package replica.
 //
 // A tombstone is dropped when all owners hold it or something newer, and anything older would be rejected. Age alone
 // never makes that safe.
