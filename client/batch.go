@@ -55,6 +55,7 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 		c.doBatch(ctx, op, reqs[begin:end], results[begin:end], c.optionsOf(opts))
 	}
 
+	// Show the successful writes in this client's mirrors; see [Mirror].
 	o := c.optionsOf(opts)
 	for i := range reqs {
 		c.mirrors.applyWrite(op, &reqs[i], &o, &results[i].Result)
@@ -62,13 +63,15 @@ func (c *Client) doMany(ctx context.Context, op events.Op, reqs []events.Request
 	return results
 }
 
-// doBatch sends up to batchSize requests, and then waits for each. A request that one node answers promptly needs no
-// goroutine. Any other continues on a goroutine of its own.
+// doBatch sends up to batchSize requests, and then waits for each. A request that goes directly to one node, and is
+// answered promptly, needs no goroutine. Every other request continues on a goroutine of its own.
 func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Request, results []Each, o options) {
 	var others sync.WaitGroup // the goroutines of those requests
 	defer others.Wait()
 
 	o.deadline, o.explicit = c.deadline(ctx)
+	// Report the outcome of a write as unknown only once the write can no longer be executed. It then cannot replace
+	// the caller's next write.
 	repeatable(&o)
 
 	// Send each request to its node. Each has its own options, because they also hold its state.
@@ -81,6 +84,7 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 			sent[i] = c.direct.start(ctx, op, reqs[i], &each[i])
 		}
 		o.mapErr = each[i].mapErr // if the map cannot be fetched, the remaining requests do not try again
+		// A request that could not be sent directly takes the path of a single request.
 		if sent[i] == nil {
 			others.Go(func() { results[i].Result, results[i].Err = c.do(ctx, op, reqs[i], &each[i]) })
 		}

@@ -12,8 +12,14 @@ import (
 	"dht/events/quorum"
 )
 
+// A request that does not go directly to one node is broadcast. An operation (see [quorum.Operation]) may take several
+// such messages, and this file sends one of them and collects the answers.
+//
+// With several copies, the coordinator of a request is the owner that executes it with the other owners. A write names
+// its coordinator. A get needs a coordinator only if too few owners report the same record: it then "falls back".
+
 // broadcastMessage is a message to all nodes, and the answers so far. Its tally derives the outcome from the answers.
-// The message decides for how long to wait for the nodes that have not answered; see [broadcastMessage.limitWait].
+// [broadcastMessage.limitWait] decides for how long to wait for the nodes that have not answered.
 type broadcastMessage struct {
 	client     *Client
 	ask        quorum.Ask
@@ -35,6 +41,8 @@ type broadcastMessage struct {
 func (br broadcastRoute) newMessage(ask *quorum.Ask, tally *quorum.Tally, o *options) *broadcastMessage {
 	c := br.client
 	b := &broadcastMessage{client: c, ask: *ask, allAnswers: o.allAnswers, tally: tally, begun: time.Now()}
+	// If the owners have just answered a probe, the list of down nodes is outdated. Leave b.down empty, so that they
+	// get the full timeout.
 	if !o.ownersProbed {
 		b.down = c.downNodes()
 	}
@@ -63,8 +71,10 @@ func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *optio
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(r.Value), len(r.Key), limit)
 	}
 
+	// Again produces the resend of an unanswered message, and nil means that there is none. The result of an update
+	// depends on the current value, so it must not be applied twice. An update is therefore resent only if it names a
+	// coordinator in r.To, which recognizes the duplicate.
 	m.Again = nil
-	// A coordinator deduplicates requests. Without one, an update must not be resent, since it depends on the value.
 	if b.ask.Op != events.OpUpdate || r.To != "" {
 		m.Again = b.encodeResend
 	}
@@ -72,8 +82,11 @@ func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *optio
 
 	ctx, b.stop = context.WithCancel(ctx)
 	defer b.stop()
+
+	// e tells o.wait, which enforces the timeout, whose answers are awaited and how large the request is.
 	e := exchange{b.ask.Nodes, len(text)}
-	// If the get was sent before the map was known, its answers are already on their way.
+	// A client that has no map yet may have broadcast this get already, as o.early. Collect the answers to that
+	// broadcast, and send the get again only if that broadcast has failed.
 	if early := o.early; early != nil {
 		o.early = nil // it stands for the first message only
 		o.wait.expect(e)
@@ -101,15 +114,16 @@ func (b *broadcastMessage) encodeResend() []byte {
 			return nil
 		}
 		r.Resend(b.firstSent, now.Sub(b.begun))
-		// Quiet had told the nodes that do not execute the write to send no answer.
+		// The first message may have been quiet, so that only the executing node answered. All nodes answer a resend.
 		r.Quiet = false
 		b.client.links.SetCutoffs(&r, b.cutoff, b.ask.Nodes) // a node may have restarted
 	}
 	return events.AppendRequests(nil, r)
 }
 
-// hasSlept compares the time elapsed on the wall clock with that on the monotonic clock, which stops during sleep.
-// Nodes remember writes for twice the threshold.
+// hasSlept reports whether this machine has slept for more than 5 s, which is half the time for which nodes remember a
+// write. wall is the time elapsed on the wall clock, and running is the time elapsed on the monotonic clock, which
+// stops during sleep.
 func hasSlept(wall, running time.Duration) bool { return wall-running > 5*time.Second }
 
 // handleReply adds the answer in reply, and reports whether no more are needed.
@@ -120,7 +134,8 @@ func (b *broadcastMessage) handleReply(reply []byte) (enough bool) {
 
 // add records an answer, and reports whether no more are needed.
 func (b *broadcastMessage) add(a events.Answer) (enough bool) {
-	// A get that was refused only for its limit is completed in another way; see [broadcastRoute.getLongValue].
+	// A broadcast get limits the size of the value, so that not every owner sends a long one. If a node refuses the get
+	// for that reason, stop here; [broadcastRoute.getLongValue] fetches the value.
 	if a.Code == events.ErrTooLarge && b.ask.Op == events.OpGet && b.ask.Request.Limit > 0 {
 		b.longValueAt = a.Node
 		return true
@@ -136,57 +151,61 @@ func (b *broadcastMessage) add(a events.Answer) (enough bool) {
 	return b.limitWait()
 }
 
-// limitWait decides for how long to wait for the nodes that have not answered. It returns true if not at all.
-// Otherwise it may start the grace period, and without that the request's timeout applies. The first rule that applies
-// decides:
+// limitWait is called after each answer, and decides for how long to wait for the silent nodes, which are those that
+// have not answered. It has three possible results:
 //
-//   - The outcome is certain, is not "not found", and the caller does not want all answers: do not wait.
-//   - The outcome is certain, and every silent node is down or far away: do not wait.
-//   - A get can fall back on a coordinator, and all silent nodes that are up (at least one) are far away: do not wait.
-//   - A read lacks only the answers of nodes that are down: wait for the hedge delay.
-//   - A get that can fall back has found nothing, and the client has never heard from the silent nodes that are up:
-//     wait for the hedge delay, unless all answers are wanted.
-//   - The outcome is certain, a get can fall back, or only nodes that are down are silent: wait for the grace period.
-//
-// Far away means much farther than the owners in b.near. If that list is nil, no node counts as far.
+//   - It returns true, which ends the wait now.
+//   - It starts a timer that ends the wait early, and returns false.
+//   - It only returns false. The wait then lasts until the request's timeout, unless a timer is running already.
 func (b *broadcastMessage) limitWait() (enough bool) {
 	certain := b.tally.Certain()         // no further answer can change the outcome
 	canFallBack := b.tally.Coordinated() // it is a get that a coordinator can complete if owners do not answer
+	// The outcome is open, there is no fallback, and every silent node is believed to be up: keep waiting.
 	if !certain && !canFallBack && len(b.down) == 0 {
 		return false
 	}
 
-	// Concluding that a key is absent takes every node that is up, because one may hold a newer map with other owners.
+	// A certain outcome ends the wait, unless the caller wants all answers. "Not found" is an exception, because a
+	// silent node may hold a newer map in which the key has other owners.
 	decided := certain && !b.allAnswers
 	if decided && !b.foundNothing() {
 		return true
 	}
 
-	// Far nodes are not awaited if the near owners suffice. allFar also holds if no node is awaited.
+	// The awaited nodes are the silent ones that are not believed down. allFar means that each of them is much farther
+	// away than the owners in b.near, which suffice for the request. If b.near is nil, no node is far. If no node is
+	// awaited, allFar is true.
 	silent := b.tally.Silent()
 	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
 	onlyDown := len(awaited) == 0
 	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
+
+	// Do not wait for nodes that are down or far away if the outcome is certain. A get that can fall back does not wait
+	// for far nodes either.
 	if allFar && (certain || canFallBack && !onlyDown) {
 		return true
 	}
 
-	// The hedge delay is the time within which a node normally answers. The grace period is usually longer.
+	// Otherwise the wait may be shortened, either to the hedge delay, within which a node normally answers, or to the
+	// grace period, which is usually longer; see [graceDivisor].
 	switch {
 	case onlyDown && !b.ask.Op.Writes():
+		// A read lacks only the answers of nodes that are believed down.
 		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
 	case decided && canFallBack && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
-		// The key is absent, unless a node objects from which this client has never heard.
+		// The outcome is "not found", and this client has never heard from any of the awaited nodes.
 		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
 	case onlyDown, certain, canFallBack:
-		// This includes a write, which may have reached a node although that is believed down.
+		// A write that lacks only the answers of down nodes gets this longer wait, because it may have reached one of
+		// those nodes after all.
 		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}
 	return false
 }
 
-// recordReachability updates the liveness of node from the transport's report, because there are no heartbeats over
-// TCP. A write that certainly did not reach its coordinator can then go to another one.
+// recordReachability receives the transport's report on whether the message has reached node. why is nil if it has.
+// Over TCP the client gets no heartbeats, so these reports are how it learns which nodes are up. A write that certainly
+// did not reach its coordinator is marked as such, and can then go to another coordinator.
 func (b *broadcastMessage) recordReachability(node string, why error) {
 	now := time.Now()
 	if why == nil {
@@ -224,7 +243,7 @@ func (b *broadcastMessage) stopTimer() {
 	}
 }
 
-// graceDivisor sets the grace period for slow nodes, as a fraction of the timeout. The period starts when the outcome
-// is certain but all answers are wanted, at the first answer if a coordinator can settle the request, and when a write
-// awaits only nodes that are believed down.
+// The grace period for silent nodes is the timeout divided by graceDivisor. [broadcastMessage.limitWait] starts it when
+// the outcome is certain but more answers are wanted, when a get can fall back on a coordinator, and when a write lacks
+// only the answers of nodes that are believed down.
 const graceDivisor = 4

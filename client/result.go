@@ -40,7 +40,8 @@ func (r Result) Answers() []events.Answer {
 	return all
 }
 
-// answer reconstructs the answer of the node that completed the request under map m.
+// answer reconstructs the answer of the node that completed the request under map m. It reports that node as the key's
+// first owner (Owner: 1).
 func (r Result) answer(m *placement.Map) events.Answer {
 	return events.Answer{Node: r.Node, Status: r.Status, Owner: 1, Map: m.ID(), Value: r.Value, Version: r.Version,
 		Expires: r.Expires, Before: r.Before, Owners: r.owners}
@@ -70,8 +71,9 @@ func resultOf(key []byte, o quorum.Outcome) Result {
 		answers: creditOwners(o)}
 }
 
-// creditOwners returns the answers of o, updated from the coordinator's report. An owner that deferred to the
-// coordinator, or has not answered yet, may have stored the write by now.
+// creditOwners returns the answers of o. After a successful write, it gives the write's status to each owner that the
+// coordinator lists as having stored the write. Such an owner's own answer may be missing, or may say only that it left
+// the write to the coordinator, which is the owner that executes it.
 func creditOwners(o quorum.Outcome) []events.Answer {
 	written := o.Status == events.StatusStored || o.Status == events.StatusDeleted
 	if o.Err != nil || !written {

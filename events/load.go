@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Load counts what a node has answered since it started. Two of them, taken one
-// after the other, give rates.
+// Load counts what a node has answered since it started. The difference between two such counts gives rates; see
+// [Load.Since].
 type Load struct {
 	Requests map[Op]map[Status]int64 `json:"requests,omitempty"` // entries answered
 	Took     map[Op]Histogram        `json:"took,omitempty"`     // latency of those that this node executed
 
-	// Beside counts the gets that another owner also answered and accounts for. Subtract it when summing over nodes to
-	// count each client request once.
+	// Beside counts the gets in Requests that another node counts too. With several copies, several owners answer the
+	// same get. Subtract Beside when summing over nodes, to count each client request once.
 	Beside int64 `json:"beside,omitempty"`
 }
 

@@ -8,6 +8,14 @@ import (
 	"dht/events"
 )
 
+// Most requests take one round of messages. The follow-ups in this file serve two cases:
+//
+//   - With several copies, the owners may disagree about a get. It then goes to a coordinator; see agree.go.
+//   - With one copy or with copies = "every-match", keys may still be moving after a change of the map. The newest
+//     record of a key may then be on an earlier owner, a node that owned the key under an earlier map. A get reads from
+//     the earlier owners too. An update first installs (copies) the newest record on the current owner, and is then
+//     repeated.
+
 // Ask is a request that the caller of an [Operation] must send.
 type Ask struct {
 	Op      events.Op
@@ -77,7 +85,8 @@ func (o *Operation) Next() bool {
 	case stepNewest:
 		return o.afterNewest()
 	case stepInstall:
-		if err := o.tally.Outcome().Err; err != nil && !errors.Is(err, events.ErrSuperseded) { // by something newer
+		// ErrSuperseded is no failure: the owner has received an even newer record in the meantime.
+		if err := o.tally.Outcome().Err; err != nil && !errors.Is(err, events.ErrSuperseded) {
 			o.err = err
 			return false
 		}
@@ -119,6 +128,7 @@ func (o *Operation) afterRequest() bool {
 	}
 
 	o.first = &first
+	// A delete needs to know only whether there was a value, so Head leaves the value out.
 	r := events.Request{Key: o.request.Key, Map: o.request.Map, Left: o.request.Left,
 		Head: o.q.Op == events.OpDelete, Raw: o.request.Raw}
 
@@ -140,8 +150,8 @@ func (o *Operation) deletedValue() bool {
 	// former holds the answers of earlier owners that have left the map.
 	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
 		before := a.Under().Compare(o.first.Winner.Version) < 0
-		// An owner now holds the tombstone, so use the record that it has replaced. "Deleted" means that this was a
-		// value.
+		// An owner now holds the tombstone, so use the record that the tombstone has replaced, whose version is in
+		// Before. The status "deleted" means that the replaced record was a value.
 		if slices.Contains(o.q.Owners, a.Node) {
 			before = true
 			a = (events.Answer{Version: a.Before, Status: a.Status})
@@ -183,7 +193,7 @@ func (o *Operation) afterNewest() bool {
 	case newest.Version.IsZero(), slices.Contains(o.q.Owners, newest.Node):
 		return o.again()
 	case newest.Status == events.StatusDeleted:
-		// An expired record is a tombstone of its version.
+		// Install the tombstone as an empty value that expired long ago, which has the same effect.
 		newest.Value = nil
 		newest.Expires = 1
 	}
@@ -197,6 +207,7 @@ func (o *Operation) afterNewest() bool {
 // again repeats the original request, now that the owner has the newest record.
 func (o *Operation) again() bool {
 	r := o.request
+	// AlsoAsked tells the owner that no earlier owner has a newer record, so that it applies the update this time.
 	r.AlsoAsked = true
 	return o.begin(stepAgain, Ask{o.q.Op, &r, o.q.Owners})
 }
@@ -204,7 +215,8 @@ func (o *Operation) again() bool {
 // Outcome returns the result of the operation.
 func (o *Operation) Outcome() Outcome {
 	switch {
-	case o.err != nil && o.step == stepNewest && events.CodeOf(o.err) == events.ErrBusy: // see AwaitsIntent
+	// A busy key may be locked by a leftover intent. Keep the answer that shows this, for [Outcome.AwaitsIntent].
+	case o.err != nil && o.step == stepNewest && events.CodeOf(o.err) == events.ErrBusy:
 		return Outcome{Status: events.StatusError, Winner: o.tally.Outcome().Winner, Err: o.err}
 	case o.err != nil:
 		return Outcome{Status: events.StatusError, Err: o.err}

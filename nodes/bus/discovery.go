@@ -97,6 +97,7 @@ func (s *Server) serviceInfo(identity micro.ServiceIdentity, info events.Info) a
 			Subject:  s.Subjects.Broadcast(op),
 			Metadata: map[string]string{"to this node alone": s.Subjects.Node(info.Node, op)}})
 	}
+	// The "any" subjects are for clients that want a single reply. The nodes share them in a queue group; see any.go.
 	if s.servesAny() {
 		for _, op := range s.anyOps() {
 			answer.Endpoints = append(answer.Endpoints,
@@ -154,7 +155,8 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 
 func anyEndpoint(op events.Op) string { return "any-" + string(op) }
 
-// anyStats counts the messages that this node has taken from the queue group. It is safe for concurrent use.
+// anyStats counts the messages that this node has received on the "any" subjects, as a member of their queue group. It
+// is safe for concurrent use.
 type anyStats struct {
 	mu   sync.Mutex // guards byOp
 	byOp map[events.Op]anyCounts

@@ -12,12 +12,15 @@ import (
 	"dht/nodes/feed"
 )
 
-// Publisher queues a node's events from its creation, and publishes them once a [Server] serves. It uses a separate
-// connection, because a NATS server stalls a publisher whose subscriber lags, and that must not delay answers. On a
-// shared connection, puts ran at less than half the rate in BenchmarkDeafReader.
+// Publisher publishes a node's events, such as the changes of its keys, on the bus. It queues them from the moment that
+// it is created, and starts to publish when [Server.Serve] is called.
 //
-// If the node embeds the NATS server, events without a subscriber are not sent. An external server reports that only
-// by a "no responders" notice, which could be forged to suppress events, so there every event is sent.
+// It uses a separate connection, because a NATS server stalls a publisher whose subscriber lags, and that must not
+// delay answers. On a shared connection, puts ran at less than half the rate in BenchmarkDeafReader.
+//
+// If the node embeds the NATS server, the publisher asks that server which subjects have a subscriber (its "interest"),
+// and sends no other events. An external server reports a lack of subscribers only by a "no responders" notice, which
+// could be forged to suppress events. With an external server, every event is therefore sent.
 type Publisher struct {
 	node    string
 	source  string // the Source of every event
@@ -41,8 +44,10 @@ type Publisher struct {
 	queue backlog
 	lost  int64 // events dropped since the last one that was queued
 
+	// The clients of release 0.2.0 that want changes with their values. Later clients use the feed below.
 	followers followers
 
+	// The change feed, from which clients watch keys; see package feed.
 	feed     feed.Source
 	feedWake chan struct{} // signaled when the feed has something to send
 }
@@ -196,15 +201,18 @@ func (p *Publisher) swapQueue(spare backlog) (batch backlog) {
 // counted as lost.
 func (p *Publisher) send(batch []events.Event) (delivered bool) {
 	clear(p.hasSubscriber)
-	// The field Lost of an event counts the events that were dropped before it. If the event is not published, its
-	// count must pass to a later event. lost adds up the events that the connection rejects, and their counts. unsent
-	// adds up the counts of events that have no subscriber.
+	// The field Lost of an event counts the events that were dropped just before it. If an event is not published, its
+	// count must pass to a later event. Two sums collect these counts:
+	//
+	//   - lost has the events that the connection rejects, plus their counts.
+	//   - unsent has the counts of the events that have no subscriber.
 	lost := int64(0)
 	unsent := int64(0)
 	for i := range batch {
 		e := &batch[i]
-		// Only an event that a follower wants has kept its value; see followers.go.
-		if e.Value != nil { // first, because a watcher ignores the second event for a change
+		// Only an event that a follower wants has kept its value; see followers.go. The follower gets the change twice,
+		// with and without the value, and ignores the second, so the value goes first.
+		if e.Value != nil {
 			delivered = p.sendValue(e) || delivered
 		}
 		delivered = p.sendToUsers(e) || delivered

@@ -108,6 +108,7 @@ func Decode(data []byte) (m Message, err error) {
 		values = []byte{} // an empty value that was sent is not nil
 	}
 
+	// parseWrites is a fast path for the most common message, whose votes are all writes.
 	m, ok := parseWrites(head)
 	if !ok {
 		err = json.Unmarshal(head, &m)

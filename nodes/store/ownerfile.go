@@ -11,8 +11,9 @@ import (
 
 // writeOwner saves the journal's metadata, its [Ownership], so that a crash leaves the old or the new content.
 //
-// Most changes replace one version by another. They are written in place if they fit in one sector, which a disk writes
-// atomically. Replacing the file would wear the disk as much as three writes of keys.
+// Most changes only replace one [events.Version] in the metadata by another, which keeps the length of the file. Such a
+// change is written in place if it lies within one sector, which a disk writes atomically. Replacing the file would
+// wear the disk as much as three writes of keys.
 func (f *dataDir) writeOwner(w Ownership) error {
 	path := f.path(ownerName)
 	content, err := json.Marshal(w)
@@ -69,6 +70,7 @@ func (f *dataDir) overwrite(path string, content []byte, offset int64) error {
 	}
 	_, err = file.WriteAt(content, offset)
 	if err == nil {
+		// The timer records the duration of this one sync. Durable wraps a failure in [segment.ErrNotDurable].
 		err = segment.Durable(f.timer.measure(1, file.Sync))
 	}
 	return errors.Join(err, file.Close())

@@ -24,9 +24,10 @@ func spareFor(largest int64) int64 {
 	return (largest+tombstones)/spareStep*spareStep + spareStep
 }
 
-// spareSpace is a file that only occupies space. When the disk is full, it is shortened to make room for the writes
-// that free space: tombstones, merges, and the writes of node.json that these need. It gives up space just before each
-// such write, so that another program has little chance to take it. Safe for concurrent use.
+// spareSpace is a file that only occupies space. When the disk is full, the file is shortened to make room for the
+// writes that free space: tombstones, merges (which rewrite segments without their outdated records), and the writes of
+// the metadata file node.json that these need. It is shortened just before each such write, so that another program has
+// little chance to take the space. Safe for concurrent use.
 type spareSpace struct {
 	dataDir *dataDir         // nil: there is no spare space
 	archive *archive.Archive // gives up its space first
@@ -87,6 +88,7 @@ func (s *spareSpace) fill(size int64) error {
 	for step := size; err == nil && s.size.Load() < size; {
 		before := s.size.Load()
 		step = min(step, size-before)
+		// The spare space takes precedence over history, which displacingHistory deletes until the allocation fits.
 		err = displacingHistory(s.archive, func() error { return allocate(s.file, before, step) })
 		s.measure()
 		if noSpace(err) && step > diskBlock {
@@ -115,8 +117,9 @@ func (s *spareSpace) limit(size int64) {
 	}
 }
 
-// spend calls write, which needs about n bytes. While that fails for lack of space, spend shortens the spare space,
-// down to floor, and calls it again. It reports whether it did.
+// spend calls write, which needs about n bytes. While write fails for lack of space, spend makes room and calls it
+// again. It first deletes history, and then shortens the spare space, but not below floor. spent reports whether the
+// spare space was shortened.
 func (s *spareSpace) spend(n, floor int64, write func() error) (spent bool, err error) {
 	if err = displacingHistory(s.archive, write); !noSpace(err) || s.dataDir == nil {
 		return false, err

@@ -117,6 +117,7 @@ func (pl *Pool) heartbeatRound(maxSilence time.Duration) {
 	}
 	pl.removeDeparted()
 
+	// The empty path means that a message counts whether it came over the bus or over TCP.
 	silent := members.Silent("", now.Add(-maxSilence))
 	lost := []*peer(nil)
 	for _, name := range pl.Others() {

@@ -36,7 +36,8 @@ const Verb = "renew"
 
 const (
 	renewalTimeout = 5 * time.Second // on a fast link
-	// A node also sends a request when it sees no need, because its clock may be wrong or a shared name may be new.
+	// A node also sends routine requests, when it sees no need for a renewal. Its clock may be wrong, or there may be a
+	// new shared name, a host name that the certificates of all nodes must list.
 	firstRoutineRenewal = time.Minute
 	routineRenewalEvery = 24 * time.Hour
 	maxRenewalDelay     = time.Hour
@@ -82,11 +83,13 @@ type timer struct {
 
 func (t *timer) due(now time.Time) bool { return now.Sub(t.last).Abs() >= t.wait }
 
-// Run renews the node's certificate, and stores the time. It polls, because a timer of the runtime follows
-// neither a change of the clock nor a machine's sleep.
+// Run renews the node's certificate when that is needed. It also saves the current time regularly, so that the node can
+// later notice that its clock is behind. It returns when ctx is done, or the directory holds another CA.
+//
+// Run polls, because a timer of the runtime follows neither a change of the clock nor a machine's sleep.
 func (r *Renewer) Run(ctx context.Context) {
-	// routine times the requests that are sent without a need, retry those that follow a failure, and store the saving
-	// of the time. Round(0) drops the monotonic reading, so that they follow the wall clock.
+	// There are three timers: routine for the requests that are sent without a need, retry for the requests after a
+	// failure, and store for saving the time. Round(0) drops the monotonic reading, so that they follow the wall clock.
 	routine := timer{r.Now().Round(0), firstRoutineRenewal}
 	var retry, store timer
 	var logged string // the last failure
@@ -150,8 +153,8 @@ func (r *Renewer) renewalBackoff(last time.Duration) time.Duration {
 	return min(max(2*last, time.Second), limit)
 }
 
-// renew sends a renewal request to its peers, and installs the certificate that it gets. The node with the CA key does
-// so too, to learn whether its clock is ahead, and then signs its own.
+// renew sends a renewal request to the node's peers, and installs the certificate that it gets. A node that has the CA
+// key sends the request too, to learn whether its clock is ahead, and then signs its own certificate.
 func (r *Renewer) renew(ctx context.Context) error {
 	request, err := r.Files.RequestRenewal(r.Hosts())
 	if err != nil {
@@ -171,6 +174,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 		if reply.Clock.After(peersClock) {
 			peersClock = reply.Clock
 		}
+		// If this node's clock seemed to be behind, but agrees with the peer's, ConfirmTime accepts it as right.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
 		if reply.Signer || reply.Certificate != nil {
 			// Stop at the first good reply, unless this node's clock is still in doubt and so needs the other replies.
@@ -180,7 +184,9 @@ func (r *Renewer) renew(ctx context.Context) error {
 		}
 	}
 
-	if r.hasListeningPeers(walls) { // all clocks may have been ahead together, or there is no other
+	// The stored time may come from a period in which all clocks were ahead, so that every node now believes that its
+	// clock is behind. Accept this node's clock if it agrees with those of all listening peers, or there are none.
+	if r.hasListeningPeers(walls) {
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
 	}
 
@@ -290,8 +296,8 @@ func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
 	return reply
 }
 
-// HasLeft reports whether a node is a former member, which gets no certificate. An unknown node is not: this one may be
-// from a backup that is older than its join.
+// HasLeft reports whether a node is a former member, which gets no certificate. An unknown node does not count as
+// having left, because this node may have been restored from a backup that is older than that node's join.
 func (r *Renewer) HasLeft(node string) bool {
 	return !slices.Contains(r.Members(), node) && r.Known(node)
 }

@@ -7,12 +7,15 @@ import (
 	"dht/nodes/history"
 )
 
-// This file implements [Selection.Near]. A write is near if a past [state] lacks it, although it may have been
-// acknowledged just before the state's time. That happens if no node had covered it with a mark yet; see package
-// history.
+// This file implements [Selection.Near]. History does not have the exact time of a write, only an interval from
+// Earliest to Latest. Its bounds are the marks before and after the write: the notes in which a node records, from time
+// to time, where its journal ends.
+//
+// A past [state] can therefore lack a write that was acknowledged just before the state's time, if no node had marked
+// the write by then. Such a write is called near.
 
-// nearUntil returns the time before which a write may have preceded the moment that somebody noted as at. A time in
-// whole seconds has probably been rounded down.
+// nearUntil returns the latest time that the user may have meant by at. A time in whole seconds has probably been
+// rounded down, so it stands for the whole second that follows.
 func nearUntil(at int64) int64 {
 	if at%second == 0 {
 		return at + second
@@ -51,6 +54,8 @@ func (s *state) hasNearWrite(name []byte, all transactions) bool {
 	value := all.resolve(k.chosen)
 	differs := func(v *version) bool { return !sameValue(value, v, time.UnixMilli(s.expiry)) }
 
+	// A write is near if it is newer than the record chosen for the state, and even the first node to mark it did so
+	// only after the state's time. An intent, the record with which a transaction locks a key, is handled below.
 	isNearWrite := func(v *version) bool {
 		return !v.IsIntent() && isNewer(v, k.chosen) && v.first().Latest > s.at && differs(v)
 	}
@@ -58,7 +63,8 @@ func (s *state) hasNearWrite(name []byte, all transactions) bool {
 		return true
 	}
 
-	// A transaction is acknowledged before its values are written.
+	// A transaction is acknowledged when it commits, before its values are written. So it is near if the state has not
+	// applied it, and some node may have stored its commit in time.
 	isNearCommit := func(v *version) bool { return v.count(nearUntil(s.at)) > 0 }
 	return slices.ContainsFunc(k.locks, func(l lock) bool {
 		pending := !l.applied && !isNewer(k.chosen, l.intent)

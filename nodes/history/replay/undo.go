@@ -9,19 +9,22 @@ import (
 	"dht/nodes/history"
 )
 
-// Undo selects the writes of one author between the time of a past state and Until. For their keys, that state has the
-// values that they have replaced, even if others wrote those after its time.
+// Undo selects the writes of one author between the time of a past state and Until. For each key that the author wrote,
+// the state then has the value that the author replaced, even if somebody else wrote that value after the state's time.
 type Undo struct {
-	// Author is a command, a connection or [events.Anonymous]. A mere login stands for its writes outside of commands.
+	// Author is a command, a connection or [events.Anonymous]. An author that has only a login selects the writes of
+	// that login that are not part of a command.
 	Author events.Author
 	Until  time.Time
 
-	// Found is called for each of these keys, before the first record. version is that of the author's last value, or
-	// zero after a delete. overwritten reports that another write followed at once.
+	// Found is called for each key that the author wrote, before the first record of the state is delivered. version is
+	// the version of the author's last value, or zero after a delete. overwritten reports that the history that was
+	// read has a later write of the key.
 	Found func(key []byte, version events.Version, overwritten bool)
 
-	// Later, if not nil, holds the writes since Until, and requires Reinstated. That is called instead of Found if
-	// undos have brought back a write of the author. version is that of the last undo, or zero if it deleted the key.
+	// Later, if not nil, holds the writes since Until, and requires Reinstated. Reinstated is called instead of Found
+	// for a key whose later writes have been undone, so that a write of the author is current again. version is then
+	// the version that the last undo wrote, or zero if that undo deleted the key.
 	Later      *Writes
 	Reinstated func(key []byte, version events.Version)
 }
@@ -45,6 +48,7 @@ func standsFor(selector, author events.Author) bool {
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
 func (s *state) readUndo(c Cluster, sel Selection) error {
 	u := sel.Undo
+	// Nodes write their marks independently, so the query needs a margin of window on each side.
 	end := u.Until.UnixMilli() + window
 	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
 
@@ -85,6 +89,7 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
 			vs, report = s.skipReverted(u, vs)
 		}
+		// An acknowledged write is on a quorum of nodes, of which those that did not answer cannot be counted.
 		s.noteUndo(u, report, name, vs, quorum-len(scan.missing))
 	}
 	return nil
@@ -93,8 +98,9 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 // foundFunc is the type of [Undo.Found].
 type foundFunc = func(key []byte, version events.Version, overwritten bool)
 
-// skipReverted returns the records of a key up to the write of the author that undos have brought back (see [lineage]),
-// or else all. It also returns the function that reports the key.
+// skipReverted checks whether earlier undos have made a write of the author current again; see [lineage]. If so, it
+// returns the key's records up to that write, and a function that calls u.Reinstated. Otherwise it returns all records,
+// and u.Found.
 func (s *state) skipReverted(u *Undo, vs versions) (versions, foundFunc) {
 	var writes lineage
 	for _, v := range vs {
@@ -118,9 +124,10 @@ func (v *version) left() events.Version {
 	return v.Writing()
 }
 
-// noteUndo examines the records of one key, the newest first. It reports the author's last write. An undo reverts that
-// and the author's writes directly before it. If they have replaced a record that is newer than the past state,
-// noteUndo saves it in s.replaced. A record with fewer than minHolders is from a write that has failed.
+// noteUndo examines the records of one key, the newest first, back to the time of the state. It reports the author's
+// last write. An undo reverts that write, and the author's writes directly before it. If those writes replaced a record
+// that is newer than the state, noteUndo saves that record in s.replaced. It skips a record that fewer than minHolders
+// nodes have stored, because that write has failed.
 func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, minHolders int) {
 	found := false
 	for i, v := range slices.Backward(vs) {

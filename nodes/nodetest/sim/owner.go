@@ -92,6 +92,7 @@ func (c *call) finish(o quorum.Outcome) {
 	if c.op.Writes() && errors.Is(o.Err, events.ErrUnknown) {
 		c.partly = true
 	}
+	// The answer to a delete that may have run twice does not show whether the key existed. Again tells the checker so.
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
 
 	a := answer(o)
@@ -112,7 +113,8 @@ func (c *call) finish(o quorum.Outcome) {
 	c.end(a)
 }
 
-// learn updates the client's map after a stale-map error, and reports whether to retry.
+// learn updates the client's map after a stale-map error. It reports whether to retry, which a [call] can do only if
+// the new map uses no quorums either: it has one copy, or "every-match", for which Copies is negative.
 func (c *client) learn(o quorum.Outcome) bool {
 	if !errors.Is(o.Err, events.ErrStaleMap) {
 		return false

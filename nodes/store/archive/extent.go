@@ -14,9 +14,13 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// extent is an open file with a part of the journal as it was in some generation: one segment, or consecutive segments
-// of a thin file. A generation retires a segment by keeping it when a merge replaces it. See scan.go for the other
-// words.
+// extent is an open file with a part of the journal as it was at some time. The file is one of these:
+//
+//   - a current segment;
+//   - a retired segment, which a merge has replaced, and which history keeps with the generation that the merge ended;
+//   - a thin file, which replaces several old generations. The extent is then a range of consecutive segments in it.
+//
+// scan.go explains generations and places.
 type extent struct {
 	segment.File
 	name     string
@@ -28,7 +32,8 @@ type extent struct {
 // visitor receives a verified line that has a key. The slices are valid only during the call.
 type visitor func(l placedLine, key []byte) error
 
-// openExtent opens the file that holds p. The lock keeps a merge from replacing it in between.
+// openExtent opens the file that holds p. It holds the lock, so that no merge replaces the file between finding and
+// opening it.
 func (a *Archive) openExtent(p history.Position) (_ *extent, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -52,8 +57,8 @@ func (a *Archive) openExtent(p history.Position) (_ *extent, err error) {
 	return e, err
 }
 
-// locate returns the generation whose file holds segment n: the first of all that has retired it. It returns the zero
-// generation if n is still a current segment.
+// locate returns the generation whose file holds segment n, which is the oldest generation in all that has retired n.
+// It returns the zero generation if n is still a current segment.
 //
 // It also returns the range of segments around n that must be read from the same file. That is just n, unless the file
 // is a thin one, which holds many segments. The range then excludes the segments that an earlier thin file holds.
@@ -132,7 +137,8 @@ func (e *extent) scan(start, end place, visit visitor) (next place, err error) {
 	return next, err
 }
 
-// blocks returns the blocks of a thin file that may have lines in [start, end).
+// blocks returns the blocks of a thin file that may have lines in [start, end). A block is a group of lines that is
+// read as a whole.
 func (e *extent) blocks(start, end place) []block {
 	all := e.owner.thin.Lines
 	first := sort.Search(len(all), func(i int) bool { return !all[i].Last.before(start) })
@@ -221,7 +227,8 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 	return err
 }
 
-// digest returns what is known of a segment. Nothing is remembered of a current one, which a merge may replace.
+// digest returns the filter of keys that earlier scans have built for the extent's segment. For a current segment it
+// returns a new filter that is not kept, because a merge may replace the segment.
 func (e *extent) digest() *digest {
 	if e.owner.digests == nil {
 		return newDigest(0)
@@ -278,7 +285,8 @@ func (e *extent) lineAt(p place) (raw []byte, err error) {
 	switch {
 	case errors.Is(err, segment.ErrStop):
 		return raw, nil
-	case err == nil: // its key was cut after the scan
+	// The line was there during the scan that found p, but its key has since been thinned out of the history.
+	case err == nil:
 		return nil, errTrimmed
 	}
 	return nil, err

@@ -16,9 +16,15 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file creates, loads and removes the files of history. The package comment explains generations, their files of
-// marks, retired segments and thin files. A whole generation is one that no thin file has replaced. A layout lists the
-// cluster maps that the node used.
+// This file creates, loads and removes the files of history. The words:
+//
+//   - A generation is a stretch of history without a merge of segments. The chain is the unbroken sequence of
+//     generations that leads to the current segments.
+//   - A mark says that the journal ended at some place at some time. Each generation has a file of marks.
+//   - The retired segments of a generation are the inputs of the merge that ended it.
+//   - A thin file replaces several old generations, and lacks their busiest keys. A whole generation is one that no
+//     thin file has replaced.
+//   - A layout lists the cluster maps that the node used.
 
 // FS is the part of the store's file system that an archive uses.
 type FS interface {
@@ -63,6 +69,7 @@ func (g *generation) names() []string {
 
 // beginGeneration creates a file of marks with its first line.
 func (a *Archive) beginGeneration(first mark, line []byte) error {
+	// Owned fails if the path of the data directory now leads to another directory.
 	if err := a.o.Owned(); err != nil {
 		return err
 	}
@@ -110,7 +117,7 @@ func (a *Archive) stage(s *segment.Segment) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// remove needs no sync: load discards whatever a crash leaves of a generation.
+// remove deletes files of the archive. It needs no sync, because load discards whatever a crash leaves of a generation.
 func (a *Archive) remove(names []string) (err error) {
 	if err := a.o.Owned(); err != nil {
 		return err
@@ -190,7 +197,9 @@ func (a *Archive) load() {
 			delete(files.unused, name)
 		}
 	}
-	if len(a.generations) > 0 { // a killed process has synced neither its marks nor the name of a thin file
+	// A process that was killed has synced neither its last marks nor the name of a new thin file. Reopen the last
+	// generation and end it, which syncs both.
+	if len(a.generations) > 0 {
 		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
 		a.warn(a.endGeneration())
 	}
@@ -205,6 +214,7 @@ func (a *Archive) loadWhole(files listing) {
 	}
 
 	for number := files.newest; files.unused[marksName(number)]; number-- {
+		// The newest generation is loaded whole even if a thin file covers it.
 		if files.thin[number] != 0 && len(a.generations) > 0 {
 			return
 		}
@@ -229,8 +239,8 @@ func (a *Archive) loadWhole(files listing) {
 	}
 }
 
-// loadThin continues the chain with thin files. Each was made from generations that led to the next one, so it matches
-// the journal if that does.
+// loadThin continues the chain backward with thin files. A thin file was made from the generations just before the next
+// one in the chain. That next generation matches the journal, so the thin file needs no such check.
 func (a *Archive) loadThin(files listing) {
 	for len(a.generations) > 0 {
 		last := a.generations[len(a.generations)-1].number - 1
@@ -279,8 +289,8 @@ func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 	return ok
 }
 
-// loadGeneration decodes only the marks that the summary needs.
-// retired has the numbers of the segments that the generation's merge has replaced.
+// loadGeneration returns the summary of a whole generation, and its layouts. retired has the numbers of the
+// generation's retired segments. It decodes only the marks that the summary needs.
 func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation, layouts []history.Layout, err error) {
 	g = generation{number: number, retired: map[uint32]int64{}, digests: map[uint32]*digest{}}
 	for _, n := range retired {
@@ -375,7 +385,8 @@ func (a *Archive) open(name string) (f segment.File, size int64, err error) {
 	return f, size, nil
 }
 
-// compactLayouts drops the repetitions at the start of each file.
+// compactLayouts drops each layout that repeats the one before it. Such repetitions occur because every file of marks
+// begins with a layout.
 func compactLayouts(layouts []history.Layout) []history.Layout {
 	return slices.CompactFunc(layouts, func(a, b history.Layout) bool { return sameMaps(a.Maps, b.Maps) })
 }

@@ -17,12 +17,16 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file reads a stream into a journal. A note is a message with the journal's metadata. A batch is the entries of
-// one write. It may span several messages, and the part of each says that it is number i of n. A standby is a process
-// that replays the stream while it waits to take over as the node.
+// This file reads a JetStream stream into a journal. The words:
+//
+//   - A note is a message with the journal's metadata.
+//   - A batch is the entries of one write. It may span several messages. Each message has a [part], which says that it
+//     is number i of the n messages of its batch.
+//   - The holder is the process that has the node's [lease], and so acts as the node.
+//   - A standby is a process that replays the stream while it waits to become the holder.
 
-// Owner implements [store.Log]. It stops earlier writers by appending the last metadata note again, which
-// invalidates the sequence number that they expect.
+// Owner implements [store.Log]. It also stops earlier writers, by appending the last note again. Each write names the
+// sequence number that it expects the stream to end with, so their writes fail from then on.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
 	err := l.persist(ctx, "read the stream's owner", l.stopEarlierWriters)
 	return l.meta, err
@@ -86,6 +90,7 @@ func (l *log) readNote(note *nats.Msg) (err error) {
 
 // Load implements [store.Log]. It resumes where the standby's replay stopped.
 func (l *log) Load(ctx context.Context, j *store.Journal) error {
+	// The note has the journal's newest version, whose own record may be gone from the stream.
 	j.Observe(l.newest)
 	err := l.persist(ctx, "read the stream", func(ctx context.Context) error { return l.replay(ctx, j, l.last) })
 	if err != nil {
@@ -107,6 +112,7 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 			logged = now
 			l.options.Log.Info("reading the journal", "stream", l.name, "done", fmt.Sprintf("%d%%", 100*m.seq/through))
 		}
+		// A gap in the sequence numbers means that messages were removed.
 		if l.loaded != 0 && m.seq != l.loaded+1 {
 			if err := l.missing(ctx, m.seq); err != nil {
 				return err
@@ -116,6 +122,7 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 		if err != nil {
 			return &finalError{fmt.Errorf("%w; if dht did not write it, remove it: nats stream rmm %s %d", err, l.name, m.seq)}
 		}
+		// At the last message of a batch that spans several, remember which messages belong together.
 		if m.part.i == m.part.n && m.part.n > 1 {
 			l.batches.add(m.seq+1-uint64(m.part.n), m.seq)
 		}
@@ -157,7 +164,8 @@ func replay(j *store.Journal, before []message, m message) ([]message, error) {
 	return parts[:0], nil
 }
 
-// follow adds m to the parts before it, or starts a new batch.
+// follow adds m to parts, the messages of the current batch so far. If m does not continue that batch, follow discards
+// the incomplete batch, and starts a new one if m is a first part.
 func follow(parts []message, m message) []message {
 	n := len(parts)
 	continues := n > 0 && m.part.i == n+1 && m.part.n == parts[0].part.n && m.seq == parts[n-1].seq+1

@@ -19,15 +19,17 @@ const (
 	consumerTTL = 30 * time.Second
 )
 
-// message is a batch, which is the entries of one write of the journal, or one part of a batch that spans several.
+// message is one message of the stream. It holds a batch, which is the entries of one write of the journal, or one part
+// of a batch that is too large for one message.
 type message struct {
 	seq  uint64
 	part part
 	data []byte
 }
 
-// scan calls each for every message in [from, through], in order. A metadata note appears as an empty batch. It does
-// not retry, and avoids ordered consumers, which retry forever regardless of ctx.
+// scan calls each for every message with a sequence number in [from, through], in order. A message with the journal's
+// metadata (a note) appears as an empty batch. scan does not retry. It avoids JetStream's ordered consumers, because
+// they retry forever regardless of ctx.
 func (l *log) scan(ctx context.Context, from, through uint64, each func(message) error) (err error) {
 	if from > through {
 		return nil
