@@ -12,23 +12,28 @@ import (
 
 // wait decides when to give up a request that goes through the [Transport], and then cancels its context.
 //
-// An explicit timeout is a deadline. The default timeout measures lack of progress: it follows the links to the awaited
-// nodes, and does not run while a long message is in transit or while the connection to the server has a backlog. A
-// node that shows signs of life gets up to twice the cluster's timeout, because it limits the time of a request itself.
-// If it has not answered by then, the request or the answer was lost.
+// An explicit timeout ([Options.Timeout]) is a fixed deadline. Without one, the wait is called patient: it gives up
+// when the request has made no progress for one timeout. That timeout is [DefaultTimeout], or longer if the links to
+// the awaited nodes are slow. A timer calls [wait.check], which applies these rules:
 //
-// The cluster's timeout is the one that the slowest link or disk of any node calls for. The hedge delay is the time
-// within which a node normally answers.
+//   - The time in which a long message may still be in transit counts as progress.
+//   - So does the time in which the connection to the server works off a backlog.
+//   - Nodes that still send heartbeats or answer pings get longer, because a node limits the time of a request itself
+//     and then answers. They get at most twice the cluster's timeout, which is the timeout for the slowest link or disk
+//     of any node. If they have not answered by then, the request or the answer was lost.
+//
+// The estimates of the links, from which all these times derive, are in Client.links.
 type wait struct {
 	client *Client
 	cancel context.CancelFunc
-	end    time.Time // at the latest
+	end    time.Time // the deadline; a patient wait may give up earlier
 
 	mu       sync.Mutex  // guards the fields below
 	timer    *time.Timer // nil for an explicit timeout
 	progress time.Time   // the timeout counts from here
-	current  exchange
-	sent     time.Time // when current began
+	// current is the message that was sent last. A request that is retried sends several.
+	current exchange
+	sent    time.Time // when current began
 }
 
 // exchange describes a message whose answer is awaited.
@@ -37,8 +42,8 @@ type exchange struct {
 	bytes int // of the request
 }
 
-// startWait returns a context that is done when a request should be given up, at deadline at the latest. patient
-// selects the default timeout, which may end the request earlier. The caller must stop the wait.
+// startWait returns a context that is done when a request should be given up, at deadline at the latest. If patient is
+// set, the context also ends when the request makes no progress; see [wait]. The caller must stop the wait.
 func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool) (context.Context, *wait) {
 	w := &wait{client: c, end: deadline, progress: time.Now()}
 	ctx, w.cancel = withDeadline(ctx, deadline)
@@ -64,7 +69,8 @@ func (w *wait) stop() {
 // short notice before it sends it.
 const maxAnnounced = 2 * events.MaxValue
 
-// ask is [Transport.Ask] for a message that the wait keeps track of. ctx must derive from the wait's.
+// ask is like [Transport.Ask], and tells the wait that e is now awaited. It also chooses when the transport resends m.
+// ctx must derive from the context that [Client.startWait] has returned.
 func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
 	links := w.client.links
 
@@ -83,8 +89,9 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 		defer func() { links.AddInFlight(e.nodes, -announced) }()
 	}
 
-	// Resend halfway to the timeout, plus the time for what is in flight. A short explicit timeout does not cause a
-	// resend before twice the hedge delay.
+	// Resend halfway to the deadline, but not before twice the hedge delay, which is the time within which the nodes
+	// normally answer. A patient wait may give up long before its deadline, so it resends after half its timeout at the
+	// latest. In both cases, add the time that the long messages in flight need.
 	patient := w.expect(e)
 	m.resendAfter = max(time.Until(w.end)/2, 2*links.HedgeDelay(e.nodes...))
 	if patient {
@@ -94,9 +101,9 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 	return w.client.transport.Ask(ctx, to, m, take)
 }
 
-// askBriefly is like ask, for a node that is marked down: it waits only for the hedge delay, the time within which the
-// node normally answers. That delay starts over while the message cannot be sent, as during a reconnect, because it
-// then says nothing about the node.
+// askBriefly is like ask, for a node that is marked down. It waits only for the hedge delay, the time within which the
+// node normally answers. If the message could not be sent in that time, as during a reconnect, the silence says nothing
+// about the node, and askBriefly tries again.
 func (w *wait) askBriefly(ctx context.Context, to string, m Message, e exchange, take func([]byte) bool) (int, error) {
 	for {
 		brief, cancel := context.WithTimeout(ctx, w.client.links.HedgeDelay(to))
@@ -133,6 +140,8 @@ func (w *wait) check() {
 		return
 	}
 
+	// Gather the evidence for the next check. A ping of the server shows whether the connection has a backlog, and a
+	// ping of a node shows whether the node is alive. remeasure skips a node that was measured recently.
 	if bus := busOf(w.client.transport); bus != nil {
 		bus.Ping()
 	}
@@ -149,9 +158,9 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 	nodes := w.current.nodes
 	// The time in which long messages may still be in transit counts as progress, and so does a backlog.
 	transfer := link.TransferTime(c.links.InFlight(nodes))
-	// Long messages on the link to the server count only if no awaited node is down. Heartbeats travel in the other
-	// direction, so a long request does not delay them, and cannot be why a node seems down. A client without
-	// heartbeats cannot tell, and always counts those messages.
+	// Long messages on the link to the server may delay this request too. But they cannot explain why an awaited node
+	// seems down, because its heartbeats travel in the other direction than a long request. So they count only if all
+	// awaited nodes are up. A client without heartbeats cannot tell, and always counts them.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
 		transfer += link.TransferTime(c.links.Server.InFlight())
 	}
@@ -162,14 +171,15 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
-	// A retry does not count as progress. So if the current message was sent only recently, or awaits no particular
-	// node, the only extension is the time that slow disks need.
+	// A retry does not count as progress, so the current message may be much younger than the wait. Signs of life count
+	// only once that message has been unanswered for half a timeout, and only if it awaits particular nodes. Until
+	// then, the only extension is the time that slow disks need.
 	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 {
 		return end.Add(c.links.DiskTime(nodes...))
 	}
 
-	// Otherwise the timeout counts from when all awaited nodes were last heard, but only until the request must have
-	// been lost.
+	// The timeout starts over whenever all awaited nodes have shown a sign of life. lost is the limit of this
+	// extension: by then, the request or its answer must have been lost.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
 }

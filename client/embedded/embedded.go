@@ -70,10 +70,13 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 		return nil, errors.Join(err, failed)
 	}
 	opts.Logger.Warn("starting with an empty data directory", "because", err, "old data kept as", kept)
+	// The old data was written apart from the cluster, so no other node has its keys. Log how to load them.
 	if obsolete.Diverged {
 		host.ReportDiverged(opts, kept)
 	}
 
+	// The empty directory has no cluster maps, so pass on those that the node has learned. Repair may still read the
+	// old records, unless the node was removed while it was down: then none of them may return.
 	opts.Maps = obsolete.Maps
 	if !obsolete.GivenUp {
 		opts.Older = kept
@@ -87,6 +90,7 @@ func start(ctx context.Context, o host.Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Filled waits until the node has met its peers and, with a new data directory, has copied its records from them.
 	if err := cmp.Or(h.Filled(ctx), context.Cause(ctx)); err != nil {
 		// The node's own failure is the better explanation.
 		select {

@@ -28,7 +28,9 @@ type present struct {
 	values map[string]state
 	err    error // why some keys could not be read
 
-	// isUnavailable reports whether a key is among them. A wrong "no" is safe, because writes are conditional.
+	// isUnavailable reports whether key is one of those that could not be read. After a listing of a prefix it may miss
+	// such a key, which then seems absent. That is safe, because the restore of a prefix recreates a key only if the
+	// key is really absent.
 	isUnavailable func(key []byte) bool
 }
 
@@ -81,8 +83,9 @@ func (p *present) readKeys(ctx context.Context, c *client.Client, keys [][]byte)
 	return nil
 }
 
-// findOutage finds the nodes that have caused p.err, because a listing does not say which keys it has missed. It
-// returns that error if there are none.
+// findOutage sets p.isUnavailable after an incomplete listing, which does not say which keys it has missed. It looks
+// for the nodes that are down, and counts a key as unavailable if it lacks a majority of its owners. If no node is
+// down, it returns p.err.
 func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 	nodes, err := c.Status(ctx)
 	if err != nil {
@@ -128,7 +131,8 @@ func revisionItems(r client.Revision, now time.Time, o Options) iter.Seq2[client
 	}
 }
 
-// unknown describes what a past state lacks.
+// unknown describes the keys whose past state history cannot tell. The UncertainError names such keys. If gap is set,
+// there may be further ones, whose names are unknown too.
 type unknown struct {
 	client.UncertainError
 	named map[string]bool // the same keys
@@ -160,7 +164,7 @@ func readPast(items iter.Seq2[client.Item, error], visit func(client.Item) error
 	return u, nil
 }
 
-// hides reports whether a key that the past state lacks may have existed.
+// hides reports whether key may have existed in the past, although history has yielded no item for it.
 func (u *unknown) hides(key []byte) bool {
 	if u.gap != nil {
 		return u.gap.Hides(key)

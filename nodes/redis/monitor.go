@@ -121,17 +121,18 @@ func (s *session) monitorCall(c *call) {
 	s.monitorLine(*active, redacted(c.cmd.name, c.Args)...)
 }
 
-// monitorMessage sends a peer's message to the monitors, one line per entry.
+// monitorMessage sends the monitors a message in dht's own protocol, which the DHT command c carries. A message is a
+// list of requests, also called entries, and each gets a line.
 func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 	active := s.server.monitors.active.Load()
 	if active == nil {
 		return
 	}
 
-	// Each line begins with the command's words before the message. The message is the last argument, unless the
-	// command has none, like DHT INFO. It is then empty, and the lengths differ.
+	// Each line begins with the command's words before the message. The message is normally the last argument. But DHT
+	// INFO may have no message. message is then empty, and so differs in length from the last argument.
 	prefix := c.Args
-	if last := len(prefix) - 1; len(message) == len(prefix[last]) { // info may have no message
+	if last := len(prefix) - 1; len(message) == len(prefix[last]) {
 		prefix = prefix[:last]
 	}
 	// Without spare capacity, each append below makes a copy.
@@ -171,7 +172,7 @@ func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 	switch op {
 	case events.OpKeys:
 		return append(words, r.Prefix)
-	// A put or delete that is marked as UpdateRead is shown with that word and its key, without a value.
+	// A put or delete message may also contain reads. Such an entry is shown as the word "read" and its key.
 	case events.OpPut, events.OpDelete:
 		if r.Update == events.UpdateRead {
 			return append(words, []byte(r.Update), r.Key)

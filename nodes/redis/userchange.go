@@ -10,8 +10,9 @@ import (
 	"dht/nodes/txn"
 )
 
-// Client libraries log in only when they connect. A connection whose user changes must therefore either go on with the
-// new rights or be closed: if it were only logged out, all its commands would fail from then on.
+// This file applies a change of a user, such as new rights or a removal, to the connections that are logged in as that
+// user. Client libraries log in only when they connect. So such a connection must either go on with the new rights or
+// be closed: if it were only logged out, all its commands would fail from then on.
 
 // revalidate applies a change of the user before the next command. It ends the session if the login is no longer valid.
 func (s *session) revalidate() {
@@ -40,20 +41,25 @@ func (s *session) revalidate() {
 }
 
 // canAdopt reports whether the session can go on with the rights of now. A connection from another node cannot, because
-// it was admitted for its role. A client that caches or subscribes must stay in its [database.Space], because the names
-// of its cached keys and of its channels refer to that space.
+// it was admitted for its role.
+//
+// The user's key prefixes determine its [database.Space], the part of the keys and channels that the client sees as a
+// Redis of its own. A session with a subscriber, which pushes messages and cache invalidations to the client, must stay
+// in its space. The names of its channels and of its cached keys refer to that space.
 func (s *session) canAdopt(now *access.Account) bool {
 	return !s.peer && (s.subscriber == nil || database.FirstSpace(now.Keys) == s.space)
 }
 
-// setAccount gives the session the rights of account, also for what it has watched and queued.
+// setAccount gives the session the rights of account. If those do not cover the keys of an earlier WATCH, or the
+// commands that MULTI has queued, the next EXEC fails.
 func (s *session) setAccount(account *access.Account, usersChanged <-chan struct{}) {
 	space := s.space
 	s.account.Store(account)
 	s.setUser(&account.User, usersChanged)
-	// The client has logged in as another user while it has a subscriber, the part of a session that pushes messages.
+	// The client has logged in as another user, so its subscriber may hold subscriptions of both users. No single
+	// account covers those. A subscriber without an account is disconnected at any change of the users.
 	if sub := s.subscriber; sub != nil && sub.account != nil && sub.account.Name != account.Name {
-		sub.account = nil // it may hold subscriptions of both users, so any change ends it
+		sub.account = nil
 	}
 
 	// In another space, the client's names mean other keys.
@@ -74,16 +80,16 @@ func (s *session) authorizeQueued(c *call) error {
 	return s.authorize(c.cmd, c.Args, c.db)
 }
 
-// adoptRights lets a client that only caches its reads go on with the rights of now. It empties the cache, which may
-// have keys that the user has lost. It reports false, which closes the connection, if the client has subscribed to
-// channels or tracked prefixes (sub.listens). writeMu must be held.
+// adoptRights reports whether a subscriber can go on with the rights of now. If not, the connection is closed. Only a
+// client that merely caches its reads can go on, not one that has subscribed to channels or tracked prefixes. It is
+// told to empty its cache, which may have keys that the user may no longer read. writeMu must be held.
 func (sub *subscriber) adoptRights(now *access.Account) bool {
 	if sub.listens || !sub.session.canAdopt(now) {
 		return false
 	}
 	sub.account = now
-	// spare holds the messages that are about to be written.
-	sub.spare = sub.spare[:0] // these invalidations may report changes of lost keys
+	// Discard the invalidations that were about to be written. They may report changes of such keys.
+	sub.spare = sub.spare[:0]
 	sub.ForgetAll()
 	return true
 }

@@ -7,10 +7,17 @@ import (
 	"time"
 )
 
-// This file decides which writes may use the space of a full disk. The spare space is a file that can be shortened to
-// free some; see [spareSpace]. Values are written only while it has its full size. Tombstones may use it, except for
-// what a merge needs. Merges and notes, which are writes of node.json, may use all of it. History is given up before
-// any of this applies.
+// This file decides which writes may use the space of a full disk.
+//
+// A journal frees space by a merge, which rewrites segments without their obsolete lines, and so needs space itself.
+// The data directory therefore has a reserve, the spare space: a file that is shortened when the disk is full; see
+// [spareSpace]. When a write does not fit, [displacingHistory] first deletes history to make room. After that:
+//
+//   - Values are refused unless the spare space has its full size. f.full holds the reason for as long as they are.
+//   - Tombstones may use the spare space, except for what a merge needs.
+//   - Merges may use all of it, and so may notes, which are writes of node.json.
+//
+// f.lines holds the batch that is being appended, as [files.encode] has encoded it.
 
 // errDiskFull is why values are refused after another write had to use the spare space.
 var errDiskFull = errors.New("the disk is full; deletes still work, and free space")
@@ -35,12 +42,14 @@ func (f *files) mergeSpace() (n int64) {
 	defer f.journal.mu.RUnlock()
 	for _, s := range f.segments {
 		u := f.journal.index.UsageOf(s.ID)
+		// A merge may have to keep the current values, the tombstones, and the lines that record dropped keys.
 		n = max(n, u.Live+u.Dead+s.Dropped)
 	}
 	return n + headerAndSeal
 }
 
-// spend is [spareSpace.spend] for the committer. Once it has used spare space, values are refused.
+// spend calls write, which writes n bytes, and lets it use the spare space down to floor bytes; see [spareSpace.spend].
+// It is for the journal's writer goroutine. If the write has used spare space, values are refused afterwards.
 func (f *files) spend(n, floor int64, write func() error) error {
 	spent, err := f.spare.spend(n, floor, write)
 	if spent && f.full == nil {
@@ -49,7 +58,8 @@ func (f *files) spend(n, floor int64, write func() error) error {
 	return err
 }
 
-// writeValues calls write, which appends n bytes, if the spare space can be completed first.
+// writeValues brings the spare space to its full size, and then calls write, which appends n bytes. If either lacks
+// space, it sets f.full and starts merges in the background. Otherwise it clears f.full.
 func (f *files) writeValues(n int, write func() error) error {
 	f.spare.limit(f.spareSize(n))
 	err := f.spare.fill(f.spareSize(n))
@@ -65,7 +75,8 @@ func (f *files) writeValues(n int, write func() error) error {
 	return err
 }
 
-// appendValues appends a batch that f.lines encodes. If the disk is full, it does the cheap merges before it gives up.
+// appendValues appends a batch that f.lines encodes. If the disk is full, it merges segments with much garbage and
+// tries again; see [merger.hasCheapMerge].
 func (f *files) appendValues(batch []Entry) error {
 	for {
 		merges := f.merger.merges.Load()
@@ -114,12 +125,14 @@ func (f *files) appendDeletes(batch []Entry) error {
 			continue
 		}
 
+		// No merge was possible. If the spare space still covers floor, keep it for a later merge.
 		_ = f.spare.fill(f.spareSize(0))
 		if f.spare.size.Load() >= floor {
 			return err // the batch is too large
 		}
 
-		// The spare space is gone. Tombstones are the only chance to shrink a segment enough to merge it.
+		// The spare space is already too small for a merge, so there is no point in keeping it. Tombstones are the only
+		// chance to shrink a segment enough to merge it.
 		return f.appendAbove(noteSpace, batch)
 	}
 }
@@ -167,7 +180,7 @@ func (f *files) sealGarbage() error {
 	return f.rotate()
 }
 
-// Probe also restores the spare space.
+// Probe checks whether a full disk has space for values again. It first restores the spare space.
 func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.Probe) }
 
 func (f *files) Full() error { return f.full }
@@ -213,7 +226,8 @@ func (m *merger) reclaim() bool {
 	return len(p.run) > 0 && m.succeeded(m.merge(p))
 }
 
-// planMergeWhenFull is like planMerge, for a full disk. It gives up history, where the inputs would keep their space.
+// planMergeWhenFull is like planMerge, for a full disk. Its plan does not keep the inputs as history, because they
+// would then still occupy their space.
 func (f *files) planMergeWhenFull() mergePlan {
 	j := f.journal
 	j.mu.RLock()

@@ -93,13 +93,14 @@ func (j *Journal) Stats() events.StoreStats {
 // expireStep bounds how long readers wait for expired records to go.
 const expireStep = 1000
 
-// expire removes expired values from the index.
+// expire removes expired values from the index. It goes by the expiry clock, [Options.Date].
 func (j *Journal) expire() {
 	date := j.options.Date()
 	if !j.due(date) {
 		return
 	}
 
+	// Save how far values have expired, so that they cannot return after a restart with a slow clock.
 	j.AdvanceExpiryWatermark(date, func(error) {}) // a read may not have done so yet
 	for j.due(date) {
 		j.notifyExpired(date)
@@ -263,7 +264,8 @@ func (j *Journal) finish() error {
 	return nil
 }
 
-// Abandon releases a journal that was not opened.
+// Abandon releases the index of a journal whose opening was not completed, such as that of a standby which has not
+// taken over. Unlike Close, it leaves the log open.
 func (j *Journal) Abandon() error { return j.forgetAll() }
 
 // release frees the index and closes the log.
@@ -283,6 +285,7 @@ func (j *Journal) forgetAll() error {
 // Horizon returns the version up to which tombstones may be removed: the newest one that is both [Options.KeepDeleted]
 // old and allowed by [Journal.Forget].
 func (j *Journal) Horizon() events.Version {
+	// The highest version that the journal had recorded KeepDeleted ago. Any version up to it is at least that old.
 	oldest := j.past.At(j.options.Now().Add(-j.options.KeepDeleted))
 	if allowed := j.forgotten.Load(); allowed.Compare(oldest) < 0 {
 		return *allowed
@@ -295,6 +298,7 @@ func (j *Journal) Horizon() events.Version {
 // records in transit, and while an unmerged segment may hold an older record.
 func (j *Journal) Forget(v events.Version) {
 	j.forgotten.Store(&v)
+	// The horizon may have advanced, so let the log look for tombstones to remove.
 	j.log.Tidy()
 }
 

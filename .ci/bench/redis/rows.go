@@ -18,7 +18,12 @@ import (
 // pipeline is a list of commands, each split into its words, that are sent at once.
 type pipeline = [][]string
 
-// row times one pipeline. The pipelines before and after it are not timed.
+// row is one line of the printed table. It times the pipeline commands over many rounds. In each round, the pipelines
+// before and after run around it, and are not timed.
+//
+// A key is rested if it has not been written for a while, which lets dht write it by a shorter path. A baseline row is
+// the comparison for the row above it. The table then also shows the ratio of their times, and the two rows are
+// selected together, by the name of the upper one.
 type row struct {
 	name                    string
 	before, commands, after pipeline
@@ -233,8 +238,8 @@ func (r row) round(conn net.Conn, n int) (time.Duration, error) {
 	return took, err
 }
 
-// expand replaces ROUND by the number of the round, so that the keys of a row have all coordinators. It replaces VALUE
-// by a new value, because a server may skip a write that changes nothing.
+// expand replaces ROUND by the number of the round. The keys then differ from round to round, and so does the node that
+// coordinates their writes. It replaces VALUE by a new value, because a server may skip a write that changes nothing.
 func expand(p pipeline, round int) (expanded pipeline) {
 	words := strings.NewReplacer("ROUND", strconv.Itoa(round), "VALUE", fmt.Sprint(time.Now().UnixNano()))
 	for _, command := range p {

@@ -49,12 +49,15 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 			continue
 		case parts != nil:
 			l.Name = parts[2]
+			// parts[1] is a keyword such as export. It shows that the line is meant for a shell, so further forms are
+			// ambiguous.
 			l.Value, next, err = values.parse(rest[len(parts[0]):], parts[1] != "")
 			// The value as it was written lies between the name and the next line. A quoted one may span several lines.
 			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
 			err = fmt.Errorf("%q is not NAME=VALUE", l.Value)
+			// Name any character that only looks like an ASCII one, since it may be the cause.
 			if meant := FirstMeant(line); meant != "" {
 				err = fmt.Errorf("%w: %s", err, meant)
 			}

@@ -13,10 +13,15 @@ import (
 // budget bounds the memory for the lines of a list of changes. The lines come from backward scans of the nodes'
 // histories, the newest first. A nil budget keeps all lines.
 //
-// The first third of the limit holds lines as they come. After that, it keeps only a sample of each crowd, which is
-// many similar lines between two marks of a node's history, and counts the others. A scan thus reaches the start of a
-// bulk operation that would not fit. Once a key has been kept, so are its older lines, which tell what its changes have
-// replaced. Those include its line in the baseline, the journal from before the scanned period.
+// Lines are kept in two phases:
+//
+//   - Until a third of the limit is used, every line is kept.
+//   - After that, only a sample of each crowd is kept, and the other lines are counted. A crowd is the lines of one
+//     kind and author between two marks, the notes by which a node dates its history. A scan thus reaches the start of
+//     a bulk operation that would not fit in memory.
+//
+// Once a line of a key has been kept, all older lines of that key are kept too, because they tell what its changes have
+// replaced. That includes the key's line in the baseline, which is the journal from before the scanned period.
 type budget struct {
 	limit  int64
 	copies int // of each key
@@ -72,8 +77,8 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 		switch {
 		case known:
 			keep(l, 1)
-		// The first third of the limit is not used up, neither by the lines so far nor by the copies that are still to
-		// come.
+		// The first phase lasts until a third of the limit is used, or is reserved for the copies of the kept lines
+		// that other nodes will send.
 		case max(b.used, b.whole) < b.limit/3:
 			// The key's other owners will send their copies of the line too.
 			b.whole += cost(&l) * int64(b.copies)
@@ -84,6 +89,7 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 		}
 	}
 
+	// These are the lines of new keys in the second phase. splitCrowds groups them into runs of similar keys.
 	for _, run := range splitCrowds(surplus) {
 		// Keep only the first and the last line of the run. The keys are sorted, so these two have the common prefix of
 		// all. The first line stands for itself and for the lines in between.
@@ -104,7 +110,8 @@ func cost(l *history.Line) int64 {
 	return int64(perLine + perKeyByte*len(l.Key))
 }
 
-// charge accounts for a line that is kept. The caller holds mu.
+// charge accounts for a line that is kept. standsFor is the number of lines that it represents, including itself. The
+// caller holds mu.
 func (b *budget) charge(l *history.Line, standsFor int) {
 	b.used += cost(l)
 	if b.sampled[string(l.Key)] && !l.IsIntent() {
@@ -113,7 +120,8 @@ func (b *budget) charge(l *history.Line, standsFor int) {
 }
 
 // baselineFilter returns a function like [budget.admit] for the baseline of one node. Of each key that was kept, it
-// admits the newest record and the newest intent. The keys must not change meanwhile.
+// admits the newest record and the newest intent, which is the lock of a transaction. It reads b.sampled without the
+// lock, so admit must not run meanwhile.
 func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 	if b == nil {
 		return b.admit
@@ -136,7 +144,7 @@ func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 	}
 }
 
-// weigh notes in the changes of sampled keys how many others they stand for.
+// weigh sets the field omitted in each change of a sampled key: the number of other changes that it stands for.
 func (b *budget) weigh(changes []*change) {
 	if b == nil {
 		return

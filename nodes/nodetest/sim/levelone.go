@@ -8,8 +8,11 @@ import (
 	"dht/events"
 )
 
-// RunLevelOne is like [Run], but values with a TTL are overwritten by lasting ones during long partitions. Meanwhile
-// every owner gets requests at level one that change nothing. No acknowledged value may be lost to them.
+// RunLevelOne is like [Run], and checks that requests at level one, which wait for only one owner, destroy no value.
+//
+// Some keys get a value with a TTL, and then a value without one. During a long partition an owner may miss the second
+// value, and see the first one expire. Meanwhile every owner gets requests at level one that change nothing. At the
+// end, all owners must have the second value if it was acknowledged.
 func RunLevelOne(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
@@ -74,6 +77,7 @@ func (r *renewal) probe() {
 		op = events.OpUpdate
 		q.Update = pick(r.Simulation, events.UpdateSet, events.UpdateTouch, events.UpdateDelete)
 		q.If = events.IfVersion
+		// No write has this version, so the condition fails.
 		q.Before = events.Unwritten()
 	}
 	r.send(op, q, func(*events.Answer) {})
@@ -87,6 +91,7 @@ func (r *renewal) send(op events.Op, q events.Request, done func(*events.Answer)
 	q.ID = c.nextID()
 	q.To = pick(r.Simulation, c.coordinators(q.Key)...)
 	if op.Writes() {
+		// Like a real client, set the time after which the node must refuse the write.
 		q.Cutoff = c.cutoffs.Now().Add(timeout)
 	}
 	c.send(op, q, done)

@@ -10,10 +10,15 @@ import (
 // maxReadings limits the clock readings in memory. A drifting clock causes about a hundred a day.
 const maxReadings = 2048
 
-// clockLog holds the clock readings that history needs to translate the times of marks to wall time. A [mark] notes
-// where the journal ended at some time on the expiry clock, and a reading says how that clock related to the wall
-// clocks. Each reading is saved with the next mark, and the first mark of a file repeats the reading that is valid
-// then. A clockLog is safe for concurrent use.
+// clockLog holds the clock readings that history needs to translate the times of marks to wall time. It is safe for
+// concurrent use.
+//
+// A [mark] notes where the journal ended at some time. That time is on the expiry clock, which decides when values
+// expire. It never goes back, so it can differ from the wall clocks of the nodes, which may jump either way. A reading
+// says how the two relate, from its own time until the next reading.
+//
+// Each reading is saved with the next mark. The first mark of a file also repeats the last reading that was saved
+// before, because older files may be removed.
 type clockLog struct {
 	mu       sync.Mutex
 	readings []history.ClockReading // oldest first
@@ -46,7 +51,8 @@ func (a *Archive) ClockReadings() []history.ClockReading {
 func (c *clockLog) add(r history.ClockReading) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Run identifies the process, and Shift is the sum of the jumps of the wall clocks that it has seen.
+	// Run identifies the process, and Shift is the sum of the jumps of the wall clocks that it has seen. So two
+	// readings of one process with different shifts mean that the wall clocks have jumped in between.
 	if n := len(c.readings); n > 0 && c.readings[n-1].Run == r.Run && c.readings[n-1].Shift != r.Shift {
 		c.jumped = true
 	}
@@ -62,7 +68,8 @@ func (c *clockLog) drop(n int) {
 	c.unsaved = min(c.unsaved, len(c.readings))
 }
 
-// prepend adds those loaded readings that precede the known ones.
+// prepend adds readings that were loaded from saved marks. It skips those that are not older than the readings in
+// memory.
 func (c *clockLog) prepend(loaded []history.ClockReading) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +81,7 @@ func (c *clockLog) prepend(loaded []history.ClockReading) {
 	c.drop(len(c.readings) - maxReadings)
 }
 
-// trim removes the readings that had been replaced by time t.
+// trim removes the readings that no time from t on needs. It keeps the reading that is valid at t.
 func (c *clockLog) trim(t int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +97,8 @@ func (c *clockLog) markDue() bool {
 	return c.jumped
 }
 
-// forMark returns the readings for a mark at time t.
+// forMark returns the readings to save in a mark at time t: the unsaved ones up to t and, for the first mark of a file,
+// the one before them.
 func (c *clockLog) forMark(t int64, firstOfFile bool) (readings []history.ClockReading) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

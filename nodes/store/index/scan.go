@@ -10,11 +10,13 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// HashPage collects one page of the live keys with a prefix, in the order of their places. A place here is the hash
-// [events.ScanPlace] of a key. It works in short steps, between which the index may change.
+// HashPage collects one page of the live keys with a prefix, in the order of their places. The place of a key here is
+// its hash, [events.ScanPlace]. Only Visible takes another kind of place, the position of a record in the log, and
+// reports whether that record may be listed. A HashPage works in short steps, between which the index may change.
 //
-// It usually reads the table from the first place on, which costs the same however many keys there are. If few keys
-// have the prefix, it is cheaper to read all of those in key order, and to keep the first.
+// There are two ways to fill the page. [HashPage.Step] reads the index's hash table, which is ordered by place,
+// beginning at From. That costs the same however many keys there are. If few keys have the prefix, [HashPage.StepByKey]
+// is cheaper: it reads all of those keys in key order, and keeps the ones with the lowest places.
 type HashPage struct {
 	Prefix  []byte
 	From    uint32 // the first place
@@ -34,7 +36,8 @@ type placed struct {
 }
 
 // IsRare reports whether so few keys have the prefix that [HashPage.StepByKey] is cheaper than [HashPage.Step]. It
-// needs the new keys sorted in.
+// estimates their number from the index's sorted order of keys, which is stored in runs of up to maxRun keys. New keys
+// join that order only when they are sorted in, so the caller must do that first.
 func (h *HashPage) IsRare(x *Index) bool {
 	first := x.order.seek(&x.arena, h.Prefix).run
 	// Sorted by key, those with the prefix are adjacent.
@@ -51,7 +54,8 @@ func (h *HashPage) IsRare(x *Index) bool {
 	return matches*matches < int64(x.known)*int64(h.Limit)
 }
 
-// StepByKey examines some of the keys with the prefix that follow after.
+// StepByKey examines the next keys with the prefix, in key order, beginning behind the key after. The result says where
+// the next call resumes.
 func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 	start := h.Prefix
 	if len(after) > 0 {

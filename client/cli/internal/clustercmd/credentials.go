@@ -12,8 +12,10 @@ import (
 	"dht/nodes/settings"
 )
 
-// register makes the cluster accept the credentials in a new machine's request r, and revokes those of the machine that
-// had the name before. For a node, it adds the users to the reply g. i.mu must be held.
+// register makes the cluster accept a machine that joins with a token from dht invite. It stores the credentials from
+// the machine's request r in the cluster's settings. If another machine has had the token's name before, register
+// revokes that machine's public keys, which are in g.OldKeys. For a node, it adds the users to the reply g. i.mu must
+// be held.
 func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Grant) error {
 	nodes, err := i.client.Status(ctx)
 	if err != nil {
@@ -35,6 +37,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			if err := old.Apply(s); err != nil {
 				return err
 			}
+			// Keep the nodes from dialing the old machine's address for this name.
 			s.SupersedeAddress(i.token.Name, i.node.Reached().TCP)
 		}
 
@@ -49,7 +52,8 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			_ = s.SetDuration(settings.History, i.history) // a number always encodes
 		}
 
-		// Record the new machine's key under its name, so that it can be revoked later.
+		// Record the new machine's key under its name, so that it can be revoked later. The last argument says that not
+		// every node sees the key itself, so the entry must be sent to all.
 		s.AddKey(i.token.Name, key, false)
 		g.Users = s.Users()
 		return nil

@@ -18,6 +18,8 @@ import (
 // beginUndoable notes the time before the selected keys are deleted. Call finish afterwards, to print the command that
 // recreates them, after the words in intro. It prints nothing if there is no history.
 func beginUndoable(ctx context.Context, a *app.App, c *client.Client, intro string, o restore.Options) (finish func()) {
+	// A checkpoint is a time on the cluster's clock that separates the earlier writes from the later ones in history.
+	// Only an admin can take one, and only an admin can run the undo.
 	checkpoint := c.Checkpoint
 	before, err := checkpoint(ctx)
 	if errors.Is(err, events.ErrPermission) {
@@ -33,14 +35,17 @@ func beginUndoable(ctx context.Context, a *app.App, c *client.Client, intro stri
 	return func() {
 		// The undo must only recreate keys, and skip those that somebody has written since the deletes ended.
 		o.Only = []restore.Action{restore.Recreate}
+		// The last argument estimates the end of the deletes, in case the second checkpoint fails.
 		o.UnchangedSince = past.End(ctx, checkpoint, before.Add(time.Since(start)))
 		a.Notef("%s: %s", intro, ownUndoCommand(ctx, a, c, before, o))
 	}
 }
 
-// awaitMarks replaces [client.Client.Checkpoint] for a user who is no admin. History dates writes by marks, which a
-// node records up to [history.MarkInterval] after a write. A checkpoint makes the nodes do so at once; awaitMarks waits
-// until they have. It returns a time just before that of the slowest node's clock.
+// awaitMarks replaces [client.Client.Checkpoint] for a user who is no admin.
+//
+// History dates writes by marks. A mark is a note of where a node's journal ended at some time, and follows a write
+// within [history.MarkInterval]. A checkpoint makes the nodes record their marks at once. awaitMarks cannot do that, so
+// it sleeps until the marks are due. It returns a time just before the present on the slowest node's clock.
 func awaitMarks(ctx context.Context, c *client.Client) (time.Time, error) {
 	_ = sleep.For(ctx, history.MarkInterval+2*history.FirstMark)
 	nodes, err := c.Status(ctx)
@@ -48,6 +53,7 @@ func awaitMarks(ctx context.Context, c *client.Client) (time.Time, error) {
 	slowest := int64(math.MaxInt64)
 	for _, n := range nodes {
 		if n.Info.Date > 0 {
+			// Date is the node's expiry clock, which is OffsetMS ahead of the times in its history.
 			slowest = min(slowest, n.Info.Date-n.Info.History.OffsetMS)
 		}
 	}

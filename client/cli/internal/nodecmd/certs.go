@@ -193,9 +193,9 @@ func (d *courier) sign(node string, request []byte) ([]byte, error) {
 	return d.authority.Renew(r, hosts, d.files.Clock())
 }
 
-// deposit leaves a new certificate in the cluster's settings for a node that cannot be reached. Without a renewal
-// request, the node's public key must be known here. It is for a node that has joined by token, because dht invite has
-// kept its certificate.
+// deposit leaves a new certificate in the cluster's settings for a node that cannot be reached. Such a node sends no
+// renewal request, so its public key must be known on this machine. That is the case if the node has joined with a
+// token from dht invite, which has kept the node's first certificate. For any other node, deposit only prints a note.
 func (d *courier) deposit(ctx context.Context, c *client.Client, node string) error {
 	first := setup.InvitedCertificate(d.config, node)
 	if first == nil {
