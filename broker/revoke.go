@@ -14,7 +14,10 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// DisconnectServers closes the routes whose certificate has none of the keys in keep. A key is the SHA-256 hash of a
+// DisconnectServers cuts off other NATS servers after a key was revoked. A route is a connection between two servers,
+// and a leaf is a server that only dials out.
+//
+// It closes the routes whose certificate has none of the keys in keep. A key is the SHA-256 hash of a
 // SubjectPublicKeyInfo, in hexadecimal. It also closes all leaf connections, whose certificates the server does not
 // reveal. Leaves redial at once, and [Options.Nodes] decides which may connect again.
 //
@@ -42,7 +45,7 @@ type sweeper struct {
 	checked []uint64 // the routes among them that were checked against keep
 }
 
-// begin sweeps once, and makes run continue.
+// begin starts a revocation that spares the keys in keep. It sweeps once, and wakes [sweeper.run] for the later sweeps.
 func (s *sweeper) begin(keep []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +126,8 @@ func (s *sweeper) sweepRoutes() error {
 		return nil
 	}
 
-	// The server has no call that closes a route, but it checks them all when the pinned keys change.
+	// The server has no call that closes a route. But when its pinned keys change, it closes the routes whose key is
+	// not pinned. So pin the keys to keep, and unpin them at once, so that new connections are not limited to them.
 	pin := func(set server.PinnedCertSet) error {
 		return s.broker.change(func(o *server.Options) { o.Cluster.TLSPinnedCerts = set })
 	}

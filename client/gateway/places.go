@@ -13,19 +13,24 @@ import (
 	"dht/nodes/access"
 )
 
+// A stream is the series of messages by which one NATS client follows a key or a prefix; see follow.go. Each stream
+// takes one of a node's maxStreams places, and a share of the memory for streams.
+
 const (
 	maxStreams = 100
-	// maxUnanswered is how long a stream keeps its place for certain without an answer to a heartbeat.
+	// maxUnanswered is how long a client may leave the heartbeats of its stream unanswered. After that the stream
+	// counts as unanswered, and may lose its place; see [places].
 	maxUnanswered = 10 * time.Second
 )
 
-// login identifies the client of a stream, as far as a node can tell.
+// login identifies the client of a stream, as far as a node can tell. Several clients may have the same login.
 type login struct {
-	user     string // of the cluster
-	Account  string `json:"acc"`  // if it is not the node's
-	NATSUser string `json:"user"` // if that account shares it
+	user     string // the name of the dht user
+	Account  string `json:"acc"`  // the client's NATS account, if it is not the node's
+	NATSUser string `json:"user"` // the NATS user, if that account shares it with the node
 }
 
+// loginOf returns the login of the client that has sent m. user is nil in a cluster without users.
 func loginOf(m *nats.Msg, user *access.User) (l login) {
 	_ = json.Unmarshal([]byte(m.Header.Get("Nats-Request-Info")), &l) // the server adds it only across accounts
 	if user != nil {
@@ -36,19 +41,23 @@ func loginOf(m *nats.Msg, user *access.User) (l login) {
 
 // places limits the number of a node's streams, and their memory. It is safe for concurrent use.
 //
-// The NATS server does not report that a client has left if that was in another account, or still uses the inbox. Nor
-// does the lack of answers prove it: older clients send none, and users may not publish to inboxes. So an unanswered
-// stream runs until its own login needs the place.
+// A stream normally ends when the NATS server reports that the client's inbox has no subscriber. No such report comes
+// if the client was in another NATS account, or if it has stopped following but still uses the inbox. Unanswered
+// heartbeats do not prove that a client has left either: older clients never answer, and the cluster's users may not
+// publish to inboxes.
+//
+// So an unanswered stream keeps running. It is ended only to make room for another stream with the same login.
 type places struct {
 	node     string
 	maxBytes int64
 
 	mu      sync.Mutex // guards the fields below
 	streams []*stream  // oldest first
-	bytes   int64
+	bytes   int64      // held by all streams together
 }
 
-// take finds a place for a new stream.
+// take finds a place for a new stream. If all places are taken, it ends an unanswered stream with the same login, or
+// else fails.
 func (p *places) take(s *stream) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,7 +70,9 @@ func (p *places) take(s *stream) error {
 	return nil
 }
 
-// resize records the memory that s holds, and ends s if it has grown beyond the limit.
+// resize records that s now holds so many bytes. If that growth takes all streams together beyond the limit, resize
+// ends streams until the rest fit: first those of the same login that are unanswered and from another NATS account, and
+// then s itself. isNew means that s has never been up to date, and so is still loading its first values.
 func (p *places) resize(s *stream, bytes int64, isNew bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,7 +84,8 @@ func (p *places) resize(s *stream, bytes int64, isNew bool) {
 	s.held = bytes
 	p.bytes += growth
 
-	// A new stream leaves room for the others to grow, or one of them might end in its stead.
+	// A new stream must leave a quarter of the memory free. Otherwise an established stream might be the next to grow,
+	// and would be ended instead of the new one.
 	limit := p.maxBytes
 	if isNew {
 		limit -= limit / 4
@@ -88,7 +100,8 @@ func (p *places) resize(s *stream, bytes int64, isNew bool) {
 	}
 }
 
-// replace ends the oldest other stream of the login of s that mayEnd accepts, if there is one. mu must be held.
+// replace makes room for s. Among the other streams with the same login, it ends the oldest for which mayEnd is true.
+// It reports whether there was one. mu must be held.
 func (p *places) replace(s *stream, mayEnd func(*stream) bool) bool {
 	for _, old := range p.streams {
 		if old != s && old.login == s.login && mayEnd(old) {

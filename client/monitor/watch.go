@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// lease is the interval between requests to the nodes to keep publishing their answers, the events in which they
-	// report how they have handled each request. Two renewals fit into [events.WatchFor], so one may be lost.
+	// A node publishes its answers, the events in which it reports how it has handled each request, only for
+	// [events.WatchFor] after a monitor has requested them. That period is the monitor's lease, and the constant lease
+	// is the interval between renewals. Two renewals fit into the period, so one may be lost.
 	lease = events.WatchFor * 2 / 5
 	// tickInterval is how often the deadlines of open entries are checked.
 	tickInterval = 25 * time.Millisecond
@@ -106,14 +107,16 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	}
 	w.renewLease()
 
-	// Wait for the server to accept the subscriptions. answers are the subjects without which the monitor cannot work.
+	// Wait for the server to accept the subscriptions. The list answers has the subjects without which the monitor
+	// cannot work: those of the lease, and those of the events.
 	answers := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
 	for _, t := range events.EventTypes() {
 		answers = append(answers, w.filter.subjects.Event("*", t))
 	}
 	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
 	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
-		// In a cluster with users, only nodes may subscribe to requests. The answers name their routes.
+		// In a cluster with users, only nodes may subscribe to requests. The monitor can do without them, because each
+		// answer says by which route its request has come.
 		w.correlator.RequestsRefused()
 		w.queue(Line{Time: time.Now(), Detail: "a request appears once it is answered, because " +
 			"only nodes may subscribe to requests"})

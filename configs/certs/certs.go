@@ -35,7 +35,8 @@ const (
 type Options struct {
 	Dir  string // the certificate directory
 	Node string // empty for a client, which has no certificate
-	// Data is the node's data directory. It holds the stored time, and the renewed certificate if Dir is read-only.
+	// Data is the node's data directory. It holds the stored time, a lower bound for a clock that may be behind; see
+	// [Files.Now]. It also holds the renewed certificate if Dir is read-only.
 	Data string
 	Now  func() time.Time // the machine's clock; nil: time.Now
 }
@@ -48,16 +49,16 @@ type Files struct {
 	dir, node, data  string
 	wall             func() time.Time
 	ca               atomic.Pointer[trust]
-	adopting         sync.Mutex // orders the changes of ca
-	reloaded, newKey chan struct{}
+	adopting         sync.Mutex    // orders the changes of ca
+	reloaded, newKey chan struct{} // see [Files.Reloaded] and [Files.NewKey]
 
 	mu      sync.Mutex // guards what follows
 	pair    *tls.Certificate
-	modTime time.Time // modification time of the certificate file when it was read
-	checked time.Time
-	stored  time.Time         // see [Files.Now]
-	future  time.Time         // the start of a certificate of the node that was signed by a clock that was ahead
-	seen    map[string]string // node names by key ID
+	modTime time.Time         // modification time of the certificate file when it was read
+	checked time.Time         // when that file was last checked for changes
+	stored  time.Time         // the time in the data directory; see [Files.Now]
+	future  time.Time         // the start of the node's certificate, if a clock that was ahead has signed it
+	seen    map[string]string // the nodes whose certificates were accepted: names by key ID
 	revoked map[string]bool   // by key ID
 }
 

@@ -8,8 +8,9 @@
 // This view can be wrong. It only decides which node to try first and which to wait for, never which node owns a key.
 // The package has no clock and no network: the caller reports each message with its time.
 //
-// A decision lasts until the next heartbeat. A forged shutdown notice works once per run of a node, and news in a
-// heartbeat is confirmed with the node itself. A process that was paused or cut off treats all nodes as up.
+// A node that was wrongly marked down is up again with its next heartbeat. A shutdown notice may be forged, so it is
+// believed only once for each run (process) of a node. A process that was itself paused or cut off cannot judge the
+// silence of others, and treats all nodes as up.
 //
 // A client suspects its NATS server when a request is late, or when heartbeats stop together: those of all nodes or,
 // with several copies, of most. On a fast link it changes servers 1.75 s after the last message, or after 3.25 s if the
@@ -174,8 +175,9 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
 		switch {
-		// A new process of the node clears gone, so that it can be marked down early once more; see leave. A caller
-		// without heartbeats has no timeout, and depends on that, so for it every message clears gone.
+		// gone is set once a process has been marked down before its timeout, and keeps that from happening again; see
+		// leave. A new process of the node clears gone. If the caller receives no heartbeats (upFor is Ever), nodes
+		// never time out and must be marked down each time, so every message clears gone.
 		case n.run != run, p.upFor == Ever:
 			n.run = run
 			n.gone = false

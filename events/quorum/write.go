@@ -193,7 +193,8 @@ func (w *Write) Add(p Phase, b events.Version, a *events.Answer) {
 		return
 	}
 
-	// A rejection counts here too: it names the ballot that the next round must exceed.
+	// Under is the ballot under which the node stores its record. The ballot in a rejection counts too, because the
+	// next round must exceed it.
 	version := a.Under()
 	if version.Compare(w.highest) > 0 {
 		w.highest = version

@@ -9,14 +9,14 @@ import (
 // Space is the key prefix of one application, which sees a Redis of its own there: database N is the keys that begin
 // with "redis-app-NAME/N/", and its channels begin with "redis-app-NAME/". The zero value is the whole store.
 //
-// A space is recognized by its name alone. So an account needs no field that older releases would reject or drop, and a
-// key's database is known without the users.
+// A space is recognized by its prefix alone. So a user's account needs only an ordinary key prefix, and no new field
+// that older releases would reject or drop. Also, the database of a key can be told without looking at the users.
 type Space string
 
 const spacePrefix = "redis-app-"
 
-// SpacesRevision is the Redis revision from which a node serves spaces, and scripts that use their KEYS in a database
-// that they select.
+// SpacesRevision is the [events.RedisRevision] from which a node serves spaces. From the same revision on, a script may
+// select a database and use its KEYS there.
 const SpacesRevision = 3
 
 // NewSpace returns the space of an application, whose name must be valid for a user.

@@ -14,7 +14,7 @@ func (t *Table) Link(name string) *link.Estimate {
 		return e.(*link.Estimate)
 	}
 
-	// A node without a link gets an estimate that is not kept.
+	// This node has no link to itself, nor to a node that is in no map in use. Both get an estimate that is not kept.
 	if name == t.self.Name {
 		return &link.Estimate{}
 	}
@@ -81,7 +81,9 @@ func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLink
 // IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, a voting node
 // cannot connect to it, or the voting nodes near it are no majority.
 func (t *Table) IsRemote() bool {
-	if len(t.View().shutOut) > 0 { // those choose another coordinator, whose ballots this node may not see
+	// shutOut lists the voting nodes that cannot connect to this one. They choose another coordinator, whose ballots
+	// this node may not see.
+	if len(t.View().shutOut) > 0 {
 		return true
 	}
 
@@ -92,10 +94,12 @@ func (t *Table) IsRemote() bool {
 			near++
 		}
 	}
+	// Only a leaf has a longer heartbeat interval than the usual one.
 	return t.self.BeatInterval.Duration() > events.BeatEvery || near <= len(voters)/2
 }
 
-// UpdateRemote returns [Table.IsRemote] for a heartbeat, and adopts it as the other nodes will.
+// UpdateRemote returns [Table.IsRemote], to be announced in a heartbeat. It also records the result in this node's own
+// view, as the other nodes do in theirs when they receive the heartbeat.
 func (t *Table) UpdateRemote() bool {
 	remote := t.IsRemote()
 	t.mu.Lock()

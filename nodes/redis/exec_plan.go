@@ -114,8 +114,9 @@ func (st *stage) partNamed(name string) *part {
 	return p
 }
 
-// addKeyless places a command without keys so that it does not split a part. One that cannot be in a transaction runs
-// before the parts if nothing precedes it in them, and otherwise after them.
+// addKeyless places a command without keys so that it does not split a part. A command that can be in a transaction,
+// such as PUBLISH, joins the last part later; see assignKeyless. Any other, such as INFO, runs before the parts if the
+// stage has nothing for them yet, and otherwise after them.
 func (st *stage) addKeyless(i int, cmd *handler) {
 	switch {
 	case cmd.isTransactional():

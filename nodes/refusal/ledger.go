@@ -21,7 +21,7 @@ const (
 	// Recent is how long a count is kept after its last refusal. It covers a job that runs once a day.
 	Recent = 24 * time.Hour
 
-	// ListVerb and ClearVerb are the management verbs for [Ledger.HandleList] and [Ledger.HandleClear].
+	// ListVerb and ClearVerb name the management requests that [Ledger.HandleList] and [Ledger.HandleClear] serve.
 	ListVerb  = "refusals"
 	ClearVerb = "refusals-clear"
 
@@ -66,7 +66,7 @@ type count struct {
 	group
 	n              int64
 	last           time.Time
-	commands, keys window
+	commands, keys window // those of the latest refusals
 }
 
 func (c *count) report(now time.Time) events.RefusalCount {
@@ -91,7 +91,7 @@ func (l *Ledger) Add(user, client string, r Refusal) {
 	}
 }
 
-// increment counts r. If that begins a count, it returns that.
+// increment counts r in the group g. If r is the first refusal of a new count, it returns the report of that count.
 func (l *Ledger) increment(g group, r Refusal) (first events.RefusalCount, isFirst bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -147,7 +147,8 @@ func (l *Ledger) Counts() []events.RefusalCount {
 	return counts
 }
 
-// HandleList returns the recent counts with their keys, as JSON. Only admins with all keys can send a verb.
+// HandleList returns the recent counts with their keys, as JSON. That reveals no secret, because only an admin with
+// access to all keys can send a management request.
 func (l *Ledger) HandleList([]byte) ([]byte, error) { return json.Marshal(l.countsWithKeys()) }
 
 func (l *Ledger) countsWithKeys() (list []events.RefusalCount) {

@@ -182,16 +182,18 @@ func (j *Journal) Loaded() {
 	for len(j.index.Expire(j.options.Date(), expireStep)) > 0 { // no events: most were sent before the restart
 	}
 	j.index.Loaded()
+	// past remembers which version was the newest at each time, from which the age of a tombstone is judged.
 	j.past.Note(j.options.Now(), j.newest)
 	if j.index.Stats().Keys >= manyKeys {
-		debug.FreeOSMemory() // used for sorting
+		debug.FreeOSMemory() // return the memory that sorting the keys has used
 	}
 }
 
 // manyKeys is the number of sorted keys from which returning memory to the OS pays off.
 const manyKeys = 100_000
 
-// maxAhead is how far ahead of its clock a node accepts versions.
+// maxAhead is how far ahead of its clock a node accepts versions. A line that was lost to damage may therefore have had
+// any version up to that far ahead.
 const maxAhead = 500 * time.Millisecond
 
 // latest returns a version that is at least v, and at least every version whose time is up to t.

@@ -124,8 +124,8 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 		s.expired = append(s.expired, peer)
 	}
 
-	// The rest is about a peer whose certificate is from another CA of this cluster, as after dht recover. A successor
-	// expires later, and is in the peer's chain.
+	// The rest is about a peer whose certificate is from another CA of this cluster, as after dht recover. The peer's
+	// CA is the newer one if the peer has sent it in its chain (chain[1]), and it expires later than this machine's CA.
 	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok || ca == nil || peer == s.node || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return
@@ -144,8 +144,9 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 
 const withToken = "with the token that dht recover prints on the machine with the new CA, "
 
-// ifCALost returns advice to restore a backup or make a new CA, which needs a node that listens. A machine that reaches
-// no other cannot tell a lost CA key from its own outage.
+// ifCALost returns the advice for a lost CA key: restore a backup, or make a new CA with dht recover. That command must
+// run on a node that others can dial. A machine that reaches no other cannot tell a lost CA key from its own outage,
+// and is told to check its network first.
 func (s standing) ifCALost() string {
 	if !s.online {
 		return "check this machine's network, and start the other machines; " +
@@ -212,9 +213,13 @@ func (s standing) findings() (list []Finding) {
 		list = append(list, Finding{check, Bad, "the login of this machine was removed",
 			"stop its node, then " + s.atCA("dht invite "+s.node)})
 	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
-		// Nothing to report: the CA key is here or on a running node, or no node has replied, or this machine was set
-		// up from files. Such a cluster usually keeps its CA key away from the nodes. In the remaining cases, a machine
-		// that has joined by token finds no node with the CA key.
+		// There is nothing to report in any of these situations:
+		//
+		//   - The CA key is here, or on a running node.
+		//   - No node has replied, so nothing is known about the CA key.
+		//   - This machine was set up from files. Such a cluster usually keeps its CA key away from the nodes.
+		//
+		// In the cases below, a machine that has joined by token finds no node with the CA key.
 	case s.missing && !s.online:
 		list = append(list, Finding{"peers", Bad, "this machine reaches no other", s.ifCALost()})
 	case s.missing:

@@ -21,12 +21,13 @@ type Writes struct {
 	thinned thinned // the keys that nodes have removed from their history
 }
 
-// keyWrites holds the newest records of one key, without their keys and values. A record is marked by a time if the
-// [history.Interval] of its line has ended by then.
+// keyWrites holds the newest records of one key from before and after the time [Writes.since], without their keys and
+// values. The history does not have the exact time of a write, only a [history.Interval]. A record counts as before the
+// time if its interval had ended by then, and otherwise as after it.
 type keyWrites struct {
-	before    events.Record // marked by the time
-	value     events.Record // marked later
-	tombstone events.Record // marked later
+	before    events.Record // the newest record before the time
+	value     events.Record // the newest value after it
+	tombstone events.Record // the newest tombstone after it
 
 	authored events.Version // of the newest record with an author; a copy has none
 	undone   bool           // that author is an undo
@@ -35,6 +36,7 @@ type keyWrites struct {
 // WritesSince reads the history of the selected keys from a time until now.
 func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	w := &Writes{since: since, expiry: c.expiryAt(since), keys: map[string]*keyWrites{}}
+	// Besides the lines, the scan collects in layouts which cluster maps each node has used, and when.
 	scan := c.newScan(history.Query{From: since - window, To: math.MaxInt64, Keys: sel.Keys, Prefix: sel.Prefix}, w.add)
 	scan.run(c.Nodes)
 	if len(scan.layouts) == 0 {
@@ -57,7 +59,9 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	scan.run(w.layout.nodes()) // some may have left the cluster
 	w.missing = scan.missing
 	w.thinned = scan.thinned
-	if sel.Unconfirmed { // the current owners have taken over the last write of each key
+	// With Unconfirmed, only the current owners have to answer, so drop the maps of the earlier time. Those owners
+	// have taken over the last write of each key.
+	if sel.Unconfirmed {
 		w.layout = w.layout[len(then):]
 	}
 	return w, nil
@@ -114,7 +118,8 @@ func (w *Writes) Has(name []byte) (bool, error) {
 	return isWrite(&key.value) || isWrite(&key.tombstone), nil
 }
 
-// mayMiss reports whether a scan may lack a write of a key, because too few of its owners have answered.
+// mayMiss reports whether a scan may lack a write of a key. A write is stored on a quorum of the key's owners, so it
+// can be missed only if that many have not answered, or have removed the key from their history.
 func (w *Writes) mayMiss(name []byte, missing map[string]error, thinned *thinned) bool {
 	n := w.layout.missingOwners(name, missing, thinned)
 	return n > 0 && n >= w.quorum

@@ -8,10 +8,11 @@ import (
 	"sort"
 )
 
-// order keeps entries sorted by key in runs of bounded length, at four bytes per entry. A lookup is two binary
-// searches, and an insertion shifts half a run. That would dominate the cost of a new key, so insertion is deferred.
+// order keeps the entries of the index sorted by key, for listings. It stores a four-byte [Ref] for each entry, in
+// runs: sorted slices of at most maxRun refs. A lookup is a binary search for the run, and another one within it.
 //
-// A new entry waits in added, with flagAdded set, until sort inserts it.
+// An insertion shifts half a run on average. That would dominate the cost of a new key, so insertion is deferred: a new
+// entry waits in added, with flagAdded set, until sort inserts it.
 type order struct {
 	runs  [][]Ref // none is empty
 	added []Ref   // entries with flagAdded, and some stale refs
@@ -25,7 +26,7 @@ func (o *order) add(a *arena, r Ref) {
 	}
 }
 
-// take takes up to n of the added entries out, the oldest first.
+// take removes up to n refs from o.added and returns them, the oldest first.
 func (o *order) take(n int) []Ref {
 	n = min(n, len(o.added))
 	taken := o.added[:n]
@@ -39,11 +40,13 @@ func (o *order) take(n int) []Ref {
 // sort inserts entries that take has returned.
 func (o *order) sort(a *arena, added []Ref) {
 	a.fetch(added)
+	// at is the position after the previous insertion, and known is false until there has been one. The new keys are
+	// inserted in order, so at is often right for the next key too, which saves a search.
 	at := position{}
 	known := false
 	for _, item := range sorted(a, o.counted(a, added)) {
 		key := entry(a.at(item.ref)).key()
-		if !known || !o.before(a, key, at) { // usually it directly follows the previous key
+		if !known || !o.before(a, key, at) {
 			at = o.seek(a, key)
 		}
 		at = o.insert(at, item.ref)
@@ -52,8 +55,8 @@ func (o *order) sort(a *arena, added []Ref) {
 	}
 }
 
-// counted removes stale and duplicate refs in place, and clears flagAdded on the rest. A ref is stale if its key was
-// removed while it waited.
+// counted returns the refs that still have to be inserted: it removes stale and duplicate refs in place, and clears
+// flagAdded on the rest. A ref is stale if its key was removed while it waited, which has cleared the flag.
 func (o *order) counted(a *arena, refs []Ref) []Ref {
 	return slices.DeleteFunc(refs, func(r Ref) bool {
 		e := entry(a.at(r))
@@ -75,7 +78,7 @@ func (o *order) prune(a *arena) {
 // maxRun is the number of entries at which a run is split.
 const maxRun = 512
 
-// position is one in the order; i may be the length of the run.
+// position is a place in the order: index i of a run. i may be the length of the run, which means its end.
 type position struct{ run, i int }
 
 // seek finds the first entry whose key is not below key.
@@ -96,6 +99,7 @@ func (o *order) before(a *arena, key []byte, at position) bool {
 	return at.run+1 == len(o.runs) || below(key, a, o.runs[at.run+1][0])
 }
 
+// below and above report whether key sorts before or after the key of the entry r.
 func below(key []byte, a *arena, r Ref) bool { return bytes.Compare(key, entry(a.at(r)).key()) < 0 }
 func above(key []byte, a *arena, r Ref) bool { return bytes.Compare(key, entry(a.at(r)).key()) > 0 }
 
@@ -114,8 +118,8 @@ func (o *order) insert(at position, r Ref) position {
 	return at
 }
 
-// split halves a run, and returns where the position in it went. A run that grows at the
-// end of all, as with rising keys, is left full.
+// split halves the full run that contains p, and returns the new position of p. If p is the end of the last run, as
+// when keys arrive in ascending order, split leaves that run full and begins an empty one.
 func (o *order) split(p position) position {
 	half := maxRun / 2
 	if p.run == len(o.runs)-1 && p.i == maxRun {
@@ -130,10 +134,10 @@ func (o *order) split(p position) position {
 	return p
 }
 
-// remove takes out an entry that is there.
+// remove takes out an entry, which must be in a run or waiting in o.added.
 func (o *order) remove(a *arena, r Ref) {
 	if entry(a.at(r)).has(flagAdded) {
-		return // sort passes over it, once its flags are cleared
+		return // its ref in o.added becomes stale when the caller clears its flags
 	}
 	at := o.seek(a, entry(a.at(r)).key())
 	o.runs[at.run] = slices.Delete(o.runs[at.run], at.i, at.i+1)
@@ -158,7 +162,8 @@ func (o *order) from(at position) iter.Seq[[]Ref] {
 	}
 }
 
-// fetch prefetches entries, overlapping their cache misses. If it were inlined, the unused loads would be eliminated.
+// fetch prefetches entries, overlapping their cache misses. The result has no meaning, and only forces the loads. If
+// fetch were inlined, the compiler would see that it is unused, and eliminate them.
 //
 //go:noinline
 func (a *arena) fetch(refs []Ref) (sum byte) {
@@ -196,7 +201,8 @@ func sorted(a *arena, refs []Ref) []sortable {
 	return items
 }
 
-// build makes the order of entries, at once.
+// build replaces the order with that of refs, sorting them all at once. It leaves an eighth of each run free for later
+// insertions.
 func (o *order) build(a *arena, refs []Ref) {
 	o.runs = nil
 	for chunk := range slices.Chunk(sorted(a, refs), maxRun*7/8) {
@@ -208,7 +214,7 @@ func (o *order) build(a *arena, refs []Ref) {
 	}
 }
 
-// commonPrefix is how many bytes all keys have in common.
+// commonPrefix returns the length of the prefix that the keys of all refs share.
 func commonPrefix(a *arena, refs []Ref) int {
 	if len(refs) == 0 {
 		return 0

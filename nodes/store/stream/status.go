@@ -15,6 +15,10 @@ import (
 	"dht/nodes/store"
 )
 
+// One process at a time holds the lease on a node's stream. A standby is another process that waits to take it over. A
+// standby announces itself with a key in the bucket of the lease, which expires unless it is written again. The active
+// process watches those keys, and polls the stream, to report both in [Journal.Status].
+
 const (
 	// announceEvery is the interval of a standby's announcements, and announcedFor their TTL.
 	announceEvery = 2 * time.Second
@@ -98,9 +102,9 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 	if err != nil {
 		return s
 	}
-	// The compactor raises l.first before it purges, so a stream that begins later was purged by another program. A
-	// purge that kept the message at openedAt, the first that this process wrote, may be a late one by the previous
-	// process.
+	// This process raises l.first before each of its own purges. So if the stream begins after l.first, someone else
+	// has purged it. That may have been a late purge by the node's previous process, but only if it has kept the
+	// message at openedAt, the first that this process wrote. Otherwise it was another program.
 	if first := info.State.FirstSeq; first > l.first.Load() && first > l.openedAt {
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)

@@ -11,9 +11,14 @@ import (
 	"dht/events"
 )
 
-// plistTemplate restarts the node at most every 30 s, because launchd cannot stop on a particular exit status. Without
-// ProcessType, launchd would throttle its processor time and disk access. It omits NumberOfFiles, which in a daemon
-// also sets the limit of the whole Mac. Go raises its own limit. Umask is decimal: 63 is 077.
+// plistTemplate is the definition of a node's service for launchd, the service manager of macOS. Some of its keys need
+// a reason:
+//
+//   - ThrottleInterval restarts the node at most every 30 s. launchd cannot be told to give up on a particular exit
+//     status, so it also restarts a node whose failure is permanent.
+//   - Without ProcessType, launchd would throttle the node's processor time and disk access.
+//   - NumberOfFiles is omitted, because in a daemon it also sets the limit of the whole Mac. Go raises its own limit.
+//   - Umask is decimal: 63 is 077.
 const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 <plist version="1.0">
 <dict>
@@ -49,7 +54,8 @@ func plist(s service, log string) string {
 		stopTimeout.Seconds())
 }
 
-// launchd plans a daemon that runs as the user. An agent would need a login, and macOS may deny it the local network.
+// launchd returns the plan for a service on macOS. The service is a launchd daemon that runs as the user. The
+// alternative, a launchd agent, would run only while the user is logged in, and macOS may deny it the local network.
 func launchd(s service) plan {
 	path := "/Library/LaunchDaemons/" + s.name() + ".plist"
 	draft := s.home + "/Library/Caches/" + s.name() + ".plist"

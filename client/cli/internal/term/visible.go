@@ -59,7 +59,9 @@ func hidden(r rune) bool { return !unicode.IsPrint(r) }
 // regionalFlag matches a flag such as that of Scotland, which is spelled with invisible tags.
 var regionalFlag = regexp.MustCompile(`^\x{1f3f4}[\x{e0061}-\x{e007a}]{5}\x{e007f}`)
 
-// ordinaryLen returns how many bytes at the start of rest are ordinary writing after before, even if they are [hidden].
+// ordinaryLen returns how many bytes at the start of rest are part of normal writing, and so need no escape even if
+// they are [hidden]. It returns 0 if the usual rule applies. before is the text that precedes rest, which matters for a
+// joiner.
 func ordinaryLen(before, rest string) int {
 	r, n := utf8.DecodeRuneInString(rest)
 	switch {
