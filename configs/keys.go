@@ -20,7 +20,8 @@ type fileKey struct {
 	value binding
 	hint  string // describes the type, if that is not a string
 
-	// atStart is set for a key that a node reads only when it starts. It has the same value on every machine.
+	// atStart is not nil for a key that a node reads only when it starts. It is the value that [Config.StartSettings]
+	// compares, in a form that is the same on every machine. For a path such as tls, it says only whether one is set.
 	atStart any
 
 	// reported is set for an [Option]; see [Option.Reported].
@@ -123,8 +124,8 @@ func (c Config) StartSettings(n Node) map[string]uint32 {
 	return sums
 }
 
-// Option is a setting of a [Config] that dht apply sends to all nodes, apart from the cluster map. Its values are in
-// milliseconds or bytes, and 0 means off.
+// Option is a setting of a [Config] that is not part of the cluster map, and that dht apply sends to all nodes. Its
+// values are in milliseconds or bytes, and 0 means off.
 type Option struct {
 	Key string
 	// Retains reports that a lower value deletes history.
@@ -149,7 +150,8 @@ func (c *Config) Options() (options []Option) {
 // Value returns the value in the Config. If stated is false, applying the Config leaves the cluster's value unchanged.
 func (o Option) Value() (value int64, stated bool) { return o.number.get() }
 
-// Set changes the Config. The default value removes the key, which older releases may reject.
+// Set changes the option in the Config. For the default value it removes the key instead, because older releases may
+// reject the key.
 func (o Option) Set(value int64) {
 	// An empty info reports the default.
 	if byDefault, _ := o.Reported(new(events.Info)); value == byDefault {

@@ -16,15 +16,17 @@ import (
 type Members struct {
 	Epoch uint64            `json:"epoch"` // of the newest map that Nodes reflects
 	Nodes map[string]Member `json:"nodes"`
-	// Superseded only grows, so that an outdated node cannot lead this machine back to a replaced one.
+	// Superseded lists the machines that were revoked or replaced. It only grows, so that a node with outdated
+	// information cannot direct this machine back to one of them.
 	Superseded events.Superseded `json:"superseded,omitzero"`
 }
 
 // Member holds the addresses of a node. The zero value defers to the cluster file.
 type Member struct {
 	settings.Node
-	// Version is that of the node's entry in the settings. An observed change adds one, so that it outranks the previous
-	// entry, and the node's next entry outranks it, regardless of this machine's clock.
+	// Version orders the entries of a node. It is copied from the node's entry in the cluster's settings, and is 0 if
+	// no addresses are known. When this machine observes new addresses, it adds 1 instead of using its own clock. The
+	// observed addresses then outrank the previous entry, and the node's next entry outranks them.
 	Version int64 `json:"version"`
 	// Via is a host at which this machine has reached the node, although the node does not advertise it.
 	Via string `json:"via,omitempty"`
@@ -49,7 +51,8 @@ func (m Members) clone() Members {
 	return clone
 }
 
-// Combine returns m with the newer addresses of other and, if that knows a newer map, its further members.
+// Combine returns m with the addresses of other wherever those are newer. If other reflects a newer map, the members
+// that only other lists are added too.
 func (m Members) Combine(other Members) Members {
 	m = m.clone()
 	for name, theirs := range other.Nodes {
@@ -174,7 +177,8 @@ func (m Member) over(n configs.Node) configs.Node {
 }
 
 // Candidates is like [Members.Current], but lists a node once for each host that is worth dialing, the most likely one
-// first. That includes the host in c, which may have been corrected by hand, unless a replaced machine had it.
+// first. The last candidate is the node's address in c, because the user may have corrected the cluster file by hand.
+// That address is left out if it belonged to a machine that was replaced.
 func (m Members) Candidates(c *configs.Config) *configs.Config {
 	all := *c
 	all.Nodes = nil

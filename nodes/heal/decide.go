@@ -14,9 +14,9 @@ import (
 // minCopies is the least number of copies at which every acknowledged write is on another node too.
 const minCopies = 3
 
-// without returns the successor of m that gives the named node up, that is, removes it and declares its data lost.
-// Otherwise it returns why m does not allow that. down are the nodes that are down, and listens reports whether others
-// can dial a node.
+// without returns the successor of m that gives the named node up, that is, removes it and declares its data lost. If m
+// does not allow that, the error says why. down lists the nodes that are down. listens reports whether other nodes can
+// dial a node.
 func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
 	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
@@ -53,7 +53,8 @@ func errAlsoDown(name string) error {
 	return fmt.Errorf("%s is down too, and the two may have the only copies of some writes", name)
 }
 
-// isOverdue reports whether the node that has reported h has seen the named one down for its heal_after.
+// isOverdue reports whether the named node has been down for at least heal_after, according to the node that has
+// reported h. It is false if that node has no heal_after.
 func isOverdue(h events.Healing, name string) bool {
 	return h.AfterMS > 0 && h.DownMS[name] >= h.AfterMS
 }
@@ -119,9 +120,9 @@ func (s survey) fits(next *placement.Map, name string) error {
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()
 		gets, _ := after[next.Index(i.Node)].Share.Float64()
-		// If the removed node's rule is a prefix, its share says nothing about its data, so every node must have space
-		// for a whole copy of all keys. The same holds if there is no estimate. Otherwise a node needs space for the
-		// share that it gains.
+		// Normally a node needs space for the share that it gains. But if the removed node has a prefix rule, its share
+		// says nothing about its data, and if shares is 0, there is no estimate. Every node then needs space for a
+		// whole copy of all keys. Without the removed node, the cluster stores at least copies-1 such copies.
 		need := stored / float64(s.m.Copies()-1) // the size of one copy of all keys
 		if !before[s.m.Index(name)].Prefix && shares > 0 {
 			if gets <= had {

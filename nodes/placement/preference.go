@@ -16,6 +16,8 @@ import (
 // last.
 func (m *Map) Preference(key []byte) []int {
 	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
+	// preferred leaves out the confined nodes that do not claim the key. m.claiming has every node whose rule is not
+	// otherwise, so append those of its nodes that are not listed yet.
 	if len(list) < len(m.nodes) {
 		list = m.ranked(m.hashed(key), list, len(m.nodes), m.claiming, list)
 	}
@@ -41,7 +43,7 @@ func (m *Map) owners(d *digests, dst []int) []int {
 	return dst
 }
 
-// preferred appends the first n nodes of the preference list.
+// preferred appends the first n nodes of the preference list, but no confined node that does not claim the key.
 func (m *Map) preferred(d *digests, dst []int, n int) []int {
 	end := len(dst) + n
 	start := len(dst)

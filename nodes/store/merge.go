@@ -16,10 +16,11 @@ import (
 // This file compacts the journal. A merge rewrites a run of adjacent sealed segments as one, without their obsolete
 // lines. plan.go chooses the run, and mergewriter.go writes the output.
 //
-// The difficulty is deletes, which are tombstones and dropped lines. A delete shadows the older records of its key: a
-// start replays all segments, and without the delete such a record would return. So a delete is pinned, and must be
-// copied, while a segment before the run may still hold one; see [firstShadowing]. A tombstone must also stay until it
-// is behind [Journal.Horizon], because other nodes may hold older records too.
+// The difficulty is deletes. A delete is a tombstone, or a dropped line, which removes a key without leaving a
+// tombstone. A delete shadows the older records of its key: a start replays all segments, and without the delete such a
+// record would return. So a delete is pinned, and must be copied, while a segment before the run may still hold such a
+// record; see [firstShadowing]. A tombstone must also stay until it is behind [Journal.Horizon], because other nodes
+// may hold older records too.
 
 // merger decides when to merge, and puts the result in place. It runs in its own goroutine, beside reads and writes. On
 // a full disk the committer may merge too; see full.go.
@@ -115,8 +116,8 @@ func (m *merger) mergeAll() (ok bool) {
 	}
 }
 
-// fitHistory makes space in history, which will keep the inputs of the next merge. Merges wait for it, so that they
-// cannot outrun it.
+// fitHistory makes space in history, which will keep the inputs of the next merge. That merge waits until fitHistory
+// returns, so that merges cannot add to history faster than space is made.
 func (m *merger) fitHistory() {
 	m.mu.Lock()
 	run := m.files.planMerge().run
@@ -230,8 +231,8 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 	return sealed, live + index.UsageOf(f.segments[last].ID).Live
 }
 
-// candidateOf estimates what a merge would keep of s. The index counts only the bytes of a segment's tombstones,
-// u.Dead, so they are all taken to be as new as its newest record.
+// candidateOf estimates what a merge would keep of s. The index does not know the versions of a segment's tombstones,
+// only their total size, u.Dead. So all of them are taken to be as new as the segment's newest record.
 func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
 	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
 	c.keep = u.Live + headerAndSeal
@@ -271,6 +272,8 @@ func (m *merger) merge(p mergePlan) error {
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
+		// w may leave out the tombstones up to the version w.forget. That is zero, so that all are kept, if the deletes
+		// of s may shadow a record before the run.
 		w.mayShadow = s.Through >= p.shadowsFrom
 		w.forget = events.Version{}
 		if !w.mayShadow {

@@ -12,10 +12,12 @@ import (
 	"dht/nodes/settings"
 )
 
-// openRelay returns the handler of the Redis command DHT JOIN, or nil if the cluster cannot invite. A joining machine
-// sends that command, because dht invite listens on no port, and polls a node instead; see docs/design/trust.md.
+// openRelay returns the handler of the Redis command DHT JOIN, or nil if the cluster is not secured and so cannot
+// invite. A joining machine cannot contact dht invite directly, because dht invite listens on no port. So the machine
+// sends its messages to a node with DHT JOIN, and dht invite polls that node for them; see docs/design/trust.md.
 //
-// Without a message the handler returns the CA's certificate. With one, it relays the message to dht invite.
+// Without a message, the handler returns the CA's certificate. A message that was made with the token of dht recover is
+// answered by this node; see [recoverer]. Any other message is relayed to dht invite.
 func (n *Node) openRelay() func(ctx context.Context, from string, message []byte) ([]byte, error) {
 	if !n.config.Secured() {
 		return nil
@@ -55,7 +57,8 @@ func (r recoverer) answer(message []byte) []byte {
 	return token.Answer(invite.Pending{Message: message}, r.grant).Message
 }
 
-// grant signs only a key that the node has presented before, so the certificate is useless to any other machine.
+// grant returns the CA's certificate and, if the request has a public key, a new certificate for that key. It signs
+// only a key that the cluster already knows as a node's, so the certificate is useless to any other machine.
 func (r recoverer) grant(request invite.Request) (g invite.Grant, err error) {
 	g.CA = r.files.CA()
 	if request.Key == nil {

@@ -10,12 +10,16 @@ import (
 	"dht/nodes/placement"
 )
 
-// layout holds the cluster maps under which records may have been stored at some time, the oldest first.
+// layout holds the cluster maps that were in use at one time, the oldest first. There are several while keys are
+// moving, and a record may be stored under any of them. In contrast, a [history.Layout] is one node's report that its
+// maps have changed.
 type layout []*placement.Map
 
-// mapsAt returns the cluster maps that were in use at t, the oldest first. Those are the maps that any node used before
-// t, except those that some node had finished with by [history.Precision] before. layouts has the changes of maps that
-// each node has reported.
+// mapsAt returns the cluster maps that were in use at t, the oldest first. layouts has the changes of maps that each
+// node has reported. The time of a change is known only to lie between its Earliest and its Latest.
+//
+// A map is included if any node may have used it before t. It is left out again if some node had certainly finished
+// with it at least [history.Precision] before t.
 func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster) {
 	byEpoch := map[uint64]events.Cluster{}
 	oldest := uint64(0)
@@ -25,7 +29,8 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 				continue
 			}
 
-			// A node lists the earlier maps as long as keys are moving from them.
+			// A node lists the earlier maps as long as keys are moving from them. So it has finished with all maps
+			// before the epoch needed, the lowest that it lists.
 			needed := l.Maps[0].Epoch
 			for _, m := range l.Maps {
 				byEpoch[m.Epoch] = m
@@ -94,8 +99,8 @@ func (l layout) owns(node string, key []byte) bool {
 	})
 }
 
-// missingOwners returns the highest number of a key's owners under any one map that are missing, or have removed the
-// key from their history.
+// missingOwners counts the owners of key that cannot supply its history, because they are in missing or have removed
+// the key when they thinned their history. It counts under each map separately, and returns the highest count.
 func (l layout) missingOwners(key []byte, missing map[string]error, thinned *thinned) (highest int) {
 	if len(missing) == 0 && len(thinned.byNode) == 0 {
 		return 0

@@ -59,13 +59,15 @@ func RunPastClocks(seed uint64, trace io.Writer) Result {
 	return s.checkPast()
 }
 
-// splitClocks pauses some machines together, or makes them count a sleep that did not happen.
+// splitClocks makes the expiry clocks disagree, by one of two faults on some of the machines. Either they pause
+// together, or their wall clocks jump ahead in a way that their nodes mistake for a sleep of the machine.
 func (s *Simulation) splitClocks() {
 	// A pause of 0 selects the second fault, in which the clocks jump ahead by excess.
 	pause := pick(s, 0, min(s.upTo(15*time.Second), faultPeriod-s.now))
 	excess := s.upTo(pick(s, time.Minute, day))
 	for _, i := range s.Perm(len(s.machines))[:1+s.IntN(len(s.machines)-1)] {
 		switch m := s.machines[i]; {
+		// A machine that is down, not serving or asleep is left alone.
 		case m.process == nil || !m.process.serves || s.now < m.wakes:
 		case pause > 0:
 			m.pause(pause)
@@ -166,8 +168,9 @@ func (s *Simulation) stepsAround(at int64) (due, last int64) {
 	return due, last
 }
 
-// stateAt returns the values that can be determined, of the key only or of all if that is empty. The node called
-// missing does not answer. It returns nil if the replay fails.
+// stateAt replays the history, and returns the state at the time at of each key for which that can be determined. If
+// only is not empty, it selects that single key. The node called missing does not answer. stateAt returns nil if the
+// replay fails.
 func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 	cluster := replay.Cluster{Nodes: s.latestMap.Names(nil)}
 	cluster.Query = func(node string, q history.Query) (history.Page, error) {
@@ -274,9 +277,9 @@ func (p *pastState) check(operations []Operation) string {
 				continue
 			}
 
-			// from holds the writes that may have produced the key's value. The state may lack this write if one of
-			// them is neither this write nor certainly later. It may have the write if it shows its value, or if one of
-			// them is not certainly earlier.
+			// from holds the writes that may have produced the key's value in the state. The state may lack this write
+			// if some write in from is neither this write nor certainly later. The state may have this write if the key
+			// has the value that this write stored, or if some write in from is not certainly earlier.
 			write := effect{&operations[i], part}
 			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
 			mayHave := part.After == p.values[part.Key] ||
@@ -291,8 +294,8 @@ func (p *pastState) check(operations []Operation) string {
 	return ""
 }
 
-// sources returns the writes from which a key can have its value: those that wrote this value, were called in time, and
-// had not certainly been replaced by step due.
+// sources returns the writes that can explain the key's value in the state. Such a write stored that value, was called
+// no later than step last, and had not certainly been replaced by step due.
 func (p *pastState) sources(key string) (writes []effect) {
 	for _, e := range p.effects[key] {
 		replaces := func(later effect) bool {

@@ -87,8 +87,9 @@ func (s *Script) parseShebang(line string) error {
 	return nil
 }
 
-// compile parses, rewrites and compiles a chunk. The timer cannot interrupt it, so it fails early if it would take
-// longer than maxSteps instructions.
+// compile parses a chunk of Lua, adapts it to gopher-lua (see [rewriter]), and compiles it. A running script can call
+// compile too, and the timer that limits the script cannot interrupt the compiler. So compile refuses a chunk whose
+// compilation would cost more than maxSteps Lua instructions.
 func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err error) {
 	defer func() { // the rewriter and the compiler report some errors by a panic
 		if r := recover(); r != nil {
@@ -127,7 +128,7 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 	}
 
 	chunk = r.chunk(chunk)
-	// Compiling n constants takes time proportional to n*n. 32 of those comparisons count as one step.
+	// The compiler's searches take about n*n comparisons for n constants. 32 comparisons count as one instruction.
 	if n := int64(r.constants); n*n/32 > int64(maxSteps) { // the compiler searches its constants linearly
 		return nil, fmt.Errorf("%s: chunk has too many constants", name)
 	}

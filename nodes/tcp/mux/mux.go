@@ -17,9 +17,12 @@
 // which nodes and the Go client use. Numbers start at 1. An older node does not set it, and replies in the order of the
 // requests; such a connection is called ordered.
 //
-// The receiver coordinates a client's request, and executes a node's request alone. Between nodes OP may also be a peer
-// operation, beat, script, which fetches a Lua script by its SHA-1, or execute, which runs a transaction of a far Redis
-// client.
+// The receiving node coordinates a client's request among the key's owners, but executes another node's request by
+// itself. Between nodes, OP may also be a peer operation, or one of these:
+//
+//   - beat exchanges heartbeats.
+//   - script fetches a Lua script by its SHA-1.
+//   - execute runs a transaction for a Redis client of the sending node.
 package mux
 
 import (
@@ -88,7 +91,8 @@ const (
 // call of its receiver, unless it is forgotten. A connection that has failed cannot be reused. It is safe for
 // concurrent use.
 type Conn struct {
-	// Link is the estimate that timeouts follow, and that counts long requests. It may be replaced before use.
+	// Link estimates the speed of the link to the node. Timeouts grow with that estimate, and long requests are
+	// recorded in it. Link may be replaced before use.
 	Link *link.Estimate
 	// NodeSilent reports whether the node has fallen silent on every path. Long requests then extend no timeout. The
 	// connection cannot tell that itself, because it is just as quiet while a slow link carries a long request.
@@ -96,7 +100,7 @@ type Conn struct {
 	// It may be set before use. It is polled while long requests are unanswered, and must not block.
 	NodeSilent func() bool
 
-	// A message is long from [link.LongMessage] bytes. On a slow link it delays those behind it.
+	// A message is long if it has at least [link.LongMessage] bytes. On a slow link it delays the messages behind it.
 	sending, receiving atomic.Bool // a long request is unanswered; a long reply is arriving
 
 	wake chan struct{} // holds a token while the writer has something to do
@@ -286,9 +290,9 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 // firstEarly returns the number of c.early[0]. The caller holds mu.
 func (c *Conn) firstEarly() uint64 { return c.last + 1 - uint64(len(c.early)) }
 
-// BeginDial returns a function to call if the dial that begins now is refused. It fails only the requests so far, since
-// the node may have started before a later one was made. If there are later ones it reports true, and the caller dials
-// again. Otherwise the connection has failed.
+// BeginDial returns a function to call if the dial that begins now is refused. That function fails only the requests
+// that were made before the dial began, because the node may have started in time for a later request. If there are
+// later requests, the function returns true, and the caller dials again. Otherwise it fails the whole connection.
 func (c *Conn) BeginDial() (refused func(error) (redial bool)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -41,10 +41,10 @@ func NotifyForwarded(c chan<- os.Signal) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTSTP)
 }
 
-// Job is a command that runs in its own process group.
+// Job is a command that runs in its own process group, such as the command that dht lock runs while it holds a lock.
 //
-// It gets the terminal only when it first tries to use it. Until then Ctrl-C reaches the calling script too, and a
-// pager in the same pipeline can read the keyboard. A job cannot be suspended with Ctrl-Z.
+// The job gets the terminal only when it first tries to use it. Until then, Ctrl-C also reaches a script that has
+// started this process, and a pager in the same pipeline can read the keyboard. A job cannot be suspended with Ctrl-Z.
 type Job struct {
 	Group
 	Tree *Tree
@@ -83,6 +83,7 @@ func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
 
 // wait returns the exit status of the command. It notifies blocked when the command stops for lack of the terminal.
 func (j *Job) wait(blocked chan<- struct{}) int {
+	// If the tree is complete, this process adopts the job's orphans, and has to reap them. -1 waits for any child.
 	awaited := int(j.Group)
 	if j.Tree.Complete() {
 		awaited = -1 // adopted orphans would remain as zombies
@@ -101,7 +102,7 @@ func (j *Job) wait(blocked chan<- struct{}) int {
 		case status.Signaled():
 			return 128 + int(status.Signal())
 		case status.StopSignal() == syscall.SIGTSTP:
-			// The lock would stay held by a command that does nothing.
+			// Undo Ctrl-Z. Otherwise dht lock would keep holding its lock for a command that does nothing.
 			j.Signal(syscall.SIGCONT)
 		case status.StopSignal() == syscall.SIGTTIN, status.StopSignal() == syscall.SIGTTOU:
 			select {
@@ -135,7 +136,8 @@ func (j *Job) lendTerminal(blocked <-chan struct{}) {
 	}
 }
 
-// moveTerminal gives the terminal to the group to if the group from has it, and reports whether to has it now.
+// moveTerminal passes the terminal from one process group to another, provided that the first group has it. It reports
+// whether the second group has the terminal afterwards.
 func (j *Job) moveTerminal(from, to int) bool {
 	fd := int(j.tty.Fd())
 	owner, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
