@@ -6,9 +6,13 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
+// A leaf is a server that only dials out, and its hubs are the servers that it may connect to. This file controls a
+// leaf's connection to its hub.
+
 // Dial sets whether a disconnected leaf dials its hubs. By default it does so several times a second, which drains a
 // phone's battery if none is reachable.
 func (b *Broker) Dial(on bool) error {
+	// resting means that dialing is off. There is nothing to do if it is already as requested.
 	if b.resting.Load() == !on {
 		return nil
 	}
@@ -44,6 +48,7 @@ func (b *Broker) SetHubs(hubs []string) error {
 		return err
 	}
 
+	// The change above has turned dialing off, which drops the connection. Record that, so that Dial turns it on again.
 	b.resting.Store(true)
 	return b.Dial(true)
 }

@@ -62,8 +62,8 @@ func (c *Config) check() error {
 	return c.checkAddresses()
 }
 
-// checkDurations checks that each duration could be read from a file. Its receiver is a copy, because decoding writes
-// to it.
+// checkDurations checks that each duration is one that a cluster file may state. It formats the duration as text and
+// parses that text, which applies the checks for a file. The receiver is a copy, because parsing writes the field.
 func (c Config) checkDurations() error {
 	for _, key := range c.keys(new(file)) {
 		if duration, ok := key.value.(durationBinding); ok {
@@ -76,7 +76,8 @@ func (c Config) checkDurations() error {
 	return nil
 }
 
-// wrongInMap returns the setting for which [placement.Parse] has refused the map.
+// wrongInMap returns the setting to blame after [placement.Parse] has refused the cluster map. It repeats the checks to
+// find the place in the file. If none of them fails, it blames the cluster's name.
 func (c *Config) wrongInMap() setting {
 	for i, n := range c.Nodes {
 		sameName := func(other Node) bool { return other.Name == n.Name }
@@ -131,7 +132,9 @@ func (c *Config) checkJournals() error {
 	}
 
 	inStream := false
-	for i, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) { // i-1 is topLevel for the first
+	// Check the top-level journal setting, wrapped in a Node, and then that of each node. i-1 is the index of the node,
+	// or topLevel (-1) for the top-level setting.
+	for i, where := range append([]Node{{Journal: c.Journal}}, c.Nodes...) {
 		switch {
 		case where.Journal == "", where.Journal == "folder":
 		case where.Journal != InJetStream:

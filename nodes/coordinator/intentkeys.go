@@ -26,8 +26,11 @@ func (k intentKeys) do(op events.Op, r events.Request, reply func(events.Answer,
 	k.coord.Do(op, r, 0, reply)
 }
 
-// update passes the version that r has written to done, or [ErrConflict] if its condition does not hold. A guest
-// proposes the write itself, which saves the round trip to the key's coordinator, and forwards it only if that fails.
+// update executes the conditional write r. It passes the new version to done, or [ErrConflict] if the condition does
+// not hold.
+//
+// If k.guest is set, the local node first proposes the write itself, as a guest, which saves the round trip to the
+// key's coordinator. It forwards the write only if that attempt fails.
 func (k intentKeys) update(r events.Request, done func(events.Version, error)) {
 	if !k.guest {
 		k.forward(r, done)
@@ -61,18 +64,23 @@ func writtenVersion(a *events.Answer, err error) (events.Version, error) {
 	return a.Version, nil
 }
 
-// repeat forwards an update after an attempt with an unknown outcome. Its condition keeps it from applying twice.
-// unknown is the error of that attempt, which stands if a read with a fence (see staged.go) does not find its intent.
+// repeat forwards an update after a guest's attempt with an unknown outcome. The update's condition keeps it from
+// applying twice. unknown is the error of the first attempt.
+//
+// If the repeated lock of a key fails, the first attempt may have succeeded. repeat then looks for its intent, by a
+// read that leaves a fence, so that a lock which is still on its way fails (see staged.go). If the intent is not there,
+// done receives unknown.
 func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Version, error)) {
 	k.forward(r, func(v events.Version, err error) {
-		isRelease := r.Expires != events.IntentExpires // it does not matter which attempt has made that
+		// An update that writes no intent releases the key. It does not matter which of the attempts has released it.
+		isRelease := r.Expires != events.IntentExpires
 		if err == nil || isRelease {
 			done(v, err)
 			return
 		}
 
-		// The first attempt may be why the condition has failed. The value decides, because it names the transaction;
-		// the other terms only make sure that it is an intent.
+		// An equal value shows that the first attempt has stored the intent, because the value names the transaction.
+		// An equal expiry time shows that the record is an intent, and not an ordinary value.
 		k.do(events.OpUpdate, paxos.Fence(r.Key, k.coord.Node.Clock.Next()), func(a events.Answer, err error) {
 			if err != nil || a.Expires != r.Expires || !bytes.Equal(a.Value, r.Value) {
 				done(events.Version{}, unknown)
@@ -83,7 +91,8 @@ func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Ver
 	})
 }
 
-// storeCommit records the commit in the intent of the primary, unless that has been replaced.
+// storeCommit commits a transaction, by setting the state in the intent of its primary key. It fails with [ErrConflict]
+// if that intent has been replaced, as by a node that has aborted the transaction.
 func (k intentKeys) storeCommit(primary *keyIntent, done func(error)) {
 	primary.State = intent.Committed
 	k.update(primary.replace(primary.store()), func(v events.Version, err error) {

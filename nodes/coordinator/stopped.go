@@ -12,8 +12,9 @@ import (
 func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }
 
 // ResolveLocally returns the record that replaces the intent in r, judging only by the store of a stopped node. stored
-// has that store's intents, and the record of the [PrimaryOf] key. With several copies the result may be out of date,
-// like any record of one replica. It reports false if the store does not show the outcome, or the intent is malformed.
+// holds, by key, that store's intents and the record of the [PrimaryOf] key. With several copies the result may be out
+// of date, like any record of one replica. ok is false if the store does not show the outcome, or the intent is
+// malformed.
 func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.Record, ok bool) {
 	in := intentIn(r)
 	committed, known := in.hasCommitted(stored)
@@ -35,8 +36,11 @@ func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.
 	return r, true
 }
 
-// hasCommitted looks up the outcome of the intent's transaction. Other nodes may have the locks that a staged one lacks
-// here, so it may have been acknowledged.
+// hasCommitted looks up the outcome of the intent's transaction in stored.
+//
+// The state of the primary's intent normally decides. A staged transaction is the exception: it has committed once all
+// its keys are locked (see staged.go). If one of its locks is missing here, the outcome is not known, because other
+// nodes may have that lock.
 func (in *keyIntent) hasCommitted(stored map[string]events.Record) (committed, known bool) {
 	isLocked := func(key []byte) bool {
 		other := intentIn(stored[string(key)])
@@ -44,8 +48,9 @@ func (in *keyIntent) hasCommitted(stored map[string]events.Record) (committed, k
 	}
 
 	record := stored[string(in.Primary)]
-	// A committed primary is released last, so one that is not locked shows an abort. But the lock of a staged primary
-	// (see staged.go) may only have missed this replica, if the record here is older than the transaction.
+	// A transaction that commits releases its primary last. So if this key is still locked and the primary is not, the
+	// transaction has aborted. But a staged transaction may have locked its primary on other replicas only. That is
+	// possible if the primary's record here is older than the transaction.
 	if !isLocked(in.Primary) {
 		mayLag := in.State == intent.Staged && record.Version.Compare(in.Transaction) < 0
 		return false, record.Known() && !mayLag

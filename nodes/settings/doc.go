@@ -17,19 +17,21 @@
 // A node saves the settings in settings.json. One with a JetStream journal saves them in its stream, with the journal's
 // metadata.
 //
-// A node beside the CA key also copies them to settings/NAME in the cluster's directory, and loads that copy when it
-// starts, so a backup of that directory restores users and revocations. dht invite and dht revoke save a copy there
-// too.
+// A node on the machine that has the CA key also copies the settings to settings/NAME in the cluster's directory, and
+// loads that copy when it starts. A backup of that directory therefore restores users and revocations. dht invite and
+// dht revoke save a copy there too.
 //
 // # Users
 //
-// A node's users are those of its users file, overlaid by the settings. It remembers the file as it last read it, and
-// turns the difference into changes. The first reading spreads nothing, because a machine's file may be years old. If
-// the files differed then, the nodes differ, and dht status says so.
+// A node's users are those of its users file, overlaid by the settings. The node remembers the file as it last read it,
+// and turns each later edit of the file into a change of the settings. The first reading changes no setting, because a
+// machine's file may be years old. So nodes that began with different files have different users, and dht status
+// reports that.
 //
-// Versions alone would let a stale file win, since it is read late. Removing a user or replacing a password therefore
-// also records a digest of the old credentials, and no node admits those again, whatever its file says. Only dht users
-// add on a running cluster lifts that, which matters for a NATS key.
+// An outdated file that is read late would get the newest version, and could bring back an old password. Removing a
+// user or replacing a password therefore also records a digest of the old credentials, and no node admits those again,
+// whatever its file says. Only dht users add on a running cluster makes such credentials valid again. That matters for
+// a user who is added again with the same NATS key.
 //
 // Some files need care:
 //
@@ -39,16 +41,19 @@
 //   - Any other edit is dated by the file's modification time, so it loses to a later change on another machine.
 //   - A file with a lower "# revision" than at the last reading is an old copy, and can only add unknown names.
 //
-// A starting node holds logins until it has exchanged settings with a node that has caught up itself, or with every
-// node that it can reach, for at most ten seconds. Then it reads its file. A request on the bus is lost if its receiver
-// has not subscribed yet, so during its first two seconds a node waits for that subscription before it sends.
+// A starting node delays logins until its settings are current, for at most ten seconds. They count as current after an
+// exchange with a node that is itself past this stage, or with every node that the starting node can reach. Then the
+// node reads its users file.
+//
+// A request on the bus is lost if its receiver has not subscribed yet. So during its first two seconds, a node waits
+// for the receiver's subscription before it sends.
 //
 // # Options
 //
 // A node uses the heal_after of its cluster file until dht apply changes that value. From then on it is a setting, and
 // overrides the file on every node. Applying a file without the key turns healing off.
 //
-// History and history_size work alike, except that a file without the key changes nothing: only history = "off" deletes
-// the history. dht invite also makes history a setting, and leaves it out of the new machine's file, which 0.3.0 could
-// not read otherwise.
+// The options history and history_size work alike, except that a file without the key changes nothing: only history =
+// "off" deletes the history. dht invite also makes history a setting, and leaves that key out of the new machine's
+// cluster file, because release 0.3.0 cannot read a file that has it.
 package settings

@@ -18,8 +18,8 @@ type UsersFile struct {
 	Accounts []access.Account
 	Revision int64     // rises whenever a command writes the file; 0 if the file has none
 	Modified time.Time // zero if unknown
-	// Known holds the entries at a time before the file was changed. The change overrides those, whatever the clocks
-	// say.
+	// Known holds the settings as they were at some time before the file was edited. The edit overrides those entries
+	// even if their versions are later than Modified, because the clocks may disagree.
 	Known Entries
 }
 
@@ -41,8 +41,10 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 		_, ok := s.imported[a.Name]
 		return ok
 	}
+	// Refuse a file that seems to have been emptied: it has no admin, and none of its previous users. The check of the
+	// draft below would miss that if the settings have an admin from another node's file.
 	if len(s.imported) > 0 && !HasAdmin(f.Accounts) && !slices.ContainsFunc(f.Accounts, wasImported) {
-		return nil, ErrNoAdmin // it was emptied, though an admin from another file might remain
+		return nil, ErrNoAdmin
 	}
 
 	// Try the import on a copy, which is dropped if it would leave no admin.
@@ -77,10 +79,13 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	for name, u := range s.imported {
 		_, kept := file[name]
 		_, exists := s.user(name)
-		// A user that is missing from the file is removed. But if the file is an older revision, it may merely predate
-		// the user, who is then kept and reported as outdated.
+		// There is nothing to do if the file still has the user, or if those credentials were removed before. In the
+		// latter case a current user of that name has been added since, and must stay.
+		//
+		// Otherwise the user is removed. But a file with an older revision may merely predate the user, who is then
+		// kept and reported as outdated.
 		switch {
-		case kept, s.retired(name, u) == removed: // the user may have been added again since that removal
+		case kept, s.retired(name, u) == removed:
 		case !isOlder:
 			s.removeByFile(name, f.Node)
 		case exists:
@@ -117,8 +122,9 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	return outdated
 }
 
-// keepUser preserves a user that only the previous import has, and that would vanish when the new import replaces that
-// one. It gives the user an entry with the lowest version, which loses to every real change.
+// keepUser keeps a user whose change in the file is ignored as outdated. A user without an entry exists only in the
+// previous import, and would be lost when the new import replaces it. keepUser gives such a user an entry with the
+// lowest version, which loses to every real change.
 func (s *Store) keepUser(name string) {
 	if u, exists := s.user(name); exists && s.entries[userPrefix+name].Version == 0 {
 		s.entries[userPrefix+name] = Entry{Version: 1, Value: encode(u)}

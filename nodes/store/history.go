@@ -75,6 +75,7 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 	s.Since -= then
 	s.OffsetMS = now
 
+	// The same for QuietSince, which is how far back a thinned history reaches for all but the busiest keys.
 	s.QuietSince = j.afterRestore(s.QuietSince)
 	then, _ = j.archive.ClockOffsets(s.QuietSince)
 	s.QuietSince -= then
@@ -106,7 +107,9 @@ func (j *Journal) markTime() (time.Time, error) {
 
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	if j.full != nil { // marks would take the space that the spare space gives up
+	// On a full disk, the journal frees parts of its reserve for deletes and merges (see full.go). Marks must not use
+	// those up.
+	if j.full != nil {
 		return now, fmt.Errorf("%w: a full disk keeps no history", events.ErrReadOnly)
 	}
 	return now, j.err
@@ -130,7 +133,8 @@ func displacingHistory(a *archive.Archive, write func() error) error {
 		if a.Shrink() {
 			continue
 		}
-		// One retry is due in any case, because another goroutine may just have removed the rest.
+		// No history is left to delete. Try once more all the same, because another goroutine may have deleted the last
+		// of it since the write failed. That cannot have happened if history is off.
 		if retried || a.Status().KeepMS == 0 {
 			return err
 		}

@@ -14,13 +14,14 @@ type lookup struct {
 	heads   []head
 }
 
-// head is the current record without its value. It is set only for blind changes, which do not look at the value.
+// head is a key's current record without its value. It is set only for a blind change ([events.Change.Blind]), which
+// ignores the current value, so that the index has all that it needs.
 type head struct {
 	record events.Record
 	err    error
 }
 
-// look looks up the keys of all changes in requests.
+// look finds the index entry for each change in requests, and the head for each blind one.
 func (l *lookup) look(j *Journal, requests []request) {
 	l.reset()
 	for _, r := range requests {

@@ -7,27 +7,31 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file chooses the sealed segments that a merge rewrites. Garbage is the bytes that a merge would free. A delete
-// shadows the older records of its key, which a restart would bring back without it. The delete is pinned, and cannot
-// be freed, while an older segment may still hold such a record.
+// This file chooses the segments that a merge rewrites without their obsolete lines. Only sealed segments are merged,
+// which are those that the journal no longer appends to. Garbage is the bytes that a merge would free.
+//
+// A delete, or tombstone, shadows the older records of its key: without the delete, a restart would bring them back.
+// The delete is pinned, and cannot be freed, while an older segment may still hold such a record.
 
 // candidate describes a sealed segment for the merge planner.
 type candidate struct {
 	size          int64  // of the file
 	keep          int64  // bytes that a merge would keep
 	pinned        int64  // the part of keep that only shadows records in older segments
-	through       uint32 // the last segment number that it covers
-	activeAtMerge uint32 // the active segment when it was merged, or 0
-	excluded      bool   // it has damage or precedes some, and stays as it is
+	through       uint32 // the number of the last segment whose lines it holds, as after a merge of several
+	activeAtMerge uint32 // the number of the segment that took appends when this one was merged; 0 if never merged
+	excluded      bool   // it is damaged or precedes a damaged segment, and must not be merged
 }
 
 func (c candidate) garbage() int64 { return c.size - c.keep }
 
-// plan chooses the segments [from, to) to merge. A merge is due when garbage exceeds a share of the retained data and
-// the total size exceeds budget. live is the live size of all segments, and largest limits the output.
+// plan chooses the segments [from, to) to merge; the range is empty if no merge is due. A merge is due when garbage
+// exceeds a share of the retained data and the total size exceeds budget. live is the live size of all segments, and
+// largest limits the output.
 //
-// It starts from the segment with the highest garbage ratio. If the space is instead taken by tombstones that older
-// segments pin, it merges the oldest of those, even without gain, to remove the records that the tombstones shadow.
+// The merge starts from the segment with the highest garbage ratio. If the space is instead taken by pinned deletes,
+// plan chooses the oldest segment that pins them, even if that has no garbage. Merging that segment removes the
+// shadowed records, so that a later merge can free the deletes.
 func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
 	best := -1
 	garbage := int64(0)
@@ -128,7 +132,8 @@ func oldestPinning(sealed []candidate) int {
 	oldest := -1
 	for i := first - 1; i >= 0; i-- {
 		switch {
-		case sealed[i].activeAtMerge > sealed[first].through: // merged since, so it has nothing that they shadow
+		// A segment that was merged after those deletes were written has already lost the records that they shadow.
+		case sealed[i].activeAtMerge > sealed[first].through:
 		case sealed[i].excluded:
 			return -1
 		default:

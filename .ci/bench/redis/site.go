@@ -11,6 +11,9 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
+// This file measures the row of the table that imitates a web site. For each request of a visitor, the site runs a rate
+// limiter script and reads the visitor's session, all over one Redis connection.
+
 const (
 	siteRow      = "site with 1,000 requests a second"
 	siteInterval = time.Millisecond
@@ -22,7 +25,8 @@ const (
 		return count`
 )
 
-// printSite closes the connections, since a server may still have a backlog on them.
+// printSite measures both servers, dht (0) and Valkey (1), and prints their median latency and the share of requests
+// that they served. It closes the connections, since a server may still have a backlog on them.
 func printSite(servers []net.Conn) {
 	var ms, served [2]float64
 	for _, i := range []int{1, 0} { // dht's backlog would slow Valkey down

@@ -13,6 +13,9 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
+// This file has the workload of the flag -txn, in which each request is a transaction that writes five new keys. etcd
+// gets a Txn, and a store with the Redis protocol gets MULTI and EXEC.
+
 const opCommit bench.Op = "commit"
 
 // commitKeys returns the five new keys of commit i.
@@ -32,7 +35,8 @@ func (e etcdStore) commit(ctx context.Context, keys []string, value string) erro
 	return err
 }
 
-// openRedis spreads the connections for commits over the nodes. Puts and gets go to the first node.
+// openRedis connects s to the nodes at addrs by the Redis protocol. It spreads the connections for commits over the
+// nodes. Puts and gets go to the first node.
 func (s *store) openRedis(ctx context.Context, addrs []string) (err error) {
 	pool := make(redisPool, *callers)
 	for i := range *callers {

@@ -72,8 +72,9 @@ func externalLink(connected bool, url string, servers []string) events.Link {
 	return events.Link{To: client.Addresses(strings.Join(servers, ",")), Path: events.PathNATS, State: events.LinkDown}
 }
 
-// answersOverTCP reports whether a peer has been heard over TCP just now. The pool sends heartbeats
-// to a node that is silent on the bus.
+// answersOverTCP reports whether a peer has sent something over TCP within the last three heartbeats, plus an allowance
+// for a slow link. That shows whether a node that is silent on the bus is still running, because the pool exchanges
+// heartbeats with such a node over TCP.
 func (n *Node) answersOverTCP(name string) bool {
 	node := n.opened.Load()
 	if node == nil || node.Map().Index(name) < 0 || name == n.self.Name {
@@ -84,7 +85,7 @@ func (n *Node) answersOverTCP(name string) bool {
 	return !slices.Contains(node.Members().Silent(events.PathTCP, since), name)
 }
 
-// timeout returns how long to wait for a peer. It is base on a fast link.
+// timeout returns how long to wait for a peer: base on a fast link, and longer on a slow one.
 func (n *Node) timeout(peer string, base time.Duration) time.Duration {
 	return n.node.Members().Link(peer).Timeout(base)
 }

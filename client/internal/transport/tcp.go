@@ -48,10 +48,12 @@ type EntryConn struct {
 	ready    chan struct{} // closed when the handshake has succeeded or failed
 	err      error         // why it failed
 	names    []string      // the nodes in the map
-	outcomes bool          // the node completes requests; older releases do not
+	outcomes bool          // see MayComplete; false for older releases
 }
 
-// MayComplete reports whether the entry node completes requests, or the handshake has yet to show that.
+// MayComplete reports whether the entry node completes requests: given a request with [events.Request.Outcome], it
+// contacts the key's owners itself, and returns the outcome. During the handshake that is unknown, and the result is
+// true.
 func (c *EntryConn) MayComplete() bool {
 	select {
 	case <-c.ready:
@@ -95,6 +97,7 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	}
 
 	text := m.Text()
+	// The argument of unsent is the number of earlier sends, which over TCP is 0.
 	if ctx.Err() != nil { // the caller has given up
 		m.unsent(0)
 		return 0, ErrNotSentInTime
@@ -112,7 +115,8 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 		t.send(r, replies)
 	}
 
-	// It is an error only if nothing at all was sent, or if the request was refused.
+	// Pass the replies to take. A missing reply is not an error. Ask fails only if no message could be sent, or if the
+	// request was refused.
 	unsent := 0
 	for range names {
 		select {

@@ -13,14 +13,16 @@ type sysClock struct {
 	*Simulation
 	name  string           // of the machine or client
 	early [2]time.Duration // the wall clock's skew at the start and at the end of the run
-	off   time.Duration    // additional offset from setting the wall clock
-	turn  int              // how often it was set
-	node  bool             // it belongs to a machine
+	off   time.Duration    // added to the skew while a fault has set the wall clock wrong
+	turn  int              // how often the wall clock was set
+	node  bool             // the clock belongs to a machine, and not to a client
 
-	slept     time.Duration // in total; the monotonic clock has missed it
-	overslept time.Duration // in total; counted as sleep by mistake
-	paused    time.Duration // in total; all clocks have missed it, but the wall clock may have been set since
-	wrong     time.Duration // until when the wall clock was off
+	// The next three fields are totals over the run; see sleep.go.
+	slept     time.Duration // the machine was suspended, and only its wall clock ran
+	overslept time.Duration // the wall clock was set ahead in a way that the node mistakes for sleep
+	paused    time.Duration // the virtual machine was stopped with all its clocks; the wall clock is corrected later
+
+	wrong time.Duration // the simulated time at which the last wrong offset ended; 0 if none has
 }
 
 // maxSkew is the largest error of a wall clock that has not been set wrong.

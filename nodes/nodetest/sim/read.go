@@ -8,7 +8,8 @@ import (
 	"dht/events/quorum"
 )
 
-// read executes a get as package client does: it is broadcast, and goes to a coordinator if the owners disagree.
+// read executes a get as package client does. It broadcasts the request, and turns to a coordinator if the owners
+// disagree. Package quorum decides what to send in each round, and this file does the sending.
 func (c *client) read(r events.Request, end func(*events.Answer)) {
 	owners := c.clusterMap.Names(c.clusterMap.Owners(r.Key, nil))
 	c.ask(quorum.Begin(quorum.Question{Op: events.OpGet, Nodes: c.clusterMap.Names(nil), Owners: owners,
@@ -31,8 +32,9 @@ func (c *client) ask(o *quorum.Operation, end func(*events.Answer)) {
 	})
 }
 
-// gather broadcasts the current request of o, and calls next once enough nodes have answered or within has passed. The
-// returned function resends the request if it is still pending, and reports whether it did.
+// gather runs one round of o: it broadcasts the round's request, and adds the answers to the round's tally. It calls
+// next once, when enough returns true or the duration within has passed. The returned function resends the request if
+// the round has not ended, and reports whether it did.
 func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*quorum.Tally) bool,
 	next func()) (again func() bool) {
 	begun := c.now
@@ -54,6 +56,7 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 			return false
 		}
 		if sent && ask.Op.Writes() && !c.legacy {
+			// Any nonzero time of the first send, here 1, marks the write as a resend.
 			r.Resend(1, c.now-begun)
 		}
 		sent = true

@@ -11,8 +11,8 @@ import (
 // entries plus this. Without listings, removed keys would accumulate there.
 const maxStale = 1 << 16
 
-// Page says how an ordered listing goes on after one call. If At is set, the call has looked at walkStep entries
-// without reaching the limit or the end, and the caller calls again.
+// Page says how a listing goes on after one call of [Index.Keys] or [Index.Scan]. If At is set, the call has looked at
+// walkStep entries without reaching the limit or the end. The caller then calls again, and passes At as after.
 type Page struct {
 	At   []byte // the key to resume after; nil at the limit or the end
 	More bool   // the limit was reached, and more keys follow
@@ -26,6 +26,7 @@ const walkStep = 1000
 func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	looked := 0
 	for refs := range x.order.from(x.order.seek(&x.arena, start)) {
+		// Prefetch the entries, so that their cache misses overlap.
 		x.arena.fetch(refs)
 		for _, r := range refs {
 			e := x.entry(r)
@@ -49,8 +50,9 @@ func successor(after []byte) []byte {
 	return append(bytes.Clone(after), 0)
 }
 
-// Keys appends the live keys that have prefix and follow after, in order, until there are limit. It skips those for
-// whose line visible returns false.
+// Keys appends the live keys that have prefix and follow after, in order, until keys has limit elements. visible
+// receives the place of each key's line in the journal, and the key is skipped if it returns false. A damaged journal
+// thus hides the keys whose records may be outdated.
 func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
 	start := prefix

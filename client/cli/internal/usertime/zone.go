@@ -22,9 +22,11 @@ func SetLocal() {
 	}
 	zone := system{os.LookupEnv, os.ReadFile, androidZone}.zone()
 
-	// The pointer must stay: a timer that nats-server starts in an init function reads it, but not what it points to.
+	// Overwrite the zone that time.Local points to, and not the pointer. A timer that nats-server starts in an init
+	// function reads the pointer concurrently, but not the zone.
 	_ = time.Local.String() // package time loads its own zone on first use, which must not come later
 	*time.Local = *zone
+	// unknownZone is recognized by its address, and its content has just been copied to time.Local.
 	if zone == unknownZone {
 		unknownZone = time.Local
 	}
