@@ -1,5 +1,6 @@
-// Command vet runs the checks of go vet on source code alone. For another system, go vet first compiles the standard
-// library and every dependency, which takes many times as long. Of those, this reads only the declarations.
+// Command vet runs the checks of go vet on source code alone. To check code for another operating system, go vet first
+// compiles the standard library and every dependency, which takes many times as long. This command reads only their
+// declarations, and empties the bodies of their functions.
 package main
 
 import (
@@ -66,7 +67,8 @@ func load(patterns []string) ([]*packages.Package, error) {
 				faults = append(faults, fault)
 			}
 		}
-		p.IllTyped = false // without their bodies, the others have imports that they do not use
+		// Clear the flag, or the checks would skip every package that has errors or depends on one that has.
+		p.IllTyped = false // a package with emptied functions has errors, such as unused imports
 	}
 	return ours, errors.Join(faults...)
 }

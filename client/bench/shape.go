@@ -13,7 +13,8 @@ import (
 	"dht/events"
 )
 
-// Bus is a client and its NATS connection, which the baselines share.
+// Bus is a client and its NATS connection. The baselines, such as [Raw], use that connection too. A baseline measures
+// NATS without the work of the nodes, for comparison.
 type Bus struct {
 	Client   *client.Client
 	Conn     *nats.Conn // shared, so that all measurements use the same server

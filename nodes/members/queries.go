@@ -8,8 +8,11 @@ import (
 	"dht/events/link"
 )
 
-// strangerInterval is how often a node outside the map is queried while it uses another map. It is well below doubtFor,
-// so that absent keys stay uncertain for as long as that node reports a newer map; see [Table.Yield].
+// strangerInterval is how often a stranger, a node outside the map, is queried while it uses another map.
+//
+// If a stranger reports a newer map, a key that is absent here may exist under that map. So this node treats absent
+// keys as uncertain for the time doubtFor; see [Table.Yield]. The interval is well below doubtFor, so that the next
+// answer renews the doubt before it ends.
 const strangerInterval = 5 * time.Second
 
 // stranger identifies a process outside the map, and the map that it uses.
@@ -18,9 +21,9 @@ type stranger struct {
 	held events.MapID
 }
 
-// NeedsQuery reports whether to query the sender of a heartbeat on the bus for which [Table.Beat] has found no change.
-// That is a member which has never answered there, or, now and then, a node outside the map that may be in conflict
-// with this one.
+// NeedsQuery reports whether to query the sender of a heartbeat on the bus, after [Table.Beat] has found no change in
+// that heartbeat. A member is queried until it has answered on the bus. A node outside the map is queried once in each
+// strangerInterval, if it may be in conflict with this node.
 func (t *Table) NeedsQuery(b events.Beat, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,7 +62,7 @@ func (t *Table) HeardOnBus(name string) bool {
 	return t.members[name].sentSince(events.PathNATS, time.Time{})
 }
 
-// Leaves returns the other members that are known to be leaves.
+// Leaves returns the other members that are known to be leaves. A leaf is recognized by its longer heartbeat interval.
 func (t *Table) Leaves() []string {
 	return t.filter(func(m *member) bool { return m != nil && m.beatInterval.Duration() > events.BeatEvery })
 }

@@ -8,15 +8,18 @@ import (
 	"dht/nodes/reconcile"
 )
 
-// A node that finds its data directory outdated sets that aside, and refills an empty one from the other nodes. If
-// those have done the same, the directories that were set aside hold the only copies.
+// A node that finds its data directory outdated sets that directory aside, and refills an empty one from the other
+// nodes. If the other owners of a key have done the same, the directories that were set aside hold its only copies.
+// This file recovers such records.
 
-// anew is the set of nodes that started with an empty data directory when this one did. A record that they lack was
-// not necessarily deleted.
+// anew is the set of other nodes that have also begun with an empty data directory, at about the same time as this
+// node. If such a node lacks a record, that does not prove that the record was deleted.
 type anew map[string]bool
 
-// note processes the last answer of a node's listing of all its records, which describes that node's store. run is the
-// ID of this process, and so a version from when it started.
+// note adds the named node to the set, if the last answer of its listing of records shows that it has begun anew. The
+// status of that answer is absent if the node has never promised a ballot. Its Version is when the node finished its
+// own refill, which counts if that was after this process started. run, the ID of this process, is a version from that
+// start.
 func (a anew) note(name string, last *events.Answer, run events.Version) {
 	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
 }
@@ -38,7 +41,8 @@ func (r *Repair) salvage(ctx context.Context, others anew) error {
 
 	err := r.Older(func(record events.Record) error {
 		owners := r.by.Names(r.by.Owners(record.Key, nil))
-		// An owner that has kept its data is authoritative: if it lacks the record, that was deleted.
+		// An owner that has kept its data is authoritative: if it lacks the record, the record was deleted. So a record
+		// is restored only if there is no such owner, this node owns the key, and the store has nothing as new.
 		known := slices.ContainsFunc(owners, func(name string) bool { return name != r.Node.Name && !others[name] })
 		mine, err := r.Node.Store.Get(record.Key)
 		if known || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {

@@ -39,9 +39,11 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 	}
 }
 
-// GetAll is like Get for several keys, and overlaps their cache misses. It calls each once per key, in any order; each
-// must be quick and must not call the journal. If take is not nil, it selects by size which values to load, and the
-// other records are returned without theirs.
+// GetAll is like Get for several keys. It is faster, because the misses of the CPU cache for different keys overlap.
+//
+// It calls the function each once per key, in any order. That function must be quick, and must not call the journal. If
+// take is not nil, it is given the size of a key's value, and decides whether to load that value. If it declines, the
+// record is returned without its value.
 func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
 	if len(keys) <= readBatch {
 		j.getSome(keys, take, each)
@@ -148,7 +150,8 @@ func (j *Journal) certain(at segment.Place) bool {
 	return j.corruption == nil || j.corruption.certain(at)
 }
 
-// current returns an error if the journal cannot serve reads. mu must be held.
+// current returns an error if the journal cannot serve reads: it is closed, or another process may be writing its log.
+// mu must be held.
 func (j *Journal) current() error {
 	if j.closed {
 		return events.ErrStopped

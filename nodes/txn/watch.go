@@ -36,9 +36,10 @@ func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, keys [][]b
 	return watches, err
 }
 
-// Renew confirms that the watched keys which were absent have not been written. Without it such a watch counts as
-// changed after 50 seconds, because a key that was set and deleted leaves only a tombstone, which may be purged by
-// then. It resets batch.
+// Renew confirms that the watched keys which were absent have not been written since. It resets batch.
+//
+// Unless it is renewed, the watch of an absent key counts as changed after tombstoneLifetime. A key that was set and
+// deleted again leaves only a tombstone, and the store may have purged that tombstone by then.
 func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []Watch) {
 	defer batch.Reset()
 	for i := range watches {
@@ -74,10 +75,11 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	case m.node.ExpiryNow().Sub(w.Since) > tombstoneLifetime || m.node.Map().ID() != w.Map:
 		return true, nil // a write in between may have left no trace
 	case now.Version.IsZero():
-		// There is no tombstone, and that of a write would still be there.
+		// The key has no tombstone. If it had been set and deleted since, that tombstone would still be there.
 		return false, nil
 	case e.pending || m.node.Map().Copies() < 2:
-		// The new tombstone is from a write of this group, or there is no coordinator that could tell otherwise.
+		// The tombstone is new. If e.pending is set, an earlier transaction of the same commit has written the key. At
+		// one copy, there is no coordinator to ask whether a client has written it.
 		return true, nil
 	}
 

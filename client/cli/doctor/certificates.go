@@ -26,8 +26,9 @@ const (
 	copyBoth  = "copy both from the machine where you ran dht certs"
 )
 
-// adviseInvitation replaces the advice to copy files for a node that has joined by token. Only it has its key, so there
-// is nothing to copy. For s, see [standing].
+// adviseInvitation replaces the advice to copy files by the advice to invite the node again. It is for a node that has
+// joined with a token from dht invite. No other machine has the private key of such a node, so there is nothing to
+// copy. s tells which machine has the CA key, and so can invite.
 func adviseInvitation(list []Finding, node string, s standing) {
 	for i, f := range list {
 		if f.Do == copyFiles || f.Do == copyBoth {
@@ -43,7 +44,8 @@ type pair struct {
 	mode      fs.FileMode
 }
 
-// certificates checks the certificates of this machine's nodes.
+// certificates checks the certificates of this machine's nodes. s, which holds what the nodes report about this
+// machine's credentials, determines the advice on how to renew a certificate.
 func (m *Machine) certificates(s standing) (list []Finding) {
 	if m.Config.TLS == "" {
 		return nil

@@ -76,8 +76,9 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		}}
 }
 
-// withHealed returns members and the nodes that may rejoin by themselves: those that were removed automatically for
-// staying down (see package heal). Only these get their certificates renewed.
+// withHealed returns members, and also the nodes that may rejoin by themselves. Those were removed automatically for
+// staying down (see package heal), and their removal is not closed yet. Only the nodes in the result get their
+// certificates renewed.
 func withHealed(members []string, s *settings.Store) []string {
 	for _, r := range heal.Removals(s) {
 		if !r.Closed && !slices.Contains(members, r.Node) {

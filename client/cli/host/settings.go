@@ -46,8 +46,8 @@ func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store,
 	}
 }
 
-// loadSettings reads the settings from the data directory. A node with a journal in a stream has none; see
-// loadFromJournal.
+// loadSettings reads the settings from the data directory. A node with its journal in a stream has no such directory,
+// and gets its saved settings from loadFromJournal instead.
 func (n *Node) loadSettings() (err error) {
 	r := &n.settingsFile
 	dir := n.config.DataFolder(n.self)
@@ -120,6 +120,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		// Take the channels before settling, so that no change is missed.
 		changed := n.settings.Changed()
 		mapChanged := n.node.MapChanged()
+		// The store keeps earlier maps for as long as a change of the map is moving keys.
 		moving := len(n.store.Maps()) > 1
 		err := n.settleSettings()
 		if err != nil && !failing {
@@ -134,6 +135,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 			retry = time.After(n.node.UntilHeartbeat())
 		}
 
+		// A clone of this node may have replaced its addresses in the settings. If so, publish them again.
 		n.reclaimAddresses(ctx)
 		if edits := n.settings.TakeEdits(); len(edits) > 0 {
 			n.replicator.Spread(ctx, edits)

@@ -3,7 +3,11 @@ package replay
 import "dht/nodes/history"
 
 // owners tells which nodes owned the keys at some time, and how many of them must show a record. An owner is missing if
-// it could not answer, or has removed the key from its history; see [thinned].
+// it could not answer, or has cut the key: removed it from its older history to save space; see [thinned].
+//
+// layout holds the cluster maps of that time. minQuorum and maxQuorum are the smallest and the largest majority of a
+// key's owners, and differ only while the number of copies changes. If unconfirmed is set, the caller accepts the
+// assumption that the missing owners have stored what the others have.
 type owners struct {
 	layout               layout
 	missing              map[string]error // the nodes that could not answer
@@ -20,12 +24,14 @@ func (o *owners) missingOwners(key []byte) int {
 // missing.
 func (o *owners) hasGap(prefix []byte) bool {
 	lacksOwners := func(prefix []byte, missing map[string]error) bool {
-		// Any quorum includes a node that has answered, so every acknowledged write has been seen.
+		// If fewer nodes are missing than the smallest quorum, then every quorum includes a node that has answered. So
+		// every acknowledged write has been seen.
 		sawAll := o.unconfirmed && len(missing) < o.minQuorum
 		return !sawAll && !o.layout.covers(prefix, missing)
 	}
 
-	// A cut of one key names it, so that key is uncertain instead. Wider cuts may hide keys.
+	// A cut of a single key names that key, which can then be reported as uncertain, and so is no gap. A wider cut may
+	// hide keys whose names are unknown.
 	for _, c := range o.thinned.within(Selection{Prefix: prefix}) {
 		if c.Scope != history.ScopeKey && lacksOwners(c.Name, o.thinned.missingFor(c, o.missing)) {
 			return true

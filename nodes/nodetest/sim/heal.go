@@ -19,8 +19,8 @@ import (
 // Healing is the automatic removal of a node that stays down. This file runs package heal in the simulated nodes, and
 // checks each removal: a majority must really have missed that node for long enough, which a [witness] measures.
 
-// RunHealing is like [Run], but the nodes remove one that stays down, and it rejoins when it returns. Machines are away
-// for about as long as that takes, sleep, and are partitioned.
+// RunHealing is like [Run], but with healing: the nodes remove a node that stays down, and that node rejoins when it
+// returns. Machines crash, sleep or are partitioned, each for about as long as it takes to be removed.
 //
 // The vote on a map is simulated, and succeeds even across a partition. So only package heal keeps a minority from
 // removing a node.
@@ -153,8 +153,9 @@ func (s *Simulation) observe() {
 	}
 }
 
-// overdue lists the nodes that the process may agree to remove. The margin allows for one tick of the healer's count to
-// overlap a period of isolation.
+// overdue lists the nodes that the process has really missed for long enough, and so may agree to remove. It accepts
+// three seconds less than healAfter. The healer counts in ticks, and one tick may overlap a period in which the process
+// reached no majority, which the witness does not count.
 func (p *process) overdue() (names []string) {
 	for name, d := range p.witness.downtime {
 		if name != p.machine.name && d >= p.machine.params.healAfter-3*time.Second {
@@ -286,7 +287,8 @@ func (p *process) setAsideIfRemoved() bool {
 	}
 }
 
-// saveRemovals keeps the newest record of each node, like the replicated settings.
+// saveRemovals keeps the newest removal of each node, as the replicated settings do. Of two with the same epoch, the
+// closed one wins, which says that the node has rejoined or must not.
 func (d *disk) saveRemovals(list ...events.Removal) {
 	for _, r := range list {
 		old := d.removals[r.Node]

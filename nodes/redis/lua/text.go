@@ -282,11 +282,13 @@ func (m *matcher) substitute(out []byte, with glua.LValue, from, to int) []byte 
 	return appendString(out, value)
 }
 
-// expand appends with, replacing %0 by the match and %1 to %9 by the captures. It charges as it goes, because one
-// replacement can repeat a long match many times.
+// expand appends with, replacing %0 by the match and %1 to %9 by the captures.
+//
+// It charges the budget as it goes, because one replacement can repeat a long match many times. At the end it refunds
+// those charges, because the caller then charges for the whole replacement.
 func (m *matcher) expand(out []byte, with string, from, to int) []byte {
 	counted := 0
-	defer func() { m.budget.bytes += counted }() // the caller counts the whole replacement
+	defer func() { m.budget.bytes += counted }()
 	for i := 0; i < len(with); i++ {
 		if with[i] != '%' || i+1 == len(with) {
 			out = append(out, with[i])

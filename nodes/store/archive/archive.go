@@ -1,13 +1,17 @@
 // Package archive keeps the history of a journal: the segments that merges have replaced, and marks that record where
 // the journal ended at which time.
 //
-// History is a chain of consecutively numbered generations. Generation G is the file G.marks and, if a merge ended it,
-// the inputs of that merge as G-SEGMENT.jsonl. For a mark of generation g, a segment is its retired file with the
-// smallest G >= g, or else the journal's current file. So a generation depends only on later ones, and the oldest can
-// always be removed.
+// The journal consists of files called segments. A merge replaces some of them by one that has only the lines still
+// needed. The archive then keeps the inputs of the merge, which are called retired.
+//
+// History is a chain of consecutively numbered generations, each of which lasts at most until the next merge.
+// Generation G is the file G.marks and, if a merge ended it, the retired segments as G-SEGMENT.jsonl. A mark of
+// generation g names a segment by its number. That means the retired file of that number with the smallest G >= g, or
+// else the journal's current file. So a generation depends only on later ones, and the oldest can always be removed.
 //
 // When history grows too large, a fold replaces the oldest generations by a thin file, FIRST-LAST.thin, which lacks
-// their busiest keys. That file acts as generation FIRST. A scan from it, or from an earlier one, lacks those keys too.
+// their most often written keys. That file acts as generation FIRST. A scan that begins at that generation, or at an
+// earlier one, lacks those keys too.
 //
 // A failure shortens history. It never fails a write or a merge.
 //
@@ -154,6 +158,7 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 	if age == 0 {
 		a.warn(a.clear())
 	} else if wasOff {
+		// Marks also record the authors of writes. An earlier process may have left a file with those not yet marked.
 		saved := a.readUnmarked() // before load removes it
 		a.load()
 		a.marker.mu.Lock()
@@ -176,7 +181,8 @@ func (a *Archive) limit() int64 {
 	return min(a.maxBytes, events.HistoryStatus{Bytes: totalBytes(a.generations)}.DiskLimit(free))
 }
 
-// trim removes the generations that are too old. It leaves the size to [Archive.Fit], which spares quiet keys.
+// trim removes the generations that are too old. If history is still too large, it only requests a call of
+// [Archive.Fit], whose folds keep the history of rarely written keys.
 func (a *Archive) trim() {
 	a.trimTo(math.MaxInt64)
 	if len(a.generations) > 1 && a.Status().Bytes > a.limit() {
@@ -259,8 +265,9 @@ func (a *Archive) Clear() error {
 	return a.clear()
 }
 
-// Paused reports whether there is history that a merge would destroy, because no mark can be written now. It returns
-// false once the journal has grown so much that merges must go on.
+// Paused reports whether merges should wait. That is so while no mark can be written, because a merge would then
+// destroy the history. It returns false once the journal has grown by maxUnmarked segments since the last mark, so that
+// merges must go on.
 func (a *Archive) Paused() bool {
 	const maxUnmarked = 16 // segments
 	a.mu.Lock()
@@ -276,6 +283,7 @@ func (a *Archive) Retire(inputs []*segment.Segment, replace func() error) error 
 	keep := len(inputs) > 0 && a.Status().Since != 0
 	var err error
 	for i := 0; keep && err == nil && i < len(inputs); i++ {
+		// stage puts the input into the archive's directory, under a temporary name.
 		err = a.stage(inputs[i]) // without the lock, because a copy would delay marks
 	}
 
