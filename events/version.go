@@ -12,8 +12,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// Version orders writes. It is a hybrid logical clock inside a UUIDv7 (RFC 9562 §6.2, method 1). 48 bits of
-// milliseconds, 12 bits of counter, 62 random bits of the writer; compared bytewise. The zero Version means none.
+// Version orders writes. It is a hybrid logical clock inside a UUIDv7 (RFC 9562 §6.2, method 1): 48 bits of
+// milliseconds, a counter of 12 bits, and 62 random bits from the writer. The milliseconds and the counter together are
+// called the tick. Versions are compared bytewise. The zero Version means none.
 type Version [16]byte
 
 // Compare orders versions: negative when v is older than w, zero when they are
@@ -113,8 +114,8 @@ const (
 // LastAt is the latest version that can be stamped in the millisecond of t.
 func LastAt(t time.Time) Version { return newVersion(tickAt(t)|(1<<counterBits-1), 1<<64-1) }
 
-// Earlier returns a version between the previous tick and v; a larger n gives an older one. It identifies a write that
-// was coalesced into write v and is never stored.
+// Earlier returns a version just below v, with the same tick; a larger n gives an older one. When several writes of a
+// key are combined into one record with version v, such versions identify the individual writes.
 func (v Version) Earlier(n int) Version {
 	const random = 1<<62 - 1
 	// The bits above the random ones are the UUID's variant. The subtraction stops at zero, to leave them intact.
@@ -216,9 +217,11 @@ func (c *Clock) Observe(v Version) {
 	}
 }
 
-// Overtake advances the clock's time to that of v and moves past v, so that a client does not keep losing to a faster
-// clock. It returns false and does nothing if v is more than [MaxAge] plus [MaxAhead] ahead, which is impossible on a
-// node that accepts the client's versions.
+// Overtake advances the clock's time to that of v and moves past v, so that a client's writes do not keep losing to
+// those of a faster clock.
+//
+// It returns false and does nothing if v is more than [MaxAge] plus [MaxAhead] ahead. A node that enforces those limits
+// cannot have accepted both such a version and this client's.
 func (c *Clock) Overtake(v Version) bool {
 	for {
 		offset := c.offset.Load()

@@ -87,7 +87,8 @@ func (v *LazyValue) HasValue(value []byte) bool { return v.value != nil && bytes
 // IsCurrent reports whether [LazyValue.Collection] has nothing to rebuild.
 func (v *LazyValue) IsCurrent() bool { return v.of.writes == v.writes }
 
-// Collection returns a collection in the state of v. Changing it does not affect v.
+// Collection returns a collection in the state of v. That is the original one if it has not changed since, and
+// otherwise one that is rebuilt from the log. The caller may change it: v then rebuilds its own state when needed.
 func (v *LazyValue) Collection() *Collection {
 	if v.IsCurrent() {
 		return v.of

@@ -4,15 +4,16 @@ import (
 	"dht/events"
 )
 
-// Two gets of one key in a pipeline are sent together. If the first needs another round, it may return a newer value
-// than the answers to the second hold, and the client would see time run backward. The second get then reuses the
-// outcome of the first, or is sent again.
+// This file keeps the gets of one key in a pipeline monotonic. Two such gets are sent together. The first may need more
+// than its initial answers, and is then called late. It may return a newer value than the initial answers to the second
+// get hold, and the client would see time run backward. The second get then reuses the outcome of the first, or is sent
+// again.
 
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
 
-// lateRead is the outcome of a get that took more than its first answers. It may be newer than the first answers to
-// later gets.
+// lateRead is the outcome of a late get. item is the get's index in the batch, and hasValue says whether answer
+// includes the value.
 type lateRead struct {
 	item     int
 	answer   events.Answer
@@ -20,13 +21,14 @@ type lateRead struct {
 }
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
-// late reports that a itself took more than the first answers.
+// late says whether get i is late itself. Its outcome is then kept for the gets that follow.
 func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
 	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
-		// If neither case applies, a later item may have written the key already, and the get keeps its own answer.
+		// Reuse the earlier outcome if its value was kept, or else read again. If neither is possible, a later item may
+		// have written the key already, and the get keeps its own answer.
 		switch {
-		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete that is forgotten
+		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete whose tombstone is purged
 			a = earlier.answer
 			if r.Head {
 				a.Bytes = int64(len(a.Value))

@@ -25,12 +25,15 @@ type State struct {
 	Err     error // why the key could not be read
 }
 
-// learner turns votes into changes. A version is chosen once a quorum of the key's owners has voted for it under one
-// ballot. Until it is reported, it is a [candidate], and its votes are open. The learner reports the changes of one key
-// in the order of their versions, each once. A version whose quorum arrives after that of a newer one is skipped.
+// learner turns votes into changes. A [Vote] is one owner's report that it has stored a record, and each node sends its
+// votes to the subscriber in a stream of messages.
 //
-// A chosen write always has a vote in some intact stream, but its other votes may be in broken ones. So a write that
-// stays short of a quorum is decided by reading the key.
+// A version is chosen once a quorum of the key's owners has voted for it under one ballot. Until it is reported, it is
+// a [candidate], and its votes are open. The learner reports the changes of one key in the order of their versions,
+// each once. A version whose quorum arrives after that of a newer one is skipped.
+//
+// A chosen write always has a vote in some intact stream, but its other votes may be in streams that have lost
+// messages. So a write that stays short of a quorum is decided by reading the key.
 //
 // Not every chosen version is a change: owners also vote when they merely receive a copy of an old record. So a chosen
 // put or delete is reported only if it, or an older candidate that it replaces, is known to be new. A chosen expiry is
@@ -94,8 +97,9 @@ func (l *learner) reset() {
 	l.bytes = 0
 }
 
-// add counts a vote. isNew says that its version is known to be news, and suspect that it might be. add returns false
-// if the learner is out of memory, and has forgotten a vote that matters.
+// add counts a vote. isNew says that its version was certainly not chosen before the subscription, and suspect that it
+// is a copy whose write the subscriber may have missed. add returns false if the learner is out of memory, and has
+// forgotten a vote that matters.
 func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	k, ok := l.stateOf(v.Key, now)
 	// A late vote for a change that has been reported, or for an older one.
@@ -130,7 +134,8 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 
 // count adds a vote to the candidate. Each node counts once for each ballot.
 func (c *candidate) count(v *Vote) {
-	// An unsure expiry never counts toward a quorum. Only a read confirms it.
+	// An unsure expiry is that of a value which may have been replaced on another node. It never counts toward a
+	// quorum, and only a read confirms it.
 	if v.Kind == Unsure {
 		c.exact = v.Owners == 0 // with several copies, the read itself writes a tombstone
 		return
@@ -228,7 +233,8 @@ func (l *learner) overdue(now time.Duration) bool {
 	return false
 }
 
-// due returns the keys that should be read now, because they have a write that was open at cutoff.
+// due returns the keys that should be read now, because they have a new candidate whose first vote arrived no later
+// than the time cutoff.
 func (l *learner) due(now, cutoff time.Duration) (keys [][]byte) {
 	for key, k := range l.pending {
 		waiting := func(c *candidate) bool { return c.isNew && c.since <= cutoff }

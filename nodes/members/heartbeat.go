@@ -33,9 +33,11 @@ func (t *Table) Unanswered(name string, asked, now time.Time) {
 }
 
 // Beat records a heartbeat. Heartbeats can be forged, so one only makes a member count as up or down for a while. Beat
-// reports whether to query the sender, because its state has changed or it is another process with this node's name.
+// reports whether to query the sender for its info, a full report on itself. That is due if its process, its map or the
+// state of its handover has changed, or if it is another process with this node's name.
 func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bool) {
-	// The node's own heartbeat has come back, or another process uses its name.
+	// The node's own heartbeat has come back, or another process uses its name. Either shows that this node receives
+	// messages. A run identifies one process of a node.
 	if b.Node == t.self.Name {
 		t.presence.Listen(now)
 		return b.Run != t.self.Run
@@ -48,8 +50,10 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	}
 
 	m := t.member(b.Node)
+	// Remember which store the node has and its newest version, so that an outdated store can be recognized later.
 	t.observeHolding(b.Node, b.Run, b.Newest, b.Origin, b.Filling)
 
+	// The node is shutting down.
 	if b.Going {
 		t.presence.Going(b.Node, b.Run, now)
 		return false
@@ -60,10 +64,13 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 		m.lastBeat = now
 	}
 	m.clock.set(b.Time, now)
-	// Only an info identifies a new process, and observe would reset the estimate for one.
+	// m.date estimates the node's expiry clock, and a report from another run would reset that estimate. Only an info
+	// may introduce a new run, so a heartbeat counts only if it is from the known one.
 	if b.Run == m.run {
 		m.date.observe(b.Run, b.Date, now)
 	}
+
+	// Record whether the node serves, its distances to far nodes, and whether it is unable to connect to this one.
 	t.observeState(m, b, now)
 	t.setDistances(b.Node, b.Far)
 	t.observeBlocked(b, now)

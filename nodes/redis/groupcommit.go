@@ -13,7 +13,7 @@ import (
 // a transaction, which must be complete before the next command begins. One at a time, they would limit a connection to
 // a few hundred commands a second.
 //
-// From the first such command on, the group committer holds back those that have already arrived. It then runs
+// From the first such command on, the group committer holds back the commands that have already arrived. It then runs
 // consecutive ones as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
 //
 // The commands of one such transaction are a group. It consists of units: single commands, or whole MULTI blocks. This
@@ -82,7 +82,8 @@ func (m *groupCommitter) mayBeginWith(c *call) bool {
 	case c.err != nil || !s.needsBarrier(c.cmd) || !s.in.Partial():
 		return false
 	case s.subscriber != nil || s.monitor != nil || s.mute != muteNone:
-		// Tracking, subscriptions and muting interleave with the replies.
+		// Messages are pushed between the replies to a client that subscribes, tracks keys (both have a subscriber) or
+		// monitors. A muted client has turned replies off.
 		return false
 	case s.env.Level == events.LevelOne || len(s.watched) > 0:
 		// A group needs a quorum, and must not fail for a watched key.

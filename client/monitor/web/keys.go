@@ -23,7 +23,7 @@ var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 func keyOf(escaped string, query url.Values) ([]byte, error) {
 	key, err := url.PathUnescape(escaped)
 	switch {
-	// The path is malformed, or else it has the key.
+	// Nothing is left to decode if the path is malformed, or if there is no key64 and so the path has the key.
 	case err != nil || !query.Has("key64"):
 	case escaped != "":
 		err = errors.New("give it in the path or in key64, not both")
@@ -77,7 +77,8 @@ func (s *site) get(w http.ResponseWriter, r *http.Request, key []byte) {
 		return
 	}
 
-	// The size of the value is not known yet. Acquire memory for the largest, and release the excess after the read.
+	// The size of the value is not known yet. Acquire memory for the largest from s.work, the budget of all API
+	// requests, and release the excess after the read.
 	if err := s.work.take(r.Context(), readCost); err != nil {
 		fail(w, err)
 		return
@@ -119,6 +120,8 @@ func found(w http.ResponseWriter, r *http.Request, result client.Result, wants p
 }
 
 func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
+	// If the node is paused, as when its machine sleeps, the sender may give up and write again. Cancel this write
+	// then, so that it cannot overwrite the later one.
 	r, stop := s.untilPause(r)
 	defer stop()
 	opts, err := putOptions(r)
@@ -173,6 +176,7 @@ func putOptions(r *http.Request) ([]client.Option, error) {
 }
 
 func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
+	// A pause of the node cancels the delete, as it does a put.
 	r, stop := s.untilPause(r)
 	defer stop()
 	values, err := query(r, "key64", "level")
@@ -188,8 +192,8 @@ func (s *site) delete(w http.ResponseWriter, r *http.Request, key []byte) {
 	})
 }
 
-// answerOptions returns the options that collect the nodes' answers to a write, if the response lists them. Otherwise
-// the write goes straight to an owner.
+// answerOptions returns the options that collect the nodes' answers to a write, which the response lists. A minimal
+// response has no body, so it needs no options, and the write then goes straight to an owner.
 func answerOptions(r *http.Request) []client.Option {
 	if prefersMinimal(r) {
 		return nil
@@ -209,8 +213,8 @@ func prefersMinimal(r *http.Request) bool {
 	return false
 }
 
-// answerWrite executes a put or delete, and responds with the result. size is that of the value, and do sends the write
-// with the condition that it is given.
+// answerWrite executes a put or delete, and responds with the result. size is the length of the value. The function do
+// sends the write, with the options that express the precondition.
 func (s *site) answerWrite(w http.ResponseWriter, r *http.Request, key []byte,
 	wants precondition, size int64, do func(...client.Option) (client.Result, error)) {
 	work := writeCost + size

@@ -7,9 +7,13 @@ import (
 
 var errMarksMissing = errors.New("marks are missing")
 
-// markFinder searches the marks of generations; scan.go defines these words. Only the first and the last mark of each
-// generation are in memory. The others are read in parts: a part is the file of a whole generation, or one [block] of
-// a thin one. The finder keeps the last part, because the next line of a scan usually needs the same.
+// markFinder searches the marks of history. A [mark] says where the journal ended at some time. A generation is a
+// stretch of history without a merge of segments. It is whole at first, and thin once it has been rewritten without its
+// busiest keys; see scan.go.
+//
+// Only the first and the last mark of each generation are in memory. The others are read in parts: a part is the file
+// of a whole generation, or one [block] of a thin one. The finder keeps the last part, because the next line of a scan
+// usually needs the same.
 type markFinder struct {
 	archive *Archive
 	part    markPart
@@ -40,7 +44,8 @@ func (f *markFinder) around(all []generation, past func(mark) bool) (before, fou
 
 	j := sort.Search(len(f.marks), func(j int) bool { return past(f.marks[j]) })
 	if j < len(f.marks) && past(g.first) {
-		// The two marks are in different generations. g.first would not do, because it lacks its authors.
+		// The two marks are in different generations. Return the mark from the file instead of g.first, because the
+		// copy in memory lacks the list of authors.
 		return all[i-1].last, f.marks[0], nil
 	}
 	if j == 0 || j == len(f.marks) { // the file contradicts the marks in memory
@@ -68,9 +73,11 @@ func (f *markFinder) loadPart(g *generation, past func(mark) bool) error {
 	return nil
 }
 
-// after returns the mark from which all are after t on the clock of every node, or else the last one.
+// after returns the first mark from which on all marks are later than t on the clock of every node. If there is no such
+// mark, it returns the last one.
 func (f *markFinder) after(all []generation, t int64) (mark, error) {
-	// The earliest times of marks are sorted only within a generation, so find that from the end.
+	// The earliest time of a mark is what the slowest clock showed. These times are sorted only within a generation, so
+	// go back from the end to the last generation that begins no later than t.
 	i := len(all) - 1
 	for i > 0 && all[i].first.Earliest() > t {
 		i--

@@ -13,14 +13,15 @@ import (
 // Tree is a job's process group and all its descendants, including those in other groups and sessions. It can be sent
 // to another process as JSON. It is not safe for concurrent use.
 //
-// A process belongs to the tree if it is in the group, if its parent belongs to it, or if it did at an earlier scan.
-// On Linux the job's parent also adopts orphans. If that parent is killed, Marker identifies them.
+// A process belongs to the tree if it is in the group, if its parent belongs to the tree, or if an earlier scan has
+// found it there. On Linux the job's parent also adopts the job's orphans, and is called the reaper. If the reaper is
+// killed, Marker identifies the orphans.
 type Tree struct {
 	Group   Group
 	Reaper  Process   // the process that adopts the orphans; zero if there is none
-	Foreign []Process // its descendants from before the job
+	Foreign []Process // the reaper's descendants from before the job
 	Marker  string    // an entry of the environment that is unique to the job
-	Session *int      // if set, other sessions are spared; it is 0 if its leader is outside the PID namespace
+	Session *int      // if set, other sessions are spared; 0 if the session's leader is outside the PID namespace
 
 	known map[Process]bool
 }
@@ -71,7 +72,8 @@ func withDescendants(all []processInfo, isRoot func(processInfo) bool) (found []
 	return found
 }
 
-// scan returns the processes to stop. If the system does not list processes, the leader stands for the group.
+// scan returns the processes to stop. If the system does not list processes, it returns only the group's leader, or
+// nothing once the group is empty.
 func (t *Tree) scan() []processInfo {
 	all, err := listProcesses()
 	switch {
@@ -121,6 +123,7 @@ func (t *Tree) SpareDaemons() (ids []int) {
 	if session, err := unix.Getsid(0); err == nil {
 		t.Session = &session
 	}
+	// scan leaves the other sessions out of its result, but not out of t.known. The difference is the daemons.
 	others := t.scan()
 	for p := range t.known {
 		if !slices.ContainsFunc(others, func(other processInfo) bool { return other.Process == p }) {
