@@ -54,7 +54,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	if o.Authenticate != nil {
 		auth = newAuthenticator(o.Authenticate)
 		opts.CustomClientAuthentication = auth
-		opts.AlwaysEnableNonce = true
+		opts.AlwaysEnableNonce = true // a client that logs in with an NKey signs the nonce
 		if err := keepUsers(opts); err != nil {
 			return nil, err
 		}
@@ -212,7 +212,7 @@ type logger struct {
 	fatal   chan error
 	news    chan struct{}
 	refused sync.Map     // addresses that refused a connection
-	errors  atomic.Int64 // the server logs the first failed attempt for each address as one
+	errors  atomic.Int64 // errors logged; the first failed dial of each address is one; see Connecting
 
 	collisions collisions
 }

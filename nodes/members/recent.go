@@ -6,6 +6,10 @@ import (
 	"dht/events"
 )
 
+// This file has the table's short-term memory of map IDs and of runs. A run is the ID of one process of a node. These
+// IDs come from messages, which may be forged, so each set has a limit: maxNamed for the maps, maxRuns for the
+// processes that were reported as conflicting, and maxAskers for the processes that have sent a query.
+
 const (
 	// lately is how long maps and processes are remembered.
 	lately   = time.Minute
@@ -48,16 +52,17 @@ func (r *recent[K]) first(k K, now time.Time) bool {
 	return true
 }
 
-// Mismatch reports whether to log a different map. That happens once a minute, so that an outdated client cannot flood
-// the log.
+// Mismatch reports whether to log that a message has named the map other, which is not this node's. It reports true
+// once a minute for each map, so that an outdated client cannot flood the log.
 func (t *Table) Mismatch(other events.MapID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.named.first(other, now)
 }
 
-// NoteAsker records that a process has sent a query, which a forged answer cannot imitate. It reports whether that is
-// its first recent one.
+// NoteAsker records that the process run has sent a query for this node's info. It reports whether that is the
+// process's first recent query. A node gives way to a conflicting process only after such a query, because an answer
+// alone may be forged.
 func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,7 +78,8 @@ func (t *Table) HasAsked(run events.Version, now time.Time) bool {
 	return t.asked.has(run, now)
 }
 
-// Report reports whether to log a conflicting process, which happens once a minute.
+// Report reports whether to log that the process run conflicts with this node. It reports true once a minute for each
+// process.
 func (t *Table) Report(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -18,7 +18,10 @@ type trackingOptions struct {
 	mode      trackingMode
 	broadcast bool     // invalidate all keys with one of the prefixes, instead of those that were read
 	prefixes  []string // without the prefix of a database
-	noLoop    bool     // no invalidation before the reply to a write; the registry cannot tell who made a change
+
+	// noLoop turns off the invalidation that precedes the reply to the client's own write. The client still gets the
+	// one from the registry, which cannot tell who made a change; see tracking.go.
+	noLoop bool
 }
 
 // trackingMode selects which of a client's reads are tracked.

@@ -29,7 +29,7 @@ const (
 	shortValue  = 100
 	recovery    = 5 * time.Second // from the end of a fault until the next, at least
 	redisAddr   = "127.0.0.1:6379"
-	victim      = 2
+	victim      = 2 // the index of the node that fails
 )
 
 var names = [3]string{"a", "b", "c"}
@@ -67,6 +67,7 @@ func measure(ctx context.Context, program string, r row) (pauses []time.Duration
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	for i := range connections {
+		// Clients connect only to the nodes before the victim, so that their connections survive the faults.
 		conn, err := c.connect(ctx, c.hosts[i%victim])
 		if err != nil {
 			return nil, 0, err

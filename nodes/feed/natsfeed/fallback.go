@@ -11,10 +11,13 @@ import (
 	"dht/nodes/feed"
 )
 
-// fallback follows the nodes that send no stream: those of release 0.2.0 and earlier, and all of them if the NATS
-// server forbids the request. It makes up the messages of a stream (see [feed.Message]): a plain event becomes a vote,
-// and a heartbeat a progress marker. Those are not numbered, so it assumes a gap whenever a heartbeat is missing or the
-// connection was lost. Only the subscription's goroutine uses it.
+// fallback follows the nodes that send no stream of changes: those of release 0.2.0 and earlier, and all nodes if the
+// NATS server forbids the request for a stream. It subscribes to their plain events and their heartbeats instead, and
+// makes up the messages of a stream from them; see [feed.Message]. An event becomes a vote, which says that the node
+// has stored a record. A heartbeat becomes a marker, which says that no vote is missing so far.
+//
+// Events are not numbered, so the fallback assumes a gap whenever a heartbeat is missing or the connection was lost.
+// Only the subscription's goroutine uses it.
 type fallback struct {
 	s          *Subscription
 	nodes      map[string]*oldNode
@@ -67,6 +70,7 @@ func (f *fallback) add(name string, epoch uint64) {
 
 	f.nodes[name] = n
 	f.reconnects = s.o.Conn.Stats().Reconnects
+	// Wait until the server has accepted or refused the subscriptions. The first marker then begins the node's stream.
 	s.flush()
 	s.follower.Receive(&n.last, n.heardAt, n.heardAt)
 }
@@ -100,7 +104,8 @@ func (f *fallback) needs(subject string) bool {
 func (f *fallback) tick() {
 	s := f.s
 	now := f.s.clock.Elapsed()
-	// If the server has forbidden every kind of request, no node answers, so follow all of them.
+	// s.ops is empty if the server has forbidden every kind of request for a stream. No node answers then, so follow
+	// all of them.
 	if m := s.follower.Map(); m != nil && len(s.ops) == 0 {
 		for _, name := range m.Names(nil) {
 			f.add(name, m.Epoch())
@@ -157,7 +162,8 @@ func (f *fallback) receiveEvent(n *oldNode, e *events.Event) {
 		v.Owners = int(m.Copies())
 	}
 
-	// An event does not show that the stream is complete, so its time stays that of the last heartbeat.
+	// An event does not show that the stream is complete, so the stream stays complete only up to the last heartbeat.
+	// Seq counts the votes so far, and must advance, or the follower would see a gap before the next message.
 	message := n.last
 	message.Votes = []feed.Vote{v}
 	s.follower.Receive(&message, n.heardAt, now)

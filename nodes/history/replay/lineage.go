@@ -9,12 +9,15 @@ import (
 	"dht/events"
 )
 
-// An undo stores an old value under a new version. To tell whose value that is without comparing values, the tag of its
-// [events.Author] ends with one of these separators, and names what it has reverted. Release 0.7.0 wrote none.
+// An undo reverts the writes of a target, by storing the old values again under new versions. This file finds out which
+// earlier write such a value came from, without comparing values.
+//
+// For that, the undo appends its target to the tag of its own [events.Author], which has the form KIND:TAG@LOGIN. One
+// of these separators precedes the addition, and says what kind of target it is. Release 0.7.0 appended nothing.
 const (
-	revertsCommand = "=" // followed by the command's ID
-	revertsWriter  = "-" // a connection or [events.Anonymous], followed by the time that the undo went back to
-	revertsLogin   = "+" // likewise for a mere login
+	revertsCommand = "=" // the target is a command; followed by its ID
+	revertsWriter  = "-" // the target is a connection or [events.Anonymous]; followed by the time gone back to
+	revertsLogin   = "+" // the target is only a login; followed by that time too
 )
 
 func isUndo(a events.Author) bool {
@@ -22,8 +25,9 @@ func isUndo(a events.Author) bool {
 	return kind == events.KindUndo || kind == events.KindWebUndo
 }
 
-// Reverting returns the author for the writes with which a command reverts those of an [Undo.Author] since a time.
-// It has the same [CommandID]. A command that is not an undo is returned as it is.
+// Reverting returns the author that the undo command gives to its writes. target is the [Undo.Author] whose writes it
+// reverts, and since is the time that it goes back to. The result has the same [CommandID] as command. A command that
+// is not an undo is returned as it is.
 func Reverting(command, target events.Author, since time.Time) events.Author {
 	if !isUndo(command) {
 		return command
@@ -53,7 +57,8 @@ func splitReverted(a events.Author) (operation, separator, target string) {
 }
 
 // lineage holds the writes of one key in the order of their versions, and links each undo to the write whose value it
-// has brought back. Following the links from the last write gives the writes that the key belongs to.
+// has brought back. For example, after the writes A, B and an undo of B, the undo links to A. The links from the last
+// write thus lead to the writes whose value is current again.
 type lineage []link
 
 // link is one write of a lineage.
@@ -72,8 +77,9 @@ func (l lineage) with(author events.Author, marked int64) lineage {
 	return append(l, link{author, marked, restored})
 }
 
-// restoredBy returns the index of the write that an undo after all of l has brought back, or -1. As in
-// [state.noteUndo], that is the one before the consecutive writes that it has reverted.
+// restoredBy returns the index of the write whose value undo has brought back, or -1 if that is unknown. undo is the
+// author of the write that follows all of l. An undo reverts consecutive writes, and brings back the write just before
+// them, as in [state.noteUndo].
 func (l lineage) restoredBy(undo events.Author) int {
 	i := len(l) - 1
 	if l[i].author.Operation() == undo.Operation() { // a retry
@@ -95,7 +101,8 @@ func (l lineage) restoredBy(undo events.Author) int {
 		return i
 	}
 
-	// The undo names no writer, only a time. Its target is the last write that is no undo, reached through the links.
+	// The suffix has only a time, and does not say whose writes were reverted. They are those of the author of the last
+	// write that is no undo, which the links lead to.
 	for i >= 0 && isUndo(l[i].author) {
 		i = l[i].restored
 	}
@@ -104,7 +111,7 @@ func (l lineage) restoredBy(undo events.Author) int {
 		return -1
 	}
 
-	// The same writer's earlier writes were not part of the operation.
+	// Skip that author's consecutive writes, but only back to since: the undo has left its earlier writes alone.
 	writer := l[i].author
 	reverted := func(a events.Author) bool { return a == writer }
 	if separator == revertsLogin {

@@ -1,10 +1,13 @@
 // Package timeline translates the times in a node's history to the time on the user's watch.
 //
-// A node dates its history by marks (see package history), which use the expiry clock. That clock never goes back. It
-// is behind after a boot without a clock, and stays ahead once the wall clocks have been ahead. On the node, a
-// [Tracker] takes readings of how the two relate. On the client, a [Timeline] assumes that most wall clocks are right
-// now, and works back from there. Where the readings allow several times, it widens the intervals of the lines, so that
-// package replay reports their keys as uncertain. See docs/design/history.md.
+// A node dates its history by marks, which note where its journal ended at some time; see package history. That time is
+// on the expiry clock, by which TTLs expire, and which never goes back. The expiry clock can therefore differ from wall
+// time: it is behind after a boot without a clock, and stays ahead once the wall clocks have been ahead.
+//
+// On the node, a [Tracker] takes readings of how the expiry clock relates to the wall clocks. On the client, a
+// [Timeline] assumes that most wall clocks are right now, and works back from there. Each line of history is dated by
+// an interval. Where the readings allow several wall times, the timeline widens these intervals, so that package replay
+// reports the lines' keys as uncertain. See docs/design/history.md.
 //
 // Read tracker.go first, then timeline.go, and run.go for how the readings are judged.
 package timeline
@@ -33,8 +36,9 @@ const (
 // Timeline maps one node's expiry clock to wall time. Both are in Unix milliseconds. The zero Timeline changes nothing.
 type Timeline struct{ spans []span }
 
-// span is a range of the expiry clock without a step. A time t in it is a wall time between t+low and t+high, limited
-// to the range from floor to ceiling.
+// span is a range of the expiry clock in which that clock has not jumped. A time t in the span is a wall time between
+// t+low and t+high, limited to the range from floor to ceiling. low is -unbounded, or high is unbounded, if the
+// readings give no such bound.
 type span struct {
 	from, to       int64 // on the expiry clock
 	low, high      int64 // bounds on what must be added to it
@@ -62,7 +66,9 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	}
 	spans[len(spans)-1].to = unbounded
 
-	// Release 0.4.0 took no readings. If the expiry clock was ahead afterwards, it is unknown since when.
+	// before covers the history that precedes the first reading, because release 0.4.0 took none. If the expiry clock
+	// was ahead at the first reading, it is unknown since when. So before allows any correction from none to that of
+	// the first span.
 	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].low)}
 	return Timeline{ordered(slices.Insert(spans, 0, before))}
 }
@@ -149,6 +155,8 @@ func invert(f func(int64) int64, wall int64) int64 {
 
 // Query translates a query in wall time to one that covers at least the same lines.
 func (t Timeline) Query(q history.Query) history.Query {
+	// To cover every line that may be in the range, From takes the lowest possible time on the expiry clock, and To the
+	// highest.
 	q.From = t.Expiry(q.From)
 	q.To = invert(t.earliest, q.To)
 	return q

@@ -40,6 +40,8 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	p.legacy = 0
 	p.expiring = 0
 
+	// overtakes lets a client's later messages pass a delayed one, so that an old write can arrive after a newer one.
+	// The mixes of requests are those that have both puts and deletes.
 	p.viaEntry = 0.6
 	p.clients = 3
 	p.requests = 60
@@ -47,6 +49,7 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	p.overtakes = true
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
 
+	// For some seeds, have many guests: owners that propose a write themselves, instead of forwarding it.
 	s.favorGuests()
 	s.after(time.Second, s.freeze)
 	return s.simulate()

@@ -19,7 +19,8 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 	p.changes = pick(s, 0, 0, 1)
 	p.within = faultPeriod
 
-	// Leave the faults to interrupt.
+	// The faults of [Simulation.interrupt] replace the random crashes and the lost messages. In some runs the wall
+	// clocks are also slightly off (skew), or jump (steps).
 	p.loss = 0
 	p.duplicate = 0
 	p.late = 0
@@ -49,6 +50,7 @@ func (s *Simulation) interrupt() {
 	s.after(s.about(3*time.Second), s.interrupt)
 
 	m := s.machines[s.IntN(len(s.machines))]
+	// Leave a machine alone that is down, starting or suspended, or while some machine may not have noticed its pause.
 	if m.process == nil || !m.process.serves || s.now < m.wakes || s.now < s.pausedTo {
 		return
 	}
@@ -84,7 +86,8 @@ func (m *machine) sleep(d time.Duration) {
 	}
 }
 
-// oversleep sets the wall clock ahead in a way that the node counts as sleep.
+// oversleep sets the wall clock ahead in a way that the node counts as sleep. The expiry clock is then wrong, so misled
+// turns off the checks of when values expire.
 func (m *machine) oversleep(excess time.Duration) {
 	m.sysClock.overslept += excess
 	m.sysClock.setOff(m.sysClock.off + excess)

@@ -15,9 +15,10 @@ const (
 	maxUnmarkedBytes = 8 << 20 // bounds the file on a node that cannot write marks
 )
 
-// unmarkedLog is a file that saves who wrote the newest lines of the journal, until a [mark] has these authors. It is
-// written for each batch with a write of a dht command, so that a killed process loses no command's author. The authors
-// are encoded as runs; see authors.go.
+// unmarkedLog is a file that saves who wrote the newest lines of the journal. Authors are normally saved by the next
+// [mark], and a process that is killed before that mark would lose them. So the file gets an entry for each batch that
+// has a write of a dht command. The authors are encoded as runs, which are consecutive lines with one author; see
+// authors.go.
 //
 // The file is never synced. Each entry is written before its batch, and counts only if the journal has that batch, as
 // the entry's checksum of the batch's last bytes shows. After a mark, new entries overwrite the file from its start.
@@ -51,6 +52,7 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	}
 
 	if log.file == nil {
+		// Owned fails if the path no longer leads to the journal's directory. The file must not be created elsewhere.
 		if a.o.Owned() != nil {
 			return
 		}
@@ -65,7 +67,8 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	// This entry overwrites the file from its start, so it must have all runs that no mark has saved.
 	if log.size == 0 {
 		first = 0
-		// The new batch may never be stored, so the entries that it overwrites need one of their own.
+		// The new batch may never be stored, and its entry is then ignored. The runs of the entries that it overwrites
+		// would be lost with it, so they are repeated first, in an entry for the previous batch.
 		if earlier := m.runs[:m.runs.countBefore(log.end)]; len(earlier) > 0 {
 			text = unmarkedEntry{log.end, log.tail, earlier.encode()}.line()
 		}
