@@ -14,9 +14,11 @@ import (
 	"dht/nodes/placement"
 )
 
-// This file measures the links to the nodes, and ranks the owners of a key by them. The distance of a node is its
-// shortest recent round trip, and a node is far if that is well above another's; see [link.IsFar]. The links are
-// uneven if any node is far or remote. Otherwise the order of the map decides. See docs/design/links.md.
+// This file measures the links to the nodes, and ranks the owners of a key by them; see docs/design/links.md.
+//
+// The distance of a node is its shortest recent round trip. A node is far if its distance is well above that of another
+// node; see [link.IsFar]. A node is remote if it has announced that others should coordinate writes, as a leaf does.
+// The links are uneven if any node is far or remote. While they are even, owners are tried in the order of the map.
 
 // isChanging reports whether the recent round trips of a link are well above its distance, so that it may have become
 // slower.
@@ -108,19 +110,22 @@ func (c *Client) isBeyond(node string, near []string) bool {
 // rankOwners returns the owners of a key in the order in which to try them. Owners that have reported that they cannot
 // complete writes come after the others, and those that are down last.
 //
-// For a write it follows the order in which the nodes choose the coordinator. A new client has not received their
-// heartbeats yet, so it also passes over an owner that is far beyond a quorum. For a read the nearest owners come
-// first.
+// For a write it follows the order in which the nodes choose the coordinator. A new client has not yet received the
+// heartbeats that announce their distances. So an owner also ranks lower if, from this client, it is far compared with
+// the nearest quorum. For a read the nearest owners come first.
 func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []string {
 	if !c.links.Uneven() {
 		return c.upFirst(owners)
 	}
 
+	// near holds the owners with which the others are compared: the nearest quorum for a write, and the nearest owner
+	// for a read.
 	near := c.quorumOf(m, owners)
 	if !write && len(near) > 0 {
 		near = near[:1]
 	}
-	// An owner objects to another as coordinator if that is far compared with its own nearest quorum.
+	// objections counts, for each owner, the owners that do not want it as coordinator. An owner objects to a node that
+	// is far from it, compared with its own nearest quorum.
 	var objections map[string]int
 	if write && len(near) > 0 {
 		objections = link.Objections(c.nearest(owners), len(near), c.links.Announced)

@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// Listen is one address on which a node listens.
+// Listen is one address on which a node listens. Key is the name of its setting in the cluster file, such as "tcp".
 type Listen struct{ Key, Addr string }
 
 // Listens returns the node's listen addresses. The hub address has no scheme.
@@ -106,8 +106,8 @@ func (l Listen) isWildcard() bool {
 	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
-// conflictKey returns a key that is equal for conflicting listen addresses. Leaves, and nodes that advertise different
-// hosts, are assumed to be on separate machines.
+// conflictKey returns a string that is equal for two listen addresses that would use the same port of one machine. Each
+// leaf is assumed to have a machine of its own, and so are nodes that advertise different hosts.
 func (n Node) conflictKey(l Listen) string {
 	switch {
 	case n.Leaf:
@@ -115,6 +115,7 @@ func (n Node) conflictKey(l Listen) string {
 	case n.Advertise == "": // a wildcard must be advertised, so this address names its machine
 		return l.normalized()
 	case Loopback(l.Addr):
+		// Every machine has the loopback address, so the advertised host must tell the machines apart.
 		return n.Advertise + " " + l.normalized()
 	}
 	_, port, _ := net.SplitHostPort(l.Addr)

@@ -10,13 +10,14 @@ import (
 const (
 	// Two clocks differ in rate by at most one part in driftRate. NTP adjusts each by up to half of that.
 	driftRate = 1000
-	// keepFor is how long a reading is preferred to later ones that were delayed more. It is short because the other
-	// clock may have stopped, as that of a paused virtual machine does.
+	// keepFor is how long a reading is preferred to later readings that took longer to arrive. It is short because the
+	// other clock may have stopped, as that of a paused virtual machine does.
 	keepFor = 5 * time.Second
 )
 
-// Remote is what a process knows about another one's [Clock]: one reading of it, and when that arrived. A message takes
-// time, so the other clock is always further than the reading suggests. The least delayed reading is the best.
+// Remote is what a process knows about the [Clock] of another process: one reading of that clock, and when the reading
+// arrived. A message takes time, so the other clock is always ahead of what the reading suggests. The reading that was
+// delayed the least is therefore the best.
 //
 // The zero value knows nothing. A Remote is safe for concurrent use.
 type Remote struct{ best atomic.Pointer[reading] }
@@ -36,7 +37,7 @@ func (r *reading) at(t events.Instant) events.Instant {
 func (r *Remote) Observe(remote, now events.Instant) {
 	if best := r.best.Load(); best != nil && now.Sub(best.local) < keepFor {
 		// Keep the recent reading if it predicts a later time than the new one shows. A difference of maxAhead or more
-		// means instead that the other process has restarted with another origin.
+		// means instead that the other process has restarted, because each clock starts at a random origin.
 		if known := best.at(now); remote < known && known < remote.Add(maxAhead) {
 			return // it is from the same process, and has taken longer
 		}
@@ -46,6 +47,7 @@ func (r *Remote) Observe(remote, now events.Instant) {
 
 // Set is like Observe, but always replaces the earlier readings.
 func (r *Remote) Set(remote, now events.Instant) {
+	// Ignore the zero reading of an older release. Real readings are far above Passed, which is 1.
 	if remote > Passed {
 		r.best.Store(&reading{remote, now})
 	}

@@ -12,7 +12,11 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// These are the cases of [Test] for replicated keys. They begin on a cluster of [Three] with three copies.
+// These are the cases of [Test] for replicated keys. They begin on a cluster of [Three] with three copies, so every
+// node owns every key. The first owner is linux for the keys that begin with l, and mac for those with m.
+//
+// p.one and p.update send a request to one node, and p.want broadcasts it. Their last two arguments are the expected
+// status and error code.
 
 // replicatedCases returns the cases for keys with several copies.
 func replicatedCases() map[string]func(*probe) {
@@ -30,6 +34,7 @@ func replicatedCases() map[string]func(*probe) {
 	}
 }
 
+// add returns an update that increments key by one, with id as its request ID.
 func add(key, id string) events.Request {
 	return events.Request{Key: []byte(key), Update: events.UpdateAdd, Value: []byte("1"), ID: []byte(id)}
 }
@@ -67,6 +72,7 @@ func choiceOfCoordinator(p *probe) {
 
 // misaddressed checks that a request is refused without effect if no node can execute it as addressed.
 func misaddressed(p *probe) {
+	// The request names a coordinator that is not in the cluster.
 	p.put("l1", "stays")
 	to := events.Request{Key: []byte("l1"), Value: []byte("x"), To: "windows"}
 	a := p.one("linux", events.OpPut, to, events.StatusError, events.ErrBadRequest)
@@ -76,6 +82,8 @@ func misaddressed(p *probe) {
 	p.one("mac", events.OpGet, events.Request{Key: to.Key, To: to.To}, events.StatusError, events.ErrBadRequest)
 	p.get("l1", "stays")
 
+	// With two copies, one node does not own l1 (its Ordinal is 0). That node refuses to coordinate the key. A rename
+	// between keys with different owners is refused too.
 	p.path.Close()
 	p.start(Three(1, 2))
 	rename := events.Request{Key: []byte("l1"), Other: []byte("m1"), Update: events.UpdateRename}

@@ -17,7 +17,8 @@ const (
 	Put                       // store Entries, and return the state of each
 )
 
-// Delay says which long values a node holds back, because a coordinator may still be delivering them.
+// Delay says which long values a node leaves out of its reply. The coordinator of the write may still be delivering
+// such a value, and repair would then send it a second time.
 type Delay uint8
 
 // The policies for long values.
@@ -46,8 +47,9 @@ type Request struct {
 	Scan        int      // stop after scanning so many records; 0 leaves that to the node
 
 	Cells int // Summarize: size of the sketch
-	// [Summary.Recent] counts the records that are newer than Since, unless one of the nodes with the indices in
-	// Counted owns them.
+	// Summarize also estimates how many records the requester lacks: [Summary.Recent] counts those that are newer than
+	// Since. Counted holds the map indices of the nodes that have given their estimate already. The records that those
+	// nodes own are left out, so that each record is counted once.
 	Since   events.Version
 	Counted []uint32
 
@@ -176,8 +178,8 @@ func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request)
 	return events.OpUpdate, reqs
 }
 
-// Fails reports whether an answer is a refusal that a later attempt may not get. The other refusals concern one record
-// for good, which is then skipped.
+// Fails reports whether an answer is a temporary refusal, so that a later attempt may succeed. A record that is damaged
+// or too large would be refused every time, and is skipped instead.
 func Fails(a events.Answer) bool {
 	return a.Code != "" && a.Code != events.ErrCorrupt && a.Code != events.ErrTooLarge
 }

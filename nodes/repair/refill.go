@@ -11,28 +11,35 @@ import (
 )
 
 // Refill copies the node's records from the others, if its data directory is new. It needs all [Repair.partners],
-// because one that is down may hold what the rest lacks.
+// because a partner that is down may hold records that the others lack.
 //
-// If any node has ever promised a ballot, this one may have lost a disk, and with it votes that are still being
-// counted. It then makes the others reject those ballots, and copies what they have stored meanwhile.
+// If any node has ever promised a ballot, this node may have lost a disk. It may then have forgotten votes that a
+// proposer is still counting. In that case Refill copies the records, makes the others reject all ballots for which it
+// may have voted, and copies again what they have stored meanwhile.
 func (r *Repair) Refill(ctx context.Context) error {
+	// The records have too few copies, so do not rest for the sake of clients.
 	r.hurry = true
 	defer func() { r.hurry = false }()
 
 	floorRaised := false
+	// others collects the nodes that have also started with an empty data directory, for salvage.
 	others := anew{}
 	for pause := minRefillPause; r.Node.Refilling(); {
 		promised := events.Version{}
+		// follow sets r.by to the node's current map.
 		err := r.follow(ctx)
 		switch {
 		case err != nil:
+		// A node outside the map has nothing to copy. If it has lost its data while leaving, it may have to wait until
+		// the members have restored the copies.
 		case r.by.Index(r.Node.Name) < 0: // no node holds anything for it
 			err = r.Node.Members().View().CheckEmptyLeaver()
 		default:
 			promised, err = r.takeAll(ctx, others)
 		}
 
-		// Once the others reject those ballots, copy again what they have stored until then.
+		// After the first complete copy, make the others reject the ballots up to promised. The next pass copies what
+		// they have stored until then.
 		if err == nil && !promised.IsZero() && !floorRaised {
 			err = r.raiseFloors(ctx, promised)
 			floorRaised = err == nil
@@ -50,6 +57,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 			continue
 		}
 
+		// If an older data directory was set aside, take from it the records that no other node can have.
 		if err := r.salvage(ctx, others); err != nil {
 			r.note(fmt.Errorf("recover records from the older data directory: %w", err))
 		}
@@ -76,7 +84,8 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	for {
 		var unconfirmed []string
 		for _, name := range open {
-			// The range is almost empty: only the last answer matters.
+			// The request is a listing of records whose Since raises the node's ballot floor. Its range of keys is
+			// almost empty, because only the final answer is needed.
 			raise := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
 			answers, err := r.ask(ctx, name, events.OpRecords, raise)
 			if err != nil {
@@ -92,7 +101,7 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 		if len(open) == 0 {
 			return nil
 		}
-		// A node of release 0.2.0 never confirms, but its requests have ended by now.
+		// A node of release 0.2.0 never confirms. After legacyFloorWait its requests have ended, which serves as well.
 		if r.Node.Clock.Now().Sub(begun) > legacyFloorWait {
 			open = slices.DeleteFunc(open, r.Node.Members().IsLegacy)
 			if len(open) > 0 {
@@ -106,14 +115,15 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	}
 }
 
-// takeAll copies this node's records from the others. It returns an upper bound on the ballots that it may have
-// promised before losing its disk: the others' clocks, since they issued those ballots. The bound is zero if no other
-// node has promised anything, because no node votes alone.
+// takeAll copies this node's records from the others. It returns an upper bound on the ballots that this node may have
+// promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
+// clocks. The bound is zero if no other node has promised anything, because no node votes alone.
 func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
 	lost := false
 	since := map[string]events.Version{}
 	run := r.Node.Info().ID
 
+	// Estimate the number of missing records for dht status. A zero version counts all of a partner's records.
 	partners := r.partners()
 	for _, name := range partners {
 		since[name] = events.Version{}
@@ -128,7 +138,8 @@ func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Vers
 			others.note(name, &last, run)
 		}
 
-		// The status is absent if that node has never promised a ballot, and Before is its clock.
+		// last is the final answer of the partner's listing. Its status is absent if the partner has never promised a
+		// ballot, and its Before is the partner's clock.
 		lost = lost || last.Status != events.StatusAbsent
 		if last.Before.IsZero() { // an older release, which accepts no version further ahead
 			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))

@@ -111,9 +111,11 @@ func (c *committer) commit(requests []request) {
 	}
 }
 
-// begin checks that a restart would find the next write.
+// begin prepares the log for a batch, and returns an error if nothing can be written. [Log.Begin] checks that this
+// process still owns the log, because otherwise a restart would not find the batch.
 func (c *committer) begin() error {
 	err := c.journal.log.Begin(c.journal.ctx)
+	// A success is not passed to handleError, which would take it for proof that the log has space again.
 	if stopped := c.journal.stopped(); stopped != nil || err == nil { // only a successful write clears c.full
 		return stopped
 	}
@@ -145,6 +147,7 @@ func (c *committer) handleError(err error) error {
 		return nil
 	}
 
+	// A full log stays full after an error of any class. Only a success shows that it has space again.
 	stillFull := c.full && errClass != classOK
 	c.setFull(errClass == classFull || stillFull, err)
 	switch errClass {
@@ -228,8 +231,9 @@ func (j *Journal) publish(entries []Entry) (err error) {
 		j.Observe(e.Record.Version)
 	}
 
-	// Horizon needs to know how far the versions had come at each time.
+	// Record the newest version at this time, from which [Journal.Horizon] later tells the age of tombstones.
 	j.past.Note(j.options.Now(), j.newest)
+	// Wake the expirer if a new value expires before the time that it is waiting for.
 	j.expirer.look()
 	return err
 }

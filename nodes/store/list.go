@@ -19,14 +19,19 @@ func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, 
 	return keys, more, err
 }
 
-// ListByHash returns the live keys that begin with prefix, in the order of [events.ScanPlace] and starting at from. It
-// exceeds limit only to keep the keys of one place together. more reports whether others may follow. As with
-// [Journal.List], damage may hide some. A key that exists throughout is found, whatever else changes.
+// ListByHash returns the live keys that begin with prefix, ordered by their places and starting at the place from. The
+// place of a key is its hash, [events.ScanPlace]. The result exceeds limit only to keep the keys of one place together.
+// more reports whether others may follow.
+//
+// As with [Journal.List], damage may hide some keys. Otherwise a listing of several pages finds every key that exists
+// from its first call to its last, whatever else changes.
 func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
 	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
 
-	// Read either all keys with the prefix, or a stretch of the hash table; see [index.HashPage].
+	// If few keys have the prefix, it is cheaper to read them all in key order. Otherwise read a stretch of the index's
+	// hash table, which is ordered by place; see [index.HashPage]. That needs no key to resume after, so walkSome
+	// serves only to lock each step.
 	if len(prefix) > 0 && j.isRare(&page) {
 		_, err = j.walk(nil, func(after []byte) index.Page { return page.StepByKey(j.index, after) })
 	} else {
@@ -64,7 +69,8 @@ func (j *Journal) Scan(after []byte, limit int) (records []events.Record, more b
 	return records, more, err
 }
 
-// walk calls page until the listing is complete. Writes wait for one page at a time.
+// walk calls page until the listing is complete. Each call returns the key to resume after in At, or nil at the end.
+// The lock is released between the calls, so writes wait for one page at a time.
 func (j *Journal) walk(after []byte, page func(after []byte) index.Page) (more bool, err error) {
 	j.sort()
 	for {

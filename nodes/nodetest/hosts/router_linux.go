@@ -38,6 +38,10 @@ type pipe struct {
 }
 
 // counters hold the [Traffic] of a host.
+//
+// To count round trips, each packet with data carries a number: one more than the trips that its sender has completed.
+// That trip has begun when the packet passes the router. The next packet with data for the host counts as the reply,
+// and completes the trip.
 type counters struct {
 	sent, received   atomic.Int64
 	begun, completed atomic.Int64 // the last round trip whose request has arrived, and whose reply has
@@ -134,7 +138,8 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 		return
 	}
 
-	// Count round trips; see [Traffic]. For the receiver, the packet completes the last trip that it has begun.
+	// Count round trips; see [counters]. The packet begins a trip of its sender. It is then renumbered, because it also
+	// completes the last trip that its receiver has begun.
 	if p.trip > 0 {
 		raiseTo(&from.traffic.begun, p.trip)
 		p.trip = to.traffic.begun.Load()

@@ -27,7 +27,7 @@ type journal struct {
 }
 
 // fold simulates the thinning of old history, in which a node rewrites a stretch of it without some keys to save space.
-// The cuts name those keys. The stretch is given by the numbers of merges, and a mark knows how many preceded it.
+// The cuts name those keys. The stretch consists of the marks m with from <= m.merges < to.
 type fold struct {
 	from, to int // it replaces the marks that follow at least from merges, and fewer than to
 	cuts     history.Cuts
@@ -46,9 +46,10 @@ func (j *journal) fold(s *Simulation) {
 	}
 }
 
-// viewAfter returns what a scan sees if its first mark follows the given number of merges. The scan sees the lines that
-// the first view merges have left, except for the keys in cuts. A fold that reaches beyond that mark adds its cuts, and
-// moves the view back to its own beginning.
+// viewAfter returns what a scan sees if its first mark follows the given number of merges. view is a number of merges
+// too: the scan sees the lines that were still in the journal after so many, except for the keys in cuts. Each fold
+// that ends after the first mark adds its cuts. If the mark lies within a fold, the view moves back to the beginning of
+// that fold.
 func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
 	view = merges
 	for _, f := range j.folds {
@@ -93,7 +94,8 @@ func (s *store) mark() bool {
 	return true
 }
 
-// beforeChange starts marking, if the journal or the maps change after a pause.
+// beforeChange is called before the journal or the maps change. If no mark is scheduled (s.marking), it marks now and
+// schedules the next mark. It clears s.marked, which means that nothing has changed since the last mark.
 func (s *store) beforeChange() {
 	if !s.marking && s.mark() {
 		s.marking = true
@@ -128,9 +130,9 @@ func (s *store) mergeJournal() {
 	// The merge covers the lines from the index from to the end. Walk backwards, so that hidden holds the keys that
 	// have a later line, which makes an earlier record obsolete.
 	//
-	// A key may also have been removed without a tombstone. That leaves a line that is not Known, or no current record.
-	// Such lines go only in a merge from the first line, because otherwise an earlier line of the key would count
-	// again.
+	// A key may also have been removed without a tombstone. Its last line is then not Known, or it has no current
+	// record. Such lines are removed only by a merge that begins at the first line. Otherwise an earlier line of the
+	// key would count again.
 	from := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1))
 	hidden := map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
