@@ -45,10 +45,11 @@ func (b *Broker) change(set func(*server.Options)) error {
 	return nil
 }
 
-// keepUsers prevents a reload from disconnecting users that are not listed in the options. The server skips that check
-// if it trusts an operator key, so keepUsers adds one and discards its private half.
+// keepUsers prevents a reload from disconnecting the users that [Options.Authenticate] has admitted. A reload normally
+// disconnects every user that the server's options do not list. The server skips that check if it trusts an operator
+// key, so keepUsers adds such a key and discards its private half.
 //
-// JetStream does not start with such a key, so there the users have to reconnect.
+// JetStream does not start with an operator key, so on a server with JetStream the users have to reconnect.
 func keepUsers(opts *server.Options) error {
 	if opts.JetStream {
 		return nil

@@ -49,7 +49,7 @@ const address = "%-9s = %q\n"
 // port is one on which a node listens.
 type port struct {
 	key   string // in the cluster file
-	first int    // of the first node on a machine; each further one has the next
+	first int    // the number for the first node on a machine; each further node there gets the next number
 	leaf  bool   // a leaf listens on it too, for local clients
 	what  string
 }
@@ -69,11 +69,13 @@ func ClusterFile(name string, copies int, hosts []Host) []byte {
 	return append(fmt.Appendf(nil, head, name, copies), nodesText(nil, hosts)...)
 }
 
-// nodesText returns the [[node]] tables for hosts. there are the existing nodes. Nodes that share a machine get
-// consecutive ports.
+// nodesText returns the [[node]] tables for hosts. The parameter there lists the nodes that the file has already. Nodes
+// that share a machine get consecutive ports.
 func nodesText(there []configs.Node, hosts []Host) []byte {
 	var text strings.Builder
-	before := map[string]int{} // nodes on a machine; leaves are alone on theirs
+	// before counts the nodes so far on each machine. A machine is known by the host that its nodes advertise, which is
+	// empty for nodes on a loopback address. A leaf is alone on its machine, so it is not counted.
+	before := map[string]int{}
 	for _, n := range there {
 		if !n.Leaf {
 			before[n.Advertise]++

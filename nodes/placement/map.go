@@ -27,7 +27,9 @@ type Map struct {
 
 	changes []events.MapChange // the most recent changes, which are no part of the id; see [Map.After]
 
-	// A key's owners come from claiming, takers and fillers in turn; see [Map.Preference].
+	// A key's owners are taken from three lists in turn, until there are enough: the nodes in claiming whose rule
+	// matches the key, then takers, then fillers. The takers have the rule "otherwise", and so accept any key. A
+	// confined node stores only the keys that its rule matches, so it is not a filler. See [Map.Preference].
 	claiming, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
 	fillers          []int // those of claiming that are not confined, and so also take further copies
 
@@ -41,7 +43,8 @@ type node struct {
 
 	confined bool // see [Map.Confined]
 
-	// Precomputed Owners and Reason of the Verdict for a key that only this node owns.
+	// alone and first are the fields Owners and Reason of the [Verdict] for a key that only this node owns. They are
+	// computed in advance.
 	alone []string
 	first string
 }

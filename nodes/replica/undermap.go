@@ -20,12 +20,14 @@ type nodeUnderMap struct {
 	Map              *placement.Map
 	index            int  // of the node in Map; -1 if it is not a member
 	misplaced        int  // live keys that belong to other nodes
-	misplacedRecords int  // records that do, including tombstones
-	first            int  // live keys whose first owner it was under the previous map; see [events.Repair]
+	misplacedRecords int  // all records that belong to other nodes, including tombstones
+	first            int  // live keys whose first owner was this node under the previous map; see [events.Repair]
 	damaged          bool // damage may hide some records
 	handedOver       bool // no record is misplaced, and the owners have all that the node holds
 
-	lastExpired int64 // the latest expiry time up to the store's watermark, in unix milliseconds
+	// lastExpired is the latest expiry time of a record that may have been reported as expired, in unix milliseconds.
+	// The store's expiry watermark is the time up to which that may have happened.
+	lastExpired int64
 
 	superseded chan struct{} // closed when the map changes
 	dropped    atomic.Int64  // misplaced keys dropped since the count
@@ -65,8 +67,8 @@ func (n *Node) barrier() {
 	<-done
 }
 
-// supersededError returns an error if writes may no longer be decided under n.Map, because the new owners
-// may have read the records already. It is called from the store as it decides.
+// supersededError returns an error if writes may no longer be decided under n.Map, because the new owners may have read
+// the records already. It is called on the store's goroutine, when a write is about to be decided.
 func (n *nodeUnderMap) supersededError() error {
 	if m := n.writeMap.Load(); m != n.Map {
 		return fmt.Errorf("%w: the current map is now %s", events.ErrStaleMap, m.ID())
@@ -74,9 +76,9 @@ func (n *nodeUnderMap) supersededError() error {
 	return nil
 }
 
-// countRecords counts the records that an earlier map has left here. They never increase, because a node stores no
-// writes for keys that it does not own. The same scan finds the stored intents, and the latest expiry that may have
-// been reported.
+// countRecords counts the misplaced records. Their number never increases, because a node stores no writes for keys
+// that it does not own. The same scan fills in first and lastExpired, and finds the stored intents, which are the
+// records that lock keys for a transaction.
 func (n *nodeUnderMap) countRecords(rest func() error) error {
 	now := n.ExpiryNow()
 	before := n.previousMap()
@@ -98,6 +100,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 			if expires := records[i].Expires; expires <= watermark {
 				n.lastExpired = max(n.lastExpired, expires)
 			}
+			// Ordinal is the node's position among the owners of the key, counted from 1.
 			if before != nil && records[i].Live(now) && before.Ordinal(before.Index(n.Name), records[i].Key) == 1 {
 				n.first++
 			}
@@ -113,8 +116,9 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 		}
 	}
 
-	// With several copies, a new owner may also lack records that this node keeps, so repair must have compared them
-	// first.
+	// With several copies, a new owner may also lack records that this node still owns. So the handover is complete
+	// only once repair has compared the records under this map. That is not needed if the node is not a member, and so
+	// owns nothing, or if this is the cluster's first map.
 	repaired := n.repaired.Load()
 	isRepaired := repaired != nil && *repaired == n.Map.ID()
 	needsNoRepair := n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1

@@ -7,7 +7,8 @@ import (
 	"dht/events"
 )
 
-// The keys of this file are the public keys of nodes, each known by its ID; see certs.KeyID.
+// This file keeps track of the public keys in the nodes' certificates: which node has which key, which keys are
+// revoked, and which renewed certificates are waiting to be fetched. A key is known by its ID; see certs.KeyID.
 
 // Verbs with which dht certs renews the certificate of a running node.
 const (
@@ -22,8 +23,10 @@ const (
 	depositPrefix    = "certificate/" // certificate/ID: a renewed certificate for the key, in PEM
 )
 
-// AddKey records the ID of a public key that a node has presented, unless it is known. Every node that sees the key
-// makes the same entry, so it counts as an edit, which is sent to all nodes, only if they may not all see it.
+// AddKey records the ID of a public key that a node has presented, unless it is known.
+//
+// If seenByAll is set, every node sees the key itself and makes the same entry, so the entry need not be sent.
+// Otherwise the entry counts as an edit, which is sent to all nodes; see [Store.TakeEdits].
 func (s *Store) AddKey(node, id string, seenByAll bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,8 +55,8 @@ func (s *Store) KeyOwner(id string) string {
 // RevokeKey denies a public key of a node.
 func (s *Store) RevokeKey(node, id string) error { return s.Set(revokedPrefix+id, node) }
 
-// SupersedeAddress marks the TCP address that a node has published as that of a replaced machine, unless its successor
-// has the same one.
+// SupersedeAddress marks the TCP address that a node has published as the address of a replaced machine. successor is
+// the TCP address of the new machine. If the two are equal, nothing is marked.
 func (s *Store) SupersedeAddress(node, successor string) {
 	var old Node
 	if s.Get(NodePrefix+node, &old) && old.TCP != "" && old.TCP != successor {
@@ -88,7 +91,7 @@ func (entries Entries) Superseded() (s events.Superseded) {
 // RevokedKeys returns the IDs of the denied keys.
 func (s *Store) RevokedKeys() []string { return s.suffixes(revokedPrefix) }
 
-// RevokedNodes returns the sorted names of the nodes that have a denied key, and no other.
+// RevokedNodes returns the sorted names of the nodes that have a revoked key and no valid one.
 func (s *Store) RevokedNodes() (nodes []string) {
 	revoked := s.RevokedKeys()
 	isValid := func(id string) bool { return !slices.Contains(revoked, id) }
@@ -102,7 +105,7 @@ func (s *Store) RevokedNodes() (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// Deposit leaves a certificate for a public key, whose node can then fetch it from any other.
+// Deposit stores a renewed certificate for a public key. The node with that key can then fetch it from any other node.
 func (s *Store) Deposit(id string, certificate []byte) error {
 	return s.Set(depositPrefix+id, certificate)
 }

@@ -31,6 +31,7 @@ func (s source) isPool() bool { return s.writer == singleWriters || s.writer == 
 
 // CommandID returns the [Operation.ID] of a command.
 func CommandID(command events.Author) string {
+	// The author of an undo also names the writes that it reverts. That part is left out of the ID; see [Reverting].
 	operation, _, _ := splitReverted(command)
 	return hashID([]byte(operation))
 }
@@ -57,11 +58,14 @@ func commonAuthor(changes []*change) events.Author {
 	return first
 }
 
-// splitCommands notes the source of each change, and separates the changes of each command. All are sorted by time.
+// splitCommands returns the changes of each command as a list of their own, and all other changes in one list. It sets
+// the source of those other changes. Each list is sorted by time.
 func splitCommands(changes []*change) (commands [][]*change, others []*change) {
 	for tag, own := range groupBy(changes, func(c *change) events.Author { return c.author.Operation() }) {
 		if tag.Command() != "" {
-			commands = append(commands, own) // its login may differ by route
+			// A command is not divided by login, because its writes may carry different logins, depending on their
+			// route.
+			commands = append(commands, own)
 			continue
 		}
 
@@ -132,7 +136,8 @@ func commandBursts(commands [][]*change) (bursts []Burst) {
 	return bursts
 }
 
-// splitBySource is like [splitAtPauses] for the changes of each source, which have one action.
+// splitBySource groups changes by source, and applies [splitAtPauses] to each group. The changes of one source must all
+// have the same action.
 func splitBySource(changes []*change) (runs [][]*change) {
 	for _, own := range groupBy(changes, func(c *change) source { return c.source }) {
 		runs = append(runs, splitAtPauses(own, own[0].action.maxPause())...)

@@ -7,8 +7,11 @@ import (
 	"dht/nodes/history"
 )
 
-// run is a stretch of time whose length the node has measured itself, usually the life of one process. So one right
-// wall time dates all of it.
+// run is a stretch of time whose length the node has measured itself, usually the life of one process. Knowing the true
+// time of one moment in a run is therefore enough to date all of it.
+//
+// History is stamped by the expiry clock, which never goes back, and so may be ahead of the true time. A reading
+// relates that clock to the wall clocks at one moment.
 //
 // The wall clocks may have jumped during a run. A shift is the sum of their jumps up to some moment (see
 // [history.ClockReading]). Each shift is a hypothesis: the wall clocks were right while they had it. The functions in
@@ -18,7 +21,8 @@ type run struct {
 	periods []period
 	current bool // it goes on until now
 
-	// The run overlaps another, so none of its shifts may be right.
+	// These are set if the run's true time may be earlier, or later, than any of its shifts says. That is so if it
+	// overlaps another run; see also [doubtOldest].
 	mayBeEarlier, mayBeLater bool
 }
 

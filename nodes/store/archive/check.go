@@ -10,6 +10,13 @@ import (
 	"dht/nodes/store/segment"
 )
 
+// This file verifies an archive, and removes its damaged part. The archive is a chain of numbered generations, each of
+// which depends on all later ones. It has three kinds of files:
+//
+//   - G.marks has the marks of generation G, which record where the journal ended at which time.
+//   - G-SEGMENT.jsonl is a retired segment: a file of the journal that a merge has replaced.
+//   - FIRST-LAST.thin replaces several old generations, and lacks their most often written keys.
+
 // Damage is the first unreadable line of a file.
 type Damage struct {
 	File   string
@@ -19,8 +26,8 @@ type Damage struct {
 	Err    error
 }
 
-// generationOf returns the generation of a file of marks or a retired segment, or the last one of a thin file. It
-// returns false for any other name.
+// generationOf returns the generation to which a file belongs. For a thin file, that is the last of its generations. It
+// returns false if name is not that of an archive file.
 func generationOf(name string) (g uint64, ok bool) {
 	if _, last, ok := parseThinName(name); ok {
 		return last, true
@@ -69,6 +76,7 @@ func checkFile(f segment.File, extension string) Damage {
 		return d
 	}
 
+	// Only a segment has to end with a seal, the line that states the offset at which the segment ends.
 	isSegment := extension == ".jsonl"
 	complete := !isSegment // a crash may cut off the last mark
 	var line segment.Line
@@ -102,7 +110,7 @@ func checkFile(f segment.File, extension string) Damage {
 	return d
 }
 
-// Discard removes the generations with damage, and all older ones.
+// Discard removes the generations with damage. It also removes all older generations, because they depend on those.
 func Discard(fs FS, dataDir string, damage []Damage) error {
 	var newest uint64
 	for _, d := range damage {

@@ -39,6 +39,7 @@ type latencyChart struct {
 	Panels              []latencyPanel
 }
 
+// Inner and InnerHeight are the size of the frame, which is drawn half a unit inside each edge.
 func (c latencyChart) Inner() int       { return c.Width - 1 }
 func (c latencyChart) InnerHeight() int { return c.Height - 1 }
 
@@ -48,7 +49,8 @@ type chartStore struct {
 	Name, Class string
 }
 
-// latencyPanel is the plot of one operation. Latencies are the ticks of its y axis, and Shares those of its x axis.
+// latencyPanel is the plot of one operation. Latencies are the ticks of its y axis. Shares are the ticks of its x axis,
+// which are percentiles. A tick's field X is its position along either axis.
 type latencyPanel struct {
 	Op                string
 	Head, Top, Bottom int
