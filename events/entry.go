@@ -154,7 +154,8 @@ func (s *scanner) word(w *string) error {
 	return err
 }
 
-// head builds the line of JSON in front of a value. Zero fields are left out.
+// head builds the line of JSON in front of a value. Zero fields are left out. sep is the byte to write before the next
+// field: the opening brace at first, and then a comma.
 type head struct {
 	buf []byte
 	sep byte
@@ -231,8 +232,8 @@ func (h *head) mapID(id MapID) {
 	}
 }
 
-// end closes the head and appends the value. The last entry of a message needs
-// no size unless it has a value: what remains is its value.
+// end closes the head and appends the value. last is set for the last entry of a message. If that entry has no value,
+// it needs no size: without a size, the value is the rest of the message, which is then empty.
 func (h *head) end(value []byte, last bool) []byte {
 	if len(value) > 0 || !last {
 		h.buf = strconv.AppendInt(h.name("size"), int64(len(value)), 10)

@@ -5,19 +5,24 @@
 //
 // # Addresses
 //
-// Each node publishes its addresses. If its machine has had the advertised IP address and loses it, the node publishes
-// another within five seconds: one in the same network, or else that of the default route or of the best interface. It
-// returns to the configured address when the machine has that again, and requests a certificate that names the new one.
+// Each node publishes its addresses in the settings that the nodes share. If its machine has had the advertised IP
+// address and loses it, the node publishes another address within five seconds. It prefers one in the same network, and
+// otherwise takes that of the default route or of the best interface. The node also requests a certificate that names
+// the new address. It returns to the configured address when the machine has that address again.
 //
 // Commands, dht doctor, tokens and a node's dialers all use [Members], which lays two sources over the cluster file:
 // the settings, and members.json. For each node the higher version wins. A command that observes a new address gives it
 // the known version plus one, so no clock is involved. The address in the cluster file is dialed last. Nodes that have
 // left or become leaves are not dialed, nor is the old address of a replaced machine. Commands reject revoked keys.
 //
-// TCP follows a new address at its next dial, a route at the next heartbeat without one, and a leaf when it has no hub.
-// After a move, routes that miss one ping are closed, because a dead route blocks its successor. A command tries its
-// own machine's node first, and updates its list from the infos of the nodes that answer. It asks all of them when a
-// server's greeting names an unknown server.
+// Each kind of connection follows a new address at its own time:
+//
+//   - A TCP connection does so at its next dial.
+//   - A route, which connects two NATS servers, does so at the next heartbeat at which the route is missing. After a
+//     change of address, routes that miss one ping are closed, because a dead route blocks its successor.
+//   - A leaf, a node that only dials out, does so when it is not connected to a hub, a node that accepts leaves.
+//   - A command tries its own machine's node first, and updates its addresses from what the answering nodes report. It
+//     queries all nodes when the greeting of a NATS server names an unknown server.
 //
 // A node restored from old files may know none of the current members. With TLS, users and embedded servers, it adopts
 // their map if that was voted for. If the map has several copies, the node restarts and refills.

@@ -13,6 +13,9 @@ import (
 	"dht/nodes/access"
 )
 
+// This file has the changes to a machine's files with which dht recover moves a cluster to a new certificate authority
+// (CA). One machine creates the CA with [ReplaceCA], and the others adopt it with [TrustCA].
+
 // RecoveryFile returns the path of the file that holds the token of dht recover.
 func RecoveryFile(c *configs.Config) string { return filepath.Join(c.TLSFolder(), "recovery-token") }
 
@@ -25,8 +28,8 @@ func NodeCertificate(c *configs.Config, node string) (*x509.Certificate, error) 
 	return nil, fmt.Errorf("%w: cannot read a certificate in %s", events.ErrConfig, path)
 }
 
-// SignKnown is like [Sign] for a member and its public key in PKIX form. If the member is not in the cluster file, its
-// first renewal adds its addresses.
+// SignKnown is like [Sign], but takes the name of a member and its public key in PKIX form. If the member is not in the
+// cluster file, the certificate lacks the member's addresses until its first renewal.
 func SignKnown(c *configs.Config, node string, key []byte) ([]byte, error) {
 	pub, err := x509.ParsePKIXPublicKey(key)
 	if err != nil {
@@ -55,6 +58,7 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 		return err
 	}
 
+	// An invited file marks a node as having a key of its own; see invitedFile.
 	for _, n := range c.Nodes { // all keep their keys, so Certify must create none
 		if err := configs.WriteFile(invitedFile(c, n.Name), nil); err != nil {
 			return err
@@ -74,6 +78,7 @@ func CatchUp(c *configs.Config, m events.Cluster, local []configs.Node) (*config
 		return c, nil
 	}
 
+	// next is the cluster file with the members of m. known adds the addresses that this machine remembers for them.
 	next := c.Under(m, nil)
 	known := remembered.Known(c).Current(next)
 	for i, n := range next.Nodes {
@@ -108,6 +113,7 @@ func TrustCA(c *configs.Config, ca []byte, certificates map[string][]byte) error
 	if err := configs.WriteFile(filepath.Join(dir, caFile), ca); err != nil {
 		return err
 	}
+	// If this machine has a CA key that does not fit the new certificate, that is the old CA's key. Set it aside.
 	if _, err := certs.LoadAuthority(dir); err != nil {
 		return retireCAKey(dir)
 	}

@@ -130,6 +130,9 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	p.Helper()
 	m := p.cluster.Map
 	q := quorum.Question{Op: op, Nodes: m.Names(nil), Owners: m.Names(m.Owners(r.Key, nil)), All: true, Broadcast: true}
+
+	// With one copy, the owners decide alone. With several, the first owner coordinates a write, and a read needs
+	// answers from enough owners for its level.
 	switch {
 	case m.Copies() < 2:
 	case op.Writes():
@@ -139,6 +142,8 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 		q.Need = quorum.Needed(r.Level, len(q.Owners))
 		q.Coordinators = q.Owners
 	}
+
+	// o.Ask returns the request of the current round. The tally collects the answers, and Next judges them.
 	o := quorum.Begin(q, r)
 	for more := true; more; more = o.Next() {
 		for _, name := range q.Nodes {

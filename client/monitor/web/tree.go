@@ -68,7 +68,7 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 
 		// used counts the keys of the batch up to the last one that became an entry of the page. The rest were fetched
 		// in vain, because they lie in that entry's subtree.
-		used := 0 // keys of the batch up to its last entry
+		used := 0
 		for i, k := range batch.Keys {
 			// This key is in the subtree that was just listed.
 			if bytes.Compare(k.Key, l.After) <= 0 {

@@ -12,6 +12,10 @@ import (
 
 // Index maps each key to its current record. It is not safe for concurrent use.
 //
+// An entry is what the index keeps in memory of a record. The record itself is a line in a segment, one of the
+// journal's files. A merge rewrites segments without their obsolete lines, and so moves the current ones. An entry is
+// listed if it is live: neither a tombstone nor expired.
+//
 // Invariants:
 //   - A key has one entry, whose [Ref] is stable until the key is removed. The Ref may then be reused.
 //   - A new key is visible to lookups at once, and to ordered listings after it is sorted in.
@@ -69,7 +73,7 @@ func New(limit int64, pages int) *Index {
 	}
 }
 
-// Loaded ends the bulk loading.
+// Loaded ends the bulk loading with which a new index begins. It sorts all keys at once, for ordered listings.
 func (x *Index) Loaded() {
 	refs := make([]Ref, 0, x.known)
 	x.table.each(func(r Ref) {
@@ -116,6 +120,7 @@ func (x *Index) FindAll(hashes []uint64, refs []Ref, key func(int) []byte) []Ref
 	refs = slices.Grow(refs[:0], len(hashes))[:len(hashes)]
 	for from := 0; from < len(hashes); from += Together {
 		to := min(from+Together, len(hashes))
+		// likely finds a candidate for each hash without comparing keys. If it is another key's entry, look again.
 		x.table.likely(&x.arena, hashes[from:to], refs[from:to])
 		for i := from; i < to; i++ {
 			if refs[i] != 0 && !x.is(refs[i], key(i)) {
@@ -157,8 +162,8 @@ func (x *Index) Record(key []byte, at Ref) events.Record {
 	return r
 }
 
-// Acquire sets aside memory for a new key of size bytes, and returns false if that requires [Index.Grow]. The single
-// writer may call it concurrently with readers.
+// Acquire sets aside memory for a new key of size bytes, so that [Index.Set] cannot fail for that key. It returns false
+// if [Index.Grow] must be called first. The single writer may call it concurrently with readers.
 func (x *Index) Acquire(size int) bool { return x.arena.acquire(entryHead + size) }
 
 // Grow allocates memory after a failed [Index.Acquire], or returns [ErrFull].
@@ -167,8 +172,8 @@ func (x *Index) Grow(size int) error { return x.arena.grow(entryHead + size) }
 // ReleaseAcquired gives back the acquired memory that is still unused.
 func (x *Index) ReleaseAcquired() { x.arena.releaseAcquired() }
 
-// Set makes r, stored at at, the current record of its key. ref is a possibly stale hint for the entry, or 0. Set may
-// return [ErrFull] for a new key that was not acquired.
+// Set makes r the current record of its key. at is the place of its line. ref is a possibly stale hint for the entry,
+// or 0. Set may return [ErrFull] for a new key for which [Index.Acquire] has not set memory aside.
 func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (err error) {
 	if ref == 0 || !x.is(ref, r.Key) {
 		ref = x.Find(r.Key, hash)
@@ -373,7 +378,7 @@ func (x *Index) Replay(l *segment.Line, at segment.Place) error {
 	hash := x.Hash(l.Record.Key)
 	r := x.Find(l.Record.Key, hash)
 	switch {
-	// The index already has a newer record.
+	// The index already has a newer record. An entry begins with the 16 bytes of its version.
 	case r != 0 && bytes.Compare(x.entry(r)[:16], l.Record.Version[:]) > 0:
 	case l.Kind == segment.KindDrop:
 		x.Remove(l.Record.Key, hash)

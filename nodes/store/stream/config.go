@@ -14,6 +14,10 @@ import (
 	"dht/events"
 )
 
+// This file finds or creates what a node needs in JetStream, and warns of settings that weaken it. The stream holds the
+// node's journal. The lease bucket holds a key for each node, which determines the process that acts as that node; see
+// [lease].
+
 // Name returns the name of a node's stream or, if node is empty, of the cluster's lease bucket.
 func Name(cluster, node string) string { return strings.TrimSuffix("dht_"+cluster+"_"+node, "_") }
 
@@ -111,8 +115,11 @@ func (l *log) measure(ctx context.Context) error {
 	return nil
 }
 
+// records returns the subject of the journal's records.
 func (l *log) records() string { return l.options.Subjects.Journal(l.options.Owner.Node) }
-func (l *log) notes() string   { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
+
+// notes returns the subject of the journal's metadata, which names the stream's owner.
+func (l *log) notes() string { return l.options.Subjects.JournalOwner(l.options.Owner.Node) }
 
 // checkConfig corrects the replica counts of the stream and the lease bucket, and logs each new weakness in the
 // settings.

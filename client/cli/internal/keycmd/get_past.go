@@ -9,7 +9,8 @@ import (
 	"dht/events"
 )
 
-// pastGetter holds the flags of dht get --at.
+// pastGetter implements dht get --at, which reads past values from the nodes' history. Its fields come from the flags.
+// unconfirmed accepts values that too few owners show; see [client.DumpAtOptions].
 type pastGetter struct {
 	at          string
 	version     events.Version // set if at is a version instead of a time
@@ -69,6 +70,7 @@ func (g *pastGetter) each(ctx context.Context, a *app.App, c *client.Client, o c
 		return false, err
 	}
 
+	// Warn of the keys that were written so near the time that history cannot tell whether before or after it.
 	var near nearKeys
 	defer near.warn(a, at, "--at")
 	o.Near = near.add

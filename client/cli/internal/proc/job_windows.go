@@ -27,7 +27,7 @@ func (*Tree) Running() []int { return nil }
 // SpareDaemons does nothing, because no process can leave the job object.
 func (*Tree) SpareDaemons() []int { return nil }
 
-// Complete returns true.
+// Complete reports whether the tree includes every descendant. A job object always does.
 func (*Tree) Complete() bool { return true }
 
 // Track does nothing, because the system tracks the processes.
