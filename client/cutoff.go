@@ -61,8 +61,9 @@ func (c *Client) outlastAttempts(ctx context.Context, v *validity, err error) {
 	}
 }
 
-// nameSlowDisk adds to the error of a write that has timed out at the client which owner has a slow disk, if any. A
-// node does that for its own errors.
+// nameSlowDisk returns the error of last, the final outcome of a write. If the write has timed out at the client and an
+// owner is known to have a slow disk, it adds that owner to the error. If a node has answered, last.Node is set, and
+// that node has already done the same.
 func (c *Client) nameSlowDisk(last Each, m *placement.Map) error {
 	if m == nil || last.Node != "" || !errors.Is(last.Err, events.ErrUnknown) {
 		return last.Err

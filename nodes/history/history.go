@@ -2,13 +2,17 @@
 // were stored. Package store/archive answers these queries, and package replay combines the reports of several nodes.
 // The design is in docs/design/history.md. Read history.go first.
 //
-// A line has no time of its own. Instead a node regularly writes a mark, which says that its journal ended at some
-// position at some time. So each line was stored in the [Interval] between two marks. To save space, a node may remove
-// its busiest keys from older history; each such set of keys is a [Cut].
+// A line is one record in a journal, and has no time of its own. Instead a node regularly writes a mark, which says
+// that its journal ended at some position at some time. So each line was stored in the [Interval] between two marks.
+// The state at a past time is the value that each key had then.
 //
-// All times are Unix milliseconds on the expiry clock, the one that decides when values with a TTL expire, until
-// package timeline translates them. Versions only order the records of one key: they can be ahead of that clock or
-// behind it.
+// A merge rewrites the journal without its overwritten lines. History keeps those lines, within limits on its age and
+// size. To stay within the size limit, a node may remove its busiest keys from older history. Each such set of keys is
+// a [Cut]. History is called whole where it has all keys, and thin where it has cuts.
+//
+// All times are Unix milliseconds on the expiry clock, which decides when values with a TTL expire. Package timeline
+// translates them to wall time. A record's version does not tell when the record was stored, because versions can be
+// ahead of the expiry clock or behind it. Versions only order the records of one key.
 package history
 
 import (
@@ -24,33 +28,44 @@ const (
 	// MarkInterval is the time between further marks while the journal changes.
 	MarkInterval = time.Second
 
-	// Precision is how long before a time a write must have been acknowledged to be sure to be part of its state.
+	// Precision bounds the error of a past state. The state at time t is sure to include every write that was
+	// acknowledged at least Precision before t.
 	Precision = 2 * MarkInterval
 
-	// Window is how much history is needed on each side of a time, because nodes write their marks independently.
+	// Window is how much history before and after time t is needed to compute the state at t. A margin is needed
+	// because nodes write their marks independently.
 	Window = 5 * time.Second
 
 	// MaxInline is the size of the longest value that a scan returns.
 	MaxInline = 512
 )
 
-// WholeBytes returns how much of a limit on its size is sure to hold the newest history with all keys. Older history
-// may lack the busiest ones; see [Cut].
+// WholeBytes returns how many bytes are reserved for the newest history, which has all keys. limit is the size limit of
+// all history.
 func WholeBytes(limit int64) int64 { return limit / 8 * 5 }
 
-// ThinBytes returns how much of that limit the quiet keys of one part of older history may take.
+// ThinBytes returns the approximate size limit for one stretch of older history, after its busiest keys have been cut.
+// limit is the size limit of all history.
 func ThinBytes(limit int64) int64 { return limit / 32 }
 
-// Query asks a node for one [Page]. A scan selects lines in journal order: those that the journal held at its last mark
-// up to From, or else at its oldest mark, and then those appended until all further marks are after To.
+// Query requests one [Page] from a node. Unless Fetch is set, the page is part of a scan, which reads the journal in
+// order. A forward scan returns two runs of lines:
 //
-// The zero Query selects nothing. Like the first page of any scan, it makes the node mark its latest writes.
+//   - The baseline: the lines that the journal held at its last mark up to the time From. If history begins after From,
+//     the oldest mark is used instead.
+//   - The lines that were appended after that mark, until all further marks are after the time To.
+//
+// A query whose To is 0, such as the zero Query, returns no lines and only describes the node's history. Like the first
+// page of any scan, it makes the node write a mark for its latest writes.
 type Query struct {
 	From, To int64
 	Keys     [][]byte // if not empty, the keys to select
 	Prefix   []byte   // otherwise, their prefix
-	Intents  bool     // also select the intents of all other keys
-	Cursor   Position // [Page.Next] of the previous page
+
+	// Intents also selects the intents of all other keys. An intent is the record by which a transaction locks a key.
+	Intents bool
+
+	Cursor Position // [Page.Next] of the previous page
 
 	// Fetch requests these lines with their values, instead of a scan. The page has as many as fit, and at least one.
 	Fetch []Position
@@ -65,15 +80,15 @@ type Query struct {
 
 	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
 
-	// Thin states that the client heeds [Page.Cuts]. Without it, history begins where it has all keys. With it, a
-	// backward scan for Keys still ends where one of them is cut. Releases up to 0.5.0 cut nothing, and ignore the
-	// field.
+	// Thin states that the client checks [Page.Cuts], and so will not take a cut key for an absent one. Without Thin,
+	// the node uses only the history that has all keys. Even with Thin, a backward scan for Keys ends where one of
+	// those keys is cut. Releases up to 0.5.0 cut nothing, and ignore the field.
 	Thin bool `json:",omitempty"`
 }
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
 type Position struct {
-	Merge   uint64 // the generation in which the scan began; each merge ends one. The name is on the wire
+	Merge   uint64 // the generation (the time between two merges) in which the scan began; the name is on the wire
 	Segment uint32
 	Offset  int64
 }
@@ -87,17 +102,23 @@ type Page struct {
 	Reached  Interval // of the oldest line that a backward scan has read; Earliest is 0 at the start of history
 	Scanned  int64    // bytes that a backward scan has read for this page
 
-	// Cuts are the keys for which the node cannot answer, even if earlier pages had lines of them. They come with the
-	// last page of a forward scan, with every page of a backward one, and for all history with the zero query.
+	// Cuts are the keys for which the node cannot answer, even if earlier pages had lines of those keys. A forward scan
+	// reports the cuts on its last page, and a backward scan on every page. The reply to the zero query has the cuts of
+	// all history.
 	Cuts       Cuts
 	WholeSince int64    // if there are cuts, a time from which the node can answer for all keys
-	WholeStart Position // and a cursor for the baseline of that time
+	WholeStart Position // if there are cuts, the cursor for a [Query.Baseline] where the whole history begins
 
 	// Only the first page has the remaining fields.
 
-	Now   int64    // at least the time of the newest mark; later marks are later
-	Since int64    // the earliest time for which the node can answer; at least [Window] after a merge that it did not keep
-	Maps  []Layout // the layout at the start of the scan, and each later one
+	// Now is the node's present time. No existing mark is later than Now, and every future mark will be.
+	Now int64
+
+	// Since is the earliest time for which the node can answer. Normally that is the time of its oldest mark. If the
+	// journal was merged before that mark, the lines from just before the mark may be gone, so Since is [Window] later.
+	Since int64
+
+	Maps []Layout // the layout at the start of the scan, and each later one
 
 	Clock []ClockReading // only in reply to the zero query
 }
@@ -110,22 +131,25 @@ type Interval struct {
 	Offset   int64 // how far the expiry clock was ahead of these times; set by package timeline
 }
 
-// Stamp is the time of a mark. It covers the clocks of slower nodes too, or else a node whose clock is ahead would seem
-// idle at a time at which it took part in their transactions.
+// Stamp is the time of a mark. It is a range: from the time on the slowest clock of the other nodes, to the time on the
+// node's own clock. With only its own time, a node whose clock is ahead would seem to have been idle while it took part
+// in the transactions of the others.
 type Stamp struct {
 	Time  int64 `json:"time"`            // on the node's own clock; it never decreases
-	Ahead int64 `json:"ahead,omitempty"` // how much less other clocks may have shown
+	Ahead int64 `json:"ahead,omitempty"` // how far Time may have been ahead of the slowest other clock
 }
 
 // Earliest returns the time on the slowest clock.
 func (s Stamp) Earliest() int64 { return s.Time - s.Ahead }
 
-// Next returns the stamp after s, for a clock that shows now and is ahead of others. The time is rounded up, so that
-// the mark covers no write that began after it. Earliest decreases only if the node has met clocks that are far behind.
+// Next returns the stamp for the mark after s. now is the time on the node's clock, and ahead is how far that clock is
+// ahead of the slowest other one. The time is rounded up, so that the mark covers no write that began after the mark's
+// time.
 func (s Stamp) Next(now time.Time, ahead time.Duration) Stamp {
 	next := Stamp{Time: max(now.UnixMilli()+1, s.Time)}
 
-	// Keep the earliest times in order despite small differences, because a scan does a binary search on them.
+	// A scan does a binary search on the earliest times, so they should not decrease. A step back of up to Precision is
+	// therefore ignored. A larger one is kept: the node has met a clock that is far behind.
 	earliest := max(1, now.Add(-ahead).UnixMilli())
 	if s.Earliest()-earliest <= Precision.Milliseconds() {
 		earliest = max(earliest, s.Earliest())

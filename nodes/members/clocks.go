@@ -73,7 +73,8 @@ type PeerClocks struct {
 	Date time.Time // its expiry clock; zero if that has not begun
 	// Delay is by how much the times may be too early: the round trip to the node.
 	Delay time.Duration
-	// Late is how much less than Date its last report implies: that was delayed, or the node has been paused.
+	// Late is how far the node's last report was behind the estimate from its earlier reports. Date keeps the higher
+	// estimate. Late is above 0 if that report was delayed, or if the node has been paused.
 	Late time.Duration
 	// Age is the time since the last report of Wall arrived.
 	Age time.Duration

@@ -64,7 +64,7 @@ func wrapRawSocket(conn net.Conn) net.Conn {
 // SyscallConn implements [syscall.Conn].
 func (s *socket) SyscallConn() (syscall.RawConn, error) { return s.raw, nil }
 
-// Read reads at most 64 KiB. While the socket is held, it returns [ErrNoData] instead of blocking.
+// Read reads at most 64 KiB. During [socket.Hold], when s.fd is set, it returns [ErrNoData] instead of blocking.
 func (s *socket) Read(b []byte) (int, error) {
 	switch {
 	case len(b) == 0:
@@ -134,11 +134,12 @@ func transfer(trap, fd uintptr, ptr unsafe.Pointer, size int) (int, syscall.Errn
 	}
 }
 
-// hold is the state of a socket during [socket.Hold].
+// hold is the state of a socket during [socket.Hold]. Such a socket is called held.
 //
 // Package net resets a socket's readiness at the start of each read, so it must try a read before it waits: one wasted
-// system call per request. Hold stays within a single read, and learns from TCP_INQ whether more data is queued. That
-// makes a GET an eighth cheaper.
+// system call per request. Hold avoids that by serving all requests from within one call of [syscall.RawConn.Read]. The
+// socket option TCP_INQ makes the kernel report, with each recvmsg, whether more data is queued. That makes a GET an
+// eighth cheaper.
 type hold struct {
 	held    bool // guarded by socket.mu
 	closing bool // guarded by socket.mu; release closes the socket

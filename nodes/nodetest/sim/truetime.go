@@ -22,6 +22,7 @@ func RunPastTrueTime(seed uint64, trace io.Writer) Result {
 	s := newPast(seed, trace)
 	s.byTrueTime = true
 	p := &s.params
+	// Spread the requests over the whole period of faults, and turn off the random jumps of the clocks.
 	p.think = faultPeriod / time.Duration(p.requests)
 	p.steps = 0
 	p.faultEvery = pick(s, 0, p.faultEvery)
@@ -72,6 +73,7 @@ func (s *store) NoteClock(r history.ClockReading) {
 	m.log(m.name, "reads its clocks: %+v", r)
 
 	s.readings = append(s.readings, r)
+	// Shift is the sum of all jumps of the wall clocks. After a jump, write a mark at once and make it durable.
 	if r.Shift != s.shift && s.mark() {
 		s.journal.synced = len(s.journal.marks)
 	}

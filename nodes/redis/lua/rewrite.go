@@ -26,7 +26,10 @@ const (
 // in gopher-lua differs from Lua 5.1, become calls of Go functions. Constructs that gopher-lua compiles incorrectly
 // become simpler ones. TestDo_MatchesRedis checks the result.
 type rewriter struct {
-	gotoAlias string // replaces the word "goto" in the parsed text, if not empty
+	// gotoAlias is set for a script that uses "goto" as a name. Lua 5.1 allows that, but gopher-lua has a keyword goto.
+	// Such a script is parsed with the alias in place of every "goto", and stringConstant changes its strings back.
+	gotoAlias string
+
 	depth     int
 	functions int // function bodies seen so far
 	args      int // uses of the name arg seen so far

@@ -90,7 +90,9 @@ func (t *table) find(a *arena, key []byte, hash uint64) Ref {
 // Together is how many keys are best looked up at once.
 const Together = 256
 
-// likely finds the first candidate entry for each hash, or 0. It makes several passes so that cache misses overlap.
+// likely sets refs[i] to the first entry with the tag of hashes[i], or to 0. It does not compare keys, so the caller
+// must. It makes several passes so that cache misses overlap. The result sum has no meaning: it only uses the bytes
+// that the last pass loads.
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
 	// The first pass only loads the home slots into the CPU cache, and the last one the keys.
 	for i, hash := range hashes {
