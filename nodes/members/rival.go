@@ -16,25 +16,38 @@ import (
 var ErrOutdated = errors.New("with newer data: leave this one stopped, " +
 	"or move its data directory away and add the machine under another name")
 
-// Outdated reports whether process a must yield to process b of the same node, whichever started first. It is never
-// true in both directions. If it is true in neither, the process that started later yields.
+// Outdated reports whether process a must yield to process b of the same node, whichever started first. If it is true
+// in neither direction, the process that started later yields.
 //
-// It applies where no other node has copies. With several copies, an outdated store is refilled instead.
+// It is never true in both directions, so the two do not both exit. For unrelated stores, a must be unavailable and b
+// must not be. For related stores, a's version must be strictly below b's, and both directions compare the same two
+// versions.
+//
+// It applies only where keys are not replicated (copies = 1, or "every-match"). Where they are, an outdated store is
+// refilled from the other owners instead.
 func Outdated(a, b *events.Info) bool {
-	// Yields means that a process exits if it is outdated. Origin identifies a store and its copies, and Newest is the
-	// newest version in it. RestoredUpTo is zero unless other nodes have shown the store to be an older copy, and is
-	// then the newest version that it held at that time.
+	// Yields means that a process exits if it is outdated. Origin identifies a store and its clones, and Newest is the
+	// newest version in the store. RestoredUpTo is zero unless other nodes have shown the store to be an older clone,
+	// and is then the newest version that it held at that time. Unavailable means that a process serves nothing until
+	// an operator acts.
 	switch {
 	case a.Node != b.Node, a.Cluster.Name != b.Cluster.Name, !a.Yields, !b.Yields, b.Unavailable:
 		// They are no rivals, one would not act on the result, or b does not serve.
 		return false
-	case a.Origin != b.Origin: // unrelated stores: only the other nodes know which is the right one
+	case a.Origin != b.Origin:
+		// The stores are unrelated, so their versions do not show which is the right one. Only the other nodes know
+		// that: a process becomes unavailable if it has an empty data directory, but they remember that its node stored
+		// keys. Even then it does not yield to another empty store (Newest is zero), which has no newer data.
 		return a.Unavailable && !b.Newest.IsZero()
 	case a.RestoredUpTo == b.RestoredUpTo:
+		// Other nodes have not told the two stores apart, so the one with the lower Newest is behind. But if a has
+		// written since its start, it may hold writes that b lacks, and its lower Newest does not prove it to be the
+		// older clone.
 		return !HasWritten(a) && a.Newest.Compare(b.Newest) < 0
 	}
 
-	// Writes on top of an older copy do not make it current.
+	// Writes on top of an older clone do not make it current. So such a store is compared by RestoredUpTo, and yields
+	// even if it has written since its start. Any other store is exempt once it has written, as above.
 	isBehind := cmp.Or(a.RestoredUpTo, a.Newest).Compare(cmp.Or(b.RestoredUpTo, b.Newest)) < 0
 	return isBehind && (!a.RestoredUpTo.IsZero() || !HasWritten(a))
 }

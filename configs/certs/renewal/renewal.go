@@ -11,9 +11,13 @@
 // have passed: when its own certificate was issued, or the last time that its node stored. It also accepts certificates
 // that were issued later.
 //
-// A certificate is dated by the earlier of the two machines' clocks, and never expires before the one it replaces. One
-// that starts in the future is signed again once the node's clock agrees with a peer's. If all clocks were ahead, all
-// listening nodes must be up and agree.
+// A certificate is dated by the earlier of the two machines' clocks, and never expires before the one it replaces.
+//
+// A clock that was ahead and has been corrected seems to be behind, because the stored time or the start of the node's
+// certificate is now in the future. The node trusts its clock again once it agrees with that of a peer which trusts its
+// own. A certificate that starts in the future is then signed again. If all clocks were ahead, no node trusts its own.
+// A node then trusts its clock only if all listening nodes are up, and their clocks agree with it. A listening node is
+// one that others can dial: any node but a leaf.
 package renewal
 
 import (
@@ -105,6 +109,9 @@ func (r *Renewer) Run(ctx context.Context) {
 
 		// Clock is zero while the machine's clock seems to be behind. The replies of the peers may show that it is
 		// right.
+		//
+		// MayHaveBeenAhead is the narrower case in which they can: Clock is zero, but the machine's clock shows a time
+		// after the CA was created. A clock that shows an earlier time, such as 1970, is certainly wrong.
 		mustRetry := retry.due(now) && (needed || r.Files.Clock().IsZero())
 		if routine.due(now) || mustRetry {
 			before := r.Files.Certificate()
@@ -155,6 +162,10 @@ func (r *Renewer) renewalBackoff(last time.Duration) time.Duration {
 
 // renew sends a renewal request to the node's peers, and installs the certificate that it gets. A node that has the CA
 // key sends the request too, to learn whether its clock is ahead, and then signs its own certificate.
+//
+// If the node gets as far as signing for itself, renew returns the result of that. Otherwise it returns the result of
+// the last reply that came from a signer or had a certificate, or errNoSigner if there was none. A reply that reports
+// the node's key as revoked ends it at once, with [certs.ErrRevoked].
 func (r *Renewer) renew(ctx context.Context) error {
 	request, err := r.Files.RequestRenewal(r.Hosts())
 	if err != nil {
@@ -174,7 +185,8 @@ func (r *Renewer) renew(ctx context.Context) error {
 		if reply.Clock.After(peersClock) {
 			peersClock = reply.Clock
 		}
-		// If this node's clock seemed to be behind, but agrees with the peer's, ConfirmTime accepts it as right.
+		// ConfirmTime makes this node trust a clock that seemed to be behind, if it agrees with the given times. Here
+		// one peer is enough, because that peer trusts its own clock. A zero Clock agrees with nothing.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
 		if reply.Signer || reply.Certificate != nil {
 			// Stop at the first good reply, unless this node's clock is still in doubt and so needs the other replies.
@@ -184,8 +196,9 @@ func (r *Renewer) renew(ctx context.Context) error {
 		}
 	}
 
-	// The stored time may come from a period in which all clocks were ahead, so that every node now believes that its
-	// clock is behind. Accept this node's clock if it agrees with those of all listening peers, or there are none.
+	// The stored time may come from a period in which all clocks were ahead. Every node then believes that its clock is
+	// behind and sends a zero Clock, so ConfirmTime has had no effect above. Try again with the Wall times. No peer
+	// vouches for those, so this node's clock must agree with all of them, and every listening peer must have replied.
 	if r.hasListeningPeers(walls) {
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
 	}
@@ -272,6 +285,8 @@ func (r *Renewer) sign(request []byte) Reply { return r.signAt(request, r.Files.
 
 // signAt answers a renewal request. See [certs.Authority.Renew] for clock.
 func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
+	// err starts as the error of loading the CA key, which does not exist on a node that is no signer. The switch
+	// replaces err if the request is invalid, or with the result of signing. Only a signer reports err in its reply.
 	authority, err := certs.LoadAuthority(r.Dir)
 	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist),
 		Expired: r.Now().After(r.Files.Ends()), NotMember: !slices.Contains(r.Members(), r.Name)}
