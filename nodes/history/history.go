@@ -55,7 +55,7 @@ func ThinBytes(limit int64) int64 { return limit / 32 }
 //     the oldest mark is used instead.
 //   - The lines that were appended after that mark, until all further marks are after the time To.
 //
-// A query whose To is 0, such as the zero Query, returns no lines and only describes the node's history. Like the first
+// A scan whose To is 0, such as the zero Query, returns no lines and only describes the node's history. Like the first
 // page of any scan, it makes the node write a mark for its latest writes.
 type Query struct {
 	From, To int64

@@ -70,7 +70,6 @@ func (f *dataDir) overwrite(path string, content []byte, offset int64) error {
 	}
 	_, err = file.WriteAt(content, offset)
 	if err == nil {
-		// The timer records the duration of this one sync. Durable wraps a failure in [segment.ErrNotDurable].
 		err = segment.Durable(f.timer.measure(1, file.Sync))
 	}
 	return errors.Join(err, file.Close())

@@ -10,8 +10,8 @@ import (
 // This file chooses the segments that a merge rewrites without their obsolete lines. Only sealed segments are merged,
 // which are those that the journal no longer appends to. Garbage is the bytes that a merge would free.
 //
-// A delete, or tombstone, shadows the older records of its key: without the delete, a restart would bring them back.
-// The delete is pinned, and cannot be freed, while an older segment may still hold such a record.
+// A delete is a tombstone or a dropped line. It shadows the older records of its key, which a restart would otherwise
+// bring back. The delete is pinned, and cannot be freed, while an older segment may still hold such a record.
 
 // candidate describes a sealed segment for the merge planner.
 type candidate struct {
@@ -160,7 +160,7 @@ func rotateAt(live, largest int64) int64 {
 	return max(min(live/16, largest), min(smallestSegment, largest))
 }
 
-// smallestSegment is the lower bound of [rotateAt].
+// smallestSegment is the lower bound of [rotateAt], unless the size limit of a segment is lower.
 const smallestSegment = 512 << 10
 
 // firstShadowing returns the lowest segment number whose deletes may shadow a record in one of the older segments. A

@@ -126,8 +126,8 @@ func (v *version) left() events.Version {
 
 // noteUndo examines the records of one key, the newest first, back to the time of the state. It reports the author's
 // last write. An undo reverts that write, and the author's writes directly before it. If those writes replaced a record
-// that is newer than the state, noteUndo saves that record in s.replaced. It skips a record that fewer than minHolders
-// nodes have stored, because that write has failed.
+// that is newer than the state, noteUndo saves that record in s.replaced. A record that fewer than minHolders nodes
+// have stored is from a failed write, and does not count as the replaced one.
 func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, minHolders int) {
 	found := false
 	for i, v := range slices.Backward(vs) {
