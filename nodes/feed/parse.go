@@ -38,7 +38,7 @@ type parser struct {
 	failed bool
 }
 
-// vote reads the fields of a [Vote] in the order of their declaration. A kind or an expiry makes it fail.
+// vote reads a [Vote] as a [Source] encodes it. It fails unless that is a put or a delete without a kind.
 func (p *parser) vote() (v Vote) {
 	p.check(p.skip(`{`) && v.ID.UnmarshalText(p.text(`"id":"`)) == nil && !v.ID.IsZero())
 	v.Type = events.EventPut

@@ -6,10 +6,10 @@ import (
 	"dht/events/link"
 )
 
-// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So a request is overdue
-// only if the connection makes no progress: bytes that arrive extend its timeout, and so does an allowance for the time
-// that the long requests in flight may take. A patient request ([Request.Patient]) waits as long as the node answers
-// pings.
+// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So bytes that arrive
+// extend a request's timeout. Unless it has a fixed deadline, so does an allowance for the time that the long requests
+// in flight may take. A patient request ([Request.Patient]) waits while the node answers pings. All these extensions
+// are limited, by maxLate or [link.MaxWait].
 //
 // A request is long if it has [link.LongMessage] bytes or more. A connection is ordered if the node replies in the
 // order of the requests, as older releases do.
