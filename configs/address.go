@@ -112,7 +112,7 @@ func (n Node) conflictKey(l Listen) string {
 	switch {
 	case n.Leaf:
 		return n.Name + " " + l.normalized()
-	case n.Advertise == "": // a wildcard must be advertised, so this address names its machine
+	case n.Advertise == "":
 		return l.normalized()
 	case Loopback(l.Addr):
 		// Every machine has the loopback address, so the advertised host must tell the machines apart.

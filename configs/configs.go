@@ -4,8 +4,8 @@
 // and their addresses; docs/reference/configuration.md describes every key. The package also reads the users file and
 // the login file. It starts nothing, and reads no flags.
 //
-// People edit these files, so every error names the file and the line, and says what to write instead. Read configs.go
-// first, and then keys.go, whose table has one row for each top-level key.
+// People edit these files, so an error names the file and, if it is known, the line. Read configs.go first, and then
+// keys.go, whose table has one row for each top-level key.
 package configs
 
 import (

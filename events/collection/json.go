@@ -150,7 +150,7 @@ func (c *Collection) appendElement(dst []byte, e Element) []byte {
 	return dst
 }
 
-// appendText appends text as a JSON string. It uses base64 for binary text, and for text that looks like base64 itself.
+// appendText appends text as a JSON string. It uses base64 if text is binary or begins with binaryPrefix.
 func appendText(dst, text []byte) []byte {
 	if !bytes.HasPrefix(text, []byte(binaryPrefix)) {
 		if out, ok := jsontext.AppendReadable(dst, text); ok {

@@ -175,8 +175,8 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
 		switch {
-		// gone is set once a process has been marked down before its timeout, and keeps that from happening again; see
-		// leave. A new process of the node clears gone. If the caller receives no heartbeats (upFor is Ever), nodes
+		// gone is set once leave has marked a process down before its timeout, and keeps leave from doing that again.
+		// A new process of the node clears gone. If the caller receives no heartbeats (upFor is Ever), nodes
 		// never time out and must be marked down each time, so every message clears gone.
 		case n.run != run, p.upFor == Ever:
 			n.run = run

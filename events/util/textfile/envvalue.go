@@ -78,7 +78,7 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	case p.hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
-	// Accept it: backslashes, quotes and = are no cause for doubt in JSON.
+		// Accept it: backslashes, quotes and = are no cause for doubt in JSON.
 	case p.escape.MatchString(value) && !p.windowsPath.MatchString(value):
 		err = ErrBackslash
 	case p.assignments.MatchString(value), shell && p.nextAssignment.MatchString(value):
