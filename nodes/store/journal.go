@@ -93,7 +93,7 @@ func (j *Journal) Stats() events.StoreStats {
 // expireStep bounds how long readers wait for expired records to go.
 const expireStep = 1000
 
-// expire removes expired values from the index. It goes by the expiry clock, [Options.Date].
+// expire removes expired values from the index. It uses the expiry clock, [Options.Date].
 func (j *Journal) expire() {
 	date := j.options.Date()
 	if !j.due(date) {
