@@ -14,10 +14,10 @@ import (
 // minCopies is the least number of copies at which every acknowledged write is on another node too.
 const minCopies = 3
 
-// without returns the successor of m that gives the named node up, that is, removes it and declares its data lost. If m
+// mapWithout returns the successor of m that gives the named node up, that is, removes it and declares its data lost. If m
 // does not allow that, the error says why. down lists the nodes that are down. listens reports whether other nodes can
 // dial a node.
-func without(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
+func mapWithout(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
 	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })
 	switch {
@@ -74,7 +74,8 @@ func (s survey) allows(next *placement.Map, name string, listens func(string) bo
 	}
 
 	voters := len(s.m.Voters())
-	if agree := s.count(func(i *events.Info) bool { return isOverdue(i.Healing, name) }); !isMajority(agree, voters) {
+	agree := s.countVoters(func(i *events.Info) bool { return isOverdue(i.Healing, name) })
+	if !isMajority(agree, voters) {
 		return fmt.Errorf("only %d of %d nodes have heal_after set and have seen it down for that long",
 			agree, voters)
 	}
@@ -142,8 +143,8 @@ func (s survey) fits(next *placement.Map, name string) error {
 	return nil
 }
 
-// count returns the number of voters whose info matches.
-func (s survey) count(is func(*events.Info) bool) (n int) {
+// countVoters returns the number of voters whose info matches.
+func (s survey) countVoters(is func(*events.Info) bool) (n int) {
 	for i := range s.infos {
 		if !s.m.Confined(s.infos[i].Node) && is(&s.infos[i]) {
 			n++
@@ -155,5 +156,5 @@ func (s survey) count(is func(*events.Info) bool) (n int) {
 // majorityHas reports whether a majority of the nodes has a matching record.
 func (s survey) majorityHas(matches func(events.Removal) bool) bool {
 	has := func(i *events.Info) bool { return slices.ContainsFunc(i.Healing.Removals, matches) }
-	return isMajority(s.count(has), len(s.m.Voters()))
+	return isMajority(s.countVoters(has), len(s.m.Voters()))
 }

@@ -100,7 +100,7 @@ func TestRemovalConditions(t *testing.T) {
 		c.change(s)
 		s.parse(t)
 		listens := func(name string) bool { return !slices.Contains(s.leaves, name) }
-		next, err := without(s.m, "b", s.down, listens)
+		next, err := mapWithout(s.m, "b", s.down, listens)
 		if err == nil {
 			if !next.GaveUp("b") {
 				t.Errorf("the next map keeps b: %+v", next.Cluster())
@@ -131,7 +131,7 @@ func TestRejoinConditions(t *testing.T) {
 		for i := range s.infos {
 			s.infos[i].Healing.Removals = []events.Removal{r}
 		}
-		next, ok := s.with("b")
+		next, ok := s.readmit("b")
 		if ok != (name == "healed") || ok && (next.Epoch != 5 || next.Nodes[1] != events.Member{Name: "b", Rule: r.Rule}) {
 			t.Errorf("%s: got %v, %+v", name, ok, next)
 		}

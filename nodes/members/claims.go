@@ -28,38 +28,38 @@ const (
 
 // Claim records a conflicting answer to a query that was addressed to its sender. It reports whether that is the
 // query's first answer, which the caller evaluates after [ClaimFor].
-func (t *Table) Claim(question string, info events.Info, now time.Time) (first bool) {
+func (t *Table) Claim(query string, info events.Info, now time.Time) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.claim(question, info, now)
+	return t.recordFirstAnswer(query, info, now)
 }
 
 // Deny records an answer without a conflict. It refutes earlier and later claims for the same query. Like
 // [Table.Claim], it reports whether that is the query's first answer.
-func (t *Table) Deny(question string, now time.Time) (first bool) {
+func (t *Table) Deny(query string, now time.Time) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if earlier, claimed := t.claims[question]; claimed {
-		t.claims[question] = claim{at: earlier.at}
+	if earlier, claimed := t.claims[query]; claimed {
+		t.claims[query] = claim{at: earlier.at}
 		return false
 	}
-	return t.claim(question, events.Info{}, now)
+	return t.recordFirstAnswer(query, events.Info{}, now)
 }
 
-// claim records the first answer to a query, if there is space. An empty info is a denial. The caller holds mu.
-func (t *Table) claim(question string, info events.Info, now time.Time) (first bool) {
-	if _, claimed := t.claims[question]; claimed || len(t.claims) >= maxClaims+maxDenials {
+// recordFirstAnswer records the first answer to a query, if there is space. An empty info is a denial. The caller holds mu.
+func (t *Table) recordFirstAnswer(query string, info events.Info, now time.Time) (first bool) {
+	if _, claimed := t.claims[query]; claimed || len(t.claims) >= maxClaims+maxDenials {
 		return false
 	}
-	if info.Node != "" && t.undenied() >= maxClaims {
+	if info.Node != "" && t.countUndenied() >= maxClaims {
 		return false
 	}
-	t.claims[question] = claim{info, now}
+	t.claims[query] = claim{info, now}
 	return true
 }
 
-// undenied counts the claims that were not denied. The caller holds mu.
-func (t *Table) undenied() (n int) {
+// countUndenied counts the claims that were not denied. The caller holds mu.
+func (t *Table) countUndenied() (n int) {
 	for _, c := range t.claims {
 		if c.info.Node != "" {
 			n++
@@ -72,12 +72,12 @@ func (t *Table) undenied() (n int) {
 func (t *Table) Undenied(now time.Time) (infos []events.Info, waiting bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for question, c := range t.claims {
+	for query, c := range t.claims {
 		if now.Sub(c.at) < ClaimFor {
 			waiting = true
 			continue
 		}
-		delete(t.claims, question)
+		delete(t.claims, query)
 		if c.info.Node != "" {
 			infos = append(infos, c.info)
 		}

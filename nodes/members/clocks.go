@@ -11,8 +11,8 @@ import (
 // Nodes report two clocks to each other: the wall clock, and the expiry clock, which decides when values with a TTL
 // expire. A time on the expiry clock is called a date. See docs/design/clocks.md.
 
-// reading is a time that another node has reported (reportedAt), and when the report arrived by the local clock (at).
-type reading struct{ at, reportedAt time.Time }
+// reading is a time that another node has reported (shown), and when the report arrived by the local clock (arrived).
+type reading struct{ arrived, shown time.Time }
 
 const (
 	// clocksFor is how long a reading stays valid: for three heartbeats of a leaf.
@@ -24,21 +24,23 @@ const (
 )
 
 // set records a time in Unix milliseconds; 0 means none.
-func (r *reading) set(reportedAt int64, now time.Time) {
-	if reportedAt != 0 {
-		*r = reading{now, time.UnixMilli(reportedAt)}
+func (r *reading) set(shown int64, now time.Time) {
+	if shown != 0 {
+		*r = reading{now, time.UnixMilli(shown)}
 	}
 }
 
-// counts reports whether the reading is recent enough to be used.
-func (r *reading) counts(now time.Time) bool { return !r.at.IsZero() && now.Sub(r.at) < clocksFor }
+// isRecent reports whether the reading is recent enough to be used.
+func (r *reading) isRecent(now time.Time) bool {
+	return !r.arrived.IsZero() && now.Sub(r.arrived) < clocksFor
+}
 
 // expiryClock estimates the expiry clock of another node's process.
 type expiryClock struct {
 	reading
-	run    events.Version
-	late   time.Duration // see [PeerClocks]
-	agreed time.Time     // arrival of the last report that agreed with this node's clock
+	run      events.Version
+	lag      time.Duration // see [PeerClocks]
+	agreedAt time.Time     // arrival of the last report that agreed with this node's clock
 }
 
 // observe records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
@@ -51,20 +53,20 @@ func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 		return
 	}
 
-	// If the report is behind what earlier ones imply, keep the estimate, and record the difference as late.
+	// If the report is behind what earlier ones imply, keep the estimate, and record the difference as the lag.
 	known := c.atLeast(now)
 	c.set(date, now)
-	c.late = max(0, known.Sub(c.reportedAt))
-	c.reportedAt = c.reportedAt.Add(c.late)
+	c.lag = max(0, known.Sub(c.shown))
+	c.shown = c.shown.Add(c.lag)
 }
 
 // atLeast returns a date that the clock has reached by now.
 func (c *expiryClock) atLeast(now time.Time) time.Time {
-	if c.at.IsZero() {
+	if c.arrived.IsZero() {
 		return time.Time{}
 	}
-	elapsed := now.Sub(c.at)
-	return c.reportedAt.Add(elapsed - elapsed/maxDrift)
+	elapsed := now.Sub(c.arrived)
+	return c.shown.Add(elapsed - elapsed/maxDrift)
 }
 
 // PeerClocks describes the clocks of another node at one moment. Both times are lower bounds.
@@ -73,9 +75,9 @@ type PeerClocks struct {
 	Date time.Time // its expiry clock; zero if that has not begun
 	// Delay is by how much the times may be too early: the round trip to the node.
 	Delay time.Duration
-	// Late is how far the node's last report was behind the estimate from its earlier reports. Date keeps the higher
-	// estimate. Late is above 0 if that report was delayed, or if the node has been paused.
-	Late time.Duration
+	// Lag is how far the node's last report was behind the estimate from its earlier reports. Date keeps the higher
+	// estimate. Lag is above 0 if that report was delayed, or if the node has been paused.
+	Lag time.Duration
 	// Age is the time since the last report of Wall arrived.
 	Age time.Duration
 	// Overdue reports that its heartbeats have stopped arriving.
@@ -90,22 +92,22 @@ func (t *Table) Clocks(now, date time.Time) (all []PeerClocks) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, m := range t.members {
-		if !m.clock.counts(now) {
+		if !m.wall.isRecent(now) {
 			continue
 		}
 
-		age := now.Sub(m.clock.at)
-		c := PeerClocks{Wall: m.clock.reportedAt.Add(age), Age: age, Delay: t.measured(name).RoundTrip()}
+		age := now.Sub(m.wall.arrived)
+		c := PeerClocks{Wall: m.wall.shown.Add(age), Age: age, Delay: t.measured(name).RoundTrip()}
 
-		if m.date.counts(now) {
-			c.Date = m.date.atLeast(now)
+		if m.expiry.isRecent(now) {
+			c.Date = m.expiry.atLeast(now)
 			if c.Date.Sub(date).Abs() <= maxDateOffset {
-				m.date.agreed = m.date.at
+				m.expiry.agreedAt = m.expiry.arrived
 			}
 			upFor := presence.UpFor(max(t.self.BeatInterval, m.beatInterval))
-			c.Late = m.date.late
-			c.Overdue = now.Sub(m.date.at) > upFor
-			c.Witness = now.Sub(m.date.agreed) < 2*upFor && t.presence.Up(name, now)
+			c.Lag = m.expiry.lag
+			c.Overdue = now.Sub(m.expiry.arrived) > upFor
+			c.Witness = now.Sub(m.expiry.agreedAt) < 2*upFor && t.presence.Up(name, now)
 		}
 		all = append(all, c)
 	}
@@ -119,9 +121,9 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	defer t.mu.Unlock()
 	var offs []time.Duration
 	for _, m := range t.members {
-		if m.clock.counts(now) {
+		if m.wall.isRecent(now) {
 			// Round(0) drops the monotonic reading, so that the wall clocks are compared.
-			offs = append(offs, m.clock.at.Round(0).Sub(m.clock.reportedAt))
+			offs = append(offs, m.wall.arrived.Round(0).Sub(m.wall.shown))
 		}
 	}
 	return Middle(offs)

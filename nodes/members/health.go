@@ -64,15 +64,15 @@ func (t *Table) SetDialFailed(name string, failed bool, now time.Time) {
 	t.setListed(&t.next.Undialable, name, failed && t.presence.WasHeard(name) && t.Up(name, now))
 }
 
-// observeBlocked notes in shutOut whether the sender of the heartbeat b cannot connect to this node, and drops the
+// observeBlocked notes in blockedVoters whether the sender of the heartbeat b cannot connect to this node, and drops the
 // reports of nodes that are down. The caller holds mu.
 func (t *Table) observeBlocked(b events.Beat, now time.Time) {
-	for _, name := range t.next.shutOut {
-		t.setListed(&t.next.shutOut, name, t.knows(name) && t.Up(name, now))
+	for _, name := range t.next.blockedVoters {
+		t.setListed(&t.next.blockedVoters, name, t.knows(name) && t.Up(name, now))
 	}
 
 	reported := slices.Contains(strings.Fields(b.Blocked), t.self.Name)
-	t.setListed(&t.next.shutOut, b.Node, reported && slices.Contains(t.next.Map.Voters(), b.Node))
+	t.setListed(&t.next.blockedVoters, b.Node, reported && slices.Contains(t.next.Map.Voters(), b.Node))
 }
 
 // LostSince reports whether a voting node that may have counted as up at the given time is now down, or has missed a

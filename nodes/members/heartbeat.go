@@ -63,11 +63,11 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	if path == events.PathNATS {
 		m.lastBeat = now
 	}
-	m.clock.set(b.Time, now)
-	// m.date estimates the node's expiry clock, and a report from another run would reset that estimate. Only an info
+	m.wall.set(b.Time, now)
+	// m.expiry estimates the node's expiry clock, and a report from another run would reset that estimate. Only an info
 	// may introduce a new run, so a heartbeat counts only if it is from the known one.
 	if b.Run == m.run {
-		m.date.observe(b.Run, b.Date, now)
+		m.expiry.observe(b.Run, b.Date, now)
 	}
 
 	// Record whether the node serves, its distances to far nodes, and whether it is unable to connect to this one.
@@ -75,7 +75,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	t.setDistances(b.Node, b.Far)
 	t.observeBlocked(b, now)
 
-	return b.Run != m.run || b.Map != m.held || b.Clean != m.handedOver
+	return b.Run != m.run || b.Map != m.mapID || b.Clean != m.handedOver
 }
 
 // Draining records that the given process of a node has announced its shutdown by an event. Up to release 0.5.0 the

@@ -11,14 +11,14 @@ import (
 // strangerInterval is how often a stranger, a node outside the map, is queried while it uses another map.
 //
 // If a stranger reports a newer map, a key that is absent here may exist under that map. So this node treats absent
-// keys as uncertain for the time doubtFor; see [Table.Yield]. The interval is well below doubtFor, so that the next
+// keys as uncertain for the time doubtFor; see [Table.RecordNewerMap]. The interval is well below doubtFor, so that the next
 // answer renews the doubt before it ends.
 const strangerInterval = 5 * time.Second
 
 // stranger identifies a process outside the map, and the map that it uses.
 type stranger struct {
-	run  events.Version
-	held events.MapID
+	run   events.Version
+	mapID events.MapID
 }
 
 // NeedsQuery reports whether to query the sender of a heartbeat on the bus, after [Table.Beat] has found no change in
@@ -37,7 +37,7 @@ func (t *Table) NeedsQuery(b events.Beat, now time.Time) bool {
 	case b.Map == t.next.Map.ID() && b.Run != t.doubter: // it waits to join, or has left
 		return false
 	}
-	return t.strangers.first(stranger{b.Run, b.Map}, now)
+	return t.strangers.addIfNew(stranger{b.Run, b.Map}, now)
 }
 
 // Knows reports whether name is another node of a map that is still in use.

@@ -7,14 +7,14 @@ import (
 )
 
 // This file has the table's short-term memory of map IDs and of runs. A run is the ID of one process of a node. These
-// IDs come from messages, which may be forged, so each set has a limit: maxNamed for the maps, maxRuns for the
+// IDs come from messages, which may be forged, so each set has a limit: maxLoggedMaps for the maps, maxRuns for the
 // processes that were reported as conflicting, and maxAskers for the processes that have sent a query.
 
 const (
-	// lately is how long maps and processes are remembered.
-	lately   = time.Minute
-	maxNamed = 64 // forged maps must not exhaust the memory
-	maxRuns  = 256
+	// rememberFor is how long maps and processes are remembered.
+	rememberFor   = time.Minute
+	maxLoggedMaps = 64 // forged maps must not exhaust the memory
+	maxRuns       = 256
 	// maxAskers exceeds the size of any cluster.
 	maxAskers = 16_384
 )
@@ -24,7 +24,7 @@ const (
 type recent[K comparable] struct {
 	limit  int
 	period time.Duration
-	met    map[K]time.Time
+	seenAt map[K]time.Time
 }
 
 func newRecent[K comparable](limit int, period time.Duration) recent[K] {
@@ -32,19 +32,19 @@ func newRecent[K comparable](limit int, period time.Duration) recent[K] {
 }
 
 func (r *recent[K]) has(k K, now time.Time) bool {
-	last, known := r.met[k]
+	last, known := r.seenAt[k]
 	return known && now.Sub(last) < r.period
 }
 
 func (r *recent[K]) note(k K, now time.Time) {
-	if _, known := r.met[k]; !known && len(r.met) >= r.limit {
-		clear(r.met)
+	if _, known := r.seenAt[k]; !known && len(r.seenAt) >= r.limit {
+		clear(r.seenAt)
 	}
-	r.met[k] = now
+	r.seenAt[k] = now
 }
 
-// first adds k and reports true, unless k was seen within the period.
-func (r *recent[K]) first(k K, now time.Time) bool {
+// addIfNew adds k and reports true, unless k was seen within the period.
+func (r *recent[K]) addIfNew(k K, now time.Time) bool {
 	if r.has(k, now) {
 		return false
 	}
@@ -52,12 +52,12 @@ func (r *recent[K]) first(k K, now time.Time) bool {
 	return true
 }
 
-// Mismatch reports whether to log that a message has named the map other, which is not this node's. It reports true
+// ShouldLogMismatch reports whether to log that a message has named the map other, which is not this node's. It reports true
 // once a minute for each map, so that an outdated client cannot flood the log.
-func (t *Table) Mismatch(other events.MapID, now time.Time) bool {
+func (t *Table) ShouldLogMismatch(other events.MapID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.named.first(other, now)
+	return t.loggedMaps.addIfNew(other, now)
 }
 
 // NoteAsker records that the process run has sent a query for this node's info. It reports whether that is the
@@ -66,8 +66,8 @@ func (t *Table) Mismatch(other events.MapID, now time.Time) bool {
 func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	isNew = !t.asked.has(run, now)
-	t.asked.note(run, now)
+	isNew = !t.askers.has(run, now)
+	t.askers.note(run, now)
 	return isNew
 }
 
@@ -75,13 +75,13 @@ func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 func (t *Table) HasAsked(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.asked.has(run, now)
+	return t.askers.has(run, now)
 }
 
-// Report reports whether to log that the process run conflicts with this node. It reports true once a minute for each
+// ShouldLogConflict reports whether to log that the process run conflicts with this node. It reports true once a minute for each
 // process.
-func (t *Table) Report(run events.Version, now time.Time) bool {
+func (t *Table) ShouldLogConflict(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.reported.first(run, now)
+	return t.loggedRuns.addIfNew(run, now)
 }

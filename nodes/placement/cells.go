@@ -22,8 +22,8 @@ const maxCells = 1 << 16
 // claimants is a set of node indexes, one bit each. It is a string so that it can be the key of a map.
 type claimants string
 
-// places returns the indexes of the claimants, in map order.
-func (c claimants) places() (list []int) {
+// indexes returns the indexes of the claimants, in map order.
+func (c claimants) indexes() (list []int) {
 	for i := range len(c) {
 		for b := c[i]; b != 0; b &= b - 1 {
 			list = append(list, 8*i+bits.TrailingZeros8(b))
@@ -100,8 +100,8 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	bounds := []uint64{0}
 	same := true
 	period = 1
-	for i, place := range rules {
-		r := &m.nodes[place].rule
+	for i, index := range rules {
+		r := &m.nodes[index].rule
 		if i > 0 && r.mod != period {
 			same = false
 		}
@@ -139,22 +139,22 @@ func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 
 // claim adds to set each of rules that matches the residue.
 func (m *Map) claim(set []byte, rules []int, residue func(*Rule) uint64) {
-	for _, place := range rules {
-		r := &m.nodes[place].rule
+	for _, index := range rules {
+		r := &m.nodes[index].rule
 		if n := residue(r); r.lo <= n && n <= r.hi {
-			set[place/8] |= 1 << (place % 8)
+			set[index/8] |= 1 << (index % 8)
 		}
 	}
 }
 
 // rulesOf returns the indexes of the nodes whose rules use h.
-func (m *Map) rulesOf(h Hash) (places []int) {
+func (m *Map) rulesOf(h Hash) (indexes []int) {
 	for i := range m.nodes {
 		if r := &m.nodes[i].rule; r.kind == residue && r.hash == h {
-			places = append(places, i)
+			indexes = append(indexes, i)
 		}
 	}
-	return places
+	return indexes
 }
 
 // lcm is the least common multiple, 0 when it exceeds 64 bits.

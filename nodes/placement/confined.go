@@ -15,17 +15,17 @@ func (m *Map) Confined(name string) bool {
 
 // confine decides which nodes are confined. It goes backward, so that the first ones remain if some are needed.
 func (m *Map) confine() {
-	// surplus is how many nodes can be confined while enough remain for all copies. m.claiming lists all nodes whose
+	// surplus is how many nodes can be confined while enough remain for all copies. m.nonTakers lists all nodes whose
 	// rule is not otherwise. The field rule.only is set if the rule is "nothing" or ends in "only".
 	surplus := len(m.nodes) - max(1, int(m.copies))
-	for _, i := range slices.Backward(m.claiming) {
+	for _, i := range slices.Backward(m.nonTakers) {
 		if surplus > 0 && m.nodes[i].rule.only {
 			m.nodes[i].confined = true
 			surplus--
 		}
 	}
 	// The fillers take the copies that are left when the nodes that match a key and the otherwise nodes are too few.
-	m.fillers = slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool { return m.nodes[i].confined })
+	m.fillers = slices.DeleteFunc(slices.Clone(m.nonTakers), func(i int) bool { return m.nodes[i].confined })
 }
 
 // Voters returns the nodes whose majority decides on the next map: all that are not confined, in map order.

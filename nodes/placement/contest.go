@@ -36,15 +36,15 @@ const (
 	groups
 )
 
-// contest returns the initial contest for the keys that have the prefix begin, and that exactly the hash rules in
+// contest returns the initial contest for the keys that begin with keyPrefix, and that exactly the hash rules in
 // claimed match. claimed holds indexes into the nodes of both maps, with those of the first map first.
-func (t *transfer) contest(claimed []int, begin string) *contest {
+func (t *transfer) contest(claimed []int, keyPrefix string) *contest {
 	c := &contest{entrants: make([]entrant, len(t.names))}
 	for i, name := range t.names {
 		c.entrants[i].name = name
 	}
 
-	first := 0 // place of the map's first node
+	offset := 0 // index of the map's first node
 	for side, m := range t.maps {
 		var size [groups]int
 		for i := range m.nodes {
@@ -53,7 +53,7 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			switch {
 			case n.rule.IsOtherwise():
 				group = taking
-			case slices.Contains(claimed, first+i), n.rule.IsPrefix() && strings.HasPrefix(begin, n.rule.prefix):
+			case slices.Contains(claimed, offset+i), n.rule.IsPrefix() && strings.HasPrefix(keyPrefix, n.rule.prefix):
 				group = claiming
 				c.owners[side][claiming] = append(c.owners[side][claiming], n.name)
 			// A confined node takes no key that its rule does not match.
@@ -67,22 +67,22 @@ func (t *transfer) contest(claimed []int, begin string) *contest {
 			c.entrants[at].draws[side] = len(n.seeds)
 		}
 		c.open(side, m.copies, size)
-		first += len(m.nodes)
+		offset += len(m.nodes)
 	}
 	return c
 }
 
 // open divides one map's slots among the groups, whose numbers of nodes are in size. Earlier groups are served first.
 func (c *contest) open(side int, copies events.Copies, size [groups]int) {
-	places := int(copies)
+	slots := int(copies)
 	// With EveryMatch, all claimants own a key, and a key without any has one owner.
 	if copies == events.EveryMatch {
-		places = max(1, size[claiming])
+		slots = max(1, size[claiming])
 	}
 
 	for group, n := range size {
-		c.free[side][group] = min(places, n)
-		places -= c.free[side][group]
+		c.free[side][group] = min(slots, n)
+		slots -= c.free[side][group]
 	}
 
 	// The claimants need no draws: the first ones take their slots at once.
@@ -132,7 +132,7 @@ func (c *contest) same() bool {
 }
 
 // follow enumerates the outcomes of c, and records their moves with share weighted by probability.
-func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
+func (t *transfer) follow(keyPrefix string, c *contest, share *big.Rat) {
 	t.steps++
 	if t.steps > maxSteps || c.same() {
 		return
@@ -144,7 +144,7 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 	}
 	// Once no draws are left, the owners are final.
 	if total == 0 {
-		t.add(passage{prefix: begin}, slices.Concat(c.owners[0][:]...), slices.Concat(c.owners[1][:]...), share)
+		t.add(passage{prefix: keyPrefix}, slices.Concat(c.owners[0][:]...), slices.Concat(c.owners[1][:]...), share)
 		return
 	}
 
@@ -159,10 +159,10 @@ func (t *transfer) follow(begin string, c *contest, share *big.Rat) {
 			return new(big.Rat).Mul(share, big.NewRat(int64(draws), int64(total)))
 		}
 		if both > 0 {
-			t.follow(begin, c.won(i, [2]bool{true, true}), part(both))
+			t.follow(keyPrefix, c.won(i, [2]bool{true, true}), part(both))
 		}
 		if most > both {
-			t.follow(begin, c.won(i, [2]bool{e.draws[0] == most, e.draws[1] == most}), part(most-both))
+			t.follow(keyPrefix, c.won(i, [2]bool{e.draws[0] == most, e.draws[1] == most}), part(most-both))
 		}
 	}
 }

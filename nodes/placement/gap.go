@@ -211,24 +211,24 @@ func (m *Map) unclaimed(classes []class) string {
 // stem returns a prefix for numeric probe keys that keeps them from matching any prefix rule.
 func (m *Map) stem() string {
 	var prefixes []string
-	number := false
+	hasDigitPrefix := false
 	for i := range m.nodes {
 		if r := &m.nodes[i].rule; r.kind == prefix {
 			prefixes = append(prefixes, r.prefix)
-			number = number || isDigit(r.prefix[0])
+			hasDigitPrefix = hasDigitPrefix || isDigit(r.prefix[0])
 		}
 	}
 
-	if !number {
+	if !hasDigitPrefix {
 		return ""
 	}
-	stem, _ := free(prefixes, "")
+	stem, _ := disjointStem(prefixes, "")
 	return stem
 }
 
-// free extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all extend
+// disjointStem extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all extend
 // stem. No key that begins with the result matches one of them. It reports false if there is no such string.
-func free(prefixes []string, stem string) (string, bool) {
+func disjointStem(prefixes []string, stem string) (string, bool) {
 	if len(prefixes) == 0 {
 		return stem, true
 	}
@@ -238,7 +238,7 @@ func free(prefixes []string, stem string) (string, bool) {
 			continue
 		}
 		below := slices.DeleteFunc(slices.Clone(prefixes), func(p string) bool { return !strings.HasPrefix(p, longer) })
-		if found, ok := free(below, longer); ok {
+		if found, ok := disjointStem(below, longer); ok {
 			return found, true
 		}
 	}

@@ -13,24 +13,24 @@ type Verdict struct {
 	Owners []string // the owners, if it is not one; must not be modified
 }
 
-// Ordinal returns the rank, from 1, of the node with index place among the owners of key, or 0 if it is not one.
-func (m *Map) Ordinal(place int, key []byte) int {
+// Ordinal returns the rank, from 1, of the node with the given index among the owners of key, or 0 if it is not one.
+func (m *Map) Ordinal(index int, key []byte) int {
 	var buf [8]int
 	for i, owner := range m.Owners(key, buf[:0]) {
-		if owner == place {
+		if owner == index {
 			return i + 1
 		}
 	}
 	return 0
 }
 
-// Judge returns the decision on key for the node with index place, which is -1 for a node outside the map.
-func (m *Map) Judge(place int, key []byte) Verdict {
+// Judge returns the decision on key for the node with the given index, which is -1 for a node outside the map.
+func (m *Map) Judge(index int, key []byte) Verdict {
 	var buf [8]int
 	d := digests{key: key, hashed: m.hashed(key)}
 	owners := m.owners(&d, buf[:0])
 	for i, owner := range owners {
-		if owner == place {
+		if owner == index {
 			return Verdict{Owner: i + 1}
 		}
 	}
@@ -38,16 +38,16 @@ func (m *Map) Judge(place int, key []byte) Verdict {
 	// The node is no owner. Either others come first, or its own rule does not match.
 	v := Verdict{}
 	if len(owners) == 1 {
-		v.Owners = m.nodes[owners[0]].alone
-		v.Reason = m.nodes[owners[0]].first
+		v.Owners = m.nodes[owners[0]].soleOwners
+		v.Reason = m.nodes[owners[0]].soleReason
 	} else {
 		v.Owners = m.Names(owners)
 		v.Reason = comeFirst(v.Owners)
 	}
-	if place < 0 { // it is not in the map
+	if index < 0 { // it is not in the map
 		return v
 	}
-	if rule := &m.nodes[place].rule; !rule.IsOtherwise() && !rule.claims(&d) {
+	if rule := &m.nodes[index].rule; !rule.IsOtherwise() && !rule.claims(&d) {
 		v.Reason = rule.refusal(&d)
 	}
 	return v

@@ -10,10 +10,10 @@ import (
 // Listing combines the key listings of several nodes, without duplicates. Nodes are identified by their index in the
 // map, and those outside it by higher numbers.
 type Listing struct {
-	m       *Map
-	entries []keyCopy
-	ends    [][]byte // the last key of each node that has more
-	silent  []int    // nodes that did not list all that they have
+	m          *Map
+	entries    []keyCopy
+	ends       [][]byte // the last key of each node that has more
+	incomplete []int    // nodes that did not list all that they have
 }
 
 // keyCopy is a key that one node has.
@@ -45,7 +45,7 @@ func (l *Listing) Add(node int, keys []events.KeyInfo, more bool) {
 }
 
 // Miss records that a node's listing is missing or incomplete.
-func (l *Listing) Miss(node int) { l.silent = append(l.silent, node) }
+func (l *Listing) Miss(node int) { l.incomplete = append(l.incomplete, node) }
 
 // Keys returns the combined keys. It stops where the first truncated listing ends, because later keys may be missing.
 func (l *Listing) Keys() (keys []Listed, more bool) {
@@ -74,28 +74,28 @@ func (l *Listing) Keys() (keys []Listed, more bool) {
 }
 
 // combine makes one entry of the copies of a key.
-func (l *Listing) combine(copies []keyCopy) Listed {
+func (l *Listing) combine(entries []keyCopy) Listed {
 	var buf [8]int
-	owners := l.m.Owners(copies[0].Key, buf[:0])
+	owners := l.m.Owners(entries[0].Key, buf[:0])
 
 	// Sort the copies by version, newest first. Among equals, owners come in their order, and then other nodes.
-	place := func(c keyCopy) int {
+	rank := func(c keyCopy) int {
 		if i := slices.Index(owners, c.node); i >= 0 {
 			return i
 		}
 		return len(owners) + c.node
 	}
-	slices.SortStableFunc(copies, func(a, b keyCopy) int {
+	slices.SortStableFunc(entries, func(a, b keyCopy) int {
 		if newer := b.Version.Compare(a.Version); newer != 0 {
 			return newer
 		}
-		return place(a) - place(b)
+		return rank(a) - rank(b)
 	})
 
 	// Count the owners that have the newest version. A node may have listed the key more than once.
-	k := Listed{KeyInfo: copies[0].KeyInfo, Nodes: make([]int, 0, len(copies))}
+	k := Listed{KeyInfo: entries[0].KeyInfo, Nodes: make([]int, 0, len(entries))}
 	have := 0
-	for _, c := range copies {
+	for _, c := range entries {
 		if slices.Contains(k.Nodes, c.node) {
 			continue
 		}
@@ -116,7 +116,7 @@ func (l *Listing) quorum(owners []int) int {
 	}
 	answered := 0
 	for _, owner := range owners {
-		if !slices.Contains(l.silent, owner) {
+		if !slices.Contains(l.incomplete, owner) {
 			answered++
 		}
 	}

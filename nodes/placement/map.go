@@ -27,11 +27,11 @@ type Map struct {
 
 	changes []events.MapChange // the most recent changes, which are no part of the id; see [Map.After]
 
-	// A key's owners are taken from three lists in turn, until there are enough: the nodes in claiming whose rule
+	// A key's owners are taken from three lists in turn, until there are enough: the nodes in nonTakers whose rule
 	// matches the key, then takers, then fillers. The takers have the rule "otherwise", and so accept any key. A
 	// confined node stores only the keys that its rule matches, so it is not a filler. See [Map.Preference].
-	claiming, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
-	fillers          []int // those of claiming that are not confined, and so also take further copies
+	nonTakers, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
+	fillers           []int // those of nonTakers that are not confined, and so also take further copies
 
 	classCache *hashClasses // for [Map.Needs]
 }
@@ -43,10 +43,10 @@ type node struct {
 
 	confined bool // see [Map.Confined]
 
-	// alone and first are the fields Owners and Reason of the [Verdict] for a key that only this node owns. They are
+	// soleOwners and soleReason are the fields Owners and Reason of the [Verdict] for a key that only this node owns. They are
 	// computed in advance.
-	alone []string
-	first string
+	soleOwners []string
+	soleReason string
 }
 
 // New validates c and returns its map. Errors are [events.ErrConfig]. If the rules leave keys unclaimed, the error
@@ -80,7 +80,7 @@ func Parse(c events.Cluster) (*Map, error) {
 		if n.rule.IsOtherwise() {
 			m.takers = append(m.takers, len(m.nodes)-1)
 		} else {
-			m.claiming = append(m.claiming, len(m.nodes)-1)
+			m.nonTakers = append(m.nonTakers, len(m.nodes)-1)
 		}
 	}
 
@@ -121,8 +121,8 @@ func newNode(member events.Member) (node, error) {
 	for i := range n.seeds {
 		n.seeds[i] = xxh3.HashStringSeed(n.name, uint64(i))
 	}
-	n.alone = []string{n.name}
-	n.first = comeFirst(n.alone)
+	n.soleOwners = []string{n.name}
+	n.soleReason = comeFirst(n.soleOwners)
 	return n, nil
 }
 
@@ -202,7 +202,7 @@ func (m *Map) NodeName(i int) string { return m.nodes[i].name }
 // NodeRule is the rule of node i, in map order.
 func (m *Map) NodeRule(i int) Rule { return m.nodes[i].rule }
 
-// Index returns the position of the named node in the map, which is also called its place, or -1.
+// Index returns the position of the named node in the map, or -1.
 func (m *Map) Index(name string) int {
 	for i := range m.nodes {
 		if m.nodes[i].name == name {
@@ -212,17 +212,17 @@ func (m *Map) Index(name string) int {
 	return -1
 }
 
-// Names returns the names of the nodes at the given indexes, or of all nodes if places is nil.
-func (m *Map) Names(places []int) []string {
-	if places == nil {
-		places = make([]int, len(m.nodes))
-		for i := range places {
-			places[i] = i
+// Names returns the names of the nodes at the given indexes, or of all nodes if indexes is nil.
+func (m *Map) Names(indexes []int) []string {
+	if indexes == nil {
+		indexes = make([]int, len(m.nodes))
+		for i := range indexes {
+			indexes[i] = i
 		}
 	}
-	names := make([]string, len(places))
-	for i, place := range places {
-		names[i] = m.nodes[place].name
+	names := make([]string, len(indexes))
+	for i, index := range indexes {
+		names[i] = m.nodes[index].name
 	}
 	return names
 }

@@ -117,7 +117,7 @@ func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 
 	for _, stem := range stems {
 		// The prefix rules that match the stem claim all its keys.
-		pinned := slices.DeleteFunc(slices.Clone(m.claiming), func(i int) bool {
+		pinned := slices.DeleteFunc(slices.Clone(m.nonTakers), func(i int) bool {
 			r := &m.nodes[i].rule
 			return !r.IsPrefix() || !strings.HasPrefix(stem, r.prefix)
 		})
@@ -161,7 +161,7 @@ func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 // hash rules. It serves where those are too intricate to enumerate.
 func (m *Map) boundingGroup(pinned []int) ownerGroup {
 	draw := max(1, int(m.copies))
-	pool := slices.DeleteFunc(slices.Concat(m.takers, m.claiming), func(i int) bool {
+	pool := slices.DeleteFunc(slices.Concat(m.takers, m.nonTakers), func(i int) bool {
 		mayClaim := m.nodes[i].rule.kind == residue || slices.Contains(pinned, i)
 		// If the prefix rules leave copies over, any node may get one, except a confined node that cannot claim the
 		// key.
@@ -183,11 +183,11 @@ func (m *Map) owning(claimed []int) []int {
 	return claimed[:min(len(claimed), int(m.copies))]
 }
 
-func (m *Map) sortedNames(places []int) []string {
-	if len(places) == 0 {
+func (m *Map) sortedNames(indexes []int) []string {
+	if len(indexes) == 0 {
 		return nil
 	}
-	names := m.Names(places)
+	names := m.Names(indexes)
 	slices.Sort(names)
 	return names
 }
@@ -212,7 +212,7 @@ func (m *Map) hashClasses() *hashClasses {
 
 		seen := map[string]bool{}
 		for set := range cells.weights {
-			claimed := m.owning(set.places())
+			claimed := m.owning(set.indexes())
 			if id := fmt.Sprint(claimed); !seen[id] {
 				seen[id] = true
 				h.claimants = append(h.claimants, claimed)

@@ -16,10 +16,10 @@ import (
 // last.
 func (m *Map) Preference(key []byte) []int {
 	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
-	// preferred leaves out the confined nodes that do not claim the key. m.claiming has every node whose rule is not
+	// preferred leaves out the confined nodes that do not claim the key. m.nonTakers has every node whose rule is not
 	// otherwise, so append those of its nodes that are not listed yet.
 	if len(list) < len(m.nodes) {
-		list = m.ranked(m.hashed(key), list, len(m.nodes), m.claiming, list)
+		list = m.ranked(m.hashed(key), list, len(m.nodes), m.nonTakers, list)
 	}
 	return list
 }
@@ -61,7 +61,7 @@ func (m *Map) preferred(d *digests, dst []int, n int) []int {
 
 // claimants appends the nodes whose rule claims the key, in map order, at most n.
 func (m *Map) claimants(d *digests, dst []int, n int) []int {
-	for _, i := range m.claiming {
+	for _, i := range m.nonTakers {
 		if n > 0 && m.nodes[i].rule.claims(d) {
 			dst = append(dst, i)
 			n--

@@ -46,16 +46,16 @@ func (m *Map) Shares() Shares {
 	t := newTally(m)
 	order := t.cells.sorted()
 	for _, c := range order {
-		t.add(c.places(), t.cells.weights[c])
+		t.add(c.indexes(), t.cells.weights[c])
 	}
 	t.toFractions()
 	return t.shares(order)
 }
 
 // evenWeights reports whether the nodes at these indexes have equal weights. A node has one seed per unit of weight.
-func (m *Map) evenWeights(places []int) bool {
-	return !slices.ContainsFunc(places, func(i int) bool {
-		return len(m.nodes[i].seeds) != len(m.nodes[places[0]].seeds)
+func (m *Map) evenWeights(indexes []int) bool {
+	return !slices.ContainsFunc(indexes, func(i int) bool {
+		return len(m.nodes[i].seeds) != len(m.nodes[indexes[0]].seeds)
 	})
 }
 
@@ -76,8 +76,8 @@ type tally struct {
 	gap   *big.Int         // keys without a claimant
 	owned []*big.Int       // for each node, the keys that it owns as a claimant
 	drawn map[int]*big.Int // keys, by the number of takers among their owners
-	// ranked holds, for each size of a group of equally likely owners, every node's keys multiplied by that size.
-	ranked map[int][]*big.Int
+	// filled holds, for each size of a group of equally likely owners, every node's keys multiplied by that size.
+	filled map[int][]*big.Int
 
 	share []*big.Rat // for each node; set by toFractions
 }
@@ -90,7 +90,7 @@ func newTally(m *Map) *tally {
 		gap:    new(big.Int),
 		owned:  zeros(len(m.nodes)),
 		drawn:  map[int]*big.Int{},
-		ranked: map[int][]*big.Int{},
+		filled: map[int][]*big.Int{},
 	}
 	t.exact = t.cells.exact
 	return t
@@ -152,8 +152,8 @@ func (t *tally) addToFillers(claimants []int, n int, keys *big.Int) {
 	}
 
 	// Each node of the group owns n/group of the keys. toFractions does the division.
-	if t.ranked[group] == nil {
-		t.ranked[group] = zeros(len(t.m.nodes))
+	if t.filled[group] == nil {
+		t.filled[group] = zeros(len(t.m.nodes))
 	}
 	times := new(big.Int).Mul(keys, big.NewInt(int64(min(n, group))))
 	next := 0 // index in claimants
@@ -162,7 +162,7 @@ func (t *tally) addToFillers(claimants []int, n int, keys *big.Int) {
 		case next < len(claimants) && claimants[next] == i:
 			next++
 		case !t.m.nodes[i].rule.IsOtherwise() && !t.m.nodes[i].confined:
-			t.ranked[group][i].Add(t.ranked[group][i], times)
+			t.filled[group][i].Add(t.filled[group][i], times)
 		}
 	}
 }
@@ -174,7 +174,7 @@ func (t *tally) toFractions() {
 		t.share[i] = new(big.Rat).SetFrac(t.owned[i], t.cells.total)
 	}
 
-	for group, keys := range t.ranked {
+	for group, keys := range t.filled {
 		total := new(big.Int).Mul(t.cells.total, big.NewInt(int64(group)))
 		for i := range keys {
 			t.share[i].Add(t.share[i], new(big.Rat).SetFrac(keys[i], total))
@@ -242,7 +242,7 @@ func (t *tally) drawSampled(n int, share *big.Rat) {
 	wins := make([]int64, len(t.m.nodes))
 
 	type runner struct {
-		place int
+		index int
 		time  float64
 	}
 	field := make([]runner, len(t.takers))
@@ -252,7 +252,7 @@ func (t *tally) drawSampled(n int, share *big.Rat) {
 		}
 		slices.SortFunc(field, func(a, b runner) int { return cmp.Compare(a.time, b.time) })
 		for _, r := range field[:n] {
-			wins[r.place]++
+			wins[r.index]++
 		}
 	}
 
@@ -292,9 +292,9 @@ func (t *tally) shares(order []claimants) Shares {
 	}
 
 	for _, c := range order {
-		if places := c.places(); len(places) > 1 && len(s.Overlaps) < maxOverlaps {
+		if indexes := c.indexes(); len(indexes) > 1 && len(s.Overlaps) < maxOverlaps {
 			s.Overlaps = append(s.Overlaps, Overlap{
-				Nodes: t.m.Names(places),
+				Nodes: t.m.Names(indexes),
 				Share: new(big.Rat).SetFrac(t.cells.weights[c], t.cells.total),
 			})
 		}

@@ -45,9 +45,9 @@ func (t *transfer) count() bool {
 		return false
 	}
 
-	for _, begin := range t.prefixes {
+	for _, keyPrefix := range t.prefixes {
 		for claimedBy, keys := range cells.weights {
-			t.follow(begin, t.contest(claimedBy.places(), begin), new(big.Rat).SetFrac(keys, cells.total))
+			t.follow(keyPrefix, t.contest(claimedBy.indexes(), keyPrefix), new(big.Rat).SetFrac(keys, cells.total))
 			if t.steps > maxSteps {
 				return false
 			}
@@ -68,12 +68,12 @@ func (t *transfer) sample(tagged bool) {
 	keys := max(1000, min(sampleKeys, sampleSteps/4/draws/len(t.prefixes)))
 	each := big.NewRat(1, int64(keys))
 
-	for _, begin := range t.prefixes {
+	for _, keyPrefix := range t.prefixes {
 		// The keys must match this prefix, and no longer one.
 		longer := slices.DeleteFunc(slices.Clone(t.prefixes), func(p string) bool {
-			return p == begin || !strings.HasPrefix(p, begin)
+			return p == keyPrefix || !strings.HasPrefix(p, keyPrefix)
 		})
-		stem, ok := free(longer, begin)
+		stem, ok := disjointStem(longer, keyPrefix)
 
 		for i := 0; ok && i < keys; i++ {
 			key := strconv.AppendInt([]byte(stem), int64(i), 10)
@@ -81,7 +81,7 @@ func (t *transfer) sample(tagged bool) {
 				key = fmt.Appendf(key, "{%d}", i)
 			}
 			var buf [2][8]int
-			t.add(passage{prefix: begin, tagged: tagged}, t.maps[0].Names(t.maps[0].Owners(key, buf[0][:0])),
+			t.add(passage{prefix: keyPrefix, tagged: tagged}, t.maps[0].Names(t.maps[0].Owners(key, buf[0][:0])),
 				t.maps[1].Names(t.maps[1].Owners(key, buf[1][:0])), each)
 		}
 	}

@@ -14,20 +14,20 @@ import (
 
 // anew is the set of other nodes that have also begun with an empty data directory, at about the same time as this
 // node. If such a node lacks a record, that does not prove that the record was deleted.
-type anew map[string]bool
+type refilledNodes map[string]bool
 
 // note adds the named node to the set, if the last answer of its listing of records shows that it has begun anew. The
 // status of that answer is absent if the node has never promised a ballot. Its Version is when the node finished its
 // own refill, which counts if that was after this process started. run, the ID of this process, is a version from that
 // start.
-func (a anew) note(name string, last *events.Answer, run events.Version) {
+func (a refilledNodes) note(name string, last *events.Answer, run events.Version) {
 	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
 }
 
 // salvage restores records from this node's set-aside data directory if no other node can have them. That happens
 // when the other owners were outdated too, as after every machine was restored from a backup.
-func (r *Repair) salvage(ctx context.Context, others anew) error {
-	if r.Older == nil || r.by.Copies() < 2 {
+func (r *Repair) salvage(ctx context.Context, refilled refilledNodes) error {
+	if r.Older == nil || r.clusterMap.Copies() < 2 {
 		return nil
 	}
 
@@ -40,12 +40,12 @@ func (r *Repair) salvage(ctx context.Context, others anew) error {
 	}
 
 	err := r.Older(func(record events.Record) error {
-		owners := r.by.Names(r.by.Owners(record.Key, nil))
+		owners := r.clusterMap.Names(r.clusterMap.Owners(record.Key, nil))
 		// An owner that has kept its data is authoritative: if it lacks the record, the record was deleted. So a record
 		// is restored only if there is no such owner, this node owns the key, and the store has nothing as new.
-		known := slices.ContainsFunc(owners, func(name string) bool { return name != r.Node.Name && !others[name] })
+		keptData := slices.ContainsFunc(owners, func(name string) bool { return name != r.Node.Name && !refilled[name] })
 		mine, err := r.Node.Store.Get(record.Key)
-		if known || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {
+		if keptData || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {
 			return err
 		}
 

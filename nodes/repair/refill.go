@@ -23,19 +23,19 @@ func (r *Repair) Refill(ctx context.Context) error {
 
 	floorRaised := false
 	// others collects the nodes that have also started with an empty data directory, for salvage.
-	others := anew{}
+	refilled := refilledNodes{}
 	for pause := minRefillPause; r.Node.Refilling(); {
 		promised := events.Version{}
-		// follow sets r.by to the node's current map.
-		err := r.follow(ctx)
+		// follow sets r.clusterMap to the node's current map.
+		err := r.adoptMap(ctx)
 		switch {
 		case err != nil:
 		// A node outside the map has nothing to copy. If it has lost its data while leaving, it may have to wait until
 		// the members have restored the copies.
-		case r.by.Index(r.Node.Name) < 0: // no node holds anything for it
+		case r.clusterMap.Index(r.Node.Name) < 0: // no node holds anything for it
 			err = r.Node.Members().View().CheckEmptyLeaver()
 		default:
-			promised, err = r.takeAll(ctx, others)
+			promised, err = r.refillFromAll(ctx, refilled)
 		}
 
 		// After the first complete copy, make the others reject the ballots up to promised. The next pass copies what
@@ -49,7 +49,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 		}
 
 		if err != nil {
-			r.note(err)
+			r.report(err)
 			if err := r.wait(ctx, pause); err != nil {
 				return err
 			}
@@ -58,8 +58,8 @@ func (r *Repair) Refill(ctx context.Context) error {
 		}
 
 		// If an older data directory was set aside, take from it the records that no other node can have.
-		if err := r.salvage(ctx, others); err != nil {
-			r.note(fmt.Errorf("recover records from the older data directory: %w", err))
+		if err := r.salvage(ctx, refilled); err != nil {
+			r.report(fmt.Errorf("recover records from the older data directory: %w", err))
 		}
 		if err := r.Node.FinishRefill(promised); err != nil {
 			return err
@@ -79,11 +79,11 @@ const (
 // raiseFloors makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
 // disk then gains no more votes.
 func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
-	open := r.partners()
+	waiting := r.partners()
 	begun := r.Node.Clock.Now()
 	for {
 		var unconfirmed []string
-		for _, name := range open {
+		for _, name := range waiting {
 			// The request is a listing of records whose Since raises the node's ballot floor. Its range of keys is
 			// almost empty, because only the final answer is needed.
 			raise := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
@@ -97,15 +97,15 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 			}
 		}
 
-		open = unconfirmed
-		if len(open) == 0 {
+		waiting = unconfirmed
+		if len(waiting) == 0 {
 			return nil
 		}
 		// A node of release 0.2.0 never confirms. After legacyFloorWait its requests have ended, which serves as well.
 		if r.Node.Clock.Now().Sub(begun) > legacyFloorWait {
-			open = slices.DeleteFunc(open, r.Node.Members().IsLegacy)
-			if len(open) > 0 {
-				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", open[0])
+			waiting = slices.DeleteFunc(waiting, r.Node.Members().IsLegacy)
+			if len(waiting) > 0 {
+				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", waiting[0])
 			}
 			return nil
 		}
@@ -115,11 +115,11 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	}
 }
 
-// takeAll copies this node's records from the others. It returns an upper bound on the ballots that this node may have
+// refillFromAll copies this node's records from the others. It returns an upper bound on the ballots that this node may have
 // promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
 // clocks. The bound is zero if no other node has promised anything, because no node votes alone.
-func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Version, err error) {
-	lost := false
+func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (promised events.Version, err error) {
+	anyPromised := false
 	since := map[string]events.Version{}
 	run := r.Node.Info().ID
 
@@ -128,26 +128,26 @@ func (r *Repair) takeAll(ctx context.Context, others anew) (promised events.Vers
 	for _, name := range partners {
 		since[name] = events.Version{}
 	}
-	r.expect(ctx, since)
-	defer r.expectNothing()
+	r.estimateBacklog(ctx, since)
+	defer r.clearExpected()
 
 	for _, name := range partners {
-		last, failed := r.take(ctx, name, events.Version{})
+		last, failed := r.refillFrom(ctx, name, events.Version{})
 		err = cmp.Or(err, failed)
 		if failed == nil {
-			others.note(name, &last, run)
+			refilled.note(name, &last, run)
 		}
 
 		// last is the final answer of the partner's listing. Its status is absent if the partner has never promised a
 		// ballot, and its Before is the partner's clock.
-		lost = lost || last.Status != events.StatusAbsent
+		anyPromised = anyPromised || last.Status != events.StatusAbsent
 		if last.Before.IsZero() { // an older release, which accepts no version further ahead
 			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))
 		}
 		promised = later(promised, last.Before)
 	}
 
-	if !lost {
+	if !anyPromised {
 		return events.Version{}, err
 	}
 	return promised, err

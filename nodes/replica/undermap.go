@@ -19,9 +19,9 @@ type nodeUnderMap struct {
 	*Node
 	Map              *placement.Map
 	index            int  // of the node in Map; -1 if it is not a member
-	misplaced        int  // live keys that belong to other nodes
+	misplacedKeys    int  // live keys that belong to other nodes
 	misplacedRecords int  // all records that belong to other nodes, including tombstones
-	first            int  // live keys whose first owner was this node under the previous map; see [events.Repair]
+	firstOwned       int  // live keys whose first owner was this node under the previous map; see [events.Repair]
 	damaged          bool // damage may hide some records
 	handedOver       bool // no record is misplaced, and the owners have all that the node holds
 
@@ -29,7 +29,7 @@ type nodeUnderMap struct {
 	// The store's expiry watermark is the time up to which that may have happened.
 	lastExpired int64
 
-	superseded chan struct{} // closed when the map changes
+	mapChanged chan struct{} // closed when the map changes
 	dropped    atomic.Int64  // misplaced keys dropped since the count
 }
 
@@ -38,18 +38,18 @@ func (n *nodeUnderMap) replicated() bool { return n.Map.Copies() > 1 }
 
 // underMap returns the node under m, with nothing counted yet.
 func (n *Node) underMap(m *placement.Map) *nodeUnderMap {
-	return &nodeUnderMap{Node: n, Map: m, index: m.Index(n.Name), superseded: make(chan struct{})}
+	return &nodeUnderMap{Node: n, Map: m, index: m.Index(n.Name), mapChanged: make(chan struct{})}
 }
 
 // CountMisplaced recounts the records that belong to other nodes, without blocking requests. It calls rest between
 // pages, and stops if that returns an error.
 func (n *Node) CountMisplaced(rest func() error) error {
 	before := n.current.Load()
-	s := &nodeUnderMap{Node: n, Map: before.Map, index: before.index, superseded: before.superseded}
+	s := &nodeUnderMap{Node: n, Map: before.Map, index: before.index, mapChanged: before.mapChanged}
 	if err := s.countRecords(rest); err != nil {
 		return fmt.Errorf("survey the keys of %s: %w", n.Name, err)
 	}
-	s.first = max(s.first, before.first) // some may have been dropped
+	s.firstOwned = max(s.firstOwned, before.firstOwned) // some may have been dropped
 
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
@@ -77,7 +77,7 @@ func (n *nodeUnderMap) supersededError() error {
 }
 
 // countRecords counts the misplaced records. Their number never increases, because a node stores no writes for keys
-// that it does not own. The same scan fills in first and lastExpired, and finds the stored intents, which are the
+// that it does not own. The same scan fills in firstOwned and lastExpired, and finds the stored intents, which are the
 // records that lock keys for a transaction.
 func (n *nodeUnderMap) countRecords(rest func() error) error {
 	now := n.ExpiryNow()
@@ -102,7 +102,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 			}
 			// Ordinal is the node's position among the owners of the key, counted from 1.
 			if before != nil && records[i].Live(now) && before.Ordinal(before.Index(n.Name), records[i].Key) == 1 {
-				n.first++
+				n.firstOwned++
 			}
 			after = records[i].Key
 		}
@@ -122,7 +122,7 @@ func (n *nodeUnderMap) countRecords(rest func() error) error {
 	repaired := n.repaired.Load()
 	isRepaired := repaired != nil && *repaired == n.Map.ID()
 	needsNoRepair := n.Map.Copies() == 1 || n.index < 0 || n.Map.Epoch() == 1
-	n.handedOver = n.misplacedRecords == 0 && !n.damaged && !n.missing.Load() && (needsNoRepair || isRepaired)
+	n.handedOver = n.misplacedRecords == 0 && !n.damaged && !n.dataMissing.Load() && (needsNoRepair || isRepaired)
 	return nil
 }
 
@@ -144,6 +144,6 @@ func (n *nodeUnderMap) count(r *events.Record, now time.Time) {
 	}
 	n.misplacedRecords++
 	if r.Live(now) {
-		n.misplaced++
+		n.misplacedKeys++
 	}
 }
