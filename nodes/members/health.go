@@ -49,8 +49,8 @@ func (t *Table) Blocked(now time.Time) []string {
 // isBlocked reports whether the path of requests to a peer is broken: the bus for a leaf, and otherwise TCP. The caller
 // holds mu.
 func (t *Table) isBlocked(name string) bool {
-	if m := t.members[name]; m != nil && m.beatInterval.Duration() > events.BeatEvery {
-		// Only a leaf has a longer interval. Its messages still arrive over TCP, but no longer on the bus.
+	if m := t.members[name]; m != nil && isLeaf(m.beatInterval) {
+		// Its messages still arrive over TCP, but no longer on the bus.
 		return m.heard[events.PathTCP].Sub(m.heard[events.PathNATS]) > presence.UpFor(m.beatInterval)
 	}
 	return slices.Contains(t.next.Undialable, name)

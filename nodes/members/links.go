@@ -3,7 +3,6 @@ package members
 import (
 	"time"
 
-	"dht/events"
 	"dht/events/link"
 )
 
@@ -94,8 +93,7 @@ func (t *Table) IsRemote() bool {
 			near++
 		}
 	}
-	// Only a leaf has a longer heartbeat interval than the usual one.
-	return t.self.BeatInterval.Duration() > events.BeatEvery || near <= len(voters)/2
+	return isLeaf(t.self.BeatInterval) || near <= len(voters)/2
 }
 
 // UpdateRemote returns [Table.IsRemote], to be announced in a heartbeat. It also records the result in this node's own

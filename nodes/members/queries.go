@@ -62,9 +62,9 @@ func (t *Table) HeardOnBus(name string) bool {
 	return t.members[name].sentSince(events.PathNATS, time.Time{})
 }
 
-// Leaves returns the other members that are known to be leaves. A leaf is recognized by its longer heartbeat interval.
+// Leaves returns the other members that are known to be leaves.
 func (t *Table) Leaves() []string {
-	return t.filter(func(m *member) bool { return m != nil && m.beatInterval.Duration() > events.BeatEvery })
+	return t.filter(func(m *member) bool { return m != nil && isLeaf(m.beatInterval) })
 }
 
 // Signers returns the other members that have reported to hold the CA key.

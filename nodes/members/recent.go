@@ -36,6 +36,7 @@ func (r *recent[K]) has(k K, now time.Time) bool {
 	return known && now.Sub(last) < r.period
 }
 
+// note adds k, or renews its time.
 func (r *recent[K]) note(k K, now time.Time) {
 	if _, known := r.seenAt[k]; !known && len(r.seenAt) >= r.limit {
 		clear(r.seenAt)

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"slices"
 	"strings"
 
 	"dht/events"
@@ -16,12 +17,7 @@ type Verdict struct {
 // Ordinal returns the rank, from 1, of the node with the given index among the owners of key, or 0 if it is not one.
 func (m *Map) Ordinal(index int, key []byte) int {
 	var buf [8]int
-	for i, owner := range m.Owners(key, buf[:0]) {
-		if owner == index {
-			return i + 1
-		}
-	}
-	return 0
+	return slices.Index(m.Owners(key, buf[:0]), index) + 1
 }
 
 // Judge returns the decision on key for the node with the given index, which is -1 for a node outside the map.
@@ -29,10 +25,8 @@ func (m *Map) Judge(index int, key []byte) Verdict {
 	var buf [8]int
 	d := digests{key: key, hashed: m.hashed(key)}
 	owners := m.owners(&d, buf[:0])
-	for i, owner := range owners {
-		if owner == index {
-			return Verdict{Owner: i + 1}
-		}
+	if i := slices.Index(owners, index); i >= 0 {
+		return Verdict{Owner: i + 1}
 	}
 
 	// The node is no owner. Either others come first, or its own rule does not match.

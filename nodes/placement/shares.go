@@ -68,10 +68,9 @@ func (m *Map) evenWeights(indexes []int) bool {
 //
 // It counts in whole numbers and divides at the end, because adding fractions costs a hundred times as much.
 type tally struct {
-	m      *Map
-	cells  cells
-	exact  bool  // neither the cells nor the draws were sampled
-	takers []int // indexes in m.nodes
+	m     *Map
+	cells cells
+	exact bool // neither the cells nor the draws were sampled
 
 	gap   *big.Int         // keys without a claimant
 	owned []*big.Int       // for each node, the keys that it owns as a claimant
@@ -86,7 +85,6 @@ func newTally(m *Map) *tally {
 	t := &tally{
 		m:      m,
 		cells:  m.cells(),
-		takers: m.takers,
 		gap:    new(big.Int),
 		owned:  zeros(len(m.nodes)),
 		drawn:  map[int]*big.Int{},
@@ -107,7 +105,7 @@ func zeros(n int) (list []*big.Int) {
 func (t *tally) add(claimants []int, keys *big.Int) {
 	if len(claimants) == 0 {
 		t.gap.Add(t.gap, keys)
-		if len(t.takers) == 0 {
+		if len(t.m.takers) == 0 {
 			return // a gap; New rejects such a map
 		}
 	}
@@ -126,13 +124,13 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 	}
 
 	// Takers get the copies that are left, and fillers any after that.
-	if n := min(slots, len(t.takers)); n > 0 {
+	if n := min(slots, len(t.m.takers)); n > 0 {
 		if t.drawn[n] == nil {
 			t.drawn[n] = new(big.Int)
 		}
 		t.drawn[n].Add(t.drawn[n], keys)
 	}
-	slots -= len(t.takers)
+	slots -= len(t.m.takers)
 	if slots > 0 {
 		t.addToFillers(claimants, slots, keys)
 	}
@@ -190,13 +188,13 @@ func (t *tally) toFractions() {
 // it goes through all their rankings, or samples them if those are too many.
 func (t *tally) draw(n int, share *big.Rat) {
 	switch {
-	case t.m.evenWeights(t.takers):
-		each := new(big.Rat).Mul(share, big.NewRat(int64(n), int64(len(t.takers))))
-		for _, i := range t.takers {
+	case t.m.evenWeights(t.m.takers):
+		each := new(big.Rat).Mul(share, big.NewRat(int64(n), int64(len(t.m.takers))))
+		for _, i := range t.m.takers {
 			t.share[i].Add(t.share[i], each)
 		}
 	case t.orders(n) <= maxDraws:
-		t.drawExactly(t.takers, n, share)
+		t.drawExactly(t.m.takers, n, share)
 	default:
 		t.exact = false
 		t.drawSampled(n, share)
@@ -207,7 +205,7 @@ func (t *tally) draw(n int, share *big.Rat) {
 func (t *tally) orders(n int) int {
 	orders := 1
 	for range n {
-		orders *= len(t.takers)
+		orders *= len(t.m.takers)
 		if orders > maxDraws {
 			break
 		}
@@ -238,16 +236,16 @@ func (t *tally) drawExactly(group []int, n int, share *big.Rat) {
 // have the same ranking probabilities as rendezvous hashing.
 func (t *tally) drawSampled(n int, share *big.Rat) {
 	random := rand.New(rand.NewPCG(3, 4))
-	races := min(sampleKeys, sampleSteps/4/len(t.takers))
+	races := min(sampleKeys, sampleSteps/4/len(t.m.takers))
 	wins := make([]int64, len(t.m.nodes))
 
 	type runner struct {
 		index int
 		time  float64
 	}
-	field := make([]runner, len(t.takers))
+	field := make([]runner, len(t.m.takers))
 	for range races {
-		for at, i := range t.takers {
+		for at, i := range t.m.takers {
 			field[at] = runner{i, random.ExpFloat64() / float64(len(t.m.nodes[i].seeds))}
 		}
 		slices.SortFunc(field, func(a, b runner) int { return cmp.Compare(a.time, b.time) })
@@ -256,7 +254,7 @@ func (t *tally) drawSampled(n int, share *big.Rat) {
 		}
 	}
 
-	for _, i := range t.takers {
+	for _, i := range t.m.takers {
 		t.share[i].Add(t.share[i], new(big.Rat).Mul(share, big.NewRat(wins[i], int64(races))))
 	}
 }
@@ -276,7 +274,7 @@ func (t *tally) claims(r Rule) *big.Rat {
 // shares returns the result, given the sorted cells.
 func (t *tally) shares(order []claimants) Shares {
 	s := Shares{Exact: t.exact, Gap: new(big.Rat)}
-	if len(t.takers) == 0 {
+	if len(t.m.takers) == 0 {
 		s.Gap.SetFrac(t.gap, t.cells.total)
 	}
 

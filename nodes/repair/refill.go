@@ -132,7 +132,7 @@ func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (pro
 	defer r.clearExpected()
 
 	for _, name := range partners {
-		last, failed := r.refillFrom(ctx, name, events.Version{})
+		last, failed := r.refillFrom(ctx, name)
 		err = cmp.Or(err, failed)
 		if failed == nil {
 			refilled.note(name, &last, run)
