@@ -14,9 +14,9 @@ import (
 // minCopies is the least number of copies at which every acknowledged write is on another node too.
 const minCopies = 3
 
-// mapWithout returns the successor of m that gives the named node up, that is, removes it and declares its data lost. If m
-// does not allow that, the error says why. down lists the nodes that are down. listens reports whether other nodes can
-// dial a node.
+// mapWithout returns the successor of m that gives the named node up, that is, removes it and declares its data lost.
+// If m does not allow that, the error says why. down lists the nodes that are down. listens reports whether other nodes
+// can dial a node.
 func mapWithout(m *placement.Map, name string, down []string, listens func(string) bool) (*placement.Map, error) {
 	remaining := slices.DeleteFunc(m.Voters(), func(n string) bool { return n == name || !listens(n) })
 	otherDown := slices.IndexFunc(remaining, func(n string) bool { return slices.Contains(down, n) })

@@ -8,7 +8,11 @@ import (
 
 // Any client of the bus can answer a query in a node's name, and a conflict (see [Table.Conflict]) may stop this node.
 // So a conflicting answer is only a claim at first, and the real node has [ClaimFor] to deny it by its own answer.
-// Queries are identified by a string that the caller chooses, the question.
+// Queries are identified by a string that the caller chooses.
+//
+// The first answer to a query makes an entry: a claim by [Table.Claim], or a denial by [Table.Deny]. A later denial
+// replaces a claim, but no claim replaces a denial. After ClaimFor, [Table.Undenied] removes the entry, and returns it
+// if it is still a claim.
 
 // claim is an answer that conflicts with this node. It counts as forged if another answer to the same query has no
 // conflict.
@@ -46,7 +50,8 @@ func (t *Table) Deny(query string, now time.Time) (first bool) {
 	return t.recordFirstAnswer(query, events.Info{}, now)
 }
 
-// recordFirstAnswer records the first answer to a query, if there is space. An empty info is a denial. The caller holds mu.
+// recordFirstAnswer records the first answer to a query, if there is space. An empty info is a denial. The caller holds
+// mu.
 func (t *Table) recordFirstAnswer(query string, info events.Info, now time.Time) (first bool) {
 	if _, claimed := t.claims[query]; claimed || len(t.claims) >= maxClaims+maxDenials {
 		return false

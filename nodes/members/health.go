@@ -64,8 +64,8 @@ func (t *Table) SetDialFailed(name string, failed bool, now time.Time) {
 	t.setListed(&t.next.Undialable, name, failed && t.presence.WasHeard(name) && t.Up(name, now))
 }
 
-// observeBlocked notes in blockedVoters whether the sender of the heartbeat b cannot connect to this node, and drops the
-// reports of nodes that are down. The caller holds mu.
+// observeBlocked notes in blockedVoters whether the sender of the heartbeat b cannot connect to this node, and drops
+// the reports of nodes that are down. The caller holds mu.
 func (t *Table) observeBlocked(b events.Beat, now time.Time) {
 	for _, name := range t.next.blockedVoters {
 		t.setListed(&t.next.blockedVoters, name, t.knows(name) && t.Up(name, now))

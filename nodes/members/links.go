@@ -80,8 +80,8 @@ func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLink
 // IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, a voting node
 // cannot connect to it, or the voting nodes near it are no majority.
 func (t *Table) IsRemote() bool {
-	// blockedVoters lists the voting nodes that cannot connect to this one. They choose another coordinator, whose ballots
-	// this node may not see.
+	// blockedVoters lists the voting nodes that cannot connect to this one. They choose another coordinator, whose
+	// ballots this node may not see.
 	if len(t.View().blockedVoters) > 0 {
 		return true
 	}

@@ -11,8 +11,8 @@ import (
 // strangerInterval is how often a stranger, a node outside the map, is queried while it uses another map.
 //
 // If a stranger reports a newer map, a key that is absent here may exist under that map. So this node treats absent
-// keys as uncertain for the time doubtFor; see [Table.RecordNewerMap]. The interval is well below doubtFor, so that the next
-// answer renews the doubt before it ends.
+// keys as uncertain for the time doubtFor; see [Table.RecordNewerMap]. The interval is well below doubtFor, so that the
+// next answer renews the doubt before it ends.
 const strangerInterval = 5 * time.Second
 
 // stranger identifies a process outside the map, and the map that it uses.

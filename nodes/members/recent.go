@@ -8,7 +8,7 @@ import (
 
 // This file has the table's short-term memory of map IDs and of runs. A run is the ID of one process of a node. These
 // IDs come from messages, which may be forged, so each set has a limit: maxLoggedMaps for the maps, maxRuns for the
-// processes that were reported as conflicting, and maxAskers for the processes that have sent a query.
+// conflicting processes and for those outside the map, and maxAskers for the processes that have sent a query.
 
 const (
 	// rememberFor is how long maps and processes are remembered.
@@ -53,8 +53,8 @@ func (r *recent[K]) addIfNew(k K, now time.Time) bool {
 	return true
 }
 
-// ShouldLogMismatch reports whether to log that a message has named the map other, which is not this node's. It reports true
-// once a minute for each map, so that an outdated client cannot flood the log.
+// ShouldLogMismatch reports whether to log that a message has named the map other, which is not this node's. It reports
+// true once a minute for each map, so that an outdated client cannot flood the log.
 func (t *Table) ShouldLogMismatch(other events.MapID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,8 +79,8 @@ func (t *Table) HasAsked(run events.Version, now time.Time) bool {
 	return t.askers.has(run, now)
 }
 
-// ShouldLogConflict reports whether to log that the process run conflicts with this node. It reports true once a minute for each
-// process.
+// ShouldLogConflict reports whether to log that the process run conflicts with this node. It reports true once a minute
+// for each process.
 func (t *Table) ShouldLogConflict(run events.Version, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 // must exit. They do not negotiate: each calls [Outdated] with its own info and the other's, so both reach the same
 // result. These fields of [events.Info] decide:
 //
-//   - Yields is set if the process exits when it is outdated. That is so only where keys are not replicated (copies = 1,
-//     or "every-match"). Elsewhere an outdated store is refilled from the other owners instead.
+//   - Yields is set if the process exits when it is outdated. That is so only where keys are not replicated (copies =
+//     1, or "every-match"). Elsewhere an outdated store is refilled from the other owners instead.
 //   - Unavailable is set if the process serves nothing until an operator acts. That is so, for example, if it has an
 //     empty data directory, and other nodes remember that it stored keys.
 //   - Origin is the ID of the store, which a clone shares.

@@ -226,8 +226,8 @@ func (m *Map) stem() string {
 	return stem
 }
 
-// disjointStem extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all extend
-// stem. No key that begins with the result matches one of them. It reports false if there is no such string.
+// disjointStem extends stem to a string that is neither a prefix nor an extension of any of prefixes, which must all
+// extend stem. No key that begins with the result matches one of them. It reports false if there is no such string.
 func disjointStem(prefixes []string, stem string) (string, bool) {
 	if len(prefixes) == 0 {
 		return stem, true

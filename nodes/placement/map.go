@@ -43,8 +43,8 @@ type node struct {
 
 	confined bool // see [Map.Confined]
 
-	// soleOwners and soleReason are the fields Owners and Reason of the [Verdict] for a key that only this node owns. They are
-	// computed in advance.
+	// soleOwners and soleReason are the fields Owners and Reason of the [Verdict] for a key that only this node owns.
+	// They are computed in advance.
 	soleOwners []string
 	soleReason string
 }

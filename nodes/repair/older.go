@@ -12,11 +12,11 @@ import (
 // nodes. If the other owners of a key have done the same, the directories that were set aside hold its only copies.
 // This file recovers such records.
 
-// anew is the set of other nodes that have also begun with an empty data directory, at about the same time as this
-// node. If such a node lacks a record, that does not prove that the record was deleted.
+// refilledNodes is the set of other nodes that have also begun with an empty data directory, at about the same time as
+// this node. If such a node lacks a record, that does not prove that the record was deleted.
 type refilledNodes map[string]bool
 
-// note adds the named node to the set, if the last answer of its listing of records shows that it has begun anew. The
+// note adds the named node to the set, if the last answer of its listing of records shows that it belongs there. The
 // status of that answer is absent if the node has never promised a ballot. Its Version is when the node finished its
 // own refill, which counts if that was after this process started. run, the ID of this process, is a version from that
 // start.

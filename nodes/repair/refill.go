@@ -22,11 +22,10 @@ func (r *Repair) Refill(ctx context.Context) error {
 	defer func() { r.hurry = false }()
 
 	floorRaised := false
-	// others collects the nodes that have also started with an empty data directory, for salvage.
+	// The nodes that have also started with an empty data directory, for salvage.
 	refilled := refilledNodes{}
 	for pause := minRefillPause; r.Node.Refilling(); {
 		promised := events.Version{}
-		// follow sets r.clusterMap to the node's current map.
 		err := r.adoptMap(ctx)
 		switch {
 		case err != nil:
@@ -115,8 +114,8 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	}
 }
 
-// refillFromAll copies this node's records from the others. It returns an upper bound on the ballots that this node may have
-// promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
+// refillFromAll copies this node's records from the others. It returns an upper bound on the ballots that this node may
+// have promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
 // clocks. The bound is zero if no other node has promised anything, because no node votes alone.
 func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (promised events.Version, err error) {
 	anyPromised := false
