@@ -67,7 +67,7 @@ func BenchmarkMeter(b *testing.B) {
 	b.Run("meter", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			n.observe(events.OpPut, reqs, answers, n.Clock.Now())
+			n.RecordAnswers(events.OpPut, reqs, answers, n.Clock.Now())
 		}
 	})
 }
