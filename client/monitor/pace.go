@@ -34,11 +34,11 @@ type Progress struct {
 
 // Pace tracks the rate at which the nodes move keys. The zero value is ready to use.
 type Pace struct {
-	epoch uint64
-	total int       // keys to move in all
-	first int       // the highest count of keys left, from which the rate is measured
-	since time.Time // the time of that count
-	idle  time.Time // when the count reached 0; zero while keys are left
+	epoch     uint64
+	total     int       // keys to move in all
+	peak      int       // the highest count of keys left, from which the rate is measured
+	peakAt    time.Time // the time of that count
+	idleSince time.Time // when the count reached 0; zero while keys are left
 }
 
 // settleTime is how long no key must be left before all are reported as moved. Nodes also report none just after a
@@ -52,43 +52,43 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	}
 
 	// The count grows while the nodes are still counting, so measure the rate from its peak.
-	if change.Keys > p.first {
-		p.first = change.Keys
-		p.since = now
+	if change.Keys > p.peak {
+		p.peak = change.Keys
+		p.peakAt = now
 	}
 	p.total = max(p.total, change.Total)
 
 	if change.Keys > 0 {
-		p.idle = time.Time{}
-	} else if p.idle.IsZero() {
-		p.idle = now
+		p.idleSince = time.Time{}
+	} else if p.idleSince.IsZero() {
+		p.idleSince = now
 	}
-	settled := change.Keys == 0 && now.Sub(p.idle) >= settleTime
+	settled := change.Keys == 0 && now.Sub(p.idleSince) >= settleTime
 
-	is := Progress{Epoch: p.epoch, Keys: change.Keys, Total: p.total, Bytes: change.Bytes,
+	progress := Progress{Epoch: p.epoch, Keys: change.Keys, Total: p.total, Bytes: change.Bytes,
 		RemainingMS: p.remaining(change.Keys, now).Milliseconds()}
 	for _, l := range change.Left {
 		if !l.Up {
-			is.Down = append(is.Down, l.Node)
+			progress.Down = append(progress.Down, l.Node)
 		}
 	}
-	if p.first == 0 && !settled {
-		is.Total = 0 // not counted yet: a full bar would be wrong
+	if p.peak == 0 && !settled {
+		progress.Total = 0 // not counted yet: a full bar would be wrong
 	}
 
-	is.Text = is.text(settled)
+	progress.Text = progress.text(settled)
 	// A full disk stalls the change. A node reports no keys left between its attempts to move them, so a count of 0
 	// does not mean that it has finished.
-	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && is.Keys == 0 {
-		is.Text = fmt.Sprintf("No keys can move to %s, whose disk is full: free some space", change.Left[i].Node)
+	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && progress.Keys == 0 {
+		progress.Text = fmt.Sprintf("No keys can move to %s, whose disk is full: free some space", change.Left[i].Node)
 	}
-	return is, p
+	return progress, p
 }
 
 // remaining estimates the time left. It returns 0 until the rate is known.
 func (p Pace) remaining(left int, now time.Time) time.Duration {
-	done := p.first - left
-	took := now.Sub(p.since)
+	done := p.peak - left
+	took := now.Sub(p.peakAt)
 	if left == 0 || done == 0 || took < time.Second {
 		return 0
 	}

@@ -9,10 +9,10 @@ import (
 func TestCorrelator_PendingSkipsAnsweredEntries(t *testing.T) {
 	c, id := NewCorrelator(Filter{}, nil), identity{key: "k"}
 	for range 1000 {
-		c.begin(id, time.Time{})
+		c.openEntry(id, time.Time{})
 	}
-	waiting, visited := c.begin(id, time.Time{}), 0
-	if got := c.pending(id, "", func(e *entry) bool { visited++; return e == waiting }); got != waiting || visited > 2 {
+	waiting, visited := c.openEntry(id, time.Time{}), 0
+	if got := c.findEntry(id, "", func(e *entry) bool { visited++; return e == waiting }); got != waiting || visited > 2 {
 		t.Errorf("found the waiting entry: %t, after visiting %d", got == waiting, visited)
 	}
 }

@@ -128,20 +128,20 @@ func isRevoked(nodes []client.NodeStatus, name string) bool {
 // distinct estimates the number of distinct keys: the copies on the running nodes, divided by the sum of their
 // expected shares. This assumes that a node that is down holds its expected share.
 func distinct(nodes []client.NodeStatus) float64 {
-	copies := 0
+	storedKeys := 0
 	expected := 0.0
-	most := 0
+	largest := 0
 	for _, n := range nodes {
 		if n.Up {
-			copies += n.Info.Keys
+			storedKeys += n.Info.Keys
 			expected += n.Expected
-			most = max(most, n.Info.Keys)
+			largest = max(largest, n.Info.Keys)
 		}
 	}
 	if expected == 0 { // the running nodes have no predictable share, as with prefix rules
 		return 0
 	}
-	return max(float64(copies)/expected, float64(most)) // copies may be missing, but no node has more than all keys
+	return max(float64(storedKeys)/expected, float64(largest)) // copies may be missing, but no node has more than all keys
 }
 
 // Sum adds up the reports.

@@ -17,7 +17,7 @@ const (
 	// A node publishes its answers, the events in which it reports how it has handled each request, only for
 	// [events.WatchFor] after a monitor has requested them. That period is the monitor's lease, and the constant lease
 	// is the interval between renewals. Two renewals fit into the period, so one may be lost.
-	lease = events.WatchFor * 2 / 5
+	renewLeaseEvery = events.WatchFor * 2 / 5
 	// tickInterval is how often the deadlines of open entries are checked.
 	tickInterval = 25 * time.Millisecond
 	// pauseThreshold is the gap between ticks above which the process is reported as paused.
@@ -39,7 +39,7 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	w := &watcher{conn: conn, filter: f, lease: events.AppendRequests(nil, events.Request{Limit: rate}),
+	w := &watcher{conn: conn, filter: f, leaseRequest: events.AppendRequests(nil, events.Request{Limit: rate}),
 		messages: make(chan *nats.Msg), infos: make(chan *nats.Msg, 64), lines: make(chan Line, maxQueuedLines)}
 	w.correlator = NewCorrelator(f, w.queue)
 	if err := w.subscribe(ctx); err != nil {
@@ -48,45 +48,45 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 	}
 
 	// Read the bus in another goroutine, so that a slow show cannot hold it up.
-	var failed, ended error
+	var showErr, runErr error
 	var wait sync.WaitGroup
 	wait.Go(func() {
 		defer close(w.lines)
 		defer w.unsubscribe()
-		ended = w.run(ctx)
+		runErr = w.run(ctx)
 		w.finish()
 	})
 
 	// Drain the queue even after show has failed, because finish may be blocked on it.
 	for line := range w.lines {
-		if failed == nil {
-			failed = show(line)
+		if showErr == nil {
+			showErr = show(line)
 		}
-		if failed != nil {
+		if showErr != nil {
 			cancel()
 		}
 	}
 
 	wait.Wait()
-	return errors.Join(failed, ended)
+	return errors.Join(showErr, runErr)
 }
 
 // watcher feeds messages to a [Correlator] and queues the resulting lines. Apart from its channels, only one
 // goroutine uses it at a time.
 type watcher struct {
-	conn       *nats.Conn
-	filter     Filter
-	correlator *Correlator
-	lease      []byte // the request that makes nodes publish their answers
-	subs       []*nats.Subscription
-	infoSub    *nats.Subscription // nil until subscribed
-	status     chan nats.Status
-	inbox      string // the reply subject of the lease
-	messages   chan *nats.Msg
-	infos      chan *nats.Msg // the confirmations of the lease
-	lines      chan Line
-	dropped    int   // messages dropped by the subscriptions, at the last count
-	lost       int64 // losses not reported yet
+	conn         *nats.Conn
+	filter       Filter
+	correlator   *Correlator
+	leaseRequest []byte // the request that makes nodes publish their answers
+	subs         []*nats.Subscription
+	infoSub      *nats.Subscription // nil until subscribed
+	status       chan nats.Status
+	inbox        string // the reply subject of the lease
+	messages     chan *nats.Msg
+	infos        chan *nats.Msg // the confirmations of the lease
+	lines        chan Line
+	dropped      int   // messages dropped by the subscriptions, at the last count
+	lost         int64 // losses not reported yet
 }
 
 // subscribe subscribes to the filter's subjects, and requests the first lease. It fails if the user lacks the rights.
@@ -109,18 +109,18 @@ func (w *watcher) subscribe(ctx context.Context) error {
 
 	// Wait for the server to accept the subscriptions. The list answers has the subjects without which the monitor
 	// cannot work: those of the lease, and those of the events.
-	answers := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
+	required := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
 	for _, t := range events.EventTypes() {
-		answers = append(answers, w.filter.subjects.Event("*", t))
+		required = append(required, w.filter.subjects.Event("*", t))
 	}
-	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), answers...)...)
-	if errors.Is(err, events.ErrRefused) && w.filter.requests() {
+	err = client.Subscribed(ctx, w.conn, append(w.filter.Subjects(), required...)...)
+	if errors.Is(err, events.ErrRefused) && w.filter.showsRequests() {
 		// In a cluster with users, only nodes may subscribe to requests. The monitor can do without them, because each
 		// answer says by which route its request has come.
 		w.correlator.RequestsRefused()
 		w.queue(Line{Time: time.Now(), Detail: "a request appears once it is answered, because " +
 			"only nodes may subscribe to requests"})
-		err = client.Subscribed(ctx, w.conn, answers...)
+		err = client.Subscribed(ctx, w.conn, required...)
 	}
 	if errors.Is(err, events.ErrRefused) { // after other errors, a server may still become reachable
 		return fmt.Errorf("watch %s: %w", w.filter, err)
@@ -155,9 +155,9 @@ func (w *watcher) unsubscribe() {
 
 // run handles messages and timers until ctx is done or the connection is closed.
 func (w *watcher) run(ctx context.Context) error {
-	again := time.NewTicker(lease)
+	renew := time.NewTicker(renewLeaseEvery)
 	tick := time.NewTicker(tickInterval)
-	defer again.Stop()
+	defer renew.Stop()
 	defer tick.Stop()
 
 	last := time.Now()
@@ -176,7 +176,7 @@ func (w *watcher) run(ctx context.Context) error {
 				return fmt.Errorf("%w: the connection to the bus was closed", events.ErrUnreachable)
 			}
 			w.reportStatus(s)
-		case <-again.C:
+		case <-renew.C:
 			w.renewLease()
 		case <-tick.C:
 			now := time.Now()
@@ -192,8 +192,8 @@ func (w *watcher) run(ctx context.Context) error {
 
 // renewLease requests or renews the lease. A failure during a reconnect is ignored, since a renewal follows soon.
 func (w *watcher) renewLease() {
-	if w.filter.answers() {
-		_ = w.conn.PublishRequest(w.filter.subjects.Broadcast(events.OpWatch), w.inbox, w.lease)
+	if w.filter.needsAnswers() {
+		_ = w.conn.PublishRequest(w.filter.subjects.Broadcast(events.OpWatch), w.inbox, w.leaseRequest)
 	}
 }
 

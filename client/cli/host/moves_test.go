@@ -34,12 +34,12 @@ func TestRouteFollower(t *testing.T) {
 func TestHubSupervisor_FollowsHubs(t *testing.T) {
 	b := &recordingBroker{joined: []string{serverName("b")}}
 	s := &hubSupervisor{broker: b, dialed: []string{"old"}, hubs: func() []string { return []string{"old", "new"} }}
-	if s.followHubs(); b.calls != nil {
+	if s.updateHubs(); b.calls != nil {
 		t.Errorf("a connected leaf was disturbed: %v", b.calls)
 	}
 	b.joined = nil
-	s.followHubs()
-	if s.followHubs(); fmt.Sprint(b.calls) != "[hubs [new old]]" {
+	s.updateHubs()
+	if s.updateHubs(); fmt.Sprint(b.calls) != "[hubs [new old]]" {
 		t.Errorf("calls = %v, want one change of hubs", b.calls)
 	}
 }

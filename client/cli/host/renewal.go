@@ -62,7 +62,7 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		Addrs:          func(peer string) []string { return n.book.tcpAddrs(peer, n.node.Members().Addresses(peer).TCP) },
 		UntilPoll:      n.untilPoll,
 		CanStore:       func() bool { return n.stream == nil && n.directoryInPlace() },
-		Members:        func() []string { return withHealed(n.node.Members().View().Names(), n.settings) },
+		Members:        func() []string { return withRejoinable(n.node.Members().View().Names(), n.settings) },
 		Replaced:       func() { n.fail(ErrCAReplaced) },
 		Deposited:      n.settings.Deposited,
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
@@ -76,10 +76,10 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		}}
 }
 
-// withHealed returns members, and also the nodes that may rejoin by themselves. Those were removed automatically for
+// withRejoinable returns members, and also the nodes that may rejoin by themselves. Those were removed automatically for
 // staying down (see package heal), and their removal is not closed yet. Only the nodes in the result get their
 // certificates renewed.
-func withHealed(members []string, s *settings.Store) []string {
+func withRejoinable(members []string, s *settings.Store) []string {
 	for _, r := range heal.Removals(s) {
 		if !r.Closed && !slices.Contains(members, r.Node) {
 			members = append(slices.Clip(members), r.Node)

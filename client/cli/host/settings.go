@@ -24,9 +24,9 @@ import (
 
 // settingsFile is the state of the file in which a node saves its settings.
 type settingsFile struct {
-	saveMu sync.Mutex       // guards what follows, and orders the writes of the file
-	saved  remembered.State // what the file holds
-	own    string           // see [remembered.State.OwnAddress]
+	saveMu     sync.Mutex       // guards what follows, and orders the writes of the file
+	saved      remembered.State // what the file holds
+	ownAddress string           // see [remembered.State.OwnAddress]
 
 	backedUp string // the digest of the settings at the last attempt to back them up
 	noBackup bool   // that attempt failed
@@ -49,16 +49,16 @@ func (f *settingsFile) backUp(c *configs.Config, node string, s *settings.Store,
 // loadSettings reads the settings from the data directory. A node with its journal in a stream has no such directory,
 // and gets its saved settings from loadFromJournal instead.
 func (n *Node) loadSettings() (err error) {
-	r := &n.settingsFile
+	file := &n.settingsFile
 	dir := n.config.DataFolder(n.self)
 	if _, err := os.ReadDir(dir); err == nil && !n.config.InStream(n.self) { // the store reports a bad directory
-		r.saved, err = remembered.Load(dir)
+		file.saved, err = remembered.Load(dir)
 		if err != nil {
 			return err
 		}
 	}
 
-	n.settings, err = settings.Restore(r.saved.Saved, n.o.Now)
+	n.settings, err = settings.Restore(file.saved.Saved, n.o.Now)
 	if err != nil {
 		return err
 	}
@@ -77,25 +77,25 @@ func (n *Node) loadSettings() (err error) {
 // settleSettings puts the settings into effect, and saves them if they have changed. They take effect even if they
 // cannot be saved.
 func (n *Node) settleSettings() error {
-	r := &n.settingsFile
-	r.saveMu.Lock()
-	defer r.saveMu.Unlock()
+	file := &n.settingsFile
+	file.saveMu.Lock()
+	defer file.saveMu.Unlock()
 
 	n.applyUsers()
 	if age, stated := retention(n.settings, n.config); stated { // an absent setting must not delete history
 		n.store.KeepHistory(age, historySize(n.settings, n.config))
 	}
 
-	r.backUp(n.config, n.self.Name, n.settings, n.log)
+	file.backUp(n.config, n.self.Name, n.settings, n.log)
 	state := remembered.State{
 		Saved:      n.settings.Saved(),
 		Epoch:      n.node.Map().Epoch(),
 		Members:    n.node.Members().View().Names(),
-		OwnAddress: r.own,
+		OwnAddress: file.ownAddress,
 		Node:       n.self.Name,
 		Maps:       n.store.Maps(),
 	}
-	if reflect.DeepEqual(state, r.saved) {
+	if reflect.DeepEqual(state, file.saved) {
 		return nil
 	}
 	// The directory was removed or replaced, so what is at its path now is not this node's open store.
@@ -110,7 +110,7 @@ func (n *Node) settleSettings() error {
 	} else if err := state.Save(n.config.DataFolder(n.self)); err != nil {
 		return err
 	}
-	r.saved = state
+	file.saved = state
 	return nil
 }
 

@@ -33,7 +33,7 @@ func TestHeartbeatLog(t *testing.T) {
 		for _, b := range tc.beats {
 			h.record(&b, now)
 		}
-		if left, _ := h.flowsFor(now); left <= 0 != tc.stopped {
+		if left, _ := h.untilStopped(now); left <= 0 != tc.stopped {
 			t.Errorf("%s: %v left, want stopped = %v", tc.name, left, tc.stopped)
 		}
 	}

@@ -186,9 +186,9 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 
 // serverLink is the state of the path to the NATS server, across reconnects.
 type serverLink struct {
-	estimate link.Estimate
-	created  time.Time
-	active   atomic.Int64 // when bytes last moved, in nanoseconds since created; known only with [Pings]
+	estimate   link.Estimate
+	created    time.Time
+	lastActive atomic.Int64 // when bytes last moved, in nanoseconds since created; known only with [Pings]
 }
 
 // serverLinkOf returns the state that the dialer of conn keeps, or else a new one.
@@ -206,7 +206,7 @@ func (s *serverLink) observe(roundTrip time.Duration) {
 }
 
 // activeAt returns when bytes last moved.
-func (s *serverLink) activeAt() time.Time { return s.created.Add(time.Duration(s.active.Load())) }
+func (s *serverLink) activeAt() time.Time { return s.created.Add(time.Duration(s.lastActive.Load())) }
 
 // serverPinger finds out whether the connection to the NATS server has a backlog. A ping queues behind everything that
 // was sent before it, in both directions, so nothing older is in flight once it is answered.

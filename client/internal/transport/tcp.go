@@ -35,11 +35,11 @@ type TCP struct {
 	cancel     context.CancelFunc
 	background sync.WaitGroup // goroutines that serve connections
 
-	mu       sync.Mutex // guards the fields below
-	conn     *EntryConn // nil if not connected
-	second   *EntryConn // see [PrefersSecond]; nil if not connected
-	greeting *Greeting  // of the latest handshake; nil once used
-	noSecond time.Time  // until when not to dial second, after a failure
+	mu            sync.Mutex // guards the fields below
+	conn          *EntryConn // nil if not connected
+	second        *EntryConn // see [PrefersSecond]; nil if not connected
+	greeting      *Greeting  // of the latest handshake; nil once used
+	noSecondUntil time.Time  // until when not to dial second, after a failure
 }
 
 // EntryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
@@ -120,18 +120,18 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	unsent := 0
 	for range names {
 		select {
-		case r := <-replies:
-			r.report(m)
+		case reply := <-replies:
+			reply.report(m)
 			switch {
-			case r.isUnsent():
+			case reply.isUnsent():
 				unsent++
 				if unsent == len(names) {
 					m.unsent(0)
-					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.Addr, r.err)
+					return 0, fmt.Errorf("%w from %s: %w", events.ErrUnreachable, t.Addr, reply.err)
 				}
-			case errors.Is(r.err, events.ErrRefused):
-				return 1, r.err
-			case r.err == nil && take(r.text):
+			case errors.Is(reply.err, events.ErrRefused):
+				return 1, reply.err
+			case reply.err == nil && take(reply.text):
 				return 1, nil
 			}
 		case <-ctx.Done():
@@ -160,7 +160,7 @@ func (t *TCP) send(r mux.Request, replies chan<- nodeReply) {
 		// Close.
 		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
 			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
-			try(t.Connection(len(r.Message)), func(second nodeReply) { replies <- second })
+			try(t.Connection(len(r.Message)), func(retried nodeReply) { replies <- retried })
 			return
 		}
 		replies <- first
@@ -238,7 +238,7 @@ func (t *TCP) Connection(size int) *EntryConn {
 	if t.second != nil {
 		second = t.second.Conn
 	}
-	if t.conn != nil && PrefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecond) {
+	if t.conn != nil && PrefersSecond(t.conn.Conn, second, size) && time.Now().After(t.noSecondUntil) {
 		slot = &t.second
 	}
 
@@ -291,7 +291,7 @@ func (t *TCP) forget(conn *EntryConn) {
 	case t.second:
 		t.second = nil
 		if conn.err != nil {
-			t.noSecond = time.Now().Add(MaxBackoff)
+			t.noSecondUntil = time.Now().Add(MaxBackoff)
 		}
 	}
 }

@@ -42,12 +42,12 @@ const (
 	renewalTimeout = 5 * time.Second // on a fast link
 	// A node also sends routine requests, when it sees no need for a renewal. Its clock may be wrong, or there may be a
 	// new shared name, a host name that the certificates of all nodes must list.
-	firstRoutineRenewal = time.Minute
-	routineRenewalEvery = 24 * time.Hour
-	maxRenewalDelay     = time.Hour
-	maxUrgentDelay      = 5 * time.Second
-	maxClockDelay       = 15 * time.Second
-	storeTimeEvery      = time.Hour
+	firstRoutineRenewal  = time.Minute
+	routineRenewalEvery  = 24 * time.Hour
+	maxRetryDelay        = time.Hour
+	maxRetryDelayInvalid = 5 * time.Second
+	maxRetryDelayBehind  = 15 * time.Second
+	storeTimeEvery       = time.Hour
 )
 
 // errNoSigner means that no node that has answered has the CA key.
@@ -94,16 +94,16 @@ func (t *timer) due(now time.Time) bool { return now.Sub(t.last).Abs() >= t.wait
 func (r *Renewer) Run(ctx context.Context) {
 	// There are three timers: routine for the requests that are sent without a need, retry for the requests after a
 	// failure, and store for saving the time. Round(0) drops the monotonic reading, so that they follow the wall clock.
-	routine := timer{r.Now().Round(0), firstRoutineRenewal}
-	var retry, store timer
-	var logged string // the last failure
+	routineTimer := timer{r.Now().Round(0), firstRoutineRenewal}
+	var retryTimer, storeTimer timer
+	var loggedErr string // the last failure
 
 	for !r.Files.Replaced() {
 		now := r.Now().Round(0)
-		needed := r.Files.NeedsRenewal(r.Hosts())
+		needsRenewal := r.Files.NeedsRenewal(r.Hosts())
 
-		if store.due(now) && r.CanStore() {
-			store = timer{now, storeTimeEvery}
+		if storeTimer.due(now) && r.CanStore() {
+			storeTimer = timer{now, storeTimeEvery}
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 
@@ -112,24 +112,24 @@ func (r *Renewer) Run(ctx context.Context) {
 		//
 		// MayHaveBeenAhead is the narrower case in which they can: Clock is zero, but the machine's clock shows a time
 		// after the CA was created. A clock that shows an earlier time, such as 1970, is certainly wrong.
-		mustRetry := retry.due(now) && (needed || r.Files.Clock().IsZero())
-		if routine.due(now) || mustRetry {
-			before := r.Files.Certificate()
-			behind := r.Files.Clock().IsZero()
+		neededNow := retryTimer.due(now) && (needsRenewal || r.Files.Clock().IsZero())
+		if routineTimer.due(now) || neededNow {
+			oldCertificate := r.Files.Certificate()
+			wasBehind := r.Files.Clock().IsZero()
 			err := r.renew(ctx)
-			if err != nil && (needed || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != logged {
-				logged = err.Error()
+			if err != nil && (needsRenewal || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != loggedErr {
+				loggedErr = err.Error()
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
 					"expires", r.Files.Ends().Format(time.DateOnly))
 			}
 
-			routine = timer{now, routineRenewalEvery}
-			retry = timer{now, r.renewalBackoff(retry.wait)}
-			renewed := r.Files.Certificate() != before
-			clockConfirmed := behind && !r.Files.Clock().IsZero()
+			routineTimer = timer{now, routineRenewalEvery}
+			retryTimer = timer{now, r.nextRetryDelay(retryTimer.wait)}
+			renewed := r.Files.Certificate() != oldCertificate
+			clockConfirmed := wasBehind && !r.Files.Clock().IsZero()
 			if renewed || clockConfirmed {
-				retry = timer{}
-				logged = ""
+				retryTimer = timer{}
+				loggedErr = ""
 			}
 		}
 
@@ -142,20 +142,20 @@ func (r *Renewer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-r.Files.Reloaded():
-			retry = timer{}
+			retryTimer = timer{}
 		case <-time.After(pause):
 		}
 	}
 	r.Replaced()
 }
 
-// renewalBackoff returns the pause that follows one of last.
-func (r *Renewer) renewalBackoff(last time.Duration) time.Duration {
-	limit := maxRenewalDelay
+// nextRetryDelay returns the pause that follows one of last.
+func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
+	limit := maxRetryDelay
 	if r.Check() != nil {
-		limit = maxUrgentDelay // the node is out of service until it succeeds
+		limit = maxRetryDelayInvalid // the node is out of service until it succeeds
 	} else if r.Files.MayHaveBeenAhead() {
-		limit = maxClockDelay // it may take the certificates of its peers for expired
+		limit = maxRetryDelayBehind // it may take the certificates of its peers for expired
 	}
 	return min(max(2*last, time.Second), limit)
 }
@@ -173,24 +173,24 @@ func (r *Renewer) renew(ctx context.Context) error {
 	}
 
 	// Each reply has two times. Clock is zero if the peer believes that its clock is behind, and Wall is its clock
-	// regardless. peersClock is the latest Clock, and walls holds each peer's Wall.
-	var peersClock time.Time
-	walls := map[string]time.Time{}
+	// regardless. latestTrusted is the latest Clock, and walls holds each peer's Wall.
+	var latestTrusted time.Time
+	wallClocks := map[string]time.Time{}
 	err = errNoSigner
-	for reply := range r.requestRenewals(ctx, request) {
+	for reply := range r.peerReplies(ctx, request) {
 		if reply.Revoked {
 			return fmt.Errorf("%w: on the machine with the CA key, run dht invite %s", certs.ErrRevoked, r.Name)
 		}
-		walls[reply.from] = reply.Wall
-		if reply.Clock.After(peersClock) {
-			peersClock = reply.Clock
+		wallClocks[reply.from] = reply.Wall
+		if reply.Clock.After(latestTrusted) {
+			latestTrusted = reply.Clock
 		}
 		// ConfirmTime makes this node trust a clock that seemed to be behind, if it agrees with the given times. Here
 		// one peer is enough, because that peer trusts its own clock. A zero Clock agrees with nothing.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
 		if reply.Signer || reply.Certificate != nil {
 			// Stop at the first good reply, unless this node's clock is still in doubt and so needs the other replies.
-			if err = r.accept(reply); err == nil && !r.Files.MayHaveBeenAhead() {
+			if err = r.installFrom(reply); err == nil && !r.Files.MayHaveBeenAhead() {
 				return nil
 			}
 		}
@@ -199,29 +199,29 @@ func (r *Renewer) renew(ctx context.Context) error {
 	// The stored time may come from a period in which all clocks were ahead. Every node then believes that its clock is
 	// behind and sends a zero Clock, so ConfirmTime has had no effect above. Try again with the Wall times. No peer
 	// vouches for those, so this node's clock must agree with all of them, and every listening peer must have replied.
-	if r.hasListeningPeers(walls) {
-		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(walls))...)
+	if r.allListeningPeersReplied(wallClocks) {
+		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(wallClocks))...)
 	}
 
 	// Sign the request here, if this node has the CA key. The peers' clock takes the place of the signer's: the request
 	// carries this node's clock, and the certificate is dated by the earlier of the two.
-	if reply := r.signAt(request, peersClock); reply.Signer && ctx.Err() == nil {
-		return r.accept(reply)
+	if reply := r.answerAt(request, latestTrusted); reply.Signer && ctx.Err() == nil {
+		return r.installFrom(reply)
 	}
 	return err
 }
 
-// hasListeningPeers reports whether walls has the clock of every peer that listens.
-func (r *Renewer) hasListeningPeers(walls map[string]time.Time) bool {
+// allListeningPeersReplied reports whether walls has the clock of every peer that listens.
+func (r *Renewer) allListeningPeersReplied(wallClocks map[string]time.Time) bool {
 	return !slices.ContainsFunc(r.Members(), func(name string) bool {
-		_, replied := walls[name]
+		_, replied := wallClocks[name]
 		return !replied && name != r.Name && len(r.Addrs(name)) > 0
 	})
 }
 
-// requestRenewals sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
+// peerReplies sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
 // had enough, to all others. It yields the replies as they arrive. A node whose clock is behind asks all at once.
-func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func(Reply) bool) {
+func (r *Renewer) peerReplies(ctx context.Context, request []byte) func(func(Reply) bool) {
 	var signers []string
 	if !r.Files.Clock().IsZero() {
 		signers = r.Signers()
@@ -231,14 +231,14 @@ func (r *Renewer) requestRenewals(ctx context.Context, request []byte) func(func
 		return name == r.Name || slices.Contains(signers, name)
 	})
 	return func(yield func(Reply) bool) {
-		if r.requestRenewalsOf(ctx, signers, request, yield) {
-			r.requestRenewalsOf(ctx, others, request, yield)
+		if r.sendToEach(ctx, signers, request, yield) {
+			r.sendToEach(ctx, others, request, yield)
 		}
 	}
 }
 
-// requestRenewalsOf sends a request to peers concurrently. It reports whether yield wants more replies.
-func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request []byte,
+// sendToEach sends a request to peers concurrently. It reports whether yield wants more replies.
+func (r *Renewer) sendToEach(ctx context.Context, peers []string, request []byte,
 	yield func(Reply) bool) bool {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -247,7 +247,7 @@ func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request
 
 	replies := make(chan *Reply, len(peers))
 	for _, peer := range peers {
-		wg.Go(func() { replies <- r.requestRenewal(ctx, peer, request) })
+		wg.Go(func() { replies <- r.sendTo(ctx, peer, request) })
 	}
 	for range peers {
 		if reply := <-replies; reply != nil && !yield(*reply) {
@@ -257,9 +257,9 @@ func (r *Renewer) requestRenewalsOf(ctx context.Context, peers []string, request
 	return true
 }
 
-// requestRenewal returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
+// sendTo returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
 // leaf, and then the renewal service, which an expired certificate can use.
-func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byte) *Reply {
+func (r *Renewer) sendTo(ctx context.Context, peer string, request []byte) *Reply {
 	reply := Reply{from: peer}
 	timeout := r.Timeout(peer, renewalTimeout)
 	if r.Check() == nil {
@@ -279,12 +279,12 @@ func (r *Renewer) requestRenewal(ctx context.Context, peer string, request []byt
 }
 
 // Handle answers a request that was sent with [Verb].
-func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r.sign(request)) }
+func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r.answer(request)) }
 
-func (r *Renewer) sign(request []byte) Reply { return r.signAt(request, r.Files.Clock()) }
+func (r *Renewer) answer(request []byte) Reply { return r.answerAt(request, r.Files.Clock()) }
 
-// signAt answers a renewal request. See [certs.Authority.Renew] for clock.
-func (r *Renewer) signAt(request []byte, clock time.Time) Reply {
+// answerAt answers a renewal request. See [certs.Authority.Renew] for clock.
+func (r *Renewer) answerAt(request []byte, clock time.Time) Reply {
 	// err starts as the error of loading the CA key, which does not exist on a node that is no signer. The switch
 	// replaces err if the request is invalid, or with the result of signing. Only a signer reports err in its reply.
 	authority, err := certs.LoadAuthority(r.Dir)
@@ -329,8 +329,8 @@ func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal
 	return authority.Renew(renewal, hosts, clock)
 }
 
-// accept installs the certificate in a signer's reply, if there is one.
-func (r *Renewer) accept(reply Reply) error {
+// installFrom installs the certificate in a signer's reply, if there is one.
+func (r *Renewer) installFrom(reply Reply) error {
 	switch {
 	case reply.Error != "":
 		return errors.New(reply.Error)

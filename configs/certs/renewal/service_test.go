@@ -92,7 +92,7 @@ func TestDeliver_OnlyToExpired(t *testing.T) {
 	for _, want := range []bool{true, false} {
 		got, err := Deliver(t.Context(), a.Files, l.Addr().String(), time.Minute, func(request []byte) ([]byte, error) {
 			requests++
-			return a.sign(request).Certificate, nil
+			return a.answer(request).Certificate, nil
 		})
 		if got != want || err != nil || requests != 1 || b.Files.NeedsRenewal(nil) {
 			t.Errorf("Deliver = %v, %v after %d requests, want %v after one", got, err, requests, want)

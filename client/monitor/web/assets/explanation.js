@@ -8,10 +8,10 @@ export function explanation(key, { hashes, rules, owners, copies, answers, tag, 
   const root = el('div', { class: 'explanation' })
   const start = el('p', { class: 'explanation-key' }, el('span', { class: 'hint' }, 'key'), keyName(key))
   if (tag || tag64) start.append(el('span', { class: 'hint' }, 'is hashed by its tag'), el('code', { class: 'explanation-tag' }, tag ?? `base64 ${tag64}`))
-  const stops = rules.map((rule, i) => stop(rule, i, hashes, owners, copies, answers.find(a => a.node === rule.node)))
+  const rows = rules.map((rule, i) => nodeRow(rule, i, hashes, owners, copies, answers.find(a => a.node === rule.node)))
   const lines = svg('svg', { class: 'explanation-lines', 'aria-hidden': true })
-  root.append(lines, start, hashList(hashes, rules), el('ol', { class: 'stops' }, stops.map(s => s.root)))
-  new ResizeObserver(() => draw(lines, root, start, stops)).observe(root)
+  root.append(lines, start, hashList(hashes, rules), el('ol', { class: 'stops' }, rows.map(s => s.root)))
+  new ResizeObserver(() => draw(lines, root, start, rows)).observe(root)
   return [sentence(key, rules, owners), root]
 }
 
@@ -33,11 +33,11 @@ function hashList(hashes, rules) {
 }
 
 // stop returns the row of one node: a round marker (the station), the node's rule, and its answer.
-function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, status: 'silent' }) {
+function nodeRow(rule, i, hashes, owners, copies, answer = { node: rule.node, status: 'silent' }) {
   const rank = owners.indexOf(rule.node) + 1
   const owns = rank > 0
   const mark = copies > 1 ? (owns ? String(rank) : '–') : owns ? '✓' : String(i + 1)
-  const station = el('span', { class: 'station', 'aria-hidden': true }, mark)
+  const marker = el('span', { class: 'station', 'aria-hidden': true }, mark)
   const box = el('div', { class: 'stop-rule' },
     el('p', null, el('b', null, rule.node), el('code', null, rule.rule)),
     el('p', null, computation(rule, hashes), el('b', { class: rule.claims ? 'good' : 'hint' }, rule.claims ? 'yes' : 'no')),
@@ -45,7 +45,7 @@ function stop(rule, i, hashes, owners, copies, answer = { node: rule.node, statu
     owns && !rule.claims && copies > 1 ? el('p', { class: 'hint' }, 'stores a copy anyway') : '')
   const [tone, sign] = answer.behind ? ['warn', '!'] : look(answer.status)
   const reply = el('div', { class: 'stop-answer' }, el('b', { class: tone }, `${sign} ${answer.status}`), el('p', { class: 'hint' }, meaning(answer, owns, owners.length)))
-  return { owns, station, box, reply, root: el('li', { class: owns ? 'stop owner' : 'stop' }, station, box, reply) }
+  return { owns, marker, box, reply, root: el('li', { class: owns ? 'stop owner' : 'stop' }, marker, box, reply) }
 }
 
 // computation shows the calculation that decides a rule for this key.
@@ -56,13 +56,13 @@ function computation(rule, hashes) {
   return el('span', null, el('code', null, `${residue[1]} ${hex.slice(0, 4)}…${hex.slice(-3, -1)}`, digit(residue[1], hex, [rule]), ` % ${residue[2]} = ${residue[3]}`), ' → ')
 }
 
-function meaning(answer, owns, owners) {
+function meaning(answer, owns, ownerCount) {
   if (answer.behind) return answer.version ? 'has an older version' : 'does not have it yet'
   const written = answer.version ? `, ${whenWritten(answer.version)}` : ''
-  if (owners > 1 && owns && answer.status === 'silent') return 'an owner that is offline'
+  if (ownerCount > 1 && owns && answer.status === 'silent') return 'an owner that is offline'
   switch (answer.status) {
-    case 'found': return owns ? `${owners > 1 ? 'has it' : 'the owner has it'}${written}` : 'left over from earlier rules'
-    case 'absent': return `${owners > 1 ? 'an' : 'the'} owner has no value`
+    case 'found': return owns ? `${ownerCount > 1 ? 'has it' : 'the owner has it'}${written}` : 'left over from earlier rules'
+    case 'absent': return `${ownerCount > 1 ? 'an' : 'the'} owner has no value`
     case 'deleted': return 'deleted, or expired'
     case 'not-stored': return 'not an owner'
     case 'silent': return owns ? 'the owner is offline: the key is unavailable' : 'no reply'
@@ -71,23 +71,23 @@ function meaning(answer, owns, owners) {
 }
 
 // draw overlays the key's path: past the rules that do not claim it to each owner, and on to that owner's answer.
-function draw(lines, root, start, stops) {
+function draw(lines, root, start, rows) {
   const origin = root.getBoundingClientRect()
   const at = element => {
     const { left, right, top, bottom } = element.getBoundingClientRect()
     return { left: left - origin.left, right: right - origin.left, top: top - origin.top, bottom: bottom - origin.top }
   }
-  const rail = at(stops[0].station).left + STATION / 2
-  const down = to => `M${rail} ${at(start).bottom}V${at(to.station).top}`
-  const paths = [svg('path', { d: down(stops.at(-1)), class: 'faint' })]
-  for (const { station, box, reply, owns } of stops) {
-    const [from, to, y] = [at(box), at(reply), at(station).top + STATION / 2]
-    const onward = to.left >= from.right ? `M${from.right} ${y}H${to.left - 1}` : `M${from.left + STATION / 2} ${from.bottom}V${to.top - 1}`
-    if (owns) paths.push(svg('path', { d: `M${rail} ${y}H${from.left}` }), svg('path', { d: onward, 'marker-end': 'url(#arrow)' }))
+  const lineX = at(rows[0].marker).left + MARKER_SIZE / 2
+  const down = to => `M${lineX} ${at(start).bottom}V${at(to.marker).top}`
+  const paths = [svg('path', { d: down(rows.at(-1)), class: 'faint' })]
+  for (const { marker, box, reply, owns } of rows) {
+    const [from, to, y] = [at(box), at(reply), at(marker).top + MARKER_SIZE / 2]
+    const onward = to.left >= from.right ? `M${from.right} ${y}H${to.left - 1}` : `M${from.left + MARKER_SIZE / 2} ${from.bottom}V${to.top - 1}`
+    if (owns) paths.push(svg('path', { d: `M${lineX} ${y}H${from.left}` }), svg('path', { d: onward, 'marker-end': 'url(#arrow)' }))
   }
-  const last = stops.findLast(s => s.owns)
+  const last = rows.findLast(s => s.owns)
   if (last) paths.push(svg('path', { d: down(last) }))
   lines.replaceChildren(svg('marker', { id: 'arrow', viewBox: '0 0 8 8', refX: 7, refY: 4, markerWidth: 5, markerHeight: 5, orient: 'auto' }, svg('path', { d: 'M0 0 8 4 0 8z' })), ...paths)
 }
 
-const STATION = 28 // pixels across, as in app.css
+const MARKER_SIZE = 28 // pixels across, as in app.css

@@ -27,7 +27,7 @@ const marks = { good: '✓', calm: '∅', warn: '!', bad: '✕' }
 
 export const headline = (tone, ...text) => el('p', { class: 'headline' }, el('b', { class: tone, 'aria-hidden': true }, marks[tone]), el('span', null, text))
 
-const about = (...facts) => el('p', { class: 'hint facts' }, facts.filter(Boolean).map(fact => el('span', null, fact)))
+const factsLine = (...facts) => el('p', { class: 'hint facts' }, facts.filter(Boolean).map(fact => el('span', null, fact)))
 
 // choices returns a row of buttons. acts maps each label to its action.
 export const choices = acts => el('p', { class: 'choices' }, Object.entries(acts).map(([name, act]) => button(name, act)))
@@ -71,7 +71,7 @@ export function answerChip({ node, status, reason, error, detail }, op, note) {
 
 export function got(key, found, copies) {
   if (!found) {
-    return [headline('calm', 'Nothing is stored under this key'), about('If it was deleted, History lists its earlier values.')]
+    return [headline('calm', 'Nothing is stored under this key'), factsLine('If it was deleted, History lists its earlier values.')]
   }
   const facts = describe(found)
   const download = el('a', { id: 'download', href: valueURL(key), download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
@@ -92,7 +92,7 @@ export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm
 // recorded describes how complete a key's history is.
 export const recorded = (key, { revisions, more, since, silent = [] }) => [
   headline(silent.length ? 'warn' : 'good', more && 'The last ', plural(revisions.length, 'version'), ' of ', keyName(key)),
-  about(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : legible(s.error)}`)),
+  factsLine(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : legible(s.error)}`)),
 ]
 
 export const tooLarge = ({ name, size }, limit) => [
@@ -137,7 +137,7 @@ export function value(found, label = 'Value') {
   return [body, describe(found, caption)]
 }
 
-const describe = ({ value: bytes, version, expires }, caption) => about(
+const describe = ({ value: bytes, version, expires }, caption) => factsLine(
   plural(bytes.length, 'byte'),
   caption,
   version && whenWritten(version),

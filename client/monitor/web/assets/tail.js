@@ -17,9 +17,9 @@ export function tail({ show, announce }) {
   const list = byId('tail')
   const filter = { text: byId('tail-text'), op: byId('tail-op'), node: byId('tail-node') }
   const pause = byId('tail-pause')
-  const keys = arrows(list)
+  const arrowKeys = arrows(list)
 // kept holds the recent lines, fresh those not drawn yet, and stopped those from before a pause.
-  let kept = [], fresh = [], seen = 0, lost = 0, stopped = [], scheduled = false, none = ''
+  let kept = [], undrawn = [], received = 0, lost = 0, beforePause = [], scheduled = false, noLinesReason = ''
   setOptions(filter.op, kinds, 1)
 
   const paused = () => pause.getAttribute('aria-pressed') === 'true'
@@ -30,13 +30,13 @@ export function tail({ show, announce }) {
   function add(line) {
     if (line.op === 'keys' && filter.op.value !== 'keys') return
     const entry = { line, key: keyOf(line) }
-    seen++
+    received++
     if (line.lost && !lost) announce(`some lines are not shown: ${line.detail}`)
     lost += line.lost ?? 0
     kept.push(entry)
     if (kept.length > 2 * KEPT) kept = kept.slice(-KEPT)
-    fresh.push(entry)
-    if (fresh.length > SHOWN) fresh = fresh.slice(-SHOWN)
+    undrawn.push(entry)
+    if (undrawn.length > SHOWN) undrawn = undrawn.slice(-SHOWN)
     schedule()
   }
 
@@ -51,46 +51,46 @@ export function tail({ show, announce }) {
   }
 
   function flush(limit = MAX_PER_DRAW) {
-    draw(fresh.filter(matches), limit)
-    fresh = []
+    draw(undrawn.filter(matches), limit)
+    undrawn = []
   }
 
-  function draw(fitting, limit) {
-    const drawn = fitting.slice(-limit)
-    const more = fitting.length - drawn.length
+  function draw(entries, limit) {
+    const drawn = entries.slice(-limit)
+    const more = entries.length - drawn.length
     if (more) drawn.unshift({ line: { time: drawn[0].line.time, detail: `${plural(more, 'line')} skipped: use a filter to find them` } })
     list.prepend(...drawn.map(row).reverse())
     while (list.children.length > SHOWN) list.lastChild.remove()
-    keys.refresh()
+    arrowKeys.refresh()
   }
 
   function redraw() {
     list.replaceChildren()
-    if (!paused()) fresh = []
-    draw((paused() ? stopped : kept.slice(-KEPT)).filter(matches).slice(-SHOWN), SHOWN)
+    if (!paused()) undrawn = []
+    draw((paused() ? beforePause : kept.slice(-KEPT)).filter(matches).slice(-SHOWN), SHOWN)
     summary()
   }
 
   function summary() {
     byId('tail-empty').hidden = list.children.length > 0
-    setText(byId('tail-empty'), none || (seen ? 'No lines match the filter.' : 'Nothing yet. Requests appear here as they cross the bus.'))
-    const waiting = held() && fresh.length ? `${paused() ? 'paused' : 'held'}, ${number(fresh.length)} waiting` : ''
-    setText(byId('tail-sum'), [plural(seen, 'line'), lost ? `${number(lost)} not shown` : '', waiting].filter(Boolean).join(' · '))
+    setText(byId('tail-empty'), noLinesReason || (received ? 'No lines match the filter.' : 'Nothing yet. Requests appear here as they cross the bus.'))
+    const waiting = held() && undrawn.length ? `${paused() ? 'paused' : 'held'}, ${number(undrawn.length)} waiting` : ''
+    setText(byId('tail-sum'), [plural(received, 'line'), lost ? `${number(lost)} not shown` : '', waiting].filter(Boolean).join(' · '))
   }
 
   pause.addEventListener('click', () => {
-    const stop = !paused()
-    pause.setAttribute('aria-pressed', stop)
-    stopped = stop ? kept.slice(0, kept.length - fresh.length).slice(-KEPT) : []
-    setText(pause, stop ? 'Resume' : 'Pause')
-    if (!stop) flush(SHOWN)
+    const pausing = !paused()
+    pause.setAttribute('aria-pressed', pausing)
+    beforePause = pausing ? kept.slice(0, kept.length - undrawn.length).slice(-KEPT) : []
+    setText(pause, pausing ? 'Resume' : 'Pause')
+    if (!pausing) flush(SHOWN)
     summary()
   })
   byId('tail-clear').addEventListener('click', () => {
     kept = []
-    fresh = []
-    stopped = []
-    seen = lost = 0
+    undrawn = []
+    beforePause = []
+    received = lost = 0
     redraw()
   })
   for (const input of Object.values(filter)) input.addEventListener('input', redraw)
@@ -103,7 +103,7 @@ export function tail({ show, announce }) {
     add,
     nodes: names => setOptions(filter.node, names, 1),
     without(why = '') {
-      none = why
+      noLinesReason = why
       summary()
     },
   }
@@ -128,7 +128,7 @@ function row(entry) {
     el('time', null, stamp(line.time)),
     el('span', { class: 'kind' }, line.lost ? '…' : kind),
     subject(entry),
-    line.answers ? el('ul', { class: 'chips' }, line.answers.map(a => answerChip(a, line.op, a.us && a.status !== 'left' && micros(a.us)))) : el('span', { class: 'hint detail' }, happening(line)),
+    line.answers ? el('ul', { class: 'chips' }, line.answers.map(a => answerChip(a, line.op, a.us && a.status !== 'left' && micros(a.us)))) : el('span', { class: 'hint detail' }, eventText(line)),
     el('span', { class: 'took' }, line.us ? micros(line.us) : ''))
 }
 
@@ -139,7 +139,7 @@ function subject(entry) {
   return button
 }
 
-function happening(line) {
+function eventText(line) {
   if (line.lost) return `${plural(line.lost, 'line')} not shown: ${legible(line.detail ?? '')}`
   return [line.key || line.key64 ? line.node : '', legible(line.detail ?? ''), line.bytes ? bytes(line.bytes) : ''].filter(Boolean).join(', ')
 }

@@ -9,25 +9,25 @@ import (
 	"dht/events/util/dial"
 )
 
-// lastAnswers remembers the last answers of DNS, and supplies the embedded NATS server with those IP addresses while
+// dnsFallback remembers the last answers of DNS, and supplies the embedded NATS server with those IP addresses while
 // DNS is slow or fails. The server looks a name up at each attempt, remembers no answer, and accepts no other resolver.
 //
 // It is not safe for concurrent use.
-type lastAnswers struct {
+type dnsFallback struct {
 	hosts dial.Dialer
 	seen  map[string]bool // the addresses that have been looked up
 }
 
-func newLastAnswers() *lastAnswers {
-	return &lastAnswers{
+func newDNSFallback() *dnsFallback {
+	return &dnsFallback{
 		hosts: dial.Dialer{Patience: time.Millisecond}, // do not wait: the first answer only serves later failures
 		seen:  map[string]bool{},
 	}
 }
 
-// of returns the last known IP addresses of those addrs whose names do not resolve promptly. While the server is
+// staleAddrs returns the last known IP addresses of those addrs whose names do not resolve promptly. While the server is
 // connected, it looks each name up only once.
-func (l *lastAnswers) of(addrs []string, connected bool) (known []string) {
+func (l *dnsFallback) staleAddrs(addrs []string, connected bool) (known []string) {
 	for _, addr := range addrs {
 		if connected && l.seen[addr] {
 			continue
