@@ -9,7 +9,8 @@ import (
 )
 
 // Line is one item of a monitor's output: a request with the answers of the nodes (Op is set), another event at a node
-// (Event is set), a loss (Lost is set), or a change in the connection to the bus (only Detail is set).
+// (Event is set), a loss (Lost is set), or a note about the monitor, such as a reconnect (only Time and Detail are
+// set).
 type Line struct {
 	Time    time.Time // when the monitor saw the request or event
 	Subject string    // empty for a request that came over TCP
@@ -21,7 +22,7 @@ type Line struct {
 	Bytes   int64 // size of the value
 	Expires int64 // Unix milliseconds; 0 means never
 	Answers []Answer
-	Took    time.Duration // from the request until the monitor saw its last answer
+	Took    time.Duration // from the request to its last answer; at least the longest Took of Answers
 	Detail  string        // an event's detail, a decoding error, or the cause of a loss
 	Lost    int64         // number of messages or lines lost
 }

@@ -15,8 +15,8 @@ import (
 
 const (
 	// A node publishes its answers, the events in which it reports how it has handled each request, only for
-	// [events.WatchFor] after a monitor has requested them. That period is the monitor's lease, and the constant lease
-	// is the interval between renewals. Two renewals fit into the period, so one may be lost.
+	// [events.WatchFor] after a monitor has requested them. That period is the monitor's lease. Two renewals fit into
+	// it, so one may be lost.
 	renewLeaseEvery = events.WatchFor * 2 / 5
 	// tickInterval is how often the deadlines of open entries are checked.
 	tickInterval = 25 * time.Millisecond
@@ -107,8 +107,8 @@ func (w *watcher) subscribe(ctx context.Context) error {
 	}
 	w.renewLease()
 
-	// Wait for the server to accept the subscriptions. The list answers has the subjects without which the monitor
-	// cannot work: those of the lease, and those of the events.
+	// Wait for the server to accept the subscriptions. The monitor cannot work without the subjects of the lease and
+	// those of the events.
 	required := []string{w.inbox, w.filter.subjects.Broadcast(events.OpWatch)}
 	for _, t := range events.EventTypes() {
 		required = append(required, w.filter.subjects.Event("*", t))

@@ -9,8 +9,8 @@ import (
 	"dht/events/util/dial"
 )
 
-// dnsFallback remembers the last answers of DNS, and supplies the embedded NATS server with those IP addresses while
-// DNS is slow or fails. The server looks a name up at each attempt, remembers no answer, and accepts no other resolver.
+// dnsFallback supplies the embedded NATS server with the last known IP addresses of host names while DNS is slow or
+// fails. The server looks a name up at each attempt, remembers no result, and accepts no other resolver.
 //
 // It is not safe for concurrent use.
 type dnsFallback struct {

@@ -76,9 +76,9 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		}}
 }
 
-// withRejoinable returns members, and also the nodes that may rejoin by themselves. Those were removed automatically for
-// staying down (see package heal), and their removal is not closed yet. Only the nodes in the result get their
-// certificates renewed.
+// withRejoinable returns members, and also the nodes that may rejoin by themselves. Those were removed automatically
+// for staying down (see package heal), and their removal is not closed yet. Other former members get no certificate;
+// see [renewal.Renewer.HasLeft].
 func withRejoinable(members []string, s *settings.Store) []string {
 	for _, r := range heal.Removals(s) {
 		if !r.Closed && !slices.Contains(members, r.Node) {
@@ -96,6 +96,7 @@ func (n *Node) disconnectRevoked() {
 		n.pool.Disconnect(n.certs.Revoked)
 	}
 	if n.broker != nil {
+		// The argument lists the keys whose connections stay. Seen omits the revoked ones.
 		if err := n.broker.DisconnectServers(slices.Collect(maps.Keys(n.certs.Seen()))); err != nil {
 			n.log.Warn("cannot close the route of a revoked key: restart this node", "err", err)
 		}

@@ -158,7 +158,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.summarize()
 }
 
-// ObserveHeartbeat records a heartbeat, and returns the distance of its node.
+// ObserveHeartbeat records a heartbeat, and returns the distance of its node, which is at least that of the server.
 func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -220,7 +220,7 @@ func (l *Links) ClusterTimeout(base time.Duration) time.Duration {
 	return max(l.Server.Timeout(base), time.Duration(l.slowest.Load()))
 }
 
-// AddInFlight counts a long reply that one of nodes has announced.
+// AddInFlight counts a long reply that one of nodes has announced. It adds the bytes to the link of each of them.
 func (l *Links) AddInFlight(nodes []string, bytes int) {
 	for i := 0; bytes != 0 && i < len(nodes); i++ {
 		l.Of(nodes[i]).AddInFlight(bytes)
@@ -235,7 +235,7 @@ func (l *Links) InFlight(nodes []string) (bytes int) {
 	return bytes
 }
 
-// Heard returns the time since which all of nodes have shown that they are alive.
+// Heard returns the latest time at or after which each of nodes has shown that it is alive.
 func (l *Links) Heard(nodes []string) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -84,7 +84,8 @@ func DialTCP(ctx context.Context, addr, cluster string, d NodeDialer, timeout ti
 	return t, nil
 }
 
-// Ask implements client.Transport. A broadcast becomes one message per node. Writes are never resent.
+// Ask implements client.Transport. A broadcast becomes one message per node. A write that may have been sent is never
+// resent.
 func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	conn, err := t.awaitConnection(ctx)
 	if err != nil {

@@ -3,7 +3,9 @@
 // certificate has expired, and standing.go tells a node that its own key was revoked.
 //
 // If the tls directory is read-only, a renewed certificate is saved in the data directory, and the newer of the two is
-// used. An expired certificate is accepted only for a renewal request, on the TCP port of the node with the CA key.
+// used. An expired certificate is accepted only for a renewal request, which every node answers on its TCP port. A
+// signer, which is a node with the CA key, signs a new certificate. Other nodes can only pass on one that dht certs has
+// signed in advance.
 //
 // # Wrong clocks
 //
@@ -11,13 +13,19 @@
 // have passed: when its own certificate was issued, or the last time that its node stored. It also accepts certificates
 // that were issued later.
 //
-// A certificate is dated by the earlier of the two machines' clocks, and never expires before the one it replaces.
+// A certificate is dated by the earlier of the two machines' clocks. It never expires before the one it replaces,
+// unless that one starts in the future.
 //
-// A clock that was ahead and has been corrected seems to be behind, because the stored time or the start of the node's
-// certificate is now in the future. The node trusts its clock again once it agrees with that of a peer which trusts its
-// own. A certificate that starts in the future is then signed again. If all clocks were ahead, no node trusts its own.
-// A node then trusts its clock only if all listening nodes are up, and their clocks agree with it. A listening node is
-// one that others can dial: any node but a leaf.
+// A node trusts its clock unless that is behind such a time; see [certs.Files.Clock]. But a clock that was ahead and
+// has been corrected also seems to be behind, because the stored time or the start of the node's certificate is now in
+// the future. So every reply to a renewal request carries the peer's clock, and the node trusts its own again in either
+// of two cases:
+//
+//   - It agrees with the clock of one peer that trusts its own.
+//   - It agrees with the clocks of all peers that have replied, and these include every listening node (any node but a
+//     leaf). This is for a cluster whose clocks were all ahead, so that no node trusts its own.
+//
+// A certificate that starts in the future is then signed again.
 package renewal
 
 import (
@@ -42,19 +50,26 @@ const (
 	renewalTimeout = 5 * time.Second // on a fast link
 	// A node also sends routine requests, when it sees no need for a renewal. Its clock may be wrong, or there may be a
 	// new shared name, a host name that the certificates of all nodes must list.
-	firstRoutineRenewal  = time.Minute
-	routineRenewalEvery  = 24 * time.Hour
+	firstRoutineRenewal = time.Minute
+	routineRenewalEvery = 24 * time.Hour
+
+	// The limits of the pause between retries: normally, while the certificate is invalid, and while the clock seems to
+	// be behind but may be right. See [Renewer.nextRetryDelay].
 	maxRetryDelay        = time.Hour
 	maxRetryDelayInvalid = 5 * time.Second
 	maxRetryDelayBehind  = 15 * time.Second
-	storeTimeEvery       = time.Hour
+
+	storeTimeEvery = time.Hour
 )
 
 // errNoSigner means that no node that has answered has the CA key.
 var errNoSigner = errors.New("no node with the CA key can be reached")
 
-// Renewer requests and signs renewals for one node. It signs only for the key that a node already has, and not for
-// nodes that have left. All fields must be set before its first use, and not modified afterwards.
+// Renewer plays both sides of a renewal for one node. [Renewer.Run] requests the node's own certificate, while
+// [Renewer.Handle] and [Renewer.Serve] answer the requests of peers. It signs only for the key that a node already has,
+// and not for nodes that have left.
+//
+// All fields must be set before its first use, and not modified afterwards.
 type Renewer struct {
 	Name   string // of the node
 	Dir    string // the certificate directory
@@ -79,7 +94,8 @@ type Renewer struct {
 	Send           func(ctx context.Context, peer, verb string, body []byte) ([]byte, error)
 }
 
-// timer fires at intervals of a clock that may jump in either direction.
+// timer is due once the clock differs from last by wait, in either direction, because the clock may jump. The zero
+// value is due at once.
 type timer struct {
 	last time.Time
 	wait time.Duration
@@ -92,8 +108,13 @@ func (t *timer) due(now time.Time) bool { return now.Sub(t.last).Abs() >= t.wait
 //
 // Run polls, because a timer of the runtime follows neither a change of the clock nor a machine's sleep.
 func (r *Renewer) Run(ctx context.Context) {
-	// There are three timers: routine for the requests that are sent without a need, retry for the requests after a
-	// failure, and store for saving the time. Round(0) drops the monotonic reading, so that they follow the wall clock.
+	// Three timers decide what a pass does:
+	//
+	//   - routineTimer: send a request, whether or not one is needed.
+	//   - retryTimer: send a request if one is needed. Its wait grows with each request that achieves nothing.
+	//   - storeTimer: save the time.
+	//
+	// Round(0) drops the monotonic reading, so that they follow the wall clock.
 	routineTimer := timer{r.Now().Round(0), firstRoutineRenewal}
 	var retryTimer, storeTimer timer
 	var loggedErr string // the last failure
@@ -107,16 +128,15 @@ func (r *Renewer) Run(ctx context.Context) {
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 
-		// Clock is zero while the machine's clock seems to be behind. The replies of the peers may show that it is
-		// right.
-		//
-		// MayHaveBeenAhead is the narrower case in which they can: Clock is zero, but the machine's clock shows a time
-		// after the CA was created. A clock that shows an earlier time, such as 1970, is certainly wrong.
+		// A request is also needed while the node does not trust its clock (Clock is zero), because the replies may
+		// show that the clock is right.
 		neededNow := retryTimer.due(now) && (needsRenewal || r.Files.Clock().IsZero())
 		if routineTimer.due(now) || neededNow {
 			oldCertificate := r.Files.Certificate()
 			wasBehind := r.Files.Clock().IsZero()
 			err := r.renew(ctx)
+
+			// Log each failure once. That of a routine request matters only if the key was revoked.
 			if err != nil && (needsRenewal || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != loggedErr {
 				loggedErr = err.Error()
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
@@ -149,7 +169,8 @@ func (r *Renewer) Run(ctx context.Context) {
 	r.Replaced()
 }
 
-// nextRetryDelay returns the pause that follows one of last.
+// nextRetryDelay returns the pause before the next retry, given the previous pause. It doubles, from a second up to a
+// limit that depends on how urgent the request is.
 func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
 	limit := maxRetryDelay
 	if r.Check() != nil {
@@ -160,20 +181,24 @@ func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
 	return min(max(2*last, time.Second), limit)
 }
 
-// renew sends a renewal request to the node's peers, and installs the certificate that it gets. A node that has the CA
-// key sends the request too, to learn whether its clock is ahead, and then signs its own certificate.
+// renew makes one attempt to renew the node's certificate, and to confirm its clock. It has three steps:
 //
-// If the node gets as far as signing for itself, renew returns the result of that. Otherwise it returns the result of
-// the last reply that came from a signer or had a certificate, or errNoSigner if there was none. A reply that reports
-// the node's key as revoked ends it at once, with [certs.ErrRevoked].
+//   - Send the request to the peers, compare clocks with them, and install a certificate that one returns. This ends
+//     the attempt if it succeeds and the clock needs no confirmation, or if a peer reports the key as revoked.
+//   - Confirm the clock by those of all peers.
+//   - Answer the request here, if this node has the CA key. That comes last, because the replies show whether this
+//     node's clock is ahead.
+//
+// The result is that of the last signer or certificate, including this node's own, or errNoSigner if there was none.
+// For a revoked key it is [certs.ErrRevoked].
 func (r *Renewer) renew(ctx context.Context) error {
 	request, err := r.Files.RequestRenewal(r.Hosts())
 	if err != nil {
 		return err
 	}
 
-	// Each reply has two times. Clock is zero if the peer believes that its clock is behind, and Wall is its clock
-	// regardless. latestTrusted is the latest Clock, and walls holds each peer's Wall.
+	// Each reply has two times. Wall is the peer's clock, and Clock is the same if the peer trusts it, and otherwise
+	// zero. latestTrusted is the latest Clock, and wallClocks holds each peer's Wall.
 	var latestTrusted time.Time
 	wallClocks := map[string]time.Time{}
 	err = errNoSigner
@@ -185,26 +210,26 @@ func (r *Renewer) renew(ctx context.Context) error {
 		if reply.Clock.After(latestTrusted) {
 			latestTrusted = reply.Clock
 		}
-		// ConfirmTime makes this node trust a clock that seemed to be behind, if it agrees with the given times. Here
-		// one peer is enough, because that peer trusts its own clock. A zero Clock agrees with nothing.
+
+		// One peer is enough to confirm this node's clock, if that peer trusts its own. A zero Clock confirms nothing.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
+
 		if reply.Signer || reply.Certificate != nil {
-			// Stop at the first good reply, unless this node's clock is still in doubt and so needs the other replies.
+			// MayHaveBeenAhead means that the clock is still unconfirmed, which the other replies may change.
 			if err = r.installFrom(reply); err == nil && !r.Files.MayHaveBeenAhead() {
 				return nil
 			}
 		}
 	}
 
-	// The stored time may come from a period in which all clocks were ahead. Every node then believes that its clock is
-	// behind and sends a zero Clock, so ConfirmTime has had no effect above. Try again with the Wall times. No peer
-	// vouches for those, so this node's clock must agree with all of them, and every listening peer must have replied.
+	// If all clocks were ahead, every peer has sent a zero Clock. No peer vouches for its Wall, so this node's clock
+	// must agree with all of them, and every listening peer must have replied.
 	if r.allListeningPeersReplied(wallClocks) {
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(wallClocks))...)
 	}
 
-	// Sign the request here, if this node has the CA key. The peers' clock takes the place of the signer's: the request
-	// carries this node's clock, and the certificate is dated by the earlier of the two.
+	// The certificate is dated by the earlier of two clocks. The request carries this node's, so pass the peers' as the
+	// other.
 	if reply := r.answerAt(request, latestTrusted); reply.Signer && ctx.Err() == nil {
 		return r.installFrom(reply)
 	}
@@ -219,8 +244,9 @@ func (r *Renewer) allListeningPeersReplied(wallClocks map[string]time.Time) bool
 	})
 }
 
-// peerReplies sends a request to one peer that is up and known to have the CA key, and then, unless the caller has
-// had enough, to all others. It yields the replies as they arrive. A node whose clock is behind asks all at once.
+// peerReplies sends a request to the peers, and yields the replies as they arrive. It begins with one reachable signer,
+// and goes on to all other members only if the caller's loop continues. A node that does not trust its clock sends to
+// all at once.
 func (r *Renewer) peerReplies(ctx context.Context, request []byte) func(func(Reply) bool) {
 	var signers []string
 	if !r.Files.Clock().IsZero() {
@@ -230,6 +256,7 @@ func (r *Renewer) peerReplies(ctx context.Context, request []byte) func(func(Rep
 	others := slices.DeleteFunc(slices.Clone(r.Members()), func(name string) bool {
 		return name == r.Name || slices.Contains(signers, name)
 	})
+
 	return func(yield func(Reply) bool) {
 		if r.sendToEach(ctx, signers, request, yield) {
 			r.sendToEach(ctx, others, request, yield)
@@ -257,8 +284,9 @@ func (r *Renewer) sendToEach(ctx context.Context, peers []string, request []byte
 	return true
 }
 
-// sendTo returns the reply of a peer, or nil. It tries a verb, which needs no new connection and also reaches a
-// leaf, and then the renewal service, which an expired certificate can use.
+// sendTo returns the reply of a peer, or nil. While the node's certificate is valid, it first sends [Verb], which needs
+// no new connection and also reaches a leaf. It falls back to the renewal service, which accepts an expired
+// certificate.
 func (r *Renewer) sendTo(ctx context.Context, peer string, request []byte) *Reply {
 	reply := Reply{from: peer}
 	timeout := r.Timeout(peer, renewalTimeout)
@@ -281,9 +309,10 @@ func (r *Renewer) sendTo(ctx context.Context, peer string, request []byte) *Repl
 // Handle answers a request that was sent with [Verb].
 func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r.answer(request)) }
 
+// answer answers the renewal request of a peer.
 func (r *Renewer) answer(request []byte) Reply { return r.answerAt(request, r.Files.Clock()) }
 
-// answerAt answers a renewal request. See [certs.Authority.Renew] for clock.
+// answerAt answers a renewal request, with a certificate if it can. clock is the signer's; see [certs.Authority.Renew].
 func (r *Renewer) answerAt(request []byte, clock time.Time) Reply {
 	// err starts as the error of loading the CA key, which does not exist on a node that is no signer. The switch
 	// replaces err if the request is invalid, or with the result of signing. Only a signer reports err in its reply.
@@ -317,6 +346,7 @@ func (r *Renewer) HasLeft(node string) bool {
 	return !slices.Contains(r.Members(), node) && r.Known(node)
 }
 
+// renewMember signs a verified request, unless its node has left. It returns nil if the current certificate is good.
 func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal, clock time.Time) ([]byte, error) {
 	name := renewal.Certificate.Subject.CommonName
 	if r.HasLeft(name) {
@@ -329,7 +359,8 @@ func (r *Renewer) renewMember(authority *certs.Authority, renewal *certs.Renewal
 	return authority.Renew(renewal, hosts, clock)
 }
 
-// installFrom installs the certificate in a signer's reply, if there is one.
+// installFrom installs the certificate in a reply, or returns the reply's error. A reply with neither means that the
+// current certificate is good.
 func (r *Renewer) installFrom(reply Reply) error {
 	switch {
 	case reply.Error != "":

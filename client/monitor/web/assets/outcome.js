@@ -25,13 +25,16 @@ const failures = {
 
 const marks = { good: '✓', calm: '∅', warn: '!', bad: '✕' }
 
+// headline returns the first line of an outcome. tone is a key of marks.
 export const headline = (tone, ...text) => el('p', { class: 'headline' }, el('b', { class: tone, 'aria-hidden': true }, marks[tone]), el('span', null, text))
 
+// factsLine returns a line of details, without those that are empty.
 const factsLine = (...facts) => el('p', { class: 'hint facts' }, facts.filter(Boolean).map(fact => el('span', null, fact)))
 
 // choices returns a row of buttons. acts maps each label to its action.
 export const choices = acts => el('p', { class: 'choices' }, Object.entries(acts).map(([name, act]) => button(name, act)))
 
+// failed describes the error of a request. verb names the request, such as put.
 export function failed(verb, err) {
   const [tone, title, advice] = failures[err.code] ?? ['bad', verb === 'history' ? 'History is not available' : `The ${verb} failed`, '']
   return [
@@ -41,6 +44,7 @@ export function failed(verb, err) {
   ]
 }
 
+// wrote describes the result of a put or a delete, with the answer of each node.
 export function wrote(verb, key, result) {
   const nodes = listed(result.answers.filter(a => a.status === result.status).map(a => a.node))
   const sentence = {
@@ -69,6 +73,7 @@ export function answerChip({ node, status, reason, error, detail }, op, note) {
     el('span', { 'aria-hidden': true }, mark), el('b', null, node), el('span', { class: 'word' }, inWords(status)), note && el('span', null, note))
 }
 
+// got describes the result of a get. found is null if the key does not exist.
 export function got(key, found, copies) {
   if (!found) {
     return [headline('calm', 'Nothing is stored under this key'), factsLine('If it was deleted, History lists its earlier values.')]
@@ -95,6 +100,7 @@ export const recorded = (key, { revisions, more, since, silent = [] }) => [
   factsLine(since && `History reaches back to ${date(since)}`, ...silent.map(s => `Not read from ${s.node}: ${s.code === 'owner-offline' ? 'it is down' : legible(s.error)}`)),
 ]
 
+// tooLarge describes a file that exceeds the limit of a value, in bytes.
 export const tooLarge = ({ name, size }, limit) => [
   headline('warn', el('bdi', { class: 'key' }, legible(name)), ' is too large'),
   el('p', { class: 'advice' }, `The file has ${plural(size, 'byte')}, and a value can have at most ${plural(limit, 'byte')}. Nothing was sent.`),
@@ -137,6 +143,7 @@ export function value(found, label = 'Value') {
   return [body, describe(found, caption)]
 }
 
+// describe returns the size of a value, its caption, and when it was written and expires.
 const describe = ({ value: bytes, version, expires }, caption) => factsLine(
   plural(bytes.length, 'byte'),
   caption,
@@ -144,7 +151,7 @@ const describe = ({ value: bytes, version, expires }, caption) => factsLine(
   expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)
 
 // conflict shows the user's value next to the one that another client has stored meanwhile. theirs is null if the key
-// was deleted. unread means that the user had not opened the key.
+// was deleted. mine is null for a delete. acts is as for choices. unread means that the user had not opened the key.
 export function conflict(key, mine, theirs, acts, unread) {
   const side = (title, parts) => el('div', { role: 'group', 'aria-label': title }, el('h3', null, title), parts)
   return [

@@ -5,7 +5,7 @@ import { answerChip } from './outcome.js'
 import { bytes, keyOf, keyText, legible, micros, number, plural, stamp } from './words.js'
 
 const KEPT = 2000 // lines remembered, for a filter that is set later
-const SHOWN = 300
+const SHOWN = 300 // lines in the list
 const DRAWN_EVERY = 200 // milliseconds
 const MAX_PER_DRAW = 25 // lines drawn per update
 
@@ -18,11 +18,15 @@ export function tail({ show, announce }) {
   const filter = { text: byId('tail-text'), op: byId('tail-op'), node: byId('tail-node') }
   const pause = byId('tail-pause')
   const arrowKeys = arrows(list)
-// kept holds the recent lines, fresh those not drawn yet, and stopped those from before a pause.
+
+  // An entry is a line with its decoded key. kept holds the recent entries, and undrawn the newest of them, which the
+  // list does not show yet. During a pause, beforePause holds those that a change of the filter may show. received and
+  // lost count lines, and scheduled is set while an update is pending.
   let kept = [], undrawn = [], received = 0, lost = 0, beforePause = [], scheduled = false, noLinesReason = ''
   setOptions(filter.op, kinds, 1)
 
   const paused = () => pause.getAttribute('aria-pressed') === 'true'
+  // The list does not move while it is paused or has the focus.
   const held = () => paused() || list.contains(document.activeElement)
   const matches = entry => matching(entry, filter.text.value.toLowerCase(), filter.op.value, filter.node.value)
 
@@ -40,6 +44,7 @@ export function tail({ show, announce }) {
     schedule()
   }
 
+  // schedule updates the list after DRAWN_EVERY, so that a burst of lines causes one update.
   function schedule() {
     if (scheduled) return
     scheduled = true
@@ -50,11 +55,13 @@ export function tail({ show, announce }) {
     }, DRAWN_EVERY)
   }
 
+  // flush draws the undrawn entries that match the filter.
   function flush(limit = MAX_PER_DRAW) {
     draw(undrawn.filter(matches), limit)
     undrawn = []
   }
 
+  // draw adds the last limit of entries to the top of the list, and a note in place of the others.
   function draw(entries, limit) {
     const drawn = entries.slice(-limit)
     const more = entries.length - drawn.length
@@ -64,6 +71,7 @@ export function tail({ show, announce }) {
     arrowKeys.refresh()
   }
 
+  // redraw rebuilds the list, as after a change of the filter.
   function redraw() {
     list.replaceChildren()
     if (!paused()) undrawn = []
@@ -71,6 +79,7 @@ export function tail({ show, announce }) {
     summary()
   }
 
+  // summary updates the counts, and the text of an empty list.
   function summary() {
     byId('tail-empty').hidden = list.children.length > 0
     setText(byId('tail-empty'), noLinesReason || (received ? 'No lines match the filter.' : 'Nothing yet. Requests appear here as they cross the bus.'))
@@ -99,6 +108,7 @@ export function tail({ show, announce }) {
     const key = event.target.closest('button')?.entry.key
     if (key) show(key)
   })
+
   return {
     add,
     nodes: names => setOptions(filter.node, names, 1),
@@ -109,6 +119,7 @@ export function tail({ show, announce }) {
   }
 }
 
+// wordsOf returns the text that the filter searches.
 function wordsOf({ line, key }) {
   const answers = (line.answers ?? []).map(a => `${a.node} ${a.status} ${a.detail ?? ''}`)
   return [key ? keyText(key) : '', line.op, line.event, line.node, line.detail, ...answers].filter(Boolean).join(' ').toLowerCase()
@@ -132,6 +143,7 @@ function row(entry) {
     el('span', { class: 'took' }, line.us ? micros(line.us) : ''))
 }
 
+// subject returns a button with the line's key, or else the name of its node.
 function subject(entry) {
   if (!entry.key) return el('b', { class: 'key' }, entry.line.node || '')
   const button = el('button', { type: 'button', class: 'key', tabindex: -1 }, el('bdi', null, keyText(entry.key)))
@@ -139,6 +151,7 @@ function subject(entry) {
   return button
 }
 
+// eventText describes a line that has no answers.
 function eventText(line) {
   if (line.lost) return `${plural(line.lost, 'line')} not shown: ${legible(line.detail ?? '')}`
   return [line.key || line.key64 ? line.node : '', legible(line.detail ?? ''), line.bytes ? bytes(line.bytes) : ''].filter(Boolean).join(', ')
