@@ -24,7 +24,7 @@ func nodeOf(server string) string {
 func (n *Node) links() (links []events.Link) {
 	switch {
 	case n.broker != nil:
-		links = n.routeLinks(n.broker.Joined())
+		links = n.routeLinks(peersOf(n.broker.Joined()))
 	case n.conn != nil:
 		links = append(links,
 			externalLink(n.conn.IsConnected(), client.Addresses(n.conn.ConnectedUrl()), n.config.NATS))
@@ -35,23 +35,18 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routeLinks describes the routes, which are the connections to the other nodes' NATS servers, given the names of the
-// connected servers. A route without a known address is listed only while it is up, as are all routes of a leaf.
-func (n *Node) routeLinks(joined []string) (links []events.Link) {
-	for i := range joined {
-		joined[i] = nodeOf(joined[i])
-	}
-
+// routeLinks describes the routes, which are the connections to the other nodes' NATS servers, given the nodes that are
+// connected. A route without a known address is listed only while it is up, as are all routes of a leaf.
+func (n *Node) routeLinks(joined map[string]bool) (links []events.Link) {
 	for _, name := range n.node.Members().View().Names() {
-		isJoined := slices.Contains(joined, name)
 		direct := n.book.route(name) != "" && !n.self.Leaf
-		hasRoute := direct || isJoined
+		hasRoute := direct || joined[name]
 		if name == n.self.Name || !hasRoute {
 			continue
 		}
 
 		l := events.Link{To: name, Path: events.PathRoute, State: events.LinkDown}
-		if isJoined {
+		if joined[name] {
 			l.State = events.LinkUp
 		}
 		links = append(links, l)

@@ -157,10 +157,10 @@ func (t *TCP) send(r mux.Request, replies chan<- nodeReply) {
 	}
 
 	try(t.Connection(len(r.Message)), func(first nodeReply) {
-		// Retry if the connection itself has failed. Do not retry after a timeout, a write that may have been sent, or
-		// Close.
-		if failed := (*mux.Error)(nil); errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) &&
-			!(failed.Sent && r.Op.Writes()) && t.ctx.Err() == nil {
+		var failed *mux.Error
+		connFailed := errors.As(first.err, &failed) && !errors.Is(first.err, mux.ErrOverdue) // not just a timeout
+		mayHaveWritten := connFailed && failed.Sent && r.Op.Writes()
+		if connFailed && !mayHaveWritten && t.ctx.Err() == nil {
 			try(t.Connection(len(r.Message)), func(retried nodeReply) { replies <- retried })
 			return
 		}
@@ -375,8 +375,9 @@ func (t *TCP) TakeGreeting() *Greeting {
 	t.greeting = nil
 
 	// A node on this machine that seems far away is merely busy.
-	if host, _, _ := net.SplitHostPort(t.Addr); g == nil || IsLoopback(host) || !link.IsFar(t.estimate.Distance(), 0) ||
-		time.Since(g.Sent) > 2*t.estimate.HedgeDelay() {
+	host, _, _ := net.SplitHostPort(t.Addr)
+	isFar := !IsLoopback(host) && link.IsFar(t.estimate.Distance(), 0)
+	if g == nil || !isFar || time.Since(g.Sent) > 2*t.estimate.HedgeDelay() {
 		return nil
 	}
 	return g

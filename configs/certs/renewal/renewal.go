@@ -137,7 +137,8 @@ func (r *Renewer) Run(ctx context.Context) {
 			err := r.renew(ctx)
 
 			// Log each failure once. That of a routine request matters only if the key was revoked.
-			if err != nil && (needsRenewal || errors.Is(err, certs.ErrRevoked)) && ctx.Err() == nil && err.Error() != loggedErr {
+			matters := needsRenewal || errors.Is(err, certs.ErrRevoked)
+			if err != nil && matters && ctx.Err() == nil && err.Error() != loggedErr {
 				loggedErr = err.Error()
 				r.Logger.Warn("cannot renew this node's certificate", "err", err,
 					"expires", r.Files.Ends().Format(time.DateOnly))
@@ -314,21 +315,20 @@ func (r *Renewer) answer(request []byte) Reply { return r.answerAt(request, r.Fi
 
 // answerAt answers a renewal request, with a certificate if it can. clock is the signer's; see [certs.Authority.Renew].
 func (r *Renewer) answerAt(request []byte, clock time.Time) Reply {
-	// err starts as the error of loading the CA key, which does not exist on a node that is no signer. The switch
-	// replaces err if the request is invalid, or with the result of signing. Only a signer reports err in its reply.
-	authority, err := certs.LoadAuthority(r.Dir)
-	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(err, fs.ErrNotExist),
+	authority, keyErr := certs.LoadAuthority(r.Dir)
+	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(keyErr, fs.ErrNotExist),
 		Expired: r.Now().After(r.Files.Ends()), NotMember: !slices.Contains(r.Members(), r.Name)}
-	switch renewal, invalid := r.Files.VerifyRenewal(request); {
-	case invalid != nil:
-		err = invalid
-		reply.Revoked = errors.Is(invalid, certs.ErrRevoked)
+
+	renewal, err := r.Files.VerifyRenewal(request)
+	switch {
+	case err != nil:
+		reply.Revoked = errors.Is(err, certs.ErrRevoked)
 	case !reply.Signer:
 		// Without the CA key, this node can only pass on a certificate that dht certs has signed in advance.
 		if text := r.Deposited(certs.KeyID(renewal.Certificate)); renewal.ExtendedBy(text) {
 			reply.Certificate = text
 		}
-	case err != nil:
+	case keyErr != nil:
 		err = errors.New("cannot read the CA key") // anybody may send a request, so reveal no path
 	default:
 		reply.Certificate, err = r.renewMember(authority, renewal, clock)
