@@ -141,7 +141,8 @@ func distinct(nodes []client.NodeStatus) float64 {
 	if expected == 0 { // the running nodes have no predictable share, as with prefix rules
 		return 0
 	}
-	return max(float64(storedKeys)/expected, float64(largest)) // copies may be missing, but no node has more than all keys
+	// Copies may be missing, but no node has more than all keys.
+	return max(float64(storedKeys)/expected, float64(largest))
 }
 
 // Sum adds up the reports.

@@ -25,8 +25,8 @@ func newDNSFallback() *dnsFallback {
 	}
 }
 
-// staleAddrs returns the last known IP addresses of those addrs whose names do not resolve promptly. While the server is
-// connected, it looks each name up only once.
+// staleAddrs returns the last known IP addresses of those addrs whose names do not resolve promptly. While the server
+// is connected, it looks each name up only once.
 func (l *dnsFallback) staleAddrs(addrs []string, connected bool) (known []string) {
 	for _, addr := range addrs {
 		if connected && l.seen[addr] {

@@ -8,11 +8,11 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-func TestLastAnswers(t *testing.T) {
+func TestDNSFallback(t *testing.T) {
 	var dead atomic.Bool
-	last := newDNSFallback()
-	last.hosts.Patience = 0
-	last.hosts.Resolver = needs.Resolver(func() []string {
+	dns := newDNSFallback()
+	dns.hosts.Patience = 0
+	dns.hosts.Resolver = needs.Resolver(func() []string {
 		if dead.Load() {
 			return nil
 		}
@@ -20,15 +20,15 @@ func TestLastAnswers(t *testing.T) {
 	})
 
 	addrs := []string{"ws://a.test.:1", "b.test.:2", "127.0.0.1:3"}
-	if got := last.staleAddrs(addrs, true); got != nil {
+	if got := dns.staleAddrs(addrs, true); got != nil {
 		t.Errorf("while DNS works: got %v, want none", got)
 	}
 
 	dead.Store(true)
-	if got := last.staleAddrs(addrs, true); got != nil {
+	if got := dns.staleAddrs(addrs, true); got != nil {
 		t.Errorf("while connected: got %v, want none", got)
 	}
-	if got, want := last.staleAddrs(addrs, false), []string{"127.0.0.1:2", "ws://127.0.0.1:1"}; !slices.Equal(got, want) {
+	if got, want := dns.staleAddrs(addrs, false), []string{"127.0.0.1:2", "ws://127.0.0.1:1"}; !slices.Equal(got, want) {
 		t.Errorf("without DNS: got %v, want %v", got, want)
 	}
 }

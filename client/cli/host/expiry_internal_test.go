@@ -13,7 +13,7 @@ func TestExpiries_HoldsBackThoseJustAfterTheStart(t *testing.T) {
 	begun := time.Now()
 	clock := events.NewClock(time.Now)
 	written := clock.Next()
-	x := expiries{node: new(replica.Node), started: clock.Next()}
+	x := expiries{node: new(replica.Node), firstVersion: clock.Next()}
 
 	x.add(events.Event{Key: []byte("k"), Version: written, Expires: begun.UnixMilli() + 100}, begun)
 	if len(x.overdue) != 1 {
