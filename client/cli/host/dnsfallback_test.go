@@ -28,7 +28,8 @@ func TestDNSFallback(t *testing.T) {
 	if got := dns.staleAddrs(addrs, true); got != nil {
 		t.Errorf("while connected: got %v, want none", got)
 	}
-	if got, want := dns.staleAddrs(addrs, false), []string{"127.0.0.1:2", "ws://127.0.0.1:1"}; !slices.Equal(got, want) {
+	want := []string{"127.0.0.1:2", "ws://127.0.0.1:1"}
+	if got := dns.staleAddrs(addrs, false); !slices.Equal(got, want) {
 		t.Errorf("without DNS: got %v, want %v", got, want)
 	}
 }
