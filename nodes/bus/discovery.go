@@ -147,7 +147,7 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 
 	if s.servesAny() {
 		for _, op := range s.anyOps() {
-			answer.Endpoints = append(answer.Endpoints, s.queue.stats.endpoint(op, s.Subjects.Any(op)))
+			answer.Endpoints = append(answer.Endpoints, s.group.stats.endpoint(op, s.Subjects.Any(op)))
 		}
 	}
 	return answer

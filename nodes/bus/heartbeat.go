@@ -64,18 +64,18 @@ func (s *Server) handleHeartbeat(m *nats.Msg) {
 func (s *Server) receiveHeartbeat(b events.Beat) {
 	changed := s.node.HandleHeartbeat(b, events.PathNATS)
 	if (changed || s.node.Members().NeedsQuery(b, time.Now())) && isName(b.Node) {
-		s.scheduleProbe(b.Node)
+		s.scheduleQuery(b.Node)
 	}
 }
 
 // Probe schedules a query, a request for the info of the named node; see [handshake]. If that node answers, it counts
 // as up.
-func (s *Server) Probe(name string) { s.scheduleProbe(name) }
+func (s *Server) Probe(name string) { s.scheduleQuery(name) }
 
-// scheduleProbe queues a query without blocking. If the queue is full, the node's next heartbeat repeats it.
-func (s *Server) scheduleProbe(name string) {
+// scheduleQuery queues a query without blocking. If the queue is full, the node's next heartbeat repeats it.
+func (s *Server) scheduleQuery(name string) {
 	select {
-	case s.toProbe <- name:
+	case s.toQuery <- name:
 	default:
 	}
 }

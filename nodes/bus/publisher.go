@@ -26,7 +26,7 @@ type Publisher struct {
 	source  string // the Source of every event
 	clock   *events.Clock
 	watch   watch         // whether answers are published too
-	reprobe chan struct{} // signals the handshake to query all nodes
+	requery chan struct{} // signals the handshake to query all nodes
 
 	// startPublishing sets these. From then on, only the goroutine that runs [Publisher.run] changes them.
 	conn          *nats.Conn                // nil until startPublishing
@@ -69,7 +69,7 @@ const (
 // NewPublisher returns the publisher for a node of the named cluster. It queues events until [Server.Serve].
 func NewPublisher(cluster, node string, clock *events.Clock) *Publisher {
 	p := &Publisher{node: node, source: events.Source(cluster, node), clock: clock,
-		reprobe: make(chan struct{}, 1), wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
+		requery: make(chan struct{}, 1), wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
 		subjects: map[events.EventType]string{}, hasSubscriber: map[events.EventType]bool{}}
 	p.watch.lost = p.publishLoss
 	p.feedWake = make(chan struct{}, 1)

@@ -14,9 +14,9 @@ import (
 // intentKeys reads and writes keys whether they hold a value or an intent, the record by which a [transaction] locks a
 // key. Ordinary requests would wait for the intent to go.
 type intentKeys struct {
-	coord *Coordinator
-	level events.Level
-	guest bool // writes are first proposed by the local node; see paxos/guest.go
+	coord   *Coordinator
+	level   events.Level
+	asGuest bool // writes are first proposed by the local node; see paxos/guest.go
 }
 
 // do completes r, and treats an intent as a value.
@@ -29,10 +29,10 @@ func (k intentKeys) do(op events.Op, r events.Request, reply func(events.Answer,
 // update executes the conditional write r. It passes the new version to done, or [ErrConflict] if the condition does
 // not hold.
 //
-// If k.guest is set, the local node first proposes the write itself, as a guest, which saves the round trip to the
+// If k.asGuest is set, the local node first proposes the write itself, as a guest, which saves the round trip to the
 // key's coordinator. It forwards the write only if that attempt fails.
 func (k intentKeys) update(r events.Request, done func(events.Version, error)) {
-	if !k.guest {
+	if !k.asGuest {
 		k.forward(r, done)
 		return
 	}
@@ -95,7 +95,7 @@ func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Ver
 // if that intent has been replaced, as by a node that has aborted the transaction.
 func (k intentKeys) storeCommit(primary *keyIntent, done func(error)) {
 	primary.State = intent.Committed
-	k.update(primary.replace(primary.store()), func(v events.Version, err error) {
+	k.update(primary.ifUnchanged(primary.storeRequest()), func(v events.Version, err error) {
 		if err == nil {
 			primary.version = v
 		}
@@ -109,8 +109,8 @@ func (k intentKeys) release(in *keyIntent, committed bool, done func(error)) {
 		done(nil)
 		return
 	}
-	k.update(in.release(committed), func(v events.Version, err error) {
-		in.released = v
+	k.update(in.releaseRequest(committed), func(v events.Version, err error) {
+		in.releaseVersion = v
 		if errors.Is(err, ErrConflict) {
 			err = nil
 		}

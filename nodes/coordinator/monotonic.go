@@ -12,9 +12,9 @@ import (
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
 
-// lateRead is the outcome of a late get. item is the get's index in the batch, and hasValue says whether answer
+// repeatedGet is the outcome of a late get. item is the get's index in the batch, and hasValue says whether answer
 // includes the value.
-type lateRead struct {
+type repeatedGet struct {
 	item     int
 	answer   events.Answer
 	hasValue bool
@@ -22,9 +22,9 @@ type lateRead struct {
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
 // late says whether get i is late itself. Its outcome is then kept for the gets that follow.
-func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, err error) {
+func (b *Batch) monotonic(i int, a events.Answer, repeated bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
-	if earlier, ok := b.lateReads[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
+	if earlier, ok := b.repeatedGets[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
 		// Reuse the earlier outcome if its value was kept, or else read again. If neither is possible, a later item may
 		// have written the key already, and the get keeps its own answer.
 		switch {
@@ -40,19 +40,19 @@ func (b *Batch) monotonic(i int, a events.Answer, late bool) (_ events.Answer, e
 			if a, err = b.resubmit(i); err != nil {
 				return a, err
 			}
-			late = true
+			repeated = true
 		}
 	}
 
-	if late && i+1 < len(b.items) {
-		kept := lateRead{item: i, answer: a, hasValue: !r.Head && len(a.Value) <= maxReusedValue}
+	if repeated && i+1 < len(b.items) {
+		kept := repeatedGet{item: i, answer: a, hasValue: !r.Head && len(a.Value) <= maxReusedValue}
 		if !kept.hasValue {
 			kept.answer.Value = nil
 		}
-		if b.lateReads == nil {
-			b.lateReads = map[string]lateRead{}
+		if b.repeatedGets == nil {
+			b.repeatedGets = map[string]repeatedGet{}
 		}
-		b.lateReads[string(r.Key)] = kept
+		b.repeatedGets[string(r.Key)] = kept
 	}
 	return a, nil
 }

@@ -22,7 +22,7 @@ func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.
 		return r, false
 	}
 
-	switch write := in.release(committed); write.Update {
+	switch write := in.releaseRequest(committed); write.Update {
 	case events.UpdateSet:
 		r.Value = write.Value
 		r.Expires = write.Expires

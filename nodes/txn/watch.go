@@ -63,22 +63,22 @@ func (m *Manager) Renew(batch *coordinator.Batch, level events.Level, watches []
 
 // hasChanged reports whether a watched key, which has just been read as e, was or may have been written.
 func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool, error) {
-	now := &e.read
-	switch found := now.Status == events.StatusFound; {
+	current := &e.read
+	switch found := current.Status == events.StatusFound; {
 	case found != w.Found:
 		return true, nil
 	case found:
-		return now.Version != w.Version, nil
-	case now.Version == w.Version && !w.Version.IsZero():
+		return current.Version != w.Version, nil
+	case current.Version == w.Version && !w.Version.IsZero():
 		// The key has the same tombstone as before.
 		return false, nil
 	case m.node.ExpiryNow().Sub(w.Since) > tombstoneLifetime || m.node.Map().ID() != w.Map:
 		return true, nil // a write in between may have left no trace
-	case now.Version.IsZero():
+	case current.Version.IsZero():
 		// The key has no tombstone. If it had been set and deleted since, that tombstone would still be there.
 		return false, nil
-	case e.pending || m.node.Map().Copies() < 2:
-		// The tombstone is new. If e.pending is set, an earlier transaction of the same commit has written the key. At
+	case e.writtenByGroup || m.node.Map().Copies() < 2:
+		// The tombstone is new. If e.writtenByGroup is set, an earlier transaction of the same commit has written the key. At
 		// one copy, there is no coordinator to ask whether a client has written it.
 		return true, nil
 	}
