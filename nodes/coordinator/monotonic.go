@@ -5,14 +5,14 @@ import (
 )
 
 // This file keeps the gets of one key in a pipeline monotonic. Two such gets are sent together. The first may need more
-// than its initial answers, and is then called late. It may return a newer value than the initial answers to the second
+// than its first answers, and is then called repeated. It may return a newer value than the first answers to the second
 // get hold, and the client would see time run backward. The second get then reuses the outcome of the first, or is sent
 // again.
 
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
 
-// repeatedGet is the outcome of a late get. item is the get's index in the batch, and hasValue says whether answer
+// repeatedGet is the outcome of a repeated get. item is the get's index in the batch, and hasValue says whether answer
 // includes the value.
 type repeatedGet struct {
 	item     int
@@ -21,7 +21,7 @@ type repeatedGet struct {
 }
 
 // monotonic returns the outcome of get i, which is a, unless an earlier get of its key has returned something newer.
-// late says whether get i is late itself. Its outcome is then kept for the gets that follow.
+// repeated says whether get i is itself a repeated get. Its outcome is then kept for the gets that follow.
 func (b *Batch) monotonic(i int, a events.Answer, repeated bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
 	if earlier, ok := b.repeatedGets[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {

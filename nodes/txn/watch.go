@@ -78,8 +78,8 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 		// The key has no tombstone. If it had been set and deleted since, that tombstone would still be there.
 		return false, nil
 	case e.writtenByGroup || m.node.Map().Copies() < 2:
-		// The tombstone is new. If e.writtenByGroup is set, an earlier transaction of the same commit has written the key. At
-		// one copy, there is no coordinator to ask whether a client has written it.
+		// The tombstone is new. If e.writtenByGroup is set, an earlier transaction of the same commit has written the
+		// key. At one copy, there is no coordinator to ask whether a client has written it.
 		return true, nil
 	}
 
