@@ -40,15 +40,12 @@ func (c *call) isSplittable() bool {
 // pieces returns the command once for each of its keys. If any key or value is invalid, it returns the whole command
 // with an error instead, so that no key is changed.
 func (c *call) pieces() (pieces []call) {
-	// width is the number of arguments for each key: 2 for MSET, and otherwise 1.
-	_, _, width := c.cmd.keys.Span()
-	if len(c.Args[1:])%width != 0 {
-		return []call{newCall(c.cmd, c.Args, command.WrongArity(c.cmd.name))}
-	}
-	if err := command.CheckEntries(c.Args[1:], width); err != nil {
+	if err := c.cmd.data.CheckEntries(c.Args); err != nil {
 		return []call{newCall(c.cmd, c.Args, err)}
 	}
 
+	// width is the number of arguments for each key: 2 for MSET, and otherwise 1.
+	_, _, width := c.cmd.keys.Span()
 	for entry := range slices.Chunk(c.Args[1:], width) {
 		pieces = append(pieces, newCall(c.cmd, slices.Concat(c.Args[:1], entry), nil))
 	}

@@ -149,7 +149,7 @@ func writeCommandInfo(out *resp.Writer, c *handler) {
 }
 
 func replyResetStat(s *session, c *call) error {
-	s.server.stats.accepted.Store(0)
+	s.server.accepted.Store(0)
 	for _, cmd := range s.server.allHandlers() {
 		cmd.counts.reset()
 	}

@@ -76,7 +76,7 @@ func (m *monitor) swap(spare []byte) (lines []byte) {
 	lines = m.feed.swap(spare)
 	if lost > 0 { // formatted as a command from this node, so that clients can parse it
 		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
-		lines = appendLine(lines, m.session.now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
+		lines = appendLine(lines, m.session.server.node.Clock.Now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
 	}
 	return lines
 }
@@ -110,15 +110,13 @@ func (s *session) unmonitor() {
 	s.monitor = nil
 }
 
-func (s *session) now() time.Time { return s.server.node.Clock.Now() }
-
 // monitorCall sends a command to the monitors.
 func (s *session) monitorCall(c *call) {
 	active := s.server.monitors.active.Load()
 	if active == nil || c.cmd.quiet {
 		return
 	}
-	s.monitorLine(*active, redacted(c.cmd.name, c.Args)...)
+	s.server.monitorLine(*active, s.conn.RemoteAddr().String(), redacted(c.cmd.name, c.Args)...)
 }
 
 // monitorMessage sends the monitors a message in dht's own protocol, which the DHT command c carries. A message is a
@@ -137,17 +135,19 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 	}
 	// Without spare capacity, each append below makes a copy.
 	prefix = slices.Clip(prefix)
+
+	client := s.conn.RemoteAddr().String()
 	if op == events.OpInfo {
-		s.monitorLine(*active, prefix...)
+		s.server.monitorLine(*active, client, prefix...)
 		return
 	}
 
 	reqs, err := events.DecodeRequests(message)
 	if err != nil {
-		s.monitorLine(*active, append(prefix, []byte("(unreadable)"))...)
+		s.server.monitorLine(*active, client, append(prefix, []byte("(unreadable)"))...)
 	}
 	for i := range reqs {
-		s.monitorLine(*active, appendEntry(prefix, op, &reqs[i])...)
+		s.server.monitorLine(*active, client, appendEntry(prefix, op, &reqs[i])...)
 	}
 }
 
@@ -160,29 +160,21 @@ func (s *Server) Heard(path string, op events.Op, reqs []events.Request) {
 	}
 	prefix := slices.Clip([][]byte{[]byte("DHT"), []byte(op)})
 	for i := range reqs {
-		line := appendLine(nil, s.node.Clock.Now(), "unix:"+path, appendEntry(prefix, op, &reqs[i])...)
-		for _, m := range *active {
-			m.send(line)
-		}
+		s.monitorLine(*active, "unix:"+path, appendEntry(prefix, op, &reqs[i])...)
 	}
 }
 
 // appendEntry appends the arguments of one request to words.
 func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
-	switch op {
-	case events.OpKeys:
+	switch {
+	case op == events.OpKeys:
 		return append(words, r.Prefix)
 	// A put or delete message may also contain reads. Such an entry is shown as the word "read" and its key.
-	case events.OpPut, events.OpDelete:
-		if r.Update == events.UpdateRead {
-			return append(words, []byte(r.Update), r.Key)
-		}
-	}
-
-	switch op {
-	case events.OpPut:
+	case r.Update == events.UpdateRead && (op == events.OpPut || op == events.OpDelete):
+		return append(words, []byte(r.Update), r.Key)
+	case op == events.OpPut:
 		return append(words, r.Key, r.Value)
-	case events.OpUpdate:
+	case op == events.OpUpdate:
 		words = append(words, []byte(r.Update), r.Key)
 		if r.Update == events.UpdateRename {
 			words = append(words, r.Other)
@@ -195,8 +187,9 @@ func appendEntry(words [][]byte, op events.Op, r *events.Request) [][]byte {
 	return append(words, r.Key)
 }
 
-func (s *session) monitorLine(active []*monitor, words ...[]byte) {
-	line := appendLine(nil, s.now(), s.conn.RemoteAddr().String(), words...)
+// monitorLine sends the monitors one line about the client with that address.
+func (s *Server) monitorLine(active []*monitor, client string, words ...[]byte) {
+	line := appendLine(nil, s.node.Clock.Now(), client, words...)
 	for _, m := range active {
 		m.send(line)
 	}

@@ -225,9 +225,7 @@ func (s *session) startTracking(db database.DB, prefixes []string) error {
 		keyPrefixes = append(keyPrefixes, string(key))
 	}
 
-	if s.subscriber == nil {
-		s.subscriber = newSubscriber(s)
-	}
+	s.ensureSubscriber()
 	// A client that tracks prefixes is disconnected when its rights change; see [subscriber.adoptRights].
 	s.subscriber.listens = s.subscriber.listens || len(prefixes) > 0
 	if err := s.subscriber.Track(keyPrefixes); err != nil {

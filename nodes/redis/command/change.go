@@ -38,11 +38,7 @@ func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err er
 func (env *Env) readCurrent(key []byte) (events.Answer, error) {
 	defer func(level events.Level) { env.Level = level }(env.Level)
 	env.Level = txn.ReadLevel(env.Level)
-	a, err := env.do(events.OpGet, events.Request{Key: key})
-	if a.Status != events.StatusFound {
-		a.Value = nil
-	}
-	return a, err
+	return env.do(events.OpGet, events.Request{Key: key})
 }
 
 // padded returns a copy of value, padded with zeros to at least size bytes.
@@ -91,18 +87,6 @@ func replyIncrByFloat(env *Env, c *Call) error {
 		sum, err = addFloat(current, by)
 		return sum, err
 	}, func() { env.Out.Bulk(sum) })
-}
-
-// beginGetSubKey and beginHeadSubKey request the key that follows a subcommand of OBJECT or MEMORY. The second omits
-// the value.
-func beginGetSubKey(env *Env, c *Call) error {
-	env.Submit(events.OpGet, events.Request{Key: c.Args[2]})
-	return nil
-}
-
-func beginHeadSubKey(env *Env, c *Call) error {
-	env.Submit(events.OpGet, events.Request{Key: c.Args[2], Head: true})
-	return nil
 }
 
 // replyFound calls reply if the key exists, and otherwise writes null.

@@ -51,11 +51,14 @@ func replyLookups(kind collection.Kind, write elementWriter) func(*Env, *Call) e
 	}
 }
 
-func writePresence(env *Env, _ collection.Element, found bool) {
-	if found {
-		env.Out.Int(1)
+func writePresence(env *Env, _ collection.Element, found bool) { WriteFlag(env.Out, found) }
+
+// WriteFlag writes 1 for true, and 0 for false.
+func WriteFlag(out *resp.Writer, flag bool) {
+	if flag {
+		out.Int(1)
 	} else {
-		env.Out.Int(0)
+		out.Int(0)
 	}
 }
 

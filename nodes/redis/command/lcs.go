@@ -85,13 +85,6 @@ func parseLCS(args [][]byte) (o lcsOptions, err error) {
 	return o, nil
 }
 
-func beginLCS(env *Env, c *Call) error {
-	for _, key := range c.Args[1:3] {
-		env.Submit(events.OpGet, events.Request{Key: key})
-	}
-	return nil
-}
-
 func replyLCS(env *Env, c *Call) error {
 	o, err := parseLCS(c.Args[3:])
 	if err != nil {

@@ -37,10 +37,7 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 // at a time, and undoes its earlier writes if one exists. It writes in sorted order, so that one of two competing
 // clients gets all keys.
 func replyMSetNX(env *Env, c *Call) error {
-	if len(c.Args)%2 == 0 {
-		return WrongArity(c.Command.Name)
-	}
-	if err := CheckEntries(c.Args[1:], 2); err != nil {
+	if err := c.Command.CheckEntries(c.Args); err != nil {
 		return err
 	}
 
@@ -140,11 +137,7 @@ func replyCopy(env *Env, c *Call) error {
 		done = a.Status == events.StatusStored
 	}
 
-	if done {
-		env.Out.Int(1)
-	} else {
-		env.Out.Int(0)
-	}
+	WriteFlag(env.Out, done)
 	return nil
 }
 
@@ -208,12 +201,8 @@ func (c *Command) Sliced() *Command {
 // replySliced executes DEL, EXISTS, MSET or the like slice by slice. It checks all arguments of a write first, so that
 // an invalid one changes nothing.
 func (env *Env) replySliced(cmd *Command, whole *Call) error {
-	if cmd.Keys == PairKeys && len(whole.Args)%2 == 0 {
-		return WrongArity(cmd.Name)
-	}
 	if cmd.Write {
-		_, _, step := cmd.Keys.Span()
-		if err := CheckEntries(whole.Args[1:], step); err != nil {
+		if err := cmd.CheckEntries(whole.Args); err != nil {
 			return err
 		}
 	}

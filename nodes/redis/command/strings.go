@@ -18,27 +18,16 @@ import (
 // Old requests the previous value.
 
 // beginGet requests the value of each key of the call.
-func beginGet(env *Env, c *Call) error {
-	keys := c.Args[1:]
-	if c.Command.Keys == OneKey {
-		keys = keys[:1]
-	}
-	for _, key := range keys {
-		env.Submit(events.OpGet, events.Request{Key: key})
-	}
-	return nil
-}
+func beginGet(env *Env, c *Call) error { return env.getKeys(c, false) }
 
 // beginHead requests the metadata of each key of the call, without its value.
-func beginHead(env *Env, c *Call) error {
-	keys := c.Args[1:]
-	if c.Command.Keys == OneKey {
-		keys = keys[:1]
-	}
-	for _, key := range keys {
-		env.Submit(events.OpGet, events.Request{Key: key, Head: true})
-	}
-	return nil
+func beginHead(env *Env, c *Call) error { return env.getKeys(c, true) }
+
+func (env *Env) getKeys(c *Call, head bool) error {
+	return c.Command.Keys.Each(c.Args, func(key []byte) error {
+		env.Submit(events.OpGet, events.Request{Key: key, Head: head})
+		return nil
+	})
 }
 
 func replyValue(env *Env, c *Call) error {
@@ -247,10 +236,7 @@ func beginSetEx(env *Env, c *Call) error {
 }
 
 func beginMSet(env *Env, c *Call) error {
-	if len(c.Args)%2 == 0 {
-		return WrongArity(c.Command.Name)
-	}
-	if err := CheckEntries(c.Args[1:], 2); err != nil {
+	if err := c.Command.CheckEntries(c.Args); err != nil {
 		return err
 	}
 
@@ -270,11 +256,17 @@ func replyStored(env *Env, c *Call) error {
 	return nil
 }
 
-// CheckEntries validates keys (step 1) or key-value pairs (step 2), so that a command can fail before any is changed.
-func CheckEntries(args [][]byte, step int) error {
-	for i := 0; i < len(args); i += step {
+// CheckEntries validates a call whose arguments are all keys, or pairs of a key and a value, so that it can fail before
+// any key is changed. args begin with the name.
+func (c *Command) CheckEntries(args [][]byte) error {
+	_, _, step := c.Keys.Span()
+	if len(args[1:])%step != 0 {
+		return WrongArity(c.Name)
+	}
+
+	for i := 1; i < len(args); i += step {
 		r := events.Request{Key: args[i]}
-		if step == 2 {
+		if c.Keys == PairKeys {
 			r.Value = args[i+1]
 		}
 		if err := coordinator.ValidateRequest(&r); err != nil {
@@ -285,7 +277,7 @@ func CheckEntries(args [][]byte, step int) error {
 }
 
 func beginDelete(env *Env, c *Call) error {
-	if err := CheckEntries(c.Args[1:], 1); err != nil {
+	if err := c.Command.CheckEntries(c.Args); err != nil {
 		return err
 	}
 	for _, key := range c.Args[1:] {
@@ -307,15 +299,10 @@ func beginSetNX(env *Env, c *Call) error {
 // replyApplied writes 1 if an update was applied, and otherwise 0.
 func replyApplied(env *Env, c *Call) error {
 	a, err := env.Outcome(c.First)
-	switch {
-	case err != nil:
-		return err
-	case a.Status == events.StatusStored, a.Status == events.StatusDeleted:
-		env.Out.Int(1)
-	default:
-		env.Out.Int(0)
+	if err == nil {
+		WriteFlag(env.Out, a.Status == events.StatusStored || a.Status == events.StatusDeleted)
 	}
-	return nil
+	return err
 }
 
 func replyOld(env *Env, c *Call) error {
@@ -371,14 +358,6 @@ func replyGetEx(env *Env, c *Call) error {
 func beginAppend(env *Env, c *Call) error {
 	env.Submit(events.OpUpdate, events.Request{Key: c.Args[1], Value: c.Args[2], Update: events.UpdateAppend})
 	return nil
-}
-
-func replyAppend(env *Env, c *Call) error {
-	a, err := env.Outcome(c.First)
-	if err == nil {
-		env.Out.Int(a.Bytes)
-	}
-	return err
 }
 
 func beginIncr(env *Env, c *Call) error {

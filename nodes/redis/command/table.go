@@ -3,7 +3,7 @@ package command
 // Strings returns the commands of the string group.
 func Strings() []Command {
 	return []Command{
-		{Name: "APPEND", Arity: 3, Begin: beginAppend, Reply: replyAppend, Write: true, Keys: OneKey, Since: "2.0.0",
+		{Name: "APPEND", Arity: 3, Begin: beginAppend, Reply: replyLength, Write: true, Keys: OneKey, Since: "2.0.0",
 			Help: "key value\nAppend to a value."},
 		{Name: "DECR", Arity: 2, Begin: beginIncr, Reply: replySum, Write: true, Keys: OneKey, Since: "1.0.0",
 			Help: "key\nDecrement an integer by one."},
@@ -26,7 +26,7 @@ func Strings() []Command {
 			Help: "key increment\nIncrement an integer."},
 		{Name: "INCRBYFLOAT", Arity: 3, Barrier: true, Reply: replyIncrByFloat, Write: true, Keys: OneKey,
 			Since: "2.6.0", Help: "key increment\nIncrement a floating-point number."},
-		{Name: "LCS", Arity: -3, Begin: beginLCS, Reply: replyLCS, Keys: TwoKeys, Since: "7.0.0",
+		{Name: "LCS", Arity: -3, Begin: beginGet, Reply: replyLCS, Keys: TwoKeys, Since: "7.0.0",
 			Help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n" +
 				"Return the longest common subsequence of two values."},
 		{Name: "MGET", Arity: -2, Begin: beginGet, Reply: replyValues, Keys: AllKeys, Since: "1.0.0",
@@ -129,13 +129,13 @@ func Bitmaps() []Command {
 // Object returns the subcommands of OBJECT.
 func Object() []Command {
 	return []Command{
-		{Name: "ENCODING", Arity: 3, Begin: beginGetSubKey, Reply: replyEncoding, Keys: SubKey, Since: "2.2.3",
+		{Name: "ENCODING", Arity: 3, Begin: beginGet, Reply: replyEncoding, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn a Redis encoding that fits the value: int, embstr, raw, listpack or hashtable."},
-		{Name: "FREQ", Arity: 3, Begin: beginHeadSubKey, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
+		{Name: "FREQ", Arity: 3, Begin: beginHead, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
 			Help: "key\nNot supported: access frequency is not tracked."},
-		{Name: "IDLETIME", Arity: 3, Begin: beginHeadSubKey, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",
+		{Name: "IDLETIME", Arity: 3, Begin: beginHead, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn how many seconds ago the key was written; reading it does not count."},
-		{Name: "REFCOUNT", Arity: 3, Begin: beginHeadSubKey, Reply: replyRefCount, Keys: SubKey, Since: "2.2.3",
+		{Name: "REFCOUNT", Arity: 3, Begin: beginHead, Reply: replyRefCount, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn 1."},
 	}
 }
@@ -143,7 +143,7 @@ func Object() []Command {
 // Memory returns the subcommands of MEMORY.
 func Memory() []Command {
 	return []Command{
-		{Name: "USAGE", Arity: -3, Begin: beginHeadSubKey, Reply: replyUsage, Keys: SubKey, Since: "4.0.0",
+		{Name: "USAGE", Arity: -3, Begin: beginHead, Reply: replyUsage, Keys: SubKey, Since: "4.0.0",
 			Help: "key [SAMPLES count]\nReturn about how many bytes of memory a key and its value take."},
 	}
 }

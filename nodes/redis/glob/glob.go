@@ -2,13 +2,12 @@
 // invalid, and a match takes at most the product of the lengths of pattern and key.
 package glob
 
+import "bytes"
+
 // Prefix returns the prefix shared by all keys that match pattern.
 func Prefix(pattern []byte) []byte {
-	for i, c := range pattern {
-		switch c {
-		case '*', '?', '[', '\\':
-			return pattern[:i]
-		}
+	if i := bytes.IndexAny(pattern, `*?[\`); i >= 0 {
+		return pattern[:i]
 	}
 	return pattern
 }

@@ -34,12 +34,7 @@ func (m *machine) library(functions map[string]glua.LGFunction) map[string]glua.
 
 // builtins returns the named functions of one of gopher-lua's own libraries.
 func (m *machine) builtins(open glua.LGFunction, library string, names ...string) map[string]glua.LValue {
-	m.lua.Push(m.lua.NewFunction(open))
-	m.lua.Push(glua.LString(library))
-	m.lua.Call(1, 1)
-	from := m.lua.Get(-1).(*glua.LTable)
-	m.lua.Pop(1)
-
+	from := callValue(m.lua, m.lua.NewFunction(open), glua.LString(library)).(*glua.LTable)
 	all := map[string]glua.LValue{}
 	for _, name := range names {
 		all[name] = from.RawGetString(name)
@@ -49,6 +44,7 @@ func (m *machine) builtins(open glua.LGFunction, library string, names ...string
 
 // openBase returns the global functions. Like the other open methods, it returns the library's name and its fields.
 func (m *machine) openBase() (string, map[string]glua.LValue) {
+	returnZero := returning(glua.LNumber(0))
 	all := m.library(map[string]glua.LGFunction{
 		"assert": assert, "error": raiseValue, "collectgarbage": returnZero, "gcinfo": returnZero,
 		"getmetatable": m.getMetatable, "setmetatable": m.setMetatable, "load": m.load, "loadstring": m.loadString,
@@ -90,9 +86,9 @@ func (m *machine) chargeValue(l *glua.LState) int {
 	return 1
 }
 
-func returnZero(l *glua.LState) int {
-	l.Push(glua.LNumber(0))
-	return 1
+// returning returns a function that ignores its arguments, and whose results are values.
+func returning(values ...glua.LValue) glua.LGFunction {
+	return func(l *glua.LState) int { return push(l, values) }
 }
 
 func (m *machine) baseRawGet(l *glua.LState) int {
@@ -189,10 +185,7 @@ func (m *machine) load(l *glua.LState) int {
 	name := l.OptString(2, "=(load)")
 	var all strings.Builder
 	for {
-		l.Push(f)
-		l.Call(0, 1)
-		part, ok := l.Get(-1).(glua.LString)
-		l.Pop(1)
+		part, ok := callValue(l, f).(glua.LString)
 		if !ok || part == "" {
 			break
 		}

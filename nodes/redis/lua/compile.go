@@ -116,12 +116,11 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 		}
 	}
 
-	if parseErr := (*parse.Error)(nil); errors.As(err, &parseErr) {
-		near := parseErr.Token
+	if parseErr, ok := errors.AsType[*parse.Error](err); ok {
 		if parseErr.Pos.Line == parse.EOF {
 			return nil, fmt.Errorf("%s:%d: unexpected symbol near '<eof>'", name, 1+strings.Count(text, "\n"))
 		}
-		return nil, fmt.Errorf("%s:%d: unexpected symbol near '%s'", name, parseErr.Pos.Line, near)
+		return nil, fmt.Errorf("%s:%d: unexpected symbol near '%s'", name, parseErr.Pos.Line, parseErr.Token)
 	}
 	if err != nil {
 		return nil, err

@@ -22,8 +22,7 @@ func (m *machine) openCoroutine() (string, map[string]glua.LValue) {
 		"create": m.create, "wrap": m.wrap, "yield": m.yield, "running": m.runningCoroutine,
 		"resume": func(l *glua.LState) int {
 			results, ok := m.resume(l, m.checkCoroutine(l), arguments(l, 2))
-			l.Push(glua.LBool(ok))
-			return 1 + push(l, results)
+			return pushAll(l, ok, results)
 		},
 		"status": func(l *glua.LState) int {
 			l.Push(glua.LString(m.coroutines[m.checkCoroutine(l)].status))

@@ -10,9 +10,8 @@ import (
 
 // commandError returns the table that a failed command raises. pcall converts it to a string.
 func (m *machine) commandError(l *glua.LState, text string) *glua.LTable {
-	t := l.CreateTable(0, 1)
+	t := m.singleField("err", glua.LString(text))
 	m.budget.chargeTable(l, t, tableCost)
-	t.RawSetString("err", glua.LString(text))
 	return t
 }
 
@@ -30,7 +29,7 @@ func errorMessage(err error, sha string) string {
 	// other value gets the code ERR.
 	text := err.Error()
 	trace := ""
-	if raised := (*glua.ApiError)(nil); errors.As(err, &raised) {
+	if raised, ok := errors.AsType[*glua.ApiError](err); ok {
 		trace = raised.StackTrace
 		text = "ERR " + rewordError(glua.LVAsString(raised.Object))
 		if t, ok := raised.Object.(*glua.LTable); ok {

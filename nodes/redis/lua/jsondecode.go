@@ -222,13 +222,14 @@ func (d *jsonDecoder) readString() {
 
 		// An error is reported at the backslash.
 		d.start = d.pos
-		plain := ""
+		const codes, plain = `"\/bfnrt`, "\"\\/\b\f\n\r\t" // parallel: each code and the character that it denotes
+		code := -1
 		if d.pos+1 < len(d.text) {
-			plain, _ = unescape(d.text[d.pos+1])
+			code = strings.IndexByte(codes, d.text[d.pos+1])
 		}
 		switch {
-		case plain != "":
-			out = append(out, plain...)
+		case code >= 0:
+			out = append(out, plain[code])
 			d.pos += 2
 		case strings.HasPrefix(d.text[d.pos:], `\u`):
 			r, size := d.unicode()
@@ -243,15 +244,6 @@ func (d *jsonDecoder) readString() {
 			return
 		}
 	}
-}
-
-// unescape returns the character that a backslash followed by c denotes.
-func unescape(c byte) (string, bool) {
-	const codes, plain = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
-	if i := strings.IndexByte(codes, c); i >= 0 {
-		return plain[i : i+1], true
-	}
-	return "", false
 }
 
 // unicode decodes one \uXXXX escape, or a surrogate pair. The size is 0 if the escape is invalid.

@@ -1,8 +1,10 @@
 package lua
 
 import (
+	"fmt"
 	"math"
 	"math/bits"
+	"strings"
 
 	glua "github.com/yuin/gopher-lua"
 )
@@ -157,25 +159,17 @@ func checkBits(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }
 
-// toHex implements bit.tohex. A negative number of digits selects upper case.
+// toHex implements bit.tohex, which returns the last of the 8 digits. A negative number of digits selects upper case.
 func toHex(l *glua.LState) int {
-	value := uint32(checkBits(l, 1))
-	digits := 8
-	letters := "0123456789abcdef"
+	hex := fmt.Sprintf("%08x", uint32(checkBits(l, 1)))
+	digits := int64(len(hex))
 	if l.GetTop() > 1 {
-		digits = int(checkBits(l, 2))
-		if digits < 0 {
-			digits = -digits
-			letters = "0123456789ABCDEF"
-		}
+		digits = int64(checkBits(l, 2))
 	}
-
-	digits = min(digits, 8)
-	hex := make([]byte, max(digits, 0))
-	for i := len(hex) - 1; i >= 0; i-- {
-		hex[i] = letters[value&15]
-		value >>= 4
+	if digits < 0 {
+		digits = -digits
+		hex = strings.ToUpper(hex)
 	}
-	l.Push(glua.LString(hex))
+	l.Push(glua.LString(hex[8-min(digits, 8):]))
 	return 1
 }

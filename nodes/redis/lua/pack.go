@@ -180,10 +180,7 @@ func (m *machine) unpack(l *glua.LState, limit, from int, withOffset bool) int {
 		l.Push(at)
 		n++
 	}
-	for _, v := range values {
-		l.Push(v)
-	}
-	return n + len(values)
+	return n + push(l, values)
 }
 
 // unpacker decodes MessagePack. data is the input that it has not read yet.

@@ -13,11 +13,10 @@ const maxProtectedDepth = 150
 // gopher-lua: after an error, that detaches all captured variables (upvalues) of the whole thread, so that functions
 // outside the protected call would no longer share their variables.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
-	m.protected++
-	if m.protected > maxProtectedDepth {
-		m.protected--
+	if m.protected == maxProtectedDepth {
 		l.RaiseError("stack overflow")
 	}
+	m.protected++
 	defer func() { m.protected-- }()
 
 	thread := m.idleThread(l)
@@ -25,15 +24,13 @@ func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (r
 	err := thread.PCall(push(thread, args), glua.MultRet, nil)
 	// A script must not be able to catch the error of an exceeded limit, so raise it again in the caller.
 	m.budget.check(l)
-	if err != nil {
-		thread.SetTop(0)
-		m.threads = append(m.threads, thread)
-		return []glua.LValue{m.errorValue(l, err)}, false
-	}
 
 	results = arguments(thread, 1)
 	thread.SetTop(0)
 	m.threads = append(m.threads, thread)
+	if err != nil {
+		return []glua.LValue{m.errorValue(l, err)}, false
+	}
 	return results, true
 }
 
@@ -77,12 +74,16 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 // pcall implements pcall. Like Redis, it returns the error of a command as a string.
 func (m *machine) pcall(l *glua.LState) int {
 	results, ok := m.protect(l, l.CheckAny(1), arguments(l, 2)...)
-	if t, isTable := first(results).(*glua.LTable); isTable && !ok {
-		if msg, ok := t.RawGetString("err").(glua.LString); ok {
+	if ok {
+		return pushAll(l, true, results)
+	}
+
+	if t, isTable := results[0].(*glua.LTable); isTable {
+		if msg, isString := t.RawGetString("err").(glua.LString); isString {
 			results[0] = msg
 		}
 	}
-	return pushAll(l, ok, results)
+	return pushAll(l, false, results)
 }
 
 // xpcall implements xpcall, which passes the error to a handler.
@@ -91,19 +92,9 @@ func (m *machine) xpcall(l *glua.LState) int {
 	handler := l.CheckAny(2)
 	results, ok := m.protect(l, f)
 	if !ok {
-		l.Push(handler)
-		l.Push(results[0])
-		l.Call(1, 1)
-		results[0] = l.Get(-1)
+		results[0] = callValue(l, handler, results[0])
 	}
 	return pushAll(l, ok, results)
-}
-
-func first(results []glua.LValue) glua.LValue {
-	if len(results) == 0 {
-		return glua.LNil
-	}
-	return results[0]
 }
 
 func pushAll(l *glua.LState, ok bool, results []glua.LValue) int {

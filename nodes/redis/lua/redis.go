@@ -19,7 +19,8 @@ func (m *machine) openRedis() (string, map[string]glua.LValue) {
 		"call": m.redisCall, "pcall": m.redisPCall, "sha1hex": m.sha1Hex, "error_reply": m.errorReply,
 		"status_reply": m.statusReply, "log": m.log, "setresp": m.setProto,
 		// There is no replication of scripts, and no debugger.
-		"replicate_commands": returnTrue, "set_repl": returnNothing, "breakpoint": returnFalse, "debug": returnNothing,
+		"replicate_commands": returning(glua.LTrue), "set_repl": returning(),
+		"breakpoint": returning(glua.LFalse), "debug": returning(),
 	})
 	for i, name := range []string{"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"} {
 		all[name] = glua.LNumber(i)
@@ -30,18 +31,6 @@ func (m *machine) openRedis() (string, map[string]glua.LValue) {
 	}
 	all["REDIS_VERSION"] = glua.LString(redisVersion)
 	return "redis", all
-}
-
-func returnNothing(*glua.LState) int { return 0 }
-
-func returnTrue(l *glua.LState) int {
-	l.Push(glua.LTrue)
-	return 1
-}
-
-func returnFalse(l *glua.LState) int {
-	l.Push(glua.LFalse)
-	return 1
 }
 
 // log implements redis.log. It checks its arguments, and logs nothing.

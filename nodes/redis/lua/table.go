@@ -228,10 +228,7 @@ func index(l *glua.LState, object, key glua.LValue) glua.LValue {
 // callValue calls f, and returns its first result.
 func callValue(l *glua.LState, f glua.LValue, args ...glua.LValue) glua.LValue {
 	l.Push(f)
-	for _, arg := range args {
-		l.Push(arg)
-	}
-	l.Call(len(args), 1)
+	l.Call(push(l, args), 1)
 	result := l.Get(-1)
 	l.Pop(1)
 	return result
