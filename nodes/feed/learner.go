@@ -76,13 +76,13 @@ func (p position) compare(q position) int {
 // candidate is a version of a key that has votes, and has not been reported.
 type candidate struct {
 	Change
-	voters  []voter
-	since   time.Duration // when its first vote arrived
-	copies  int           // owners that lacked it before a read or repair
-	quorum  bool          // some ballot has a quorum of votes
-	isNew   bool          // it was not chosen before the subscription, so it is a change once it is chosen
-	suspect bool          // it is a copy whose write may be hidden in a gap of some stream
-	exact   bool          // an unsure expiry, which a read confirms only if it finds no newer tombstone
+	voters    []voter
+	since     time.Duration // when its first vote arrived
+	copyVotes int           // owners that lacked it before a read or repair
+	quorum    bool          // some ballot has a quorum of votes
+	isNew     bool          // it was not chosen before the subscription, so it is a change once it is chosen
+	suspect   bool          // it is a copy whose write may be hidden in a gap of some stream
+	strict    bool          // an unsure expiry, which a read confirms only if it finds no newer tombstone
 }
 
 type voter struct {
@@ -137,7 +137,7 @@ func (c *candidate) count(v *Vote) {
 	// An unsure expiry is that of a value which may have been replaced on another node. It never counts toward a
 	// quorum, and only a read confirms it.
 	if v.Kind == Unsure {
-		c.exact = v.Owners == 0 // with several copies, the read itself writes a tombstone
+		c.strict = v.Owners == 0 // with several copies, the read itself writes a tombstone
 		return
 	}
 	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
@@ -155,11 +155,11 @@ func (c *candidate) count(v *Vote) {
 	}
 
 	if v.Kind == Copy {
-		c.copies++
+		c.copyVotes++
 	}
 	c.quorum = c.quorum || agree >= need
 	// With 3 owners a quorum is 2. If 2 of them lacked the record, it had no quorum before, so choosing it is a change.
-	c.isNew = c.isNew || c.copies > v.Owners-need // so many lacked it that the rest were no quorum
+	c.isNew = c.isNew || c.copyVotes > v.Owners-need // so many lacked it that the rest were no quorum
 }
 
 // hasNews reports whether choosing candidate i changes the key for the subscriber: it is new, or replaces one that is.
@@ -257,13 +257,13 @@ func (l *learner) resolve(key []byte, s State) {
 	//
 	// A put is confirmed if the read has found its version. A delete or an expiry cannot be matched by version, because
 	// a tombstone gets a new one whenever it is written back. It is confirmed if the key is absent, and the read began
-	// after its first vote. If the candidate is exact, the read must also have found no newer tombstone.
+	// after its first vote. If the candidate is strict, the read must also have found no newer tombstone.
 	for i, c := range slices.Backward(k.candidates) {
 		live := c.Type == events.EventPut
 		replaced := c.Version.Compare(s.Version) < 0
 		switch {
 		case live && s.Live && c.Version == s.Version,
-			!live && !s.Live && c.since <= k.readAt && (!c.exact || !replaced):
+			!live && !s.Live && c.since <= k.readAt && (!c.strict || !replaced):
 			if k.hasNews(i) {
 				l.decide(k, i)
 			}

@@ -14,7 +14,7 @@ import (
 )
 
 // This file bounds the memory that slow or greedy clients can occupy. An [outbox] holds the replies that a client has
-// not read, a [feed] holds the messages that are pushed to it, and [memoryLimits] are shared by all connections.
+// not read, a [pusher] holds the messages that are pushed to it, and [memoryLimits] are shared by all connections.
 
 // outbox buffers the replies that a client has not read yet. Writes go directly to the connection while the client
 // keeps up. Otherwise they are queued, up to a limit, and the session keeps reading, because a client may send its
@@ -160,17 +160,17 @@ func (s *session) writeSlowly(b []byte) error {
 	}
 }
 
-// feed pushes data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. It has
-// nothing to do with the change feed. Producers only append to a buffer, and never block. The feed's goroutine swaps
+// pusher pushes data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. It has
+// nothing to do with the change feed. Producers only append to a buffer, and never block. The pusher's goroutine swaps
 // that buffer for an empty one, and writes it.
 //
 // That goroutine also notices changes of the user, because a client that only listens sends no command on which its
 // rights would be checked.
-type feed struct {
+type pusher struct {
 	session      *session
 	account      *access.Account                // nil without a password login, or after logins as several users
 	usersChanged <-chan struct{}                // closed when account may have changed
-	adopt        func(now *access.Account) bool // reports whether the feed can go on with other rights; may be nil
+	adopt        func(now *access.Account) bool // reports whether the pusher can go on with other rights; may be nil
 	done         chan struct{}                  // closed when run returns
 	wake         chan struct{}                  // holds a token while there is something to write
 	spare        []byte                         // the data of the last flush
@@ -180,7 +180,7 @@ type feed struct {
 	closed bool
 }
 
-// maxQueuedBytes limits the total size of all feeds and queued MULTI commands.
+// maxQueuedBytes limits the total size of all pushers and queued MULTI commands.
 const maxQueuedBytes = 128 << 20
 
 // acquireQueued adds size to s.queuedBytes. It reports false, and adds nothing, if that would exceed maxQueuedBytes.
@@ -192,24 +192,24 @@ func (s *Server) acquireQueued(size int64) bool {
 	return true
 }
 
-func newFeed(s *session) feed {
-	return feed{session: s, account: s.account.Load(), usersChanged: s.usersChanged, done: make(chan struct{}),
+func newPusher(s *session) pusher {
+	return pusher{session: s, account: s.account.Load(), usersChanged: s.usersChanged, done: make(chan struct{}),
 		wake: make(chan struct{}, 1)}
 }
 
-// add queues text. It reports false if that would exceed limit for this feed, or maxQueuedBytes.
-func (f *feed) add(text []byte, limit int) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.closed {
+// add queues text. It reports false if that would exceed limit for this pusher, or maxQueuedBytes.
+func (p *pusher) add(text []byte, limit int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
 		return true
 	}
 
-	fits := len(f.unread)+len(text) <= limit && f.session.server.acquireQueued(int64(len(text)))
+	fits := len(p.unread)+len(text) <= limit && p.session.server.acquireQueued(int64(len(text)))
 	if fits {
-		f.unread = append(f.unread, text...)
+		p.unread = append(p.unread, text...)
 	}
-	signal(f.wake)
+	signal(p.wake)
 	return fits
 }
 
@@ -221,72 +221,72 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// run calls flush whenever there is something to write, until the feed is closed. It disconnects the client if flush
+// run calls flush whenever there is something to write, until the pusher is closed. It disconnects the client if flush
 // fails.
-func (f *feed) run(flush func() error) {
-	defer close(f.done)
+func (p *pusher) run(flush func() error) {
+	defer close(p.done)
 	for {
 		select {
-		case _, open := <-f.wake:
+		case _, open := <-p.wake:
 			if !open {
 				return
 			}
-		case <-f.usersChanged:
+		case <-p.usersChanged:
 		}
 		if flush() != nil {
-			_ = f.session.conn.Close()
+			_ = p.session.conn.Close()
 			return
 		}
 	}
 }
 
-// flush writes what swap returns, unless a change of the user ends the feed.
-func (f *feed) flush(swap func(spare []byte) []byte) error {
+// flush writes what swap returns, unless a change of the user ends the pusher.
+func (p *pusher) flush(swap func(spare []byte) []byte) error {
 	// Check the rights after the swap, so that nothing is sent that was queued after they were lost.
-	f.spare = swap(f.spare)
-	if !f.revalidate() {
+	p.spare = swap(p.spare)
+	if !p.revalidate() {
 		return events.ErrRefused
 	}
-	return f.session.write(f.spare)
+	return p.session.write(p.spare)
 }
 
-// revalidate reports whether the feed may go on: its user is unchanged, or the feed adopts the new rights. A feed
+// revalidate reports whether the pusher may go on: its user is unchanged, or the pusher adopts the new rights. A pusher
 // without an account has no single user to check, so any change of the users ends it.
-func (f *feed) revalidate() bool {
+func (p *pusher) revalidate() bool {
 	select {
-	case <-f.usersChanged:
+	case <-p.usersChanged:
 	default:
 		return true
 	}
 
-	f.usersChanged = f.session.server.Users.Changed()
-	if f.account == nil {
+	p.usersChanged = p.session.server.Users.Changed()
+	if p.account == nil {
 		return false
 	}
 
 	// Renew returns the same account if nothing has changed, nil if the login has ended, and otherwise the new rights.
-	now := f.session.server.Users.Renew(f.account)
-	return now == f.account || now != nil && f.adopt != nil && f.adopt(now)
+	now := p.session.server.Users.Renew(p.account)
+	return now == p.account || now != nil && p.adopt != nil && p.adopt(now)
 }
 
 // swap returns the queued data and reuses spare as the next buffer.
-func (f *feed) swap(spare []byte) (text []byte) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	text = f.unread
-	f.unread = spare[:0]
-	f.session.server.queuedBytes.Add(-int64(len(text)))
+func (p *pusher) swap(spare []byte) (text []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	text = p.unread
+	p.unread = spare[:0]
+	p.session.server.queuedBytes.Add(-int64(len(text)))
 	return text
 }
 
-// close writes the remaining data and stops the feed.
-func (f *feed) close() {
-	f.mu.Lock()
-	f.closed = true
-	close(f.wake)
-	f.mu.Unlock()
-	<-f.done
-	f.swap(nil) // release what a disconnected client left unread
+// close writes the remaining data and stops the pusher.
+func (p *pusher) close() {
+	p.mu.Lock()
+	p.closed = true
+	close(p.wake)
+	p.mu.Unlock()
+	<-p.done
+	p.swap(nil) // release what a disconnected client left unread
 }
 
 // Limits on the memory of all connections together, which is acquired before it is allocated. Package coordinator

@@ -180,12 +180,12 @@ type client struct {
 	libVersion string
 	since      time.Time
 	active     time.Time // time of the last write
-	published  publishedState
+	snapshot   stateSnapshot
 }
 
-// publishedState is the state of a connection when it last sent replies. It is a copy, because the session changes the
+// stateSnapshot is the state of a connection when it last sent replies. It is a copy, because the session changes the
 // originals without a lock.
-type publishedState struct {
+type stateSnapshot struct {
 	user        string
 	command     *handler
 	protocol    int
@@ -197,7 +197,7 @@ type publishedState struct {
 }
 
 func replyClientInfo(s *session, _ *call) error {
-	s.publishState()
+	s.takeSnapshot()
 	s.out.Verbatim(s.describe())
 	return nil
 }
@@ -209,7 +209,7 @@ func replyList(s *session, c *call) error {
 		return err
 	}
 
-	s.publishState()
+	s.takeSnapshot()
 	var text strings.Builder
 	for _, session := range s.server.clients() {
 		if keep(session.id) {
@@ -259,22 +259,22 @@ func (s *Server) clients() []*session {
 	return slices.SortedFunc(maps.Keys(s.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
 }
 
-// publishState makes the session's current state visible to other goroutines.
-func (s *session) publishState() {
+// takeSnapshot makes the session's current state visible to other goroutines.
+func (s *session) takeSnapshot() {
 	in, free := s.in.Room()
-	now := publishedState{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
+	now := stateSnapshot{command: s.lastCmd, protocol: max(s.out.Proto, 2), monitoring: s.monitor != nil, peer: s.peer,
 		in: in, inFree: free, out: len(s.out.Buf), outCap: cap(s.out.Buf), database: s.database}
 	if s.user != nil {
 		now.user = s.user.Name
 	}
 
-	// Only this goroutine writes s.published, so it can compare without the lock.
-	if now == s.published {
+	// Only this goroutine writes s.snapshot, so it can compare without the lock.
+	if now == s.snapshot {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.published = now
+	s.snapshot = now
 }
 
 // describe returns the session's line of CLIENT LIST. Fields that the session does not publish have fixed values.
@@ -287,7 +287,7 @@ func (s *session) describe() string {
 	now := time.Now()
 	flags := "N"
 	name := "NULL"
-	state := &s.published
+	state := &s.snapshot
 	if state.monitoring {
 		flags = "O"
 	}
@@ -411,10 +411,10 @@ func (s *session) matchesFilter(v killFilter) bool {
 		return false
 	case v.laddr != "" && v.laddr != s.conn.LocalAddr().String():
 		return false
-	case v.user != "" && v.user != cmp.Or(s.published.user, "default"):
+	case v.user != "" && v.user != cmp.Or(s.snapshot.user, "default"):
 		return false
 	}
 
 	byIDOrAddress := v.id != 0 || v.addr != "" || v.laddr != ""
-	return byIDOrAddress || !s.published.peer
+	return byIDOrAddress || !s.snapshot.peer
 }

@@ -41,9 +41,9 @@ type heldCall struct {
 const maxHeld = 1024
 
 // hold takes c if it may be grouped with its neighbours. If not, the caller must call [groupCommitter.run] and begin c.
-func (m *groupCommitter) hold(c *call) bool {
-	s := m.session
-	if len(m.held) == 0 && !m.mayBeginWith(c) {
+func (g *groupCommitter) hold(c *call) bool {
+	s := g.session
+	if len(g.held) == 0 && !g.mayBeginWith(c) {
 		return false
 	}
 
@@ -51,24 +51,24 @@ func (m *groupCommitter) hold(c *call) bool {
 	switch {
 	case c.err != nil, c.cmd.name == "QUEUED":
 		// The reply is known already, and only has to keep its place.
-	case c.cmd.name == "MULTI" && s.transaction == nil:
+	case c.cmd.name == "MULTI" && s.block == nil:
 		// The next commands must be queued, so the block opens now. Only the reply is held.
-		s.transaction = &transaction{database: s.database}
+		s.block = &multiBlock{database: s.database}
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
 	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again.
-	case c.cmd.name == "EXEC" && len(c.Args) == 1 && m.canGroupBlock(s.transaction):
-		h.block = s.transaction
+	case c.cmd.name == "EXEC" && len(c.Args) == 1 && g.canGroupBlock(s.block):
+		h.block = s.block
 		h.unit = h.block.calls
-		s.transaction = nil
-	case m.canGroup(c):
+		s.block = nil
+	case g.canGroup(c):
 		h.unit = []call{*c}
 	default:
 		return false
 	}
 
-	m.held = append(m.held, h)
-	if len(m.held) == maxHeld {
-		m.run()
+	g.held = append(g.held, h)
+	if len(g.held) == maxHeld {
+		g.run()
 	}
 	return true
 }
@@ -76,8 +76,8 @@ func (m *groupCommitter) hold(c *call) bool {
 // mayBeginWith reports whether holding may begin with c. That pays only if c must run alone, as a transaction must, and
 // more input is already waiting behind it (s.in.Partial). The state of the session must also allow group commit. That
 // state is checked only here, because no held command changes it.
-func (m *groupCommitter) mayBeginWith(c *call) bool {
-	s := m.session
+func (g *groupCommitter) mayBeginWith(c *call) bool {
+	s := g.session
 	switch {
 	case c.err != nil || !s.needsBarrier(c.cmd) || !s.in.Partial():
 		return false
@@ -95,58 +95,58 @@ func (m *groupCommitter) mayBeginWith(c *call) bool {
 }
 
 // canGroup reports whether a command has the same effect within a larger transaction, on any node.
-func (m *groupCommitter) canGroup(c *call) bool {
+func (g *groupCommitter) canGroup(c *call) bool {
 	// A SELECT has to change the session's database before the next command is admitted, so it cannot be held.
 	if !c.cmd.isTransactional() || c.cmd.name == "SELECT" || queuedSize(c.Args) > maxGroupedValue {
 		return false
 	}
-	if m.session.server.maySelect(c) { // the keys of a group are fixed in advance
+	if g.session.server.maySelect(c) { // the keys of a group are fixed in advance
 		return false
 	}
 	// A missing script must be reported even if a later command of the group loads it.
-	return !c.namesScript() || m.session.server.scripts.find(string(c.Args[1])) != nil
+	return !c.namesScript() || g.session.server.scripts.find(string(c.Args[1])) != nil
 }
 
-func (m *groupCommitter) canGroupBlock(t *transaction) bool {
+func (g *groupCommitter) canGroupBlock(t *multiBlock) bool {
 	if t == nil || t.aborted || len(t.calls) == 0 {
 		return false
 	}
-	return !slices.ContainsFunc(t.calls, func(c call) bool { return !m.canGroup(&c) })
+	return !slices.ContainsFunc(t.calls, func(c call) bool { return !g.canGroup(&c) })
 }
 
 // run begins or completes all held commands, in order.
-func (m *groupCommitter) run() {
-	if len(m.held) == 0 {
+func (g *groupCommitter) run() {
+	if len(g.held) == 0 {
 		return
 	}
 
-	s := m.session
-	for rest := m.held; len(rest) > 0 && !s.abandoned(); {
+	s := g.session
+	for rest := g.held; len(rest) > 0 && !s.abandoned(); {
 		// If a commit fails, rest stays as it is, and the planner chooses a smaller group.
 		// n is how many commands to commit together. If it is 0, the first command takes the ordinary pipeline.
-		n := m.planner.next(s, rest)
+		n := g.planner.next(s, rest)
 		switch {
 		case n == 0:
 			s.start(&rest[0].call)
 			rest = rest[1:]
-		case m.commit(rest[:n]):
+		case g.commit(rest[:n]):
 			rest = rest[n:]
 		}
 	}
 
-	// The blocks were taken from the session, so [session.discardTransaction] does not release their memory.
-	for _, h := range m.held {
+	// The blocks were taken from the session, so [session.discardBlock] does not release their memory.
+	for _, h := range g.held {
 		if h.block != nil {
 			s.server.queuedBytes.Add(-h.block.size)
 		}
 	}
-	m.held = nil
+	g.held = nil
 }
 
 // commit executes a group and writes its replies. It reports false if nothing was done; the planner then chooses a
 // smaller group.
-func (m *groupCommitter) commit(group []heldCall) bool {
-	s := m.session
+func (g *groupCommitter) commit(group []heldCall) bool {
+	s := g.session
 	// The group must follow all earlier commands.
 	s.finish()
 	if s.abandoned() {
@@ -168,10 +168,10 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 		return s.tryTransaction(t, func() error { return s.executeGroup(t.calls, t.units) })
 	})
 	if failure, ok := errors.AsType[*groupFailure](err); ok {
-		m.planner.failed(len(t.units), failure.LargeKeys)
+		g.planner.failed(len(t.units), failure.LargeKeys)
 		return false
 	}
-	m.planner.succeeded()
+	g.planner.succeeded()
 	recordTiming(begun, t.calls)
 
 	// Any other error, such as an unknown outcome, is the reply of every unit.
@@ -180,7 +180,7 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 		if group[i].unit != nil {
 			reply, replies = cutUnitReply(replies)
 		}
-		m.reply(&group[i], reply, err)
+		g.reply(&group[i], reply, err)
 	}
 	s.reportRefusals()
 	_ = commandExecutor{&s.executor}.FlushIfFull()
@@ -188,8 +188,8 @@ func (m *groupCommitter) commit(group []heldCall) bool {
 }
 
 // reply completes one command of a group, given the replies of its unit or the error of the whole group.
-func (m *groupCommitter) reply(h *heldCall, replies []byte, err error) {
-	s := m.session
+func (g *groupCommitter) reply(h *heldCall, replies []byte, err error) {
+	s := g.session
 	if h.err != nil {
 		s.out.Error(command.ErrorText(h.err))
 		return

@@ -28,10 +28,10 @@ type handler struct {
 	// run executes a command without a connection. It also serves as reply, if that is nil.
 	run func(*executor, *call) error
 
-	quiet    bool // MONITOR does not show it verbatim
-	keyspace bool // it reads or writes keys, and so is refused after MONITOR
-	inMulti  bool // executed immediately, even inside MULTI
-	preAuth  bool // allowed before authentication
+	quiet       bool // MONITOR does not show it verbatim
+	keyspace    bool // it reads or writes keys, and so is refused after MONITOR
+	neverQueued bool // executed immediately, even inside MULTI
+	preAuth     bool // allowed before authentication
 
 	script    bool // it runs a Lua script
 	publishes bool // it sends a message to the channel in its first argument
@@ -113,8 +113,8 @@ func (s *session) admit(args [][]byte) (call, error) {
 	}
 
 	// As in Redis, a command that cannot be queued makes the EXEC fail.
-	if err != nil && s.transaction != nil && (cmd == nil || !cmd.inMulti) {
-		s.transaction.aborted = true
+	if err != nil && s.block != nil && (cmd == nil || !cmd.neverQueued) {
+		s.block.aborted = true
 	}
 
 	switch {
@@ -283,9 +283,9 @@ func connectionCommands() []handler {
 			help: "[protover [AUTH username password] [SETNAME clientname]]\nChoose RESP2 or RESP3, and log in."},
 		{name: "PING", arity: -1, reply: replyPing, run: replyPong, portable: true, since: "1.0.0",
 			help: "[message]\nAnswer PONG, or the message."},
-		{name: "QUIT", arity: -1, barrier: true, quiet: true, reply: replyQuit, inMulti: true, preAuth: true,
+		{name: "QUIT", arity: -1, barrier: true, quiet: true, reply: replyQuit, neverQueued: true, preAuth: true,
 			since: "1.0.0", help: "\nClose the connection."},
-		{name: "RESET", arity: 1, barrier: true, begin: beginReset, reply: replyReset, inMulti: true, preAuth: true,
+		{name: "RESET", arity: 1, barrier: true, begin: beginReset, reply: replyReset, neverQueued: true, preAuth: true,
 			since: "6.2.0",
 			help:  "\nReset the connection."},
 		{name: "SELECT", arity: 2, begin: beginSelect, reply: replyOK, portable: true, since: "1.0.0",
@@ -295,15 +295,15 @@ func connectionCommands() []handler {
 
 func multiCommands() []handler {
 	return []handler{
-		{name: "DISCARD", arity: 1, barrier: true, reply: replyDiscard, inMulti: true, since: "2.0.0",
+		{name: "DISCARD", arity: 1, barrier: true, reply: replyDiscard, neverQueued: true, since: "2.0.0",
 			help: "\nDiscard the commands queued since MULTI."},
-		{name: "EXEC", arity: -1, barrier: true, reply: replyExec, inMulti: true, since: "1.2.0",
+		{name: "EXEC", arity: -1, barrier: true, reply: replyExec, neverQueued: true, since: "1.2.0",
 			help: "\nExecute the commands since MULTI; at one copy atomically for each owner."},
-		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, inMulti: true, since: "1.2.0",
+		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, neverQueued: true, since: "1.2.0",
 			help: "\nStart a transaction: queue commands until EXEC."},
 		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, queueable: true, since: "2.2.0",
 			help: "\nStop watching all keys."},
-		{name: "WATCH", arity: -2, barrier: true, reply: replyWatch, inMulti: true, keys: command.AllKeys,
+		{name: "WATCH", arity: -2, barrier: true, reply: replyWatch, neverQueued: true, keys: command.AllKeys,
 			since: "2.2.0", help: "key [key ...]\nAbort the next EXEC if any of the keys changes."},
 	}
 }

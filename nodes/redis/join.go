@@ -19,7 +19,7 @@ func replyJoin(s *session, c *call) error {
 	switch {
 	case len(c.Args) > 3:
 		return command.WrongArity("dht join")
-	case s.server.Join == nil || s.transaction != nil || s.capturing:
+	case s.server.Join == nil || s.block != nil || s.capturing:
 		return fmt.Errorf("%w: DHT JOIN requires TLS and users, and cannot be part of a transaction", events.ErrRefused)
 	case len(c.Args) == 3:
 		message = c.Args[2]

@@ -56,10 +56,10 @@ func (m *monitors) remove(mon *monitor) {
 	m.active.Store(&rest)
 }
 
-// monitor is a client that sent MONITOR, to which a [feed] pushes the lines. Lines that it does not read in time are
+// monitor is a client that sent MONITOR, to which a [pusher] pushes the lines. Lines that it does not read in time are
 // dropped, and their count is reported.
 type monitor struct {
-	feed
+	pusher
 	lost atomic.Int64 // dropped lines
 }
 
@@ -70,13 +70,14 @@ func (m *monitor) send(line []byte) {
 	}
 }
 
-// swap is like [feed.swap], and appends a notice if lines were dropped.
+// swap is like [pusher.swap], and appends a notice if lines were dropped.
 func (m *monitor) swap(spare []byte) (lines []byte) {
 	lost := m.lost.Swap(0)
-	lines = m.feed.swap(spare)
+	lines = m.pusher.swap(spare)
 	if lost > 0 { // formatted as a command from this node, so that clients can parse it
 		text := fmt.Sprintf("%d lines lost: this client reads too slowly", lost)
-		lines = appendLine(lines, m.session.server.node.Clock.Now(), m.session.conn.LocalAddr().String(), "MONITOR", text)
+		s := m.session
+		lines = appendLine(lines, s.server.node.Clock.Now(), s.conn.LocalAddr().String(), "MONITOR", text)
 	}
 	return lines
 }
@@ -86,7 +87,7 @@ func replyMonitor(s *session, _ *call) error {
 	if s.monitor != nil {
 		return nil
 	}
-	m := &monitor{feed: newFeed(s)}
+	m := &monitor{pusher: newPusher(s)}
 	if err := s.server.monitors.add(m); err != nil {
 		return err
 	}

@@ -46,9 +46,9 @@ const (
 func (t *tracker) cachesNext() bool {
 	switch t.mode {
 	case trackOptIn:
-		return t.next == cachingYes
+		return t.hint == cachingYes
 	case trackOptOut:
-		return t.next != cachingNo
+		return t.hint != cachingNo
 	}
 	return true
 }
@@ -146,9 +146,9 @@ func replyCaching(s *session, c *call) error {
 	case s.tracker == nil || s.tracker.mode == trackAll:
 		return errCaching
 	case yes && s.tracker.mode == trackOptIn:
-		s.tracker.next = cachingYes
+		s.tracker.hint = cachingYes
 	case no && s.tracker.mode == trackOptOut:
-		s.tracker.next = cachingNo
+		s.tracker.hint = cachingNo
 	default:
 		return errCachingMode
 	}
@@ -196,7 +196,7 @@ func (t *tracker) flags() []string {
 		set  bool
 	}{
 		{"bcast", t.broadcast}, {"optin", t.mode == trackOptIn}, {"optout", t.mode == trackOptOut},
-		{"caching-yes", t.next == cachingYes}, {"caching-no", t.next == cachingNo}, {"noloop", t.noLoop},
+		{"caching-yes", t.hint == cachingYes}, {"caching-no", t.hint == cachingNo}, {"noloop", t.noLoop},
 	} {
 		if flag.set {
 			flags = append(flags, flag.name)

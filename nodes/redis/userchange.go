@@ -67,7 +67,7 @@ func (s *session) setAccount(account *access.Account, usersChanged <-chan struct
 	mustNotWatch := func(w txn.Watch) bool { return moved || s.user.MayUse(events.OpGet, w.Key) != nil }
 	mustNotRun := func(c call) bool { return moved || s.authorizeQueued(&c) != nil }
 	s.watchDenied = s.watchDenied || slices.ContainsFunc(s.watched, mustNotWatch)
-	if t := s.transaction; t != nil {
+	if t := s.block; t != nil {
 		t.aborted = t.aborted || s.watchDenied || slices.ContainsFunc(t.calls, mustNotRun)
 	}
 }

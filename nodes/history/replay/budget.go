@@ -26,11 +26,11 @@ type budget struct {
 	limit  int64
 	copies int // of each key
 
-	mu      sync.Mutex
-	used    int64
-	whole   int64           // the expected cost of the keys of the first third, on all their nodes
-	sampled map[string]bool // has all keys that were kept; true for those after the first third
-	lines   map[writeID]int // how many lines of all nodes a write of a sampled key stands for
+	mu       sync.Mutex
+	used     int64
+	reserved int64           // the expected cost of the keys of the first third, on all their nodes
+	sampled  map[string]bool // has all keys that were kept; true for those after the first third
+	lines    map[writeID]int // how many lines of all nodes a write of a sampled key stands for
 }
 
 // writeID identifies a write in both its lines and its change.
@@ -79,9 +79,9 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 			keep(l, 1)
 		// The first phase lasts until a third of the limit is used, or is reserved for the copies of the kept lines
 		// that other nodes will send.
-		case max(b.used, b.whole) < b.limit/3:
+		case max(b.used, b.reserved) < b.limit/3:
 			// The key's other owners will send their copies of the line too.
-			b.whole += cost(&l) * int64(b.copies)
+			b.reserved += cost(&l) * int64(b.copies)
 			b.sampled[string(l.Key)] = false
 			keep(l, 1)
 		default:

@@ -101,9 +101,9 @@ func (a *Archive) readUnmarked() (rs runs) {
 	text, _ := io.ReadAll(io.NewSectionReader(f, 0, size)) // each entry has a checksum
 
 	// Keep the entries that are intact, and whose batches have reached the journal.
-	active := map[uint32]*segment.Segment{}
+	byNumber := map[uint32]*segment.Segment{}
 	for _, s := range a.o.Segments() {
-		active[s.Number] = s
+		byNumber[s.Number] = s
 	}
 	var entries []unmarkedEntry
 	for line := range bytes.Lines(text) {
@@ -111,7 +111,7 @@ func (a *Archive) readUnmarked() (rs runs) {
 		if _, err := segment.Checked(line[:len(line)-1]); err != nil || json.Unmarshal(line, &e) != nil {
 			continue
 		}
-		if s := active[e.Segment]; s != nil && sumTail(s, e.Offset) == e.Tail {
+		if s := byNumber[e.Segment]; s != nil && sumTail(s, e.Offset) == e.Tail {
 			entries = append(entries, e)
 		}
 	}

@@ -103,7 +103,7 @@ func (x *Index) Expire(now time.Time, limit int) (gone []events.Event) {
 
 		// The entry stays in the index as an expired record. Take it out of the statistics while its state changes.
 		x.account(e, -1)
-		x.unlist(e, true)
+		x.unlist(e)
 		x.evict(e)
 		x.account(e, 1)
 	}

@@ -187,7 +187,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 	// Take the old record out of the counts, overwrite it, and count the new one.
 	e := x.entry(ref)
 	x.account(e, -1)
-	x.unlist(e, r.Deleted)
+	x.unlist(e)
 	if e.has(flagExpires) {
 		x.expiry.forget(ref)
 	}
@@ -197,7 +197,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 	e.setPlace(at)
 	x.setValue(ref, e, r.Value)
 
-	flags := e.flags() & (flagListed | flagAdded)
+	flags := e.flags() & flagAdded
 	if r.Deleted {
 		flags |= flagDeleted
 	}
@@ -331,7 +331,7 @@ func (x *Index) Remove(key []byte, hash uint64) {
 	}
 	e := x.entry(r)
 	x.account(e, -1)
-	x.unlist(e, true)
+	x.unlist(e)
 	if !x.bulk {
 		x.order.remove(&x.arena, r)
 	}
@@ -345,7 +345,7 @@ func (x *Index) Remove(key []byte, hash uint64) {
 	x.arena.release(r, entryHead+size)
 }
 
-// list marks an entry as live and counts it, unless it is a tombstone. Expire reverses that.
+// list marks an entry as live and counts it, unless it is a tombstone.
 func (x *Index) list(e entry) {
 	if !e.has(flagDeleted) {
 		x.count(e, 1)
@@ -362,13 +362,10 @@ func (x *Index) count(e entry, sign int) {
 	}
 }
 
-// unlist removes a live entry from the counts. If gone is set, it also clears flagListed, which marks an entry as live.
-func (x *Index) unlist(e entry, gone bool) {
-	if !e.has(flagListed) {
-		return
-	}
-	x.count(e, -1)
-	if gone {
+// unlist reverses list, if the entry is live.
+func (x *Index) unlist(e entry) {
+	if e.has(flagListed) {
+		x.count(e, -1)
 		e.setFlags(e.flags() &^ flagListed)
 	}
 }

@@ -44,7 +44,7 @@ func (o *order) sort(a *arena, added []Ref) {
 	// inserted in order, so at is often right for the next key too, which saves a search.
 	at := position{}
 	known := false
-	for _, item := range sorted(a, o.counted(a, added)) {
+	for _, item := range sorted(a, o.stillAdded(a, added)) {
 		key := entry(a.at(item.ref)).key()
 		if !known || !o.before(a, key, at) {
 			at = o.seek(a, key)
@@ -55,20 +55,20 @@ func (o *order) sort(a *arena, added []Ref) {
 	}
 }
 
-// counted returns the refs that still have to be inserted: it removes stale and duplicate refs in place, and clears
+// stillAdded returns the refs that still have to be inserted: it removes stale and duplicate refs in place, and clears
 // flagAdded on the rest. A ref is stale if its key was removed while it waited, which has cleared the flag.
-func (o *order) counted(a *arena, refs []Ref) []Ref {
+func (o *order) stillAdded(a *arena, refs []Ref) []Ref {
 	return slices.DeleteFunc(refs, func(r Ref) bool {
 		e := entry(a.at(r))
-		counts := e.has(flagAdded)
+		waiting := e.has(flagAdded)
 		e.setFlags(e.flags() &^ flagAdded)
-		return !counts
+		return !waiting
 	})
 }
 
 // prune removes stale refs from o.added.
 func (o *order) prune(a *arena) {
-	refs := o.counted(a, o.added)
+	refs := o.stillAdded(a, o.added)
 	o.added = nil
 	for _, r := range refs {
 		o.add(a, r)

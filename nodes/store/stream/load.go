@@ -118,7 +118,7 @@ func (l *log) replay(ctx context.Context, j *store.Journal, through uint64) erro
 				return err
 			}
 		}
-		parts, err := replay(j, l.parts, m)
+		parts, err := replayMessage(j, l.parts, m)
 		if err != nil {
 			return &finalError{fmt.Errorf("%w; if dht did not write it, remove it: nats stream rmm %s %d", err, l.name, m.seq)}
 		}
@@ -146,9 +146,9 @@ func (l *log) missing(ctx context.Context, seq uint64) error {
 	return nil
 }
 
-// replay applies the batch that m completes to j. For an incomplete batch it returns the parts so far.
-func replay(j *store.Journal, before []message, m message) ([]message, error) {
-	parts := follow(before, m)
+// replayMessage applies the batch that m completes to j. For an incomplete batch it returns the parts so far.
+func replayMessage(j *store.Journal, before []message, m message) ([]message, error) {
+	parts := addPart(before, m)
 	if len(parts) < m.part.n {
 		return parts, nil
 	}
@@ -164,9 +164,9 @@ func replay(j *store.Journal, before []message, m message) ([]message, error) {
 	return parts[:0], nil
 }
 
-// follow adds m to parts, the messages of the current batch so far. If m does not continue that batch, follow discards
+// addPart adds m to parts, the messages of the current batch so far. If m does not continue that batch, it discards
 // the incomplete batch, and starts a new one if m is a first part.
-func follow(parts []message, m message) []message {
+func addPart(parts []message, m message) []message {
 	n := len(parts)
 	continues := n > 0 && m.part.i == n+1 && m.part.n == parts[0].part.n && m.seq == parts[n-1].seq+1
 	if !continues {

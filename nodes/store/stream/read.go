@@ -32,10 +32,10 @@ func (l *log) Read(key []byte, at segment.Place) (events.Record, error) {
 	}
 
 	// The answer may have come from a lagging replica.
-	late, err := l.stored(ctx, request{Seq: seq})
+	fromLeader, err := l.stored(ctx, request{Seq: seq})
 	switch {
 	case err == nil:
-		return recordAt(key, late.Data, at)
+		return recordAt(key, fromLeader.Data, at)
 	case seq < l.first.Load():
 		return events.Record{}, store.ErrMoved
 	case errors.Is(err, jetstream.ErrMsgNotFound):

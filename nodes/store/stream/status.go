@@ -66,7 +66,7 @@ func (l *log) watch(ctx context.Context) {
 			if !open {
 				news = nil
 			}
-			note(standby, entry)
+			trackStandby(standby, entry)
 		case <-ask.C:
 		case <-ctx.Done():
 			return
@@ -74,8 +74,8 @@ func (l *log) watch(ctx context.Context) {
 	}
 }
 
-// note applies an announcement, or its removal, to standby.
-func note(standby map[string]string, entry jetstream.KeyValueEntry) {
+// trackStandby applies an announcement, or its removal, to standby.
+func trackStandby(standby map[string]string, entry jetstream.KeyValueEntry) {
 	var h Holder
 	switch {
 	case entry == nil: // end of the initial values
