@@ -78,7 +78,7 @@ func (o *outbox) enqueue(b []byte) error {
 		// Start a new chunk if the last one is full, or if there are fewer than two. The writer goroutine reads chunk 0
 		// without the lock, so nothing may be appended to that chunk.
 		last := len(o.chunks) - 1
-		if last < 1 || len(o.chunks[last]) == chunkSize { // chunk 0 is being written
+		if last < 1 || len(o.chunks[last]) == chunkSize {
 			if !o.acquireChunk() {
 				o.drained.Wait()
 				continue
@@ -160,9 +160,8 @@ func (s *session) writeSlowly(b []byte) error {
 	}
 }
 
-// pusher pushes data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. It has
-// nothing to do with the change feed. Producers only append to a buffer, and never block. The pusher's goroutine swaps
-// that buffer for an empty one, and writes it.
+// pusher sends data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. Producers
+// only append to a buffer, and never block. The pusher's goroutine swaps that buffer for an empty one, and writes it.
 //
 // That goroutine also notices changes of the user, because a client that only listens sends no command on which its
 // rights would be checked.
@@ -250,7 +249,7 @@ func (p *pusher) flush(swap func(spare []byte) []byte) error {
 	return p.session.write(p.spare)
 }
 
-// revalidate reports whether the pusher may go on: its user is unchanged, or the pusher adopts the new rights. A pusher
+// revalidate reports whether the pusher may go on: its user is unchanged, or it adopts the new rights. A pusher
 // without an account has no single user to check, so any change of the users ends it.
 func (p *pusher) revalidate() bool {
 	select {

@@ -18,8 +18,8 @@ import (
 // example, ten HSETs of one key take ten steps separately and one as a group, which saves nine.
 
 const (
-	// maxGroupedValue is the size from which a command is not grouped, and a value is grouped only with other writes of
-	// its key. A group with several keys needs a two-phase commit, which writes about five times the bytes.
+	// maxGroupedValue is the size above which a command is not grouped, and a value is grouped only with other writes
+	// of its key. A group with several keys needs a two-phase commit, which writes about five times the bytes.
 	maxGroupedValue = 16 << 10
 	maxGroupBytes   = 1 << 20 // of the commands of a group
 

@@ -23,6 +23,7 @@ func beginGet(env *Env, c *Call) error { return env.getKeys(c, false) }
 // beginHead requests the metadata of each key of the call, without its value.
 func beginHead(env *Env, c *Call) error { return env.getKeys(c, true) }
 
+// getKeys submits a get for each key of the call. head omits the values.
 func (env *Env) getKeys(c *Call, head bool) error {
 	return c.Command.Keys.Each(c.Args, func(key []byte) error {
 		env.Submit(events.OpGet, events.Request{Key: key, Head: head})

@@ -107,7 +107,7 @@ func compile(text, name string, maxSteps int) (code *glua.FunctionProto, err err
 	// name in the text. The rewriter restores "goto" in string constants.
 	chunk, err := parse.Parse(strings.NewReader(text), name)
 	var r rewriter
-	if err != nil && strings.Contains(text, "goto") { // a keyword in gopher-lua, but a name in Lua 5.1
+	if err != nil && strings.Contains(text, "goto") {
 		alias := "goto" + Name([]byte(text))[:16]
 		if renamed, failed := parse.Parse(strings.NewReader(strings.ReplaceAll(text, "goto", alias)), name); failed == nil {
 			chunk = renamed

@@ -97,6 +97,7 @@ func (m *machine) xpcall(l *glua.LState) int {
 	return pushAll(l, ok, results)
 }
 
+// pushAll pushes ok, followed by the results or the error, and returns their number.
 func pushAll(l *glua.LState, ok bool, results []glua.LValue) int {
 	l.Push(glua.LBool(ok))
 	return 1 + push(l, results)
