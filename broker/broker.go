@@ -232,7 +232,7 @@ func (l *logger) Noticef(format string, v ...any) {
 	notice := fmt.Sprintf(format, v...)
 	l.log.Debug(notice)
 	l.collisions.observe(notice, time.Now())
-	l.hint()
+	trySend(l.news, struct{}{})
 }
 func (l *logger) Debugf(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *logger) Tracef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
@@ -251,7 +251,7 @@ func (l *logger) Errorf(format string, v ...any) {
 		l.noteRefusal(arg)
 	}
 	l.errors.Add(1)
-	l.hint()
+	trySend(l.news, struct{}{})
 }
 
 // noteRefusal records the address if arg is a "connection refused" error.
@@ -262,14 +262,6 @@ func (l *logger) noteRefusal(arg any) {
 	}
 }
 
-// hint signals [Broker.News], unless a signal is pending.
-func (l *logger) hint() {
-	select {
-	case l.news <- struct{}{}:
-	default:
-	}
-}
-
 func (l *logger) Fatalf(format string, v ...any) {
 	fatal := fatalError{message: fmt.Sprintf(format, v...)}
 	for _, arg := range v {
@@ -277,8 +269,13 @@ func (l *logger) Fatalf(format string, v ...any) {
 			fatal.cause = err
 		}
 	}
+	trySend[error](l.fatal, fatal)
+}
+
+// trySend sends v on c, unless its buffer is full.
+func trySend[T any](c chan<- T, v T) {
 	select {
-	case l.fatal <- fatal:
+	case c <- v:
 	default:
 	}
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"math"
 	"reflect"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -54,14 +55,20 @@ func (b *Broker) SetHubs(hubs []string) error {
 }
 
 // Rejoin makes a leaf drop its hub connection and redial. Use it when the network path has failed silently.
-func (b *Broker) Rejoin() {
+func (b *Broker) Rejoin() { _ = b.disconnectLeaves(math.MaxUint64) } // fails only for invalid options
+
+// disconnectLeaves closes the connections between a leaf and a hub whose IDs are below before. It works at either end.
+func (b *Broker) disconnectLeaves(before uint64) error {
 	leaves, err := b.server.Leafz(nil)
 	if err != nil {
-		return
+		return err
 	}
-	for _, hub := range leaves.Leafs {
-		_ = b.server.DisconnectClientByID(hub.ID) // it may have closed already
+	for _, leaf := range leaves.Leafs {
+		if leaf.ID < before {
+			_ = b.server.DisconnectClientByID(leaf.ID) // it may have closed already
+		}
 	}
+	return nil
 }
 
 // SentToHub returns the bytes of messages that a leaf has sent or queued on its current connection to a hub.

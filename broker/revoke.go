@@ -62,10 +62,7 @@ func (s *sweeper) begin(keep []string) error {
 		s.keep[key] = struct{}{}
 	}
 
-	select {
-	case s.begun <- struct{}{}:
-	default:
-	}
+	trySend(s.begun, struct{}{})
 	return s.sweep()
 }
 
@@ -94,19 +91,8 @@ func (s *sweeper) run(ctx context.Context, slowInterval time.Duration) {
 }
 
 // sweep checks the old connections that have appeared since the last sweep. mu must be held.
-func (s *sweeper) sweep() error { return errors.Join(s.sweepLeaves(), s.sweepRoutes()) }
-
-func (s *sweeper) sweepLeaves() error {
-	leaves, err := s.broker.server.Leafz(nil)
-	if err != nil {
-		return err
-	}
-	for _, leaf := range leaves.Leafs {
-		if leaf.ID < s.before {
-			_ = s.broker.server.DisconnectClientByID(leaf.ID) // it may have closed already
-		}
-	}
-	return nil
+func (s *sweeper) sweep() error {
+	return errors.Join(s.broker.disconnectLeaves(s.before), s.sweepRoutes())
 }
 
 func (s *sweeper) sweepRoutes() error {

@@ -62,11 +62,7 @@ func (br broadcastRoute) canComplete(ctx context.Context, node string) bool {
 		return true
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.timeoutFor(node)/2)
-	defer cancel()
-	if info, _ := c.requestInfo(ctx, node); info != nil {
-		c.handleInfo(info, time.Now())
-	}
+	c.probeWithin(ctx, node, c.timeoutFor(node)/2)
 	return c.isUp(node) && c.links.CompletesRequests(node)
 }
 

@@ -164,7 +164,12 @@ func (d *dumper) flush() bool {
 // fetch requests and yields the values of batch. It falls back to single requests if the message is too large for the
 // bus, or if values have grown since they were listed.
 func (d *dumper) fetch(batch []Key) bool {
-	answers, err := d.client.fetchValues(d.ctx, batch)
+	reqs := make([]events.Request, len(batch))
+	for i, k := range batch {
+		reqs[i].Key = k.Key
+	}
+
+	answers, err := d.client.getFrom(d.ctx, batch[0].Node, reqs)
 	// A batch that is too large is split below. Any other error, or that one for a single key, is yielded.
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
 		return d.yield(Item{}, err)
@@ -203,19 +208,14 @@ func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 	return d.yield(Item{Key: k.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Node: a.Node}, nil)
 }
 
-// fetchValues reads keys from the node that listed them. It returns one answer per key, or an error.
-func (c *Client) fetchValues(ctx context.Context, keys []Key) ([]events.Answer, error) {
-	reqs := make([]events.Request, len(keys))
-	for i, k := range keys {
-		reqs[i].Key = k.Key
-	}
-	node := keys[0].Node
+// getFrom sends gets to one node, in one message. It returns one answer per request, or an error.
+func (c *Client) getFrom(ctx context.Context, node string, reqs []events.Request) ([]events.Answer, error) {
 	var answers []events.Answer
 	err := c.requestNode(ctx, node, events.OpGet, func(reply []byte) (ok bool) {
 		answers, ok = parseAnswers(reply, node, events.OpGet, len(reqs))
 		return ok
 	}, reqs...)
-	if err == nil && len(answers) != len(keys) {
+	if err == nil && len(answers) != len(reqs) {
 		err = quorum.Refusal(answers[0])
 	}
 	return answers, err

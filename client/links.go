@@ -82,13 +82,18 @@ func (c *Client) nearest(owners []string) []string {
 	return up
 }
 
+// ownersNeeded returns how many of a key's owners a write needs: a majority, or all if they decide independently.
+func ownersNeeded(m *placement.Map, owners []string) int {
+	if m.Copies() < 2 {
+		return len(owners)
+	}
+	return quorum.Needed(events.LevelQuorum, len(owners))
+}
+
 // quorumOf returns the nearest owners that are up and suffice for a request. It returns nil if too few are up.
 func (c *Client) quorumOf(m *placement.Map, owners []string) []string {
-	need := len(owners)
+	need := ownersNeeded(m, owners)
 	up := c.nearest(owners)
-	if m.Copies() > 1 {
-		need = quorum.Needed(events.LevelQuorum, need)
-	}
 	if len(up) < need {
 		return nil
 	}

@@ -32,28 +32,19 @@ func isAnswerTo(op events.Op, a *events.Answer) bool {
 	return a.Node != ""
 }
 
-// readAnswers appends to list the answers in one node's reply to n requests. A valid reply has n answers, or one
-// refusal of the whole message.
-func readAnswers(list []events.Answer, reply []byte, op events.Op, n int) (_ []events.Answer, ok bool) {
+// parseAnswers parses the reply of node to n requests. A valid reply has n answers, or one refusal of them all.
+func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events.Answer, ok bool) {
 	var a events.Answer
 	for len(reply) > 0 {
-		node := a.Node
-		err := error(nil)
+		var err error
 		reply, err = events.NextAnswer(reply, &a)
-		fromOtherNode := len(list) > 0 && a.Node != node
-		if err != nil || len(list) == n || !isAnswerTo(op, &a) || fromOtherNode {
+		if err != nil || len(list) == n || !isAnswerTo(op, &a) || a.Node != node {
 			return list, false
 		}
 		list = append(list, a)
 	}
 	refusedAll := len(list) == 1 && a.Code != ""
 	return list, len(list) == n || refusedAll
-}
-
-// parseAnswers is like [readAnswers], but also requires the reply to come from node.
-func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events.Answer, ok bool) {
-	list, ok = readAnswers(nil, reply, op, n)
-	return list, ok && list[0].Node == node
 }
 
 // parsePage parses a node's reply to a listing into its keys and its final entry. The keys must ascend from r.After,

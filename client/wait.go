@@ -206,6 +206,14 @@ func (c *Client) timeoutFor(nodes ...string) time.Duration {
 	return c.links.Timeout(c.timeout, nodes...)
 }
 
+// clusterTimeout is like timeoutFor, for the slowest link or disk of any node.
+func (c *Client) clusterTimeout() time.Duration {
+	if !c.patient {
+		return c.timeout
+	}
+	return c.links.ClusterTimeout(c.timeout)
+}
+
 // requestNode sends one message to a node, and waits for a reply that take accepts.
 func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
 	reqs ...events.Request) error {

@@ -205,10 +205,7 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 		return nil, err
 	}
 
-	timeout := c.timeout
-	if c.patient {
-		timeout = c.links.ClusterTimeout(timeout)
-	}
+	timeout := c.clusterTimeout()
 	sub, err := natsfeed.Subscribe(ctx, natsfeed.Options{Handler: h, Conn: bus.Conn, Subjects: bus.ActiveSubjects(),
 		Prefix: o.Prefix, Exact: len(o.Key) > 0, Values: o.Values, Timeout: timeout, Map: c.mapOfEpoch, Up: c.isUp,
 		Read: c.readStates})

@@ -1,6 +1,7 @@
 package configs
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"slices"
@@ -10,10 +11,7 @@ import (
 )
 
 // Validate applies the checks of [Load] to a Config that was built in code. Errors are [events.ErrConfig].
-func (c *Config) Validate() error { return c.check() }
-
-// check validates the configuration, for both nodes and clients.
-func (c *Config) check() error {
+func (c *Config) Validate() error {
 	if _, err := placement.Parse(c.Cluster()); err != nil {
 		return settingError{c.wrongInMap(), err}
 	}
@@ -47,19 +45,7 @@ func (c *Config) check() error {
 			fmt.Errorf("%w: redis_view = %q: write \"cluster\" or \"node\"", events.ErrConfig, c.RedisView))
 	}
 
-	if err := c.checkDurations(); err != nil {
-		return err
-	}
-	if err := c.checkPaths(); err != nil {
-		return err
-	}
-	if err := c.checkJournals(); err != nil {
-		return err
-	}
-	if err := c.checkLeaves(); err != nil {
-		return err
-	}
-	return c.checkAddresses()
+	return cmp.Or(c.checkDurations(), c.checkPaths(), c.checkJournals(), c.checkLeaves(), c.checkAddresses())
 }
 
 // checkDurations checks that each duration is one that a cluster file may state. It formats the duration as text and

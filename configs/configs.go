@@ -129,7 +129,7 @@ func Parse(name string, saved []byte) (*Config, error) {
 		}
 	}
 
-	if err := c.check(); err != nil {
+	if err := c.Validate(); err != nil {
 		return nil, located(name, text, err)
 	}
 	return c, nil

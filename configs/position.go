@@ -27,22 +27,16 @@ type settingError struct {
 
 func (e settingError) Unwrap() error { return e.error }
 
-// inKey attributes err, which may be nil, to a top-level key.
+// inKey attributes err to a top-level key.
 func inKey(key string, err error) error { return inTable(topLevel, key, err) }
 
-// inTable attributes err, which may be nil, to a key of the i-th table.
-func inTable(i int, key string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return settingError{setting{i, key}, err}
-}
+// inTable attributes err to a key of the i-th table.
+func inTable(i int, key string, err error) error { return settingError{setting{i, key}, err} }
 
 // located prefixes err with the file's name, and with the line of the setting that it is attributed to. For a setting
 // that is missing from a table, that is the table's first line.
 func located(name string, text []byte, err error) error {
-	var at settingError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[settingError](err); ok {
 		lines := settingLines(text)
 		for _, s := range []setting{at.setting, {at.table, ""}} {
 			if line, ok := lines[s]; ok {

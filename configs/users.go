@@ -12,6 +12,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"dht/events"
+	"dht/events/util/prose"
 	"dht/nodes/access"
 	"dht/nodes/placement"
 )
@@ -89,8 +90,7 @@ func RoleNames() string {
 	for _, r := range access.Roles() {
 		names = append(names, string(r))
 	}
-	last := len(names) - 1
-	return strings.Join(names[:last], ", ") + " or " + names[last]
+	return prose.Join(names, "or")
 }
 
 // The revision is in a comment, because older releases reject unknown keys.

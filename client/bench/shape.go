@@ -75,8 +75,8 @@ func (b *Bus) replay(subject string, request []byte) (reply, refusal []byte, err
 		if reply == nil { // the owner may be far away
 			wait += b.Timeout
 		}
-		m, late := answers.NextMsg(wait)
-		if late != nil {
+		m, err := answers.NextMsg(wait)
+		if err != nil {
 			break
 		}
 

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -33,9 +34,7 @@ func Combine(rounds []Measured) Measured {
 		all.Took.Merge(m.Took)
 		all.Elapsed += m.Elapsed
 		all.Failed += m.Failed
-		if all.First == nil {
-			all.First = m.First
-		}
+		all.First = cmp.Or(all.First, m.First)
 	}
 	return all
 }

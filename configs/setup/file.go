@@ -54,14 +54,12 @@ type port struct {
 	what  string
 }
 
-func ports() []port {
-	return []port{
-		{"tcp", 7401, true, "Redis protocol, for clients and for the other nodes"},
-		{"bus", 4222, true, "NATS, for clients"},
-		{"route", 6222, false, "NATS, for the other nodes"},
-		{"hub", 7422, false, "NATS, for nodes that only dial out"},
-		{"http", 8401, true, "web UI, metrics, health"},
-	}
+var ports = []port{
+	{"tcp", 7401, true, "Redis protocol, for clients and for the other nodes"},
+	{"bus", 4222, true, "NATS, for clients"},
+	{"route", 6222, false, "NATS, for the other nodes"},
+	{"hub", 7422, false, "NATS, for nodes that only dial out"},
+	{"http", 8401, true, "web UI, metrics, health"},
 }
 
 // ClusterFile is the text of a cluster file for hosts.
@@ -91,7 +89,7 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 			fmt.Fprintf(&text, address, "advertise", h.Address)
 		}
 
-		for _, p := range ports() {
+		for _, p := range ports {
 			if h.Address == "" && !p.leaf {
 				continue
 			}

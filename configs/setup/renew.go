@@ -6,10 +6,6 @@ import "dht/configs"
 // it is in the cluster file.
 func CertifiedHosts(c *configs.Config, node string) ([]string, error) {
 	hosts, err := sharedNames(c)
-	for _, n := range c.Nodes {
-		if n.Name == node {
-			hosts = append(n.Hosts(), hosts...)
-		}
-	}
-	return hosts, err
+	n, _ := c.Node(node) // an unknown node has no hosts
+	return append(n.Hosts(), hosts...), err
 }

@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"fmt"
-	"io"
 	"path"
 	"slices"
 
@@ -192,7 +191,7 @@ func (f *files) damaged(d damage) ([]byte, error) {
 	raw := make([]byte, d.size)
 	for _, s := range f.segments {
 		if s.Number == d.segment && d.size > 0 {
-			if _, err := s.File.ReadAt(raw, d.off); err != nil && !errors.Is(err, io.EOF) {
+			if _, err := s.File.ReadAt(raw, d.off); ignoreEOF(err) != nil {
 				return nil, fmt.Errorf("read %s: %w", segment.Name(d.segment), err)
 			}
 		}

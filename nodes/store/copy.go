@@ -21,18 +21,16 @@ func Copy(from, to *Journal) (n int, err error) {
 		return 0, errors.Join(err, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name()))
 	}
 
-	n, err = from.pages(func(records []events.Record) error { return to.take(records) })
+	n, err = from.pages(to.take)
 	if err != nil {
 		return n, fmt.Errorf("copy %s to %s: %w", from.Name(), to.Name(), err)
 	}
 
 	// The metadata is copied as it is, except for the end of the log, which refers to the segments of each journal.
 	meta := from.Owner()
-	err = to.wait(func(done func(error)) {
-		to.note(func(o *Ownership) {
-			meta.End = o.End
-			*o = meta
-		}, done)
+	err = to.noteAndWait(func(o *Ownership) {
+		meta.End = o.End
+		*o = meta
 	})
 	if err != nil {
 		return n, fmt.Errorf("copy the journal's metadata to %s: %w", to.Name(), err)
@@ -79,13 +77,8 @@ func (j *Journal) take(records []events.Record) error {
 		changes[i] = events.Change{Key: r.Key, Blind: true,
 			Decide: func(events.Record) (events.Record, bool) { return r, true }}
 	}
-	return j.wait(func(done func(error)) { j.Apply(changes, done) })
-}
-
-// wait calls begin, and returns the error that it passes to done.
-func (j *Journal) wait(begin func(done func(error))) error {
 	done := make(chan error, 1)
-	begin(func(err error) { done <- err })
+	j.Apply(changes, func(err error) { done <- err })
 	return <-done
 }
 

@@ -97,14 +97,12 @@ func (c *committer) fits(i int, next events.Record) error {
 // acquire sets aside index memory for a new key of size bytes.
 // Usually some is free, and readers need not be locked out. Only growing the index takes the write lock.
 func (j *Journal) acquire(size int) error {
-	for {
-		if j.acquireSome(size) {
-			return nil
-		}
+	for !j.acquireSome(size) {
 		if err := j.grow(size); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 func (j *Journal) acquireSome(size int) bool {

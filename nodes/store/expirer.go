@@ -75,9 +75,4 @@ func (e *expirer) look() {
 }
 
 // wake makes the expirer recompute its deadline.
-func (e *expirer) wake() {
-	select {
-	case e.sooner <- struct{}{}:
-	default:
-	}
-}
+func (e *expirer) wake() { signal(e.sooner) }

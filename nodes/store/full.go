@@ -164,7 +164,7 @@ func (f *files) relieve() error {
 		return nil
 	}
 	f.relieved = time.Now()
-	defer f.merger.urge()
+	defer signal(f.merger.urgent)
 	return f.sealGarbage()
 }
 
@@ -184,14 +184,6 @@ func (f *files) sealGarbage() error {
 func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.Probe) }
 
 func (f *files) Full() error { return f.full }
-
-// urge wakes the merger to free space on a full disk.
-func (m *merger) urge() {
-	select {
-	case m.urgent <- struct{}{}:
-	default:
-	}
-}
 
 // reclaimAll runs the most profitable merge, and continues while merges are cheap or the spare space is incomplete.
 func (m *merger) reclaimAll() {

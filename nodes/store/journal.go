@@ -266,21 +266,16 @@ func (j *Journal) finish() error {
 
 // Abandon releases the index of a journal whose opening was not completed, such as that of a standby which has not
 // taken over. Unlike Close, it leaves the log open.
-func (j *Journal) Abandon() error { return j.forgetAll() }
-
-// release frees the index and closes the log.
-func (j *Journal) release() error {
-	return errors.Join(j.forgetAll(), j.log.Close())
-}
-
-// forgetAll marks the journal as closed, which keeps readers away from the index, and frees that.
-func (j *Journal) forgetAll() error {
+func (j *Journal) Abandon() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.closed = true
+	j.closed = true // keeps readers away from the index
 	j.cancel()
 	return j.index.Close()
 }
+
+// release frees the index and closes the log.
+func (j *Journal) release() error { return errors.Join(j.Abandon(), j.log.Close()) }
 
 // Horizon returns the version up to which tombstones may be removed: the newest one that is both [Options.KeepDeleted]
 // old and allowed by [Journal.Forget].

@@ -57,12 +57,7 @@ func newMerger(f *files) *merger {
 }
 
 // signal makes the merger check for work.
-func (m *merger) signal() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
-}
+func (m *merger) signal() { signal(m.wake) }
 
 // end stops the merger and waits for it.
 func (m *merger) end() {

@@ -25,6 +25,11 @@ type candidate struct {
 
 func (c candidate) garbage() int64 { return c.size - c.keep }
 
+// isDirtierThan reports whether garbage is a larger share of c than of other.
+func (c candidate) isDirtierThan(other candidate) bool {
+	return c.garbage()*other.size > other.garbage()*c.size
+}
+
 // plan chooses the segments [from, to) to merge; the range is empty if no merge is due. A merge is due when garbage
 // exceeds a share of the retained data and the total size exceeds budget. live is the live size of all segments, and
 // largest limits the output.
@@ -44,8 +49,7 @@ func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
 		}
 		garbage += c.garbage()
 		pinned += c.pinned
-		// This compares the ratios of garbage to size without dividing.
-		if best < 0 || c.garbage()*sealed[best].size > sealed[best].garbage()*c.size {
+		if best < 0 || c.isDirtierThan(sealed[best]) {
 			best = i
 		}
 	}
@@ -74,7 +78,7 @@ func planFull(sealed []candidate, largest int64) (from, to int) {
 			continue
 		}
 		pinned += c.pinned
-		if c.garbage() >= diskBlock && (best < 0 || c.garbage()*sealed[best].size > sealed[best].garbage()*c.size) {
+		if c.garbage() >= diskBlock && (best < 0 || c.isDirtierThan(sealed[best])) {
 			best = i
 		}
 	}
