@@ -33,7 +33,7 @@ type Broker struct {
 	log        *logger
 	auth       *authenticator // nil without access control
 	watcher    *watcher       // nil before the server is ready
-	resting    atomic.Bool    // a leaf's dialing is paused
+	dialPaused atomic.Bool    // a leaf's dialing is paused
 	dials      int            // how many other servers it dials at its start
 	redials    atomic.Int64   // calls of Redial
 	probePolls atomic.Int32   // how many more polls ProbeRoutes is in effect for
@@ -74,7 +74,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	s.Start()
 
 	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts}, dials: o.dials(opts)}
-	b.resting.Store(len(o.Hubs) > 0)
+	b.dialPaused.Store(len(o.Hubs) > 0)
 	if err = b.ready(ctx); err == nil {
 		err = b.Dial(true)
 	}
@@ -134,7 +134,7 @@ func (b *Broker) Refused(route string) bool {
 
 // Connecting reports whether no server is joined yet and an initial dial is still pending.
 func (b *Broker) Connecting() bool {
-	return b.server.NumRemotes()+b.server.NumLeafNodes() == 0 && int(b.log.errors.Load()) < b.dials
+	return b.server.NumRemotes()+b.server.NumLeafNodes() == 0 && int(b.log.errorCount.Load()) < b.dials
 }
 
 // Interest reports whether a subject has a subscriber, here or at a joined server.
@@ -208,11 +208,11 @@ func (b *Broker) Close() error {
 
 // logger hands the server's log to slog, and its fatal errors to Open.
 type logger struct {
-	log     *slog.Logger
-	fatal   chan error
-	news    chan struct{}
-	refused sync.Map     // addresses that refused a connection
-	errors  atomic.Int64 // errors logged; the first failed dial of each address is one; see Connecting
+	log        *slog.Logger
+	fatal      chan error
+	news       chan struct{}
+	refused    sync.Map     // addresses that refused a connection
+	errorCount atomic.Int64 // errors logged; the first failed dial of each address is one; see Connecting
 
 	collisions collisions
 }
@@ -250,7 +250,7 @@ func (l *logger) Errorf(format string, v ...any) {
 	for _, arg := range v {
 		l.noteRefusal(arg)
 	}
-	l.errors.Add(1)
+	l.errorCount.Add(1)
 	trySend(l.news, struct{}{})
 }
 

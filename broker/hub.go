@@ -13,8 +13,7 @@ import (
 // Dial sets whether a disconnected leaf dials its hubs. By default it does so several times a second, which drains a
 // phone's battery if none is reachable.
 func (b *Broker) Dial(on bool) error {
-	// resting means that dialing is off. There is nothing to do if it is already as requested.
-	if b.resting.Load() == !on {
+	if b.dialPaused.Load() == !on {
 		return nil
 	}
 
@@ -25,7 +24,7 @@ func (b *Broker) Dial(on bool) error {
 	})
 
 	if err == nil {
-		b.resting.Store(!on)
+		b.dialPaused.Store(!on)
 	}
 	return err
 }
@@ -50,7 +49,7 @@ func (b *Broker) SetHubs(hubs []string) error {
 	}
 
 	// The change above has turned dialing off, which drops the connection. Record that, so that Dial turns it on again.
-	b.resting.Store(true)
+	b.dialPaused.Store(true)
 	return b.Dial(true)
 }
 

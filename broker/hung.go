@@ -13,7 +13,7 @@ import (
 // silent.
 
 const (
-	listenEvery = time.Second
+	routeCheckEvery = time.Second
 	// Nodes send a heartbeat every second. A route is suspect if it had traffic in steadyPolls consecutive polls, and
 	// then none in silentPolls.
 	steadyPolls = 5
@@ -38,7 +38,7 @@ type traffic struct {
 // trackTraffic updates the traffic of each route, and reports whether any is suspect. It counts polls, not time,
 // because this machine may have slept. Once a route has had traffic in steadyPolls consecutive polls, it counts as busy
 // for good, and only its silent polls are counted from then on.
-func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now map[uint64]traffic, silent bool) {
+func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now map[uint64]traffic, suspect bool) {
 	now = map[uint64]traffic{}
 	for _, r := range routes {
 		h := before[r.Rid]
@@ -54,32 +54,32 @@ func trackTraffic(before map[uint64]traffic, routes []*server.RouteInfo) (now ma
 		}
 		h.messages = r.InMsgs
 		now[r.Rid] = h
-		silent = silent || h.silent >= silentPolls
+		suspect = suspect || h.silent >= silentPolls
 	}
-	return now, silent
+	return now, suspect
 }
 
 // checkRoutes lowers the ping limit while a route is suspect. The [watcher] calls it at each of its polls. w.hasty says
-// whether the low limit is set, and w.large whether the server has ever had more than maxHastyRoutes routes.
+// whether the low limit is set, and w.manyRoutes whether the server has ever had more than maxHastyRoutes routes.
 func (w *watcher) checkRoutes(now time.Time) {
-	// Check about once per listenEvery. The margin keeps a poll that comes slightly early from being skipped.
-	if w.broker.RouteAddr() == nil || now.Sub(w.listened) < listenEvery*9/10 {
+	// Check about once per routeCheckEvery. The margin keeps a poll that comes slightly early from being skipped.
+	if w.broker.RouteAddr() == nil || now.Sub(w.routesChecked) < routeCheckEvery*9/10 {
 		return
 	}
 
-	w.listened = now
+	w.routesChecked = now
 	list, err := w.broker.server.Routez(nil)
 	if err != nil { // only for invalid options
 		return
 	}
 
-	var silent bool
-	w.traffic, silent = trackTraffic(w.traffic, list.Routes)
-	w.large = w.large || len(list.Routes) > maxHastyRoutes
-	silent = silent && !w.large
+	var suspect bool
+	w.traffic, suspect = trackTraffic(w.traffic, list.Routes)
+	w.manyRoutes = w.manyRoutes || len(list.Routes) > maxHastyRoutes
+	suspect = suspect && !w.manyRoutes
 	// A server that is known to be running is probably sending a long message.
-	if silent && w.alive != nil {
-		silent = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
+	if suspect && w.alive != nil {
+		suspect = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
 			return w.traffic[r.Rid].silent >= silentPolls && !w.alive(r.RemoteName)
 		})
 	}
@@ -87,20 +87,20 @@ func (w *watcher) checkRoutes(now time.Time) {
 	// After a change of address, every route is suspect for a few polls.
 	if w.broker.probePolls.Load() > 0 {
 		w.broker.probePolls.Add(-1)
-		silent = !w.large
+		suspect = !w.manyRoutes
 	}
 
-	if silent == w.hasty {
+	if suspect == w.hasty {
 		return
 	}
 
 	pings := patientPings
-	if silent {
+	if suspect {
 		pings = hastyPings
 	}
 	if err := w.broker.change(func(o *server.Options) { o.Cluster.MaxPingsOut = pings }); err != nil {
 		w.log.Debug("no change", "err", err) // retried at the next poll
 		return
 	}
-	w.hasty = silent
+	w.hasty = suspect
 }

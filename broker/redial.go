@@ -14,8 +14,7 @@ func (b *Broker) Redial(routes ...string) error {
 	// The server dials a route when its URL is new, and stops retrying one whose URL is gone.
 	attempt := strconv.FormatInt(b.redials.Add(1), 10)
 	return b.change(func(o *server.Options) {
-		isDue := func(u *url.URL) bool { return slices.Contains(routes, u.Host) }
-		o.Routes = slices.DeleteFunc(slices.Clone(o.Routes), isDue)
+		o.Routes = withoutHosts(o.Routes, routes)
 		for _, route := range routes {
 			o.Routes = append(o.Routes, &url.URL{Scheme: "nats-route", Host: route, Fragment: attempt})
 		}
@@ -27,9 +26,12 @@ func (b *Broker) Forget(routes ...string) error {
 	if len(routes) == 0 {
 		return nil
 	}
-	return b.change(func(o *server.Options) {
-		o.Routes = slices.DeleteFunc(slices.Clone(o.Routes), func(u *url.URL) bool { return slices.Contains(routes, u.Host) })
-	})
+	return b.change(func(o *server.Options) { o.Routes = withoutHosts(o.Routes, routes) })
+}
+
+// withoutHosts returns a copy of urls without those whose host:port is in hosts.
+func withoutHosts(urls []*url.URL, hosts []string) []*url.URL {
+	return slices.DeleteFunc(slices.Clone(urls), func(u *url.URL) bool { return slices.Contains(hosts, u.Host) })
 }
 
 // Advertise replaces [Options.Advertise] for clients and routes. The server cannot change it for leaves.
@@ -43,4 +45,4 @@ func (b *Broker) Advertise(host string) error {
 
 // ProbeRoutes closes the routes that do not answer their next ping, even if [Options.Alive] vouches for the server.
 // Call it when an address has changed: a server rejects a new route while it has a dead one to the same peer.
-func (b *Broker) ProbeRoutes() { b.probePolls.Store(int32(2*routePing/listenEvery) + 1) }
+func (b *Broker) ProbeRoutes() { b.probePolls.Store(int32(2*routePing/routeCheckEvery) + 1) }

@@ -13,7 +13,7 @@ import (
 
 func TestSlowestReaders(t *testing.T) {
 	const mb = 1 << 20
-	const long, brief = patience, patience - 1
+	const long, brief = stalledAfter, stalledAfter - 1
 	for name, c := range map[string]struct {
 		readers map[uint64]reader
 		want    []uint64
@@ -43,19 +43,19 @@ func TestSlowestReaders(t *testing.T) {
 
 func TestFollow(t *testing.T) {
 	before := map[uint64]reader{
-		1: {pending: 10, taken: 100, still: 1},
-		2: {pending: 10, taken: 100, still: 1},
-		3: {pending: 10, taken: 100, still: 1},
+		1: {pending: 10, delivered: 100, stalledPolls: 1},
+		2: {pending: 10, delivered: 100, stalledPolls: 1},
+		3: {pending: 10, delivered: 100, stalledPolls: 1},
 	}
 	readers := map[uint64]reader{
-		1: {pending: 20, taken: 100}, // the backlog grew, and the client read nothing
-		2: {pending: 20, taken: 101},
-		3: {pending: 20, taken: 90}, // the backlog also counts protocol framing
-		4: {pending: 20, taken: 100},
+		1: {pending: 20, delivered: 100}, // the backlog grew, and the client read nothing
+		2: {pending: 20, delivered: 101},
+		3: {pending: 20, delivered: 90}, // the backlog also counts protocol framing
+		4: {pending: 20, delivered: 100},
 	}
-	follow(before, readers)
+	countStalls(before, readers)
 	for id, want := range map[uint64]int{1: 2, 2: 0, 3: 2, 4: 0} {
-		if got := readers[id].still; got != want {
+		if got := readers[id].stalledPolls; got != want {
 			t.Errorf("reader %d has been stalled for %d checks, want %d", id, got, want)
 		}
 	}

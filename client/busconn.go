@@ -101,11 +101,11 @@ func (b *busConn) flush(q *busQueue) {
 	b.client.spawn(func() {
 		runtime.Gosched() // let the callers that were just answered join this batch
 
-		// The next message may go after the first reply, after a short delay, or when this exchange ends.
+		// The next message may go after the first reply, after a short delay, or when sendBatch returns.
 		resume := sync.OnceFunc(func() { b.resume(q) })
 		defer resume()
 		defer time.AfterFunc(link.MinHedgeDelay, resume).Stop() // an unresponsive node must not block the queue
-		b.exchange(q, b.nextBatch(q), resume)
+		b.sendBatch(q, b.nextBatch(q), resume)
 	})
 }
 
@@ -129,7 +129,7 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	limit := min(maxBatchBytes, b.client.transport.MaxMessage())
+	bytesLeft := min(maxBatchBytes, b.client.transport.MaxMessage())
 	maxEntries := events.MaxEntries
 	if b.client.unshared {
 		maxEntries = 1
@@ -138,8 +138,8 @@ func (b *busConn) nextBatch(q *busQueue) []*busRequest {
 	// The first request is always taken, whatever its size.
 	n := 0
 	for ; n < min(len(q.waiting), maxEntries); n++ {
-		limit -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
-		if n > 0 && limit < 0 {
+		bytesLeft -= max(len(q.waiting[n].entry), q.answerSize, answerOverhead)
+		if n > 0 && bytesLeft < 0 {
 			break
 		}
 	}
@@ -173,9 +173,9 @@ func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
 	return deadline, false
 }
 
-// exchange sends one message and distributes its replies. There may be several, because a node answers each request as
+// sendBatch sends one message and distributes its replies. There may be several, because a node answers each request as
 // soon as it is decided. replied is called after each reply.
-func (b *busConn) exchange(q *busQueue, requests []*busRequest, replied func()) {
+func (b *busConn) sendBatch(q *busQueue, requests []*busRequest, replied func()) {
 	deadline, patient := deadlineOf(requests)
 	ctx, w := b.client.startWait(b.client.ctx, deadline, patient)
 	defer w.stop()
@@ -249,8 +249,8 @@ type busAnswer struct {
 
 // handleReply delivers the answers in reply, and reports whether all requests have been answered.
 func (m *busMessage) handleReply(reply []byte) (enough bool) {
-	var limit [64]busAnswer // avoids an allocation for small batches
-	list, refused := splitReply(limit[:0], m.queue.op, reply)
+	var buffer [64]busAnswer // avoids an allocation for small batches
+	list, refused := splitReply(buffer[:0], m.queue.op, reply)
 
 	b := m.conn
 	b.mu.Lock()
@@ -274,7 +274,7 @@ func (m *busMessage) handleReply(reply []byte) (enough bool) {
 			continue
 		case list[i].tooLarge && len(list) > 1:
 			// The value did not fit beside the other answers, so request it alone.
-			b.client.spawn(func() { b.exchange(m.queue, []*busRequest{r}, func() {}) })
+			b.client.spawn(func() { b.sendBatch(m.queue, []*busRequest{r}, func() {}) })
 		default:
 			delete(b.pending, r.number)
 			r.to.Receive(list[i].text, nil)

@@ -247,7 +247,7 @@ func (v *view) apply(c Change, overrule bool) bool {
 		return true
 	case lacksValue(&c, v.o.Values): // it was too long to request when it was listed, and has shrunk since
 		// Have the value fetched later.
-		v.missing[string(c.Key)] = true
+		v.toFetch[string(c.Key)] = true
 		signal(v.work)
 		return true
 	}

@@ -116,10 +116,10 @@ type dumper struct {
 // add appends a key to the batch, or yields err. It returns false to end the dump.
 func (d *dumper) add(k Key, err error) bool {
 	requestBytes := len(events.AppendRequests(nil, events.Request{Key: k.Key})) + sizeField
-	answers := k.Bytes + maxAnswerHeader
+	replyBytes := k.Bytes + maxAnswerHeader
 
 	// Send the batch first if this key cannot join it. An error also waits for the keys that were listed before it.
-	joins := err == nil && d.canJoin(k, requestBytes, answers)
+	joins := err == nil && d.canJoin(k, requestBytes, replyBytes)
 	if !joins && !d.flush() {
 		return false
 	}
@@ -130,7 +130,7 @@ func (d *dumper) add(k Key, err error) bool {
 
 	d.batch = append(d.batch, k)
 	d.requestBytes += requestBytes
-	d.replyBytes += answers
+	d.replyBytes += replyBytes
 	return true
 }
 
@@ -142,13 +142,13 @@ const (
 )
 
 // canJoin reports whether k can be added to the batch, given the bytes that it adds to the request and to the reply.
-func (d *dumper) canJoin(k Key, requestBytes int, answers int64) bool {
+func (d *dumper) canJoin(k Key, requestBytes int, replyBytes int64) bool {
 	if len(d.batch) == 0 {
 		return true
 	}
 
 	limit := d.client.transport.MaxMessage()
-	fits := d.requestBytes+requestBytes <= limit && d.replyBytes+answers <= int64(min(limit, maxDumpBytes))
+	fits := d.requestBytes+requestBytes <= limit && d.replyBytes+replyBytes <= int64(min(limit, maxDumpBytes))
 	return fits && k.Node == d.batch[0].Node && len(d.batch) < events.MaxEntries
 }
 
@@ -236,7 +236,7 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 		}
 	}
 
-	for _, f := range l.missing() {
+	for _, f := range l.blockingFaults() {
 		if !d.yield(Item{}, f.Err) {
 			return
 		}
@@ -245,7 +245,7 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 
 // dumpPage dumps one page of a listing. If too few nodes answer to settle disagreements, it dumps the keys as listed.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
-	tooFew := l.missing() != nil
+	tooFew := l.blockingFaults() != nil
 
 	// Only a regular get can tell the value of a key on whose version too few owners agree.
 	var agreed []placement.Listed

@@ -24,9 +24,9 @@ import (
 //
 // The estimates of the links, from which all these times derive, are in Client.links.
 type wait struct {
-	client *Client
-	cancel context.CancelFunc
-	end    time.Time // the deadline; a patient wait may give up earlier
+	client   *Client
+	cancel   context.CancelFunc
+	deadline time.Time // a patient wait may give up earlier
 
 	mu       sync.Mutex  // guards the fields below
 	timer    *time.Timer // nil for an explicit timeout
@@ -45,7 +45,7 @@ type exchange struct {
 // startWait returns a context that is done when a request should be given up, at deadline at the latest. If patient is
 // set, the context also ends when the request makes no progress; see [wait]. The caller must stop the wait.
 func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool) (context.Context, *wait) {
-	w := &wait{client: c, end: deadline, progress: time.Now()}
+	w := &wait{client: c, deadline: deadline, progress: time.Now()}
 	ctx, w.cancel = withDeadline(ctx, deadline)
 	if patient {
 		w.mu.Lock()
@@ -93,7 +93,7 @@ func (w *wait) ask(ctx context.Context, to string, m Message, e exchange, take f
 	// normally answer. A patient wait may give up long before its deadline, so it resends after half its timeout at the
 	// latest. In both cases, add the time that the long messages in flight need.
 	patient := w.expect(e)
-	m.resendAfter = max(time.Until(w.end)/2, 2*links.HedgeDelay(e.nodes...))
+	m.resendAfter = max(time.Until(w.deadline)/2, 2*links.HedgeDelay(e.nodes...))
 	if patient {
 		m.resendAfter = min(m.resendAfter, links.Timeout(DefaultTimeout, e.nodes...)/2)
 	}

@@ -14,15 +14,15 @@ type batch struct {
 	last    map[uint64]int // index of the latest entry for each key hash
 }
 
-// maxSpareLast limits the entry capacity that is kept between batches.
-const maxSpareLast = 4 << 10
+// maxKeptEntries limits the entry capacity that is kept between batches.
+const maxKeptEntries = 4 << 10
 
 // reset empties the batch and frees oversized buffers.
 func (b *batch) reset() {
 	clear(b.entries) // the callers' slices
 	b.entries = b.entries[:0]
 	b.bytes = 0
-	if cap(b.entries) > maxSpareLast || b.last == nil {
+	if cap(b.entries) > maxKeptEntries || b.last == nil {
 		b.entries = nil
 		b.last = map[uint64]int{}
 	}

@@ -160,7 +160,7 @@ func (f *files) report(l *loader) (Report, error) {
 		r.Bytes += s.End
 	}
 	for _, d := range f.damage {
-		raw, err := f.damaged(d)
+		raw, err := f.readDamaged(d)
 		if err != nil {
 			return r, err
 		}
@@ -186,8 +186,8 @@ func (j *Journal) countCertain() (n int, err error) {
 	return n, err
 }
 
-// damaged reads the bytes of d.
-func (f *files) damaged(d damage) ([]byte, error) {
+// readDamaged reads the bytes of d.
+func (f *files) readDamaged(d damage) ([]byte, error) {
 	raw := make([]byte, d.size)
 	for _, s := range f.segments {
 		if s.Number == d.segment && d.size > 0 {

@@ -68,7 +68,7 @@ func (j *Journal) write() {
 		requests, open = j.queue.take(requests)
 
 		wasFull := j.committer.full
-		requests = j.committer.note(requests)
+		requests = j.committer.commitNotes(requests)
 		j.committer.commit(requests)
 		if !wasFull { // else the timer runs on, so that traffic does not put off the probe
 			idle.Reset(idleAfter)
@@ -78,8 +78,8 @@ func (j *Journal) write() {
 	j.committer.rest()
 }
 
-// maxBytes is the approximate size limit of a batch.
-const maxBytes = 16 << 20
+// maxBatchBytes is the approximate size limit of a batch.
+const maxBatchBytes = 16 << 20
 
 // commit executes requests in one or more batches.
 func (c *committer) commit(requests []request) {
@@ -91,7 +91,7 @@ func (c *committer) commit(requests []request) {
 		if c.full { // a delete must not fail because it shares a batch with a value
 			together = 1
 		}
-		for err == nil && n < together && c.batch.bytes < maxBytes {
+		for err == nil && n < together && c.batch.bytes < maxBatchBytes {
 			n += c.decide(requests[n:together])
 		}
 
@@ -234,7 +234,7 @@ func (j *Journal) publish(entries []Entry) (err error) {
 	// Record the newest version at this time, from which [Journal.Horizon] later tells the age of tombstones.
 	j.past.Note(j.options.Now(), j.newest)
 	// Wake the expirer if a new value expires before the time that it is waiting for.
-	j.expirer.look()
+	j.expirer.wakeIfSooner()
 	return err
 }
 

@@ -21,7 +21,7 @@ func Copy(from, to *Journal) (n int, err error) {
 		return 0, errors.Join(err, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name()))
 	}
 
-	n, err = from.pages(to.take)
+	n, err = from.pages(to.putAll)
 	if err != nil {
 		return n, fmt.Errorf("copy %s to %s: %w", from.Name(), to.Name(), err)
 	}
@@ -70,8 +70,8 @@ func (j *Journal) pages(each func([]events.Record) error) (n int, err error) {
 	return n, nil
 }
 
-// take writes records as they are.
-func (j *Journal) take(records []events.Record) error {
+// putAll writes records as they are.
+func (j *Journal) putAll(records []events.Record) error {
 	changes := make([]events.Change, len(records))
 	for i, r := range records {
 		changes[i] = events.Change{Key: r.Key, Blind: true,

@@ -14,8 +14,8 @@ import (
 //
 // The keys of several requests are looked up at once, and "change i" is the ith of their changes; see [lookup].
 
-// join returns how many of the requests to look up together.
-func join(requests []request) (n int) {
+// lookupSize returns how many of the requests to look up together.
+func lookupSize(requests []request) (n int) {
 	for changes := 0; n < len(requests) && changes < index.Together; n++ {
 		changes += len(requests[n].changes)
 	}
@@ -24,11 +24,11 @@ func join(requests []request) (n int) {
 
 // decide adds a prefix of requests to the batch, stopping when that is full, and returns the prefix's length.
 func (c *committer) decide(requests []request) (n int) {
-	requests = requests[:join(requests)]
+	requests = requests[:lookupSize(requests)]
 	c.lookup.look(c.journal, requests)
 
 	// i is the index of the request's first change in the lookup.
-	for i := 0; n < len(requests) && c.batch.bytes < maxBytes; n++ {
+	for i := 0; n < len(requests) && c.batch.bytes < maxBatchBytes; n++ {
 		before := len(c.batch.entries)
 		err := requests[n].err
 		for k := range requests[n].changes {
@@ -60,7 +60,7 @@ func (c *committer) change(i int) error {
 	if !write {
 		return nil
 	}
-	if err := c.fits(i, next); err != nil {
+	if err := c.admit(i, next); err != nil {
 		return err
 	}
 
@@ -71,8 +71,8 @@ func (c *committer) change(i int) error {
 	return nil
 }
 
-// fits checks the value's size and acquires index memory, so that publishing cannot fail after the write.
-func (c *committer) fits(i int, next events.Record) error {
+// admit checks the value's size and acquires index memory, so that publishing cannot fail after the write.
+func (c *committer) admit(i int, next events.Record) error {
 	if len(next.Value) > c.journal.options.MaxValue {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
 			events.ErrTooLarge, c.journal.options.MaxValue, len(next.Value))

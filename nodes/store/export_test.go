@@ -13,6 +13,6 @@ func (o Options) WithPages(n int) Options {
 
 // CheckPathAlways makes the journal check before every sync that its directory still exists.
 func (o Options) CheckPathAlways() Options {
-	o.lookAlways = true
+	o.checkAlways = true
 	return o
 }

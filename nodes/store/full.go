@@ -70,7 +70,7 @@ func (f *files) writeValues(n int, write func() error) error {
 	f.full = nil
 	if noSpace(err) {
 		f.full = err
-		err = errors.Join(err, f.relieve())
+		err = errors.Join(err, f.startReclaim())
 	}
 	return err
 }
@@ -158,12 +158,12 @@ func onlyDeletes(batch []Entry) bool {
 	return !slices.ContainsFunc(batch, func(e Entry) bool { return !e.Dropped && !e.Record.Deleted })
 }
 
-// relieve starts merges in the background, at most once in idleAfter.
-func (f *files) relieve() error {
-	if time.Since(f.relieved) < idleAfter {
+// startReclaim starts merges in the background, at most once in idleAfter.
+func (f *files) startReclaim() error {
+	if time.Since(f.reclaimStarted) < idleAfter {
 		return nil
 	}
-	f.relieved = time.Now()
+	f.reclaimStarted = time.Now()
 	defer signal(f.merger.urgent)
 	return f.sealGarbage()
 }

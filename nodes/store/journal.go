@@ -26,19 +26,19 @@ import (
 //   - A key whose current record may be damaged reads as [events.ErrCorrupt], never as absent or as an older value.
 //   - After a failed sync, nothing more is written.
 type Journal struct {
-	options Options
-	name    string // of the log, for messages
-	log     Log
-	timer   diskTimer
-	archive *archive.Archive          // nil without a data directory
-	owner   atomic.Pointer[Ownership] // metadata; changed by one goroutine at a time
-	queue   *queue
-	writer  sync.WaitGroup
-	ctx     context.Context // for the writer's calls to the log
-	cancel  func()          // cancels ctx
-	close   func() error
-	failed  chan struct{}
-	end     func() // closes failed, once
+	options     Options
+	name        string // of the log, for messages
+	log         Log
+	timer       diskTimer
+	archive     *archive.Archive          // nil without a data directory
+	owner       atomic.Pointer[Ownership] // metadata; changed by one goroutine at a time
+	queue       *queue
+	writer      sync.WaitGroup
+	ctx         context.Context // for the writer's calls to the log
+	cancel      func()          // cancels ctx
+	close       func() error
+	failed      chan struct{}
+	closeFailed func() // idempotent
 
 	committer committer
 	expirer   *expirer
@@ -228,14 +228,14 @@ func (j *Journal) fail(err error) {
 		return
 	}
 	if j.stop(err) {
-		j.end()
+		j.closeFailed()
 	}
 }
 
 // Fail stops writes and always closes [Journal.Failed]. Call it when another process has taken over the log.
 func (j *Journal) Fail(err error) {
 	j.stop(err)
-	j.end()
+	j.closeFailed()
 }
 
 // closeWithin is how long Close waits for a remote log.

@@ -86,7 +86,7 @@ func (j *Journal) walk(after []byte, page func(after []byte) index.Page) (more b
 func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (index.Page, error) {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	if err := j.current(); err != nil {
+	if err := j.checkReadable(); err != nil {
 		return index.Page{}, err
 	}
 	p := page(after)
@@ -106,11 +106,11 @@ func (j *Journal) sort() {
 	defer j.sortMu.Unlock()
 	var added index.Added
 	for left := j.unsorted(); left > 0; left -= sortStep {
-		j.locked(func(x *index.Index) { x.Take(&added, sortStep) })
+		j.changeIndex(func(x *index.Index) { x.Take(&added, sortStep) })
 	}
 	added.Arrange()
 	for left := added.Len(); left > 0; left -= sortStep {
-		j.locked(func(x *index.Index) { x.SortIn(&added, sortStep) })
+		j.changeIndex(func(x *index.Index) { x.SortIn(&added, sortStep) })
 	}
 }
 
@@ -133,12 +133,12 @@ func (j *Journal) sortAtRest() {
 
 // sortSome reports whether there is more to sort.
 func (j *Journal) sortSome() bool {
-	j.locked(func(x *index.Index) { x.Sort(sortStep) })
+	j.changeIndex(func(x *index.Index) { x.Sort(sortStep) })
 	return j.unsorted() > 0
 }
 
-// locked calls change with the index locked, unless the journal is closed.
-func (j *Journal) locked(change func(*index.Index)) {
+// changeIndex calls change with the index locked, unless the journal is closed.
+func (j *Journal) changeIndex(change func(*index.Index)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !j.closed {

@@ -45,7 +45,7 @@ func (l *lookup) look(j *Journal, requests []request) {
 
 // reset empties l and frees oversized buffers.
 func (l *lookup) reset() {
-	if cap(l.changes) > maxSpareLast {
+	if cap(l.changes) > maxKeptEntries {
 		*l = lookup{}
 	}
 	clear(l.changes) // the callers' slices

@@ -59,8 +59,8 @@ func newMerger(f *files) *merger {
 // signal makes the merger check for work.
 func (m *merger) signal() { signal(m.wake) }
 
-// end stops the merger and waits for it.
-func (m *merger) end() {
+// stopAndWait stops the merger and waits for it.
+func (m *merger) stopAndWait() {
 	close(m.stop)
 	m.running.Wait()
 }
@@ -219,7 +219,7 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 		u := index.UsageOf(s.ID)
 		live += u.Live
 		c := candidateOf(s, u, shadowsFrom, horizon)
-		c.excluded = s.Bad || s.Number <= f.hidden.segment // it has damage, or precedes some
+		c.excluded = s.Bad || s.Number <= f.damageEnd.segment // it has damage, or precedes some
 		sealed = append(sealed, c)
 		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
 	}

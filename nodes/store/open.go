@@ -57,8 +57,8 @@ type Options struct {
 	// HistoryAhead returns how far that clock may be ahead of other nodes. The default returns 0.
 	HistoryAhead func() time.Duration
 
-	pages      int  // see [index.New]; only tests set it
-	lookAlways bool // check for moved files before every batch; only tests set it
+	pages       int  // see [index.New]; only tests set it
+	checkAlways bool // check for moved files before every batch; only tests set it
 }
 
 // WithDefaults returns o with defaults for its unset fields.
@@ -145,7 +145,7 @@ func New(name string, l Log, o Options) *Journal {
 	j.log = timedLog{l, &j.timer}
 	j.forgotten.Store(&events.Version{})
 	j.ctx, j.cancel = context.WithCancel(context.Background())
-	j.end = sync.OnceFunc(func() { close(j.failed) })
+	j.closeFailed = sync.OnceFunc(func() { close(j.failed) })
 	j.owner.Store(&Ownership{})
 	return j
 }

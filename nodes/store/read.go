@@ -55,7 +55,8 @@ func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i
 		if take != nil {
 			taken = func(i, size int) bool { return take(from+i, size) }
 		}
-		j.getSome(keys[from:min(from+readBatch, len(keys))], taken, func(i int, r events.Record, err error) { each(from+i, r, err) })
+		some := keys[from:min(from+readBatch, len(keys))]
+		j.getSome(some, taken, func(i int, r events.Record, err error) { each(from+i, r, err) })
 	}
 }
 
@@ -81,11 +82,12 @@ func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(
 
 // getInMemory calls each for the keys that need no read from the log, under one acquisition of the lock. It returns a
 // bit for each of the other keys.
-func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size int) bool, each func(i int, r events.Record, err error)) (onDisk uint32) {
+func (j *Journal) getInMemory(keys [][]byte, hashes []uint64, take func(i, size int) bool,
+	each func(i int, r events.Record, err error)) (onDisk uint32) {
 	var room [readBatch]index.Ref
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	if err := j.current(); err != nil {
+	if err := j.checkReadable(); err != nil {
 		for i := range keys {
 			each(i, events.Record{}, err)
 		}
@@ -120,7 +122,7 @@ func (j *Journal) cache(r *events.Record, hash uint64, at segment.Place) {
 
 // lookup finds the record of key, or where it is to be read. mu must be held.
 func (j *Journal) lookup(key []byte, hash uint64) (events.Record, segment.Place, error) {
-	if err := j.current(); err != nil {
+	if err := j.checkReadable(); err != nil {
 		return events.Record{}, segment.Place{}, err
 	}
 	return j.recordAt(key, j.index.Find(key, hash), false)
@@ -150,9 +152,9 @@ func (j *Journal) certain(at segment.Place) bool {
 	return j.corruption == nil || j.corruption.certain(at)
 }
 
-// current returns an error if the journal cannot serve reads: it is closed, or another process may be writing its log.
+// checkReadable returns an error if the journal cannot serve reads: it is closed, or another process may be writing its log.
 // mu must be held.
-func (j *Journal) current() error {
+func (j *Journal) checkReadable() error {
 	if j.closed {
 		return events.ErrStopped
 	}
