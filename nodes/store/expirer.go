@@ -67,7 +67,8 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 	return min(at.Sub(now), expireSleep), true
 }
 
-// wakeIfSooner wakes the expirer if a value expires before the time that it is waiting for. The journal's mu must be held.
+// wakeIfSooner wakes the expirer if a value expires before the time that it is waiting for. The journal's mu must be
+// held.
 func (e *expirer) wakeIfSooner() {
 	if e.journal.index.NextExpiry() < e.armed {
 		e.wake()

@@ -97,7 +97,7 @@ func newArchive(f *files) *archive.Archive {
 		}})
 }
 
-// markTime returns the time for a mark, or why none may be written. A mark is a note in the history that the journal
+// markTime returns the time for a mark, or why none may be written. A mark records in the history that the journal
 // ended at some position at some time.
 func (j *Journal) markTime() (time.Time, error) {
 	now := j.options.HistoryClock()

@@ -152,8 +152,8 @@ func (j *Journal) certain(at segment.Place) bool {
 	return j.corruption == nil || j.corruption.certain(at)
 }
 
-// checkReadable returns an error if the journal cannot serve reads: it is closed, or another process may be writing its log.
-// mu must be held.
+// checkReadable returns an error if the journal cannot serve reads: it is closed, or another process may be writing its
+// log. mu must be held.
 func (j *Journal) checkReadable() error {
 	if j.closed {
 		return events.ErrStopped
