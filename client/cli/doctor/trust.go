@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"dht/client"
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/configs/certs"
@@ -79,9 +78,9 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	ca := certs.Read(filepath.Join(o.Dir, "ca.pem"))
 	for i, n := range nodes {
 		s.note(n.Name, replies[i], errs[i], ca)
-		up := slices.ContainsFunc(m.Status, func(n client.NodeStatus) bool { return n.Up && n.Name == nodes[i].Name })
+
 		// A difference of more than renewBefore, a month, can make valid certificates look expired.
-		if wall := replies[i].Wall; !up && !wall.IsZero() && time.Since(wall).Abs() > renewBefore {
+		if wall := replies[i].Wall; !m.isUp(n.Name) && !wall.IsZero() && time.Since(wall).Abs() > renewBefore {
 			s.skewed = n.Name
 		}
 	}

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -41,12 +42,8 @@ const (
 // list serves GET /v1/keys.
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
 	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "delimiters", "contains")
-	if err != nil {
-		fail(w, err)
-		return
-	}
-	limit, err := limitOf(values)
-	if err != nil {
+	limit, errLimit := limitOf(values)
+	if err = cmp.Or(err, errLimit); err != nil {
 		fail(w, err)
 		return
 	}

@@ -93,17 +93,9 @@ func (b Burst) decode() (client.Burst, error) {
 // recentChanges serves GET /v1/changes.
 func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 	values, err := query(r, "prefix", "since", "limit", "expiring", "mistakes")
-	if err != nil {
-		fail(w, err)
-		return
-	}
-	options, err := recentOptions(values)
-	if err != nil {
-		fail(w, err)
-		return
-	}
-	withMistakes, err := boolOf(values, "mistakes")
-	if err != nil {
+	options, errOptions := recentOptions(values)
+	withMistakes, errMistakes := boolOf(values, "mistakes")
+	if err = cmp.Or(err, errOptions, errMistakes); err != nil {
 		fail(w, err)
 		return
 	}

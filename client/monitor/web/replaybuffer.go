@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"dht/client/monitor"
 )
 
 // replayBuffer holds the most recent events of the [broadcaster], so that a [viewer] that reconnects can resume after
@@ -101,8 +99,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 		if !v.user.Owns(nil) {
 			lost = 1 // do not reveal the activity of other users
 		}
-		v.replay(h, frame("lost", monitor.Line{Time: time.Now(), Lost: lost,
-			Detail: "events sent while the stream was disconnected are no longer available"}))
+		v.replay(h, lostFrame(lost, "events sent while the stream was disconnected are no longer available"))
 	}
 	v.missed = append(v.missed, missed...)
 	// An event with only an ID tells the browser where to resume, even if no further event arrives.

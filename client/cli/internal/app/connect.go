@@ -14,6 +14,7 @@ import (
 	"dht/client/cli/doctor"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 // Client connects to the cluster selected by the flags, the environment and the cluster file. In a shell it reuses the
@@ -267,6 +268,17 @@ func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 		}
 	}
 	return at
+}
+
+// StatusAndMap returns the status of every node, and the newest map. It fetches the status first, because only one node
+// may have that map yet.
+func StatusAndMap(ctx context.Context, c *client.Client) ([]client.NodeStatus, *placement.Map, error) {
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := c.Map(ctx)
+	return nodes, m, err
 }
 
 // NodeStatus connects, and returns the status of every node.

@@ -47,11 +47,7 @@ func balance(ctx context.Context, a *app.App, o changeOptions) error {
 		return err
 	}
 	defer c.Close()
-	nodes, err := c.Status(ctx)
-	if err != nil {
-		return err
-	}
-	m, err := c.Map(ctx)
+	nodes, m, err := app.StatusAndMap(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -167,17 +163,16 @@ func idleWeights(m *placement.Map) string {
 func capacities(m *placement.Map, nodes []client.NodeStatus) (map[int]float64, error) {
 	capacity := map[int]float64{}
 	for i, name := range m.Names(nil) {
-		at := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Name == name && n.Up })
+		n := statusOf(nodes, name)
 		switch {
 		case !m.NodeRule(i).IsOtherwise():
-		case at < 0:
+		case !n.Up:
 			return nil, fmt.Errorf("%w from %s, whose disk space is needed: start it first", events.ErrUnreachable, name)
-		case nodes[at].Info.Disk.Size == 0:
+		case n.Info.Disk.Size == 0:
 			return nil, fmt.Errorf("%w: %s does not report its free space: it runs an older release, or uses a stream",
 				events.ErrRefused, name)
 		default:
-			info := &nodes[at].Info
-			capacity[i] = float64(max(1, info.Disk.Free+disk.Needed(info.Keys, info.Bytes)))
+			capacity[i] = float64(max(1, n.Info.Disk.Free+disk.Needed(n.Info.Keys, n.Info.Bytes)))
 		}
 	}
 	return capacity, nil

@@ -177,7 +177,7 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	wanted.Nodes[at].Rule = i.node.Rule
 	err := changeMap(ctx, i.a, changeOptions{yes: true, ifEpoch: m.Epoch()},
 		func(*placement.Map) (events.Cluster, error) { return wanted, nil })
-	if _, now, statusErr := i.status(ctx); err == nil && statusErr == nil {
+	if _, now, statusErr := app.StatusAndMap(ctx, i.client); err == nil && statusErr == nil {
 		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, now))
 	}
 
@@ -203,7 +203,7 @@ func checkConfinedNodesUp(nodes []client.NodeStatus, before, after *placement.Ma
 
 // describeLeaf reports what the absence of the new leaf means.
 func (i *inviter) describeLeaf(ctx context.Context) {
-	_, m, err := i.status(ctx)
+	_, m, err := app.StatusAndMap(ctx, i.client)
 	if err != nil {
 		return
 	}

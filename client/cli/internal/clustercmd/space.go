@@ -71,15 +71,11 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 		fmt.Fprintf(a.Err, "%s: %s.\n", a.Err.Warn("The keys will not fit on "+s.Node), s.sizes())
 	}
 
-	// With offered, the user has only accepted an offer of dht invite, without seeing what the change needs.
-	confirmed := o.yes && !o.offered
-	if len(list) == 0 || confirmed || o.dryRun {
+	if len(list) == 0 || !o.asksAboutRisks() {
 		return nil
 	}
-	if sure, err := a.Confirm(ctx, "move them anyway? [y/N] "); err != nil || !sure {
-		return cmp.Or(err, fmt.Errorf("%w: nothing was changed; free some space, or run dht balance", events.ErrRefused))
-	}
-	return nil
+	return a.ConfirmOrRefuse(ctx, "move them anyway? [y/N] ",
+		"nothing was changed; free some space, or run dht balance")
 }
 
 // checkSpace refuses a new node if its keys will not fit on its disk d. With --copies, it also refuses if the further

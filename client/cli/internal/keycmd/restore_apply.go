@@ -10,7 +10,6 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/restore"
-	"dht/events"
 )
 
 // apply executes the plan, after asking for confirmation. It adds the outcome to sum, and prints the command
@@ -63,11 +62,7 @@ func (f *restoreFlags) confirm(ctx context.Context, a *app.App, steps []restore.
 	}
 
 	question, outcome := restoreVerbs(steps)
-	sure, err := a.Confirm(ctx, question+" "+keys+"? [y/N] ")
-	if err == nil && !sure {
-		return fmt.Errorf("%w: nothing was %s", events.ErrRefused, outcome)
-	}
-	return err
+	return a.ConfirmOrRefuse(ctx, question+" "+keys+"? [y/N] ", "nothing was "+outcome)
 }
 
 // restoreVerbs returns the verb for what the steps do, for the question before them and for the report afterwards.

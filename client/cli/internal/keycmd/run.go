@@ -20,6 +20,7 @@ import (
 	"dht/client/cli/internal/proc"
 	"dht/client/internal/transient"
 	"dht/events"
+	"dht/events/util/sleep"
 )
 
 // runner holds the flags of dht run.
@@ -113,9 +114,7 @@ func (r *runner) read(ctx context.Context, a *app.App) (configuration, error) {
 		if attempt == 0 {
 			a.Cautionf("Waiting up to %v for the cluster: %s", r.wait, app.UserMessage(app.WithoutAdvice(err)))
 		}
-		select {
-		case <-time.After(min(time.Second, time.Until(deadline))):
-		case <-ctx.Done():
+		if sleep.For(ctx, min(time.Second, time.Until(deadline))) != nil {
 			return config, events.ErrInterrupted
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/term"
-	"dht/events"
 	"dht/events/util/prose"
 	"dht/nodes/history/replay"
 )
@@ -35,11 +34,7 @@ type operationJSON struct {
 // leaves errors in a.Out.
 func (f *undoFlags) print(a *app.App, list []client.Operation) {
 	now := time.Now()
-	var authors []events.Author
-	for _, op := range list {
-		authors = append(authors, op.Author)
-	}
-	columns := authorColumns(authors)
+	columns := authorColumns(list)
 
 	for i, op := range list {
 		text := formatRecent(op.End, now) + "  " + columns[i] + describeOperation(op)
@@ -60,12 +55,12 @@ func (f *undoFlags) print(a *app.App, list []client.Operation) {
 	}
 }
 
-// authorColumns returns the login and the kind of each author, such as "dht delete", aligned and followed by a gap. It
-// leaves out a column that is empty.
-func authorColumns(authors []events.Author) []string {
+// authorColumns returns the login and the kind of the author of each operation, such as "dht delete", aligned and
+// followed by a gap. It leaves out a column that is empty.
+func authorColumns(list []client.Operation) []string {
 	var loginWidth, kindWidth int
-	for _, author := range authors {
-		login, kind := author.Columns()
+	for _, op := range list {
+		login, kind := op.Author.Columns()
 		loginWidth = max(loginWidth, len(login))
 		kindWidth = max(kindWidth, len(kind))
 	}
@@ -77,8 +72,8 @@ func authorColumns(authors []events.Author) []string {
 		return fmt.Sprintf("%-*s  ", width, cmp.Or(text, "-"))
 	}
 	var rows []string
-	for _, author := range authors {
-		login, kind := author.Columns()
+	for _, op := range list {
+		login, kind := op.Author.Columns()
 		rows = append(rows, pad(login, loginWidth)+pad(kind, kindWidth))
 	}
 	return rows

@@ -102,14 +102,11 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	}
 	defer c.Close()
 
-	nodes, err := c.Status(ctx)
+	nodes, m, err := app.StatusAndMap(ctx, c)
 	if err != nil {
 		return r, err
 	}
-	r.m, err = c.Map(ctx)
-	if err != nil {
-		return r, err
-	}
+	r.m = m
 
 	// A joining node needs the earlier maps under which keys may still be stored. Take them from a node that has the
 	// current map. Its Earlier is nil if it does not know them, and empty if there are none.

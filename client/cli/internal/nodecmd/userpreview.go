@@ -2,24 +2,12 @@ package nodecmd
 
 import (
 	"fmt"
-	"slices"
 
-	"dht/configs"
 	"dht/events"
 	"dht/nodes/access"
 )
 
 // This file implements --dry-run for dht users add and dht users remove.
-
-// known returns the users of the running nodes, followed by those in the users file.
-func (e *userEditor) known() []access.Account {
-	inFile, _ := configs.LoadUsers(e.config.UsersFile()) // this machine need not have the file
-	return slices.Concat(e.users, inFile)
-}
-
-func (e *userEditor) exists(name string) bool {
-	return slices.ContainsFunc(e.known(), func(a access.Account) bool { return a.Name == name })
-}
 
 // previewAdd reports what [userEditor.add] would do.
 func (e *userEditor) previewAdd(account access.Account) error {

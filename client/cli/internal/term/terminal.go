@@ -5,6 +5,7 @@
 package term
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -168,14 +169,7 @@ func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 }
 
 // Columns returns the width of the terminal, or a common default for other outputs.
-func (t *Terminal) Columns() int {
-	if file, ok := t.out.(*os.File); ok {
-		if width, _, err := xterm.GetSize(int(file.Fd())); err == nil && width > 0 {
-			return width
-		}
-	}
-	return 80
-}
+func (t *Terminal) Columns() int { return cmp.Or(t.Width(), 80) }
 
 // bar draws a share between 0 and 1, in eighths of a cell.
 func bar(share float64, width int) string {

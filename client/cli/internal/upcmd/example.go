@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
@@ -99,12 +100,7 @@ func anyNodeUp(ctx context.Context, a *app.App) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	nodes, err := a.NodeStatus(ctx)
-	for _, n := range nodes {
-		if err == nil && n.Up {
-			return true
-		}
-	}
-	return false
+	return err == nil && slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up })
 }
 
 // busyAddress returns an address in c that cannot be bound, or "" if all are free.
