@@ -34,7 +34,7 @@ func TestVerdict_WithoutStatus(t *testing.T) {
 	config.TLS = "certs"
 
 	for _, tt := range []struct {
-		silence     error
+		statusErr   error
 		beforeStart bool
 		want        string
 	}{
@@ -42,7 +42,7 @@ func TestVerdict_WithoutStatus(t *testing.T) {
 		{events.ErrUnreachable, true, ""},
 		{events.ErrPermission, false, ""},
 	} {
-		m := Machine{Config: config, Silence: tt.silence, BeforeStart: tt.beforeStart}
+		m := Machine{Config: config, StatusErr: tt.statusErr, BeforeStart: tt.beforeStart}
 		if got := m.Verdict(); got != tt.want {
 			t.Errorf("%+v: got %q", tt, got)
 		}

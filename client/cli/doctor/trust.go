@@ -63,7 +63,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 
 	s = standing{node: o.Node, invited: JoinedAsNode(m.Config), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
-		noLogin:   errors.Is(m.Silence, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
+		noLogin:   errors.Is(m.StatusErr, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
 
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
@@ -71,7 +71,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { replies[i], errs[i] = renewal.Query(ctx, files, n.Reached().TCP, m.Within, request) })
+		wg.Go(func() { replies[i], errs[i] = renewal.Query(ctx, files, n.Reached().TCP, m.DialTimeout, request) })
 	}
 	wg.Wait()
 
@@ -236,7 +236,7 @@ func (s standing) findings() (list []Finding) {
 func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 	lostLogin := s.noLogin && s.hasCAKey
 	rejected := s.revoked || len(s.newerCA) > 0 || lostLogin
-	cutOffByExpiry := len(s.expired) > 0 && m.Silence != nil
+	cutOffByExpiry := len(s.expired) > 0 && m.StatusErr != nil
 	if rejected || s.stuck || cutOffByExpiry {
 		list = slices.DeleteFunc(list, func(f Finding) bool {
 			return f.Check == "cluster" || f.Check == "peers" || f.Check == "ports"

@@ -21,13 +21,13 @@ const (
 
 // body is a value being uploaded. It acquires memory as data arrives, so a large Content-Length alone costs nothing.
 type body struct {
-	held  budget // the limit from which the memory is acquired
+	limit budget // from which the memory is acquired
 	taken int64  // bytes acquired so far
 	value []byte
 }
 
 // release frees the acquired memory. The value must not be used afterwards.
-func (b *body) release() { b.held.Release(b.taken) }
+func (b *body) release() { b.limit.Release(b.taken) }
 
 // read reads the whole value. Meanwhile the server waits for the client, so the connection does not count as busy, and
 // may be evicted; see [connections].
@@ -88,7 +88,7 @@ func (b *body) grow(r *http.Request) error {
 		return nil
 	}
 	more := min(max(minBodyBuffer, len(b.value)), events.MaxValue+1-len(b.value))
-	if err := b.held.take(r.Context(), int64(more)); err != nil {
+	if err := b.limit.take(r.Context(), int64(more)); err != nil {
 		return err
 	}
 	b.taken += int64(more)

@@ -41,7 +41,7 @@ const (
 // The broadcaster never blocks on a viewer: a line that does not fit the queue is counted as lost. Every queued line is
 // accounted for in waiting until it is written or its viewer leaves.
 type broadcaster struct {
-	fetchStatus func(context.Context, seen) (Status, seen)
+	fetchStatus func(context.Context, pollState) (Status, pollState)
 	watch       func(ctx context.Context, show func(monitor.Line) error) error // nil without a bus
 	done        chan struct{}                                                  // closed by close
 	running     sync.WaitGroup                                                 // the poll and tail goroutines
@@ -160,7 +160,7 @@ func (h *broadcaster) release(line []byte) { h.waiting.Add(-int64(len(line))) }
 
 // poll fetches the status immediately, then every pollEvery and on each signal from again.
 func (h *broadcaster) poll(ctx context.Context, again <-chan struct{}) {
-	var last seen
+	var last pollState
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {

@@ -16,8 +16,8 @@ import (
 // count.
 func TestBroadcaster_WaitingIsBounded(t *testing.T) {
 	t.Parallel()
-	h := &broadcaster{fetchStatus: func(context.Context, seen) (Status, seen) {
-		return Status{}, seen{}
+	h := &broadcaster{fetchStatus: func(context.Context, pollState) (Status, pollState) {
+		return Status{}, pollState{}
 	}, done: make(chan struct{}), viewers: map[*viewer]struct{}{}}
 	defer h.close()
 	var viewers []*viewer

@@ -131,7 +131,7 @@ func (s *site) put(w http.ResponseWriter, r *http.Request, key []byte) {
 		return
 	}
 
-	body := body{held: s.bodies}
+	body := body{limit: s.bodies}
 	defer body.release()
 	switch err := body.read(w, r); {
 	case errors.Is(err, errSlow):

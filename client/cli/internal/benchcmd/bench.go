@@ -126,15 +126,15 @@ type series struct {
 // runBench fills the targets with keys, measures them, and deletes the keys, even after an interrupt.
 func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	keys := bench.NewKeys(b.keys, b.bytes)
-	contenders, err := startTargets(ctx, a, b, keys)
-	defer func() { err = app.OneLine(errors.Join(err, closeAll(contenders))) }()
+	targets, err := startTargets(ctx, a, b, keys)
+	defer func() { err = app.OneLine(errors.Join(err, closeAll(targets))) }()
 	if err != nil {
 		return err
 	}
 
 	var list []series
 	for _, op := range b.ops {
-		for _, c := range contenders {
+		for _, c := range targets {
 			list = append(list, series{op: op, target: c})
 		}
 	}
@@ -142,12 +142,12 @@ func runBench(ctx context.Context, a *app.App, b benchmark) (err error) {
 	if !b.keep {
 		defer func() {
 			if !errors.Is(err, events.ErrRefused) { // without write permission nothing was stored
-				err = errors.Join(err, deleteBenchKeys(context.WithoutCancel(ctx), a, contenders, keys, b.keys))
+				err = errors.Join(err, deleteBenchKeys(context.WithoutCancel(ctx), a, targets, keys, b.keys))
 			}
 		}()
 	}
 
-	err = forEachTarget(a, contenders, "put", b.keys, func(c target, step func()) error {
+	err = forEachTarget(a, targets, "put", b.keys, func(c target, step func()) error {
 		return keys.Fill(ctx, c.store, step)
 	})
 	if err == nil {

@@ -26,7 +26,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	key := certs.PublicKeyID(r.Key)
 	isNewKey := func(id string) bool { return id == key }
 	old := app.Revocation{Node: i.token.Name, Keys: slices.DeleteFunc(slices.Clone(g.OldKeys), isNewKey)}
-	revokes := len(old.Keys) > 0 && !i.revoked
+	revokes := len(old.Keys) > 0 && !i.oldRevoked
 	// wasRevoked means that dht revoke has already denied the old machine's key.
 	wasRevoked := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
 		return slices.Contains(n.Info.Revoked, i.token.Name)
@@ -60,7 +60,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 	})
 
 	if err == nil && revokes {
-		i.revoked = true
+		i.oldRevoked = true
 		if !wasRevoked { // otherwise dht revoke has reported it, and has removed the login
 			old.Report(i.a, nodes, missed)
 		}

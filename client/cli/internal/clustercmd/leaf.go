@@ -177,8 +177,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	wanted.Nodes[at].Rule = i.node.Rule
 	err := changeMap(ctx, i.a, changeOptions{yes: true, ifEpoch: m.Epoch()},
 		func(*placement.Map) (events.Cluster, error) { return wanted, nil })
-	if _, now, statusErr := app.StatusAndMap(ctx, i.client); err == nil && statusErr == nil {
-		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, now))
+	if _, current, statusErr := app.StatusAndMap(ctx, i.client); err == nil && statusErr == nil {
+		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, current))
 	}
 
 	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrConfig) { // it is back all the same

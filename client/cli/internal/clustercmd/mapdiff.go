@@ -14,7 +14,7 @@ import (
 )
 
 // This file shows the difference between two cluster maps, as tables or as JSON. A share is a fraction of all keys, and
-// a move is the transfer of a share from one node to another; see [placement.Change]. The parameter now is what the
+// a move is the transfer of a share from one node to another; see [placement.Change]. The parameter stored is what the
 // nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out.
 //
 // A move without From adds a copy of its keys, and one without To removes a copy. Most moves concern keys that are
@@ -80,21 +80,21 @@ func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 	return wanted.Follows(before)
 }
 
-// showChange shows how a change moves keys. If now is not nil, it includes key counts and sizes.
-func showChange(a *app.App, before, after *placement.Map, change placement.Change, now *usage) error {
+// showChange shows how a change moves keys. If stored is not nil, it includes key counts and sizes.
+func showChange(a *app.App, before, after *placement.Map, change placement.Change, stored *usage) error {
 	if a.JSON {
-		return a.PrintJSON(newChangeJSON(before, after, change, now))
+		return a.PrintJSON(newChangeJSON(before, after, change, stored))
 	}
-	drawChange(a, before, after, change, now)
+	drawChange(a, before, after, change, stored)
 	noteIdleWeights(a, after)
 	return nil
 }
 
-func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage) changeJSON {
+func newChangeJSON(before, after *placement.Map, c placement.Change, stored *usage) changeJSON {
 	out := changeJSON{
 		Before: mapJSON{before.Name(), before.Epoch(), before.Copies(), before.HashTags()},
 		After:  mapJSON{after.Name(), after.Epoch(), after.Copies(), after.HashTags()},
-		Exact:  c.Exact, Moves: []moveJSON{}, NoSpace: now.shortages(c)}
+		Exact:  c.Exact, Moves: []moveJSON{}, NoSpace: stored.shortages(c)}
 
 	kept := func(n *placement.NodeShare) *shareJSON {
 		if n == nil {
@@ -103,10 +103,10 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 		return &shareJSON{n.Rule, app.Float(n.Share)}
 	}
 	for _, n := range c.Nodes {
-		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), now.ofNode(n.Name)})
+		out.Nodes = append(out.Nodes, nodeChangeJSON{n.Name, kept(n.Before), kept(n.After), stored.ofNode(n.Name)})
 	}
 
-	sizes := now.moveSizes(c)
+	sizes := stored.moveSizes(c)
 	for i, m := range c.Moves {
 		out.Moves = append(out.Moves, moveJSON{Prefix: m.Prefix, Tagged: m.Tagged, From: m.From, To: m.To,
 			Share: app.Float(m.Share)})
@@ -121,12 +121,12 @@ func newChangeJSON(before, after *placement.Map, c placement.Change, now *usage)
 	return out
 }
 
-func drawChange(a *app.App, before, after *placement.Map, c placement.Change, now *usage) {
+func drawChange(a *app.App, before, after *placement.Map, c placement.Change, stored *usage) {
 	fmt.Fprintf(a.Out, "%s, epoch %s, copies = %s%s\n\n", a.Out.Bold(transition(before.Name(), after.Name())),
 		transition(before.Epoch(), after.Epoch()), transition(before.Copies(), after.Copies()), hashTagsText(before, after))
 
 	head := []string{"NODE", "RULE", "BEFORE", "AFTER", ""}
-	if now != nil {
+	if stored != nil {
 		head = slices.Insert(head, 2, "KEYS", "DATA")
 	}
 
@@ -134,8 +134,8 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 	prefixes := false
 	for _, n := range c.Nodes {
 		row := nodeChangeRow(a, n, c.Exact)
-		if now != nil {
-			row = slices.Insert(row, 2, now.cells(n)...)
+		if stored != nil {
+			row = slices.Insert(row, 2, stored.cells(n)...)
 		}
 		rows = append(rows, row)
 		hadPrefix := n.Before != nil && n.Before.Prefix
@@ -146,10 +146,10 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 	fmt.Fprintln(a.Out)
 
 	if len(c.Moves) > 0 {
-		drawMoves(a, c, prefixes, now)
+		drawMoves(a, c, prefixes, stored)
 	}
 
-	notes := changeNotes(a, before, after, c, now)
+	notes := changeNotes(a, before, after, c, stored)
 	if prefixes {
 		notes = append(notes, prefixNote)
 	}
@@ -162,14 +162,14 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, no
 }
 
 // changeNotes returns the notes to print below the tables.
-func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, now *usage) (notes []string) {
+func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, stored *usage) (notes []string) {
 	switch copies := before.Copies(); {
 	case len(c.Moves) == 0:
 		notes = append(notes, "No keys need to move.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
 		// A total is a fraction of all copies, so it needs a number of copies that is fixed, unlike "every-match", and
 		// that stays the same.
-		notes = totalNote(c, copies, now)
+		notes = totalNote(c, copies, stored)
 	}
 
 	if c.Tagged {
@@ -178,14 +178,14 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 	if more := len(c.Moves) - maxMoves; more > 0 {
 		notes = append(notes, fmt.Sprintf("%s not shown: --json lists all.", app.Plural(more, "more move")))
 	}
-	if slices.Contains(now.moveSizes(c), nil) {
+	if slices.Contains(stored.moveSizes(c), nil) {
 		notes = append(notes, "A size is shown as ? if the nodes that may store those keys are down.")
 	}
 
 	// Stranded nodes leave the cluster, and may hold the only copies of some keys. ofNode is nil for a node that is
 	// down.
 	for _, n := range c.Stranded {
-		if now != nil && now.ofNode(n.Name) == nil {
+		if stored != nil && stored.ofNode(n.Name) == nil {
 			notes = append(notes, fmt.Sprintf("%s is down, so keys that are stored only there will be lost.", n.Name))
 			continue
 		}
@@ -202,8 +202,8 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, n
 // totalNote sums up the moves. If some of them concern a prefix or hash tags, and the sizes are known, it gives only
 // the total size. Otherwise it gives the share that moves of the keys that are placed by their hash, with the size if
 // that is known.
-func totalNote(c placement.Change, copies events.Copies, now *usage) []string {
-	sizes := now.moveSizes(c)
+func totalNote(c placement.Change, copies events.Copies, stored *usage) []string {
+	sizes := stored.moveSizes(c)
 	size := total(sizes)
 	dependsOnData := len(c.Prefixes) > 0 || c.Tagged // so no share describes all moves
 	if dependsOnData && sizes != nil {
@@ -295,7 +295,7 @@ func describeShare(n placement.NodeShare, exact bool) string {
 const maxMoves = 20 // rows in the table of moves
 
 // drawMoves prints the table of moves. prefixes reports that some node has a prefix rule.
-func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
+func drawMoves(a *app.App, c placement.Change, prefixes bool, stored *usage) {
 	head := []string{"FROM", "TO", "SHARE"}
 	isCopyOrDelete := func(m placement.Move) bool { return m.From == "" || m.To == "" }
 	withAction := slices.ContainsFunc(c.Moves, isCopyOrDelete)
@@ -305,7 +305,7 @@ func drawMoves(a *app.App, c placement.Change, prefixes bool, now *usage) {
 	if prefixes || c.Tagged {
 		head = append(head, "KEYS")
 	}
-	sizes := now.moveSizes(c)
+	sizes := stored.moveSizes(c)
 	if sizes != nil {
 		head = append(head, "ESTIMATE")
 	}

@@ -138,33 +138,33 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 // givenUp reports that the cluster has removed the node while it was down, and has declared its data lost. The caller
 // must then move the directory away, so that none of its records return.
 func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
-	// hasPlace means that the current map has a node of this name. r.m.Lost(name) is the epoch of the map that last
+	// inMap means that the current map has a node of this name. r.m.Lost(name) is the epoch of the map that last
 	// declared such a node and its data lost, or 0. report.Owner says which cluster, node and map the directory belongs
 	// to.
-	hasPlace := r.m.Index(name) >= 0
+	inMap := r.m.Index(name) >= 0
 	report, err := store.Check(dir, store.Options{})
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
 		// There is no data here, so a member of that name must be another machine, or must have lost its disk.
-		if hasPlace {
+		if inMap {
 			return false, fmt.Errorf("%w: %s has a node %s already, and its keys are not here: choose another name\n"+
 				"if this machine is %[3]s, mount or restore %[4]s; if that is lost, run dht drain %[3]s and join again",
 				events.ErrNameTaken, r.m.Name(), name, dir)
 		}
 	case err != nil:
 		return false, err
-	case !hasPlace && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
+	case !inMap && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
 		r.m.Lost(name) > report.Owner.Map.Epoch:
 		// The directory is this node's, and is older than the map that declared it lost.
 		givenUp = true
-	case report.Bytes > 0 && (!hasPlace || r.m.Lost(name) > report.Owner.Map.Epoch):
+	case report.Bytes > 0 && (!inMap || r.m.Lost(name) > report.Owner.Map.Epoch):
 		// The directory has records, but the node is no longer a member, or was declared lost after it last used them.
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, dir, name)
 	}
 
 	// A new node needs to know the earlier maps that are still in use. See [host.Options].
-	if !hasPlace && r.maps == nil {
+	if !inMap && r.maps == nil {
 		return false, fmt.Errorf("%w: the nodes of %s have not all adopted the newest cluster map: wait until all are up",
 			events.ErrBusy, r.m.Name())
 	}
@@ -181,8 +181,8 @@ func (r discoveredCluster) listen(n configs.Node) (_ configs.Node, tcp net.Liste
 	if slices.ContainsFunc(r.file.Nodes, func(other configs.Node) bool { return other.On(r.localHost) }) {
 		first = r.m.Len() // skip the ports of members, which may only be down
 	}
-	for place := first; place < first+maxPortAttempts; place++ {
-		n = r.file.Listening(n, r.localHost, place)
+	for offset := first; offset < first+maxPortAttempts; offset++ {
+		n = r.file.Listening(n, r.localHost, offset)
 		if tcp, err = claimAddresses(n); err == nil {
 			return n, tcp, nil
 		}

@@ -147,21 +147,21 @@ func (t *Terminal) KeyTable(head []string, rows [][]string) {
 }
 
 // The maximum and minimum width of a full bar, in cells.
-const barWidth, barLeast = 32, 8
+const maxBarWidth, minBarWidth = 32, 8
 
 // Bars is like Table with a bar at the end of each row whose share is not negative.
 func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 	// The bars get the columns that the cells leave.
-	room := t.Columns()
+	available := t.Columns()
 	for i := range head {
 		widest := lipgloss.Width(head[i])
 		for _, row := range rows {
 			widest = max(widest, lipgloss.Width(row[i]))
 		}
-		room -= widest + 2
+		available -= widest + 2
 	}
 
-	width := min(max(room, barLeast), barWidth)
+	width := min(max(available, minBarWidth), maxBarWidth)
 	for i := range rows {
 		rows[i] = append(rows[i], t.Good(bar(max(shares[i], 0), width)))
 	}

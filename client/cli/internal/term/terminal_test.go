@@ -27,7 +27,7 @@ func TestTerminal_Bars(t *testing.T) {
 			strings.Contains(lines[3], "█") {
 			t.Errorf("%s: the longest bar has %d cells, want %d:\n%s", name, got, c.want, &out)
 		}
-		if width := utf8.RuneCountInString(lines[1]); width > 80 && c.want > barLeast {
+		if width := utf8.RuneCountInString(lines[1]); width > 80 && c.want > minBarWidth {
 			t.Errorf("%s: a line of %d columns, want at most 80", name, width)
 		}
 	}
