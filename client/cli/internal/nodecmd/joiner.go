@@ -31,6 +31,10 @@ import (
 //
 // dht node --join sets server, and dht join sets invited. If neither is set, the node starts from a cluster file and
 // the joiner is not used.
+//
+// Among the other fields, rejoining belongs to dht node --join, and joinOnly and keepFile to dht join.
+// They are fixed before the node starts. Only joined changes afterwards, when [joiner.join] has found the node in the
+// map.
 type joiner struct {
 	server string // a NATS server of the cluster; empty without --join
 	rule   string

@@ -5,5 +5,5 @@ package proc
 import "syscall"
 
 // newProcessGroup returns the attributes for a child in its own process group. These systems have no parent-death
-// signal, so children keep running if dht up is killed.
+// signal, so children keep running if this process is killed.
 func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

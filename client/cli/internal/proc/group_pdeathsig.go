@@ -4,8 +4,8 @@ package proc
 
 import "syscall"
 
-// newProcessGroup returns the attributes for a child in its own process group. The kernel terminates the child if dht
-// up is killed, so that no orphaned node keeps its data directory locked.
+// newProcessGroup returns the attributes for a child in its own process group. The kernel terminates the child if this
+// process is killed, so that no orphaned node keeps its data directory locked.
 func newProcessGroup() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 }
