@@ -270,8 +270,8 @@ func NodeAddresses(nodes []client.NodeStatus) map[string]events.Addresses {
 	return at
 }
 
-// StatusAndMap returns the status of every node, and the newest map. It fetches the status first, because only one node
-// may have that map yet.
+// StatusAndMap returns the status of every node, and the newest map. It fetches the status first, because the newest
+// map may have reached just one node so far.
 func StatusAndMap(ctx context.Context, c *client.Client) ([]client.NodeStatus, *placement.Map, error) {
 	nodes, err := c.Status(ctx)
 	if err != nil {
