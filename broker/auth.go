@@ -15,7 +15,7 @@ import (
 type Credentials struct {
 	User, Password string
 	Nkey           string // public key; the client's signature has been verified
-	Address        string // host:port from which it has connected
+	Address        string // host:port from which it has connected; empty if Nkey is set
 }
 
 // Permissions are the subjects, maybe with wildcards, that a client may use.

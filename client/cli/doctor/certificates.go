@@ -125,8 +125,8 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 		return Finding{check, Bad, "other users of this machine can read " + p.name + ".key",
 			"chmod 600 " + p.name + ".key"}
 	case now.Before(chain[0].NotBefore):
-		return Finding{check, Bad, fmt.Sprintf("%s is not valid before %s",
-			whose, chain[0].NotBefore.Format(time.DateOnly)),
+		return Finding{check, Bad, fmt.Sprintf("the certificate of %s is not valid before %s",
+			p.name, chain[0].NotBefore.Format(time.DateOnly)),
 			"check this machine's clock"}
 	case now.After(end):
 		return Finding{check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name)}

@@ -103,6 +103,7 @@ func TestCertified(t *testing.T) {
 		{ca, readable, day, "bad: other users of this machine can read linux.key"},
 		{ca, mixed, day, "bad: linux.key does not belong to linux.pem"},
 		{shortLived, shortLived.pair("linux", year), 49 * day, "warn: the certificate authority expires on 2026-02-20"},
+		{shortLived, shortLived.pair("linux", year), -day, "bad: the certificate of linux is not valid before 2026-01-01"},
 		{signer{pem: []byte("no")}, linux, day, "bad: ca.pem: no certificate in PEM"},
 	} {
 		got := lines([]Finding{checkCertificate(test.ca.pem, test.pair, validFrom.Add(test.after), standing{})})
