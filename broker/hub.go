@@ -10,8 +10,8 @@ import (
 // A leaf is a server that only dials out, and its hubs are the servers that it may connect to. This file controls a
 // leaf's connection to its hub.
 
-// Dial sets whether a disconnected leaf dials its hubs. By default it does so several times a second, which drains a
-// phone's battery if none is reachable.
+// Dial sets whether a disconnected leaf dials its hubs. By default it dials several times a second, which drains a
+// phone's battery if no hub is reachable.
 func (b *Broker) Dial(on bool) error {
 	if b.dialPaused.Load() == !on {
 		return nil
@@ -29,7 +29,8 @@ func (b *Broker) Dial(on bool) error {
 	return err
 }
 
-// SetHubs replaces [Options.Hubs] of a leaf, which drops its connection and dials hubs in their order.
+// SetHubs replaces [Options.Hubs] of a leaf. The leaf drops its connection, and dials the hubs in their order. An empty
+// list changes nothing.
 func (b *Broker) SetHubs(hubs []string) error {
 	if len(hubs) == 0 {
 		return nil
@@ -41,7 +42,7 @@ func (b *Broker) SetHubs(hubs []string) error {
 				hub.URLs = urls
 				hub.NoRandomize = true
 			}
-			hub.Disabled = true // see setLeaves
+			hub.Disabled = true // drops the connection
 		}
 	})
 	if err != nil {
@@ -56,7 +57,8 @@ func (b *Broker) SetHubs(hubs []string) error {
 // Rejoin makes a leaf drop its hub connection and redial. Use it when the network path has failed silently.
 func (b *Broker) Rejoin() { _ = b.disconnectLeaves(math.MaxUint64) } // fails only for invalid options
 
-// disconnectLeaves closes the connections between a leaf and a hub whose IDs are below before. It works at either end.
+// disconnectLeaves closes each connection between a leaf and a hub if the connection's ID is below before. It works on
+// a leaf and on a hub.
 func (b *Broker) disconnectLeaves(before uint64) error {
 	leaves, err := b.server.Leafz(nil)
 	if err != nil {
@@ -72,7 +74,7 @@ func (b *Broker) disconnectLeaves(before uint64) error {
 
 // SentToHub returns the bytes of messages that a leaf has sent or queued on its current connection to a hub.
 func (b *Broker) SentToHub() (bytes int64) {
-	if leaves, err := b.server.Leafz(nil); err == nil { // only for invalid options
+	if leaves, err := b.server.Leafz(nil); err == nil { // fails only for invalid options
 		for _, hub := range leaves.Leafs {
 			bytes += hub.OutBytes
 		}

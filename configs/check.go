@@ -29,7 +29,8 @@ func (c *Config) Validate() error {
 		}
 	}
 
-	// One reachable node is enough. Nodes that were offline when this one joined are known only by name.
+	// Without NATS servers, one node with an address, or one leaf, is enough. The others may lack addresses: a node
+	// that was offline when this machine joined is known only by name.
 	isReached := func(n Node) bool { return n.Bus != "" || n.TCP != "" || n.Leaf }
 	if len(c.NATS) == 0 && !slices.ContainsFunc(c.Nodes, isReached) {
 		return inTable(0, "bus", fmt.Errorf("%w: no bus address; give each node one, or name NATS servers with "+

@@ -13,8 +13,8 @@ const BeatEvery = time.Second
 // at the same moments.
 type BeatInterval int
 
-// LeafInterval is the heartbeat interval of a leaf, which may be a phone whose radio stays awake for seconds after
-// each message. Longer intervals are capped at this one.
+// LeafInterval is the heartbeat interval of a leaf, a node that only dials out. It is long because a leaf may be a
+// phone, whose radio stays awake for seconds after each message. Longer intervals are capped at this one.
 const LeafInterval BeatInterval = 10
 
 // Duration returns the time between two heartbeats.
@@ -36,7 +36,7 @@ type Beat struct {
 	Run          Version      `json:"run"`                     // identifies the process
 	Map          MapID        `json:"map"`                     // the node's cluster map
 	BeatInterval BeatInterval `json:"beat_interval,omitempty"` // until the next one
-	Clean        bool         `json:"clean,omitempty"`         // it has no record left to hand over
+	Clean        bool         `json:"clean,omitempty"`         // it has no record left to move to other owners
 	Going        bool         `json:"going,omitempty"`         // the last heartbeat before shutdown
 	Time         int64        `json:"time,omitempty"`          // the node's wall clock, unix milliseconds
 	Date         int64        `json:"date,omitempty"`          // its expiry clock, see [Calendar]; 0 until that has begun
@@ -53,13 +53,16 @@ type Beat struct {
 	Unavailable bool `json:"unavailable,omitempty"`
 
 	// Remote reports that the node is far from a majority, so that other owners should coordinate writes. A leaf is
-	// always remote, and its heartbeats omit the field. An impaired node sets it too, for older releases.
+	// always remote, and its heartbeats omit the field. A node that is impaired (see Health) sets Remote too, because
+	// older releases do not read Health.
 	Remote bool `json:"remote,omitempty"`
-	// Far holds the node's distances, by which all nodes choose the same coordinators. It is nil if all peers are near.
+	// Far holds the round trips to the peers that are not near, or is nil if all are near. All nodes use these numbers,
+	// so that they choose the same coordinators.
 	Far *Distances `json:"far,omitempty"`
-	// Blocked is [Info.Blocked], separated by spaces. Those nodes miss the writes that this one coordinates.
+	// Blocked names the nodes that this node's requests do not reach, separated by spaces; see [Info.Blocked]. Those
+	// nodes miss the writes that this one coordinates.
 	Blocked string `json:"blocked,omitempty"`
-	// Health is the node's health if it is impaired, and otherwise empty.
+	// Health is set only if the node is impaired: it answers requests, but other owners should coordinate writes.
 	Health Health `json:"health,omitempty"`
 
 	Origin Version `json:"origin,omitzero"` // the ID of its store, see [Origin]

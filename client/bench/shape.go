@@ -30,8 +30,8 @@ type shape struct{ payload, reply, refusal []byte }
 // refusalWait is how long to wait for the nodes that do not own a key, which may not answer at all.
 const refusalWait = 250 * time.Millisecond
 
-// sample captures the request that do sends for key, and replays it to capture the answers. Using real messages keeps
-// the baseline accurate when the protocol changes.
+// sample calls do, captures the request that do broadcasts for key, and replays that request to capture the answers.
+// Using real messages keeps the baseline accurate when the protocol changes.
 func (b *Bus) sample(ctx context.Context, op Op, key []byte, do func() error) (s shape, err error) {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()

@@ -90,7 +90,8 @@ func entriesOf(keys []client.Key) []entry {
 	return entries
 }
 
-// readValues returns the first entries with their values: at least one, and no more than can fit in maxBytes.
+// readValues returns the first entries with their values: at least one entry, and no more than can fit in maxBytes. An
+// entry has no value if it is marked as gone or omitted.
 func readValues(ctx context.Context, c *client.Client, entries []entry, maxBytes int) ([]entry, error) {
 	var keys [][]byte
 	total := int64(0)
@@ -107,7 +108,7 @@ func readValues(ctx context.Context, c *client.Client, entries []entry, maxBytes
 		switch {
 		case errors.Is(r.Err, events.ErrNotFound):
 			e.gone = true
-		case errors.Is(r.Err, events.ErrTooLarge): // for the NATS server
+		case errors.Is(r.Err, events.ErrTooLarge): // the value exceeds the NATS server's message size
 			e.Omitted = true
 		case r.Err != nil:
 			return nil, r.Err
@@ -130,7 +131,8 @@ func (e *entry) setValue(r *client.Result) {
 	}
 }
 
-// newPage returns as many entries as fit in maxBytes. more reports whether keys follow the last entry.
+// newPage returns a page with as many entries as fit in maxBytes. It leaves out the entries that are gone. more reports
+// whether keys follow the last of entries.
 func (g *Gateway) newPage(r request, entries []entry, more bool, maxBytes int) page {
 	p := page{Node: g.options.Node, Keys: []entry{}}
 	space := maxBytes - maxRequest // leave room for Next

@@ -15,7 +15,8 @@ import (
 // maxRequest is the size limit of a request, which has at most two keys.
 const maxRequest = 16 << 10
 
-// request is the message on either subject. Bytes that are not UTF-8 are in the fields that end with 64.
+// request is the message that asks for a listing of keys, or for a stream of changes. A key or prefix that is not UTF-8
+// goes, in base64, in the field whose name ends with 64.
 type request struct {
 	Key      *string `json:"key,omitempty"`
 	Key64    []byte  `json:"key64,omitempty"`
@@ -29,8 +30,8 @@ type request struct {
 	nullKey bool // "key" or "key64" is null
 }
 
-// parseRequest decodes a message that may have the given fields, and others that begin with "x-". An empty message has
-// no fields.
+// parseRequest decodes a message. The message may have the fields that valid names, and their base64 forms. Fields that
+// begin with "x-" are ignored, and any other field is an error. An empty message has no fields.
 func parseRequest(data []byte, valid ...string) (r request, err error) {
 	if len(data) > maxRequest {
 		return r, fmt.Errorf("%w: the request has %d bytes, and the limit is %d", events.ErrTooLarge, len(data), maxRequest)
@@ -65,6 +66,7 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 	return r, nil
 }
 
+// prefix returns the prefix from whichever field has it. parseRequest allows only one of the two.
 func (r *request) prefix() []byte { return append([]byte(r.Prefix), r.Prefix64...) }
 
 func (r *request) after() []byte { return append([]byte(r.After), r.After64...) }

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// Space is the key prefix of one application, which sees a Redis of its own there: database N is the keys that begin
-// with "redis-app-NAME/N/", and its channels begin with "redis-app-NAME/". The zero value is the whole store.
+// Space is the key prefix of one application. The application sees the keys under that prefix as a Redis server of its
+// own: database N is the keys that begin with "redis-app-NAME/N/", and its channels begin with "redis-app-NAME/". The
+// zero value is the whole store.
 //
 // A space is recognized by its prefix alone. So a user's account needs only an ordinary key prefix, and no new field
 // that older releases would reject or drop. Also, the database of a key can be told without looking at the users.
@@ -22,7 +23,7 @@ const SpacesRevision = 3
 // NewSpace returns the space of an application, whose name must be valid for a user.
 func NewSpace(app string) Space { return Space(spacePrefix + app + "/") }
 
-// SpaceOf returns the space that contains a key or channel.
+// SpaceOf returns the space that contains a key or channel, or the zero Space if it belongs to no application.
 func SpaceOf(key []byte) Space {
 	rest, found := bytes.CutPrefix(key, []byte(spacePrefix))
 	if !found {
@@ -37,7 +38,7 @@ func SpaceOf(key []byte) Space {
 	return NewSpace(string(app))
 }
 
-// FirstSpace returns the first of a user's key prefixes that is a whole space.
+// FirstSpace returns the first of a user's key prefixes that is exactly a space, or the zero Space if none is.
 func FirstSpace(prefixes []string) Space {
 	for _, prefix := range prefixes {
 		if s := SpaceOf([]byte(prefix)); string(s) == prefix {
@@ -63,7 +64,7 @@ func (s Space) Channel(name []byte) []byte {
 // ChannelName is the inverse of [Space.Channel].
 func (s Space) ChannelName(channel string) string { return strings.TrimPrefix(channel, string(s)) }
 
-// Locate returns the database of the space that contains key. A space may also hold keys outside its databases.
+// Locate returns the database of s that contains key. ok is false if key is outside s, or in none of its databases.
 func (s Space) Locate(key []byte) (db DB, ok bool) {
 	if s == "" {
 		return DB{Number: NumberOf(key)}, true
@@ -86,7 +87,7 @@ type DB struct {
 
 // Of returns the smallest database that contains key, in a space or outside.
 func Of(key []byte) DB {
-	db, _ := SpaceOf(key).Locate(key) // without one, that is the whole store
+	db, _ := SpaceOf(key).Locate(key) // on failure db is zero, which is the whole store
 	return db
 }
 

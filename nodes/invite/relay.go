@@ -46,7 +46,8 @@ const (
 	maxPending     = 4       // per invitation
 	maxRequest     = 4 << 10 // bytes
 
-	// Each source may make maxAttempts attempts per attemptWindow.
+	// Each source, an IPv4 address or an IPv6 /64 network, may make maxAttempts attempts per attemptWindow. Once
+	// maxSources have tried in a window, further sources are refused.
 	maxAttempts   = 10
 	attemptWindow = time.Minute
 	maxSources    = 4096
@@ -55,8 +56,8 @@ const (
 var errNoInvitation = fmt.Errorf("%w: the token was used or has expired, or its dht invite has ended: "+
 	"run dht invite again", events.ErrRefused)
 
-// Relay passes requests from newcomers to inviters. An inviter listens on no port, so it polls: each poll keeps its
-// invitation open, delivers its replies, and fetches the requests that are waiting.
+// Relay passes requests from newcomers (dht join) to inviters (dht invite). An inviter listens on no port, so it polls:
+// each poll keeps its invitation open, delivers its replies, and fetches the requests that are waiting.
 //
 // A Relay holds no secret. The zero value is ready, and safe for concurrent use.
 type Relay struct {
@@ -69,7 +70,7 @@ type Relay struct {
 
 type invitation struct {
 	polled  time.Time
-	closed  bool // it is kept for a lease, so that a poll that the close has overtaken does not open it again
+	closed  bool // a closed invitation is kept for a lease, so that a delayed poll does not open it again
 	waiting map[uint64]waiter
 }
 
@@ -78,7 +79,7 @@ type waiter struct {
 	reply chan []byte // has room for the one reply
 }
 
-// Poll handles [PollVerb]. It returns a request again until that is answered, so a lost result does no harm.
+// Poll handles [PollVerb]. Every poll returns all unanswered requests, so a lost result does no harm.
 func (r *Relay) Poll(body []byte) ([]byte, error) {
 	var p Poll
 	if err := json.Unmarshal(body, &p); err != nil {

@@ -116,6 +116,7 @@ func (l *Ledger) countOf(g group, now time.Time) *count {
 	}
 
 	l.expire(now)
+	// Bound the memory: further users share the count of the empty user.
 	if len(l.counts) >= maxCounts {
 		g.user = ""
 	}

@@ -19,7 +19,8 @@ type Watch struct {
 	Map     events.MapID   `json:"map"`
 }
 
-// tombstoneLifetime is less than the minute for which a store keeps every tombstone.
+// tombstoneLifetime is how long a watch relies on a tombstone to remain. It is less than the minute for which a store
+// keeps every tombstone.
 const tombstoneLifetime = 50 * time.Second
 
 // Watch reads the current state of keys together. After an error it returns the watches so far. It resets batch.
@@ -36,7 +37,8 @@ func (m *Manager) Watch(batch *coordinator.Batch, level events.Level, keys [][]b
 	return watches, err
 }
 
-// Renew confirms that the watched keys which were absent have not been written since. It resets batch.
+// Renew checks the watches of absent keys, and moves Since to now for each key that has not been written. It resets
+// batch.
 //
 // Unless it is renewed, the watch of an absent key counts as changed after tombstoneLifetime. A key that was set and
 // deleted again leaves only a tombstone, and the store may have purged that tombstone by then.
@@ -78,8 +80,9 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 		// The key has no tombstone. If it had been set and deleted since, that tombstone would still be there.
 		return false, nil
 	case e.writtenByGroup || m.node.Map().Copies() < 2:
-		// The tombstone is new. If e.writtenByGroup is set, an earlier transaction of the same commit has written the
-		// key. At one copy, there is no coordinator to ask whether a client has written it.
+		// The tombstone is new, so the key counts as changed in two cases. An earlier transaction of the same commit
+		// has written the key (writtenByGroup). Or the cluster keeps one copy, so there is no coordinator to ask
+		// whether a client has written it.
 		return true, nil
 	}
 
@@ -91,7 +94,7 @@ func (m *Manager) hasChanged(batch *coordinator.Batch, w *Watch, e *entry) (bool
 	if err != nil || a.Status == events.StatusFound {
 		return true, err
 	}
-	// The key has changed if that write is newer than what the watch has seen. Unwritten stands for a key that had no
-	// record.
+	// The key has changed if its last real write is newer than what the watch has seen. If the watch has seen no
+	// record, compare with Unwritten, the version that stands for such a key.
 	return cmp.Or(a.Before, a.Version).Compare(cmp.Or(w.Version, events.Unwritten())) > 0, nil
 }

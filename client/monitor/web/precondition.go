@@ -105,8 +105,8 @@ func (t *tags) matches(current events.Version, weakToo bool) bool {
 		slices.ContainsFunc(t.list, func(t tag) bool { return t.text == current.String() && (weakToo || !t.weak) })
 }
 
-// asCondition returns the single write condition that is equivalent to p, or nil if there is none. At least one header
-// must be set.
+// asCondition returns the single write condition that is equivalent to p, if p has only one header and that is "*".
+// Otherwise it returns nil. At least one header must be set.
 func (p precondition) asCondition() client.Option {
 	switch {
 	case p.noneMatch == nil && p.match.any:
@@ -125,8 +125,8 @@ func ifCurrent(current events.Version) client.Option {
 	return client.IfVersion(current)
 }
 
-// maxTries limits the attempts at a write while concurrent writes change the version but still satisfy its
-// precondition.
+// maxTries limits the attempts at a write. An attempt is repeated if a concurrent write has changed the version, and
+// the new version still satisfies the precondition.
 const maxTries = 16
 
 // write atomically checks p and executes a put or delete. If p does not hold, the result has StatusUnchanged, and its
@@ -160,7 +160,8 @@ func (s *site) write(ctx context.Context, key []byte, p precondition,
 	return client.Result{}, fmt.Errorf("%w: the key keeps changing; nothing was written, try again", events.ErrBusy)
 }
 
-// guess returns the version to try first: the tag of If-Match if there is only one, or else the result of a get.
+// guess returns the version to try first. If If-Match has exactly one tag, and p allows that version, no read is
+// needed. Otherwise guess reads the current version.
 func (s *site) guess(ctx context.Context, key []byte, p precondition) (events.Version, error) {
 	if p.match != nil && len(p.match.list) == 1 {
 		if v, err := events.ParseVersion([]byte(p.match.list[0].text)); err == nil && p.allows(v) {

@@ -12,9 +12,10 @@ import (
 )
 
 // fallback follows the nodes that send no stream of changes: those of release 0.2.0 and earlier, and all nodes if the
-// NATS server forbids the request for a stream. It subscribes to their plain events and their heartbeats instead, and
-// makes up the messages of a stream from them; see [feed.Message]. An event becomes a vote, which says that the node
-// has stored a record. A heartbeat becomes a marker, which says that no vote is missing so far.
+// NATS server forbids the request for a stream. It subscribes to their plain events and their heartbeats instead. From
+// those it builds the messages of a stream (see [feed.Message]), and passes them to the subscription's [feed.Follower].
+// An event becomes a vote, which says that the node has stored a record. A heartbeat becomes a marker, which says that
+// no vote is missing so far.
 //
 // Events are not numbered, so the fallback assumes a gap whenever a heartbeat is missing or the connection was lost.
 // Only the subscription's goroutine uses it.
@@ -60,8 +61,8 @@ func (f *fallback) add(name string, epoch uint64) {
 	if err != nil {
 		return
 	}
-	// Subscribe to the events last, because the NATS client remembers only the last refusal. Take all types, because
-	// any event may report losses.
+	// If the server forbids a subscription, the NATS client remembers only the last such error. Subscribe to the events
+	// last, so that an error about them is not overwritten. Take all types of event, because any may report losses.
 	n.events, err = s.o.Conn.ChanSubscribe(s.o.Subjects.Event(name, "*"), f.messages)
 	if err != nil {
 		_ = n.beats.Unsubscribe()
@@ -90,7 +91,7 @@ func (f *fallback) close() {
 	}
 }
 
-// needs reports whether subject is that of a node's events.
+// needs reports whether subject is one on which the fallback receives a node's events.
 func (f *fallback) needs(subject string) bool {
 	for _, n := range f.nodes {
 		if n.events.Subject == subject {
@@ -100,7 +101,9 @@ func (f *fallback) needs(subject string) bool {
 	return false
 }
 
-// tick adds nodes if necessary, and reports gaps that no message would show.
+// tick adds the nodes of the map if no stream can be requested. It also reports the gaps that no message would show: a
+// reconnect, and events that the NATS client has dropped. In a call of Skip, 0 means that the number of missed events
+// is unknown.
 func (f *fallback) tick() {
 	s := f.s
 	now := f.s.clock.Elapsed()
@@ -128,7 +131,8 @@ func (f *fallback) tick() {
 	f.reconnects = reconnects
 }
 
-// receive handles an event or a heartbeat. It ignores those whose subject is not that of their node.
+// receive handles an event or a heartbeat. It ignores a message whose subject does not belong to the node that the
+// message names.
 func (f *fallback) receive(m *nats.Msg) {
 	subjects := f.s.o.Subjects
 	if e, err := events.DecodeEvent(m.Data); err == nil && m.Subject == subjects.Event(e.Node, e.Type) {

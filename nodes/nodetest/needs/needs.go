@@ -7,7 +7,8 @@
 //
 //   - Nodes in memory and net.Pipe need only synctest.Test.
 //   - NATS needs [VirtualTime], a server with DontListen, and nats.InProcessServer; see
-//     client/cli/host/hosttest/timing_test.go. JetStream also needs ats.Register outside the bubble.
+//     client/cli/host/hosttest/timing_test.go. JetStream also needs ats.Register of nats-server before virtual time
+//     begins, or its global clock goroutine keeps time from advancing.
 //   - A computation is limited by a count of steps, or by [CPUTime].
 //   - Sockets and broker.Open need real time. To show that a timeout is not awaited, set it to an hour.
 //

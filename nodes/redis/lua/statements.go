@@ -7,7 +7,8 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// block rewrites a list of statements. This file is the part of the [rewriter] that handles statements.
+// block rewrites a list of statements. This file is the part of the [rewriter] that handles statements. The helper [at]
+// gives a new node the line numbers of the code that it replaces.
 func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer r.enter()()
 	for _, stmt := range stmts {
@@ -100,9 +101,9 @@ func declare(s *ast.LocalAssignStmt) ast.Expr {
 	return ident(name, s)
 }
 
-// assign evaluates all operands into temporaries, and then stores from right to left, as Lua does. gopher-lua would
-// write to a local variable while the right-hand side still needs its old value. For example, "a, b = b, a" becomes "do
-// local t0, t1 = b, a; b = t1; a = t0 end".
+// assign rewrites an assignment so that it evaluates all operands into temporaries, and then stores from right to left,
+// as Lua does. For example, "a, b = b, a" becomes "do local t0, t1 = b, a; b = t1; a = t0 end". Without that,
+// gopher-lua would write to a local variable while the right-hand side still needs its old value.
 func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
@@ -157,7 +158,8 @@ func store(target, value ast.Expr) ast.Stmt {
 	return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{value}}, target)
 }
 
-// bound lets a numeric for loop accept a numeric string.
+// bound rewrites the initial value, limit or step of a numeric for loop, so that it may be a numeric string. role says
+// which of the three it is, for an error message.
 func (r *rewriter) bound(expr ast.Expr, role string) ast.Expr {
 	expr = r.expr(expr)
 	switch expr.(type) {
@@ -167,8 +169,8 @@ func (r *rewriter) bound(expr ast.Expr, role string) ast.Expr {
 	return call(nameFor, expr, expr, at(&ast.StringExpr{Value: role}, expr))
 }
 
-// genericFor passes exactly three values to the loop. In "for k, v in next, t" gopher-lua would leave the third
-// uninitialized.
+// genericFor rewrites a for-in loop so that it gets exactly three values: the iterator, its state and the first control
+// value. In "for k, v in next, t" gopher-lua would leave the third uninitialized.
 func (r *rewriter) genericFor(s *ast.GenericForStmt) ast.Stmt {
 	r.exprs(s.Exprs)
 	s.Stmts = r.loopBody(s.Stmts, s)

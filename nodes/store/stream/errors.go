@@ -43,7 +43,8 @@ const (
 	codeReconfigures      jetstream.ErrorCode = 10226
 )
 
-// classify classifies all JetStream errors.
+// classify returns the class of an error from a JetStream operation. An unknown error is retried, unless the server
+// blames the request.
 func classify(err error) errClass {
 	final := (*finalError)(nil)
 	api := (*jetstream.APIError)(nil)

@@ -148,7 +148,7 @@ func (w *Writer) number(kind byte, n int64) {
 	w.Buf = append(strconv.AppendInt(append(w.Buf, kind), n, 10), '\r', '\n')
 }
 
-// Is reports whether word is the upper-case name, in any case.
+// Is reports whether word equals name, ignoring case.
 func Is(word []byte, name string) bool {
 	return len(word) == len(name) && bytes.EqualFold(word, []byte(name))
 }

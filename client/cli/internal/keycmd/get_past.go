@@ -70,7 +70,7 @@ func (g *pastGetter) each(ctx context.Context, a *app.App, c *client.Client, o c
 		return false, err
 	}
 
-	// Warn of the keys that were written so near the time that history cannot tell whether before or after it.
+	// Warn of the keys that were written so near the time of --at that history cannot tell which came first.
 	var near nearKeys
 	defer near.warn(a, at, "--at")
 	o.Near = near.add

@@ -50,7 +50,9 @@ func Certs(a *app.App) *cobra.Command {
 					} else if extended {
 						a.Notef("renewed the CA's certificate: give the new ca.pem to browsers and other programs")
 					}
-					if !offline { // first: new files have new keys, which a node on this machine might load midway
+					// Deliver before Certify writes new files. Those files have new keys, and a node on this machine
+					// might load them in the middle of its renewal.
+					if !offline {
 						undelivered = (&courier{App: a, config: c, authority: authority}).run(cmd.Context())
 					}
 				}
@@ -94,7 +96,7 @@ func (d *courier) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	// These come first, because no client can connect to a node whose certificate has expired.
+	// Renew expired certificates first, because no client can connect to a node that has one.
 	revived, failed := d.deliverToExpired(ctx)
 	if len(revived) > 0 {
 		d.Notef("renewed the expired certificates of %s", strings.Join(revived, ", "))
@@ -194,8 +196,8 @@ func (d *courier) sign(node string, request []byte) ([]byte, error) {
 }
 
 // deposit leaves a new certificate in the cluster's settings for a node that cannot be reached. Such a node sends no
-// renewal request, so its public key must be known on this machine. That is the case if the node has joined with a
-// token from dht invite, which has kept the node's first certificate. For any other node, deposit only prints a note.
+// renewal request, so its public key must be known on this machine. The key is known if the node has joined with a
+// token, because dht invite keeps the node's first certificate. For any other node, deposit only prints a note.
 func (d *courier) deposit(ctx context.Context, c *client.Client, node string) error {
 	first := setup.InvitedCertificate(d.config, node)
 	if first == nil {
@@ -213,6 +215,7 @@ func (d *courier) deposit(ctx context.Context, c *client.Client, node string) er
 	return nil
 }
 
+// listOrNone returns the text some followed by the names, or the text none if there are no names.
 func listOrNone(names []string, some, none string) string {
 	if len(names) == 0 {
 		return none
