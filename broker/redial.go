@@ -9,9 +9,10 @@ import (
 )
 
 // Redial dials routes at once, instead of when the server's own next attempt is due. It adds those that are not among
-// [Options.Routes]. The caller must have checked that their servers are not joined.
+// [Options.Routes]. The caller must have checked that the servers at those addresses are not connected already.
 func (b *Broker) Redial(routes ...string) error {
-	// The server dials a route when its URL is new, and stops retrying one whose URL is gone.
+	// The server dials a route when its URL is new, and stops retrying one whose URL is gone. So replace each URL by
+	// one that differs only in its fragment.
 	attempt := strconv.FormatInt(b.redials.Add(1), 10)
 	return b.change(func(o *server.Options) {
 		o.Routes = withoutHosts(o.Routes, routes)
@@ -44,5 +45,6 @@ func (b *Broker) Advertise(host string) error {
 }
 
 // ProbeRoutes closes the routes that do not answer their next ping, even if [Options.Alive] vouches for the server.
-// Call it when an address has changed: a server rejects a new route while it has a dead one to the same peer.
+// Call it when an address has changed: a server rejects a new route while it has a dead one to the same peer. The
+// effect lasts for two ping intervals, counted in polls of the routes and rounded up.
 func (b *Broker) ProbeRoutes() { b.probePolls.Store(int32(2*routePing/routeCheckEvery) + 1) }

@@ -41,8 +41,8 @@ type broadcastMessage struct {
 func (br broadcastRoute) newMessage(ask *quorum.Ask, tally *quorum.Tally, o *options) *broadcastMessage {
 	c := br.client
 	b := &broadcastMessage{client: c, ask: *ask, allAnswers: o.allAnswers, tally: tally, begun: time.Now()}
-	// If the owners have just answered a probe, the list of down nodes is outdated. Leave b.down empty, so that they
-	// get the full timeout.
+	// If the owners have just answered a probe, the list of down nodes is outdated. Leave b.down empty then, so that
+	// the owners get the full timeout.
 	if !o.ownersProbed {
 		b.down = c.downNodes()
 	}
@@ -71,9 +71,9 @@ func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *optio
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(r.Value), len(r.Key), limit)
 	}
 
-	// Again produces the resend of an unanswered message, and nil means that there is none. The result of an update
-	// depends on the current value, so it must not be applied twice. An update is therefore resent only if it names a
-	// coordinator in r.To, which recognizes the duplicate.
+	// m.Again encodes the resend of an unanswered message. If it is nil, the message is not resent. The result of an
+	// update depends on the current value, so an update must not be applied twice. It is therefore resent only if it
+	// names a coordinator in r.To, because a coordinator recognizes the duplicate.
 	m.Again = nil
 	if b.ask.Op != events.OpUpdate || r.To != "" {
 		m.Again = b.encodeResend
@@ -102,6 +102,7 @@ func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *optio
 // apply it twice, so the broadcast is stopped instead.
 func (b *broadcastMessage) encodeResend() []byte {
 	r := *b.ask.Request
+	// Left is the remaining timeout in milliseconds. It must stay above 0, which would mean that it is unspecified.
 	if r.Left > 0 {
 		r.Left = max(1, r.Left-time.Since(b.begun).Milliseconds())
 	}
@@ -141,7 +142,8 @@ func (b *broadcastMessage) add(a events.Answer) (enough bool) {
 		return true
 	}
 
-	// The refusal of a late write has a reading of the node's clock, from which the next attempt's cutoff is derived.
+	// A node that refuses a write as late sends a reading of its clock. The next attempt derives its cutoff from that
+	// reading.
 	if links := b.client.links; a.MissedCutoff() && slices.Contains(b.ask.Nodes, a.Node) {
 		links.Of(a.Node).Clock.Set(a.Clock, links.Clock.Now())
 	}
@@ -172,16 +174,16 @@ func (b *broadcastMessage) limitWait() (enough bool) {
 		return true
 	}
 
-	// The awaited nodes are the silent ones that are not believed down. allFar means that each of them is much farther
-	// away than the owners in b.near, which suffice for the request. If b.near is nil, no node is far. If no node is
-	// awaited, allFar is true.
+	// The awaited nodes are the silent ones that are not believed down. allFar means that each awaited node is much
+	// farther away than the owners in b.near, which suffice for the request. allFar is also true if no node is awaited.
+	// Otherwise it is false if b.near is nil.
 	silent := b.tally.Silent()
 	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
 	onlyDown := len(awaited) == 0
 	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
 
-	// Do not wait for nodes that are down or far away if the outcome is certain. A get that can fall back does not wait
-	// for far nodes either.
+	// If the outcome is certain, do not wait for nodes that are down or far away. A get that can fall back does not
+	// wait for far nodes either. If it lacks only the answers of down nodes, it waits briefly below.
 	if allFar && (certain || canFallBack && !onlyDown) {
 		return true
 	}

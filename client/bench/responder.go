@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Responder sends canned answers in place of a node, which gives a lower bound on latency. Like a node, each runs in
-// its own process and connects to that node's NATS server.
+// Responder sends canned answers in place of a node, which gives a lower bound on latency. Like a node, a responder
+// runs in its own process. It connects to the NATS server of the node that it stands in for.
 type Responder struct {
 	Node    string
 	Servers []string      // NATS URLs

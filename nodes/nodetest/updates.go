@@ -16,6 +16,7 @@ func (p *probe) update(node string, r events.Request, status events.Status, code
 	return p.one(node, events.OpUpdate, r, status, code)
 }
 
+// updates checks each kind of update on one key: set, touch, add, append and delete.
 func updates(p *probe) {
 	key := []byte("l1")
 	set := events.Request{Key: key, Value: []byte("7"), Update: events.UpdateSet, If: events.IfAbsent, Old: true}
@@ -66,6 +67,7 @@ func rename(p *probe) {
 
 	to("l1", "l3", events.StatusAbsent, "")
 	to("l2", "l2", events.StatusStored, "")
+	// With one copy, l2 and m2 have different owners, so the rename cannot be atomic.
 	if p.cluster.Map.Copies() == 1 {
 		to("l2", "m2", events.StatusError, events.ErrRefused)
 	}
@@ -109,6 +111,8 @@ func ifVersion(p *probe) {
 	p.update("linux", set, events.StatusError, events.ErrBadRequest)
 }
 
+// everyMatch checks a map with [events.EveryMatch], under which each node whose rule matches a key owns it
+// independently. It replaces the cluster of the test by one in which linux and mac both own l1.
 func everyMatch(p *probe) {
 	p.path.Close()
 	c := events.Cluster{Name: "three", Epoch: 1, Copies: events.EveryMatch, Nodes: []events.Member{
@@ -129,6 +133,8 @@ func everyMatch(p *probe) {
 	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 }
 
+// misplaced checks that records stay readable on their previous owner after a change of the map, and that later writes
+// and deletes supersede them.
 func misplaced(p *probe) {
 	p.put("l1", "old")
 	p.put("l2", "gone")
@@ -165,6 +171,7 @@ func misplacedUpdate(p *probe) {
 	}
 	p.update("mac", install, events.StatusUnchanged, "")
 
+	// AlsoAsked tells the new owner that no other node knows anything newer, so it executes the update.
 	add.AlsoAsked = true
 	if a := p.update("mac", add, events.StatusStored, ""); string(a.Value) != "42" {
 		p.Errorf("add: got %+v, want 42", a)
@@ -172,7 +179,7 @@ func misplacedUpdate(p *probe) {
 	add.Key = []byte("l2")
 	p.update("mac", add, events.StatusStored, "")
 
-	// A tombstone is installed as well.
+	// A tombstone can be installed too. It is sent as a record that has expired long ago.
 	p.cluster.Advance(time.Second)
 	gone := events.Request{Key: []byte("l1"), Version: p.versionAt(0), Update: events.UpdateInstall, Expires: 1}
 	p.update("mac", gone, events.StatusStored, "")
@@ -182,6 +189,7 @@ func misplacedUpdate(p *probe) {
 	}
 }
 
+// ownerOffline checks that requests fail for the keys of a stopped owner, and succeed for the keys of other nodes.
 func ownerOffline(p *probe) {
 	p.put("l1", "one")
 	p.put("m1", "two")

@@ -19,8 +19,8 @@ type trackingOptions struct {
 	broadcast bool     // invalidate all keys with one of the prefixes, instead of those that were read
 	prefixes  []string // without the prefix of a database
 
-	// noLoop turns off the invalidation that precedes the reply to the client's own write. The client still gets the
-	// one from the registry, which cannot tell who made a change; see tracking.go.
+	// noLoop turns off the invalidation that precedes the reply to the client's own write. The client still gets an
+	// invalidation from the node's registry of tracked keys, because the registry cannot tell who made a change.
 	noLoop bool
 }
 
@@ -213,8 +213,8 @@ func (s *session) trackDatabase(db database.DB) error {
 	return s.startTracking(db, s.tracker.prefixes)
 }
 
-// startTracking has the registry report changes to the client: of the keys that it reads in db, and of those in db
-// whose name begins with one of the prefixes.
+// startTracking makes the node's registry of tracked keys send invalidations to the client. They cover the keys that
+// the client reads in db, and the keys in db that begin with one of the prefixes.
 func (s *session) startTracking(db database.DB, prefixes []string) error {
 	var keyPrefixes []string
 	for _, prefix := range prefixes {

@@ -11,7 +11,7 @@ import (
 // copyPage is how many records are copied at once.
 const copyPage = 256
 
-// Owner returns the journal's metadata.
+// Owner returns the journal's metadata, which includes the node that owns it.
 func (j *Journal) Owner() Ownership { return *j.owner.Load() }
 
 // Copy copies all records and metadata to an empty journal, and verifies the copy. from must not be written to
@@ -26,7 +26,7 @@ func Copy(from, to *Journal) (n int, err error) {
 		return n, fmt.Errorf("copy %s to %s: %w", from.Name(), to.Name(), err)
 	}
 
-	// The metadata is copied as it is, except for the end of the log, which refers to the segments of each journal.
+	// Copy the metadata as it is, except for End, the end of the log, which refers to each journal's own segments.
 	meta := from.Owner()
 	err = to.noteAndWait(func(o *Ownership) {
 		meta.End = o.End
@@ -46,7 +46,7 @@ func Copy(from, to *Journal) (n int, err error) {
 	return n, nil
 }
 
-// pages calls each with all records and their values, some at a time.
+// pages calls each with all records and their values, copyPage at a time. It returns the number of records.
 func (j *Journal) pages(each func([]events.Record) error) (n int, err error) {
 	var after []byte
 	for more := true; more; {

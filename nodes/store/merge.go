@@ -13,14 +13,15 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file compacts the journal. A merge rewrites a run of adjacent sealed segments as one, without their obsolete
-// lines. plan.go chooses the run, and mergewriter.go writes the output.
+// This file compacts the journal. New lines go to the active segment, and all earlier segments are sealed: they no
+// longer change. A merge rewrites a run of adjacent sealed segments as one, without their obsolete lines. plan.go
+// chooses the run, and mergewriter.go writes the output.
 //
-// The difficulty is deletes. A delete is a tombstone, or a dropped line, which removes a key without leaving a
+// The difficulty is deletes. A delete is either a tombstone or a "dropped" line, which removes a key without leaving a
 // tombstone. A delete shadows the older records of its key: a start replays all segments, and without the delete such a
 // record would return. So a delete is pinned, and must be copied, while a segment before the run may still hold such a
-// record; see [firstShadowing]. A tombstone must also stay until it is behind [Journal.Horizon], because other nodes
-// may hold older records too.
+// record; see [firstShadowing]. Other nodes may hold older records too. So a tombstone must also stay while it is newer
+// than [Journal.Horizon], the version up to which tombstones may be removed.
 
 // merger decides when to merge, and puts the result in place. It runs in its own goroutine, beside reads and writes. On
 // a full disk the committer may merge too; see full.go.
@@ -89,8 +90,9 @@ func (m *merger) run() {
 	}
 }
 
-// shrinkActive lowers the size limit of the active segment once most of the data is gone. Only sealed segments are
-// merged, so an idle journal would otherwise keep the garbage of that segment forever.
+// shrinkActive lowers the size limit of the active segment once most of the data is gone, so that the segment is sealed
+// sooner. Only sealed segments are merged, so an idle journal would otherwise keep the garbage of the active one
+// forever.
 func (f *files) shrinkActive() {
 	old := f.limit.Load()
 	limit := rotateAt(f.journal.Usage().Live, f.journal.options.Sealed)
@@ -111,8 +113,8 @@ func (m *merger) mergeAll() (ok bool) {
 	}
 }
 
-// fitHistory makes space in history, which will keep the inputs of the next merge. That merge waits until fitHistory
-// returns, so that merges cannot add to history faster than space is made.
+// fitHistory makes space in history, the archive of replaced segments, for the inputs of the next merge. That merge
+// waits until fitHistory returns, so that merges cannot add to history faster than space is made.
 func (m *merger) fitHistory() {
 	m.mu.Lock()
 	run := m.files.planMerge().run
@@ -219,7 +221,9 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 		u := index.UsageOf(s.ID)
 		live += u.Live
 		c := candidateOf(s, u, shadowsFrom, horizon)
-		c.excluded = s.Bad || s.Number <= f.damageEnd.segment // it has damage, or precedes some
+		// A segment is not merged if it is damaged, or if damage follows it: a lost line may have superseded its
+		// records.
+		c.excluded = s.Bad || s.Number <= f.damageEnd.segment
 		sealed = append(sealed, c)
 		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
 	}
@@ -257,7 +261,8 @@ func (m *merger) merge(p mergePlan) error {
 	j := m.journal
 	run := p.run
 
-	// On a full disk the output uses up spare space. Restore that once the inputs are gone.
+	// On a full disk, the output is written into the spare space that the journal has reserved. Reserve that space
+	// again once the inputs are gone.
 	spareBefore := m.files.spare.size.Load()
 	defer func() { _ = m.files.spare.fill(min(spareBefore, spareFor(m.files.largest.Load()))) }()
 
@@ -267,8 +272,8 @@ func (m *merger) merge(p mergePlan) error {
 		return fmt.Errorf("merge: %w", err)
 	}
 	for _, s := range run {
-		// w may leave out the tombstones up to the version w.forget. That is zero, so that all are kept, if the deletes
-		// of s may shadow a record before the run.
+		// w may leave out the tombstones up to the version w.forget. If the deletes of s may shadow a record before the
+		// run, w.forget stays zero, so that all are kept.
 		w.mayShadow = s.Through >= p.shadowsFrom
 		w.forget = events.Version{}
 		if !w.mayShadow {
@@ -338,7 +343,7 @@ func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 	return nil
 }
 
-// moveStep bounds how long readers wait while entries move.
+// moveStep is how many index entries moveEntries updates under one lock. It bounds how long readers wait.
 const moveStep = 1024
 
 // moveEntries points the index entries of run to the merged segment, except for those that have changed meanwhile.

@@ -48,7 +48,8 @@ type cluster struct {
 	failed  int           // how many of those returned an error
 }
 
-// measure returns the longest request of each fault, and how many requests failed in all.
+// measure starts a cluster, and injects the fault of r repeatedly while clients send requests. It returns the duration
+// of the longest request during each fault, and how many requests failed in all.
 func measure(ctx context.Context, program string, r row) (pauses []time.Duration, failed int, err error) {
 	network, err := hosts.Open(false, 1)
 	if err != nil {
@@ -79,6 +80,7 @@ func measure(ctx context.Context, program string, r row) (pauses []time.Duration
 	sleep(ctx, recovery)
 	for len(pauses) < *faultCount && ctx.Err() == nil {
 		sleep(ctx, rand.N(time.Second)) // the pause depends on the time since the last heartbeat
+		// Discard what the clients have observed before the fault.
 		c.take()
 		if err := c.inject(ctx, r.fault); err != nil {
 			return nil, 0, err
@@ -144,7 +146,7 @@ func (c *cluster) close() {
 	_ = os.RemoveAll(c.dir)
 }
 
-// inject makes the third node fail, and brings it back after a while.
+// inject makes the victim fail, and brings it back after a while. Any fault but kill and freeze cuts its network link.
 func (c *cluster) inject(ctx context.Context, fault string) error {
 	switch fault {
 	case "kill":
@@ -164,7 +166,7 @@ func (c *cluster) inject(ctx context.Context, fault string) error {
 	return nil
 }
 
-// connect logs in to the node on a host, and waits until that serves requests.
+// connect logs in to the node on a host, and waits until the node serves requests.
 func (c *cluster) connect(ctx context.Context, host *hosts.Host) (conn net.Conn, err error) {
 	user, password, err := configs.LoadLogin(filepath.Join(c.dir, "bench", "login"))
 	if err != nil {

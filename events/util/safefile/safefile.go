@@ -33,8 +33,8 @@ func Write(path string, data []byte, perm fs.FileMode) error {
 	})
 }
 
-// WritePrivate is like [Write] for the output of write, which may take long. A new file is readable only by the caller,
-// even if that is root.
+// WritePrivate is like [Write], but takes the contents from write, which may run for a long time. A new file is
+// readable only by the caller. Even if the caller is root, the file is not given to the owner of its directory.
 func WritePrivate(path string, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*.tmp")
 	if err != nil {
@@ -114,7 +114,8 @@ func MkdirAll(dir string) error {
 	}
 	Adopt(dir)
 
-	// Without this, a power cut can remove the directory with all that was synced in it. The parent may be unreadable.
+	// Without this sync, a power cut can remove the directory with all that was synced in it. The error is ignored,
+	// because the caller may lack the permission to read the parent.
 	_ = syncDir(parent)
 	return nil
 }

@@ -28,8 +28,8 @@ type EnvLine struct {
 // ParseEnv parses a .env file: lines NAME=VALUE, optionally after "export" or "declare -x" and before a "# comment".
 //
 // A value in single quotes is literal. In double quotes \n, \r, \t, \", \\, \$ and \` are escapes. Quoted values may
-// span lines. A quote within them may be written as shells or python-dotenv do. Other quoting is an error. Variables
-// are not expanded. After an error, the last line returned is the one that caused it.
+// span lines. A quote inside a quoted value may be escaped as in a shell, or as in python-dotenv: 'it\'s'. Other
+// quoting is an error. Variables are not expanded. After an error, the last line returned is the one that caused it.
 func ParseEnv(text string) (lines []EnvLine, err error) {
 	assignment := regexp.MustCompile(EnvAssignment)
 	// A line that is no assignment is an error if it seems meant as one: it has an =, or looks like "name: value".
@@ -49,8 +49,8 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 			continue
 		case parts != nil:
 			l.Name = parts[2]
-			// parts[1] is a keyword such as export. It shows that the line is meant for a shell, so further forms are
-			// ambiguous.
+			// parts[1] is a keyword such as export, which shows that the line is meant for a shell. The parser then
+			// also rejects values that a shell would read differently, such as a"b"c.
 			l.Value, next, err = values.parse(rest[len(parts[0]):], parts[1] != "")
 			// The value as it was written lies between the name and the next line. A quoted one may span several lines.
 			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)

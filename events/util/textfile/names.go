@@ -24,7 +24,8 @@ func CheckUTF8(text []byte) (line int, err error) {
 	return line, errors.New("it is not UTF-8")
 }
 
-// onWindows decodes the first invalid word as windows-1252. It returns "" if that is implausible.
+// onWindows decodes the word around the first invalid byte as windows-1252. It returns "" if the result has control or
+// undefined characters, which make that encoding implausible.
 func onWindows(text []byte) string {
 	// Find the word around the first invalid byte.
 	at := firstWrong(text)
@@ -42,7 +43,7 @@ func onWindows(text []byte) string {
 	return string(read)
 }
 
-// wordAround is the context shown on each side of an invalid byte.
+// wordAround is the most bytes that are shown on each side of an invalid byte.
 const wordAround = 20
 
 // firstWrong returns the index of the first byte that is not valid UTF-8, or len(text).

@@ -6,8 +6,8 @@ import "dht/nodes/history"
 // it could not answer, or has cut the key: removed it from its older history to save space; see [thinned].
 //
 // layout holds the cluster maps of that time. minQuorum and maxQuorum are the smallest and the largest majority of a
-// key's owners, and differ only while the number of copies changes. If unconfirmed is set, the caller accepts the
-// assumption that the missing owners have stored what the others have.
+// key's owners, and differ only while the number of copies changes. If unconfirmed is set, the missing owners are
+// assumed to have stored the same records as the owners that have answered.
 type owners struct {
 	layout               layout
 	missing              map[string]error // the nodes that could not answer
@@ -20,17 +20,18 @@ func (o *owners) missingOwners(key []byte) int {
 	return o.layout.missingOwners(key, o.missing, &o.thinned)
 }
 
-// hasGap reports whether there may be keys with a prefix that no node has named, because too many of their owners are
-// missing.
+// hasGap reports whether so many owners are missing that a key with the prefix may have existed without appearing in
+// any node's answer.
 func (o *owners) hasGap(prefix []byte) bool {
 	lacksOwners := func(prefix []byte, missing map[string]error) bool {
 		// If fewer nodes are missing than the smallest quorum, then every quorum includes a node that has answered. So
-		// every acknowledged write has been seen.
+		// every acknowledged write has been seen. That suffices only if unconfirmed is set: otherwise a record must be
+		// seen on a whole quorum.
 		sawAll := o.unconfirmed && len(missing) < o.minQuorum
 		return !sawAll && !o.layout.covers(prefix, missing)
 	}
 
-	// A cut of a single key names that key, which can then be reported as uncertain, and so is no gap. A wider cut may
+	// A cut of a single key is no gap: the cut names the key, so the key can be reported as uncertain. A wider cut may
 	// hide keys whose names are unknown.
 	for _, c := range o.thinned.within(Selection{Prefix: prefix}) {
 		if c.Scope != history.ScopeKey && lacksOwners(c.Name, o.thinned.missingFor(c, o.missing)) {

@@ -8,7 +8,7 @@ import (
 )
 
 // RunBatches is like [Run], but clients also send pipelines of gets, which a node executes as one [coordinator.Batch].
-// In some runs keys have one copy, and clients run transactions on those of one owner.
+// In some runs each key has one copy, and clients also run transactions on keys that have the same owner.
 func RunBatches(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
@@ -64,8 +64,8 @@ func (c *client) getMany(then func()) {
 	c.network.deliver(c.name, m.name, func() { p.do(func() { p.gateway.run(serve) }) })
 }
 
-// noteGets adds the gets of a pipeline to the history. They are concurrent there, so their order is checked here: a
-// later get must not return an older version of a key than an earlier one.
+// noteGets adds the gets of a pipeline to the history. The history treats them as concurrent, so their order is checked
+// here: a later get must not return an older version of a key than an earlier get. answers is nil after a timeout.
 func (c *client) noteGets(gets []Operation, answers []*events.Answer) {
 	newest := map[string]events.Version{}
 	for i, a := range answers {

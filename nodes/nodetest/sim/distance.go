@@ -15,7 +15,7 @@ import (
 // a whole run. And in [RunStalls], single messages stall for up to a minute.
 
 // distance returns the delay that a party's own link adds to each of its messages. In half of the runs some parties are
-// far from the rest. It draws from a generator of its own, so that it is the same for the whole run.
+// far from the rest. The delay depends only on the run's seed and the party's name, and is the same for the whole run.
 func (s *Simulation) distance(party string) time.Duration {
 	if !s.hasFarParties() {
 		return 0
@@ -90,8 +90,8 @@ func (s *Simulation) readAcrossStalls() {
 	}
 }
 
-// quietUntil returns the time by which repair must have finished. In some runs it copies one record per round trip, so
-// a far node needs longer.
+// quietUntil returns the time by which repair must have finished. In some runs repair copies one record per round trip,
+// so runs with stalls or far parties get more time.
 func (s *Simulation) quietUntil() time.Duration {
 	end := faultPeriod + quietPeriod + 4*s.params.stall
 	if s.hasFarParties() {
@@ -115,7 +115,8 @@ func (s *Simulation) pageSize() int {
 // timeout returns how long a client waits for a request.
 func (p *params) timeout() time.Duration { return max(timeout, p.stall) }
 
-// isLate returns the function for [quorum.Question.Late], for a read that begins now.
+// isLate returns the function for [quorum.Question.Late]. It reports whether a read that begins now has taken longer
+// than [quorum.MaxMovingRead].
 func (s *Simulation) isLate() func() bool {
 	begun := s.now
 	return func() bool { return s.now-begun > quorum.MaxMovingRead }

@@ -72,8 +72,8 @@ func WriteArguments(out *resp.Writer, args []Argument) {
 	}
 }
 
-// ParseArguments parses the first line of [Command.Help]: capitals are literal tokens, [] is optional, | separates
-// choices, and ... follows what may repeat.
+// ParseArguments parses the first line of [Command.Help]. Words in capitals are literal tokens, [] encloses what is
+// optional, () groups, | separates choices, and ... follows what may repeat. < and > are ignored.
 func ParseArguments(text string) []Argument {
 	for _, sign := range []string{"[", "]", "(", ")", "|"} {
 		text = strings.ReplaceAll(text, sign, " "+sign+" ")
@@ -140,6 +140,7 @@ func (p *argumentParser) argument(word string) Argument {
 func (p *argumentParser) optional(before []Argument) []Argument {
 	group := p.choices()
 	n := len(group) - 1
+	// "..." has no lower-case letters, so [argumentParser.argument] has parsed it as a token.
 	if n < 1 || group[n].token != "..." {
 		one := sequence(group)
 		one.optional = true

@@ -61,7 +61,7 @@ var (
 
 // rewordError translates gopher-lua's error messages to those of Lua 5.1.
 func rewordError(text string) string {
-	const maxReworded = 4 << 10 // the timer cannot interrupt a regular expression
+	const maxReworded = 4 << 10 // the script's time limit cannot interrupt a regular expression
 	if len(text) > maxReworded {
 		return text
 	}

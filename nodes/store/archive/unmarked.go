@@ -16,12 +16,13 @@ const (
 )
 
 // unmarkedLog is a file that saves who wrote the newest lines of the journal. Authors are normally saved by the next
-// [mark], and a process that is killed before that mark would lose them. So the file gets an entry for each batch that
-// has a write of a dht command. The authors are encoded as runs, which are consecutive lines with one author; see
-// authors.go.
+// [mark], a periodic note of where the journal ended at what time. A process that is killed before that mark would lose
+// them. So the file gets an entry for each batch that has a write of a dht command. The authors are encoded as runs,
+// which are consecutive lines with one author; see authors.go.
 //
-// The file is never synced. Each entry is written before its batch, and counts only if the journal has that batch, as
-// the entry's checksum of the batch's last bytes shows. After a mark, new entries overwrite the file from its start.
+// The file is never synced. Each entry is written before its batch, and counts only if the batch has reached the
+// journal. To show that, the entry has the position at which the batch ends, and a checksum of the batch's last bytes,
+// called its tail. After a mark, new entries overwrite the file from its start.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
 	size int64        // 0 after a mark: the log starts over with the next entry
@@ -38,6 +39,7 @@ type unmarkedEntry struct {
 
 func (e unmarkedEntry) line() []byte {
 	text, _ := json.Marshal(e) // text and numbers cannot fail
+	// EndLine adds a checksum field, and closes the object again.
 	return segment.EndLine(text[:len(text)-1], 0)
 }
 
@@ -86,7 +88,7 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 // removeUnmarked removes the log. The caller holds marker.mu.
 func (a *Archive) removeUnmarked() {
 	if file := a.marker.unmarked.file; file != nil {
-		_ = cmp.Or(file.Close(), a.remove([]string{unmarkedName})) // otherwise the next start does
+		_ = cmp.Or(file.Close(), a.remove([]string{unmarkedName})) // after a failure, the next start removes it
 	}
 	a.marker.unmarked = unmarkedLog{}
 }

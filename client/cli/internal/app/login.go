@@ -16,12 +16,12 @@ import (
 // Login is a user name and password that were typed at a terminal. It is never saved.
 type Login struct{ user, password string }
 
-// adminOnlyError is a refusal that an admin would not get.
+// adminOnlyError marks an error that denies a command only because the user is not an admin.
 type adminOnlyError struct{ error }
 
 func (e adminOnlyError) Unwrap() error { return e.error }
 
-// AdminOnly marks a refusal for [NeedsAdmin].
+// AdminOnly marks err, so that [NeedsAdmin] reports true for it.
 func AdminOnly(err error) error { return adminOnlyError{err} }
 
 // NeedsAdmin reports whether a command was refused because its user is not an admin.
@@ -29,8 +29,8 @@ func NeedsAdmin(err error) bool {
 	return errors.As(err, new(adminOnlyError)) || errors.Is(err, past.ErrNotAdmin) || RefusesApply(err)
 }
 
-// LogInAsAdmin asks for an admin's login, and sets [Flags.Login]. A shell asks only once for its own cluster. The
-// caller has checked [App.CanPrompt].
+// LogInAsAdmin asks for an admin's login, and sets [Flags.Login]. The interactive shell keeps the login in its
+// [Session], and reuses it for later commands on the same cluster. The caller must have checked [App.CanPrompt].
 func (a *App) LogInAsAdmin(ctx context.Context) (err error) {
 	inSession := a.Session.matches(&a.Flags)
 	if inSession && a.Session.admin != nil {

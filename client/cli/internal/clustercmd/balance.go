@@ -94,13 +94,13 @@ func showSpace(a *app.App, nodes []client.NodeStatus) {
 	fmt.Fprintln(a.Out)
 }
 
-// minGain is the factor by which other weights must relieve the fullest node to be worth moving keys.
+// minGain is the factor by which new weights must reduce the load of the fullest node to be worth moving keys.
 const minGain = 1.1
 
 // proposeWeights returns m with the weights under which the most data fits before a node is full. If the current
 // weights should stay, it returns nil and the reason.
 //
-// Only nodes with the rule "otherwise" have a weight. They share the keys that no other rule claims. The goal is to
+// Only nodes with the rule "otherwise" have a weight. They share the keys that no other rule selects. The goal is to
 // minimize the load of the fullest node, which is its share of the keys divided by its capacity.
 //
 // Each candidate gives a node the weight scale × (its capacity / the largest capacity)^power, rounded, and at least 1.
@@ -119,8 +119,8 @@ func proposeWeights(m *placement.Map, nodes []client.NodeStatus) (best *placemen
 	// later one on the best so far by 3%.
 	limit := fullest(m, capacity) / minGain
 
-	// Small weights come first, because each unit of weight costs a hash per key. With several copies a share grows
-	// more slowly than its weight, which the higher powers make up for.
+	// Small weights come first, because each unit of weight costs a hash per key. With several copies, a node's share
+	// grows more slowly than its weight. The powers above 1 make up for that by favoring large disks further.
 	for _, scale := range []float64{1, 2, 3, 4, 6, 8, 12, 20} {
 		for _, power := range []float64{1, 1.5, 2} {
 			candidate := withWeights(m, func(i int) int {
@@ -151,7 +151,8 @@ func idleWeights(m *placement.Map) string {
 	sameShare := func(a, b placement.NodeShare) bool { return a.Share.Cmp(b.Share) == 0 }
 	switch {
 	case int(m.Copies()) >= len(m.Voters()):
-		// Voters are all nodes but the confined ones, such as phones, which store only what their rules claim.
+		// The voters are the nodes that take a share of all keys. The others, such as phones, store only the keys that
+		// their own rules select.
 		return "weights have no effect, because every node stores every key"
 	case slices.EqualFunc(even.Shares().Nodes, uneven.Shares().Nodes, sameShare):
 		return `weights have no effect, because no two "otherwise" nodes compete for a copy`
@@ -178,7 +179,7 @@ func capacities(m *placement.Map, nodes []client.NodeStatus) (map[int]float64, e
 	return capacity, nil
 }
 
-// withWeights returns m with other weights for its otherwise nodes.
+// withWeights returns m with new weights, of at least 1, for the nodes whose rule is "otherwise".
 func withWeights(m *placement.Map, weight func(index int) int) *placement.Map {
 	c := m.Cluster()
 	for i := range c.Nodes {
