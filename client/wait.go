@@ -18,9 +18,10 @@ import (
 //
 //   - The time in which a long message may still be in transit counts as progress.
 //   - So does the time in which the connection to the server works off a backlog.
-//   - Nodes that still send heartbeats or answer pings get longer, because a node limits the time of a request itself
-//     and then answers. They get at most twice the cluster's timeout, which is the timeout for the slowest link or disk
-//     of any node. If they have not answered by then, the request or the answer was lost.
+//   - While the last message is younger than half a timeout, slow disks of the awaited nodes extend the timeout.
+//   - After that, nodes get longer only if they still send heartbeats or answer pings. Such nodes limit the time of a
+//     request themselves, and then answer. They get at most twice the cluster's timeout, which is the timeout for the
+//     slowest link or disk of any node. If they have not answered by then, the request or the answer was lost.
 //
 // The estimates of the links, from which all these times derive, are in Client.links.
 type wait struct {
@@ -158,9 +159,9 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 	nodes := w.current.nodes
 	// The time in which long messages may still be in transit counts as progress, and so does a backlog.
 	transfer := link.TransferTime(c.links.InFlight(nodes))
-	// Long messages on the link to the server may delay this request too. But they cannot explain why an awaited node
-	// seems down, because its heartbeats travel in the other direction than a long request. So they count only if all
-	// awaited nodes are up. A client without heartbeats cannot tell, and always counts them.
+	// Long messages on the link to the server may delay this request too, so their time is added if all awaited nodes
+	// are up. If a node seems down, those messages are not the cause: they travel to the server, and the node's
+	// heartbeats come from it. A client without heartbeats cannot tell which nodes are up, and always adds the time.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
 		transfer += link.TransferTime(c.links.Server.InFlight())
 	}
@@ -171,15 +172,16 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
-	// A retry does not count as progress, so the current message may be much younger than the wait. Signs of life count
-	// only once that message has been unanswered for half a timeout, and only if it awaits particular nodes. Until
-	// then, the only extension is the time that slow disks need.
+	// Signs of life count only for a message that awaits particular nodes and has been unanswered for half a timeout.
+	// Otherwise they would also prolong a request that live nodes keep rejecting, and that is retried each time. Such a
+	// request gets one timeout, plus the time that slow disks need.
 	if len(nodes) == 0 || now.Sub(w.sent) < timeout/2 {
 		return end.Add(c.links.DiskTime(nodes...))
 	}
 
 	// The timeout starts over whenever all awaited nodes have shown a sign of life. lost is the limit of this
-	// extension: by then, the request or its answer must have been lost.
+	// extension: by then, the request or its answer must have been lost. No disk time is added here, because a node
+	// with a slow disk still shows signs of life, and the cluster's timeout allows for its disk.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
 }

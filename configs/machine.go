@@ -10,15 +10,18 @@ import (
 // IDFile holds the identity of a cluster, both beside the cluster file and in each data directory.
 const IDFile = "cluster.id"
 
-// StateFile returns the path of a file that dht maintains in the configuration directory. It returns "" for a cluster
-// without TLS, whose cluster file need not have a directory of its own.
+// StateFile returns the path of a file that dht maintains in the configuration directory, beside the cluster file. It
+// returns "" for a cluster without TLS, whose cluster file need not have a directory of its own. It also returns "" if
+// the cluster file does not exist and is not named cluster.toml.
 func (c *Config) StateFile(name string) string {
 	if c.TLS == "" {
 		return ""
 	}
 
 	file := Find(c.File)
-	if file == "" { // dht init and dht join write it last
+	// The cluster file may not exist yet, because dht init and dht join write it after the state files. They name it
+	// cluster.toml, so a missing file with another name gives no sign of a configuration directory.
+	if file == "" {
 		file = c.File
 		if filepath.Base(file) != fileName {
 			return ""
@@ -39,7 +42,8 @@ type Machine struct {
 	Data    string `json:"data,omitempty"` // the data directory of the node's last run
 	// Previous is the data directory that the node used before it changed to Data, if any.
 	Previous string `json:"previous,omitempty"`
-	// OwnAddress is the address that the cluster file advertises for the node, if the machine has ever had it.
+	// OwnAddress is the node's address in the cluster file. It is set only if this machine has had that address at some
+	// time. If DHCP later changes the machine's address, the node may then advertise the new one.
 	OwnAddress string `json:"own_address,omitempty"`
 	Redis      string `json:"redis,omitempty"` // the --redis address of the node's last run
 }
@@ -56,8 +60,11 @@ func (c *Config) Machine(node string) (m Machine) {
 	return m
 }
 
-// SaveMachine replaces the record of a node, if it has a [Config.RecordFile]. The directory that dht init has written
-// for the node gets the record too, so that a service that is set up from there does not start empty.
+// SaveMachine replaces the record of a node, if it has a [Config.RecordFile].
+//
+// It also writes the record to hosts/NODE, the node's own configuration directory from dht init, if that exists. A
+// service that is set up from hosts/NODE needs the record to find the node's data directory. Without the record, the
+// service would use the default directory of its user, and could start without the node's data.
 func (c *Config) SaveMachine(node string, m Machine) (err error) {
 	file := c.RecordFile(node)
 	if file == "" {

@@ -25,8 +25,8 @@ type Publisher struct {
 	node    string
 	source  string // the Source of every event
 	clock   *events.Clock
-	watch   watch         // whether answers are published too
-	requery chan struct{} // signals the handshake to query all nodes
+	watch   watch         // whether a monitoring client wants the node's answers published too
+	requery chan struct{} // makes the loop in handshake.go query all nodes again
 
 	// startPublishing sets these. From then on, only the goroutine that runs [Publisher.run] changes them.
 	conn          *nats.Conn                // nil until startPublishing
@@ -113,7 +113,8 @@ func (p *Publisher) add(e events.Event) {
 		return
 	}
 
-	// The next event that is queued reports the losses. An EventLost has a count of its own.
+	// Events that were dropped are reported in the field Lost of the next event that is queued. An EventLost is the
+	// exception: its Lost already holds the number of answers that the rate limit of [watch] has dropped.
 	if e.Type != events.EventLost {
 		e.Lost = p.lost
 		p.lost = 0
@@ -229,7 +230,9 @@ func (p *Publisher) send(batch []events.Event) (delivered bool) {
 		delivered = true
 	}
 
-	if delivered { // also report the losses carried by unsent events
+	// If no event of the batch reached a subscriber, unsent is discarded. The publisher then assumes that nobody is
+	// subscribed, and so that nobody has missed the dropped events.
+	if delivered {
 		lost += unsent
 	}
 	p.countLost(lost)

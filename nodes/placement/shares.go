@@ -11,9 +11,12 @@ import (
 
 // Shares describes how the rules divide the key space.
 //
-// Figures are exact where the rules allow, treating different hashes as independent and enumerating each up to the
-// least common multiple of its moduli. Otherwise they are sampled, though the claims of hash rules stay exact. Keys
-// that match a prefix rule are excluded, because their number depends on the data.
+// The figures are exact if the combinations of hash values are few enough to enumerate. Each hash is enumerated up to
+// the least common multiple of the moduli in its rules, and different hashes count as independent. If there are too
+// many combinations, the figures come from a sample, and Exact is false. Even then, the Claims of a hash rule are
+// exact.
+//
+// Keys that match a prefix rule are excluded, because their number depends on the data.
 type Shares struct {
 	Exact    bool
 	Nodes    []NodeShare // in map order
@@ -37,7 +40,7 @@ type Overlap struct {
 }
 
 const (
-	maxDraws    = 1 << 12 // rankings of otherwise nodes to enumerate; more are sampled
+	maxDraws    = 1 << 12 // rankings of the nodes with the rule "otherwise" to enumerate; more are sampled
 	maxOverlaps = 1000    // length of Shares.Overlaps
 )
 
@@ -66,7 +69,9 @@ func (m *Map) evenWeights(indexes []int) bool {
 //  2. takers, whose rule is otherwise, drawn by weight;
 //  3. fillers, the remaining nodes that are not confined, each equally likely.
 //
-// It counts in whole numbers and divides at the end, because adding fractions costs a hundred times as much.
+// A confined node stores only the keys that its rule matches; see [Map.Confined].
+//
+// The tally counts in whole numbers and divides at the end, because adding fractions costs a hundred times as much.
 type tally struct {
 	m     *Map
 	cells cells
@@ -138,7 +143,8 @@ func (t *tally) add(claimants []int, keys *big.Int) {
 
 // addToFillers gives keys to n of the fillers that are not claimants.
 func (t *tally) addToFillers(claimants []int, n int, keys *big.Int) {
-	// group is the number of nodes that can get one of these copies. A claimant has a copy already.
+	// group is the number of fillers that can get one of these copies. A claimant has a copy already, so it is
+	// subtracted, unless it is confined and therefore not among the fillers.
 	group := len(t.m.fillers)
 	for _, i := range claimants {
 		if !t.m.nodes[i].confined {
@@ -235,7 +241,10 @@ func (t *tally) drawExactly(group []int, n int, share *big.Rat) {
 // drawSampled divides share among the takers by simulated races. Exponential arrival times, with the weights as rates,
 // have the same ranking probabilities as rendezvous hashing.
 func (t *tally) drawSampled(n int, share *big.Rat) {
+	// The seed is fixed, so that a map always gets the same figures.
 	random := rand.New(rand.NewPCG(3, 4))
+	// More races are more accurate, but each one draws and sorts a time for every taker. The number of draws is
+	// therefore limited, to a quarter of the steps that a sample of keys may take.
 	races := min(sampleKeys, sampleSteps/4/len(t.m.takers))
 	wins := make([]int64, len(t.m.nodes))
 

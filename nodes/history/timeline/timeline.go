@@ -66,9 +66,12 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	}
 	spans[len(spans)-1].to = unbounded
 
-	// before covers the history that precedes the first reading, because release 0.4.0 took none. If the expiry clock
-	// was ahead at the first reading, it is unknown since when. So before allows any correction from none to that of
-	// the first span.
+	// before covers the history that precedes the first reading, because release 0.4.0 took no readings. It ends where
+	// the expiry clock stood before it skipped forward to the time of that reading.
+	//
+	// If the expiry clock was ahead at the first reading, it is unknown since when. So the correction is anywhere
+	// between that of the first span, which is then negative, and none (high is 0). If the clock was not ahead, both
+	// bounds are 0, and the older times stay as they are.
 	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].low)}
 	return Timeline{ordered(slices.Insert(spans, 0, before))}
 }
@@ -101,7 +104,11 @@ func ordered(spans []span) []span {
 	return spans
 }
 
-// earliest and latest bound the wall time at which the expiry clock showed a time.
+// earliest and latest bound the wall time at which the expiry clock reached a time.
+//
+// That time may lie after s.to, in a range that the clock skipped before the next span. The clock may have skipped it
+// as soon as s ended, so earliest stops at s.to. It may also have skipped it as late as the start of the next span, so
+// latest goes on up to the ceiling.
 func (s span) earliest(expiry int64) int64 {
 	return max(s.floor, min(min(expiry, s.to)+s.low, s.ceiling))
 }
@@ -176,6 +183,8 @@ func (t Timeline) Translate(p *history.Page) {
 	}
 }
 
+// interval translates in to wall time. It records in Offset how far the expiry clock was ahead. Package replay adds
+// Offset back to compare the interval with the expiry times of records, which are not translated.
 func (t Timeline) interval(in history.Interval) history.Interval {
 	latest := t.latest(in.Latest)
 	return history.Interval{Earliest: t.earliest(in.Earliest), Latest: latest, Offset: in.Latest - latest}

@@ -27,9 +27,9 @@ type journal struct {
 }
 
 // fold simulates the thinning of old history, in which a node rewrites a stretch of it without some keys to save space.
-// The cuts name those keys. The stretch consists of the marks m with from <= m.merges < to.
+// The cuts name those keys.
 type fold struct {
-	from, to int // it replaces the marks that follow at least from merges, and fewer than to
+	from, to int // the stretch consists of the marks m with from <= m.merges < to
 	cuts     history.Cuts
 }
 
@@ -46,10 +46,11 @@ func (j *journal) fold(s *Simulation) {
 	}
 }
 
-// viewAfter returns what a scan sees if its first mark follows the given number of merges. view is a number of merges
-// too: the scan sees the lines that were still in the journal after so many, except for the keys in cuts. Each fold
-// that ends after the first mark adds its cuts. If the mark lies within a fold, the view moves back to the beginning of
-// that fold.
+// viewAfter returns which lines a scan sees, given the number of merges before its first mark. The scan misses the
+// lines that were removed by the merges numbered up to view, and the keys in cuts.
+//
+// Normally view equals merges. If the mark lies within a fold, view is the number of merges before that fold. cuts has
+// the cuts of that fold and of all later ones.
 func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
 	view = merges
 	for _, f := range j.folds {
@@ -94,8 +95,11 @@ func (s *store) mark() bool {
 	return true
 }
 
-// beforeChange is called before the journal or the maps change. If no mark is scheduled (s.marking), it marks now and
-// schedules the next mark. It clears s.marked, which means that nothing has changed since the last mark.
+// beforeChange is called before the journal or the maps change. It makes sure that marks date the change: if none is
+// scheduled, it marks now and schedules the next mark.
+//
+// Two flags control this. s.marking is true while a call of markChanges is scheduled. s.marked is true from a mark
+// until the next change.
 func (s *store) beforeChange() {
 	if !s.marking && s.mark() {
 		s.marking = true
@@ -104,7 +108,8 @@ func (s *store) beforeChange() {
 	s.marked = false
 }
 
-// markChanges marks at intervals for as long as something has changed since the last mark.
+// markChanges marks and schedules itself again if something has changed since the last mark. Otherwise the marks stop
+// until the next change.
 func (s *store) markChanges() {
 	s.marking = !s.marked
 	if s.marking {
@@ -117,7 +122,9 @@ func (s *store) markChanges() {
 func (s *store) mergeJournal() {
 	sim := s.process.machine
 	j := &s.journal
-	if !s.marked && !s.marking { // after a start or a refill
+	// Every change schedules a mark. So if a mark is neither up to date nor scheduled, the store has not been able to
+	// mark yet, as after a start or a refill of its disk.
+	if !s.marked && !s.marking {
 		s.mark()
 	}
 
@@ -164,6 +171,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	marks := j.marks[oldest:]
 	page.Since = marks[0].Time
 	if j.trimmed > 0 {
+		// The last trimmed merge has removed lines for good. Computing a past state needs the lines of the preceding
+		// Window, so the history is usable only from one Window after that merge.
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
 
@@ -171,6 +180,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	for len(marks) > 1 && marks[1].Time <= q.From {
 		marks = marks[1:]
 	}
+	// Drop the last mark while the interval that it closes begins after q.To. The earliest times of marks can step
+	// back, so an interval begins at the lower one of its two marks.
 	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
 		marks = marks[:n-1]
 	}

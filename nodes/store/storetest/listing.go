@@ -87,7 +87,9 @@ func testScan(t *testing.T, h *Harness) {
 			t.Fatalf("scan: more %v, %v", more, err)
 		}
 		wantScanned(t, got, want)
-		h.Advance(time.Minute) // expired records are still scanned
+		// Expired records must still be scanned in the second pass. Stats is called for its side effect: it makes a
+		// journal process the values that have expired.
+		h.Advance(time.Minute)
 		h.Store.Stats()
 	}
 }
@@ -132,6 +134,8 @@ func testScanPages(t *testing.T, h *Harness) {
 			break
 		}
 		after = some[len(some)-1].Key
+
+		// These keys sort before the cursor, so the later pages must not return them.
 		h.Put("0000a", "behind the place")
 		h.Delete("0000b")
 	}
@@ -210,11 +214,13 @@ func testListByHash(t *testing.T, h *Harness) {
 	delete(want, "user:0000")
 	h.Advance(time.Minute)
 
+	// The place of a key is its hash, which is never 0. So 1 is the start of the listing.
 	from := uint32(1)
 	seen := map[string]bool{}
 	for page := 0; ; page++ {
 		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100)
 		short := more && len(some) < 100
+		// A page may exceed its limit of 100 to keep the keys of one hash together. Allow for a few such keys.
 		if err != nil || short || len(some) > 105 {
 			t.Fatalf("page %d: %d keys, more %v, %v", page, len(some), more, err)
 		}
