@@ -14,7 +14,8 @@ import (
 	"dht/configs/certs"
 )
 
-// HasNodeKey reports whether the cluster directory dir has a private key of node, and a certificate for one of keys.
+// HasNodeKey reports whether the cluster directory dir has a private key and a matching certificate for node, and that
+// key is one of keys. keys holds results of [certs.KeyID].
 func HasNodeKey(dir, node string, keys []string) bool {
 	dir = filepath.Join(dir, tlsFolder)
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, node+".pem"), filepath.Join(dir, node+".key"))

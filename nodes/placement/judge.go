@@ -29,7 +29,8 @@ func (m *Map) Judge(index int, key []byte) Verdict {
 		return Verdict{Owner: i + 1}
 	}
 
-	// The node is no owner. Either others come first, or its own rule does not match.
+	// The node is not an owner. Either other nodes come first, or its own rule does not match. Assume the former, and
+	// replace the reason below if the rule does not match.
 	v := Verdict{}
 	if len(owners) == 1 {
 		v.Owners = m.nodes[owners[0]].soleOwners
@@ -58,8 +59,9 @@ func comeFirst(owners []string) string {
 
 // Trial is one rule tried on one key.
 type Trial struct {
-	Node   string
-	Rule   string
+	Node string
+	Rule string
+	// Claims reports that the rule matches the key. An "otherwise" rule claims a key only if no other rule matches it.
 	Claims bool
 	Why    string // the reason, such as "md5 % 2 == 1"
 }

@@ -7,8 +7,8 @@ import (
 	"dht/events"
 )
 
-// Listing combines the key listings of several nodes, without duplicates. Nodes are identified by their index in the
-// map, and those outside it by higher numbers.
+// Listing combines the key listings of several nodes, without duplicates. A node is identified by its index in the map.
+// A node outside the map has a number higher than all indexes.
 type Listing struct {
 	m          *Map
 	entries    []keyCopy

@@ -10,12 +10,13 @@ import (
 	"dht/events"
 )
 
-// Refill copies the node's records from the others, if its data directory is new. It needs all [Repair.partners],
-// because a partner that is down may hold records that the others lack.
+// Refill copies the node's records from the others, if its data directory is new. It needs all partners, which are the
+// nodes that may have records or votes for its keys. A partner that is down may hold records that the others lack.
 //
 // If any node has ever promised a ballot, this node may have lost a disk. It may then have forgotten votes that a
-// proposer is still counting. In that case Refill copies the records, makes the others reject all ballots for which it
-// may have voted, and copies again what they have stored meanwhile.
+// proposer is still counting. In that case Refill copies the records, makes the others reject all ballots for which
+// this node may have voted, and copies again what they have stored meanwhile. The version up to which a node rejects
+// ballots is its ballot floor.
 func (r *Repair) Refill(ctx context.Context) error {
 	// The records have too few copies, so do not rest for the sake of clients.
 	r.hurry = true

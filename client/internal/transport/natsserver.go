@@ -22,7 +22,10 @@ import (
 // link to that server, and detects a backlog on it; see [serverPinger].
 
 // connectNearest is like [nats.Connect], but begins with the server that responds first. timeout is that of [DialNATS].
-// reached is false if no server has responded. Options that select the server or the dialer are obeyed.
+// There is no race if options select the server or the dialer, or ask for retries of the first connect.
+//
+// reached is false if an option is invalid, or if no server has responded in the race. Without a race, reached is true
+// even if connecting fails.
 func connectNearest(ctx context.Context, servers []string, options []nats.Option, timeout time.Duration) (
 	_ *nats.Conn, reached bool, err error) {
 	o := nats.GetDefaultOptions()
@@ -158,8 +161,9 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 	return winner, nil
 }
 
-// reach dials a server and waits for the first byte of its greeting. A frozen server accepts connections too, and so
-// does the near end of a tunnel.
+// reach dials a server and waits for the first byte of its greeting. An accepted connection alone proves little: a
+// frozen server accepts connections too, and so does the near end of a tunnel. reach does not wait if the client must
+// speak first, as with WebSocket or a TLS handshake before the greeting.
 func (d *idleDialer) reach(ctx context.Context, index int, server string, timeout time.Duration) dialed {
 	r := dialed{index: index}
 	addr, greets := serverAddress(server)
@@ -168,6 +172,7 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 		return r
 	}
 
+	// Let the wait for the greeting grow with the round trip of the dial, so that a distant server has enough time.
 	var path link.Estimate
 	connected := time.Now()
 	path.Observe(connected.Add(-r.roundTrip), connected)
@@ -268,8 +273,8 @@ func (p *serverPinger) isPinging() bool {
 	return p.answered != nil
 }
 
-// isLate reports whether the current ping has taken so long that it must be waiting behind other data. p.mu must be
-// held.
+// isLate reports whether the current ping has taken so long that it must be waiting behind other data. The limit is a
+// fraction of a request's timeout, so that a backlog shows before requests time out. p.mu must be held.
 func (p *serverPinger) isLate() bool {
 	return time.Since(p.sent) > p.estimate.Timeout(DefaultTimeout)/8
 }

@@ -44,8 +44,8 @@ type attempt struct {
 	err       error
 }
 
-// race dials addrs in order, without waiting for slow ones. It returns the first success, or else a failure: a refusal
-// if there was one, because that shows that the host is up.
+// race dials addrs in order, without waiting for slow ones. It returns the first success, or else a failure. Among
+// failures it prefers "connection refused", because that error shows that the host is up.
 func race(ctx context.Context, addrs []string, timeout time.Duration) (result attempt) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -84,7 +84,7 @@ func race(ctx context.Context, addrs []string, timeout time.Duration) (result at
 			case a.err == nil:
 				_ = a.conn.Close()
 			case result.conn == nil && !errors.Is(result.err, syscall.ECONNREFUSED):
-				// Keep the latest failure, unless an earlier one was a refusal.
+				// Keep the latest failure, unless an earlier one was "connection refused".
 				result = a
 			}
 		}

@@ -9,8 +9,9 @@ import (
 	"dht/nodes/history"
 )
 
-// Undo selects the writes of one author between the time of a past state and Until. For each key that the author wrote,
-// the state then has the value that the author replaced, even if somebody else wrote that value after the state's time.
+// Undo selects the writes of one author between the time of a past state and Until. The state is what a restore to that
+// time brings back. For each key that the author wrote, the state then has the value that the author replaced, even if
+// somebody else wrote that value after the state's time.
 type Undo struct {
 	// Author is a command, a connection or [events.Anonymous]. An author that has only a login selects the writes of
 	// that login that are not part of a command.
@@ -30,6 +31,7 @@ type Undo struct {
 }
 
 // selects reports whether v is one of the writes to undo, provided that it is later than the past state.
+// first is the node that stored v soonest. Its Earliest and Latest bound the time of the write.
 func (u *Undo) selects(v *version) bool {
 	return v.first().Earliest < u.Until.UnixMilli() && standsFor(u.Author, v.Author)
 }
@@ -48,12 +50,14 @@ func standsFor(selector, author events.Author) bool {
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
 func (s *state) readUndo(c Cluster, sel Selection) error {
 	u := sel.Undo
-	// Nodes write their marks independently, so the query needs a margin of window on each side.
+	// Times come from marks, which each node writes into its journal independently. So the query needs a margin of
+	// window on each side.
 	end := u.Until.UnixMilli() + window
 	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
 
 	// undone has the keys whose last write may be an earlier undo, which may have brought back a value of the author.
-	// For these keys, keep the lines up to the present. All later lines of the other keys might not fit in memory.
+	// For these keys, keep the lines up to the present. For the other keys stop at end, because their later lines might
+	// not fit in memory.
 	undone := u.Later.undone()
 	if len(undone) > 0 {
 		q.To = math.MaxInt64
@@ -89,7 +93,8 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
 			vs, report = s.skipReverted(u, vs)
 		}
-		// An acknowledged write is on a quorum of nodes, of which those that did not answer cannot be counted.
+		// An acknowledged write is on a quorum of nodes. The nodes that did not answer may be among those, so require
+		// that many fewer holders.
 		s.noteUndo(u, report, name, vs, quorum-len(scan.missing))
 	}
 	return nil
@@ -140,6 +145,7 @@ func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, mi
 			report(v.Key, v.left(), i < len(vs)-1)
 
 		case found && !u.selects(v) && len(v.holders) >= minHolders:
+			// Add the key to the state if it is missing, so that the key can be selected.
 			s.key(v.Key)
 			s.replaced[name] = v
 			return

@@ -10,17 +10,19 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// HashPage collects one page of the live keys with a prefix, in the order of their places. The place of a key here is
-// its hash, [events.ScanPlace]. Only Visible takes another kind of place, the position of a record in the log, and
-// reports whether that record may be listed. A HashPage works in short steps, between which the index may change.
+// HashPage collects one page of the live keys with a prefix, in the order of their places. The place of a key is its
+// hash, [events.ScanPlace]. A HashPage works in short steps, between which the index may change.
 //
 // There are two ways to fill the page. [HashPage.Step] reads the index's hash table, which is ordered by place,
 // beginning at From. That costs the same however many keys there are. If few keys have the prefix, [HashPage.StepByKey]
 // is cheaper: it reads all of those keys in key order, and keeps the ones with the lowest places.
 type HashPage struct {
-	Prefix  []byte
-	From    uint32 // the first place
-	Limit   int
+	Prefix []byte
+	From   uint32 // the first place
+	Limit  int
+
+	// Visible reports whether the record at a position in the log may be listed. A [segment.Place] is such a position,
+	// and has nothing to do with the place of a key.
 	Visible func(segment.Place) bool
 
 	Examined int // entries so far
@@ -54,8 +56,8 @@ func (h *HashPage) IsRare(x *Index) bool {
 	return matches*matches < int64(x.known)*int64(h.Limit)
 }
 
-// StepByKey examines the next keys with the prefix, in key order, beginning behind the key after. The result says where
-// the next call resumes.
+// StepByKey examines the next keys with the prefix, in key order, beginning with the first key greater than after. The
+// result says where the next call resumes.
 func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 	start := h.Prefix
 	if len(after) > 0 {
@@ -66,7 +68,8 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 			return false
 		}
 		h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32))
-		// Bound the memory: keys after the first Limit+1 cannot be on the page.
+		// Bound the memory: keys after the first Limit+1 cannot be on the page. Let about twice as many collect before
+		// dropping them, so that sorting is rare.
 		if len(h.keys) > 2*h.Limit+16 {
 			h.sort()
 			h.upTo = h.keys[h.Limit].place
@@ -80,7 +83,8 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 func (h *HashPage) Step(x *Index) (more bool) {
 	var buf [64]Ref
 	refs := buf[:0]
-	// Begin with a little more than one page of entries, and double the window each time, up to walkStep.
+	// Begin with a little more than one page of entries, because some may not belong to the page. Double the window
+	// each time, up to walkStep.
 	h.width = min(max(2*h.width, h.Limit+h.Limit/4+4), walkStep)
 	last := x.table.window(h.From, h.width, func(r Ref) { refs = append(refs, r) })
 	x.arena.fetch(refs)

@@ -13,9 +13,9 @@ import (
 //
 // A key's place is its hash [events.ScanPlace], in whose order a scan returns keys. The place selects the key's part
 // and its home slot, where probing begins. So the slots are almost in the order of a scan, and a page of a scan reads
-// only its own. Such a part is called ordered. But a client can compute that hash, and choose keys that collide. A part
-// whose probes get long therefore switches to a secret hash, and is then called shuffled. The price is that a page has
-// to read all of that part.
+// only the slots near its own keys. Such a part is called ordered. But a client can compute that hash, and choose keys
+// that collide. A part whose probes get long therefore switches to a secret hash, and is then called shuffled. The
+// price is that a page has to read all of that part.
 type table struct {
 	seed  maphash.Seed
 	parts [1 << tableBits]part
@@ -31,7 +31,7 @@ const (
 )
 
 // part is a piece of the table. A slot holds the entry's ref, then a tag of 16 bits from the key's hash; 0 is free. The
-// tag selects the home slot, in proportion to the number of slots, which may be any.
+// tag is scaled to the number of slots to give the home slot, so that number need not be a power of two.
 type part struct {
 	slots    []byte // and two bytes more, because a slot is read with what follows it
 	size     int
@@ -91,8 +91,8 @@ func (t *table) find(a *arena, key []byte, hash uint64) Ref {
 const Together = 256
 
 // likely sets refs[i] to the first entry with the tag of hashes[i], or to 0. It does not compare keys, so the caller
-// must. It makes several passes so that cache misses overlap. The result sum has no meaning: it only uses the bytes
-// that the last pass loads.
+// must. It makes several passes so that cache misses overlap. The result sum has no meaning: it only keeps the compiler
+// from dropping the loads of the last pass.
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
 	// The first pass only loads the home slots into the CPU cache, and the last one the keys.
 	for i, hash := range hashes {
@@ -141,7 +141,8 @@ func (t *table) add(a *arena, hash uint64, r Ref) {
 	}
 }
 
-// retag rebuilds a part with the other kind of tags. It gives up, and changes nothing, if the part cannot be ordered.
+// retag rebuilds a part as a shuffled or an ordered one. It gives up, and changes nothing, if an ordered part would
+// have a probe longer than half of maxProbe. That margin keeps the next few keys from shuffling the part again.
 func (t *table) retag(a *arena, p *part, shuffled bool) {
 	fresh := part{slots: make([]byte, len(p.slots)), size: p.size, count: p.count, shuffled: shuffled}
 	for i := range p.size {
@@ -167,7 +168,8 @@ func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
 	// Tags are spread evenly, so a range of n/count of all tags holds about n entries.
 	low := uint16(from >> tagShift)
 	high := uint16(min(int(low)+n<<tagBits/p.count, lastTag))
-	// An entry is in its home slot or after it, with no free slot in between.
+	// An entry is in its home slot or after it, with no free slot in between. So read the home slots of the range, and
+	// go on to the next free slot.
 	i := p.home(low)
 	homes := p.home(high) - p.home(low)
 	for probed := 0; probed < p.size && (probed < homes || p.at(i) != 0); probed++ {

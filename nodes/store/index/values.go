@@ -9,7 +9,7 @@ import (
 
 // valueArena holds the cached values. Unlike an [arena], it returns freed memory to the system. Values are rounded up
 // to a size class, and each class has its own pages, which are divided into pieces of equal size. A piece holds the Ref
-// of the entry that the value belongs to, its owner, and then the value.
+// of its owner, followed by the value. The owner is the entry that the value belongs to.
 //
 // Invariants:
 //   - The pieces of a size class have no gaps: the last one moves into the place of one that is released.

@@ -61,6 +61,7 @@ func (l *log) scan(ctx context.Context, from, through uint64, each func(message)
 			return nil
 		}
 
+		// A note keeps these defaults: no data, and part 1 of 1.
 		batch := message{seq: seq, part: part{1, 1}}
 		if m.Subject() == l.records() {
 			batch.data = m.Data()
@@ -100,6 +101,9 @@ func (l *log) read(ctx context.Context, from uint64) (messages jetstream.Message
 		defer cancel()
 		return l.stream.DeleteConsumer(ctx, consumer.CachedInfo().Name)
 	}
+
+	// Pull within the limits that the servers may have set for the consumer. A pull request lasts for four heartbeats.
+	// If a limit shortens the request, the heartbeat interval shrinks in proportion.
 	limits := consumer.CachedInfo().Config // the servers may have limits for it
 	messages, err = consumer.Messages(
 		jetstream.PullMaxMessagesWithBytesLimit(within(messagesAhead, limits.MaxRequestBatch),

@@ -29,9 +29,9 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 	}
 	others := search.Mistakes
 
-	// The ID may come from a list that was made without --expiring, which still prints that flag for an operation that
-	// has keys with a TTL. A search with the flag sees more changes, and may group them into operations with other IDs.
-	// So search again without it.
+	// The ID may come from a list that was made without --expiring. Such a list still suggests that flag in the command
+	// for an operation that has keys with a TTL. A search with the flag sees more changes, and may group them into
+	// operations with other IDs. So search again without the flag.
 	if o.Expiring && search.Find(id) == nil {
 		o.Expiring = false
 		search, err = searchFor(ctx, a, c, o, id)
@@ -175,8 +175,8 @@ func hasEnough(list client.RecentChanges, hurry bool, now time.Time, spent time.
 }
 
 // hasFreshMistake reports whether a search has probably found what the user is looking for: a likely mistake of the
-// last 15 minutes. Those minutes may have further mistakes. So it returns false until the search has read all of them
-// (list.Since is how far back it has come), or has taken longer than maxSpent.
+// last 15 minutes. Those minutes may have further mistakes. So it returns false until the search has read all of those
+// minutes and has lasted for minSearch, or has taken longer than maxSpent. list.Since is how far back it has come.
 func hasFreshMistake(list client.RecentChanges, now time.Time, spent time.Duration) bool {
 	const (
 		fresh    = 15 * time.Minute
