@@ -47,8 +47,9 @@ func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events
 	return list, len(list) == n || refusedAll
 }
 
-// parsePage parses a node's reply to a listing into its keys and its final entry. The keys must ascend from r.After,
-// or the listing could loop forever. A page is complete only if its final entry states whether more keys follow.
+// parsePage parses a node's reply to a listing into its keys and its final entry. The keys must ascend from r.After, or
+// the listing could loop forever. The final entry must be a refusal, or state whether more keys follow. A page that
+// promises more keys must have at least one.
 func parsePage(reply []byte, node string, r events.Request) (keys []events.Answer, last events.Answer, ok bool) {
 	list, err := events.DecodeAnswers(reply)
 	if err != nil || len(list) == 0 {
@@ -74,7 +75,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 	return keys, last, last.Node == node && len(last.Key) == 0 && (refused || whole)
 }
 
-// parseInfo parses a node's info and its cluster map. It fails unless the map matches its ID and involves the node.
+// parseInfo parses a node's info and its cluster map. It fails if the map does not match the ID in the info, or if the
+// node is not among [involvedNodes].
 func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
 	if info, err = events.DecodeInfo(reply); err != nil {
 		return info, nil, err

@@ -111,7 +111,7 @@ func (k *Keys) each(ctx context.Context, done func(), do func(ctx context.Contex
 	return group.Wait()
 }
 
-// isTimeout reports whether a request timed out. Retrying it is safe, because the keys have no other writer.
+// isTimeout reports whether a request timed out. A retry is safe, because the keys have no other writer.
 func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, events.ErrUnknown) ||
 		errors.Is(err, events.ErrLate)

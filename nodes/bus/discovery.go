@@ -116,7 +116,7 @@ type endpointData struct {
 	Bytes   *int64                  `json:"bytes,omitempty"` // their size
 }
 
-// serviceStats reports the operations that nodes count.
+// serviceStats answers the verb STATS. It covers only the operations for which a node keeps statistics.
 func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) any {
 	answer := micro.Stats{ServiceIdentity: identity, Type: micro.StatsResponseType, Started: info.Started}
 	for _, op := range []events.Op{events.OpPut, events.OpGet, events.OpDelete, events.OpUpdate, events.OpKeys} {

@@ -9,9 +9,9 @@ import (
 	"dht/events/link"
 )
 
-// Nodes announce their distances, so that all of them choose the same near owner to coordinate a key. A distance is a
-// round trip, and [link.IsFar] says from when it counts as far. A node is remote if it should leave the coordination
-// of writes to others; see [Table.IsRemote].
+// Nodes announce their distances, so that all of them choose the same near owner to coordinate a key. A distance is the
+// time of a round trip, and [link.IsFar] decides whether it is far or near. A node is remote if it should leave the
+// coordination of writes to others; see [Table.IsRemote].
 
 // Far lists the other nodes of the map that are remote or not near this one; see [events.Info.Far].
 func (t *Table) Far() (list []events.FarNode) {
@@ -28,8 +28,9 @@ func (t *Table) Far() (list []events.FarNode) {
 	return list
 }
 
-// UpdateDistances returns [events.Beat.Far] for a heartbeat, and adopts it as the other nodes will. Nodes that store
-// nothing are left out, because they coordinate nothing.
+// UpdateDistances returns the distances to the far nodes for a heartbeat ([events.Beat.Far]), or nil if there are none.
+// It also records them in this node's view, as the receivers of the heartbeat do in theirs. Distances to and from nodes
+// that store nothing are left out, because those nodes coordinate nothing.
 func (t *Table) UpdateDistances() *events.Distances {
 	m := t.View().Map
 	distances := events.Distances{}

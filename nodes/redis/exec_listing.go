@@ -9,9 +9,10 @@ import (
 )
 
 // A listing (DBSIZE, KEYS, SCAN or RANDOMKEY) within MULTI cannot run inside a transaction, because it names no keys.
-// It must not split one either, which would cost atomicity. So it runs after the transactions of its [stage] have
-// committed. It then sees the effects of later commands too, which are undone in its result. For that, each command
-// records which keys it has created or deleted.
+// It must not split a transaction in two either, which would cost atomicity. So a listing runs after the transactions
+// of the commands around it, its [stage], have committed. The listing then sees the effects of later commands too, and
+// those effects must be undone in its result. For that purpose, each command records which keys it has created or
+// deleted.
 
 // keyState records whether a key existed before a command.
 type keyState struct {
@@ -29,13 +30,13 @@ func keyStates(view *txn.View, c *call) (states []keyState) {
 	return states
 }
 
-// createdOrDeleted returns those of the states from before a command that it has changed.
+// createdOrDeleted returns the states in before whose keys the command has created or deleted. It modifies before.
 func createdOrDeleted(view *txn.View, before []keyState) []keyState {
 	return slices.DeleteFunc(before, func(s keyState) bool { return view.Exists(s.key) == s.existed })
 }
 
-// runListings executes the listings of a stage after its parts have committed. It goes through the commands from last
-// to first, so that at each listing the executor's rewind undoes exactly those that follow it.
+// runListings executes the listings of a stage after the stage's transactions, parts, have committed. It goes through
+// the commands from last to first. At each listing, the executor's [rewind] thus undoes exactly the later commands.
 func (e *execution) runListings(listings []int, parts []*part) {
 	if len(listings) == 0 {
 		return

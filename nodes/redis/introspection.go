@@ -30,7 +30,7 @@ func introspectionCommands() []handler {
 			help: "[FILTERBY PATTERN <pattern>]\nReturn the names of all commands."},
 	)
 
-	// Unlike other containers, COMMAND can be sent without a subcommand.
+	// A container is a command with subcommands. Unlike the others, COMMAND can also be sent without a subcommand.
 	list.reply = replyCommands
 	list.arity = -1
 

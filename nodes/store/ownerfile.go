@@ -70,6 +70,7 @@ func (f *dataDir) overwrite(path string, content []byte, offset int64) error {
 	}
 	_, err = file.WriteAt(content, offset)
 	if err == nil {
+		// The timer tracks how long the disk takes for a sync. The 1 is the number of syncs in this operation.
 		err = segment.Durable(f.timer.measure(1, file.Sync))
 	}
 	return errors.Join(err, file.Close())

@@ -82,7 +82,7 @@ func run(programs []string) error {
 				pauses[len(pauses)/2].Seconds(), slices.Max(pauses).Seconds(), float64(failed)/float64(len(pauses)))
 			return nil
 		})
-		sleep(ctx, time.Second) // or all clusters would start, and later fail, at the same moment
+		sleep(ctx, time.Second) // without this, all clusters would start, and later fail, at the same moment
 	}
 	if err := group.Wait(); err != nil {
 		return err

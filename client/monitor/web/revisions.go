@@ -14,10 +14,12 @@ import (
 	"dht/nodes/access"
 )
 
-// maxRevisions keeps the values of one request within half of requestMemory.
+// maxRevisions limits the revisions in one response. Even with values of the largest size, they then take at most half
+// of requestMemory, which all requests share.
 const maxRevisions = 50
 
-// KeyHistory is the JSON form of a [client.History]. Times are in Unix milliseconds.
+// KeyHistory is the JSON form of a [client.History]. Times are in Unix milliseconds. Silent lists the owners whose
+// history is missing or incomplete.
 type KeyHistory struct {
 	Since     int64      `json:"since"`
 	More      bool       `json:"more"`
@@ -39,7 +41,8 @@ type Revision struct {
 	Operation   string         `json:"operation,omitempty"`
 }
 
-// keyHistory responds with the revisions of a key. It checks the role itself, because s.Client has the node's rights.
+// keyHistory responds with the revisions of a key, which only an admin may read. It must check the user's role itself,
+// because s.Client sends its requests with the rights of the node.
 func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		wrongMethod(w, "GET, HEAD")
@@ -72,7 +75,7 @@ func (s *site) keyHistory(w http.ResponseWriter, r *http.Request, key []byte) {
 	}
 }
 
-// silentNodes returns the errors of some nodes in the order of their names.
+// silentNodes converts errors by node name to a list that is sorted by name.
 func silentNodes(errs map[string]error) (nodes []Silent) {
 	for _, node := range slices.Sorted(maps.Keys(errs)) {
 		nodes = append(nodes, Silent{node, Failure{errs[node].Error(), events.CodeOf(errs[node])}})

@@ -1,8 +1,8 @@
 // Package inbox sends NATS requests and dispatches their replies, for the library and for nodes.
 //
 // One subscription serves all requests of a connection: the last token of a reply's subject is the number of its
-// request. A subscription for each request costs eight times the latency and 525 KB. Unlike the requests of nats.go,
-// one may have many replies, and may be sent again under the same number.
+// request. A subscription for each request would cost eight times the latency and 525 KB. Unlike a request of nats.go,
+// a request here may have many replies, and may be sent again under the same number.
 package inbox
 
 import (
@@ -182,6 +182,7 @@ func (c *Call) takeNotice(data []byte) bool {
 	if c.OnNotice == nil || !bytes.HasPrefix(data, []byte(noticePrefix)) {
 		return false
 	}
+	// With a limit of 30 bits, the size fits an int on every platform.
 	if size, err := strconv.ParseUint(string(data[len(noticePrefix):]), 10, 30); err == nil {
 		c.OnNotice(int(size))
 	}

@@ -23,15 +23,14 @@ func nearUntil(at int64) int64 {
 	return at
 }
 
-// noteLater keeps a line that is not part of the state, if it may be near.
+// noteLater saves a line of a node's history that is too late to be part of the state, if its write may be near.
 func (s *state) noteLater(node string, l *history.Line) {
 	if s.near != nil && l.Earliest < nearUntil(s.at) {
 		s.later[string(l.Key)] = s.later[string(l.Key)].with(node, l)
 	}
 }
 
-// reportNear reports the selected keys whose value may have been replaced just before the time, by a write that no
-// node had marked by then.
+// reportNear calls s.near for each selected key whose value a near write may have replaced.
 func (s *state) reportNear(sel Selection, all transactions) {
 	if s.near == nil {
 		return

@@ -50,7 +50,8 @@ func (s *Simulation) interrupt() {
 	s.after(s.about(3*time.Second), s.interrupt)
 
 	m := s.machines[s.IntN(len(s.machines))]
-	// Leave a machine alone that is down, starting or suspended, or while some machine may not have noticed its pause.
+	// Skip a machine that is down, starting or suspended. Skip any machine until pausedTo, because a machine that was
+	// paused may not have noticed its pause before then.
 	if m.process == nil || !m.process.serves || s.now < m.wakes || s.now < s.pausedTo {
 		return
 	}
@@ -86,8 +87,8 @@ func (m *machine) sleep(d time.Duration) {
 	}
 }
 
-// oversleep sets the wall clock ahead in a way that the node counts as sleep. The expiry clock is then wrong, so misled
-// turns off the checks of when values expire.
+// oversleep sets the wall clock ahead in a way that the node counts as sleep. The expiry clock is then wrong, so
+// oversleep sets m.misled, which turns off the checks of when values expire.
 func (m *machine) oversleep(excess time.Duration) {
 	m.sysClock.overslept += excess
 	m.sysClock.setOff(m.sysClock.off + excess)

@@ -69,9 +69,9 @@ func replySetBit(env *Env, c *Call) error {
 }
 
 // parseBitRange parses [start [end [BYTE|BIT]]] into an inclusive range of bit offsets. It is empty if from > to.
-// The positions in args count bytes, or bits after BIT. size is the value's length in that unit, and unit is the number
-// of bits in one position.
+// The positions in args count bytes, or bits if BIT is given.
 func parseBitRange(value []byte, args [][]byte) (from, to int64, err error) {
+	// size is the value's length in positions, and unit is the number of bits in one position.
 	size := int64(len(value))
 	unit := int64(8)
 	if len(args) > 3 {
@@ -116,7 +116,7 @@ func replyBitCount(env *Env, c *Call) error {
 	case a.Status != events.StatusFound:
 		env.Out.Int(0)
 		return nil
-	case len(c.Args) == 3:
+	case len(c.Args) == 3: // a start without an end
 		return ErrSyntax
 	}
 
@@ -263,7 +263,7 @@ func findBit(value []byte, bit, from, to int64) int64 {
 	return -1
 }
 
-// combine applies a BITOP operation to two values. The shorter one is padded with zeros.
+// combine applies a BITOP operation to two values. The shorter one is padded with zeros. NOT inverts b.
 func combine(operation string, a, b []byte) []byte {
 	result := make([]byte, max(len(a), len(b)))
 	copy(result, a)

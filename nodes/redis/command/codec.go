@@ -7,11 +7,12 @@ import (
 	"dht/events/collection"
 )
 
-// maxCodecBytes bounds how long one transaction can occupy its keys by decoding and encoding collections.
+// maxCodecBytes limits how many bytes of collections one transaction may decode and encode. A transaction that exceeds
+// it is aborted, so that it cannot occupy its keys for long.
 const maxCodecBytes = 1 << 30
 
 // Codec is a cache for the collections of one attempt of a transaction. A collection is stored as one JSON value, so
-// without it each of a thousand ZADDs would decode and encode the whole set. It saves both:
+// without a cache each of a thousand ZADDs would decode and encode the whole set. Codec avoids both steps:
 //
 //   - It remembers the last collection that it has decoded, because consecutive commands tend to use the same key.
 //   - A write leaves a [collection.LazyValue], which is encoded only when its bytes are needed.
@@ -89,7 +90,8 @@ func (c *Codec) lazyValue(opened openCollection) *collection.LazyValue {
 	return c.lastWritten
 }
 
-// maxKeptDecoded limits the collections that a transaction keeps decoded, which takes several times their size.
+// maxKeptDecoded limits how many collections a transaction keeps decoded. A decoded collection takes several times the
+// memory of its encoding.
 const maxKeptDecoded = 8
 
 // keepDecoded reports whether the collection at key may stay decoded. That is granted to the first maxKeptDecoded keys.

@@ -78,8 +78,8 @@ func (w *wildcard) followAddresses() {
 	}
 }
 
-// rescan listens on new addresses, and stops listening on lost ones. It fails only if another program has the port,
-// because a machine may lack IPv6, and an address may not be usable yet.
+// rescan listens on new addresses, and stops listening on lost ones. It fails only if another program has the port. It
+// ignores other errors, because a machine may lack IPv6, and an address may not be usable yet.
 func (w *wildcard) rescan() (inUse error) {
 	current, err := machineAddresses()
 	// Whatever the loop below does not find again is lost. If the addresses are unknown, keep all listeners.
@@ -150,7 +150,8 @@ func (w *wildcard) Close() error {
 
 // machineAddresses returns the addresses of all interfaces, or at least those of IPv6. Link-local ones have their zone.
 func machineAddresses() (all []netip.Addr, _ error) {
-	// On Linux, [net.Interface.Addrs] fetches the addresses of all interfaces, so the loop below takes quadratic time.
+	// On Linux, read the kernel's table instead of using the loop below. Each call of [net.Interface.Addrs] there
+	// fetches the addresses of all interfaces, so the loop would take quadratic time.
 	if table, err := os.ReadFile("/proc/net/if_inet6"); err == nil {
 		return parseIPv6Table(string(table)), nil
 	}

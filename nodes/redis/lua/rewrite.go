@@ -172,6 +172,7 @@ func (r *rewriter) concat(e *ast.StringConcatOpExpr) ast.Expr {
 		parts = append(parts, r.expr(next.Lhs))
 		rest = next.Rhs
 	}
+	// Only the last argument of a call can expand to several values, so only that one needs single.
 	return call(nameConcat, e, append(parts, single(r.expr(rest)))...)
 }
 
@@ -204,7 +205,8 @@ func (r *rewriter) table(e *ast.TableExpr) ast.Expr {
 	if len(items) > maxListItems {
 		panic("too many items in a constructor")
 	}
-	if len(items) >= listGroup { // a keyed field after a full group would overwrite that group
+	// In gopher-lua, a keyed field after a full group would overwrite that group, so put the keyed fields first.
+	if len(items) >= listGroup {
 		e.Fields = append(keyed, items...)
 	}
 

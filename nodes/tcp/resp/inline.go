@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// inline reads a command in the inline format, which people type: words on a line, which may be quoted.
+// inline reads a command in the inline format, which people type: words on a line, which may be quoted. It returns
+// false without an error if the line is not complete yet.
 func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 	b := r.buf[r.start:r.end]
 	i := bytes.IndexByte(b, '\n')

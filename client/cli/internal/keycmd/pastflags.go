@@ -14,7 +14,8 @@ import (
 	"dht/events"
 )
 
-// registerPast adds the flag name, which is "at" or "to" and may be spelled either way, and --unconfirmed.
+// registerPast adds the flags that select a past value: --unconfirmed, and the flag for a time or version. The latter
+// is called name, which is "at" or "to". The other of those two words is accepted as an alias.
 func registerPast(cmd *cobra.Command, when *string, unconfirmed *bool, name, usage string) {
 	cmd.Flags().StringVar(when, name, "", usage)
 	cmd.Flags().BoolVar(unconfirmed, "unconfirmed", false, "accept past values that too few nodes can confirm")
@@ -28,11 +29,11 @@ func registerPast(cmd *cobra.Command, when *string, unconfirmed *bool, name, usa
 
 var errUnconfirmedAlone = fmt.Errorf("%w--unconfirmed requires --at", app.ErrUsage)
 
-// versionStart matches the start of a version, even a truncated one, and no time.
+// versionStart matches the start of a version, even of a truncated one. It never matches a time.
 var versionStart = regexp.MustCompile(`^[[:xdigit:]]{8}-`)
 
-// checkPast validates a time or a version for a number of keys, which is 0 for a prefix. It returns the zero version
-// for a time.
+// checkPast validates text, which is a time or a version. It returns the version, or the zero version for a time. keys
+// is the number of keys that the command names, or 0 if the command selects them by prefix.
 func checkPast(text string, keys int) (events.Version, error) {
 	if !versionStart.MatchString(text) {
 		_, err := parseTime(text, time.Now())
@@ -69,7 +70,7 @@ func advisePast(err error) error {
 	return app.WithAdvice(err, "dht history KEY lists the versions that remain; others can only come from a dump")
 }
 
-// noteRevision tells the user when the value that a version has selected was written, and whether that is certain.
+// noteRevision tells the user when revision r was written, and warns if its write may have failed.
 func noteRevision(a *app.App, r client.Revision) {
 	a.Notef("version of %s", r.Time.Format(timeLayout))
 	if r.Unconfirmed {

@@ -12,8 +12,8 @@ import (
 	"dht/client/restore"
 )
 
-// apply executes the plan, after asking for confirmation. It adds the outcome to sum, and prints the command
-// that undoes the restore. An error ends with the command that finishes it, if there is one.
+// apply executes the plan, after asking for confirmation. It adds the outcome to sum, and prints the command that
+// undoes the restore. If the restore stops halfway, the error includes the command that restores the rest.
 func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, p *restore.Plan,
 	sum *restoreSummary) error {
 	// intro is the words before the undo command: "to undo", or a weaker promise if history is short of space.
@@ -73,8 +73,9 @@ func restoreVerbs(steps []restore.Step) (question, outcome string) {
 	return "delete", "deleted"
 }
 
-// abbreviate shortens the options that revert a restore by dht undo of op: it replaces many keys by their prefix. That
-// is safe, because those options skip the keys that the restore has not written. op is nil for dht restore.
+// abbreviate shortens the options of the command that reverts a dht undo of op. If they name many keys, it replaces the
+// keys by the prefix of op. That is safe, because the options skip the keys that dht undo has not written. For dht
+// restore, op is nil and the options stay as they are.
 func abbreviate(undo restore.Options, op *client.Operation) restore.Options {
 	const maxNamed = 5
 	if op != nil && len(undo.Keys) > maxNamed {

@@ -30,8 +30,8 @@ type discoveredCluster struct {
 	localHost string           // this machine's address as the cluster sees it
 }
 
-// discover finds the cluster on the NATS server. Without --prefix it tries the default prefix, then listens for
-// heartbeats.
+// discover finds the cluster on the NATS server. Without --prefix it tries the default prefix. If no node answers
+// there, it learns the prefix from the nodes' heartbeats.
 func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
 	conn, err := client.DialContext(ctx, client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
 	if errors.Is(err, nats.ErrTLS) {
@@ -64,7 +64,7 @@ func credentialsRequiredError(server string) error {
 		events.ErrConfig, client.Addresses(server))
 }
 
-// heartbeatWait is longer than a node's heartbeat interval.
+// heartbeatWait is how long discoverPrefixes listens. It is longer than a node's heartbeat interval.
 const heartbeatWait = 1500 * time.Millisecond
 
 // discoverPrefixes returns the subject prefixes under which nodes send heartbeats.

@@ -101,9 +101,9 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 }
 
 // exampleByDefault matches the beginning of a Procfile command that runs the built-in example cluster, unless
-// DHT_CONFIG names another. dht up removes it and selects the cluster itself instead of leaving that to a shell,
-// because it must wait for the same cluster, also on Windows. DHT_LOG is meant for other process managers: dht up
-// chooses the log format itself.
+// DHT_CONFIG names another. dht up replaces that beginning by a plain "dht", and selects the cluster itself. It cannot
+// leave the choice to a shell, because it must know which cluster to wait for, and must also work on Windows. DHT_LOG
+// is meant for other process managers: dht up chooses the log format itself.
 var exampleByDefault = regexp.MustCompile(`^exec (env DHT_LOG=text )?dht -c "\$\{DHT_CONFIG:-example\}" `)
 
 // loadProcfile reads a Procfile and the .env file beside it, which may select the cluster file.
@@ -134,7 +134,8 @@ func loadProcfile(a *app.App, path string) ([]process, error) {
 }
 
 // nodeProcesses returns one process for each node of the cluster file. Unless the user has chosen nodes by name, it
-// omits those of other machines: the directory of dht init has every node's keys, so they would start here too.
+// omits the nodes of other machines. Those would start here too, because the directory that dht init creates has the
+// private keys of all nodes.
 func nodeProcesses(ctx context.Context, a *app.App, chosen bool) (list []process, err error) {
 	config, err := a.LoadConfig()
 	if err != nil {
@@ -196,7 +197,7 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 	wait.Wait()
 	announcing.Wait()
 
-	// A node fails if it is running already, so look for that cause.
+	// One cause of a failure is that the node was running already. If so, add that to the error.
 	failure := errors.Join(failures...)
 	if failure != nil && ctx.Err() == nil {
 		failure = errors.Join(failure, alreadyRunningError(ctx, a, list, began))
@@ -250,6 +251,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 	cmd.WaitDelay = killAfter
 
 	err := cmd.Run()
+	// End any children that the process has left behind.
 	proc.KillGroup(cmd)
 
 	if ctx.Err() != nil {
