@@ -82,7 +82,8 @@ func (c *Client) nearest(owners []string) []string {
 	return up
 }
 
-// ownersNeeded returns how many of a key's owners a write needs: a majority, or all if they decide independently.
+// ownersNeeded returns how many of a key's owners a write needs. With several copies that is a majority. With one copy,
+// the owners of a key do not vote but decide independently, so it is all of them.
 func ownersNeeded(m *placement.Map, owners []string) int {
 	if m.Copies() < 2 {
 		return len(owners)
@@ -115,9 +116,11 @@ func (c *Client) isBeyond(node string, near []string) bool {
 // rankOwners returns the owners of a key in the order in which to try them. Owners that have reported that they cannot
 // complete writes come after the others, and those that are down last.
 //
-// For a write it follows the order in which the nodes choose the coordinator. A new client has not yet received the
-// heartbeats that announce their distances. So an owner also ranks lower if, from this client, it is far compared with
-// the nearest quorum. For a read the nearest owners come first.
+// For a read the nearest owners come first.
+//
+// For a write, rankOwners follows the order in which the nodes choose the coordinator. That order depends on the
+// distances that the nodes announce in their heartbeats, which a new client has not yet received. So an owner also
+// ranks lower if this client's own measurements show it to be far, compared with the nearest quorum.
 func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []string {
 	if !c.links.Uneven() {
 		return c.upFirst(owners)

@@ -51,7 +51,8 @@ func located(name string, text []byte, err error) error {
 func settingLines(text []byte) map[setting]int {
 	var p unstable.Parser
 	lines := map[setting]int{}
-	// note records the line of n for its key, and for its table if it is the first line of that.
+	// note records the line of n for its key. The first line noted in a table also becomes the table's start. The top
+	// level has no start.
 	note := func(table int, n *unstable.Node) {
 		keys := n.Key()
 		keys.Next()
@@ -73,6 +74,7 @@ func settingLines(text []byte) map[setting]int {
 			count++
 			note(table, e)
 		case unstable.Table: // [lost], whose keys are no settings
+			// No error is attributed to this index, so the keys of this table are never looked up.
 			table = topLevel - 1
 		case unstable.KeyValue:
 			note(table, e)

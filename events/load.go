@@ -32,6 +32,7 @@ func (l Load) Since(earlier Load) Load {
 	return since
 }
 
+// growth returns by how much a counter has grown. A lower count means that the node has restarted and counts from 0.
 func growth(now, before int64) int64 {
 	if now < before {
 		return now
@@ -49,7 +50,8 @@ const (
 	shortest = 8  // 256 ns, as a power of two
 	octaves  = 26 // powers of two, up to 17 s
 
-	// Buckets is the number of buckets. The last one has no upper bound.
+	// Buckets is the number of buckets: one below 256 ns, two for each power of two, and a last one without an upper
+	// bound.
 	Buckets = 1 + 2*octaves + 1
 )
 

@@ -61,7 +61,7 @@ func (f *fairMutex) lock(ctx context.Context, address string) error {
 	}
 }
 
-// cancel removes a waiter. If that was granted the lock meanwhile, the lock passes to the next.
+// cancel removes a waiter. If the waiter was granted the lock meanwhile, cancel passes the lock on to the next one.
 func (f *fairMutex) cancel(source string, turn chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,7 +1,8 @@
 // Package database maps the numbered databases of Redis to key prefixes.
 //
-// Database 0 is the whole store. Database N is the keys that begin with "redis-dbN/". An application has sixteen more
-// in its [Space]. In this package, a name is what a client of a database sends, and a key is what the cluster stores.
+// Database 0 is the whole store. Database N is the keys that begin with "redis-dbN/". An application has sixteen
+// databases of its own, under a key prefix that is called its [Space]. In this package, a name is what a client of a
+// database sends, and a key is what the cluster stores.
 package database
 
 import (
@@ -46,7 +47,7 @@ func (n Number) Key(name []byte) []byte {
 	return slices.Concat(n.Prefix(), name)
 }
 
-// NumberOf returns the database outside spaces whose prefix key has, or 0 if there is none.
+// NumberOf returns N if key begins with "redis-dbN/", and otherwise 0. So it returns 0 for any key in a [Space].
 func NumberOf(key []byte) Number {
 	rest, found := bytes.CutPrefix(key, []byte(commonPrefix))
 	if !found {
@@ -60,7 +61,7 @@ func NumberOf(key []byte) Number {
 	return n
 }
 
-// First returns the first database other than 0 that contains one of the key prefixes, or 0 if there is none.
+// First returns the first result of [NumberOf] for the key prefixes that is not 0, or 0 if there is none.
 func First(prefixes []string) Number {
 	for _, prefix := range prefixes {
 		if n := NumberOf([]byte(prefix)); n != 0 {

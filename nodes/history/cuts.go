@@ -9,7 +9,8 @@ import (
 // Separators end the folders of a key. A folder is a prefix that ends with one of them, such as "app/" or "app/user:".
 const Separators = "/:"
 
-// Folder returns key up to and including the first separator after its first n bytes, or else just those bytes.
+// Folder returns key up to and including the first separator after its first n bytes. If there is no such separator, it
+// returns the first n bytes.
 func Folder(key []byte, n int) []byte { return key[:n+bytes.IndexAny(key[n:], Separators)+1] }
 
 // Parent returns the innermost folder of key, which is empty if it has none.
@@ -44,7 +45,7 @@ func (c Cut) Has(key []byte) bool {
 
 // Intersect returns the keys that are in both sets, and reports whether there are any.
 func (c Cut) Intersect(other Cut) (Cut, bool) {
-	// The sets overlap only if the one with the shorter name has the other's name.
+	// The sets overlap only if the cut with the shorter name includes the key that the other cut is named after.
 	if len(c.Name) > len(other.Name) {
 		c, other = other, c
 	}
@@ -81,7 +82,8 @@ func (cs Cuts) Simplify() Cuts {
 	// Replace many cuts in one folder by their common prefix.
 	cs = cs.merge(maxSimilar, func(c Cut) ([]byte, bool) { return Parent(c.Name), c.Scope != ScopePrefix })
 
-	// Cuts in many folders are merged by ever shorter prefixes, at first only where many share one.
+	// If there are still too many cuts, merge those that share their first n bytes, for ever smaller n. The first pass
+	// merges only groups of more than maxSimilar cuts. The second pass merges any two.
 	for _, tolerated := range []int{maxSimilar, 1} {
 		for n := maxCutName; n > 0 && len(cs) > maxCuts; n-- {
 			cs = cs.merge(tolerated, func(c Cut) ([]byte, bool) { return c.Name[:min(n, len(c.Name))], len(c.Name) >= n })
@@ -114,7 +116,8 @@ func (cs Cuts) merge(tolerated int, groupOf func(Cut) (name []byte, ok bool)) Cu
 	return cs.withoutNested()
 }
 
-// cover returns the narrowest cut that is named prefix and contains cuts, whose names begin with it.
+// cover returns a cut that is named prefix and contains all of cuts. Their names must begin with prefix. Its scope is
+// ScopeSiblings if that is enough, and otherwise ScopePrefix.
 func cover(prefix []byte, cuts Cuts) Cut {
 	siblings := Cut{Name: prefix, Scope: ScopeSiblings}
 	if slices.ContainsFunc(cuts, func(c Cut) bool { return !siblings.contains(c) }) {

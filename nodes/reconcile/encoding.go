@@ -11,7 +11,8 @@ import (
 // Numbers are varints, and byte strings and lists begin with their length. A decoder ignores what follows the fields
 // that it knows, so a later release can append some.
 
-// legacyDigestSize is the length of the value in a digest request of release 0.2.0. A [Request] is always longer.
+// A digest request ([events.OpDigest]) carries an encoded [Request] as its value. In release 0.2.0 it carried a value
+// of legacyDigestSize bytes instead. An encoded Request is always longer.
 const legacyDigestSize = 16
 
 // IsRequest reports whether the value of a digest request is an encoded [Request].
@@ -102,8 +103,8 @@ func appendAscending(b []byte, numbers []uint32) []byte {
 	return b
 }
 
-// appendEntries appends for each entry its state, which fields it has, and those. A key omits the prefix that it shares
-// with the previous one.
+// appendEntries appends the number of entries. For each entry it then appends the state, a byte of flags that says
+// which fields follow, and those fields. A key omits the prefix that it shares with the previous key.
 func appendEntries(b []byte, entries []Entry) []byte {
 	b = appendInts(b, len(entries))
 	var previous []byte
@@ -208,7 +209,7 @@ func (d *decoder) ascending() (numbers []uint32) {
 	return numbers
 }
 
-// version reads a UUIDv7. A journal could not load anything else.
+// version reads a version, and fails unless it is a UUIDv7. If any other were stored, the journal could not be loaded.
 func (d *decoder) version() (v events.Version) {
 	copy(v[:], d.take(len(v)))
 	// These bits are the UUID's version and variant.

@@ -20,10 +20,12 @@ type Listing struct {
 	More   bool               `json:"more"`             // more keys follow: repeat the request with after
 	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
 
-	// Prefixes replace the keys that contain a delimiter after the requested prefix. Each ends with that delimiter.
+	// Prefixes are like subdirectories. A key that has a delimiter after the requested prefix is not in Keys. Instead
+	// its beginning, up to and including that delimiter, is listed here once.
 	Prefixes []client.KeyText `json:"prefixes,omitempty"`
 
-	// Next is the last key that a search has examined, if more follow. Pass it as after.
+	// Next is set if a search (the parameter contains) has more keys to examine. It is the last key examined. Pass it
+	// as the parameter after.
 	Next *client.KeyText `json:"next,omitempty"`
 }
 
@@ -48,6 +50,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	// For a user who may see only some keys, this narrows the prefix to those keys.
 	prefix, err := userOf(r).MayList([]byte(values.Get("prefix")))
 	if err != nil {
 		forbid(w, err)
@@ -75,6 +78,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 // listPage returns a page of a search, of a tree or of a plain listing, depending on the parameters.
 func (s *site) listPage(ctx context.Context, l client.Listing, values url.Values) (Listing, error) {
 	text := values.Get("contains")
+	// Each character of the parameter delimiters is a delimiter. The parameter delimiter is one string of any length.
 	delimiters := strings.Split(values.Get("delimiters"), "")
 	if len(delimiters) > maxDelimiters {
 		return Listing{}, fmt.Errorf("%w: pass at most %d characters as delimiters", events.ErrBadRequest, maxDelimiters)
@@ -95,7 +99,8 @@ func (s *site) listPage(ctx context.Context, l client.Listing, values url.Values
 		}
 		return out, err
 	case len(delimiters) > 0:
-		// Levels count from the requested prefix, not from the one that the user is limited to.
+		// The tree's levels count from the requested prefix. l.Prefix may be longer, if it was narrowed to the user's
+		// keys.
 		t := tree{prefix: []byte(values.Get("prefix")), delimiters: delimiters, fetch: s.Client.Page}
 		page, subtrees, err := t.page(ctx, l)
 		return newListing(page, subtrees), err

@@ -16,8 +16,9 @@ import (
 //     so the other two are measured against it: whatever they advance beyond it is a step or a jump.
 //
 // The result is a series of [history.ClockReading]. For example, a machine boots with a wall clock that is an hour
-// behind, and that is then corrected. The next reading's Shift, the sum of all jumps, is an hour higher. If the expiry
-// clock has stepped along, Skipped is an hour. Otherwise Offset, the expiry clock's lead, is an hour lower.
+// behind, and the clock is then corrected. In the next reading, Shift, the sum of all jumps, is an hour higher. If the
+// expiry clock has also stepped by that hour, Skipped is an hour. Otherwise Offset, the expiry clock's lead over wall
+// time, is an hour lower.
 
 // Sample holds the clocks that a node sees at one moment.
 type Sample struct {
@@ -119,17 +120,19 @@ func (t *Tracker) hasDrifted(offset time.Duration) bool {
 	if significant(offset) == t.reading.Offset {
 		return false
 	}
-	// Comparing the exact offset keeps one that hovers around the tolerance from causing a reading each time.
+	// Compare the exact offset, not the recorded form. Otherwise an offset that hovers around the tolerance would cause
+	// a reading whenever it crosses it.
 	return abs(offset.Milliseconds()-t.reading.Offset) > maxDrift
 }
 
 // wallTime returns the cluster's wall time, or expected if the sample is not good enough to contradict it.
 func (t *Tracker) wallTime(s Sample, expected time.Time) time.Time {
-	// The age of a report from before a sleep lacks that sleep.
+	// Ignore reports from before the last sleep. Their age omits the sleep, so their extrapolated times are too early.
 	predatesSleep := func(p Peer) bool { return p.Age >= s.Now.Sub(t.woke) }
 	s.Peers = slices.DeleteFunc(slices.Clone(s.Peers), predatesSleep)
 
-	// A minority does not overrule what a majority has shown. Until there has been one, any clocks must do.
+	// Once a sample has had the clocks of a majority, ignore samples with fewer. Until then, use whatever clocks there
+	// are.
 	if s.hasMajority() {
 		t.hadMajority = true
 	} else if t.hadMajority {
@@ -144,7 +147,8 @@ func (t *Tracker) wallTime(s Sample, expected time.Time) time.Time {
 		return wall
 	}
 
-	// Only other nodes show the jump. Reports that waited in a queue look like that too, until newer ones arrive.
+	// Wall time seems to have jumped back, but this machine's clock has not. Reports that were delayed in a queue have
+	// the same effect until newer ones arrive. So believe the jump only if it lasts.
 	const patience = 3 * time.Second
 	if t.behindSince.IsZero() {
 		t.behindSince = s.Now

@@ -43,11 +43,12 @@ type pipe struct {
 // That trip has begun when the packet passes the router. The next packet with data for the host counts as the reply,
 // and completes the trip.
 type counters struct {
-	sent, received   atomic.Int64
-	begun, completed atomic.Int64 // the last round trip whose request has arrived, and whose reply has
+	sent, received atomic.Int64
+	// begun is the last round trip whose request has passed the router. completed is the last whose reply has arrived.
+	begun, completed atomic.Int64
 }
 
-// push queues a packet, or drops it if the pipe is full.
+// push queues a packet, or drops it if the pipe is full. A bitsPerSecond of 0 means unlimited bandwidth.
 func (p *pipe) push(next packet, bitsPerSecond int, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +112,8 @@ func (n *Network) route(h *Host, draw *rand.Rand) {
 		}
 		p := packet{bytes: slices.Clone(buffer[:size])}
 		link := h.link.Load()
-		if !destination(p.bytes).IsMulticast() { // the kernel looks for IPv6 routers
+		// The kernel sends multicast packets by itself, to look for IPv6 routers. They do not count as traffic.
+		if !destination(p.bytes).IsMulticast() {
 			h.traffic.sent.Add(int64(size))
 		}
 		if carriesData(p.bytes) {
@@ -132,6 +134,7 @@ func (n *Network) forward(from *Host, p packet, draw *rand.Rand) {
 
 	a := from.link.Load()
 	b := to.link.Load()
+	// Hosts on different sides of a partition cannot reach each other. A host on side 0 reaches all sides.
 	apart := a.Side != b.Side && a.Side != 0 && b.Side != 0
 	firewalled := b.DialsOnly && opensConnection(p.bytes)
 	if apart || firewalled || draw.Float64() < a.Loss || draw.Float64() < b.Loss {
@@ -187,6 +190,9 @@ func segment(packet []byte) (flags byte, payload int, ok bool) {
 	if len(packet) < 2*minHeader {
 		return 0, 0, false
 	}
+
+	// Read the protocol, and where the TCP header starts. IPv4 and TCP give their header lengths in words of 4 bytes.
+	// An IPv6 header has 40 bytes.
 	protocol := packet[9]
 	start := int(packet[0]&0x0f) * 4
 	if packet[0]>>4 == 6 {

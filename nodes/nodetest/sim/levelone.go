@@ -16,6 +16,7 @@ import (
 func RunLevelOne(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawParams()
+	// cutFor is the mean length of a partition. It exceeds renewalTTL, so that the first value can expire meanwhile.
 	s.params.cutFor = 5 * time.Second
 	s.params.faultEvery = pick(s, time.Second, 3*time.Second)
 

@@ -228,6 +228,7 @@ func (env *Env) writeOld(a events.Answer) {
 }
 
 func beginSetEx(env *Env, c *Call) error {
+	// The time is a TTL, not an absolute time. It is in seconds for SETEX, and in milliseconds for PSETEX.
 	expires, err := env.parseExpiry(c.Args[2], c.Command.Name == "SETEX", false, c.Command.Name)
 	if err != nil {
 		return err
@@ -348,6 +349,8 @@ func replyGetEx(env *Env, c *Call) error {
 	case flagUpdate:
 		return replyOld(env, c)
 	case flagInvalidExpiry:
+		// Return the error of the get, or the error in the expiry time if the key exists. A missing key gets null
+		// below.
 		if a, err := env.Outcome(c.First); err != nil || a.Status == events.StatusFound {
 			_, parseErr := env.parseGetEx(c.Args)
 			return cmp.Or(err, parseErr)
@@ -399,7 +402,8 @@ func replySum(env *Env, c *Call) error {
 }
 
 // beginRename submits a rename as one request. If the keys have different owners and a two-phase commit is available,
-// it submits nothing, and replyRename runs a transaction instead.
+// it submits nothing, and replyRename runs a transaction instead. Inside a transaction, where [Env.View] is not nil, it
+// always submits the request.
 func beginRename(env *Env, c *Call) error {
 	if env.View() == nil && env.Txns.HasIntents() && !env.Txns.SameOwners(c.Args[1:]) {
 		c.Flags = flagTxn
@@ -424,7 +428,7 @@ func (env *Env) OrderRename(from, to []byte) {
 func replyRename(env *Env, c *Call) error {
 	if c.Flags == flagTxn {
 		return env.Executor.Atomically(c, c.Args[1:], func() error {
-			// Within the transaction, both phases take their ordinary path.
+			// Inside the transaction, beginRename submits the request and does not set flagTxn, so the recursion ends.
 			inner := Call{Command: c.Command, Args: c.Args}
 			if err := beginRename(env, &inner); err != nil {
 				return err

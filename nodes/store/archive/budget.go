@@ -8,9 +8,10 @@ import (
 	"dht/nodes/history"
 )
 
-// This file keeps history within its size limit. History is a chain of generations; see the package comment. A whole
-// generation has all keys. A fold replaces the oldest whole generations by a thin file, which lacks their busiest keys
-// and so is much smaller. Fit removes history for its size only if no fold is possible, or if a fold fails.
+// This file keeps history within its size limit. History is a chain of generations, each of which covers a span of
+// time; see the package comment. A generation is called whole if it has all keys. A fold replaces the oldest whole
+// generations by a thin file, which lacks their busiest keys and so is much smaller. Only if no fold is possible, or if
+// a fold fails, does Fit remove generations to save space.
 
 const (
 	foldShare = 8 // one fold takes up to an eighth of the size limit
@@ -20,7 +21,8 @@ const (
 // Fit applies the limits: it removes expired generations, and shrinks the oldest whole ones by a [fold] until there is
 // space for the incoming bytes of the next merge. It gives up when stop is closed.
 //
-// Call it around each merge, after [Options.Overfull], and periodically: time passes and disks fill without writes.
+// Call it around each merge, and whenever the archive has called [Options.Overfull]. Also call it periodically, because
+// generations expire and the disk may fill up even if nothing is written.
 func (a *Archive) Fit(incoming int64, stop <-chan struct{}) {
 	a.foldMu.Lock()
 	defer a.foldMu.Unlock()
@@ -28,6 +30,7 @@ func (a *Archive) Fit(incoming int64, stop <-chan struct{}) {
 	for f := a.nextFold(incoming); f != nil; f = a.nextFold(incoming) {
 		f.stop = stop
 		err := f.run()
+		// errTrimmed means that history was removed while the fold read it. Like a stop, that is not a failure.
 		if errors.Is(err, errFoldStopped) || errors.Is(err, errTrimmed) {
 			return
 		}
@@ -87,7 +90,8 @@ func planFold(all []generation, incoming, limit int64, age time.Duration) []gene
 		first--
 	}
 
-	// Take the oldest whole generation, and further ones until they have the spare bytes or the share of one fold.
+	// Take the oldest whole generation. Add further ones until their size reaches spare, or the most that one fold
+	// takes. The last generation is never taken.
 	end := start + 1
 	for taken := all[start].bytes(); taken < min(spare, limit/foldShare); end++ {
 		if end == len(all)-1 || !mayJoin(first, end) {

@@ -13,7 +13,7 @@ import (
 //	 0  version     16 bytes
 //	16  place       file, offset, 3 bytes of size
 //	27  flags
-//	28  value       a ref, 0 when the value is empty or only on disk
+//	28  value       a [Ref] into the arena, 0 when the value is empty or only on disk
 //	32  value size  21 bits
 //	    key size    11 bits
 //	36  key
@@ -22,7 +22,7 @@ type entry []byte
 // lineSize and valueSize are bit masks, and so also the largest sizes that an entry can hold.
 const (
 	entryHead     = 36        // the bytes before the key
-	lineSize      = 1<<24 - 1 // a line is at most six times as long as key and value
+	lineSize      = 1<<24 - 1 // enough, though JSON escapes can make a key and a value six times as long
 	valueSizeBits = 21
 	valueSize     = 1<<valueSizeBits - 1 // [events.MaxValue] is half of that
 )
@@ -32,7 +32,7 @@ const (
 	flagExpires                  // has an expiry time in Index.expiry
 	flagListed                   // live: counted, and shown in listings
 	flagAdded                    // a new key that ordered listings lack so far; see added.go
-	flagWritten                  // has a Written version in Index.writes
+	flagWritten                  // its [events.Record.Written] is in Index.writes
 )
 
 func (e entry) version() events.Version     { return events.Version(e[:16]) }

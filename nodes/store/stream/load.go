@@ -25,8 +25,9 @@ import (
 //   - The holder is the process that has the node's [lease], and so acts as the node.
 //   - A standby is a process that replays the stream while it waits to become the holder.
 
-// Owner implements [store.Log]. It also stops earlier writers, by appending the last note again. Each write names the
-// sequence number that it expects the stream to end with, so their writes fail from then on.
+// Owner implements [store.Log]. It also stops earlier writers, by appending the last note again. A write succeeds only
+// if the stream ends at the sequence number that its writer expects. The note changes that number, so the writes of
+// earlier writers fail from then on.
 func (l *log) Owner(ctx context.Context) (store.Ownership, error) {
 	err := l.persist(ctx, "read the stream's owner", l.stopEarlierWriters)
 	return l.meta, err
@@ -57,7 +58,8 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	if err = l.readNote(note); errors.Is(err, events.ErrWrongFolder) { // a newer program's: see [store.Format]
+	// ErrWrongFolder means that a newer release has written the note; see [store.Format]. A retry cannot help.
+	if err = l.readNote(note); errors.Is(err, events.ErrWrongFolder) {
 		return &finalError{fmt.Errorf("read the owner of stream %s: %w", l.name, err)}
 	}
 	if err != nil {
@@ -67,6 +69,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	err = l.Note(ctx, l.meta)
 	switch {
 	case errors.Is(err, errAnother): // a last write by the previous holder; retry
+		// The failed write has marked this process as replaced, although it is only now taking over.
 		l.replaced.Store(false)
 		// Return only the text, because an error that wraps errAnother would mean that this process has been replaced.
 		return errors.New(err.Error())

@@ -46,8 +46,8 @@ const redirectPage = `<!doctype html>
 <a href="%[1]s">Open the web UI</a>
 `
 
-// openInBrowser starts browser with a file of mode 0600 that redirects to link, because other users of the machine can
-// read a process's arguments. cleanup removes the file.
+// openInBrowser opens link in browser. The link must not be an argument, because other users of the machine can read a
+// process's arguments. So the browser gets a file of mode 0600 that redirects to link. cleanup removes the file.
 func openInBrowser(browser *exec.Cmd, link string) (cleanup func(), err error) {
 	file, err := os.CreateTemp(redirectDir(), "dht-ui-*.html")
 	if err != nil {
@@ -72,7 +72,7 @@ func openInBrowser(browser *exec.Cmd, link string) (cleanup func(), err error) {
 }
 
 // redirectDir returns a directory whose files the browser can read. A Snap package, such as Ubuntu's Firefox, has a
-// private /tmp, and cannot read hidden directories of the user either.
+// private /tmp, and cannot read hidden directories of the user either. So a user of Snap gets the home directory.
 func redirectDir() string {
 	home, err := os.UserHomeDir()
 	if err != nil {

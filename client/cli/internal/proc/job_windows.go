@@ -18,7 +18,7 @@ type Tree struct{ Handle windows.Handle }
 // Terminate is like Kill, because Windows has no SIGTERM.
 func (t *Tree) Terminate() { t.Kill() }
 
-// Kill kills the processes.
+// Kill kills the processes, which exit with status 1.
 func (t *Tree) Kill() { _ = windows.TerminateJobObject(t.Handle, 1) }
 
 // Running returns nil. It is meant for waiting after Terminate, which leaves nothing to wait for.
@@ -51,7 +51,7 @@ type Job struct {
 	running sync.WaitGroup
 }
 
-// StartJob starts cmd. The caller must close the job.
+// StartJob starts cmd. The caller must close the job. Only Unix needs the second argument, to find the job's orphans.
 func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
 	if err := KillChildrenOnExit(); err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ type Terminal struct {
 	failed  error // the first write error
 }
 
-// Live reports whether it is a terminal, which may be animated.
+// Live reports whether the output is a terminal, and so may be animated.
 func (t *Terminal) Live() bool { return t.live }
 
 // SharesTerminal reports whether t and other are the same terminal.
@@ -149,7 +149,8 @@ func (t *Terminal) KeyTable(head []string, rows [][]string) {
 // The maximum and minimum width of a full bar, in cells.
 const maxBarWidth, minBarWidth = 32, 8
 
-// Bars is like Table with a bar at the end of each row whose share is not negative.
+// Bars is like Table with a bar at the end of each row. shares has each bar's length, from 0 to 1. A row with a
+// negative share gets no bar.
 func (t *Terminal) Bars(head []string, rows [][]string, shares []float64) {
 	// The bars get the columns that the cells leave.
 	available := t.Columns()
@@ -205,6 +206,7 @@ func (t *Terminal) Width() int {
 
 // Redraw replaces the line that it last drew on a terminal. An empty text clears the line for other output.
 func (t *Terminal) Redraw(text string) {
+	// Leave the last column free. If the line wrapped, the next carriage return would not reach its start.
 	fmt.Fprint(t, "\r"+ansi.Truncate(Visible(text), max(0, t.Columns()-1), "…")+ansi.EraseLineRight)
 }
 
