@@ -40,7 +40,7 @@ func (s Subjects) Via(r Route, op Op) string {
 	return ""
 }
 
-// route reads a route. It ignores one that is too long, and does not allocate for the most common one.
+// route reads a route. It returns "" for one that is too long. It does not allocate for RouteAny, the most common one.
 func (s *scanner) route() (Route, error) {
 	text, err := s.Text()
 	switch {

@@ -14,8 +14,8 @@ const SlowSync = 100 * time.Millisecond
 
 // DiskTime returns the time to allow for a write on disks with the given sync time. It is 0 below [SlowSync].
 func DiskTime(syncTime time.Duration) time.Duration {
-	// A write has two phases, and may wait for both of the previous write of its key. Each phase may wait for the
-	// running sync, for two of the metadata, and for its own.
+	// A write has two phases, and may first wait for both phases of the previous write of its key. Each of these four
+	// phases may wait for four syncs: the one that is running, two of the metadata, and its own.
 	const syncs = 16
 	if syncTime < SlowSync {
 		return 0
@@ -34,7 +34,8 @@ func (e *Estimate) WriteTimeout(base time.Duration) time.Duration {
 	return max(base, min(e.Timeout(0)+DiskTime(e.SyncTime()), MaxWait))
 }
 
-// NameSlowDisk adds the slowest disk of nodes to the error of a timeout. It returns err if none is slow.
+// NameSlowDisk adds to err, the error of a timeout, which of the nodes has the slowest disk. It returns err unchanged
+// if no disk is slow.
 func NameSlowDisk(err error, nodes []string, syncTime func(node string) time.Duration) error {
 	var slowest string
 	var longest time.Duration

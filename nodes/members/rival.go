@@ -63,8 +63,8 @@ func HasWritten(i *events.Info) bool { return i.Newest.Compare(i.ID) > 0 }
 // NoteRival records that an outdated rival has answered.
 func (t *Table) NoteRival(now time.Time) { t.rivalSeen.Store(&now) }
 
-// RivalIsLeaving reports whether an outdated rival may still be answering requests or handing over its writes. It
-// learns of this node within a heartbeat.
+// RivalIsLeaving reports whether an outdated rival may still be answering requests or handing over its writes. The
+// rival learns of this node within one heartbeat interval, and then exits. The wait allows for two intervals.
 func (t *Table) RivalIsLeaving(now time.Time) bool {
 	seen := t.rivalSeen.Load()
 	return seen != nil && now.Sub(*seen) < t.Timeout(2*events.BeatEvery, now)

@@ -15,7 +15,7 @@ type Rule struct {
 	lo, hi uint64 // residue: lo <= hi < mod
 	prefix string // prefix
 	weight int    // otherwise: at least 1
-	only   bool   // the node declines further copies; always set for nothing, never for otherwise
+	only   bool   // see [Rule.Confines]; always set for the kind nothing, never for otherwise
 }
 
 // kind is the form of a rule. A residue is the remainder of a key's hash, divided by the rule's modulus.
@@ -37,7 +37,8 @@ func (r Rule) IsOtherwise() bool { return r.kind == otherwise }
 // IsPrefix reports whether the rule selects keys by prefix.
 func (r Rule) IsPrefix() bool { return r.kind == prefix }
 
-// Confines reports whether the rule is "nothing" or ends in "only"; see [Map.Confined].
+// Confines reports whether the rule is "nothing" or ends in "only". Such a rule asks that the node store no keys
+// besides those that it claims; see [Map.Confined].
 func (r Rule) Confines() bool { return r.only }
 
 // Hash is the hash function the rule uses, if it uses one.
@@ -82,7 +83,8 @@ func (r *Rule) claims(d *digests) bool {
 	return false
 }
 
-// refusal explains in the rule's own terms why it does not claim the key of d: "md5 % 2 == 1".
+// refusal explains in the rule's own terms why it does not claim the key of d. For a residue rule it states the key's
+// actual residue: "md5 % 2 == 1".
 func (r *Rule) refusal(d *digests) string {
 	if r.kind == residue {
 		b := make([]byte, 0, 32)
@@ -103,6 +105,7 @@ func (r *Rule) evidence(d *digests) string {
 	if r.kind == prefix {
 		return "begins with " + strconv.Quote(r.prefix)
 	}
+	// For a residue rule, refusal only states the key's residue, which explains a match just as well.
 	return r.refusal(d)
 }
 

@@ -32,8 +32,8 @@ const (
 	maxGroupTime = 250 * time.Millisecond
 )
 
-// executeGroup runs calls as one transaction. units divides them into the client's commands and MULTI blocks. It
-// writes one bulk string with the replies of each unit.
+// executeGroup runs calls as one transaction. units has the number of calls in each unit. For each unit, executeGroup
+// writes one bulk string with that unit's replies.
 //
 // The error is a *[groupFailure] or [txn.ErrContended], or wraps [events.ErrUnknown].
 func (x *executor) executeGroup(calls []call, units []int) error {
@@ -56,8 +56,9 @@ func (x *executor) executeGroup(calls []call, units []int) error {
 		return x.runUnits(calls, units)
 	})
 
-	// An unknown outcome must not be repeated, and a contended group moves to another node as it is. After any other
-	// error nothing was done, and smaller groups will show to which command it belongs.
+	// The caller must not repeat a group with an unknown outcome, and sends a contended group to another node
+	// unchanged. After any other error nothing was done. The caller then tries smaller groups, which show which command
+	// has caused the error.
 	switch {
 	case errors.Is(err, events.ErrUnknown), errors.Is(err, txn.ErrContended):
 		return err
@@ -69,7 +70,7 @@ func (x *executor) executeGroup(calls []call, units []int) error {
 }
 
 // largeKeys returns the keys that the calls may write, and whose values are too large to share a two-phase commit. It
-// returns none if the cluster does not use two-phase commits, whose locks are called intents.
+// returns none if the cluster does not use two-phase commits, which HasIntents reports.
 func (x *executor) largeKeys(calls []call) (large [][]byte) {
 	if !x.server.txns.HasIntents() {
 		return nil
@@ -146,9 +147,9 @@ func (x *executor) runUnit(deadline time.Time) error {
 }
 
 const (
-	// fullUnitPrefix and a key replace the replies of a unit that a [command.FullError] has aborted. No RESP reply
-	// begins with a letter. The client's node reports the error, because only it can tell a command from a MULTI
-	// block.
+	// If a [command.FullError] has aborted a unit, its replies are replaced by fullUnitPrefix and the key. That cannot
+	// be mistaken for a RESP reply, which never begins with a letter. The client's node turns it into an error, because
+	// only that node knows whether the unit is a command or a MULTI block.
 	fullUnitPrefix = "full "
 	// fullUnitRevision is the [events.RedisRevision] from which a node understands fullUnitPrefix.
 	fullUnitRevision = 4
@@ -160,8 +161,8 @@ func (x *executor) mayRefuseUnit() bool {
 	return !delegated || d.Revision >= fullUnitRevision
 }
 
-// cutUnitReply splits the result of [executor.executeGroup] after its first unit. It returns nil if there is none, as
-// after an error of the whole group.
+// cutUnitReply splits the result of [executor.executeGroup] after its first unit. It returns nil if the result does not
+// begin with a unit, as after an error of the whole group.
 func cutUnitReply(result []byte) (replies, rest []byte) {
 	head, rest, _ := bytes.Cut(result, []byte("\r\n"))
 	n, err := strconv.Atoi(string(bytes.TrimPrefix(head, []byte("$"))))

@@ -9,8 +9,8 @@ import (
 )
 
 // Heartbeats normally travel over the bus. Over TCP, a node exchanges them only with the peers that are unreachable,
-// have been quiet for too long, or are behind, which means that they use an older map. A node without a bus exchanges
-// them with all peers; see [Options.Meet].
+// have been quiet for too long, or are behind. A peer is behind if it uses an older map. A node without a bus, for
+// which [Options.Meet] is set, exchanges heartbeats over TCP with all peers.
 
 // connStatus tracks whether a peer is reachable, judging by the connection attempts so far.
 type connStatus struct {
@@ -51,16 +51,17 @@ const (
 	// maxRetriedPeers limits how many unreachable peers are redialed per heartbeat, round-robin. If a hundred nodes
 	// start on a busy machine and each dials all the others, none has time to reply and they never connect.
 	maxRetriedPeers = 10
-	// redialDelay is the pause after a lost connection. By then the listener of a process that exited is closed.
+	// redialDelay is the pause between a lost connection and the next dial. If the peer's process has exited, its
+	// listener is closed by then.
 	redialDelay = 100 * time.Millisecond
 )
 
 // heartbeatLoop runs a heartbeat round at each interval and after a lost connection, until the pool is canceled. When
 // this node adopts a newer map, it notifies all peers immediately.
 func (pl *Pool) heartbeatLoop() {
-	// A peer gets a heartbeat over TCP once it has been silent for maxSilence. With a bus that is one and a half
-	// intervals, which means that one heartbeat is missing. Without a bus it is half an interval, which applies in
-	// nearly every round.
+	// A peer gets a heartbeat over TCP once it has been silent for maxSilence. With a bus, maxSilence is one and a half
+	// intervals, so the peer must have missed a heartbeat. Without a bus it is half an interval, so each peer gets a
+	// heartbeat in nearly every round.
 	maxSilence := 3 * pl.node.BeatInterval.Duration() / 2 // heartbeats normally arrive over the bus
 	if pl.Meet {
 		maxSilence = pl.node.BeatInterval.Duration() / 2
@@ -185,7 +186,8 @@ func (p *peer) exchange(op events.Op, message []byte, handle func(reply []byte))
 	})
 }
 
-// HandleHeartbeat records another node's heartbeat, and requests that node's info if it has changed.
+// HandleHeartbeat records another node's heartbeat. It requests that node's info, its description of itself, if the
+// heartbeat shows a change.
 func (pl *Pool) HandleHeartbeat(message []byte) {
 	b, err := events.DecodeBeat(message)
 	if err != nil || !pl.node.HandleHeartbeat(b, events.PathTCP) {
@@ -206,7 +208,7 @@ func (pl *Pool) Greet(name string) {
 	}
 }
 
-// requestInfo requests the peer's info, its description of itself, and passes it to the node.
+// requestInfo requests the peer's info, and passes it to the node.
 func (p *peer) requestInfo() {
 	query := p.pool.node.NewInfoQuery()
 	p.exchange(events.OpInfo, query.Message(), func(reply []byte) {

@@ -12,7 +12,7 @@ var errQuote = errors.New(`a quote is not closed, or is inside a cell: write it 
 
 // rowReader splits CSV or TSV into cells. Unlike encoding/csv it keeps a CRLF within a cell, and can accept the bare
 // quotes of TSV without also accepting a quote that is never closed. A bare quote is one in a cell that is not enclosed
-// in quotes. The second group of fields records what it has seen, from which [table.readRow] derives warnings.
+// in quotes.
 type rowReader struct {
 	in        *bufio.Reader
 	separator string
@@ -20,6 +20,7 @@ type rowReader struct {
 	escaped   bool // see formatEscaped
 	noEscapes bool // refuse a cell that has backslash escapes
 
+	// These fields record what the reader has seen. [table.readRow] derives warnings from them.
 	hasEscapes     bool // some quoted cell had backslash escapes, and they were kept
 	hasBareEscapes bool // likewise, in a cell of TSV without quotes
 	lines          int  // read so far
@@ -72,8 +73,8 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 		return "", "", errEscapes
 	}
 
-	// If the quotes do not enclose the cell, read it again as a plain one. That is impossible once further lines have
-	// been consumed.
+	// A cell that begins with a quote may turn out not to be enclosed in quotes. It is then read again below, as a
+	// plain cell. That is impossible once quotedCell has consumed further lines.
 	if start := r.lines; strings.HasPrefix(text, `"`) {
 		if cell, rest, err = r.quotedCell(text[1:]); err == nil || r.lines > start {
 			r.quoted = true
@@ -93,7 +94,7 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 	return cell, text[len(cell):], nil
 }
 
-// quotedCell is cell for the text after an opening quote. It reads more lines as needed.
+// quotedCell is like [rowReader.cell] for the text after an opening quote. It reads more lines as needed.
 func (r *rowReader) quotedCell(text string) (_, rest string, err error) {
 	var cell strings.Builder
 	for err == nil {

@@ -33,8 +33,8 @@ func encodeOperation(op client.Operation) Operation {
 		Superseded: op.Superseded,
 	}
 
-	// An undo needs no list of keys if the author is a dht command: it finds that command's keys in history, by their
-	// prefix and author. So the list is left out if it is incomplete or long.
+	// If the author is a dht command, an undo needs no list of keys: it finds that command's keys in history, by their
+	// prefix and author. For such an author, the list is left out if it is incomplete or long.
 	const maxKeys = 1000
 	if op.Author.Command() != "" && op.Count > min(len(op.Keys), maxKeys) {
 		out.Keys = nil

@@ -49,7 +49,8 @@ func LogFile(tb testing.TB, name string) *os.File {
 	return f
 }
 
-// PrintLogFiles prints the end of each [LogFile] if the test fails. Like [Logger], call it before other cleanups.
+// PrintLogFiles prints the end of each [LogFile] if the test fails. The files share the limit of maxLog bytes. Like
+// [Logger], call it before registering other cleanups.
 func PrintLogFiles(tb testing.TB) {
 	dir := tb.ArtifactDir()
 	tb.Cleanup(func() {

@@ -33,7 +33,8 @@ type rangeQuery struct {
 // selector returns the part of a sorted set that lies in a range, in ascending order.
 type selector func(members []collection.Element) []collection.Element
 
-// replyZRange returns the implementation of a command that lists a range. preset has the options that its name implies.
+// replyZRange returns the implementation of a command that lists a range. preset has the options that the command's
+// name implies, such as byScore for ZRANGEBYSCORE.
 func replyZRange(preset rangeQuery) func(*Env, *Call) error {
 	return func(env *Env, c *Call) error {
 		q := preset
@@ -140,7 +141,7 @@ func (q *rangeQuery) page(members []collection.Element) []collection.Element {
 	return members
 }
 
-// parseRange parses the two bounds, which are in the direction of the query.
+// parseRange parses the two bounds. They are in the direction of the query: if it is reversed, start is the high end.
 func (q *rangeQuery) parseRange(start, stop []byte) (selector, error) {
 	if q.unit == byRank {
 		return parseRanks(start, stop, q.reverse)
@@ -160,8 +161,8 @@ func (q *rangeQuery) parseRange(start, stop []byte) (selector, error) {
 	}
 
 	return func(members []collection.Element) []collection.Element {
-		// Cut off what lies below low, and then what lies above high. Members equal to a bound are skipped at an
-		// exclusive low bound, so that they are dropped, and at an inclusive high bound, so that they are kept.
+		// Cut off what lies below low, and then what lies above high. A member that equals a bound is kept only if that
+		// bound is inclusive.
 		members = members[low.search(members, low.exclusive):]
 		return members[:high.search(members, !high.exclusive)]
 	}, nil
@@ -202,7 +203,8 @@ type rangeBound struct {
 	exclusive bool
 }
 
-// search returns the position of the first member that is not below b, or with skipEqual of the first above it.
+// search returns the position of the first member that is at or above b. With skipEqual, it returns the position of the
+// first member above b.
 func (b rangeBound) search(members []collection.Element, skipEqual bool) int {
 	return sort.Search(len(members), func(i int) bool {
 		if skipEqual {

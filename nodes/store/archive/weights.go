@@ -9,9 +9,9 @@ import (
 	"dht/nodes/history"
 )
 
-// This file chooses the keys that a [fold] cuts, that is, leaves out of the thin file by which it replaces old history.
-// The goal is to fit a size limit, and to keep the rarely written keys. It adds up the size of the lines of each key,
-// arranges the keys as a tree of folders, and cuts the busiest parts of that tree.
+// A [fold] replaces old history by a thin file, which leaves out some keys. Those keys are said to be cut, and this
+// file chooses them. The goal is to fit a size limit, and to keep the rarely written keys. The code adds up the size of
+// the lines of each key, arranges the keys as a tree of folders, and cuts the busiest parts of that tree.
 
 // weight describes what the lines of some keys would add to a thin file.
 type weight struct {
@@ -25,7 +25,8 @@ func (w *weight) add(other weight) {
 }
 
 // busyness ranks keys for cutting: the highest value is cut first. The number of periods is squared, so that keys which
-// are written all the time go before larger ones that are not written at all, and that merges only copy.
+// are written all the time are cut before larger keys that nobody writes. The lines of the latter are only copies,
+// which merges of the journal have made.
 func (w *weight) busyness() int64 {
 	n := int64(1 + bits.OnesCount64(w.periods))
 	return w.bytes * n * n
@@ -37,7 +38,8 @@ type weights struct {
 	memory  int
 }
 
-// weightsMemory is the memory from which further keys are counted by folder. The total stays near three times that.
+// weightsMemory is how much memory [weights] uses before it counts further keys by folder. Each of the first three ways
+// of counting in [weights.add] gets this much, so the total stays near three times as much.
 const weightsMemory = 4 << 20
 
 // add counts a line.
@@ -110,8 +112,8 @@ func (b *branch) cutsFor(limit int64) (cuts history.Cuts) {
 	parts := b.split()
 	slices.SortStableFunc(parts, func(x, y *branch) int { return cmp.Compare(x.busyness(), y.busyness()) })
 
-	// Keep whole parts, the quietest first, but hold back a quarter of the limit. The parts that do not fit then share
-	// what is left equally, and are divided in turn.
+	// Keep whole parts, the quietest first, but hold back a quarter of the limit. The parts that do not fit share the
+	// remaining bytes equally, and each is then split in the same way.
 	allowance := limit / 4 // for the quiet keys of busy parts
 	var busy []*branch
 	for _, part := range parts {

@@ -18,9 +18,9 @@ const DNSVariable = "DHT_DNS"
 // respond.
 const resolvConf = "/etc/resolv.conf"
 
-// UseDNS makes this process use the DNS server given with --dns, or Termux's if the system configures none. It replaces
-// [net.DefaultResolver], because the NATS client and server accept no other resolver, so it must be called before any
-// lookup starts.
+// UseDNS makes this process use the DNS server given with --dns. Without that flag, it uses the server of Termux, the
+// terminal app for Android, if the system configures none. It replaces [net.DefaultResolver], because the NATS client
+// and server accept no other resolver. It must therefore be called before any lookup starts.
 func (g *Flags) UseDNS() {
 	server, err := dnsServer(g.DNS)
 	if err != nil {
@@ -48,8 +48,8 @@ func dnsServer(text string) (string, error) {
 	return netip.AddrPortFrom(ip, 53).String(), nil
 }
 
-// termuxDNS returns the first server in the resolv.conf of Termux, the terminal app for Android, whose files are below
-// prefix. It returns "" if there is none, or if the system has its own resolv.conf.
+// termuxDNS returns the first server in the resolv.conf of Termux, whose files are below prefix. It returns "" if there
+// is none, or if the system has its own resolv.conf.
 func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 	if _, err := read(resolvConf); !errors.Is(err, os.ErrNotExist) || prefix == "" {
 		return ""

@@ -19,7 +19,7 @@ import (
 // This file prints the operations that dht undo offers to revert. An operation is the writes of one command or author,
 // and consists of bursts, which are groups of changes with one action; see [client.Operation].
 
-// operationJSON is one line of dht undo --json without an ID.
+// operationJSON is one line of the list that dht undo --json prints when it is given no ID.
 type operationJSON struct {
 	ID    string    `json:"id"`
 	Time  time.Time `json:"time"`
@@ -31,7 +31,7 @@ type operationJSON struct {
 }
 
 // print lists the operations: numbered if the user is about to choose one, and otherwise each with its command. It
-// leaves errors in a.Out.
+// returns no error, because a.Out records a failed write.
 func (f *undoFlags) print(a *app.App, list []client.Operation) {
 	now := time.Now()
 	columns := authorColumns(list)
@@ -55,8 +55,8 @@ func (f *undoFlags) print(a *app.App, list []client.Operation) {
 	}
 }
 
-// authorColumns returns the login and the kind of the author of each operation, such as "dht delete", aligned and
-// followed by a gap. It leaves out a column that is empty.
+// authorColumns returns two aligned columns for each operation, each followed by a gap: the author's login, and the
+// kind of author, such as "dht delete". It leaves out a column that is empty for all operations.
 func authorColumns(list []client.Operation) []string {
 	var loginWidth, kindWidth int
 	for _, op := range list {
@@ -142,7 +142,8 @@ func describeBursts(bursts []client.Burst) string {
 	return prose.List(actions) + " keys: " + strings.Join(places, ", ")
 }
 
-// noteReach says how far back the search went, and how to see more. requested is the time of --since, or zero.
+// noteReach tells the user how far back the search went, and how to see more. requested is the time of --since, or
+// zero.
 func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requested time.Time) {
 	if len(search.Mistakes) == 0 {
 		a.Notef("nothing to undo; dht history --expiring also lists routine work and all keys with a TTL")
@@ -159,7 +160,7 @@ func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requeste
 		noteIncomplete(a, reach+": pass --since with an earlier time to look further")
 	case len(search.Truncated) > 0, search.Since.UnixMilli() == requested.UnixMilli():
 		// The search has reached the requested time, or some node lacks its older history, which noteListGaps reports.
-		// Neither shows where history begins.
+		// In both cases the cluster's history may go back further.
 		a.Notef("%s", reach)
 	default:
 		a.Notef("%s, where history begins", reach)

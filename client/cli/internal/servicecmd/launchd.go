@@ -63,10 +63,12 @@ func launchd(s service) plan {
 	log := logs + "/" + s.name() + ".log"
 	target := "system/" + s.name()
 
+	// This step does nothing but check that sudo works, before any other step needs it.
 	sudo := must("sudo", "true").orElse("run the command as an administrator, at a terminal")
 	stop := []step{
 		sudo,
 		try("sudo", "launchctl", "bootout", target), // it may return while the node is still stopping
+		// Wait until launchd no longer knows the service.
 		must("sh", "-c", "! launchctl print "+target+" >/dev/null 2>&1").retriedFor(stopTimeout + managerTimeout),
 	}
 	start := must("sudo", "launchctl", "bootstrap", "system", path).retriedFor(managerTimeout)
@@ -92,8 +94,8 @@ func launchd(s service) plan {
 	}
 }
 
-// checkReadableByDaemon refuses files in the directories that macOS opens to a program only if the user consents. A
-// daemon has no way to request that.
+// checkReadableByDaemon returns an error if a file of the service is in a directory that macOS opens to a program only
+// with the user's consent. A daemon has no way to ask for that consent.
 func checkReadableByDaemon(s service) error {
 	for _, path := range s.paths() {
 		for _, name := range []string{"Desktop", "Documents", "Downloads", "Library/Mobile Documents"} {
