@@ -51,22 +51,23 @@ func (e *LostError) Error() string {
 // WatchOptions configure [Client.WatchWith].
 type WatchOptions struct {
 	Prefix []byte // watch only keys with this prefix
-	// Key, if it is not empty, is the only key to watch, and Prefix is ignored. Longer keys that begin with it are
-	// neither fetched nor held. The watch still reports a loss if any node that could own one is out of reach.
+	// Key, if it is not empty, is the only key to watch, and Prefix is ignored. Longer keys that begin with Key are
+	// neither fetched nor held. The watch still reports a loss if a node that could own such a longer key is out of
+	// reach.
 	Key []byte
 	// Values is the size in bytes of the largest value to deliver with a put, up to [events.MaxValue]. Zero delivers
 	// no values.
 	Values int
 	// Current makes the watch catch up by itself. It yields a put for each existing key, a marker of type
 	// [events.EventCurrent], and then the changes. Instead of a [*LostError] it yields a marker of type
-	// [events.EventBehind], then the differences between what it has yielded and the cluster, and then the first marker
-	// again. A key never returns to an older version, unless the cluster has been restored to one.
+	// [events.EventBehind], then the differences between what it has yielded and the cluster, and then another
+	// EventCurrent marker. A key never returns to an older version, unless the cluster has been restored to one.
 	//
 	// A slow caller gets only the latest change of each key, and is behind while its backlog is older than 4 s.
 	//
 	// The watch keeps the version of each key in memory, and ends with [events.ErrTooLarge] beyond four million keys.
 	Current bool
-	// Buffer lowers the bytes of keys and values that may wait for a slow caller. Zero means the maximum, 64 MiB.
+	// Buffer limits the bytes of keys and values that may wait for a slow caller. The default and maximum is 64 MiB.
 	Buffer int
 	// OnMemory, if it is set together with Current, is called before each change is yielded, with an estimate of the
 	// bytes that the watch holds.
@@ -82,9 +83,9 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 // until ctx is done, the client is closed or the loop ends. It can be used only once. The changes of one key arrive in
 // order, and those in quick succession may be combined into the last one.
 //
-// Within 5 s of a change, or 30 s if its owner is a leaf, the iterator has either that change or a [*LostError], after
-// which it continues. If nodes that the prefix needs are out of reach, it yields one when they fall silent and another
-// when they are back.
+// Within 5 s of a change, the iterator has either that change or a [*LostError], after which it continues. That takes
+// up to 30 s if the key's owner is a leaf, a node that only dials out. If nodes that the prefix needs are out of reach,
+// the iterator yields one LostError when they stop responding, and another when they are back.
 //
 // Any other error ends it: [events.ErrPermission] if the user has lost the right to watch, or
 // [events.ErrUnreachable] if the client is closed.
@@ -103,7 +104,8 @@ func (c *Client) WatchWith(ctx context.Context, o WatchOptions) (iter.Seq2[Chang
 		q.maxBytes = min(o.Buffer, maxQueuedBytes)
 	}
 
-	// With Current, a view stands between the change feed and the queue, and repairs losses. Otherwise they are queued.
+	// With Current, a view stands between the change feed and the queue. It tracks the version of each key, and repairs
+	// losses by reading the keys again. Without Current, a loss is queued for the caller.
 	var v *view
 	var w *watch
 	var err error

@@ -93,7 +93,8 @@ func RoleNames() string {
 	return prose.Join(names, "or")
 }
 
-// The revision is in a comment, because older releases reject unknown keys.
+// A users file has a revision; see [UsersRevision]. It is written as a comment, because older releases reject unknown
+// keys.
 const (
 	revisionLine = "# revision %d"
 	revisionNote = " (nodes recognize an older copy of this file by this line)\n"

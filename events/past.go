@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Past records the newest version at recent points in time. It converts an age on the monotonic clock to a version,
-// which can be compared with others even if wall clocks are wrong. A store thereby finds the tombstones that are old
-// enough to purge. It is safe for concurrent use.
+// Past remembers which version was the newest at recent points in time. A store uses it to find the tombstones that are
+// old enough to purge: it asks which version was the newest a given time ago, and compares theirs with that one. The
+// times come from the monotonic clock, so this works even if wall clocks are wrong. It is safe for concurrent use.
 type Past struct {
 	keep time.Duration // length of the history
 

@@ -1,9 +1,8 @@
 // Package presence tracks which nodes are up, as seen by one node or client.
 //
 // A node counts as up for 3 s after its last message, or for three heartbeat intervals if that is longer, up to 30 s.
-// A distant node gets 20 round trips, because TCP needs several to recover from lost packets.
-// It counts as down at once if it announces its shutdown, refuses a connection, or times out and has sent nothing
-// since.
+// A distant node counts as up for 20 round trips, because TCP needs several to recover from lost packets. A node counts
+// as down at once if it announces its shutdown, refuses a connection, or times out and has sent nothing since.
 //
 // This view can be wrong. It only decides which node to try first and which to wait for, never which node owns a key.
 // The package has no clock and no network: the caller reports each message with its time.
@@ -33,8 +32,8 @@ func UpFor(interval events.BeatInterval) time.Duration { return 3 * interval.Dur
 // Ever is longer than any process runs.
 const Ever = 100 * 365 * 24 * time.Hour
 
-// refusesFor is how long a refused connection is remembered. Down nodes are redialed at each heartbeat, and a machine
-// that was switched off meanwhile times out instead of refusing.
+// refusesFor is how long a refused connection is remembered. Down nodes are redialed at each heartbeat, which renews
+// the record while the node keeps refusing. If its machine is switched off, dials time out and the record expires.
 const refusesFor = 3 * events.BeatEvery / 2
 
 // shutdownTime is how long a node may take to shut down. Its messages during that time do not make it count as up.
@@ -147,8 +146,8 @@ func (p *Nodes) Down(now time.Time) (names []string) {
 // isIsolated reports whether no message has arrived for so long that one node's silence proves nothing.
 func (p *Nodes) isIsolated(at int64) bool { return at-p.listened.Load() >= int64(p.upFor) }
 
-// Listen records that this process receives messages, if only its own. After a gap, the timeouts of all nodes start
-// again.
+// Listen records that this process receives messages, even if they are only its own. If it had received none for so
+// long that all nodes counted as up, the timeouts of all nodes start again.
 func (p *Nodes) Listen(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,7 +216,8 @@ func (p *Nodes) Going(name string, run events.Version, now time.Time) {
 	}
 }
 
-// Gone records that a node refused a connection at the given time. It is down unless it has sent a message since.
+// Gone records that a node refused a connection at the time when. Unless the node has sent a message since, it is
+// marked down. That works only once for each process of the node; see [node.leave].
 func (p *Nodes) Gone(name string, when, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,8 +14,8 @@ type lookup struct {
 	heads   []head
 }
 
-// head is a key's current record without its value. It is set only for a blind change ([events.Change.Blind]), which
-// ignores the current value, so that the index has all that it needs.
+// head is a key's current record without its value. It is set only for a blind change ([events.Change.Blind]). Such a
+// change ignores the current value, so the index alone can supply its record.
 type head struct {
 	record events.Record
 	err    error

@@ -20,7 +20,7 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 		j.mu.RLock()
 		r, at, err := j.lookup(key, hash)
 		j.mu.RUnlock()
-		// A zero place means that r is complete, and nothing has to be read from the log.
+		// at is the record's place in the log. A zero place means that r is complete, and nothing has to be read.
 		if err != nil || at.Size == 0 {
 			return r, err
 		}
@@ -128,8 +128,9 @@ func (j *Journal) lookup(key []byte, hash uint64) (events.Record, segment.Place,
 	return j.recordAt(key, j.index.Find(key, hash), false)
 }
 
-// recordAt returns the record for index entry r, or its place if it must be read from the log. If blind is set, the
-// record has no value and aliases key. mu must be held.
+// recordAt returns the record for index entry r, or its place if it must be read from the log. r is 0 for a key without
+// an entry. blind means that the caller does not need the value: the record then has none, and aliases key. mu must be
+// held.
 func (j *Journal) recordAt(key []byte, r index.Ref, blind bool) (events.Record, segment.Place, error) {
 	// In a damaged log, a key without an entry may be one whose only line was lost.
 	if j.corruption != nil && (r == 0 || !j.corruption.certain(j.index.PlaceOf(r))) {
@@ -147,7 +148,8 @@ func (j *Journal) recordAt(key []byte, r index.Ref, blind bool) (events.Record, 
 	return j.index.Record(key, r), segment.Place{}, nil
 }
 
-// certain reports whether no damage hides something newer than a record. mu must be held.
+// certain reports whether the record at the given place can be trusted, because no damage follows it that could hide a
+// newer one. mu must be held.
 func (j *Journal) certain(at segment.Place) bool {
 	return j.corruption == nil || j.corruption.certain(at)
 }

@@ -159,8 +159,8 @@ func parse(text []byte) (list []*x509.Certificate, err error) {
 	return list, nil
 }
 
-// signed reports whether chain[0] chains to one of roots. Expiry is checked elsewhere, so it verifies at the earliest
-// time at which they are valid together.
+// signed reports whether chain[0] chains to one of roots. Expiry is checked elsewhere and must not fail this check. So
+// it verifies at the earliest time at which chain[0] and all roots have become valid.
 func signed(chain, roots []*x509.Certificate) bool {
 	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: chain[0].NotBefore}

@@ -100,7 +100,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	return s
 }
 
-// note records the outcome of a query to a peer. ca is this machine's.
+// note records the outcome of a query to a peer. ca is the certificate of this machine's CA, or nil.
 func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
 	if err == nil {
 		s.listener = cmp.Or(s.listener, peer)
@@ -167,7 +167,8 @@ func (s standing) atCA(command string) string {
 	return "run on " + cmp.Or(s.signer, "the machine with the CA key") + ": " + command
 }
 
-// renewAdvice says how to renew a certificate of a node.
+// renewAdvice says how to renew a certificate of a node. The node may have to be started first, unless s.stuck shows
+// that it is running.
 func (s standing) renewAdvice(node string) string {
 	advice := s.atCA("dht certs")
 	if !s.stuck {
@@ -232,7 +233,8 @@ func (s standing) findings() (list []Finding) {
 }
 
 // withCredentials adds the findings about certificates to list. If the other nodes reject this machine's credentials,
-// it drops the findings that merely follow from that, because their advice would not help.
+// or an expired certificate keeps the nodes apart, it drops the findings about connections. Those are only
+// consequences, and their advice would not help.
 func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 	lostLogin := s.noLogin && s.hasCAKey
 	rejected := s.revoked || len(s.newerCA) > 0 || lostLogin

@@ -11,8 +11,8 @@ import (
 	"dht/events"
 )
 
-// serverName returns a unique name for a node's embedded NATS server. Two processes with the same node name must be
-// able to connect, so that one of them is rejected.
+// serverName returns a unique name for a node's embedded NATS server. If two processes have the same node name, both
+// must be able to join the bus. Only then can they find each other, so that one of them is rejected.
 func serverName(node string) string { return node + "-" + uuid.NewString() }
 
 // nodeOf is the inverse of serverName.
@@ -35,8 +35,9 @@ func (n *Node) links() (links []events.Link) {
 	return links
 }
 
-// routeLinks describes the routes, which are the connections to the other nodes' NATS servers, given the nodes that are
-// connected. A route without a known address is listed only while it is up, as are all routes of a leaf.
+// routeLinks describes the routes, which are the connections to the other nodes' NATS servers. joined has the nodes
+// that are connected. A route is listed as down only if this node knows its address and is not a leaf. Any other route
+// is listed only while it is up.
 func (n *Node) routeLinks(joined map[string]bool) (links []events.Link) {
 	for _, name := range n.node.Members().View().Names() {
 		direct := n.book.route(name) != "" && !n.self.Leaf
@@ -68,8 +69,8 @@ func externalLink(connected bool, url string, servers []string) events.Link {
 }
 
 // answersOverTCP reports whether a peer has sent something over TCP within the last three heartbeats, plus an allowance
-// for a slow link. That shows whether a node that is silent on the bus is still running, because the pool exchanges
-// heartbeats with such a node over TCP.
+// for a slow link. The pool of TCP connections exchanges heartbeats with any node that has stopped responding on the
+// bus. So the result shows whether such a node is still running.
 func (n *Node) answersOverTCP(name string) bool {
 	node := n.opened.Load()
 	if node == nil || node.Map().Index(name) < 0 || name == n.self.Name {

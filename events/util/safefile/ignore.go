@@ -16,8 +16,9 @@ const (
 
 // MkdirIgnored is like [MkdirAll] for a directory of secrets or data, and keeps those out of Git.
 //
-// A new or empty directory ignores itself. One that has files may be shared with the user's own, so there only the
-// given patterns are ignored. Both are best-effort, so that a node still starts on a full or read-only disk.
+// A new or empty directory gets a .gitignore that ignores everything in it. A directory that has files may also hold
+// the user's own, so there only the given patterns are ignored. A failure to write .gitignore is not reported, so that
+// a node still starts on a full or read-only disk.
 func MkdirIgnored(dir string, patterns ...string) error {
 	if err := MkdirAll(dir); err != nil {
 		return err
@@ -35,7 +36,7 @@ func MkdirIgnored(dir string, patterns ...string) error {
 	return nil
 }
 
-// addPattern appends a line to the ignore file at path, unless that has it or ignores everything.
+// addPattern appends pattern to the ignore file at path, unless the file has it already or ignores everything.
 func addPattern(path, pattern string) error {
 	old, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -54,7 +55,8 @@ func addPattern(path, pattern string) error {
 	return Write(path, []byte(text+pattern+"\n"), 0o644)
 }
 
-// RemoveIgnored removes a directory that [MkdirIgnored] has created. It fails if that holds other files.
+// RemoveIgnored removes a directory that [MkdirIgnored] has created. It fails if the directory holds anything but the
+// .gitignore that ignores everything.
 func RemoveIgnored(dir string) error {
 	path := filepath.Join(dir, ignoreFile)
 	entries, _ := os.ReadDir(dir) // the last step reports any failure

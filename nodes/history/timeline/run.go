@@ -10,8 +10,9 @@ import (
 // run is a stretch of time whose length the node has measured itself, usually the life of one process. Knowing the true
 // time of one moment in a run is therefore enough to date all of it.
 //
-// History is stamped by the expiry clock, which never goes back, and so may be ahead of the true time. A reading
-// relates that clock to the wall clocks at one moment.
+// History is stamped by the expiry clock, the clock by which values expire. It never goes back, and so may be ahead of
+// the true time. A reading relates that clock to the wall clocks of the cluster at one moment. All times are in
+// milliseconds.
 //
 // The wall clocks may have jumped during a run. A shift is the sum of their jumps up to some moment (see
 // [history.ClockReading]). Each shift is a hypothesis: the wall clocks were right while they had it. The functions in
@@ -33,8 +34,9 @@ type period struct {
 	refuted bool  // the wall clocks are known to have been wrong
 }
 
-// correction returns what must be added to the expiry clock during p, if the wall clocks were right at a shift.
-// Subtracting Offset gives the wall time as it was then, and the difference of the shifts applies the jumps in between.
+// correction returns what must be added to the expiry clock during p to get the true time, if the wall clocks were
+// right while they had the given shift. Subtracting Offset gives the wall time as it was during p. The difference of
+// the shifts then applies the jumps in between.
 func (p period) correction(shift int64) int64 { return shift - p.Shift - p.Offset }
 
 func (r *run) last() period { return r.periods[len(r.periods)-1] }
@@ -44,14 +46,15 @@ func (r *run) start(shift int64) int64 { return r.periods[0].Time + r.periods[0]
 
 func (r *run) end(shift int64) int64 { return r.last().end + r.last().correction(shift) }
 
-// runsOf groups readings, of which the last is valid until now.
+// runsOf groups readings into runs. The last reading is valid until now.
 func runsOf(readings []history.ClockReading, now int64) (runs []*run) {
 	var process []period
 	for i, reading := range readings {
 		p := period{ClockReading: reading, end: now}
 		isLast := i == len(readings)-1
 		if !isLast {
-			// A period ends before the step or the downtime that precedes the next reading.
+			// Skipped is how far the expiry clock has stepped forward, or how long the node was down, just before the
+			// next reading. That time does not belong to the period.
 			p.end = readings[i+1].Time - readings[i+1].Skipped
 		}
 		p.end = max(p.end, p.Time)
@@ -68,8 +71,8 @@ func runsOf(readings []history.ClockReading, now int64) (runs []*run) {
 	return runs
 }
 
-// cancelExcursion handles wall clocks that have returned to an earlier shift in the last period: they were wrong in
-// between.
+// cancelExcursion checks whether, in the last period, the wall clocks have returned to a shift that they had earlier.
+// If so, they were wrong in between, and it refutes the periods in between.
 func cancelExcursion(periods []period) {
 	last := &periods[len(periods)-1]
 	for i := len(periods) - 2; i >= 0; i-- {
@@ -83,8 +86,8 @@ func cancelExcursion(periods []period) {
 	}
 }
 
-// splitAtPauses begins a new run where the clocks of a process that had long been running jumped forward. The machine
-// was paused then.
+// splitAtPauses divides the periods of one process into runs. If the process had been running for trustedAfter, a jump
+// forward means that the machine was paused. The node has not measured the pause, so a new run begins there.
 func splitAtPauses(periods []period) (runs []*run) {
 	r := new(run)
 	shift := periods[0].Shift
@@ -130,7 +133,7 @@ func (r *run) trusted() bool {
 	return r.current || (!last.refuted && lasted >= trustedAfter)
 }
 
-// refuteAhead refutes the shifts by which an earlier run would have ended after the current one began.
+// refuteAhead refutes each shift of an earlier run that would make that run end after the current run began.
 func refuteAhead(runs []*run) {
 	current := runs[len(runs)-1]
 	began := current.start(current.last().Shift)
@@ -144,7 +147,7 @@ func refuteAhead(runs []*run) {
 }
 
 // refuteBehind refutes the periods that seem to begin before an earlier run had ended, if the clocks were set forward
-// afterwards. This is a boot without a clock.
+// afterwards. That happens when a machine boots without a clock, and learns the time later.
 func refuteBehind(runs []*run) {
 	ended := int64(math.MinInt64)
 	for _, r := range runs {
@@ -162,7 +165,8 @@ func refuteBehind(runs []*run) {
 	}
 }
 
-// doubtOverlaps marks runs that still overlap. Unless just one of the two is trusted, either may be wrong.
+// doubtOverlaps marks runs that still overlap. If exactly one of two such runs is trusted, only the other is marked.
+// Otherwise either may be wrong, and both are marked.
 func doubtOverlaps(runs []*run) {
 	type dated struct {
 		*run
@@ -192,8 +196,9 @@ func doubtOverlaps(runs []*run) {
 	}
 }
 
-// doubtOldest marks the oldest runs if their wall clocks may have been behind all along. They have no earlier run to
-// overlap with, so only their offsets show that: the expiry clock was further ahead of the wall clocks than it is now.
+// doubtOldest marks the oldest runs if their wall clocks may have been behind all along. These runs have no earlier run
+// to overlap with, so the only sign is their Offset: the expiry clock was further ahead of the wall clocks than it is
+// now.
 func doubtOldest(runs []*run) {
 	expected := max(0, runs[len(runs)-1].last().Offset)
 	for _, r := range runs {
@@ -204,7 +209,8 @@ func doubtOldest(runs []*run) {
 	}
 }
 
-// span returns the range of true times for period i. It is unbounded if all shifts are refuted.
+// span returns period i with the lowest and the highest correction that may lead to its true time. Both are unbounded
+// if all shifts are refuted.
 func (r *run) span(i int) span {
 	p := r.periods[i]
 	s := span{from: p.Time, to: p.end, low: -unbounded, high: unbounded}

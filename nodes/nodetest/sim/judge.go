@@ -28,8 +28,8 @@ type register struct {
 	written int64 // the latest call of an acknowledged write so far
 }
 
-// end follows all operations on a key. The unknown writes that never took effect are placed after it; allowing them to
-// vanish anywhere would make the search exponential.
+// end is an artificial operation that follows all real ones on a key. The search places the unknown writes that never
+// took effect after it. Allowing them to vanish anywhere would make the search exponential.
 const end Kind = "end"
 
 // withEnds returns history with an end for each key.
@@ -50,8 +50,9 @@ func withEnds(history []Operation) []Operation {
 	return history
 }
 
-// withoutImpliedGets returns history without each get that encloses another get with the same key and answer. It can
-// always be placed next to that one, and the search is exponential in the number of concurrent operations.
+// withoutImpliedGets returns history without each get that begins before and ends after another get with the same key
+// and answer. The outer get can always be placed next to the inner one, so it proves nothing. Leaving it out saves
+// time, because the search is exponential in the number of concurrent operations.
 func withoutImpliedGets(history []Operation) []Operation {
 	type result struct {
 		key string
@@ -113,7 +114,7 @@ func oneCopy() porcupine.Model {
 	}
 }
 
-// maxKeys is how many keys a history with transactions has.
+// maxKeys is how many keys a history with transactions has. Their names begin with a, b and c.
 const maxKeys = 3
 
 // oneTable returns the model of all keys together, which is needed when transactions link their histories.

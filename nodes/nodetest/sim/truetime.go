@@ -10,7 +10,8 @@ import (
 
 // A node dates its history by the expiry clock, which can be far from the true time after wall clocks were wrong. It
 // therefore logs readings of its clocks, from which package timeline translates those dates to wall time. This file
-// checks past states as past.go does, but through that translation. Marks are explained in journal.go.
+// checks past states as past.go does, but through that translation. A mark is an entry of the journal that records the
+// time at which the journal had reached that point; see journal.go.
 
 // wallTolerance is how many milliseconds history may differ from the true time: what package timeline ignores, and the
 // skew of the wall clocks.
@@ -42,7 +43,8 @@ func (s *Simulation) bootWithoutClock() {
 	s.setSomeClocks(-pick(s, 30*time.Minute, 90*day, 56*year))
 }
 
-// runAhead sets some clocks ahead for a while. If they are enough, the expiry clock follows them and stays ahead.
+// runAhead sets some clocks ahead for a while. If enough clocks are ahead, the expiry clock follows them and stays
+// ahead.
 func (s *Simulation) runAhead() { s.setSomeClocks(pick(s, 5*time.Minute, 2*time.Hour, 90*day)) }
 
 // setSomeClocks sets the wall clocks of some or all machines wrong, and corrects each of them later.

@@ -152,8 +152,8 @@ func replyHSetNX(env *Env, c *Call) error {
 	})
 }
 
-// counterValue returns the value of a field, or "0" if it is absent. It never returns nil, which [addFloat] would take
-// for 0, although an empty value is not a number.
+// counterValue returns the value of a field, or "0" if the field is absent. For an empty value it returns an empty
+// slice and not nil: [addFloat] would take nil for 0, but an empty value is not a number.
 func counterValue(hash *collection.Collection, name []byte) []byte {
 	if field, found := hash.Get(name); found {
 		return append([]byte{}, field.Value...)

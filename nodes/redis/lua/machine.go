@@ -14,8 +14,8 @@ import (
 type Run struct {
 	Keys, Args [][]byte
 	ReadOnly   bool // forbids writes, regardless of the shebang
-	// Call executes a command and appends its reply to out. It may retain args. It returns the number of steps to
-	// charge beyond those of an ordinary command.
+	// Call executes a command and appends its reply to out. It may retain args. Steps measure the work of a script, and
+	// are limited. Call returns how many to charge beyond those of an ordinary command.
 	Call func(out *resp.Writer, args [][]byte, readOnly bool) (steps int)
 	Out  *resp.Writer // receives the script's result, or the error that ended it
 }
@@ -152,7 +152,8 @@ func (m *machine) writable(l *glua.LState, n int) *glua.LTable {
 	return t
 }
 
-// readable returns the table that holds the fields of argument n. It must not become a value of the script.
+// readable returns the table that holds the fields of argument n. The result must not become a value of the script,
+// because the script could then modify a frozen table.
 func (m *machine) readable(l *glua.LState, n int) *glua.LTable {
 	t := l.CheckTable(n)
 	if t.Metatable != glua.LNil && m.frozen[t] != nil {

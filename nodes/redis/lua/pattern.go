@@ -7,8 +7,9 @@ import (
 // matcher matches Lua patterns by backtracking, with the semantics of Lua's string library. It charges its steps to the
 // run's [budget], because some patterns take exponential time.
 //
-// In its methods, s is an offset in the text and p one in the pattern. The pattern from p to end is a class, which
-// matches a single character: a literal, ".", an escape such as "%a", or a set in brackets.
+// In its methods, s is an offset in the text, and p is an offset in the pattern. Where a method also takes end, the
+// pattern from p to end is a class. A class matches a single character: it is a literal, ".", an escape such as "%a",
+// or a set in brackets.
 type matcher struct {
 	l         *glua.LState
 	budget    *budget
@@ -17,7 +18,7 @@ type matcher struct {
 	captures  [maxCaptures]capture
 	n         int // number of captures
 	depth     int // of the recursion in match
-	remaining int // steps already charged
+	remaining int // steps that were charged in advance, and are not used yet
 }
 
 // capture is a substring of the text. Its size is captureOpen until it is closed, and capturePosition for "()".
@@ -192,7 +193,7 @@ func (m *matcher) matchOne(s, p, end int) bool {
 	return m.pattern[p] == c
 }
 
-// inSet reports whether c is in the set that begins at p and ends at end.
+// inSet reports whether c is in a set. p is the offset of the set's "[", and end is that of its "]".
 func (m *matcher) inSet(c byte, p, end int) bool {
 	// in is the result for a character that the set lists.
 	in := true

@@ -51,7 +51,8 @@ func tuneGC(last gcCycle) {
 	scanned := heap[1].Value.Uint64()
 	now := heap[2].Value.Uint64() // live objects, and all that were allocated since
 	// The metric for scanned also includes objects that were allocated since the collection, which may be garbage.
-	// added is their size, and is subtracted below. Both uses of max keep an unsigned difference from going below zero.
+	// added is their size, and is subtracted below. In both subtractions, max keeps the unsigned result from going
+	// below zero.
 	added := max(now, live) - live
 
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}

@@ -17,6 +17,7 @@ func adoptOrphans() bool { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 
 
 // listProcesses returns the processes that have not exited.
 func listProcesses() (all []processInfo, _ error) {
+	// The /proc of another PID namespace would list IDs that mean other processes here.
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return nil, errors.New("/proc is not mounted for this PID namespace")
 	}

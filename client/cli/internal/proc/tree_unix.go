@@ -74,6 +74,7 @@ func withDescendants(all []processInfo, isRoot func(processInfo) bool) (found []
 
 // scan returns the processes to stop. If the system does not list processes, it returns only the group's leader, or
 // nothing once the group is empty.
+// A group of 0 or 1 is not a job's: kill(2) would take it for this process's own group, or for all processes.
 func (t *Tree) scan() []processInfo {
 	all, err := listProcesses()
 	switch {
