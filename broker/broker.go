@@ -5,7 +5,7 @@
 // from clients, and certificates from other servers.
 //
 // The package knows nothing of keys, nodes or subjects. Read broker.go first, and then options.go. Most other files add
-// what nats-server has no call for, by reloading its options or by reading its log.
+// features that nats-server has no API for, by reloading its options or by reading its log.
 package broker
 
 import (
@@ -74,6 +74,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 	s.Start()
 
 	b := &Broker{server: s, log: log, auth: auth, settings: &settings{opts: opts}, dials: o.dials(opts)}
+	// A leaf starts with its dialing paused, and Dial resumes it once the server is ready.
 	b.dialPaused.Store(len(o.Hubs) > 0)
 	if err = b.ready(ctx); err == nil {
 		err = b.Dial(true)
@@ -91,7 +92,8 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 func (b *Broker) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
-	// ReadyForConnections spins unless it may take 25 ms, which is longer than most starts.
+	// With a timeout below 25 ms, ReadyForConnections spins. With a longer one it sleeps for 25 ms, which is longer
+	// than most starts take. So poll it with a very short timeout, and sleep here.
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for !b.server.ReadyForConnections(50 * time.Microsecond) {
@@ -132,7 +134,8 @@ func (b *Broker) Refused(route string) bool {
 	return refused
 }
 
-// Connecting reports whether no server is joined yet and an initial dial is still pending.
+// Connecting reports whether no server is joined yet and an initial dial is still pending. It takes each logged error
+// for a failed dial.
 func (b *Broker) Connecting() bool {
 	return b.server.NumRemotes()+b.server.NumLeafNodes() == 0 && int(b.log.errorCount.Load()) < b.dials
 }

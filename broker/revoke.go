@@ -24,7 +24,8 @@ import (
 // Routes and leaves that are still connecting get the same treatment as soon as they are established.
 func (b *Broker) DisconnectServers(keep []string) error { return b.watcher.sweeper.begin(keep) }
 
-// A sweeper polls quickly for about a minute, by when a connection has normally been established or timed out.
+// After a revocation, a sweeper polls quickly for about a minute. By then, a pending connection has normally been
+// established or has timed out.
 const (
 	quickSweepInterval = 20 * time.Millisecond
 	quickSweeps        = 3000
@@ -66,7 +67,8 @@ func (s *sweeper) begin(keep []string) error {
 	return s.sweep()
 }
 
-// run repeats the sweep until ctx is done. It is idle until the first call of begin.
+// run repeats the sweep until ctx is done. It is idle until the first call of begin. After the quick sweeps it sweeps
+// at each multiple of slowInterval, when the node wakes up anyway.
 func (s *sweeper) run(ctx context.Context, slowInterval time.Duration) {
 	var due <-chan time.Time
 	for sweeps := 0; ; sweeps++ {
@@ -124,7 +126,8 @@ func (s *sweeper) sweepRoutes() error {
 	return nil
 }
 
-// nextConnectionID returns an ID above those of all existing connections. It reads it from the greeting of a new one.
+// nextConnectionID returns an ID above those of all existing connections. It opens a new connection, and reads that
+// connection's ID from the server's greeting.
 func nextConnectionID(s *server.Server) (uint64, error) {
 	conn, err := s.InProcessConn()
 	if err != nil {

@@ -98,9 +98,9 @@ type file struct {
 	Nodes       []Node            `toml:"node"`
 }
 
-// Load reads and checks the cluster file at path, or the built-in one when path
-// is empty. Errors are [events.ErrConfig] and name file and line. Rules that
-// leave keys unclaimed are found by [Config.Map].
+// Load reads and checks the cluster file at path, or the built-in one when path is empty. Errors are
+// [events.ErrConfig], and name the file and the line. Load does not check that every key has an owner; [Config.Map]
+// does.
 func Load(path string) (*Config, error) {
 	if path == "" {
 		return Parse(Default, three)
@@ -153,7 +153,7 @@ func (c *Config) Cluster() events.Cluster {
 	return cluster
 }
 
-// Map is the cluster map, checked to leave no key unclaimed.
+// Map returns the cluster map. It fails if the nodes' rules leave some key without an owner.
 func (c *Config) Map() (*placement.Map, error) {
 	m, err := placement.New(c.Cluster())
 	if err != nil {

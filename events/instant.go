@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Instant is a time on the cutoff clock of one process, in milliseconds from a random origin. That clock counts sleep
-// and is never set. A node refuses a write whose cutoff has passed on it; see [Request.Cutoff].
+// Instant is a time on the cutoff clock of one process, in milliseconds from a random origin. That clock keeps running
+// while the machine sleeps, and is never set. A write's cutoff is the Instant from which a node refuses the write; see
+// [Request.Cutoff].
 type Instant int64
 
 // Add returns t+d, rounded toward t.

@@ -169,10 +169,10 @@ func (c *Clock) NextAt(now time.Time) Version {
 	}
 }
 
-// EventID returns an ID for an event at time now. Users see its time, so it uses the wall clock if a wrong clock has
-// pushed the counter far ahead.
+// EventID returns an ID for an event at time now. It is like [Clock.NextAt], unless a wrong clock has pushed the
+// versions more than a second ahead. Users see the time in the ID, so the ID then has the time now instead.
 func (c *Clock) EventID(now time.Time) Version {
-	// The last version may be up to one second, or 1000 ms of ticks, ahead of the wall clock.
+	// 1000<<counterBits is one second in ticks.
 	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
 		return newVersion(wall, c.random())
 	}
@@ -217,8 +217,8 @@ func (c *Clock) Observe(v Version) {
 	}
 }
 
-// Overtake advances the clock's time to that of v and moves past v, so that a client's writes do not keep losing to
-// those of a faster clock.
+// Overtake sets the clock's time forward to the time of v, and makes later versions exceed v. A client calls it so that
+// its writes do not keep losing to those of a client with a faster clock.
 //
 // It returns false and does nothing if v is more than [MaxAge] plus [MaxAhead] ahead. A node that enforces those limits
 // cannot have accepted both such a version and this client's.

@@ -61,8 +61,9 @@ func median(figures []float64) float64 {
 	return (figures[middle-1] + figures[middle]) / 2
 }
 
-// Ratio compares two stores round by round. It returns the median ratio of their rates, and that of their median
-// latencies. Rounds in which either had no successful request are skipped.
+// Ratio compares two stores round by round, dividing the figures in of by those in to. It returns the median ratio of
+// their rates, and the median ratio of their median latencies. Rounds in which either had no successful request are
+// skipped. If no round is left, both results are 0.
 func Ratio(of, to []Measured) (rate, latency float64) {
 	var rates, latencies []float64
 	for i := range of {

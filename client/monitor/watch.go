@@ -18,7 +18,7 @@ const (
 	// [events.WatchFor] after a monitor has requested them. That period is the monitor's lease. Two renewals fit into
 	// it, so one may be lost.
 	renewLeaseEvery = events.WatchFor * 2 / 5
-	// tickInterval is how often the deadlines of open entries are checked.
+	// tickInterval is how often the [Correlator] checks the deadlines of the requests whose answers it awaits.
 	tickInterval = 25 * time.Millisecond
 	// pauseThreshold is the gap between ticks above which the process is reported as paused.
 	pauseThreshold = 2 * time.Second
@@ -231,6 +231,7 @@ func (w *watcher) queue(l Line) {
 	select {
 	case w.lines <- l:
 	default:
+		// The line may itself be a report of several losses.
 		w.lost += max(1, l.Lost)
 	}
 }
@@ -247,7 +248,7 @@ func (w *watcher) showLoss() {
 	}
 }
 
-// countLoss adds the messages that the subscriptions have newly dropped to w.lost, and returns that.
+// countLoss adds the messages that the subscriptions have newly dropped to w.lost, and returns w.lost.
 func (w *watcher) countLoss() int64 {
 	total := 0
 	for _, sub := range w.subs {
@@ -264,7 +265,7 @@ func (w *watcher) loss() Line {
 	return Line{Time: time.Now(), Lost: w.lost, Detail: "this monitor is too slow"}
 }
 
-// finish flushes the open entries, and blocks until the last report of losses is queued.
+// finish queues the lines that the correlator still holds, and blocks until the last report of losses is queued.
 func (w *watcher) finish() {
 	w.correlator.Close(time.Now())
 	if w.countLoss() > 0 {

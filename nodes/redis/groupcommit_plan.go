@@ -10,16 +10,17 @@ import (
 
 // This file decides which of the commands that a [groupCommitter] holds are committed together. A unit is one command
 // or one MULTI block. Time is estimated in steps, each of which is the duration of one ordinary write. A group saves
-// the steps that its units would take one after the other, but one with several keys pays for a two-phase commit. A key
-// is contended if writes to it have conflicted lately.
+// the steps that its units would take one after the other. But a group with several keys pays for a two-phase commit. A
+// key is contended if writes to it have conflicted lately.
 //
 // A unit is either a transaction, such as HSET, a script or a MULTI block, or a plain command, such as SET. Outside a
 // group, each transaction takes at least one step of its own, whereas consecutive plain commands share one. For
 // example, ten HSETs of one key take ten steps separately and one as a group, which saves nine.
 
 const (
-	// maxGroupedValue is the size above which a command is not grouped, and a value is grouped only with other writes
-	// of its key. A group with several keys needs a two-phase commit, which writes about five times the bytes.
+	// maxGroupedValue limits both commands and stored values. A longer command is not grouped. A write to a key with a
+	// longer value is grouped only with commands on that same key. The reason is that a group with several keys needs a
+	// two-phase commit, which writes about five times the bytes.
 	maxGroupedValue = 16 << 10
 	maxGroupBytes   = 1 << 20 // of the commands of a group
 
@@ -40,8 +41,8 @@ type groupPlanner struct {
 	large  map[string]bool // keys whose values were found to exceed maxGroupedValue
 }
 
-// failed records that a group of so many units was not executed. If large keys were the reason, later groups avoid
-// them. Otherwise the window becomes half of that group.
+// failed records that a group with the given number of units was not executed. If keys with large values were the
+// reason, later groups do not combine those with other keys. Otherwise the window becomes half of that group's size.
 func (p *groupPlanner) failed(units int, largeKeys [][]byte) {
 	if len(largeKeys) == 0 {
 		p.window = float64(units / 2)
@@ -129,8 +130,8 @@ type candidateGroup struct {
 	hasContendedKey bool
 	severalOwners   bool
 
-	// A commit causes one notification for each key. While clients listen, a plain write such as EXPIRE therefore
-	// shares its key with no other write, which would hide its event.
+	// A commit causes only one notification for each key. So a plain write such as EXPIRE would lose its event if
+	// another write of the group had the same key. While clients listen, such a group is not formed.
 	writers    map[string]bool // by written key, whether a transaction writes it; nil if no client listens
 	hidesEvent bool            // a plain write shares its key
 

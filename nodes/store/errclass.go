@@ -18,8 +18,8 @@ const (
 	classFatal          // the state on disk is unknown; stop writing
 )
 
-// classify classifies all I/O errors. A failed sync is always fatal: the kernel may have discarded the dirty pages, and
-// a second sync would then succeed.
+// classify returns the class of any I/O error. A failed sync ([segment.ErrNotDurable]) is always fatal. The kernel may
+// have discarded the dirty pages, so a second sync could succeed although the data is lost.
 func classify(err error) errClass {
 	switch {
 	case err == nil:

@@ -94,7 +94,8 @@ func (l *Links) Of(node string) *link.Estimate {
 	return &l.peer(node).estimate
 }
 
-// Keep forgets the nodes that are not in m, except those with bytes in flight, which have yet to be subtracted.
+// Keep forgets the nodes that are not in m. It keeps a node with bytes in flight, because [Links.AddInFlight] has yet
+// to subtract those from the same estimate.
 func (l *Links) Keep(m *placement.Map) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +128,8 @@ func (l *Links) Observe(node string, sent time.Time) {
 	l.summarize()
 }
 
-// ObserveInfo is like Observe, and also adopts what the node reports about far nodes that were not measured yet. A new
-// client thereby knows which nodes not to wait for, and how long the others may take.
+// ObserveInfo is like Observe. It also adopts the node's report on which nodes are far, for those that the client has
+// not measured yet. A new client thereby knows which nodes not to wait for, and how long the others may take.
 func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.Observe(info.Node, sent)
 	l.observeClocks(info)
@@ -158,7 +159,8 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.summarize()
 }
 
-// ObserveHeartbeat records a heartbeat, and returns the distance of its node, which is at least that of the server.
+// ObserveHeartbeat records a heartbeat, unless the client knows nothing of its node yet. It returns the distance of the
+// node, which is at least that of the server.
 func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -220,7 +222,8 @@ func (l *Links) ClusterTimeout(base time.Duration) time.Duration {
 	return max(l.Server.Timeout(base), time.Duration(l.slowest.Load()))
 }
 
-// AddInFlight counts a long reply that one of nodes has announced. It adds the bytes to the link of each of them.
+// AddInFlight counts a long reply that one of nodes has announced. It adds the bytes to the link of each of them. When
+// the caller stops waiting, it passes a negative number to subtract them again.
 func (l *Links) AddInFlight(nodes []string, bytes int) {
 	for i := 0; bytes != 0 && i < len(nodes); i++ {
 		l.Of(nodes[i]).AddInFlight(bytes)
@@ -235,7 +238,7 @@ func (l *Links) InFlight(nodes []string) (bytes int) {
 	return bytes
 }
 
-// Heard returns the latest time at or after which each of nodes has shown that it is alive.
+// Heard returns the earliest of the times at which nodes were last heard from. All of them were alive then or later.
 func (l *Links) Heard(nodes []string) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -323,7 +326,8 @@ func (l *Links) SetCutoffs(r *events.Request, t events.Instant, nodes []string) 
 	}
 }
 
-// observeClocks records the clock of a node, and those of the other nodes that have not reported their own.
+// observeClocks records the clock of the node that has sent info. It also takes that node's readings of the other
+// nodes' clocks, where the client has none yet.
 func (l *Links) observeClocks(info *events.Info) {
 	now := l.Clock.Now()
 	// Releases up to 0.3.0 report no clock, and do not check cutoffs.

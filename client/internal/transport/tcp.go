@@ -142,8 +142,8 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	return 1, nil
 }
 
-// replyGrace is how much longer than a request the connection waits for its reply. The caller has given up by then,
-// and a reply that was already in flight does no harm.
+// replyGrace is how long the connection still waits for a reply after the request's timeout. The caller has given up by
+// then, but a reply that was already in flight does no harm.
 const replyGrace = 500 * time.Millisecond
 
 // send sends r and delivers the result to replies. If the connection fails first, as it does when the entry node has
@@ -181,7 +181,8 @@ type nodeReply struct {
 	err  error
 }
 
-// parseNodeReply distinguishes a reply by node from an error that the entry node returns in its place.
+// parseNodeReply parses the result of a request to node. If the entry node has returned an error in place of node's
+// reply, the result has that error and no text.
 func parseNodeReply(node string, text []byte, err error) nodeReply {
 	r := nodeReply{node: node, text: bytes.Clone(text), err: err}
 	if refused := (*mux.Refusal)(nil); errors.As(err, &refused) { // from a node of an older release
@@ -212,7 +213,8 @@ func parseRefusal(text string) error {
 	return fmt.Errorf("%w: unexpected reply %q", events.ErrInternal, text)
 }
 
-// report passes on to m whether the node was reached, if the entry node found that out.
+// report calls m.Reached if the reply shows whether the node was reached: it has answered, or the entry node has
+// reported it as offline.
 func (r nodeReply) report(m Message) {
 	switch {
 	case m.Reached == nil:
@@ -297,7 +299,8 @@ func (t *TCP) forget(conn *EntryConn) {
 	}
 }
 
-// CongestedAt returns when bytes last arrived on a connection that is transferring a long message.
+// CongestedAt returns when bytes last arrived on a connection that is transferring a long message, or the zero time if
+// none is.
 func (t *TCP) CongestedAt() (at time.Time) {
 	t.mu.Lock()
 	conns := []*EntryConn{t.conn, t.second}
@@ -366,8 +369,9 @@ type Greeting struct {
 	Sent time.Time // the request
 }
 
-// TakeGreeting returns the info of the latest handshake, if that was a moment ago and the node is so far away that
-// another round trip matters. Otherwise it returns nil.
+// TakeGreeting returns the info of the latest handshake, which saves the caller a request for it. It returns nil if the
+// info has been taken already, if it is older than two hedge delays (a few round trips), or if the node is so near that
+// another round trip does not matter.
 func (t *TCP) TakeGreeting() *Greeting {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -36,7 +36,8 @@ func (m *Message) next(sent int) []byte {
 	return m.Again()
 }
 
-// unsent reports that the first send has certainly failed. After an earlier send, a node may have the message anyway.
+// unsent calls m.Unsent after a send that has certainly failed. sent is the number of earlier sends. If there were any,
+// a node may have the message anyway, so m.Unsent is not called.
 func (m *Message) unsent(sent int) {
 	if sent == 0 && m.Unsent != nil {
 		m.Unsent()

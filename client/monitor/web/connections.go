@@ -12,10 +12,11 @@ import (
 
 // connections tracks and limits the connections of a server.
 //
-// A new connection may carry a health check, which is unknown until its request is read. So at the limit, the
-// connection that has kept the server waiting longest is evicted, that is, closed. A connection is busy while the
-// server works on its request instead of waiting for the client. Busy connections are never evicted, and ordinary
-// requests cannot make all connections busy.
+// Health checks must get through even at the limit, but the server cannot recognize one until it has read the request.
+// So it admits the new connection, and evicts (closes) the connection that has kept it waiting longest.
+//
+// A connection is busy while the server works on its request instead of waiting for the client. Busy connections are
+// never evicted. Ordinary requests cannot make all connections busy; see [connection.markBusy].
 type connections struct {
 	limit int
 
@@ -98,7 +99,8 @@ func (c *connections) stateChanged(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// evictLocked closes the connection that has kept the server waiting longest. The caller holds mu.
+// evictLocked closes the connection that has kept the server waiting longest. It reports false if all are busy. The
+// caller holds mu.
 func (c *connections) evictLocked() bool {
 	var oldest net.Conn
 	for conn, known := range c.open {
@@ -134,7 +136,8 @@ func (c *connections) close() {
 	}
 }
 
-// markBusy marks c as busy. It returns false if too many connections are busy, unless always is set.
+// markBusy marks c as busy. It returns false instead if only the reserved share of the connections is left. Health
+// checks and metrics set always, which skips that test.
 func (c *connection) markBusy(always bool) bool {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()

@@ -71,7 +71,7 @@ func checkSupportedWrite(r *http.Request) *refusal {
 		}
 	}
 
-	// Partial writes, and an expiry time that would not be applied.
+	// The server supports neither partial writes nor the header Expires.
 	for _, field := range []string{"Content-Range", "Range"} {
 		if h.Get(field) != "" {
 			return refuse(http.StatusBadRequest, "%s is not supported: send the whole value", field)

@@ -8,8 +8,8 @@ import (
 )
 
 // arena is a slab allocator whose pieces are addressed by 32-bit references, so that the garbage collector has nothing
-// to scan. Freed pieces are reused within their size class. A piece can be acquired, that is, promised ahead of its
-// allocation, so that indexing a durable record cannot fail.
+// to scan. Freed pieces are reused within their size class. A piece can be acquired, that is, set aside before it is
+// allocated. The index does that before a record is written, so that indexing it cannot fail once it is durable.
 type arena struct {
 	pages   [][]byte
 	classes [classes]class
@@ -34,6 +34,10 @@ type class struct {
 	acquired int // acquired pieces, out of left + idle
 }
 
+// maxPages is as many pages as a Ref can address, but only 512 on a 32-bit machine.
+//
+// Up to the size fine, there is one size class for each unit. From there to maxPiece the size doubles five times, with
+// eight classes for each doubling. Class 0 is unused.
 const (
 	pageSize = 1 << 20
 	unit     = 4 // pieces begin at multiples of it

@@ -338,6 +338,7 @@ func testConcurrent(t *testing.T, h *Harness) {
 	}
 }
 
+// testNewest checks that Newest never goes back, neither after an older write nor when the newest record is dropped.
 func testNewest(t *testing.T, h *Harness) {
 	if v := h.Store.Newest(); !v.IsZero() {
 		t.Fatalf("newest of an empty store: %v", v)
@@ -354,6 +355,7 @@ func testNewest(t *testing.T, h *Harness) {
 	}
 }
 
+// testClose checks that Close is idempotent, completes the queued writes, and refuses later ones.
 func testClose(t *testing.T, h *Harness) {
 	results := make(chan error, 100)
 	for i := range cap(results) {
