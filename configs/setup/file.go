@@ -8,7 +8,8 @@ import (
 	"dht/configs"
 )
 
-// Host is a machine on which a node is to run. One without an address only dials out: a phone.
+// Host is a machine on which a node is to run. A host without an address, such as a phone, only dials out. Its node is
+// called a leaf.
 type Host struct{ Node, Address string }
 
 // binding returns the host that the node listens on, and the one that it advertises, if any. A node that other machines
@@ -17,6 +18,7 @@ func (h Host) binding() (listen, advertise string) {
 	switch ip := net.ParseIP(h.Address); {
 	case h.Address == "":
 		return "127.0.0.1", ""
+	// Loopback takes an address with a port. Any port will do.
 	case configs.Loopback(net.JoinHostPort(h.Address, "1")):
 		return h.Address, ""
 	case ip != nil && ip.To4() == nil:

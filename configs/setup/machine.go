@@ -64,7 +64,7 @@ func addressesOf(interfaces []net.Interface, routed netip.Addr, minRank int) (li
 
 // defaultSource returns the source address of the default route, if there is one. It prefers IPv4.
 func defaultSource() netip.Addr {
-	// Both destinations are reserved for examples.
+	// Both destinations are reserved for examples, so only the default route should lead to them.
 	if ip := sourceFor(new(net.Dialer), netip.MustParseAddr("203.0.113.1")); ip.IsValid() {
 		return ip
 	}
@@ -82,8 +82,9 @@ func sourceFor(d *net.Dialer, dst netip.Addr) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
-// Stable returns the address to advertise in place of ip, which is one of this machine's. That is another address of
-// the same network if ip is a temporary IPv6 address, which lasts a day at most and does not survive a reboot.
+// Stable returns the address to advertise in place of ip, which is an address of this machine. A temporary IPv6 address
+// lasts a day at most and does not survive a reboot, so Stable returns a lasting address of the same network if there
+// is one. Any other ip is returned unchanged.
 func Stable(ip netip.Addr) netip.Addr {
 	if !ip.Is6() || !ip.IsGlobalUnicast() {
 		return ip
@@ -114,8 +115,9 @@ func StableFirst(a, b netip.Addr) int {
 	return order(a) - order(b)
 }
 
-// recordOwnAddresses notes which nodes have an address of this machine, so that they follow it to a new one even if
-// they are restored from a backup that was made before their first start.
+// recordOwnAddresses records which nodes advertise an address of this machine. When the machine gets a new address,
+// those nodes then advertise the new one. Recording this during setup makes that work even for a node that is restored
+// from a backup from before its first start.
 func recordOwnAddresses(c *configs.Config) error {
 	own := addresses(rankBridge)
 	for _, n := range c.Nodes {
@@ -138,7 +140,8 @@ func nodeName(host string) string {
 	return host[:min(len(host), 63)]
 }
 
-// The kinds of networks, from worst to best. They are two apart, which leaves a rank for the IPv4 addresses of each.
+// The ranks of the kinds of networks, from worst to best. They are two apart, because an IPv4 address ranks one higher
+// than an IPv6 address of the same kind.
 const (
 	rankBridge = 1 + 2*iota // of containers and virtual machines
 	rankVPN

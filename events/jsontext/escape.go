@@ -80,8 +80,9 @@ func AppendReadable(dst, text []byte) (out []byte, ok bool) {
 	return append(append(out, text[start:]...), '"'), true
 }
 
-// CutReadable reads a string that [AppendReadable] wrote from the start of b. It rejects other escapes, but otherwise
-// relies on a checksum for validation. The text aliases b unless it has escapes.
+// CutReadable reads a string that [AppendReadable] wrote from the start of b. It rejects escapes that AppendReadable
+// does not write. It checks nothing else, so the caller must verify a checksum. The text aliases b unless it has
+// escapes.
 func CutReadable(b []byte) (text, rest []byte, ok bool) {
 	if len(b) == 0 || b[0] != '"' {
 		return nil, b, false

@@ -12,8 +12,9 @@ import (
 // votesField begins the last field of an encoded message.
 const votesField = `,"votes":[`
 
-// parseWrites is a fast path for the JSON of a message whose votes are all writes, in the form that a [Source] gives
-// them. Every subscriber decodes every owner's votes, so that is most of the feed's cost. ok is false for other input.
+// parseWrites is a fast path for the JSON of a message whose votes are all writes, as a [Source] encodes them. A vote
+// is one owner's report of a change. Every subscriber decodes every owner's votes, so decoding is most of the feed's
+// cost. ok is false for other input.
 func parseWrites(text []byte) (m Message, ok bool) {
 	head, rest, _ := bytes.Cut(text, []byte(votesField))
 	p := parser{rest: rest}

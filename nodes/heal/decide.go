@@ -59,7 +59,7 @@ func isOverdue(h events.Healing, name string) bool {
 	return h.AfterMS > 0 && h.DownMS[name] >= h.AfterMS
 }
 
-// survey holds the answers of the nodes of a map.
+// survey holds what the nodes of the map m have answered when they were asked for their state.
 type survey struct {
 	m      *placement.Map
 	infos  []events.Info
@@ -121,9 +121,10 @@ func (s survey) fits(next *placement.Map, name string) error {
 	for _, i := range s.infos {
 		had, _ := before[s.m.Index(i.Node)].Share.Float64()
 		gets, _ := after[next.Index(i.Node)].Share.Float64()
-		// Normally a node needs space for the share that it gains. But if the removed node has a prefix rule, its share
-		// says nothing about its data, and if shares is 0, there is no estimate. Every node then needs space for a
-		// whole copy of all keys. Without the removed node, the cluster stores at least copies-1 such copies.
+		// Normally a node needs space for the share that it gains. In two cases that size cannot be estimated: the
+		// removed node has a prefix rule, so its share says nothing about its data, or shares is 0. Every node then
+		// needs space for one whole copy of all keys. The remaining nodes store at least copies-1 such copies, which
+		// gives an upper bound for the size of one.
 		need := stored / float64(s.m.Copies()-1) // the size of one copy of all keys
 		if !before[s.m.Index(name)].Prefix && shares > 0 {
 			if gets <= had {
@@ -143,7 +144,8 @@ func (s survey) fits(next *placement.Map, name string) error {
 	return nil
 }
 
-// countVoters returns the number of voters whose info matches.
+// countVoters returns the number of voters whose info matches. Confined nodes, which store only what their own rule
+// selects, are left out.
 func (s survey) countVoters(is func(*events.Info) bool) (n int) {
 	for i := range s.infos {
 		if !s.m.Confined(s.infos[i].Node) && is(&s.infos[i]) {
@@ -153,7 +155,7 @@ func (s survey) countVoters(is func(*events.Info) bool) (n int) {
 	return n
 }
 
-// majorityHas reports whether a majority of the nodes has a matching record.
+// majorityHas reports whether a majority of the voters has a matching record of a removal.
 func (s survey) majorityHas(matches func(events.Removal) bool) bool {
 	has := func(i *events.Info) bool { return slices.ContainsFunc(i.Healing.Removals, matches) }
 	return isMajority(s.countVoters(has), len(s.m.Voters()))

@@ -62,8 +62,8 @@ func (t *Table) ShouldLogMismatch(other events.MapID, now time.Time) bool {
 }
 
 // NoteAsker records that the process run has sent a query for this node's info. It reports whether that is the
-// process's first recent query. A node gives way to a conflicting process only after such a query, because an answer
-// alone may be forged.
+// process's first recent query. A node stops in favor of a conflicting process only after such a query, because an
+// answer alone may be forged.
 func (t *Table) NoteAsker(run events.Version, now time.Time) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// A gap is a set of keys that no rule claims (matches), in a map without an otherwise node. A hash rule claims a range
-// of residues: remainders of the key's hash, divided by the rule's modulus. This file tries to prove that the rules
-// cover all keys. If it cannot, it searches for an example to show to the user.
+// A gap is a set of keys that no rule claims (matches). It can exist only if no node has the rule "otherwise", which
+// takes all unclaimed keys. A hash rule claims a range of residues: remainders of the key's hash, divided by the rule's
+// modulus. This file tries to prove that the rules cover all keys. If it cannot, it searches for an example to show to
+// the user.
 
 const (
 	gapProbes = 1 << 20 // keys tried, at most
@@ -201,6 +202,7 @@ func (m *Map) unclaimed(classes []class) string {
 			steps++
 			return c.claims(d.residue(c.hash, c.mod))
 		})
+		// classes has only the hash rules, so check all rules before returning the key. One claimant would rule it out.
 		if !claimed && len(m.claimants(&d, nil, 1)) == 0 {
 			return key
 		}

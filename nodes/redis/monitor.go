@@ -128,8 +128,8 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 		return
 	}
 
-	// Each line begins with the command's words before the message. The message is normally the last argument. But DHT
-	// INFO may have no message. message is then empty, and so differs in length from the last argument.
+	// Each line begins with the words of the command, without the message. The message is the last argument, unless the
+	// command is a DHT INFO without one. message is then empty, so comparing the lengths tells the two cases apart.
 	prefix := c.Args
 	if last := len(prefix) - 1; len(message) == len(prefix[last]) {
 		prefix = prefix[:last]

@@ -27,7 +27,8 @@ func (f *files) spareSize(n int) int64 {
 	return spareFor(max(f.largest.Load(), f.active.End+int64(n)))
 }
 
-// measureSealed updates f.largest. The journal's mu must be held.
+// measureSealed sets f.largest to the size of the largest segment other than the last, which takes the appends. The
+// journal's mu must be held.
 func (f *files) measureSealed() {
 	largest := int64(0)
 	for _, s := range f.segments[:max(0, len(f.segments)-1)] {
@@ -75,8 +76,8 @@ func (f *files) writeValues(n int, write func() error) error {
 	return err
 }
 
-// appendValues appends a batch that f.lines encodes. If the disk is full, it merges segments with much garbage and
-// tries again; see [merger.hasCheapMerge].
+// appendValues appends a batch that f.lines encodes. If the disk is full, it merges a segment with much garbage (see
+// [merger.hasCheapMerge]). It tries again for as long as merges succeed, here or in the background.
 func (f *files) appendValues(batch []Entry) error {
 	for {
 		merges := f.merger.merges.Load()
@@ -148,6 +149,7 @@ func (f *files) appendAbove(floor int64, batch []Entry) error {
 func (f *files) withoutBlanks(write func() error) func() error {
 	return func() error {
 		f.active.FillUpTo(0)
+		// Afterwards, restore the usual limit: a quarter of the size at which the segment is sealed.
 		defer f.active.FillUpTo(f.limit.Load() / 4)
 		return write()
 	}
@@ -168,8 +170,8 @@ func (f *files) startReclaim() error {
 	return f.sealGarbage()
 }
 
-// sealGarbage seals the active segment if a merge could free a part of it, now or when its tombstones may go. That part
-// must be at least an eighth of the segment, and at least one block.
+// sealGarbage seals the active segment, so that it can be merged, if enough of it is not current values: at least an
+// eighth, and at least one block. Tombstones count toward that part, although a merge may have to keep them for now.
 func (f *files) sealGarbage() error {
 	f.journal.mu.RLock()
 	live := f.journal.index.UsageOf(f.active.ID).Live
@@ -194,7 +196,8 @@ func (m *merger) reclaimAll() {
 	}
 }
 
-// hasCheapMerge reports whether an eighth of some segment is garbage.
+// hasCheapMerge reports whether some segment that may be merged is at least an eighth garbage, and has at least one
+// block of it. A merge of that segment writes at most seven bytes for each byte that it frees.
 func (m *merger) hasCheapMerge() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -225,6 +228,7 @@ func (f *files) planMergeWhenFull() mergePlan {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	sealed, live := f.candidates()
+	// The output must fit into the spare space apart from the room for a note, and into a segment of the usual size.
 	from, to := planFull(sealed, min(f.spare.size.Load()-noteSpace, rotateAt(live, j.options.Sealed)))
 	return mergePlan{run: slices.Clone(f.segments[from:to]), shadowsFrom: firstShadowing(sealed[:from])}
 }

@@ -45,7 +45,8 @@ func (j *Journal) ClockLog() timeline.Log {
 }
 
 // afterRestore returns the time from which history can be trusted, given that it begins at since. If the directory is a
-// restored copy, that is the time of the restore: the writes that the copy lacks would look like a time without any.
+// restored copy, history is trusted only from the restore on. The copy lacks the last writes before the restore, so its
+// history would wrongly show that nothing was written then.
 func (j *Journal) afterRestore(since int64) int64 {
 	if at := j.Origin().RestoredAt; since != 0 && !at.IsZero() {
 		return max(since, at.Time().UnixMilli())
@@ -53,15 +54,16 @@ func (j *Journal) afterRestore(since int64) int64 {
 	return since
 }
 
-// KeepHistory limits history to the given age and size, by default 1 GB. An age of 0 removes it. It has an effect only
-// on a writable data directory.
+// KeepHistory limits history to the given age and size. A size of 0 means 1 GB, and an age of 0 removes the history.
+// KeepHistory has an effect only on a writable data directory.
 func (j *Journal) KeepHistory(age time.Duration, size int64) {
 	if j.archive != nil && j.Err() == nil {
 		j.archive.Keep(age, cmp.Or(size, events.DefaultHistorySize))
 	}
 }
 
-// HistoryStatus returns the limits, the size and the reach of history.
+// HistoryStatus returns the limits, the size and the reach of history. Supported is set even if this journal keeps
+// none, because that field only tells this release from older ones.
 func (j *Journal) HistoryStatus() events.HistoryStatus {
 	if j.archive == nil {
 		return events.HistoryStatus{Supported: true}
@@ -75,7 +77,8 @@ func (j *Journal) HistoryStatus() events.HistoryStatus {
 	s.Since -= then
 	s.OffsetMS = now
 
-	// The same for QuietSince, which is how far back a thinned history reaches for all but the busiest keys.
+	// Do the same for QuietSince. When history is too large, it is thinned: the busiest keys lose their old values
+	// first. QuietSince is how far back it reaches for the other keys.
 	s.QuietSince = j.afterRestore(s.QuietSince)
 	then, _ = j.archive.ClockOffsets(s.QuietSince)
 	s.QuietSince -= then
@@ -115,7 +118,7 @@ func (j *Journal) markTime() (time.Time, error) {
 	return now, j.err
 }
 
-// advance reports the end of the journal and its maps to the archive.
+// advance reports to the archive that the journal now ends at the end of s, and which cluster maps are in use.
 func (f *files) advance(s *segment.Segment, maps []events.Cluster) {
 	if len(maps) == 0 {
 		maps = f.initialMaps

@@ -35,8 +35,8 @@ func (s search) page(ctx context.Context, l client.Listing) (page client.Page, n
 		}
 		page.Faults = addFaults(page.Faults, batch.Faults)
 
-		// A match beyond the limit shows that more follow. l.After is still the key before it, so the next page finds
-		// it.
+		// A match beyond the limit shows that more follow. l.After is still the key before that match, so the next page
+		// begins with the match.
 		for _, k := range batch.Keys {
 			if matches(k.Key) {
 				if len(page.Keys) == limit {

@@ -20,8 +20,8 @@ import (
 )
 
 // NewReader returns a reader that converts r to UTF-8. It reads lazily, and never waits for more input than it needs.
-// encoding is an HTML encoding name, such as "windows-1252", and applies if none is detected. If it is empty, such
-// text is not converted.
+// encoding is an HTML encoding name, such as "windows-1252". It applies to text that has no byte order mark and is not
+// UTF-16. If encoding is empty, such text is not converted.
 func NewReader(r io.Reader, encoding string) (io.Reader, error) {
 	t := &reader{in: bufio.NewReader(r)}
 	if encoding == "" {
@@ -145,14 +145,15 @@ type strict struct{ transform.Transformer }
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
 	if valid, _, found := bytes.Cut(dst[:written], []byte("\ufffd")); found {
+		// Line endings have not been converted yet, so they may be lone carriage returns.
 		lines := cmp.Or(bytes.Count(valid, []byte("\n")), bytes.Count(valid, []byte("\r")))
 		return 0, 0, invalidBytesError{linesAhead: lines}
 	}
 	return written, read, err
 }
 
-// invalidBytesError is the error of [strict], which also withholds the valid lines that it has decoded in the
-// same call.
+// invalidBytesError is the error of [strict]. The call of Transform that fails returns no text, not even the valid text
+// before the invalid bytes. linesAhead counts the line endings in that text, so that the error names the right line.
 type invalidBytesError struct{ linesAhead int }
 
 func (invalidBytesError) Error() string { return "it has bytes that are invalid in the given encoding" }

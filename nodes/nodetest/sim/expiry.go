@@ -89,7 +89,8 @@ func (s *Simulation) commitExpiring(ttl time.Duration) {
 
 // poll has random clients read v at intervals, one read at a time.
 func (s *Simulation) poll(v *expiring) {
-	// A read can cause a write, so polling pauses before tombstones are counted.
+	// A read can cause a write, which would distort the count of tombstones at the end of the quiet period. So polling
+	// stops well before that count, and pollExpiring resumes it afterwards.
 	end := s.quietUntil()
 	paused := s.now > faultPeriod+pollPeriod && s.now < end
 	if paused || s.now > end+finalPeriod/2 {
@@ -160,7 +161,8 @@ func (s *Simulation) expiringByKey(key string) *expiring {
 }
 
 // tolerance returns how far the expiry clocks of two nodes may differ. Nodes that start in isolation differ as their
-// wall clocks do, and a node without a usable wall clock lags by the age of the report that it started from.
+// wall clocks do. A node without a usable wall clock starts from another node's message, and lags by the age of that
+// message: at most maxDelay if the run has late messages, and otherwise probeFor.
 func (s *Simulation) tolerance() time.Duration {
 	d := 25 * time.Millisecond
 	if s.params.skew {

@@ -26,7 +26,7 @@ type Hello struct {
 	Numbered bool `json:"numbered,omitempty"`
 }
 
-// Greet sends h on a new connection and returns the reply. The error is [events.ErrConfig] if that is not from the
+// Greet sends h on a new connection and returns the reply. The error is [events.ErrConfig] if the reply is not from the
 // intended node.
 func (h Hello) Greet(conn io.ReadWriter) (answer Hello, err error) {
 	h.Asked = uuid.NewString()

@@ -53,7 +53,7 @@ func (u *usage) shortages(c placement.Change) (list []shortage) {
 	return list
 }
 
-// joiningDisk returns the disk of a node that is not in the map yet; zero if it does not answer at once.
+// joiningDisk returns the disk of a node that is not in the map yet, or zero if the node does not answer in time.
 func joiningDisk(ctx context.Context, c *client.Client, name string) events.Disk {
 	ctx, cancel := context.WithTimeout(ctx, client.DefaultTimeout)
 	defer cancel()
