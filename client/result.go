@@ -72,8 +72,8 @@ func resultOf(key []byte, o quorum.Outcome) Result {
 }
 
 // creditOwners returns the answers of o. After a successful write, it gives the write's status to each owner that the
-// coordinator lists as having stored the write. Such an owner's own answer may be missing, or may say only that it left
-// the write to the coordinator, which is the owner that executes it.
+// coordinator lists as having stored the write. The coordinator is the owner that executes the write. The answer of
+// another owner may be missing, or may say only that it left the write to the coordinator.
 func creditOwners(o quorum.Outcome) []events.Answer {
 	written := o.Status == events.StatusStored || o.Status == events.StatusDeleted
 	if o.Err != nil || !written {

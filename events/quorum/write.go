@@ -31,8 +31,11 @@ func Needed(l events.Level, owners int) int {
 // [Write.Result] is Open. After a lost round it retries with a ballot above [Write.Heard].
 //
 // Invariants:
+//
 //   - A node votes once per phase, and only for the current phase and ballot.
-//   - A phase needs a quorum in every group. Reads and prepares also need one in every earlier group.
+//
+//   - A phase needs a quorum in every group. Reads and prepares also need one in every group of an earlier map.
+//
 //   - Attempts are remembered across rounds, so that a retry never applies the write twice.
 //
 // A Write is not safe for concurrent use.
@@ -224,7 +227,8 @@ func (w *Write) keepNewest(a *events.Answer) {
 		w.expired = record.Version
 	}
 
-	// An answer with the same version replaces the record only if it has the value that was missing so far.
+	// A newer record always replaces w.newest. A record of the same version does so only if it has the value that was
+	// missing so far.
 	suppliesValue := w.noValue && !lacks
 	if order > 0 || suppliesValue {
 		w.newest = record
@@ -232,9 +236,9 @@ func (w *Write) keepNewest(a *events.Answer) {
 	}
 }
 
-// Ended reports whether the newest record has expired on any node, either by that node's expiry clock or because only
-// a tombstone remains there. It then counts as expired everywhere. The result of a read carries over to the next
-// round, because a promise returns the record without checking its expiry.
+// Ended reports whether the newest record has expired on any node, either by that node's expiry clock or because only a
+// tombstone remains there. It then counts as expired everywhere. An expiry that a read has found is remembered in later
+// phases, because a node that answers a prepare does not check the expiry of its record.
 func (w *Write) Ended() bool { return w.newest.Known() && w.expired == w.newest.Version }
 
 // judge converts an answer to a vote in the current phase.

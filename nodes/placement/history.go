@@ -9,7 +9,8 @@ import (
 // maxChanges limits a map's history, which is sent in every [events.Info].
 const maxChanges = 32
 
-// After returns a copy of m whose history is that of before plus their differences.
+// After returns a copy of m that follows the map before. Its history is that of before, plus the changes from before to
+// m.
 func (m *Map) After(before *Map) *Map {
 	changes := slices.Clone(before.changes)
 	note := func(kind events.MapChangeKind, node string) {
@@ -42,12 +43,13 @@ func (m *Map) After(before *Map) *Map {
 	return &next
 }
 
-// Undone returns the changes that m has had after epoch since, and that the map by would revert or override. It reports
-// at most one for each node and setting. This detects the edit of an outdated cluster file: if a node joined in epoch
-// 5, a file from epoch 4 lacks it, and would remove it again.
+// Undone returns the changes that m has had after epoch since, and that would be reverted or overridden if the map by
+// replaced m. It reports at most one for each node and setting. This detects the edit of an outdated cluster file: if a
+// node joined in epoch 5, a file from epoch 4 lacks it, and would remove it again.
 //
-// m remembers only its latest changes. If those do not reach back to since, each node that by lacks and that no
-// remembered change names is reported as having joined, with the epoch 0.
+// m remembers only its latest changes. If those do not reach back to since, a node may have joined in a change that is
+// forgotten. So a node of m is also reported as having joined, with the epoch 0, if by lacks it and no remembered
+// change names it.
 func (m *Map) Undone(by *Map, since uint64) (list []events.MapChange) {
 	// Newest first, so that the latest change of each node or setting is the one that is reported.
 	for _, c := range slices.Backward(m.changes) {

@@ -127,8 +127,8 @@ const (
 	muteThis // the reply to the current command
 )
 
-// replyReply implements CLIENT REPLY. It cannot be ignored: a client that expects no reply would attribute it to a
-// later command.
+// replyReply implements CLIENT REPLY. The command cannot be accepted and ignored: a client that has turned replies off
+// would take each unexpected reply for that of a later command.
 func replyReply(s *session, c *call) error {
 	mode := s.mute
 	switch strings.ToUpper(string(c.Args[2])) {
@@ -158,7 +158,8 @@ func (s *session) unmute() {
 	s.mute = muteNone
 }
 
-// unmuted exempts reply from CLIENT REPLY, because Redis treats subscription confirmations as messages.
+// unmuted exempts reply from CLIENT REPLY. It is for the confirmations of subscriptions, which Redis treats as
+// messages, and so sends even if replies are off.
 func unmuted(reply func(*session, *call) error) func(*session, *call) error {
 	return func(s *session, c *call) error {
 		mode := s.mute

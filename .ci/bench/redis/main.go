@@ -1,7 +1,8 @@
 // Command redis compares dht with Valkey, as seen by a program with one Redis connection, and prints a Markdown table.
 //
-// Three nodes keep three copies, as dht init sets them up. The client uses --redis of the node on its own host. Valkey
-// runs on a fourth host and syncs every write. A round trip between hosts takes 2 ms. It needs root on Linux.
+// Three nodes keep three copies, as dht init sets them up. The client runs on the host of the first node, and connects
+// to the port that the node opens with --redis. Valkey runs on a fourth host and syncs every write. The hosts are
+// simulated on this machine, which needs root on Linux. A round trip between them takes 2 ms.
 //
 //	go build && go run ./.ci/bench/redis -rows 'HSET|site' ./dht
 package main
@@ -50,6 +51,7 @@ func run(program string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE)
 	defer stop()
 
+	// The network uses IPv4. Its seed does not matter, because no link loses packets.
 	network, err := hosts.Open(false, 1)
 	if err != nil {
 		return err

@@ -39,7 +39,8 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 	}
 }
 
-// recoverer signs the keys of the other nodes after dht recover has created a new CA on this machine.
+// recoverer signs the keys of the other nodes after dht recover has created a new CA on this machine. dht recover also
+// leaves a token in a file here, with which those nodes authenticate their requests.
 type recoverer struct {
 	config   *configs.Config
 	files    *certs.Files
@@ -49,6 +50,7 @@ type recoverer struct {
 
 // answer returns the reply to a message that was made with this machine's recovery token, and otherwise nil.
 func (r recoverer) answer(message []byte) []byte {
+	// Without a readable file, the text is no valid token, and the message is left to dht invite.
 	text, _ := configs.ReadText(setup.RecoveryFile(r.config))
 	token, err := invite.ParseToken(string(text))
 	if err != nil || !r.files.HasAuthorityKey() {

@@ -18,9 +18,9 @@ import (
 	"dht/nodes/store"
 )
 
-// The settings are the users, revocations, addresses and options, which the nodes combine without a majority; see
-// package settings. This file loads them, keeps them in step with the peers, and settles them after each change: it
-// puts them into effect, and saves them.
+// The settings are the users, revocations, addresses and options of a cluster. Any node may edit them, and the nodes
+// merge their edits without needing a majority; see package settings. This file loads the settings, exchanges them with
+// the peers, and settles them after each change. To settle them is to put them into effect and to save them.
 
 // settingsFile is the state of the file in which a node saves its settings.
 type settingsFile struct {
@@ -98,7 +98,7 @@ func (n *Node) settleSettings() error {
 	if reflect.DeepEqual(state, file.saved) {
 		return nil
 	}
-	// The directory was removed or replaced, so what is at its path now is not this node's open store.
+	// If the data directory was removed or replaced, do not save: the path no longer leads to this node's open store.
 	if n.stream == nil && !n.directoryInPlace() {
 		return nil
 	}
@@ -170,7 +170,7 @@ func (n *Node) peerNames() []string {
 		func(name string) bool { return name == n.self.Name })
 }
 
-// loadFromJournal loads what saveToJournal has saved, if anything. users may be nil.
+// loadFromJournal loads what saveToJournal has saved, if anything, and then opens the users file. users may be nil.
 func loadFromJournal(j *store.Journal, s *settings.Store, users *usersFile) error {
 	if j.Settings() == nil {
 		return nil

@@ -5,9 +5,10 @@ import (
 	"strings"
 )
 
-// rowColumns returns the column names of an object in a list, in lower case, if they would be the header of a table. So
-// [{"Name":"a","Value":"1"}] is read like CSV with the columns Name and Value. It returns nil for other objects, and
-// for the entries of a dump, which have only key, value and expires.
+// rowColumns decides whether an object in a list is read like a row of a table. If so, it returns the object's field
+// names in lower case, with the name of the key's field replaced by "key". So [{"Name":"a","Value":"1"}] is read like
+// CSV with the columns Name and Value. It returns nil for other objects, and for the entries of a dump, which have only
+// key, value and expires.
 func rowColumns(fields []field) []string {
 	var columns []string
 	isDump := true

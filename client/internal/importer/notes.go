@@ -10,8 +10,9 @@ import (
 // dumpNote matches the notes, such as "dumped 3 keys", that dht dump printed up to release 0.7.0. They became part of a
 // dump that went through docker exec -t or ssh -t, which mix the standard error into the output.
 //
-// Warnings and errors do not match, because such a dump may lack keys. The exception is the warning about an empty
-// dump: it would be the whole file, and be loaded as a key named warning.
+// Warnings and errors do not match, so that they are not skipped silently: a dump that has one may lack keys. The
+// exception is the warning about an empty dump. That warning is the whole file, and would otherwise be loaded as a key
+// named warning.
 const dumpNote = `^(dumped \d+ keys?` +
 	`|as of \d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d), [\dhms]+ ago` +
 	`|resolved \d+ keys? of unfinished transactions from this directory alone` +
@@ -23,7 +24,9 @@ func isDumpNote(line []byte) bool { return regexp.MustCompile(dumpNote).Match(li
 // skipDumpNote discards the rest of the line, without its newline, if that is a note. It reports whether it was.
 func skipDumpNote(in *bufio.Reader) bool {
 	line, err := in.Peek(1)
-	if err != nil || line[0] < 'a' || line[0] > 'z' { // a stream of objects must not wait for the end of a line
+	// Every note begins with a lower-case letter. Test that first, because a stream of JSON objects may have no newline
+	// to wait for.
+	if err != nil || line[0] < 'a' || line[0] > 'z' {
 		return false
 	}
 	for err == nil && line[len(line)-1] != '\n' {

@@ -8,15 +8,16 @@ import (
 	"dht/client/restore"
 )
 
-// expiringKeys are the keys with a TTL that were written together with the keys that an undo names. An undo is the
-// restore of a [Burst] or an [Operation]. A restore writes such keys only with [restore.Options.Expiring].
+// expiringKeys are the keys with a TTL that an undo leaves out. An undo is a restore that reverts a group of writes, a
+// [Burst] or an [Operation]. A restore writes keys with a TTL only with [restore.Options.Expiring].
 type expiringKeys struct {
 	keys       [][]byte
 	incomplete string // why some may be missing
 }
 
 // findExpiring returns the keys that a restore of prefix writes only with [restore.Options.Expiring], except those that
-// o names already. The undo cannot simply use the prefix, which may include the writes of others.
+// are in o.Keys already. An undo needs a list of these keys, because a restore of the whole prefix might also revert
+// the writes of others.
 func findExpiring(ctx context.Context, c *client.Client, to time.Time, prefix []byte, o restore.Options,
 ) (found expiringKeys, err error) {
 	excluded := map[string]bool{}

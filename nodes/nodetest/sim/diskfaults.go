@@ -75,8 +75,9 @@ func (s *Simulation) hasDiskFaults() bool {
 }
 
 // checkVotes reports a vote that the reservation on the node's disk does not cover. The reservation is the ballot up to
-// which a node may vote; after a restart it stands in for the promises that were only in memory. A crash would make the
-// node forget an uncovered vote, but a history shows that only if the crash and a lower ballot follow at once.
+// which a node may vote. After a restart it stands in for the promises that were only in memory, so a crash would make
+// the node forget an uncovered vote. The votes are checked directly, because clients would notice the fault only if a
+// crash and a lower ballot happened to follow at once.
 func (s *Simulation) checkVotes(l link, op events.Op, request, reply []byte) {
 	isVote := op == events.OpPrepare || op == events.OpAccept
 	if !isVote || reply == nil {

@@ -105,7 +105,8 @@ func (env *Env) replyFound(c *Call, reply func(events.Answer) error) error {
 // maxEmbedded is the length of the longest value that Redis encodes as embstr.
 const maxEmbedded = 44
 
-// replyEncoding implements OBJECT ENCODING. Values have no such encodings here, so it names one that Redis has.
+// replyEncoding implements OBJECT ENCODING. dht does not use Redis's encodings, so it names one that Redis could use
+// for such a value.
 func replyEncoding(env *Env, c *Call) error {
 	return env.replyFound(c, func(a events.Answer) error {
 		kind := env.kindOf(a.Value)

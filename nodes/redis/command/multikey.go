@@ -11,8 +11,8 @@ import (
 )
 
 // This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. Keys with
-// different owners cannot always be in one transaction, so each is written to work without one too; see
-// [atomicIfPossible]. The second half executes commands with very many keys a slice at a time.
+// different owners cannot always be in one transaction, so each command also works without one; see [atomicIfPossible].
+// The second half of the file executes commands with very many keys a slice at a time.
 
 // atomicIfPossible wraps a command whose result depends on several keys. It runs the command in a transaction if
 // the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients
@@ -34,8 +34,8 @@ func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
 }
 
 // replyMSetNX writes all keys, or none if any exists. Outside a transaction that takes several steps: it writes one key
-// at a time, and undoes its earlier writes if one exists. It writes in sorted order, so that one of two competing
-// clients gets all keys.
+// at a time, and undoes its earlier writes if a key exists. It writes in sorted order. Otherwise two competing clients
+// could each write a key that the other needs, and both would fail.
 func replyMSetNX(env *Env, c *Call) error {
 	if err := c.Command.CheckEntries(c.Args); err != nil {
 		return err
@@ -207,7 +207,7 @@ func (env *Env) replySliced(cmd *Command, whole *Call) error {
 		}
 	}
 
-	// The reply counts the keys that were found or deleted, except that of MSET.
+	// The reply is the number of keys that were found or deleted. MSET replies OK instead.
 	counted := events.StatusFound
 	if cmd.Write {
 		counted = events.StatusDeleted

@@ -9,6 +9,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
+// openMath returns the name and the members of the library math.
 func (m *machine) openMath() (string, map[string]glua.LValue) {
 	const radiansPerDegree = math.Pi / 180
 	functions := map[string]glua.LGFunction{
@@ -53,6 +54,7 @@ func frexp(l *glua.LState) int {
 
 func modf(l *glua.LState) int {
 	whole, fraction := math.Modf(checkNumber(l, 1))
+	// Go returns NaN as the fraction of an infinity, and C returns 0.
 	if math.IsInf(whole, 0) {
 		fraction = 0
 	}
@@ -159,7 +161,8 @@ func checkBits(l *glua.LState, n int) int32 {
 	return int32(uint32(int64(math.Mod(math.RoundToEven(checkNumber(l, n)), 1<<32))))
 }
 
-// toHex implements bit.tohex, which returns the last of the 8 digits. A negative number of digits selects upper case.
+// toHex implements bit.tohex(x, n), which returns the last n of the 8 hexadecimal digits of x. n defaults to 8, and a
+// negative n selects upper case.
 func toHex(l *glua.LState) int {
 	hex := fmt.Sprintf("%08x", uint32(checkBits(l, 1)))
 	digits := int64(len(hex))

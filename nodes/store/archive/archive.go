@@ -6,8 +6,9 @@
 //
 // History is a chain of consecutively numbered generations, each of which lasts at most until the next merge.
 // Generation G is the file G.marks and, if a merge ended it, the retired segments as G-SEGMENT.jsonl. A mark of
-// generation g names a segment by its number. That means the retired file of that number with the smallest G >= g, or
-// else the journal's current file. So a generation depends only on later ones, and the oldest can always be removed.
+// generation g names a segment by its number. That segment is the retired file with this number in the first generation
+// from g on that has one. If none has, it is the journal's current file. So a generation depends only on later ones,
+// and the oldest can always be removed.
 //
 // When history grows too large, a fold replaces the oldest generations by a thin file, FIRST-LAST.thin, which lacks
 // their most often written keys. That file acts as generation FIRST. A scan that begins at that generation, or at an
@@ -15,7 +16,7 @@
 //
 // A failure shortens history. It never fails a write or a merge.
 //
-// Read archive.go first, then marks.go for how history is written, and scan.go for how it is read and for the words.
+// Read archive.go first, then marks.go for how history is written, and scan.go for how it is read.
 package archive
 
 import (
@@ -102,7 +103,7 @@ func totalBytes(all []generation) (n int64) {
 	return n
 }
 
-// whole returns the generations that are not thin. The last one always is among them.
+// whole returns the generations that are not thin. The last generation is never thin.
 func whole(all []generation) []generation {
 	for len(all) > 0 && all[0].thin != nil {
 		all = all[1:]
@@ -110,7 +111,8 @@ func whole(all []generation) []generation {
 	return all
 }
 
-// from returns the generations from the one that has or replaces the given number, or nil if there is none.
+// from returns the generations from the given number on, or nil if that number is not in all. If a thin file has
+// replaced the generation with that number, the result begins with the thin file.
 func from(all []generation, number uint64) []generation {
 	after := sort.Search(len(all), func(i int) bool { return all[i].number > number })
 	if after == 0 || number > all[len(all)-1].number {
@@ -222,9 +224,9 @@ func (a *Archive) trimTo(limit int64) {
 	if a.generations[0].thin != nil {
 		s.QuietSince = a.generations[0].since()
 	}
-	// Truncated means that the size limit, and not the age limit, decides how far history reaches. That is assumed
-	// until the limit has grown by half since it last removed a generation, or until a restart, which forgets
-	// truncatedAt.
+	// Truncated means that the size limit, and not the age limit, decides how far history reaches. The size limit
+	// varies with the free disk space, so a small rise does not clear Truncated. It is cleared once the limit is 1.5
+	// times the one that last removed a generation, or by a restart, which forgets truncatedAt.
 	s.Truncated = a.truncatedAt > 0 && a.truncatedAt > a.limit()/3*2 && a.generations[0].since() > oldest
 }
 
@@ -265,9 +267,9 @@ func (a *Archive) Clear() error {
 	return a.clear()
 }
 
-// Paused reports whether merges should wait. That is so while no mark can be written, because a merge would then
-// destroy the history. It returns false once the journal has grown by maxUnmarked segments since the last mark, so that
-// merges must go on.
+// Paused reports whether merges should wait. They wait while no mark can be written, because a merge would then destroy
+// the history. But only merges free disk space, so they stop waiting once the journal has grown by maxUnmarked segments
+// since the last mark.
 func (a *Archive) Paused() bool {
 	const maxUnmarked = 16 // segments
 	a.mu.Lock()

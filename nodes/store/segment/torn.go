@@ -5,9 +5,9 @@ import (
 	"io"
 )
 
-// This file recognizes what a crash leaves of an unfinished write, which is called torn. A segment is extended ahead of
-// its lines with blanks, its padding. A disk may store the sectors of one write in any order, so each of them has
-// either the new bytes, or still padding or zeros.
+// This file recognizes a torn write, which is what a crash leaves of an unfinished write. A segment's file is extended
+// with blanks, its padding, before lines are written there. A disk may store the sectors of one write in any order. So
+// after a crash, each sector has either the new bytes, or still padding or zeros.
 
 // Sector is the smallest unit that a disk writes atomically.
 const Sector = 512
@@ -15,8 +15,9 @@ const Sector = 512
 // padding holds the bytes of padding and of unwritten sectors. Neither occurs in a valid line.
 const padding = "\x00" + string(blank)
 
-// Holed reports whether raw, read at off, looks like a torn write: it has padding or zeros from the start of the line
-// or a sector to the end of a sector. Other damage, such as a flipped bit, does not match.
+// Holed reports whether the line raw, read at off, looks like a torn write. That is so if it has a hole: a run of
+// padding or zeros that ends at a sector boundary, and begins at another one or at the start of the line. Other damage,
+// such as a flipped bit, does not match.
 func Holed(raw []byte, off int64) bool {
 	for i := 0; i < len(raw); {
 		hole := bytes.IndexAny(raw[i:], padding)
@@ -69,6 +70,8 @@ func ReadTail(raw []byte, l *Line) (Tail, int) {
 func SyncedAfter(f io.ReaderAt, off, size int64) (synced bool, err error) {
 	err = ScanLines(f, off, size, func(_ int64, raw []byte, ended bool) error {
 		var l Line
+		// Synced is the offset up to which the file was durable when l was written. A seal is the line that ends a
+		// segment, and it is written only after all other lines are durable.
 		if ended && Parse(raw, &l) == nil && (l.Synced > off || l.Kind == KindSeal) {
 			synced = true
 			return ErrStop

@@ -103,8 +103,8 @@ func (l *log) fetchStatus(ctx context.Context, standby map[string]string) *event
 		return s
 	}
 	// This process raises l.first before each of its own purges. So if the stream begins after l.first, someone else
-	// has purged it. That may have been a late purge by the node's previous process, but only if it has kept the
-	// message at openedAt, the first that this process wrote. Otherwise it was another program.
+	// has purged it. The node's previous process may have done that late, but it would not remove the message at
+	// openedAt, the first that this process wrote. If that message is gone too, it was another program.
 	if first := info.State.FirstSeq; first > l.first.Load() && first > l.openedAt {
 		gone := fmt.Errorf("%w: stream %s was purged by another program", store.ErrGone, l.name)
 		l.gone.Store(&gone)

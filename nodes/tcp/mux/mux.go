@@ -191,7 +191,8 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 		c.beginTransfer(number, len(r.Message))
 	}
 
-	// While the dial lasts, it is not known which format the node understands.
+	// There is no connection yet. The request cannot be encoded until the handshake shows whether the node understands
+	// numbered requests.
 	if c.conn == nil {
 		r.Message = bytes.Clone(r.Message)
 		c.early = append(c.early, r)
@@ -227,7 +228,8 @@ func (c *Conn) Waits() bool {
 	return len(c.pending) > 0
 }
 
-// Forget abandons a request. It returns false if the receiver has been called or is being called.
+// Forget abandons a request, so that its receiver is not called. The node may still execute it. Forget returns false if
+// the receiver has been called or is being called.
 func (c *Conn) Forget(number uint64) (waits bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -380,7 +382,8 @@ func (c *Conn) read(conn net.Conn) error {
 			}
 		}
 
-		// Part of a reply may remain in the buffer. A large part shows that a long reply is arriving.
+		// Part of a reply may remain in the buffer. A quarter of a long message is taken as the sign that a long reply
+		// is arriving.
 		in.Release()
 		c.receiving.Store(in.Buffered() >= link.LongMessage/4)
 		if err := c.fill(in, conn); err != nil {
