@@ -9,8 +9,8 @@ import (
 // Once filters out duplicate events. If a key has several copies, each owner publishes an event for the same change. A
 // Once is not safe for concurrent use.
 //
-// Deprecated: Use [Client.Watch], which reports each change once, when a quorum has it. Once has to guess from a
-// record's age whether it was merely copied.
+// Deprecated: Use [Client.Watch], which reports each change once, when a quorum has it. Once cannot tell a new write
+// from an old record that was copied to another node, and has to guess by the record's age.
 type Once struct {
 	seed maphash.Seed
 	seen map[changeID]struct{}
@@ -18,7 +18,7 @@ type Once struct {
 	next int
 }
 
-// changeID identifies the write or the expiry of a record.
+// changeID identifies the write or the expiry of a record. key is the hash of the record's key.
 type changeID struct {
 	key     uint64
 	version events.Version

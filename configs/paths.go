@@ -16,8 +16,9 @@ import (
 	"dht/events"
 )
 
-// DataFolder returns the data directory of node n. The default depends on HOME and XDG_DATA_HOME, so a node keeps
-// the directory of its last run as long as that exists, unless only the default holds data; see [Machine].
+// DataFolder returns the data directory of node n. Unless the cluster file names one, it is the default directory or
+// that of the node's last run (see [Machine]). The two can differ, because the default depends on HOME and
+// XDG_DATA_HOME. The directory of the last run wins as long as it exists, unless only the default holds data.
 func (c *Config) DataFolder(n Node) string {
 	if n.Data != "" {
 		return c.path(n.Data)
@@ -66,8 +67,9 @@ func (c *Config) path(name string) string {
 	return expandHome(c.beside(name), name)
 }
 
-// expandHome expands a leading ~/ in name, and otherwise returns path. An existing path wins, because older releases
-// stored data in a directory literally named ~.
+// expandHome returns name with a leading ~/ expanded. path is name resolved without that expansion, and is returned if
+// name has no leading ~/. It is also returned if it exists, because older releases stored data in a directory literally
+// named ~.
 func expandHome(path, name string) string {
 	rest, atHome := strings.CutPrefix(filepath.ToSlash(name), "~/")
 	if !atHome || exists(path) {

@@ -216,7 +216,8 @@ func (c *NodeReport) measure(now, before events.Info) (took events.Histogram) {
 		before = events.Info{}
 	}
 
-	// A get that several owners have answered counts at only one of them; see [events.Load].
+	// Several owners may answer the same get. Beside is the number of gets that another node counts too, so subtracting
+	// it counts each get once; see [events.Load].
 	load := now.Load.Since(before.Load)
 	reads := -load.Beside
 	writes := int64(0)

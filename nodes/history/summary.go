@@ -2,13 +2,16 @@ package history
 
 import "hash/crc32"
 
-// Summary asks a backward scan for just enough to list changes. Lines have no values. Of the lines of a key that are of
-// one kind and lie between the same two marks, a page has only the newest.
+// Summary asks a backward scan of the journal for just enough to list changes. The lines that it returns have no
+// values. A page also leaves out most repeated writes: of the lines that have the same key and kind, and lie between
+// the same two marks, it generally has only the newest. A mark is a note of where the journal ended at some time.
 //
-// Some lines are no changes, and only tell what a change has replaced: those of a [Query.Baseline], the intents with
-// which transactions lock keys, and values with a TTL. They are limited to the keys that are in Changed or on the same
-// page. Values with a TTL also show that a change's author gave its key a TTL afterwards, which release 0.7.0 mostly
-// leaves out.
+// Three sorts of lines are not changes, and only tell what a change has replaced: those of a [Query.Baseline], the
+// intents with which transactions lock keys, and values with a TTL. A page has such a line only if its key is in
+// Changed, or has a change on the same page.
+//
+// A value with a TTL is also included if it shows that the author of a change gave the key a TTL afterwards. Release
+// 0.7.0 mostly leaves those lines out.
 type Summary struct {
 	Changed  KeyFilter // the keys of the changes on earlier pages
 	Expiring bool      // values with a TTL count as changes too

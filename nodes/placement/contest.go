@@ -11,10 +11,10 @@ import (
 // contest is a partial choice of a key's owners under two maps, from which [transfer.follow] computes how likely each
 // move is. In all pairs, index 0 is the map before the change, and 1 the map after; that index is called the side.
 //
-// A key has one slot for each copy. The nodes whose rules match it, its claimants, take slots in map order. Rendezvous
-// hashing fills the rest: a node has one draw, a random number, per unit of weight; see [node.score]. Its draws for a
-// key are the same in both maps. The highest remaining draw thus wins a slot in each map that includes it, and each
-// draw is equally likely to be that one.
+// A key has one slot for each copy. The nodes whose rules match the key, its claimants, take slots in map order.
+// Rendezvous hashing fills the other slots: a node has one draw, a random number, per unit of weight, and the highest
+// draw wins; see [node.score]. A node's draws for a key are the same in both maps. So the highest remaining draw wins a
+// slot in each map that has that draw. Each remaining draw is equally likely to be the highest.
 type contest struct {
 	entrants []entrant
 	free     [2][groups]int      // open slots, by side and group
@@ -31,13 +31,14 @@ type entrant struct {
 // The groups of nodes, in the order in which a key prefers them.
 const (
 	claiming = iota // nodes whose rule matches the key
-	taking          // otherwise nodes
+	taking          // nodes with the rule "otherwise", which takes the keys that no other rule matches
 	others
 	groups
 )
 
-// contest returns the initial contest for the keys that begin with keyPrefix, and that exactly the hash rules in
-// claimed match. claimed holds indexes into the nodes of both maps, with those of the first map first.
+// contest returns the initial contest for a set of keys: those that begin with keyPrefix, and match the hash rules of
+// the nodes in claimed but no other hash rule. claimed holds indexes into the nodes of both maps, with those of the
+// first map first.
 func (t *transfer) contest(claimed []int, keyPrefix string) *contest {
 	c := &contest{entrants: make([]entrant, len(t.names))}
 	for i, name := range t.names {
@@ -131,7 +132,8 @@ func (c *contest) same() bool {
 	})
 }
 
-// follow enumerates the outcomes of c, and records their moves with share weighted by probability.
+// follow enumerates the outcomes of c, and records the moves of each. share is the fraction of the keys that c stands
+// for, and is divided among the outcomes by their probability. follow gives up after maxSteps calls.
 func (t *transfer) follow(keyPrefix string, c *contest, share *big.Rat) {
 	t.steps++
 	if t.steps > maxSteps || c.same() {

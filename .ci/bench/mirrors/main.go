@@ -1,5 +1,6 @@
 // Command mirrors measures how many mirrors cope with one batch of writes, and how long unrelated puts take meanwhile.
-// It starts three nodes with three copies, each in its own process.
+// A mirror ([client.Mirror]) is a client's local copy of the keys with a prefix. The command starts a cluster of three
+// nodes with three copies. Each node has its own process.
 //
 //	go build && go run ./.ci/bench/mirrors -clients 100 -bytes 1000
 package main

@@ -49,7 +49,8 @@ func bringUp(name string) error {
 	})
 }
 
-// assign replaces the address of an interface. The kernel adds the route to the address's subnet.
+// assign replaces the address of an interface. The kernel adds the route to the address's subnet. A new IPv4 address
+// replaces the previous one by itself. An IPv6 address is only added, so old is removed first.
 func assign(name string, old, addr netip.Addr, bits int) error {
 	if addr.Is4() {
 		return withSocket(unix.AF_INET, func(socket int) error { return assign4(socket, name, addr, bits) })

@@ -28,8 +28,9 @@ func replyBitField(env *Env, c *Call) error {
 		return err
 	}
 
-	// size is the length that the value needs for the writes. It stays 0 if there are none.
 	results := make([]*int64, len(ops))
+
+	// size is the length that the value needs for the writes. It stays 0 if there are none.
 	size := int64(0)
 	for _, op := range ops {
 		if op.name != "GET" {

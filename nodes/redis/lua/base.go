@@ -58,7 +58,7 @@ func (m *machine) openBase() (string, map[string]glua.LValue) {
 }
 
 // newEnv returns the environment of scripts: the globals, and the functions that the [rewriter] makes scripts call.
-// These trust their arguments, so the table must never become a value of a script.
+// Those functions trust their arguments. So a script must never get hold of the table, or it could call them directly.
 func (m *machine) newEnv() *glua.LTable {
 	env := m.freeze(m.globals)
 	for name, f := range map[string]glua.LGFunction{
@@ -74,7 +74,8 @@ func (m *machine) newEnv() *glua.LTable {
 	return env
 }
 
-// chargeValue charges for a value that gopher-lua has just created, a function or the table arg, and returns it.
+// chargeValue charges for a value that gopher-lua has just created, and returns the value. It is a function, or the
+// table that Lua names "arg".
 func (m *machine) chargeValue(l *glua.LState) int {
 	switch v := l.Get(1).(type) {
 	case *glua.LFunction:

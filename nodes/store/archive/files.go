@@ -74,8 +74,10 @@ func (a *Archive) beginGeneration(first mark, line []byte) error {
 		return err
 	}
 	number := a.number + 1
+	// A new chain skips at least one number, and begins no lower than the current time. So a file or a scan position
+	// from an earlier chain cannot pass for a part of this chain.
 	if len(a.generations) == 0 {
-		number = max(number+1, uint64(first.Time)) // so that no position or file of an earlier chain fits this one
+		number = max(number+1, uint64(first.Time))
 		if err := cmp.Or(a.o.FS.MkdirAll(a.path("")), a.o.SyncDir(a.o.Dir)); err != nil {
 			return err
 		}
@@ -144,14 +146,16 @@ func (a *Archive) forget() {
 	a.removeUnmarked()
 }
 
-// clear removes the directory.
+// clear removes all history, and its directory.
 func (a *Archive) clear() error {
 	a.forget()
+	// With no generations left, trim only resets the status.
 	a.trim()
 	names, err := a.o.FS.Names(a.path(""))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
+	// The empty name is the directory itself.
 	return cmp.Or(err, a.remove(append(names, "")))
 }
 
@@ -184,6 +188,7 @@ func (a *Archive) list() listing {
 }
 
 // load finds the longest chain of generations that leads to the current segments, and removes all other files.
+// loadWhole and loadThin work backward from the newest generation, so load then reverses the list.
 func (a *Archive) load() {
 	a.forget()
 	files := a.list()

@@ -15,8 +15,9 @@ import (
 	"dht/nodes/history"
 )
 
-// beginUndoable notes the time before the selected keys are deleted. Call finish afterwards, to print the command that
-// recreates them, after the words in intro. It prints nothing if there is no history.
+// beginUndoable notes the time before the keys that o selects are deleted. Call finish after the deletes: it prints
+// intro, and then the command that recreates the keys. finish prints nothing if the time could not be noted, as in a
+// cluster without history.
 func beginUndoable(ctx context.Context, a *app.App, c *client.Client, intro string, o restore.Options) (finish func()) {
 	// A checkpoint is a time on the cluster's clock that separates the earlier writes from the later ones in history.
 	// Only an admin can take one, and only an admin can run the undo.
@@ -44,8 +45,9 @@ func beginUndoable(ctx context.Context, a *app.App, c *client.Client, intro stri
 // awaitMarks replaces [client.Client.Checkpoint] for a user who is no admin.
 //
 // History dates writes by marks. A mark is a note of where a node's journal ended at some time, and follows a write
-// within [history.MarkInterval]. A checkpoint makes the nodes record their marks at once. awaitMarks cannot do that, so
-// it sleeps until the marks are due. It returns a time just before the present on the slowest node's clock.
+// within [history.MarkInterval], or within [history.FirstMark] after a pause. A checkpoint makes the nodes record their
+// marks at once. awaitMarks cannot do that, so it sleeps until the marks are due, plus a margin. It returns a time just
+// before the present on the slowest node's clock.
 func awaitMarks(ctx context.Context, c *client.Client) (time.Time, error) {
 	_ = sleep.For(ctx, history.MarkInterval+2*history.FirstMark)
 	nodes, err := c.Status(ctx)

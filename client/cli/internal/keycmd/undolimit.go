@@ -77,15 +77,19 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 }
 
 // mayBeCut reports whether some of the values will probably be dropped when their part of history is thinned. That is
-// so if one of them belongs to a busy key. It is also so if together they need more than half of the space that a
-// thinned part has for quiet keys, on a node that has thinned its history before (QuietSince is not 0).
+// so in two cases:
+//
+//   - One of the values belongs to a busy key.
+//   - Some node has thinned its history before (QuietSince is not 0), and the values need more than half of the space
+//     that a thinned part has on that node.
 func mayBeCut(thin *monitor.ThinHistory, nodes []client.NodeStatus, values []replaced) bool {
 	var needed int64
 	for _, v := range values {
 		if thin.Busy.Has(v.key) {
 			return true
 		}
-		needed += disk.Needed(2, int64(len(v.key))+v.bytes) // with its tombstone
+		// Count two lines for each value: its own, and its tombstone.
+		needed += disk.Needed(2, int64(len(v.key))+v.bytes)
 	}
 
 	return slices.ContainsFunc(nodes, func(n client.NodeStatus) bool {
@@ -93,7 +97,8 @@ func mayBeCut(thin *monitor.ThinHistory, nodes []client.NodeStatus, values []rep
 	})
 }
 
-// mergeFactor estimates how many bytes merges move into history for each byte that they remove from the journal.
+// mergeFactor estimates how many bytes merges move into history for each byte that they remove from the journal. It is
+// above 1 because history keeps the whole segments that a merge has rewritten, with their live records.
 const mergeFactor = 5
 
 // historyOverflow returns a warning if the values may not fit the history of one of their owners.
