@@ -64,19 +64,21 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 		return n, err
 	}
 
-	// The node has found that its data must not be used. Keep that under another name, and start again.
+	// The node has found that its data must not be used. Keep the data directory under another name, and start again.
 	kept, failed := host.SetAside(opts.Config, opts.Node)
 	if failed != nil {
 		return nil, errors.Join(err, failed)
 	}
 	opts.Logger.Warn("starting with an empty data directory", "because", err, "old data kept as", kept)
-	// The old data was written apart from the cluster, so no other node has its keys. Log how to load them.
+	// Diverged means that the old data was written apart from the cluster, so no other node has its keys. Log how to
+	// load them.
 	if obsolete.Diverged {
 		host.ReportDiverged(opts, kept)
 	}
 
-	// The empty directory has no cluster maps, so pass on those that the node has learned. Repair may still read the
-	// old records, unless the node was removed while it was down: then none of them may return.
+	// The empty directory has no cluster maps, so pass on those that the node has learned. Older lets repair still read
+	// the old records. It stays unset if the node was removed while it was down, because none of its records may return
+	// then.
 	opts.Maps = obsolete.Maps
 	if !obsolete.GivenUp {
 		opts.Older = kept

@@ -29,8 +29,8 @@ type present struct {
 	err    error // why some keys could not be read
 
 	// isUnavailable reports whether key is one of those that could not be read. After a listing of a prefix it may miss
-	// such a key, which then seems absent. That is safe, because the restore of a prefix recreates a key only if the
-	// key is really absent.
+	// such a key, which then seems absent. That is safe, because the write that recreates the key is conditional on the
+	// key being absent.
 	isUnavailable func(key []byte) bool
 }
 
@@ -120,7 +120,7 @@ func (p *present) findOutage(ctx context.Context, c *client.Client) error {
 
 // revisionItems yields the state that restoring r leads to at time now.
 func revisionItems(r client.Revision, now time.Time, o Options) iter.Seq2[client.Item, error] {
-	// A value that has expired returns without a TTL; see [PrepareRevision].
+	// A value that has expired is restored without a TTL; see [PrepareRevision].
 	if o.Expiring && r.Expires <= now.UnixMilli() {
 		r.Expires = 0
 	}

@@ -4,10 +4,10 @@ import (
 	"dht/events"
 )
 
-// This file keeps the gets of one key in a pipeline monotonic. Two such gets are sent together. The first may need more
-// than its first answers, and is then called repeated. It may return a newer value than the first answers to the second
-// get hold, and the client would see time run backward. The second get then reuses the outcome of the first, or is sent
-// again.
+// This file keeps the gets of one key in a pipeline monotonic. Two such gets are sent together. If the owners' first
+// answers do not decide the first get, it takes further messages, and is called repeated. It may then return a newer
+// value than the second get, which was decided by its first answers. The client would see time run backward. So the
+// second get reuses the outcome of the first, or is sent again.
 
 // maxReusedValue is the longest value that a batch keeps to answer later gets of the same key.
 const maxReusedValue = 4 << 10
@@ -25,8 +25,8 @@ type repeatedGet struct {
 func (b *Batch) monotonic(i int, a events.Answer, repeated bool) (_ events.Answer, err error) {
 	r := &b.items[i].req
 	if earlier, ok := b.repeatedGets[string(r.Key)]; ok && earlier.item < i && isOlder(&a, &earlier.answer) {
-		// Reuse the earlier outcome if its value was kept, or else read again. If neither is possible, a later item may
-		// have written the key already, and the get keeps its own answer.
+		// Reuse the earlier outcome if its value was kept, or else read again. Reading again is ruled out if a later
+		// item of the batch writes the key, because the get could see that write. The get then keeps its own answer.
 		switch {
 		case earlier.hasValue && !a.Version.IsZero(): // no version may also mean a delete whose tombstone is purged
 			a = earlier.answer
@@ -36,7 +36,6 @@ func (b *Batch) monotonic(i int, a events.Answer, repeated bool) (_ events.Answe
 			}
 			return a, nil
 		case !b.followedBy(i, func(q *batchItem) bool { return q.op != events.OpGet }):
-			// No later item writes the key, so a new read cannot see a write that follows it in the pipeline.
 			if a, err = b.resubmit(i); err != nil {
 				return a, err
 			}

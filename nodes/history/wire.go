@@ -11,8 +11,8 @@ import (
 	"dht/events"
 )
 
-// Verb is the name of the management request that carries a [Query]. Like all of those, it requires an admin with
-// access to all keys.
+// Verb is the name of the management request that carries a [Query]. Like every management request, it requires an
+// admin with access to all keys.
 const Verb = "history"
 
 // MaxPage limits the bytes of a page, unless a single line is longer.

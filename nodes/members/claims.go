@@ -73,7 +73,8 @@ func (t *Table) countUndenied() (n int) {
 	return n
 }
 
-// Undenied removes and returns the claims that were not denied in time. waiting reports whether others are not due yet.
+// Undenied removes the entries that are at least [ClaimFor] old, and returns those that are still claims. waiting
+// reports whether younger entries remain.
 func (t *Table) Undenied(now time.Time) (infos []events.Info, waiting bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -29,9 +29,9 @@ func (m *Map) hashed(key []byte) []byte {
 	return key
 }
 
-// NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m. Those are
-// all nodes of both maps if after turns hash tags on, otherwise the nodes that join while hash tags are in use. Nodes
-// that after declares lost are exempt.
+// NeedHashTags returns the nodes that must be known to support hash tags before the map after can follow m. If m
+// already uses hash tags, those are the nodes that join. If after turns hash tags on, they are all nodes of both maps,
+// except those that after declares lost.
 func (m *Map) NeedHashTags(after *Map) []string { return m.needSupport(after, (*Map).HashTags) }
 
 // needSupport is like [Map.NeedHashTags] for any feature. uses reports whether a map uses that feature.

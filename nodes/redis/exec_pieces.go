@@ -54,8 +54,9 @@ func (c *call) pieces() (pieces []call) {
 
 // writePieces combines the replies to the pieces of a command. If any piece failed, it writes the first error.
 func writePieces(out *resp.Writer, c *call, pieces []result) {
-	// An error reply begins with "-". The first case below copies one reply: the first error if there is one, or else
-	// the reply of the first piece, which is the only one or equal to all others, like the OK of MSET.
+	// An error reply begins with "-". The first case below copies a single reply. That is the first error, if there is
+	// one. Otherwise it is the reply of the first piece, which is the only reply or equal to all others, like the OK of
+	// MSET.
 	failed := slices.IndexFunc(pieces, func(r result) bool { return r.reply[0] == '-' })
 	switch {
 	case failed >= 0 || len(pieces) == 1 || c.cmd.data.Combine == command.CombineFirst:

@@ -24,7 +24,7 @@ type planMode int
 
 const (
 	// acrossOwners makes one part of all keys if a two-phase commit can change them together. Otherwise there is a part
-	// for each set of owners, which the pieces of a command such as MSET join too.
+	// for each set of owners, and each piece joins the part for the owners of its key.
 	acrossOwners planMode = iota
 	// byOwner is the fallback for a part that was too large. It makes a part for each set of owners, and executes each
 	// piece alone.
@@ -115,8 +115,8 @@ func (st *stage) partNamed(name string) *part {
 }
 
 // addKeyless places a command without keys so that it does not split a part. A command that can be in a transaction,
-// such as PUBLISH, joins the last part later; see assignKeyless. Any other, such as INFO, runs before the parts if the
-// stage has nothing for them yet, and otherwise after them.
+// such as PUBLISH, joins the last part later; see assignKeyless. Any other command, such as INFO, runs before the parts
+// if no earlier command or watched key of the stage needs a part. Otherwise it runs after the parts.
 func (st *stage) addKeyless(i int, cmd *handler) {
 	switch {
 	case cmd.isTransactional():
@@ -146,8 +146,8 @@ func (st *stage) assignKeyless() {
 // isSplit reports whether a plan has more than one stage or part.
 func isSplit(stages []*stage) bool { return len(stages) > 1 || len(stages[0].parts) > 1 }
 
-// checkOwners returns an error if any key of the calls has too many owners that are known to be down, because a split
-// transaction would then be executed only in part.
+// checkOwners returns an error if too many owners of any key of the calls are known to be down. If the block is split
+// into several transactions, some of them would otherwise commit while the one with that key fails.
 func (e *execution) checkOwners(indices []int) error {
 	server := e.executor.server
 	m := server.node.Map()

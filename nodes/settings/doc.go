@@ -29,9 +29,9 @@
 // reports that.
 //
 // An outdated file that is read late would get the newest version, and could bring back an old password. Removing a
-// user or replacing a password therefore also records a digest of the old credentials, and no node admits those again,
-// whatever its file says. Only dht users add on a running cluster makes such credentials valid again. That matters for
-// a user who is added again with the same NATS key.
+// user or replacing a password therefore also records a digest of the old credentials. No node admits those credentials
+// again, whatever its file says. Only dht users add on a running cluster makes them valid again, so that a removed user
+// can be added back with the same NATS key.
 //
 // Some files need care:
 //
@@ -41,9 +41,9 @@
 //   - Any other edit is dated by the file's modification time, so it loses to a later change on another machine.
 //   - A file with a lower "# revision" than at the last reading is an old copy, and can only add unknown names.
 //
-// A starting node delays logins until its settings are current, for at most ten seconds. They count as current after an
-// exchange with a node that is itself past this stage, or with every node that the starting node can reach. Then the
-// node reads its users file.
+// A starting node delays logins until its settings are current, for at most ten seconds. The settings count as current
+// after an exchange with a node whose own settings are current, or after exchanges with all nodes that can be reached.
+// Then the node reads its users file.
 //
 // A request on the bus is lost if its receiver has not subscribed yet. So during its first two seconds, a node waits
 // for the receiver's subscription before it sends.

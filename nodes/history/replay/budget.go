@@ -20,8 +20,9 @@ import (
 //     kind and author between two marks, the notes by which a node dates its history. A scan thus reaches the start of
 //     a bulk operation that would not fit in memory.
 //
-// Once a line of a key has been kept, all older lines of that key are kept too, because they tell what its changes have
-// replaced. That includes the key's line in the baseline, which is the journal from before the scanned period.
+// Once a line of a key has been kept, all older lines of that key are kept too, because they tell which values the
+// key's changes have replaced. That includes the key's line in the baseline, which is the journal from before the
+// scanned period.
 type budget struct {
 	limit  int64
 	copies int // of each key
@@ -104,7 +105,7 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 	return kept
 }
 
-// cost returns the memory for a line, together with its baseline, its change, and the maps that group changes.
+// cost estimates the memory for a line, together with its baseline, its change, and the maps that group changes.
 func cost(l *history.Line) int64 {
 	const perLine, perKeyByte = 600, 6
 	return int64(perLine + perKeyByte*len(l.Key))
@@ -189,6 +190,7 @@ func splitCrowds(lines []history.Line) (runs [][]history.Line) {
 
 // compareCrowds returns 0 for lines of one kind and author between the same marks.
 func compareCrowds(a, b *history.Line) int {
+	// kind is 0 for a delete, 1 for the lock of a transaction, 2 for a value with a TTL, and -1 for any other value.
 	kind := func(l *history.Line) int {
 		return slices.Index([]bool{l.Deleted, l.IsIntent(), l.Expires != 0}, true)
 	}
@@ -196,8 +198,9 @@ func compareCrowds(a, b *history.Line) int {
 		cmp.Compare(a.Author, b.Author))
 }
 
-// splitCrowd splits sorted lines where neighbouring keys have the least in common, so that keys which are named unlike
-// the others end a run. Each line of a small crowd is a run of its own.
+// splitCrowd splits sorted lines between the neighbouring keys that have the shortest common prefix. A key that is
+// named unlike the others thus ends up at one end of a run, and is kept. Each line of a small crowd is a run of its
+// own.
 func splitCrowd(lines []history.Line) (runs [][]history.Line) {
 	const minCrowd, maxRuns = 100, 16
 	if len(lines) < minCrowd {

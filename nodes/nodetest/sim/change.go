@@ -83,7 +83,7 @@ func (s *Simulation) member(i int) events.Member {
 	return m
 }
 
-// withoutGap gives the last node the keys that no rule claims.
+// withoutGap gives the last node the rule "otherwise" if some keys match no rule, so that every key has an owner.
 func withoutGap(c *events.Cluster) {
 	if _, gap := mustParseMap(*c).Gap(); gap {
 		c.Nodes[len(c.Nodes)-1].Rule = "otherwise"

@@ -57,9 +57,11 @@ type Move struct {
 	Expired  bool // the expired record became a tombstone
 }
 
-// New returns an empty index that caches values while it uses at most limit bytes; 0 means no limit. Keys and values
-// may each take pages MiB. 0 selects the maximum: 16 GiB, which a [Ref] can address, or 512 MiB on 32-bit machines, to
-// leave address space for the rest of the program.
+// New returns an empty index. It caches values as long as it uses at most limit bytes; 0 means no limit.
+//
+// pages is the memory in MiB that the keys may take, and also the memory that the values may take. 0 selects the
+// maximum. That is 16 GiB, which a [Ref] can address, or 512 MiB on 32-bit machines, to leave address space for the
+// rest of the program.
 func New(limit int64, pages int) *Index {
 	return &Index{
 		arena:  arena{newPage: newPage, limit: pages},
@@ -114,8 +116,8 @@ func (x *Index) Hash(key []byte) uint64 { return x.table.hash(key) }
 // Find returns the entry of key, 0 when nothing is known of it.
 func (x *Index) Find(key []byte, hash uint64) Ref { return x.table.find(&x.arena, key, hash) }
 
-// FindAll finds the entries of many keys at once, 0 for those of which nothing is
-// known. key(i) is the one with hashes[i].
+// FindAll is like [Index.Find] for many keys at once. key(i) returns the key whose hash is hashes[i]. The result reuses
+// the memory of refs.
 func (x *Index) FindAll(hashes []uint64, refs []Ref, key func(int) []byte) []Ref {
 	refs = slices.Grow(refs[:0], len(hashes))[:len(hashes)]
 	for from := 0; from < len(hashes); from += Together {
@@ -197,6 +199,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 	e.setPlace(at)
 	x.setValue(ref, e, r.Value)
 
+	// Only flagAdded survives. It says that the key still waits to be sorted in, whatever its record is.
 	flags := e.flags() & flagAdded
 	if r.Deleted {
 		flags |= flagDeleted

@@ -163,7 +163,7 @@ func (o *order) from(at position) iter.Seq[[]Ref] {
 }
 
 // fetch prefetches entries, overlapping their cache misses. The result has no meaning, and only forces the loads. If
-// fetch were inlined, the compiler would see that it is unused, and eliminate them.
+// fetch were inlined, the compiler would see that the result is unused, and eliminate the loads.
 //
 //go:noinline
 func (a *arena) fetch(refs []Ref) (sum byte) {

@@ -10,7 +10,8 @@ import (
 	"dht/events"
 )
 
-// testReserve checks that the last reservation wins, even if it is lower or calls overlap.
+// testReserve checks that Reserved returns the version of the last call of Reserve, even if that version is lower than
+// an earlier one, or if calls overlap.
 func testReserve(t *testing.T, h *Harness) {
 	if v := h.Store.Reserved(); !v.IsZero() {
 		t.Fatalf("an empty store has reserved %v", v)
@@ -82,11 +83,13 @@ func testFilled(t *testing.T, h *Harness) {
 	}
 }
 
-// testSetMaps checks that the pending map is kept until the current map changes.
+// testSetMaps checks that the pending map, the node's vote for the next cluster map, is kept until the current map
+// changes.
 func testSetMaps(t *testing.T, h *Harness) {
 	mapID := func(epoch uint64) (events.MapID, events.Cluster) {
 		return events.MapID{Epoch: epoch, Hash: epoch}, events.Cluster{Name: "three", Epoch: epoch}
 	}
+	// propose stores a pending map with version v, and returns the previous one. With a zero v it only reads.
 	propose := func(v events.Version) (before events.Record) {
 		done := make(chan error, 1)
 		h.Store.UpdatePendingMap(func(current events.Record) (events.Record, bool) {

@@ -25,7 +25,8 @@ func (l rotatingLog) Write(p []byte) (int, error) {
 	return l.Writer.Write(p)
 }
 
-// rotate moves the contents of a full log to a second file. It cannot rename the log, which stderr would follow.
+// rotate copies a full log to a second file, and empties the log. Renaming would not work, because stderr would keep
+// writing to the renamed file.
 func (l rotatingLog) rotate() {
 	if info, err := os.Stat(l.path); err != nil || info.Size() < maxLogSize {
 		return
@@ -42,6 +43,7 @@ func (a *App) logOutput() io.Writer {
 	if l.path == "" {
 		return a.Err
 	}
-	l.rotate() // a node that keeps failing to start writes only its error
+	// Rotate now as well. A node that fails to start writes its error directly to stderr, and never calls Write.
+	l.rotate()
 	return l
 }

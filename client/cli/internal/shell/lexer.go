@@ -13,8 +13,8 @@ type Word struct {
 
 // Split splits a line into words as a POSIX shell does: at blanks, but not within '…' or "…" or after a backslash.
 //
-// open is for completion: it is the last word if the next character would extend it, and otherwise an empty word at the
-// end of the line. closed is false if the line ends within quotes or after a backslash.
+// open is the word to complete. It is the last word if a further character would extend that word, and otherwise an
+// empty word at the end of the line. closed is false if the line ends within quotes or after a backslash.
 func Split(line string) (words []Word, open Word, closed bool) {
 	var text strings.Builder
 	within := false
