@@ -31,11 +31,8 @@ func Needed(l events.Level, owners int) int {
 // [Write.Result] is Open. After a lost round it retries with a ballot above [Write.Heard].
 //
 // Invariants:
-//
 //   - A node votes once per phase, and only for the current phase and ballot.
-//
 //   - A phase needs a quorum in every group. Reads and prepares also need one in every group of an earlier map.
-//
 //   - Attempts are remembered across rounds, so that a retry never applies the write twice.
 //
 // A Write is not safe for concurrent use.

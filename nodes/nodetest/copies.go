@@ -98,8 +98,8 @@ func misaddressed(p *probe) {
 
 // resend checks that a resent write is executed once, and gets the same answer each time.
 func resend(p *probe) {
-	// A node that has just started reports an unknown outcome for a resend that it does
-	// not know, because its previous process may have executed the write.
+	// A node that has just started reports an unknown outcome for a resend that it does not know, because its previous
+	// process may have executed the write.
 	p.cluster.Advance(2 * time.Minute)
 	r := add("l1", "r1")
 	first := p.update("linux", r, events.StatusStored, "")
