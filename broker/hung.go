@@ -23,8 +23,9 @@ const (
 	// queues behind other traffic.
 	hastyPings   = 1
 	patientPings = 10
-	// With more routes than this the server stays patient. The setting applies to all routes, and each route that comes
-	// back is announced to all servers by all servers, so haste would keep an overloaded cluster from recovering.
+	// With more routes than this, the limit is never lowered. The limit applies to all routes, so an overloaded cluster
+	// would close many of them. Each route that comes back is announced to all servers by all servers, and that further
+	// load would keep the cluster from recovering.
 	maxHastyRoutes = 16
 )
 
@@ -77,14 +78,16 @@ func (w *watcher) checkRoutes(now time.Time) {
 	w.traffic, suspect = trackTraffic(w.traffic, list.Routes)
 	w.manyRoutes = w.manyRoutes || len(list.Routes) > maxHastyRoutes
 	suspect = suspect && !w.manyRoutes
-	// A server that is known to be running is probably sending a long message.
+	// A silent route is not suspect if its server is known to be running. That server is probably sending a long
+	// message.
 	if suspect && w.alive != nil {
 		suspect = slices.ContainsFunc(list.Routes, func(r *server.RouteInfo) bool {
 			return w.traffic[r.Rid].silent >= silentPolls && !w.alive(r.RemoteName)
 		})
 	}
 
-	// After a change of address, every route is suspect for a few polls.
+	// After this machine's address has changed, every route is suspect for a few polls, because it may still use the
+	// old address.
 	if w.broker.probePolls.Load() > 0 {
 		w.broker.probePolls.Add(-1)
 		suspect = !w.manyRoutes

@@ -10,9 +10,9 @@ import (
 )
 
 // announcement lists the nodes that have named one map in a short info. An info is a node's report on itself, which a
-// [discovery] collects. A full one grows with the cluster, and a client that only needs the map uses just two of them.
-// So the nodes of a large cluster may answer with a short info, which only identifies their map. The client then
-// requests the full info of those that answered first.
+// [discovery] collects. A full info grows with the cluster, and a client that only needs the map reads just two full
+// infos. So the nodes of a large cluster may answer with a short info, which only identifies their map. The client then
+// requests the full info of the nodes that answered first.
 type announcement struct {
 	id    events.MapID
 	nodes []string // in the order of their answers
@@ -79,7 +79,7 @@ func (r *infoRounds) requestFull(ctx context.Context, node string) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// If this user may only broadcast, the full infos must come in answer to a broadcast.
+	// A refusal means that this user may not address single nodes. Broadcast again, and ask for full infos this time.
 	if r.short && errors.Is(err, events.ErrRefused) {
 		r.short = false
 		r.startBroadcast(ctx)

@@ -15,7 +15,7 @@ import (
 //   - [Calendar.Begin] starts it. From then on it never goes back, so that an expired value cannot return.
 //   - It advances by the elapsed time, including sleep.
 //   - [Calendar.Follow] sets it ahead to the expiry clocks of other nodes.
-//   - [Calendar.Hear] corrects its drift from the wall clocks of at least half of the nodes.
+//   - [Calendar.Hear] corrects its drift toward the time that the wall clocks of at least half of the nodes show.
 //
 // Clocks of different nodes still differ a little. [Calendar.Bounds], [Calendar.Agreed] and [Calendar.Ahead] say by how
 // much. A step sets the clock ahead at once, and a slew changes its rate. See docs/design/clocks.md.
@@ -49,8 +49,9 @@ type step struct {
 }
 
 const (
-	// A difference to the wall clocks below minOffset is ignored. Up to minStep it is corrected by running faster or
-	// slower by one part in slewRate, as NTP does, because a step cuts every TTL short.
+	// A difference to the wall clocks below minOffset is ignored. A difference up to minStep is corrected by a slew, as
+	// in NTP: the clock runs faster or slower by one part in slewRate. A slew is preferred because a step cuts every
+	// TTL short.
 	minOffset = 10 * time.Millisecond
 	minStep   = time.Second
 	slewRate  = 2000
@@ -170,8 +171,8 @@ func (c *Calendar) Agreed() time.Time {
 	return date
 }
 
-// Begin starts the clock at the median of other nodes' dates, or at the wall clock's time if that is within a second of
-// it or there are no others. It starts no earlier than notBefore. Only the first call counts.
+// Begin starts the clock at the median of other nodes' dates. It uses the wall clock instead if that is within a second
+// of the median, or if there are no other nodes. It starts no earlier than notBefore. Only the first call counts.
 func (c *Calendar) Begin(others []time.Time, notBefore time.Time) {
 	date := c.now().Round(0)
 	if len(others) > 0 {
@@ -242,8 +243,8 @@ func (c *Calendar) BoundAhead(atLeast, atMost time.Duration) {
 }
 
 // Hear corrects the clock from the nodes' wall clocks, including this machine's. nodes is the size of the cluster. The
-// target is the time that at least half of the nodes have reached. The clock steps to a target that has been far ahead
-// for ten seconds, and otherwise slews toward it.
+// target is the time that at least half of the nodes have reached. If the target has been more than a second ahead for
+// ten seconds, the clock steps to it. Otherwise the clock slews toward it.
 func (c *Calendar) Hear(clocks []time.Time, nodes int) {
 	c.update(func(a *anchor) {
 		var offset time.Duration // of the target from this clock

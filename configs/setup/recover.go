@@ -39,7 +39,7 @@ func SignKnown(c *configs.Config, node string, key []byte) ([]byte, error) {
 	n.Name = node
 	text, err := Sign(c, n, pub)
 	if err == nil {
-		_ = configs.WriteFile(invitedFile(c, node), text) // a service may not be allowed to; only dht certs reads it
+		_ = configs.WriteFile(invitedFile(c, node), text) // optional: a service may lack the permission
 	}
 	return text, err
 }
@@ -58,8 +58,9 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 		return err
 	}
 
-	// An invited file marks a node as having a key of its own; see invitedFile.
-	for _, n := range c.Nodes { // all keep their keys, so Certify must create none
+	// All nodes keep their keys. An invited file marks a node as having a key of its own, so that Certify creates no
+	// new one; see invitedFile.
+	for _, n := range c.Nodes {
 		if err := configs.WriteFile(invitedFile(c, n.Name), nil); err != nil {
 			return err
 		}
@@ -72,7 +73,8 @@ func ReplaceCA(c *configs.Config, self configs.Node) error {
 }
 
 // CatchUp rewrites the cluster file with the map m and the known addresses of its members, and keeps the old text in a
-// file with the suffix .old. The nodes in local keep their addresses. It returns c itself if that is not behind m.
+// file with the suffix .old. The nodes in local keep their addresses. If c has the epoch of m or a later one, CatchUp
+// changes nothing and returns c.
 func CatchUp(c *configs.Config, m events.Cluster, local []configs.Node) (*configs.Config, error) {
 	if c.Epoch >= m.Epoch {
 		return c, nil

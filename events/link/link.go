@@ -15,21 +15,24 @@ const MaxWait = time.Minute
 // LongMessage is the size from which a message takes noticeable time on a slow link.
 const LongMessage = 32 << 10
 
-// MinHedgeDelay is the hedge delay of a fast link.
+// MinHedgeDelay is the shortest time to wait for an answer before trying another peer as well; see
+// [Estimate.HedgeDelay].
 const MinHedgeDelay = 50 * time.Millisecond
 
 const (
-	// timeoutTrips allows for a segment that TCP has to retransmit three times, with backoff.
+	// timeoutTrips is a timeout in round trips. It allows for a segment that TCP has to retransmit three times, with
+	// backoff.
 	timeoutTrips = 20
 	// slowestRate is the lowest bandwidth that is allowed for, in bytes a second. The largest value then takes just
 	// under MaxWait.
 	slowestRate = 20 << 10
-	// maxFirstSample limits what a single exchange can make of the round trip.
+	// maxFirstSample caps the round trip that is estimated from a single exchange.
 	maxFirstSample = time.Second
 	// nearby is the difference in distance below which it does not matter which peer is used.
 	nearby = 20 * time.Millisecond
 
-	// The distance is taken from the last periods in which there were samples, so that one pause does not change it.
+	// The distance is the shortest round trip of the last few periods, so that one pause of the peer does not change
+	// it. A period lasts at least periodTime, and begins with a sample.
 	periods    = 5
 	periodTime = 100 * time.Millisecond
 )
@@ -59,8 +62,9 @@ type Estimate struct {
 
 // Observe records an exchange that the peer answers at once.
 //
-// A pause of the peer counts once and is capped, or everybody would wait longer at its next pause. A link that stays
-// slow is learned within a few round trips.
+// A pause of the peer delays many answers. Only one of them counts, and its delay is capped. Otherwise one pause would
+// lengthen the timeouts, and callers would wait longer at the next. A link that stays slow is still learned within a
+// few round trips.
 func (e *Estimate) Observe(sent, answered time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -75,7 +79,7 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 
 	// Start from the first sample. That may have met a pause, so a faster second or third sample replaces it.
 	e.samples++
-	improvesEarly := e.samples <= 3 && took < e.RoundTrip() // the first sample may have met a pause
+	improvesEarly := e.samples <= 3 && took < e.RoundTrip()
 	if e.samples == 1 || improvesEarly {
 		if took > MinHedgeDelay {
 			e.lastLate = answered
@@ -99,9 +103,9 @@ func (e *Estimate) Observe(sent, answered time.Time) {
 
 // updateDistance adds a sample to the current period, or begins the next. The caller holds mu.
 func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) {
-	// The first case begins a new period, and drops the oldest if there are too many. That takes an exchange that was
-	// sent after the last period began, so the answers that arrive together after one pause cannot fill several
-	// periods. The second case is a new minimum for the current period.
+	// The first case begins a new period, and drops the oldest if there are too many. Only an exchange that was sent
+	// after the last period began can begin the next. So the answers that arrive together after one pause cannot fill
+	// several periods. The second case is a new minimum for the current period.
 	last := len(e.shortest) - 1
 	switch {
 	case last < 0, !sent.Before(e.period) && answered.Sub(e.period) >= periodTime:
@@ -114,7 +118,7 @@ func (e *Estimate) updateDistance(took time.Duration, sent, answered time.Time) 
 	}
 
 	// A period agrees with the distance if its shortest round trip is at most an eighth longer. The steady distance
-	// falls at once, but rises only if the agreeing periods are a full set, or all but one of it.
+	// falls at once, but rises only if at least four of the five periods agree.
 	distance := slices.Min(e.shortest)
 	agree := 0
 	for _, d := range e.shortest {
@@ -136,8 +140,8 @@ func (e *Estimate) RoundTrip() time.Duration { return time.Duration(e.smoothed.L
 // from far ones; see [IsFar].
 func (e *Estimate) Distance() time.Duration { return time.Duration(e.distance.Load()) }
 
-// SteadyDistance is like Distance, but grows only when the round trips are nearly equal. Those of a long path are, and
-// those of an overloaded machine are not. It is for decisions on which nodes should agree.
+// SteadyDistance is like Distance, but grows only when the recent round trips are nearly equal. They are nearly equal
+// on a long path, but not to an overloaded machine. Use it for decisions on which the nodes should agree.
 func (e *Estimate) SteadyDistance() time.Duration { return time.Duration(e.steady.Load()) }
 
 // AddInFlight counts the bytes of a message when it is sent, and subtracts them when it is answered or abandoned.

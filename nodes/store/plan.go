@@ -10,8 +10,9 @@ import (
 // This file chooses the segments that a merge rewrites without their obsolete lines. Only sealed segments are merged,
 // which are those that the journal no longer appends to. Garbage is the bytes that a merge would free.
 //
-// A delete is a tombstone or a dropped line. It shadows the older records of its key, which a restart would otherwise
-// bring back. The delete is pinned, and cannot be freed, while an older segment may still hold such a record.
+// A delete is either a tombstone or a dropped line, which removes a key without a tombstone. A delete shadows the older
+// records of its key, which a restart would otherwise bring back. The delete is pinned, and cannot be freed, while an
+// older segment may still hold such a record.
 
 // candidate describes a sealed segment for the merge planner.
 type candidate struct {
@@ -129,8 +130,8 @@ func widen(sealed []candidate, i int, largest int64) (from, to int) {
 	}
 }
 
-// oldestPinning finds the first segment with pinned tombstones, and returns the oldest segment that may hold a record
-// which they shadow. It returns -1 if any such segment is damaged, and so cannot be merged.
+// oldestPinning finds the first segment with pinned deletes, and returns the oldest segment that may hold a record
+// which they shadow. It returns -1 if there is none, or if any such segment is excluded from merges.
 func oldestPinning(sealed []candidate) int {
 	first := slices.IndexFunc(sealed, func(c candidate) bool { return !c.excluded && c.pinned > 0 })
 	oldest := -1
@@ -153,9 +154,10 @@ const garbageShare = 4
 // sizeBudget returns the directory size below which no merge is needed. bytes is the size of the live keys and values,
 // live is the size of their lines, and largest is the size limit of a segment.
 //
-// The goal is a directory of less than 2.5 times bytes, including the output of a merge. The lines of short records
-// have so much overhead that they use up this allowance, whereas long values leave space for garbage and let merges
-// wait. The second term gives small stores some slack, by default 2 MiB, so that they do not merge constantly.
+// The goal is a directory of less than 2.5 times bytes. The budget is only 1.75 times bytes, to leave room for the
+// output of a merge. The lines of short records have so much overhead that they use up the budget, whereas long values
+// leave space for garbage and let merges wait. The second term gives small stores some slack, by default 2 MiB, so that
+// they do not merge constantly.
 func sizeBudget(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
 
 // rotateAt returns the size at which a segment is sealed: a sixteenth of the live data, within bounds, so that a merge
@@ -168,8 +170,8 @@ func rotateAt(live, largest int64) int64 {
 const smallestSegment = 512 << 10
 
 // firstShadowing returns the lowest segment number whose deletes may shadow a record in one of the older segments. A
-// merged segment holds no record that was deleted before the then active segment began. One that was never merged has
-// an activeAtMerge of 0, so all later deletes count.
+// merge has removed the records that were deleted in segments before activeAtMerge, so only deletes from that segment
+// on matter. For a segment that was never merged, activeAtMerge is 0, and all deletes matter.
 func firstShadowing(older []candidate) uint32 {
 	shadowsFrom := uint32(math.MaxUint32)
 	for _, c := range older {

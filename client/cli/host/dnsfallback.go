@@ -25,8 +25,9 @@ func newDNSFallback() *dnsFallback {
 	}
 }
 
-// staleAddrs returns the last known IP addresses of those addrs whose names do not resolve promptly. While the server
-// is connected, it looks each name up only once.
+// staleAddrs returns the last known IP addresses of those addrs whose names do not resolve promptly. connected says
+// whether the server is connected. If it is, staleAddrs only looks up new names, to have their addresses ready for a
+// later failure.
 func (l *dnsFallback) staleAddrs(addrs []string, connected bool) (known []string) {
 	for _, addr := range addrs {
 		if connected && l.seen[addr] {

@@ -18,6 +18,7 @@ type utf16Reader struct {
 func (u *utf16Reader) Read(p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		if len(u.left) == 0 {
+			// A character takes up to 4 bytes, so with fewer in the buffer the next one might block.
 			if n > 0 && u.in.Buffered() < 4 { // do not wait while there is something to return
 				return n, nil
 			}

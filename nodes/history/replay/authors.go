@@ -20,8 +20,8 @@ type source struct {
 	writer events.Author // a command, a connection, a pool of connections, or empty
 }
 
-// A shell that runs redis-cli for each key, or for each batch of keys, makes many connections. They count as one, which
-// is called a pool.
+// A shell that runs redis-cli for each key, or for each batch of keys, makes many connections. Together they count as
+// one writer, which is called a pool. These are the two pools; see [pooled].
 const (
 	singleWriters events.Author = "single"
 	batchDeleters events.Author = "batch"
@@ -41,7 +41,8 @@ func hashID(name []byte) string {
 	return fmt.Sprintf("%x", sum[:5])
 }
 
-// authorOf returns the author of a record. A node does not know it if repair has brought the record, or after a crash.
+// authorOf returns the author of a record, from the first node that knows it. A node does not know the author if it got
+// the record by repair, or has lost the author in a crash.
 func authorOf(record []nodeLine) (author events.Author) {
 	for _, l := range record {
 		author = cmp.Or(author, l.Author)
@@ -80,8 +81,8 @@ func splitCommands(changes []*change) (commands [][]*change, others []*change) {
 }
 
 // pooled returns the pool to which a connection with these changes belongs, or else the connection itself. A connection
-// with a single change is one of the singleWriters. One that only deletes, more than maxNamedKeys keys within
-// maxBatchTime, is one of the batchDeleters. An unknown connection is empty, and is in no pool.
+// with a single change is one of the singleWriters. It is one of the batchDeleters if it only deletes, makes more than
+// maxNamedKeys changes, and takes at most maxBatchTime. An unknown connection is empty, and is in no pool.
 func pooled(connection events.Author, changes []*change) events.Author {
 	const maxBatchTime = 5 * second
 

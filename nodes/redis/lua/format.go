@@ -8,8 +8,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// format implements string.format. It charges the [budget] after each directive, so that a result that is too long
-// stops the run early.
+// format implements string.format. After each directive it charges the new bytes to the [budget], the script's memory
+// limit. A result that is too long thus stops the script before all of it is built.
 func (m *machine) format(l *glua.LState) int {
 	// next is the number of the last argument that was used, and counted is how much of out has been charged.
 	layout := checkString(l, 1)

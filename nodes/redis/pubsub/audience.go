@@ -7,7 +7,8 @@ import (
 )
 
 // Audience is a copy of a registry's subscriptions. PUBLISH replies with the number of subscribers on the client's
-// node, so that node sends an Audience along when another one executes its client's transaction.
+// node. When another node executes the client's transaction, it needs that number, so the client's node sends it an
+// Audience.
 type Audience struct {
 	Channels []Subscription `json:"channels,omitempty"`
 	Patterns []Subscription `json:"patterns,omitempty"`

@@ -13,7 +13,7 @@ import (
 )
 
 // This file keeps the stream from growing without bound. A purge removes only the oldest messages, so the records in
-// them that are still current are first appended again. The words:
+// them that are still current are first appended again. These terms are used:
 //
 //   - A message is obsolete if none of its records is the current one of its key.
 //   - A batch is the entries that the journal appends in one write. It may span several messages, its parts, and is
@@ -38,8 +38,8 @@ const (
 	checkAfter = 1 << 20
 	// maxGarbage is the slack beyond twice the current data. Without it, a small stream would be purged every second.
 	maxGarbage = 16 << 20
-	// At least 1/step of the stream is compacted at a time, because a purge blocks writes. atOnce and atOnceBytes limit
-	// the number and the size of the rewrites that are passed to the journal in one call.
+	// At least 1/step of the stream is compacted at a time. A purge blocks writes, so purges should be few. atOnce and
+	// atOnceBytes limit the number and the size of the rewrites that are passed to the journal in one call.
 	step        = 4
 	atOnce      = 256
 	atOnceBytes = 64 << 10
@@ -100,7 +100,8 @@ func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 		return false, nil
 	}
 
-	// Write a fresh note, which survives the purge. The journal's index has all messages before that note.
+	// Write a fresh note, so that one remains after the purge. Once it is written, the journal's index reflects all
+	// earlier messages, and can tell which of them are obsolete.
 	if err := c.log.confirm(); err != nil {
 		return false, err
 	}
@@ -121,10 +122,10 @@ func (c *compactor) compactSome(periodic bool) (more bool, err error) {
 
 // sizeBudget returns the stream size above which compaction starts. maxBytes is the stream's limit, if positive.
 func (c *compactor) sizeBudget(periodic bool, maxBytes int64) int64 {
-	// keep is the size that compaction is not expected to reduce. Dead counts tombstones and expired values, and a
-	// tombstone that is too young to be dropped is only rewritten. If those always counted as garbage, a stream with
-	// many of them would be compacted over and over. So they count only once at each periodic check, which drops the
-	// old ones.
+	// keep is the size that compaction is not expected to reduce. Dead counts tombstones and expired values. Compaction
+	// can drop only the old ones among them, and rewrites the others. If all of them always counted as garbage, a
+	// stream with many young tombstones would be compacted over and over. So they count as garbage only once per
+	// periodic check.
 	usage := c.log.journal.Load().Usage()
 	keep := usage.Live
 	if !periodic {
@@ -132,8 +133,9 @@ func (c *compactor) sizeBudget(periodic bool, maxBytes int64) int64 {
 	}
 	c.enough.Store(keep / 4)
 	budget := 2*keep + maxGarbage
-	// With a limit, start at half of it, but not before there is a quarter as much garbage as data to keep.
-	if maxBytes > 0 { // compact early: a full stream would refuse the rewrites
+	// A full stream would refuse the rewrites, so start at half of the stream's limit. But wait until the garbage is a
+	// quarter of keep, or a stream that is half full of current data would be compacted constantly.
+	if maxBytes > 0 {
 		budget = min(budget, max(maxBytes/2, keep*5/4))
 	}
 	return budget

@@ -66,7 +66,7 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 		Subtitle: b.String() + ". Latency by percentile:",
 		Left:     latencyLeft, Right: app.ChartWidth - app.ChartMargin - 12}
 
-	// The legend has one entry for each store. Its width is estimated from the length of the name.
+	// The legend has one entry for each store. The width of an entry is estimated from the length of the store's name.
 	class := map[string]string{}
 	at := app.ChartMargin
 	for _, s := range list {
@@ -77,7 +77,8 @@ func writeLatencies(w io.Writer, b benchmark, list []series) error {
 		}
 	}
 
-	// list is ordered by operation, and the series of each operation begin with the cluster's.
+	// Make one panel for each operation. list is ordered by operation, and the series of each operation begin with that
+	// of the dht cluster, which is named selfName.
 	for top := panelTop; len(list) > 0; top += panelHead + panelHeight + panelFoot {
 		next := slices.IndexFunc(list[1:], func(s series) bool { return s.name == selfName }) + 1
 		if next == 0 {

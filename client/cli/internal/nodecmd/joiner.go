@@ -32,9 +32,8 @@ import (
 // dht node --join sets server, and dht join sets invited. If neither is set, the node starts from a cluster file and
 // the joiner is not used.
 //
-// Among the other fields, rejoining belongs to dht node --join, and joinOnly and keepFile to dht join.
-// They are fixed before the node starts. Only joined changes afterwards, when [joiner.join] has found the node in the
-// map.
+// Of the flags below, only dht node --join sets rejoining, and only dht join sets joinOnly and keepFile. These are
+// fixed before the node starts. Only joined changes afterwards, when [joiner.join] has found the node in the map.
 type joiner struct {
 	server string // a NATS server of the cluster; empty without --join
 	rule   string
@@ -86,7 +85,8 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 		return err
 	}
 
-	// A node that has joined before can start while the cluster is unreachable.
+	// Tolerate an unreachable cluster for now: a node that has joined before can start without it. err keeps the result
+	// of the discovery for the cases below.
 	r, err := j.discover(ctx)
 	if err != nil && !errors.Is(err, events.ErrUnreachable) {
 		return err
@@ -261,12 +261,12 @@ func joinedMessage(cluster string, n configs.Node) string {
 	return fmt.Sprintf("%s has joined %s. Its share of the keys is moving to it.", n.Name, cluster)
 }
 
-// awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. It retries
-// because other nodes may be joining at the same time, too few may be up, or an earlier node of this name is still
-// being removed.
+// awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. requested is
+// false if the node was a member already. It retries because other nodes may be joining at the same time, too few may
+// be up, or an earlier node of this name may still be leaving.
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
 	n configs.Node) (requested bool, err error) {
-	// logged is the last error in the log, which is not repeated.
+	// logged is the error that was logged last, so that the same error is not logged twice in a row.
 	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
 		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {

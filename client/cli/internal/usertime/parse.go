@@ -46,6 +46,7 @@ func Age(text string) (age time.Duration, ok bool) {
 	if text == "now" {
 		return 0, true
 	}
+	// Rewrite the text as a duration: "an hour ago" becomes "1 hour ago", and then "1h".
 	text = article.ReplaceAllString(text, "1 ")
 	age, err := events.ParseDuration(longUnit.ReplaceAllString(text, "$1$2$3$4$5"))
 	return age, err == nil && age >= 0
@@ -72,12 +73,13 @@ func Parse(text string, now time.Time) (time.Time, error) {
 		return parseDate(text, text, now)
 	}
 
+	// Parse twice. The first result shows which zone the text names, and today may be another date in that zone.
 	onDayOf := func(today time.Time) string { return today.AddDate(0, 0, -daysAgo).Format(time.DateOnly) + " " + clock }
 	t, err := parseDate(text, onDayOf(now), now)
 	if err != nil {
 		return t, err
 	}
-	return parseDate(text, onDayOf(now.In(t.Location())), now) // it may be another day in the zone that text names
+	return parseDate(text, onDayOf(now.In(t.Location())), now)
 }
 
 // cutDay splits a time of today or yesterday.
@@ -92,7 +94,7 @@ func cutDay(text string) (clock string, daysAgo int, ok bool) {
 	return text[len(m[0]):], daysAgo, true
 }
 
-// parseDate parses full, which is the user's text with its date spelled out.
+// parseDate parses full, which is the user's text with its date spelled out. text is only used in errors.
 func parseDate(text, full string, now time.Time) (time.Time, error) {
 	for _, layout := range layouts {
 		for _, zone := range zoneLayouts {
@@ -114,7 +116,8 @@ func parseDate(text, full string, now time.Time) (time.Time, error) {
 		"14:30, 'yesterday 18:00', '%s' or @%d", text, now.Format(time.DateTime), now.Unix())
 }
 
-// inZone returns the only moment at which the clocks of a zone showed what written shows in UTC.
+// inZone returns the moment at which the clocks of zone showed the date and time of written, which was parsed as UTC.
+// It fails if a change of the clocks has skipped or repeated that time.
 func inZone(text string, written time.Time, zone *time.Location) (time.Time, error) {
 	if zone == unknownZone {
 		return time.Time{}, fmt.Errorf("%q needs an offset, because this machine's time zone is unknown: write it like "+
@@ -142,7 +145,8 @@ func inZone(text string, written time.Time, zone *time.Location) (time.Time, err
 	return found, nil
 }
 
-// checkAbbreviation rejects the name of another zone, which package time would take for UTC.
+// checkAbbreviation rejects a zone abbreviation other than UTC, GMT or one of the local zone. Package time does not
+// know the offset of such a zone, and would assume 0.
 func checkAbbreviation(text string, t time.Time, local *time.Location) error {
 	name, _ := t.Zone()
 	if t.Location() == local || name == "UTC" || name == "GMT" {
