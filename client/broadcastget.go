@@ -82,8 +82,8 @@ const maxEarlyReplies = 1024
 func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *options) *earlyGet {
 	c := br.client
 	bus := busOf(c.transport)
-	// Only the client's first map is worth it: invalidated means that it has had one, and mapErr that the fetch has
-	// failed.
+	// Only a get before the client's first map is sent early. invalidated means that the client has had a map, and
+	// mapErr means that fetching one has failed.
 	if m, invalidated := c.cachedMap(); m != nil || invalidated || o.mapErr != nil || bus == nil ||
 		!link.IsFar(c.links.Server.Distance(), 0) {
 		return nil

@@ -15,10 +15,11 @@ import (
 )
 
 // busConn carries requests to one node over the bus, batching those of the same operation. While one message awaits its
-// first reply, new requests are queued for the next. It is safe for concurrent use.
+// first reply, new requests are queued for the next. With [Options.Unshared], each request gets its own message at
+// once. A busConn is safe for concurrent use.
 //
-// A request is removed from pending before its receiver is called, which thus happens at most once. A request that was
-// removed while it was queued stays in the queue, and is left out when its message is encoded.
+// A request is removed from pending before its receiver is called, so the receiver is called at most once. A request
+// that is removed from pending while it is queued stays in the queue, and is left out when its message is encoded.
 type busConn struct {
 	client *Client
 	node   string
@@ -159,7 +160,8 @@ type busMessage struct {
 }
 
 // deadlineOf returns until when to wait for the answers to requests. patient reports that they all have the default
-// timeout, which measures lack of progress; see [wait].
+// timeout. That timeout limits the time without progress, not the total time, so the deadline is then [link.MaxWait]
+// away; see [wait].
 func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
 	now := time.Now()
 	patient = true
@@ -299,7 +301,7 @@ func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, re
 		if entry.tooLarge {
 			entry.size += int(min(a.Bytes, events.MaxValue))
 		}
-		// A node that names itself as the coordinator is still working on the request.
+		// A node that names itself as the coordinator is still working on the request, and answers in a later reply.
 		if a.Status == events.StatusLeft && a.To == a.Node {
 			entry.text = nil
 		}

@@ -170,7 +170,7 @@ func (d *dumper) fetch(batch []Key) bool {
 	}
 
 	answers, err := d.client.getFrom(d.ctx, batch[0].Node, reqs)
-	// A batch that is too large is split below. Any other error, or that one for a single key, is yielded.
+	// A batch that is too large is split below. Any other error is yielded, and so is ErrTooLarge for a single key.
 	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
 		return d.yield(Item{}, err)
 	}
@@ -243,7 +243,8 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	}
 }
 
-// dumpPage dumps one page of a listing. If too few nodes answer to settle disagreements, it dumps the keys as listed.
+// dumpPage dumps one page of a listing. If too few nodes answer to settle disagreements, it reads each key from a node
+// that has listed it.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	tooFew := l.blockingFaults() != nil
 
@@ -272,7 +273,7 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 		return false
 	}
 
-	// Sort the others by node, because a batch goes to a single node.
+	// Sort the agreed keys by node, because a batch goes to a single node.
 	slices.SortStableFunc(agreed, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
 	for _, k := range agreed {
 		if !d.add(l.key(k), nil) {

@@ -89,7 +89,8 @@ func (l *Link) accept(carriers *sync.WaitGroup) {
 	}
 }
 
-// carry copies data from one end to the other. n is the position of the connection in conns, from 1.
+// carry copies data from one end to the other. n is the length of conns just after both ends were added, so the
+// connection is cut once l.cut is at least n.
 func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 	part := make([]byte, 64<<10)
 	for {

@@ -13,7 +13,7 @@ import (
 )
 
 // ChangeInProgress returns the change of the cluster map that nodes report, or the zero value if there is none or it
-// cannot be fetched. Unlike nodes, it includes the nodes that are leaving.
+// cannot be fetched. The result includes the nodes that are leaving the cluster, which the argument nodes lacks.
 func ChangeInProgress(ctx context.Context, c *client.Client, nodes []client.NodeStatus) (change client.Moving) {
 	if slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.ChangeOver() }) {
 		change, _ = c.Moving(ctx) // the status is useful without it
@@ -41,8 +41,8 @@ type Pace struct {
 	idleSince time.Time // when the count reached 0; zero while keys are left
 }
 
-// settleTime is how long no key must be left before all are reported as moved. Nodes also report none just after a
-// change, until they have counted.
+// settleTime is how long the count of keys left must stay at 0 before all are reported as moved. A count of 0 alone
+// proves nothing: nodes also report it just after a change, until they have counted.
 const settleTime = 2 * time.Second
 
 // Next returns the progress of a running change, and the Pace to use for the next call.

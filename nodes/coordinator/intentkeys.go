@@ -12,7 +12,7 @@ import (
 )
 
 // intentKeys reads and writes keys whether they hold a value or an intent, the record by which a [transaction] locks a
-// key. Ordinary requests would wait for the intent to go.
+// key. An ordinary request would instead wait until the intent is removed.
 type intentKeys struct {
 	coord   *Coordinator
 	level   events.Level
@@ -67,9 +67,9 @@ func writtenVersion(a *events.Answer, err error) (events.Version, error) {
 // repeat forwards an update after a guest's attempt with an unknown outcome. The update's condition keeps it from
 // applying twice. unknown is the error of the first attempt.
 //
-// If the repeated lock of a key fails, the first attempt may have succeeded. repeat then looks for its intent, by a
-// read that leaves a fence, so that a lock which is still on its way fails (see staged.go). If the intent is not there,
-// done receives unknown.
+// A repeated lock may fail just because the first attempt has succeeded. So repeat then reads the key, and looks for
+// the intent. That read leaves a fence: a ballot that makes the first attempt fail if it is still on its way (see
+// [paxos.Fence]). If the intent is not there, done receives unknown.
 func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Version, error)) {
 	k.forward(r, func(v events.Version, err error) {
 		// An update that writes no intent releases the key. It does not matter which of the attempts has released it.
@@ -91,8 +91,9 @@ func (k intentKeys) repeat(r events.Request, unknown error, done func(events.Ver
 	})
 }
 
-// storeCommit commits a transaction, by setting the state in the intent of its primary key. It fails with [ErrConflict]
-// if that intent has been replaced, as by a node that has aborted the transaction.
+// storeCommit commits a transaction, by setting the state in the intent of its primary key. That intent alone records
+// the outcome. storeCommit fails with [ErrConflict] if the intent has been replaced, for example by a node that has
+// aborted the transaction.
 func (k intentKeys) storeCommit(primary *keyIntent, done func(error)) {
 	primary.State = intent.Committed
 	k.update(primary.ifUnchanged(primary.storeRequest()), func(v events.Version, err error) {

@@ -111,7 +111,7 @@ type Page struct {
 
 	// Only the first page has the remaining fields.
 
-	// Now is the node's present time. No existing mark is later than Now, and every future mark will be.
+	// Now is the node's present time. No existing mark is later than Now, and every future mark will be later.
 	Now int64
 
 	// Since is the earliest time for which the node can answer. Normally that is the time of its oldest mark. If the
@@ -132,8 +132,8 @@ type Interval struct {
 }
 
 // Stamp is the time of a mark. It is a range: from the time on the slowest clock of the other nodes, to the time on the
-// node's own clock. With only its own time, a node whose clock is ahead would seem to have been idle while it took part
-// in the transactions of the others.
+// node's own clock. One time would not do. A node whose clock is ahead would date its part of a transaction later than
+// the other nodes date theirs, and so would seem to have been idle during the transaction.
 type Stamp struct {
 	Time  int64 `json:"time"`            // on the node's own clock; it never decreases
 	Ahead int64 `json:"ahead,omitempty"` // how far Time may have been ahead of the slowest other clock

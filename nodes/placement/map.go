@@ -30,7 +30,7 @@ type Map struct {
 	// A key's owners are taken from three lists in turn, until there are enough: the nodes in nonTakers whose rule
 	// matches the key, then takers, then fillers. The takers have the rule "otherwise", and so accept any key. A
 	// confined node stores only the keys that its rule matches, so it is not a filler. See [Map.Preference].
-	nonTakers, takers []int // indexes of the nodes with a rule of their own, and of the otherwise nodes
+	nonTakers, takers []int // indexes of the nodes with any other rule, and of those with the rule "otherwise"
 	fillers           []int // those of nonTakers that are not confined, and so also take further copies
 
 	classCache *hashClasses // for [Map.Needs]
@@ -62,7 +62,7 @@ func New(c events.Cluster) (*Map, error) {
 	return m, nil
 }
 
-// Parse is [New] without the search for unclaimed keys.
+// Parse is like [New], but does not check that every key has a node whose rule claims (matches) it.
 func Parse(c events.Cluster) (*Map, error) {
 	m := &Map{name: c.Name, epoch: c.Epoch, copies: c.Copies, lost: c.Lost, changes: c.Changes, hashTags: c.HashTags,
 		classCache: &hashClasses{}}

@@ -36,7 +36,7 @@ func (w *jsonErrors) WriteHeader(status int) {
 	harden(h) // net/http removes some of these headers from errors
 	f := Failure{Code: events.ErrBadRequest}
 	switch path := w.request.URL.Path; {
-	case status == http.StatusNotFound: // ErrNotFound is reserved for a missing key
+	case status == http.StatusNotFound: // the code stays ErrBadRequest, because ErrNotFound means a missing key
 		f.Error = fmt.Sprintf("%v: no such path: %s", f.Code, path)
 	case status == http.StatusMethodNotAllowed:
 		f.Error = fmt.Sprintf("%v: method not allowed; the allowed methods are %s", f.Code, h.Get("Allow"))
@@ -55,8 +55,8 @@ func (w *jsonErrors) Write(text []byte) (int, error) {
 	return w.ResponseWriter.Write(text)
 }
 
-// wireConn is a raw connection that converts the responses to malformed HTTP into JSON. net/http writes them in plain
-// text, without calling a handler. Under TLS they are encrypted, and pass through unchanged.
+// wireConn is a raw connection that converts the responses to malformed HTTP into JSON. net/http writes those responses
+// in plain text, without calling a handler. Under TLS they reach wireConn encrypted, so they pass through unchanged.
 type wireConn struct {
 	*net.TCPConn
 	responding *atomic.Bool // set while a handler responds: its output may be a stored value, which must not change

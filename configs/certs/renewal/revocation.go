@@ -15,8 +15,8 @@ type Revoker struct {
 	Disconnect func()                 // closes the connections of revoked keys
 }
 
-// Load denies the revoked keys in the settings. It reports whether one of them may have a connection. A key
-// stays denied until the process exits, even if its setting is deleted.
+// Load denies the public keys that the settings list as revoked. It reports whether one of them may have a connection.
+// A key stays denied until the process exits, even if its setting is deleted.
 func (r *Revoker) Load() (connected bool) {
 	for _, id := range r.Settings.RevokedKeys() {
 		connected = r.Files.Revoke(id) || connected
@@ -34,6 +34,7 @@ func (r *Revoker) Run(ctx context.Context) {
 			r.Disconnect()
 		}
 
+		// Every node sees the key of a node that listens, so only the entry for a leaf's key is sent to the others.
 		for id, name := range r.Files.Seen() {
 			r.Settings.AddKey(name, id, r.Listens(name))
 		}

@@ -127,7 +127,7 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 	return "", "", errors.New("the quote is not closed, or text follows it")
 }
 
-// endOfLine returns the lines after the first, and whether that one is blank or a comment.
+// endOfLine returns the lines after the first. ok reports whether the first line is blank or a comment.
 func endOfLine(text string) (rest string, ok bool) {
 	line, rest, _ := strings.Cut(text, "\n")
 	line = strings.TrimSpace(line)

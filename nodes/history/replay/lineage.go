@@ -9,11 +9,12 @@ import (
 	"dht/events"
 )
 
-// An undo reverts the writes of a target, by storing the old values again under new versions. This file finds out which
-// earlier write such a value came from, without comparing values.
+// An undo reverts the writes of a target, such as a command or a login, by storing the old values again under new
+// versions. This file finds out which earlier write such a value came from, without comparing values.
 //
 // For that, the undo appends its target to the tag of its own [events.Author], which has the form KIND:TAG@LOGIN. One
-// of these separators precedes the addition, and says what kind of target it is. Release 0.7.0 appended nothing.
+// of these separators precedes the addition, and says what kind of target it is. A time in the addition is the one that
+// the undo goes back to, in hexadecimal Unix milliseconds. Release 0.7.0 appended nothing.
 const (
 	revertsCommand = "=" // the target is a command; followed by its ID
 	revertsWriter  = "-" // the target is a connection or [events.Anonymous]; followed by the time gone back to
@@ -64,8 +65,8 @@ type lineage []link
 // link is one write of a lineage.
 type link struct {
 	author   events.Author
-	marked   int64 // by when the first node had stored it
-	restored int   // an index, or -1 for a write that is no undo or whose source is unknown
+	marked   int64 // the time by which the first node had stored the write
+	restored int   // for an undo, the index of the write that it brought back; otherwise, or if unknown, -1
 }
 
 // with adds the next write.
@@ -101,8 +102,8 @@ func (l lineage) restoredBy(undo events.Author) int {
 		return i
 	}
 
-	// The suffix has only a time, and does not say whose writes were reverted. They are those of the author of the last
-	// write that is no undo, which the links lead to.
+	// The suffix has only a time, and does not say whose writes were reverted. To find that author, follow the links
+	// back to the last write that is not an undo.
 	for i >= 0 && isUndo(l[i].author) {
 		i = l[i].restored
 	}

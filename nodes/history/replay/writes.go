@@ -36,7 +36,8 @@ type keyWrites struct {
 // WritesSince reads the history of the selected keys from a time until now.
 func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 	w := &Writes{since: since, expiry: c.expiryAt(since), keys: map[string]*keyWrites{}}
-	// Besides the lines, the scan collects in layouts which cluster maps each node has used, and when.
+	// Start a margin (window) before the time, because the nodes write their marks independently. Besides the lines,
+	// the scan collects in layouts which cluster maps each node has used, and when.
 	scan := c.newScan(history.Query{From: since - window, To: math.MaxInt64, Keys: sel.Keys, Prefix: sel.Prefix}, w.add)
 	scan.run(c.Nodes)
 	if len(scan.layouts) == 0 {
@@ -56,7 +57,8 @@ func (c Cluster) WritesSince(since int64, sel Selection) (*Writes, error) {
 		return nil, err
 	}
 
-	scan.run(w.layout.nodes()) // some may have left the cluster
+	// Also scan the owners that are not in c.Nodes, because they have left the cluster since.
+	scan.run(w.layout.nodes())
 	w.missing = scan.missing
 	w.thinned = scan.thinned
 	// With Unconfirmed, only the current owners have to answer, so drop the maps of the earlier time. Those owners
@@ -111,7 +113,8 @@ func (w *Writes) Has(name []byte) (bool, error) {
 		return false, nil
 	}
 
-	// A newer record is a write, unless it only copies the earlier record, or notes that it had expired by the time.
+	// A newer record is a write, with two exceptions: a copy of the earlier record, and a tombstone for a value that
+	// had already expired by w.since.
 	isWrite := func(r *events.Record) bool {
 		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
 	}

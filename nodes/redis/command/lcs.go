@@ -19,7 +19,7 @@ func longestCommonSubsequence(a, b []byte) (seq []byte, parts []match) {
 	// Fill the usual table of dynamic programming, row by row. lengths[i*width+j] is the length of the LCS of a[:i] and
 	// b[:j], so at-width is the cell above at, and at-1 is the cell to its left.
 	width := len(b) + 1
-	lengths := make([]uint32, (len(a)+1)*width) // LCS length for each pair of prefixes
+	lengths := make([]uint32, (len(a)+1)*width)
 	for i := range a {
 		for j := range b {
 			at := (i+1)*width + j + 1

@@ -38,7 +38,8 @@ func checkInt(l *glua.LState, n int) int {
 	return int(max(math.MinInt32, min(f, math.MaxInt32)))
 }
 
-// operator returns a binary operator that converts numeric strings, and otherwise calls the metamethod event.
+// operator returns a binary operator that applies f to numbers and numeric strings. For other operands it calls the
+// metamethod whose name is event, such as "__add".
 func operator(event string, f func(a, b float64) float64) glua.LGFunction {
 	return func(l *glua.LState) int {
 		left := l.Get(1)
@@ -50,7 +51,8 @@ func operator(event string, f func(a, b float64) float64) glua.LGFunction {
 			return 1
 		}
 
-		// Only a table's metamethod counts. That of a string is this function itself; see stringOperators.
+		// Only a table's metamethod counts. A string's metamethod may be this very function (see stringOperators), so
+		// calling it would recurse forever.
 		for _, operand := range []glua.LValue{left, right} {
 			if handler := l.GetMetaField(operand, event); handler != glua.LNil && operand.Type() == glua.LTTable {
 				l.Push(callValue(l, handler, left, right))
@@ -94,15 +96,19 @@ func forBound(l *glua.LState) int {
 	return 1
 }
 
-// modulo is a % b as Lua 5.1 defines it. The conversion prevents a fused multiply-add.
+// modulo is a % b as Lua 5.1 defines it. The conversion to float64 keeps the compiler from fusing the multiplication
+// and the subtraction, which would round differently.
 func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
 // power is x^y. For an integer exponent it rounds once, as C does, whereas math.Pow rounds every partial product.
 func power(x, y float64) float64 {
 	result := math.Pow(x, y)
-	// Keep math.Pow's result in three cases. It is exact already for base 2, and for an integer below 2^53, which a
-	// float64 holds without rounding. The multiplication below needs an integer exponent of moderate size. And a result
-	// that is 0, infinite or NaN has no digits to correct.
+	// Keep math.Pow's result in three cases:
+	//
+	//   - It is exact already: the base is 2, or the result is an integer below 2^53, which a float64 holds without
+	//     rounding.
+	//   - The exponent is not an integer of moderate size, which the multiplication below needs.
+	//   - It is 0, infinite or NaN, and so has no digits to correct.
 	smallInteger := x == math.Trunc(x) && y >= 0 && math.Abs(result) < 1<<53
 	exact := x == 2 || smallInteger
 	canMultiply := y == math.Trunc(y) && math.Abs(y) <= 1<<16

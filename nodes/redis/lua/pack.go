@@ -38,8 +38,8 @@ func (m *machine) pack(l *glua.LState) int {
 	return m.pushString(l, string(out))
 }
 
-// appendPacked appends v, or nil if MessagePack has no type for it. It charges the run's [budget] for the longest
-// possible encoding: a string has a header of up to 5 bytes, and a number takes up to 9.
+// appendPacked appends v, or MessagePack's nil if there is no type for v. It counts the longest possible encoding
+// against the script's memory limit (see [budget]): a string has a header of up to 5 bytes, and a number takes up to 9.
 func (m *machine) appendPacked(l *glua.LState, out []byte, v glua.LValue, depth int) []byte {
 	m.budget.chargeSteps(l, 1)
 	switch v := v.(type) {
@@ -207,7 +207,8 @@ func (u *unpacker) uint(size int) (n uint64) {
 	return n
 }
 
-// length reads the length of a string or a table. On a 32-bit system a greater one would become negative.
+// length reads the length of a string or a table. It caps the length at MaxInt32, because a greater one would become
+// negative on a 32-bit system.
 func (u *unpacker) length(size int) int { return int(min(u.uint(size), math.MaxInt32)) }
 
 // value decodes one value. Within a range of type bytes, each next one doubles the size of the number or length.

@@ -14,8 +14,8 @@ const maxReadings = 2048
 // concurrent use.
 //
 // A [mark] notes where the journal ended at some time. That time is on the expiry clock, which decides when values
-// expire. It never goes back, so it can differ from the wall clocks of the nodes, which may jump either way. A reading
-// says how the two relate, from its own time until the next reading.
+// expire. The expiry clock never goes back, so it can differ from the wall clocks of the nodes, which may jump either
+// way. A reading says how the two relate, from its own time until the next reading.
 //
 // Each reading is saved with the next mark. The first mark of a file also repeats the last reading that was saved
 // before, because older files may be removed.
@@ -23,7 +23,7 @@ type clockLog struct {
 	mu       sync.Mutex
 	readings []history.ClockReading // oldest first
 	unsaved  int                    // how many of the last ones are in no mark
-	jumped   bool                   // one of those changes the times of earlier marks
+	jumped   bool                   // an unsaved one shows a jump of the wall clocks, so a mark is due
 }
 
 // NoteClock records a reading. If the wall clocks have jumped, it causes a mark. It does not wait for the disk.

@@ -46,7 +46,8 @@ var ErrPower = errors.New("the power is gone")
 
 var _ store.FS = (*Disk)(nil)
 
-// rename moves an inode to a name; without an inode it removes the name.
+// rename is a change of a directory: it moves an inode from one name to another. Without from, it adds a name. Without
+// an inode, it removes the name from.
 type rename struct {
 	from, to string
 	inode    *inode
@@ -123,7 +124,8 @@ func (d *Disk) PowerLost(r *rand.Rand) *Disk {
 		}
 	}
 
-	// So does each unsynced directory. Sorting puts parents first, and makes the outcome depend only on r.
+	// Each unsynced directory also survives or not, and is lost with its parent. Sorting puts parents first, and makes
+	// the outcome depend only on r.
 	after := NewDisk()
 	after.capacity = d.capacity
 	for _, path := range slices.Sorted(maps.Keys(d.dirs)) {
@@ -224,7 +226,8 @@ func (d *Disk) Lock(name string) (store.Handle, error) {
 	return d.locks[name], nil
 }
 
-// Share fails if the lock is held.
+// Share returns a shared lock, or fails if [Disk.Lock] holds the lock. The shared lock is not recorded, so it blocks
+// nobody.
 func (d *Disk) Share(name string) (store.Handle, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

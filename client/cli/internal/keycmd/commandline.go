@@ -76,8 +76,8 @@ func overwriteCommand(a *app.App, target string, p *restore.Plan, keys [][]byte)
 	return restoreCommandTo(a, target, p.OverwriteOptions(keys))
 }
 
-// burstRestoreCommand returns the restore that reverts b. It returns "" if b is steady, the routine work of a
-// program, because that restore would also revert other keys with its prefix.
+// burstRestoreCommand returns the restore that reverts b, a run of related changes. It returns "" if b is steady, which
+// means the routine work of a program. The restore would then also revert other keys with the same prefix.
 func burstRestoreCommand(a *app.App, b client.Burst) string {
 	if b.Steady {
 		return ""

@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// Command is like [Shell], but a command without shell syntax replaces the shell, and must be a program.
+// Command is like [Shell], but runs a command without shell syntax by exec, so that it replaces the shell process. Such
+// a command must be a program, not a builtin of the shell.
 func Command(ctx context.Context, command string) *exec.Cmd {
 	if simpleCommand.MatchString(command) {
 		command = "exec " + command
@@ -27,7 +28,8 @@ func Shell(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-// KillChildrenOnExit does nothing on Unix: see newProcessGroup.
+// KillChildrenOnExit does nothing on Unix. Where the system can end a child with its parent, newProcessGroup arranges
+// that for each child.
 func KillChildrenOnExit() error { return nil }
 
 // InstallAsDHT makes the executable self available as dht in a directory.

@@ -50,8 +50,9 @@ func describeOrphan(gone *app.GoneError, node string) (service, error) {
 // named tests whether the installed service of the given name runs the cluster file of s. If so, it returns s with that
 // service's cluster and node.
 //
-// A name has the form dht-CLUSTER-NODE, and both parts may contain hyphens: dht-my-home-pi is either node home-pi of
-// my, or node pi of my-home. So it tries each split, and looks for the node in the service's command line.
+// A name has the form dht-CLUSTER-NODE, and both parts may contain hyphens. So dht-my-home-pi is either node "home-pi"
+// of cluster "my", or node "pi" of cluster "my-home". named tries each split, and looks for the node in the service's
+// command line.
 func (s service) named(name string) (_ service, ok bool) {
 	words := strings.Split(name, "-")
 	for i := 2; i < len(words) && words[0] == "dht"; i++ {

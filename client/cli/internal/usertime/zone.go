@@ -14,8 +14,8 @@ import (
 // unknownZone stands for a local zone that could not be found. It prints times in UTC.
 var unknownZone = time.FixedZone("UTC", 0)
 
-// SetLocal sets [time.Local] to the user's zone. Go alone silently uses UTC on Android, and wherever it finds no zone.
-// Call it before starting goroutines.
+// SetLocal sets [time.Local] to the user's zone. Without it, Go silently uses UTC on Android, and wherever it finds no
+// zone. It does nothing on Windows. Call it before starting goroutines.
 func SetLocal() {
 	if runtime.GOOS == "windows" {
 		return
