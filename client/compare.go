@@ -18,7 +18,8 @@ import (
 //
 // The change feed keeps updating the view meanwhile. Each comparison has a number, view.round, and an entry gets that
 // number when it is changed or confirmed. An entry with an older number has thus not been seen since the comparison
-// began, and the cluster overrules it even with an older version, as it must after a restore.
+// began. What the comparison reads overrules such an entry, even if the entry has the newer version. That is needed
+// after a node's data was restored from a backup, which can take a key back to an older version.
 
 // A batch of keys to fetch has at most fetchKeys keys, and about fetchBytes bytes of values.
 const (
@@ -70,8 +71,8 @@ func (v *view) compare(ctx context.Context) error {
 
 // listDifferences sends the differences of each page of a listing to pages, and returns why the listing is incomplete,
 // if it is. inline makes the listing include short values. mayRelist allows it to start over with inline set, if more
-// than an eighth of a page would have to be read. When many subscribers lack many keys, that costs far less than
-// reading each.
+// than an eighth of a page would have to be read. When many subscribers lack many keys, such a listing costs far less
+// than reading each key.
 func (v *view) listDifferences(ctx context.Context, inline, mayRelist bool, pages chan<- differences) []error {
 	l, err := newLister(ctx, v.client, v.o.Prefix)
 	if err != nil {
@@ -103,8 +104,8 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 	for i := range keys {
 		k := &keys[i]
 		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key. Agreed means that a
-		// quorum of the owners have listed this version. While keys move after a change of the map, that is not relied
-		// on.
+		// quorum of the owners have listed this version. Even that is not relied on while keys move after a change of
+		// the map.
 		certain := k.Agreed && !l.moving
 		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
@@ -184,8 +185,9 @@ func (v *view) fetch(ctx context.Context, keys []events.KeyInfo, overrule bool) 
 	return cmp.Or(failure, ctx.Err())
 }
 
-// readUnwanted repeats a read whose value did not fit in a message, without the value. It returns failed unless that
-// value also exceeds [WatchOptions.Values], and so is not needed.
+// readUnwanted handles a read whose value did not fit in a message, by repeating it without the value. If the value
+// exceeds [WatchOptions.Values], it is not wanted, and the new result is returned. Otherwise readUnwanted returns
+// failed, the result of the first read.
 func (v *view) readUnwanted(ctx context.Context, req *events.Request, failed Each) Each {
 	req.Head = true
 	r := v.client.doMany(ctx, events.OpGet, []events.Request{*req}, []Option{Level(events.LevelQuorum)})[0]

@@ -10,7 +10,8 @@ import (
 	"dht/events"
 )
 
-// fileKey is a top-level key of a cluster file. There are three kinds, by how a change reaches the running nodes:
+// fileKey is a top-level key of a cluster file. The fields atStart and reported tell how a change of the key reaches
+// the running nodes:
 //
 //   - a key with atStart takes effect when a node restarts;
 //   - a key with reported is an [Option], which dht apply sends to the nodes;
@@ -32,7 +33,8 @@ type fileKey struct {
 // minHealAfter is how long it takes to notice that a node is down.
 const minHealAfter = 3 * time.Second
 
-// keys binds the fields of c to those of f. This table drives parsing, encoding, the hints in errors, and dht apply.
+// keys returns the table of keys, which binds each field of c to its field in f, the TOML form. The table drives
+// parsing, encoding, the hints in errors, and dht apply.
 func (c *Config) keys(f *file) []fileKey {
 	return []fileKey{
 		{name: "name", value: bind(&c.Name, &f.Name)},
@@ -153,7 +155,7 @@ func (o Option) Value() (value int64, stated bool) { return o.number.get() }
 // Set changes the option in the Config. For the default value it removes the key instead, because older releases may
 // reject the key.
 func (o Option) Set(value int64) {
-	// An empty info reports the default.
+	// An empty info reports the default. Setting 0 removes the key.
 	if byDefault, _ := o.Reported(new(events.Info)); value == byDefault {
 		value = 0
 	}

@@ -7,8 +7,9 @@ import (
 	"dht/nodes/settings"
 )
 
-// The record of a removal is kept in the cluster's settings, which spread to all nodes. A user acknowledges it, and the
-// nodes close it when the removed node is a member again. Each prefix is followed by a node's name.
+// A removal is the automatic removal of a node that has stayed down. Its record is kept in the cluster's settings,
+// which spread to all nodes. A user acknowledges the record, and the nodes close it when the removed node is a member
+// again. In the names of these settings, each prefix is followed by the removed node's name.
 const (
 	settingPrefix = "healed/" // the value is its record
 	// The value is the epoch of the removal that was acknowledged. It is a separate setting because the last writer of

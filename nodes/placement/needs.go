@@ -10,9 +10,11 @@ import (
 )
 
 // A rule claims the keys that it matches, and a node with such a rule is a claimant of those keys. The owners of a key
-// are its first claimants in map order. If those are too few, nodes with the rule otherwise (m.takers) follow, and
-// then the other nodes that are not confined (m.fillers). Both are drawn by a hash of the key, so any of them may be
-// chosen. With [events.EveryMatch], called every-match, all claimants are owners, and m.copies is negative.
+// are its first claimants in map order. If those are too few, nodes with the rule "otherwise" (m.takers) follow, and
+// then the remaining nodes (m.fillers). Takers and fillers are drawn by a hash of the key, so any of them may be
+// chosen. A confined node, whose rule is "nothing" or ends in "only", is no filler.
+//
+// With [events.EveryMatch], called every-match, all claimants are owners, and m.copies is negative.
 
 // Needs describes which nodes a listing or watch of a prefix needs: a majority of the owners of every possible key, or
 // all of them at every-match. It is derived from the rules, never from samples. If the rules are too intricate to
@@ -22,8 +24,8 @@ type Needs struct {
 	unknown bool // any node may hold any key
 }
 
-// ownerGroup describes the owners of a class of keys. Each key is owned by all nodes in fixed, and by some nodes of
-// pool that are not in fixed. draw is the number of those, and any choice of them may occur.
+// ownerGroup describes the owners of a class of keys. Each key is owned by all nodes in fixed, and by draw further
+// nodes from pool that are not in fixed. Any choice of those further nodes may occur.
 type ownerGroup struct {
 	fixed, pool []string // sorted
 	draw        int
@@ -142,8 +144,9 @@ func (m *Map) ownerGroups(prefix string) (groups []ownerGroup) {
 	return groups
 }
 
-// exactGroup returns the owners of the keys that exactly the given nodes claim. It mirrors [Map.owners], and allows for
-// any order of rendezvous scores. The copies that the claimants leave go to the otherwise nodes, and then to the rest.
+// exactGroup returns the owners of the keys that exactly the given nodes claim. It mirrors [Map.owners], but allows for
+// any result of the draw by the key's hash. If there are fewer claimants than copies, the remaining copies go to the
+// takers, and then to the fillers.
 func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 	slices.Sort(claimed)
 	claimed = m.owning(claimed)
@@ -157,8 +160,8 @@ func (m *Map) exactGroup(claimed []int, classes *hashClasses) ownerGroup {
 	}
 }
 
-// boundingGroup returns a superset of the owners of the keys that the prefix rules of pinned claim, regardless of the
-// hash rules. It serves where those are too intricate to enumerate.
+// boundingGroup returns a superset of the owners of the keys that the prefix rules of the nodes in pinned claim,
+// regardless of the hash rules. It serves where the hash rules are too intricate to enumerate.
 func (m *Map) boundingGroup(pinned []int) ownerGroup {
 	draw := max(1, int(m.copies))
 	pool := slices.DeleteFunc(slices.Concat(m.takers, m.nonTakers), func(i int) bool {
@@ -168,7 +171,8 @@ func (m *Map) boundingGroup(pinned []int) ownerGroup {
 		if len(pinned) < draw {
 			return !mayClaim && m.nodes[i].confined
 		}
-		// The prefix rules alone claim all copies, so only another claimant can be an owner.
+		// The prefix rules alone claim all copies. So an owner is a claimant that comes no later in the map than the
+		// last prefix rule that gets a copy. At every-match, the order does not matter.
 		comesTooLate := m.copies != events.EveryMatch && i > pinned[draw-1]
 		return !mayClaim || comesTooLate
 	})

@@ -11,7 +11,8 @@ import (
 const (
 	userPrefix = "user/" // followed by the name; the value is a User
 	// retiredPrefix is followed by the digest of credentials that are no longer valid; the value is a retirement.
-	// Versions alone would not do: a stale file that is read late would get the newest version.
+	// Without this, an old users file could bring the credentials back: if it is read late, its users get the newest
+	// version.
 	retiredPrefix = "retired/"
 )
 
@@ -50,7 +51,8 @@ func (s *Store) retired(name string, u User) (why retirement) {
 	return why
 }
 
-// user returns the user called name: the entry if there is one, and otherwise the user in the imported file.
+// user returns the user called name. An entry in the settings, even a tombstone, overrides the users file. ok is false
+// if there is no such user, or if its credentials are retired.
 func (s *Store) user(name string) (u User, ok bool) {
 	if _, exists := s.entries[userPrefix+name]; exists {
 		ok = s.get(userPrefix+name, &u)

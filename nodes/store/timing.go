@@ -27,7 +27,8 @@ type diskTimer struct {
 	next   int              // the oldest entry of recent
 }
 
-// measure runs an operation that takes the given number of syncs, which is 0 if it varies.
+// measure runs an operation, and records its duration divided by syncs, the number of syncs that it takes. syncs is 0
+// if that number varies. Such an operation counts only for [Journal.DiskWait].
 func (t *diskTimer) measure(syncs int, operation func() error) error {
 	started := t.watch.start()
 	err := operation()

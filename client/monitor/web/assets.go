@@ -18,6 +18,7 @@ var assets embed.FS
 var openAPI []byte
 
 func serveOpenAPI(w http.ResponseWriter, r *http.Request) {
+	// This route takes no parameters, so query rejects any that are given.
 	if _, err := query(r); err != nil {
 		fail(w, err)
 		return

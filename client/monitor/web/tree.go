@@ -98,7 +98,7 @@ func (t tree) page(ctx context.Context, l client.Listing) (page client.Page, sub
 	}
 }
 
-// addFaults adds the faults of nodes that have none yet.
+// addFaults appends to faults those of more whose nodes are not in faults yet.
 func addFaults(faults, more []client.Fault) []client.Fault {
 	for _, f := range more {
 		if !slices.ContainsFunc(faults, func(known client.Fault) bool { return known.Node == f.Node }) {

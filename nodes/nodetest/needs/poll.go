@@ -18,6 +18,8 @@ func Poll(limit time.Duration, cond func() bool) bool {
 		if waited > limit {
 			return false
 		}
+		// Pause three times as long as cond took, so that cond runs for about a quarter of the time. The other terms
+		// keep a short wait from being prolonged much.
 		backoff := min(3*time.Since(called), waited/2, time.Second)
 		time.Sleep(max(backoff, min(time.Millisecond+waited/8, 50*time.Millisecond)))
 	}

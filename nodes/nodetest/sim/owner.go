@@ -39,7 +39,8 @@ func (c *call) begin() {
 		Map:    c.clusterMap.ID(), Broadcast: true, Late: c.isLate()}, c.r))
 }
 
-// ask completes the operation. It resends an unanswered request if that is idempotent.
+// ask completes the operation. If a request is still unanswered halfway to its timeout, ask resends it, unless it is an
+// update, which is not idempotent.
 func (c *call) ask(o *quorum.Operation) {
 	op := o.Ask().Op
 	left := c.until - c.now
@@ -96,14 +97,14 @@ func (c *call) finish(o quorum.Outcome) {
 	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
 
 	a := answer(o)
-	// A failed call is retried only after a stale map. Otherwise its outcome counts as unknown if an earlier message
-	// may have taken effect: the request was resent (again), or an earlier attempt may have reached some owners
-	// (partly).
+	// A failed call is retried only after a stale map, and only if it was not resent. If it is not retried, its outcome
+	// counts as unknown if an earlier message may have taken effect: the request was resent (again), or an earlier
+	// attempt may have reached some owners (partly).
 	switch {
 	case o.Err == nil, errors.Is(o.Err, events.ErrNotFound):
 	case c.again: // the outcome of the first attempt is unknown
 		a.Code = events.ErrUnknown
-	// The map was stale, and the newer one has no quorums either.
+	// The map was stale, and a call can also be used with the newer one.
 	case c.learn(o) && c.now < c.until:
 		c.after(c.about(c.params.delay), c.begin)
 		return

@@ -8,9 +8,15 @@ import (
 	"dht/nodes/replica"
 )
 
-// This file counts which branches of the protocol a run takes, by watching the messages between nodes. Offers, guests,
-// intents and fences are defined in docs/reference/glossary.md. A lock is the write of an intent, and package intent
-// explains its states. A resolver is a node that finds another node's intent, and commits or aborts the transaction.
+// This file counts which branches of the protocol a run takes, by watching the messages between nodes.
+//
+//   - An offer is a write that takes one round trip instead of two.
+//   - A guest is an owner that proposes a write itself, instead of forwarding it to the coordinator.
+//   - An intent is the record that locks a key while a transaction commits, and a lock is the write of one. A
+//     transaction is pending if it locks its primary key first, and unordered if it locks all keys at once. It is
+//     staged if it locks them at once and also counts as committed as soon as all are locked.
+//   - A resolver is a node that finds another node's intent, and commits or aborts the transaction.
+//   - A fence is a ballot that is left on a key so that a lock that is still on its way fails.
 //
 // A record is an intent if its expiry time is [events.IntentExpires]. A raw update is one that a node sends to write or
 // replace an intent. The primary is the key whose intent records the state of the transaction. An accept may name the

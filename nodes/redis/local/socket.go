@@ -30,7 +30,7 @@ func listenSocket(path string) (net.Listener, error) {
 	return socketListener{listener}, nil
 }
 
-// makeDirectory creates dir if it is missing, as a directory in /run is after each boot.
+// makeDirectory creates dir if it is missing. A directory in /run is missing after each boot.
 func makeDirectory(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -44,8 +44,8 @@ func makeDirectory(dir string) error {
 // wsaECONNREFUSED is what Windows returns instead of ECONNREFUSED.
 const wsaECONNREFUSED = syscall.Errno(10061)
 
-// removeStale removes the socket of a process that was killed, which it recognizes by a refused connection. It leaves a
-// socket that may be in use, so that listening on it fails.
+// removeStale removes the socket of a process that was killed. Such a socket refuses connections. Any other socket may
+// be in use and is left alone, so that the caller's attempt to listen fails.
 func removeStale(path string) error {
 	info, err := os.Lstat(path)
 	switch {

@@ -13,7 +13,8 @@ import (
 type Session struct {
 	Flags // the flags that the shell was started with
 
-	// admin is the login that was typed for an earlier line, for later ones that need it. Only the running line uses it.
+	// admin is the admin's login, if the user has typed it for an earlier line. It is kept for later lines that need
+	// it. Only the running line uses it.
 	admin *Login
 
 	mu   sync.Mutex     // guards conn
@@ -35,7 +36,8 @@ func (s *Session) share(ctx context.Context, o client.Options) (*client.Client, 
 		return conn.Share(o), nil
 	}
 
-	// Dial without the lock, or Tab and Ctrl-C would wait while the shell connects for its opening message.
+	// Dial without the lock. The shell connects in the background for its opening message, and Tab and Ctrl-C would
+	// otherwise have to wait for that.
 	g := s.Flags
 	g.Bulk = true // a later line may be a bulk command
 	conn, err := g.Connect(ctx)
