@@ -22,7 +22,7 @@ type Credentials struct {
 type Permissions struct{ Publish, Subscribe []string }
 
 // ErrTryLater is returned by [Options.Authenticate] for a login that cannot be checked now. The connection is then
-// closed without an authorization violation, after which NATS clients would stop reconnecting.
+// closed without reporting an authorization violation, because that error would make NATS clients stop reconnecting.
 var ErrTryLater = errors.New("the login cannot be checked now")
 
 // authenticator authenticates clients and assigns their permissions.
@@ -87,8 +87,9 @@ func hasSigned(public, signature string, nonce []byte) bool {
 	return err == nil && key.Verify(nonce, signed) == nil
 }
 
-// Disconnect closes the connections of clients whose user, or public key, was removed or changed. Clients that are
-// still authorized reconnect automatically.
+// Disconnect closes the connections of the clients for which changed returns true. changed gets a client's user name or
+// public key, and reports whether that was removed or changed. Clients that are still authorized reconnect
+// automatically.
 func (b *Broker) Disconnect(changed func(user string) bool) {
 	// Use one page: pagination would skip clients when others disconnect.
 	list, err := b.server.Connz(&server.ConnzOptions{Username: true, Limit: math.MaxInt})

@@ -9,7 +9,7 @@ import (
 // Subcode tells apart errors that share a [Code]. It is optional, and is sent in the "subcode" field of an answer.
 type Subcode string
 
-// The subcodes. A program treats one that it does not know like none.
+// The subcodes. A program treats an unknown subcode as if there were none.
 const (
 	SubcodeNoAnswer    Subcode = "no-answer"    // too few of a key's owners have answered, or agree
 	SubcodeKeyLocked   Subcode = "key-locked"   // a transaction is changing the key
@@ -42,8 +42,9 @@ func SubcodeOf(err error) Subcode {
 	return found.subcode
 }
 
-// releasedTexts lists how release 0.6.0 and earlier word each subcode. They send no subcode, and look for most of these
-// texts in our messages, so the texts must stay.
+// releasedTexts lists the text by which each subcode is recognized in the error messages of release 0.6.0 and earlier.
+// Those releases send no subcode. They also search the messages of newer releases for most of these texts, so those
+// messages must keep their wording.
 var releasedTexts = []struct {
 	text    string
 	subcode Subcode

@@ -51,7 +51,7 @@ func Decode(value []byte) (c *Collection, ok bool) {
 }
 
 func (c *Collection) decodeElements(s *jsontext.Scanner) error {
-	// Each element ends with a quote, so this estimate spares the slice and the map their growth.
+	// Estimate the number of elements from the `",` between them, so that the slice and the map need not grow.
 	expected := bytes.Count(s.Rest(), []byte(`",`)) + 1
 	c.elements = make([]Element, 0, expected)
 	c.index = make(map[string]int, expected)

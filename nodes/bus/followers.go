@@ -39,6 +39,7 @@ func (p *Publisher) addFollower(m *nats.Msg, r *events.Request) {
 		return
 	}
 
+	// The values go to the requester's inbox: its reply subject, with the last token replaced by ValuesToken.
 	f := follower{m.Reply[:last] + events.ValuesToken, bytes.Clone(r.Prefix), int(r.Values),
 		p.clock.Now().Add(events.WatchFor)}
 

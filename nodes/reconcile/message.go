@@ -178,8 +178,8 @@ func Writes(entries []Entry, copies events.Copies) (events.Op, []events.Request)
 	return events.OpUpdate, reqs
 }
 
-// Fails reports whether an answer is a temporary refusal, so that a later attempt may succeed. A record that is damaged
-// or too large would be refused every time, and is skipped instead.
+// Fails reports whether an answer is a temporary refusal, which fails the whole repair request so that it is tried
+// again later. A record that is damaged or too large would be refused every time, so it is skipped instead.
 func Fails(a events.Answer) bool {
 	return a.Code != "" && a.Code != events.ErrCorrupt && a.Code != events.ErrTooLarge
 }

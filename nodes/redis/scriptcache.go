@@ -44,9 +44,9 @@ func (k *cachedScript) evictedBefore(other *cachedScript, shares map[string]int)
 	return k.used < other.used
 }
 
-// Limits of the script cache. Eviction is LRU, but scripts from SCRIPT LOAD go last, because a client that uses EVAL
-// has the source and one that uses EVALSHA may not. Among those, the loader with the largest share loses one, so that a
-// user limited to some keys cannot evict the scripts of others.
+// Limits of the script cache. Eviction is LRU, with two exceptions. Scripts from SCRIPT LOAD go last, because a client
+// that uses EVAL has the source and one that uses EVALSHA may not. Among those scripts, the user who has loaded the
+// most loses one first, so that a user limited to some keys cannot evict the scripts of others.
 const (
 	maxScripts     = 1000
 	maxScriptBytes = 4 << 20
@@ -108,7 +108,8 @@ func (s *scripts) compile(text []byte, loaded bool, loader string) (code *lua.Sc
 
 // evict removes one script. mu must be held.
 func (s *scripts) evict() {
-	// A short script counts as its part of maxScripts, so that a share reflects both limits.
+	// A script counts as at least maxScriptBytes/maxScripts bytes. A user who fills the cache with many short scripts
+	// thus has a large share too.
 	shares := map[string]int{}
 	for _, known := range s.cache {
 		if known.loaded {
@@ -160,8 +161,8 @@ func (s *Server) findScript(name []byte) *lua.Script {
 	return code
 }
 
-// scriptWait is how long to wait for the next node's response once one has answered. A client that gets NOSCRIPT as a
-// result sends the source.
+// scriptWait is how long to wait for the next node's response once one has answered. Giving up too early does little
+// harm: the client gets NOSCRIPT, and then sends the source.
 const scriptWait = 250 * time.Millisecond
 
 // broadcastScriptOp sends [tcp.OpScript] to the other live nodes, and waits for the script or for all responses. An

@@ -26,7 +26,7 @@ type nodeUnderMap struct {
 	handedOver       bool // no record is misplaced, and the owners have all that the node holds
 
 	// lastExpired is the latest expiry time of a record that may have been reported as expired, in unix milliseconds.
-	// The store's expiry watermark is the time up to which that may have happened.
+	// Those are the records that expire no later than the store's expiry watermark.
 	lastExpired int64
 
 	mapChanged chan struct{} // closed when the map changes
@@ -59,8 +59,8 @@ func (n *Node) CountMisplaced(rest func() error) error {
 	return nil
 }
 
-// barrier waits until all changes queued so far are visible. The store works in order, so the result of the empty
-// change does not matter.
+// barrier waits until all changes queued so far are visible. It queues an empty change behind them. The store works in
+// order, so that change completes last, whether or not it succeeds.
 func (n *Node) barrier() {
 	done := make(chan struct{})
 	n.Store.Apply(nil, func(error) { close(done) })

@@ -27,13 +27,15 @@ type committer struct {
 	trimAt   time.Time // see trimDelay
 }
 
-// idleAfter is the idle time after which new keys are sorted, and a full log is probed.
+// idleAfter is how long the writer must be idle before it sorts the new keys for listings, and before it checks whether
+// a full log has space again.
 const idleAfter = time.Second
 
-// trimDelay returns how long after a write the padding at the end of the log is removed, for tools that read the file;
-// see [Log.Rest]. pause is the time between that write and the one before. Trimming takes a sync and makes the next
-// write slower. So the delay is half as long again as the pause, and a steady series of writes causes no trimming. If
-// writes are more than 90 seconds apart, the shortest delay applies.
+// trimDelay returns how long after a write the log is trimmed. Trimming removes the blanks that pad the end of the log,
+// for tools that read the file; see [Log.Rest]. pause is the time between that write and the one before.
+//
+// Trimming takes a sync and makes the next write slower. So the delay is 1.5 times the pause, and a steady series of
+// writes causes no trimming. Writes more than 90 seconds apart do not count as a series, and get the shortest delay.
 func trimDelay(pause time.Duration) time.Duration {
 	if pause > 90*time.Second {
 		pause = 0
@@ -63,14 +65,15 @@ func (j *Journal) write() {
 			continue
 		}
 
-		// requests still holds the previous round, whose size says how many callers may be about to write again.
+		// Wait briefly for more requests, so that they share a sync. requests still holds the previous round, whose
+		// size says how many callers may be about to write again.
 		j.queue.linger(len(requests))
 		requests, open = j.queue.take(requests)
 
 		wasFull := j.committer.full
 		requests = j.committer.commitNotes(requests)
 		j.committer.commit(requests)
-		if !wasFull { // else the timer runs on, so that traffic does not put off the probe
+		if !wasFull { // while the log is full, writes must not put off the probe for space
 			idle.Reset(idleAfter)
 		}
 	}
@@ -116,7 +119,7 @@ func (c *committer) commit(requests []request) {
 func (c *committer) begin() error {
 	err := c.journal.log.Begin(c.journal.ctx)
 	// A success is not passed to handleError, which would take it for proof that the log has space again.
-	if stopped := c.journal.stopped(); stopped != nil || err == nil { // only a successful write clears c.full
+	if stopped := c.journal.stopped(); stopped != nil || err == nil {
 		return stopped
 	}
 	return c.handleError(err)
@@ -199,7 +202,8 @@ func (c *committer) setFull(full bool, why error) {
 // publishStep is the number of entries indexed per lock acquisition, which bounds the delay for readers.
 const publishStep = 256
 
-// publish makes the batch visible to readers. It never pauses within a transaction.
+// publish makes the batch visible to readers. It releases the lock between steps, unless the batch has a transaction,
+// of which readers must not see a part.
 func (c *committer) publish() {
 	step := publishStep
 	if hasTransaction(c.batch.entries) {
@@ -238,7 +242,8 @@ func (j *Journal) publish(entries []Entry) (err error) {
 	return err
 }
 
-// rest does the idle work. It probes a full log for space, because a read-only node may receive no writes.
+// rest does the idle work: it trims the log, and probes a full log for space. Writes alone would not notice new space,
+// because a read-only node may receive none.
 func (c *committer) rest() {
 	if c.full && c.begin() == nil {
 		_ = c.handleError(c.journal.log.Probe(c.journal.ctx))

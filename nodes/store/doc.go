@@ -18,12 +18,13 @@
 // # Durability
 //
 // A change is complete, and visible to readers, only after its batch is synced. On start, whatever a crash left of the
-// last, unacknowledged batch is truncated. Any other damage is corruption: it is reported by file and line, and until
-// [Repair] every key without an intact record after it is [events.ErrCorrupt], never absent and never an older value.
+// last, unacknowledged batch is truncated. Any other damage is corruption, and is reported by file and line. The damage
+// may hide a write of any key. So until [Repair], a read fails with [events.ErrCorrupt] unless the key has an intact
+// record after the damage. It never reports the key as absent, and never returns an older value.
 //
-// The first line of a batch records its offset, a sealed line its offset and segment, and node.json the end of the
-// journal at each start and clean stop. A mismatch is damage: lines that were removed or inserted, a renamed segment,
-// a missing end.
+// The first line of a batch records its offset. The line that seals a segment records its offset and its segment.
+// node.json records the end of the journal at each start and clean stop. A mismatch is damage: it shows lines that were
+// removed or inserted, a renamed segment, or a missing end.
 //
 // Some damage is indistinguishable from a crash, and is not detected: after a crash, missing last lines, a missing
 // last segment, or sectors of the last batch that read as unwritten. This affects only what was written since the last
@@ -41,9 +42,10 @@
 // and merges wait. A failed sync is never retried: nothing more is written or acknowledged, and [Journal.Failed] tells
 // the process to exit.
 //
-// The lock and the active segment are checked by name before a batch, at most every 2 ms; the directory and the sealed
-// segments before a merge, and once a minute. If one was moved, removed, replaced or resized, writes stop. Reads
-// continue, because the process may hold the only remaining copy.
+// The journal checks that its files are still at their paths. It checks the lock and the active segment before a batch,
+// at most every 2 ms. It checks the directory and the sealed segments before a merge, and once a minute. If one was
+// moved, removed, replaced or resized, writes stop. Reads continue, because the process may hold the only remaining
+// copy.
 //
 // On Windows an open file that cannot be replaced is first renamed to name.old. The next start recovers from a crash
 // in between.
@@ -53,8 +55,8 @@
 // Sealed segments are merged in the background when that frees a quarter of the live data, and at least 2 MiB. For
 // long values, whose lines have little overhead, the threshold is three quarters of their size.
 //
-// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and every older segment was
-// merged after its own was sealed, so that no segment still holds an older record of its key. If only that last
-// condition prevents freeing a quarter, the oldest of those segments is merged. A damaged segment is left untouched,
-// and so are the tombstones after it.
+// A tombstone or dropped line is removed when it is old enough, [Journal.Forget] allows it, and no segment still holds
+// an older record of its key. The last condition is met once every older segment has been merged after the line's own
+// segment was sealed. If only that condition keeps a merge from freeing a quarter of the live data, the oldest segment
+// that is in the way is merged. A damaged segment is left untouched, and so are the tombstones after it.
 package store

@@ -24,7 +24,8 @@ func availableMemory() int64 {
 	return smallestLimit(memlimit.FromSystem, memlimit.FromCgroup, fromMeminfo("/proc/meminfo"), goMemLimit)
 }
 
-// fromMeminfo reads MemTotal. In an LXC container, as on Proxmox, only that shows the container's limit.
+// fromMeminfo reads MemTotal from the file at path. In an LXC container, as on Proxmox, no other source shows the
+// container's limit.
 func fromMeminfo(path string) memlimit.Provider {
 	return func() (uint64, error) {
 		text, err := os.ReadFile(path)

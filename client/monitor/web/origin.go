@@ -63,7 +63,8 @@ func (s *Server) viaProxy(r *http.Request) bool {
 		return false
 	}
 
-	// The proxy has dropped the port, or replaced the name.
+	// The Host header has no port or another name, so the proxy has changed it, and it cannot be compared with the
+	// origin.
 	host, port, err := net.SplitHostPort(r.Host)
 	if err != nil || !strings.EqualFold(host, origin.Hostname()) {
 		return true
@@ -78,7 +79,7 @@ func (s *Server) isListed(host string) bool {
 }
 
 // isSafeHost reports whether a Host header is safe from DNS rebinding, in which a foreign site points its own name at
-// this server to become same-origin. An empty header is safe, because browsers always send one.
+// this server to become same-origin. An empty header is safe: it cannot come from a browser, which always sends one.
 func (s *Server) isSafeHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

@@ -29,8 +29,8 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 				continue
 			}
 
-			// A node lists the earlier maps as long as keys are moving from them. So it has finished with all maps
-			// before the epoch needed, the lowest that it lists.
+			// A node lists the earlier maps as long as keys are moving from them. needed is the lowest epoch that it
+			// lists, so the node has finished with all maps before that one.
 			needed := l.Maps[0].Epoch
 			for _, m := range l.Maps {
 				byEpoch[m.Epoch] = m
@@ -99,8 +99,9 @@ func (l layout) owns(node string, key []byte) bool {
 	})
 }
 
-// missingOwners counts the owners of key that cannot supply its history, because they are in missing or have removed
-// the key when they thinned their history. It counts under each map separately, and returns the highest count.
+// missingOwners counts the owners of key that cannot supply its history. Such an owner either did not answer, and is in
+// missing, or has removed the key from its history to save space, as thinned records. missingOwners counts under each
+// map separately, and returns the highest count.
 func (l layout) missingOwners(key []byte, missing map[string]error, thinned *thinned) (highest int) {
 	if len(missing) == 0 && len(thinned.byNode) == 0 {
 		return 0

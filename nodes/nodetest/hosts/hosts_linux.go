@@ -52,14 +52,15 @@ func Open(ipv6 bool, seed uint64) (*Network, error) {
 		return nil, err
 	}
 	n := &Network{seed: seed, subnet: subnet, last: subnet.Addr(), done: make(chan struct{}), at: map[netip.Addr]*Host{}}
+	// The first host is this machine, so it enters no new namespace.
 	if _, err := n.add(func() error { return nil }); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	return n, nil
 }
 
-// freeSubnet picks a random subnet from a range for testing. It avoids this machine's addresses, because other tests
-// may be running.
+// freeSubnet picks a random subnet from 198.18.0.0/15, which is reserved for tests, or from the private range fd00::/8.
+// It avoids this machine's addresses, because other tests may be running.
 func freeSubnet(ipv6 bool) (netip.Prefix, error) {
 	taken, err := net.InterfaceAddrs()
 	if err != nil {

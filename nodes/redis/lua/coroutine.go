@@ -6,8 +6,8 @@ import (
 	glua "github.com/yuin/gopher-lua"
 )
 
-// coroutine runs a function on its own Lua thread and goroutine. The coroutines of gopher-lua lose values and crash
-// when resume passes fewer values than yield expects.
+// coroutine runs a function on its own Lua thread and goroutine. It replaces the coroutines of gopher-lua, which lose
+// values, and crash when resume passes fewer values than yield expects.
 type coroutine struct {
 	status string        // as coroutine.status reports it
 	values []glua.LValue // passed by resume, yield or return
@@ -58,6 +58,8 @@ func (m *machine) create(l *glua.LState) int {
 	return 1
 }
 
+// wrap implements coroutine.wrap. It returns a function that resumes a new coroutine, and raises any error of that
+// coroutine in the caller.
 func (m *machine) wrap(l *glua.LState) int {
 	m.create(l)
 	thread := l.Get(-1).(*glua.LState)

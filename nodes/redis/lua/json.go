@@ -144,9 +144,8 @@ func (e *jsonEncoder) object(t *glua.LTable, depth int) {
 }
 
 func (e *jsonEncoder) string(s string) {
-	// short has the escape letter of each control character from \b to \r. JSON has none for \v, whose place the ?
-	// fills.
-	const short = "btn?fr" // \b to \r
+	// short has the escape letter of each control character from \b to \r. JSON has none for \v, so ? is a placeholder.
+	const short = "btn?fr"
 	e.out = append(e.out, '"')
 	for i := range len(s) {
 		e.chargeIfDue()

@@ -9,9 +9,9 @@ import (
 // maxProtectedDepth limits the nesting of protected calls.
 const maxProtectedDepth = 150
 
-// protect calls f, and returns its results or the error that it raised. It uses a separate Lua thread to work around
-// gopher-lua: after an error, that detaches all captured variables (upvalues) of the whole thread, so that functions
-// outside the protected call would no longer share their variables.
+// protect calls f, and returns its results, or the error that it raised and false. It uses a separate Lua thread to
+// work around a fault of gopher-lua. After an error, gopher-lua detaches all captured variables (upvalues) of the whole
+// thread, so functions outside the protected call would no longer share their variables.
 func (m *machine) protect(l *glua.LState, f glua.LValue, args ...glua.LValue) (results []glua.LValue, ok bool) {
 	if m.protected == maxProtectedDepth {
 		l.RaiseError("stack overflow")
@@ -61,9 +61,9 @@ func (m *machine) errorValue(l *glua.LState, err error) glua.LValue {
 		return glua.LString(err.Error())
 	}
 	if msg, ok := api.Object.(glua.LString); ok {
-		// The message is copied, because the budget refunds a string through a weak pointer, which needs memory on the
-		// heap.
-		message := strings.Clone(rewordError(string(msg))) // a constant cannot be tracked
+		// The budget refunds a string's bytes when the string is garbage collected, which it notices through a weak
+		// pointer. That works only for memory on the heap, and the message may be a constant. So copy it.
+		message := strings.Clone(rewordError(string(msg)))
 		m.budget.chargeBytes(l, len(message))
 		m.budget.trackString(message)
 		return glua.LString(message)

@@ -144,7 +144,7 @@ func (m *machine) find(l *glua.LState) int {
 	at := max(0, min(position(optInt(l, 3, 1), len(s))-1, len(s)))
 
 	// A plain search, which the fourth argument requests, needs no matcher. Nor does a pattern without special
-	// characters. It counts one step for every 16 bytes.
+	// characters. Such a search is charged one step of the budget for every 16 bytes.
 	if l.ToBool(4) || !strings.ContainsAny(pattern, patternSpecials) {
 		m.budget.chargeSteps(l, len(s)/16)
 		from := strings.Index(s[at:], pattern)
@@ -165,6 +165,7 @@ func (m *machine) find(l *glua.LState) int {
 	}
 	l.Push(glua.LNumber(from + 1))
 	l.Push(glua.LNumber(to))
+	// Without captures, string.find returns only the positions. string.match returns the whole match instead.
 	return 2 + match.push(l, from, to, false)
 }
 
@@ -185,7 +186,8 @@ func (m *machine) gmatch(l *glua.LState) int {
 	s := checkString(l, 1)
 	pattern := checkString(l, 2)
 	at := 0
-	if strings.HasPrefix(pattern, "^") { // not an anchor here
+	// In gmatch a leading ^ is not an anchor, so escape it.
+	if strings.HasPrefix(pattern, "^") {
 		m.budget.chargeBytes(l, len(pattern))
 		pattern = "%" + pattern
 	}

@@ -25,13 +25,14 @@ func (l *log) Read(key []byte, at segment.Place) (events.Record, error) {
 	switch {
 	case err == nil:
 		return recordAt(key, m.Data, at)
+	// A compaction has purged the message, after it appended the current records anew.
 	case seq < l.first.Load():
 		return events.Record{}, store.ErrMoved
 	case !errors.Is(err, jetstream.ErrMsgNotFound):
 		return events.Record{}, fmt.Errorf("%w: read message %d of stream %s: %w", events.ErrUnreachable, seq, l.name, err)
 	}
 
-	// The answer may have come from a lagging replica.
+	// The stream reports no such message, but that answer may have come from a lagging replica. Ask the leader.
 	fromLeader, err := l.stored(ctx, request{Seq: seq})
 	switch {
 	case err == nil:

@@ -20,7 +20,8 @@ import (
 // Dialable returns c with every address that a command should try. This machine's nodes come first, at a loopback
 // address, which works without a network.
 func Dialable(c *configs.Config) *configs.Config {
-	// all has the current members as far as this machine knows them, each once for every host at which it may be.
+	// all has the current members as far as this machine knows them. A member that may be at several hosts is listed
+	// once for each.
 	all := remembered.Known(c).Candidates(c)
 
 	// A node counts as this machine's if its data is here, or if it is the only one whose private key is here.
@@ -57,8 +58,8 @@ func (g *Flags) followsMembers(c *configs.Config) bool {
 	return c.Secured() && len(c.NATS) == 0 && !g.serversGiven()
 }
 
-// rememberAddresses saves the members if infos change where this machine would dial them. The check in connectBus
-// cannot show that a running node has moved, because a NATS server lists the addresses that it had at its start.
+// rememberAddresses saves the members if infos show that this machine should dial them at other addresses. connectBus
+// does not notice that a running node has moved, because a NATS server lists the addresses that it had at its start.
 func rememberAddresses(c *configs.Config, infos []events.Info) {
 	known := remembered.Known(c)
 	current := known.Observe(infos)

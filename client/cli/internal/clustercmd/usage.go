@@ -19,9 +19,9 @@ import (
 // that they were not queried.
 //
 // A move is the transfer of some keys from one node to another. Most keys are placed by their hash, so a move takes a
-// known share of them, and its size follows from the nodes' totals. Other keys are "pinned": a prefix rule decides
-// where they go, or a hash tag does while the change turns hash tags on or off. Their number depends on the data, so
-// they are listed and counted. A move of pinned keys has a Prefix, or is Tagged.
+// known share of them, and its size follows from the nodes' totals. Other keys are "pinned". A key is pinned if a
+// prefix rule places it, or if it has a hash tag and the change turns hash tags on or off. The number of pinned keys
+// depends on the data, so they are listed and counted. A move of pinned keys has a Prefix, or is Tagged.
 type usage struct {
 	nodes      map[string]*amount        // by name; omits nodes that are down
 	pinned     map[string]amount         // the part that is placed by a prefix rule or hash tag
@@ -113,8 +113,8 @@ func (u *usage) moveSizes(c placement.Change) (list []*amount) {
 			continue
 		}
 
-		// Scale the unpinned keys of the source by the part of its share that moves. For example, if a node has 1/2 of
-		// all keys, and 1/6 of all keys move from it, then a third of what it holds moves.
+		// Estimate the move from the unpinned keys that its source holds. For example, if a node has 1/2 of all keys,
+		// and 1/6 of all keys move from it, then a third of what it holds moves.
 		held, share := u.hashedUsage(c, m.From)
 		// The nodes that were measured have no share of the keys, so there is nothing to scale.
 		if share == 0 {
