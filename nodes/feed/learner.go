@@ -37,8 +37,10 @@ type State struct {
 //
 // Not every chosen version is a change: owners also vote when they merely receive a copy of an old record. So a chosen
 // put or delete is reported only if it, or an older candidate that it replaces, is known to be new. A chosen expiry is
-// always reported. A suspect candidate is a copy whose write the subscriber may have missed in a gap of a stream.
-// Unless it is decided in time, it counts as a possible loss.
+// always reported.
+//
+// A candidate is suspect if it arrived as a copy, and the subscriber may have missed its write in a gap of a stream.
+// Unless a suspect candidate is decided in time, it counts as a possible loss of changes.
 type learner struct {
 	changed func(Change)
 
@@ -135,9 +137,10 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 // count adds a vote to the candidate. Each node counts once for each ballot.
 func (c *candidate) count(v *Vote) {
 	// An unsure expiry is that of a value which may have been replaced on another node. It never counts toward a
-	// quorum, and only a read confirms it.
+	// quorum, and only a read confirms it. Owners is 0 if the voter decides alone. A newer tombstone then shows that
+	// the value was replaced. With several copies it does not, because the read itself writes a tombstone.
 	if v.Kind == Unsure {
-		c.strict = v.Owners == 0 // with several copies, the read itself writes a tombstone
+		c.strict = v.Owners == 0
 		return
 	}
 	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
@@ -159,7 +162,7 @@ func (c *candidate) count(v *Vote) {
 	}
 	c.quorum = c.quorum || agree >= need
 	// With 3 owners a quorum is 2. If 2 of them lacked the record, it had no quorum before, so choosing it is a change.
-	c.isNew = c.isNew || c.copyVotes > v.Owners-need // so many lacked it that the rest were no quorum
+	c.isNew = c.isNew || c.copyVotes > v.Owners-need
 }
 
 // hasNews reports whether choosing candidate i changes the key for the subscriber: it is new, or replaces one that is.
@@ -167,7 +170,8 @@ func (k *keyState) hasNews(i int) bool {
 	return slices.ContainsFunc(k.candidates[:i+1], func(c *candidate) bool { return c.isNew })
 }
 
-// stateOf returns the state of a key, and evicts the oldest one if necessary. ok is false if that had open votes.
+// stateOf returns the state of a key, and evicts the oldest key if necessary. ok is false if the evicted key had open
+// votes that may be a change.
 func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) {
 	k = l.keys[string(key)]
 	if k != nil {

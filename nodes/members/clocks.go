@@ -43,8 +43,8 @@ type expiryClock struct {
 	agreedAt time.Time     // arrival of the last report that agreed with this node's clock
 }
 
-// observe records a report in Unix milliseconds; 0 means that the clock has not begun. A report may be delayed
-// indefinitely, so it can only raise the estimate.
+// observe records a report in Unix milliseconds; 0 means that the clock has not begun. run identifies the process. A
+// report may be delayed indefinitely, so a low date proves nothing, and a report can only raise the estimate.
 func (c *expiryClock) observe(run events.Version, date int64, now time.Time) {
 	if run != c.run {
 		*c = expiryClock{run: run}
@@ -82,8 +82,8 @@ type PeerClocks struct {
 	Age time.Duration
 	// Overdue reports that its heartbeats have stopped arriving.
 	Overdue bool
-	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If it is
-	// far ahead now, this node has probably been paused.
+	// Witness reports that the node is up, and that its expiry clock agreed with this node's a moment ago. If a witness
+	// is far ahead now, this node has probably been paused.
 	Witness bool
 }
 
@@ -129,8 +129,8 @@ func (t *Table) ClockOff(now time.Time) time.Duration {
 	return Middle(offs)
 }
 
-// Middle returns the offset of a clock, given its offsets from other clocks. It is zero unless the clock is ahead of
-// more than half of them, or behind them. It sorts offs.
+// Middle returns the offset of a clock, given its offsets from other clocks. The result is zero unless the clock is
+// ahead of more than half of them, or behind more than half. Middle sorts offs.
 func Middle(offs []time.Duration) time.Duration {
 	if len(offs) == 0 {
 		return 0

@@ -6,7 +6,7 @@ import (
 	"dht/events/link"
 )
 
-// Link returns the estimate of the link to a node. It is the only one that this process keeps for that node, and stays
+// Link returns the estimate of the link to a node. This process keeps only one estimate for each node, which stays
 // valid while the node is a member.
 func (t *Table) Link(name string) *link.Estimate {
 	if e, ok := t.links.Load(name); ok {
@@ -77,8 +77,9 @@ func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLin
 // AllNear reports whether no node that is up is far from this one.
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 
-// IsRemote reports whether this node should leave the coordination of writes to others: it is a leaf, a voting node
-// cannot connect to it, or the voting nodes near it are no majority.
+// IsRemote reports whether this node should leave the coordination of writes to others. That is so if it is a leaf, if
+// a voting node cannot connect to it, or if the voting nodes near it are not a majority. A voting node is one that
+// votes on changes of the map.
 func (t *Table) IsRemote() bool {
 	// blockedVoters lists the voting nodes that cannot connect to this one. They choose another coordinator, whose
 	// ballots this node may not see.

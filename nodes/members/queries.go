@@ -32,9 +32,10 @@ func (t *Table) NeedsQuery(b events.Beat, now time.Time) bool {
 		return false
 	case t.knows(b.Node):
 		return !t.member(b.Node).answered[events.PathNATS]
-	// The doubter is a process that has reported a newer map. It is queried even if it now uses this node's map,
-	// because that answer ends the doubt about absent keys.
-	case b.Map == t.next.Map.ID() && b.Run != t.doubter: // it waits to join, or has left
+	// A node outside the map that uses this node's map is waiting to join, or has left, and needs no query. The
+	// exception is the doubter, a process that has reported a newer map before. Its answer ends the doubt about absent
+	// keys.
+	case b.Map == t.next.Map.ID() && b.Run != t.doubter:
 		return false
 	}
 	return t.strangers.addIfNew(stranger{b.Run, b.Map}, now)
@@ -84,7 +85,8 @@ func (t *Table) filter(keep func(*member) bool) []string {
 	return slices.DeleteFunc(t.next.others(), func(name string) bool { return !keep(t.members[name]) })
 }
 
-// measured is [Table.Link] for reading only. It does not take the mutex.
+// measured is like [Table.Link], but never stores a new estimate, so the result is only for reading. It does not take
+// the mutex.
 func (t *Table) measured(name string) *link.Estimate {
 	if e, ok := t.links.Load(name); ok {
 		return e.(*link.Estimate)

@@ -112,10 +112,12 @@ func offline(dir string, o Options, use func(*files, *loader) error) error {
 
 	f := newFiles(dataDir, o)
 	owner, err := dataDir.readOwner()
+	// Only a wrong directory stops here. Any other error in reading the owner is returned by report, which reads it
+	// again.
 	if errors.Is(err, events.ErrWrongFolder) {
 		return errors.Join(err, f.journal.release())
 	}
-	f.journal.owner.Store(&owner) // report returns the error for a missing owner
+	f.journal.owner.Store(&owner)
 
 	l, err := f.load()
 	if err == nil {

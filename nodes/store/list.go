@@ -30,8 +30,8 @@ func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []even
 	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
 
 	// If few keys have the prefix, it is cheaper to read them all in key order. Otherwise read a stretch of the index's
-	// hash table, which is ordered by place; see [index.HashPage]. That needs no key to resume after, so walkSome
-	// serves only to lock each step.
+	// hash table, which is ordered by place; see [index.HashPage]. The page remembers its own progress there, so
+	// walkSome only takes the lock for each step.
 	if len(prefix) > 0 && j.isRare(&page) {
 		_, err = j.walk(nil, func(after []byte) index.Page { return page.StepByKey(j.index, after) })
 	} else {
@@ -96,7 +96,7 @@ func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (in
 	return p, nil
 }
 
-// sortStep bounds how long others wait for new keys to be sorted in.
+// sortStep is how many new keys are sorted into the index at a time. It bounds how long others wait for the lock.
 const sortStep = 512
 
 // sort makes the keys added until now show in listings. The index defers that work; see [index.Added]. It takes the

@@ -18,7 +18,7 @@ import (
 // The configuration directory has a record of where each node last ran on this machine; see [configs.Machine]. It
 // outlives the data directory, so a node can notice that it is about to start without its data.
 
-// chooseDataDir returns self with a fixed data directory, and checks that this belongs to the cluster.
+// chooseDataDir returns self with its data directory filled in, and checks that the directory belongs to the cluster.
 func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (configs.Node, error) {
 	if c.InStream(self) {
 		return self, nil

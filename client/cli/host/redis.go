@@ -31,8 +31,9 @@ func (o Options) checkRedis() (err error) {
 	return nil
 }
 
-// listenLocal binds [Options.Redis], if it is set. If that fails for the address of the last run, the node starts
-// anyway and keeps trying: after a boot, another program may have taken the address first.
+// listenLocal binds [Options.Redis], if it is set. A failure is normally an error. But if the node has used the same
+// address in its last run, it starts anyway and keeps trying: after a boot, another program may have taken the address
+// first.
 func (n *Node) listenLocal() error {
 	last := n.config.Machine(n.self.Name).Redis
 	if n.o.Redis == "" {

@@ -157,7 +157,8 @@ func encodeRecent(list client.RecentChanges) RecentChanges {
 // maxScans limits the concurrent requests that read or restore the history of many keys.
 const maxScans = 2
 
-// replyAfterScan responds with the result of scan, which may take longer than the server's write timeout.
+// replyAfterScan responds with the result of scan. It lifts the server's write timeout meanwhile, because scan may take
+// longer.
 func (s *site) replyAfterScan(w http.ResponseWriter, r *http.Request, scan func() (any, error)) {
 	if err := s.scans.take(r.Context(), 1); err != nil {
 		fail(w, err)

@@ -52,7 +52,8 @@ const (
 	sendTimeout = 5 * time.Second // for each chunk
 )
 
-// send writes a value in chunks, each with a deadline, so that a slow client cannot hold its memory indefinitely.
+// send writes a value in chunks, each with a deadline, so that a slow client cannot keep the value in memory
+// indefinitely.
 func send(w http.ResponseWriter, r *http.Request, value []byte) {
 	from := connectionOf(r)
 	control := http.NewResponseController(w)

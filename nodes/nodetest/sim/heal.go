@@ -34,7 +34,7 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	w.keys = 1 + s.IntN(3)
 	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
 
-	// Leave most faults to outage.
+	// Turn off most of the usual faults, because [Simulation.outage] injects the ones that matter here.
 	w.changes = 0
 	w.diskLoss = 0
 	w.absence = 0

@@ -146,7 +146,8 @@ func (b *budget) trackString(s string) {
 	}
 }
 
-// track notes that bytes are freed with object. It does nothing during the first quarter of the limit; see [budget].
+// track notes that bytes are freed with object. It does nothing until the run has used a quarter of its limit, which
+// spares small scripts the cost of weak pointers.
 func (b *budget) track(object *byte, bytes int) {
 	if b.tracked == nil {
 		if b.bytes > b.maxBytes-b.maxBytes/4 {

@@ -11,8 +11,8 @@ import (
 // [BehindChannel] are told. The others are stale, and are disconnected: a closed connection is the only sign of lost
 // notifications that programs written for Redis know.
 
-// disconnectInterval is the shortest time between two rounds of disconnects. Each makes the clients read their keys
-// again, which an unstable link must not cause all the time.
+// disconnectInterval is the shortest time between two rounds of disconnects. Each round makes the clients read their
+// keys again, and an unstable link must not make them do so all the time.
 const disconnectInterval = 30 * time.Second
 
 // markStale schedules the disconnect of the subscribers that have not learned of a loss.
@@ -28,7 +28,7 @@ func (r *Registry) markStale() {
 }
 
 // disconnectStale disconnects the stale subscribers until ctx is done. A round that comes too soon is postponed rather
-// than skipped, because no further loss may follow.
+// than skipped. Otherwise the subscribers would stay stale until the next loss, which may never come.
 func (r *Registry) disconnectStale(ctx context.Context) {
 	for {
 		select {

@@ -29,7 +29,8 @@ func Pipeline(conn net.Conn, commands ...[]string) ([]Reply, error) {
 	}
 
 	sent := make(chan error, 1)
-	go func() { // unread replies could fill the socket
+	// Write while reading. Otherwise unread replies could fill the socket, and block both sides.
+	go func() {
 		_, err := conn.Write(out.Buf)
 		sent <- err
 	}()

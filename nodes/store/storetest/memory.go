@@ -135,7 +135,9 @@ func (m *Memory) apply(changes []events.Change) error {
 		if !ok {
 			current, _ = m.Get(c.Key)
 		}
-		if c.Blind { // exposes a Decide that reads the value anyway
+		// A blind change promises not to read the value. Hide the value, so that tests expose a Decide that reads it
+		// anyway.
+		if c.Blind {
 			current.Value = nil
 		}
 		if next, write := c.Decide(current); write {

@@ -40,15 +40,18 @@ func (l *log) find(ctx context.Context) (err error) {
 	return err
 }
 
-// findStream finds or creates the node's stream, and returns the cluster part of its name. Clusters of the same name
-// can share servers if their prefixes differ, so that part includes the prefix where necessary.
+// findStream finds or creates the node's stream, and returns the cluster part of its name. That part is CLUSTER or
+// PREFIX_CLUSTER, where PREFIX begins the cluster's subjects. The longer form lets clusters of the same name share
+// servers if their prefixes differ.
 func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 	owner := l.options.Owner
 	prefix := events.PrefixOf(l.records())
 	both := prefix + "_" + owner.Cluster
 	// free is the cluster part for a new stream. It is the plain cluster name if the prefix is the default and no
-	// stream has that name yet. An existing stream under either name is this node's only if it captures the node's
-	// subject.
+	// stream has that name yet.
+	//
+	// An existing stream is this node's only if it captures the node's subject. If it does not, a stream with the plain
+	// name may be another cluster's, but a stream with the longer name is misconfigured.
 	free := both
 
 	for _, cluster := range []string{both, owner.Cluster} {
