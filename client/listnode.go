@@ -16,7 +16,8 @@ type nodeLister struct {
 	node   string
 }
 
-// each yields the keys with a prefix, page by page. It returns false to end the iteration.
+// each yields the keys with a prefix, page by page. A failure is yielded as an error, and ends this node's listing.
+// each returns false if the caller must not go on to other nodes: yield has returned false, or ctx has ended a request.
 func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, error) bool) bool {
 	r := events.Request{Prefix: prefix}
 	for {
@@ -80,8 +81,8 @@ func combinedPage(ctx context.Context, c *Client, names []string, l Listing) Pag
 	return combinePages(pages, l.Limit)
 }
 
-// combinePages combines the pages of several nodes. The result ends with the earliest last key of a page that has more,
-// because that node's keys are unknown beyond it.
+// combinePages combines the pages of several nodes. If a node has more keys, those beyond the last key of its page are
+// unknown. The result therefore ends at the lowest such last key.
 func combinePages(pages []Page, limit int) (combined Page) {
 	// end is the last key to return, or nil to return all.
 	var end []byte

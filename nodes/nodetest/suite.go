@@ -22,7 +22,8 @@ type Path interface {
 	Close()
 }
 
-// Test runs the conformance suite. It calls open for each cluster, and again after each change of its map.
+// Test runs the conformance suite, which checks that nodes answer correctly over a [Path]. Each case gets a cluster of
+// three nodes. Test calls open for each cluster, and again after each change of its map.
 func Test(t *testing.T, open func(*testing.T, *Cluster) Path) {
 	for copies, tests := range map[events.Copies]map[string]func(*probe){1: singleOwnerCases(), 3: replicatedCases()} {
 		maps.Copy(tests, commonCases())
@@ -184,7 +185,8 @@ func (p *probe) put(key, value string) {
 
 func request(key string) events.Request { return events.Request{Key: []byte(key)} }
 
-// coordinated returns a get that the first owner coordinates, since its own copy may be stale.
+// coordinated returns a get of key. With several copies, the get asks the first owner to coordinate it, because that
+// owner's own copy may be stale.
 func (p *probe) coordinated(key string) events.Request {
 	r := request(key)
 	if m := p.cluster.Map; m.Copies() > 1 {

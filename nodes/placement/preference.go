@@ -10,10 +10,15 @@ import (
 
 // Preference returns the indexes of all nodes, ordered for key. The key's owners are the first of them.
 //
-// The nodes whose rule claims (matches) the key come first, in map order. The otherwise nodes follow, and then all
-// others, both by descending score. That is rendezvous hashing: a score depends only on the key and the node, so a node
-// that joins or leaves does not reorder the others. Confined nodes (see [Map.Confined]) that do not claim the key come
-// last.
+// The list has four groups:
+//
+//   - The nodes whose rule claims (matches) the key, in map order.
+//   - The nodes with the catch-all rule "otherwise".
+//   - The remaining nodes that are not confined.
+//   - The remaining confined nodes, which never own a key that they do not claim; see [Map.Confined].
+//
+// Each of the last three groups is sorted by descending score. That is rendezvous hashing: a score depends only on the
+// key and the node, so a node that joins or leaves does not reorder the others.
 func (m *Map) Preference(key []byte) []int {
 	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
 	// preferred leaves out the confined nodes that do not claim the key. m.nonTakers has every node whose rule is not
@@ -101,9 +106,9 @@ func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
 	return dst
 }
 
-// score is the node's rendezvous score for a key's hash. It is the highest of one pseudo-random draw for each unit of
-// weight, so that a node of weight 2 wins twice as often as one of weight 1 (Thaler and Ravishankar, 1998, for the
-// draws).
+// score is the node's rendezvous score for a key's hash (Thaler and Ravishankar, 1998). The node makes one
+// pseudo-random draw for each unit of its weight, and the highest draw counts. A node of weight 2 thus wins twice as
+// often as one of weight 1.
 //
 // The usual formula, -weight/ln(draw), needs floating point, whose last bit differs between processors that fuse
 // multiplication and addition and those that do not. Two nodes must never disagree about an owner.

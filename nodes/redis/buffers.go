@@ -163,8 +163,8 @@ func (s *session) writeSlowly(b []byte) error {
 // pusher sends data from other goroutines to a client: the lines of MONITOR, or the messages of a subscriber. Producers
 // only append to a buffer, and never block. The pusher's goroutine swaps that buffer for an empty one, and writes it.
 //
-// That goroutine also notices changes of the user, because a client that only listens sends no command on which its
-// rights would be checked.
+// That goroutine also notices when the client's user is changed or removed. Rights are otherwise checked for each
+// command, and a client that only listens sends none.
 type pusher struct {
 	session      *session
 	account      *access.Account                // nil without a password login, or after logins as several users
@@ -196,7 +196,8 @@ func newPusher(s *session) pusher {
 		wake: make(chan struct{}, 1)}
 }
 
-// add queues text. It reports false if that would exceed limit for this pusher, or maxQueuedBytes.
+// add queues text. It reports false if that would exceed limit for this pusher, or maxQueuedBytes. A closed pusher
+// discards text and reports true.
 func (p *pusher) add(text []byte, limit int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -239,7 +240,7 @@ func (p *pusher) run(flush func() error) {
 	}
 }
 
-// flush writes what swap returns, unless a change of the user ends the pusher.
+// flush writes what swap returns. It fails instead if the pusher may not go on; see [pusher.revalidate].
 func (p *pusher) flush(swap func(spare []byte) []byte) error {
 	// Check the rights after the swap, so that nothing is sent that was queued after they were lost.
 	p.spare = swap(p.spare)

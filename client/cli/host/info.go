@@ -8,6 +8,7 @@ import (
 
 // describe adds to the node's info what only the server knows, such as the free space and the state of the users file.
 func (n *Node) describe(info *events.Info) {
+	// A node whose journal is a JetStream stream has no disk to report on.
 	if n.stream == nil {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
@@ -32,7 +33,8 @@ func (n *Node) describe(info *events.Info) {
 	}
 }
 
-// startSettings returns the value of [events.Info.StartSettings].
+// startSettings returns a checksum of each setting that the node reads only when it starts. Comparing the checksums
+// with those of the cluster file shows whether the node needs a restart.
 func startSettings(c *configs.Config, self configs.Node) map[string]uint32 {
 	if inFile, err := c.Node(self.Name); err == nil {
 		self.Data = inFile.Data // as it was written, not the resolved path

@@ -76,8 +76,8 @@ func (r *rowReader) escapedCell(text string) (cell, rest string, err error) {
 var errPairs = errors.New("each line is a key, a tab and a value, as from dht get --prefix: " +
 	"--format escaped loads every row; if this is another format, name it with --format")
 
-// resemblesPairs reports whether the buffered lines of r look like the output of dht get --prefix. The first key can
-// make it pass for another format, as do {user}/name and a=b.
+// resemblesPairs reports whether the buffered lines of r look like the output of dht get --prefix, and could also be
+// mistaken for another format. For example, a first key of {user}/name looks like JSON, and a=b like a .env file.
 func resemblesPairs(r *bufio.Reader) bool {
 	head, _ := r.Peek(r.Buffered())
 	text := string(head)
@@ -104,7 +104,8 @@ func resemblesPairs(r *bufio.Reader) bool {
 	return isBracket(text[0]) || syntaxOf(strings.Split(text, "\n")) != otherSyntax
 }
 
-// beginsWithHeader reports whether one of the first lines of text is the header of a table.
+// beginsWithHeader reports whether one of the first lines of text is the header of a table. A header that causes
+// an error counts too.
 func beginsWithHeader(text string) bool {
 	t := &table{in: bufio.NewReaderSize(strings.NewReader(text), readAhead), options: &Options{}, notYAML: true}
 	_, err := t.findColumns()

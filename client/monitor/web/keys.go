@@ -16,7 +16,8 @@ import (
 	"dht/events"
 )
 
-// plainBase64 converts URL-safe base64 to the standard alphabet, and restores each + that was decoded as a space.
+// plainBase64 converts URL-safe base64 to the standard alphabet. It also restores each +, which the decoding of a query
+// turns into a space.
 var plainBase64 = strings.NewReplacer(" ", "+", "-", "+", "_", "/")
 
 // keyOf returns the key from the path, or else from the parameter key64, which holds it in base64.
@@ -268,7 +269,7 @@ func (s *site) explain(w http.ResponseWriter, r *http.Request, key []byte) {
 	defer s.work.Release(readCost)
 
 	e, err := s.Client.Explain(r.Context(), key)
-	// An error still leaves an explanation, if the owners are known.
+	// Even after an error, e is worth returning if it names the owners.
 	if e.Owners == nil {
 		fail(w, err)
 		return

@@ -93,7 +93,8 @@ const (
 	maxReplyDepth = 128 // nested tables
 )
 
-// reply writes the result of a script.
+// reply writes the result of a script. A result that is too large stops the run like any other exceeded limit, so the
+// error is recorded in m.budget.
 func (m *machine) reply(out *resp.Writer, v glua.LValue) error {
 	if err := m.write(out, v, len(out.Buf)+maxReplyBytes, 0); err != nil {
 		m.budget.err = err

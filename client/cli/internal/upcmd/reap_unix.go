@@ -13,8 +13,8 @@ import (
 )
 
 // runAsInit acts as PID 1 of a container. It runs the same command line as a child, forwards signals to it, reaps
-// orphans, and exits with the child's status. The split keeps the reaper from consuming the exit statuses of the
-// processes that the child waits for.
+// orphans, and exits with the child's status. Two processes are needed because reaping waits for any child process. In
+// a single process, it would take the exit statuses that the command itself is waiting for.
 func runAsInit() error {
 	self, err := os.Executable()
 	if err != nil {
