@@ -30,12 +30,12 @@ func (v *validity) mayResend() bool {
 	return v.resends <= cutoff.MaxResends
 }
 
-// repeatable is an [Option] for a write that is followed by another one at once if its outcome is unknown. That outcome
-// is then reported only when the write cannot be executed any more; see [Client.outlastAttempts].
+// repeatable is an [Option] for a caller that writes again at once if the outcome of its write is unknown. An unknown
+// outcome is then reported only when the first write cannot be executed any more; see [Client.outlastAttempts].
 func repeatable(o *options) { o.valid.outlast = true }
 
-// nextCutoff returns the cutoff for an attempt to send size bytes over a link, on the client's clock. It follows the
-// default timeout even if the deadline is later, so that a failed attempt is soon invalid.
+// nextCutoff returns the cutoff for an attempt to send size bytes over a link, on the client's clock. The cutoff is
+// based on the default timeout even if the deadline is later, so that a failed attempt is soon invalid.
 func (v *validity) nextCutoff(l *transport.Links, via *link.Estimate, size int, deadline time.Time) events.Instant {
 	now := l.Clock.Now()
 	if v.resends == 0 {
@@ -63,7 +63,7 @@ func (c *Client) outlastAttempts(ctx context.Context, v *validity, err error) {
 
 // nameSlowDisk returns the error of last, the final outcome of a write. If the write has timed out at the client and an
 // owner is known to have a slow disk, it adds that owner to the error. If a node has answered, last.Node is set, and
-// that node has already done the same.
+// that node has already named any slow disk.
 func (c *Client) nameSlowDisk(last Each, m *placement.Map) error {
 	if m == nil || last.Node != "" || !errors.Is(last.Err, events.ErrUnknown) {
 		return last.Err

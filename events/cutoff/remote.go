@@ -11,7 +11,7 @@ const (
 	// Two clocks differ in rate by at most one part in driftRate. NTP adjusts each by up to half of that.
 	driftRate = 1000
 	// keepFor is how long a reading is preferred to later readings that took longer to arrive. It is short because the
-	// other clock may have stopped, as that of a paused virtual machine does.
+	// other clock may have stopped, as in a paused virtual machine, and an old reading would then overestimate it.
 	keepFor = 5 * time.Second
 )
 

@@ -71,9 +71,9 @@ func (h *handshake) querySome() {
 // pollInterval returns the pause after the given number of polls. It doubles with each poll up to a limit, and is
 // shortened at random so that the nodes do not all poll at once.
 //
-// A leaf should wake only for its heartbeat. So a leaf polls at its next heartbeat at the latest. Another node, once
-// its pause is as long as the interval of the leaves, polls within a second after their heartbeat, while they are
-// awake.
+// A leaf should wake only for its heartbeat. So a leaf polls at its next heartbeat at the latest. The other nodes adapt
+// once their pause is as long as the heartbeat interval of the leaves. They then poll within a second after that
+// heartbeat, while the leaves are awake.
 func (h *handshake) pollInterval(tries int) time.Duration {
 	now := h.server.node.Clock.Now()
 	pause := members.Backoff(tries)
@@ -91,8 +91,9 @@ func (h *handshake) pollInterval(tries int) time.Duration {
 	return pause + events.LeafInterval.UntilBeat(now.Add(pause)) + rand.N(events.BeatEvery)
 }
 
-// sendHeartbeat publishes the periodic heartbeat. A leaf's has a reply subject, to which the nodes that are not leaves
-// send their own. The leaf queries the nodes that did not reply to its previous one, as releases up to 0.2.0 never do.
+// sendHeartbeat publishes the periodic heartbeat. A leaf's heartbeat has a reply subject, and the nodes that are not
+// leaves reply with their own heartbeats. Releases up to 0.2.0 never reply, so the leaf also queries each node that did
+// not reply to its previous heartbeat.
 func (h *handshake) sendHeartbeat() {
 	s := h.server
 	if !s.isLeaf() {

@@ -40,8 +40,8 @@ func (s *session) revalidate() {
 	}
 }
 
-// canAdopt reports whether the session can go on with the rights of now. A connection from another node cannot, because
-// it was admitted for its role.
+// canAdopt reports whether the session can go on with the rights of now, the user's current account. A connection from
+// another node cannot, because it was admitted for the role of its old account.
 //
 // The user's key prefixes determine its [database.Space], the part of the keys and channels that the client sees as a
 // Redis of its own. A session with a subscriber, which pushes messages and cache invalidations to the client, must stay
@@ -80,15 +80,15 @@ func (s *session) authorizeQueued(c *call) error {
 	return s.authorize(c.cmd, c.Args, c.db)
 }
 
-// adoptRights reports whether a subscriber can go on with the rights of now. If not, the connection is closed. Only a
-// client that merely caches its reads can go on, not one that has subscribed to channels or tracked prefixes. It is
-// told to empty its cache, which may have keys that the user may no longer read. writeMu must be held.
+// adoptRights reports whether a subscriber can go on with the rights of now. If not, the connection is closed. A client
+// that has subscribed to channels or tracked prefixes cannot go on. A client that only caches its reads can. It is told
+// to empty its cache, which may have keys that the user may no longer read. writeMu must be held.
 func (sub *subscriber) adoptRights(now *access.Account) bool {
 	if sub.listens || !sub.session.canAdopt(now) {
 		return false
 	}
 	sub.account = now
-	// Discard the invalidations that were about to be written. They may report changes of such keys.
+	// Discard the invalidations that were about to be written. They may name keys that the user may no longer read.
 	sub.spare = sub.spare[:0]
 	sub.ForgetAll()
 	return true

@@ -29,6 +29,7 @@ func (e Entry) compare(other Entry) int {
 	case e.Version != other.Version:
 		return cmp.Compare(e.Version, other.Version)
 	case e.Value == nil || other.Value == nil:
+		// A tombstone has length 0, so the reversed order makes it win.
 		return cmp.Compare(len(other.Value), len(e.Value))
 	}
 	return bytes.Compare(e.Value, other.Value)
@@ -207,7 +208,8 @@ func Restore(saved Saved, now func() time.Time) (*Store, error) {
 	return s, s.Load(saved)
 }
 
-// Load adopts the newer entries of saved, and takes over its reading of the users file, if it has one.
+// Load adopts the newer entries of saved. If saved records what the users file held when it was last read, that record
+// replaces the store's own.
 func (s *Store) Load(saved Saved) error {
 	if saved.Imported != nil {
 		s.mu.Lock()

@@ -14,8 +14,9 @@ import (
 
 // gateway serves clients that send all requests to one entry node, as over TCP, regardless of the key's owner.
 //
-// The coordinator blocks while it waits for other nodes, so each Redis request and transaction runs in a [routine]. A
-// blocked routine is listed in waits, and the process calls wake after each of its events.
+// A [coordinator.Batch] blocks while it waits for other nodes, so each Redis request and transaction runs in a
+// [routine]. A blocked routine is listed in waits, and the process calls wake after each of its events. A request of
+// the Go client uses a callback instead, and needs no routine.
 type gateway struct {
 	process      *process
 	shared       *coordinator.Coordinator
@@ -46,6 +47,7 @@ var errEnded = errors.New("the process has stopped")
 // serve completes one request from the Go client or from a Redis client.
 func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*events.Answer)) {
 	if !redis {
+		// The time limit 0 lets the request wait for as long as it makes progress.
 		g.shared.Do(op, r, 0, func(a events.Answer, err error) {
 			if a.Status == "" { // no node has a record
 				a.Status = events.StatusAbsent
@@ -147,7 +149,8 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
 
-	// Requests alternate between the Redis protocol and the Go client. Only the latter sends a cutoff.
+	// Requests alternate between the Redis protocol and the Go client. Only the Go client sends a cutoff, the time
+	// after which a node must refuse the write.
 	p.gateway.served++
 	redis := c.params.onlyRedis || p.gateway.served%2 == 1
 	if !redis && r.Cutoff != 0 {
@@ -156,6 +159,8 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 	}
 
 	c.network.deliver(c.name, m.name, func() {
+		// A write without a cutoff is over too if it arrives during a long suspension: the node must refuse it when it
+		// wakes up.
 		if forwarded.Cutoff == 0 && m.willNoticePause() {
 			passDeadline()
 		}

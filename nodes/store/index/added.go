@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Added is a batch of new keys that do not appear in listings yet. Inserting them is several times faster if they are
-// roughly sorted first, which is slow but needs no lock.
+// Added is a batch of new keys that do not appear in listings yet. Inserting keys into the index's order is several
+// times faster if they are roughly sorted first. That sorting is slow, but needs no lock. So the caller collects the
+// keys with [Index.Take], sorts them with [Added.Arrange], and inserts them with [Index.SortIn].
 type Added struct {
 	keys []uint64 // four bytes of each key, and its ref
 	skip int      // length of the common prefix that precedes those bytes
@@ -18,7 +19,8 @@ func (l *Added) Len() int { return len(l.keys) }
 // Arrange roughly sorts the keys. It needs no lock.
 func (l *Added) Arrange() { slices.Sort(l.keys) }
 
-// Unsorted returns the number of new keys that are neither sorted in nor taken.
+// Unsorted returns the number of new keys that do not appear in listings yet, except those that [Index.Take] has moved
+// to a batch.
 func (x *Index) Unsorted() int { return len(x.order.added) }
 
 // Sort makes up to n new keys show in listings, the oldest first.
@@ -37,6 +39,7 @@ func (x *Index) Take(l *Added, n int) {
 		if key := x.entry(r).key(); len(key) > l.skip { // one that was removed has none
 			copy(begin[:], key[l.skip:])
 		}
+		// The key's bytes go in the high half, so that sorting the integers sorts by those bytes.
 		l.keys = append(l.keys, uint64(binary.BigEndian.Uint32(begin[:]))<<32|uint64(r))
 	}
 }

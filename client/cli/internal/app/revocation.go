@@ -56,8 +56,8 @@ func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) 
 		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
 	}
 
-	// older are the nodes whose release knows no revocations: they leave CAKey empty. later will learn of it from a
-	// peer.
+	// older are the nodes whose release knows no revocations: they leave CAKey empty. later are the nodes that are down
+	// or have missed the revocation, and will learn of it from a peer.
 	var older, later []string
 	for _, n := range nodes {
 		switch {

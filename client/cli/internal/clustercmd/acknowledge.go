@@ -62,8 +62,8 @@ func Acknowledge(a *app.App) *cobra.Command {
 	return cmd
 }
 
-// acknowledge marks the record of a node's removal, and returns it. It also closes the record if noRejoin is set, or if
-// the node has rejoined.
+// acknowledge marks the record of a node's removal as acknowledged, and returns the record. It also closes the record
+// if noRejoin is set, or if the node has rejoined.
 func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bool) (r events.Removal, err error) {
 	m, err := c.Map(ctx)
 	if err != nil {
@@ -85,7 +85,8 @@ func acknowledge(ctx context.Context, c *client.Client, node string, noRejoin bo
 	return r, err
 }
 
-// overruleHealing keeps a node that the operator has just removed, with the map after, from rejoining by itself.
+// overruleHealing keeps a node that the operator has just removed from rejoining by itself. after is the map that the
+// operator's change has produced.
 //
 // Healing may have been about to remove the same node. It writes its record, with the epoch of the next map, before it
 // changes the map. If the operator's map takes that epoch first, the record looks as if healing had made the removal,

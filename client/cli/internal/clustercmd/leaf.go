@@ -41,7 +41,8 @@ func (o *inviteOptions) nodeRule() string {
 	return cmp.Or(o.rule, "otherwise")
 }
 
-// checkRuleSupport returns an error if rule confines a node, and one of the nodes runs a release that cannot.
+// checkRuleSupport returns an error if rule confines a node, and a node that is up runs a release that does not know
+// such rules.
 func checkRuleSupport(rule string, nodes []client.NodeStatus) error {
 	older := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.Confines })
 	if parsed, _ := placement.ParseRule(rule); older < 0 || !parsed.Confines() {
@@ -73,9 +74,9 @@ func warnOlderClients(a *app.App, m *placement.Map, members ...events.Member) {
 var errAskingAboutLeaf = fmt.Errorf("%w: the nodes cannot dial this machine, and dht invite asks whether to add it as "+
 	"a leaf: answer there", events.ErrBusy)
 
-// leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf. A request cannot
-// wait for the user, so chooseRule only marks the question as pending, and has the machine retry. askAboutLeaf asks it
-// from the command's main loop.
+// leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf. The machine's
+// request cannot wait for the user's answer. So chooseRule only marks the question as pending, and has the machine
+// retry. askAboutLeaf asks the question from the command's main loop.
 type leafQuestion int
 
 const (
@@ -89,9 +90,12 @@ const (
 // could not be dialed. The caller holds mu. The first case that applies decides:
 //
 //   - A member that is invited again (i.returning) keeps its rule.
+//
 //   - With --leaf, or if the machine can be dialed, the node gets the rule that the flags ask for.
+//
 //   - If the user can consent, at a terminal or with --yes, and all releases support it, the node gets the rule of a
 //     leaf.
+//
 //   - Otherwise it gets the rule that the flags ask for, although it is a leaf.
 func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
 	// The new machine's release must support the rule too.
@@ -162,8 +166,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	// empty data directory (Filling).
 	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
 	choseOtherwise := rule.IsOtherwise() && i.o.ruleGiven
-	// Keep the rule without --leaf, if it is a leaf's rule already, if the user has chosen "otherwise" with --rule, or
-	// if the change could not complete.
+	// Keep the rule in four cases: --leaf was not given, the rule is a leaf's rule already, the user has chosen
+	// "otherwise" with --rule, or the change could not complete.
 	if !i.o.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
@@ -229,8 +233,8 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 			"once no node or client runs v0.3.0 or older, stop it and run: dht invite %[2]s --leaf", warning, name)
 	}
 
-	// Leaves that vote can be needed for a majority. They are if the other voting nodes, those that listen, are at most
-	// half of all voters.
+	// Warn if a majority needs the vote of a leaf. That is so if the voters that accept connections are at most half of
+	// all voters.
 	listening := slices.DeleteFunc(slices.Clone(i.members), func(n configs.Node) bool {
 		return n.Leaf || n.Name == name || m.Confined(n.Name)
 	})
