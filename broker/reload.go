@@ -15,7 +15,7 @@ type settings struct {
 	opts *server.Options
 }
 
-// cloneHubs returns a deep copy of the options of a leaf's hubs.
+// cloneHubs copies the options of each hub. A hub is a NATS server that this server dials as a leaf node.
 func cloneHubs(hubs []*server.RemoteLeafOpts) []*server.RemoteLeafOpts {
 	hubs = slices.Clone(hubs)
 	for i, hub := range hubs {

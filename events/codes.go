@@ -33,7 +33,8 @@ const (
 	httpGatewayTimeout = 504
 )
 
-// In the Redis protocol, ERR is the generic prefix, and TRYAGAIN makes clients wait and retry.
+// conditions has one row for each error code. In the Redis protocol, ERR is the generic prefix, and TRYAGAIN makes
+// clients wait and retry.
 var conditions = [...]condition{
 	{ErrNotFound, "key not found", StatusError, exitNotFound, httpNotFound, "NOTFOUND"},
 	{ErrRefused, "refused", StatusError, exitRefused, httpConflict, "REFUSED"},

@@ -21,18 +21,21 @@ type Members struct {
 	Superseded events.Superseded `json:"superseded,omitzero"`
 }
 
-// Member holds the addresses of a node. The zero value defers to the cluster file.
+// Member holds the addresses of a node. The zero value means that the addresses in the cluster file apply.
 type Member struct {
 	settings.Node
-	// Version orders the entries of a node. It is copied from the node's entry in the cluster's settings, and is 0 if
-	// no addresses are known. When this machine observes new addresses, it adds 1 instead of using its own clock. The
-	// observed addresses then outrank the previous entry, and the node's next entry outranks them.
+	// Version tells which of two entries for a node is newer. It is copied from the node's entry in the cluster's
+	// settings, where it comes from the node's clock. It is 0 if no addresses are known.
+	//
+	// When this machine observes new addresses, it adds 1 to the version and does not use its own clock. The observed
+	// addresses then outrank the previous entry, and the node's next entry outranks them.
 	Version int64 `json:"version"`
 	// Via is a host at which this machine has reached the node, although the node does not advertise it.
 	Via string `json:"via,omitempty"`
 }
 
-// Published returns the named members of a map, at the addresses in the settings.
+// Published returns the members of the map with the given epoch and node names. Their addresses are those that they
+// have published in entries, the cluster's settings.
 func Published(epoch uint64, names []string, entries settings.Entries) Members {
 	m := Members{epoch, map[string]Member{}, entries.Superseded()}
 	for _, name := range names {
@@ -98,7 +101,7 @@ func (m Members) Observe(infos []events.Info) Members {
 
 		at := info.Addresses
 		now := settings.Node{TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP, Hub: cmp.Or(at.Hub, old.Hub)}
-		// A node without addresses is a leaf if it has the long heartbeat interval of one.
+		// A node without addresses may be a leaf, a node that only dials out. A leaf sends heartbeats less often.
 		if addr := cmp.Or(at.Route, at.TCP); addr == "" {
 			now.Leaf = info.BeatInterval.Duration() > events.BeatEvery
 		} else if !configs.Loopback(addr) {
@@ -116,7 +119,7 @@ func (m Members) Observe(infos []events.Info) Members {
 	return m
 }
 
-// ReachedAt returns m with the fact that the named node has answered at host.
+// ReachedAt returns m with host as the Via of the named member, unless the member advertises that host anyway.
 func (m Members) ReachedAt(name, host string) Members {
 	m = m.clone()
 	if member, listed := m.Nodes[name]; listed && member.Advertise != host {
@@ -148,9 +151,9 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 	return &current
 }
 
-// over returns n, a node of the cluster file, with the member's addresses if the node has moved. It has moved if its
-// hosts differ, or if it has become a leaf or ceased to be one. Other ports count as a move only if n advertises a
-// host, because otherwise the cluster file may name the ports of a tunnel.
+// over returns n, a node of the cluster file, with the member's addresses if the node has moved. The node has moved if
+// its hosts differ, or if it has become a leaf or ceased to be one. A change of ports alone counts as a move only if n
+// advertises a host. If n does not, the ports in the cluster file may be those of a tunnel, and must stay.
 func (m Member) over(n configs.Node) configs.Node {
 	moved := n
 	moved.Advertise = m.Advertise

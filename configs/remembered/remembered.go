@@ -10,22 +10,25 @@
 // otherwise takes that of the default route or of the best interface. The node also requests a certificate that names
 // the new address. It returns to the configured address when the machine has that address again.
 //
-// Commands, dht doctor, tokens and a node's dialers all use [Members], which lays two sources over the cluster file:
-// the settings, and members.json. For each node the higher version wins. A command that observes a new address gives it
-// the known version plus one, so no clock is involved. The address in the cluster file is dialed last. Nodes that have
-// left or become leaves are not dialed, nor is the old address of a replaced machine. Commands reject revoked keys.
+// Commands, dht doctor, the tokens of dht invite and a node's dialers all use [Members]. It lays two sources over the
+// cluster file: the settings, and members.json, in which commands save the addresses that they have observed. For each
+// node, the entry with the higher version wins. A command that observes a new address gives it the known version plus
+// one, so no clock is involved. The address in the cluster file is dialed last. Nodes that have left or become leaves
+// are not dialed, nor is the old address of a replaced machine. Commands reject revoked keys.
 //
 // Each kind of connection follows a new address at its own time:
 //
 //   - A TCP connection does so at its next dial.
 //   - A route, which connects two NATS servers, does so at the next heartbeat at which the route is missing. After a
 //     change of address, routes that miss one ping are closed, because a dead route blocks its successor.
-//   - A leaf, a node that only dials out, does so when it is not connected to a hub, a node that accepts leaves.
+//   - A leaf is a node that only dials out, and a hub is a node that accepts leaves. A leaf uses the new address when
+//     it is not connected to a hub.
 //   - A command tries its own machine's node first, and updates its addresses from what the answering nodes report. It
 //     queries all nodes when the greeting of a NATS server names an unknown server.
 //
-// A node restored from old files may know none of the current members. With TLS, users and embedded servers, it adopts
-// their map if that was voted for. If the map has several copies, the node restarts and refills.
+// A node restored from old files may know none of the current members. It still adopts their map if that map was voted
+// for, and if the cluster uses TLS, users and embedded NATS servers. If the map has several copies, the node then
+// restarts and refills: it copies its keys from the other nodes.
 package remembered
 
 import (

@@ -14,7 +14,7 @@ import (
 // [events.OpWatch]. It limits the rate at which they are published.
 type watch struct {
 	on   atomic.Bool
-	lost func(n int64) // receives the number of dropped answers, one tick after the first
+	lost func(n int64) // receives the number of dropped answers, one tick after the first drop
 
 	mu          sync.Mutex    // guards the fields below
 	offTimer    *time.Timer   // clears on
@@ -28,8 +28,9 @@ type watch struct {
 const (
 	// maxWatchRate is the maximum number of answers published per second.
 	maxWatchRate = 100_000
-	// tick is the interval at which tokens are added. Ticks are aligned across nodes, so that either all nodes publish
-	// their answers to a request or none does, except at the end of a burst.
+	// tick is the interval at which tokens are added. All nodes add them at the same times on their clocks. So the
+	// answers to one request are usually published by all nodes or by none. The exception is a request that arrives
+	// just as the tokens run out.
 	tick           = 100 * time.Millisecond
 	ticksPerSecond = int(time.Second / tick)
 )
@@ -50,7 +51,7 @@ func (w *watch) enable(perSecond int, duration time.Duration, now time.Time) {
 	// A lower rate takes over only when the request for the higher one has expired.
 	if perSecond >= w.rate || now.After(w.until) {
 		if perSecond != w.rate {
-			// Each tick adds a tenth of perSecond tokens, but at least one. The bucket holds perSecond of them.
+			// Each tick adds its share of perSecond tokens, but at least one. The bucket holds one second's worth.
 			w.tokens = rate.NewLimiter(rate.Every(tick)*rate.Limit(max(1, perSecond/ticksPerSecond)), perSecond)
 		}
 		w.rate = perSecond
@@ -70,6 +71,7 @@ func (w *watch) admit(n int, now time.Time) (admitted int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.tokens != nil {
+		// The limiter counts tokens as a float. Without this margin, a count just below 1 would be cut to 0.
 		const roundingError = 1e-9
 		now = now.Truncate(tick)
 		admitted = min(n, int(w.tokens.TokensAt(now)+roundingError))

@@ -13,7 +13,8 @@ import (
 	"dht/events"
 )
 
-// Probe asks a node whether it can dial the newcomer. A machine that cannot be dialed joins as a leaf.
+// Probe asks a node whether it can dial the newcomer, the machine that is joining. A machine that cannot be dialed
+// joins as a leaf, a node that only dials out.
 type Probe struct {
 	Addrs []string `json:"addrs"`
 	Nonce string   `json:"nonce"` // distinguishes the newcomer from another machine with the same private address
@@ -25,7 +26,8 @@ const (
 	minNonce     = 16
 )
 
-// HandleProbe handles [ProbeVerb]. It reports whether every address sends the nonce, and sends nothing itself.
+// HandleProbe handles [ProbeVerb]. It dials each address of the [Probe] in body, and only reads from those connections.
+// Its reply is true, in JSON, if every address has sent the nonce.
 func HandleProbe(body []byte) ([]byte, error) {
 	var p Probe
 	if json.Unmarshal(body, &p) != nil || len(p.Addrs) > maxProbes || len(p.Nonce) < minNonce {

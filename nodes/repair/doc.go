@@ -12,8 +12,9 @@
 // copy like a Paxos accept, so repair needs no prepare phase. See "Rejected copies" for what follows if the owner
 // refuses it.
 //
-// A tombstone is purged when all owners hold it or a newer record, and would reject any older record that is still in
-// flight. Age alone never makes a purge safe: an owner that was away for longer would bring the deleted value back.
+// A tombstone is purged once two conditions hold. Every owner has the tombstone or a newer record. And every owner
+// would reject an older record that is still in flight. Age alone never makes a purge safe: an owner that was away for
+// longer would bring the deleted value back.
 //
 // The package has no sockets, goroutines or clock, and stores nothing: the caller supplies the means to send requests
 // and to wait. See docs/design/repair.md.
@@ -54,8 +55,8 @@
 //
 // # Older releases
 //
-// A node of release 0.2.0 does not know summaries, which shows because its answer to such a request has no value.
-// Repair then uses that release's protocol: digests of 512 keys, and records as JSON.
+// A node of release 0.2.0 does not know summaries. With such a node, repair uses that release's protocol: digests of
+// 512 keys, and records as JSON.
 //
 // # Sharing the link and the processor
 //

@@ -29,8 +29,9 @@ type body struct {
 // release frees the acquired memory. The value must not be used afterwards.
 func (b *body) release() { b.limit.Release(b.taken) }
 
-// read reads the whole value. Meanwhile the server waits for the client, so the connection does not count as busy, and
-// may be evicted; see [connections].
+// read reads the whole value. While the server waits for the client's data, the connection does not count as busy, so
+// it may be closed to make way for a new one; see [connections]. After the upload, read marks the connection as busy.
+// That fails if too many connections are busy already.
 func (b *body) read(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength > events.MaxValue {
 		w.Header().Set("Connection", "close") // so that net/http does not drain the body
@@ -67,6 +68,7 @@ func (b *body) readAll(w http.ResponseWriter, r *http.Request, from *connection)
 			return fmt.Errorf("%w: a value can be at most %d bytes", events.ErrTooLarge, events.MaxValue)
 		case errors.Is(err, io.EOF):
 			_ = control.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
+			// The upload may have taken long, so give the response a fresh deadline.
 			_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
 			return nil
 		case errors.Is(err, os.ErrDeadlineExceeded):

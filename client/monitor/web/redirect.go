@@ -22,6 +22,7 @@ import (
 // handshake's deadline and the connection limit apply to it.
 type redirectListener struct {
 	net.Listener
+	// admit returns an error for a request that must be refused instead of redirected; see [Server.admit].
 	admit func(*http.Request) error
 }
 
@@ -33,7 +34,7 @@ func (l redirectListener) Accept() (net.Conn, error) {
 	return &redirectConn{Conn: conn, admit: l.admit}, nil
 }
 
-// redirectConn inspects the first byte that it reads, and then sets sniffed.
+// redirectConn tells plain HTTP from TLS by the first byte that it reads. sniffed is set once it has done so.
 type redirectConn struct {
 	net.Conn
 	admit   func(*http.Request) error

@@ -20,7 +20,7 @@ type inode struct {
 	pending []write // not yet durable
 }
 
-// write is data at an offset, or a new size.
+// write is a change that is not yet durable: data at the offset off or, if truncate is set, a new size off.
 type write struct {
 	off      int64
 	data     []byte
@@ -37,6 +37,7 @@ func (n *inode) afterPowerLoss(r *rand.Rand) []byte {
 			}
 			continue
 		}
+		// Split the write at the sector boundaries of the file. Each piece survives or is lost by itself.
 		for start := int64(0); start < int64(len(w.data)); {
 			end := min(int64(len(w.data)), (w.off+start)/sector*sector+sector-w.off)
 			if r.IntN(2) == 0 {
@@ -92,7 +93,7 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
 
-	// An injected fault writes half of the data, unless it is that of a read-only file system.
+	// A write that fails by an injected fault stores half of its data. On a read-only file system it stores nothing.
 	err := f.disk.step("write", f.name)
 	if errors.Is(err, syscall.EROFS) {
 		return 0, err
@@ -102,7 +103,7 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 		return len(b) / 2, err
 	}
 
-	// A full disk takes as much as fits.
+	// A full disk takes as much as fits. A capacity of 0 and a negative free both stand for no limit.
 	if f.disk.capacity > 0 {
 		f.disk.free = max(0, f.disk.capacity-f.disk.size())
 	}

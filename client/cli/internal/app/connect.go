@@ -34,9 +34,9 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 
 // Dial calls connect with the cluster file that applies, and the client options for it.
 //
-// If the user named only a server, it is unknown whether that belongs to the cluster of the default file. Dial then
-// first tries that file, and accepts only a certificate of its CA, so that the login cannot reach a stranger. If the
-// handshake fails, it tries again with the built-in example, which has no login file.
+// If the user named only a server, it is unknown whether that server belongs to the cluster of the default cluster
+// file. Dial then first tries with that file, and accepts only a certificate of the file's CA, so that the login cannot
+// reach a stranger. If the handshake fails, Dial tries again with the built-in example, which has no login file.
 func Dial[T any](ctx context.Context, g *Flags,
 	connect func(context.Context, *configs.Config, client.Options) (T, error)) (none T, _ error) {
 	if c, o, ok := g.pinnedDefault(); ok {
@@ -56,9 +56,9 @@ func Dial[T any](ctx context.Context, g *Flags,
 	return connect(ctx, c, o)
 }
 
-// pinnedDefault returns the default cluster file if it is worth trying on a named server. The options are pinned: they
-// accept only certificates of the file's CA. A file that is unusable must not keep the user from other clusters, so
-// there is no error.
+// pinnedDefault returns the default cluster file and its options, if the user has named only a server and the file uses
+// TLS. The options are pinned: they accept only certificates of the file's CA. If the file is unusable, ok is false.
+// That is no error, because the server may belong to another cluster.
 func (g *Flags) pinnedDefault() (c *configs.Config, o client.Options, ok bool) {
 	if !g.NamesOnlyServer() {
 		return nil, o, false
@@ -232,7 +232,8 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
 
-	// A cluster file of the user must match the cluster. The built-in example need not, and only causes a note.
+	// If the user has a cluster file, the cluster must have the name in that file. With the built-in example, another
+	// name only causes a note.
 	if c.File != configs.Default {
 		o.Cluster = c.Name
 		return o, nil

@@ -33,7 +33,8 @@ type benchJSON struct {
 	About    string  `json:"about,omitempty"`
 }
 
-// showBench prints the results. If requests failed, it returns an error that wraps the first failure.
+// showBench prints the results, and saves a chart of them if one was requested. A chart named "-" is printed instead of
+// the results. If requests failed, showBench returns an error that wraps the first failure.
 func showBench(a *app.App, b benchmark, list []series) (err error) {
 	var lines []benchJSON
 	var ours series // the cluster's series, the baseline for those that follow

@@ -14,8 +14,8 @@ import (
 
 // register makes the cluster accept a machine that joins with a token from dht invite. It stores the credentials from
 // the machine's request r in the cluster's settings. If another machine has had the token's name before, register
-// revokes that machine's public keys, which are in g.OldKeys. For a node, it adds the users to the reply g. i.mu must
-// be held.
+// revokes that machine's public keys, which are in g.OldKeys. If the new machine is a node, register adds the cluster's
+// users to the reply g. i.mu must be held.
 func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Grant) error {
 	nodes, err := i.client.Status(ctx)
 	if err != nil {
@@ -46,14 +46,14 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			return nil
 		}
 
-		// The new node's cluster file omits the retention of history, because v0.3.0 refuses that setting in a file. So
-		// store it in the cluster's settings, unless they have one: Duration returns the default, -1, if they do not.
+		// The new node's cluster file omits how long history is kept, because v0.3.0 refuses that setting in a file. So
+		// store the duration in the cluster's settings, unless it is there already. Duration returns -1 if it is not.
 		if i.history > 0 && s.Duration(settings.History, -1) < 0 {
 			_ = s.SetDuration(settings.History, i.history) // a number always encodes
 		}
 
-		// Record the new machine's key under its name, so that it can be revoked later. The last argument says that not
-		// every node sees the key itself, so the entry must be sent to all.
+		// Record the new machine's key under its name, so that it can be revoked later. Not every node sees the key
+		// itself, so seenByAll is false, and the entry is sent to all nodes.
 		s.AddKey(i.token.Name, key, false)
 		g.Users = s.Users()
 		return nil

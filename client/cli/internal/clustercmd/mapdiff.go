@@ -18,8 +18,9 @@ import (
 // nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out.
 //
 // A move without From adds a copy of its keys, and one without To removes a copy. Most moves concern keys that are
-// placed by their hash. A move with a Prefix concerns only the keys of a prefix rule, and a Tagged one only keys with a
-// hash tag such as {u1}, when hash_tags is turned on or off. The rules do not show how many such keys there are.
+// placed by their hash. A move with a Prefix concerns only the keys of a prefix rule. A Tagged move concerns only keys
+// with a hash tag such as {u1}, and occurs when hash_tags is turned on or off. The rules do not show how many keys have
+// a prefix or a tag.
 
 type changeJSON struct {
 	Before   mapJSON          `json:"before"`
@@ -59,7 +60,8 @@ type moveJSON struct {
 	*amount         // estimated; omitted if unknown
 }
 
-// compareFiles shows what applying wanted would change in a cluster that uses the file other.
+// compareFiles shows what applying wanted would change in a cluster that uses the file other. It then returns an error
+// if the map of wanted may not follow the map of other.
 func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 	config, err := configs.Load(other)
 	if err != nil {
@@ -167,8 +169,8 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, s
 	case len(c.Moves) == 0:
 		notes = append(notes, "No keys need to move.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
-		// A total is a fraction of all copies, so it needs a number of copies that is fixed, unlike "every-match", and
-		// that stays the same.
+		// A total is a fraction of all copies, so both maps must have the same number of copies. "every-match" has no
+		// fixed number.
 		notes = totalNote(c, copies, stored)
 	}
 
@@ -199,9 +201,9 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, s
 	return notes
 }
 
-// totalNote sums up the moves. If some of them concern a prefix or hash tags, and the sizes are known, it gives only
-// the total size. Otherwise it gives the share that moves of the keys that are placed by their hash, with the size if
-// that is known.
+// totalNote sums up the moves. Normally it gives the share that moves, counting only keys that are placed by their
+// hash, and adds the total size if that is known. A share cannot describe the moves of prefixes or hash tags. So if
+// there are such moves and the sizes are known, it gives only the total size.
 func totalNote(c placement.Change, copies events.Copies, stored *usage) []string {
 	sizes := stored.moveSizes(c)
 	size := total(sizes)

@@ -76,7 +76,8 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 		return err
 	}
 
-	// With two copies a request needs both, so only three survive the loss of a node.
+	// A request needs a majority of a key's copies. So only with three copies can every key be read while a node is
+	// down.
 	if copies > 2 {
 		if err := readWithNodeDown(cmd.Context(), a, c, keys, text); err != nil {
 			return err
@@ -112,7 +113,7 @@ func runDemo(a *app.App, cmd *cobra.Command, dir string, copies events.Copies) e
 	return nil
 }
 
-// demoScatter puts random keys, shows their distribution, and verifies it against the rules.
+// demoScatter puts random keys, shows how they are spread over the nodes, and checks that against the placement rules.
 func demoScatter(a *app.App, cmd *cobra.Command, c *client.Client) (keys [][]byte, err error) {
 	scattered, m, err := scatter(a, cmd, c, demoKeys)
 	if err == nil {
@@ -170,6 +171,7 @@ func verifyListing(ctx context.Context, c *client.Client, m *placement.Map, byNo
 		if err != nil {
 			return err
 		}
+		// Ordinal is the node's rank among the key's owners, from 1, or 0 if the node is not an owner.
 		if m.Ordinal(m.Index(k.Node), k.Key) == 0 {
 			return fmt.Errorf("%s stores %q, but does not own it", k.Node, k.Key)
 		}

@@ -16,8 +16,9 @@ import (
 	"dht/nodes/store"
 )
 
-// dumpDirectory dumps a data directory without its node. A key that a transaction has locked holds an intent instead of
-// a value. Such keys come last, because their values depend on the outcome of the transaction.
+// dumpDirectory dumps a data directory without its node. A key that a transaction has locked holds an intent, a record
+// with both the old and the new value. Such keys come last, because the outcome of the transaction decides which value
+// applies.
 func dumpDirectory(ctx context.Context, a *app.App, dir string, prefix []byte, emit func(client.Item) error) error {
 	report, err := store.Check(dir, store.Options{})
 	if err != nil {
@@ -62,8 +63,9 @@ func dumpDirectory(ctx context.Context, a *app.App, dir string, prefix []byte, e
 	return app.OneLine(errors.Join(err, unresolved))
 }
 
-// resolveIntents returns the values of the intents whose outcome dir shows. The error names the others. A transaction
-// records its outcome at one of its keys, the primary, so this takes a second pass over the directory.
+// resolveIntents returns the values of those intents whose transaction has a known outcome in dir. The error names the
+// keys of the other intents. A transaction records its outcome at one of its keys, the primary. Finding the primaries
+// takes a second pass over the directory.
 func resolveIntents(dir string, intents []events.Record) (resolved []events.Record, _ error) {
 	// stored gets the records that decide the outcomes: those of the primary keys, and all intents. An empty record
 	// stands for a primary key that the directory does not have.

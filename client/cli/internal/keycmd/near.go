@@ -8,8 +8,8 @@ import (
 	"dht/nodes/history"
 )
 
-// nearKeys counts the keys that were written so near a requested time that history cannot tell whether before or after;
-// see [client.DumpAtOptions.Near]. It holds the first few, for a warning.
+// nearKeys counts the keys that were written very close to a requested time. History cannot tell whether such a write
+// came before or after that time; see [client.DumpAtOptions.Near]. nearKeys holds the first few keys, for a warning.
 type nearKeys struct {
 	count int
 	first [][]byte
@@ -22,13 +22,14 @@ func (n *nearKeys) add(key []byte) {
 	}
 }
 
-// describe says how to get the other values with flag, which is --at or --to. It returns "" if there are no keys.
+// describe returns the warning, or "" if there are no keys. The warning suggests a later time, at which the doubtful
+// writes are included. flag is the flag that takes the time: --at or --to.
 func (n *nearKeys) describe(at time.Time, flag string) string {
 	if n.count == 0 {
 		return ""
 	}
 
-	// A write is sure to be part of the state this much later.
+	// The state at this later time is sure to include every write that was acknowledged by the requested time.
 	later := at.Add(history.Precision)
 	if at.Nanosecond() == 0 { // it may have been rounded down
 		later = later.Add(time.Second)

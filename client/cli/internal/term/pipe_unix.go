@@ -11,12 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WhileRead returns a context that is canceled once the output is a pipe without a reader, as after head -1. Otherwise
-// a command that waits for events would notice that only at its next write.
+// WhileRead returns a context that is canceled once the output is a pipe without a reader, as when head -1 has exited.
+// Without it, a command that waits for events would notice the closed pipe only at its next write.
 func (t *Terminal) WhileRead(ctx context.Context) (context.Context, context.CancelFunc) {
 	const interval = 250 * time.Millisecond
 	ctx, cancel := context.WithCancel(ctx)
 	file, ok := t.out.(*os.File)
+	// Only a file that is not a terminal (live) can be a pipe.
 	if !ok || t.live {
 		return ctx, cancel
 	}
