@@ -70,8 +70,8 @@ func (c *Client) doBatch(ctx context.Context, op events.Op, reqs []events.Reques
 	defer others.Wait()
 
 	o.deadline, o.explicit = c.deadline(ctx)
-	// Report the outcome of a write as unknown only once the write can no longer be executed. It then cannot replace
-	// the caller's next write.
+	// Report the outcome of a write as unknown only once the write can no longer be executed. Otherwise it might be
+	// executed late, and overwrite the caller's next write.
 	repeatable(&o)
 
 	// Send each request to its node. Each has its own options, because they also hold its state.

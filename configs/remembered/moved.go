@@ -28,7 +28,7 @@ type Move struct {
 // the directory of the last run still has data, there are three cases in which the node may not:
 //
 //   - The user has named no directory, and the default directory is another one that also has data.
-//   - The user has named no directory, and the one that the node used before it changed to the last also has data.
+//   - The user has named no directory, and the directory that the node used before the last one also has data.
 //   - The user has named a directory without data, and the last one may hold the only copy of some keys.
 //
 // The user names a directory with --data, or with data in the cluster file. Either sets n.Data.
@@ -86,7 +86,7 @@ func (m *Move) Refusal(start string) error {
 	return fmt.Errorf("%w: %s: %s", events.ErrWrongFolder, m.Problem(), m.Advice(start))
 }
 
-// unusedName returns a new name for dir. mv would put it inside a directory that exists.
+// unusedName returns a new name for dir that does not exist yet. If it did exist, mv would move dir into it.
 func unusedName(dir string) string {
 	name := dir + ".old"
 	for configs.Find(name) != "" {

@@ -12,9 +12,10 @@ import (
 // maxSteps bounds the calls of [transfer.follow] in an exact count. Beyond it, keys are sampled.
 const maxSteps = 1 << 16
 
-// transfer sums the copies that move between two maps. It counts them exactly if it can: for each prefix and each cell,
-// a set of keys that the same hash rules match (see cells.go), it goes through all ways in which the owners may be
-// drawn (see [contest]). Otherwise it places sample keys under both maps.
+// transfer sums the copies that move between two maps. If it can, it counts them exactly. To do so it divides keys by
+// prefix and by cell, which is a set of keys that the same hash rules match (see cells.go). For each such group it goes
+// through all ways in which the owners may be drawn (see [contest]). If that takes too many steps, it places sample
+// keys under both maps instead.
 type transfer struct {
 	maps     [2]*Map              // before and after
 	names    []string             // of the nodes of both
@@ -58,7 +59,8 @@ func (t *transfer) count() bool {
 
 // sample estimates the moves for each prefix from a bounded number of keys, with or without a hash tag.
 func (t *transfer) sample(tagged bool) {
-	// Placing a key costs one draw for each unit of weight in both maps. The more that is, the fewer keys are tried.
+	// Placing a key costs one draw for each unit of weight in both maps. The more draws and prefixes there are, the
+	// fewer keys are tried, to limit the total work. The minimum limits the error of the estimate.
 	draws := 0
 	for _, m := range t.maps {
 		for i := range m.nodes {
@@ -87,7 +89,7 @@ func (t *transfer) sample(tagged bool) {
 	}
 }
 
-// add records that share of the keys that p describes change owners from before to after.
+// add records that some of the keys that p describes change owners from before to after. share is their fraction.
 func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
 	for p.from, p.to = range passages(before, after) {
 		if t.moved[p] == nil {
@@ -97,7 +99,8 @@ func (t *transfer) add(p passage, before, after []string, share *big.Rat) {
 	}
 }
 
-// passages yields the source and destination of each copy of a key that moves, paired in preference order.
+// passages yields the source and destination of each copy of a key that moves, paired in preference order. If the
+// number of owners changes, a copy that is added has the source "", and one that is dropped has the destination "".
 func passages(before, after []string) iter.Seq2[string, string] {
 	return func(yield func(from, to string) bool) {
 		leave := without(before, after)

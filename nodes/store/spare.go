@@ -52,7 +52,8 @@ func (s *spareSpace) open() error {
 
 	s.file = file
 	s.measure()
-	// A copy of the directory may have made the file sparse.
+	// A copy of the directory may have made the file sparse, so that it occupies no space. Allocate its blocks again.
+	// If they do not fit, empty the file, so that size does not count space that is not there.
 	if size := s.size.Load(); size > 0 && noSpace(preallocate(file, 0, size)) {
 		s.truncate(0)
 	}

@@ -40,7 +40,8 @@ type store struct {
 	rounds map[bench.Op][]bench.Measured
 }
 
-// caveat says how an operation, as ../peers configures the store, guarantees less than that of dht.
+// caveat says in which way the store's op guarantees less than that of dht, or returns "". It assumes the configuration
+// that ../peers gives the store.
 func (s *store) caveat(op bench.Op) string {
 	switch {
 	case op == bench.Put && s.name == "jetstream":
@@ -56,7 +57,8 @@ func (s *store) caveat(op bench.Op) string {
 	return ""
 }
 
-// open connects to the store that an argument names. The connection lasts until the program exits.
+// open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init, ADDRESS is the path
+// of a cluster file. The connection lasts until the program exits.
 func open(ctx context.Context, arg string) (s *store, err error) {
 	what, addr, _ := strings.Cut(arg, "=")
 	name, copies, _ := strings.Cut(what, "/")

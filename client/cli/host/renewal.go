@@ -42,6 +42,7 @@ func (n *Node) openCertificates(dir string) (err error) {
 	n.renewer = n.newRenewer(dir)
 	n.background = append(n.background, n.renewer.Run, revoker.Run)
 
+	// A verb is a named management request that the node answers.
 	n.verbs.handle(renewal.Verb, n.renewer.Handle)
 	n.verbs.handle(settings.VerbRequestRenewal, func([]byte) ([]byte, error) {
 		return n.certs.RequestRenewal(n.book.ownHosts())
@@ -76,9 +77,9 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		}}
 }
 
-// withRejoinable returns members, and also the nodes that may rejoin by themselves. Those were removed automatically
-// for staying down (see package heal), and their removal is not closed yet. Other former members get no certificate;
-// see [renewal.Renewer.HasLeft].
+// withRejoinable returns members, and also the nodes that may rejoin by themselves. Those are the nodes that package
+// heal has removed for staying down, unless they have rejoined since or must not (Closed). Other former members
+// get no certificate; see [renewal.Renewer.HasLeft].
 func withRejoinable(members []string, s *settings.Store) []string {
 	for _, r := range heal.Removals(s) {
 		if !r.Closed && !slices.Contains(members, r.Node) {

@@ -7,9 +7,11 @@ import (
 	"dht/nodes/history"
 )
 
-// WithGrace returns a context that is canceled two seconds after ctx. It lets the writes in flight finish after an
-// interrupt. Otherwise they could take effect after the end of their operation, and its undo would skip them. It also
-// lets a cleanup run that the end of ctx has caused.
+// WithGrace returns a context that is canceled two seconds after ctx. It has two uses:
+//
+//   - It lets the writes in flight finish after an interrupt. Otherwise they could take effect after the recorded end
+//     of their operation, and an undo of that operation would skip them.
+//   - It gives time to a cleanup that runs because ctx has ended.
 func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	const grace = 2 * time.Second
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -32,9 +34,9 @@ func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// End returns the time on the cluster's clock at which an operation has ended, also if ctx is canceled. checkpoint is
-// client.Client.Checkpoint. If that fails, End returns a time by which the nodes have recorded the writes up to the
-// estimated end in their history.
+// End returns the time on the cluster's clock at which an operation has ended, even if ctx is canceled. checkpoint is
+// client.Client.Checkpoint. If that fails, End returns estimate plus [history.MarkInterval]. By then the nodes' history
+// includes all writes up to estimate.
 func End(ctx context.Context, checkpoint func(context.Context) (time.Time, error), estimate time.Time) time.Time {
 	ctx, cancel := WithGrace(ctx)
 	defer cancel()

@@ -15,8 +15,8 @@ const (
 	planLifetime = 10 * time.Minute
 )
 
-// plans holds restores between their preview and their confirmation. A plan that was computed again could include
-// writes that the user has not seen. The zero value is ready to use.
+// plans holds the plans of restores between their preview and their confirmation. Computing a plan again at the
+// confirmation could include writes that the user has not seen. The zero value is ready to use.
 type plans struct {
 	mu   sync.Mutex
 	held []heldPlan // oldest first

@@ -38,8 +38,8 @@ func LookupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // Dialer dials hosts, and remembers their addresses. The zero value is ready for concurrent use.
 //
-// A look-up outlives a caller that stops waiting for it, by [LookupTimeout] at most, so that the next caller gets its
-// answer. There is one at a time for each host.
+// If a caller stops waiting, its look-up continues, so that the next caller gets the answer. [LookupTimeout] ends it.
+// At most one look-up runs for each host.
 type Dialer struct {
 	Resolver *net.Resolver // nil: [net.DefaultResolver]
 	Patience time.Duration // how long a caller waits for the first answer about a host; 0: until the look-up ends

@@ -40,12 +40,14 @@ func (l *lineEnds) look() int {
 		// There is no line ending yet.
 		return len(some)
 	case some[at] == '\n':
+		// The first line ends with \n, so nothing has to be converted.
 	case at < len(some)-1:
 		l.old = some[at+1] != '\n'
 	case at > 0:
 		// The byte after the \r has not arrived, so stop before the \r.
 		return at
 	default:
+		// The buffer has only the \r. The next byte, or the end of the input, decides.
 		next := peek(l.in, 2)
 		l.old = next == "\r" || next[1] != '\n'
 	}

@@ -36,7 +36,8 @@ func answerQuery(conn net.Conn, answer func() []string) {
 	for query[end] != 0 {
 		end += 1 + int(query[end])
 	}
-	reply := query[:end+5] // with the type and class of the question
+	// The 5 bytes after the labels are the name's final zero, and two bytes each for the type and the class.
+	reply := query[:end+5]
 	var ips []string
 	if reply[end+2] == typeA {
 		ips = answer()

@@ -131,8 +131,9 @@ func (env *Env) moveMember(from, to, member []byte) (moved int, err error) {
 		return 0, err
 	}
 
-	// Two keys with equal values may share one decoded collection until it changes; see [Codec].
-	moved = source.Remove(member) // before the next open, which might otherwise return the same collection
+	// Two keys with equal values may share one decoded collection until it changes; see [Codec]. Change the source
+	// first, or opening the target might return the same collection.
+	moved = source.Remove(member)
 	target, err := env.open(to, collection.Set)
 	// For a move onto itself nothing is saved, so the removal above has no effect.
 	if err != nil || moved == 0 || bytes.Equal(from, to) {

@@ -220,7 +220,7 @@ func (env *Env) incrementScore(set *collection.Collection, o zaddOptions, member
 		env.Out.Null()
 		return nil
 	}
-	// This is the sum of two opposite infinities.
+	// NaN results from adding two opposite infinities.
 	if math.IsNaN(member.Score) {
 		return Error("ERR resulting score is not a number (NaN)")
 	}

@@ -8,7 +8,8 @@ import (
 )
 
 // digest summarizes the keys in a part of an immutable file, so that later backward scans for other keys can skip it.
-// The part is the end of a segment that a merge has retired, or one [block] of a thin file (see the package comment).
+// The part is either the end of a segment that a merge has replaced (a retired segment), or one [block] of a thin file,
+// which is old history without its busiest keys.
 // Digests exist only in memory, and are guarded by [Archive.scanMu].
 type digest struct {
 	from    int64    // in a retired segment, it covers the lines from this offset on
@@ -17,7 +18,8 @@ type digest struct {
 }
 
 const (
-	// maxFolders limits the folders that a digest lists. A folder is the start of a key; see [history.Folder].
+	// maxFolders limits the folders that a digest lists. A key's first folder is the key up to its first separator,
+	// such as "users/"; see [history.Folder].
 	maxFolders = 32
 	// filterShare is the ratio of a file's size to that of its filter, so 1 GB of history takes up to 2 MB.
 	filterShare = 512
@@ -42,7 +44,7 @@ func (d *digest) mayHaveFolder(folder []byte) bool {
 
 // mayMatch reports whether q may select any of the lines.
 func (d *digest) mayMatch(q *history.Query) bool {
-	// The query selects the intents of all keys, and a digest does not say whether there are any.
+	// q also selects the intents (the locks of transactions) of all keys, and a digest does not record intents.
 	if q.Intents {
 		return true
 	}
@@ -52,7 +54,7 @@ func (d *digest) mayMatch(q *history.Query) bool {
 		})
 	}
 
-	// A prefix either reaches into a first folder, or is the start of one.
+	// A prefix either includes a whole first folder, as "users/a" does, or is the start of one, as "us" is.
 	return d.mayHaveFolder(history.Folder(q.Prefix, 0)) ||
 		slices.ContainsFunc(d.folders, func(f []byte) bool { return bytes.HasPrefix(f, q.Prefix) })
 }

@@ -17,10 +17,11 @@ import (
 // extent is an open file with a part of the journal as it was at some time. The file is one of these:
 //
 //   - a current segment;
-//   - a retired segment, which a merge has replaced, and which history keeps with the generation that the merge ended;
-//   - a thin file, which replaces several old generations. The extent is then a range of consecutive segments in it.
+//   - a retired segment, which a merge has replaced. History keeps it with the generation that the merge ended;
+//   - a thin file, which replaces several old generations, without their busiest keys. The extent is then a range of
+//     consecutive segments in it.
 //
-// scan.go explains generations and places.
+// A generation is a stretch of history between two merges. A place is an offset in a segment. See also scan.go.
 type extent struct {
 	segment.File
 	name     string
@@ -166,7 +167,7 @@ func visitBetween(lines []placedLine, start, end place, visit visitor) error {
 		if l.before(start) || !l.before(end) {
 			continue
 		}
-		key, _ := segment.Key(l.raw) // the fold has verified it, and the block's checksums cover it
+		key, _ := segment.Key(l.raw) // verified when the thin file was written; the block's checksums cover it
 		if err := visit(l, key); err != nil {
 			return err
 		}
@@ -185,8 +186,8 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 	}
 
 	// The digest is a filter of the keys from offset known.from to the end of the file, built by earlier scans. If it
-	// shows that q selects none of them, skip that part. From here on, at is the start of what has been read or
-	// skipped.
+	// shows that q selects none of them, skip that part. From here on, at is the lowest offset that has been read or
+	// skipped. It equals endOfSegment only while a scan from the end has neither read nor skipped a line.
 	known := e.digest()
 	at := end.Offset
 	if !known.mayMatch(q) {

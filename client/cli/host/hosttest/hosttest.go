@@ -41,7 +41,8 @@ type Fixture struct {
 	log *slog.Logger
 }
 
-// New returns a fixture without nodes. Create their data directories first, so that these are removed last.
+// New returns a fixture without nodes. Create the nodes' temporary directories before calling New. Cleanups run in
+// reverse order, so the nodes then stop before their directories are removed.
 func New(tb testing.TB) *Fixture {
 	f := &Fixture{Nodes: map[string]*host.Node{}, tb: tb, log: needs.Logger(tb)}
 	tb.Cleanup(func() {

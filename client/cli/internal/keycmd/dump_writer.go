@@ -17,8 +17,9 @@ type dumpWriter struct {
 
 // Write writes one line.
 func (w *dumpWriter) Write(line []byte) (int, error) {
-	// The end of the previous line and the start of this one go out in one write. A pipe may accept any part of a write
-	// that is longer than this, such as only the end of the previous line.
+	// The end of the previous line and the start of this one must go out together, or a kill could leave the output
+	// ending with a complete line. A pipe takes a write of up to maxAtomic bytes whole, but may take only a part of a
+	// longer one.
 	const maxAtomic = 512
 
 	body := bytes.TrimSuffix(line, []byte(lineEnd))

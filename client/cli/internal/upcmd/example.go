@@ -51,6 +51,7 @@ func prepareExample(ctx context.Context, a *app.App, list []process, copies even
 	if err := configs.ForgetExample(); err != nil { // left over if dht up was killed
 		return forget, err
 	}
+	// usual is the example with its default ports and copies. If that can run as it is, nothing needs to be saved.
 	usual, err := a.LoadConfig()
 	if err != nil {
 		return forget, err
