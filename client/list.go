@@ -12,7 +12,7 @@ import (
 // Key describes one key in a listing.
 type Key struct {
 	events.KeyInfo
-	Node  string
+	Node  string   // a node that holds the key
 	Nodes []string // in a listing of distinct keys, all holders: Node, the other owners, then the rest
 }
 

@@ -62,7 +62,8 @@ func newWatchQueue(clock *events.Clock) *watchQueue {
 		maxBytes: maxQueuedBytes, queued: map[string]int64{}}
 }
 
-// memory estimates the bytes that q holds. It keeps the space of items that have been taken.
+// memory estimates the bytes that q holds. That includes the slots of items that have been taken, which q keeps for
+// reuse.
 func (q *watchQueue) memory() int64 {
 	const itemOverhead = 250 // in items and queued
 	q.mu.Lock()
@@ -77,8 +78,8 @@ func (q *watchQueue) add(c Change) bool {
 	return q.push(watchItem{change: c})
 }
 
-// combine is like add, but c replaces a queued change of its key. It keeps that place, so that a key which changes all
-// the time is still delivered.
+// combine is like add, but c replaces a queued change of its key. c takes the position of that change, so that a key
+// which changes all the time is still delivered.
 func (q *watchQueue) combine(c Change) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -115,9 +116,9 @@ func (q *watchQueue) push(item watchItem) bool {
 	return true
 }
 
-// addMarker queues a marker, even if the queue is full. Markers cannot pile up without limit. Before a watch becomes
-// current again, it either adds the change that did not fit, which needs free space, or it adds nothing, and then its
-// two markers are adjacent and cancel out.
+// addMarker queues a marker, even if the queue is full. Markers still cannot pile up without limit. A watch that is
+// behind becomes current again in one of two ways. Either it first adds the change that did not fit, which needs free
+// space. Or it adds nothing, and then its two markers are adjacent and cancel out.
 func (q *watchQueue) addMarker(c Change) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

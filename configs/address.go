@@ -23,7 +23,8 @@ func (n Node) Listens() (list []Listen) {
 	return list
 }
 
-// overWebSocket begins a hub address where leaves join by WebSocket, as through a reverse proxy.
+// overWebSocket is the prefix of a hub address at which leaves connect by WebSocket, as through a reverse proxy. A leaf
+// is a node that only dials out, and a hub address is where another node listens for leaves.
 const overWebSocket = "ws://"
 
 // Reached returns n with the addresses that others dial. A leaf has none. Advertise replaces the host of every address

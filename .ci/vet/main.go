@@ -47,7 +47,8 @@ func run(patterns []string) error {
 	return nil
 }
 
-// load type-checks packages below the working folder, with their tests.
+// load type-checks the packages that match patterns, with their tests. Only the files below the working directory keep
+// the bodies of their functions.
 func load(patterns []string) ([]*packages.Package, error) {
 	root, err := os.Getwd()
 	if err != nil {

@@ -86,8 +86,8 @@ func NewCluster(tb testing.TB, size int, opts ...Option) *Cluster {
 	return c
 }
 
-// startAll starts the nodes, which wait for each other. Each begins once the previous one listens: two NATS servers
-// that dial each other at the same time drop both routes, and retry only after a second.
+// startAll starts the nodes concurrently, because they wait for each other. But each begins only once the previous one
+// listens. Two NATS servers that dial each other at the same time drop both routes, and retry only after a second.
 func (c *Cluster) startAll() error {
 	errs := make([]error, len(c.Nodes))
 	var wg sync.WaitGroup

@@ -25,7 +25,8 @@ func PublicKeyID(key []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// IssuedKeys returns the [KeyID] of each certificate for node that is in dir.
+// IssuedKeys returns the [KeyID] of each certificate for node that is in dir. That of a node which has joined by token
+// is in the file NODE.invited.
 func IssuedKeys(dir, node string) (ids []string) {
 	for _, suffix := range []string{".pem", ".invited"} {
 		if c := Read(filepath.Join(dir, node+suffix)); c != nil && c.Subject.CommonName == node {
@@ -44,8 +45,9 @@ func Read(path string) *x509.Certificate {
 	return nil
 }
 
-// verifyPeer accepts the certificate of a node unless it has expired or was revoked. The chain is empty only for a
-// client of [Files.Server] or [Files.Site]: crypto/tls requires one of all other peers.
+// verifyPeer accepts the certificate of a node unless it has expired or was revoked. It also accepts an empty chain.
+// Only a client of [Files.Server] or [Files.Site] can have one, because crypto/tls requires a certificate from all
+// other peers.
 func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 	if len(chain) == 0 {
 		return nil
@@ -57,9 +59,11 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 	return f.admit(c)
 }
 
-// verifyChain checks that the CA has signed a node's certificate, and that it has not expired at now. A start after now
-// is accepted: the CA does not sign in advance, so it only shows that the local clock is behind. With a zero now, the
-// chain is verified as of its latest start, so that an expired certificate passes.
+// verifyChain checks that the CA has signed a node's certificate, and that the certificate has not expired at now.
+//
+// A certificate that is not valid yet is accepted. The CA does not sign in advance, so that only shows that the local
+// clock is behind. The chain is therefore verified as of the latest NotBefore in it, if that is after now. With a zero
+// now, an expired certificate thus passes too.
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
 	o := x509.VerifyOptions{Intermediates: x509.NewCertPool(), DNSName: anyNode,
 		CurrentTime: later(now, f.ca.Load().notBefore)}

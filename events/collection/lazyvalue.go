@@ -27,7 +27,7 @@ type change struct {
 }
 
 const (
-	changeOverhead = 64 // bytes
+	changeOverhead = 64 // estimated bytes of a logged change besides its name and value
 	maxLogMemory   = MaxSize
 )
 
@@ -73,7 +73,7 @@ func (c *Collection) LazyValue(sizeHint int) *LazyValue {
 // Size returns the length of [LazyValue.Value].
 func (v *LazyValue) Size() int { return v.log.size }
 
-// Value returns the stored form. It must not be modified.
+// Value returns the encoded collection, which must not be modified.
 func (v *LazyValue) Value() []byte {
 	if v.value == nil {
 		v.value = v.Collection().Append(make([]byte, 0, v.Size()))
@@ -84,7 +84,7 @@ func (v *LazyValue) Value() []byte {
 // HasValue reports whether v has been encoded, with the given result.
 func (v *LazyValue) HasValue(value []byte) bool { return v.value != nil && bytes.Equal(v.value, value) }
 
-// IsCurrent reports whether [LazyValue.Collection] has nothing to rebuild.
+// IsCurrent reports whether the collection is unchanged since v was taken, so that nothing has to be rebuilt.
 func (v *LazyValue) IsCurrent() bool { return v.of.writes == v.writes }
 
 // Collection returns a collection in the state of v. That is the original one if it has not changed since, and

@@ -62,6 +62,7 @@ func Begin(q Question, r events.Request) *Operation {
 func (o *Operation) begin(s step, ask Ask) bool {
 	q := o.q
 	q.Op = ask.Op
+	// Only the original request may have to wait for the answers of all nodes.
 	q.All = q.All && s == stepRequest
 	o.step = s
 	o.ask = ask
@@ -220,6 +221,7 @@ func (o *Operation) Outcome() Outcome {
 		return Outcome{Status: events.StatusError, Winner: o.tally.Outcome().Winner, Err: o.err}
 	case o.err != nil:
 		return Outcome{Status: events.StatusError, Err: o.err}
+	// An operation that ends in this step without an error is a delete, whose status afterNewest has corrected.
 	case o.step == stepNewest:
 		return *o.first
 	}

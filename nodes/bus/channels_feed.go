@@ -16,8 +16,8 @@ import (
 // incomplete while too few owners of some key stream their changes. A loss tells the subscriber that it may have missed
 // changes. See package feed.
 
-// behindInterval is how often a loss is reported while the feed is incomplete. It limits how long a client keeps a
-// value that it has read meanwhile.
+// behindInterval is how often a loss is reported while the feed is incomplete. Each report flushes the clients' caches,
+// so this limits how long a client keeps a value whose change it may have missed.
 const behindInterval = 3 * time.Second
 
 // Watch passes the changes of all keys to h, until stop is called. It returns when the nodes that are up have begun
@@ -48,8 +48,8 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 	}, nil
 }
 
-// superviseFeed repeats the loss while sub is incomplete, and replaces sub if it has failed. It closes the subscription
-// when ctx is done.
+// superviseFeed reports a loss at every behindInterval while sub is incomplete, and replaces sub if it has failed. It
+// closes the subscription when ctx is done.
 func superviseFeed(ctx context.Context, sub *natsfeed.Subscription, o natsfeed.Options) {
 	defer func() { sub.Close() }()
 	ticker := time.NewTicker(behindInterval)

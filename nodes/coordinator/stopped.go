@@ -12,9 +12,9 @@ import (
 func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }
 
 // ResolveLocally returns the record that replaces the intent in r, judging only by the store of a stopped node. stored
-// holds, by key, that store's intents and the record of the [PrimaryOf] key. With several copies the result may be out
-// of date, like any record of one replica. ok is false if the store does not show the outcome, or the intent is
-// malformed.
+// holds, by key, all intents of that store, and the record of the key that [PrimaryOf] returns. With several copies the
+// result may be out of date, like any record of one replica. ok is false if the store does not show the outcome, or the
+// intent is malformed.
 func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.Record, ok bool) {
 	in := intentIn(r)
 	committed, known := in.hasCommitted(stored)
@@ -50,7 +50,8 @@ func (in *keyIntent) hasCommitted(stored map[string]events.Record) (committed, k
 	record := stored[string(in.Primary)]
 	// A transaction that commits releases its primary last. So if this key is still locked and the primary is not, the
 	// transaction has aborted. But a staged transaction may have locked its primary on other replicas only. That is
-	// possible if the primary's record here is older than the transaction.
+	// possible if the primary's record here is older than the transaction. If this store has no record of the primary,
+	// the outcome is not known either.
 	if !isLocked(in.Primary) {
 		mayLag := in.State == intent.Staged && record.Version.Compare(in.Transaction) < 0
 		return false, record.Known() && !mayLag

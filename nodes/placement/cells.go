@@ -91,8 +91,9 @@ func union(a, b claimants) claimants {
 	return claimants(both)
 }
 
-// partition counts the residues of h for each set of claimants. If all rules of h share a modulus, it visits only
-// their interval bounds, and otherwise every residue of the least common multiple. period is 0 if there are too many.
+// partition counts the residues of h for each set of claimants. If all rules of h share a modulus, it visits only the
+// bounds of their intervals. Otherwise it visits every residue of the period. It returns a period of 0 if the period is
+// too long for that.
 func (m *Map) partition(h Hash) (parts map[claimants]uint64, period uint64) {
 	rules := m.rulesOf(h)
 

@@ -71,7 +71,7 @@ func Compare(before, after *Map) Change {
 		}
 	}
 
-	// Fewer nodes than a majority cannot hold all copies of a quorum write.
+	// A quorum write is on a majority of its owners. If fewer nodes than that depart, a remaining node has each write.
 	if len(c.Stranded) < before.Majority() {
 		c.Stranded = nil
 	}

@@ -9,9 +9,9 @@ import (
 	"dht/nodes/redis/command"
 )
 
-// groupCommitter commits the transactions of a pipeline together. Each write to a collection, script and MULTI block is
-// a transaction, which must be complete before the next command begins. One at a time, they would limit a connection to
-// a few hundred commands a second.
+// groupCommitter commits the transactions of a pipeline together. A write to a collection, a script and a MULTI block
+// are each a transaction, which must be complete before the next command begins. One at a time, they would limit a
+// connection to a few hundred commands a second.
 //
 // From the first such command on, the group committer holds back the commands that have already arrived. It then runs
 // consecutive ones as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
@@ -122,8 +122,8 @@ func (g *groupCommitter) run() {
 
 	s := g.session
 	for rest := g.held; len(rest) > 0 && !s.abandoned(); {
-		// If a commit fails, rest stays as it is, and the planner chooses a smaller group.
-		// n is how many commands to commit together. If it is 0, the first command takes the ordinary pipeline.
+		// n is how many commands to commit together. If it is 0, the first command takes the ordinary pipeline. If a
+		// commit fails, rest stays as it is, and the planner next chooses a smaller group.
 		n := g.planner.next(s, rest)
 		switch {
 		case n == 0:

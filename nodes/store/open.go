@@ -192,8 +192,7 @@ func (j *Journal) Loaded() {
 // manyKeys is the number of sorted keys from which returning memory to the OS pays off.
 const manyKeys = 100_000
 
-// maxAhead is how far ahead of its clock a node accepts versions. A line that was lost to damage may therefore have had
-// any version up to that far ahead.
+// maxAhead is how far ahead of the wall clock the version of a line that was lost to damage is assumed to be, at most.
 const maxAhead = 500 * time.Millisecond
 
 // latest returns a version that is at least v, and at least every version whose time is up to t.

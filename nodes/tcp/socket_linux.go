@@ -17,10 +17,10 @@ import (
 // socket is a TCP connection that reads and writes with raw system calls, bypassing the Go scheduler. It is safe for
 // concurrent use.
 //
-// The scheduler hands the processor to another thread once a system call has taken 20 µs, as a small write to a
-// loopback address can. A non-blocking socket returns before that handoff completes, so avoiding it saves an eighth of
-// the CPU time of a GET (BenchmarkBesideRedis). Race builds do not use socket, because the detector would miss the
-// synchronization between its two ends.
+// The scheduler hands the processor to another thread once a system call has taken 20 µs, which a small write to a
+// loopback address can. On a non-blocking socket the call returns before that handoff completes, so the handoff is
+// wasted. Avoiding it saves an eighth of the CPU time of a GET (BenchmarkBesideRedis). Race builds do not use socket,
+// because the detector would miss the synchronization between its two ends.
 type socket struct {
 	net.Conn
 	raw     syscall.RawConn

@@ -194,6 +194,7 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 		var uncertain *replay.UncertainError
 		var gap *replay.GapError
 		switch {
+		// Too few owners of some keys have answered. If the replay has not returned such a key, it may have existed.
 		case errors.As(err, &gap):
 			maps.DeleteFunc(values, func(key string, s State) bool { return !s.Live && gap.Hides([]byte(key)) })
 		case errors.As(err, &uncertain):

@@ -27,24 +27,25 @@ func RunOldFolder(seed uint64, trace io.Writer) Result {
 }
 
 // RunRestoredMajority is like [RunOldFolder], but two nodes return to a backup while the third sleeps. They acknowledge
-// writes before it wakes. The writes that their backups lack are of other keys, because the restore loses those.
+// writes before it wakes. The restore really loses the writes that the backups lack, so those go to keys that no client
+// reads.
 func RunRestoredMajority(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawRestoreParams()
 	s.params.clientsFrom = restoreMajorityAt + 2*time.Second
-	s.params.expiring = 0 // those are also written before the restore
+	s.params.expiring = 0 // values with a TTL would be written before the restore, and get lost
 	s.after(2*time.Second, s.restoreMajority)
 	return s.simulate()
 }
 
 // RunRestoredAtOneCopy restores a node from a backup while keys have one copy, and then changes to three copies. The
-// node must keep its data directory, also when it restarts afterwards. The write that its backup lacks is of another
-// key, and may be the newest in the cluster.
+// node must keep its data directory, even when it restarts afterwards. The write that its backup lacks goes to a key
+// that no client reads, and may be the newest write in the cluster.
 func RunRestoredAtOneCopy(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawRestoreParams()
 	s.params.copies = 1
-	s.params.expiring = 0 // those are also written between the backup and the restore
+	s.params.expiring = 0 // values with a TTL would be written before the restore, and get lost
 	s.params.clientsFrom = restoreOneCopyAt + pick(s, 2*time.Second, 15*time.Second)
 	s.after(2*time.Second, s.restoreAtOneCopy)
 	return s.simulate()
@@ -87,7 +88,8 @@ func (s *Simulation) restoreBackup() {
 			down.crash()
 			old.disk = backup
 			s.after(s.upTo(time.Second), behind.start)
-			// A node that starts first detects the rollback only shortly after it has met the others.
+			// Start the restored node after the node that is behind. If it started first, it would detect the rollback
+			// only shortly after it has met the others.
 			s.after(2*time.Second, old.start)
 			s.after(s.upTo(10*time.Second), down.start)
 		})

@@ -89,7 +89,7 @@ func (d *jsonDecoder) array(t *glua.LTable, depth int) glua.LValue {
 		return t
 	}
 	for i := 1; ; i++ {
-		// This is an estimate in bytes, as is the charge for a field of an object.
+		// Charge an estimate of the bytes that one element takes. The method object does the same for each field.
 		d.m.budget.chargeTable(d.l, t, 32)
 		t.RawSetInt(i, d.value(depth))
 		d.next()
@@ -167,7 +167,7 @@ func (d *jsonDecoder) next() {
 	}
 }
 
-// readNumber reads the longest prefix that C's strtod would accept.
+// readNumber reads the longest prefix that C's strtod would accept. A leading + is invalid.
 func (d *jsonDecoder) readNumber() {
 	// Take all characters that can be part of a decimal or hexadecimal number, or of "inf", "infinity" and "nan".
 	end := d.pos

@@ -7,8 +7,8 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// maxStale bounds the list of new keys that are not sorted into the order yet (see added.go) at twice the number of
-// entries plus this. Without listings, removed keys would accumulate there.
+// maxStale limits the list of new keys that are not sorted into the order yet; see added.go. The list may have twice as
+// many keys as the index has entries, plus maxStale. Without listings, removed keys would otherwise accumulate there.
 const maxStale = 1 << 16
 
 // Page says how a listing goes on after one call of [Index.Keys] or [Index.Scan]. If At is set, the call has looked at
@@ -21,8 +21,9 @@ type Page struct {
 // walkStep is how many entries one call of a listing looks at. It bounds how long the caller holds its lock.
 const walkStep = 1000
 
-// walk calls each with the entries in key order, from start on, until it returns false. New keys that are not sorted
-// into the order yet are missing. After walkStep entries it stops, and returns the last key.
+// walk calls each with the entries in key order, from start on, until each returns false. New keys that are not sorted
+// into the order yet are missing. After walkStep entries walk stops, and returns the last key. If it stops for another
+// reason, it returns nil.
 func (x *Index) walk(start []byte, each func(Ref, entry) bool) (at []byte) {
 	looked := 0
 	for refs := range x.order.from(x.order.seek(&x.arena, start)) {
@@ -80,6 +81,7 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 // Scan is like [Index.Keys], but appends all records without values, including tombstones and expired ones.
 func (x *Index) Scan(records []events.Record, after []byte, limit int,
 	visible func(segment.Place) bool) ([]events.Record, Page) {
+	// The capacities are only estimates that save allocations. They assume 24 bytes for a key.
 	if records == nil {
 		records = make([]events.Record, 0, min(limit, 2*walkStep, x.known))
 	}

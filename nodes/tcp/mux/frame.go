@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	longestOp     = 16
+	longestOp     = 16  // limit on the length of an operation's name
 	frameOverhead = 128 // approximate bytes of a request besides its message, with a TLS record
 )
 
-// append appends the encoded request: NUMBER OP MESSAGE [NODE]. ordered selects the format for older nodes, which know
-// no numbered requests.
+// append appends the encoded request: NUMBER OP MESSAGE [NODE]. If ordered is set, it uses the format of
+// [Request.command] instead. That is for older nodes, which know no request numbers and reply in order.
 func (r *Request) append(dst []byte, number uint64, ordered bool) []byte {
 	w := resp.Writer{Buf: dst}
 	if ordered {

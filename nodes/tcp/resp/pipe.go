@@ -163,10 +163,10 @@ func (p *Pipe) read(in *Reader) error {
 }
 
 const (
-	// stalled is how long a peer may pause while it sends: a request behind long replies is not overdue while bytes
-	// arrive.
+	// stalled is how long a peer may pause while it sends. A request may be waiting behind long replies, so it is not
+	// overdue until no bytes have arrived for this long.
 	stalled = time.Second
-	// maxLate limits by how much that extends a deadline.
+	// maxLate limits how far arriving bytes can extend a deadline.
 	maxLate = 30 * time.Second
 )
 

@@ -28,7 +28,8 @@ func (a *App) QueueStderr(report DropReporter) {
 	a.Err = a.Err.WithWriter(a.stderrQueue)
 }
 
-// catchBrokenPipe turns SIGPIPE into a write error. Ignoring the signal would affect child processes too.
+// catchBrokenPipe turns SIGPIPE into a write error. It catches the signal, because child processes would inherit a
+// signal that is ignored.
 var catchBrokenPipe = sync.OnceFunc(func() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) })
 
 // FlushStderr writes what [App.QueueStderr] has queued. It gives up if the reader is blocked.
@@ -99,8 +100,8 @@ func (q *logQueue) next() (line []byte, dropped int, ok bool) {
 	return q.pop(), dropped, true
 }
 
-// drain writes the lines to the output. One that cannot be written counts as dropped, because the output may recover:
-// a full disk gets space, and a named pipe a new reader.
+// drain writes the lines to the output. A line that cannot be written counts as dropped, and drain goes on, because the
+// output may recover: a full disk may get space, and a named pipe a new reader.
 func (q *logQueue) drain() {
 	defer close(q.drained)
 	unreported := 0 // dropped lines that the output has not been told of

@@ -70,7 +70,7 @@ func newScatterChart(m *placement.Map, s client.Scattered) scatterChart {
 	}
 	c.Foot = c.Bottom + 56
 
-	// The axis ends at the first tick beyond the largest share, and at 100% at the latest.
+	// The axis ends at the first tick that is at least 2% beyond the largest share, and at 100% at the latest.
 	most := 0.01
 	for _, n := range nodes {
 		most = max(most, ratio(s.ByNode[n.Name], s.Keys), app.Float(n.Share))

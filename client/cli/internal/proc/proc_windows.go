@@ -17,6 +17,7 @@ func Command(ctx context.Context, command string) *exec.Cmd {
 	if words := strings.Fields(command); words[0] == "dht" && simpleCommand.MatchString(command) {
 		if self, err := os.Executable(); err == nil {
 			cmd := exec.CommandContext(ctx, self, words[1:]...)
+			// As in Shell, let the process exit by itself when ctx is done.
 			cmd.Cancel = func() error { return nil }
 			return cmd
 		}
@@ -24,8 +25,9 @@ func Command(ctx context.Context, command string) *exec.Cmd {
 	return Shell(ctx, command)
 }
 
-// Shell returns a command that the system shell runs. When ctx is done, it gets its WaitDelay to exit by itself:
-// Windows has no SIGTERM, but every program on a console is notified of Ctrl+C and of the console closing.
+// Shell returns a command that the system shell runs. When ctx is done, the command is not signaled, but gets its
+// WaitDelay to exit by itself. Windows has no SIGTERM, but it notifies every program on a console of Ctrl+C and of the
+// console closing.
 func Shell(ctx context.Context, command string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "cmd")
 	// cmd does not understand the backslashes with which package exec would escape quotes.
