@@ -58,7 +58,7 @@ const (
 	IfPresent  Condition = "present"
 	IfExpiring Condition = "expiring" // it has an expiry
 	IfLasting  Condition = "lasting"  // it has none
-	IfLater    Condition = "later"    // Expires is later than the current expiry time; never counts as latest
+	IfLater    Condition = "later"    // Expires is later than the current expiry time; having none counts as latest
 	IfSooner   Condition = "sooner"   // Expires is earlier than the current expiry time
 	// IfExpiringSooner is IfExpiring and IfSooner.
 	IfExpiringSooner Condition = "expiring-sooner"

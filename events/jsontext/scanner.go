@@ -25,7 +25,7 @@ const MaxDepth = 16
 // Rest returns the unread input.
 func (s *Scanner) Rest() []byte { return s.buf[s.pos:] }
 
-// Peek is the next byte, 0 at the end.
+// Peek returns the next byte without consuming it, or 0 at the end.
 func (s *Scanner) Peek() byte {
 	if s.pos < len(s.buf) {
 		return s.buf[s.pos]
@@ -106,7 +106,7 @@ func (s *Scanner) Object(field func(name []byte) error) error {
 	}
 }
 
-// Array calls element before each value of an array; it must consume that value.
+// Array reads an array. It calls element before each value, and element must consume that value.
 func (s *Scanner) Array(element func() error) error {
 	if !s.accept('[') {
 		return s.fail("'['")
@@ -139,7 +139,7 @@ func (s *Scanner) Text() ([]byte, error) {
 	buf := s.buf
 	start := s.pos
 	plain := true
-	// all is the union of all bytes. It shows whether the string is ASCII, and so needs no check for UTF-8.
+	// all is the bitwise OR of the bytes. It shows whether the string is ASCII, and so needs no check for UTF-8.
 	all := byte(0)
 	for i := start; i < len(buf); i++ {
 		c := buf[i]
@@ -161,7 +161,7 @@ func (s *Scanner) Text() ([]byte, error) {
 	return nil, s.fail("'\"'")
 }
 
-// resolve validates and unescapes the contents of a string.
+// resolve validates and unescapes the contents of a string. plain means that raw has no escapes. column is for errors.
 func resolve(raw []byte, column int, plain, ascii bool) ([]byte, error) {
 	if !ascii && !utf8.Valid(raw) {
 		return nil, fmt.Errorf("the string at column %d is %w", column, ErrNotUTF8)

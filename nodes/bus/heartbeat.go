@@ -45,8 +45,8 @@ func (s *Server) publishHeartbeat(going bool) {
 	}
 }
 
-// handleHeartbeat passes a heartbeat to the node. That includes the node's own: unless those arrive, it can conclude
-// nothing from the silence of others.
+// handleHeartbeat passes a heartbeat to the node. That includes the node's own heartbeats, which show that its
+// subscription works. Without them, the node could not tell whether the others are silent.
 func (s *Server) handleHeartbeat(m *nats.Msg) {
 	b, err := events.DecodeBeat(m.Data)
 	if err != nil || m.Subject != s.Subjects.Beat(b.Node) {
@@ -72,7 +72,8 @@ func (s *Server) receiveHeartbeat(b events.Beat) {
 // as up.
 func (s *Server) Probe(name string) { s.scheduleQuery(name) }
 
-// scheduleQuery queues a query without blocking. If the queue is full, the node's next heartbeat repeats it.
+// scheduleQuery queues a query without blocking. If the queue is full, the query is dropped, and the next heartbeat of
+// the named node schedules it again.
 func (s *Server) scheduleQuery(name string) {
 	select {
 	case s.toQuery <- name:

@@ -46,14 +46,14 @@ const (
 	Unsure Kind = "unsure"
 )
 
-// Message is one message of a stream, which a node's [Source] sends to one subscriber. One without votes is a progress
-// marker: it shows that the subscriber has missed nothing so far, or how much.
+// Message is one message of a stream, which a node's [Source] sends to one subscriber. A message without votes is a
+// progress marker: its Seq shows the subscriber whether it has missed any votes, and how many.
 type Message struct {
 	Node   string         `json:"node"`
 	Stream events.Version `json:"stream"` // changes when the node restarts or has forgotten the subscriber
 	Seq    uint64         `json:"seq"`    // the number of votes before this message, including those that were dropped
-	// Elapsed is the time in milliseconds from the request that the message replies to until it was complete. The
-	// subscriber knows when it sent that request, and so the age of the message, whatever the wall clocks say.
+	// Elapsed is the time in milliseconds from the subscriber's request until the node completed this message. The
+	// subscriber knows when it sent that request, and so knows the age of the message even if the wall clocks disagree.
 	Elapsed  int64               `json:"elapsed_ms"`
 	Interval events.BeatInterval `json:"beat_interval,omitempty"` // between markers
 	Epoch    uint64              `json:"epoch"`                   // of the node's cluster map

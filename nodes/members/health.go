@@ -95,8 +95,8 @@ func (t *Table) LostSince(since, now time.Time) bool {
 	})
 }
 
-// justLostFor is how long after its last message a node that is down counts as just lost. That leaves two seconds even
-// if only its missing heartbeats show it.
+// justLostFor is how long after its last message a node that is down counts as just lost. A node that merely falls
+// silent counts as down after three heartbeat intervals, which leaves two more.
 const justLostFor = 5 * events.BeatEvery
 
 // JustLost reports whether a node has gone down in the last few seconds. One that has been off for longer, such as a
@@ -107,15 +107,16 @@ func (t *Table) JustLost(now time.Time) bool {
 	})
 }
 
-// SetHealth adopts the health of this node's next heartbeat, as the other nodes will.
+// SetHealth records the health that this node's next heartbeat reports, so that this node sees itself as the other
+// nodes will.
 func (t *Table) SetHealth(h events.Health) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setListed(&t.next.Impaired, t.self.Name, h.Impaired())
 }
 
-// setListed adds a node to a list of the next view or removes it, and publishes the view if that is a change. The
-// caller holds mu.
+// setListed adds a node to a list of the next view or removes it, and publishes the view if that is a change. A change
+// also drops the nodes that have left the cluster from the list. The caller holds mu.
 func (t *Table) setListed(list *[]string, name string, listed bool) {
 	if slices.Contains(*list, name) == listed {
 		return

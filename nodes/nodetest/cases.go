@@ -168,6 +168,7 @@ func listing(p *probe) {
 	}
 }
 
+// listed formats a page of keys as "KEY:SIZE KEY:SIZE", followed by "more" if the listing goes on.
 func listed(answers []events.Answer) string {
 	var words []string
 	for _, a := range answers {

@@ -6,14 +6,15 @@ import (
 )
 
 // Confined reports whether the named node stores only the keys that its rule claims (matches), and has no vote on the
-// next map. That is so if [Rule.Confines], unless the other nodes are too few for all copies. In that case the first
-// such nodes in the map make up the number, as ordinary nodes.
+// next map. A rule asks for that if [Rule.Confines]. But enough unconfined nodes must remain to hold all copies. If too
+// few would, the first nodes in the map that ask for confinement stay ordinary nodes.
 func (m *Map) Confined(name string) bool {
 	i := m.Index(name)
 	return i >= 0 && m.nodes[i].confined
 }
 
-// confine decides which nodes are confined. It goes backward, so that the first ones remain if some are needed.
+// confine decides which nodes are confined. It goes through the map backward, so that the first nodes stay unconfined
+// if some are needed for the copies.
 func (m *Map) confine() {
 	// surplus is how many nodes can be confined while enough remain for all copies. m.nonTakers lists all nodes whose
 	// rule is not otherwise. The field rule.only is set if the rule is "nothing" or ends in "only".
@@ -24,7 +25,8 @@ func (m *Map) confine() {
 			surplus--
 		}
 	}
-	// The fillers take the copies that are left when the nodes that match a key and the otherwise nodes are too few.
+	// The fillers take the copies of a key that remain after the nodes whose rule matches the key, and after the nodes
+	// with the rule "otherwise".
 	m.fillers = slices.DeleteFunc(slices.Clone(m.nonTakers), func(i int) bool { return m.nodes[i].confined })
 }
 
@@ -51,8 +53,9 @@ func (m *Map) SharesNothing(name string) bool {
 	return m.copies == 1 && m.Confined(name)
 }
 
-// Unaffected reports whether the named node is confined and can have nothing to hand over in the change from the
-// earlier maps to m, which therefore need not wait for it. earlier is nil if those maps are unknown.
+// Unaffected reports whether the named node is confined, and can have no records to hand over in the change from the
+// earlier maps to m. The change need not wait for such a node. earlier is nil if those maps are unknown, and the result
+// is then false.
 func (m *Map) Unaffected(name string, earlier []*Map) bool {
 	if earlier == nil || !m.SharesNothing(name) {
 		return false
@@ -83,7 +86,8 @@ func (m *Map) leadsPrefix(i int) bool {
 	})
 }
 
-// NeedConfinement is like [Map.NeedHashTags], for the rules that confine a node.
+// NeedConfinement returns the nodes that must be known to support the rules that confine a node, before the map after
+// can follow m. See [Map.NeedHashTags].
 func (m *Map) NeedConfinement(after *Map) []string {
 	return m.needSupport(after, func(m *Map) bool {
 		return slices.ContainsFunc(m.nodes, func(n node) bool { return n.rule.only })

@@ -14,8 +14,8 @@ const (
 	turnLength = 50 * time.Millisecond
 )
 
-// turns keeps clients that race with WATCH from starving. Without it the one with the shortest round trip, a client of
-// the key's coordinator, would win every race.
+// turns keeps clients that race with WATCH from starving. Without turns, the client with the shortest round trip would
+// win every race. That is a client that is connected to the key's coordinator.
 //
 // A client loses when its EXEC is aborted because a watched key has changed.
 //
@@ -44,7 +44,8 @@ func (t *turns) await(key string, losses int) {
 	}
 }
 
-// lost starts a turn at key for a client that has lost so many times, or passes the current one on to it.
+// lost starts a turn at key for a client that has lost so many times in a row. If a turn is running, the client takes
+// it over if it has more losses, and the turn is not extended.
 func (t *turns) lost(key string, losses int) {
 	if losses < minLosses {
 		return

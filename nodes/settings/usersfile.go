@@ -30,9 +30,14 @@ var ErrNoAdmin = errors.New("it has no admin")
 // which spreads. The first import spreads nothing, because the file may be stale: its users count on this node only,
 // and only while there is no entry for them.
 //
-// It ignores outdated differences, and returns the names of those users. A difference is outdated if its credentials
-// are retired, if the user was changed elsewhere after the edit, or if the file is an older revision and the user is
-// not new. After [ErrNoAdmin], nothing has changed.
+// ImportUsers ignores outdated differences, and returns the names of those users. A difference is outdated in three
+// cases:
+//
+//   - Its credentials are retired: they were replaced or removed before.
+//   - The user was changed elsewhere after the edit.
+//   - The file is an older revision, and the user is not new.
+//
+// After [ErrNoAdmin], nothing has changed.
 func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,7 +99,8 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 		}
 	}
 
-	// Backdate the edit, so that it also loses to later changes that have not arrived yet.
+	// Date the following changes to when the file was modified. They then lose to later changes on other nodes, even to
+	// those that have not arrived here yet.
 	if !f.Modified.IsZero() && f.Modified.Before(s.now()) {
 		s.now = func() time.Time { return f.Modified }
 	}
@@ -135,6 +141,8 @@ func (s *Store) keepUser(name string) {
 // that of the user's tombstone.
 const removalPrefix = "removed-by/"
 
+// removeByFile removes a user that the users file of node no longer has. It notes the removal for
+// [Store.RemovedByFiles], and retires the credentials that the file had.
 func (s *Store) removeByFile(name, node string) {
 	if s.removeUser(name) {
 		record := Entry{Version: s.entries[userPrefix+name].Version, Value: encode(node)}
@@ -144,7 +152,8 @@ func (s *Store) removeByFile(name, node string) {
 	s.put(retiredName(name, s.imported[name]), encode(removed))
 }
 
-// RemovedByFiles returns the users that an edit of a users file has removed in the last week, by name.
+// RemovedByFiles returns the users that an edit of a users file has removed in the last week, sorted by name. It
+// returns at most 100.
 func (s *Store) RemovedByFiles() (list []events.RemovedUser) {
 	const reportFor, maxReported = 7 * 24 * time.Hour, 100
 	names := s.Names(removalPrefix)

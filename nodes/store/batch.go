@@ -7,7 +7,8 @@ import (
 )
 
 // batch holds the entries that are decided but not yet durable. A change must see the earlier writes of its batch,
-// which the index lacks. So entries with the same key hash form a list, from last through [Entry.before].
+// which the index lacks. So the entries with the same key hash form a linked list, newest first. The map last has its
+// head, and [Entry.before] is the index of the next older entry, or -1.
 type batch struct {
 	entries []Entry
 	bytes   int            // estimated size in the log
@@ -29,7 +30,8 @@ func (b *batch) reset() {
 	clear(b.last)
 }
 
-// find returns the batch's latest record for key, which is zero if the key was dropped.
+// find returns the batch's latest record for key, and reports whether the batch has an entry for key. The record is
+// zero if that entry drops the key.
 func (b *batch) find(key []byte, hash uint64) (events.Record, bool) {
 	i, ok := b.last[hash]
 	for ok && i >= 0 {

@@ -18,8 +18,8 @@ import (
 // pipeline is a list of commands, each split into its words, that are sent at once.
 type pipeline = [][]string
 
-// row is one line of the printed table. It times the pipeline commands over many rounds. In each round, the pipelines
-// before and after run around it, and are not timed.
+// row is one line of the printed table. It times the pipeline in its field commands over many rounds. In each round,
+// the pipelines in before and after run around that one, and are not timed.
 //
 // A key is rested if it has not been written for a while, which lets dht write it by a shorter path. A baseline row is
 // the comparison for the row above it. The table then also shows the ratio of their times, and the two rows are
@@ -53,6 +53,7 @@ func repeat(n int, commands ...string) (p pipeline) {
 
 func once(command string) pipeline { return repeat(1, command) }
 
+// withKeys returns one command with n keys, in which each # is replaced by the number of the key.
 func withKeys(command string, n int, key string) pipeline {
 	return pipeline{append([]string{command}, slices.Concat(repeat(n, key)...)...)}
 }
@@ -198,7 +199,8 @@ func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
 	return [2]float64{median(times[0]), median(times[1])}, nil
 }
 
-// prepare creates the row's keys, and returns for how many rounds they last.
+// prepare creates the row's keys, and returns how many rounds can run. Each round uses up its rested keys, so a row
+// with such keys is limited to maxRestedRounds.
 func (r row) prepare(servers []net.Conn) (maxRounds int, err error) {
 	for _, conn := range servers {
 		if _, err := timed(conn, r.setup); err != nil {

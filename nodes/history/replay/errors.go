@@ -39,8 +39,9 @@ func (e *UncertainError) Error() string {
 
 func (e *UncertainError) Unwrap() error { return events.ErrUnknown }
 
-// GapError reports that the state of a prefix may lack keys that cannot be named, because too few of their owners have
-// answered. It does not match [UncertainError], which promises that all other keys are known.
+// GapError reports that the state of a prefix may lack keys, because too few of their owners have answered. Not all of
+// those keys can be named. So a GapError does not match [UncertainError], which promises that all keys beyond its list
+// are known.
 type GapError struct {
 	Prefix    []byte
 	Uncertain UncertainError // the missing keys that can be named, in order, and the cause
@@ -65,7 +66,7 @@ func (e *GapError) Unwrap() error { return e.Uncertain.Cause }
 // Hides reports whether a key that the state lacks may have existed.
 func (e *GapError) Hides(key []byte) bool {
 	_, named := slices.BinarySearchFunc(e.Uncertain.Keys, key, bytes.Compare)
-	// Without the test for missing owners, any key may be hidden.
+	// unanswered reports whether too few owners of a key have answered. If it is nil, any key may be hidden.
 	return named || e.unanswered == nil || e.unanswered(key)
 }
 

@@ -12,7 +12,7 @@ import (
 // receiving node's cutoff clock, after which that node refuses it. This file freezes nodes to provoke late writes, and
 // records when each write's deadline has passed, for [Judge]. See docs/design/deadlines.md.
 
-// RunFreezes is like [Run], but nodes freeze for longer than clients wait, while those keep writing.
+// RunFreezes is like [Run], but nodes freeze for longer than clients wait for an answer, and the clients keep writing.
 // Keys have one copy or three, and some runs have transactions.
 func RunFreezes(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
@@ -79,8 +79,9 @@ type operationID struct {
 	call   int64
 }
 
-// deadlineOf returns a function to call when the deadline of o, which begins now, has passed; see
-// [Operation.Deadline]. It has no effect if a cutoff clock was wrong meanwhile, which is a documented limit.
+// deadlineOf returns a function to call when the deadline of o has passed; see [Operation.Deadline]. o must begin now.
+// The function records nothing if a cutoff clock has been wrong since o began, because deadlines are documented not to
+// hold then.
 func (s *Simulation) deadlineOf(o *Operation) (pass func()) {
 	id := operationID{o.Client, o.Call}
 	begun := s.now
@@ -91,8 +92,9 @@ func (s *Simulation) deadlineOf(o *Operation) (pass func()) {
 	}
 }
 
-// distortCutoffs records that the cutoff clock of a suspended machine does not measure its suspension. Other processes
-// may use an earlier reading for some seconds after it wakes.
+// distortCutoffs records that the cutoff clock of a suspended machine does not measure its suspension. Deadlines are
+// not checked until some seconds after the machine wakes, because other processes may still use a reading of its clock
+// from before the suspension.
 func (m *machine) distortCutoffs() {
 	m.cutoffsWrongUntil = max(m.cutoffsWrongUntil, m.wakes+10*time.Second)
 }
@@ -122,7 +124,8 @@ func (c *client) clockOf(node string) *cutoff.Remote {
 	return c.clocks[node]
 }
 
-// withCutoffs returns r with its cutoff, which is on the client's clock, translated to the clock of each of nodes.
+// withCutoffs translates the cutoff of r from the client's clock to the clock of each of nodes. The first node's cutoff
+// goes in Cutoff, and the others in OtherCutoffs.
 func (c *client) withCutoffs(r events.Request, nodes ...string) events.Request {
 	if local := r.Cutoff; local != 0 {
 		r.Cutoff = c.clockOf(nodes[0]).Translate(local)

@@ -59,6 +59,7 @@ func (m *machine) sha1Hex(l *glua.LState) int {
 		m.raise(l, "ERR wrong number of arguments")
 	}
 	s := checkString(l, 1)
+	// Hashing 16 bytes counts as one step.
 	m.budget.chargeSteps(l, len(s)/16)
 	l.Push(glua.LString(Name([]byte(s))))
 	return 1
@@ -68,7 +69,8 @@ func (m *machine) statusReply(l *glua.LState) int {
 	return m.replyTable(l, "ok", func(s string) string { return s })
 }
 
-// errorReply implements redis.error_reply. A Redis error begins with a code, so a single word gets the code ERR.
+// errorReply implements redis.error_reply. A Redis error begins with a code, so a single word gets the code ERR. Text
+// that begins with "-" is taken to have its code, and only loses the "-".
 func (m *machine) errorReply(l *glua.LState) int {
 	return m.replyTable(l, "err", func(s string) string {
 		if len(s) > 0 && s[0] == '-' {

@@ -72,7 +72,7 @@ func (m *machine) insert(l *glua.LState) int {
 	}
 
 	// Inserting before the end makes the table one longer. The element that is shifted to the new last position is
-	// taken out again and stored by rawSet below, which charges its memory and keeps the invariants of table.go.
+	// taken out again. The final rawSet stores it, which charges its memory and keeps the invariants of table.go.
 	if at >= 1 && at < end { // shift within the slice, and append the last element separately
 		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)
@@ -80,7 +80,8 @@ func (m *machine) insert(l *glua.LState) int {
 		value = t.Remove(end)
 		trim(t, end-1)
 	} else {
-		// A position below 1 is outside the slice, so move the elements one by one. From end on, nothing moves.
+		// A position below 1 is outside the slice, so move the elements one by one. For a position at or after end, the
+		// loop moves nothing.
 		for i := end; i > at; i-- {
 			m.budget.chargeSteps(l, 1)
 			m.rawSet(l, t, glua.LNumber(i), item(t, i-1))
@@ -126,6 +127,7 @@ func (m *machine) sort(l *glua.LState) int {
 	for i, v := range values {
 		m.setItem(l, t, i+1, v)
 	}
+	// Refund the copy.
 	m.budget.bytes += itemCost * len(values)
 	return 0
 }
@@ -152,7 +154,7 @@ func (m *machine) forEachI(l *glua.LState) int {
 	return 0
 }
 
-// visit calls f, and pushes its result unless that is nil.
+// visit calls f, and pushes its result unless that is nil. Such a result ends table.foreach and table.foreachi.
 func (m *machine) visit(l *glua.LState, f, key, value glua.LValue) (pushed bool) {
 	m.budget.chargeSteps(l, 1)
 	result := callValue(l, f, key, value)
@@ -185,7 +187,8 @@ func nextItem(l *glua.LState) int {
 	return 2
 }
 
-// iterator returns a function such as pairs, which begins a traversal by step at the key first.
+// iterator returns a function such as pairs. That function returns the three values of a generic for loop: the iterator
+// function step, the table, and the initial key first.
 func (m *machine) iterator(step glua.LGFunction, first glua.LValue) glua.LGFunction {
 	f := m.lua.NewFunction(step)
 	return func(l *glua.LState) int {

@@ -55,6 +55,7 @@ func Bench(a *app.App) *cobra.Command {
 			}
 
 			err := b.check()
+			// A benchmark sends many requests, so by default each goes only to the owners of its key.
 			a.Bulk = true
 			if b.route != "auto" {
 				a.Route = client.Route(b.route)
@@ -63,6 +64,7 @@ func Bench(a *app.App) *cobra.Command {
 				err = a.CheckChart(b.chart)
 			}
 
+			// --count replaces the default duration. If --duration is given too, both limits apply.
 			if b.Count > 0 && !cmd.Flags().Changed("duration") {
 				b.Duration = 0
 			}

@@ -90,12 +90,9 @@ const (
 // could not be dialed. The caller holds mu. The first case that applies decides:
 //
 //   - A member that is invited again (i.returning) keeps its rule.
-//
 //   - With --leaf, or if the machine can be dialed, the node gets the rule that the flags ask for.
-//
 //   - If the user can consent, at a terminal or with --yes, and all releases support it, the node gets the rule of a
 //     leaf.
-//
 //   - Otherwise it gets the rule that the flags ask for, although it is a leaf.
 func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
 	// The new machine's release must support the rule too.

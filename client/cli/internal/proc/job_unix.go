@@ -30,7 +30,8 @@ func (g Group) Empty() bool { return errors.Is(syscall.Kill(-int(g), 0), syscall
 // Detach makes cmd start in its own session, where signals for this process's group or terminal do not reach it.
 func Detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} }
 
-// NotifyForwarded relays to c the signals that a wrapper passes on to its job. It also catches SIGTSTP: see [Job].
+// NotifyForwarded relays to c the signals that a wrapper passes on to its job. It also catches and drops SIGTSTP, so
+// that Ctrl-Z does not suspend the wrapper; see [Job].
 func NotifyForwarded(c chan<- os.Signal) {
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1,
 		syscall.SIGUSR2, syscall.SIGWINCH} {
@@ -57,8 +58,10 @@ type Job struct {
 	running sync.WaitGroup
 }
 
-// StartJob starts cmd. The caller must close the job. A process can run only one job in its life, because later ones
-// would inherit an ignored SIGTTOU, and the job may reap any child of the process. For marker, see [Tree].
+// StartJob starts cmd. The caller must close the job. For marker, see [Tree].
+//
+// A process can run only one job in its life, for two reasons. StartJob may ignore SIGTTOU, and a later job would
+// inherit that. And waiting for the job may reap any child of the process.
 func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
 	tree := newTree(marker)
 	cmd.SysProcAttr = newProcessGroup()
@@ -83,7 +86,8 @@ func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
 
 // wait returns the exit status of the command. It notifies blocked when the command stops for lack of the terminal.
 func (j *Job) wait(blocked chan<- struct{}) int {
-	// If the tree is complete, this process adopts the job's orphans, and has to reap them. -1 waits for any child.
+	// If this process adopts the job's orphans, which is what makes the tree complete, it has to reap them too. -1
+	// waits for any child.
 	awaited := int(j.Group)
 	if j.Tree.Complete() {
 		awaited = -1 // adopted orphans would remain as zombies
