@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 
 	"dht/events"
@@ -17,8 +16,11 @@ func (j *Journal) Owner() Ownership { return *j.owner.Load() }
 // Copy copies all records and metadata to an empty journal, and verifies the copy. from must not be written to
 // meanwhile. It returns the number of records, including tombstones.
 func Copy(from, to *Journal) (n int, err error) {
-	if there, _, err := to.Scan(nil, 1); err != nil || len(there) > 0 {
-		return 0, errors.Join(err, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name()))
+	switch there, _, err := to.Scan(nil, 1); {
+	case err != nil:
+		return 0, fmt.Errorf("check that %s is empty: %w", to.Name(), err)
+	case len(there) > 0:
+		return 0, fmt.Errorf("%w: %s has records already", events.ErrRefused, to.Name())
 	}
 
 	n, err = from.pages(to.putAll)

@@ -87,6 +87,7 @@ func TestReadItems_Refuses(t *testing.T) {
 		"{\"u\xff\":\"1\"}":                           "not UTF-8",
 		`{"a":"\ud800"}`:                              "half a surrogate pair",
 		`{"a":"\ud800\u0041"}`:                        "half a surrogate pair",
+		`{"a":"\ud800\\\udc00"}`:                      "half a surrogate pair",
 		`{"\udc00\ud800":"x"}`:                        "half a surrogate pair",
 		`{"a":"1","b":"` + strings.Repeat("x", events.MaxValue+1) + `"}`: `the value of "b" is 1040385 bytes long`,
 	} {
