@@ -14,7 +14,8 @@ type binding interface {
 	encode()                 // sets the field of the file
 }
 
-// numberBinding is the binding of an [Option]. get reports whether the file states a value at all.
+// numberBinding is the binding of an [Option], a setting that dht apply sends to all nodes. Its values are milliseconds
+// or bytes. get also reports whether the file states a value at all.
 type numberBinding interface {
 	get() (value int64, stated bool)
 	set(value int64)
@@ -91,7 +92,7 @@ type durationBinding struct {
 	text      *string
 	min       time.Duration
 	off       *bool // distinguishes "off" from an absent key; nil if they mean the same
-	hoursOnly bool  // do not encode days
+	hoursOnly bool  // write "48h0m0s" instead of "2d", which release 0.4.0 cannot parse
 }
 
 func (b durationBinding) decode(key string) (err error) {
@@ -123,7 +124,8 @@ func (b durationBinding) encode() {
 	}
 }
 
-// get counts an absent key as "off" if the setting does not distinguish the two.
+// get reports a zero duration as stated only if it means "off". That is so if the file says "off", or if the setting
+// treats an absent key like "off".
 func (b durationBinding) get() (ms int64, stated bool) {
 	return b.field.Milliseconds(), *b.field != 0 || b.off == nil || *b.off
 }

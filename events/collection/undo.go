@@ -17,9 +17,11 @@ func (c *Collection) logUndo(name []byte) {
 	}
 }
 
-// UndoPuts returns to the last savepoint, which is much cheaper than decoding that state again. It also restores
-// [Collection.Writes], so the caller must drop later lazy values. It may leave c as it is, which Writes then shows:
-// after a removal, or after too many changes.
+// UndoPuts returns to the last savepoint, which is much cheaper than decoding that state again. It also sets
+// [Collection.Writes] back, so the caller must discard every [LazyValue] that was made since the savepoint.
+//
+// UndoPuts does nothing after a removal, or after too many changes. The caller can tell, because Writes then keeps its
+// value.
 func (c *Collection) UndoPuts() {
 	if !c.undoable {
 		return
@@ -27,6 +29,7 @@ func (c *Collection) UndoPuts() {
 
 	// The calls below must not be logged for undoing themselves.
 	c.undoable = false
+	// Each logged Put has added one to c.writes, so this is the count at the savepoint.
 	writes := c.writes - len(c.undo)
 
 	var added [][]byte

@@ -14,8 +14,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// handler is an entry of the command table: a command of this package, or a data command, which is one of package
-// command. It runs in up to two phases, begin and reply; see pipeline.go.
+// handler is an entry of the command table. It stands either for a command of this package, or for a data command such
+// as GET, which package command implements. It runs in up to two phases, begin and reply; see pipeline.go.
 type handler struct {
 	data *command.Command // nil unless it is a data command
 
@@ -25,7 +25,7 @@ type handler struct {
 	barrier bool
 	begin   func(*session, *call) error // submits requests; may be nil
 	reply   func(*session, *call) error // writes the reply, or returns an error
-	// run executes a command without a connection. It also serves as reply, if that is nil.
+	// run executes a command without a connection. If reply is nil, run is used in its place.
 	run func(*executor, *call) error
 
 	quiet       bool // MONITOR does not show it verbatim
@@ -91,7 +91,7 @@ func commands() map[string]*handler {
 	return table
 }
 
-// admit looks up a command and checks that the session may run it now.
+// admit looks up a command and checks that the session may run it now. It also updates the command's statistics.
 func (s *session) admit(args [][]byte) (call, error) {
 	cmd, err := s.server.lookup(args)
 	c := newCall(cmd, args, nil)
@@ -127,7 +127,8 @@ func (s *session) admit(args [][]byte) (call, error) {
 	return c, err
 }
 
-// oversizeError returns the error for an argument that the reader skipped.
+// oversizeError returns the error for an argument of size bytes that the reader has skipped. Either the argument itself
+// was too long, or it made the whole command too long.
 func oversizeError(size int) error {
 	if size > maxBulk {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
@@ -363,7 +364,8 @@ func dataHandler(data *command.Command) handler {
 		barrier: data.Barrier, begin: adapt(data.Begin), reply: adapt(data.Reply), help: data.Help, since: data.Since}
 }
 
-// sliced returns the handler for a call with more than [command.MaxArgs] arguments, which handles that many at a time.
+// sliced returns the handler for a call with more than [command.MaxArgs] arguments. That handler processes MaxArgs
+// arguments at a time. If the command has no such variant, sliced returns c.
 func (c *handler) sliced() *handler {
 	if c.data == nil {
 		return c

@@ -16,10 +16,11 @@ import (
 // this node. If such a node lacks a record, that does not prove that the record was deleted.
 type refilledNodes map[string]bool
 
-// note adds the named node to the set, if the last answer of its listing of records shows that it belongs there. The
-// status of that answer is absent if the node has never promised a ballot. Its Version is when the node finished its
-// own refill, which counts if that was after this process started. run, the ID of this process, is a version from that
-// start.
+// note adds the named node to the set if last, the final answer of its listing of records, shows one of two things:
+//
+//   - The node has never promised a ballot. The status of the answer is then absent.
+//   - The node finished its own refill after this process started. The Version of the answer is the time of that
+//     finish. run, the ID of this process, is a version from the time of its start.
 func (a refilledNodes) note(name string, last *events.Answer, run events.Version) {
 	a[name] = a[name] || last.Status == events.StatusAbsent || last.Version.Compare(run) > 0
 }
@@ -42,7 +43,8 @@ func (r *Repair) salvage(ctx context.Context, refilled refilledNodes) error {
 	err := r.Older(func(record events.Record) error {
 		owners := r.clusterMap.Names(r.clusterMap.Owners(record.Key, nil))
 		// An owner that has kept its data is authoritative: if it lacks the record, the record was deleted. So a record
-		// is restored only if there is no such owner, this node owns the key, and the store has nothing as new.
+		// is restored only if there is no such owner, this node owns the key, and the record is newer than the one in
+		// the store.
 		keptData := slices.ContainsFunc(owners, func(name string) bool { return name != r.Node.Name && !refilled[name] })
 		mine, err := r.Node.Store.Get(record.Key)
 		if keptData || !slices.Contains(owners, r.Node.Name) || err != nil || record.Version.Compare(mine.Version) <= 0 {

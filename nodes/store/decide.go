@@ -22,7 +22,8 @@ func lookupSize(requests []request) (n int) {
 	return n
 }
 
-// decide adds a prefix of requests to the batch, stopping when that is full, and returns the prefix's length.
+// decide adds the first requests to the batch, and returns their number. It takes as many as one lookup covers, and
+// stops early when the batch is full.
 func (c *committer) decide(requests []request) (n int) {
 	requests = requests[:lookupSize(requests)]
 	c.lookup.look(c.journal, requests)
@@ -71,14 +72,16 @@ func (c *committer) change(i int) error {
 	return nil
 }
 
-// admit checks the value's size and acquires index memory, so that publishing cannot fail after the write.
+// admit checks the value's size and acquires index memory, so that adding the record to the index cannot fail once it
+// is in the log.
 func (c *committer) admit(i int, next events.Record) error {
 	if len(next.Value) > c.journal.options.MaxValue {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d",
 			events.ErrTooLarge, c.journal.options.MaxValue, len(next.Value))
 	}
 
-	// Only a new key needs memory. One that is earlier in this batch already has it.
+	// Only a new key needs memory. A key with a ref is in the index already. A key that was written earlier in this
+	// batch has acquired its memory then.
 	if c.lookup.refs[i] != 0 || !next.Known() {
 		return nil
 	}
@@ -128,8 +131,9 @@ func (c *committer) releaseAcquired() {
 	c.journal.index.ReleaseAcquired()
 }
 
-// dropUntrusted drops a key's untrusted record if it is newer than the record that repairs the key. Otherwise it would
-// win at the next start, and the key would be corrupt again.
+// dropUntrusted is called when a write with the version healed repairs a corrupt key. The index may still have a record
+// of the key from before the damage, which cannot be trusted. dropUntrusted drops that record if its version is higher
+// than healed. Otherwise it would win at the next start, and the key would be corrupt again.
 func (c *committer) dropUntrusted(i int, healed events.Version) {
 	j := c.journal
 	key := c.lookup.changes[i].Key
@@ -171,7 +175,8 @@ func (c *committer) current(i int) (events.Record, error) {
 	return events.Record{Key: change.Key, Version: version, Deleted: true, Corrupt: true}, nil
 }
 
-// add appends a record for change i to the batch. One without a version drops the key, at its current version.
+// add appends the record next to the batch, for change i. If next has no version, add appends an entry that drops the
+// key instead. That entry carries the version current.
 func (c *committer) add(i int, current events.Version, next events.Record) {
 	key := c.lookup.changes[i].Key
 	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],

@@ -11,11 +11,12 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// noFollow is not needed on Windows, where only administrators can create links.
+// noFollow is the open flag that refuses a symbolic link. It is not needed on Windows, where only administrators can
+// create links.
 const noFollow = 0
 
-// openShared opens a file that may be renamed, replaced and removed while it is open. With [os.OpenFile]
-// it may not, with an [os.Root] it may.
+// openShared opens a file so that it may be renamed, replaced and removed while it is open. Windows allows that for a
+// file opened through an [os.Root], but not for one opened with [os.OpenFile].
 func openShared(name string, flag int) (*os.File, error) {
 	root, err := os.OpenRoot(filepath.Dir(name))
 	if err != nil {
@@ -63,8 +64,8 @@ func keptBusy(err error) bool {
 // asideTail ends the name of a file that was open when another one took its place.
 const asideTail = ".old"
 
-// replace renames from to to, which may be open. NTFS does that atomically. Other file systems require moving the
-// target aside first; see finishRenames.
+// replace renames the file from over the file to, which may be open. NTFS does that atomically. On other file systems,
+// the target must be moved aside first. [finishRenames] recovers from a crash between the two steps.
 func replace(root *os.Root, from, to string) error {
 	err := root.Rename(from, to)
 	if !keptBusy(err) {

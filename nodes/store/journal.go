@@ -90,10 +90,11 @@ func (j *Journal) Stats() events.StoreStats {
 	return j.index.Stats()
 }
 
-// expireStep bounds how long readers wait for expired records to go.
+// expireStep is how many expired records are removed under one lock. It bounds how long readers wait for that lock.
 const expireStep = 1000
 
-// expire removes expired values from the index. It uses the expiry clock, [Options.Date].
+// expire removes expired values from the index. It judges by [Options.Date], the expiry clock, which may differ from
+// the machine's clock.
 func (j *Journal) expire() {
 	date := j.options.Date()
 	if !j.due(date) {
@@ -130,8 +131,8 @@ func (j *Journal) due(now time.Time) bool {
 	return !j.closed && j.index.Due(now)
 }
 
-// Newest returns the highest version ever recorded, or an upper bound if the log is damaged. A clock that advances
-// past it never reissues a version from before the restart.
+// Newest returns the highest version ever recorded, or an upper bound if the log is damaged. A node that advances its
+// clock past that version never reissues a version from before a restart.
 func (j *Journal) Newest() events.Version {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -179,8 +180,8 @@ func (j *Journal) Ready() error {
 	return nil
 }
 
-// WasFull reports whether the journal has run out of space since it was opened. Unlike the result of [Journal.Ready],
-// that does not change when a small write fits.
+// WasFull reports whether the journal has run out of space since it was opened. It stays true when a later write
+// succeeds, whereas [Journal.Ready] then returns nil again.
 func (j *Journal) WasFull() bool {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
@@ -200,7 +201,7 @@ func (j *Journal) stopped() error {
 // failure of the journal. Later reads return [events.ErrStopped].
 func (j *Journal) Close() error { return j.close() }
 
-// stop stops all writing, and reports that the first time.
+// stop stops all writing. The first call also logs err, sends an event, and returns true.
 func (j *Journal) stop(err error) (first bool) {
 	if !j.setErr(err) {
 		return false
@@ -264,8 +265,8 @@ func (j *Journal) finish() error {
 	return nil
 }
 
-// Abandon releases the index of a journal whose opening was not completed, such as that of a standby which has not
-// taken over. Unlike Close, it leaves the log open.
+// Abandon releases the index of a journal whose opening was not completed. An example is the journal of a standby
+// process that has never taken over the log. Unlike Close, Abandon leaves the log open.
 func (j *Journal) Abandon() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -305,7 +306,7 @@ func (j *Journal) Observe(v events.Version) {
 	}
 }
 
-// StandsAt reports whether the current record of key is at the given place.
+// StandsAt reports whether the current record of key is the line at the given location in the log.
 func (j *Journal) StandsAt(key []byte, at segment.Place) bool {
 	hash := j.index.Hash(key)
 	j.mu.RLock()

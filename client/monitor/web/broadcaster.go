@@ -202,7 +202,8 @@ func comesOrGoes(l monitor.Line) bool {
 	return l.Event == events.EventUp || l.Event == events.EventDrain || l.Event == events.EventDown
 }
 
-// whileViewed calls f with mu held, unless the run that ctx belongs to has been stopped.
+// whileViewed calls f with mu held, unless ctx is done. That keeps a goroutine from before the last stop from changing
+// the state of a broadcaster that has started again.
 func (h *broadcaster) whileViewed(ctx context.Context, f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

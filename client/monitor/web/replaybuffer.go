@@ -10,8 +10,8 @@ import (
 // replayBuffer holds the most recent events of the [broadcaster], so that a [viewer] that reconnects can resume after
 // the last one it received. An event's ID is "RUN-NUMBER", which browsers send back as Last-Event-ID.
 //
-// Each line of traffic on the bus takes the next number. A line that was dropped by the rate limit is not kept, so the
-// numbers of the events can have gaps, which count as lost.
+// Each line, which shows one request or event on the bus, takes the next number. A line that was dropped by the rate
+// limit is not kept. So the numbers of the events can have gaps, which count as lost.
 type replayBuffer struct {
 	run    string // identifies an uninterrupted run of the broadcaster; numbers are valid only within it
 	last   uint64 // number of the newest line, shown or not
@@ -50,8 +50,8 @@ func (p *replayBuffer) keep(key, text []byte) {
 	}
 }
 
-// since returns the events after id up to the number until, and how many in that range are no longer available. For an
-// unknown id, lost is 1.
+// since returns the events after id up to the number until. lost is the number of events in that range that are no
+// longer available. For an unknown id that number cannot be known, and lost is 1 to show that some may be missing.
 func (p *replayBuffer) since(id string, until uint64) (events []event, lost int64) {
 	run, text, _ := strings.Cut(id, "-")
 	seen, err := strconv.ParseUint(text, 10, 64)
@@ -106,7 +106,8 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 	v.replay(h, fmt.Appendf(nil, "id: %s-%d\n\n", h.replay.run, v.from))
 }
 
-// replay adds text to the events that are written before the viewer's queue, unless that would exceed maxWaiting.
+// replay adds text to the events that are written before the viewer's queue. It drops text if the queues of all viewers
+// would exceed their memory limit, maxWaiting.
 func (v *viewer) replay(h *broadcaster, text []byte) {
 	if h.acquire(text) {
 		v.missed = append(v.missed, text)

@@ -16,10 +16,10 @@
 // A certificate is dated by the earlier of the two machines' clocks. It never expires before the one it replaces,
 // unless that one starts in the future.
 //
-// A node trusts its clock unless that is behind such a time; see [certs.Files.Clock]. But a clock that was ahead and
-// has been corrected also seems to be behind, because the stored time or the start of the node's certificate is now in
-// the future. So every reply to a renewal request carries the peer's clock, and the node trusts its own again in either
-// of two cases:
+// A node trusts its clock unless the clock shows a time before one that is known to have passed; see
+// [certs.Files.Clock]. But a clock that was ahead and has been corrected also seems to be behind. The stored time or
+// the start of the node's certificate is then in the future. So every reply to a renewal request carries the peer's
+// clock, and the node trusts its own clock again in either of two cases:
 //
 //   - It agrees with the clock of one peer that trusts its own.
 //   - It agrees with the clocks of all peers that have replied, and these include every listening node (any node but a
@@ -48,8 +48,8 @@ const Verb = "renew"
 
 const (
 	renewalTimeout = 5 * time.Second // on a fast link
-	// A node also sends routine requests, when it sees no need for a renewal. Its clock may be wrong, or there may be a
-	// new shared name, a host name that the certificates of all nodes must list.
+	// A node also sends routine requests, when it sees no need for a renewal. It may need one without knowing: its
+	// clock may be wrong, or there may be a new shared name, a host name that the certificates of all nodes must list.
 	firstRoutineRenewal = time.Minute
 	routineRenewalEvery = 24 * time.Hour
 
@@ -136,7 +136,7 @@ func (r *Renewer) Run(ctx context.Context) {
 			wasBehind := r.Files.Clock().IsZero()
 			err := r.renew(ctx)
 
-			// Log each failure once. That of a routine request matters only if the key was revoked.
+			// Log each failure once. The failure of a routine request matters only if the key was revoked.
 			matters := needsRenewal || errors.Is(err, certs.ErrRevoked)
 			if err != nil && matters && ctx.Err() == nil && err.Error() != loggedErr {
 				loggedErr = err.Error()
@@ -190,8 +190,8 @@ func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
 //   - Answer the request here, if this node has the CA key. That comes last, because the replies show whether this
 //     node's clock is ahead.
 //
-// The result is that of the last signer or certificate, including this node's own, or errNoSigner if there was none.
-// For a revoked key it is [certs.ErrRevoked].
+// The result comes from the last reply that was from a signer or had a certificate. This node's own reply counts too.
+// If there was no such reply, the result is errNoSigner. For a revoked key it is [certs.ErrRevoked].
 func (r *Renewer) renew(ctx context.Context) error {
 	request, err := r.Files.RequestRenewal(r.Hosts())
 	if err != nil {
@@ -229,15 +229,15 @@ func (r *Renewer) renew(ctx context.Context) error {
 		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(wallClocks))...)
 	}
 
-	// The certificate is dated by the earlier of two clocks. The request carries this node's, so pass the peers' as the
-	// other.
+	// The certificate is dated by the earlier of two clocks: that in the request, and that of the signer. Here both
+	// would be this node's clock. So pass the latest trusted clock of the peers as the signer's.
 	if reply := r.answerAt(request, latestTrusted); reply.Signer && ctx.Err() == nil {
 		return r.installFrom(reply)
 	}
 	return err
 }
 
-// allListeningPeersReplied reports whether walls has the clock of every peer that listens.
+// allListeningPeersReplied reports whether wallClocks has the clock of every peer that listens.
 func (r *Renewer) allListeningPeersReplied(wallClocks map[string]time.Time) bool {
 	return !slices.ContainsFunc(r.Members(), func(name string) bool {
 		_, replied := wallClocks[name]
@@ -313,7 +313,8 @@ func (r *Renewer) Handle(request []byte) ([]byte, error) { return json.Marshal(r
 // answer answers the renewal request of a peer.
 func (r *Renewer) answer(request []byte) Reply { return r.answerAt(request, r.Files.Clock()) }
 
-// answerAt answers a renewal request, with a certificate if it can. clock is the signer's; see [certs.Authority.Renew].
+// answerAt answers a renewal request, with a certificate if it can. clock is used as the signer's time; see
+// [certs.Authority.Renew].
 func (r *Renewer) answerAt(request []byte, clock time.Time) Reply {
 	authority, keyErr := certs.LoadAuthority(r.Dir)
 	reply := Reply{Node: r.Name, Clock: r.Files.Clock(), Wall: r.Now(), Signer: !errors.Is(keyErr, fs.ErrNotExist),

@@ -15,7 +15,8 @@ func Quote(text string) string {
 	return InQuotes(text)
 }
 
-// Path is like [Quote], but does not quote a path for its separators, because cmd.exe knows no single quotes.
+// Path is like [Quote], but the backslashes of a Windows path do not make it add quotes. cmd.exe does not understand
+// single quotes.
 func Path(path string) string {
 	if IsPlain(filepath.ToSlash(path)) {
 		return path

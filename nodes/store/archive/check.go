@@ -10,8 +10,9 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file verifies an archive, and removes its damaged part. The archive is a chain of numbered generations, each of
-// which depends on all later ones. It has three kinds of files:
+// This file verifies an archive, and removes its damaged part. The archive keeps the history of a journal as a chain of
+// numbered generations. A generation is a stretch of history between two merges of the journal's segments, and cannot
+// be read without all later generations. The archive has three kinds of files:
 //
 //   - G.marks has the marks of generation G, which record where the journal ended at which time.
 //   - G-SEGMENT.jsonl is a retired segment: a file of the journal that a merge has replaced.

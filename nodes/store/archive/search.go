@@ -8,8 +8,8 @@ import (
 var errMarksMissing = errors.New("marks are missing")
 
 // markFinder searches the marks of history. A [mark] says where the journal ended at some time. A generation is a
-// stretch of history without a merge of segments. It is whole at first, and thin once it has been rewritten without its
-// busiest keys; see scan.go.
+// stretch of history without a merge of segments. A generation is called whole at first, and thin once it has been
+// rewritten without its most often written keys; see scan.go.
 //
 // Only the first and the last mark of each generation are in memory. The others are read in parts: a part is the file
 // of a whole generation, or one [block] of a thin one. The finder keeps the last part, because the next line of a scan
@@ -58,6 +58,7 @@ func (f *markFinder) around(all []generation, past func(mark) bool) (before, fou
 func (f *markFinder) loadPart(g *generation, past func(mark) bool) error {
 	part := markPart{generation: g.number}
 	if g.thin != nil {
+		// The search leaves out the last part, so that it returns that part if no earlier one has such a mark.
 		part.index = sort.Search(g.markParts()-1, func(k int) bool { return past(mark{point: g.thin.Marks[k].Last}) })
 	}
 	if f.part == part {
@@ -73,8 +74,8 @@ func (f *markFinder) loadPart(g *generation, past func(mark) bool) error {
 	return nil
 }
 
-// after returns the first mark from which on all marks are later than t on the clock of every node. If there is no such
-// mark, it returns the last one.
+// after returns the earliest mark such that it and all later marks are after t on the clock of every node. If there is
+// no such mark, it returns the last one.
 func (f *markFinder) after(all []generation, t int64) (mark, error) {
 	// The earliest time of a mark is what the slowest clock showed. These times are sorted only within a generation, so
 	// go back from the end to the last generation that begins no later than t.

@@ -6,10 +6,13 @@ import (
 	"dht/events/link"
 )
 
-// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So bytes that arrive
-// extend a request's timeout. Unless it has a fixed deadline, so does an allowance for the time that the long requests
-// in flight may take. A patient request ([Request.Patient]) waits while the node answers pings. All these extensions
-// are limited, by maxLate or [link.MaxWait].
+// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So three things extend the
+// timeout of a request, within the limits maxLate and [link.MaxWait]:
+//
+//   - Bytes that arrive extend every timeout.
+//   - Long requests in flight add an allowance for the time that their transfer may take. This does not apply to a
+//     request with a fixed deadline.
+//   - A patient request ([Request.Patient]) also waits for as long as the node answers pings.
 //
 // A request is long if it has [link.LongMessage] bytes or more. A connection is ordered if the node replies in the
 // order of the requests, as older releases do.
@@ -18,12 +21,13 @@ import (
 // docs/design/links.md.
 
 const (
-	// stalled is how long a node may pause while it sends: a request behind long replies is not overdue while bytes
-	// arrive.
+	// stalled is the longest gap between arriving bytes that still counts as progress, for a request with a fixed
+	// deadline.
 	stalled = time.Second
-	// maxLate limits by how much that extends a timeout.
+	// maxLate limits by how much arriving bytes extend a timeout; see [waiting.extend].
 	maxLate = 30 * time.Second
-	// minSilence is how long nothing must have arrived before an overdue request also ends the connection.
+	// minSilence applies to an overdue request with a fixed deadline. It ends the connection only if nothing has
+	// arrived for longer than this.
 	minSilence = 250 * time.Millisecond
 	// transferPoll is how soon a sweep notices that the allowance for long requests has ended.
 	transferPoll = 100 * time.Millisecond
@@ -169,7 +173,7 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 		}
 
 		end, pingAt := w.schedule(a, c.Link)
-		// The request is overdue, has its ping still ahead, needs a ping now, or is never pinged for.
+		// Four cases: the request is overdue, its ping is not due yet, its ping is due now, or it never needs a ping.
 		switch {
 		case !end.After(now):
 			delete(c.pending, number)
@@ -202,7 +206,8 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 // isSilent reports whether the overdue request w shows that the connection is dead. The caller holds mu.
 func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
 	quiet := now.Sub(later(a.heard, w.sent))
-	// Silence proves nothing during the dial, while a long request may be on its way, or after a very short deadline.
+	// Silence proves nothing during the dial, or while a long request may be on its way. Nor does it after a deadline
+	// so short that a working node might have missed it.
 	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
 	if c.conn == nil || now.Before(a.transferred) || shortDeadline {
 		return false

@@ -66,6 +66,7 @@ func Run(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// run reads the keys, and executes argv with them as its environment variables.
 func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 	path, err := exec.LookPath(argv[0])
 	if err != nil {
@@ -85,7 +86,8 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 		return err
 	}
 
-	// Stop catching signals before the last check of ctx. One that was caught after it would be lost.
+	// Stop catching signals before the last check of ctx. A signal that was caught after that check would only cancel
+	// ctx, and the command would start all the same.
 	signal.Reset(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	env := addToEnvironment(os.Environ(), config.items, r.override)
 	if ctx.Err() != nil {
