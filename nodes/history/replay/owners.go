@@ -2,12 +2,17 @@ package replay
 
 import "dht/nodes/history"
 
-// owners tells which nodes owned the keys at some time, and how many of them must show a record. An owner is missing if
-// it could not answer, or has cut the key: removed it from its older history to save space; see [thinned].
+// owners decides what can be concluded about a key at a past time when some of its owners are missing. An owner is
+// missing if it could not answer, or if it has cut the key: removed it from its older history to save space; see
+// [thinned].
 //
-// layout holds the cluster maps of that time. minQuorum and maxQuorum are the smallest and the largest majority of a
-// key's owners, and differ only while the number of copies changes. If unconfirmed is set, the missing owners are
-// assumed to have stored the same records as the owners that have answered.
+// An acknowledged write is on a quorum, which is a majority of the key's owners. So normally a record counts only if a
+// quorum shows it, and a key counts as absent only if a quorum has answered. If unconfirmed is set, the missing owners
+// are assumed to have stored the same records as those that have answered. It is then enough that every possible quorum
+// includes a node that has answered.
+//
+// layout holds the cluster maps of that time, of which there are several while keys move. minQuorum and maxQuorum are
+// the smallest and the largest quorum under those maps, and differ only while the number of copies changes.
 type owners struct {
 	layout               layout
 	missing              map[string]error // the nodes that could not answer
@@ -41,7 +46,8 @@ func (o *owners) hasGap(prefix []byte) bool {
 	return lacksOwners(prefix, o.missing)
 }
 
-// quorum returns the number of nodes that must have stored a record of key.
+// quorum returns the number of nodes that must show a record of key for the record to count. With unconfirmed, the
+// missing owners count as if they showed it, but at least one node must really do so.
 func (o *owners) quorum(key []byte) int {
 	if o.unconfirmed {
 		return max(1, o.maxQuorum-o.missingOwners(key))
@@ -55,6 +61,8 @@ func (o *owners) unanswered(key []byte) bool {
 	if o.unconfirmed {
 		return missing >= o.minQuorum
 	}
+
+	// Under each of the maps, a majority of the owners must have answered.
 	for _, m := range o.layout {
 		if int(m.Copies())-missing < m.Majority() {
 			return true

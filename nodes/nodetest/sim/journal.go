@@ -11,10 +11,23 @@ import (
 	"dht/nodes/history"
 )
 
-// This file simulates the history that a node keeps for undo; see docs/design/history.md. Each stored record is a line
-// of the journal. A mark notes where the journal ended at some time, and so dates the lines before it. A merge removes
-// obsolete lines from the journal, but they stay readable as history until that is trimmed. Here no line is ever
-// deleted: it only carries the number of the merge that removed it.
+// This file simulates the history that a node keeps for undo, so that past.go can compute past states from it. The real
+// code is package archive; see docs/design/history.md.
+//
+// Each stored record is a line of the journal. A line has no time of its own. Instead the node regularly writes a mark,
+// which notes where the journal ends at that time. So a line was stored between the times of the two marks around it. A
+// scan reads the lines of some period.
+//
+// Three things remove lines:
+//
+//   - A merge removes obsolete lines from the journal, but history keeps them. A scan that begins before the merge
+//     still sees those lines, and a scan that begins after it does not.
+//   - A trim discards the history up to some merge. No scan can begin there any more.
+//   - A fold saves space by rewriting a stretch of old history without some keys, which are called its cuts.
+//
+// The simulation never deletes a line. It numbers the merges from 1, notes in each line which merge removed it, and
+// filters the lines during a scan. The merges divide history into generations: generation g is the period in which
+// exactly g merges have happened. Trims and folds apply to whole generations.
 
 // journal simulates the lines and marks on a disk that keeps history.
 type journal struct {
@@ -22,18 +35,18 @@ type journal struct {
 	marks   []mark
 	synced  int     // number of marks that survive a power failure
 	merges  []int64 // the time of each
-	trimmed int     // number of merges whose inputs are gone
+	trimmed int     // the oldest generation that has not been trimmed
 	folds   []fold  // the oldest first
 }
 
-// fold simulates the thinning of old history, in which a node rewrites a stretch of it without some keys to save space.
-// The cuts name those keys.
+// fold is a stretch of consecutive generations that has been rewritten without the keys in cuts.
 type fold struct {
-	from, to int // the stretch consists of the marks m with from <= m.merges < to
+	from, to int // the generations g with from <= g < to
 	cuts     history.Cuts
 }
 
-// fold thins a random part of the history. Nodes choose independently, so their cuts differ.
+// fold covers a random number of the oldest remaining generations with folds. Nodes choose independently, so their cuts
+// differ.
 func (j *journal) fold(s *Simulation) {
 	for from := j.trimmed; from < len(j.merges) && s.chance(0.7); {
 		f := fold{from: from, to: from + 1 + s.IntN(min(8, len(j.merges)-from))}
@@ -46,11 +59,14 @@ func (j *journal) fold(s *Simulation) {
 	}
 }
 
-// viewAfter returns which lines a scan sees, given the number of merges before its first mark. The scan misses the
-// lines that were removed by the merges numbered up to view, and the keys in cuts.
+// viewAfter returns what a scan sees if it begins in the generation numbered merges. The scan sees the journal as it
+// was in the generation numbered view, and all later lines, except for the keys in cuts.
 //
-// Normally view equals merges. If the mark lies within a fold, view is the number of merges before that fold. cuts has
-// the cuts of that fold and of all later ones.
+// Normally view equals merges. But a real fold replaces its generations by one file, which acts as the first of them.
+// So for a scan that begins inside a fold, view is the fold's first generation.
+//
+// The scan lacks the cuts of every fold that ends after the scan begins, even if the scan stops before that fold. An
+// old line may stay in the journal for many generations, so a later fold may have held the only copy of it.
 func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
 	view = merges
 	for _, f := range j.folds {
@@ -67,7 +83,8 @@ type journalLine struct {
 	removedBy int // number of the merge, from 1; 0 while the line is in a current segment
 }
 
-// mark records the number of lines (end) and of merges at one time, and the cluster maps in use then.
+// mark records where the journal ended at one time. end is the number of lines then, merges is the generation, and maps
+// are the cluster maps in use. readings are the clock readings since the previous mark; see truetime.go.
 type mark struct {
 	history.Stamp
 	end, merges int
@@ -75,7 +92,9 @@ type mark struct {
 	readings    []history.ClockReading
 }
 
-// mark records where the journal ends now. It reports false if the node cannot mark yet.
+// mark records where the journal ends now. It reports false if the run keeps no history, or if the node cannot mark
+// yet: it is still refilling an empty disk from the other nodes, or the expiry clock, which dates the marks, has not
+// started.
 func (s *store) mark() bool {
 	p := s.process
 	j := &s.journal
@@ -95,11 +114,10 @@ func (s *store) mark() bool {
 	return true
 }
 
-// beforeChange is called before the journal or the maps change. It makes sure that marks date the change: if none is
-// scheduled, it marks now and schedules the next mark.
+// beforeChange is called before the journal or the maps change. It makes sure that the change lies between two marks.
+// If no mark is scheduled, the store has been idle, so it marks now and schedules the mark after the change.
 //
-// Two flags control this. s.marking is true while a call of markChanges is scheduled. s.marked is true from a mark
-// until the next change.
+// s.marking is true while a call of markChanges is scheduled. s.marked is true from a mark until the next change.
 func (s *store) beforeChange() {
 	if !s.marking && s.mark() {
 		s.marking = true
@@ -118,28 +136,33 @@ func (s *store) markChanges() {
 	}
 }
 
-// mergeJournal removes the obsolete lines from a random part of the journal, and sometimes trims the history.
+// mergeJournal is called with each heartbeat. It sometimes merges a random part of the journal, and after a merge it
+// sometimes trims the history.
 func (s *store) mergeJournal() {
 	sim := s.process.machine
 	j := &s.journal
-	// Every change schedules a mark. So if a mark is neither up to date nor scheduled, the store has not been able to
-	// mark yet, as after a start or a refill of its disk.
+	// Catch up on a missing mark, whether or not a merge follows. The last mark can be out of date with none scheduled
+	// only if this process has not marked yet, as after a start or a refill of its disk.
 	if !s.marked && !s.marking {
 		s.mark()
 	}
 
+	// A merge lies between two marks. The first one ends the old generation, and gives the merge its time.
 	if !sim.chance(sim.params.merges) || !s.mark() {
 		return
 	}
 	j.merges = append(j.merges, j.marks[len(j.marks)-1].Time)
 	j.synced = len(j.marks)
 
-	// The merge covers the lines from the index from to the end. Walk backwards, so that hidden holds the keys that
-	// have a later line, which makes an earlier record obsolete.
+	// The merge covers the lines from the index from to the end. It walks backwards, so that hidden holds the keys that
+	// have a later line. It removes two kinds of lines:
 	//
-	// A key may also have been removed without a tombstone. Its last line is then not Known, or it has no current
-	// record. Such lines are removed only by a merge that begins at the first line. Otherwise an earlier line of the
-	// key would count again.
+	//   - overwritten: a record whose key has a later line.
+	//   - dropped: a drop line, or any line of a key that the store no longer has. A drop line has no version, so Known
+	//     is false. It says that the node has removed the key without leaving a tombstone.
+	//
+	// Only a merge of the whole journal removes the second kind. After a partial merge, a line of the key before from
+	// could become its last line, and the key would return.
 	from := pick(sim.Simulation, 0, sim.IntN(len(j.lines)+1))
 	hidden := map[string]bool{}
 	for i := len(j.lines) - 1; i >= from; i-- {
@@ -153,6 +176,7 @@ func (s *store) mergeJournal() {
 		hidden[string(l.Key)] = true
 	}
 
+	// The second mark begins the new generation. So a mark remains even if the trim discards all earlier generations.
 	s.mark()
 	if sim.chance(sim.params.trims) {
 		j.trimmed += 1 + sim.IntN(len(j.merges)-j.trimmed)
@@ -161,9 +185,9 @@ func (s *store) mergeJournal() {
 
 var errNoHistory = errors.New("no history")
 
-// query answers a scan in one page.
+// query answers a scan in one page. It fails if no mark is left.
 func (j *journal) query(q history.Query) (page history.Page, err error) {
-	// Skip the marks that have been trimmed.
+	// Skip the marks of the generations that have been trimmed.
 	oldest := slices.IndexFunc(j.marks, func(m mark) bool { return m.merges >= j.trimmed })
 	if oldest < 0 {
 		return page, errNoHistory
@@ -176,12 +200,14 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
 
-	// Keep the marks that cover the requested period, and one on either side.
+	// Keep the marks that cover the requested period, and one on either side. First drop those before the period.
 	for len(marks) > 1 && marks[1].Time <= q.From {
 		marks = marks[1:]
 	}
-	// Drop the last mark while the interval that it closes begins after q.To. The earliest times of marks can step
-	// back, so an interval begins at the lower one of its two marks.
+	// Then drop the last mark while the interval that it closes begins after q.To. A mark's time is a range, because
+	// the nodes' clocks differ: Time is on this node's clock, and Earliest on the slowest clock that the node knows.
+	// Earliest steps back when the node meets a clock that is far behind. So an interval begins at the lower Earliest
+	// of its two marks.
 	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
 		marks = marks[:n-1]
 	}
@@ -189,7 +215,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 	var view int
 	view, page.Cuts = j.viewAfter(marks[0].merges)
 
-	// Each line gets the interval between the two marks around it.
+	// Return the lines up to the last mark, each with the interval between the two marks around it. The lines before
+	// the first mark are included, because they hold the values that the keys had when the period began.
 	var previous mark
 	for _, m := range marks {
 		interval := previous.Until(m.Stamp)
@@ -198,8 +225,8 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 			wantedIntent := q.Intents && l.IsIntent()
 			selected := bytes.HasPrefix(l.Key, q.Prefix) || wantedIntent
 			inView := l.removedBy == 0 || l.removedBy > view
-			// A real scan may return the first lines of a key that is cut, if that happens between two of its pages. To
-			// simulate that, the first quarter of the journal ignores the cuts.
+			// A real node may fold between two pages of a scan, and has then already returned some lines of a key that
+			// is now cut. To simulate that, the first quarter of the journal ignores the cuts.
 			isCut := page.Cuts.Has(l.Key) && previous.end+i >= len(j.lines)/4
 			if selected && inView && !isCut {
 				page.Lines = append(page.Lines, history.Line{Record: l.Record, Interval: interval, Size: len(l.Value)})

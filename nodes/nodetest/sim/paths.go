@@ -8,21 +8,27 @@ import (
 	"dht/nodes/replica"
 )
 
-// This file counts which branches of the protocol a run takes, by watching the messages between nodes.
+// A simulation proves nothing about a branch of the protocol that its runs never take. So this file counts the
+// branches, called paths, and the tests can require that each was taken. An observer infers the paths from the requests
+// that nodes send to each other, and from the answers. It watches two kinds of request.
 //
-//   - An offer is a write that takes one round trip instead of two.
+// The first kind is the Paxos accept, which stores a record under a version called a ballot. A write normally needs a
+// prepare first, and is proposed by the key's coordinator. There are three shortcuts:
+//
+//   - An offer is an accept that is sent without a prepare, and so takes one round trip instead of two.
+//   - An accept may name the proposer's next ballot in Next. That ballot is then prepared for its next write.
 //   - A guest is an owner that proposes a write itself, instead of forwarding it to the coordinator.
-//   - An intent is the record that locks a key while a transaction commits, and a lock is the write of one. A
-//     transaction is pending if it locks its primary key first, and unordered if it locks all keys at once. It is
-//     staged if it locks them at once and also counts as committed as soon as all are locked.
+//
+// The second kind is the raw update, by which a node writes or replaces an intent. An intent is the record that locks a
+// key while a transaction commits, and a lock is the write of one. Its expiry time is [events.IntentExpires]. The
+// intent on one key, the primary, records the state of the transaction.
+//
+//   - A pending transaction locks its primary first. An unordered one locks all keys at once. A staged one does so too,
+//     and counts as committed as soon as all are locked.
 //   - A resolver is a node that finds another node's intent, and commits or aborts the transaction.
 //   - A fence is a ballot that is left on a key so that a lock that is still on its way fails.
-//
-// A record is an intent if its expiry time is [events.IntentExpires]. A raw update is one that a node sends to write or
-// replace an intent. The primary is the key whose intent records the state of the transaction. An accept may name the
-// proposer's next ballot in Next, which lets its next write skip the prepare phase.
 
-// Path is a branch of the protocol. A simulation proves nothing about one that its runs never take.
+// Path is a branch of the protocol.
 type Path string
 
 // Paths are recognized by the messages between nodes. Those that a node takes without a message are not counted.
@@ -54,13 +60,14 @@ type observer struct {
 	lockers    map[events.Version]*locker
 }
 
-// guest is a process that writes a key as a guest.
+// guest identifies a process that writes a key as a guest, together with that key.
 type guest struct {
 	process *process
 	key     string
 }
 
-// locker is a transaction that has sent a lock.
+// locker is what the observer knows of a transaction that has sent a lock. An intent is traced to the node that runs
+// its transaction by the value that it will write: each such value is unique, and observer.origins has its node.
 type locker struct {
 	node     string // that runs it; empty while no lock has identified it
 	state    intent.State
@@ -83,7 +90,8 @@ func (o *observer) count(path Path, taken bool) {
 	}
 }
 
-// observeAll notes requests that are being sent. The result takes their answers, or nil after a timeout.
+// observeAll notes requests that are being sent. The caller passes their answers to the returned function, or nil after
+// a timeout. o is nil in a scenario, a test that scripts its own events, and then counts nothing.
 func (o *observer) observeAll(p peer, op events.Op, reqs []events.Request) func([]events.Answer) {
 	handlers := make([]func(*events.Answer), len(reqs))
 	for i := range reqs {
@@ -148,7 +156,8 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 	}
 }
 
-// observeIntentUpdate handles the updates that a transaction or a resolver forwards to a coordinator.
+// observeIntentUpdate counts the paths that a raw update shows, and returns the function that counts those of its
+// answer. The update is one of three things: a read that checks for a lock, a lock, or the end of a transaction.
 func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.Answer) {
 	from := p.process.machine
 	// A read with a fence checks whether a lock has arrived. It is a withdrawal if the transaction's own node sends it
@@ -160,6 +169,7 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 		return func(a *events.Answer) { o.count(Fence, t != nil && a.Code == "" && a.Expires != events.IntentExpires) }
 	}
 
+	// For a lock that is sent together with the others, only note an unknown outcome, which the check above needs.
 	in, t := o.lockerOf(r.Value, r.Expires)
 	if in.State.LocksAtOnce() {
 		return func(a *events.Answer) {
@@ -185,8 +195,8 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 	}
 }
 
-// lockerOf returns the intent in a record and its transaction, or zero values if it has none. It counts the first
-// committed intent of each transaction.
+// lockerOf returns the intent in a record and its transaction, or zero values if the record is no intent. When it first
+// sees a transaction as committed, it also counts the commit, by the state in which the transaction began.
 func (o *observer) lockerOf(value []byte, expires int64) (intent.Intent, *locker) {
 	if expires != events.IntentExpires {
 		return intent.Intent{}, nil

@@ -12,23 +12,37 @@ import (
 	"dht/nodes/placement"
 )
 
-// These runs replace a node's disk by an older copy, as a restore from a backup does. Such a node has forgotten writes
-// that it acknowledged. It can tell only because the others remember the newest version that it has reported; see
-// [events.Origin]. To set a data directory aside is to start again with an empty one.
+// These runs replace a node's disk by an older copy, as a restore from a backup does. The node has then forgotten
+// writes that it acknowledged, and cannot detect that by itself. But the other nodes remember the newest version that
+// it has reported, and send that version back when they meet it; see [events.Origin].
+//
+// What the node must do then depends on the case, and each case has a run:
+//
+//   - Normally it sets its data directory aside: it starts again with an empty one, and copies its keys from the other
+//     nodes. See [RunOldFolder].
+//   - If a majority was restored and has acknowledged new writes, those nodes must keep their directories, or the new
+//     writes would be lost. See [RunRestoredMajority].
+//   - If keys have one copy, the node must keep its directory, because no other node has its keys. See
+//     [RunRestoredAtOneCopy].
+//
+// Each run has a script, which schedules its faults with s.after. The script itself takes no simulated time, so
+// whatever it calls directly happens before all that it schedules.
 
 // RunOldFolder is like [Run] with a single fault: one node's data directory is restored from a backup that is some
 // seconds old, while a second node has missed the latest writes and the third is down.
 func RunOldFolder(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawRestoreParams()
+	// A client normally stops writing after a few writes whose outcome it has not learned. The outages cause such
+	// writes, so lift that limit to keep the clients writing.
 	s.params.unknown = math.MaxInt
 	s.after(s.upTo(time.Second), s.restoreBackup)
 	return s.simulate()
 }
 
 // RunRestoredMajority is like [RunOldFolder], but two nodes return to a backup while the third sleeps. They acknowledge
-// writes before it wakes. The restore really loses the writes that the backups lack, so those go to keys that no client
-// reads.
+// writes before it wakes. The restore may really lose the writes that the backups lack, which is no fault of the
+// cluster. So the clients begin only after the restore.
 func RunRestoredMajority(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawRestoreParams()
@@ -39,8 +53,8 @@ func RunRestoredMajority(seed uint64, trace io.Writer) Result {
 }
 
 // RunRestoredAtOneCopy restores a node from a backup while keys have one copy, and then changes to three copies. The
-// node must keep its data directory, even when it restarts afterwards. The write that its backup lacks goes to a key
-// that no client reads, and may be the newest write in the cluster.
+// node must keep its data directory, even when it restarts afterwards. The clients begin only after the restore, which
+// really loses a write. That write may be the newest in the cluster.
 func RunRestoredAtOneCopy(seed uint64, trace io.Writer) Result {
 	s := &Simulation{loop: newLoop(seed, trace)}
 	s.params = s.drawRestoreParams()
@@ -51,7 +65,8 @@ func RunRestoredAtOneCopy(seed uint64, trace io.Writer) Result {
 	return s.simulate()
 }
 
-// drawRestoreParams returns the parameters of three nodes with three copies, and without random faults.
+// drawRestoreParams returns the parameters of three nodes with three copies, fast links and disks, and no random
+// faults. The clients spread their requests over the whole period of faults.
 func (s *Simulation) drawRestoreParams() params {
 	p := s.drawParams()
 	p.nodes = 3
@@ -72,7 +87,14 @@ func (s *Simulation) drawRestoreParams() params {
 	return p
 }
 
-// restoreBackup copies a node's disk, and later restarts the node from that copy.
+// restoreBackup is the script of [RunOldFolder]. The three nodes get these roles:
+//
+//   - old is backed up now, and later restarts from that backup.
+//   - behind crashes some seconds before the restore, and so misses the latest writes.
+//   - down crashes at the restore. It is then the only node that has the latest writes.
+//
+// So old and behind form a majority that lacks acknowledged writes. If old served from its backup, clients would read
+// stale values.
 func (s *Simulation) restoreBackup() {
 	s.Shuffle(len(s.machines), func(i, j int) { s.machines[i], s.machines[j] = s.machines[j], s.machines[i] })
 	old := s.machines[0]
@@ -88,8 +110,8 @@ func (s *Simulation) restoreBackup() {
 			down.crash()
 			old.disk = backup
 			s.after(s.upTo(time.Second), behind.start)
-			// Start the restored node after the node that is behind. If it started first, it would detect the rollback
-			// only shortly after it has met the others.
+			// Start old only when behind is up, so that old learns of the restore before it serves. This avoids a known
+			// gap: a node that starts alone serves from its backup until shortly after it has met another node.
 			s.after(2*time.Second, old.start)
 			s.after(s.upTo(10*time.Second), down.start)
 		})
@@ -99,7 +121,9 @@ func (s *Simulation) restoreBackup() {
 // restoreMajorityAt is when restoreMajority puts the backups in place.
 const restoreMajorityAt = 8 * time.Second
 
-// restoreMajority copies the disks of two nodes, and restarts both from their copies while the third sleeps.
+// restoreMajority is the script of [RunRestoredMajority]. It backs up two nodes now, and restarts both from their
+// backups at restoreMajorityAt. The third node falls asleep a second before that, and wakes only after the clients have
+// begun.
 func (s *Simulation) restoreMajority() {
 	s.Shuffle(len(s.machines), func(i, j int) { s.machines[i], s.machines[j] = s.machines[j], s.machines[i] })
 	sleeper := s.machines[0]
@@ -115,14 +139,16 @@ func (s *Simulation) restoreMajority() {
 		})
 	}
 
-	// The sleeper remembers that the others have stored this key.
+	// This write happens now: after the backups were taken, and before the sleep and the restore. The sleeper will thus
+	// remember a newer version of the other two nodes than their backups have.
 	sleeper.putUnrecorded("lost")
 }
 
 // restoreOneCopyAt is when restoreAtOneCopy puts the backup in place.
 const restoreOneCopyAt = 8 * time.Second
 
-// restoreAtOneCopy returns the owner of two keys to a backup that has only the first, and then asks for three copies.
+// restoreAtOneCopy is the script of [RunRestoredAtOneCopy]. One node stores a key, is backed up, and stores a second
+// key. At restoreOneCopyAt it restarts from the backup, and so loses the second key.
 func (s *Simulation) restoreAtOneCopy() {
 	owner := pick(s, s.machines...)
 	owner.putUnrecorded(s.keyOwnedBy(owner, "kept"))
@@ -139,14 +165,18 @@ func (s *Simulation) restoreAtOneCopy() {
 		s.after(s.upTo(time.Second), owner.start)
 	})
 
-	// The change may also begin before the node is back.
+	// Change to three copies. The change may also begin before the node is back.
 	s.after(restoreOneCopyAt-s.now+s.upTo(5*time.Second), func() { s.changeCopies(3) })
 
+	// Restart the node once more; stop also schedules the next start. Keys may have three copies by now, but the node
+	// must still keep its directory.
 	s.after(restoreOneCopyAt-s.now+10*time.Second, func() {
 		if owner.process != nil {
 			owner.stop()
 		}
 	})
+
+	// A node that sets its directory aside gets a new disk, so the check compares the pointers.
 	s.after(faultPeriod-s.now, func() {
 		if owner.disk != backup {
 			s.violations = append(s.violations, owner.name+" has set aside a directory that was restored at one copy")
@@ -180,7 +210,8 @@ func (s *Simulation) changeCopies(copies events.Copies) {
 	first.process.handleError(first.process.node.AdoptMap(s.latestMap, []*placement.Map{}))
 }
 
-// putUnrecorded writes a key that no client reads, and so is not part of the history.
+// putUnrecorded writes a key that no client reads. The write is not among the operations that are checked for
+// linearizability, so a restore may lose it.
 func (m *machine) putUnrecorded(key string) {
 	put := events.Request{Key: []byte(key), Value: []byte("1"), To: m.name}
 	m.process.handleRequest(events.OpPut, events.AppendRequests(nil, put), func([]byte) {})
