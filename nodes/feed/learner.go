@@ -124,6 +124,8 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	}
 
 	c.count(v)
+	// A version is reported once it has a quorum and is a change. One that may still turn out to be a change is
+	// pending: [learner.due] and [learner.overdue] look at its key.
 	c.isNew = c.isNew || isNew
 	switch {
 	case c.quorum && (c.Type == events.EventExpire || k.hasNews(i)):
@@ -136,9 +138,12 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 
 // count adds a vote to the candidate. Each node counts once for each ballot.
 func (c *candidate) count(v *Vote) {
-	// An unsure expiry is that of a value which may have been replaced on another node. It never counts toward a
-	// quorum, and only a read confirms it. Owners is 0 if the voter decides alone. A newer tombstone then shows that
-	// the value was replaced. With several copies it does not, because the read itself writes a tombstone.
+	// An unsure vote reports the expiry of a value that may have been replaced on another node. It never counts toward
+	// a quorum, and only a read confirms it.
+	//
+	// Owners is the number of the key's owners, or 0 if the voter decides alone. In the latter case, a read that finds
+	// a newer tombstone shows that the value was replaced, so the candidate is strict. With several copies a newer
+	// tombstone shows nothing, because the read itself writes one.
 	if v.Kind == Unsure {
 		c.strict = v.Owners == 0
 		return
@@ -149,7 +154,7 @@ func (c *candidate) count(v *Vote) {
 	c.voters = append(c.voters, voter{v.Node, v.Ballot})
 
 	agree := 0
-	// Owners is 0 if the voter decides alone, so that its vote is a quorum.
+	// A quorum is a majority of the owners, or this one vote if Owners is 0.
 	need := v.Owners/2 + 1
 	for _, other := range c.voters {
 		if other.ballot == v.Ballot {
