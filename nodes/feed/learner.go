@@ -270,9 +270,11 @@ func (l *learner) resolve(key []byte, s State) {
 	for i, c := range slices.Backward(k.candidates) {
 		live := c.Type == events.EventPut
 		replaced := c.Version.Compare(s.Version) < 0
+		confirmsPut := live && s.Live && c.Version == s.Version
+		confirmsRemoval := !live && !s.Live && c.since <= k.readAt
+		refuted := c.strict && replaced
 		switch {
-		case live && s.Live && c.Version == s.Version,
-			!live && !s.Live && c.since <= k.readAt && (!c.strict || !replaced):
+		case confirmsPut, confirmsRemoval && !refuted:
 			if k.hasNews(i) {
 				l.decide(k, i)
 			}
