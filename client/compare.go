@@ -12,14 +12,18 @@ import (
 	"dht/nodes/placement"
 )
 
-// This file brings a [view] up to date with the cluster, at its start and after it may have missed changes. A
-// comparison lists the keys, reads those whose versions differ from the view's, and finally reads those that the
-// listing lacks. Only a read that finds nothing counts as a delete.
+// This file brings a [view] up to date with the cluster, at its start and after it may have missed changes. Such a
+// comparison has three steps:
 //
-// The change feed keeps updating the view meanwhile. Each comparison has a number, view.round, and an entry gets that
-// number when it is changed or confirmed. An entry with an older number has thus not been seen since the comparison
-// began. What the comparison reads overrules such an entry, even if the entry has the newer version. That is needed
-// after a node's data was restored from a backup, which can take a key back to an older version.
+//  1. List the keys of the cluster with their versions.
+//  2. Update the keys whose versions differ from the view's. Read those for which the listing does not say enough.
+//  3. Read the keys that the view has and the listing lacks. Only a read that finds nothing counts as a delete.
+//
+// The change feed keeps updating the view meanwhile, so a result may be older than the view's entry. Normally the newer
+// version wins. But restoring a node's data from a backup can take a key back to an older version, and the view must
+// follow. So a comparison overrules an entry, even a newer one, that nothing has changed or confirmed since the
+// comparison began. To tell those entries apart, each comparison has a number, view.round, which an entry gets whenever
+// it is changed or confirmed.
 
 // A batch of keys to fetch has at most fetchKeys keys, and about fetchBytes bytes of values.
 const (
@@ -33,16 +37,18 @@ type differences struct {
 	unknown []events.KeyInfo // they must be read
 }
 
-// compare lists the keys, and fetches those whose versions differ. It goes on after an error, to deliver what it can,
-// but only a complete listing shows which keys may be gone.
+// compare runs one comparison. It goes on after an error, to deliver what it can. But it skips the last step unless the
+// listing is complete, because only then does it show which keys may be gone. All its results may overrule newer
+// entries, which is the true that it passes to fetch and applyAll.
 func (v *view) compare(ctx context.Context) error {
 	if len(v.o.Key) > 0 { // a listing would include every key that begins with it
 		// The watch is for a single key, which Prefix then holds as well.
 		return v.fetch(ctx, []events.KeyInfo{{Key: v.o.Prefix}}, true)
 	}
 
-	// Values is the size of the longest value that the view wants, or 0 if it wants none. Crowded means that the
-	// cluster has many subscribers.
+	// Values is the size of the longest value that the view wants, or 0 if it wants none. An empty view needs every
+	// value, so it asks for them with the listing (inline). Any other view reads the values that it lacks, unless that
+	// turns out to be too many and the cluster has many subscribers (Crowded); see listDifferences.
 	v.mu.RLock()
 	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed, so the listing should include them
 	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()
@@ -103,9 +109,9 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 	id := v.client.clock.Next()
 	for i := range keys {
 		k := &keys[i]
-		// A listing has no tombstones, so a copy that too few owners have may be of a deleted key. Agreed means that a
-		// quorum of the owners have listed this version. Even that is not relied on while keys move after a change of
-		// the map.
+		// A listing has no tombstones, so a version that only a few owners list may belong to a key that the others
+		// have deleted. A version is certain if a quorum of the owners have listed it (Agreed), and no keys are moving
+		// after a change of the map. Any other key is read.
 		certain := k.Agreed && !l.moving
 		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
@@ -142,7 +148,7 @@ func (v *view) confirm(key []byte, version events.Version) bool {
 	return known && e.round == v.round && !e.isNewer(version, false)
 }
 
-// unconfirmed returns the keys that the view has and the listing lacked.
+// unconfirmed returns the keys of the view that neither the listing nor the feed has shown during this comparison.
 func (v *view) unconfirmed() (keys []events.KeyInfo) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

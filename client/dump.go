@@ -71,6 +71,11 @@ func importedItem(i *importer.Item) Item {
 	return Item{Key: i.Key, Value: i.Value, Version: i.Version, Expires: i.Expires, Node: i.Node, ttl: i.TTL}
 }
 
+// A dump lists the keys first, and then fetches their values in batches, each from one node that has listed them. That
+// is cheaper than a regular get, which consults the owners of each key. A regular get is still used where one node's
+// answer may not be the current value: if too few owners agree on the version, if a transaction locks the key, or if
+// another node may have a newer record.
+
 // Dump yields every key with prefix once, with the value that a get would return. If node is not empty, it yields
 // everything that this node stores instead, including keys that it does not own.
 //
@@ -78,6 +83,7 @@ func importedItem(i *importer.Item) Item {
 // continues after an error.
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
+		// The dump of one node shows what that node stores, so its answers are never rechecked with a regular get.
 		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
 
 		if node == "" {
@@ -101,8 +107,8 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 	}
 }
 
-// dumper batches the keys listed by one node, fetches their values from that node, and yields them. Its methods return
-// false when the caller has ended the iteration.
+// dumper collects listed keys into batches, fetches the values of each batch from one node, and yields them. Its
+// methods return false when the caller has ended the iteration.
 type dumper struct {
 	client       *Client
 	ctx          context.Context
@@ -176,6 +182,7 @@ func (d *dumper) fetch(batch []Key) bool {
 	}
 
 	for i := range batch {
+		// Request a key alone if the whole batch was too large, or if its value did not fit beside the others.
 		var proceed bool
 		if err != nil || (len(batch) > 1 && answers[i].Code == events.ErrTooLarge) {
 			proceed = d.fetch(batch[i : i+1])
@@ -200,8 +207,8 @@ func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
 		return true
 	case a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
-	// Owner is 0 if the node does not own the key. AlsoAsk names nodes that may have a newer record from an earlier
-	// map.
+	// The node's value may be outdated if it does not own the key (Owner is 0), or if it names nodes that may have a
+	// record from an earlier map (AlsoAsk).
 	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // another node may have a newer value
 		return d.getAndYield(k.Key)
 	}
@@ -243,8 +250,8 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	}
 }
 
-// dumpPage dumps one page of a listing. If too few nodes answer to settle disagreements, it reads each key from a node
-// that has listed it.
+// dumpPage dumps one page of a listing. If the listing is incomplete because too few nodes have answered, a regular get
+// could not settle a disagreement either. Each key is then read from a node that has listed it.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 	tooFew := l.blockingFaults() != nil
 
