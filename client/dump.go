@@ -177,14 +177,15 @@ func (d *dumper) fetch(batch []Key) bool {
 
 	answers, err := d.client.getFrom(d.ctx, batch[0].Node, reqs)
 	// A batch that is too large is split below. Any other error is yielded, and so is ErrTooLarge for a single key.
-	if err != nil && !(errors.Is(err, events.ErrTooLarge) && len(batch) > 1) {
+	mustSplit := errors.Is(err, events.ErrTooLarge) && len(batch) > 1
+	if err != nil && !mustSplit {
 		return d.yield(Item{}, err)
 	}
 
 	for i := range batch {
 		// Request a key alone if the whole batch was too large, or if its value did not fit beside the others.
 		var proceed bool
-		if err != nil || (len(batch) > 1 && answers[i].Code == events.ErrTooLarge) {
+		if mustSplit || (len(batch) > 1 && answers[i].Code == events.ErrTooLarge) {
 			proceed = d.fetch(batch[i : i+1])
 		} else {
 			proceed = d.yieldAnswer(batch[i], answers[i])
