@@ -14,9 +14,9 @@ Rates and latencies cover the time since each node started, or the period given
 with --over. A wide terminal shows more columns, and --json has all fields.
 
 The first line says whether all keys are available, and what the next failure
-would do. It allows for broken links, and for nodes that are "faulty": they run,
-but their disk or certificate keeps them from storing writes. The problems
-follow, the worst first; dht doctor says what to do about them.
+would do. It considers broken links and "faulty" nodes, which run but cannot
+store writes because of their disk or certificate. The problems follow, the
+worst first; dht doctor says what to do about them.
 
 The exit status is 5 if a node is down, faulty or without a quorum, unless its
 rule is "nothing" and it owns no keys.`
