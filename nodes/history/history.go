@@ -41,11 +41,13 @@ const (
 )
 
 // WholeBytes returns how many bytes are reserved for the newest history, which has all keys. limit is the size limit of
-// all history.
+// all history. The remaining three eighths are for older history, from which keys may be cut. A larger share would keep
+// a larger change undoable, but leave less space for the more distant past.
 func WholeBytes(limit int64) int64 { return limit / 8 * 5 }
 
-// ThinBytes returns the approximate size limit for one stretch of older history, after its busiest keys have been cut.
-// limit is the size limit of all history.
+// ThinBytes returns the approximate size limit for one file of older history, after its busiest keys have been cut.
+// limit is the size limit of all history. Such a file covers up to a seventh of the age limit. It is kept small because
+// the node rewrites it each time that it adds history to it.
 func ThinBytes(limit int64) int64 { return limit / 32 }
 
 // Query requests one [Page] from a node. Unless Fetch is set, the page is part of a scan, which reads the journal in
@@ -53,7 +55,7 @@ func ThinBytes(limit int64) int64 { return limit / 32 }
 //
 //   - The baseline: the lines that the journal held at its last mark up to the time From. If history begins after From,
 //     the oldest mark is used instead.
-//   - The lines that were appended after that mark, until all further marks are after the time To.
+//   - The lines that were appended after that mark. The scan ends once all remaining marks are later than To.
 //
 // A scan whose To is 0, such as the zero Query, returns no lines and only describes the node's history. Like the first
 // page of any scan, it makes the node write a mark for its latest writes.
@@ -74,8 +76,9 @@ type Query struct {
 	// but is otherwise ignored, like From. Release 0.4.0 ignores this field and those below; see [Page.Backward].
 	Backward bool `json:",omitempty"`
 
-	// Baseline continues a backward scan through the journal as it was at Cursor, instead of through all of history.
-	// These lines have no intervals. They include the record that each key had there.
+	// Baseline changes what a backward scan reads from Cursor on. Instead of all older history, it reads only the lines
+	// that the journal held when it ended at Cursor. Those include the record that each key had at that moment. They
+	// are returned without intervals.
 	Baseline bool `json:",omitempty"`
 
 	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
@@ -88,7 +91,9 @@ type Query struct {
 
 // Position locates a line. It remains valid across merges and restarts, until the history is trimmed.
 type Position struct {
-	Merge   uint64 // the generation (the time between two merges) in which the scan began; the name is on the wire
+	// Merge is the number of the generation to which Segment and Offset refer. A generation is the time between two
+	// merges. The field keeps its name because that name is part of the protocol.
+	Merge   uint64
 	Segment uint32
 	Offset  int64
 }
@@ -106,8 +111,11 @@ type Page struct {
 	// reports the cuts on its last page, and a backward scan on every page. The reply to the zero query has the cuts of
 	// all history.
 	Cuts       Cuts
-	WholeSince int64    // if there are cuts, a time from which the node can answer for all keys
-	WholeStart Position // if there are cuts, the cursor for a [Query.Baseline] where the whole history begins
+	WholeSince int64 // if there are cuts, a time from which the node can answer for all keys
+
+	// WholeStart is set if there are cuts. It is the position from which history has all keys. A [Query.Baseline] with
+	// this cursor finds the records that the cut keys had there.
+	WholeStart Position
 
 	// Only the first page has the remaining fields.
 
@@ -155,7 +163,8 @@ func (s Stamp) Next(now time.Time, ahead time.Duration) Stamp {
 		earliest = max(earliest, s.Earliest())
 	}
 
-	// A difference of up to one mark interval is not recorded.
+	// Clocks that differ by up to one mark interval count as agreeing. Ahead then stays 0, and the stamp is a single
+	// time.
 	if next.Time-earliest > MarkInterval.Milliseconds() {
 		next.Ahead = next.Time - earliest
 	}

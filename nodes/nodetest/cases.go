@@ -162,6 +162,8 @@ func listing(p *probe) {
 		p.Errorf("scan from l1 = %s, want l1 first", got)
 	}
 
+	// With Head, the node returns only the number of its keys, in the field Bytes. linux has at least the four
+	// remaining keys that begin with l.
 	page = p.send("linux", events.OpKeys, events.Request{Head: true})
 	if got := page[len(page)-1].Bytes; len(page) != 1 || got < 4 {
 		p.Errorf("got a count of %d keys in %d answers, want at least 4 in one", got, len(page))
@@ -230,7 +232,8 @@ func unsupportedFields(p *probe) {
 	p.get("l1", "stays")
 	p.want(events.OpGet, request("l2"), "", events.ErrNotFound)
 
-	// Fields that begin with x- are the sender's own, and are accepted.
+	// These fields are accepted: one that begins with x-, which is the sender's own; an unsupported one that is null,
+	// which counts as absent; and id and brief, which a put supports.
 	own := []byte(`{"key":"l1","value":"new","x-trace":{"a":[1]},"limit":null,"id":"r1","brief":true}`)
 	reply, err := p.path.Ask(p.Context(), "linux", events.OpPut, own)
 	if err != nil || !strings.Contains(string(reply), `"stored"`) {
@@ -257,6 +260,8 @@ func clocks(p *probe) {
 	for _, key := range []string{"l1", "l2"} {
 		p.put(key, "new")
 	}
+
+	// Restart the nodes, at one copy. The new values must still be current, although the nodes' clocks start afresh.
 	p.change(Three(1, 1))
 	p.get("l1", "new")
 	p.get("l2", "new")

@@ -61,11 +61,14 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		request, _ = files.RequestRenewal(nil)
 	}
 
+	// NATS_USER overrides this machine's login file. If it is set, a rejection shows nothing about the login in that
+	// file, so noLogin stays false.
 	s = standing{node: o.Node, invited: JoinedAsNode(m.Config), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.StatusErr, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
 
+	// A node is listed once for each address at which it may be, so it can reply more than once.
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
 	replies := make([]renewal.Reply, len(nodes))
 	errs := make([]error, len(nodes))
@@ -100,7 +103,8 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	return s
 }
 
-// note records the outcome of a query to a peer. ca is the certificate of this machine's CA, or nil.
+// note records the outcome of a query to one address of a peer, and may be called again for the same peer. ca is the
+// certificate of this machine's CA, or nil.
 func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
 	if err == nil {
 		s.listener = cmp.Or(s.listener, peer)
@@ -183,6 +187,7 @@ func (s standing) renewAdvice(node string) string {
 // findings reports the states that need new credentials.
 func (s standing) findings() (list []Finding) {
 	const check = "tls"
+	// A peer is in olderCA once for each of its addresses that was reached.
 	for _, peer := range slices.Compact(slices.Sorted(slices.Values(s.olderCA))) {
 		list = append(list, Finding{check, Bad, peer + " still uses an earlier CA",
 			withToken + "run on " + peer + ": dht recover TOKEN"})
@@ -232,10 +237,15 @@ func (s standing) findings() (list []Finding) {
 	return list
 }
 
-// withCredentials adds the findings about certificates to list. If the other nodes reject this machine's credentials,
-// or an expired certificate keeps the nodes apart, it drops the findings about connections. Those are only
-// consequences, and their advice would not help.
+// withCredentials adds the findings about certificates to list. It drops the findings about connections if they are
+// only consequences, whose advice would not help. That is so in these cases:
+//
+//   - This machine's key is revoked, or its CA has been replaced.
+//   - This machine has the CA key, but its login is rejected. The fix is dht recover.
+//   - An expired certificate keeps the nodes apart.
 func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
+	// Without the CA key, [standing.findings] reports a rejected login only for an invited node. On other machines, the
+	// findings about connections are the only report of it.
 	lostLogin := s.noLogin && s.hasCAKey
 	rejected := s.revoked || len(s.newerCA) > 0 || lostLogin
 	cutOffByExpiry := len(s.expired) > 0 && m.StatusErr != nil

@@ -25,7 +25,8 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 		p.changes = pick(s, 0, 0, 1)
 	}
 
-	// unknown is the number of writes with an unknown outcome after which a client only reads; see params.go.
+	// After p.unknown writes with an unknown outcome, a client only reads. The limit is low because each such write may
+	// double the work of checking the run.
 	p.keys = 1
 	p.unknown = 3
 	if s.chance(0.4) {
@@ -33,20 +34,22 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 		p.unknown = 2
 	}
 
-	// Freezes replace the random crashes and cuts.
+	// Freezes replace the random faults and outages. Duplicated messages and values with a TTL are off too. No client
+	// runs an older release (legacy), because such a client sends no cutoffs.
 	p.duplicate = 0
 	p.faultEvery = 0
 	p.absence = 0
 	p.legacy = 0
 	p.expiring = 0
 
-	// overtakes lets a client's later messages pass a delayed one, so that an old write can arrive after a newer one.
-	// The mixes of requests are those that have both puts and deletes.
+	// Most requests go through an entry node, which forwards them to the owners.
 	p.viaEntry = 0.6
 	p.clients = 3
 	p.requests = 60
 	p.think = pick(s, 50*time.Millisecond, faultPeriod/60)
+	// Let a client's later messages pass a delayed one, so that an old write can arrive after a newer one.
 	p.overtakes = true
+	// These are the mixes of requests that have both puts and deletes.
 	p.mix = pick(s, mixes[0], mixes[4], mixes[5])
 
 	// For some seeds, have many guests: owners that propose a write themselves, instead of forwarding it.
@@ -55,7 +58,7 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	return s.simulate()
 }
 
-// freeze stops a node's process or lets its machine sleep, and reschedules itself.
+// freeze stops a random machine for up to 8 seconds, and reschedules itself.
 func (s *Simulation) freeze() {
 	if s.now >= faultPeriod {
 		return
@@ -64,10 +67,13 @@ func (s *Simulation) freeze() {
 	s.after(d+s.about(time.Second), s.freeze)
 
 	switch m := s.machines[s.IntN(len(s.machines))]; {
+	// A machine that is down, not serving or already stopped is left alone.
 	case m.process == nil || !m.process.serves || s.now < m.wakes:
 	case s.chance(0.5):
+		// The whole machine sleeps. Its monotonic clock stops, and its wall clock runs on.
 		m.sleep(d)
 	default:
+		// Only the process stops, as with SIGSTOP. All clocks run on.
 		m.log(m.name, "is frozen for %v", d)
 		m.suspend(d)
 	}
@@ -100,7 +106,8 @@ func (m *machine) distortCutoffs() {
 }
 
 // willNoticePause reports whether the node is suspended for so long that it must refuse the writes that arrive now.
-// m.suspended and m.wakes are the beginning and the end of the suspension.
+// m.suspended and m.wakes are the beginning and the end of the suspension. A node notices a pause if it has not read
+// its cutoff clock for more than two seconds: the heartbeat interval, plus the second that [cutoff.Clock.Tick] allows.
 func (m *machine) willNoticePause() bool {
 	return m.now < m.wakes && m.wakes-m.suspended > 2*time.Second+time.Millisecond
 }

@@ -107,11 +107,14 @@ type clockSample struct{ step, slowest, fastest int64 }
 
 // sampleClocks records the range of the expiry clocks at the current step.
 func (s *Simulation) sampleClocks() {
+	// [RunPastTrueTime] requests past states by the simulation's true time, instead of by the expiry clocks. The range
+	// is then the true time, give or take the error that history may have.
 	if s.byTrueTime {
 		now := s.trueTime().UnixMilli()
 		s.samples = append(s.samples, clockSample{s.steps, now - wallTolerance, now + wallTolerance})
 		return
 	}
+
 	c := clockSample{step: s.steps, slowest: math.MaxInt64}
 	for _, m := range s.machines {
 		if p := m.process; p != nil && !p.expiryClock.Begun().IsZero() {
@@ -133,9 +136,11 @@ func (s *Simulation) checkPast() (r Result) {
 
 	effects := effectsOf(s.history)
 	for i := range 100 {
-		// Prefer the first third of the samples, and often leave out a node or select a single key.
+		// Prefer the first third of the samples, which covers the period of faults.
 		clocks := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))]
+		// Alternate between the slowest and the fastest clock, and add up to the 50 ms that lie between two samples.
 		at := []int64{clocks.slowest, clocks.fastest}[i%2] + s.Int64N(50)
+		// Often leave out a node, or select a single key.
 		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
 		past := pastState{effects: effects, values: s.stateAt(at, pick(s, "", "", key(s.IntN(maxKeys))), missing)}
 		past.due, past.last = s.stepsAround(at)
@@ -177,6 +182,7 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 		if node == missing {
 			return history.Page{}, events.ErrOwnerOffline
 		}
+		// In [RunPastTrueTime], at is a wall time, which must be translated to the node's expiry clock.
 		if s.byTrueTime {
 			return s.machine(node).queryByWallTime(q)
 		}
@@ -278,13 +284,16 @@ func (p *pastState) check(operations []Operation) string {
 				continue
 			}
 
-			// from holds the writes that may have produced the key's value in the state. The state may lack this write
-			// if some write in from is neither this write nor certainly later. The state may have this write if the key
-			// has the value that this write stored, or if some write in from is not certainly earlier.
+			// from holds the writes that may have produced the key's value in the state.
 			write := effect{&operations[i], part}
+
+			// The state certainly has this write if each write in from is this write, or certainly came after it.
 			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
+			// The state certainly lacks this write if the key has another value than this write stored, and each write
+			// in from certainly came before it.
 			mayHave := part.After == p.values[part.Key] ||
 				slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
+
 			has = has || !mayLack
 			lacks = lacks || !mayHave
 		}

@@ -52,7 +52,8 @@ func replyBitField(env *Env, c *Call) error {
 		return env.modify(c, change, func() { writeFields(env.Out, results) })
 	}
 
-	// Reads need no transaction. change works on a copy, which is dropped.
+	// Reads need no transaction, so read the value and call change directly. change fills results, and the copy of the
+	// value that it returns is not needed. Reset releases the answer once the reply is written.
 	defer env.Keyspace.Reset()
 	a, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
 	if err == nil {
@@ -152,6 +153,7 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 
 	n, err := ParseInt(arg[1:])
 	e.signed = arg[0] == 'i'
+	// A field is returned as an int64, which cannot hold an unsigned number of 64 bits.
 	maxBits := int64(63)
 	if e.signed {
 		maxBits = 64
@@ -167,7 +169,8 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 func (e encoding) parseOffset(arg []byte) (int64, error) {
 	text, inFields := bytes.CutPrefix(arg, []byte("#"))
 	n, err := ParseInt(text)
-	// A larger n is refused below, and could overflow here.
+	// maxBits is the size limit of a value in Redis, in bits. An n of maxBits or more is refused below. It is not
+	// multiplied, because the product could overflow.
 	if inFields && n < maxBits {
 		n *= int64(e.bits)
 	}
