@@ -122,7 +122,9 @@ func severalEntries(p *probe) {
 	puts[7].Key = []byte("m")
 	gets[7].Key = []byte("m")
 	for i, a := range p.send("linux", events.OpPut, puts...) {
-		if want := a.Status == events.StatusStored; want == (i == 7) {
+		stored := a.Status == events.StatusStored
+		wantStored := i != 7
+		if stored != wantStored {
 			p.Errorf("entry %d is %s", i, a.Status)
 		}
 	}

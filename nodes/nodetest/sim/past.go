@@ -288,14 +288,16 @@ func (p *pastState) check(operations []Operation) string {
 			write := effect{&operations[i], part}
 
 			// The state certainly has this write if each write in from is this write, or certainly came after it.
-			mayLack := slices.ContainsFunc(from, func(e effect) bool { return e != write && !write.precedes(e) })
+			mayBeEarlier := func(e effect) bool { return e != write && !write.precedes(e) }
+			hasWrite := !slices.ContainsFunc(from, mayBeEarlier)
+
 			// The state certainly lacks this write if the key has another value than this write stored, and each write
 			// in from certainly came before it.
-			mayHave := part.After == p.values[part.Key] ||
-				slices.ContainsFunc(from, func(e effect) bool { return !e.precedes(write) })
+			mayBeLater := func(e effect) bool { return !e.precedes(write) }
+			lacksWrite := part.After != p.values[part.Key] && !slices.ContainsFunc(from, mayBeLater)
 
-			has = has || !mayLack
-			lacks = lacks || !mayHave
+			has = has || hasWrite
+			lacks = lacks || lacksWrite
 		}
 		if has && lacks {
 			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])

@@ -154,11 +154,11 @@ func parseEncoding(arg []byte) (e encoding, err error) {
 	n, err := ParseInt(arg[1:])
 	e.signed = arg[0] == 'i'
 	// A field is returned as an int64, which cannot hold an unsigned number of 64 bits.
-	maxBits := int64(63)
+	maxWidth := int64(63)
 	if e.signed {
-		maxBits = 64
+		maxWidth = 64
 	}
-	if err != nil || n < 1 || n > maxBits {
+	if err != nil || n < 1 || n > maxWidth {
 		return e, errEncoding
 	}
 	e.bits = int(n)
