@@ -13,57 +13,64 @@ import (
 // Refill copies the node's records from the others, if its data directory is new. It needs all partners, which are the
 // nodes that may have records or votes for its keys. A partner that is down may hold records that the others lack.
 //
-// If any node has ever promised a ballot, this node may have lost a disk. It may then have forgotten votes that a
-// proposer is still counting. In that case Refill copies the records, makes the others reject all ballots for which
-// this node may have voted, and copies again what they have stored meanwhile. The version up to which a node rejects
-// ballots is its ballot floor.
+// If any partner has ever promised a ballot, this node may have lost a disk. It may then have forgotten votes that a
+// proposer is still counting. In that case the refill has two phases:
+//
+//  1. Copy the records, and make the partners reject all ballots for which this node may have voted. The version up to
+//     which a node rejects ballots is its ballot floor. Error messages call it the fence.
+//  2. Copy again, to get what the partners have stored before they raised their floors.
+//
+// Refill repeats a phase that fails, until ctx is done.
 func (r *Repair) Refill(ctx context.Context) error {
+	if !r.Node.Refilling() {
+		return nil
+	}
+
 	// The records have too few copies, so do not rest for the sake of clients.
 	r.hurry = true
 	defer func() { r.hurry = false }()
 
-	floorRaised := false
 	// The nodes that have also started with an empty data directory, for salvage.
 	refilled := refilledNodes{}
-	for pause := minRefillPause; r.Node.Refilling(); {
-		promised := events.Version{}
-		err := r.adoptMap(ctx)
-		switch {
-		case err != nil:
-		// A node outside the map has nothing to copy. If it has lost its data while leaving, it may have to wait until
-		// the members have restored the copies.
-		case r.clusterMap.Index(r.Node.Name) < 0: // no node holds anything for it
-			err = r.Node.Members().View().CheckEmptyLeaver()
-		default:
-			promised, err = r.refillFromAll(ctx, refilled)
-		}
+	var promised events.Version // bounds the ballots that this node may have promised; zero if there are none
+	copyRecords := func() (err error) {
+		promised, err = r.refillFromAll(ctx, refilled)
+		return err
+	}
 
-		// After the first complete copy, make the others reject the ballots up to promised. The next pass copies what
-		// they have stored until then.
-		if err == nil && !promised.IsZero() && !floorRaised {
-			err = r.raiseFloors(ctx, promised)
-			floorRaised = err == nil
-			if floorRaised {
-				continue
-			}
-		}
-
-		if err != nil {
-			r.report(err)
-			if err := r.wait(ctx, pause); err != nil {
-				return err
-			}
-			pause = min(pause+pause/4, maxRefillPause)
-			continue
-		}
-
-		// If an older data directory was set aside, take from it the records that no other node can have.
-		if err := r.salvage(ctx, refilled); err != nil {
-			r.report(fmt.Errorf("recover records from the older data directory: %w", err))
-		}
-		if err := r.Node.FinishRefill(promised); err != nil {
+	// Phase 1.
+	pause := minRefillPause
+	err := r.retryRefill(ctx, &pause, func() error {
+		if err := copyRecords(); err != nil || promised.IsZero() {
 			return err
 		}
+		return r.raiseFloors(ctx, promised)
+	})
+
+	// Phase 2.
+	if err == nil && !promised.IsZero() {
+		err = r.retryRefill(ctx, &pause, copyRecords)
+	}
+	if err != nil {
+		return err
+	}
+
+	// If an older data directory was set aside, take from it the records that no other node can have.
+	if err := r.salvage(ctx, refilled); err != nil {
+		r.report(fmt.Errorf("recover records from the older data directory: %w", err))
+	}
+	return r.Node.FinishRefill(promised)
+}
+
+// retryRefill runs a phase of the refill until it succeeds. After each failure it reports the error, waits for *pause,
+// and lengthens *pause. It returns an error only if the wait is interrupted.
+func (r *Repair) retryRefill(ctx context.Context, pause *time.Duration, phase func() error) error {
+	for err := phase(); err != nil; err = phase() {
+		r.report(err)
+		if err := r.wait(ctx, *pause); err != nil {
+			return err
+		}
+		*pause = min(*pause+*pause/4, maxRefillPause)
 	}
 	return nil
 }
@@ -76,23 +83,23 @@ const (
 	legacyFloorWait = 5 * time.Second
 )
 
-// raiseFloors makes the other nodes reject ballots up to v. A round in which this node has voted before it lost its
-// disk then gains no more votes.
+// raiseFloors makes the partners reject ballots up to v. A Paxos round in which this node has voted before it lost its
+// disk then gains no more votes. A partner may first have to write to its disk, so the request is repeated until the
+// partner confirms.
 func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 	waiting := r.partners()
 	begun := r.Node.Clock.Now()
 	for {
 		var unconfirmed []string
 		for _, name := range waiting {
-			// The request is a listing of records whose Since raises the node's ballot floor. Its range of keys is
-			// almost empty, because only the final answer is needed.
+			// No operation exists just for raising a floor. A request to list records does it: Since is the new floor,
+			// and To names the sender. No records are wanted, so UpTo makes the range of keys almost empty.
 			raise := events.Request{To: r.Node.Name, UpTo: []byte{0}, Since: v}
 			answers, err := r.ask(ctx, name, events.OpRecords, raise)
 			if err != nil {
 				return err
 			}
-			// In this answer, Next confirms that the node has raised its ballot floor to Since.
-			if !answers[len(answers)-1].Next {
+			if floorRaised := answers[len(answers)-1].Next; !floorRaised {
 				unconfirmed = append(unconfirmed, name)
 			}
 		}
@@ -119,6 +126,15 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 // have promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
 // clocks. The bound is zero if no other node has promised anything, because no node votes alone.
 func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (promised events.Version, err error) {
+	if err := r.adoptMap(ctx); err != nil {
+		return events.Version{}, err
+	}
+	// A node outside the map has nothing to copy. If it has lost its data while leaving, it may have to wait until the
+	// members have restored the copies.
+	if r.clusterMap.Index(r.Node.Name) < 0 {
+		return events.Version{}, r.Node.Members().View().CheckEmptyLeaver()
+	}
+
 	anyPromised := false
 	since := map[string]events.Version{}
 	run := r.Node.Info().ID
@@ -133,24 +149,26 @@ func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (pro
 
 	for _, name := range partners {
 		last, failed := r.refillFrom(ctx, name)
-		err = cmp.Or(err, failed)
-		if failed == nil {
-			refilled.note(name, &last, run)
+		if failed != nil {
+			err = cmp.Or(err, failed)
+			continue // the refill is incomplete, but the other partners' records can be copied already
 		}
+		refilled.note(name, &last, run)
 
-		// last is the final answer of the partner's listing. Its status is absent if the partner has never promised a
-		// ballot, and its Before is the partner's clock.
-		anyPromised = anyPromised || last.Status != events.StatusAbsent
-		if last.Before.IsZero() { // an older release, which accepts no version further ahead
-			last.Before = events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead))
-		}
-		promised = later(promised, last.Before)
+		// last, the final answer of the partner's listing of records, describes the partner itself.
+		hasPromised := last.Status != events.StatusAbsent
+		anyPromised = anyPromised || hasPromised
+
+		// An older release does not report its clock in Before. But it accepts no version that is more than MaxAhead in
+		// the future, so that limit serves as the bound.
+		partnerClock := cmp.Or(last.Before, events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead)))
+		promised = later(promised, partnerClock)
 	}
 
-	if !anyPromised {
+	if err != nil || !anyPromised {
 		return events.Version{}, err
 	}
-	return promised, err
+	return promised, nil
 }
 
 func later(v, w events.Version) events.Version {
