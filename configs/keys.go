@@ -127,7 +127,12 @@ func (c Config) StartSettings(n Node) map[string]uint32 {
 }
 
 // Option is a setting of a [Config] that is not part of the cluster map, and that dht apply sends to all nodes. Its
-// values are in milliseconds or bytes, and 0 means off.
+// values are in milliseconds or bytes. The meaning of 0 depends on the key:
+//
+//   - For heal_after, 0 is "off". An absent key means the same.
+//   - For history, 0 is either "off", which deletes the history, or an absent key, which leaves the cluster's value
+//     unchanged. [Option.Value] tells them apart.
+//   - For history_size, 0 is an absent key, which leaves the cluster's value unchanged.
 type Option struct {
 	Key string
 	// Retains reports that a lower value deletes history.
@@ -153,9 +158,9 @@ func (c *Config) Options() (options []Option) {
 func (o Option) Value() (value int64, stated bool) { return o.number.get() }
 
 // Set changes the option in the Config. For the default value it removes the key instead, because older releases may
-// reject the key.
+// reject the key. Set(0) always removes the key. So it never writes history = "off"; [Config.HistoryOff] does that.
 func (o Option) Set(value int64) {
-	// An empty info reports the default. Setting 0 removes the key.
+	// For an empty info, Reported returns the default.
 	if byDefault, _ := o.Reported(new(events.Info)); value == byDefault {
 		value = 0
 	}
