@@ -1,6 +1,7 @@
 package client
 
 import (
+	"net"
 	"time"
 
 	"dht/client/internal/transport"
@@ -36,3 +37,16 @@ func (c *Client) LacksHeartbeats() bool { return lacksHeartbeats(c.transport) }
 
 // MarkDown makes the client believe that a node is down, as when its heartbeats are missing.
 func (c *Client) MarkDown(node string) { c.presence.Unanswered(node, time.Now(), time.Now()) }
+
+// RedirectTCP makes the client send its requests for a connected node over wire. It returns when wire is closed.
+func (c *Client) RedirectTCP(node string, wire net.Conn, redirected func()) {
+	conn := c.router.newConn(node)
+	c.router.mu.Lock()
+	c.router.routes[node].conn = conn
+	c.router.mu.Unlock()
+	redirected()
+	_ = conn.Run(wire, false)
+}
+
+// IsPinging reports whether a ping to the given node is unanswered.
+func (c *Client) IsPinging(node string) bool { return c.router.isPinging(node) }
