@@ -72,7 +72,7 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		var c bench.Cluster
 		c.Client, err = client.Connect(client.Options{Servers: []string{"nats://" + addr}})
 		s.Store = c
-	case "dht-init":
+	case "dht-init", "dht-slack": // the latter has the timer slack of the systemd units
 		var c bench.Cluster
 		c.Client, err = connectSecured(addr)
 		s.Store = c
@@ -88,7 +88,7 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, dht-init, dht-redis, jetstream, jetstream-sync, etcd or valkey")
+		err = errors.New("unknown store: use dht, dht-init, dht-slack, dht-redis, jetstream, jetstream-sync, etcd or valkey")
 	}
 
 	if err == nil && *txn && s.commit == nil {
