@@ -84,6 +84,8 @@ func compareFiles(a *app.App, wanted *configs.Config, other string) error {
 
 // showChange shows how a change moves keys. If stored is not nil, it includes key counts and sizes.
 func showChange(a *app.App, before, after *placement.Map, change placement.Change, stored *usage) error {
+	defer warnAvailability(a, before, after, threeCopiesRemedy) // below the tables, and next to the question
+
 	if a.JSON {
 		return a.PrintJSON(newChangeJSON(before, after, change, stored))
 	}
