@@ -19,7 +19,8 @@ func TestManual_Cron(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
 	r.start(transcript{"dht up", "Ready."})
-	line := cronCommand(t, blocks(t, repository(t, "docs/guides/scripts.md"), "crontab")[0])
+	r.useCronEnvironment()
+	line := cronCommand(t, blocks(t, repository(t, "docs/guides/quick-start.md"), "crontab")[0])
 	job := "#!/bin/sh\necho run >> runs\n"
 	if err := os.WriteFile(filepath.Join(r.dir, "report.sh"), []byte(job), 0o700); err != nil {
 		t.Fatal(err)
@@ -46,14 +47,25 @@ func TestManual_Cron(t *testing.T) {
 	}
 }
 
-// cronCommand returns the command that cron passes to the shell for a crontab line, with dht taken from the PATH.
+// cronCommand returns the command that cron passes to the shell for a crontab line.
 func cronCommand(t *testing.T, line string) string {
 	t.Helper()
 	if strings.Count(line, "%") != strings.Count(line, `\%`) {
 		t.Fatalf("cron ends the command at an unescaped %%: %s", line)
 	}
 	command := strings.SplitN(line, " ", 6)[5]
-	return strings.NewReplacer(`\%`, "%", "/usr/local/bin/", "").Replace(command)
+	return strings.ReplaceAll(command, `\%`, "%")
+}
+
+// useCronEnvironment gives later commands only cron's variables. dht is where go install puts it, and the cluster
+// file is the default one.
+func (r *reader) useCronEnvironment() {
+	r.t.Helper()
+	const install = `mkdir -p go .config/dht && ln -s ../bin go/bin && cp "$DHT_CONFIG" .config/dht/cluster.toml`
+	if out, err := r.command(install).CombinedOutput(); err != nil {
+		r.t.Fatalf("%v\n%s", err, out)
+	}
+	r.env = []string{"HOME=" + r.dir, "PATH=/usr/bin:/bin"}
 }
 
 // zonesAtNoon returns two values of TZ in which it is now about noon, on different dates. Neither date changes while

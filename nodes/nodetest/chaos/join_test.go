@@ -146,8 +146,8 @@ func TestManual_Tokens(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	lines := manualCommands(t, "machines.md", "Add machines with tokens", 13)
-	_, machines := addMachines(t, "linux", "mac", "pi", "phone", "laptop")
-	machines["phone"].Set(hosts.Link{DialsOnly: true})
+	_, machines := addMachines(t, "linux", "mac", "pi", "laptop", "desktop")
+	machines["laptop"].Set(hosts.Link{DialsOnly: true})
 	var invite *process
 	nodes := map[string]*process{}
 	for _, line := range lines {
@@ -156,9 +156,14 @@ func TestManual_Tokens(t *testing.T) {
 			m.start(t, command).await(readyPattern)
 		case strings.HasPrefix(command, "dht invite"):
 			invite = m.start(t, command)
+			invite.token()
+			warned := strings.Contains(invite.output(), "unavailable whenever")
+			if warned != (command == "dht invite mac") {
+				t.Errorf("%s: warned = %v before the token, want the opposite", command, warned)
+			}
 		case command == "dht join TOKEN":
 			nodes[line[1]] = m.start(t, "dht join "+invite.token())
-			if isLeaf := strings.Contains(invite.wait(true).output(), "stores no keys"); isLeaf != (line[1] == "phone") {
+			if isLeaf := strings.Contains(invite.wait(true).output(), "stores no keys"); isLeaf != (line[1] == "laptop") {
 				t.Fatalf("%s: leaf = %v, want the opposite", line[1], isLeaf)
 			}
 		case strings.Contains(command, " get "):
@@ -167,12 +172,12 @@ func TestManual_Tokens(t *testing.T) {
 			m.start(t, command).wait(true)
 		}
 	}
-	nodes["laptop"].wait(true)
-	machines["laptop"].start(t, "dht put greeting bye").wait(false).await("put requires a writer")
-	for _, name := range []string{"pi", "phone"} {
+	nodes["desktop"].wait(true)
+	machines["desktop"].start(t, "dht put greeting bye").wait(false).await("put requires a writer")
+	for _, name := range []string{"pi", "laptop"} {
 		nodes[name].await(readyPattern)
 		nodes[name].stop()
-		machines[name].start(t, "dht node "+name).await(readyPattern)
+		machines[name].start(t, "dht node").await(readyPattern)
 	}
 	for name, m := range machines {
 		m.start(t, "dht get greeting").wait(true).await("^hello$")
@@ -180,7 +185,7 @@ func TestManual_Tokens(t *testing.T) {
 			t.Errorf("%s does not see four nodes:\n%s", name, status)
 		}
 	}
-	for _, name := range []string{"linux", "pi", "phone"} {
+	for _, name := range []string{"linux", "pi", "laptop"} {
 		machines[name].start(t, "dht doctor").wait(true).await(`cluster +ok`)
 	}
 	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
