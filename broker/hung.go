@@ -25,7 +25,7 @@ const (
 	patientPings = 10
 	// With more routes than this, the limit is never lowered. The limit applies to all routes, so an overloaded cluster
 	// would close many of them. Each route that comes back is announced to all servers by all servers, and that further
-	// load would keep the cluster from recovering.
+	// load would keep the cluster from recovering. In such a cluster, a dead route to a moved peer may last 30 s.
 	maxHastyRoutes = 16
 )
 

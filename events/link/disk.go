@@ -13,6 +13,9 @@ const MaxResendDelay = 10 * time.Second
 const SlowSync = 100 * time.Millisecond
 
 // DiskTime returns the time to allow for a write on disks with the given sync time. It is 0 below [SlowSync].
+//
+// One very slow sync thus lengthens the timeouts of a node's next few writes. If a node fails just then, a forwarded
+// write can wait for up to [MaxWait].
 func DiskTime(syncTime time.Duration) time.Duration {
 	// A write has two phases, and may first wait for both phases of the previous write of its key. Each of these four
 	// phases may wait for four syncs: the one that is running, two of the metadata, and its own.

@@ -142,6 +142,9 @@ type Interval struct {
 // Stamp is the time of a mark. It is a range: from the time on the slowest clock of the other nodes, to the time on the
 // node's own clock. One time would not do. A node whose clock is ahead would date its part of a transaction later than
 // the other nodes date theirs, and so would seem to have been idle during the transaction.
+//
+// A node counts as ahead after a step or sleep until the heartbeats of the others confirm its time, and whenever most
+// of them report an earlier one.
 type Stamp struct {
 	Time  int64 `json:"time"`            // on the node's own clock; it never decreases
 	Ahead int64 `json:"ahead,omitempty"` // how far Time may have been ahead of the slowest other clock

@@ -20,6 +20,9 @@ import (
 //     kind and author between two marks, the notes by which a node dates its history. A scan thus reaches the start of
 //     a bulk operation that would not fit in memory.
 //
+// The count of a sampled operation is an estimate. Unless it is a command, its undo may miss a rare action, such as a
+// few creations among many changes.
+//
 // Once a line of a key has been kept, all older lines of that key are kept too, because they tell which values the
 // key's changes have replaced. That includes the key's line in the baseline, which is the journal from before the
 // scanned period.

@@ -17,7 +17,16 @@ import (
 // The wall clocks may have jumped during a run. A shift is the sum of their jumps up to some moment (see
 // [history.ClockReading]). Each shift is a hypothesis: the wall clocks were right while they had it. The functions in
 // this file refute the hypotheses that contradict other runs. The remaining ones bound the true time; see [run.span].
-// docs/design/history.md has a table of the cases.
+//
+//	During one process, the wall clocks            Its earlier marks are
+//	---------------------------------------------  -------------------------------------------------------------
+//	began before the previous process had ended,   corrected by the jump
+//	and then jumped forward
+//	jumped, and later returned                     dated as if neither had happened
+//	jumped back                                    corrected; after a restart within a day, widened to cover both
+//	jumped forward in the first day                widened: that is a correction or the end of a machine's pause
+//	jumped forward later                           unchanged, as after a pause
+//	overlap those of another process               widened to whatever the other processes allow
 type run struct {
 	periods []period
 	current bool // it goes on until now

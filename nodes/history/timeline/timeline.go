@@ -9,6 +9,9 @@
 // an interval. Where the readings allow several wall times, the timeline widens these intervals, so that package replay
 // reports the lines' keys as uncertain. See docs/design/history.md.
 //
+// No clock shows that a virtual machine was paused. After it resumes, it may take part in a transaction or a move
+// before it has exchanged a heartbeat. A state from the time of the pause may then have only a part of that.
+//
 // Read tracker.go first, then timeline.go, and run.go for how the readings are judged.
 package timeline
 

@@ -12,6 +12,9 @@ import (
 // time; see the package comment. A generation is called whole if it has all keys. A fold replaces the oldest whole
 // generations by a thin file, which lacks their busiest keys and so is much smaller. Only if no fold is possible, or if
 // a fold fails, does Fit remove generations to save space.
+//
+// A thin file covers a seventh of the age limit in about 1/32 of the size limit, so folding rewrites about a quarter of
+// its input at most.
 
 const (
 	foldShare = 8 // one fold takes up to an eighth of the size limit

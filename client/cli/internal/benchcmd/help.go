@@ -28,5 +28,4 @@ with one process per node that only replies. --against takes these values.
 const benchExample = `  dht bench
   dht bench get --callers 1 --duration 10s
   dht bench put --rate 1000 --svg latency.svg
-  dht bench --rounds 5 --raw --against jetstream
-  dht bench mixed --count 100000 --bytes 1000 --json`
+  dht bench --rounds 5 --raw --against jetstream`

@@ -11,10 +11,7 @@ nodes have the same address, or other nodes cannot dial an address.
 
 With --against it shows which keys would move if FILE replaced OTHER. The exit
 status is 1 if nodes that use OTHER would not accept FILE. For the actual
-number of keys, run dht apply FILE --dry-run.
-
-With --live it prints a cluster file with the nodes, rules and copies of the
-running cluster, for you to edit and apply.`
+number of keys, run dht apply FILE --dry-run.`
 
 const rulesExample = `  dht rules
   dht rules configs/three.toml
@@ -112,10 +109,7 @@ With heal_after in the cluster file, the cluster removes such a node by itself.
 dht status, the web UI and an alert show that until you acknowledge it.
 
 If the machine returns, it rejoins with its old rule, also after you have
-acknowledged the removal. --no-rejoin prevents that.
-
-With --refusals and no NODE, clear the refused Redis requests that dht doctor
-lists, for example after you have fixed their cause.`
+acknowledged the removal. --no-rejoin prevents that.`
 
 const acknowledgeExample = `  dht acknowledge pi
   dht acknowledge pi --no-rejoin

@@ -42,8 +42,7 @@ and shows more on a larger one.
   q                quit`
 
 const topExample = `  dht top
-  dht top --every 5s
-  dht top --tcp 127.0.0.1:7401`
+  dht top --every 5s`
 
 const monitorHelp = `Show live requests with each node's answer, until interrupted.
 
@@ -61,8 +60,8 @@ const monitorExample = `  dht monitor
 const watchHelp = `Print changes to keys as they happen, until interrupted.
 
 There is one line for each put, delete and expiry of a key that begins with
-PREFIX, or of any key if PREFIX is omitted. With --key, only that key is
-watched. If changes may have been missed, a line says so.
+PREFIX, or of any key if PREFIX is omitted. If changes may have been missed, a
+line says so.
 
 With --current, the command first prints a put for each existing key, and then
 a line "current". If it may have missed changes, it prints "behind", then the
@@ -80,12 +79,11 @@ order. Its stdin is the value of a put, of any size. Its environment has:
   DHT_KEY64     the key in base64
   DHT_VERSION   the version
 
-Use --on to select events. Without it, CMD runs for all of them, and its stdin
-is empty for all but put. If CMD fails, the watch stops with its exit status.`
+Without --on, CMD runs for all events, and its stdin is empty for all but put.
+If CMD fails, the watch stops with its exit status.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values
   dht watch --key config/app --current --on put --exec 'cat > app.conf'
   dht watch config/ --current --on put,delete,expire --exec ./on-change.sh
-  dht watch user/ --values
   dht watch config/ --json | jq -r --unbuffered .key`
