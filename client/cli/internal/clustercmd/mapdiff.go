@@ -10,6 +10,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
+	"dht/events/util/prose"
 	"dht/nodes/placement"
 )
 
@@ -92,6 +93,38 @@ func showChange(a *app.App, before, after *placement.Map, change placement.Chang
 	drawChange(a, before, after, change, stored)
 	noteIdleWeights(a, after)
 	return nil
+}
+
+const threeCopiesRemedy = "keep three copies on three machines"
+
+// warnAvailability warns if keys are less available under after than under before. remedy says how to keep them
+// available while one node is down.
+func warnAvailability(a *app.App, before, after *placement.Map, remedy string) {
+	if loss := availabilityLoss(before, after, remedy); loss != "" {
+		a.Notef("%s %s", a.Err.Warn("Warning:"), loss)
+	}
+}
+
+// availabilityLoss returns the sentence of [warnAvailability], or "" if nothing is lost.
+func availabilityLoss(before, after *placement.Map, remedy string) string {
+	needed := neededNodes(after)
+	// A further copy that adds no spare one, as from one to two, makes each key need a further node.
+	largerQuorum := before.Copies() == 1 && after.Copies() != 1
+
+	switch spare := placement.Spare(after.Copies()); {
+	case len(needed) > len(neededNodes(before)), len(needed) > 1 && largerQuorum:
+		return fmt.Sprintf("Keys will be unavailable whenever %s is off; to avoid that, %s.", prose.AnyOf(needed), remedy)
+	case spare < placement.Spare(before.Copies()):
+		return fmt.Sprintf("Keys will be unavailable whenever %d of their nodes are off; to avoid that, keep %s copies.",
+			spare+1, before.Copies())
+	}
+	return ""
+}
+
+// neededNodes returns the nodes whose failure alone makes some key unavailable.
+func neededNodes(m *placement.Map) []string {
+	needs := m.Needs(nil, []*placement.Map{}) // with nil, every node would be needed
+	return slices.DeleteFunc(m.Names(nil), func(name string) bool { return needs.Tolerates([]string{name}) })
 }
 
 func newChangeJSON(before, after *placement.Map, c placement.Change, stored *usage) changeJSON {
