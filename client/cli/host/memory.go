@@ -9,9 +9,9 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// cacheLimit returns the bytes that keys and cached values may take. configured is the memory setting of the cluster
+// CacheLimit returns the bytes that keys and cached values may take. configured is the memory setting of the cluster
 // file, or 0 for its documented default.
-func cacheLimit(configured int64) int64 {
+func CacheLimit(configured int64) int64 {
 	if configured > 0 {
 		return configured
 	}

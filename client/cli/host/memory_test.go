@@ -11,10 +11,10 @@ import (
 
 func TestCacheLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
-	if got := cacheLimit(0); got != 64<<20 {
+	if got := CacheLimit(0); got != 64<<20 {
 		t.Errorf("the default is %d, want a quarter of GOMEMLIMIT", got)
 	}
-	if got := cacheLimit(1 << 30); got != 1<<30 {
+	if got := CacheLimit(1 << 30); got != 1<<30 {
 		t.Errorf("with a setting of 1 GiB, the limit is %d", got)
 	}
 }

@@ -155,7 +155,7 @@ func TestDoctor_FrozenNode(t *testing.T) {
 
 	own := pi.start(t, "dht doctor")
 	out := linux.start(t, "dht doctor").wait(false).output()
-	if strings.Contains(out, "can be reached") || !strings.Contains(out, "no contact with pi") {
+	if strings.Contains(out, "can be reached") || !strings.Contains(out, "pi does not answer") {
 		t.Errorf("on linux:\n%s", out)
 	}
 	out = own.wait(false).output()
