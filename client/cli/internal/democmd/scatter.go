@@ -146,11 +146,7 @@ func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {
 		shares = append(shares, kept)
 	}
 
-	held := "KEYS"
-	if m.Copies() > 1 { // the column sums to more than the number of keys
-		held = "COPIES"
-	}
-	a.Out.Bars([]string{"NODE", "RULE", held, "SHARE", "EXPECTED"}, rows, shares)
+	a.Out.Bars([]string{"NODE", "RULE", "KEYS", "SHARE", "EXPECTED"}, rows, shares)
 
 	style := a.Out.Good
 	if s.Missing+s.Duplicates > 0 {

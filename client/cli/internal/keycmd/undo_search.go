@@ -104,6 +104,7 @@ func (f *undoFlags) choose(ctx context.Context, a *app.App, c *client.Client,
 		}
 
 		f.print(a, search.Mistakes)
+		noteUnchecked(a, search.Mistakes, func(op client.Operation) events.Author { return op.Author })
 		f.noteReach(a, search, o.Since)
 		if len(search.Mistakes) == 0 || !a.CanPrompt() || !a.Out.Live() {
 			return nil, a.Out.Err()

@@ -4,7 +4,7 @@ package monitorcmd
 
 const statusHelp = `Show the state of each node, and any problems.
 
-  KEYS              keys on the node; COPIES if keys have several copies
+  KEYS              keys of which the node has a copy
   SHARE             its share of all keys (the share expected from the rules)
   READ/S, WRITE/S   requests per second; each is counted at one owner only
   P50, P99          latency within the node, from request to answer

@@ -69,10 +69,14 @@ const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' 
 // isFaulty reports whether the node runs, but cannot store writes.
 export const isFaulty = node => Object.hasOwn(FAULTS, node.health)
 
+// hasFullDisk reports whether the node refuses writes for lack of space. The limit is that of diskIsFull in Go.
+export const hasFullDisk = node => node.health === 'bad-disk' && node.disk?.free < 64 * 2 ** 20
+
 // badgeOf returns the style and the text of a node's badge.
 function badgeOf(node) {
   if (!node.up && storesNothing(node)) return { state: 'away', word: 'away' }
   if (!node.up) return { state: 'down', word: 'down' }
+  if (hasFullDisk(node)) return { state: 'unready', word: 'full disk' }
   if (isFaulty(node)) return { state: 'unready', word: FAULTS[node.health] }
   if (node.unready) return { state: 'unready', word: 'not ready' }
   if (node.health === 'no-quorum') return { state: 'unready', word: 'no quorum' }

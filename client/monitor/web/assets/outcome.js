@@ -17,7 +17,7 @@ const failures = {
   'no-answer': ['bad', 'No answer', 'Nothing was changed. Try again.'],
   superseded: ['warn', 'A newer version exists', 'Another client wrote this key in the meantime, and its value was kept.'],
   corrupt: ['bad', 'The value is damaged on the owner’s disk', 'Run dht fsck on that node to locate the damage.'],
-  readonly: ['bad', 'The owner’s disk is full', 'Nothing was done. Reads still work. Free some disk space to write again.'],
+  readonly: ['bad', 'The owner has a full disk', 'Nothing was done. Reads still work. Free some disk space to write again.'],
   busy: ['warn', 'The node is busy', 'Nothing was done. Try again in a moment.'],
   'bad-request': ['warn', 'Invalid request', 'Nothing was done.'],
   'too-large': ['warn', 'Too large', 'A key can be at most 1,024 bytes, and a value just under 1 MiB.'],
