@@ -372,3 +372,15 @@ func TestJoin_DrainedMachineStaysOut(t *testing.T) {
 		linux.start(t, fmt.Sprintf("dht get key-%d", k)).wait(true).await("^value$")
 	}
 }
+
+func TestInvite_NoTablesWithoutKeys(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux", "pi")
+	machines["linux"].bootstrap(t)
+	invite := machines["linux"].start(t, "dht invite pi --copies 2")
+	machines["pi"].start(t, "dht join "+invite.token())
+	if out := invite.wait(true).output(); strings.Contains(out, "SHARE") || strings.Contains(out, "BEFORE") {
+		t.Errorf("dht invite shows moves of no keys:\n%s", out)
+	}
+}
