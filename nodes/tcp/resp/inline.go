@@ -3,6 +3,8 @@ package resp
 import (
 	"bytes"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -21,15 +23,15 @@ func (r *Reader) inline() (args [][]byte, ok bool, err error) {
 
 	r.start += i + 1
 	first := len(r.args)
-	if args, err = words(r.args, bytes.TrimSuffix(b[:i], []byte{'\r'})); err == nil {
-		r.args = args
-		args = args[first:len(args):len(args)]
+	all, err := words(r.args, bytes.TrimSuffix(b[:i], []byte{'\r'}))
+	if err != nil {
+		return nil, false, err
 	}
-
-	if err == nil && len(args) > r.limits.Args {
-		err = fmt.Errorf("%w: too many arguments", ErrProtocol)
+	r.args = all
+	if len(all)-first > r.limits.Args {
+		return nil, false, fmt.Errorf("%w: too many arguments", ErrProtocol)
 	}
-	return args, err == nil, err
+	return slices.Clip(all[first:]), true, nil
 }
 
 const blanks = " \t\v\f\r\x00"
@@ -98,37 +100,14 @@ func quoted(word, line []byte, quote byte) (_, rest []byte, err error) {
 // escape decodes the escape sequence at the start of b, and returns its length.
 func escape(b []byte) (c byte, n int) {
 	if b[1] == 'x' && len(b) >= 4 {
-		high := hex(b[2])
-		low := hex(b[3])
-		if high >= 0 && low >= 0 {
-			return byte(high<<4 | low), 4
+		if value, err := strconv.ParseUint(string(b[2:4]), 16, 8); err == nil {
+			return byte(value), 4
 		}
 	}
 
-	switch b[1] {
-	case 'n':
-		return '\n', 2
-	case 'r':
-		return '\r', 2
-	case 't':
-		return '\t', 2
-	case 'b':
-		return '\b', 2
-	case 'a':
-		return '\a', 2
+	const letters, controls = "nrtba", "\n\r\t\b\a"
+	if i := strings.IndexByte(letters, b[1]); i >= 0 {
+		return controls[i], 2
 	}
 	return b[1], 2
-}
-
-// hex returns the value of a hexadecimal digit, or -1.
-func hex(c byte) int {
-	switch {
-	case '0' <= c && c <= '9':
-		return int(c - '0')
-	case 'a' <= c && c <= 'f':
-		return int(c-'a') + 10
-	case 'A' <= c && c <= 'F':
-		return int(c-'A') + 10
-	}
-	return -1
 }
