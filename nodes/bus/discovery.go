@@ -98,11 +98,9 @@ func (s *Server) serviceInfo(identity micro.ServiceIdentity, info events.Info) a
 			Metadata: map[string]string{"to this node alone": s.Subjects.Node(info.Node, op)}})
 	}
 	// The "any" subjects are for clients that want a single reply. The nodes share them in a queue group; see any.go.
-	if s.servesAny() {
-		for _, op := range s.anyOps() {
-			answer.Endpoints = append(answer.Endpoints,
-				micro.EndpointInfo{Name: anyEndpoint(op), Subject: s.Subjects.Any(op), QueueGroup: queueName})
-		}
+	for _, op := range s.anyOps() {
+		answer.Endpoints = append(answer.Endpoints,
+			micro.EndpointInfo{Name: anyEndpoint(op), Subject: s.Subjects.Any(op), QueueGroup: queueName})
 	}
 	return answer
 }
@@ -145,10 +143,8 @@ func (s *Server) serviceStats(identity micro.ServiceIdentity, info events.Info) 
 		answer.Endpoints = append(answer.Endpoints, e)
 	}
 
-	if s.servesAny() {
-		for _, op := range s.anyOps() {
-			answer.Endpoints = append(answer.Endpoints, s.group.stats.endpoint(op, s.Subjects.Any(op)))
-		}
+	for _, op := range s.anyOps() {
+		answer.Endpoints = append(answer.Endpoints, s.group.stats.endpoint(op, s.Subjects.Any(op)))
 	}
 	return answer
 }

@@ -74,9 +74,4 @@ func (s *Server) Probe(name string) { s.scheduleQuery(name) }
 
 // scheduleQuery queues a query without blocking. If the queue is full, the query is dropped, and the next heartbeat of
 // the named node schedules it again.
-func (s *Server) scheduleQuery(name string) {
-	select {
-	case s.toQuery <- name:
-	default:
-	}
-}
+func (s *Server) scheduleQuery(name string) { trySend(s.toQuery, name) }

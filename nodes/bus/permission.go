@@ -54,7 +54,7 @@ func (s *Server) lastPermissionError() error { return s.permissionError(s.conn.L
 
 // permissionError translates a NATS permission violation to [events.ErrRefused]. For other errors it returns nil.
 func (s *Server) permissionError(err error) error {
-	if err == nil || !errors.Is(err, nats.ErrPermissionViolation) {
+	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return nil
 	}
 	v := events.ReadViolation(err.Error())

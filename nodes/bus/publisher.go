@@ -148,9 +148,12 @@ func (p *Publisher) countLost(n int64) {
 }
 
 // signal puts a token into c without blocking, unless one is there already.
-func signal(c chan<- struct{}) {
+func signal(c chan<- struct{}) { trySend(c, struct{}{}) }
+
+// trySend sends v on c, or drops it if c is full.
+func trySend[T any](c chan<- T, v T) {
 	select {
-	case c <- struct{}{}:
+	case c <- v:
 	default:
 	}
 }
