@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -49,15 +48,15 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 
 	// Read the bus in another goroutine, so that a slow show cannot hold it up.
 	var showErr, runErr error
-	var wait sync.WaitGroup
-	wait.Go(func() {
+	go func() {
 		defer close(w.lines)
 		defer w.unsubscribe()
 		runErr = w.run(ctx)
 		w.finish()
-	})
+	}()
 
-	// Drain the queue even after show has failed, because finish may be blocked on it.
+	// Drain the queue even after show has failed, because finish may be blocked on it. Closing the queue is the
+	// last thing that the goroutine does.
 	for line := range w.lines {
 		if showErr == nil {
 			showErr = show(line)
@@ -67,7 +66,6 @@ func Watch(ctx context.Context, conn *nats.Conn, f Filter, rate int, show func(L
 		}
 	}
 
-	wait.Wait()
 	return errors.Join(showErr, runErr)
 }
 
@@ -185,6 +183,7 @@ func (w *watcher) run(ctx context.Context) error {
 			}
 			last = now
 			w.correlator.Tick(now)
+			w.countDropped()
 			w.showLoss()
 		}
 	}
@@ -238,7 +237,7 @@ func (w *watcher) queue(l Line) {
 
 // showLoss reports the losses since the last report, unless the queue is full.
 func (w *watcher) showLoss() {
-	if w.countLoss() == 0 {
+	if w.lost == 0 {
 		return
 	}
 	select {
@@ -248,8 +247,8 @@ func (w *watcher) showLoss() {
 	}
 }
 
-// countLoss adds the messages that the subscriptions have newly dropped to w.lost, and returns w.lost.
-func (w *watcher) countLoss() int64 {
+// countDropped adds the messages that the subscriptions have newly dropped to w.lost.
+func (w *watcher) countDropped() {
 	total := 0
 	for _, sub := range w.subs {
 		if n, err := sub.Dropped(); err == nil {
@@ -258,7 +257,6 @@ func (w *watcher) countLoss() int64 {
 	}
 	w.lost += int64(max(0, total-w.dropped))
 	w.dropped = max(total, w.dropped)
-	return w.lost
 }
 
 func (w *watcher) loss() Line {
@@ -268,7 +266,8 @@ func (w *watcher) loss() Line {
 // finish queues the lines that the correlator still holds, and blocks until the last report of losses is queued.
 func (w *watcher) finish() {
 	w.correlator.Close(time.Now())
-	if w.countLoss() > 0 {
+	w.countDropped()
+	if w.lost > 0 {
 		w.lines <- w.loss()
 	}
 }
