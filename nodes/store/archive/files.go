@@ -334,12 +334,7 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 
 // readMarks returns the lines of a file of marks, up to the first that is torn or damaged.
 func (a *Archive) readMarks(number uint64) (lines [][]byte, err error) {
-	f, size, err := a.open(a.path(marksName(number)))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.NewSectionReader(f, 0, size))
+	text, err := a.readFile(marksName(number))
 	for line := range bytes.Lines(text) {
 		if _, err := segment.Checked(line[:len(line)-1]); err != nil {
 			break
@@ -378,6 +373,16 @@ func (a *Archive) decodeMarks(g *generation, part int) ([]mark, error) {
 		return nil, errDamaged(a.path(g.fileName()), err)
 	}
 	return marks, nil
+}
+
+// readFile returns the contents of a file of the archive. With an error, it returns what it could read.
+func (a *Archive) readFile(name string) ([]byte, error) {
+	f, size, err := a.open(a.path(name))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.NewSectionReader(f, 0, size))
 }
 
 func (a *Archive) open(name string) (f segment.File, size int64, err error) {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"io"
 	"slices"
 
 	"dht/nodes/store/segment"
@@ -95,12 +94,7 @@ func (a *Archive) removeUnmarked() {
 
 // readUnmarked returns the runs that an earlier process has saved for the batches that the journal has.
 func (a *Archive) readUnmarked() (rs runs) {
-	f, size, err := a.open(a.path(unmarkedName))
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	text, _ := io.ReadAll(io.NewSectionReader(f, 0, size)) // each entry has a checksum
+	text, _ := a.readFile(unmarkedName) // the file may be absent, and each entry has a checksum
 
 	// Keep the entries that are intact, and whose batches have reached the journal.
 	byNumber := map[uint32]*segment.Segment{}

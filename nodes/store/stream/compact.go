@@ -76,14 +76,13 @@ func (c *compactor) run() {
 			periodic = true
 		}
 		c.written.Store(0)
-		for more := true; more; periodic = false {
-			var err error
-			if more, err = c.compactSome(periodic); err != nil {
-				if c.log.ctx.Err() == nil {
-					c.log.options.Log.Warn("the stream could not be cleaned", "stream", c.log.name, "err", err)
-				}
-				break
-			}
+
+		more, err := c.compactSome(periodic)
+		for more && err == nil {
+			more, err = c.compactSome(false)
+		}
+		if err != nil && c.log.ctx.Err() == nil {
+			c.log.options.Log.Warn("the stream could not be cleaned", "stream", c.log.name, "err", err)
 		}
 	}
 }

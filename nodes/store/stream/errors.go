@@ -46,10 +46,9 @@ const (
 // classify returns the class of an error from a JetStream operation. An unknown error is retried, unless the server
 // blames the request.
 func classify(err error) errClass {
-	final := (*finalError)(nil)
 	api := (*jetstream.APIError)(nil)
 	switch {
-	case errors.As(err, &final), errors.Is(err, events.ErrCorrupt), errors.Is(err, events.ErrStopped),
+	case errors.As(err, new(*finalError)), errors.Is(err, events.ErrCorrupt), errors.Is(err, events.ErrStopped),
 		errors.Is(err, events.ErrConfig), errors.Is(err, jetstream.ErrLimitMarkerTTLNotSupported):
 		return classFatal
 	case errors.Is(err, nats.ErrMaxPayload):
