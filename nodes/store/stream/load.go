@@ -8,7 +8,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
@@ -81,7 +80,7 @@ func (l *log) stopEarlierWriters(ctx context.Context) error {
 	return err
 }
 
-func (l *log) readNote(note *nats.Msg) (err error) {
+func (l *log) readNote(note *jetstream.RawStreamMsg) (err error) {
 	if text := note.Header.Get(headerNewest); text != "" {
 		l.newest, err = events.ParseVersion([]byte(text))
 		if err != nil {

@@ -22,21 +22,15 @@ func (l *log) Read(key []byte, at segment.Place) (events.Record, error) {
 	defer cancel()
 	seq := sequenceOf(at)
 	m, err := l.stream.GetMsg(ctx, seq)
+	// The answer that there is no such message may have come from a lagging replica. Ask the leader.
+	if errors.Is(err, jetstream.ErrMsgNotFound) && seq >= l.first.Load() {
+		m, err = l.stored(ctx, request{Seq: seq})
+	}
+
 	switch {
 	case err == nil:
 		return recordAt(key, m.Data, at)
 	// A compaction has purged the message, after it appended the current records anew.
-	case seq < l.first.Load():
-		return events.Record{}, store.ErrMoved
-	case !errors.Is(err, jetstream.ErrMsgNotFound):
-		return events.Record{}, fmt.Errorf("%w: read message %d of stream %s: %w", events.ErrUnreachable, seq, l.name, err)
-	}
-
-	// The stream reports no such message, but that answer may have come from a lagging replica. Ask the leader.
-	fromLeader, err := l.stored(ctx, request{Seq: seq})
-	switch {
-	case err == nil:
-		return recordAt(key, fromLeader.Data, at)
 	case seq < l.first.Load():
 		return events.Record{}, store.ErrMoved
 	case errors.Is(err, jetstream.ErrMsgNotFound):

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
@@ -34,15 +33,7 @@ func standbyKey(node, id string) string { return node + ".standby." + id }
 
 // announce registers this process as a standby.
 func (l *lease) announce(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, ackWithin)
-	defer cancel()
-	value, err := json.Marshal(l.self)
-	if err != nil {
-		return err
-	}
-	m := nats.NewMsg("$KV." + l.bucket.Bucket() + "." + standbyKey(l.key, l.self.ID))
-	m.Data = value
-	_, err = l.js.PublishMsg(ctx, m, jetstream.WithMsgTTL(announcedFor))
+	_, err := l.put(ctx, standbyKey(l.key, l.self.ID), l.self, jetstream.WithMsgTTL(announcedFor))
 	return err
 }
 
