@@ -182,9 +182,9 @@ const (
 // sample estimates the partition from random keys. Only their hashes matter, so it draws 128 bits for each hash.
 func (m *Map) sample() cells {
 	random := rand.New(rand.NewPCG(1, 2)) // the same figures at every call
-	counts := map[claimants]int64{}
 	set := []byte(m.emptySet())
 	keys := min(sampleKeys, sampleSteps/len(m.nodes))
+	c := cells{map[claimants]*big.Int{}, big.NewInt(int64(keys)), false}
 
 	var rules [][]int
 	for _, h := range Hashes() {
@@ -198,12 +198,7 @@ func (m *Map) sample() cells {
 			lo := random.Uint64()
 			m.claim(set, list, func(r *Rule) uint64 { return bits.Rem64(hi, lo, r.mod) })
 		}
-		counts[claimants(set)]++
-	}
-
-	c := cells{map[claimants]*big.Int{}, big.NewInt(int64(keys)), false}
-	for claimedBy, n := range counts {
-		c.weights[claimedBy] = big.NewInt(n)
+		addTo(c.weights, claimants(set), big.NewInt(1))
 	}
 	return c
 }

@@ -181,13 +181,8 @@ func coverTogether(classes []class) bool {
 // prefixesCover reports whether every key begins with the prefix of a rule. That takes all 256 prefixes of one byte,
 // because no longer prefix matches a key of one byte. No key is empty.
 func (m *Map) prefixesCover() bool {
-	first := map[string]bool{}
-	for i := range m.nodes {
-		if r := &m.nodes[i].rule; r.kind == prefix && len(r.prefix) == 1 {
-			first[r.prefix] = true
-		}
-	}
-	return len(first) == 1<<8
+	oneByte := slices.DeleteFunc(prefixesOf(m), func(p string) bool { return len(p) != 1 })
+	return len(oneByte) == 1<<8
 }
 
 // unclaimed tries numbered keys until it finds one that no rule claims. It returns "" if that takes too long.
@@ -212,16 +207,8 @@ func (m *Map) unclaimed(classes []class) string {
 
 // stem returns a prefix for numeric probe keys that keeps them from matching any prefix rule.
 func (m *Map) stem() string {
-	var prefixes []string
-	hasDigitPrefix := false
-	for i := range m.nodes {
-		if r := &m.nodes[i].rule; r.kind == prefix {
-			prefixes = append(prefixes, r.prefix)
-			hasDigitPrefix = hasDigitPrefix || isDigit(r.prefix[0])
-		}
-	}
-
-	if !hasDigitPrefix {
+	prefixes := prefixesOf(m)
+	if !slices.ContainsFunc(prefixes, func(p string) bool { return isDigit(p[0]) }) {
 		return ""
 	}
 	stem, _ := disjointStem(prefixes, "")

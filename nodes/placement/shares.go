@@ -307,10 +307,7 @@ func (t *tally) shares(order []claimants) Shares {
 		}
 	}
 	slices.SortStableFunc(s.Overlaps, func(a, b Overlap) int {
-		if by := b.Share.Cmp(a.Share); by != 0 {
-			return by
-		}
-		return slices.Compare(a.Nodes, b.Nodes)
+		return cmp.Or(b.Share.Cmp(a.Share), slices.Compare(a.Nodes, b.Nodes))
 	})
 	return s
 }

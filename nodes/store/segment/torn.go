@@ -26,10 +26,7 @@ func Holed(raw []byte, off int64) bool {
 		}
 
 		start := i + hole
-		end := start
-		for end < len(raw) && (raw[end] == 0 || raw[end] == blank) {
-			end++
-		}
+		end := len(raw) - len(bytes.TrimLeft(raw[start:], padding))
 
 		// A line may begin in the middle of a sector, so a hole at its start need not be aligned.
 		if (start == 0 || (off+int64(start))%Sector == 0) && (off+int64(end))%Sector == 0 {
