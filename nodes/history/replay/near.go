@@ -48,13 +48,19 @@ func (s *state) reportNear(sel Selection, all transactions) {
 }
 
 // hasNearWrite reports whether a near write or transaction would give a key another value than it has in the state.
+//
+// k.chosen is the record that the state has for the key. k.locks are the key's intents, the records with which
+// transactions lock it. A lock's commits are the records that say that its transaction has committed, and applied means
+// that the state includes the transaction's writes.
+//
+// Two times matter. s.at decides what the state includes, and nearUntil(s.at) how late a near write may have begun.
 func (s *state) hasNearWrite(name []byte, all transactions) bool {
 	k := s.key(name)
 	value := all.resolve(k.chosen)
 	differs := func(v *version) bool { return !sameValue(value, v, time.UnixMilli(s.expiry)) }
 
-	// A write is near if it is newer than the record chosen for the state, and even the first node to mark it did so
-	// only after the state's time. An intent, the record with which a transaction locks a key, is handled below.
+	// A write is near if it is newer than k.chosen, and no node had marked it by s.at. nearUntil needs no check here:
+	// the writes in k.versions may have begun before s.at, and noteLater has checked those in s.later.
 	isNearWrite := func(v *version) bool {
 		return !v.IsIntent() && isNewer(v, k.chosen) && v.first().Latest > s.at && differs(v)
 	}
@@ -62,8 +68,8 @@ func (s *state) hasNearWrite(name []byte, all transactions) bool {
 		return true
 	}
 
-	// A transaction is acknowledged when it commits, before its values are written. So it is near if the state has not
-	// applied it, and some node may have stored its commit in time.
+	// A transaction is acknowledged when it commits, before its values are written. So it is near if some node may have
+	// stored its commit before nearUntil, unless the state has applied it or has a newer record than its intent.
 	isNearCommit := func(v *version) bool { return v.count(nearUntil(s.at)) > 0 }
 	return slices.ContainsFunc(k.locks, func(l lock) bool {
 		pending := !l.applied && !isNewer(k.chosen, l.intent)

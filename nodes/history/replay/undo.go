@@ -9,6 +9,11 @@ import (
 	"dht/nodes/history"
 )
 
+// This file adjusts a past [state], the values of keys at the time s.at, for the undo of one author's writes. A
+// [version] is one record of a key, and its holders are the nodes that stored it. A holder knows only that it did so
+// between two marks (notes of the time in its journal), at Earliest and Latest. v.first() is the holder with the lowest
+// Latest, and v counts as written after the state if that Latest is after s.at.
+
 // Undo selects the writes of one author between the time of a past state and Until. The state is what a restore to that
 // time brings back. For each key that the author wrote, the state then has the value that the author replaced, even if
 // somebody else wrote that value after the state's time.
@@ -31,7 +36,6 @@ type Undo struct {
 }
 
 // selects reports whether v is one of the writes to undo, provided that it is later than the past state.
-// first is the node that stored v soonest. Its Earliest and Latest bound the time of the write.
 func (u *Undo) selects(v *version) bool {
 	return v.first().Earliest < u.Until.UnixMilli() && standsFor(u.Author, v.Author)
 }
@@ -50,8 +54,7 @@ func standsFor(selector, author events.Author) bool {
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
 func (s *state) readUndo(c Cluster, sel Selection) error {
 	u := sel.Undo
-	// Times come from marks, which each node writes into its journal independently. So the query needs a margin of
-	// window on each side.
+	// Each node writes its marks independently, so the query needs a margin of window on each side.
 	end := u.Until.UnixMilli() + window
 	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
 
