@@ -234,7 +234,7 @@ func (c *Calendar) Follow(reached, latest time.Time) {
 }
 
 // Ahead returns how far this clock may be ahead of those of other nodes. A step or sleep adds to it at once, and
-// [Calendar.BoundAhead] corrects it.
+// [Calendar.BoundAhead] corrects it once the heartbeats of other nodes show their time.
 func (c *Calendar) Ahead() time.Duration { return c.anchor.Load().ahead }
 
 // BoundAhead limits the result of [Calendar.Ahead] to a range that was measured against other nodes.
