@@ -108,7 +108,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 }
 
 // dumper collects listed keys into batches, fetches the values of each batch from one node, and yields them. Its
-// methods return false when the caller has ended the iteration.
+// methods return false when the caller has stopped the iteration.
 type dumper struct {
 	client       *Client
 	ctx          context.Context

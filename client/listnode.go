@@ -17,7 +17,8 @@ type nodeLister struct {
 }
 
 // each yields the keys with a prefix, page by page. A failure is yielded as an error, and ends this node's listing.
-// each returns false if the caller must not go on to other nodes: yield has returned false, or ctx has ended a request.
+// each returns false if the caller must not go on to other nodes: yield has returned false, or ctx has canceled a
+// request.
 func (n nodeLister) each(ctx context.Context, prefix []byte, yield func(Key, error) bool) bool {
 	r := events.Request{Prefix: prefix}
 	for {

@@ -11,10 +11,10 @@ import (
 
 // quorumRead completes a get of a replicated key in one round trip.
 //
-// A node that completes a get asks a quorum of the key's owners for their records, and returns the record if they agree.
-// A client with TCP connections to those owners can do that itself. It sends the get to the key's first owner, and asks
-// only for that owner's own record. At the same time it asks the rest of a quorum, the witnesses, which version they
-// hold. [quorum.Settled] decides, as it does in a node.
+// A node that completes a get asks a quorum of the key's owners for their records, and returns the record if they
+// agree. A client with TCP connections to those owners can do that itself. It sends the get to the key's first owner,
+// and asks only for that owner's own record. At the same time it asks the rest of a quorum, the witnesses, which
+// version they hold. [quorum.Settled] decides, as it does in a node.
 //
 // The client never resolves a disagreement. If an owner differs or refuses, or a witness is slow, the get is repeated,
 // and a node completes it. That covers concurrent writes, locks, expired values and changes of the map.

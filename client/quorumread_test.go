@@ -213,7 +213,7 @@ func TestQuorumRead_SilentWitness(t *testing.T) {
 	}
 }
 
-// No get returns less than a write or a get that has ended before it, also while an owner stops.
+// No get returns less than a write or a get that completed before it, also while an owner stops.
 func TestQuorumRead_NeverGoesBack(t *testing.T) {
 	t.Parallel()
 	c := newClusterWithTCP(t, example(1, 3))

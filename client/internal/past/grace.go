@@ -11,7 +11,7 @@ import (
 //
 //   - It lets the writes in flight finish after an interrupt. Otherwise they could take effect after the recorded end
 //     of their operation, and an undo of that operation would skip them.
-//   - It gives time to a cleanup that runs because ctx has ended.
+//   - It gives time to a cleanup that runs because ctx is done.
 func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	const grace = 2 * time.Second
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -34,7 +34,7 @@ func WithGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// End returns the time on the cluster's clock at which an operation has ended, even if ctx is canceled. checkpoint is
+// End returns the time on the cluster's clock at which an operation completed, even if ctx is canceled. checkpoint is
 // client.Client.Checkpoint. If that fails, End returns estimate plus [history.MarkInterval]. By then the nodes' history
 // includes all writes up to estimate.
 func End(ctx context.Context, checkpoint func(context.Context) (time.Time, error), estimate time.Time) time.Time {

@@ -12,8 +12,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// Nodes lose their disks in turn, under load. While one is refilled, its records prove nothing, whether a node or the Go
-// library compares them with those of other owners. The history is linearizable, and no key is lost.
+// Nodes lose their disks in turn, under load. While one is refilled, its records prove nothing, whether a node or the
+// Go library compares them with those of other owners. The history is linearizable, and no key is lost.
 func TestRefill_UnderLoad(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
