@@ -3,6 +3,7 @@ package client_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -132,7 +133,7 @@ func useKey(t *testing.T, cl *client.Client, key []byte) {
 		t.Errorf("put %s: %v", key, err)
 		return
 	}
-	if got, err := cl.Get(ctx, key); err != nil || string(got.Value) != string(key) || got.Version != put.Version {
+	if got, err := cl.Get(ctx, key); err != nil || string(got.Value) != string(key) || !hasVersionOf(t, cl, got, put) {
 		t.Errorf("get %s: %q, %s, %v; put was %s", key, got.Value, got.Version, err, put.Version)
 	}
 	if got, err := cl.Delete(ctx, key); err != nil || got.Status != events.StatusDeleted {
@@ -141,4 +142,27 @@ func useKey(t *testing.T, cl *client.Client, key []byte) {
 	if _, err := cl.Get(ctx, key); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("get %s after the delete: %v, want not-found", key, err)
 	}
+}
+
+// hasVersionOf reports whether a get has returned the version that put has written.
+//
+// At every-match each owner chooses its own version, and put reports the newest. A get does not wait long for a slow
+// owner, so on a busy machine it may return another owner's version; see TestDo_EveryMatchVersions in package
+// coordinator. That owner must then hold it, and a get that waits for all owners must return the version of put.
+func hasVersionOf(t *testing.T, cl *client.Client, got, put client.Result) bool {
+	if got.Version == put.Version {
+		return true
+	}
+	m, err := cl.Map(t.Context())
+	if err != nil || m.Copies() != events.EveryMatch || got.Version.Compare(put.Version) > 0 {
+		return false
+	}
+
+	all, err := cl.Get(t.Context(), put.Key, client.AllAnswers())
+	if err != nil {
+		t.Errorf("get %s from all owners: %v", put.Key, err)
+		return false
+	}
+	isSource := func(a events.Answer) bool { return a.Node == got.Node && a.Version == got.Version }
+	return all.Version == put.Version && slices.ContainsFunc(all.Answers(), isSource)
 }
