@@ -39,7 +39,12 @@ type Operation struct {
 	err     error    // why the operation cannot continue
 }
 
-// step is the state of an operation.
+// step is the state of an operation. After stepRequest, the longest sequences are:
+//
+//	get at several copies   stepCoordinate, once per coordinator
+//	any other get           stepOthers
+//	delete                  stepNewest
+//	update                  stepNewest, stepInstall, stepAgain
 type step int
 
 const (
@@ -79,7 +84,7 @@ func (o *Operation) Tally() *Tally { return o.tally }
 // Next advances to the next step. It returns false when the outcome is final.
 func (o *Operation) Next() bool {
 	switch o.step {
-	case stepCoordinate: // any coordinator's answer is final
+	case stepCoordinate: // try the next coordinator only if this one has not answered
 		return !o.tally.haveAnswered(o.q.Owners) && o.coordinate()
 	case stepRequest:
 		return o.afterRequest()
@@ -99,32 +104,37 @@ func (o *Operation) Next() bool {
 // afterRequest queries earlier owners if an owner reports that they may hold a newer record. That matters to a get, to
 // an update that the owner has not applied, and to a delete, which must report whether the key existed.
 func (o *Operation) afterRequest() bool {
-	// Need is positive only for a get at several copies. The remaining cases are those without Paxos, at one copy or at
-	// every-match, where an owner names the nodes that held the key under an earlier map.
-	if o.q.Need > 0 {
+	switch {
+	case o.q.isQuorumGet():
 		return o.coordinate()
-	}
-
-	if o.q.Op == events.OpGet {
-		others := o.tally.SilentOf(o.tally.earlierOwners())
-		if o.q.Broadcast || len(others) == 0 {
-			return false
-		}
-		o.step = stepOthers
-		o.ask = Ask{events.OpGet, &o.request, others} // counted with the owners' answers
-		return true
-	}
-
-	if o.q.Op == events.OpPut { // independent of the current value
+	case o.q.Op == events.OpGet:
+		return o.askEarlierOwners()
+	case o.q.Op == events.OpPut: // independent of the current value
 		return false
 	}
+	return o.readNewest()
+}
 
+// askEarlierOwners extends a get to the earlier owners that have not answered. A broadcast has reached them already.
+func (o *Operation) askEarlierOwners() bool {
+	others := o.tally.SilentOf(o.tally.earlierOwners())
+	if o.q.Broadcast || len(others) == 0 {
+		return false
+	}
+	// The tally stays, because their answers are compared with those of the owners.
+	o.step = stepOthers
+	o.ask = Ask{events.OpGet, &o.request, others}
+	return true
+}
+
+// readNewest follows an update or delete with a get from the current and the earlier owners, if that is needed.
+func (o *Operation) readNewest() bool {
 	// An update needs the earlier owners only if the owner has found no record. A delete always needs them, to report
 	// whether the key existed.
 	first := o.tally.Outcome()
-	named := o.tally.namedByOwners()
-	done := first.Status != events.StatusAbsent && o.q.Op != events.OpDelete
-	if done || first.Err != nil || len(named) == 0 {
+	earlier := o.tally.namedByOwners()
+	needsEarlier := first.Status == events.StatusAbsent || o.q.Op == events.OpDelete
+	if !needsEarlier || first.Err != nil || len(earlier) == 0 {
 		return false
 	}
 
@@ -134,38 +144,40 @@ func (o *Operation) afterRequest() bool {
 		Head: o.q.Op == events.OpDelete, Raw: o.request.Raw}
 
 	nodes := slices.Clone(o.q.Owners)
-	for _, name := range named {
+	for _, name := range earlier {
 		if !slices.Contains(nodes, name) {
 			nodes = append(nodes, name)
 		}
 	}
 	o.begin(stepNewest, Ask{events.OpGet, &r, nodes})
-	o.tally.named = named
+	o.tally.knownEarlier = earlier
 	return true
 }
 
 // deletedValue reports whether a delete removed a value, judging by the newest record on any node that precedes the
 // tombstone. Owners report that record in their answer to the delete.
 func (o *Operation) deletedValue() bool {
-	newest := events.Answer{}
-	// former holds the answers of earlier owners that have left the map.
-	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.former) {
-		before := a.Under().Compare(o.first.Winner.Version) < 0
-		// An owner now holds the tombstone, so use the record that the tombstone has replaced, whose version is in
-		// Before. The status "deleted" means that the replaced record was a value.
-		if slices.Contains(o.q.Owners, a.Node) {
-			before = true
-			a = (events.Answer{Version: a.Before, Status: a.Status})
-			if a.Status == events.StatusDeleted {
-				a.Status = events.StatusFound
-			}
-		}
-		if before && a.Under().Compare(newest.Under()) > 0 {
-			newest = a
+	var newest events.Version
+	wasValue := false
+	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.outsiders) {
+		if version, isValue := o.recordBeforeDelete(&a); version.Compare(newest) > 0 {
+			newest, wasValue = version, isValue
 		}
 	}
-	// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
-	return newest.Status == events.StatusFound || newest.HasLeftoverIntent()
+	return wasValue
+}
+
+// recordBeforeDelete describes the record that a node held before the delete. The version is zero if a shows none.
+func (o *Operation) recordBeforeDelete(a *events.Answer) (version events.Version, isValue bool) {
+	switch {
+	case slices.Contains(o.q.Owners, a.Node):
+		// An owner now holds the tombstone, and reports what that has replaced.
+		return a.Before, a.Status == events.StatusDeleted || a.Status == events.StatusFound
+	case a.Under().Compare(o.first.Winner.Version) < 0:
+		// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
+		return a.Under(), a.Status == events.StatusFound || a.HasLeftoverIntent()
+	}
+	return events.Version{}, false
 }
 
 // afterNewest installs the newest record on the owner, if the owner lacks it. A delete needs no installation, because

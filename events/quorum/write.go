@@ -28,7 +28,7 @@ func Needed(l events.Level, owners int) int {
 //
 // After [Write.SetGroups], a round consists of [Write.Prepare], computing the new record from [Write.Base], and
 // [Write.Accept]. In each phase the caller sends requests to [Write.Missing], and passes answers to [Write.Add] while
-// [Write.Result] is Open. After a lost round it retries with a ballot above [Write.Heard].
+// [Write.Result] is Open. After a lost round it retries with a ballot above [Write.HighestBallot].
 //
 // Invariants:
 //   - A node votes once per phase, and only for the current phase and ballot.
@@ -37,14 +37,14 @@ func Needed(l events.Level, owners int) int {
 //
 // A Write is not safe for concurrent use.
 type Write struct {
-	groups  []Group
-	before  []Group // owners under earlier maps: they may hold newer records, but get no accepts
-	votes   []vote  // one per node of groups, then of before
-	phase   Phase
-	ballot  events.Version // of this phase
-	newest  events.Record  // the highest record among the positive votes
-	noValue bool           // no answer has included the value of newest
-	expired events.Version // a record that some node reported as expired, in any phase
+	groups         []Group
+	before         []Group // owners under earlier maps: they may hold newer records, but get no accepts
+	votes          []vote  // one per node of groups, then of before
+	phase          Phase
+	ballot         events.Version // of this phase
+	newest         events.Record  // the highest record among the positive votes
+	noValue        bool           // no answer has included the value of newest
+	expiredVersion events.Version // outlasts the phase; see [Write.HasExpired]
 
 	attempts []events.Version // ballots at which the write may have been accepted, oldest first
 	highest  events.Version
@@ -109,24 +109,20 @@ func (w *Write) vote(node string) *vote {
 func (w *Write) begin(p Phase, b events.Version) {
 	w.phase = p
 	w.ballot = b
+	if p != Accepting { // the answers will report the records anew
+		w.newest = events.Record{}
+		w.noValue = false
+	}
 	for i := range w.votes {
 		w.votes[i] = vote{node: w.votes[i].node}
 	}
 }
 
 // Read begins a phase that reads the records without requesting a promise.
-func (w *Write) Read() {
-	w.newest = events.Record{}
-	w.noValue = false
-	w.begin(Reading, events.Version{})
-}
+func (w *Write) Read() { w.begin(Reading, events.Version{}) }
 
-// Prepare begins a round with ballot b, which must be above [Write.Heard].
-func (w *Write) Prepare(b events.Version) {
-	w.newest = events.Record{}
-	w.noValue = false
-	w.begin(Preparing, b)
-}
+// Prepare begins a round with ballot b, which must be above [Write.HighestBallot].
+func (w *Write) Prepare(b events.Version) { w.begin(Preparing, b) }
 
 // Accept begins the accept phase with ballot b. Set attempt if the proposed record contains the effect of this write,
 // and does not merely propagate an earlier one.
@@ -143,8 +139,8 @@ func (w *Write) Phase() Phase { return w.phase }
 // Ballot returns the ballot of the current phase.
 func (w *Write) Ballot() events.Version { return w.ballot }
 
-// Heard returns the highest ballot in any answer. The next ballot must be higher.
-func (w *Write) Heard() events.Version { return w.highest }
+// HighestBallot returns the highest ballot in any answer. The next ballot must be higher.
+func (w *Write) HighestBallot() events.Version { return w.highest }
 
 // Attempted reports whether the write may have taken effect somewhere.
 func (w *Write) Attempted() bool { return len(w.attempts) > 0 }
@@ -164,8 +160,8 @@ func (w *Write) Missing() []string {
 	return names
 }
 
-// Lacks reports whether all answers omitted the value of the newest record.
-func (w *Write) Lacks() bool { return w.noValue }
+// LacksValue reports whether all answers omitted the value of the newest record.
+func (w *Write) LacksValue() bool { return w.noValue }
 
 // Refused reports whether any node has rejected the current phase.
 func (w *Write) Refused() bool {
@@ -221,7 +217,7 @@ func (w *Write) keepNewest(a *events.Answer) {
 	// Two records of one version differ only if the value has expired on one node, and left a tombstone.
 	oneHasExpired := order == 0 && record.Deleted != w.newest.Deleted
 	if a.HasEnded() || oneHasExpired {
-		w.expired = record.Version
+		w.expiredVersion = record.Version
 	}
 
 	// A newer record always replaces w.newest. A record of the same version does so only if it has the value that was
@@ -233,10 +229,10 @@ func (w *Write) keepNewest(a *events.Answer) {
 	}
 }
 
-// Ended reports whether the newest record has expired on any node, either by that node's expiry clock or because only a
-// tombstone remains there. It then counts as expired everywhere. An expiry that a read has found is remembered in later
-// phases, because a node that answers a prepare does not check the expiry of its record.
-func (w *Write) Ended() bool { return w.newest.Known() && w.expired == w.newest.Version }
+// HasExpired reports whether the newest record has expired on any node, either by that node's expiry clock or because
+// only a tombstone remains there. It then counts as expired everywhere. An expiry that a read has found is remembered
+// in later phases, because a node that answers a prepare does not check the expiry of its record.
+func (w *Write) HasExpired() bool { return w.newest.Known() && w.expiredVersion == w.newest.Version }
 
 // judge converts an answer to a vote in the current phase.
 func (w *Write) judge(a *events.Answer) Result {
@@ -249,7 +245,8 @@ func (w *Write) judge(a *events.Answer) Result {
 		if w.phase == Reading {
 			return Won
 		}
-		// A node that makes no promises may hold a record at or above the ballot, which would hide the proposal.
+		// An earlier owner only reports its record, and does not compare it with the ballot as an owner does. A record
+		// at or above the ballot would hide the proposal.
 		if w.phase == Preparing && a.Under().Compare(w.ballot) < 0 {
 			return Won
 		}
@@ -270,19 +267,14 @@ func (w *Write) Result() Result {
 		groups = slices.Concat(groups, w.before)
 	}
 	for _, g := range groups {
-		result = worse(result, w.count(g, func(v *vote) bool { return v.result == Won }))
+		switch w.count(g, func(v *vote) bool { return v.result == Won }) {
+		case Lost:
+			return Lost
+		case Open:
+			result = Open
+		}
 	}
 	return result
-}
-
-func worse(a, b Result) Result {
-	switch {
-	case a == Lost || b == Lost:
-		return Lost
-	case a == Open || b == Open:
-		return Open
-	}
-	return Won
 }
 
 // count returns Won if a quorum of g agrees, Lost if that has become impossible, and Open otherwise.
@@ -310,23 +302,16 @@ func (w *Write) count(g Group, agrees func(*vote) bool) Result {
 // Agreed reports whether a quorum of owners holds the newest record, or agrees that there is none. The record is then
 // chosen, and a read may return it.
 func (w *Write) Agreed() bool {
-	for _, g := range w.groups {
-		if w.count(g, func(v *vote) bool { return v.result == Won && v.version == w.newest.Version }) != Won {
-			return false
-		}
-	}
-	return true
+	return w.hasQuorums(func(v *vote) bool { return v.result == Won && v.version == w.newest.Version })
 }
 
-// Granted reports whether a quorum has promised the next ballot. The same coordinator may then skip the prepare phase
-// in its next write of the key.
-func (w *Write) Granted() bool {
-	for _, g := range w.groups {
-		if w.count(g, func(v *vote) bool { return v.next }) != Won {
-			return false
-		}
-	}
-	return true
+// NextPromised reports whether a quorum has promised the next ballot. The same coordinator may then skip the prepare
+// phase in its next write of the key.
+func (w *Write) NextPromised() bool { return w.hasQuorums(func(v *vote) bool { return v.next }) }
+
+// hasQuorums reports whether a quorum of every current group agrees.
+func (w *Write) hasQuorums(agrees func(*vote) bool) bool {
+	return !slices.ContainsFunc(w.groups, func(g Group) bool { return w.count(g, agrees) != Won })
 }
 
 // Basis relates the newest record to the earlier attempts of a write.

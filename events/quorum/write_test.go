@@ -21,7 +21,7 @@ func TestWrite_ExpiryOutlastsTheRead(t *testing.T) {
 			&events.Answer{Node: "mac", Status: events.StatusDeleted, Version: old, Expires: 1})
 		w.Prepare(ballot)
 		w.Add(quorum.Preparing, ballot, &events.Answer{Node: "mac", Status: events.StatusFound, Version: promised})
-		if w.Ended() != want {
+		if w.HasExpired() != want {
 			t.Errorf("%s expired and the current version is %s: Ended() = %v, want the opposite", old, promised, !want)
 		}
 	}

@@ -1,0 +1,171 @@
+package paxos
+
+import (
+	"fmt"
+
+	"dht/events"
+	"dht/nodes/replica"
+)
+
+// attempt is a record, and the answers that the requests get if it is chosen.
+type attempt struct {
+	record      events.Record
+	answers     []events.Answer
+	clientWrite events.Version // see [lastClientWrite]; zero if a client is writing the record
+	cause       events.Cause   // tells the change feed why the record is stored
+	author      events.Author  // of the last request that has changed the record
+	// needsBallot is set if the record must get the new ballot even if it is unchanged. A [Fence] requires that. So
+	// does a delete that has found the key absent: an owner outside the quorum may hold a write that has timed out, and
+	// repair would spread that.
+	needsBallot bool
+	// replacesIntent is set if it commits or releases an intent. The local node stores that at once even if the other
+	// owners are far, because its next transaction reads its copy.
+	replacesIntent bool
+}
+
+// evaluate applies the requests in order to the record base, for ballot b, and leaves the result in p.current. It
+// reports whether they change the record.
+func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
+	now := p.node.ExpiryNow()
+	result := attempt{
+		record:      base,
+		answers:     make([]events.Answer, len(p.requests)),
+		clientWrite: p.register.lastClientWrite.of(&base),
+		cause:       events.CauseCopy,
+	}
+
+	for i, q := range p.requests {
+		if err := p.checkValid(&q.Request); err != nil {
+			result.answers[i] = p.node.Refuse(err)
+			continue
+		}
+
+		// Each request gets a version of its own below the ballot, so that a condition on a version fails after it.
+		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(p.requests)-i), now)
+		if err != nil {
+			bytes := a.Bytes
+			a = p.node.Refuse(err)
+			a.Bytes = bytes
+		}
+
+		// For WATCH, report the last write of a client if the tombstone is newer than that; see [lastClientWrite].
+		if q.Request.Update == events.UpdateRead && a.Status == events.StatusDeleted && result.clientWrite != a.Version {
+			a.Before = result.clientWrite
+		}
+		result.answers[i] = a
+
+		result.needsBallot = result.needsBallot || q.needsBallot(&base, &a)
+		// next is the zero record if the request changes nothing.
+		if err == nil && next.Known() {
+			// The change feed reports a change of only the expiry time as a touch. One real write outweighs that.
+			if replica.IsTouch(&q.Request) && result.cause != events.CauseWrite {
+				result.cause = events.CauseTouch
+			} else {
+				result.cause = events.CauseWrite
+			}
+			result.record = next
+			result.author = q.Request.Author
+			changes = true
+			if !isBookkeeping(&q.Request, &next) {
+				result.clientWrite = events.Version{}
+			}
+		}
+	}
+
+	// A value that is absent or has expired is stored as a tombstone.
+	if !result.record.Live(now) {
+		result.record = events.Record{Version: result.record.Version, Deleted: true}
+	}
+	result.replacesIntent = changes && base.IsIntent()
+	p.current = result
+	// Only the last write is stored, and its version must be the ballot.
+	if changes {
+		p.current.stamp(b)
+	}
+	return changes
+}
+
+// checkValid returns an error if a request may no longer be executed.
+func (p *proposal) checkValid(q *events.Request) error {
+	if IsLockOfAnotherMap(q, p.m) {
+		return fmt.Errorf("%w: it has changed since the transaction began", events.ErrStaleMap)
+	}
+	return p.node.CheckCutoff(q.Cutoff)
+}
+
+// stamp gives the record version v, and updates the answers that name its former version.
+func (a *attempt) stamp(v events.Version) {
+	last := a.record.Version
+	a.record.Version = v
+	for i := range a.answers {
+		for _, named := range []*events.Version{&a.answers[i].Version, &a.answers[i].Before} {
+			if *named == last {
+				*named = v
+			}
+		}
+	}
+}
+
+// reads reports whether the request can be answered by a plain read. A fence cannot, because it may have to store the
+// record under a new ballot; see [Fence]. A rename can, because its transaction makes the writes.
+func (q *Request) reads() bool {
+	if isFence(&q.Request) {
+		return false
+	}
+	return q.op == events.OpGet || q.Request.Update == events.UpdateRead || q.Request.Update == events.UpdateRename
+}
+
+// needsBallot reports whether the request, with answer a, needs the record base to be stored under a new ballot even if
+// it is unchanged. [attempt] explains why a fence and a delete of an absent key need that.
+func (q *Request) needsBallot(base *events.Record, a *events.Answer) bool {
+	if isFence(&q.Request) {
+		return base.Version.Compare(q.Request.Fence) <= 0
+	}
+	return q.deletes() && a.Status == events.StatusAbsent
+}
+
+// deletes reports whether q is a delete that leaves the key absent, whichever earlier write takes effect. A delete with
+// a condition on the version does not.
+func (q *Request) deletes() bool {
+	if q.op == events.OpDelete && !q.reads() {
+		return true
+	}
+	return q.Request.Update == events.UpdateDelete && q.Request.If != events.IfVersion
+}
+
+// lastClientWrite records which client write a tombstone represents. A tombstone can get a new version although no
+// client has written the key: after an intent, after an expiry, or when it is written back. WATCH must not take such a
+// version for a change.
+//
+// Only the key's coordinator keeps this record. If the record is lost, a WATCH merely fails needlessly.
+type lastClientWrite struct {
+	record events.Version // of the tombstone, or of an intent in its place
+	write  events.Version // [events.Unwritten] if there was none
+}
+
+// of returns the version of the last write of a client that a record reflects.
+func (o lastClientWrite) of(r *events.Record) events.Version {
+	switch {
+	case !r.Known():
+		return events.Unwritten()
+	case r.Version == o.record:
+		return o.write
+	}
+	return r.Writing()
+}
+
+// isBookkeeping reports whether r, which has produced the record next, changes nothing for clients: it only locks a
+// key, or unlocks a key that was absent.
+func isBookkeeping(r *events.Request, next *events.Record) bool {
+	unlocksAbsent := r.Restores() && r.Update == events.UpdateDelete
+	return next.IsIntent() || unlocksAbsent
+}
+
+// keepLastClientWrite saves the [lastClientWrite] of a tombstone or intent that no client has written.
+func (p *proposal) keepLastClientWrite() {
+	record := &p.current.record
+	hasNoValue := record.Deleted || record.IsIntent()
+	if hasNoValue && !p.current.clientWrite.IsZero() {
+		p.register.lastClientWrite = lastClientWrite{record: record.Version, write: p.current.clientWrite}
+	}
+}

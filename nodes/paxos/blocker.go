@@ -1,0 +1,117 @@
+package paxos
+
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+)
+
+// blocker is the intent that the requests of a register are waiting for.
+type blocker struct {
+	version events.Version
+	since   time.Time // when it was first met, or last passed to Resolve
+	resumed bool      // resume was called since the running proposal began, so the intent may be gone
+	paused  bool      // only raw requests run, since only they can remove the intent
+}
+
+const (
+	// pollBlocked is how often blocked requests check whether another coordinator has removed the intent.
+	pollBlocked = 50 * time.Millisecond
+	// resolveAfter is how long an intent may block requests on a fast network. It is then resolved: its transaction is
+	// completed or aborted, which frees the key. It is half the timeout of the requests, and the other half is left for
+	// resolving.
+	resolveAfter = time.Second
+	// hurryAfterLoss divides that wait just after a node was lost. The shortened wait still lasts many round trips.
+	hurryAfterLoss = 5
+)
+
+// requeue returns the requests of a proposal that has met an intent to the front of the queue, in order. Those near
+// their deadline stay in the proposal and are answered busy. The caller holds mu.
+func (reg *register) requeue(p *proposal) {
+	if !p.current.record.IsIntent() {
+		reg.blocker.paused = false
+		return
+	}
+	if !p.succeeded || p.requests[0].Request.Raw {
+		return
+	}
+
+	now := reg.proposer.Node.Clock.Now()
+	reg.waiting = slices.Concat(p.takeBlocked(now), reg.waiting)
+	reg.pause(p.current.record.Writing(), now)
+}
+
+// takeBlocked removes and returns the requests whose deadline leaves time to wait for one more poll, and then to be
+// proposed again. The other requests stay in p with the answers that they have.
+func (p *proposal) takeBlocked(now time.Time) (blocked []*Request) {
+	var overdue []*Request
+	var answers []events.Answer
+	for i, q := range p.requests {
+		if q.Deadline.Sub(now) < 2*pollBlocked {
+			overdue = append(overdue, q)
+			answers = append(answers, p.current.answers[i])
+		} else {
+			blocked = append(blocked, q)
+		}
+	}
+
+	p.requests = overdue
+	p.current.answers = answers
+	return blocked
+}
+
+// pause makes the requests wait for the intent with version v, and resolves it if it stays too long. The caller holds
+// mu.
+func (reg *register) pause(v events.Version, now time.Time) {
+	b := &reg.blocker
+	// If the intent was replaced during the proposal, do not pause. resume has been called for that replacement
+	// already, so no call would come to end the pause early.
+	b.paused = !reg.blocker.resumed
+	if b.version != v {
+		b.version = v
+		b.since = now
+	}
+
+	if now.Sub(b.since) >= reg.patience(now) {
+		b.since = now
+		// Resolve makes requests for this key, so it cannot be called while mu is held.
+		reg.proposer.After(0, func() { reg.proposer.Resolve(reg.key) })
+	}
+
+	reg.proposer.After(pollBlocked, func() {
+		reg.mu.Lock()
+		b.paused = false
+		reg.unlockAndRun()
+	})
+}
+
+// patience returns how long an intent may block requests before it is resolved.
+func (reg *register) patience(now time.Time) time.Duration {
+	members := reg.proposer.Node.Members()
+	patience := members.WriteTimeout(2*resolveAfter, now) / 2
+
+	// An intent does not name the node that wrote it. If a node has just been lost, the intent may be left over from
+	// that node, and is resolved sooner. Should it belong to a running transaction instead, the abort only causes a
+	// retry.
+	if members.JustLost(now) {
+		return patience / hurryAfterLoss
+	}
+	return patience
+}
+
+// resume wakes the requests that wait for an intent. It is called when a guest may have replaced that intent.
+func (reg *register) resume() {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	reg.blocker.resumed = true
+	if !reg.blocker.paused {
+		return
+	}
+
+	reg.blocker.paused = false
+	reg.proposer.After(0, func() { // the caller is the store, which must not wait
+		reg.mu.Lock()
+		reg.unlockAndRun()
+	})
+}

@@ -1,0 +1,105 @@
+package paxos
+
+import (
+	"slices"
+	"time"
+
+	"dht/events"
+	"dht/nodes/peers"
+)
+
+// preparedBallot lets the next write of a key skip the prepare phase: the owners promised this ballot when they
+// accepted the last write.
+type preparedBallot struct {
+	ballot     events.Version // zero if there is none
+	since      time.Time      // when it was promised, on the expiry clock, which also runs while the machine sleeps
+	record     events.Record  // the key's current record
+	omitsValue bool           // its value was too long to keep
+	mapID      events.MapID
+}
+
+// tryPreparedBallot begins the proposal with the accept phase if that is possible, and reports whether it did.
+func (p *proposal) tryPreparedBallot(last *preparedBallot) bool {
+	if !p.canSkipPrepare(last) {
+		return false
+	}
+
+	// If another proposer has taken the key over unnoticed, only the local node stores a plain accept, and the outcome
+	// is unknown. An offer avoids that.
+	if p.mayMissProposer() {
+		p.offer.replacesPrepared = true
+	} else if p.othersAreQuiet() {
+		p.planOffer()
+		p.offer.replacesPrepared = p.offer.state == offerPlanned
+	}
+	// Requests that change nothing need a prepare as well, because last.record may be outdated.
+	if p.offer.replacesPrepared || !p.evaluate(last.record, last.ballot) {
+		return false
+	}
+
+	p.nextBallot = p.node.Clock.Next()
+	p.accept(last.ballot, true)
+	return true
+}
+
+// canSkipPrepare reports whether the proposal may begin with the accept phase. When the owners accepted the last write,
+// they also promised a further ballot, last.ballot. That promise serves as the prepare phase of last.ballot, and the
+// last write is the record that a prepare would return. An owner that has promised a higher ballot since then rejects
+// the accept.
+func (p *proposal) canSkipPrepare(last *preparedBallot) bool {
+	switch {
+	case p.inGuestRound() && !last.record.IsIntent():
+		// A guest that skipped the prepare would give the coordinator no chance to refuse its write. The requests that
+		// wait at the coordinator might then never get their turn.
+		return false
+	case last.mapID != p.m.ID():
+		// There is no such ballot, or the owners of another map have promised it.
+		return false
+	case p.node.ExpiryNow().Sub(last.since) >= p.proposer.HotFor:
+		// The ballot would become the version, and misstate the time of the write.
+		return false
+	case last.omitsValue && !p.blind():
+		// The requests need a value that was too long to keep.
+		return false
+	case last.ballot != p.node.Promised(p.register.key):
+		// Another proposer has taken the key over.
+		return false
+	}
+	// Without a quorum, a prepare fails with no effect, whereas an accept has an unknown outcome.
+	return p.quorumIsUp()
+}
+
+// mayMissProposer reports whether another owner could have written the key unnoticed. One that seems to be down may
+// only have lost its link to the local node, and a firewall breaks a link in one direction.
+func (p *proposal) mayMissProposer() bool {
+	now := p.node.Clock.Now()
+	partlyConnected := p.node.Members().View().PartlyConnected
+	return slices.ContainsFunc(p.owners, func(name string) bool {
+		return !p.router.IsUp(name, peers.KindWrite, now) || slices.Contains(partlyConnected, name)
+	})
+}
+
+// othersAreQuiet reports whether no other owner has answered lately. Their links may have become slow unnoticed.
+func (p *proposal) othersAreQuiet() bool {
+	answers := func(name string) bool { return name != p.router.Self && p.router.Node(name).IsResponsive() }
+	return len(p.owners) > p.need && !slices.ContainsFunc(p.owners, answers) && !p.isQuorumFar()
+}
+
+// keepPreparedBallot saves the next ballot for [proposal.canSkipPrepare], if a quorum has promised it.
+func (p *proposal) keepPreparedBallot() {
+	if p.isLevelOne() || p.nextBallot.IsZero() || !p.votes.NextPromised() {
+		return
+	}
+
+	prepared := preparedBallot{
+		ballot: p.nextBallot,
+		since:  p.node.ExpiryNow(),
+		record: p.current.record,
+		mapID:  p.m.ID(),
+	}
+	if len(prepared.record.Value) > maxPreparedValue {
+		prepared.record.Value = nil
+		prepared.omitsValue = true
+	}
+	p.register.prepared = prepared
+}
