@@ -16,6 +16,14 @@ func Folder(key []byte, n int) []byte { return key[:n+bytes.IndexAny(key[n:], Se
 // Parent returns the innermost folder of key, which is empty if it has none.
 func Parent(key []byte) []byte { return key[:bytes.LastIndexAny(key, Separators)+1] }
 
+// SharedLength returns the length of the common prefix of two keys.
+func SharedLength[K string | []byte](a, b K) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
+}
+
 // Cut is a set of keys whose lines a node has removed from its older history, because they took too much space.
 type Cut struct {
 	Name  []byte `json:"name64"`
@@ -107,10 +115,7 @@ func (cs Cuts) merge(tolerated int, groupOf func(Cut) (name []byte, ok bool)) Cu
 			continue
 		}
 		// The group is sorted, so the common prefix of its first and last name is that of all.
-		prefix := group[0].Name
-		for !bytes.HasPrefix(group[len(group)-1].Name, prefix) {
-			prefix = prefix[:len(prefix)-1]
-		}
+		prefix := group[0].Name[:SharedLength(group[0].Name, group[len(group)-1].Name)]
 		cs = append(cs, cover(prefix, group))
 	}
 	return cs.withoutNested()

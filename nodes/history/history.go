@@ -46,19 +46,23 @@ const (
 func WholeBytes(limit int64) int64 { return limit / 8 * 5 }
 
 // ThinBytes returns the approximate size limit for one file of older history, after its busiest keys have been cut.
-// limit is the size limit of all history. Such a file covers up to a seventh of the age limit. It is kept small because
-// the node rewrites it each time that it adds history to it.
+// limit is the size limit of all history. Package store/archive spreads the age limit over seven such files, which
+// together fit in the share of older history. A file is kept small because the node rewrites it whenever it grows.
 func ThinBytes(limit int64) int64 { return limit / 32 }
 
-// Query requests one [Page] from a node. Unless Fetch is set, the page is part of a scan, which reads the journal in
-// order. A forward scan returns two runs of lines:
+// Query requests one [Page] from a node. There are five kinds of query:
 //
-//   - The baseline: the lines that the journal held at its last mark up to the time From. If history begins after From,
-//     the oldest mark is used instead.
-//   - The lines that were appended after that mark. The scan ends once all remaining marks are later than To.
+//	kind           selected by             returns
+//	description    To == 0                 no lines, only a description of the node's history
+//	forward scan   To != 0                 the baseline at From, and then the later lines up to To
+//	backward scan  To != 0, Backward       all lines, the newest first; the values of From and To do not matter
+//	baseline scan  the same, and Baseline  the baseline at Cursor, without intervals
+//	fetch          Fetch                   the lines at those positions, with their values
 //
-// A scan whose To is 0, such as the zero Query, returns no lines and only describes the node's history. Like the first
-// page of any scan, it makes the node write a mark for its latest writes.
+// The baseline at some point is the lines that the journal held then. They include the record that each key had.
+//
+// A forward scan takes its baseline at the last mark up to From, or else at the oldest mark. It ends once all remaining
+// marks are later than To. A description, like the first page of any scan, makes the node mark its latest writes.
 type Query struct {
 	From, To int64
 	Keys     [][]byte // if not empty, the keys to select
@@ -72,13 +76,9 @@ type Query struct {
 	// Fetch requests these lines with their values, instead of a scan. The page has as many as fit, and at least one.
 	Fetch []Position
 
-	// Backward asks for the newest lines first, from the end of the journal to the start of history. To must not be 0,
-	// but is otherwise ignored, like From. Release 0.4.0 ignores this field and those below; see [Page.Backward].
-	Backward bool `json:",omitempty"`
+	// Release 0.4.0 ignores the remaining fields; see [Page.Backward].
 
-	// Baseline changes what a backward scan reads from Cursor on. Instead of all older history, it reads only the lines
-	// that the journal held when it ended at Cursor. Those include the record that each key had at that moment. They
-	// are returned without intervals.
+	Backward bool `json:",omitempty"`
 	Baseline bool `json:",omitempty"`
 
 	Summary *Summary `json:",omitempty"` // if not nil, it shortens the pages of a backward scan
@@ -136,15 +136,18 @@ type Page struct {
 type Interval struct {
 	Earliest int64 // the change was not acknowledged before this time; 0 if it precedes the scan's first mark
 	Latest   int64 // it was durable at this time
-	Offset   int64 // how far the expiry clock was ahead of these times; set by package timeline
+
+	// Offset is 0 in a node's reply. When package timeline rewrites Earliest and Latest to wall time, it sets Offset to
+	// how far the expiry clock was ahead of that.
+	Offset int64
 }
 
 // Stamp is the time of a mark. It is a range: from the time on the slowest clock of the other nodes, to the time on the
 // node's own clock. One time would not do. A node whose clock is ahead would date its part of a transaction later than
 // the other nodes date theirs, and so would seem to have been idle during the transaction.
 //
-// A node counts as ahead after a step or sleep until the heartbeats of the others confirm its time, and whenever most
-// of them report an earlier one.
+// A node counts as ahead whenever most other nodes report an earlier time. After its clock has jumped or its machine
+// has slept, it also counts as ahead until their heartbeats confirm its time.
 type Stamp struct {
 	Time  int64 `json:"time"`            // on the node's own clock; it never decreases
 	Ahead int64 `json:"ahead,omitempty"` // how far Time may have been ahead of the slowest other clock

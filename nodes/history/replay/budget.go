@@ -10,15 +10,15 @@ import (
 	"dht/nodes/history"
 )
 
-// budget bounds the memory for the lines of a list of changes. The lines come from backward scans of the nodes'
-// histories, the newest first. A nil budget keeps all lines.
+// budget bounds the memory that a list of changes takes. The list is made from lines, each of which is one record that
+// a node has stored. The nodes send their lines in pages, the newest first, and the budget decides which to keep:
 //
-// Lines are kept in two phases:
+//   - In the first phase, until a third of the limit is used, every line is kept.
+//   - In the second phase, only a sample of each crowd is kept, and the other lines are counted. A crowd is the lines
+//     with the same interval of time, author and kind: delete, intent, value with a TTL, or other value.
 //
-//   - Until a third of the limit is used, every line is kept.
-//   - After that, only a sample of each crowd is kept, and the other lines are counted. A crowd is the lines of one
-//     kind and author between two marks, the notes by which a node dates its history. A scan thus reaches the start of
-//     a bulk operation that would not fit in memory.
+// For example, of the deletes of user/1000 to user/1999 within one second, a few are kept, and stand for the rest. A
+// scan thus reaches the start of a bulk operation that would not fit in memory.
 //
 // The count of a sampled operation is an estimate. Unless it is a command, its undo may miss a rare action, such as a
 // few creations among many changes.
@@ -27,66 +27,64 @@ import (
 // key's changes have replaced. That includes the key's line in the baseline, which is the journal from before the
 // scanned period.
 type budget struct {
-	limit  int64
-	copies int // of each key
+	limit  int64 // in bytes; 0 keeps all lines
+	copies int   // of each key
 
 	mu       sync.Mutex
 	used     int64
-	reserved int64           // the expected cost of the keys of the first third, on all their nodes
-	sampled  map[string]bool // has all keys that were kept; true for those after the first third
+	reserved int64           // the expected cost of the keys of the first phase, on all their nodes
+	keptKeys keySet          // of both phases
+	sampled  keySet          // those of the second phase
 	lines    map[writeID]int // how many lines of all nodes a write of a sampled key stands for
 }
 
+type keySet map[string]bool
+
 // writeID identifies a write in both its lines and its change.
 type writeID struct {
-	key     string
-	written int64
+	key         string
+	versionTime int64
 }
 
-// newBudget returns nil for a limit of 0.
 func newBudget(limit int64, copies int) *budget {
-	if limit == 0 {
-		return nil
-	}
-	return &budget{limit: limit, copies: copies, sampled: map[string]bool{}, lines: map[writeID]int{}}
+	return &budget{limit: limit, copies: copies, keptKeys: keySet{}, sampled: keySet{}, lines: map[writeID]int{}}
 }
 
 // spent reports whether the scans must stop.
 func (b *budget) spent() bool {
-	if b == nil {
-		return false
-	}
-
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.used >= b.limit
+	return b.limit != 0 && b.used >= b.limit
 }
 
 // admit returns the lines of a page that the list keeps, in any order.
 func (b *budget) admit(page []history.Line) (kept []history.Line) {
-	if b == nil {
+	if b.limit == 0 {
 		return page
 	}
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
+	// standsFor is the number of lines that l represents, including itself.
 	keep := func(l history.Line, standsFor int) {
-		b.charge(&l, standsFor)
+		b.keptKeys[string(l.Key)] = true
+		b.used += cost(&l)
+		if b.sampled[string(l.Key)] && !l.IsIntent() {
+			b.lines[writeID{string(l.Key), versionTime(&l)}] += standsFor
+		}
 		kept = append(kept, l)
 	}
 
 	var surplus []history.Line
 	for _, l := range page {
-		_, known := b.sampled[string(l.Key)]
+		inFirstPhase := max(b.used, b.reserved) < b.limit/3
 		switch {
-		case known:
+		case b.keptKeys[string(l.Key)]:
 			keep(l, 1)
-		// The first phase lasts until a third of the limit is used, or is reserved for the copies of the kept lines
-		// that other nodes will send.
-		case max(b.used, b.reserved) < b.limit/3:
+		case inFirstPhase:
 			// The key's other owners will send their copies of the line too.
 			b.reserved += cost(&l) * int64(b.copies)
-			b.sampled[string(l.Key)] = false
 			keep(l, 1)
 		default:
 			surplus = append(surplus, l)
@@ -114,21 +112,12 @@ func cost(l *history.Line) int64 {
 	return int64(perLine + perKeyByte*len(l.Key))
 }
 
-// charge accounts for a line that is kept. standsFor is the number of lines that it represents, including itself. The
-// caller holds mu.
-func (b *budget) charge(l *history.Line, standsFor int) {
-	b.used += cost(l)
-	if b.sampled[string(l.Key)] && !l.IsIntent() {
-		b.lines[writeID{string(l.Key), l.Writing().Time().UnixMilli()}] += standsFor
-	}
-}
-
 // baselineFilter returns a function like [budget.admit] for the baseline of one node. Of each key that was kept, it
-// admits the newest record and the newest intent, which is the lock of a transaction. It reads b.sampled without the
+// admits the newest record and the newest intent, which is the lock of a transaction. It reads b.keptKeys without the
 // lock, so admit must not run meanwhile.
 func (b *budget) baselineFilter() func([]history.Line) []history.Line {
-	if b == nil {
-		return b.admit
+	if b.limit == 0 {
+		return func(page []history.Line) []history.Line { return page }
 	}
 
 	type record struct {
@@ -139,7 +128,7 @@ func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 	return func(page []history.Line) []history.Line {
 		return slices.DeleteFunc(page, func(l history.Line) bool {
 			r := record{string(l.Key), l.IsIntent()}
-			if _, known := b.sampled[r.key]; !known || seen[r] {
+			if !b.keptKeys[r.key] || seen[r] {
 				return true
 			}
 			seen[r] = true
@@ -150,12 +139,8 @@ func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 
 // weigh sets the field omitted in each change of a sampled key: the number of other changes that it stands for.
 func (b *budget) weigh(changes []*change) {
-	if b == nil {
-		return
-	}
-
 	for _, c := range changes {
-		if lines, ok := b.lines[writeID{c.key, c.written}]; ok {
+		if lines, ok := b.lines[writeID{c.key, c.versionTime}]; ok {
 			// The lines were counted on all nodes, and include this change's own.
 			c.omitted = float64(lines)/float64(b.copies) - 1
 		}
@@ -180,13 +165,8 @@ func splitCrowds(lines []history.Line) (runs [][]history.Line) {
 		return cmp.Or(compareCrowds(&a, &b), bytes.Compare(a.Key, b.Key))
 	})
 
-	for len(lines) > 0 {
-		n := 1
-		for n < len(lines) && compareCrowds(&lines[0], &lines[n]) == 0 {
-			n++
-		}
-		runs = append(runs, splitCrowd(lines[:n])...)
-		lines = lines[n:]
+	for _, crowd := range chunkBy(lines, func(a, b history.Line) bool { return compareCrowds(&a, &b) == 0 }) {
+		runs = append(runs, splitCrowd(crowd)...)
 	}
 	return runs
 }
@@ -212,7 +192,7 @@ func splitCrowd(lines []history.Line) (runs [][]history.Line) {
 
 	shared := make([]int, len(lines)-1) // with the next key
 	for i := range shared {
-		shared[i] = sharedLength(lines[i].Key, lines[i+1].Key)
+		shared[i] = history.SharedLength(lines[i].Key, lines[i+1].Key)
 	}
 	// Splitting only below the maxRuns-th smallest length gives at most maxRuns runs.
 	threshold := slices.Sorted(slices.Values(shared))[maxRuns-1]
@@ -225,12 +205,4 @@ func splitCrowd(lines []history.Line) (runs [][]history.Line) {
 		}
 	}
 	return append(runs, lines[start:])
-}
-
-// sharedLength returns the length of the common prefix of two keys.
-func sharedLength(a, b []byte) (n int) {
-	for n < min(len(a), len(b)) && a[n] == b[n] {
-		n++
-	}
-	return n
 }

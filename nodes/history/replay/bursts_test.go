@@ -11,7 +11,8 @@ import (
 // The scattered changes of busy keys are too few to outnumber an edit by themselves.
 func TestGroupChanges_EditBeforeIrregularWork(t *testing.T) {
 	changeAt := func(key string, at int64) *change {
-		return &change{Interval: history.Interval{Earliest: at, Latest: at + 1}, key: key, action: Changed, written: at}
+		interval := history.Interval{Earliest: at, Latest: at + 1}
+		return &change{Interval: interval, key: key, action: Changed, versionTime: at}
 	}
 
 	changes := []*change{changeAt("app/setting", second)}

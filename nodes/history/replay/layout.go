@@ -122,3 +122,21 @@ func (l layout) missingOwners(key []byte, missing map[string]error, thinned *thi
 func (l layout) covers(prefix []byte, missing map[string]error) bool {
 	return l[0].Needs(prefix, l[1:]).Tolerates(slices.Collect(maps.Keys(missing)))
 }
+
+// membersSince returns the nodes of all maps that were in use at time t or later.
+func membersSince(layouts map[string][]history.Layout, t int64) []string {
+	names := map[string]bool{}
+	for _, changes := range layouts {
+		for i, l := range changes {
+			if i+1 < len(changes) && changes[i+1].Latest < t {
+				continue
+			}
+			for _, m := range l.Maps {
+				for _, member := range m.Nodes {
+					names[member.Name] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}

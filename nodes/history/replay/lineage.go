@@ -80,7 +80,7 @@ func (l lineage) with(author events.Author, marked int64) lineage {
 
 // restoredBy returns the index of the write whose value undo has brought back, or -1 if that is unknown. undo is the
 // author of the write that follows all of l. An undo reverts consecutive writes, and brings back the write just before
-// them, as in [state.noteUndo].
+// them, as in [state.noteReplaced].
 func (l lineage) restoredBy(undo events.Author) int {
 	i := len(l) - 1
 	if l[i].author.Operation() == undo.Operation() { // a retry

@@ -57,20 +57,20 @@ func (s *state) reportNear(sel Selection, all transactions) {
 func (s *state) hasNearWrite(name []byte, all transactions) bool {
 	k := s.key(name)
 	value := all.resolve(k.chosen)
-	differs := func(v *version) bool { return !sameValue(value, v, time.UnixMilli(s.expiry)) }
+	differs := func(v *heldRecord) bool { return !sameValue(value, v, time.UnixMilli(s.expiry)) }
 
 	// A write is near if it is newer than k.chosen, and no node had marked it by s.at. nearUntil needs no check here:
-	// the writes in k.versions may have begun before s.at, and noteLater has checked those in s.later.
-	isNearWrite := func(v *version) bool {
-		return !v.IsIntent() && isNewer(v, k.chosen) && v.first().Latest > s.at && differs(v)
+	// the writes in k.records may have begun before s.at, and noteLater has checked those in s.later.
+	isNearWrite := func(v *heldRecord) bool {
+		return !v.IsIntent() && isNewer(v, k.chosen) && !v.isMarkedBy(s.at) && differs(v)
 	}
-	if slices.ContainsFunc(k.versions, isNearWrite) || slices.ContainsFunc(s.later[string(name)], isNearWrite) {
+	if slices.ContainsFunc(k.records, isNearWrite) || slices.ContainsFunc(s.later[string(name)], isNearWrite) {
 		return true
 	}
 
 	// A transaction is acknowledged when it commits, before its values are written. So it is near if some node may have
 	// stored its commit before nearUntil, unless the state has applied it or has a newer record than its intent.
-	isNearCommit := func(v *version) bool { return v.count(nearUntil(s.at)) > 0 }
+	isNearCommit := func(v *heldRecord) bool { return v.countBefore(nearUntil(s.at)) > 0 }
 	return slices.ContainsFunc(k.locks, func(l lock) bool {
 		pending := !l.applied && !isNewer(k.chosen, l.intent)
 		return pending && slices.ContainsFunc(l.commits, isNearCommit) && differs(l.intent.outcome(true))

@@ -7,9 +7,9 @@ import "dht/nodes/history"
 // [thinned].
 //
 // An acknowledged write is on a quorum, which is a majority of the key's owners. So normally a record counts only if a
-// quorum shows it, and a key counts as absent only if a quorum has answered. If unconfirmed is set, the missing owners
-// are assumed to have stored the same records as those that have answered. It is then enough that every possible quorum
-// includes a node that has answered.
+// quorum shows it, and a key counts as absent only if a quorum has answered. If acceptUnconfirmed is set, the missing
+// owners are assumed to have stored the same records as those that have answered. It is then enough that every
+// possible quorum includes a node that has answered.
 //
 // layout holds the cluster maps of that time, of which there are several while keys move. minQuorum and maxQuorum are
 // the smallest and the largest quorum under those maps, and differ only while the number of copies changes.
@@ -18,7 +18,7 @@ type owners struct {
 	missing              map[string]error // the nodes that could not answer
 	thinned              thinned
 	minQuorum, maxQuorum int
-	unconfirmed          bool // see [Selection.Unconfirmed]
+	acceptUnconfirmed    bool // see [Selection.Unconfirmed]
 }
 
 func (o *owners) missingOwners(key []byte) int {
@@ -30,9 +30,9 @@ func (o *owners) missingOwners(key []byte) int {
 func (o *owners) hasGap(prefix []byte) bool {
 	lacksOwners := func(prefix []byte, missing map[string]error) bool {
 		// If fewer nodes are missing than the smallest quorum, then every quorum includes a node that has answered. So
-		// every acknowledged write has been seen. That suffices only if unconfirmed is set: otherwise a record must be
-		// seen on a whole quorum.
-		sawAll := o.unconfirmed && len(missing) < o.minQuorum
+		// every acknowledged write has been seen. That suffices only if acceptUnconfirmed is set: otherwise a record
+		// must be seen on a whole quorum.
+		sawAll := o.acceptUnconfirmed && len(missing) < o.minQuorum
 		return !sawAll && !o.layout.covers(prefix, missing)
 	}
 
@@ -46,10 +46,10 @@ func (o *owners) hasGap(prefix []byte) bool {
 	return lacksOwners(prefix, o.missing)
 }
 
-// quorum returns the number of nodes that must show a record of key for the record to count. With unconfirmed, the
-// missing owners count as if they showed it, but at least one node must really do so.
+// quorum returns the number of nodes that must show a record of key for the record to count. With acceptUnconfirmed,
+// the missing owners count as if they showed it, but at least one node must really do so.
 func (o *owners) quorum(key []byte) int {
-	if o.unconfirmed {
+	if o.acceptUnconfirmed {
 		return max(1, o.maxQuorum-o.missingOwners(key))
 	}
 	return o.maxQuorum
@@ -58,7 +58,7 @@ func (o *owners) quorum(key []byte) int {
 // unanswered reports whether too few owners have answered to conclude that a key did not exist.
 func (o *owners) unanswered(key []byte) bool {
 	missing := o.missingOwners(key)
-	if o.unconfirmed {
+	if o.acceptUnconfirmed {
 		return missing >= o.minQuorum
 	}
 

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -9,10 +10,17 @@ import (
 	"dht/nodes/history"
 )
 
-// This file adjusts a past [state], the values of keys at the time s.at, for the undo of one author's writes. A
-// [version] is one record of a key, and its holders are the nodes that stored it. A holder knows only that it did so
-// between two marks (notes of the time in its journal), at Earliest and Latest. v.first() is the holder with the lowest
-// Latest, and v counts as written after the state if that Latest is after s.at.
+// This file adjusts a past [state], the values of keys at the time s.at, for the undo of one author's writes. Suppose
+// that the writes of A are to be undone, and that after s.at a key was written as follows:
+//
+//	writes                  callback            the state gets
+//	A                       Found               the value at s.at, as usual
+//	B, A                    Found               the value of B, which A has replaced
+//	A, B                    Found, overwritten  the value at s.at
+//	A, B, an undo of B      Reinstated          the value at s.at
+//
+// A [heldRecord] is one record of a key, and its holders are the nodes that stored it. It counts as written after the
+// state unless some holder had marked it by s.at, that is, had certainly stored it.
 
 // Undo selects the writes of one author between the time of a past state and Until. The state is what a restore to that
 // time brings back. For each key that the author wrote, the state then has the value that the author replaced, even if
@@ -36,7 +44,7 @@ type Undo struct {
 }
 
 // selects reports whether v is one of the writes to undo, provided that it is later than the past state.
-func (u *Undo) selects(v *version) bool {
+func (u *Undo) selects(v *heldRecord) bool {
 	return v.first().Earliest < u.Until.UnixMilli() && standsFor(u.Author, v.Author)
 }
 
@@ -66,7 +74,7 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 		q.To = math.MaxInt64
 	}
 
-	records := map[string]versions{}
+	records := map[string]heldRecords{}
 	scan := c.newScan(q, func(node string, page *history.Page) error {
 		for i := range page.Lines {
 			l := &page.Lines[i]
@@ -88,70 +96,69 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 		return err
 	}
 
-	s.replaced = map[string]*version{}
+	s.replaced = map[string]*heldRecord{}
+
+	// An acknowledged write is on a quorum of nodes, which may include those that did not answer.
+	minHolders := quorum - len(scan.missing)
 	for name, vs := range records {
 		vs = foldCopies(vs)
-		report := u.Found
+		newest := vs[len(vs)-1]
+
 		// Earlier undos can be followed only if the scan cannot have missed a write of the key.
 		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
-			vs, report = s.skipReverted(u, vs)
+			if i := s.reinstatedWrite(u, vs); i >= 0 {
+				s.noteReplaced(u, vs[:i+1], minHolders)
+				u.Reinstated(newest.Key, newest.visibleVersion())
+				continue
+			}
 		}
-		// An acknowledged write is on a quorum of nodes. The nodes that did not answer may be among those, so require
-		// that many fewer holders.
-		s.noteUndo(u, report, name, vs, quorum-len(scan.missing))
+
+		own := s.noteReplaced(u, vs, minHolders)
+		if own != nil {
+			u.Found(own.Key, own.visibleVersion(), own != newest)
+		}
 	}
 	return nil
 }
 
-// foundFunc is the type of [Undo.Found].
-type foundFunc = func(key []byte, version events.Version, overwritten bool)
-
-// skipReverted checks whether earlier undos have made a write of the author current again; see [lineage]. If so, it
-// returns the key's records up to that write, and a function that calls u.Reinstated. Otherwise it returns all records,
-// and u.Found.
-func (s *state) skipReverted(u *Undo, vs versions) (versions, foundFunc) {
+// reinstatedWrite returns the index of the author's write that earlier undos have made current again, or -1.
+func (s *state) reinstatedWrite(u *Undo, vs heldRecords) int {
 	var writes lineage
 	for _, v := range vs {
 		writes = writes.with(v.Author, v.first().Latest)
 	}
 
 	for _, i := range writes.reinstated() {
-		if vs[i].first().Latest > s.at && u.selects(vs[i]) {
-			current := vs[len(vs)-1].left()
-			return vs[:i+1], func(key []byte, _ events.Version, _ bool) { u.Reinstated(key, current) }
+		if !vs[i].isMarkedBy(s.at) && u.selects(vs[i]) {
+			return i
 		}
 	}
-	return vs, u.Found
+	return -1
 }
 
-// left returns the version that clients see after v, which is zero after a delete.
-func (v *version) left() events.Version {
+// visibleVersion returns the version that clients see after v, which is zero after a delete.
+func (v *heldRecord) visibleVersion() events.Version {
 	if isTombstone(&v.Record) {
 		return events.Version{}
 	}
 	return v.Writing()
 }
 
-// noteUndo examines the records of one key, the newest first, back to the time of the state. It reports the author's
-// last write. An undo reverts that write, and the author's writes directly before it. If those writes replaced a record
-// that is newer than the state, noteUndo saves that record in s.replaced. A record that fewer than minHolders nodes
-// have stored is from a failed write, and does not count as the replaced one.
-func (s *state) noteUndo(u *Undo, report foundFunc, name string, vs versions, minHolders int) {
-	found := false
-	for i, v := range slices.Backward(vs) {
+// noteReplaced returns the author's last write among the records of one key since s.at, or nil. The undo reverts that
+// write, and the author's writes directly before it. If those have replaced a record that is newer than the state,
+// noteReplaced saves it in s.replaced. It skips a record with fewer than minHolders, which is from a failed write.
+func (s *state) noteReplaced(u *Undo, vs heldRecords, minHolders int) (last *heldRecord) {
+	for _, v := range slices.Backward(vs) {
 		switch {
-		case v.first().Latest <= s.at:
-			return
-
-		case u.selects(v) && !found:
-			found = true
-			report(v.Key, v.left(), i < len(vs)-1)
-
-		case found && !u.selects(v) && len(v.holders) >= minHolders:
-			// Add the key to the state if it is missing, so that the key can be selected.
-			s.key(v.Key)
-			s.replaced[name] = v
-			return
+		case v.isMarkedBy(s.at):
+			return last
+		case u.selects(v):
+			last = cmp.Or(last, v)
+		case last != nil && len(v.holders) >= minHolders:
+			s.key(v.Key) // adds the key to the state, so that it can be selected
+			s.replaced[string(v.Key)] = v
+			return last
 		}
 	}
+	return last
 }
