@@ -10,23 +10,19 @@ import (
 // run is a stretch of time whose length the node has measured itself, usually the life of one process. Knowing the true
 // time of one moment in a run is therefore enough to date all of it.
 //
-// History is stamped by the expiry clock, the clock by which values expire. It never goes back, and so may be ahead of
-// the true time. A reading relates that clock to the wall clocks of the cluster at one moment. All times are in
-// milliseconds.
+// History is dated by the expiry clock, by which values expire. A reading (see [history.ClockReading]) relates it to
+// the wall clocks of the cluster. Its Offset is the lead of the expiry clock, and its Shift is the sum of all jumps of
+// the wall clocks so far. If the wall clocks were right while they had the shift s, then, in milliseconds:
 //
-// The wall clocks may have jumped during a run. A shift is the sum of their jumps up to some moment (see
-// [history.ClockReading]). Each shift is a hypothesis: the wall clocks were right while they had it. The functions in
-// this file refute the hypotheses that contradict other runs. The remaining ones bound the true time; see [run.span].
+//	wall time = expiry time - Offset
+//	true time = wall time + s - Shift
 //
-//	During one process, the wall clocks            Its earlier marks are
-//	---------------------------------------------  -------------------------------------------------------------
-//	began before the previous process had ended,   corrected by the jump
-//	and then jumped forward
-//	jumped, and later returned                     dated as if neither had happened
-//	jumped back                                    corrected; after a restart within a day, widened to cover both
-//	jumped forward in the first day                widened: that is a correction or the end of a machine's pause
-//	jumped forward later                           unchanged, as after a pause
-//	overlap those of another process               widened to whatever the other processes allow
+// For example, a machine boots at 10:00 with a clock that shows 9:00, and is later set an hour forward. Its run has the
+// shifts 0 and 1 h. If the second is right, a line that was written at 9:05 by the wall clock dates from 10:05.
+//
+// So each shift is a hypothesis. [New] tests them in four steps, each of which works on what the earlier ones have
+// left. refuteAhead and refuteBehind refute the shifts that contradict other runs. doubtOverlaps and doubtOldest note
+// the runs for which no shift may be right. The remaining shifts then bound the true time; see [run.span].
 type run struct {
 	periods []period
 	current bool // it goes on until now
@@ -81,7 +77,8 @@ func runsOf(readings []history.ClockReading, now int64) (runs []*run) {
 }
 
 // cancelExcursion checks whether, in the last period, the wall clocks have returned to a shift that they had earlier.
-// If so, they were wrong in between, and it refutes the periods in between.
+// If so, they were wrong in between, and it refutes the periods in between. It also gives the last period exactly
+// the earlier shift, so that equal shifts can be compared with ==.
 func cancelExcursion(periods []period) {
 	last := &periods[len(periods)-1]
 	for i := len(periods) - 2; i >= 0; i-- {
@@ -133,12 +130,12 @@ func (r *run) finalShift() (shift int64, ok bool) {
 }
 
 // trusted reports whether the last shift counts as right: it is the present one, which the user can check, or it has
-// lasted for trustedAfter.
+// lasted for trustedAfter, which is a day.
 func (r *run) trusted() bool {
 	last := r.last()
 	first := slices.IndexFunc(r.periods, func(p period) bool { return p.Shift == last.Shift })
-	// The time from the first reading with the last shift to the end of the run.
-	lasted := last.Uptime + last.end - last.Time - r.periods[first].Uptime
+	uptimeAtEnd := last.Uptime + (last.end - last.Time)
+	lasted := uptimeAtEnd - r.periods[first].Uptime
 	return r.current || (!last.refuted && lasted >= trustedAfter)
 }
 
@@ -177,37 +174,32 @@ func refuteBehind(runs []*run) {
 // doubtOverlaps marks runs that still overlap. If exactly one of two such runs is trusted, only the other is marked.
 // Otherwise either may be wrong, and both are marked.
 func doubtOverlaps(runs []*run) {
-	type dated struct {
-		*run
-		end int64
-	}
-	// Compare each run with all earlier ones, each dated by its final shift.
-	var earlier []dated
+	ends := map[*run]int64{} // of the runs so far, each by its final shift
 	for _, r := range runs {
 		final, ok := r.finalShift()
 		if !ok || r.current {
 			continue
 		}
 
-		for _, before := range earlier {
-			if before.end <= r.start(final)+tolerance {
-				continue
-			}
-			if !before.trusted() || r.trusted() {
-				before.mayBeEarlier = true
-			}
-			if !r.trusted() || before.trusted() {
+		for earlier, end := range ends {
+			switch {
+			case end <= r.start(final)+tolerance: // no overlap
+			case earlier.trusted() == r.trusted():
+				earlier.mayBeEarlier = true
+				r.mayBeLater = true
+			case r.trusted():
+				earlier.mayBeEarlier = true
+			default:
 				r.mayBeLater = true
 			}
 		}
-
-		earlier = append(earlier, dated{r, r.end(final)})
+		ends[r] = r.end(final)
 	}
 }
 
 // doubtOldest marks the oldest runs if their wall clocks may have been behind all along. These runs have no earlier run
 // to overlap with, so the only sign is their Offset: the expiry clock was further ahead of the wall clocks than it is
-// now.
+// now. The search ends at the first run without that sign, or with trusted clocks.
 func doubtOldest(runs []*run) {
 	expected := max(0, runs[len(runs)-1].last().Offset)
 	for _, r := range runs {
@@ -228,16 +220,18 @@ func (r *run) span(i int) span {
 		return s
 	}
 
-	// A jump forward is a correction or the end of a pause. In neither case can a shift from before period i date that
-	// period, so the lowest shift comes from period i or a later one, unless all of those are refuted.
+	// A jump forward is a correction or the end of a pause. Take the shifts 0 and then 1 h. The period before the jump
+	// is right as it is if the machine was paused, and an hour later if not. The period after the jump is right in both
+	// cases. So only the shifts from period i on can be the lowest, unless all of those are refuted.
 	later := r.shifts(i)
 	if len(later) == 0 {
 		later = all
 	}
 	lowest := slices.Min(later)
 
-	// A jump back is a correction, unless the machine has overestimated a sleep. So in a trusted run, the right shift
-	// for period i exceeds the last shift by at most the time slept since. In any other run, every shift may be right.
+	// A jump back is a correction, unless it only takes back time that the machine has wrongly counted as sleep. Period
+	// i is then later than the last shift says, but by no more than all the sleep since. That bound holds only if the
+	// last shift is trusted. Otherwise every shift may be right.
 	highest := slices.Max(all)
 	if last := r.last(); r.trusted() {
 		highest = min(slices.Max(later), last.Shift+last.Slept-p.Slept)

@@ -9,8 +9,9 @@
 // an interval. Where the readings allow several wall times, the timeline widens these intervals, so that package replay
 // reports the lines' keys as uncertain. See docs/design/history.md.
 //
-// No clock shows that a virtual machine was paused. After it resumes, it may take part in a transaction or a move
-// before it has exchanged a heartbeat. A state from the time of the pause may then have only a part of that.
+// A known limitation is that no clock shows that a virtual machine was paused. Until its first heartbeat after the
+// pause, it dates its lines too early. If it takes part in a transaction or in a move of keys between nodes by then, a
+// state from the time of the pause may have only some of those writes.
 //
 // Read tracker.go first, then timeline.go, and run.go for how the readings are judged.
 package timeline
@@ -34,6 +35,8 @@ const (
 	trustedAfter = int64(24 * time.Hour / time.Millisecond)
 	// unbounded exceeds every time, and sums of a few do not overflow.
 	unbounded = 1 << 50
+	// minTime is the lowest result of a translation, because 0 stands for a missing time.
+	minTime = 1
 )
 
 // Timeline maps one node's expiry clock to wall time. Both are in Unix milliseconds. The zero Timeline changes nothing.
@@ -81,6 +84,9 @@ func New(readings []history.ClockReading, now int64) Timeline {
 
 // ordered sets the floors and ceilings so that wall time never decreases. A span without a bound of its own must
 // fit between its neighbours.
+//
+// For example, a span covers 100 to 200 on the expiry clock, and has no upper bound. The next one begins at wall time
+// 500 at the latest. The first then gets the ceiling 500, and a high of 300, which puts its end at that ceiling.
 func ordered(spans []span) []span {
 	// A span ends at the latest when the next one begins.
 	ceiling := int64(math.MaxInt64)
@@ -95,7 +101,7 @@ func ordered(spans []span) []span {
 	}
 
 	// Likewise, it begins at the earliest when the previous one ends.
-	floor := int64(1)
+	floor := int64(minTime)
 	for i := range spans {
 		s := &spans[i]
 		s.floor = floor
@@ -113,10 +119,11 @@ func ordered(spans []span) []span {
 // as soon as s ended, so earliest stops at s.to. It may also have skipped it as late as the start of the next span, so
 // latest goes on up to the ceiling.
 func (s span) earliest(expiry int64) int64 {
-	return max(s.floor, min(min(expiry, s.to)+s.low, s.ceiling))
+	wall := min(expiry, s.to) + s.low
+	return max(s.floor, min(wall, s.ceiling))
 }
 
-func (s span) latest(expiry int64) int64 { return max(1, min(expiry+s.high, s.ceiling)) }
+func (s span) latest(expiry int64) int64 { return max(minTime, min(expiry+s.high, s.ceiling)) }
 
 // spanAt returns the last span that begins by the given time.
 func (t Timeline) spanAt(expiry int64) span {
@@ -160,13 +167,14 @@ func invert(f func(int64) int64, wall int64) int64 {
 			found += bit
 		}
 	}
-	return max(found, 1)
+	return max(found, minTime)
 }
 
 // Query translates a query in wall time to one that covers at least the same lines.
 func (t Timeline) Query(q history.Query) history.Query {
 	// To cover every line that may be in the range, From takes the lowest possible time on the expiry clock, and To the
-	// highest.
+	// highest. Inverting swaps the bounds: the lowest comes from latest, by way of Expiry, and the highest from
+	// earliest.
 	q.From = t.Expiry(q.From)
 	q.To = invert(t.earliest, q.To)
 	return q
