@@ -16,15 +16,12 @@
 //
 // A failure shortens history. It never fails a write or a merge.
 //
-// Read archive.go first, then marks.go for how history is written, and scan.go for how it is read.
+// Read archive.go and generation.go first, then marks.go for how history is written, and scan.go for how it is read.
 package archive
 
 import (
 	"errors"
 	"log/slog"
-	"math"
-	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,7 +48,8 @@ type Options struct {
 	Overfull func() // requests a call of [Archive.Fit]; it must not block
 }
 
-// Archive is the history of one journal. It is safe for concurrent use.
+// Archive is the history of one journal. It is safe for concurrent use. Its unexported methods need mu, unless they
+// lock it themselves or only access files.
 type Archive struct {
 	o      Options
 	marker marker
@@ -70,73 +68,9 @@ type Archive struct {
 	file        segment.File     // the marks of the last generation, or nil if that is complete
 	number      uint64           // of the latest generation, even if it was removed
 	earliest    int64            // lower bound on the time of the next mark
-	truncatedAt int64            // the limit that last removed a generation before its time
 	closed      bool
-}
 
-// generation summarizes the files with one number. Its retired segments are the inputs of the merge that ended it.
-type generation struct {
-	number      uint64
-	first, last mark
-	size        int64              // of the valid marks, or of the thin file
-	retired     map[uint32]int64   // sizes by segment number
-	digests     map[uint32]*digest // of those segments
-	thin        *thinIndex         // nil for a whole generation; thin ones come first
-
-	readings []history.ClockReading // only while it is being loaded
-}
-
-// bytes estimates the disk space that g takes.
-func (g *generation) bytes() int64 {
-	const block = 4 << 10
-	n := max(g.size, block)
-	for _, size := range g.retired {
-		n += max(size, block)
-	}
-	return n
-}
-
-func totalBytes(all []generation) (n int64) {
-	for i := range all {
-		n += all[i].bytes()
-	}
-	return n
-}
-
-// whole returns the generations that are not thin. The last generation is never thin.
-func whole(all []generation) []generation {
-	for len(all) > 0 && all[0].thin != nil {
-		all = all[1:]
-	}
-	return all
-}
-
-// from returns the generations from the given number on, or nil if that number is not in all. If a thin file has
-// replaced the generation with that number, the result begins with the thin file.
-func from(all []generation, number uint64) []generation {
-	after := sort.Search(len(all), func(i int) bool { return all[i].number > number })
-	if after == 0 || number > all[len(all)-1].number {
-		return nil
-	}
-	return all[after-1:]
-}
-
-// cutsOf returns the keys that a scan of the generations lacks.
-func cutsOf(all []generation) (cuts history.Cuts) {
-	for i := 0; i < len(all) && all[i].thin != nil; i++ {
-		cuts = append(cuts, all[i].thin.Cuts...)
-	}
-	return cuts.Simplify()
-}
-
-// since returns the earliest time for which a chain that begins with g can answer. If the journal had been merged
-// before g's first mark, the lines that were overwritten just before that mark may be gone. A past state needs those of
-// the preceding [history.Window].
-func (g *generation) since() int64 {
-	if g.first.Merged {
-		return g.first.Time + history.Window.Milliseconds()
-	}
-	return g.first.Time
+	truncatingLimit int64 // the size limit that last removed a generation before it had expired, or 0
 }
 
 // New returns an archive that records nothing until [Archive.Keep] is called. The caller must close it.
@@ -160,83 +94,18 @@ func (a *Archive) Keep(age time.Duration, maxBytes int64) {
 	if age == 0 {
 		a.warn(a.clear())
 	} else if wasOff {
-		// Marks also record the authors of writes. An earlier process may have left a file with those not yet marked.
-		saved := a.readUnmarked() // before load removes it
+		// A killed process may have left a file with the authors of its last writes, which load removes.
+		authors := a.readUnmarked()
 		a.load()
-		a.marker.mu.Lock()
-		a.marker.runs = saved
-		a.marker.mu.Unlock()
-		a.marker.start(a.run)
+		a.marker.start(authors, a.run)
 	}
-	_ = a.mark() // the goroutine retries
+
+	// A mark also trims history to the new limits. If it fails, the goroutine in run retries it.
+	_ = a.mark()
 }
 
 // Status returns the limits, the size and the reach of history. It does not block.
 func (a *Archive) Status() events.HistoryStatus { return *a.status.Load() }
-
-// limit returns how many bytes history may take now.
-func (a *Archive) limit() int64 {
-	free, known := a.o.Free()
-	if !known {
-		return a.maxBytes
-	}
-	return min(a.maxBytes, events.HistoryStatus{Bytes: totalBytes(a.generations)}.DiskLimit(free))
-}
-
-// trim removes the generations that are too old. If history is still too large, it only requests a call of
-// [Archive.Fit], whose folds keep the history of rarely written keys.
-func (a *Archive) trim() {
-	a.trimTo(math.MaxInt64)
-	if len(a.generations) > 1 && a.Status().Bytes > a.limit() {
-		a.o.Overfull()
-	}
-}
-
-// trimTo removes the generations that are too old or exceed limit, except for the last, and updates the status.
-func (a *Archive) trimTo(limit int64) {
-	s := events.HistoryStatus{KeepMS: a.age.Milliseconds(), MaxBytes: a.maxBytes}
-	defer a.status.Store(&s)
-	if len(a.generations) == 0 {
-		return
-	}
-
-	s.Bytes = totalBytes(a.generations)
-	oldest := int64(0)
-	if now, err := a.o.Now(); err == nil {
-		oldest = now.Add(-a.age).UnixMilli()
-	}
-	// The oldest generation is too old once the next one can answer for all times within the age limit.
-	for len(a.generations) > 1 && (s.Bytes > limit || a.generations[1].since() <= oldest) {
-		if len(a.generations) == 2 && a.file != nil { // or a power loss could leave no mark at all
-			a.warn(errors.Join(a.file.Sync(), a.o.SyncDir(a.path(""))))
-		}
-		if a.generations[1].since() > oldest {
-			a.truncatedAt = limit
-		}
-		s.Bytes -= a.generations[0].bytes()
-		a.warn(a.remove(a.generations[0].names()))
-		a.generations = a.generations[1:]
-	}
-	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
-	a.clock.trim(a.generations[0].first.Time)
-
-	s.Since = whole(a.generations)[0].since()
-	if a.generations[0].thin != nil {
-		s.QuietSince = a.generations[0].since()
-	}
-	// Truncated means that the size limit, and not the age limit, decides how far history reaches. The size limit
-	// varies with the free disk space, so a small rise does not clear Truncated. It is cleared once the limit is 1.5
-	// times the one that last removed a generation, or by a restart, which forgets truncatedAt.
-	s.Truncated = a.truncatedAt > 0 && a.truncatedAt > a.limit()/3*2 && a.generations[0].since() > oldest
-}
-
-// layoutsFrom drops the layouts that had been replaced by time t. A layout lists the cluster maps that the node used.
-func layoutsFrom(layouts []history.Layout, t int64) []history.Layout {
-	for len(layouts) > 1 && layouts[1].Latest <= t {
-		layouts = layouts[1:]
-	}
-	return layouts
-}
 
 // Shrink removes the older part of history for the sake of a full disk. It returns false if nothing was left.
 func (a *Archive) Shrink() bool {
@@ -274,8 +143,9 @@ func (a *Archive) Paused() bool {
 	const maxUnmarked = 16 // segments
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	h, err := a.markOpening()
-	return err != nil && len(a.generations) > 0 && h.end.Segment < a.last().Segment+maxUnmarked
+
+	journal, err := a.prepareMark()
+	return err != nil && len(a.generations) > 0 && journal.end.Segment < a.last().Segment+maxUnmarked
 }
 
 // Retire keeps the inputs of a merge, and then returns the result of replace, which must put the output in their
@@ -345,8 +215,4 @@ func (a *Archive) warn(err error) {
 	if err != nil {
 		a.o.Log.Warn("cannot update the history", "journal", a.o.Dir, "err", err)
 	}
-}
-
-func sameMaps(a, b []events.Cluster) bool {
-	return slices.EqualFunc(a, b, func(a, b events.Cluster) bool { return a.Epoch == b.Epoch })
 }

@@ -2,13 +2,15 @@ package archive
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"time"
 
+	"dht/events"
 	"dht/nodes/history"
 )
 
-// This file keeps history within its size limit. History is a chain of generations, each of which covers a span of
+// This file keeps history within its limits. History is a chain of generations, each of which covers a span of
 // time; see the package comment. A generation is called whole if it has all keys. A fold replaces the oldest whole
 // generations by a thin file, which lacks their busiest keys and so is much smaller. Only if no fold is possible, or if
 // a fold fails, does Fit remove generations to save space.
@@ -103,4 +105,66 @@ func planFold(all []generation, incoming, limit int64, age time.Duration) []gene
 		taken += all[end].bytes()
 	}
 	return all[first:end]
+}
+
+// limit returns how many bytes history may take now.
+func (a *Archive) limit() int64 {
+	free, known := a.o.Free()
+	if !known {
+		return a.maxBytes
+	}
+	return min(a.maxBytes, events.HistoryStatus{Bytes: totalBytes(a.generations)}.DiskLimit(free))
+}
+
+// trim removes the generations that are too old. If history is still too large, it only requests a call of
+// [Archive.Fit], whose folds keep the history of rarely written keys.
+func (a *Archive) trim() {
+	a.trimTo(math.MaxInt64) // by age only
+	if len(a.generations) > 1 && a.Status().Bytes > a.limit() {
+		a.o.Overfull()
+	}
+}
+
+// trimTo removes the generations that are too old or exceed maxBytes, except for the last, and publishes the status.
+func (a *Archive) trimTo(maxBytes int64) {
+	s := events.HistoryStatus{KeepMS: a.age.Milliseconds(), MaxBytes: a.maxBytes}
+	if len(a.generations) == 0 {
+		a.status.Store(&s)
+		return
+	}
+
+	var cutoff int64 // history need not reach back further than this time
+	if now, err := a.o.Now(); err == nil {
+		cutoff = now.Add(-a.age).UnixMilli()
+	}
+	a.removeOldest(cutoff, maxBytes)
+
+	s.Bytes = totalBytes(a.generations)
+	s.Since = whole(a.generations)[0].since()
+	if a.generations[0].thin != nil {
+		s.QuietSince = a.generations[0].since()
+	}
+	// Truncated means that the size limit, and not the age limit, decides how far history reaches. The size limit
+	// varies with the free disk space, so Truncated stays set while truncatingLimit is above two thirds of it.
+	s.Truncated = a.truncatingLimit > 0 && a.truncatingLimit > a.limit()/3*2 && a.generations[0].since() > cutoff
+	a.status.Store(&s)
+}
+
+func (a *Archive) removeOldest(cutoff, maxBytes int64) {
+	size := totalBytes(a.generations)
+	// The oldest generation has expired once the next one can answer for all times from the cutoff on.
+	for len(a.generations) > 1 && (size > maxBytes || a.generations[1].since() <= cutoff) {
+		if len(a.generations) == 2 && a.file != nil { // or a power loss could leave no mark at all
+			a.warn(errors.Join(a.file.Sync(), a.o.SyncDir(a.path(""))))
+		}
+		if a.generations[1].since() > cutoff {
+			a.truncatingLimit = maxBytes
+		}
+		size -= a.generations[0].bytes()
+		a.warn(a.remove(a.generations[0].names()))
+		a.generations = a.generations[1:]
+	}
+
+	a.layouts = layoutsFrom(a.layouts, a.generations[0].first.Time)
+	a.clock.trim(a.generations[0].first.Time)
 }

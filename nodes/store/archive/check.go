@@ -70,12 +70,11 @@ func Check(fs FS, dataDir string) (damage []Damage, err error) {
 
 // checkFile reads a file up to its first damage. Err is nil if there is none.
 func checkFile(f segment.File, extension string) Damage {
-	d := Damage{Line: 1}
 	size, err := f.Size()
 	if err != nil {
-		d.Err = err
-		return d
+		return Damage{Line: 1, Err: err}
 	}
+	d := Damage{Line: 1}
 
 	// Only a segment has to end with a seal, the line that states the offset at which the segment ends.
 	isSegment := extension == ".jsonl"

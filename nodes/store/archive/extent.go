@@ -2,6 +2,8 @@ package archive
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,14 +16,17 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// extent is an open file with a part of the journal as it was at some time. The file is one of these:
+// A merge replaces some segments of the journal, and history keeps the replaced ones, which are called retired. The
+// time between two merges is a generation. A place is an offset in a segment, and a [history.Position] is a place in
+// the journal as it was in one generation, whose number is in the field Merge. This file finds and reads the file that
+// now holds a position.
+
+// extent is an open file with a part of the journal. The file is one of these:
 //
 //   - a current segment;
-//   - a retired segment, which a merge has replaced. History keeps it with the generation that the merge ended;
+//   - a retired segment;
 //   - a thin file, which replaces several old generations, without their busiest keys. The extent is then a range of
 //     consecutive segments in it.
-//
-// A generation is a stretch of history between two merges. A place is an offset in a segment. See also scan.go.
 type extent struct {
 	segment.File
 	name     string
@@ -38,7 +43,7 @@ type visitor func(l placedLine, key []byte) error
 func (a *Archive) openExtent(p history.Position) (_ *extent, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	all := from(a.generations, p.Merge)
+	all := generationsFrom(a.generations, p.Merge)
 	if a.closed || all == nil || p.Offset < 0 {
 		return nil, errTrimmed
 	}
@@ -87,6 +92,42 @@ func locate(all []generation, n uint32) (generation, segmentRange) {
 	return generation{}, segmentRange{n, n}
 }
 
+// previousSegment returns the end of the segment that preceded p's in its generation, or zero if there was none.
+func (a *Archive) previousSegment(p history.Position) (history.Position, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := generationsFrom(a.generations, p.Merge)
+	if all == nil {
+		return p, errTrimmed
+	}
+
+	var previous history.Position
+	consider := func(n uint32) {
+		if previous.Segment < n && n < p.Segment {
+			previous = history.Position{Merge: p.Merge, Segment: n, Offset: endOfSegment}
+		}
+	}
+
+	// A segment of p's generation is now in one of three places. A merge that ended this generation or a later one has
+	// retired it to the archive, or a fold has replaced it with a thin file, or it is still in the journal.
+	for _, g := range all {
+		for n := range g.retired {
+			consider(n)
+		}
+		if g.thin != nil {
+			for _, r := range g.thin.Segments {
+				// A thin file replaces ranges of segments. Take the number in this range that is closest below p's.
+				consider(max(r.First, min(r.Last, p.Segment-1)))
+			}
+		}
+	}
+
+	for _, s := range a.o.Segments() {
+		consider(s.Number)
+	}
+	return previous, nil
+}
+
 func (e *extent) damagedAt(off int64, why error) error {
 	return errDamaged(e.name, fmt.Errorf("the line at %d: %w", off, why))
 }
@@ -102,6 +143,7 @@ func (e *extent) keyOf(l placedLine) (key []byte, next uint32, err error) {
 	if err := segment.Parse(l.raw, &line); err != nil {
 		return nil, 0, e.damagedAt(l.Offset, err)
 	}
+	// A seal states its own offset. One that is elsewhere does not end the segment.
 	if line.Kind == segment.KindSeal && line.Sealed == l.Offset {
 		next = line.Header.Through + 1
 	}
@@ -111,10 +153,13 @@ func (e *extent) keyOf(l placedLine) (key []byte, next uint32, err error) {
 // scan visits the extent's lines in [start, end), and returns where the journal continues.
 func (e *extent) scan(start, end place, visit visitor) (next place, err error) {
 	if e.owner.thin != nil {
-		next = earlier(end, place{Segment: e.segments.Last + 1})
-		return next, e.scanThin(start, next, visit)
+		if end.Segment > e.segments.Last {
+			end = place{Segment: e.segments.Last + 1}
+		}
+		return end, e.scanThin(start, end, visit)
 	}
 
+	// The journal continues at end if that is in this segment, and otherwise where the segment's seal says.
 	size := e.size
 	if start.Segment == end.Segment {
 		size = end.Offset
@@ -122,17 +167,17 @@ func (e *extent) scan(start, end place, visit visitor) (next place, err error) {
 	}
 	err = segment.ScanLines(e, min(start.Offset, size), size, func(off int64, raw []byte, _ bool) error {
 		l := placedLine{place{start.Segment, off}, raw}
-		key, following, err := e.keyOf(l)
+		key, nextSegment, err := e.keyOf(l)
 		switch {
 		case key != nil:
 			return visit(l, key)
-		case following > 0:
-			next = place{Segment: following}
+		case nextSegment > 0:
+			next = place{Segment: nextSegment}
 			return segment.ErrStop
 		}
 		return err
 	})
-	if err == nil && !start.before(next) {
+	if err == nil && !start.before(next) { // next is still zero if the seal is missing
 		err = errDamaged(e.name, segment.ErrNoEnd)
 	}
 	return next, err
@@ -144,6 +189,7 @@ func (e *extent) blocks(start, end place) []block {
 	all := e.owner.thin.Lines
 	first := sort.Search(len(all), func(i int) bool { return !all[i].Last.before(start) })
 	last := sort.Search(len(all), func(i int) bool { return !all[i].Last.before(end) })
+	// The block that contains end is included. A search returns len(all) for a place after all blocks.
 	return all[first:min(max(first, last)+1, len(all))]
 }
 
@@ -185,44 +231,44 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		return errDamaged(e.name, segment.ErrNoEnd)
 	}
 
-	// The digest is a filter of the keys from offset known.from to the end of the file, built by earlier scans. If it
-	// shows that q selects none of them, skip that part. From here on, at is the lowest offset that has been read or
-	// skipped. It equals endOfSegment only while a scan from the end has neither read nor skipped a line.
+	// Earlier scans have built a digest of the keys from some offset to the end of the file. If q selects none of
+	// those keys, skip that part.
 	known := e.digest()
-	at := end.Offset
+	unreadEnd := end.Offset
 	if !known.mayMatch(q) {
-		at = min(at, known.from)
+		unreadEnd = min(unreadEnd, known.from)
 	}
 
-	err := scanLinesBackward(e, start.Offset, min(at, e.size), func(off int64, raw []byte) error {
+	// A scan from the end of a segment must meet the seal first.
+	sealDue := unreadEnd == endOfSegment
+	err := scanLinesBackward(e, start.Offset, min(unreadEnd, e.size), func(off int64, raw []byte) error {
 		l := placedLine{place{end.Segment, off}, raw}
-		key, following, err := e.keyOf(l)
+		key, nextSegment, err := e.keyOf(l)
 		if err != nil {
 			return err
 		}
-		// A scan from the end of a segment must meet the seal first.
-		if at == endOfSegment && following == 0 {
+		if sealDue && nextSegment == 0 {
 			return errDamaged(e.name, segment.ErrNoEnd)
 		}
+		sealDue = false
 
-		// A digest covers one stretch up to the end of the file, so only the line just before that can extend it.
-		extendsDigest := at == known.from
-		at = off
-		if extendsDigest {
+		// The digest covers one stretch up to the end of the file, so only the line just before that can extend it.
+		if unreadEnd == known.from {
 			known.from = off
+			if key != nil {
+				known.add(key)
+			}
 		}
+		unreadEnd = off
 		if key == nil {
 			return nil
-		}
-		if extendsDigest {
-			known.add(key)
 		}
 		return visit(l, key)
 	})
 
-	// No line was read, so the seal is missing, unless the scan was to stop at the very end of the file.
-	endsAtStart := start.Offset > 0 && start.Offset == e.size
-	if err == nil && at == endOfSegment && !endsAtStart {
+	// If no line was read, the seal is missing, unless the scan was to stop at the very end of the file.
+	nothingToRead := start.Offset > 0 && start.Offset == e.size
+	if err == nil && sealDue && !nothingToRead {
 		return errDamaged(e.name, segment.ErrNoEnd)
 	}
 	return err
@@ -283,12 +329,43 @@ func (e *extent) lineAt(p place) (raw []byte, err error) {
 		raw = slices.Clone(l.raw)
 		return segment.ErrStop
 	})
-	switch {
-	case errors.Is(err, segment.ErrStop):
+	if errors.Is(err, segment.ErrStop) {
 		return raw, nil
-	// The line was there during the scan that found p, but its key has since been thinned out of the history.
-	case err == nil:
-		return nil, errTrimmed
 	}
-	return nil, err
+	// Without an error, the line was there during the scan that found p, but its key has since been thinned out.
+	return nil, cmp.Or(err, errTrimmed)
+}
+
+// scanLinesBackward calls each with the lines of f between two offsets, the last one first and without its newline. It
+// ignores any bytes after the last newline. raw is valid only during the call.
+func scanLinesBackward(f io.ReaderAt, start, end int64, each func(off int64, raw []byte) error) error {
+	const minRead = 128 << 10
+
+	var block []byte // the bytes from offset end on that have been read, but not yet passed to each
+	for end > start {
+		// Put the preceding bytes in front. Reads grow for a very long line, so that it is not moved too often.
+		carried := len(block)
+		size := int(min(end-start, int64(max(minRead, carried/2))))
+		end -= int64(size)
+
+		block = slices.Grow(block, size)[:size+carried]
+		copy(block[size:], block[:carried])
+		if n, err := f.ReadAt(block[:size], end); n < size {
+			return fmt.Errorf("read %d bytes of history at %d: %w", size, end, err)
+		}
+
+		newline := bytes.LastIndexByte(block, '\n')
+		for newline >= 0 {
+			previous := bytes.LastIndexByte(block[:newline], '\n')
+			if previous < 0 && end > start {
+				break // the line may begin in the preceding block
+			}
+			if err := each(end+int64(previous+1), block[previous+1:newline:newline]); err != nil {
+				return err
+			}
+			newline = previous
+		}
+		block = block[:newline+1]
+	}
+	return nil
 }

@@ -16,15 +16,16 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// This file creates, loads and removes the files of history. The words:
+// This file creates, loads and removes the files of history. History is a chain of consecutively numbered generations,
+// each a period without a merge of the journal's segments. For example:
 //
-//   - A generation is a stretch of history without a merge of segments. The chain is the unbroken sequence of
-//     generations that leads to the current segments.
-//   - A mark says that the journal ended at some place at some time. Each generation has a file of marks.
-//   - The retired segments of a generation are the inputs of the merge that ended it.
-//   - A thin file replaces several old generations, and lacks their busiest keys. A whole generation is one that no
-//     thin file has replaced.
-//   - A layout lists the cluster maps that the node used.
+//	3-5.thin               generations 3 to 5, without their busiest keys
+//	6.marks, 6-SEGMENT...  generation 6, and the segments that it has retired: the inputs of the merge that ended it
+//	7.marks                generation 7, which leads to the journal's current segments
+//
+// A file of marks says where the journal ended at which times, and which cluster maps were in use (the layouts). A
+// generation that has such a file is called whole. A generation is useless without all later ones, so loading begins
+// with the newest, and stops at the first gap or mismatch.
 
 // FS is the part of the store's file system that an archive uses.
 type FS interface {
@@ -159,19 +160,47 @@ func (a *Archive) clear() error {
 	return cmp.Or(err, a.remove(append(names, "")))
 }
 
+// load finds the longest chain of generations that leads to the current segments, and removes all other files.
+func (a *Archive) load() {
+	a.forget()
+	files := a.list()
+	newestFirst := a.loadWhole(files)
+	newestFirst = a.appendThin(newestFirst, files)
+
+	for _, g := range newestFirst {
+		a.generations = append(a.generations, g.generation)
+		a.layouts = compactLayouts(slices.Concat(g.layouts, a.layouts))
+		a.clock.prepend(g.readings)
+		for _, name := range g.names() {
+			delete(files.exists, name) // what remains is not in the chain
+		}
+	}
+	slices.Reverse(a.generations)
+
+	// A process that was killed has synced neither its last marks nor the name of a new thin file. Reopen the last
+	// generation and end it, which syncs both.
+	if len(newestFirst) > 0 {
+		a.number = newestFirst[0].number
+		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
+		a.warn(a.endGeneration())
+	}
+	a.warn(a.remove(slices.Sorted(maps.Keys(files.exists))))
+}
+
 // listing is the contents of the directory.
 type listing struct {
-	newest  uint64              // the highest number of a file of marks
-	retired map[uint64][]uint32 // the segments of each generation
-	thin    map[uint64]uint64   // the first generation of the widest thin file that ends with each generation
-	unused  map[string]bool
+	exists    map[string]bool     // by file name
+	newest    uint64              // the highest number of a file of marks
+	retired   map[uint64][]uint32 // by generation: the numbers of its retired segments
+	thinStart map[uint64]uint64   // by last generation: the first generation of the widest thin file
 }
 
 func (a *Archive) list() listing {
-	l := listing{retired: map[uint64][]uint32{}, thin: map[uint64]uint64{}, unused: map[string]bool{}}
-	names, _ := a.o.FS.Names(a.path("")) // if it is unreadable, so that marks fail too, queries report that
+	l := listing{retired: map[uint64][]uint32{}, thinStart: map[uint64]uint64{}, exists: map[string]bool{}}
+	// An unreadable directory counts as empty. Writing a mark then fails too, and queries report that error.
+	names, _ := a.o.FS.Names(a.path(""))
 	for _, name := range names {
-		l.unused[name] = true
+		l.exists[name] = true
 
 		var g uint64
 		var n uint32
@@ -181,103 +210,48 @@ func (a *Archive) list() listing {
 		} else if name == marksName(g) {
 			l.newest = max(l.newest, g)
 		} else if first, last, ok := parseThinName(name); ok {
-			l.thin[last] = min(first, cmp.Or(l.thin[last], first))
+			l.thinStart[last] = min(first, cmp.Or(l.thinStart[last], first))
 		}
 	}
 	return l
 }
 
-// load finds the longest chain of generations that leads to the current segments, and removes all other files.
-// loadWhole and loadThin work backward from the newest generation, so load then reverses the list.
-func (a *Archive) load() {
-	a.forget()
-	files := a.list()
-	a.loadWhole(files)
-	a.loadThin(files)
-	slices.Reverse(a.generations)
-
-	for _, g := range a.generations {
-		a.number = g.number
-		for _, name := range g.names() {
-			delete(files.unused, name)
-		}
-	}
-	// A process that was killed has synced neither its last marks nor the name of a new thin file. Reopen the last
-	// generation and end it, which syncs both.
-	if len(a.generations) > 0 {
-		a.file, _ = a.o.FS.Open(a.path(marksName(a.number)))
-		a.warn(a.endGeneration())
-	}
-	a.warn(a.remove(slices.Sorted(maps.Keys(files.unused))))
+// loadedGeneration is a generation, with those contents of its marks that the archive keeps in lists of its own.
+type loadedGeneration struct {
+	generation
+	layouts  []history.Layout // the cluster maps that the node used
+	readings []history.ClockReading
 }
 
-// loadWhole loads whole generations, the newest first, until it reaches one that a thin file has replaced.
-func (a *Archive) loadWhole(files listing) {
-	sizes := map[uint32]int64{}
+// loadWhole loads whole generations, until it reaches one that a thin file has replaced.
+func (a *Archive) loadWhole(files listing) (newestFirst []loadedGeneration) {
+	sizes := map[uint32]int64{} // of the segments, as they were at the end of the generation being loaded
 	for _, s := range a.o.Segments() {
 		sizes[s.Number], _ = s.File.Size() // an error shows as a mismatch
 	}
 
-	for number := files.newest; files.unused[marksName(number)]; number-- {
-		// The newest generation is loaded whole even if a thin file covers it.
-		if files.thin[number] != 0 && len(a.generations) > 0 {
-			return
+	for number := files.newest; files.exists[marksName(number)]; number-- {
+		// A crash can leave both a thin file and the generations that it replaces. The thin file is preferred, except
+		// at the end of the chain: only a whole generation can be checked against the journal.
+		endsChain := len(newestFirst) == 0
+		if files.thinStart[number] != 0 && !endsChain {
+			break
 		}
-		g, layouts, err := a.loadGeneration(number, files.retired[number])
+		g, err := a.loadGeneration(number, files.retired[number])
 		if err == nil && g.size == 0 && number == files.newest { // a crash came before its first mark
 			continue
 		}
 
-		// A mark has a checksum of the sizes of the segments at its time. sizes now holds what those should have been:
-		// the current sizes, overridden by the segments that this and later generations have retired. The first mark of
-		// a file always has a layout, so a file without one is incomplete.
+		// A mark has a checksum of the segments' sizes. A file without a layout is incomplete: its first mark has one.
 		maps.Copy(sizes, g.retired)
-		matches := err == nil && len(layouts) > 0 && g.last.Sizes == sumSizes(sizes, g.last.Segment)
-		if matches && len(a.generations) == 0 {
-			matches = a.onlyAppendedSince(g.last)
-		}
-		if !matches {
+		matches := err == nil && len(g.layouts) > 0 && g.last.Sizes == sumSizes(sizes, g.last.Segment)
+		if !matches || endsChain && !a.onlyAppendedSince(g.last) {
 			a.o.Log.Warn("removing history that does not match the journal", "file", a.path(marksName(number)), "err", err)
-			return
+			break
 		}
-		a.addOlder(g, layouts)
+		newestFirst = append(newestFirst, g)
 	}
-}
-
-// loadThin continues the chain backward with thin files. A thin file was made from the generations just before the next
-// one in the chain. That next generation matches the journal, so the thin file needs no such check.
-func (a *Archive) loadThin(files listing) {
-	for len(a.generations) > 0 {
-		last := a.generations[len(a.generations)-1].number - 1
-		first := files.thin[last]
-		if first == 0 {
-			return
-		}
-
-		name := a.path(thinName(first, last))
-		f, size, err := a.open(name)
-		var index *thinIndex
-		if err == nil {
-			index, err = readThinIndex(f, size)
-			_ = f.Close() // it was only read
-		}
-		if err != nil {
-			a.o.Log.Warn("removing history that cannot be read", "file", name, "err", err)
-			return
-		}
-
-		g := index.generation(first, size)
-		g.readings = slices.Clone(index.Clock)
-		a.addOlder(g, index.Layouts)
-	}
-}
-
-// addOlder appends a generation that precedes those loaded so far.
-func (a *Archive) addOlder(g generation, layouts []history.Layout) {
-	a.clock.prepend(g.readings)
-	g.readings = nil
-	a.generations = append(a.generations, g)
-	a.layouts = compactLayouts(slices.Concat(layouts, a.layouts))
+	return newestFirst
 }
 
 // onlyAppendedSince reports whether the segment that was active at m, and all later ones, are as they were written.
@@ -294,14 +268,13 @@ func (a *Archive) onlyAppendedSince(m mark) (ok bool) {
 	return ok
 }
 
-// loadGeneration returns the summary of a whole generation, and its layouts. retired has the numbers of the
-// generation's retired segments. It decodes only the marks that the summary needs.
-func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation, layouts []history.Layout, err error) {
-	g = generation{number: number, retired: map[uint32]int64{}, digests: map[uint32]*digest{}}
+// loadGeneration loads a whole generation, whose retired segments have the given numbers.
+func (a *Archive) loadGeneration(number uint64, retired []uint32) (g loadedGeneration, err error) {
+	g.generation = generation{number: number, retired: map[uint32]int64{}, digests: map[uint32]*digest{}}
 	for _, n := range retired {
 		f, size, err := a.open(a.path(retiredName(number, n)))
 		if err != nil {
-			return g, nil, err
+			return g, err
 		}
 		_ = f.Close()
 		g.retired[n] = size
@@ -310,26 +283,61 @@ func (a *Archive) loadGeneration(number uint64, retired []uint32) (g generation,
 	lines, err := a.readMarks(number)
 	for i, line := range lines {
 		g.size += int64(len(line))
-		// The last mark is needed, and those with a layout or clock readings. The first mark always has a layout.
+		// Decode only the last mark, and those with a layout or clock readings. The first mark always has a layout.
 		needed := i == len(lines)-1 || bytes.Contains(line, []byte(`"layout"`)) || bytes.Contains(line, []byte(`"clock"`))
 		if !needed {
 			continue
 		}
-		g.last = mark{}
-		if err := json.Unmarshal(line, &g.last); err != nil {
-			return g, nil, err
+		var m mark
+		if err := json.Unmarshal(line, &m); err != nil {
+			return g, err
 		}
-		g.last.authors = authors{}
-		g.readings = append(g.readings, g.last.Clock...)
-		if g.last.Layout != nil {
-			layouts = append(layouts, *g.last.Layout)
-			g.last.Layout = nil
+
+		g.readings = append(g.readings, m.Clock...)
+		if m.Layout != nil {
+			g.layouts = append(g.layouts, *m.Layout)
+			m.Layout = nil
 		}
+		m.authors = authors{} // they are too large to stay in memory
 		if i == 0 {
-			g.first = g.last
+			g.first = m
 		}
+		g.last = m
 	}
-	return g, layouts, err
+	return g, err
+}
+
+// appendThin continues the chain backward with thin files. A thin file was made from the generations just before the
+// next one in the chain. That next generation matches the journal, so the thin file needs no such check.
+func (a *Archive) appendThin(newestFirst []loadedGeneration, files listing) []loadedGeneration {
+	for len(newestFirst) > 0 {
+		last := newestFirst[len(newestFirst)-1].number - 1
+		first := files.thinStart[last]
+		if first == 0 {
+			break
+		}
+
+		name := a.path(thinName(first, last))
+		f, size, err := a.open(name)
+		var index *thinIndex
+		if err == nil {
+			index, err = readThinIndex(f, size)
+			_ = f.Close() // it was only read
+		}
+		if err != nil {
+			a.o.Log.Warn("removing history that cannot be read", "file", name, "err", err)
+			break
+		}
+		g := loadedGeneration{index.generation(first, size), index.Layouts, slices.Clone(index.Clock)}
+		newestFirst = append(newestFirst, g)
+	}
+	return newestFirst
+}
+
+// jsonLine encodes a struct as a line of the archive's files: its closing brace is preceded by a checksum.
+func jsonLine(object any) []byte {
+	text, _ := json.Marshal(object) // all its parts have been read from JSON, or are numbers and text
+	return segment.EndLine(text[:len(text)-1], 0)
 }
 
 // readMarks returns the lines of a file of marks, up to the first that is torn or damaged.

@@ -15,36 +15,32 @@ const (
 )
 
 // unmarkedLog is a file that saves who wrote the newest lines of the journal. Authors are normally saved by the next
-// [mark], a periodic note of where the journal ended at what time. A process that is killed before that mark would lose
-// them. So the file gets an entry for each batch that has a write of a dht command. The authors are encoded as runs,
-// which are consecutive lines with one author; see authors.go.
+// [mark], a periodic note of where the journal ended. A process that is killed before that mark would lose them.
 //
-// The file is never synced. Each entry is written before its batch, and counts only if the batch has reached the
-// journal. To show that, the entry has the position at which the batch ends, and a checksum of the batch's last bytes,
-// called its tail. After a mark, new entries overwrite the file from its start.
+// Lines are appended to the journal in batches. Before a batch with a write of a dht command, the file gets an entry
+// with the batch's authors, as [runs] of lines with one author. Other batches get none: only the authors of commands
+// are guaranteed to survive a kill. The file is never synced.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
-	size int64        // 0 after a mark: the log starts over with the next entry
-	end  place        // of the last entry
-	tail uint32       // of the last entry
+	size int64        // a mark resets it to 0, so that new entries overwrite the file from its start
+	last batchEnd     // of the newest entry; a mark leaves it unchanged
+}
+
+// batchEnd identifies a batch, so that a later process can tell whether it has reached the journal.
+type batchEnd struct {
+	place
+	TailSum uint32 `json:"tail"` // the checksum of the batch's last bytes; see sumTail
 }
 
 // unmarkedEntry has the authors of the lines up to the end of a batch.
 type unmarkedEntry struct {
-	place
-	Tail uint32 `json:"tail"` // see sumTail
+	batchEnd
 	authors
 }
 
-func (e unmarkedEntry) line() []byte {
-	text, _ := json.Marshal(e) // text and numbers cannot fail
-	// EndLine adds a checksum field, and closes the object again.
-	return segment.EndLine(text[:len(text)-1], 0)
-}
-
-// saveUnmarked adds an entry with marker.runs from index first on, for a batch that will end at end. tail is the
-// checksum of that batch's last bytes. The caller holds marker.mu.
-func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
+// saveUnmarked adds an entry for a batch that is about to be appended. Its authors are the pending ones from index
+// firstRun on. The caller holds marker.mu.
+func (a *Archive) saveUnmarked(batch batchEnd, firstRun int) {
 	m := &a.marker
 	log := &m.unmarked
 	// Since is 0 while there is no history.
@@ -65,23 +61,27 @@ func (a *Archive) saveUnmarked(first int, end place, tail uint32) {
 	}
 
 	var text []byte
-	// This entry overwrites the file from its start, so it must have all runs that no mark has saved.
 	if log.size == 0 {
-		first = 0
-		// The new batch may never be stored, and its entry is then ignored. The runs of the entries that it overwrites
-		// would be lost with it, so they are repeated first, in an entry for the previous batch.
-		if earlier := m.runs[:m.runs.countBefore(log.end)]; len(earlier) > 0 {
-			text = unmarkedEntry{log.end, log.tail, earlier.encode()}.line()
-		}
+		text = log.firstEntries(batch, m.pendingAuthors)
+	} else {
+		text = jsonLine(unmarkedEntry{batch, m.pendingAuthors[firstRun:].encode()})
 	}
-	text = append(text, unmarkedEntry{end, tail, m.runs[first:].encode()}.line()...)
 
 	// If the write fails, the next entry takes its place.
 	if _, err := log.file.WriteAt(text, log.size); err == nil {
 		log.size += int64(len(text))
-		log.end = end
-		log.tail = tail
+		log.last = batch
 	}
+}
+
+// firstEntries returns the text with which the file starts over after a mark. Batches may have been added while that
+// mark was written, so the entries to be overwritten can have authors that are still pending. The entry for the new
+// batch repeats them. But it is ignored if that batch is never stored, so an entry for the previous batch precedes it.
+func (log *unmarkedLog) firstEntries(batch batchEnd, pending runs) (text []byte) {
+	if carried := pending.before(log.last.place); len(carried) > 0 {
+		text = jsonLine(unmarkedEntry{log.last, carried.encode()})
+	}
+	return append(text, jsonLine(unmarkedEntry{batch, pending.encode()})...)
 }
 
 // removeUnmarked removes the log. The caller holds marker.mu.
@@ -107,7 +107,7 @@ func (a *Archive) readUnmarked() (rs runs) {
 		if _, err := segment.Checked(line[:len(line)-1]); err != nil || json.Unmarshal(line, &e) != nil {
 			continue
 		}
-		if s := byNumber[e.Segment]; s != nil && sumTail(s, e.Offset) == e.Tail {
+		if s := byNumber[e.Segment]; s != nil && sumTail(s, e.Offset) == e.TailSum {
 			entries = append(entries, e)
 		}
 	}
@@ -120,7 +120,7 @@ func (a *Archive) readUnmarked() (rs runs) {
 	// Entries overlap, and the later one wins. The lines after an entry's batch have no known author.
 	for _, e := range entries {
 		for _, r := range e.decode() {
-			rs = rs[:rs.countBefore(r.place)].with(r.place, r.author)
+			rs = rs.before(r.place).with(r.place, r.author)
 		}
 		rs = rs.with(e.place, "")
 	}

@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"dht/events"
 	"dht/nodes/history"
 )
 
@@ -30,6 +31,53 @@ func (w *weight) add(other weight) {
 func (w *weight) busyness() int64 {
 	n := int64(1 + bits.OnesCount64(w.periods))
 	return w.bytes * n * n
+}
+
+// The approximate bytes that a thin file takes for a mark, and adds to an author and to a line.
+const (
+	thinMarkBytes = 72
+	thinRunBytes  = 32
+	thinLineBytes = 56
+)
+
+// lineScale weighs the lines of a fold, in journal order. Besides the line itself, a thin file needs its author, and
+// the two marks that date it. The lines between the same two marks, an interval, share those costs.
+type lineScale struct {
+	fold        *fold
+	interval    int             // the index of the mark after the previous line
+	author      events.Author   // of the previous line in the interval
+	paidFolders map[string]bool // those that have been charged for the interval's marks; at most maxFolders
+}
+
+// weigh returns the weight of the next line. mustCopy is false if the line itself stays in another file.
+func (s *lineScale) weigh(l placedLine, key []byte, mustCopy bool) (w weight) {
+	if i := s.fold.markAfter(l.place); i != s.interval {
+		s.interval = i
+		s.author = ""
+		clear(s.paidFolders)
+	}
+
+	if mustCopy {
+		w.bytes = int64(len(l.raw) + thinLineBytes)
+	}
+	if author := s.fold.authorAt(l.place); author != s.author {
+		s.author = author
+		w.bytes += int64(len(author) + thinRunBytes)
+	}
+	if s.interval == 0 { // the line is older than all marks, so it has no time
+		return w
+	}
+
+	// Each folder is charged for the marks, because folders are cut independently.
+	if folder := history.Folder(key, 0); !s.paidFolders[string(folder)] && len(s.paidFolders) < maxFolders {
+		s.paidFolders[string(folder)] = true
+		w.bytes += 2 * thinMarkBytes
+	}
+
+	// Note in which 64th of the fold's time the line was written.
+	begin, end := s.fold.marks[0].Time, s.fold.marks[len(s.fold.marks)-1].Time+1
+	w.periods = 1 << uint(64*(s.fold.marks[s.interval].Time-begin)/(end-begin))
+	return w
 }
 
 // weights sums up lines by key, in bounded memory. The zero value is empty.
