@@ -11,29 +11,33 @@ import (
 // contest is a partial choice of a key's owners under two maps, from which [transfer.follow] computes how likely each
 // move is. In all pairs, index 0 is the map before the change, and 1 the map after; that index is called the side.
 //
-// A key has one slot for each copy. The nodes whose rules match the key, its claimants, take slots in map order.
+// A key has one slot for each copy. The slots are divided among three groups of nodes, and a node competes only for
+// those of its own group. With 3 copies, 1 claiming node and 5 taking ones, the claiming group has 1 slot and the
+// taking group 2. The claiming nodes fill their slots in map order.
+//
 // Rendezvous hashing fills the other slots: a node has one draw, a random number, per unit of weight, and the highest
-// draw wins; see [node.score]. A node's draws for a key are the same in both maps. So the highest remaining draw wins a
-// slot in each map that has that draw. Each remaining draw is equally likely to be the highest.
+// draw of a group wins; see [node.score]. A node's draws for a key are the same in both maps, whatever its group. So
+// one descending order of all draws decides every group of both maps: the highest remaining draw wins a slot of its
+// node's group, in each map that has that draw. Each remaining draw is equally likely to be the highest.
 type contest struct {
 	entrants []entrant
-	free     [2][groups]int      // open slots, by side and group
-	owners   [2][groups][]string // holders of the filled slots
+	free     [2][groupCount]int      // open slots, by side and group
+	owners   [2][groupCount][]string // holders of the filled slots
 }
 
 // entrant is a node of either map that competes for a slot.
 type entrant struct {
 	name  string
-	group [2]int
-	draws [2]int // remaining; 0 once it has a slot or its group is full
+	group [2]int // meaningless on a side where it has no draws
+	draws [2]int // remaining; 0 if it has a slot, its group is full, or it does not compete in that map
 }
 
 // The groups of nodes, in the order in which a key prefers them.
 const (
 	claiming = iota // nodes whose rule matches the key
 	taking          // nodes with the rule "otherwise", which takes the keys that no other rule matches
-	others
-	groups
+	filling         // the remaining nodes, which get the slots that are left
+	groupCount
 )
 
 // contest returns the initial contest for a set of keys: those that begin with keyPrefix, and match the hash rules of
@@ -47,10 +51,10 @@ func (t *transfer) contest(claimed []int, keyPrefix string) *contest {
 
 	offset := 0 // index of the map's first node
 	for side, m := range t.maps {
-		var size [groups]int
+		var size [groupCount]int
 		for i := range m.nodes {
 			n := &m.nodes[i]
-			group := others
+			group := filling
 			switch {
 			case n.rule.IsOtherwise():
 				group = taking
@@ -67,14 +71,14 @@ func (t *transfer) contest(claimed []int, keyPrefix string) *contest {
 			c.entrants[at].group[side] = group
 			c.entrants[at].draws[side] = len(n.seeds)
 		}
-		c.open(side, m.copies, size)
+		c.allotSlots(side, m.copies, size)
 		offset += len(m.nodes)
 	}
 	return c
 }
 
-// open divides one map's slots among the groups, whose numbers of nodes are in size. Earlier groups are served first.
-func (c *contest) open(side int, copies events.Copies, size [groups]int) {
+// allotSlots divides one map's slots among the groups, the earlier ones first. size has their numbers of nodes.
+func (c *contest) allotSlots(side int, copies events.Copies, size [groupCount]int) {
 	slots := int(copies)
 	// With EveryMatch, all claimants own a key, and a key without any has one owner.
 	if copies == events.EveryMatch {
@@ -90,11 +94,10 @@ func (c *contest) open(side int, copies events.Copies, size [groups]int) {
 	claimants := &c.owners[side][claiming]
 	*claimants = (*claimants)[:c.free[side][claiming]]
 	c.free[side][claiming] = 0
-	c.close(side)
+	c.dropDrawsOfFullGroups(side)
 }
 
-// close removes the draws of entrants whose group is full.
-func (c *contest) close(side int) {
+func (c *contest) dropDrawsOfFullGroups(side int) {
 	for i := range c.entrants {
 		if e := &c.entrants[i]; c.free[side][e.group[side]] == 0 {
 			e.draws[side] = 0
@@ -114,14 +117,14 @@ func (c *contest) won(i int, in [2]bool) *contest {
 		group := e.group[side]
 		next.owners[side][group] = append(slices.Clip(next.owners[side][group]), e.name)
 		next.free[side][group]--
-		next.close(side)
+		next.dropDrawsOfFullGroups(side)
 	}
 	return next
 }
 
-// same reports whether the key has the same owners in both maps, in every outcome.
-func (c *contest) same() bool {
-	for group := range groups {
+// keepsOwners reports whether the key has the same owners in both maps, in every outcome.
+func (c *contest) keepsOwners() bool {
+	for group := range groupCount {
 		if !slices.Equal(c.owners[0][group], c.owners[1][group]) || c.free[0][group] != c.free[1][group] {
 			return false
 		}
@@ -136,7 +139,7 @@ func (c *contest) same() bool {
 // for, and is divided among the outcomes by their probability. follow gives up after maxSteps calls.
 func (t *transfer) follow(keyPrefix string, c *contest, share *big.Rat) {
 	t.steps++
-	if t.steps > maxSteps || c.same() {
+	if t.steps > maxSteps || c.keepsOwners() {
 		return
 	}
 

@@ -191,7 +191,7 @@ func (m *Map) unclaimed(classes []class) string {
 	stem := m.stem()
 	for i := 0; i < gapProbes && steps < gapSteps; i++ {
 		key := stem + strconv.Itoa(i)
-		d := digests{key: []byte(key), hashed: m.hashed([]byte(key))}
+		d := digests{key: []byte(key), hashInput: m.hashInput([]byte(key))}
 		steps++
 		claimed := slices.ContainsFunc(classes, func(c class) bool {
 			steps++

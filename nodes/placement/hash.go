@@ -29,20 +29,20 @@ func Hashes() []Hash { return []Hash{MD5, SHA1, SHA256, SHA512, XXH3} }
 
 // Hex is the hash of key in hexadecimal digits.
 func (h Hash) Hex(key []byte) string {
-	d := digests{hashed: key}
+	d := digests{hashInput: key}
 	return hex.EncodeToString(d.sum(h))
 }
 
 // digests computes each hash of one key at most once, and lazily.
 type digests struct {
-	key    []byte  // what prefix rules match
-	hashed []byte  // the key, or its tag
-	known  [5]bool // which of the following are computed
-	md5    [md5.Size]byte
-	sha1   [sha1.Size]byte
-	sha256 [sha256.Size]byte
-	sha512 [sha512.Size]byte
-	xxh3   [8]byte
+	key       []byte  // what prefix rules match
+	hashInput []byte  // the key, or its tag
+	known     [5]bool // which of the following are computed
+	md5       [md5.Size]byte
+	sha1      [sha1.Size]byte
+	sha256    [sha256.Size]byte
+	sha512    [sha512.Size]byte
+	xxh3      [8]byte
 }
 
 // sum returns the hash h of the key.
@@ -50,28 +50,28 @@ func (d *digests) sum(h Hash) []byte {
 	switch h {
 	case MD5:
 		if d.first(0) {
-			d.md5 = md5.Sum(d.hashed)
+			d.md5 = md5.Sum(d.hashInput)
 		}
 		return d.md5[:]
 	case SHA1:
 		if d.first(1) {
-			d.sha1 = sha1.Sum(d.hashed)
+			d.sha1 = sha1.Sum(d.hashInput)
 		}
 		return d.sha1[:]
 	case SHA256:
 		if d.first(2) {
-			d.sha256 = sha256.Sum256(d.hashed)
+			d.sha256 = sha256.Sum256(d.hashInput)
 		}
 		return d.sha256[:]
 	case SHA512:
 		if d.first(3) {
-			d.sha512 = sha512.Sum512(d.hashed)
+			d.sha512 = sha512.Sum512(d.hashInput)
 		}
 		return d.sha512[:]
 	}
 
 	if d.first(4) {
-		binary.BigEndian.PutUint64(d.xxh3[:], xxh3.Hash(d.hashed))
+		binary.BigEndian.PutUint64(d.xxh3[:], xxh3.Hash(d.hashInput))
 	}
 	return d.xxh3[:]
 }

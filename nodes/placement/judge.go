@@ -23,7 +23,7 @@ func (m *Map) Ordinal(index int, key []byte) int {
 // Judge returns the decision on key for the node with the given index, which is -1 for a node outside the map.
 func (m *Map) Judge(index int, key []byte) Verdict {
 	var buf [8]int
-	d := digests{key: key, hashed: m.hashed(key)}
+	d := digests{key: key, hashInput: m.hashInput(key)}
 	owners := m.owners(&d, buf[:0])
 	if i := slices.Index(owners, index); i >= 0 {
 		return Verdict{Owner: i + 1}
@@ -77,7 +77,7 @@ type Explanation struct {
 
 // Explain describes how the map places key.
 func (m *Map) Explain(key []byte) Explanation {
-	d := digests{key: key, hashed: m.hashed(key)}
+	d := digests{key: key, hashInput: m.hashInput(key)}
 	e := Explanation{Copies: m.copies, Hashes: map[Hash]string{}, Owners: m.Names(m.owners(&d, []int{}))}
 	if m.hashTags {
 		e.Tag = Tag(key)
@@ -87,7 +87,7 @@ func (m *Map) Explain(key []byte) Explanation {
 	for i := range m.nodes {
 		rule := &m.nodes[i].rule
 		if h, ok := rule.Hash(); ok {
-			e.Hashes[h] = h.Hex(d.hashed)
+			e.Hashes[h] = h.Hex(d.hashInput)
 		}
 		takesRest := rule.IsOtherwise() && !claimed
 		e.Trials = append(e.Trials, Trial{

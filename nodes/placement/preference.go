@@ -12,28 +12,31 @@ import (
 //
 // The list has four groups:
 //
-//   - The nodes whose rule claims (matches) the key, in map order.
-//   - The nodes with the catch-all rule "otherwise".
-//   - The remaining nodes that are not confined.
+//   - The claimants, whose rule claims (matches) the key, in map order.
+//   - The takers, which have the catch-all rule "otherwise". All other nodes are in m.nonTakers.
+//   - The fillers, which are the remaining nodes that are not confined.
 //   - The remaining confined nodes, which never own a key that they do not claim; see [Map.Confined].
 //
 // Each of the last three groups is sorted by descending score. That is rendezvous hashing: a score depends only on the
 // key and the node, so a node that joins or leaves does not reorder the others.
 func (m *Map) Preference(key []byte) []int {
-	list := m.preferred(&digests{key: key, hashed: m.hashed(key)}, nil, len(m.nodes))
-	// preferred leaves out the confined nodes that do not claim the key. m.nonTakers has every node whose rule is not
-	// otherwise, so append those of its nodes that are not listed yet.
+	d := &digests{key: key, hashInput: m.hashInput(key)}
+	list := m.preferred(d, nil, len(m.nodes))
+
+	// Only the fourth group is missing. It consists of the non-takers that are not listed yet, so list is also
+	// what to exclude.
 	if len(list) < len(m.nodes) {
-		list = m.ranked(m.hashed(key), list, len(m.nodes), m.nonTakers, list)
+		list = m.appendByScore(list, len(m.nodes), d.hashInput, m.nonTakers, list)
 	}
 	return list
 }
 
 // Owners appends to dst the owners of key, the first owner first. It does not allocate when dst has enough capacity.
 func (m *Map) Owners(key []byte, dst []int) []int {
-	return m.owners(&digests{key: key, hashed: m.hashed(key)}, dst)
+	return m.owners(&digests{key: key, hashInput: m.hashInput(key)}, dst)
 }
 
+// owners is like Owners, for the key of d. d caches the hashes of its hashInput, which is the key or its {tag}.
 func (m *Map) owners(d *digests, dst []int) []int {
 	if m.copies != events.EveryMatch {
 		return m.preferred(d, dst, int(m.copies))
@@ -54,12 +57,12 @@ func (m *Map) preferred(d *digests, dst []int, n int) []int {
 	start := len(dst)
 	dst = m.claimants(d, dst, n)
 	claimed := dst[start:]
-	// The takers are the nodes with the rule otherwise. The fillers are all other nodes that are not confined.
+
 	if len(dst) < end {
-		dst = m.ranked(d.hashed, dst, end, m.takers, nil)
+		dst = m.appendByScore(dst, end, d.hashInput, m.takers, nil)
 	}
 	if len(dst) < end {
-		dst = m.ranked(d.hashed, dst, end, m.fillers, claimed)
+		dst = m.appendByScore(dst, end, d.hashInput, m.fillers, claimed)
 	}
 	return dst
 }
@@ -75,19 +78,19 @@ func (m *Map) claimants(d *digests, dst []int, n int) []int {
 	return dst
 }
 
-// ranked appends the nodes of group that are not in but, by descending score for key, until dst has length end. Ties
+// appendByScore appends the nodes of group, except those in exclude, by descending score until dst has length end. Ties
 // keep map order. It makes a single pass, because there may be thousands of nodes.
-func (m *Map) ranked(key []byte, dst []int, end int, group, but []int) []int {
+func (m *Map) appendByScore(dst []int, end int, hashInput []byte, group, exclude []int) []int {
 	var buf [8]uint64
 	start := len(dst)
 	scores := buf[:0] // of those appended
-	h := xxh3.Hash(key)
+	keyHash := xxh3.Hash(hashInput)
 
 	for _, i := range group {
-		s := m.nodes[i].score(h)
+		s := m.nodes[i].score(keyHash)
 		full := len(dst) == end
 		outranked := full && s <= scores[len(scores)-1]
-		if outranked || slices.Contains(but, i) {
+		if outranked || slices.Contains(exclude, i) {
 			continue
 		}
 

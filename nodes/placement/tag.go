@@ -19,8 +19,8 @@ func Tag(key []byte) []byte {
 // same owners, unless a prefix rule tells them apart: prefixes are always matched against the whole key.
 func (m *Map) HashTags() bool { return m.hashTags }
 
-// hashed returns the part of key that the map hashes.
-func (m *Map) hashed(key []byte) []byte {
+// hashInput returns the part of key that the map hashes.
+func (m *Map) hashInput(key []byte) []byte {
 	if m.hashTags {
 		if tag := Tag(key); tag != nil {
 			return tag
