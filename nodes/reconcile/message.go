@@ -17,25 +17,29 @@ const (
 	Put                       // store Entries, and return the state of each
 )
 
-// Delay says which long values a node leaves out of its reply. The coordinator of the write may still be delivering
-// such a value, and repair would then send it a second time.
+// Delay says which long values the responder leaves out of its reply. The coordinator of a recent write may still be
+// delivering its value to the requester, and repair would then send it a second time.
 type Delay uint8
 
 // The policies for long values.
 const (
-	DelayNone     Delay = iota
-	DelayInFlight       // recent ones, while the node has a long message in flight to the receiver
-	DelayRecent         // also those that another node may not have had the time to deliver
+	// DelayNone leaves out nothing.
+	DelayNone Delay = iota
+	// DelayInFlight leaves out the values that the responder may be delivering itself: the recent ones, while it has a
+	// long message in flight to the requester.
+	DelayInFlight
+	// DelayRecent also leaves out the values that are so recent that a third node may still be delivering them.
+	DelayRecent
 )
 
 // MaxEntries is the largest number of entries in a request or reply.
 const MaxEntries = 4096
 
-// Request is a request of one node's repair to another node. A field whose comment names kinds is used only by those. A
-// place is a hash of a key, its [events.ScanPlace], as [Sketch.Diff] returns it.
+// Request is what one node's repair, the requester, sends to another node, the responder. A field whose comment names
+// kinds is used only by those.
 type Request struct {
 	Kind   Kind
-	IfFree bool  // decline the request while catching up
+	IfFree bool  // the responder declines if it is still fetching the records that it lacks
 	Values bool  // List, Get: include the values
 	Delay  Delay // List, Get
 	Bytes  int   // List, Get: limit of the reply, which has one entry in any case
@@ -43,8 +47,8 @@ type Request struct {
 	// Summarize and List select the records in (After, UpTo] that both nodes own. A nil UpTo means no upper bound.
 	After, UpTo []byte
 	Misplaced   bool     // also select the records that only the requester owns
-	Places      []uint32 // List: select only keys at these sorted positions, if there are any
-	Scan        int      // stop after scanning so many records; 0 leaves that to the node
+	Places      []uint32 // List: if not empty, select only keys whose hash, [events.ScanPlace], is in this sorted list
+	Scan        int      // stop after scanning so many records; 0 leaves that to the responder
 
 	Cells int // Summarize: size of the sketch
 	// Summarize also estimates how many records the requester lacks: [Summary.Recent] counts those that are newer than
@@ -73,7 +77,7 @@ func (r *Request) IsCounted(owners []int) bool {
 // Reply answers a [Request].
 type Reply struct {
 	Declined bool // nothing was done: try again later
-	Busy     bool // the node is serving clients
+	Busy     bool // the responder is serving clients, so the requester should pace itself
 
 	// More reports that Summarize or List has stopped before UpTo, after the key End.
 	More    bool
@@ -134,14 +138,12 @@ func EntryOf(key []byte, a *events.Answer) Entry {
 // StateOf returns the state for an owner's answer to one of the requests from [Writes].
 func StateOf(a *events.Answer) State {
 	switch {
-	case a.Code != "":
+	case a.Code != "", a.Status == events.StatusNotStored:
 		return Skipped
 	case a.Status == events.StatusStored:
 		return OK
 	case a.Status == events.StatusSuperseded:
 		return Superseded
-	case a.Status == events.StatusNotStored:
-		return Skipped
 	}
 	return Unchanged
 }
