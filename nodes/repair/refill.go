@@ -172,8 +172,5 @@ func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (pro
 }
 
 func later(v, w events.Version) events.Version {
-	if v.Compare(w) > 0 {
-		return v
-	}
-	return w
+	return slices.MaxFunc([]events.Version{v, w}, events.Version.Compare)
 }
