@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 
 	"dht/events"
 	"dht/nodes/store/segment"
@@ -18,7 +19,7 @@ import (
 // is cheaper: it reads all of those keys in key order, and keeps the ones with the lowest places.
 type HashPage struct {
 	Prefix []byte
-	From   uint32 // the first place
+	From   uint32 // the lowest place that is still wanted; Step advances it
 	Limit  int
 
 	// Visible reports whether the record at a position in the log may be listed. A [segment.Place] is such a position,
@@ -41,16 +42,12 @@ type placed struct {
 // estimates their number from the index's sorted order of keys, which is stored in runs of up to maxRun keys. New keys
 // join that order only when they are sorted in, so the caller must do that first.
 func (h *HashPage) IsRare(x *Index) bool {
+	// Sorted by key, those with the prefix are adjacent. Count the runs after the first that begin with it.
 	first := x.order.seek(&x.arena, h.Prefix).run
-	// Sorted by key, those with the prefix are adjacent.
-	runs, _ := slices.BinarySearchFunc(x.order.runs[min(first+1, len(x.order.runs)):], 0, func(run []Ref, _ int) int {
-		if bytes.HasPrefix(x.entry(run[0]).key(), h.Prefix) {
-			return -1
-		}
-		return 1
-	})
-	// runs counts the further runs of the sorted order that begin with the prefix. Assume that they are 3/4 full.
-	matches := int64(runs) * maxRun * 3 / 4
+	later := x.order.runs[min(first+1, len(x.order.runs)):]
+	count := sort.Search(len(later), func(i int) bool { return !bytes.HasPrefix(x.entry(later[i][0]).key(), h.Prefix) })
+	matches := int64(count) * maxRun * 3 / 4 // assuming that runs are 3/4 full
+
 	// StepByKey examines all matches. Step examines about known/matches entries for each of the Limit keys that it
 	// finds. Compare the two costs, both multiplied by matches.
 	return matches*matches < int64(x.known)*int64(h.Limit)
@@ -102,8 +99,9 @@ func (h *HashPage) examine(x *Index, r Ref, last uint32) {
 	if !e.has(flagListed) || !bytes.HasPrefix(e.key(), h.Prefix) {
 		return
 	}
-	if place := events.ScanPlace(e.key()); place >= h.From && place <= last && h.Visible(e.place()) {
-		h.keys = append(h.keys, placed{place, x.info(r, e)})
+	hash := events.ScanPlace(e.key())
+	if h.From <= hash && hash <= last && h.Visible(e.place()) {
+		h.keys = append(h.keys, placed{hash, x.info(r, e)})
 	}
 }
 
@@ -125,5 +123,7 @@ func (h *HashPage) Keys() (keys []events.KeyInfo, more bool) {
 		keys[i] = h.keys[i].KeyInfo
 	}
 	keys, more = events.CutScan(keys, h.Limit)
-	return keys, more || len(keys) > h.Limit // the keys after that place have not been examined
+	// Step stops once it has more than Limit keys. If the surplus shares the last place, CutScan cuts nothing, but the
+	// rest of the table is still unread.
+	return keys, more || len(keys) > h.Limit
 }

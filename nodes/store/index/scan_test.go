@@ -100,7 +100,7 @@ func TestTable_CollidingKeys(t *testing.T) {
 		x := indexOf(t, some)
 		p := &x.table.parts[0]
 		if len(some) == n {
-			x.table.retag(&x.arena, p, false) // as the next growth does
+			x.table.tryOrder(&x.arena, p) // as the next growth does
 		}
 		if p.shuffled != (len(some) < n) {
 			t.Errorf("with %d of %d keys the part is shuffled: %t", len(some), n, p.shuffled)

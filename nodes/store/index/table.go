@@ -14,18 +14,25 @@ import (
 // A key's place is its hash [events.ScanPlace], in whose order a scan returns keys. The place selects the key's part
 // and its home slot, where probing begins. So the slots are almost in the order of a scan, and a page of a scan reads
 // only the slots near its own keys. Such a part is called ordered. But a client can compute that hash, and choose keys
-// that collide. A part whose probes get long therefore switches to a secret hash, and is then called shuffled. The
-// price is that a page has to read all of that part.
+// that collide. A bulk load in the order of a scan collides too, because it crowds one end of a part. A part whose
+// probes get long therefore switches to a secret hash, and is then called shuffled. The price is that a page has to
+// read all of that part.
 type table struct {
 	seed  maphash.Seed
 	parts [1 << tableBits]part
 }
 
+// The 32 bits of a place, from the highest:
+//
+//	| 10 bits: the part | 16 bits: the tag, which the slot keeps | 6 bits: unused |
 const (
-	tableBits = 10                       // the first bits of a place select the part
-	tagBits   = 16                       // the next ones are kept in the slot
-	tagShift  = 32 - tableBits - tagBits // the rest
-	slotSize  = 6
+	tableBits = 10
+	tagBits   = 16
+	tagShift  = 32 - tableBits - tagBits
+	partShift = 32 - tableBits
+	maxTag    = 1<<tagBits - 1
+
+	slotSize = 6
 	// maxProbe is the longest probe in an ordered part. With random keys, one in 10¹³ is longer.
 	maxProbe = 2048
 )
@@ -94,7 +101,8 @@ const Together = 256
 // must. It makes several passes so that cache misses overlap. The result sum has no meaning: it only keeps the compiler
 // from dropping the loads of the last pass.
 func (t *table) likely(a *arena, hashes []uint64, refs []Ref) (sum byte) {
-	// The first pass only loads the home slots into the CPU cache, and the last one the keys.
+	// The first pass only loads the home slots into the CPU cache, and the last one the keys. Like sum, the
+	// first assignment to refs only keeps the load from being dropped.
 	for i, hash := range hashes {
 		if p := t.part(hash); p.size > 0 {
 			refs[i] = p.at(p.home(p.tag(hash))).ref()
@@ -128,18 +136,21 @@ func (p *part) likely(hash uint64) Ref {
 func (t *table) add(a *arena, hash uint64, r Ref) {
 	p := t.part(hash)
 	if p.count >= p.size*5/6 {
+		p.grow()
 		// Keys that arrive in the order of a scan collide only until the rest of the part has arrived. So each time a
 		// shuffled part grows, try to make it ordered again.
-		p.grow()
 		if p.shuffled {
-			t.retag(a, p, false)
+			t.tryOrder(a, p)
 		}
 	}
 	p.count++
 	if p.put(slotOf(p.tag(hash), r)) > maxProbe && !p.shuffled {
-		t.retag(a, p, true)
+		t.shuffle(a, p)
 	}
 }
+
+func (t *table) shuffle(a *arena, p *part)  { t.retag(a, p, true) }
+func (t *table) tryOrder(a *arena, p *part) { t.retag(a, p, false) }
 
 // retag rebuilds a part as a shuffled or an ordered one. It gives up, and changes nothing, if an ordered part would
 // have a probe longer than half of maxProbe. That margin keeps the next few keys from shuffling the part again.
@@ -159,15 +170,17 @@ func (t *table) retag(a *arena, p *part, shuffled bool) {
 // window calls f with entries in no order: all whose places are in [from, last], and possibly others of that part. It
 // chooses last so that there are about n of them.
 func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
-	const partMask, lastTag = 1<<(32-tableBits) - 1, 1<<tagBits - 1
-	p := &t.parts[from>>(32-tableBits)]
+	partIndex := from >> partShift
+	p := &t.parts[partIndex]
 	if p.shuffled || p.count <= n {
 		p.each(f)
-		return from | partMask
+		return lastPlace(partIndex, maxTag)
 	}
+
 	// Tags are spread evenly, so a range of n/count of all tags holds about n entries.
-	low := uint16(from >> tagShift)
-	high := uint16(min(int(low)+n<<tagBits/p.count, lastTag))
+	low := uint16(from >> tagShift) // the tag of from
+	high := uint16(min(int(low)+(n<<tagBits)/p.count, maxTag))
+
 	// An entry is in its home slot or after it, with no free slot in between. So read the home slots of the range, and
 	// go on to the next free slot.
 	i := p.home(low)
@@ -178,7 +191,12 @@ func (t *table) window(from uint32, n int, f func(Ref)) (last uint32) {
 		}
 		i = p.next(i)
 	}
-	return from&^partMask | uint32(high)<<tagShift | (1<<tagShift - 1)
+	return lastPlace(partIndex, high)
+}
+
+// lastPlace returns the highest place that has a given part and tag.
+func lastPlace(partIndex uint32, tag uint16) uint32 {
+	return partIndex<<partShift | uint32(tag)<<tagShift | (1<<tagShift - 1)
 }
 
 // remove takes out an entry that is there.
@@ -217,9 +235,8 @@ func (p *part) each(f func(Ref)) {
 func (p *part) home(tag uint16) int { return int(uint64(tag) * uint64(p.size) >> tagBits) }
 
 func (p *part) next(i int) int {
-	i++
-	if i < p.size {
-		return i
+	if i+1 < p.size {
+		return i + 1
 	}
 	return 0
 }
