@@ -43,36 +43,37 @@ func (l *log) find(ctx context.Context) (err error) {
 // findStream finds or creates the node's stream, and returns the cluster part of its name. That part is CLUSTER or
 // PREFIX_CLUSTER, where PREFIX begins the cluster's subjects. The longer form lets clusters of the same name share
 // servers if their prefixes differ.
+//
+// An existing stream is this node's only if it captures the node's subject.
 func (l *log) findStream(ctx context.Context) (cluster string, err error) {
-	owner := l.options.Owner
 	prefix := events.PrefixOf(l.records())
-	both := prefix + "_" + owner.Cluster
-	// free is the cluster part for a new stream. It is the plain cluster name if the prefix is the default and no
-	// stream has that name yet.
-	//
-	// An existing stream is this node's only if it captures the node's subject. If it does not, a stream with the plain
-	// name may be another cluster's, but a stream with the longer name is misconfigured.
-	free := both
+	plain := l.options.Owner.Cluster
+	prefixed := prefix + "_" + plain
 
-	for _, cluster := range []string{both, owner.Cluster} {
-		l.name = Name(cluster, owner.Node)
-		l.stream, err = l.js.Stream(ctx, l.name)
-		switch missing := errors.Is(err, jetstream.ErrStreamNotFound); {
-		case err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.captures):
-			return cluster, nil
-		case err == nil && cluster == both:
-			return "", fmt.Errorf("%w: it does not capture the subject %s", events.ErrConfig, l.records())
-		case missing && prefix == events.DefaultPrefix:
-			free = cluster
-		case err != nil && !missing:
-			return "", err
-		}
+	switch ours, err := l.lookUp(ctx, prefixed); {
+	case ours:
+		return prefixed, nil
+	case err == nil:
+		return "", fmt.Errorf("%w: it does not capture the subject %s", events.ErrConfig, l.records())
+	case !errors.Is(err, jetstream.ErrStreamNotFound):
+		return "", err
 	}
 
-	l.name = Name(free, owner.Node)
+	forNewStream := prefixed
+	switch ours, err := l.lookUp(ctx, plain); {
+	case ours:
+		return plain, nil
+	case err == nil: // another cluster has the plain name
+	case !errors.Is(err, jetstream.ErrStreamNotFound):
+		return "", err
+	case prefix == events.DefaultPrefix:
+		forNewStream = plain
+	}
+
+	l.name = Name(forNewStream, l.options.Owner.Node)
 	l.stream, err = l.js.CreateStream(ctx, jetstream.StreamConfig{
 		Name:        l.name,
-		Description: fmt.Sprintf("journal of %s", owner),
+		Description: fmt.Sprintf("journal of %s", l.options.Owner),
 		Subjects:    []string{l.records(), l.notes()},
 		Storage:     jetstream.FileStorage,
 		Replicas:    max(l.options.Replicas, 1),
@@ -80,7 +81,15 @@ func (l *log) findStream(ctx context.Context) (cluster string, err error) {
 		AllowDirect: true,
 		Duplicates:  2 * time.Minute,
 	})
-	return free, err
+	return forNewStream, err
+}
+
+// lookUp sets l.name and l.stream to the node's stream under a cluster name, and reports whether that stream captures
+// the node's subject.
+func (l *log) lookUp(ctx context.Context, cluster string) (ours bool, err error) {
+	l.name = Name(cluster, l.options.Owner.Node)
+	l.stream, err = l.js.Stream(ctx, l.name)
+	return err == nil && slices.ContainsFunc(l.stream.CachedInfo().Config.Subjects, l.captures), err
 }
 
 // captures reports whether a subject pattern matches the node's records subject.
@@ -91,10 +100,8 @@ func (l *log) captures(subject string) bool {
 		if token == ">" {
 			return i < len(tokens)
 		}
-		if i >= len(tokens) {
-			return false
-		}
-		if token != "*" && token != tokens[i] {
+		matches := i < len(tokens) && (token == "*" || token == tokens[i])
+		if !matches {
 			return false
 		}
 	}
