@@ -8,13 +8,13 @@ import (
 )
 
 // List returns up to limit live keys that have prefix and are greater than after, in byte order. more reports whether
-// others follow. If the log is damaged, it returns the unaffected keys and [events.ErrCorrupt]. The keys must not be
-// modified.
+// others follow. If the log is damaged, it returns [events.ErrCorrupt] and the unaffected keys, those for which
+// j.certain holds. The keys must not be modified.
 func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error) {
 	j.expire()
-	more, err = j.walk(after, func(after []byte) (p index.Page) {
-		keys, p = j.index.Keys(keys, prefix, after, limit, j.certain)
-		return p
+	more, err = j.walk(after, func(after []byte) (cursor index.Page) {
+		keys, cursor = j.index.Keys(keys, prefix, after, limit, j.certain)
+		return cursor
 	})
 	return keys, more, err
 }
@@ -30,14 +30,13 @@ func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []even
 	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
 
 	// If few keys have the prefix, it is cheaper to read them all in key order. Otherwise read a stretch of the index's
-	// hash table, which is ordered by place; see [index.HashPage]. The page remembers its own progress there, so
-	// walkSome only takes the lock for each step.
+	// hash table, which is ordered by place; see [index.HashPage].
 	if len(prefix) > 0 && j.isRare(&page) {
 		_, err = j.walk(nil, func(after []byte) index.Page { return page.StepByKey(j.index, after) })
 	} else {
-		for goOn := true; goOn; {
-			goOn = false // in case the journal is closed
-			_, err = j.walkSome(nil, func([]byte) index.Page { goOn = page.Step(j.index); return index.Page{} })
+		for unfinished := true; unfinished; {
+			unfinished = false // stays so if the journal is closed
+			err = j.readIndex(func() { unfinished = page.Step(j.index) })
 		}
 	}
 
@@ -62,38 +61,40 @@ func (j *Journal) isRare(page *index.HashPage) bool {
 // A million keys take about 0.25 s of CPU, plus 0.5 s for sorting if they are new; see BenchmarkScan. There is no
 // index by version, so callers must filter.
 func (j *Journal) Scan(after []byte, limit int) (records []events.Record, more bool, err error) {
-	more, err = j.walk(after, func(after []byte) (p index.Page) {
-		records, p = j.index.Scan(records, after, limit, j.certain)
-		return p
+	more, err = j.walk(after, func(after []byte) (cursor index.Page) {
+		records, cursor = j.index.Scan(records, after, limit, j.certain)
+		return cursor
 	})
 	return records, more, err
 }
 
-// walk calls page until the listing is complete. Each call returns the key to resume after in At, or nil at the end.
-// The lock is released between the calls, so writes wait for one page at a time.
-func (j *Journal) walk(after []byte, page func(after []byte) index.Page) (more bool, err error) {
+// walk calls step until the listing is complete. Each call returns a cursor, whose At is the key to resume after, or
+// nil at the end. The lock is released between the calls, so writes wait for one step at a time.
+func (j *Journal) walk(after []byte, step func(after []byte) index.Page) (more bool, err error) {
 	j.sort()
 	for {
-		p, err := j.walkSome(after, page)
-		if p.At == nil {
-			return p.More, err
+		var cursor index.Page
+		err := j.readIndex(func() { cursor = step(after) })
+		if cursor.At == nil {
+			return cursor.More, err
 		}
-		after = p.At
+		after = cursor.At
 	}
 }
 
-// walkSome calls page once, with the read lock held.
-func (j *Journal) walkSome(after []byte, page func(after []byte) index.Page) (index.Page, error) {
+// readIndex calls read with the read lock held, unless the journal is unreadable. If the log is damaged, it still calls
+// read, and returns [events.ErrCorrupt] each time. So a listing goes on despite that error, and returns it at the end.
+func (j *Journal) readIndex(read func()) error {
 	j.mu.RLock()
 	defer j.mu.RUnlock()
 	if err := j.checkReadable(); err != nil {
-		return index.Page{}, err
+		return err
 	}
-	p := page(after)
+	read()
 	if j.corruption != nil {
-		return p, j.corruption.why
+		return j.corruption.why
 	}
-	return p, nil
+	return nil
 }
 
 // sortStep is how many new keys are sorted into the index at a time. It bounds how long others wait for the lock.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"dht/events"
-	"dht/nodes/store/index"
 	"dht/nodes/store/segment"
 )
 
@@ -70,14 +69,14 @@ func (m *merger) stopAndWait() {
 func (m *merger) run() {
 	tick := time.NewTicker(mergeEvery)
 	defer tick.Stop()
-	ok := true
+	var lastErr error
 
 	for {
 		select {
 		case <-m.stop:
 			return
 		case <-m.wake:
-			if !ok { // after a failure, wait for the next tick
+			if lastErr != nil { // after a failure, wait for the next tick
 				continue
 			}
 		case <-m.urgent:
@@ -86,7 +85,7 @@ func (m *merger) run() {
 		case <-tick.C:
 			m.files.shrinkActive()
 		}
-		ok = m.mergeAll()
+		lastErr = m.mergeAll()
 	}
 }
 
@@ -101,14 +100,14 @@ func (f *files) shrinkActive() {
 	}
 }
 
-// mergeAll runs all worthwhile merges, and reports whether they succeeded.
-func (m *merger) mergeAll() (ok bool) {
+// mergeAll runs all worthwhile merges, until one fails. The failure has been reported already.
+func (m *merger) mergeAll() error {
 	// Expired values count as garbage only once the index has noticed them.
 	m.journal.expire()
 	for {
 		m.fitHistory()
-		if merged, ok := m.mergeNext(); !merged {
-			return ok
+		if merged, err := m.mergeNext(); !merged {
+			return err
 		}
 	}
 }
@@ -127,21 +126,22 @@ func (m *merger) fitHistory() {
 	m.journal.archive.Fit(incoming, m.stop)
 }
 
-// mergeNext runs the most worthwhile merge, if any is due. ok is false after a failure.
-func (m *merger) mergeNext() (merged, ok bool) {
+// mergeNext runs the most worthwhile merge, if any is due.
+func (m *merger) mergeNext() (merged bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.files.mayMerge() != nil {
-		return false, false
+	if err := m.files.mayMerge(); err != nil {
+		return false, err
 	}
 
+	// The archive pauses merges while it could not preserve the history of their inputs.
 	p := m.files.planMerge()
-	if len(p.run) == 0 || m.journal.archive.Paused() { // a merge now would destroy the history
-		return false, true
+	if len(p.run) == 0 || m.journal.archive.Paused() {
+		return false, nil
 	}
 
-	ok = m.succeeded(m.merge(p))
-	return ok, ok
+	err = m.merge(p)
+	return m.succeeded(err), err
 }
 
 // succeeded counts a completed merge, or reports its error. It returns whether err is nil.
@@ -208,52 +208,6 @@ func (f *files) planMerge() mergePlan {
 	run := slices.Clone(f.segments[from:to])
 	return mergePlan{run: run, shadowsFrom: firstShadowing(sealed[:from]), keepHistory: true}
 }
-
-// candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
-// mu must be held.
-func (f *files) candidates() (sealed []candidate, live int64) {
-	index := f.journal.index
-	horizon := f.journal.Horizon()
-	shadowsFrom := firstShadowing(nil) // of the segments before s
-	last := len(f.segments) - 1
-
-	for _, s := range f.segments[:last] {
-		u := index.UsageOf(s.ID)
-		live += u.Live
-		c := candidateOf(s, u, shadowsFrom, horizon)
-		// A segment is not merged if it is damaged, or if damage follows it: a lost line may have superseded its
-		// records.
-		c.excluded = s.Bad || s.Number <= f.damageEnd.segment
-		sealed = append(sealed, c)
-		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
-	}
-	return sealed, live + index.UsageOf(f.segments[last].ID).Live
-}
-
-// candidateOf estimates what a merge would keep of s. The index does not know the versions of a segment's tombstones,
-// only their total size, u.Dead. So all of them are taken to be as new as the segment's newest record.
-func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
-	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
-	c.keep = u.Live + headerAndSeal
-
-	mayShadow := s.Through >= shadowsFrom
-	if mayShadow {
-		c.pinned = s.Dropped
-	}
-	switch {
-	case s.Newest.Compare(horizon) > 0: // the tombstones are too new, so merging older segments would not free them
-		c.keep += u.Dead
-	case mayShadow:
-		c.pinned += u.Dead
-	}
-
-	c.keep = min(c.keep+c.pinned, c.size)
-	return c
-}
-
-// headerAndSeal is the maximum size of a merged segment's first and last lines. They are not garbage, since a merge
-// rewrites them.
-const headerAndSeal = 256
 
 // merge replaces the segments of p by one. If an input turns out to be damaged, merge marks it as bad, leaves all of
 // them as they are, and returns nil.
@@ -343,11 +297,9 @@ func (m *merger) removeMerged(run []*segment.Segment) (err error) {
 	return nil
 }
 
-// moveStep is how many index entries moveEntries updates under one lock. It bounds how long readers wait.
-const moveStep = 1024
-
 // moveEntries points the index entries of run to the merged segment, except for those that have changed meanwhile.
 // Until it has finished, entries point to both the inputs and the output, so byID must have all of them.
+// w.moves is cut into short pieces, so that readers wait for the lock only briefly.
 func (f *files) moveEntries(run []*segment.Segment, w *mergeWriter) {
 	j := f.journal
 	for _, moves := range w.moves {
@@ -370,16 +322,8 @@ func (f *files) insert(run []*segment.Segment, s *segment.Segment) {
 	defer f.journal.mu.Unlock()
 	f.byID[s.ID] = s
 
-	kept := make([]*segment.Segment, 0, len(f.segments))
-	for _, old := range f.segments {
-		switch {
-		case old == run[0]:
-			kept = append(kept, s)
-		case old.Number < run[0].Number || old.Number > s.Through:
-			kept = append(kept, old)
-		}
-	}
-	f.segments = kept
+	first := slices.Index(f.segments, run[0])
+	f.segments = slices.Concat(f.segments[:first], []*segment.Segment{s}, f.segments[first+len(run):])
 	f.measureSealed()
 }
 

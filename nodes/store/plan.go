@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 
+	"dht/events"
+	"dht/nodes/store/index"
 	"dht/nodes/store/segment"
 )
 
@@ -12,7 +14,10 @@ import (
 //
 // A delete is either a tombstone or a dropped line, which removes a key without a tombstone. A delete shadows the older
 // records of its key, which a restart would otherwise bring back. The delete is pinned, and cannot be freed, while an
-// older segment may still hold such a record.
+// older segment may still hold such a record. Merging that older segment unpins it.
+//
+// For example, segment 2 was merged while segment 7 was active. That merge has removed the records that were deleted in
+// segments 3 to 6. So only the deletes from segment 7 on can shadow a record of segment 2.
 
 // candidate describes a sealed segment for the merge planner.
 type candidate struct {
@@ -31,20 +36,65 @@ func (c candidate) isDirtierThan(other candidate) bool {
 	return c.garbage()*other.size > other.garbage()*c.size
 }
 
+// candidates describes the sealed segments for the planner, and returns the live bytes of all segments. The journal's
+// mu must be held.
+func (f *files) candidates() (sealed []candidate, live int64) {
+	horizon := f.journal.Horizon()
+	shadowsFrom := noSegment // the first segment whose deletes may shadow a record before s
+	last := len(f.segments) - 1
+
+	for _, s := range f.segments[:last] {
+		u := f.journal.index.UsageOf(s.ID)
+		live += u.Live
+		c := candidateOf(s, u, shadowsFrom, horizon)
+		// A segment is not merged if it is damaged, or if damage follows it: a lost line may have superseded its
+		// records.
+		c.excluded = s.Bad || s.Number <= f.damageEnd.segment
+		sealed = append(sealed, c)
+		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
+	}
+	return sealed, live + f.journal.index.UsageOf(f.segments[last].ID).Live
+}
+
+// candidateOf estimates what a merge would keep of s. The index does not know the versions of a segment's tombstones,
+// only their total size, u.Dead. So all of them are taken to be as new as the segment's newest record.
+func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
+	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
+	c.keep = u.Live + headerAndSeal
+
+	// Deletes that may shadow a record are pinned. s.Dropped is the size of the dropped lines.
+	mayShadow := s.Through >= shadowsFrom
+	if mayShadow {
+		c.pinned = s.Dropped
+	}
+	switch {
+	case s.Newest.Compare(horizon) > 0: // other nodes may need the tombstones, so no merge would free them
+		c.keep += u.Dead
+	case mayShadow:
+		c.pinned += u.Dead
+	}
+
+	c.keep = min(c.keep+c.pinned, c.size)
+	return c
+}
+
+// headerAndSeal is the maximum size of a merged segment's first and last lines. They are not garbage, since a merge
+// rewrites them.
+const headerAndSeal = 256
+
 // plan chooses the segments [from, to) to merge; the range is empty if no merge is due. A merge is due when garbage
 // exceeds a share of the retained data and the total size exceeds budget. live is the live size of all segments, and
-// largest limits the output.
+// maxSegment limits the output.
 //
 // The merge starts from the segment with the highest garbage ratio. If the space is instead taken by pinned deletes,
 // plan chooses the oldest segment that pins them, even if that has no garbage. Merging that segment removes the
 // shadowed records, so that a later merge can free the deletes.
-func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
+func plan(sealed []candidate, live, budget, maxSegment int64) (from, to int) {
 	best := -1
-	garbage := int64(0)
-	pinned := int64(0)
-	kept := int64(0)
+	var garbage, pinned, unpinned int64
 	for i, c := range sealed {
-		kept += c.keep - c.pinned
+		unpinned += c.keep - c.pinned
+		// No merge can free anything in an excluded segment.
 		if c.excluded {
 			continue
 		}
@@ -55,23 +105,23 @@ func plan(sealed []candidate, live, budget, largest int64) (from, to int) {
 		}
 	}
 
-	// limit is the garbage that is always tolerated. The first case also requires the total size, which is garbage plus
-	// kept plus pinned, to exceed the budget.
-	limit := max(live, kept, largest) / garbageShare
+	// The retained data is measured twice: live includes the active segment, and unpinned the tombstones that must
+	// stay. However little is retained, a share of one segment is tolerated.
+	tolerated := max(live, unpinned, maxSegment) / garbageShare
 	switch {
-	case garbage > max(limit, budget-kept-pinned):
-		return widen(sealed, best, largest)
-	case pinned > limit:
+	case garbage > tolerated && garbage+pinned+unpinned > budget:
+		return widen(sealed, best, maxSegment)
+	case pinned > tolerated:
 		if i := oldestPinning(sealed); i >= 0 {
-			return widen(sealed, i, largest)
+			return widen(sealed, i, maxSegment)
 		}
 	}
 	return 0, 0
 }
 
-// planFull is like plan for a full disk, where a single block is worth a merge. The merge keeps at most largest
+// planFull is like plan for a full disk, where a single block is worth a merge. The merge keeps at most maxSegment
 // bytes, unless one segment alone keeps more.
-func planFull(sealed []candidate, largest int64) (from, to int) {
+func planFull(sealed []candidate, maxSegment int64) (from, to int) {
 	best := -1
 	pinned := int64(0)
 	for i, c := range sealed {
@@ -90,43 +140,38 @@ func planFull(sealed []candidate, largest int64) (from, to int) {
 	if best < 0 {
 		return 0, 0
 	}
-	return widen(sealed, best, largest)
+	return widen(sealed, best, maxSegment)
 }
 
 // widen extends a merge of segment i to the neighbours that are at least a quarter garbage, or at most a quarter of
-// largest in size. The output stays within largest.
-func widen(sealed []candidate, i int, largest int64) (from, to int) {
-	from = i
-	to = i + 1
+// maxSegment in size. The output stays within maxSegment.
+func widen(sealed []candidate, i int, maxSegment int64) (from, to int) {
+	from, to = i, i+1
 	kept := sealed[i].keep
 	size := sealed[i].size
 
-	worth := func(i int) bool {
+	worthAdding := func(i int) bool {
 		if i < 0 || i >= len(sealed) {
 			return false
 		}
 		c := sealed[i]
-		if c.excluded || kept+c.keep > largest || size+c.size > segment.MaxSize {
+		if c.excluded || kept+c.keep > maxSegment || size+c.size > segment.MaxSize {
 			return false
 		}
-		return c.garbage()*4 >= c.size || c.size*4 <= largest
-	}
-	take := func(i int) {
-		kept += sealed[i].keep
-		size += sealed[i].size
+		return c.garbage()*4 >= c.size || c.size*4 <= maxSegment
 	}
 
 	for {
-		switch {
-		case worth(to):
-			take(to)
-			to++
-		case worth(from - 1):
-			from--
-			take(from)
-		default:
+		next := to // prefer the newer neighbour
+		if !worthAdding(next) {
+			next = from - 1
+		}
+		if !worthAdding(next) {
 			return from, to
 		}
+		kept += sealed[next].keep
+		size += sealed[next].size
+		from, to = min(from, next), max(to, next+1)
 	}
 }
 
@@ -152,28 +197,30 @@ func oldestPinning(sealed []candidate) int {
 const garbageShare = 4
 
 // sizeBudget returns the directory size below which no merge is needed. bytes is the size of the live keys and values,
-// live is the size of their lines, and largest is the size limit of a segment.
+// live is the size of their lines, and maxSegment is the size limit of a segment.
 //
-// The goal is a directory of less than 2.5 times bytes. The budget is only 1.75 times bytes, to leave room for the
-// output of a merge. The lines of short records have so much overhead that they use up the budget, whereas long values
-// leave space for garbage and let merges wait. The second term gives small stores some slack, by default 2 MiB, so that
-// they do not merge constantly.
-func sizeBudget(bytes, live, largest int64) int64 { return max(bytes*7/4, live+largest/32) }
+// The goal is a directory of less than 2.5 times bytes. The first term is only 1.75 times bytes, to leave room for the
+// output of a merge. The second term allows some slack above the live lines, so that a small store does not merge
+// constantly.
+func sizeBudget(bytes, live, maxSegment int64) int64 { return max(bytes*7/4, live+maxSegment/32) }
 
 // rotateAt returns the size at which a segment is sealed: a sixteenth of the live data, within bounds, so that a merge
 // needs little extra space.
-func rotateAt(live, largest int64) int64 {
-	return max(min(live/16, largest), min(smallestSegment, largest))
+func rotateAt(live, maxSegment int64) int64 {
+	return max(min(live/16, maxSegment), min(smallestSegment, maxSegment))
 }
 
 // smallestSegment is the lower bound of [rotateAt], unless the size limit of a segment is lower.
 const smallestSegment = 512 << 10
 
+// noSegment is higher than the number of any segment.
+const noSegment uint32 = math.MaxUint32
+
 // firstShadowing returns the lowest segment number whose deletes may shadow a record in one of the older segments. A
 // merge has removed the records that were deleted in segments before activeAtMerge, so only deletes from that segment
 // on matter. For a segment that was never merged, activeAtMerge is 0, and all deletes matter.
 func firstShadowing(older []candidate) uint32 {
-	shadowsFrom := uint32(math.MaxUint32)
+	shadowsFrom := noSegment
 	for _, c := range older {
 		shadowsFrom = min(shadowsFrom, c.activeAtMerge)
 	}
