@@ -69,7 +69,8 @@ func ParseVersion(b []byte) (v Version, err error) {
 
 	// This is three times as fast as uuid.ParseBytes, which accepts other spellings too.
 	var digits [32]byte
-	copy(digits[copy(digits[:], b[:8]):], b[9:13])
+	copy(digits[0:], b[:8])
+	copy(digits[8:], b[9:13])
 	copy(digits[12:], b[14:18])
 	copy(digits[16:], b[19:23])
 	copy(digits[20:], b[24:])
@@ -86,41 +87,33 @@ func ParseVersion(b []byte) (v Version, err error) {
 // counterBits is the width of the counter that orders the versions of one millisecond.
 const counterBits = 12
 
+const counterMask = 1<<counterBits - 1
+
 // tick returns the clock part of v as one number: the milliseconds, and then the counter. It skips the four bits of the
 // UUID's version between them.
 func (v Version) tick() uint64 {
 	hi := binary.BigEndian.Uint64(v[:8])
-	return hi>>16<<counterBits | hi&(1<<counterBits-1)
+	return (hi>>16)<<counterBits | (hi & counterMask)
 }
 
 // newVersion is the inverse of [Version.tick], and adds the random bits and those that RFC 9562 prescribes.
 func newVersion(tick, random uint64) (v Version) {
 	const version7, variant = 7 << 12, 2 << 62
-	binary.BigEndian.PutUint64(v[:8], tick>>counterBits<<16|version7|tick&(1<<counterBits-1))
+	binary.BigEndian.PutUint64(v[:8], ((tick>>counterBits)<<16)|version7|(tick&counterMask))
 	binary.BigEndian.PutUint64(v[8:], variant|random>>2)
 	return v
 }
 
-// Limits on clients' clocks. Older releases refuse versions outside them.
-const (
-	// MaxAhead is how far a version may be ahead of the clock of an older node.
-	MaxAhead = 500 * time.Millisecond
-	// MaxAge is how far a version may be behind that clock.
-	MaxAge = time.Minute
-	// MaxSkew is the largest correction that a client applies when it adopts a node's time.
-	MaxSkew = 24 * time.Hour
-)
-
 // LastAt is the latest version that can be stamped in the millisecond of t.
-func LastAt(t time.Time) Version { return newVersion(tickAt(t)|(1<<counterBits-1), 1<<64-1) }
+func LastAt(t time.Time) Version { return newVersion(tickAt(t)|counterMask, 1<<64-1) }
 
 // Earlier returns a version just below v, with the same tick; a larger n gives an older one. When several writes of a
 // key are combined into one record with version v, such versions identify the individual writes.
 func (v Version) Earlier(n int) Version {
-	const random = 1<<62 - 1
-	// The bits above the random ones are the UUID's variant. The subtraction stops at zero, to leave them intact.
+	const randomMask = 1<<62 - 1 // the bits above are the UUID's variant
 	bits := binary.BigEndian.Uint64(v[8:])
-	binary.BigEndian.PutUint64(v[8:], bits&^random|(bits&random-min(bits&random, uint64(n))))
+	step := min(uint64(n), bits&randomMask) // a larger one would borrow from the variant
+	binary.BigEndian.PutUint64(v[8:], bits-step)
 	return v
 }
 
@@ -173,7 +166,7 @@ func (c *Clock) NextAt(now time.Time) Version {
 // versions more than a second ahead. Users see the time in the ID, so the ID then has the time now instead.
 func (c *Clock) EventID(now time.Time) Version {
 	// 1000<<counterBits is one second in ticks.
-	if wall := tickAt(now); c.last.Load() > wall+1000<<counterBits {
+	if wall := tickAt(now); c.last.Load() > wall+(1000<<counterBits) {
 		return newVersion(wall, c.random())
 	}
 	return c.NextAt(now)
@@ -182,10 +175,11 @@ func (c *Clock) EventID(now time.Time) Version {
 // NextAfter is like [Clock.Next], and the result is later than v even if [Clock.Admit] rejects v. It returns
 // [ErrClockAhead] if no later version exists.
 func (c *Clock) NextAfter(v Version) (Version, error) {
-	switch {
-	case c.Admit(time.Time{}, v) == nil:
+	if v.tick() <= maxAdmittedTick {
+		c.Observe(v)
 		return c.Next(), nil
-	case v.tick() >= lastTick:
+	}
+	if v.tick() >= lastTick {
 		return Version{}, fmt.Errorf("%w: no version is later than %s", ErrClockAhead, v)
 	}
 	return newVersion(v.tick()+1, c.random()), nil
@@ -197,7 +191,7 @@ func tickAt(t time.Time) uint64 {
 }
 
 // Admit advances the clock past the untrusted version v. If v is thousands of years ahead, it returns [ErrClockAhead]
-// instead. The time argument is ignored.
+// instead. The time argument is ignored, and remains for compatibility.
 func (c *Clock) Admit(_ time.Time, v Version) error {
 	if v.tick() > maxAdmittedTick {
 		return fmt.Errorf("%w: version %s is too far in the future", ErrClockAhead, v)
@@ -217,11 +211,24 @@ func (c *Clock) Observe(v Version) {
 	}
 }
 
+// The rest of this file is for clients. Today the node that executes a write assigns its version. Nodes of older
+// releases use the version that the client has stamped, and refuse it if the client's clock is too far off.
+
+// Limits on clients' clocks. Older releases refuse versions outside them.
+const (
+	// MaxAhead is how far a version may be ahead of the clock of an older node.
+	MaxAhead = 500 * time.Millisecond
+	// MaxAge is how far a version may be behind that clock.
+	MaxAge = time.Minute
+	// MaxSkew is the largest correction that a client applies when it adopts a node's time.
+	MaxSkew = 24 * time.Hour
+)
+
 // Overtake sets the clock's time forward to the time of v, and makes later versions exceed v. A client calls it so that
 // its writes do not keep losing to those of a client with a faster clock.
 //
 // It returns false and does nothing if v is more than [MaxAge] plus [MaxAhead] ahead. A node that enforces those limits
-// cannot have accepted both such a version and this client's.
+// cannot have accepted both such a version and this client's, so v is not to be trusted.
 func (c *Clock) Overtake(v Version) bool {
 	for {
 		offset := c.offset.Load()

@@ -11,10 +11,10 @@
 // believed only once for each run (process) of a node. A process that was itself paused or cut off cannot judge the
 // silence of others, and treats all nodes as up.
 //
-// A client suspects its NATS server when a request is late, or when heartbeats stop together: those of all nodes or,
-// with several copies, of most. On a fast link it changes servers 1.75 s after the last message, or after 3.25 s if the
-// server still answers pings. It leaves only once a server has accepted a new connection. Meanwhile, requests over TCP
-// go on with the last map.
+// Package client acts on these signs too. It suspects its NATS server when a request is late, or when heartbeats stop
+// together: those of all nodes or, with several copies, of most. On a fast link it changes servers 1.75 s after the
+// last message, or after 3.25 s if the server still answers pings. It leaves only once a server has accepted a new
+// connection. Meanwhile, requests over TCP go on with the last map.
 package presence
 
 import (
@@ -44,10 +44,10 @@ const shutdownTime = events.BeatEvery / 2
 //
 // It is safe for concurrent use, and Up takes no lock.
 type Nodes struct {
-	upFor    time.Duration           // the minimum after a message; see [New]
-	begun    time.Time               // origin of all times, since the wall clock may be set
-	listened atomic.Int64            // time of the last message from any node
-	nodes    atomic.Pointer[[]*node] // in map order
+	minTimeout  time.Duration           // the shortest silence after which a node is down; see [New]
+	begun       time.Time               // origin of all times, since the wall clock may be set
+	lastFromAny atomic.Int64            // time of the last message from any node
+	nodes       atomic.Pointer[[]*node] // in map order
 
 	mu sync.Mutex // serializes changes
 }
@@ -55,23 +55,32 @@ type Nodes struct {
 // node is the state of one node. Its times are nanoseconds since [Nodes.begun]. Fields that are not atomic are guarded
 // by the mutex of Nodes.
 type node struct {
-	name         string
-	upFor        int64          // after a message
-	minUpFor     time.Duration  // what its distance requires
-	until        atomic.Int64   // when it counts as down without another message
-	refusesUntil atomic.Int64   // see [Nodes.Refuses]
-	heard        int64          // time of its last message; negative if there was none
-	run          events.Version // the process that sent it
-	gone         bool           // that process was marked down before its timeout
-	going        int64          // end of the shutdown that it has announced
+	name            string
+	timeout         int64          // the silence after which it is down
+	distanceTimeout time.Duration  // the least timeout that its distance requires
+	until           atomic.Int64   // when it counts as down without another message
+	refusesUntil    atomic.Int64   // see [Nodes.Refuses]
+	heard           int64          // time of its last message; negative if there was none
+	run             events.Version // the process that sent it
+	markedDown      bool           // that process was marked down before its timeout
+	shutdownEnds    int64          // end of the shutdown that it has announced
+}
+
+// markDownOnce marks a node down before its timeout. The cause may be forged or wrong, so this works only once for each
+// process.
+func (n *node) markDownOnce(at int64) {
+	if !n.markedDown {
+		n.markedDown = true
+		n.until.Store(min(at, n.until.Load()))
+	}
 }
 
 // New returns an empty set. A node counts as down after upFor without a message, or after [UpFor] of its own interval
 // if that is longer. A caller that receives heartbeats passes UpFor of its interval; any other passes [Ever].
 func New(now time.Time, upFor time.Duration) *Nodes {
-	p := &Nodes{begun: now, upFor: upFor}
+	p := &Nodes{begun: now, minTimeout: upFor}
 	// Begin as if nothing had been received for upFor, so that all nodes count as up.
-	p.listened.Store(-int64(upFor))
+	p.lastFromAny.Store(-int64(upFor))
 	p.nodes.Store(&[]*node{})
 	return p
 }
@@ -84,8 +93,8 @@ func (p *Nodes) SetNames(names []string) {
 	for _, name := range names {
 		n := p.find(name)
 		if n == nil {
-			n = &node{name: name, upFor: int64(p.upFor), heard: -1}
-			n.until.Store(p.listened.Load() + n.upFor)
+			n = &node{name: name, timeout: int64(p.minTimeout), heard: -1}
+			n.until.Store(p.lastFromAny.Load() + n.timeout)
 		}
 		nodes = append(nodes, n)
 	}
@@ -144,7 +153,7 @@ func (p *Nodes) Down(now time.Time) (names []string) {
 }
 
 // isIsolated reports whether no message has arrived for so long that one node's silence proves nothing.
-func (p *Nodes) isIsolated(at int64) bool { return at-p.listened.Load() >= int64(p.upFor) }
+func (p *Nodes) isIsolated(at int64) bool { return at-p.lastFromAny.Load() >= int64(p.minTimeout) }
 
 // Listen records that this process receives messages, even if they are only its own. If it had received none for so
 // long that all nodes counted as up, the timeouts of all nodes start again.
@@ -159,10 +168,10 @@ func (p *Nodes) listen(now time.Time) (at int64) {
 	at = int64(now.Sub(p.begun))
 	if p.isIsolated(at) {
 		for _, n := range *p.nodes.Load() {
-			n.until.Store(at + n.upFor)
+			n.until.Store(at + n.timeout)
 		}
 	}
-	p.listened.Store(max(at, p.listened.Load()))
+	p.lastFromAny.Store(max(at, p.lastFromAny.Load()))
 	return at
 }
 
@@ -173,21 +182,21 @@ func (p *Nodes) Heard(name string, run events.Version, interval events.BeatInter
 
 	at := p.listen(now)
 	if n := p.find(name); n != nil {
+		// A new process can be marked down again; see [node.markDownOnce]. If the caller receives no heartbeats, nodes
+		// never time out and must be marked down each time, so every message allows it again.
+		neverTimesOut := p.minTimeout == Ever
 		switch {
-		// gone is set once leave has marked a process down before its timeout, and keeps leave from doing that again.
-		// A new process of the node clears gone. If the caller receives no heartbeats (upFor is Ever), nodes
-		// never time out and must be marked down each time, so every message clears gone.
-		case n.run != run, p.upFor == Ever:
+		case n.run != run, neverTimesOut:
 			n.run = run
-			n.gone = false
-		case at < n.going:
+			n.markedDown = false
+		case at < n.shutdownEnds:
 			// The process has announced its shutdown, and its last messages must not make it count as up.
 			return
 		}
 
 		n.heard = at
-		n.upFor = int64(max(p.upFor, UpFor(interval), n.minUpFor))
-		n.until.Store(at + n.upFor)
+		n.timeout = int64(max(p.minTimeout, UpFor(interval), n.distanceTimeout))
+		n.until.Store(at + n.timeout)
 	}
 }
 
@@ -199,7 +208,7 @@ func (p *Nodes) SetDistance(name string, roundTrip time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := p.find(name); n != nil {
-		n.minUpFor = min(silentTrips*roundTrip, UpFor(events.LeafInterval))
+		n.distanceTimeout = min(silentTrips*roundTrip, UpFor(events.LeafInterval))
 	}
 }
 
@@ -209,21 +218,21 @@ func (p *Nodes) Going(name string, run events.Version, now time.Time) {
 	defer p.mu.Unlock()
 	if n := p.find(name); n != nil && (n.run == run || n.run.IsZero()) {
 		at := p.listen(now)
-		if !n.gone {
-			n.going = at + int64(shutdownTime)
+		if !n.markedDown {
+			n.shutdownEnds = at + int64(shutdownTime)
 		}
-		n.leave(at)
+		n.markDownOnce(at)
 	}
 }
 
 // Gone records that a node refused a connection at the time when. Unless the node has sent a message since, it is
-// marked down. That works only once for each process of the node; see [node.leave].
+// marked down. That works only once for each process of the node; see [node.markDownOnce].
 func (p *Nodes) Gone(name string, when, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := p.listen(now)
 	if n := p.find(name); n != nil && n.heard <= int64(when.Sub(p.begun)) {
-		n.leave(at)
+		n.markDownOnce(at)
 		n.refusesUntil.Store(int64(when.Sub(p.begun)) + int64(refusesFor))
 	}
 }
@@ -235,15 +244,6 @@ func (p *Nodes) Unanswered(name string, asked, now time.Time) {
 	defer p.mu.Unlock()
 	at := p.listen(now)
 	if n := p.find(name); n != nil && n.heard <= int64(asked.Sub(p.begun)) {
-		n.until.Store(min(at, n.until.Load()))
-	}
-}
-
-// leave marks a node down before its timeout. The cause may be forged or wrong, so this works only once for each
-// process.
-func (n *node) leave(at int64) {
-	if !n.gone {
-		n.gone = true
 		n.until.Store(min(at, n.until.Load()))
 	}
 }

@@ -96,35 +96,36 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 //   - that of python-dotenv, as in 'it\'s';
 //   - the whole line without its outer quotes, for two common mistakes.
 func (p *valueParser) quoted(text string) (value, rest string, err error) {
-	value, after, err := shellWord(text)
-	if rest, ok := endOfLine(after); err == nil && ok {
+	value, afterWord, shellErr := shellWord(text)
+	if rest, ok := endOfLine(afterWord); shellErr == nil && ok {
 		return value, rest, nil
 	}
 
-	if body, after, closed := cutQuoted(text, true); closed && text[0] == '\'' { // as python-dotenv writes it
-		if rest, ok := endOfLine(after); ok {
-			return strings.NewReplacer(`\'`, "'", `\\`, `\`).Replace(body), rest, nil
-		}
+	body, afterBody, closed := cutQuoted(text, true /* escapes */)
+	if rest, ok := endOfLine(afterBody); text[0] == '\'' && closed && ok { // as python-dotenv writes it
+		return strings.NewReplacer(`\'`, "'", `\\`, `\`).Replace(body), rest, nil
 	}
 
-	// No rule for quoting applies. Two common mistakes are still unambiguous: a JSON object or array in quotes whose
-	// own quotes are not escaped, and an apostrophe within a word. tail is the rest of the line after the closing
-	// quote.
+	// No rule for quoting applies. Two common mistakes are still unambiguous: "{"a":1}" and 'it's'.
 	line, rest, _ := strings.Cut(text, "\n")
-	tail, _, _ := strings.Cut(after, "\n")
 	line = strings.TrimSpace(line)
+	afterQuote, _, _ := strings.Cut(afterWord, "\n")
 	switch {
-	case err != nil:
-		return "", "", err
-	case len(line) > 2 && line[len(line)-1] == line[0] && strings.Contains("{[", line[1:2]) &&
-		json.Valid([]byte(line[1:len(line)-1])), p.apostrophes.MatchString(line): // "{"a":1}" or 'it's'
-		// Either the line begins and ends with the same quote and has valid JSON between them, or it has an apostrophe.
+	case shellErr != nil:
+		return "", "", shellErr
+	case isQuotedJSON(line), p.apostrophes.MatchString(line):
 		return line[1 : len(line)-1], rest, nil
-	case p.nextAssignment.MatchString(tail):
-		// Another assignment follows the closing quote, as in A="1" B="2".
+	case p.nextAssignment.MatchString(afterQuote): // as in A="1" B="2"
 		return "", "", errTwoAssignments
 	}
 	return "", "", errors.New("the quote is not closed, or text follows it")
+}
+
+// isQuotedJSON reports whether line, which begins with a quote, has a JSON object or array up to the same quote at its
+// end.
+func isQuotedJSON(line string) bool {
+	isEnclosed := len(line) > 2 && line[len(line)-1] == line[0]
+	return isEnclosed && (line[1] == '{' || line[1] == '[') && json.Valid([]byte(line[1:len(line)-1]))
 }
 
 // endOfLine returns the lines after the first. ok reports whether the first line is blank or a comment.
