@@ -93,3 +93,57 @@ func (t *Table) measured(name string) *link.Estimate {
 	}
 	return &link.Estimate{}
 }
+
+// LeavesBehind returns the leaf nodes among [View.Behind], which may still use an earlier map. They receive no
+// heartbeats that would show the change. A leaf is recognized by its longer heartbeat interval.
+func (t *Table) LeavesBehind() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(t.View().Behind), func(name string) bool {
+		m := t.members[name]
+		return m == nil || !isLeaf(m.beatInterval)
+	})
+}
+
+// Silent returns, in map order, the other nodes that have sent nothing on path since the given time. An empty path
+// matches all.
+func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, name := range t.next.Map.Names(nil) {
+		if name != t.self.Name && !t.members[name].sentSince(path, since) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Unmet returns the other nodes of the map that do not serve yet, and those that seem up but have never answered on
+// path. Requests that this node forwards to them may be lost.
+func (t *Table) Unmet(path events.LinkPath, now time.Time) (names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, name := range t.next.Map.Names(nil) {
+		if name == t.self.Name {
+			continue
+		}
+		m := t.members[name]
+		filling := m != nil && m.filling
+		upButUnmet := (m == nil || !m.answered[path]) && t.presence.Up(name, now)
+		if filling || upButUnmet {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (m *member) sentSince(on events.LinkPath, since time.Time) bool {
+	if m != nil {
+		for path, at := range m.heard {
+			if (path == on || on == "") && !at.Before(since) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -45,7 +45,7 @@
 //
 // An owner rejects a copy whose version is below a ballot that the owner has promised. Repair then reads the key from
 // all its owners, and that read writes the record back under a new ballot. This costs about as much as a client's
-// write. In three cases the owner stores the copy in spite of its promise; see ballotsToReach in package replica:
+// write. In three cases the owner stores the copy in spite of its promise; see acceptBounds in package replica:
 //
 //   - The owner has just gained the key by a change of the map. Only the promises that it has made under the current
 //     map count then. This exception ends if the owner restarts during the move.

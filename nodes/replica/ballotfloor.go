@@ -1,10 +1,6 @@
 package replica
 
-import (
-	"time"
-
-	"dht/events"
-)
+import "dht/events"
 
 // The ballot floor is a version that counts as promised for every key; see [promises]. Raising it stops messages that
 // are still in flight, which could otherwise bring back a deleted value, or complete a quorum with a vote that was lost
@@ -12,7 +8,7 @@ import (
 
 // RejectBallotsUpTo makes the node reject ballots and copies up to v, for every key and also after a crash. From then
 // on no message, however late, changes what its store holds up to v, apart from the exceptions in
-// [nodeUnderMap.ballotsToReach]. It reports false if it first has to extend the [reservation], which is the durable
+// [nodeUnderMap.acceptBounds]. It reports false if it first has to extend the [reservation], which is the durable
 // bound of its promises. The caller then tries again later.
 func (n *Node) RejectBallotsUpTo(v events.Version) (done bool) {
 	if n.promises.bound().Compare(v) < 0 {
@@ -34,5 +30,5 @@ func (n *Node) raiseFloorForPeer(v events.Version) bool {
 	if n.Refilling() { // it votes on nothing, and must accept old records
 		return true
 	}
-	return n.Clock.Admit(time.Time{}, v) == nil && n.RejectBallotsUpTo(v)
+	return n.advanceClockPast(v) == nil && n.RejectBallotsUpTo(v)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // nodeUnderMap is the node under one cluster map. An operation loads the current one once, and so uses the same map
-// throughout. Only the counter dropped changes after it is published.
+// throughout. It is immutable once published, except for its field "dropped".
 //
 // A record is misplaced if an earlier map has left it here, and this map gives its key to other nodes. Package repair
 // hands such records over to their owners, and then drops them.
@@ -21,12 +21,16 @@ type nodeUnderMap struct {
 	index            int  // of the node in Map; -1 if it is not a member
 	misplacedKeys    int  // live keys that belong to other nodes
 	misplacedRecords int  // all records that belong to other nodes, including tombstones
-	firstOwned       int  // live keys whose first owner was this node under the previous map; see [events.Repair]
 	damaged          bool // damage may hide some records
 	handedOver       bool // no record is misplaced, and the owners have all that the node holds
 
-	// lastExpired is the latest expiry time of a record that may have been reported as expired, in unix milliseconds.
-	// Those are the records that expire no later than the store's expiry watermark.
+	// The survey that finds the above also collects two unrelated figures, to save a scan.
+	//
+	// firstOwned counts the live keys whose first owner was this node under the previous map. The sum over all nodes is
+	// the number of keys from before the change, for reports of its progress; see [events.Repair].
+	firstOwned int
+	// lastExpired is the latest expiry time, in unix milliseconds, of a value that the node may have reported as
+	// expired. A restarted node waits until its clock has passed it; see [Node.StartExpiryClock].
 	lastExpired int64
 
 	mapChanged chan struct{} // closed when the map changes
@@ -46,10 +50,10 @@ func (n *Node) underMap(m *placement.Map) *nodeUnderMap {
 func (n *Node) CountMisplaced(rest func() error) error {
 	before := n.current.Load()
 	s := &nodeUnderMap{Node: n, Map: before.Map, index: before.index, mapChanged: before.mapChanged}
-	if err := s.countRecords(rest); err != nil {
+	if err := s.survey(rest); err != nil {
 		return fmt.Errorf("survey the keys of %s: %w", n.Name, err)
 	}
-	s.firstOwned = max(s.firstOwned, before.firstOwned) // some may have been dropped
+	s.firstOwned = max(s.firstOwned, before.firstOwned) // the total must not shrink as keys move away
 
 	n.mapMu.Lock()
 	defer n.mapMu.Unlock()
@@ -76,42 +80,37 @@ func (n *nodeUnderMap) supersededError() error {
 	return nil
 }
 
-// countRecords counts the misplaced records. Their number never increases, because a node stores no writes for keys
-// that it does not own. The same scan fills in firstOwned and lastExpired, and finds the stored intents, which are the
-// records that lock keys for a transaction.
-func (n *nodeUnderMap) countRecords(rest func() error) error {
+// survey scans the store to fill in the figures of n, and decides whether the node has handed over. Writes can go on
+// meanwhile: they add no misplaced records, because a node stores none for keys that it does not own.
+func (n *nodeUnderMap) survey(rest func() error) error {
 	now := n.ExpiryNow()
-	before := n.previousMap()
+	previous := n.previousMap()
 	watermark := n.Store.ExpiryWatermark().UnixMilli()
 
 	var after []byte
-	for more := true; more; {
-		records, left, err := n.Store.Scan(after, countPage)
+	for {
+		records, hasMore, err := n.Store.Scan(after, countPage)
 		if errors.Is(err, events.ErrCorrupt) { // the node still serves what is certain
 			n.damaged = true
-			err = nil
 		} else if err != nil {
 			return err
 		}
 
 		for i := range records {
-			n.count(&records[i], now)
-			n.noteIntent(&records[i])
-			if expires := records[i].Expires; expires <= watermark {
-				n.lastExpired = max(n.lastExpired, expires)
+			r := &records[i]
+			n.count(r, previous, now)
+			n.noteIntent(r) // the locks of transactions must be found again after a restart
+			// The store has saved the time up to which values may have been reported as expired, the watermark.
+			if r.Expires <= watermark {
+				n.lastExpired = max(n.lastExpired, r.Expires)
 			}
-			// Ordinal is the node's position among the owners of the key, counted from 1.
-			if before != nil && records[i].Live(now) && before.Ordinal(before.Index(n.Name), records[i].Key) == 1 {
-				n.firstOwned++
-			}
-			after = records[i].Key
+			after = r.Key
 		}
 
-		more = left && len(records) > 0
-		if more {
-			err = rest()
+		if !hasMore || len(records) == 0 {
+			break
 		}
-		if err != nil {
+		if err := rest(); err != nil {
 			return err
 		}
 	}
@@ -137,8 +136,13 @@ func (n *nodeUnderMap) previousMap() *placement.Map {
 // countPage is how many records are scanned at a time.
 const countPage = 500
 
-// count counts r if it belongs to another node.
-func (n *nodeUnderMap) count(r *events.Record, now time.Time) {
+// count adds r to the counters that apply to it. previous is the map before n.Map, or nil.
+func (n *nodeUnderMap) count(r *events.Record, previous *placement.Map, now time.Time) {
+	// Ordinal is the node's rank among the owners of the key, from 1, or 0 if it is not an owner.
+	if previous != nil && r.Live(now) && previous.Ordinal(previous.Index(n.Name), r.Key) == 1 {
+		n.firstOwned++
+	}
+
 	if n.Map.Ordinal(n.index, r.Key) > 0 {
 		return
 	}
@@ -147,3 +151,13 @@ func (n *nodeUnderMap) count(r *events.Record, now time.Time) {
 		n.misplacedKeys++
 	}
 }
+
+// MisplacedRecords returns how many stored records, including tombstones, belong to other nodes.
+func (n *Node) MisplacedRecords() int { return n.current.Load().misplacedRecords }
+
+// HasHandedOver reports whether no other node needs a record that this one holds from an earlier map.
+func (n *Node) HasHandedOver() bool { return n.current.Load().handedOver }
+
+// MarkRepaired notes that the owners under m have all of this node's records. It takes effect at the next
+// [Node.CountMisplaced].
+func (n *Node) MarkRepaired(m events.MapID) { n.repaired.Store(&m) }
