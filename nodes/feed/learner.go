@@ -40,7 +40,11 @@ type State struct {
 // always reported.
 //
 // A candidate is suspect if it arrived as a copy, and the subscriber may have missed its write in a gap of a stream.
-// Unless a suspect candidate is decided in time, it counts as a possible loss of changes.
+// Its key is not read. Further votes must show it to be new, or a newer change must replace it. Otherwise it counts as
+// a possible loss of changes after suspectWithin.
+//
+// An expiry is unsure if its key is moving: the value has expired on one node, but another may have replaced it before.
+// Such a vote never counts toward a quorum, and only a read confirms it.
 type learner struct {
 	changed func(Change)
 
@@ -84,7 +88,10 @@ type candidate struct {
 	quorum    bool          // some ballot has a quorum of votes
 	isNew     bool          // it was not chosen before the subscription, so it is a change once it is chosen
 	suspect   bool          // it is a copy whose write may be hidden in a gap of some stream
-	strict    bool          // an unsure expiry, which a read confirms only if it finds no newer tombstone
+
+	// refutable marks an unsure expiry of a key with one copy. If a read finds a newer tombstone, the value was replaced
+	// and has not expired. With several copies that proves nothing, since a read of an expired value writes a tombstone.
+	refutable bool
 }
 
 type voter struct {
@@ -100,13 +107,13 @@ func (l *learner) reset() {
 }
 
 // add counts a vote. isNew says that its version was certainly not chosen before the subscription, and suspect that it
-// is a copy whose write the subscriber may have missed. add returns false if the learner is out of memory, and has
-// forgotten a vote that matters.
-func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
-	k, ok := l.stateOf(v.Key, now)
+// is a copy whose write the subscriber may have missed. withinLimits is false if the learner holds too much, or has had
+// to forget a vote that matters. The caller must then report a loss and reset the learner.
+func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) (withinLimits bool) {
+	k, nothingLost := l.stateOf(v.Key, now)
 	// A late vote for a change that has been reported, or for an older one.
 	if positionOf(&v.Change).compare(k.decided) <= 0 {
-		return ok
+		return nothingLost
 	}
 
 	i, found := slices.BinarySearchFunc(k.candidates, positionOf(&v.Change),
@@ -133,19 +140,13 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) bool {
 	case c.isNew || c.suspect:
 		l.pending[string(v.Key)] = k
 	}
-	return ok && l.bytes <= maxPendingBytes && len(k.candidates) <= maxCandidates
+	return nothingLost && l.bytes <= maxPendingBytes && len(k.candidates) <= maxCandidates
 }
 
 // count adds a vote to the candidate. Each node counts once for each ballot.
 func (c *candidate) count(v *Vote) {
-	// An unsure vote reports the expiry of a value that may have been replaced on another node. It never counts toward
-	// a quorum, and only a read confirms it.
-	//
-	// Owners is the number of the key's owners, or 0 if the voter decides alone. In the latter case, a read that finds
-	// a newer tombstone shows that the value was replaced, so the candidate is strict. With several copies a newer
-	// tombstone shows nothing, because the read itself writes one.
 	if v.Kind == Unsure {
-		c.strict = v.Owners == 0
+		c.refutable = v.Owners == 0 // the voter decides alone
 		return
 	}
 	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
@@ -166,8 +167,9 @@ func (c *candidate) count(v *Vote) {
 		c.copyVotes++
 	}
 	c.quorum = c.quorum || agree >= need
-	// With 3 owners a quorum is 2. If 2 of them lacked the record, it had no quorum before, so choosing it is a change.
-	c.isNew = c.isNew || c.copyVotes > v.Owners-need
+	// If so many owners lacked the record that the rest are no quorum, it was not chosen before, and choosing it is a
+	// change. For example, that takes 2 of 3 owners.
+	c.isNew = c.isNew || v.Owners-c.copyVotes < need
 }
 
 // hasNews reports whether choosing candidate i changes the key for the subscriber: it is new, or replaces one that is.
@@ -175,19 +177,19 @@ func (k *keyState) hasNews(i int) bool {
 	return slices.ContainsFunc(k.candidates[:i+1], func(c *candidate) bool { return c.isNew })
 }
 
-// stateOf returns the state of a key, and evicts the oldest key if necessary. ok is false if the evicted key had open
-// votes that may be a change.
-func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) {
+// stateOf returns the state of a key, and evicts the oldest key if necessary. nothingLost is false if the evicted key
+// had open votes that may be a change.
+func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, nothingLost bool) {
 	k = l.keys[string(key)]
 	if k != nil {
 		return k, true
 	}
 
-	ok = true
+	nothingLost = true
 	if len(l.order) >= maxRecentKeys {
 		oldest := l.keys[l.order[0]]
 		// An expiry is not marked as new, but becomes a change if its other votes still arrive.
-		ok = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
+		nothingLost = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
 			recentExpiry := c.Type == events.EventExpire && now-c.since < giveUpAfter
 			return c.isNew || c.suspect || recentExpiry
 		})
@@ -200,7 +202,7 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, ok bool) 
 	k = &keyState{}
 	l.keys[name] = k
 	l.order = append(l.order, name)
-	return k, ok
+	return k, nothingLost
 }
 
 // decide reports candidate i, and drops it with the older ones.
@@ -263,25 +265,29 @@ func (l *learner) resolve(key []byte, s State) {
 	}
 
 	// Find the newest candidate that the read confirms, or shows to be obsolete.
-	//
-	// A put is confirmed if the read has found its version. A delete or an expiry cannot be matched by version, because
-	// a tombstone gets a new one whenever it is written back. It is confirmed if the key is absent, and the read began
-	// after its first vote. If the candidate is strict, the read must also have found no newer tombstone.
 	for i, c := range slices.Backward(k.candidates) {
-		live := c.Type == events.EventPut
-		replaced := c.Version.Compare(s.Version) < 0
-		confirmsPut := live && s.Live && c.Version == s.Version
-		confirmsRemoval := !live && !s.Live && c.since <= k.readAt
-		refuted := c.strict && replaced
-		switch {
-		case confirmsPut, confirmsRemoval && !refuted:
+		if c.isConfirmedBy(s, k.readAt) {
+			// Without news it is only a copy so far. It stays, because a later vote may still show it to be a change.
 			if k.hasNews(i) {
 				l.decide(k, i)
 			}
 			return
-		case replaced: // by a write that has votes of its own
+		}
+		if c.Version.Compare(s.Version) < 0 { // replaced by a write that has votes of its own
 			l.drop(k, i+1)
 			return
 		}
 	}
+}
+
+// isConfirmedBy reports whether a read that began at readAt, and found s, shows that c is chosen.
+func (c *candidate) isConfirmedBy(s State, readAt time.Duration) bool {
+	if c.Type == events.EventPut {
+		return s.Live && c.Version == s.Version
+	}
+
+	// A delete or an expiry cannot be matched by version, because a tombstone gets a new one whenever it is written
+	// back. It suffices that the key was absent after the first vote.
+	refuted := c.refutable && c.Version.Compare(s.Version) < 0
+	return !s.Live && c.since <= readAt && !refuted
 }
