@@ -172,7 +172,7 @@ type pusher struct {
 	adopt        func(now *access.Account) bool // reports whether the pusher can go on with other rights; may be nil
 	done         chan struct{}                  // closed when run returns
 	wake         chan struct{}                  // holds a token while there is something to write
-	spare        []byte                         // the data of the last flush
+	outgoing     []byte                         // the data of the current flush; the next one reuses the buffer
 
 	mu     sync.Mutex // guards the fields below
 	unread []byte
@@ -243,11 +243,11 @@ func (p *pusher) run(flush func() error) {
 // flush writes what swap returns. It fails instead if the pusher may not go on; see [pusher.revalidate].
 func (p *pusher) flush(swap func(spare []byte) []byte) error {
 	// Check the rights after the swap, so that nothing is sent that was queued after they were lost.
-	p.spare = swap(p.spare)
+	p.outgoing = swap(p.outgoing)
 	if !p.revalidate() {
 		return events.ErrRefused
 	}
-	return p.session.write(p.spare)
+	return p.session.write(p.outgoing)
 }
 
 // revalidate reports whether the pusher may go on: its user is unchanged, or it adopts the new rights. A pusher

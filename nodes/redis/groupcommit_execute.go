@@ -157,7 +157,7 @@ const (
 
 // mayRefuseUnit reports whether the client's node knows [fullUnitPrefix]. Otherwise the whole group must fail.
 func (x *executor) mayRefuseUnit() bool {
-	d, delegated := x.caller.(*delegation)
+	d, delegated := x.caller.(*delegatedRun)
 	return !delegated || d.Revision >= fullUnitRevision
 }
 

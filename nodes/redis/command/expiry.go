@@ -84,20 +84,22 @@ func (o *setOptions) parseExpiryOption(args [][]byte, i int, word string) (int, 
 // resolveExpiry computes o.expires. It runs after all options are parsed, so that syntax errors take precedence.
 func (env *Env) resolveExpiry(o *setOptions, command []byte) (err error) {
 	if o.expiryOption != "" {
-		seconds := o.expiryOption[0] == 'E'
-		absolute := strings.HasSuffix(o.expiryOption, "AT")
-		o.expires, err = env.parseExpiry(o.expiryArg, seconds, absolute, string(command))
+		format := timeFormat{seconds: o.expiryOption[0] == 'E', absolute: strings.HasSuffix(o.expiryOption, "AT")}
+		o.expires, err = env.parseExpiry(o.expiryArg, format, string(command))
 	}
 	return err
 }
 
+// timeFormat is how a command states an expiry: in seconds or milliseconds, and as an absolute Unix time or a TTL.
+type timeFormat struct{ seconds, absolute bool }
+
 // parseExpiry parses a TTL or an expiry time, which must be positive.
-func (env *Env) parseExpiry(arg []byte, seconds, absolute bool, command string) (expiry, error) {
+func (env *Env) parseExpiry(arg []byte, format timeFormat, command string) (expiry, error) {
 	n, err := ParseInt(arg)
 	if err != nil {
 		return expiry{}, err
 	}
-	e, ok := env.toExpiry(n, seconds, absolute)
+	e, ok := env.toExpiry(n, format)
 	if n <= 0 || !ok {
 		return expiry{}, invalidExpiry(command)
 	}
@@ -109,15 +111,15 @@ func invalidExpiry(command string) error {
 }
 
 // toExpiry converts a client's TTL or Unix time to an expiry. ok is false on overflow.
-func (env *Env) toExpiry(n int64, seconds, absolute bool) (e expiry, ok bool) {
-	if seconds {
+func (env *Env) toExpiry(n int64, format timeFormat) (e expiry, ok bool) {
+	if format.seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
 			return e, false
 		}
 		n *= 1000
 	}
 
-	if absolute {
+	if format.absolute {
 		return expiry{at: n}, true
 	}
 
@@ -136,7 +138,7 @@ func beginExpire(env *Env, c *Call) error {
 	}
 
 	name := c.Command.Name
-	expires, ok := env.toExpiry(n, name[0] != 'P', strings.HasSuffix(name, "AT"))
+	expires, ok := env.toExpiry(n, timeFormat{seconds: name[0] != 'P', absolute: strings.HasSuffix(name, "AT")})
 	if !ok {
 		return invalidExpiry(name)
 	}

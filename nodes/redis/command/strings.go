@@ -227,9 +227,9 @@ func (env *Env) writeOld(a events.Answer) {
 	}
 }
 
+// beginSetEx submits SETEX, whose TTL is in seconds, or PSETEX, whose TTL is in milliseconds.
 func beginSetEx(env *Env, c *Call) error {
-	// The time is a TTL, not an absolute time. It is in seconds for SETEX, and in milliseconds for PSETEX.
-	expires, err := env.parseExpiry(c.Args[2], c.Command.Name == "SETEX", false, c.Command.Name)
+	expires, err := env.parseExpiry(c.Args[2], timeFormat{seconds: c.Command.Name == "SETEX"}, c.Command.Name)
 	if err != nil {
 		return err
 	}
@@ -417,12 +417,12 @@ func beginRename(env *Env, c *Call) error {
 
 // OrderRename waits for the earlier requests that use either key, so that the rename cannot overtake them.
 //
-// Order also records that its key is about to be written. While the second call waits, the keyspace may drop that
-// record for from. That is safe: submitting the rename records from again, and by then no earlier request for it is
-// pending.
-func (env *Env) OrderRename(from, to []byte) {
-	env.Keyspace.Order(from, true)
-	env.Keyspace.Order(to, true)
+// The keyspace remembers each key as about to be written, but may forget source while it waits for target. That is
+// safe: no earlier request for source is pending by then, and submitting the rename makes it remember source again.
+func (env *Env) OrderRename(source, target []byte) {
+	const write = true
+	env.Keyspace.Order(source, write)
+	env.Keyspace.Order(target, write)
 }
 
 func replyRename(env *Env, c *Call) error {

@@ -7,8 +7,11 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// block rewrites a list of statements. This file is the part of the [rewriter] that handles statements. The helper [at]
-// gives a new node the line numbers of the code that it replaces.
+// This file is the part of the [rewriter] that handles statements. A new node takes its line numbers from the code that
+// it replaces. That code is the second argument of the helpers at(node, pos), ident(name, pos) and
+// call(name, pos, args...), and supplies nothing else.
+
+// block rewrites a list of statements.
 func (r *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer r.enter()()
 	for _, stmt := range stmts {
@@ -101,9 +104,14 @@ func declare(s *ast.LocalAssignStmt) ast.Expr {
 	return ident(name, s)
 }
 
-// assign rewrites an assignment so that it evaluates all operands into temporaries, and then stores from right to left,
-// as Lua does. For example, "a, b = b, a" becomes "do local t0, t1 = b, a; b = t1; a = t0 end". Without that,
-// gopher-lua would write to a local variable while the right-hand side still needs its old value.
+// bind adds a temporary variable with the given value to s, all of whose variables must have values already.
+func bind(s *ast.LocalAssignStmt, value ast.Expr) ast.Expr {
+	s.Exprs = append(s.Exprs, value)
+	return declare(s)
+}
+
+// assign rewrites an assignment. gopher-lua may write to a local variable while the right-hand side still needs its old
+// value, as in "a, b = b, a", so most assignments go through temporaries.
 func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
@@ -113,40 +121,44 @@ func (r *rewriter) assign(s *ast.AssignStmt) ast.Stmt {
 	}
 	r.exprs(s.Rhs)
 
-	// A single assignment needs no temporaries if it cannot overwrite a local variable too early.
 	if len(s.Lhs) == 1 && len(s.Rhs) == 1 {
-		_, toField := s.Lhs[0].(*ast.AttrGetExpr)
 		switch s.Rhs[0].(type) {
 		case *ast.IdentExpr, ast.ConstExpr, *ast.ArithmeticOpExpr: // these write their result last
 			return store(s.Lhs[0], s.Rhs[0])
 		}
-		if toField {
+		// Setting a field overwrites no local variable. The value may become the last argument of a call, where it
+		// must not expand to several.
+		if _, isField := s.Lhs[0].(*ast.AttrGetExpr); isField {
 			return store(s.Lhs[0], single(s.Rhs[0]))
 		}
 	}
+	return throughTemporaries(s)
+}
 
-	// Evaluate the tables and keys of the targets first, and then the right-hand side.
+// throughTemporaries returns a block that evaluates all operands of s, and then stores from right to left, as Lua does.
+// For example, "t[k], x = a, b" becomes
+//
+//	do local t0, t1, t2, t3 = t, k, a, b; x = t3; t0[t1] = t2 end
+func throughTemporaries(s *ast.AssignStmt) ast.Stmt {
 	temps := at(&ast.LocalAssignStmt{}, s)
 	for _, target := range s.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
-			temps.Exprs = append(temps.Exprs, field.Object)
-			field.Object = declare(temps)
+			field.Object = bind(temps, field.Object)
 			if !isString(field.Key) {
-				temps.Exprs = append(temps.Exprs, field.Key)
-				field.Key = declare(temps)
+				field.Key = bind(temps, field.Key)
 			}
 		}
 	}
 
-	// The statements are collected backwards, so that the declaration ends up first and the leftmost store last.
-	var stmts []ast.Stmt
+	// Targets and values need not match in number, so they are not bound in pairs.
+	var stores []ast.Stmt
 	for _, target := range s.Lhs {
-		stmts = append(stmts, store(target, declare(temps)))
+		stores = append(stores, store(target, declare(temps)))
 	}
 	temps.Exprs = append(temps.Exprs, s.Rhs...)
-	stmts = append(stmts, padValues(temps))
-	slices.Reverse(stmts)
-	return at(&ast.DoBlockStmt{Stmts: stmts}, s)
+
+	slices.Reverse(stores)
+	return at(&ast.DoBlockStmt{Stmts: append([]ast.Stmt{padValues(temps)}, stores...)}, s)
 }
 
 // store returns a statement that assigns one value. Unless its key is a string constant, a field is set by a call of

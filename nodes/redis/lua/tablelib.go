@@ -58,6 +58,7 @@ func (m *machine) join(l *glua.LState) int {
 	return m.pushString(l, string(joined))
 }
 
+// insert implements table.insert(t, [position,] value). The default position is after the last element.
 func (m *machine) insert(l *glua.LState) int {
 	t := m.writable(l, 1)
 	end := t.Len() + 1
@@ -71,24 +72,22 @@ func (m *machine) insert(l *glua.LState) int {
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
 
-	// Inserting before the end makes the table one longer. The element that is shifted to the new last position is
-	// taken out again. The final rawSet stores it, which charges its memory and keeps the invariants of table.go.
-	if at >= 1 && at < end { // shift within the slice, and append the last element separately
+	switch {
+	case 1 <= at && at < end:
+		// Shift within the slice. The new last element is then taken out and stored again, because only rawSet charges
+		// its memory and keeps the invariants of table.go.
 		m.budget.chargeSteps(l, (end-at)/16)
 		t.Insert(at, value)
-		at = end
-		value = t.Remove(end)
+		last := t.Remove(end)
 		trim(t, end-1)
-	} else {
-		// A position below 1 is outside the slice, so move the elements one by one. For a position at or after end, the
-		// loop moves nothing.
+		m.rawSet(l, t, glua.LNumber(end), last)
+	default: // outside the slice: before it the elements move one by one, and after it none does
 		for i := end; i > at; i-- {
 			m.budget.chargeSteps(l, 1)
 			m.rawSet(l, t, glua.LNumber(i), item(t, i-1))
 		}
+		m.rawSet(l, t, glua.LNumber(at), value)
 	}
-
-	m.rawSet(l, t, glua.LNumber(at), value)
 	return 0
 }
 
