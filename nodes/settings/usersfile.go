@@ -62,6 +62,7 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 		return nil, ErrNoAdmin
 	}
 
+	// Changes come only from differences to the previous import, so a file without any has nothing to adopt.
 	if !reflect.DeepEqual(s.imported, draft.imported) || s.revision != f.Revision {
 		s.entries = draft.entries
 		s.imported = draft.imported
@@ -72,7 +73,7 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	return outdated, nil
 }
 
-// importUsers applies f to a store that is not shared.
+// importUsers applies f to a draft, a store that is not shared and whose clock it may replace.
 func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	file := map[string]User{}
 	isOlder := f.Revision != 0 && f.Revision < s.revision
@@ -80,42 +81,35 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 		file[a.Name] = userOf(a)
 	}
 
-	// First the users that the file no longer has.
+	// Remove the users that the file no longer has, as of now.
 	for name, u := range s.imported {
-		_, kept := file[name]
+		_, inFile := file[name]
 		_, exists := s.user(name)
-		// There is nothing to do if the file still has the user, or if those credentials were removed before. In the
-		// latter case a current user of that name has been added since, and must stay.
-		//
-		// Otherwise the user is removed. But a file with an older revision may merely predate the user, who is then
-		// kept and reported as outdated.
 		switch {
-		case kept, s.retired(name, u) == removed:
+		case inFile:
+		case s.retired(name, u) == removed: // a current user of that name was added since, and must stay
 		case !isOlder:
 			s.removeByFile(name, f.Node)
-		case exists:
+		case exists: // an older file may merely predate the user
 			outdated = append(outdated, name)
 			s.keepUser(name)
 		}
 	}
 
-	// Date the following changes to when the file was modified. They then lose to later changes on other nodes, even to
-	// those that have not arrived here yet.
+	// Add and change users as of the edit. Those changes then lose to later ones on other nodes, even to those that
+	// have not arrived here yet. setUser takes its versions from s.now.
 	if !f.Modified.IsZero() && f.Modified.Before(s.now()) {
 		s.now = func() time.Time { return f.Modified }
 	}
-
-	// Then the users that the file has. The first case is no change: this is the first import, the user is the same as
-	// in the previous one, or the cluster already has the user in that form. The second case is an outdated difference,
-	// as ImportUsers defines it.
 	for name, u := range file {
 		current, exists := s.user(name)
-		e, hasEntry := s.entries[userPrefix+name]
-		// changedSince means that the user's entry is newer than the edit, and was not known before the edit.
-		changedSince := e.Version > s.now().UnixMilli() && e.Version != f.Known[userPrefix+name].Version
+		entry, hasEntry := s.entries[userPrefix+name]
+		unchanged := reflect.DeepEqual(s.imported[name], u) || (exists && reflect.DeepEqual(current, u))
+		isRetired := s.retired(name, u) != ""
+		changedAfterEdit := entry.Version > s.now().UnixMilli() && entry.Version != f.Known[userPrefix+name].Version
 		switch {
-		case s.imported == nil, reflect.DeepEqual(s.imported[name], u), exists && reflect.DeepEqual(current, u):
-		case s.retired(name, u) != "", changedSince, isOlder && (exists || hasEntry):
+		case s.imported == nil, unchanged: // the first import spreads nothing either
+		case isRetired, changedAfterEdit, isOlder && (exists || hasEntry): // the three cases of [Store.ImportUsers]
 			outdated = append(outdated, name)
 			s.keepUser(name)
 		default:
@@ -147,7 +141,7 @@ func (s *Store) removeByFile(name, node string) {
 	if s.removeUser(name) {
 		record := Entry{Version: s.entries[userPrefix+name].Version, Value: encode(node)}
 		s.entries[removalPrefix+name] = record
-		s.edited[removalPrefix+name] = record
+		s.edited[removalPrefix+name] = record // marks it as a change that originated here, as put does
 	}
 	s.put(retiredName(name, s.imported[name]), encode(removed))
 }
