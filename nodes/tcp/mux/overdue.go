@@ -6,13 +6,8 @@ import (
 	"dht/events/link"
 )
 
-// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So three things extend the
-// timeout of a request, within the limits maxLate and [link.MaxWait]:
-//
-//   - Bytes that arrive extend every timeout.
-//   - Long requests in flight add an allowance for the time that their transfer may take. This does not apply to a
-//     request with a fixed deadline.
-//   - A patient request ([Request.Patient]) also waits for as long as the node answers pings.
+// A fixed timeout would fail on a slow link, where a request may wait behind a long message. So signs of progress
+// extend the timeout of a request, within the limits maxLate and [link.MaxWait]. Its [waitMode] says which signs count.
 //
 // A request is long if it has [link.LongMessage] bytes or more. A connection is ordered if the node replies in the
 // order of the requests, as older releases do.
@@ -21,12 +16,11 @@ import (
 // docs/design/links.md.
 
 const (
-	// stalled is the longest gap between arriving bytes that still counts as progress, for a request with a fixed
-	// deadline.
+	// stalled is the longest gap between arriving bytes that still counts as progress, in the mode untilDeadline.
 	stalled = time.Second
 	// maxLate limits by how much arriving bytes extend a timeout; see [waiting.extend].
 	maxLate = 30 * time.Second
-	// minSilence applies to an overdue request with a fixed deadline. It ends the connection only if nothing has
+	// minSilence applies to an overdue request in the mode untilDeadline. It ends the connection only if nothing has
 	// arrived for longer than this.
 	minSilence = 250 * time.Millisecond
 	// transferPoll is how soon a sweep notices that the allowance for long requests has ended.
@@ -47,9 +41,14 @@ type waiting struct {
 type waitMode uint8
 
 const (
-	untilDeadline waitMode = iota // only replies that are arriving
-	whileProgress                 // also a slow link, and long requests in flight
-	whileAlive                    // also any sign of life
+	// untilDeadline is for [Request.Until]. The request outlasts that time only while bytes keep arriving.
+	untilDeadline waitMode = iota
+	// whileProgress is for [Request.Timeout]. In addition, the timeout grows with a slow link, and begins only when the
+	// long requests in flight should have arrived.
+	whileProgress
+	// whileAlive is for [Request.Patient]. In addition, the timeout begins anew whenever bytes arrive. Halfway through
+	// it the node is pinged, so that a node that is alive sends some.
+	whileAlive
 )
 
 func newWaiting(r *Request, to Receiver) waiting {
@@ -67,30 +66,23 @@ func newWaiting(r *Request, to Receiver) waiting {
 
 // activity records the progress of a connection.
 type activity struct {
-	heard       time.Time // when bytes last arrived
-	transferred time.Time // by when the long requests in flight should have arrived; zero if there are none
+	heard         time.Time // when bytes last arrived
+	transferDueBy time.Time // by when the long requests in flight should have arrived; zero if there are none
 }
 
-// schedule returns when w is overdue, and when the node should be pinged on its behalf, which may be never (zero). e
-// holds the measurements of the link. The result depends on the mode:
-//
-//   - untilDeadline: the deadline is fixed, but is extended while bytes keep arriving.
-//   - whileProgress: the timeout grows with a slow link, and begins only when the long requests in flight should have
-//     arrived. It too is extended while bytes keep arriving.
-//   - whileAlive: the timeout also begins anew whenever bytes arrive. Halfway through it the node is pinged, so that a
-//     node that is alive sends some.
-func (w *waiting) schedule(a activity, e *link.Estimate) (overdue, ping time.Time) {
+// schedule returns when w is overdue, and when the node should be pinged on its behalf, which may be never (zero).
+func (w *waiting) schedule(a activity, estimate *link.Estimate) (overdue, ping time.Time) {
 	if w.mode == untilDeadline {
 		return w.extend(w.sent.Add(w.timeout), a.heard, stalled), time.Time{}
 	}
 
-	timeout := e.Timeout(w.timeout)
+	timeout := estimate.Timeout(w.timeout)
 	limit := w.sent.Add(max(link.MaxWait, w.timeout))
 	if w.onDisk {
-		timeout = e.WriteTimeout(w.timeout)
+		timeout = estimate.WriteTimeout(w.timeout)
 	}
 
-	since := later(w.sent, a.transferred)
+	since := later(w.sent, a.transferDueBy)
 	if w.mode == whileProgress {
 		return earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
 	}
@@ -141,12 +133,7 @@ func (c *Conn) sweep() {
 	nodeSilent := c.sending.Load() && c.NodeSilent != nil && c.NodeSilent()
 
 	c.mu.Lock()
-	a := c.activity
-	// A node that is silent on every path is not receiving the long requests either, so they extend no timeout.
-	if nodeSilent {
-		a.transferred = time.Time{}
-	}
-	overdue, silent, ping := c.removeOverdue(a, time.Now())
+	overdue, silent, ping := c.removeOverdue(time.Now(), nodeSilent)
 	sent := c.conn != nil
 	c.mu.Unlock()
 
@@ -163,7 +150,13 @@ func (c *Conn) sweep() {
 
 // removeOverdue removes the overdue requests and schedules the next sweep. silent reports that the connection is dead,
 // and ping that the caller must ping the node. The caller holds mu.
-func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, silent, ping bool) {
+func (c *Conn) removeOverdue(now time.Time, nodeSilent bool) (overdue []Receiver, silent, ping bool) {
+	// A node that is silent on every path is not receiving the long requests either, so they extend no timeout.
+	credited := c.activity
+	if nodeSilent {
+		credited.transferDueBy = time.Time{}
+	}
+
 	c.sweepAt = time.Time{}
 	next := now.Add(link.MaxWait)
 
@@ -172,13 +165,13 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 			continue
 		}
 
-		end, pingAt := w.schedule(a, c.Link)
+		end, pingAt := w.schedule(credited, c.Link)
 		// Four cases: the request is overdue, its ping is not due yet, its ping is due now, or it never needs a ping.
 		switch {
 		case !end.After(now):
 			delete(c.pending, number)
 			overdue = append(overdue, w.to)
-			silent = silent || c.isSilent(&w, a, now)
+			silent = silent || c.isSilent(&w, credited, now)
 		case pingAt.After(now):
 			next = earlier(next, earlier(pingAt, end))
 		case !pingAt.IsZero():
@@ -188,7 +181,8 @@ func (c *Conn) removeOverdue(a activity, now time.Time) (overdue []Receiver, sil
 			next = earlier(next, end)
 		}
 
-		if !c.transferred.IsZero() { // that allowance ends when the transfer does, or the node falls silent
+		// Poll during any transfer, credited or not. It may end, and the node may fall silent or recover, at any time.
+		if !c.activity.transferDueBy.IsZero() {
 			next = earlier(next, now.Add(transferPoll))
 		}
 	}
@@ -209,7 +203,7 @@ func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
 	// Silence proves nothing during the dial, or while a long request may be on its way. Nor does it after a deadline
 	// so short that a working node might have missed it.
 	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
-	if c.conn == nil || now.Before(a.transferred) || shortDeadline {
+	if c.conn == nil || now.Before(a.transferDueBy) || shortDeadline {
 		return false
 	}
 
@@ -233,7 +227,7 @@ func (p pong) Receive([]byte, error) {
 func (c *Conn) beginTransfer(number uint64, size int) {
 	now := time.Now()
 	c.long[number] = size
-	c.transferred = earlier(later(now, c.transferred).Add(link.TransferTime(size)), now.Add(link.MaxWait))
+	c.transferDueBy = earlier(later(now, c.transferDueBy).Add(link.TransferTime(size)), now.Add(link.MaxWait))
 	c.Link.AddInFlight(size)
 	c.sending.Store(true)
 }
@@ -247,7 +241,7 @@ func (c *Conn) endTransfer(number uint64) {
 	delete(c.long, number)
 	c.Link.AddInFlight(-size)
 	if len(c.long) == 0 {
-		c.transferred = time.Time{}
+		c.transferDueBy = time.Time{}
 		c.sending.Store(false)
 	}
 }

@@ -33,8 +33,9 @@ const (
 
 // Reader parses commands or replies from a stream. It is not safe for concurrent use.
 //
-// Next and NextReply parse what has arrived, and Fill waits for more. What they return aliases the buffer, and stays
-// valid until the next Fill.
+// The caller repeats three steps. Fill waits for bytes. Next or NextReply parse what has arrived, and return slices of
+// the buffer. Release ends the use of those slices, which the next Fill would invalidate too. Rest frees the buffer of
+// an idle connection.
 //
 // A command is an array of bulk strings, each of which has its length in front: "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".
 type Reader struct {
@@ -52,13 +53,13 @@ type Reader struct {
 	end    int // of the buffered input
 
 	// The state of a partly received command, which avoids parsing it again. Positions are relative to start.
-	pos   int      // where parsing continues
-	left  int      // arguments to come
-	spans []span   // the arguments so far; positions stay valid when the buffer is moved
-	args  [][]byte // the arguments of the commands that were returned since Release
-	skip  int      // remaining bytes of an oversized argument
-	over  int      // size of the command's longest skipped argument
-	last  int      // likewise for the last command returned
+	pos          int      // where parsing continues
+	left         int      // arguments to come
+	spans        []span   // the arguments so far; positions stay valid when the buffer is moved
+	args         [][]byte // the arguments of the commands that were returned since Release
+	skip         int      // remaining bytes of an oversized argument
+	oversize     int      // size of the command's longest skipped argument
+	lastOversize int      // likewise for the last command returned
 }
 
 type span struct{ from, to uint32 } // commands are shorter than 4 GiB
@@ -101,7 +102,7 @@ func (r *Reader) Room() (used, free int) { return r.end, len(r.buf) - r.end }
 
 // Oversize returns the size of an argument of the last command that exceeded the limits, or 0. That argument was
 // skipped and returned empty; the stream remains usable.
-func (r *Reader) Oversize() int { return r.last }
+func (r *Reader) Oversize() int { return r.lastOversize }
 
 // Fill waits for more bytes. Errors are those of the source, io.EOF among them.
 // A reply or command longer than the limits is noticed by Next.
@@ -120,20 +121,26 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// compact moves the unparsed input to the front. It doubles the buffer only when that is full of received bytes.
+// nextSize returns the size of the buffer for the next read. It climbs from restBuf over firstBuf to largestBuf, and
+// then doubles, but only when it is full of unparsed input.
+func (r *Reader) nextSize() int {
+	switch size := len(r.buf); {
+	case r.Buffered() == 0 && size > max(largestBuf, r.Keep): // a large command is over
+		return firstBuf
+	case size == 0, size < firstBuf && r.end > 0: // the first read, or input has arrived after Rest
+		return firstBuf
+	case size < largestBuf && r.end == size: // the last read has filled the buffer
+		return largestBuf
+	case r.Buffered() == size:
+		return 2 * size
+	}
+	return len(r.buf)
+}
+
+// compact moves the unparsed input to the front of a buffer of [Reader.nextSize].
 func (r *Reader) compact() error {
 	rest := r.buf[r.start:r.end]
-	size := len(r.buf)
-	switch {
-	case len(rest) == 0 && size > max(largestBuf, r.Keep): // a large command is over
-		size = firstBuf
-	case size == 0, size < firstBuf && r.end > 0: // the first read, or input has arrived after Rest
-		size = firstBuf
-	case size < largestBuf && r.end == size: // the last read has filled the buffer
-		size = largestBuf
-	case len(rest) == size:
-		size *= 2
-	}
+	size := r.nextSize()
 	if err := r.grow(size, len(r.spans)); err != nil {
 		return err
 	}
@@ -170,7 +177,7 @@ func (r *Reader) grow(buffer, args int) error {
 
 // Next returns the next command, and whether there was one. It skips empty ones. Errors wrap [ErrProtocol].
 func (r *Reader) Next() (args [][]byte, ok bool, err error) {
-	r.last = 0
+	r.lastOversize = 0
 	for r.end > r.start {
 		// At the start of a command, the first byte tells an array from an inline command.
 		if r.left == 0 && r.pos == 0 {
@@ -213,25 +220,26 @@ func (r *Reader) begin() (ok bool, err error) {
 // bulks reads as many arguments as have arrived, and reports whether the command is complete.
 func (r *Reader) bulks() (ok bool, err error) {
 	for ; r.left > 0; r.left-- {
-		if r.skip == 0 {
-			if ok, err = r.bulk(); !ok || err != nil {
-				return false, err
-			}
+		if r.skip > 0 {
+			ok = r.skipArgument()
+		} else {
+			ok, err = r.bulk()
 		}
-		if r.skip > 0 && !r.skipArgument() {
-			return false, nil
+		if !ok || err != nil {
+			return false, err
 		}
 	}
 	return true, nil
 }
 
-// bulk reads one buffered argument, or starts to skip it.
+// bulk reads one argument, and reports whether it is complete. It starts to skip an oversized one, and r.skip is then
+// positive until the rest has arrived.
 func (r *Reader) bulk() (ok bool, err error) {
-	at := r.pos
-	if r.start+at == r.end {
+	header := r.pos // of the length line, such as "$3\r\n"
+	if r.start+header == r.end {
 		return false, nil
 	}
-	if c := r.buf[r.start+at]; c != '$' {
+	if c := r.buf[r.start+header]; c != '$' {
 		return false, fmt.Errorf("%w: expected '$', got '%s'", ErrProtocol, printable(c))
 	}
 
@@ -246,12 +254,12 @@ func (r *Reader) bulk() (ok bool, err error) {
 	case size < 0, tooLong && size > r.limits.Skip:
 		return false, fmt.Errorf("%w: invalid bulk length", ErrProtocol)
 	case tooLong:
-		r.over = max(r.over, size, 1)
-		r.skip = r.pos - at + size + 2
-		r.pos = at
-		return true, nil
-	case r.start+r.pos+size+2 > r.end:
-		r.pos = at
+		r.oversize = max(r.oversize, size, 1) // even an empty argument can exceed limits.Command, and 0 means none
+		r.skip = r.pos - header + size + len("\r\n")
+		r.pos = header
+		return r.skipArgument(), nil
+	case r.start+r.pos+size+len("\r\n") > r.end:
+		r.pos = header
 		return false, nil
 	}
 
@@ -293,8 +301,8 @@ func (r *Reader) command() [][]byte {
 	r.spans = r.spans[:0]
 	r.start += r.pos
 	r.pos = 0
-	r.last = r.over
-	r.over = 0
+	r.lastOversize = r.oversize
+	r.oversize = 0
 	return r.args[first:len(r.args):len(r.args)]
 }
 
@@ -303,10 +311,10 @@ func (r *Reader) command() [][]byte {
 func (r *Reader) Release() {
 	clear(r.args)
 	r.args = r.args[:0]
-	if cap(r.args) > 4096 {
+	if cap(r.args) > fewArgs {
 		r.args = nil
 	}
-	if cap(r.spans) > 4096 && len(r.spans) == 0 {
+	if cap(r.spans) > fewArgs && len(r.spans) == 0 {
 		r.spans = nil
 	}
 }
@@ -340,7 +348,7 @@ func shortLength(b []byte) (n, size int) {
 		case '0' <= c && c <= '9':
 			n = 10*n + int(c-'0')
 			continue
-		case c == '\r' && b[i+1] == '\n' && i > 1 && (b[1] != '0' || i == 2):
+		case c == '\r' && b[i+1] == '\n' && i > 1 && (b[1] != '0' || i == 2): // some digits, and no leading zero
 			return n, i + 2
 		}
 		return 0, 0
