@@ -86,14 +86,20 @@ func (sizeBinding) format(size int64) string {
 	return fmt.Sprint(size, "B")
 }
 
-// durationBinding binds a duration such as "7d", or "off".
+// durationBinding binds a duration such as "7d", or "off", which is 0.
+//
+// For most settings, such as healing, an absent key means "off". For history it does not, because "off" also deletes
+// the existing history. Such a setting has a second field in the Config, which records that the file says "off".
 type durationBinding struct {
 	field     *time.Duration
 	text      *string
 	min       time.Duration
-	off       *bool // distinguishes "off" from an absent key; nil if they mean the same
+	saysOff   *bool // that second field; nil if an absent key means "off"
 	hoursOnly bool  // write "48h0m0s" instead of "2d", which release 0.4.0 cannot parse
 }
+
+func (b durationBinding) absentMeansOff() bool { return b.saysOff == nil }
+func (b durationBinding) explicitlyOff() bool  { return b.saysOff != nil && *b.saysOff }
 
 func (b durationBinding) decode(key string) (err error) {
 	if *b.text == "" {
@@ -111,29 +117,28 @@ func (b durationBinding) decode(key string) (err error) {
 	}
 
 	*b.field = d
-	if b.off != nil {
-		*b.off = d == 0
+	if b.saysOff != nil {
+		*b.saysOff = d == 0
 	}
 	return nil
 }
 
 func (b durationBinding) encode() {
-	turnedOff := b.off != nil && *b.off
-	if *b.field != 0 || turnedOff {
+	if *b.field != 0 || b.explicitlyOff() {
 		*b.text = b.formatDuration(*b.field)
 	}
 }
 
-// get reports a zero duration as stated only if it means "off". That is so if the file says "off", or if the setting
-// treats an absent key like "off".
+// get reports a zero duration as stated only if it means "off".
 func (b durationBinding) get() (ms int64, stated bool) {
-	return b.field.Milliseconds(), *b.field != 0 || b.off == nil || *b.off
+	return b.field.Milliseconds(), *b.field != 0 || b.absentMeansOff() || b.explicitlyOff()
 }
 
+// set with 0 removes the key, and never writes "off"; see [Option.Set].
 func (b durationBinding) set(ms int64) {
 	*b.field = time.Duration(ms) * time.Millisecond
-	if b.off != nil {
-		*b.off = false
+	if b.saysOff != nil {
+		*b.saysOff = false
 	}
 }
 

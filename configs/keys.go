@@ -64,7 +64,7 @@ func (c *Config) keys(f *file) []fileKey {
 		},
 		{
 			name:     "history",
-			value:    durationBinding{field: &c.History, text: &f.History, min: time.Second, off: &c.HistoryOff},
+			value:    durationBinding{field: &c.History, text: &f.History, min: time.Second, saysOff: &c.HistoryOff},
 			reported: func(i *events.Info) (int64, bool) { return i.History.KeepMS, i.History.Supported },
 			retains:  true,
 		},

@@ -64,15 +64,16 @@ func (m Members) Combine(other Members) Members {
 			continue
 		}
 
-		// From here on, ours is the newer entry. It inherits Via unless the node has moved since, which shows as
-		// another advertised host. An entry with version 0 has no addresses, and so shows no move.
+		newer, older := ours, theirs
 		if theirs.Version > ours.Version {
-			ours, theirs = theirs, ours
+			newer, older = theirs, ours
 		}
-		if ours.Advertise == theirs.Advertise || theirs.Version == 0 {
-			ours.Via = cmp.Or(ours.Via, theirs.Via)
+		// Via stays valid unless the node has moved, which shows as another advertised host. An entry with version 0
+		// has no addresses, and so shows no move.
+		if newer.Advertise == older.Advertise || older.Version == 0 {
+			newer.Via = cmp.Or(newer.Via, older.Via)
 		}
-		m.Nodes[name] = ours
+		m.Nodes[name] = newer
 	}
 
 	m.Epoch = max(m.Epoch, other.Epoch)
@@ -86,10 +87,11 @@ func (m Members) Observe(infos []events.Info) Members {
 
 	// The newest map decides who is a member.
 	for _, info := range infos {
-		if known := m; info.Map.Epoch >= m.Epoch {
+		if info.Map.Epoch >= m.Epoch {
+			known := m.Nodes
 			m = Members{info.Map.Epoch, map[string]Member{}, m.Superseded}
 			for _, n := range info.Cluster.Nodes {
-				m.Nodes[n.Name] = known.Nodes[n.Name]
+				m.Nodes[n.Name] = known[n.Name]
 			}
 		}
 	}
@@ -108,7 +110,9 @@ func (m Members) Observe(infos []events.Info) Members {
 			now.Advertise, _, _ = net.SplitHostPort(addr)
 		}
 
-		if listed && (now.TCP != old.TCP || now.Route != old.Route || now.Bus != old.Bus || now.Leaf != old.Leaf) {
+		// HTTP and Hub are recorded with a change of the other addresses, but do not count as one.
+		sameEndpoints := now.TCP == old.TCP && now.Route == old.Route && now.Bus == old.Bus && now.Leaf == old.Leaf
+		if listed && !sameEndpoints {
 			// With an earlier entry, other addresses mean that the node has moved, so Via is out of date.
 			if old.Version > 0 {
 				old.Via = ""
@@ -141,20 +145,22 @@ func (m Members) Current(c *configs.Config) *configs.Config {
 		delete(joined, n.Name)
 		// A node that m does not list has left, unless the cluster file is at least as new as m.
 		if listed || m.Epoch <= c.Epoch {
-			current.Nodes = append(current.Nodes, member.over(n))
+			current.Nodes = append(current.Nodes, member.applyTo(n))
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(joined)) {
-		current.Nodes = append(current.Nodes, joined[name].over(configs.Node{Name: name}))
+		current.Nodes = append(current.Nodes, joined[name].applyTo(configs.Node{Name: name}))
 	}
 	return &current
 }
 
-// over returns n, a node of the cluster file, with the member's addresses if the node has moved. The node has moved if
-// its hosts differ, or if it has become a leaf or ceased to be one. A change of ports alone counts as a move only if n
-// advertises a host. If n does not, the ports in the cluster file may be those of a tunnel, and must stay.
-func (m Member) over(n configs.Node) configs.Node {
+// applyTo returns n, a node of the cluster file, with the member's addresses if the node has moved.
+func (m Member) applyTo(n configs.Node) configs.Node {
+	if m.Version == 0 { // nothing is known beyond the cluster file
+		return n
+	}
+
 	moved := n
 	moved.Advertise = m.Advertise
 	moved.Leaf = m.Leaf
@@ -167,16 +173,13 @@ func (m Member) over(n configs.Node) configs.Node {
 		moved.Hub = n.Hub
 	}
 
-	// Version 0 means that nothing is known beyond the cluster file.
-	if m.Version == 0 {
-		return n
+	// Unless n advertises a host, its ports may be those of a tunnel, so other ports alone are no move.
+	hostsDiffer := moved.Leaf != n.Leaf || !slices.Equal(moved.Hosts(), n.Hosts())
+	portsDiffer := n.Advertise != "" && moved.Reached() != n.Reached()
+	if hostsDiffer || portsDiffer {
+		return moved
 	}
-	sameHosts := moved.Leaf == n.Leaf && slices.Equal(moved.Hosts(), n.Hosts())
-	sameAddresses := n.Advertise == "" || moved.Reached() == n.Reached()
-	if sameHosts && sameAddresses {
-		return n
-	}
-	return moved
+	return n
 }
 
 // Candidates is like [Members.Current], but lists a node once for each host that is worth dialing, the most likely one
@@ -186,14 +189,16 @@ func (m Members) Candidates(c *configs.Config) *configs.Config {
 	all := *c
 	all.Nodes = nil
 	for _, n := range m.Current(c).Nodes {
-		if via := n; m.Nodes[n.Name].Via != "" && !n.Leaf {
-			via.Advertise = m.Nodes[n.Name].Via
+		if host := m.Nodes[n.Name].Via; host != "" && !n.Leaf {
+			via := n
+			via.Advertise = host
 			all.Nodes = append(all.Nodes, via)
 		}
 		all.Nodes = append(all.Nodes, n)
+
 		configured, err := c.Node(n.Name)
-		replaced := m.Superseded.HasAddress(n.Name, configured.Reached().TCP)
-		if err == nil && configured != n && !n.Leaf && !replaced {
+		hasOtherAddress := err == nil && configured != n && !n.Leaf
+		if hasOtherAddress && !m.Superseded.HasAddress(n.Name, configured.Reached().TCP) {
 			all.Nodes = append(all.Nodes, configured)
 		}
 	}

@@ -13,8 +13,8 @@
 // have passed: when its own certificate was issued, or the last time that its node stored. It also accepts certificates
 // that were issued later.
 //
-// A certificate is dated by the earlier of the two machines' clocks. It never expires before the one it replaces,
-// unless that one starts in the future.
+// A certificate is dated by the earlier of two clocks, the requester's and the signer's. So that a clock that is behind
+// cannot shorten its life, it never expires before the one it replaces, unless that one starts in the future.
 //
 // A node trusts its clock unless the clock shows a time before one that is known to have passed; see
 // [certs.Files.Clock]. But a clock that was ahead and has been corrected also seems to be behind. The stored time or
@@ -128,12 +128,12 @@ func (r *Renewer) Run(ctx context.Context) {
 			_ = r.Files.StoreTime() // the journal reports a failing disk
 		}
 
-		// A request is also needed while the node does not trust its clock (Clock is zero), because the replies may
-		// show that the clock is right.
-		neededNow := retryTimer.due(now) && (needsRenewal || r.Files.Clock().IsZero())
+		// A request is also needed while the node does not trust its clock, because the replies may show that
+		// the clock is right.
+		neededNow := retryTimer.due(now) && (needsRenewal || !r.trustsClock())
 		if routineTimer.due(now) || neededNow {
 			oldCertificate := r.Files.Certificate()
-			wasBehind := r.Files.Clock().IsZero()
+			trustedBefore := r.trustsClock()
 			err := r.renew(ctx)
 
 			// Log each failure once. The failure of a routine request matters only if the key was revoked.
@@ -147,7 +147,7 @@ func (r *Renewer) Run(ctx context.Context) {
 			routineTimer = timer{now, routineRenewalEvery}
 			retryTimer = timer{now, r.nextRetryDelay(retryTimer.wait)}
 			renewed := r.Files.Certificate() != oldCertificate
-			clockConfirmed := wasBehind && !r.Files.Clock().IsZero()
+			clockConfirmed := !trustedBefore && r.trustsClock()
 			if renewed || clockConfirmed {
 				retryTimer = timer{}
 				loggedErr = ""
@@ -170,6 +170,11 @@ func (r *Renewer) Run(ctx context.Context) {
 	r.Replaced()
 }
 
+// trustsClock reports whether the machine's clock shows no time before one that is known to have passed. An untrusted
+// clock may still be right if it is after the start of the CA; [certs.Files.MayHaveBeenAhead] reports that case, the
+// only one that peers can confirm.
+func (r *Renewer) trustsClock() bool { return !r.Files.Clock().IsZero() }
+
 // nextRetryDelay returns the pause before the next retry, given the previous pause. It doubles, from a second up to a
 // limit that depends on how urgent the request is.
 func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
@@ -182,27 +187,20 @@ func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
 	return min(max(2*last, time.Second), limit)
 }
 
-// renew makes one attempt to renew the node's certificate, and to confirm its clock. It has three steps:
+// renew makes one attempt to renew the node's certificate, and to confirm its clock. It tries the peers first, and this
+// node's own CA key last, because the replies show whether this node's clock is ahead.
 //
-//   - Send the request to the peers, compare clocks with them, and install a certificate that one returns. This ends
-//     the attempt if it succeeds and the clock needs no confirmation, or if a peer reports the key as revoked.
-//   - Confirm the clock by those of all peers.
-//   - Answer the request here, if this node has the CA key. That comes last, because the replies show whether this
-//     node's clock is ahead.
-//
-// The result comes from the last reply that was from a signer or had a certificate. This node's own reply counts too.
-// If there was no such reply, the result is errNoSigner. For a revoked key it is [certs.ErrRevoked].
+// It returns the result of the last reply that was from a signer or had a certificate, or else errNoSigner. For a
+// revoked key it returns [certs.ErrRevoked].
 func (r *Renewer) renew(ctx context.Context) error {
 	request, err := r.Files.RequestRenewal(r.Hosts())
 	if err != nil {
 		return err
 	}
 
-	// Each reply has two times. Wall is the peer's clock, and Clock is the same if the peer trusts it, and otherwise
-	// zero. latestTrusted is the latest Clock, and wallClocks holds each peer's Wall.
-	var latestTrusted time.Time
-	wallClocks := map[string]time.Time{}
-	err = errNoSigner
+	result := errNoSigner
+	wallClocks := map[string]time.Time{} // by peer, trusted or not
+	var latestTrusted time.Time          // of the peers that trust their clocks
 	for reply := range r.peerReplies(ctx, request) {
 		if reply.Revoked {
 			return fmt.Errorf("%w: on the machine with the CA key, run dht invite %s", certs.ErrRevoked, r.Name)
@@ -212,37 +210,34 @@ func (r *Renewer) renew(ctx context.Context) error {
 			latestTrusted = reply.Clock
 		}
 
-		// One peer is enough to confirm this node's clock, if that peer trusts its own. A zero Clock confirms nothing.
+		// One peer that trusts its clock is enough to confirm this node's. Any other sends a zero Clock.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk
 
 		if reply.Signer || reply.Certificate != nil {
-			// MayHaveBeenAhead means that the clock is still unconfirmed, which the other replies may change.
-			if err = r.installFrom(reply); err == nil && !r.Files.MayHaveBeenAhead() {
+			result = r.installFrom(reply)
+			if result == nil && !r.Files.MayHaveBeenAhead() { // no further reply is needed to confirm the clock
 				return nil
 			}
 		}
 	}
+	r.confirmClockByAll(wallClocks)
 
-	// If all clocks were ahead, every peer has sent a zero Clock. No peer vouches for its Wall, so this node's clock
-	// must agree with all of them, and every listening peer must have replied.
-	if r.allListeningPeersReplied(wallClocks) {
-		_ = r.Files.ConfirmTime(slices.Collect(maps.Values(wallClocks))...)
+	// The requester's clock and the signer's would both be this node's, so the peers' stands in for the signer's.
+	if own := r.answerAt(request, latestTrusted); own.Signer && ctx.Err() == nil {
+		return r.installFrom(own)
 	}
-
-	// The certificate is dated by the earlier of two clocks: that in the request, and that of the signer. Here both
-	// would be this node's clock. So pass the latest trusted clock of the peers as the signer's.
-	if reply := r.answerAt(request, latestTrusted); reply.Signer && ctx.Err() == nil {
-		return r.installFrom(reply)
-	}
-	return err
+	return result
 }
 
-// allListeningPeersReplied reports whether wallClocks has the clock of every peer that listens.
-func (r *Renewer) allListeningPeersReplied(wallClocks map[string]time.Time) bool {
-	return !slices.ContainsFunc(r.Members(), func(name string) bool {
-		_, replied := wallClocks[name]
-		return !replied && name != r.Name && len(r.Addrs(name)) > 0
-	})
+// confirmClockByAll confirms the node's clock if every listening peer has replied, and it agrees with the clocks of all
+// replies, trusted or not. This is for a cluster whose clocks were all ahead.
+func (r *Renewer) confirmClockByAll(clocks map[string]time.Time) {
+	for _, name := range r.Members() {
+		if _, replied := clocks[name]; !replied && name != r.Name && len(r.Addrs(name)) > 0 {
+			return
+		}
+	}
+	_ = r.Files.ConfirmTime(slices.Collect(maps.Values(clocks))...)
 }
 
 // peerReplies sends a request to the peers, and yields the replies as they arrive. It begins with one reachable signer,
@@ -250,7 +245,7 @@ func (r *Renewer) allListeningPeersReplied(wallClocks map[string]time.Time) bool
 // all at once.
 func (r *Renewer) peerReplies(ctx context.Context, request []byte) func(func(Reply) bool) {
 	var signers []string
-	if !r.Files.Clock().IsZero() {
+	if r.trustsClock() {
 		signers = r.Signers()
 	}
 	signers = signers[:min(len(signers), 1)]
@@ -266,8 +261,7 @@ func (r *Renewer) peerReplies(ctx context.Context, request []byte) func(func(Rep
 }
 
 // sendToEach sends a request to peers concurrently. It reports whether yield wants more replies.
-func (r *Renewer) sendToEach(ctx context.Context, peers []string, request []byte,
-	yield func(Reply) bool) bool {
+func (r *Renewer) sendToEach(ctx context.Context, peers []string, request []byte, yield func(Reply) bool) bool {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -335,7 +329,7 @@ func (r *Renewer) answerAt(request []byte, clock time.Time) Reply {
 		reply.Certificate, err = r.renewMember(authority, renewal, clock)
 	}
 
-	if err != nil && reply.Signer {
+	if err != nil && reply.Signer { // the requester heeds only the errors of signers
 		reply.Error = fmt.Sprintf("%s: %v", r.Name, err)
 	}
 	return reply
