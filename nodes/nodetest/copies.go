@@ -96,10 +96,11 @@ func misaddressed(p *probe) {
 	}
 }
 
-// resend checks that a resent write is executed once, and gets the same answer each time.
+// resend checks that a resent write is executed once, and gets the same answer each time. A request is marked as a
+// resend by Sent, the time of its first message.
 func resend(p *probe) {
 	// A node that has just started reports an unknown outcome for a resend that it does not know, because its previous
-	// process may have executed the write.
+	// process may have executed the write. Let that period pass.
 	p.cluster.Advance(2 * time.Minute)
 	r := add("l1", "r1")
 	first := p.update("linux", r, events.StatusStored, "")
@@ -119,12 +120,15 @@ func resend(p *probe) {
 	}
 }
 
+// restart restarts all nodes with the same map.
+func (p *probe) restart() { p.change(Three(1, 3)) }
+
 // resendAfterRestart checks that a write resent across a restart is not executed again, and has an unknown outcome.
 func resendAfterRestart(p *probe) {
 	r := add("l1", "r1")
 	p.update("linux", r, events.StatusStored, "")
 	r.Sent = p.cluster.Now().UnixMilli()
-	p.change(Three(1, 3))
+	p.restart()
 	p.update("linux", r, events.StatusError, events.ErrUnknown)
 	p.get("l1", "1")
 }
@@ -158,7 +162,7 @@ func (p *probe) shortenTimeout() {
 		p.Skip("slow: waits for a node that is down")
 	}
 	p.cluster.Patience = 2 * time.Second
-	p.change(Three(1, 3))
+	p.restart()
 }
 
 // levels checks that, with one owner down, every level succeeds except LevelAll.
@@ -166,22 +170,19 @@ func levels(p *probe) {
 	p.shortenTimeout()
 	p.put("l1", "old")
 	p.path.Stop("mac")
-	at := func(level events.Level) events.Request {
-		return events.Request{Key: []byte("l1"), Value: []byte(level), Level: level}
-	}
 	for _, level := range []events.Level{events.LevelOne, events.LevelQuorum, ""} {
-		p.want(events.OpPut, at(level), events.StatusStored, "")
-		get := at(level)
-		get.Value = nil
-		o := p.want(events.OpGet, get, events.StatusFound, "")
-		if string(o.Winner.Value) != string(level) && level != events.LevelOne {
+		value := "level=" + string(level)
+		put := events.Request{Key: []byte("l1"), Value: []byte(value), Level: level}
+		p.want(events.OpPut, put, events.StatusStored, "")
+		o := p.want(events.OpGet, events.Request{Key: []byte("l1"), Level: level}, events.StatusFound, "")
+		if string(o.Winner.Value) != value && level != events.LevelOne { // a read at LevelOne may be stale
 			p.Errorf("get at level %q = %q, want the value just written", level, o.Winner.Value)
 		}
 	}
-	all := at(events.LevelAll)
-	all.Key = []byte("l2")
+
+	all := events.Request{Key: []byte("l2"), Value: []byte("all"), Level: events.LevelAll}
 	p.want(events.OpPut, all, "", events.ErrOwnerOffline)
-	p.get("l1", "")
+	p.get("l1", "level=") // the cluster still serves the last value, written at the default level
 }
 
 // tooFewOwners checks that, without a majority, requests fail and report that they had no effect, except at LevelOne.
@@ -208,13 +209,20 @@ func readsAmongWrites(p *probe) {
 	read := events.Request{Key: []byte("l1"), Update: events.UpdateRead}
 	rename := events.Request{Key: []byte("l1"), Other: []byte("l2"), Update: events.UpdateRename}
 	moved := events.Request{Key: []byte("l2"), Update: events.UpdateRead}
-	got := ""
-	one := add("l1", "")
-	for _, a := range p.send("linux", events.OpUpdate, read, one, read, one, rename, read, moved, one, read) {
-		got += fmt.Sprintf("%s %s, ", a.Status, a.Value)
+	increment := add("l1", "")
+
+	// Count to 2 in l1, move the counter to l2, and count in l1 again.
+	batch := []events.Request{read, increment, read, increment,
+		rename, read, moved, increment, read}
+	want := []string{"absent ", "stored 1", "found 1", "stored 2",
+		"stored ", "deleted ", "found 2", "stored 1", "found 1"}
+
+	var got []string
+	for _, a := range p.send("linux", events.OpUpdate, batch...) {
+		got = append(got, fmt.Sprintf("%s %s", a.Status, a.Value))
 	}
-	if want := "absent , stored 1, found 1, stored 2, stored , deleted , found 2, stored 1, found 1, "; got != want {
-		p.Errorf("got %s want %s", got, want)
+	if !slices.Equal(got, want) {
+		p.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -10,8 +10,7 @@ import (
 // RunBatches is like [Run], but clients also send pipelines of gets, which a node executes as one [coordinator.Batch].
 // In some runs each key has one copy, and clients also run transactions on keys that have the same owner.
 func RunBatches(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 	w := &s.params
 	if s.chance(0.3) {
 		s.oneCopy(w)

@@ -15,8 +15,7 @@ import (
 // RunFreezes is like [Run], but nodes freeze for longer than clients wait for an answer, and the clients keep writing.
 // Keys have one copy or three, and some runs have transactions.
 func RunFreezes(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 
 	p := &s.params
 	p.copies = 3
@@ -68,7 +67,7 @@ func (s *Simulation) freeze() {
 
 	switch m := s.machines[s.IntN(len(s.machines))]; {
 	// A machine that is down, not serving or already stopped is left alone.
-	case m.process == nil || !m.process.serves || s.now < m.wakes:
+	case !m.isServing():
 	case s.chance(0.5):
 		// The whole machine sleeps. Its monotonic clock stops, and its wall clock runs on.
 		m.sleep(d)

@@ -11,8 +11,7 @@ import (
 // RunDisks is like [Run] or [RunOneCopy], but disks also fail writes, stall and are slow. Nodes measure their disks, so
 // their timeouts vary.
 func RunDisks(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 	if s.chance(0.3) {
 		s.oneCopy(&s.params)
 	}

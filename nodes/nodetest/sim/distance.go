@@ -52,8 +52,7 @@ func (s *Simulation) hasFarParties() bool { return s.distances != nil && s.seed%
 // RunStalls is like [Run], but some messages are delayed by up to a minute, and nodes and clients wait that long for
 // answers. Keys move, disks are lost and tombstones are purged meanwhile.
 func RunStalls(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 	p := &s.params
 	if s.chance(0.4) {
 		s.oneCopy(p)

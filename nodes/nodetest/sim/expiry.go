@@ -137,14 +137,14 @@ func (s *Simulation) checkExpiring(o *Operation, a *events.Answer) bool {
 	case a.Status == events.StatusFound:
 		// The get began at most one timeout ago. The value is late if it had certainly expired by then.
 		if called := s.now - timeout; called > v.acked+v.ttl+s.tolerance() && !s.misled && called > s.pausedTo {
-			s.late = append(s.late, v.key)
+			s.expiredLate = append(s.expiredLate, v.key)
 		}
 	// This is the first get that finds the value expired.
 	case v.gone == 0:
 		v.gone = o.Return
 		// The value is early if its TTL has not passed yet, even when counted from the sending of the put.
 		if s.now-v.put < v.ttl-s.tolerance() && !s.misled && !v.unsure {
-			s.early = append(s.early, v.key)
+			s.expiredEarly = append(s.expiredEarly, v.key)
 		}
 	}
 	s.log("ending", "%s: %s %s", o, a.Status, a.Code)

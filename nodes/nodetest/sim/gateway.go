@@ -22,7 +22,7 @@ type gateway struct {
 	shared       *coordinator.Coordinator
 	transactions *txn.Manager
 	routines     []*routine // requests in progress
-	runs         *routine   // the routine that is running
+	current      *routine   // the routine that is running
 	served       int        // number of requests
 	waits        []*wait
 }
@@ -48,16 +48,12 @@ var errEnded = errors.New("the process has stopped")
 func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*events.Answer)) {
 	if !redis {
 		// The time limit 0 lets the request wait for as long as it makes progress.
-		g.shared.Do(op, r, 0, func(a events.Answer, err error) {
-			if a.Status == "" { // no node has a record
-				a.Status = events.StatusAbsent
-			}
-			reply(answer(quorum.Outcome{Winner: a, Err: err}))
-		})
+		g.shared.Do(op, r, 0, func(a events.Answer, err error) { reply(asAnswer(a, err)) })
 		return
 	}
 
 	g.run(func(b *coordinator.Batch) {
+		// A Redis client sends no cutoff, so the node sets one that passes if its process is paused.
 		b.Cutoff = g.process.node.Cutoffs.UntilPause()
 		b.Submit(op, r)
 		b.Wait()
@@ -66,8 +62,10 @@ func (g *gateway) serve(op events.Op, r events.Request, redis bool, reply func(*
 }
 
 // outcome returns the outcome of item i as one node's answer.
-func outcome(b *coordinator.Batch, i int) *events.Answer {
-	a, err := b.Outcome(i)
+func outcome(b *coordinator.Batch, i int) *events.Answer { return asAnswer(b.Outcome(i)) }
+
+// asAnswer combines a coordinator's answer and error.
+func asAnswer(a events.Answer, err error) *events.Answer {
 	if a.Status == "" { // no node has a record
 		a.Status = events.StatusAbsent
 	}
@@ -83,8 +81,9 @@ func (g *gateway) run(serve func(*coordinator.Batch)) {
 				panic(why)
 			}
 		}()
-		g.runs = self
-		serve(g.shared.NewBatch(func() {}, func() {}))
+		g.current = self
+		answerEarlier, giveUp := func() {}, func() {} // there is no connection to flush or to close
+		serve(g.shared.NewBatch(answerEarlier, giveUp))
 		g.routines = slices.DeleteFunc(g.routines, func(r *routine) bool { return r == self })
 	})
 	g.routines = append(g.routines, self)
@@ -93,7 +92,7 @@ func (g *gateway) run(serve func(*coordinator.Batch)) {
 
 // await yields to the event loop until event fires, or until atMost has passed if it is positive.
 func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
-	self := g.runs
+	self := g.current
 	err := self.await(func(then func()) {
 		w := &wait{event, then}
 		g.waits = append(g.waits, w)
@@ -105,7 +104,7 @@ func (g *gateway) await(event <-chan struct{}, atMost time.Duration) {
 	if err != nil {
 		panic(errEnded)
 	}
-	g.runs = self
+	g.current = self // other routines have run meanwhile
 }
 
 // wake resumes the routines whose event has fired.
@@ -135,8 +134,13 @@ func (g *gateway) stop() {
 }
 
 // sendViaEntry sends a request to a random entry node, which assigns the version and finds the owner. It returns false
-// if that node is not serving. It calls passDeadline once the write may no longer take effect; see
-// [Simulation.deadlineOf].
+// if that node is not serving.
+//
+// It calls passDeadline at each moment from which a write must not take effect; see [Simulation.deadlineOf]:
+//
+//   - The timeout has passed, for a write that carries the client's cutoff.
+//   - A write without a cutoff arrives during a long suspension, so that the node must refuse it when it wakes.
+//   - The node answers, which also ends the requests that it has forwarded.
 func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(), end func(*events.Answer)) bool {
 	m := c.machines[c.IntN(len(c.machines))]
 	p := m.process
@@ -144,7 +148,7 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 		return false
 	}
 
-	c.after(c.params.timeout(), func() { end(&events.Answer{Status: events.StatusError, Code: events.ErrUnknown}) })
+	c.after(c.params.timeout(), func() { end(noAnswer()) })
 	forwarded := events.Request{Key: r.Key, Value: r.Value, Update: r.Update, If: r.If, Old: r.Old, Before: r.Before,
 		Expires: r.Expires, TTL: r.TTL}
 	c.log(c.name, "→ %s %s %s by way of it", m.name, op, r.Key)
@@ -159,14 +163,12 @@ func (c *client) sendViaEntry(op events.Op, r events.Request, passDeadline func(
 	}
 
 	c.network.deliver(c.name, m.name, func() {
-		// A write without a cutoff is over too if it arrives during a long suspension: the node must refuse it when it
-		// wakes up.
 		if forwarded.Cutoff == 0 && m.willNoticePause() {
 			passDeadline()
 		}
 		p.do(func() {
 			p.gateway.serve(op, forwarded, redis, func(a *events.Answer) {
-				passDeadline() // the requests that the node forwarded are over too
+				passDeadline()
 				c.network.deliver(m.name, c.name, func() { end(a) })
 			})
 		})

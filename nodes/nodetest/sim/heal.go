@@ -25,26 +25,25 @@ import (
 // The vote on a map is simulated, and succeeds even across a partition. So only package heal keeps a minority from
 // removing a node.
 func RunHealing(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 
-	w := &s.params
-	w.nodes = 4 + s.IntN(2)
-	w.copies = 3
-	w.keys = 1 + s.IntN(3)
-	w.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
+	p := &s.params
+	p.nodes = 4 + s.IntN(2)
+	p.copies = 3
+	p.keys = 1 + s.IntN(3)
+	p.healAfter = pick(s, 4*time.Second, 8*time.Second, 12*time.Second)
 
 	// Turn off most of the usual faults, because [Simulation.outage] injects the ones that matter here.
-	w.changes = 0
-	w.diskLoss = 0
-	w.absence = 0
-	w.fresh = false
-	w.expiring = 0
-	w.faultEvery = pick(s, 0, 0, 5*time.Second)
-	w.loss = min(w.loss, 0.05)
+	p.changes = 0
+	p.diskLoss = 0
+	p.absence = 0
+	p.fresh = false
+	p.expiring = 0
+	p.faultEvery = pick(s, 0, 0, 5*time.Second)
+	p.loss = min(p.loss, 0.05)
 
-	w.requests = 40
-	w.think = faultPeriod / 40
+	p.requests = 40
+	p.think = faultPeriod / 40
 
 	s.after(s.upTo(3*time.Second), s.outage)
 	s.after(0, s.observe)
@@ -75,7 +74,7 @@ func (s *Simulation) outage() {
 	order := s.Perm(len(s.machines))
 	m := s.machines[order[0]]
 	switch kind := s.IntN(5); {
-	case m.process == nil || !m.process.serves || s.now < m.wakes:
+	case !m.isServing():
 	case kind == 0:
 		m.crash()
 		m.absent = s.now + d
@@ -100,8 +99,7 @@ func (s *Simulation) partition(some, others []int, d time.Duration) {
 	var links []link
 	for _, i := range some {
 		for _, j := range others {
-			a := s.machines[i].name
-			b := s.machines[j].name
+			a, b := s.machines[i].name, s.machines[j].name
 			links = append(links, link{a, b}, link{b, a})
 		}
 	}
@@ -112,8 +110,8 @@ func (s *Simulation) partition(some, others []int, d time.Duration) {
 type witness struct {
 	lastSeen map[string]time.Duration // when a message from each node last arrived
 	downtime map[string]time.Duration // for how long it has been awake and in a majority since then
-	// agreed holds, for each queried node, the nodes that were really overdue for it at the last query.
-	agreed map[string][]string
+	// overdueAt holds the result of [process.overdue] at each node, as of the healer's last query to it.
+	overdueAt map[string][]string
 }
 
 // received notes a heartbeat from a node. The maps are nil while the process runs no healer.
@@ -178,10 +176,10 @@ func (p *process) startHealer() {
 			return nil
 		},
 		Wait: func(context.Context) error {
-			return p.heals.await(func(then func()) { p.after(events.BeatEvery, then) })
+			return p.healerRoutine.await(func(then func()) { p.after(events.BeatEvery, then) })
 		}})
-	p.heals = newRoutine(func() { p.healer.Run(context.Background()) })
-	p.heals.resume()
+	p.healerRoutine = newRoutine(func() { p.healer.Run(context.Background()) })
+	p.healerRoutine.resume()
 }
 
 // describe completes the node's info.
@@ -194,46 +192,54 @@ func (p *process) describe(info *events.Info) {
 
 // askInfo requests a node's info for the healer, and blocks its routine until the answer or the timeout. With the
 // answer, it records which nodes were really overdue for that node.
-func (p *process) askInfo(_ context.Context, name string) (info events.Info, err error) {
-	m := p.machine
+func (p *process) askInfo(_ context.Context, name string) (events.Info, error) {
 	to := p.machine.machine(name)
-	delete(p.witness.agreed, name)
-	if to == m {
-		p.witness.agreed[name] = p.overdue()
+	delete(p.witness.overdueAt, name)
+	if to == p.machine {
+		p.witness.overdueAt[name] = p.overdue()
 		return p.node.Info(), nil
 	}
 
-	err = errors.New("no answer in time")
-	ended := p.heals.await(func(then func()) {
+	var answer events.Info
+	var overdue []string
+	err := p.roundTrip(to, func(other *process) {
+		answer = other.node.Info()
+		overdue = other.overdue()
+	})
+	if err != nil {
+		return events.Info{}, err
+	}
+	p.witness.overdueAt[name] = overdue
+	return answer, nil
+}
+
+// roundTrip sends a message to a machine, whose process calls serve and replies. It blocks the healer's routine until
+// the reply arrives, and fails after a timeout.
+func (p *process) roundTrip(to *machine, serve func(*process)) error {
+	from := p.machine
+	result := errors.New("no answer in time")
+	stopped := p.healerRoutine.await(func(resume func()) {
 		pending := true
-		end := func(f func()) {
+		finishOnce := func(err error) {
 			if pending {
 				pending = false
-				f()
-				then()
+				result = err
+				resume()
 			}
 		}
+		onReply := func() { p.do(func() { finishOnce(nil) }) }
 
-		p.after(peerTimeout, func() { end(func() {}) })
-		m.network.deliver(m.name, name, func() {
+		p.after(peerTimeout, func() { finishOnce(result) })
+		from.network.deliver(from.name, to.name, func() {
 			if other := to.process; other != nil && other.serves {
 				other.do(func() {
-					answer := other.node.Info()
-					overdue := other.overdue()
-					m.network.deliver(name, m.name, func() {
-						p.do(func() {
-							end(func() {
-								info = answer
-								err = nil
-								p.witness.agreed[name] = overdue
-							})
-						})
-					})
+					serve(other)
+					from.network.deliver(to.name, from.name, onReply)
 				})
 			}
 		})
 	})
-	return info, errors.Join(err, ended)
+	return errors.Join(result, stopped)
 }
 
 // proposeMap makes next the newest map, unless another one was decided first, and checks any removal. The healer of p
@@ -241,10 +247,9 @@ func (p *process) askInfo(_ context.Context, name string) (info events.Info, err
 func (p *process) proposeMap(_ context.Context, member string, next events.Cluster) error {
 	s := p.machine.Simulation
 	via := s.machine(member).process
-	// The proposal fails if the healer has been stopped, if member is down, asleep or behind, if next does not follow
-	// the newest map, or if no majority is running to vote.
-	if p.heals.ended || via == nil || s.now < via.asleep || via.node.Map().ID() != s.latestMap.ID() ||
-		next.Epoch != s.latestMap.Epoch()+1 || !s.accept(next) {
+	viaIsReady := via != nil && s.now >= via.asleep && via.node.Map().ID() == s.latestMap.ID()
+	isValid := !p.healerRoutine.ended && viaIsReady && next.Epoch == s.latestMap.Epoch()+1
+	if !isValid || !s.accept(next) { // accept holds the vote, and fails without a majority
 		return events.ErrUnknown
 	}
 
@@ -261,7 +266,7 @@ func (p *process) proposeMap(_ context.Context, member string, next events.Clust
 		}
 		s.removed++
 		agreed := slices.DeleteFunc(before.Names(nil), func(n string) bool {
-			return !slices.Contains(p.witness.agreed[n], name)
+			return !slices.Contains(p.witness.overdueAt[n], name)
 		})
 		if len(agreed) <= before.Len()/2 {
 			s.violations = append(s.violations, fmt.Sprintf("%s was removed, but only %v had missed it", name, agreed))

@@ -59,18 +59,18 @@ func (j *journal) fold(s *Simulation) {
 	}
 }
 
-// viewAfter returns what a scan sees if it begins in the generation numbered merges. The scan sees the journal as it
-// was in the generation numbered view, and all later lines, except for the keys in cuts.
+// viewFrom returns what a scan sees if it begins in the generation start. It sees the journal as it was in the
+// generation view, and all later lines, except for the keys in cuts.
 //
-// Normally view equals merges. But a real fold replaces its generations by one file, which acts as the first of them.
+// Normally view equals start. But a real fold replaces its generations by one file, which acts as the first of them.
 // So for a scan that begins inside a fold, view is the fold's first generation.
 //
-// The scan lacks the cuts of every fold that ends after the scan begins, even if the scan stops before that fold. An
-// old line may stay in the journal for many generations, so a later fold may have held the only copy of it.
-func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
-	view = merges
+// The scan lacks the cuts of every fold that ends after the scan begins, even if the scan stops before that fold. A
+// removed line is filed in the generation that its merge ends, so a later fold may have held an old line's only copy.
+func (j *journal) viewFrom(start int) (view int, cuts history.Cuts) {
+	view = start
 	for _, f := range j.folds {
-		if merges < f.to {
+		if start < f.to {
 			view = min(view, f.from)
 			cuts = append(cuts, f.cuts...)
 		}
@@ -80,16 +80,16 @@ func (j *journal) viewAfter(merges int) (view int, cuts history.Cuts) {
 
 type journalLine struct {
 	events.Record
-	removedBy int // number of the merge, from 1; 0 while the line is in a current segment
+	goneFrom int // the first generation whose journal lacks the line; 0 while it is current
 }
 
-// mark records where the journal ended at one time. end is the number of lines then, merges is the generation, and maps
-// are the cluster maps in use. readings are the clock readings since the previous mark; see truetime.go.
+// mark records where the journal ended at one time. end is the number of lines then, and maps are the
+// cluster maps in use. readings are the clock readings since the previous mark; see truetime.go.
 type mark struct {
 	history.Stamp
-	end, merges int
-	maps        []events.Cluster
-	readings    []history.ClockReading
+	end, generation int
+	maps            []events.Cluster
+	readings        []history.ClockReading
 }
 
 // mark records where the journal ends now. It reports false if the run keeps no history, or if the node cannot mark
@@ -110,27 +110,25 @@ func (s *store) mark() bool {
 	m := mark{last.Next(p.expiryClock.Now(), p.expiryClock.Ahead()), len(j.lines), len(j.merges), s.maps, s.readings}
 	s.readings = nil
 	j.marks = append(j.marks, m)
-	s.marked = true
+	s.markIsCurrent = true
 	return true
 }
 
 // beforeChange is called before the journal or the maps change. It makes sure that the change lies between two marks.
 // If no mark is scheduled, the store has been idle, so it marks now and schedules the mark after the change.
-//
-// s.marking is true while a call of markChanges is scheduled. s.marked is true from a mark until the next change.
 func (s *store) beforeChange() {
-	if !s.marking && s.mark() {
-		s.marking = true
+	if !s.markScheduled && s.mark() {
+		s.markScheduled = true
 		s.process.after(history.FirstMark, s.markChanges)
 	}
-	s.marked = false
+	s.markIsCurrent = false
 }
 
 // markChanges marks and schedules itself again if something has changed since the last mark. Otherwise the marks stop
 // until the next change.
 func (s *store) markChanges() {
-	s.marking = !s.marked
-	if s.marking {
+	s.markScheduled = !s.markIsCurrent
+	if s.markScheduled {
 		s.mark()
 		s.process.after(history.MarkInterval, s.markChanges)
 	}
@@ -143,7 +141,7 @@ func (s *store) mergeJournal() {
 	j := &s.journal
 	// Catch up on a missing mark, whether or not a merge follows. The last mark can be out of date with none scheduled
 	// only if this process has not marked yet, as after a start or a refill of its disk.
-	if !s.marked && !s.marking {
+	if !s.markIsCurrent && !s.markScheduled {
 		s.mark()
 	}
 
@@ -171,7 +169,7 @@ func (s *store) mergeJournal() {
 		overwritten := hidden[string(l.Key)] && l.Known()
 		dropped := from == 0 && (!current || !l.Known())
 		if overwritten || dropped {
-			l.removedBy = cmp.Or(l.removedBy, len(j.merges))
+			l.goneFrom = cmp.Or(l.goneFrom, len(j.merges))
 		}
 		hidden[string(l.Key)] = true
 	}
@@ -188,32 +186,21 @@ var errNoHistory = errors.New("no history")
 // query answers a scan in one page. It fails if no mark is left.
 func (j *journal) query(q history.Query) (page history.Page, err error) {
 	// Skip the marks of the generations that have been trimmed.
-	oldest := slices.IndexFunc(j.marks, func(m mark) bool { return m.merges >= j.trimmed })
+	oldest := slices.IndexFunc(j.marks, func(m mark) bool { return m.generation >= j.trimmed })
 	if oldest < 0 {
 		return page, errNoHistory
 	}
 	marks := j.marks[oldest:]
 	page.Since = marks[0].Time
 	if j.trimmed > 0 {
-		// The last trimmed merge has removed lines for good. Computing a past state needs the lines of the preceding
-		// Window, so the history is usable only from one Window after that merge.
+		// The last trimmed merge has removed lines for good. Nodes mark independently, so a past state needs a margin
+		// of one Window before its time.
 		page.Since = max(page.Since, j.merges[j.trimmed-1]+history.Window.Milliseconds())
 	}
 
-	// Keep the marks that cover the requested period, and one on either side. First drop those before the period.
-	for len(marks) > 1 && marks[1].Time <= q.From {
-		marks = marks[1:]
-	}
-	// Then drop the last mark while the interval that it closes begins after q.To. A mark's time is a range, because
-	// the nodes' clocks differ: Time is on this node's clock, and Earliest on the slowest clock that the node knows.
-	// Earliest steps back when the node meets a clock that is far behind. So an interval begins at the lower Earliest
-	// of its two marks.
-	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
-		marks = marks[:n-1]
-	}
-
+	marks = covering(marks, q)
 	var view int
-	view, page.Cuts = j.viewAfter(marks[0].merges)
+	view, page.Cuts = j.viewFrom(marks[0].generation)
 
 	// Return the lines up to the last mark, each with the interval between the two marks around it. The lines before
 	// the first mark are included, because they hold the values that the keys had when the period began.
@@ -224,7 +211,7 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		for i, l := range j.lines[previous.end:m.end] {
 			wantedIntent := q.Intents && l.IsIntent()
 			selected := bytes.HasPrefix(l.Key, q.Prefix) || wantedIntent
-			inView := l.removedBy == 0 || l.removedBy > view
+			inView := l.goneFrom == 0 || l.goneFrom > view
 			// A real node may fold between two pages of a scan, and has then already returned some lines of a key that
 			// is now cut. To simulate that, the first quarter of the journal ignores the cuts.
 			isCut := page.Cuts.Has(l.Key) && previous.end+i >= len(j.lines)/4
@@ -235,6 +222,20 @@ func (j *journal) query(q history.Query) (page history.Page, err error) {
 		previous = m
 	}
 	return page, nil
+}
+
+// covering returns the marks within the period of q, and one on either side.
+func covering(marks []mark, q history.Query) []mark {
+	for len(marks) > 1 && marks[1].Time <= q.From {
+		marks = marks[1:]
+	}
+
+	// Drop the last mark while the interval that it closes begins after the period. Earliest is a mark's time on the
+	// slowest clock that the node knows, and can step back, so the interval begins at the lower one of its two marks.
+	for n := len(marks); n > 1 && min(marks[n-2].Earliest(), marks[n-1].Earliest()) > q.To; n-- {
+		marks = marks[:n-1]
+	}
+	return marks
 }
 
 // logJournal writes the machine's history to the trace.

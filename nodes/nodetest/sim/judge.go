@@ -25,12 +25,18 @@ import (
 // register is the state of one key in a model.
 type register struct {
 	State
-	written int64 // the latest call of an acknowledged write so far
+	// lastAckedCall is the latest Call of an acknowledged write so far. It shuts out the unknown writes with an earlier
+	// deadline.
+	lastAckedCall int64
 }
 
-// end is an artificial operation that follows all real ones on a key. The search places the unknown writes that never
-// took effect after it. Allowing them to vanish anywhere would make the search exponential.
+// An unknown write may never take effect, but letting it vanish anywhere would make the search exponential. So each key
+// gets an artificial last operation, its end. An unknown write stays open beyond the end, where no deadline applies and
+// nothing reads, and the search places it there if it never took effect.
 const end Kind = "end"
+
+// never is when an unknown write returns. An end is called and returns in the two steps before.
+const never = math.MaxInt64
 
 // withEnds returns history with an end for each key.
 func withEnds(history []Operation) []Operation {
@@ -45,7 +51,7 @@ func withEnds(history []Operation) []Operation {
 	delete(keys, "")
 	history = slices.Clip(history)
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		history = append(history, Operation{Kind: end, Key: key, Call: math.MaxInt64 - 2, Return: math.MaxInt64 - 1})
+		history = append(history, Operation{Kind: end, Key: key, Call: never - 2, Return: never - 1})
 	}
 	return history
 }
@@ -74,7 +80,7 @@ func withoutImpliedGets(history []Operation) []Operation {
 // excludes reports whether o is an unknown write that may no longer take effect, because of a write that was called
 // after its deadline.
 func (r *register) excludes(o *Operation) bool {
-	return o.Unknown && o.Deadline != 0 && r.written > o.Deadline
+	return o.Unknown && o.Deadline != 0 && r.lastAckedCall > o.Deadline
 }
 
 // apply executes o, and reports whether its answer is right.
@@ -82,7 +88,7 @@ func (r *register) apply(o *Operation) bool {
 	switch {
 	case o.Kind == end:
 		// Lift all deadlines, so that the unknown writes that are left can be placed after the end.
-		r.written = 0
+		r.lastAckedCall = 0
 		return true
 	case r.excludes(o):
 		return false
@@ -93,7 +99,7 @@ func (r *register) apply(o *Operation) bool {
 	// An acknowledged write shuts out the unknown writes whose deadline preceded its call. A delete counts even if it
 	// found nothing.
 	if !o.Unknown && (o.Kind == Delete || o.Status == events.StatusStored || o.Status == events.StatusDeleted) {
-		r.written = max(r.written, o.Call)
+		r.lastAckedCall = max(r.lastAckedCall, o.Call)
 	}
 	// Any answer is right if the client got none, or if a delete was sent twice (Again) and may have found its own
 	// result.
@@ -140,7 +146,7 @@ func oneTable() porcupine.Model {
 				}
 				r.State = part.After
 				if part.Written && !o.Unknown {
-					r.written = max(r.written, o.Call)
+					r.lastAckedCall = max(r.lastAckedCall, o.Call)
 				}
 			}
 			return true, table
@@ -176,7 +182,7 @@ func Judge(history []Operation, out io.Writer) porcupine.CheckResult {
 		o := &history[i]
 		operations[i] = porcupine.Operation{ClientId: o.Client, Input: o, Call: o.Call, Return: o.Return}
 		if o.Unknown {
-			operations[i].Return = math.MaxInt64
+			operations[i].Return = never
 		}
 	}
 
@@ -257,14 +263,16 @@ func Outdated(history []Operation) (old []Operation) {
 func replaced(history []Operation, o *Operation, by int64) bool {
 	over := o.Return
 	if o.Unknown {
-		over = cmp.Or(o.Deadline, o.Settled, math.MaxInt64)
+		// It cannot replace a write that is called after its deadline. Without one, it must have settled first.
+		over = cmp.Or(o.Deadline, o.Settled, never)
 	}
 	return slices.ContainsFunc(history, func(w Operation) bool {
 		return w.Key == o.Key && w.Kind != Get && !w.Unknown && w.Call > over && w.Return < by
 	})
 }
 
-// certain reports whether the last write of a key was acknowledged, and no unknown write can have followed it.
+// certain reports whether the last write of a key was acknowledged, and no unknown write can have followed it. An
+// unknown write counts until it has settled, whatever its deadline.
 func (s *Simulation) certain(key string) bool {
 	for _, o := range slices.Backward(s.history) {
 		if o.Key == key && o.Kind != Get {

@@ -14,8 +14,7 @@ import (
 // value, and see the first one expire. Meanwhile every owner gets requests at level one that change nothing. At the
 // end, all owners must have the second value if it was acknowledged.
 func RunLevelOne(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 	// cutFor is the mean length of a partition. It exceeds renewalTTL, so that the first value can expire meanwhile.
 	s.params.cutFor = 5 * time.Second
 	s.params.faultEvery = pick(s, time.Second, 3*time.Second)

@@ -9,24 +9,28 @@ import (
 	"dht/events/quorum"
 )
 
-// call executes a request as package client does with one copy: it is broadcast, and the key's owner decides. A legacy
-// client is one of an older release; see [client].
+// call executes a request on keys without a quorum, as package client does: it is broadcast, and each owner decides for
+// itself. A key has one owner, or with "every-match" possibly several. A legacy client is one of an older release.
+//
+// A request can be repeated in two ways. A resend repeats an unanswered message. A retry begins a new attempt, after
+// the nodes have refused the client's map as stale.
 type call struct {
 	*client
-	operation *Operation
-	op        events.Op
-	r         events.Request
-	until     time.Duration
-	end       func(*events.Answer)
-	attempts  int  // calls of begin
-	again     bool // it was sent twice
-	partly    bool // one owner may have executed it while another refused
+	operation         *Operation
+	op                events.Op
+	r                 events.Request
+	until             time.Duration
+	end               func(*events.Answer)
+	attempts          int  // calls of begin
+	resent            bool // a write was resent, so its first message may have taken effect unseen
+	hadUnknownAttempt bool // an attempt may have taken effect, as when one of several owners has refused it
 }
 
 // begin starts an attempt with the client's current map.
 func (c *call) begin() {
 	c.attempts++
-	if c.attempts > 1 && c.r.Map == c.clusterMap.ID() { // the old ID would get the old refusal
+	// A retry may find the map unchanged, as when a node was the one behind. The old ID would then get the old refusal.
+	if c.attempts > 1 && c.r.Map == c.clusterMap.ID() {
 		c.r.ID = c.nextID()
 	}
 	c.r.Map = c.clusterMap.ID()
@@ -44,7 +48,8 @@ func (c *call) begin() {
 func (c *call) ask(o *quorum.Operation) {
 	op := o.Ask().Op
 	left := c.until - c.now
-	again := c.gather(o, left, isEnough, func() {
+	// gather broadcasts the request. resend does so again if it is still unanswered, and reports whether it did.
+	resend := c.gather(o, left, isEnough, func() {
 		if o.Next() {
 			c.ask(o)
 		} else {
@@ -55,8 +60,9 @@ func (c *call) ask(o *quorum.Operation) {
 	if op != events.OpUpdate {
 		begun := c.now
 		c.after(min(left, timeout)/2, func() {
-			if again() && op.Writes() {
-				c.again = true
+			didResend := resend()
+			if didResend && op.Writes() {
+				c.resent = true
 				c.allowRepetition(begun)
 			}
 		})
@@ -69,15 +75,15 @@ func (c *call) allowRepetition(firstSent time.Duration) {
 	if !c.legacy {
 		return
 	}
-	resend := *c.operation
+	repetition := *c.operation
 	owners := c.clusterMap.Names(c.clusterMap.Owners(c.r.Key, nil))
-	c.after(max(maxDelay, c.params.stall), func() {
+	c.after(max(maxDelay, c.params.stall), func() { // the longest that the resend can be on its way
 		restarted := func(name string) bool {
 			p := c.machine(name).process
 			return p == nil || p.begun > firstSent
 		}
 		if slices.ContainsFunc(owners, restarted) {
-			c.note(&resend, &events.Answer{Status: events.StatusError, Code: events.ErrUnknown})
+			c.note(&repetition, noAnswer())
 		}
 	})
 }
@@ -91,35 +97,26 @@ func isEnough(t *quorum.Tally) bool {
 // finish completes the call, or retries it if it was refused without effect.
 func (c *call) finish(o quorum.Outcome) {
 	if c.op.Writes() && errors.Is(o.Err, events.ErrUnknown) {
-		c.partly = true
+		c.hadUnknownAttempt = true
 	}
+	mayHaveRunBefore := c.resent || c.hadUnknownAttempt
 	// The answer to a delete that may have run twice does not show whether the key existed. Again tells the checker so.
-	c.operation.Again = (c.again || c.partly) && c.op == events.OpDelete
+	c.operation.Again = mayHaveRunBefore && c.op == events.OpDelete
+
+	// After a stale map, retry with the current one, provided that it has no quorums either. Copies is negative for
+	// "every-match".
+	failed := o.Err != nil && !errors.Is(o.Err, events.ErrNotFound)
+	if failed && !c.resent && errors.Is(o.Err, events.ErrStaleMap) {
+		c.clusterMap = c.mapInUse()
+		if c.clusterMap.Copies() < 2 && c.now < c.until {
+			c.after(c.about(c.params.delay), c.begin)
+			return
+		}
+	}
 
 	a := answer(o)
-	// A failed call is retried only after a stale map, and only if it was not resent. If it is not retried, its outcome
-	// counts as unknown if an earlier message may have taken effect: the request was resent (again), or an earlier
-	// attempt may have reached some owners (partly).
-	switch {
-	case o.Err == nil, errors.Is(o.Err, events.ErrNotFound):
-	case c.again: // the outcome of the first attempt is unknown
-		a.Code = events.ErrUnknown
-	// The map was stale, and a call can also be used with the newer one.
-	case c.learn(o) && c.now < c.until:
-		c.after(c.about(c.params.delay), c.begin)
-		return
-	case c.partly:
+	if failed && mayHaveRunBefore {
 		a.Code = events.ErrUnknown
 	}
 	c.end(a)
-}
-
-// learn updates the client's map after a stale-map error. It reports whether to retry, which a [call] can do only if
-// the new map uses no quorums either: it has one copy, or "every-match", for which Copies is negative.
-func (c *client) learn(o quorum.Outcome) bool {
-	if !errors.Is(o.Err, events.ErrStaleMap) {
-		return false
-	}
-	c.clusterMap = c.mapInUse()
-	return c.clusterMap.Copies() < 2
 }

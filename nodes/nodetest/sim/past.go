@@ -50,7 +50,7 @@ func RunPastClocks(seed uint64, trace io.Writer) Result {
 		p.nodes = 5
 		p.copies = pick(s, 2, 3)
 		p.faultEvery = pick(s, 0, p.faultEvery)
-		p.absence = 0
+		p.absence = 0 // no long outage
 	}
 	for range 1 + s.IntN(4) {
 		s.after(s.upTo(faultPeriod), s.splitClocks)
@@ -67,8 +67,7 @@ func (s *Simulation) splitClocks() {
 	excess := s.upTo(pick(s, time.Minute, day))
 	for _, i := range s.Perm(len(s.machines))[:1+s.IntN(len(s.machines)-1)] {
 		switch m := s.machines[i]; {
-		// A machine that is down, not serving or asleep is left alone.
-		case m.process == nil || !m.process.serves || s.now < m.wakes:
+		case !m.isServing(): // it is left alone
 		case pause > 0:
 			m.pause(pause)
 		default:
@@ -79,8 +78,7 @@ func (s *Simulation) splitClocks() {
 
 // newPast returns a simulation with transactions, whose nodes keep history.
 func newPast(seed uint64, trace io.Writer) *Simulation {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 	p := &s.params
 	if s.chance(0.3) {
 		s.oneCopy(p)
@@ -91,8 +89,8 @@ func newPast(seed uint64, trace io.Writer) *Simulation {
 	p.merges = pick(s, 0.1, 0.5)
 	p.trims = pick(s, 0, 0, 0.02)
 	p.requests = 60
-	p.unknown = math.MaxInt
-	p.within = faultPeriod
+	p.unknown = math.MaxInt // clients keep writing: the limit is only for [Judge], which does not check these runs
+	p.within = faultPeriod  // the map may change at any time
 	p.think = pick(s, 100*time.Millisecond, 500*time.Millisecond, 3*time.Second)
 	p.mix = mix{put: 50, get: 20, delete: 20, create: 10} // each value identifies its write
 
@@ -142,7 +140,8 @@ func (s *Simulation) checkPast() (r Result) {
 		at := []int64{clocks.slowest, clocks.fastest}[i%2] + s.Int64N(50)
 		// Often leave out a node, or select a single key.
 		missing := pick(s, "", s.machines[s.IntN(len(s.machines))].name)
-		past := pastState{effects: effects, values: s.stateAt(at, pick(s, "", "", key(s.IntN(maxKeys))), missing)}
+		only := pick(s, "", "", key(s.IntN(maxKeys))) // a third of the time
+		past := pastState{effects: effects, values: s.stateAt(at, only, missing)}
 		past.due, past.last = s.stepsAround(at)
 		r.PastValues += len(past.values)
 		if fault := past.check(s.history); fault != "" {
@@ -219,8 +218,8 @@ func (s *Simulation) stateAt(at int64, only, missing string) map[string]State {
 
 // effect is the state in which an operation left one key, or found it.
 type effect struct {
-	*Operation
-	Part
+	op   *Operation
+	part Part // of op, for that key
 }
 
 // effectsOf lists the effects of operations by key. Each key begins with one that makes it absent. A get has an effect
@@ -249,9 +248,19 @@ func effectsOf(operations []Operation) map[string][]effect {
 
 // precedes reports whether write e certainly took effect before other.
 func (e effect) precedes(other effect) bool {
-	acknowledgedBefore := !e.Unknown && e.Return < other.Call
-	readByOther := e.After.Live && e.After == other.Before
+	acknowledgedBefore := !e.op.Unknown && e.op.Return < other.op.Call
+	readByOther := e.part.After.Live && e.part.After == other.part.Before
 	return acknowledgedBefore || readByOther
+}
+
+// isCoveredBy reports whether none of writes can have come before e.
+func (e effect) isCoveredBy(writes []effect) bool {
+	return !slices.ContainsFunc(writes, func(w effect) bool { return w != e && !e.precedes(w) })
+}
+
+// followsAll reports whether none of writes can be e, or have come after it.
+func (e effect) followsAll(writes []effect) bool {
+	return !slices.ContainsFunc(writes, func(w effect) bool { return !w.precedes(e) })
 }
 
 // pastState is a computed state. It must have the writes acknowledged before step due, and none called after last.
@@ -279,25 +288,12 @@ func (p *pastState) check(operations []Operation) string {
 	for i := range operations {
 		var has, lacks bool
 		for _, part := range operations[i].Parts {
-			from := sources[part.Key]
-			if !part.Written || len(from) == 0 {
-				continue
+			if candidates := sources[part.Key]; part.Written && len(candidates) > 0 {
+				write := effect{&operations[i], part}
+				has = has || write.isCoveredBy(candidates)
+				hasOtherValue := part.After != p.values[part.Key]
+				lacks = lacks || (hasOtherValue && write.followsAll(candidates))
 			}
-
-			// from holds the writes that may have produced the key's value in the state.
-			write := effect{&operations[i], part}
-
-			// The state certainly has this write if each write in from is this write, or certainly came after it.
-			mayBeEarlier := func(e effect) bool { return e != write && !write.precedes(e) }
-			hasWrite := !slices.ContainsFunc(from, mayBeEarlier)
-
-			// The state certainly lacks this write if the key has another value than this write stored, and each write
-			// in from certainly came before it.
-			mayBeLater := func(e effect) bool { return !e.precedes(write) }
-			lacksWrite := part.After != p.values[part.Key] && !slices.ContainsFunc(from, mayBeLater)
-
-			has = has || hasWrite
-			lacks = lacks || lacksWrite
 		}
 		if has && lacks {
 			return fmt.Sprintf("%v has a part of %v", p.values, operations[i])
@@ -311,9 +307,10 @@ func (p *pastState) check(operations []Operation) string {
 func (p *pastState) sources(key string) (writes []effect) {
 	for _, e := range p.effects[key] {
 		replaces := func(later effect) bool {
-			return !later.Unknown && later.Return < p.due && later.After != e.After && e.precedes(later)
+			return !later.op.Unknown && later.op.Return < p.due && later.part.After != e.part.After && e.precedes(later)
 		}
-		if e.Written && e.After == p.values[key] && e.Call <= p.last && !slices.ContainsFunc(p.effects[key], replaces) {
+		storedValue := e.part.Written && e.part.After == p.values[key]
+		if storedValue && e.op.Call <= p.last && !slices.ContainsFunc(p.effects[key], replaces) {
 			writes = append(writes, e)
 		}
 	}

@@ -19,6 +19,8 @@ import (
 //   - An accept may name the proposer's next ballot in Next. That ballot is then prepared for its next write.
 //   - A guest is an owner that proposes a write itself, instead of forwarding it to the coordinator.
 //
+// A write-back is an accept by which a proposer copies a record that it has found to the other owners.
+//
 // The second kind is the raw update, by which a node writes or replaces an intent. An intent is the record that locks a
 // key while a transaction commits, and a lock is the write of one. Its expiry time is [events.IntentExpires]. The
 // intent on one key, the primary, records the state of the transaction.
@@ -27,6 +29,7 @@ import (
 //     and counts as committed as soon as all are locked.
 //   - A resolver is a node that finds another node's intent, and commits or aborts the transaction.
 //   - A fence is a ballot that is left on a key so that a lock that is still on its way fails.
+//   - A staged transaction withdraws if it leaves such a fence itself, because a lock's outcome is unknown.
 
 // Path is a branch of the protocol.
 type Path string
@@ -119,10 +122,11 @@ func (o *observer) observeAll(p peer, op events.Op, reqs []events.Request) func(
 
 // observeAccept counts the paths that a Paxos accept shows, and returns the function that counts those of its answer.
 func (o *observer) observeAccept(from *process, r *events.Request) func(*events.Answer) {
+	isGuest, isOffer := r.Guest, replica.IsOffer(r) // as they are when r is sent
 	g := guest{from, string(r.Key)}
-	in, _ := o.lockerOf(r.Value, r.Expires)
+	in, _ := o.noteIntent(r.Value, r.Expires)
 	isIntent := in.State != ""
-	if !replica.IsOffer(r) {
+	if !isOffer {
 		o.count(PreparedBallot, o.prepared[r.Version])
 		o.count(WriteBack, r.Cause == events.CauseCopy && !r.Repair && !r.Next.IsZero()) // repair has no next ballot
 	}
@@ -136,12 +140,11 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 
 	// A guest's accept is a client's write unless it stores an intent or replaces one.
 	current := from.machine.disk.records[g.key]
-	isClientWrite := r.Guest && !isIntent && !current.IsIntent()
+	isClientWrite := isGuest && !isIntent && !current.IsIntent()
 	if isClientWrite {
 		o.unanswered[g] = events.Record{Value: bytes.Clone(r.Value), Version: r.Version}
 	}
 
-	isGuest, isOffer := r.Guest, replica.IsOffer(r)
 	return func(a *events.Answer) {
 		stored := a.Status == events.StatusStored
 		refused := a.Status == events.StatusSuperseded
@@ -157,7 +160,8 @@ func (o *observer) observeAccept(from *process, r *events.Request) func(*events.
 }
 
 // observeIntentUpdate counts the paths that a raw update shows, and returns the function that counts those of its
-// answer. The update is one of three things: a read that checks for a lock, a lock, or the end of a transaction.
+// answer. The update is one of three things: a read that checks for a lock, the write of an intent, or a restore,
+// which replaces an intent by the value from before it.
 func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.Answer) {
 	from := p.process.machine
 	// A read with a fence checks whether a lock has arrived. It is a withdrawal if the transaction's own node sends it
@@ -170,7 +174,7 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 	}
 
 	// For a lock that is sent together with the others, only note an unknown outcome, which the check above needs.
-	in, t := o.lockerOf(r.Value, r.Expires)
+	in, t := o.noteIntent(r.Value, r.Expires)
 	if in.State.LocksAtOnce() {
 		return func(a *events.Answer) {
 			if a.Code == events.ErrUnknown {
@@ -179,25 +183,31 @@ func (o *observer) observeIntentUpdate(p peer, r *events.Request) func(*events.A
 		}
 	}
 
-	// The remaining updates end a transaction. Restoring the primary key of one that has not committed aborts it.
-	aborts := false
+	// A restore carries no intent, so take the one that it replaces. Restoring the primary key of a transaction that
+	// has not committed aborts it.
 	if r.Restores() {
 		current := p.to.disk.records[string(r.Key)]
-		in, t = o.lockerOf(current.Value, current.Expires)
-		aborts = in.State != intent.Committed && bytes.Equal(in.Primary, r.Key)
+		replaced, owner := o.noteIntent(current.Value, current.Expires)
+		aborts := replaced.State != intent.Committed && bytes.Equal(replaced.Primary, r.Key)
+		return o.countIfResolved(ResolverAborts, aborts, owner, from)
 	}
-	commits := !r.Restores() && in.State == intent.Committed
+	// The locks of a pending transaction end up here too, and count nothing.
+	return o.countIfResolved(ResolverCommits, in.State == intent.Committed, t, from)
+}
+
+// countIfResolved returns the function that counts path if an update ends t, comes from another node than t's own, and
+// is applied.
+func (o *observer) countIfResolved(path Path, ends bool, t *locker, from *machine) func(*events.Answer) {
 	byResolver := t != nil && t.node != "" && t.node != from.name
 	return func(a *events.Answer) {
 		applied := a.Status == events.StatusStored || a.Status == events.StatusDeleted
-		o.count(ResolverCommits, byResolver && commits && applied)
-		o.count(ResolverAborts, byResolver && aborts && applied)
+		o.count(path, ends && byResolver && applied)
 	}
 }
 
-// lockerOf returns the intent in a record and its transaction, or zero values if the record is no intent. When it first
-// sees a transaction as committed, it also counts the commit, by the state in which the transaction began.
-func (o *observer) lockerOf(value []byte, expires int64) (intent.Intent, *locker) {
+// noteIntent registers the transaction of an intent, and counts its commit by the state in which it began. It returns
+// the intent and the transaction, or zero values if the record is no intent.
+func (o *observer) noteIntent(value []byte, expires int64) (intent.Intent, *locker) {
 	if expires != events.IntentExpires {
 		return intent.Intent{}, nil
 	}
@@ -216,7 +226,7 @@ func (o *observer) lockerOf(value []byte, expires int64) (intent.Intent, *locker
 		o.count(StagedCommit, t.state == intent.Staged)
 		o.count(UnorderedCommit, t.state == intent.Unordered)
 		o.count(PendingCommit, t.state == intent.Pending)
-		t.state = in.State
+		t.state = intent.Committed // so that its further intents count nothing
 	}
 	return in, t
 }

@@ -8,8 +8,7 @@ import (
 // RunSleep is like [Run], but machines sleep, are paused and restart quickly, while many values expire. Keys have one
 // copy or three. Messages are not lost, so that the expiry clocks must agree closely.
 func RunSleep(seed uint64, trace io.Writer) Result {
-	s := &Simulation{loop: newLoop(seed, trace)}
-	s.params = s.drawParams()
+	s := newRun(seed, trace)
 
 	p := &s.params
 	p.copies = 3
@@ -52,7 +51,7 @@ func (s *Simulation) interrupt() {
 	m := s.machines[s.IntN(len(s.machines))]
 	// Skip a machine that is down, starting or suspended. Skip any machine until pausedTo, because a machine that was
 	// paused may not have noticed its pause before then.
-	if m.process == nil || !m.process.serves || s.now < m.wakes || s.now < s.pausedTo {
+	if !m.isServing() || s.now < s.pausedTo {
 		return
 	}
 
