@@ -23,9 +23,7 @@ func RunDisks(seed uint64, trace io.Writer) Result {
 		s.network.tap = s.checkVotes
 		s.injectDiskFault()
 	})
-	result := s.simulate()
-	result.Violations = s.violations
-	return result
+	return s.simulate()
 }
 
 // diskFaults holds the times until which a machine's disk misbehaves. The faults outlast a restart.

@@ -49,8 +49,6 @@ func RunHealing(seed uint64, trace io.Writer) Result {
 	s.after(0, s.observe)
 
 	r := s.simulate()
-	r.Removed = s.removed
-	r.Violations = s.violations
 	for _, m := range s.machines {
 		if s.latestMap.Index(m.name) < 0 {
 			r.Violations = append(r.Violations, m.name+" has not rejoined")
