@@ -107,7 +107,7 @@ func resemblesPairs(r *bufio.Reader) bool {
 // beginsWithHeader reports whether one of the first lines of text is the header of a table. A header that causes
 // an error counts too.
 func beginsWithHeader(text string) bool {
-	t := &table{in: bufio.NewReaderSize(strings.NewReader(text), readAhead), options: &Options{}, notYAML: true}
+	t := &table{in: bufio.NewReaderSize(strings.NewReader(text), readAhead), options: &Options{}, expectsTable: true}
 	_, err := t.findColumns()
 	return err != nil || t.rows != nil
 }

@@ -21,11 +21,11 @@ type rowReader struct {
 	noEscapes bool // refuse a cell that has backslash escapes
 
 	// These fields record what the reader has seen. [table.readRow] derives warnings from them.
-	hasEscapes     bool // some quoted cell had backslash escapes, and they were kept
-	hasBareEscapes bool // likewise, in a cell of TSV without quotes
-	lines          int  // read so far
-	size           int  // of the current row
-	quoted, bare   bool // some cell was in quotes; some cell had a bare quote
+	escapeInQuotedCell              bool // backslash escapes, which were kept
+	escapeInPlainCell               bool // likewise, in a cell of TSV without quotes
+	hasQuotedCell, quoteInPlainCell bool
+	lines                           int // read so far
+	size                            int // of the current row
 }
 
 // read returns the next row, or io.EOF.
@@ -68,8 +68,8 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 		return r.escapedCell(text)
 	}
 
-	r.hasEscapes = r.hasEscapes || beginsWithEscapes(text, r.separator)
-	if r.hasEscapes && r.noEscapes {
+	r.escapeInQuotedCell = r.escapeInQuotedCell || beginsWithEscapes(text, r.separator)
+	if r.escapeInQuotedCell && r.noEscapes {
 		return "", "", errEscapes
 	}
 
@@ -77,19 +77,19 @@ func (r *rowReader) cell(text string) (cell, rest string, err error) {
 	// plain cell. That is impossible once quotedCell has consumed further lines.
 	if start := r.lines; strings.HasPrefix(text, `"`) {
 		if cell, rest, err = r.quotedCell(text[1:]); err == nil || r.lines > start {
-			r.quoted = true
+			r.hasQuotedCell = true
 			return cell, rest, err
 		}
 	}
 
 	// Only TSV may have bare quotes.
 	cell, _, _ = strings.Cut(trimLineEnd(text), r.separator)
-	r.bare = r.bare || strings.Contains(cell, `"`)
-	if r.bare && r.separator != "\t" {
+	r.quoteInPlainCell = r.quoteInPlainCell || strings.Contains(cell, `"`)
+	if r.quoteInPlainCell && r.separator != "\t" {
 		return "", "", errQuote
 	}
 	if r.separator == "\t" && resemblesEscapedTSV(cell) {
-		r.hasBareEscapes = true
+		r.escapeInPlainCell = true
 	}
 	return cell, text[len(cell):], nil
 }
