@@ -17,8 +17,11 @@ import (
 // choice of nodes derive from them. It is safe for concurrent use.
 //
 // The distance of a node is its shortest recent round trip, and a node is far if that is well above another's; see
-// [link.IsFar], where the reference 0 stands for a node next to the client. The steady distance grows only when the
-// round trips are nearly equal, as they are on a long path but not on an overloaded machine.
+// [link.IsFar], where the reference 0 stands for a node next to the client.
+//
+// A busy machine also answers slowly, so a node counts as far only once that is confirmed, in one of two ways. Another
+// node may report it as far. Or its steady distance may show it. That is a copy of the distance which follows a rise
+// only when the round trips are nearly equal, as they are on a long path but not on an overloaded machine.
 //
 // A node is remote if it leaves the coordination of writes to others, as a leaf does. An info is a node's report on
 // itself. A cutoff is the time on a node's clock after which it refuses a write; see package cutoff.
@@ -37,16 +40,16 @@ type Links struct {
 
 // peer is what a client knows about the link to one node.
 type peer struct {
-	estimate link.Estimate
-	measured bool              // the client has timed a round trip to it
-	reported bool              // another node has reported it as far
-	remote   bool              // see [events.Beat.Remote]
-	impaired bool              // see [events.Health.Impaired]; implies remote
-	far      *events.Distances // see [events.Beat.Far]
-	outcomes bool              // see [events.Info.Outcomes]
-	heard    time.Time         // its last heartbeat, info or reply to a ping
-	checked  time.Time         // when it was last measured or pinged
-	pinging  bool              // a request for its info is in flight
+	estimate    link.Estimate
+	measured    bool              // the client has timed a round trip to it
+	reportedFar bool              // another node has reported it as far
+	remote      bool              // see [events.Beat.Remote]
+	impaired    bool              // see [events.Health.Impaired]; implies remote
+	announced   *events.Distances // its own distances to other nodes; see [events.Beat.Far]
+	completes   bool              // see [events.Info.Outcomes]
+	heard       time.Time         // its last heartbeat, info or reply to a ping
+	checked     time.Time         // when it was last measured or pinged
+	pinging     bool              // a request for its info is in flight
 }
 
 const (
@@ -128,8 +131,9 @@ func (l *Links) Observe(node string, sent time.Time) {
 	l.summarize()
 }
 
-// ObserveInfo is like Observe. It also adopts the node's report on which nodes are far, for those that the client has
-// not measured yet. A new client thereby knows which nodes not to wait for, and how long the others may take.
+// ObserveInfo is like Observe. It also records which nodes the info reports as far, and adopts the distances of those
+// that the client has not measured yet. A new client thereby knows which nodes not to wait for, and how long the others
+// may take.
 func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	l.Observe(info.Node, sent)
 	l.observeClocks(info)
@@ -139,7 +143,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	reporter := l.peer(info.Node)
 	reporter.estimate.ObserveSync(info.SyncMS)
 	reporter.remote = info.Remote
-	reporter.outcomes = info.Outcomes
+	reporter.completes = info.Outcomes
 	reporter.impaired = info.Health.Impaired()
 
 	// The client reaches a far node in about its own distance to the reporter plus the reported one.
@@ -148,12 +152,13 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 			continue
 		}
 		p := l.peer(far.Node)
-		if !p.measured && !p.reported {
+		if !p.measured && !p.reportedFar {
 			distance := min(max(time.Duration(far.DistanceMS)*time.Millisecond, 0), maxReportedDistance)
+			// Seed the estimate with a made-up round trip of that length.
 			p.estimate.Observe(sent, sent.Add(reporter.estimate.Distance()+distance))
 			p.remote = far.Remote
 		}
-		p.reported = true
+		p.reportedFar = true
 	}
 
 	l.summarize()
@@ -170,7 +175,7 @@ func (l *Links) ObserveHeartbeat(b *events.Beat) time.Duration {
 	}
 
 	p.heard = time.Now()
-	p.far = b.Far
+	p.announced = b.Far
 	p.impaired = b.Health.Impaired()
 	p.estimate.Clock.Observe(b.Clock, l.Clock.Now())
 
@@ -255,7 +260,7 @@ func (l *Links) Heard(nodes []string) time.Time {
 func (l *Links) CompletesRequests(node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.peer(node).outcomes
+	return l.peer(node).completes
 }
 
 // IsRemote reports whether a node leaves the coordination of writes to others.
@@ -269,7 +274,7 @@ func (l *Links) IsRemote(node string) bool {
 func (l *Links) Announced(from, to string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.peer(from).far.To(to)
+	return l.peer(from).announced.To(to)
 }
 
 // IsImpaired reports whether a node has reported that it cannot complete writes.
@@ -284,11 +289,8 @@ func (l *Links) IsFar(node string, reference time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peer(node)
-	// A measured distance counts only if it is steady, because a busy machine also answers slowly.
-	if link.IsFar(p.estimate.SteadyDistance(), reference) {
-		return true
-	}
-	return p.reported && link.IsFar(p.estimate.Distance(), reference)
+	confirmedByReport := p.reportedFar && link.IsFar(p.estimate.Distance(), reference)
+	return confirmedByReport || link.IsFar(p.estimate.SteadyDistance(), reference)
 }
 
 // BeginPing reports whether a node's estimate is older than maxAge or needs confirmation. If so, the caller must
@@ -297,8 +299,9 @@ func (l *Links) BeginPing(node string, maxAge time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peer(node)
-	// A node that seems far, but not steadily so, is measured again sooner.
-	if !p.reported && link.IsFar(p.estimate.Distance(), p.estimate.SteadyDistance()) {
+	// A rise of the distance that nothing has confirmed yet is measured again sooner.
+	hasRisen := link.IsFar(p.estimate.Distance(), p.estimate.SteadyDistance())
+	if hasRisen && !p.reportedFar {
 		maxAge = min(maxAge, ConfirmAfter)
 	}
 

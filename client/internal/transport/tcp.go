@@ -27,7 +27,7 @@ type TCP struct {
 	Addr       string
 	cluster    string // required cluster name; empty accepts any
 	timeout    time.Duration
-	patient    bool // the timeout is the default one, which measures lack of progress
+	patient    bool // the timeout restarts while bytes move, as the default one does; otherwise it is a deadline
 	estimate   link.Estimate
 	clock      *cutoff.Clock // the client's own
 	dialer     NodeDialer
@@ -45,10 +45,10 @@ type TCP struct {
 // EntryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
 type EntryConn struct {
 	*mux.Conn
-	ready    chan struct{} // closed when the handshake has succeeded or failed
-	err      error         // why it failed
-	names    []string      // the nodes in the map
-	outcomes bool          // see MayComplete; false for older releases
+	ready     chan struct{} // closed when the handshake has succeeded or failed
+	err       error         // why it failed
+	names     []string      // the nodes in the map
+	completes bool          // see MayComplete; false for older releases
 }
 
 // MayComplete reports whether the entry node completes requests: given a request with [events.Request.Outcome], it
@@ -57,7 +57,7 @@ type EntryConn struct {
 func (c *EntryConn) MayComplete() bool {
 	select {
 	case <-c.ready:
-		return c.err == nil && c.outcomes
+		return c.err == nil && c.completes
 	default:
 		return true
 	}
@@ -85,7 +85,7 @@ func DialTCP(ctx context.Context, addr, cluster string, d NodeDialer, timeout ti
 }
 
 // Ask implements client.Transport. A broadcast becomes one message per node. A write that may have been sent is never
-// resent.
+// resent. sent is 1 if any node may have the message, and otherwise 0. In that case there is always an error.
 func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) bool) (sent int, err error) {
 	conn, err := t.awaitConnection(ctx)
 	if err != nil {
@@ -98,21 +98,21 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 	}
 
 	text := m.Text()
-	// The argument of unsent is the number of earlier sends, which over TCP is 0.
 	if ctx.Err() != nil { // the caller has given up
-		m.unsent(0)
+		m.unsent(0) // there were 0 earlier sends
 		return 0, ErrNotSentInTime
 	}
 
 	// The channel has space for every reply, so that none blocks the connection after Ask has returned.
 	replies := make(chan nodeReply, len(names))
-	r := mux.Request{Op: m.Op, Message: text, Until: time.Now().Add(t.timeout + replyGrace)}
+	r := mux.Request{Op: m.Op, Message: text, Patient: t.patient}
 	if t.patient {
-		r.Until = time.Time{}
 		r.Timeout = t.timeout + replyGrace
-		r.Patient = true
+	} else {
+		r.Until = time.Now().Add(t.timeout + replyGrace)
 	}
-	for _, r.Node = range names {
+	for _, name := range names {
+		r.Node = name
 		t.send(r, replies)
 	}
 
@@ -190,9 +190,9 @@ func parseNodeReply(node string, text []byte, err error) nodeReply {
 		return r
 	}
 
-	var a events.Answer
 	// An answer with an error code that names another node than the addressed one comes from the entry node.
-	if _, unreadable := events.NextAnswer(r.text, &a); err == nil && unreadable == nil && a.Code != "" && a.Node != node {
+	var a events.Answer
+	if _, parseErr := events.NextAnswer(r.text, &a); err == nil && parseErr == nil && a.Code != "" && a.Node != node {
 		r.text = nil
 		r.err = a.Err()
 	}
@@ -329,7 +329,7 @@ func (t *TCP) dial(conn *EntryConn) (_ net.Conn, ordered bool, err error) {
 	for _, member := range info.Cluster.Nodes {
 		conn.names = append(conn.names, member.Name)
 	}
-	conn.outcomes = info.Outcomes && !ordered
+	conn.completes = info.Outcomes && !ordered
 	return wire, ordered, nil
 }
 
