@@ -19,7 +19,10 @@ import (
 // its coordinator. A get needs a coordinator only if too few owners report the same record: it then "falls back".
 
 // broadcastMessage is a message to all nodes, and the answers so far. Its tally derives the outcome from the answers.
-// [broadcastMessage.limitWait] decides for how long to wait for the nodes that have not answered.
+//
+// The nodes that have not answered are called silent. After each answer, the wait for them gets one of four lengths:
+// none, the hedge delay (within which a node normally answers), the grace period (see [graceDivisor]), or the rest of
+// the request's timeout.
 type broadcastMessage struct {
 	client     *Client
 	ask        quorum.Ask
@@ -52,6 +55,9 @@ func (br broadcastRoute) newMessage(ask *quorum.Ask, tally *quorum.Tally, o *opt
 	return b
 }
 
+// usualHead is enough for the fields of most requests, apart from the key and the value.
+const usualHead = 128
+
 // send sends b to every node and collects answers until b needs no more. It returns the number of times that
 // the message was sent.
 func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *options) (sent int, err error) {
@@ -65,20 +71,17 @@ func (br broadcastRoute) send(ctx context.Context, b *broadcastMessage, o *optio
 	}
 
 	text := r.AppendTo(make([]byte, 0, len(r.Key)+len(r.Value)+usualHead), true)
-	m := idempotentMessage(b.ask.Op, text)
 	if limit := c.transport.MaxMessage(); len(text) > limit {
 		const why = "%w: a value of %d bytes with a key of %d exceeds the NATS message limit of %d"
 		return 0, fmt.Errorf(why, events.ErrTooLarge, len(r.Value), len(r.Key), limit)
 	}
 
-	// m.Again encodes the resend of an unanswered message. If it is nil, the message is not resent. The result of an
-	// update depends on the current value, so an update must not be applied twice. It is therefore resent only if it
-	// names a coordinator in r.To, because a coordinator recognizes the duplicate.
-	m.Again = nil
+	// A message is resent only if it has Again. The result of an update depends on the current value, so an update must
+	// not be applied twice. It is resent only if it names a coordinator, which recognizes the duplicate.
+	m := Message{Op: b.ask.Op, Text: func() []byte { return text }, Reached: b.recordReachability}
 	if b.ask.Op != events.OpUpdate || r.To != "" {
 		m.Again = b.encodeResend
 	}
-	m.Reached = b.recordReachability
 
 	ctx, b.stop = context.WithCancel(ctx)
 	defer b.stop()
@@ -127,6 +130,26 @@ func (b *broadcastMessage) encodeResend() []byte {
 // stops during sleep.
 func hasSlept(wall, running time.Duration) bool { return wall-running > 5*time.Second }
 
+// recordReachability receives the transport's report on whether the message has reached node. why is nil if it has.
+// Over TCP the client gets no heartbeats, so these reports are how it learns which nodes are up. A write that certainly
+// did not reach its coordinator is marked as such, and can then go to another coordinator.
+func (b *broadcastMessage) recordReachability(node string, why error) {
+	now := time.Now()
+	if why == nil {
+		b.client.presence.Heard(node, events.Version{}, 0, now)
+		return
+	}
+	b.client.presence.Gone(node, now, now)
+	if b.ask.Op.Writes() { // a get fails in the same way as over the bus
+		b.tally.NoAnswer(node, &unreachedError{why})
+	}
+}
+
+// unreachedError marks a request that certainly did not reach the node.
+type unreachedError struct{ error }
+
+func (e *unreachedError) Unwrap() error { return e.error }
+
 // handleReply adds the answer in reply, and reports whether no more are needed.
 func (b *broadcastMessage) handleReply(reply []byte) (enough bool) {
 	a, ok := parseAnswer(reply, b.ask.Op)
@@ -153,77 +176,50 @@ func (b *broadcastMessage) add(a events.Answer) (enough bool) {
 	return b.limitWait()
 }
 
-// limitWait is called after each answer, and decides for how long to wait for the silent nodes, which are those that
-// have not answered. It has three possible results:
-//
-//   - It returns true, which ends the wait now.
-//   - It starts a timer that ends the wait early, and returns false.
-//   - It only returns false. The wait then lasts until the request's timeout, unless a timer is running already.
+// limitWait decides for how long to wait for the silent nodes. It returns true to end the wait now.
 func (b *broadcastMessage) limitWait() (enough bool) {
-	certain := b.tally.Certain()         // no further answer can change the outcome
-	canFallBack := b.tally.Coordinated() // it is a get that a coordinator can complete if owners do not answer
-	// The outcome is open, there is no fallback, and every silent node is believed to be up: keep waiting.
-	if !certain && !canFallBack && len(b.down) == 0 {
-		return false
-	}
-
-	// A certain outcome ends the wait, unless the caller wants all answers. "Not found" is an exception, because a
-	// silent node may hold a newer map in which the key has other owners.
-	decided := certain && !b.allAnswers
-	if decided && !b.foundNothing() {
+	certain := b.tally.Certain() // no further answer can change the outcome
+	// There are two reasons to wait even so. The caller may want all answers. And after "not found", a silent node may
+	// hold a newer map in which the key has other owners.
+	if certain && !b.allAnswers && !b.foundNothing() {
 		return true
 	}
+	if !certain && !b.canFallBack() && len(b.down) == 0 {
+		return false // the silent nodes are up, and nothing can replace their answers
+	}
 
-	// The awaited nodes are the silent ones that are not believed down. allFar means that each awaited node is much
-	// farther away than the owners in b.near, which suffice for the request. allFar is also true if no node is awaited.
-	// Otherwise it is false if b.near is nil.
 	silent := b.tally.Silent()
 	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
 	onlyDown := len(awaited) == 0
-	allFar := !slices.ContainsFunc(awaited, func(node string) bool { return !b.client.isBeyond(node, b.near) })
+	onlyFar := !onlyDown && !slices.ContainsFunc(awaited, b.isNear)
 
-	// If the outcome is certain, do not wait for nodes that are down or far away. A get that can fall back does not
-	// wait for far nodes either. If it lacks only the answers of down nodes, it waits briefly below.
-	if allFar && (certain || canFallBack && !onlyDown) {
-		return true
-	}
-
-	// Otherwise the wait may be shortened, either to the hedge delay, within which a node normally answers, or to the
-	// grace period, which is usually longer; see [graceDivisor].
 	switch {
+	case certain && (onlyDown || onlyFar):
+		// Neither of the two reasons is worth a wait for such nodes.
+		return true
+	case certain && !b.allAnswers && b.canFallBack() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
+		// The outcome is "not found", and this client has no sign that any of the awaited nodes is running.
+		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
+	case certain:
+		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
+
+	// From here on, the outcome depends on the silent nodes.
+	case onlyFar && b.canFallBack():
+		return true
 	case onlyDown && !b.ask.Op.Writes():
-		// A read lacks only the answers of nodes that are believed down.
 		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
-	case decided && canFallBack && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
-		// The outcome is "not found", and this client has never heard from any of the awaited nodes.
-		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
-	case onlyDown, certain, canFallBack:
-		// A write that lacks only the answers of down nodes gets this longer wait, because it may have reached one of
-		// those nodes after all.
+	case onlyDown, b.canFallBack():
+		// A write may have reached a down node after all. A get gives the near owners a chance before it falls back.
 		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}
 	return false
 }
 
-// recordReachability receives the transport's report on whether the message has reached node. why is nil if it has.
-// Over TCP the client gets no heartbeats, so these reports are how it learns which nodes are up. A write that certainly
-// did not reach its coordinator is marked as such, and can then go to another coordinator.
-func (b *broadcastMessage) recordReachability(node string, why error) {
-	now := time.Now()
-	if why == nil {
-		b.client.presence.Heard(node, events.Version{}, 0, now)
-		return
-	}
-	b.client.presence.Gone(node, now, now)
-	if b.ask.Op.Writes() { // a get fails in the same way as over the bus
-		b.tally.NoAnswer(node, &unreachedError{why})
-	}
-}
+// isNear reports whether node is about as near as the owners in b.near. If that is nil, every node is near.
+func (b *broadcastMessage) isNear(node string) bool { return !b.client.isBeyond(node, b.near) }
 
-// unreachedError marks a request that certainly did not reach the node.
-type unreachedError struct{ error }
-
-func (e *unreachedError) Unwrap() error { return e.error }
+// canFallBack reports whether b is a get that a coordinator can complete if owners do not answer.
+func (b *broadcastMessage) canFallBack() bool { return b.tally.Coordinated() }
 
 // foundNothing reports whether b is a get whose outcome so far is that the key does not exist.
 func (b *broadcastMessage) foundNothing() bool {
@@ -241,11 +237,8 @@ func (b *broadcastMessage) giveUpAfter(d time.Duration) {
 func (b *broadcastMessage) stopTimer() {
 	if b.grace != nil {
 		b.grace.Stop()
-		b.grace = nil
 	}
 }
 
-// The grace period for silent nodes is the timeout divided by graceDivisor. [broadcastMessage.limitWait] starts it when
-// the outcome is certain but more answers are wanted, when a get can fall back on a coordinator, and when a write lacks
-// only the answers of nodes that are believed down.
+// The grace period for silent nodes is the timeout divided by graceDivisor. It is usually longer than the hedge delay.
 const graceDivisor = 4

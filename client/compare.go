@@ -31,6 +31,9 @@ const (
 	fetchBytes = 8 << 20
 )
 
+// mayOverrule marks the reads of a comparison; see [view.apply].
+const mayOverrule = true
+
 // differences are the keys of one page whose versions differ from the view's.
 type differences struct {
 	known   []Change         // the listing says all that is needed
@@ -38,19 +41,19 @@ type differences struct {
 }
 
 // compare runs one comparison. It goes on after an error, to deliver what it can. But it skips the last step unless the
-// listing is complete, because only then does it show which keys may be gone. All its results may overrule newer
-// entries, which is the true that it passes to fetch and applyAll.
+// listing is complete, because only then does it show which keys may be gone.
 func (v *view) compare(ctx context.Context) error {
-	if len(v.o.Key) > 0 { // a listing would include every key that begins with it
-		// The watch is for a single key, which Prefix then holds as well.
-		return v.fetch(ctx, []events.KeyInfo{{Key: v.o.Prefix}}, true)
+	// A watch for one key reads it, because a listing would include every key that begins with it. Prefix holds the
+	// view's own copy of that key.
+	if len(v.o.Key) > 0 {
+		return v.fetch(ctx, []events.KeyInfo{{Key: v.o.Prefix}}, mayOverrule)
 	}
 
 	// Values is the size of the longest value that the view wants, or 0 if it wants none. An empty view needs every
 	// value, so it asks for them with the listing (inline). Any other view reads the values that it lacks, unless that
 	// turns out to be too many and the cluster has many subscribers (Crowded); see listDifferences.
 	v.mu.RLock()
-	inline := len(v.entries) == 0 && v.o.Values > 0 // every value is needed, so the listing should include them
+	inline := len(v.entries) == 0 && v.o.Values > 0
 	mayRelist := !inline && v.o.Values > 0 && v.backoff.Crowded()
 	v.mu.RUnlock()
 
@@ -65,14 +68,14 @@ func (v *view) compare(ctx context.Context) error {
 
 	var failure error
 	for page := range pages {
-		failure = cmp.Or(failure, v.applyAll(ctx, page.known, true), v.fetch(ctx, page.unknown, true))
+		failure = cmp.Or(failure, v.applyAll(ctx, page.known, mayOverrule), v.fetch(ctx, page.unknown, mayOverrule))
 	}
 	listing.Wait()
 
 	if len(listErrs) > 0 {
 		return listErrs[0]
 	}
-	return cmp.Or(failure, v.fetch(ctx, v.unconfirmed(), true))
+	return cmp.Or(failure, v.fetch(ctx, v.unconfirmed(), mayOverrule))
 }
 
 // listDifferences sends the differences of each page of a listing to pages, and returns why the listing is incomplete,
@@ -113,6 +116,7 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 		// have deleted. A version is certain if a quorum of the owners have listed it (Agreed), and no keys are moving
 		// after a change of the map. Any other key is read.
 		certain := k.Agreed && !l.moving
+		// An inline listing has brought the value anyway, so [view.apply] can confirm the key without a read.
 		if certain && !l.inline && v.confirm(k.Key, k.Version) {
 			continue
 		}
@@ -145,7 +149,7 @@ func (v *view) confirm(key []byte, version events.Version) bool {
 		e.round = v.round
 		v.entries[string(key)] = e
 	}
-	return known && e.round == v.round && !e.isNewer(version, false)
+	return known && e.round == v.round && !e.isOlderThan(version, false)
 }
 
 // unconfirmed returns the keys of the view that neither the listing nor the feed has shown during this comparison.
@@ -250,7 +254,7 @@ func (v *view) apply(c Change, overrule bool) bool {
 		e.round = v.round
 		v.entries[string(c.Key)] = e
 		return true
-	case !e.isNewer(c.Version, deleted) && (!overrule || e.round == v.round):
+	case !e.isOlderThan(c.Version, deleted) && (!overrule || e.round == v.round):
 		// The view's entry is newer, and stands.
 		return true
 	case lacksValue(&c, v.o.Values): // it was too long to request when it was listed, and has shrunk since

@@ -73,8 +73,11 @@ func importedItem(i *importer.Item) Item {
 
 // A dump lists the keys first, and then fetches their values in batches, each from one node that has listed them. That
 // is cheaper than a regular get, which consults the owners of each key. A regular get is still used where one node's
-// answer may not be the current value: if too few owners agree on the version, if a transaction locks the key, or if
-// another node may have a newer record.
+// answer may not be the current value:
+//
+//   - With several copies: if too few owners agree on the version; see dumpPage.
+//   - Otherwise: if the answer shows that another node may have a newer record; see mayBeOutdated.
+//   - In any dump: if a transaction locks the key.
 
 // Dump yields every key with prefix once, with the value that a get would return. If node is not empty, it yields
 // everything that this node stores instead, including keys that it does not own.
@@ -83,8 +86,7 @@ func importedItem(i *importer.Item) Item {
 // continues after an error.
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		// The dump of one node shows what that node stores, so its answers are never rechecked with a regular get.
-		d := dumper{client: c, ctx: ctx, skipRecheck: node != "", yield: yield}
+		d := dumper{client: c, ctx: ctx, yield: yield}
 
 		if node == "" {
 			l, err := newLister(ctx, c, prefix)
@@ -92,7 +94,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 				yield(Item{}, err)
 				return
 			}
-			d.skipRecheck = l.m.Copies() > 1 // dumpPage fetches only keys on which enough owners agree
+			d.recheck = l.m.Copies() < 2
 			l.skipFarNodes()
 			d.dumpCluster(l, prefix)
 			return
@@ -112,7 +114,7 @@ func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2
 type dumper struct {
 	client       *Client
 	ctx          context.Context
-	skipRecheck  bool // yield a node's value even if another node may have a newer one
+	recheck      bool // replace an answer that may be outdated with a regular get
 	yield        func(Item, error) bool
 	batch        []Key
 	requestBytes int   // size of the request for batch
@@ -199,22 +201,23 @@ func (d *dumper) fetch(batch []Key) bool {
 
 // yieldAnswer yields one key's value. It skips a key that has been deleted since it was listed.
 func (d *dumper) yieldAnswer(k Key, a events.Answer) bool {
+	isGone := a.Status == events.StatusAbsent || a.Status == events.StatusDeleted || a.Status == events.StatusNotStored
 	switch {
 	case a.Code == events.ErrBusy: // locked by a transaction, which a get waits for
 		return d.getAndYield(k.Key)
-	case a.Code != "":
-		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
-	case a.Status == events.StatusAbsent, a.Status == events.StatusDeleted, a.Status == events.StatusNotStored:
+	case a.Code == "" && isGone:
 		return true
-	case a.Status != events.StatusFound:
+	case a.Code != "", a.Status != events.StatusFound:
 		return d.yield(Item{}, fmt.Errorf("%q: %w", k.Key, quorum.Refusal(a)))
-	// The node's value may be outdated if it does not own the key (Owner is 0), or if it names nodes that may have a
-	// record from an earlier map (AlsoAsk).
-	case !d.skipRecheck && (a.Owner == 0 || len(a.AlsoAsk) > 0): // another node may have a newer value
+	case d.recheck && mayBeOutdated(&a):
 		return d.getAndYield(k.Key)
 	}
 	return d.yield(Item{Key: k.Key, Value: a.Value, Version: a.Version, Expires: a.Expires, Node: a.Node}, nil)
 }
+
+// mayBeOutdated reports whether the answering node does not own the key, or names nodes that may have a record from an
+// earlier map.
+func mayBeOutdated(a *events.Answer) bool { return a.Owner == 0 || len(a.AlsoAsk) > 0 }
 
 // getFrom sends gets to one node, in one message. It returns one answer per request, or an error.
 func (c *Client) getFrom(ctx context.Context, node string, reqs []events.Request) ([]events.Answer, error) {
@@ -223,6 +226,7 @@ func (c *Client) getFrom(ctx context.Context, node string, reqs []events.Request
 		answers, ok = parseAnswers(reply, node, events.OpGet, len(reqs))
 		return ok
 	}, reqs...)
+	// A node refuses a whole message with a single answer.
 	if err == nil && len(answers) != len(reqs) {
 		err = quorum.Refusal(answers[0])
 	}
@@ -254,16 +258,16 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 // dumpPage dumps one page of a listing. If the listing is incomplete because too few nodes have answered, a regular get
 // could not settle a disagreement either. Each key is then read from a node that has listed it.
 func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
-	tooFew := l.blockingFaults() != nil
+	incomplete := l.blockingFaults() != nil
 
 	// Only a regular get can tell the value of a key on whose version too few owners agree.
-	var agreed []placement.Listed
+	var fromOneNode []placement.Listed
 	var disputed [][]byte
 	size := int64(0)
 	for _, k := range keys {
-		if k.Agreed || tooFew {
+		if k.Agreed || incomplete {
 			l.preferNearHolder(&k)
-			agreed = append(agreed, k)
+			fromOneNode = append(fromOneNode, k)
 			continue
 		}
 
@@ -281,9 +285,9 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 		return false
 	}
 
-	// Sort the agreed keys by node, because a batch goes to a single node.
-	slices.SortStableFunc(agreed, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
-	for _, k := range agreed {
+	// Sort the other keys by node, because a batch goes to a single node.
+	slices.SortStableFunc(fromOneNode, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
+	for _, k := range fromOneNode {
 		if !d.add(l.key(k), nil) {
 			return false
 		}

@@ -122,7 +122,7 @@ func (r *router) appendQuorum(chosen []connectedNode, get *pending, now time.Tim
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, owner := range owners {
-		to := r.route(get.m.NodeName(owner))
+		to := r.openRoute(get.m.NodeName(owner))
 		responds := to.conn != nil && r.pinging[to.conn] == "" && r.isUsable(to.node, now)
 		if responds && !c.isBeyond(to.node, nearest) {
 			chosen = append(chosen, connectedNode{to.node, r.connectionFor(to, get.size(), now)})

@@ -30,7 +30,7 @@ type wait struct {
 	deadline time.Time // a patient wait may give up earlier
 
 	mu       sync.Mutex  // guards the fields below
-	timer    *time.Timer // nil for an explicit timeout
+	timer    *time.Timer // nil for an explicit timeout, and after stop
 	progress time.Time   // the timeout counts from here
 	// current is the message that was sent last. A request that is retried sends several.
 	current exchange
@@ -118,7 +118,7 @@ func (w *wait) askBriefly(ctx context.Context, to string, m Message, e exchange,
 	}
 }
 
-// expect records that e is awaited from now on, and reports whether the default timeout applies.
+// expect records that e is awaited from now on, and reports whether the wait is patient and still running.
 func (w *wait) expect(e exchange) (patient bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -135,7 +135,7 @@ func (w *wait) check() {
 		return // the wait has been stopped
 	}
 
-	left := time.Until(w.overdueAt(time.Now()))
+	left := time.Until(w.renewDeadline(time.Now()))
 	if left <= 0 {
 		w.cancel()
 		return
@@ -152,16 +152,16 @@ func (w *wait) check() {
 	w.timer.Reset(min(left, DefaultTimeout/2))
 }
 
-// overdueAt returns when the request is overdue unless there is more progress. That is one timeout after the last
-// progress, with one of two extensions: for slow disks, or for nodes that show signs of life. w.mu must be held.
-func (w *wait) overdueAt(now time.Time) time.Time {
+// renewDeadline records any progress up to now, and returns when the request is overdue unless there is more. That is
+// one timeout after the last progress, with one of two extensions: for slow disks, or for nodes that show signs of
+// life. w.mu must be held.
+func (w *wait) renewDeadline(now time.Time) time.Time {
 	c := w.client
 	nodes := w.current.nodes
 	// The time in which long messages may still be in transit counts as progress, and so does a backlog.
 	transfer := link.TransferTime(c.links.InFlight(nodes))
-	// Long messages on the link to the server may delay this request too, so their time is added if all awaited nodes
-	// are up. If a node seems down, those messages are not the cause: they travel to the server, and the node's
-	// heartbeats come from it. A client without heartbeats cannot tell which nodes are up, and always adds the time.
+	// Long uploads to the server may delay this request too. But they cannot delay heartbeats, which travel the other
+	// way, so they do not count if a node seems down. A client without heartbeats cannot tell, and always counts them.
 	if c.noHeartbeats || !slices.ContainsFunc(nodes, func(node string) bool { return !c.isUp(node) }) {
 		transfer += link.TransferTime(c.links.Server.InFlight())
 	}
@@ -183,7 +183,8 @@ func (w *wait) overdueAt(now time.Time) time.Time {
 	// extension: by then, the request or its answer must have been lost. No disk time is added here, because a node
 	// with a slow disk still shows signs of life, and the cluster's timeout allows for its disk.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
-	return later(end, earlier(c.links.Heard(nodes).Add(timeout), lost))
+	aliveUntil := c.links.Heard(nodes).Add(timeout)
+	return later(end, earlier(aliveUntil, lost))
 }
 
 // congestedAt returns the last time at which the connection to the server was known to be working off a backlog.

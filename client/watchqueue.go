@@ -21,13 +21,17 @@ var errSlowWatcher = errors.New("the watcher is too slow")
 
 // watchQueue buffers what an iterator has yet to yield. It is safe for concurrent use.
 //
-// A plain watch uses addOrDrop and addLoss: a change that does not fit is reported as lost. A watch with
-// [WatchOptions.Current] uses combine and addMarker. A marker is an item that says whether the watch is current or
-// behind. While old changes are waiting, the watcher is behind whatever the markers say, so the queue yields a marker
-// of its own and postpones the others.
+// A plain watch uses addOrDrop and addLoss: a change that does not fit is reported as lost.
 //
-// To postpone the markers, the queue appends a copy of the last one, and sets validFrom to its position. The markers
-// before that position stay in items, and are skipped when their turn comes.
+// A watch with [WatchOptions.Current] uses combine and addMarker. A marker is an item that says whether the watch is
+// current or behind. While old changes are waiting, the watcher is behind whatever the markers say, so pop postpones
+// them. If the changes a and b have waited too long:
+//
+//	queued:     current  a  b
+//	postponed:           a  b  current
+//
+// Markers further back in the queue are not removed then, because that would shift the positions of the changes. They
+// are skipped when their turn comes; see validFrom.
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
 	clock           *events.Clock // for the IDs of markers
@@ -35,13 +39,13 @@ type watchQueue struct {
 
 	mu    sync.Mutex // guards the fields below
 	items []watchItem
-	start []watchItem // empty, and at the start of the memory of items, which is reused once they are all taken
+	start []watchItem // items[:0] of the array that push last allocated, which shift reuses once the queue is empty
 	bytes int         // of the keys and values in items
 
 	// The remaining fields serve watches with current values. A position counts all items that were ever queued.
 	head       int64            // position of items[0]
 	queued     map[string]int64 // position of each key's change
-	validFrom  int64            // markers before this position are skipped
+	validFrom  int64            // markers before this position have been postponed
 	lastMarker Change           // the last marker that was queued
 	yielded    events.EventType // of the last marker that was taken
 }
@@ -71,35 +75,10 @@ func (q *watchQueue) memory() int64 {
 	return int64(q.bytes + cap(q.start)*itemOverhead)
 }
 
-// add queues a change, unless the queue is full.
-func (q *watchQueue) add(c Change) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.push(watchItem{change: c})
-}
-
-// combine is like add, but c replaces a queued change of its key. c takes the position of that change, so that a key
-// which changes all the time is still delivered.
-func (q *watchQueue) combine(c Change) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < q.maxBytes {
-		item := &q.items[at-q.head]
-		q.bytes += len(c.Value) - len(item.change.Value)
-		item.change = c
-		return true
-	}
-
-	if !q.push(watchItem{change: c, since: time.Now()}) {
-		return false
-	}
-	q.queued[string(c.Key)] = q.tail() - 1
-	return true
-}
-
 // tail returns the position of the next item to be queued.
 func (q *watchQueue) tail() int64 { return q.head + int64(len(q.items)) }
 
+// push appends an item, unless the queue is full. mu must be held.
 func (q *watchQueue) push(item watchItem) bool {
 	if len(q.items) >= maxQueuedChanges || q.bytes >= q.maxBytes {
 		return false
@@ -116,28 +95,12 @@ func (q *watchQueue) push(item watchItem) bool {
 	return true
 }
 
-// addMarker queues a marker, even if the queue is full. Markers still cannot pile up without limit. A watch that is
-// behind becomes current again in one of two ways. Either it first adds the change that did not fit, which needs free
-// space. Or it adds nothing, and then its two markers are adjacent and cancel out.
-func (q *watchQueue) addMarker(c Change) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.lastMarker = c
-
-	// If a full queue ends in the markers A, B and c is A again, as in current, behind, current, drop B and do not add
-	// c. That needs the first A to be valid: it must not be one of the postponed markers, which are skipped.
-	if n := len(q.items); n >= maxQueuedChanges && q.tail()-2 >= q.validFrom &&
-		q.items[n-2].change.Type == c.Type && q.items[n-1].isMarker() {
-		q.items = q.items[:n-1]
-		return
-	}
-
-	q.items = append(q.items, watchItem{change: c})
-	signal(q.filled)
-}
-
+// addOrDrop queues a change, or a loss if the queue is full.
 func (q *watchQueue) addOrDrop(c feed.Change) {
-	if !q.add(changeOf(c)) {
+	q.mu.Lock()
+	added := q.push(watchItem{change: changeOf(c)})
+	q.mu.Unlock()
+	if !added {
 		q.addLoss(feed.Loss{Changes: 1, Why: errSlowWatcher.Error()})
 	}
 }
@@ -158,6 +121,48 @@ func (q *watchQueue) addLoss(l feed.Loss) {
 	}
 	q.items = append(q.items, watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})
 	signal(q.filled)
+}
+
+// combine queues c, and returns false if the queue is full. If a change of the same key is queued, c replaces it and
+// takes its position, so that a key which changes all the time is still delivered.
+func (q *watchQueue) combine(c Change) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if at, ok := q.queued[string(c.Key)]; ok && q.bytes < q.maxBytes {
+		item := &q.items[at-q.head]
+		q.bytes += len(c.Value) - len(item.change.Value)
+		item.change = c
+		return true
+	}
+
+	if !q.push(watchItem{change: c, since: time.Now()}) {
+		return false
+	}
+	q.queued[string(c.Key)] = q.tail() - 1
+	return true
+}
+
+// addMarker queues a marker, even if the queue is full.
+func (q *watchQueue) addMarker(c Change) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.lastMarker = c
+
+	// A full queue takes no changes, so only alternating markers could make it grow. They cancel out instead: if it ends
+	// in "current, behind" and c is "current", it ends in "current" afterwards.
+	if len(q.items) >= maxQueuedChanges && q.undoesLastMarker(c) {
+		q.items = q.items[:len(q.items)-1]
+		return
+	}
+
+	q.items = append(q.items, watchItem{change: c})
+	signal(q.filled)
+}
+
+// undoesLastMarker reports whether the queue ends in two markers, of which the first is like c and is not postponed.
+func (q *watchQueue) undoesLastMarker(c Change) bool {
+	n := len(q.items)
+	return q.items[n-1].isMarker() && q.items[n-2].change.Type == c.Type && q.tail()-2 >= q.validFrom
 }
 
 // take returns the next item, or false if the queue is empty and ctx is done.
@@ -186,12 +191,13 @@ func (q *watchQueue) pop() (item watchItem, ok bool) {
 			return watchItem{change: Change{ID: q.clock.Next(), Type: events.EventBehind, Why: errSlowWatcher.Error()}}, true
 		}
 
+		postponed := q.head < q.validFrom // if the item is a marker
 		item = q.shift()
 		switch {
 		case !item.isMarker():
 			return item, true
-		// Skip a marker that was postponed, or that repeats the last one. head is already past this item.
-		case q.head <= q.validFrom, item.change.Type == q.yielded:
+		case postponed, item.change.Type == q.yielded:
+			// Skip the marker, because it comes again later or is no news.
 		case item.change.Type == events.EventCurrent && q.hasOldBacklog():
 			// The watcher is not current while old changes wait behind this marker.
 			q.postponeMarkers()
