@@ -53,7 +53,7 @@ func (m *Machine) certificates(s standing) (list []Finding) {
 
 	dir := m.Config.TLSFolder()
 	failed := func(name string, err error) Finding {
-		return Finding{"tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(), copyFiles}
+		return finding("tls", Bad, configs.InWords(filepath.Join(dir, name), err).Error(), copyFiles)
 	}
 	ca, err := configs.ReadFile(filepath.Join(dir, "ca.pem"))
 	if err != nil {
@@ -100,11 +100,11 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	const check, renew = "tls", "create a new one: dht certs"
 	roots, err := parse(ca)
 	if err != nil {
-		return Finding{check, Bad, "ca.pem: " + err.Error(), renew}
+		return finding(check, Bad, "ca.pem: "+err.Error(), renew)
 	}
 	chain, err := parse(p.cert)
 	if err != nil {
-		return Finding{check, Bad, p.name + ".pem: " + err.Error(), renew}
+		return finding(check, Bad, p.name+".pem: "+err.Error(), renew)
 	}
 
 	// The CA may expire first, which ends the node's certificate too.
@@ -118,22 +118,22 @@ func checkCertificate(ca []byte, p pair, now time.Time, s standing) Finding {
 	_, unpaired := tls.X509KeyPair(p.cert, p.key)
 	switch {
 	case !signed(chain, roots):
-		return Finding{check, Bad, "the certificate of " + p.name + " is not signed by ca.pem", copyBoth}
+		return finding(check, Bad, "the certificate of "+p.name+" is not signed by ca.pem", copyBoth)
 	case unpaired != nil:
-		return Finding{check, Bad, p.name + ".key does not belong to " + p.name + ".pem", copyBoth}
+		return finding(check, Bad, p.name+".key does not belong to "+p.name+".pem", copyBoth)
 	case p.mode&0o077 != 0:
-		return Finding{check, Bad, "other users of this machine can read " + p.name + ".key",
-			"chmod 600 " + p.name + ".key"}
+		return finding(check, Bad, "other users of this machine can read "+p.name+".key",
+			"chmod 600 "+p.name+".key")
 	case now.Before(chain[0].NotBefore):
-		return Finding{check, Bad, fmt.Sprintf("the certificate of %s is not valid before %s",
+		return finding(check, Bad, fmt.Sprintf("the certificate of %s is not valid before %s",
 			p.name, chain[0].NotBefore.Format(time.DateOnly)),
-			"check this machine's clock"}
+			"check this machine's clock")
 	case now.After(end):
-		return Finding{check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name)}
+		return finding(check, Bad, fmt.Sprintf("%s expired on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name))
 	case end.Sub(now) < renewBefore:
-		return Finding{check, Warn, fmt.Sprintf("%s expires on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name)}
+		return finding(check, Warn, fmt.Sprintf("%s expires on %s", whose, end.Format(time.DateOnly)), s.renewAdvice(p.name))
 	}
-	return Finding{check, OK, fmt.Sprintf("%s is valid until %s", whose, end.Format(time.DateOnly)), ""}
+	return finding(check, OK, fmt.Sprintf("%s is valid until %s", whose, end.Format(time.DateOnly)), "")
 }
 
 // parse decodes PEM certificates. It fails if there are none.

@@ -30,17 +30,17 @@ type standing struct {
 	dialsOnly bool // the machine is a leaf or a client
 	noLogin   bool // the nodes reject this machine's login
 
-	stuck    bool     // this machine's node is running with an expired certificate
-	skewed   string   // a node that is out of contact, and whose clock is far from this machine's
-	signer   string   // a running node with the CA key
-	listener string   // a node with this machine's CA that has replied
-	missing  bool     // some other member is down
-	online   bool     // another node has replied, or its machine has refused the connection
-	revoked  bool     // the key of this machine's node is revoked
-	located  []string // nodes that have replied at their known addresses
-	expired  []string // other nodes whose certificates have expired
-	newerCA  []string // nodes with a successor of this machine's CA
-	olderCA  []string // nodes with a predecessor of this machine's CA
+	runsExpired  bool     // this machine's node is running with an expired certificate
+	skewedPeer   string   // a node that is out of contact, and whose clock is far from this machine's
+	signer       string   // a running node with the CA key
+	repliedPeer  string   // a node with this machine's CA that has replied
+	peerDown     bool     // some other member is down
+	networkWorks bool     // another node has replied, or its machine has refused the connection
+	revoked      bool     // the key of this machine's node is revoked
+	located      []string // nodes that have replied at their known addresses
+	expired      []string // other nodes whose certificates have expired
+	newerCA      []string // nodes with a successor of this machine's CA
+	olderCA      []string // nodes with a predecessor of this machine's CA
 }
 
 // queryStanding queries the renewal service of every node.
@@ -78,23 +78,22 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 	}
 	wg.Wait()
 
+	// If there is no node to reach, the network is not at fault. Otherwise a reply must show that it works.
+	s.networkWorks = !slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Name != s.node && !n.Leaf })
+
 	ca := certs.Read(filepath.Join(o.Dir, "ca.pem"))
 	for i, n := range nodes {
 		s.note(n.Name, replies[i], errs[i], ca)
 
 		// A difference of more than renewBefore, a month, can make valid certificates look expired.
 		if wall := replies[i].Wall; !m.isUp(n.Name) && !wall.IsZero() && time.Since(wall).Abs() > renewBefore {
-			s.skewed = n.Name
+			s.skewedPeer = n.Name
 		}
-	}
-
-	if !slices.ContainsFunc(nodes, func(n configs.Node) bool { return n.Name != s.node && !n.Leaf }) {
-		s.online = true // there is no node to reach
 	}
 
 	for _, n := range m.Status {
 		if !n.Up && n.Name != s.node {
-			s.missing = true
+			s.peerDown = true
 		}
 		if n.Up && n.Info.CAKey == events.CAKeyPresent {
 			s.signer = n.Name
@@ -107,11 +106,11 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 // certificate of this machine's CA, or nil.
 func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Certificate) {
 	if err == nil {
-		s.listener = cmp.Or(s.listener, peer)
+		s.repliedPeer = cmp.Or(s.repliedPeer, peer)
 	}
 	reached := err == nil || strings.Contains(err.Error(), "refused") // the error number depends on the system
 	if reached && peer != s.node {
-		s.online = true
+		s.networkWorks = true
 	}
 
 	s.revoked = s.revoked || reply.Revoked
@@ -122,22 +121,22 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 		s.signer = peer
 	}
 	if peer == s.node {
-		s.stuck = s.stuck || reply.Expired
+		s.runsExpired = s.runsExpired || reply.Expired
 	} else if reply.Expired && !slices.Contains(s.expired, peer) {
 		s.expired = append(s.expired, peer)
 	}
 
-	// The rest is about a peer whose certificate is from another CA of this cluster, as after dht recover. The peer's
-	// CA is the newer one if the peer has sent it in its chain (chain[1]), and it expires later than this machine's CA.
+	// The rest is about a peer whose certificate was rejected because it is from another CA, as after dht recover.
 	rejected, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok || ca == nil || peer == s.node || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return
 	}
+
 	switch chain := rejected.UnverifiedCertificates; {
-	// The first case is a certificate of another node or another cluster, which shows nothing about the peer.
 	case chain[0].Subject.CommonName != peer || chain[0].Issuer.CommonName != ca.Subject.CommonName:
-		return
+		return // a certificate of another node or another cluster shows nothing about the peer
 	case len(chain) > 1 && chain[1].NotAfter.After(ca.NotAfter):
+		// The peer has sent its CA in its chain, and that expires later than this machine's CA.
 		s.newerCA = append(s.newerCA, peer)
 	default:
 		s.olderCA = append(s.olderCA, peer)
@@ -145,19 +144,22 @@ func (s *standing) note(peer string, reply renewal.Reply, err error, ca *x509.Ce
 	s.located = append(s.located, peer) // it has not moved, so dht reconnect would not help
 }
 
+// caKeyAvailable reports whether the CA key is on this machine, or on a running node.
+func (s standing) caKeyAvailable() bool { return s.hasCAKey || s.signer != "" }
+
 const withToken = "with the token that dht recover prints on the machine with the new CA, "
 
 // ifCALost returns the advice for a lost CA key: restore a backup, or make a new CA with dht recover. That command must
 // run on a node that others can dial. A machine that reaches no other cannot tell a lost CA key from its own outage,
 // and is told to check its network first.
 func (s standing) ifCALost() string {
-	if !s.online {
+	if !s.networkWorks {
 		return "check this machine's network, and start the other machines; " +
 			"only if they are lost for good, restore the backup of the cluster directory, or see dht help recover"
 	}
 	run := "run"
 	if s.dialsOnly {
-		run += " on " + cmp.Or(s.listener, "a machine that is not a leaf")
+		run += " on " + cmp.Or(s.repliedPeer, "a machine that is not a leaf")
 	}
 	return "if the machine with the CA key is lost, restore the backup of its cluster directory and start its node; " +
 		"if it is lost and has no backup, " + run + ": dht recover"
@@ -171,14 +173,14 @@ func (s standing) atCA(command string) string {
 	return "run on " + cmp.Or(s.signer, "the machine with the CA key") + ": " + command
 }
 
-// renewAdvice says how to renew a certificate of a node. The node may have to be started first, unless s.stuck shows
-// that it is running.
+// renewAdvice says how to renew a certificate of a node. The node may have to be started first, unless it is known
+// to be running.
 func (s standing) renewAdvice(node string) string {
 	advice := s.atCA("dht certs")
-	if !s.stuck {
+	if !s.runsExpired {
 		advice = "if it is stopped, run: " + startCommands(node) + "; if it is running, " + advice
 	}
-	if s.signer == "" && !s.hasCAKey {
+	if !s.caKeyAvailable() {
 		return advice + "; " + s.ifCALost()
 	}
 	return advice + "; if it has left the cluster, " + s.atCA("dht invite "+node)
@@ -187,55 +189,55 @@ func (s standing) renewAdvice(node string) string {
 // findings reports the states that need new credentials.
 func (s standing) findings() (list []Finding) {
 	const check = "tls"
-	// A peer is in olderCA once for each of its addresses that was reached.
-	for _, peer := range slices.Compact(slices.Sorted(slices.Values(s.olderCA))) {
-		list = append(list, Finding{check, Bad, peer + " still uses an earlier CA",
-			withToken + "run on " + peer + ": dht recover TOKEN"})
-	}
-	for _, peer := range s.expired {
-		list = append(list, Finding{check, Bad, "the certificate of " + peer + " has expired", s.atCA("dht certs")})
-	}
-
-	// Each of the first four cases explains everything else, and so is the only finding.
+	// Each of these causes explains everything else, and so is the only finding.
 	switch {
 	case len(s.newerCA) > 0 && s.hasCAKey:
-		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
-			"if the CA was replaced on purpose, " + withToken + "run: dht recover TOKEN; " +
-				"if it was a mistake, stop that node, then run: dht invite " + s.newerCA[0]}}
+		return []Finding{finding(check, Bad, s.newerCA[0]+" uses a newer CA than this machine",
+			"if the CA was replaced on purpose, "+withToken+"run: dht recover TOKEN; "+
+				"if it was a mistake, stop that node, then run: dht invite "+s.newerCA[0])}
 	case len(s.newerCA) > 0:
-		return []Finding{{check, Bad, s.newerCA[0] + " uses a newer CA than this machine",
-			withToken + "run: dht recover TOKEN"}}
+		return []Finding{finding(check, Bad, s.newerCA[0]+" uses a newer CA than this machine",
+			withToken+"run: dht recover TOKEN")}
 	case s.revoked:
-		return []Finding{{check, Bad, "the key of " + s.node + " was revoked",
-			"unless another machine has replaced this one, " + s.atCA("dht invite "+s.node)}}
-	case s.skewed != "":
-		return []Finding{{check, Bad, "the clocks of " + s.skewed + " and this machine differ by more than a month, " +
-			"so certificates may seem to have expired", monitor.SetClock}}
+		return []Finding{finding(check, Bad, "the key of "+s.node+" was revoked",
+			"unless another machine has replaced this one, "+s.atCA("dht invite "+s.node))}
+	case s.skewedPeer != "":
+		return []Finding{finding(check, Bad, "the clocks of "+s.skewedPeer+" and this machine differ by more than a month, "+
+			"so certificates may seem to have expired", monitor.SetClock)}
+	}
+
+	// A peer is in olderCA once for each of its addresses that was reached.
+	for _, peer := range slices.Compact(slices.Sorted(slices.Values(s.olderCA))) {
+		list = append(list, finding(check, Bad, peer+" still uses an earlier CA",
+			withToken+"run on "+peer+": dht recover TOKEN"))
+	}
+	for _, peer := range s.expired {
+		list = append(list, finding(check, Bad, "the certificate of "+peer+" has expired", s.atCA("dht certs")))
+	}
+
+	switch {
 	case s.noLogin && s.hasCAKey:
-		list = append(list, Finding{check, Bad, "this machine has the CA key, but not the admin's password",
-			"run: dht recover"})
+		list = append(list, finding(check, Bad, "this machine has the CA key, but not the admin's password",
+			"run: dht recover"))
 	case s.noLogin && s.invited && s.node != "":
-		list = append(list, Finding{check, Bad, "the login of this machine was removed",
-			"stop its node, then " + s.atCA("dht invite "+s.node)})
-	case s.hasCAKey || s.signer != "" || s.listener == "" || !s.invited:
-		// There is nothing to report in any of these situations:
-		//
-		//   - The CA key is here, or on a running node.
-		//   - No node has replied, so nothing is known about the CA key.
-		//   - This machine was set up from files. Such a cluster usually keeps its CA key away from the nodes.
-		//
-		// In the cases below, a machine that has joined by token finds no node with the CA key.
-	case s.missing && !s.online:
-		list = append(list, Finding{"peers", Bad, "this machine reaches no other", s.ifCALost()})
-	case s.missing:
-		list = append(list, Finding{check, Warn,
-			"the CA key may be on a node that cannot be reached, but only invitations and renewals need it", s.ifCALost()})
-	default:
-		list = append(list, Finding{check, Warn, "no running node has the CA key, so certificates do not renew themselves",
-			s.ifCALost()})
+		list = append(list, finding(check, Bad, "the login of this machine was removed",
+			"stop its node, then "+s.atCA("dht invite "+s.node)))
+	case s.lacksCAKey() && s.peerDown && !s.networkWorks:
+		list = append(list, finding("peers", Bad, "this machine reaches no other", s.ifCALost()))
+	case s.lacksCAKey() && s.peerDown:
+		list = append(list, finding(check, Warn,
+			"the CA key may be on a node that cannot be reached, but only invitations and renewals need it", s.ifCALost()))
+	case s.lacksCAKey():
+		list = append(list, finding(check, Warn, "no running node has the CA key, so certificates do not renew themselves",
+			s.ifCALost()))
 	}
 	return list
 }
+
+// lacksCAKey reports whether the CA key should be on a running node, but is not. That is expected only on a machine
+// that has joined by token: a cluster that was set up from files usually keeps the key away from the nodes. And it is
+// known only if some node has replied.
+func (s standing) lacksCAKey() bool { return s.invited && s.repliedPeer != "" && !s.caKeyAvailable() }
 
 // withCredentials adds the findings about certificates to list. It drops the findings about connections if they are
 // only consequences, whose advice would not help. That is so in these cases:
@@ -249,7 +251,7 @@ func (m *Machine) withCredentials(list []Finding, s standing) []Finding {
 	lostLogin := s.noLogin && s.hasCAKey
 	rejected := s.revoked || len(s.newerCA) > 0 || lostLogin
 	cutOffByExpiry := len(s.expired) > 0 && m.StatusErr != nil
-	if rejected || s.stuck || cutOffByExpiry {
+	if rejected || s.runsExpired || cutOffByExpiry {
 		list = slices.DeleteFunc(list, func(f Finding) bool {
 			return f.Check == "cluster" || f.Check == "peers" || f.Check == "ports"
 		})
