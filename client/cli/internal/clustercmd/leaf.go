@@ -75,7 +75,7 @@ var errAskingAboutLeaf = fmt.Errorf("%w: the nodes cannot dial this machine, and
 	"a leaf: answer there", events.ErrBusy)
 
 // leafQuestion is the state of the question whether a machine that cannot be dialed may become a leaf. The machine's
-// request cannot wait for the user's answer. So chooseRule only marks the question as pending, and has the machine
+// request cannot wait for the user's answer. So checkConsent only marks the question as pending, and has the machine
 // retry. askAboutLeaf asks the question from the command's main loop.
 type leafQuestion int
 
@@ -86,52 +86,58 @@ const (
 	leafDeclined
 )
 
-// chooseRule sets the rule of the new node, once it is known whether that is a leaf. from describes the address that
-// could not be dialed. The caller holds mu. The first case that applies decides:
+// chooseRule sets the rule of the new node, once it is known whether that is a leaf. failedAt describes the address
+// that could not be dialed. The caller holds mu. The first case that applies decides:
 //
 //   - A member that is invited again (i.returning) keeps its rule.
 //   - With --leaf, or if the machine can be dialed, the node gets the rule that the flags ask for.
 //   - If the user can consent, at a terminal or with --yes, and all releases support it, the node gets the rule of a
 //     leaf.
 //   - Otherwise it gets the rule that the flags ask for, although it is a leaf.
-func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeStatus, m *placement.Map) error {
+func (i *inviter) chooseRule(r invite.Request, failedAt string, nodes []client.NodeStatus, m *placement.Map) error {
 	// The new machine's release must support the rule too.
 	nodes = append(slices.Clip(nodes),
 		client.NodeStatus{Name: i.node.Name, Up: true, Info: events.Info{Confines: r.Confines}})
 
 	if !i.returning { // a member keeps its rule until confineReturned
-		i.node.Rule = i.o.nodeRule()
+		i.node.Rule = i.flags.nodeRule()
 	}
-	// Stop here after an error, if the machine can be dialed, or if the user has asked for a leaf.
-	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !i.node.Leaf || i.o.leaf {
+	// If the machine can be dialed, or the user has asked for a leaf, the rule is final and only has to be supported.
+	isFinal := !i.node.Leaf || i.flags.leaf
+	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || isFinal {
 		return err
 	}
 
-	// The machine cannot be dialed, and the user has not passed --leaf.
-	// The rule of a leaf locks out older clients, so it needs consent. Without it, describeLeaf warns.
-	if !i.returning && (i.o.yes || i.a.CanPrompt()) && checkRuleSupport(leafRule(i.o.rule), nodes) == nil {
-		i.node.Rule = leafRule(i.o.rule)
+	// The machine cannot be dialed, and the user has not passed --leaf. The rule of a leaf locks out older clients, so
+	// propose it only if the user can consent. Otherwise describeLeaf warns.
+	if !i.returning && (i.flags.yes || i.a.CanPrompt()) && checkRuleSupport(leafRule(i.flags.rule), nodes) == nil {
+		i.node.Rule = leafRule(i.flags.rule)
 	}
+	return i.checkConsent(failedAt, m)
+}
 
-	if i.leaf == leafUnasked {
+// checkConsent returns an error unless the machine may become a leaf with the rule in i.node. It runs at each retry of
+// the machine. The first call warns the user, and raises the question if it can be asked. The caller holds mu.
+func (i *inviter) checkConsent(failedAt string, m *placement.Map) error {
+	if i.leafQuestion == leafUnasked {
 		i.a.Notef("%s Not all nodes can dial %s at %s, so it becomes a leaf, with the rule %#q. "+
-			"That suits a phone, but a server should open its ports.", i.a.Err.Warn("Warning:"), i.node.Name, from,
-			i.node.Rule)
-		if i.node.Rule != i.o.nodeRule() { // otherwise openRelays has warned
+			"That suits a phone, but a server should open its ports.", i.a.Err.Warn("Warning:"), i.node.Name,
+			failedAt, i.node.Rule)
+		if i.node.Rule != i.flags.nodeRule() { // otherwise openRelays has warned
 			warnOlderClients(i.a, m, events.Member{Name: i.node.Name, Rule: i.node.Rule})
 		}
-		i.leaf = leafAccepted
-		if !i.o.yes && i.a.CanPrompt() {
-			i.leaf = leafPending
+		i.leafQuestion = leafAccepted
+		if !i.flags.yes && i.a.CanPrompt() {
+			i.leafQuestion = leafPending
 		}
 	}
 
-	switch i.leaf {
+	switch i.leafQuestion {
 	case leafPending:
 		return errAskingAboutLeaf
 	case leafDeclined:
 		return fmt.Errorf("%w: the nodes cannot dial %s: open its ports, and run the same command again",
-			events.ErrRefused, from)
+			events.ErrRefused, failedAt)
 	}
 	return nil
 }
@@ -139,7 +145,7 @@ func (i *inviter) chooseRule(r invite.Request, from string, nodes []client.NodeS
 // askAboutLeaf asks the pending question, if there is one. Meanwhile the new machine repeats its request.
 func (i *inviter) askAboutLeaf(ctx context.Context) {
 	i.mu.Lock()
-	pending := i.leaf == leafPending
+	pending := i.leafQuestion == leafPending
 	i.mu.Unlock()
 	if !pending {
 		return
@@ -149,9 +155,9 @@ func (i *inviter) askAboutLeaf(ctx context.Context) {
 	yes, _ := i.a.Confirm(ctx, "add it as a leaf? [y/N] ") // it fails only if ctx is done
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.leaf = leafDeclined
+	i.leafQuestion = leafDeclined
 	if yes {
-		i.leaf = leafAccepted
+		i.leafQuestion = leafAccepted
 	}
 }
 
@@ -162,10 +168,10 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	// A change of the map does not complete while a node that stores keys is down, or is still copying its keys into an
 	// empty data directory (Filling).
 	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
-	choseOtherwise := rule.IsOtherwise() && i.o.ruleGiven
+	choseOtherwise := rule.IsOtherwise() && i.flags.ruleGiven
 	// Keep the rule in four cases: --leaf was not given, the rule is a leaf's rule already, the user has chosen
 	// "otherwise" with --rule, or the change could not complete.
-	if !i.o.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
+	if !i.flags.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
 		return nil // describeLeaf warns
 	}
 
@@ -178,6 +184,8 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	wanted.Nodes[at].Rule = i.node.Rule
 	err := changeMap(ctx, i.a, changeOptions{yes: true, ifEpoch: m.Epoch()},
 		func(*placement.Map) (events.Cluster, error) { return wanted, nil })
+
+	// Write the new rule into the cluster file too. That needs the new map, and is skipped if it cannot be fetched.
 	if _, current, statusErr := app.StatusAndMap(ctx, i.client); err == nil && statusErr == nil {
 		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, current))
 	}

@@ -16,7 +16,8 @@ import (
 
 // This file shows the difference between two cluster maps, as tables or as JSON. A share is a fraction of all keys, and
 // a move is the transfer of a share from one node to another; see [placement.Change]. The parameter stored is what the
-// nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out.
+// nodes store at present. It is nil if they were not queried, and key counts and sizes are then left out. Its methods
+// shortages, ofNode and moveSizes accept a nil receiver, and then return nil.
 //
 // A move without From adds a copy of its keys, and one without To removes a copy. Most moves concern keys that are
 // placed by their hash. A move with a Prefix concerns only the keys of a prefix rule. A Tagged move concerns only keys
@@ -108,11 +109,12 @@ func warnAvailability(a *app.App, before, after *placement.Map, remedy string) {
 // availabilityLoss returns the sentence of [warnAvailability], or "" if nothing is lost.
 func availabilityLoss(before, after *placement.Map, remedy string) string {
 	needed := neededNodes(after)
-	// A further copy that adds no spare one, as from one to two, makes each key need a further node.
-	largerQuorum := before.Copies() == 1 && after.Copies() != 1
+	// The same nodes may be needed, but by more keys. Take two nodes that go from one copy to two: each was needed for
+	// its own keys, and is now needed for all.
+	neededByMoreKeys := before.Copies() == 1 && after.Copies() != 1 && len(needed) > 1
 
 	switch spare := placement.Spare(after.Copies()); {
-	case len(needed) > len(neededNodes(before)), len(needed) > 1 && largerQuorum:
+	case len(needed) > len(neededNodes(before)) || neededByMoreKeys:
 		return fmt.Sprintf("Keys will be unavailable whenever %s is off; to avoid that, %s.", prose.AnyOf(needed), remedy)
 	case spare < placement.Spare(before.Copies()):
 		return fmt.Sprintf("Keys will be unavailable whenever %d of their nodes are off; to avoid that, keep %s copies.",
@@ -123,7 +125,8 @@ func availabilityLoss(before, after *placement.Map, remedy string) string {
 
 // neededNodes returns the nodes whose failure alone makes some key unavailable.
 func neededNodes(m *placement.Map) []string {
-	needs := m.Needs(nil, []*placement.Map{}) // with nil, every node would be needed
+	noEarlierMaps := []*placement.Map{}  // nil would mean that they are unknown
+	needs := m.Needs(nil, noEarlierMaps) // for keys with any prefix
 	return slices.DeleteFunc(m.Names(nil), func(name string) bool { return needs.Tolerates([]string{name}) })
 }
 
@@ -309,9 +312,8 @@ func nodeChangeRow(a *app.App, n placement.NodeChange, exact bool) []string {
 		return []string{n.Name, before.Rule, shareCell(before, exact), "", a.Out.Warn("leaves")}
 	case before.Rule != after.Rule:
 		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), "was " + before.Rule}
-	default:
-		return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), ""}
 	}
+	return []string{n.Name, after.Rule, shareCell(before, exact), shareCell(after, exact), ""}
 }
 
 func shareCell(n *placement.NodeShare, exact bool) string {

@@ -89,7 +89,7 @@ func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.
 	if err != nil {
 		return err
 	}
-	next.Copies = cmp.Or(events.Copies(i.o.copies), next.Copies)
+	next.Copies = cmp.Or(events.Copies(i.flags.copies), next.Copies)
 	after, err := placement.New(next)
 	if err != nil {
 		return err
