@@ -13,8 +13,9 @@ import (
 	"dht/events"
 )
 
-// This file finds the operation that dht undo reverts. An operation is the writes of one command, or simultaneous ones
-// of another author; see [client.Operation]. They were made between its times RestoreTo and End.
+// This file finds the operation that dht undo reverts; see [client.Operation]. An operation is the writes of one
+// command. Writes that come from no command form an operation if one author has made them at about the same time. An
+// operation lasts from its field RestoreTo, the time to which an undo goes back, until End.
 //
 // A search reads history backward, one stretch at a time, and collects mistakes: the operations that are not the
 // routine work of a program. It also marks those that are likely to be real mistakes (Likely). Reading all of history
@@ -27,11 +28,12 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 	if err != nil {
 		return nil, err
 	}
-	others := search.Mistakes
+	// Keep the results of this search: if it has --expiring, it lists remainders that the one below does not.
+	candidateRemainders := search.Mistakes
 
-	// The ID may come from a list that was made without --expiring. Such a list still suggests that flag in the command
-	// for an operation that has keys with a TTL. A search with the flag sees more changes, and may group them into
-	// operations with other IDs. So search again without the flag.
+	// A list that was made without --expiring prints an operation's command with that flag if it has keys with a TTL.
+	// But a search with the flag sees more changes, and may group them into operations with other IDs. So if the ID was
+	// not found, search again without the flag.
 	if o.Expiring && search.Find(id) == nil {
 		o.Expiring = false
 		search, err = searchFor(ctx, a, c, o, id)
@@ -46,7 +48,7 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 		return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
 	}
 
-	for _, other := range others {
+	for _, other := range candidateRemainders {
 		if isRemainder(other, *op) {
 			a.Cautionf("The same writer also %s. To undo that too: %s", describeOperation(other), f.command(a, other))
 		}
