@@ -79,41 +79,42 @@ func (j *joiner) check(cmd *cobra.Command) error {
 }
 
 // prepare fills in opts for the node called name. A node that has joined before uses its saved cluster file. Otherwise
-// it starts as a non-member of the discovered cluster.
+// it starts as a non-member of the discovered cluster. data is the data directory that the user has given, if any.
 func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data string) error {
 	if err := placement.CheckName("node", name); err != nil {
 		return err
 	}
 
-	// Tolerate an unreachable cluster for now: a node that has joined before can start without it. err keeps the result
-	// of the discovery for the cases below.
-	r, err := j.discover(ctx)
-	if err != nil && !errors.Is(err, events.ErrUnreachable) {
-		return err
+	// Tolerate an unreachable cluster for now: a node that has joined before can start without it.
+	r, discoverErr := j.discover(ctx)
+	if discoverErr != nil && !errors.Is(discoverErr, events.ErrUnreachable) {
+		return discoverErr
+	}
+
+	// dir is the directory in effect, which is data or else the cluster's default. The node's settings get only data.
+	dir := data
+	if dir == "" && discoverErr == nil {
+		dir = r.file.DataFolder(configs.Node{Name: name})
 	}
 
 	// A node that has joined before has saved a cluster file in its data directory. FindKept returns its path, or "".
 	// With an empty dir, it searches the default data directories of all clusters.
-	dir := data
-	if dir == "" && err == nil {
-		dir = r.file.DataFolder(configs.Node{Name: name})
-	}
-	kept, keptErr := configs.FindKept(name, dir)
+	saved, err := configs.FindKept(name, dir)
 	switch {
-	case keptErr != nil:
-		return errors.Join(err, keptErr)
-	case kept != "":
-		if err != nil {
-			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", kept, "err", err)
+	case err != nil:
+		return errors.Join(discoverErr, err)
+	case saved != "":
+		if discoverErr != nil {
+			j.log.Warn("the cluster is unreachable: starting from the saved cluster file", "file", saved, "err", discoverErr)
 		}
 		j.rejoining = true
-		opts.Config, err = configs.Load(kept)
+		opts.Config, err = configs.Load(saved)
 		if err == nil {
 			opts.Node, err = opts.Config.Node(name)
 		}
 		return err
-	case err != nil:
-		return err
+	case discoverErr != nil:
+		return discoverErr
 	}
 
 	givenUp, err := r.checkJoin(name, dir)
@@ -142,11 +143,13 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 // givenUp reports that the cluster has removed the node while it was down, and has declared its data lost. The caller
 // must then move the directory away, so that none of its records return.
 func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
-	// inMap means that the current map has a node of this name. r.m.Lost(name) is the epoch of the map that last
-	// declared such a node and its data lost, or 0. report.Owner says which cluster, node and map the directory belongs
-	// to.
 	inMap := r.m.Index(name) >= 0
 	report, err := store.Check(dir, store.Options{})
+	// report.Owner says which cluster, node and map the directory belongs to. Lost returns the epoch of the map that
+	// last declared a node of this name and its data lost, or 0.
+	isOurs := report.Owner.Cluster == r.m.Name() && report.Owner.Node == name
+	lostSinceUsed := r.m.Lost(name) > report.Owner.Map.Epoch
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, events.ErrWrongFolder):
 		// There is no data here, so a member of that name must be another machine, or must have lost its disk.
@@ -157,12 +160,11 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 		}
 	case err != nil:
 		return false, err
-	case !inMap && report.Owner.Cluster == r.m.Name() && report.Owner.Node == name &&
-		r.m.Lost(name) > report.Owner.Map.Epoch:
-		// The directory is this node's, and is older than the map that declared it lost.
+	case !inMap && isOurs && lostSinceUsed:
 		givenUp = true
-	case report.Bytes > 0 && (!inMap || r.m.Lost(name) > report.Owner.Map.Epoch):
-		// The directory has records, but the node is no longer a member, or was declared lost after it last used them.
+	case report.Bytes > 0 && (!inMap || lostSinceUsed):
+		// The records are from an earlier membership. Unlike above, they may be another node's, or the node has left
+		// without being declared lost, or its name is in the map again.
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, dir, name)
 	}
@@ -323,7 +325,9 @@ func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, op
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
 
-	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config) // an invited node has no file yet
+	// Only a node that rejoins has read opts.Config from its file. After a first --join, next differs from it anyway,
+	// because this node was added. An invited node must save its file even if it equals the grant's.
+	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config)
 	if j.keepFile || upToDate {
 		return nil
 	}
