@@ -12,7 +12,7 @@ import (
 // This file guesses from the names of keys which of them are related. Its functions return prefixes of a key:
 //
 //	key               topFolder   family            home
-//	app/views/page12  app/        app/views/page    app/views/
+//	app/views/post12  app/        app/views/post    app/views/
 //	app/motd          app/        app/              app/
 //	hits7             (empty)     hits              hits
 

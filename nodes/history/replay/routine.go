@@ -16,8 +16,8 @@ import (
 //
 //  1. splitBusyKeys takes out app/counter, which is rewritten all the time.
 //  2. splitOngoingFolders takes out app/jobs/, in which new keys appear without a pause.
-//  3. splitRecurringRuns takes out app/hits1, app/hits2 and so on, one of which is written every few seconds. It also
-//     catches a person's single write of app/motd, which is just another short run.
+//  3. splitRecurringRuns takes out app/hits/1, app/hits/2 and so on, one of which is written every few seconds. It
+//     also catches a person's single write of app/motd, which is just another short run.
 //  4. splitOutsiders gives app/motd back, because it is named unlike the other keys.
 //
 // What no stage takes out is occasional, such as one load of a thousand keys into app/users/.
