@@ -10,18 +10,17 @@ import (
 	"dht/nodes/history"
 )
 
-// budget bounds the memory that a list of changes takes. The list is made from lines, each of which is one record that
-// a node has stored. The nodes send their lines in pages, the newest first, and the budget decides which to keep:
+// budget bounds the memory that a list of changes takes. One write by a client is one change in that list, and one line
+// in the journal of each node that stores the key. The nodes send their lines in pages, the newest first, and the
+// budget decides which to keep:
 //
-//   - In the first phase, until a third of the limit is used, every line is kept.
+//   - In the first phase, every line is kept. It lasts until a third of the limit is taken, counting in advance the
+//     copies that other nodes have yet to send.
 //   - In the second phase, only a sample of each crowd is kept, and the other lines are counted. A crowd is the lines
 //     with the same interval of time, author and kind: delete, intent, value with a TTL, or other value.
 //
 // For example, of the deletes of user/1000 to user/1999 within one second, a few are kept, and stand for the rest. A
-// scan thus reaches the start of a bulk operation that would not fit in memory.
-//
-// The count of a sampled operation is an estimate. Unless it is a command, its undo may miss a rare action, such as a
-// few creations among many changes.
+// scan thus reaches the start of a bulk operation that would not fit in memory, but its count is an estimate.
 //
 // Once a line of a key has been kept, all older lines of that key are kept too, because they tell which values the
 // key's changes have replaced. That includes the key's line in the baseline, which is the journal from before the
@@ -32,10 +31,13 @@ type budget struct {
 
 	mu       sync.Mutex
 	used     int64
-	reserved int64           // the expected cost of the keys of the first phase, on all their nodes
-	keptKeys keySet          // of both phases
-	sampled  keySet          // those of the second phase
-	lines    map[writeID]int // how many lines of all nodes a write of a sampled key stands for
+	reserved int64  // the expected cost of the keys of the first phase, on all their nodes
+	keptKeys keySet // of both phases
+	sampled  keySet // those of the second phase
+
+	// lineCounts has, for each write of a sampled key, the number of lines that its kept lines stand for. With 3 copies,
+	// a count of 300 means 100 changes.
+	lineCounts map[writeID]int
 }
 
 type keySet map[string]bool
@@ -47,7 +49,7 @@ type writeID struct {
 }
 
 func newBudget(limit int64, copies int) *budget {
-	return &budget{limit: limit, copies: copies, keptKeys: keySet{}, sampled: keySet{}, lines: map[writeID]int{}}
+	return &budget{limit: limit, copies: copies, keptKeys: keySet{}, sampled: keySet{}, lineCounts: map[writeID]int{}}
 }
 
 // spent reports whether the scans must stop.
@@ -56,6 +58,8 @@ func (b *budget) spent() bool {
 	defer b.mu.Unlock()
 	return b.limit != 0 && b.used >= b.limit
 }
+
+func (b *budget) inFirstPhase() bool { return max(b.used, b.reserved) < b.limit/3 }
 
 // admit returns the lines of a page that the list keeps, in any order.
 func (b *budget) admit(page []history.Line) (kept []history.Line) {
@@ -71,18 +75,17 @@ func (b *budget) admit(page []history.Line) (kept []history.Line) {
 		b.keptKeys[string(l.Key)] = true
 		b.used += cost(&l)
 		if b.sampled[string(l.Key)] && !l.IsIntent() {
-			b.lines[writeID{string(l.Key), versionTime(&l)}] += standsFor
+			b.lineCounts[writeID{string(l.Key), versionTime(&l)}] += standsFor
 		}
 		kept = append(kept, l)
 	}
 
 	var surplus []history.Line
 	for _, l := range page {
-		inFirstPhase := max(b.used, b.reserved) < b.limit/3
 		switch {
 		case b.keptKeys[string(l.Key)]:
 			keep(l, 1)
-		case inFirstPhase:
+		case b.inFirstPhase():
 			// The key's other owners will send their copies of the line too.
 			b.reserved += cost(&l) * int64(b.copies)
 			keep(l, 1)
@@ -140,7 +143,7 @@ func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 // weigh sets the field omitted in each change of a sampled key: the number of other changes that it stands for.
 func (b *budget) weigh(changes []*change) {
 	for _, c := range changes {
-		if lines, ok := b.lines[writeID{c.key, c.versionTime}]; ok {
+		if lines, ok := b.lineCounts[writeID{c.key, c.versionTime}]; ok {
 			// The lines were counted on all nodes, and include this change's own.
 			c.omitted = float64(lines)/float64(b.copies) - 1
 		}
@@ -171,7 +174,7 @@ func splitCrowds(lines []history.Line) (runs [][]history.Line) {
 	return runs
 }
 
-// compareCrowds returns 0 for lines of one kind and author between the same marks.
+// compareCrowds returns 0 for lines of one crowd: those with the same interval, kind and author.
 func compareCrowds(a, b *history.Line) int {
 	// kind is 0 for a delete, 1 for the lock of a transaction, 2 for a value with a TTL, and -1 for any other value.
 	kind := func(l *history.Line) int {

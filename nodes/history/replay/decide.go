@@ -14,6 +14,9 @@ import (
 // then. A newer record may be left out if it is recent. But if it may have been acknowledged well before s.at, and has
 // another value, the key is uncertain. For example, of three owners one shows a write an hour before s.at, one lacks
 // it, and one does not answer. That write may have failed, or have had a quorum.
+//
+// Several cluster maps may have been in use at s.at, so quorums range from s.minQuorum to s.maxQuorum. TTLs are judged
+// at s.expiry, which is s.at on the clock by which values expire.
 
 // decide returns the live records of the selected keys, and the keys that are uncertain.
 func (s *state) decide(sel Selection) (live []*heldRecord, uncertain [][]byte) {
@@ -46,21 +49,27 @@ func (s *state) decideKey(name []byte, all transactions, due int64) (value *held
 
 	k := s.key(name)
 	missing := s.missingOwners(name)
-	then := time.UnixMilli(s.expiry)
+	expiryTime := time.UnixMilli(s.expiry)
 	value = all.resolve(k.chosen)
 
-	differs := func(v *heldRecord) bool { return !sameValue(value, all.resolve(v), then) }
-	hasRival := slices.ContainsFunc(s.rivals(k, missing, due), differs)
+	differs := func(v *heldRecord) bool { return !sameValue(value, all.resolve(v), expiryTime) }
+	hasRival := slices.ContainsFunc(s.maybeAcknowledged(k, missing, due), differs)
+
+	// Another record might be chosen if the missing owners answered. [Cluster.Revisions] shows that record with a time,
+	// so a request for that time must not silently get the previous value.
+	ifAllAnswered := s.choose(k.records, missing)
+	dependsOnMissing := isNewer(ifAllAnswered, k.chosen) && differs(ifAllAnswered)
 
 	// If a whole quorum of owners is missing, a write may have reached only those. With [Selection.Unconfirmed] the
 	// caller accepts a value despite that, but never the key's absence.
-	accepted := s.acceptUnconfirmed && value.Live(then)
+	accepted := s.acceptUnconfirmed && value.Live(expiryTime)
 	mayLackWrites := missing >= s.minQuorum && !accepted
 
-	// If too few owners answer, no record can be chosen at all. If they do show one, the key must not count as absent.
+	// The check above is about writes that no answer shows. Here an answer does show a record, but too few owners have
+	// answered for it to be chosen. The key must then not count as absent.
 	seemsAbsent := k.chosen == nil && s.unanswered(name) && s.hasUnconfirmed(name)
 
-	return value, !(k.uncertain || hasRival || mayLackWrites || seemsAbsent)
+	return value, !(k.uncertain || hasRival || dependsOnMissing || mayLackWrites || seemsAbsent)
 }
 
 // choose returns the newest record that a quorum may have stored before s.at, and that one node had marked by then.
@@ -74,15 +83,12 @@ func (s *state) choose(vs heldRecords, assumed int) *heldRecord {
 	return nil
 }
 
-// rivals returns the records that are newer than the chosen one, and may have been current at s.at. missing is the
-// number of the key's owners that cannot answer.
-func (s *state) rivals(k *key, missing int, due int64) (rivals []*heldRecord) {
-	// [Cluster.Revisions] lists the record that would be chosen if all missing owners had it, with a time. A request
-	// for that time must not silently get the previous value.
-	if v := s.choose(k.records, missing); isNewer(v, k.chosen) {
-		rivals = append(rivals, v)
-	}
-
+// maybeAcknowledged returns the records that are newer than the chosen one, and may have been acknowledged before due.
+// missing is the number of the key's owners that cannot answer.
+//
+// A node that shows a newer record is a witness for v too, because it may have stored v and then replaced it. For
+// example, if one node shows version 5 and another version 6, both may have acknowledged 5.
+func (s *state) maybeAcknowledged(k *key, missing int, due int64) (rivals []*heldRecord) {
 	var witnesses []string // the nodes that may have stored v, or a newer record, before due
 	for _, v := range slices.Backward(k.records) {
 		for _, h := range v.holders {
@@ -135,7 +141,9 @@ func (s *state) due() int64 {
 	mayTear := func(h holder) bool { return h.Latest > s.at || s.maxQuorum > 1 }
 	for _, k := range s.keys {
 		for _, v := range k.records {
-			if !isNewer(v, k.chosen) && !v.isMarkedBy(s.at-precision) && slices.ContainsFunc(v.holders, mayTear) {
+			inState := !isNewer(v, k.chosen)
+			recent := !v.isMarkedBy(s.at - precision)
+			if inState && recent && slices.ContainsFunc(v.holders, mayTear) {
 				return s.at
 			}
 		}

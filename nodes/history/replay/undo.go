@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -19,8 +18,9 @@ import (
 //	A, B                    Found, overwritten  the value at s.at
 //	A, B, an undo of B      Reinstated          the value at s.at
 //
-// A [heldRecord] is one record of a key, and its holders are the nodes that stored it. It counts as written after the
-// state unless some holder had marked it by s.at, that is, had certainly stored it.
+// A [heldRecord] is one record of a key, and its holders are the nodes that stored it. A holder knows only that it did
+// so between two marks, whose times are Earliest and Latest. A record is part of the state if it is marked by s.at: the
+// Latest of some holder had passed. It counts as written before Until if it may have been, which Earliest tells.
 
 // Undo selects the writes of one author between the time of a past state and Until. The state is what a restore to that
 // time brings back. For each key that the author wrote, the state then has the value that the author replaced, even if
@@ -62,14 +62,14 @@ func standsFor(selector, author events.Author) bool {
 // readUndo finds the writes of sel.Undo, and notes the replaced records that are newer than the state.
 func (s *state) readUndo(c Cluster, sel Selection) error {
 	u := sel.Undo
-	// Each node writes its marks independently, so the query needs a margin of window on each side.
+	// Each node writes its marks independently, so the query needs a margin of a few seconds on each side.
 	end := u.Until.UnixMilli() + window
 	q := history.Query{From: s.at - window, To: end, Keys: sel.Keys, Prefix: sel.Prefix}
 
 	// undone has the keys whose last write may be an earlier undo, which may have brought back a value of the author.
 	// For these keys, keep the lines up to the present. For the other keys stop at end, because their later lines might
 	// not fit in memory.
-	undone := u.Later.undone()
+	undone := u.Later.undone() // empty if Later is nil
 	if len(undone) > 0 {
 		q.To = math.MaxInt64
 	}
@@ -107,15 +107,15 @@ func (s *state) readUndo(c Cluster, sel Selection) error {
 		// Earlier undos can be followed only if the scan cannot have missed a write of the key.
 		if undone[name] && !u.Later.mayMiss([]byte(name), scan.missing, &scan.thinned) {
 			if i := s.reinstatedWrite(u, vs); i >= 0 {
-				s.noteReplaced(u, vs[:i+1], minHolders)
+				s.noteReplaced(u, vs[:i], minHolders)
 				u.Reinstated(newest.Key, newest.visibleVersion())
 				continue
 			}
 		}
 
-		own := s.noteReplaced(u, vs, minHolders)
-		if own != nil {
-			u.Found(own.Key, own.visibleVersion(), own != newest)
+		if i := s.lastSelected(u, vs); i >= 0 {
+			s.noteReplaced(u, vs[:i], minHolders)
+			u.Found(vs[i].Key, vs[i].visibleVersion(), vs[i] != newest)
 		}
 	}
 	return nil
@@ -144,21 +144,25 @@ func (v *heldRecord) visibleVersion() events.Version {
 	return v.Writing()
 }
 
-// noteReplaced returns the author's last write among the records of one key since s.at, or nil. The undo reverts that
-// write, and the author's writes directly before it. If those have replaced a record that is newer than the state,
-// noteReplaced saves it in s.replaced. It skips a record with fewer than minHolders, which is from a failed write.
-func (s *state) noteReplaced(u *Undo, vs heldRecords, minHolders int) (last *heldRecord) {
-	for _, v := range slices.Backward(vs) {
-		switch {
-		case v.isMarkedBy(s.at):
-			return last
-		case u.selects(v):
-			last = cmp.Or(last, v)
-		case last != nil && len(v.holders) >= minHolders:
-			s.key(v.Key) // adds the key to the state, so that it can be selected
-			s.replaced[string(v.Key)] = v
-			return last
+// lastSelected returns the index of the author's last write since s.at among the records of one key, or -1.
+func (s *state) lastSelected(u *Undo, vs heldRecords) int {
+	for i := len(vs) - 1; i >= 0 && !vs[i].isMarkedBy(s.at); i-- {
+		if u.selects(vs[i]) {
+			return i
 		}
 	}
-	return last
+	return -1
+}
+
+// noteReplaced finds the record that a write of the author has replaced, among the earlier records of its key. If that
+// is newer than the state, it saves it in s.replaced. It looks past the author's own writes, which the undo reverts
+// too, and past records with fewer than minHolders, whose writes have failed.
+func (s *state) noteReplaced(u *Undo, earlier heldRecords, minHolders int) {
+	for i := len(earlier) - 1; i >= 0 && !earlier[i].isMarkedBy(s.at); i-- {
+		if v := earlier[i]; !u.selects(v) && len(v.holders) >= minHolders {
+			s.key(v.Key) // adds the key to the state, so that it can be selected
+			s.replaced[string(v.Key)] = v
+			return
+		}
+	}
 }

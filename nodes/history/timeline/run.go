@@ -46,7 +46,7 @@ func (p period) correction(shift int64) int64 { return shift - p.Shift - p.Offse
 
 func (r *run) last() period { return r.periods[len(r.periods)-1] }
 
-// start and end return the wall times at which the run began and ended, if the given shift is right.
+// start and end return the true times at which the run began and ended, if the given shift is right.
 func (r *run) start(shift int64) int64 { return r.periods[0].Time + r.periods[0].correction(shift) }
 
 func (r *run) end(shift int64) int64 { return r.last().end + r.last().correction(shift) }
@@ -92,8 +92,9 @@ func cancelExcursion(periods []period) {
 	}
 }
 
-// splitAtPauses divides the periods of one process into runs. If the process had been running for trustedAfter, a jump
-// forward means that the machine was paused. The node has not measured the pause, so a new run begins there.
+// splitAtPauses divides the periods of one process into runs. A jump forward may correct the clocks, or end a pause of
+// the machine. Clocks are assumed to be right after trustedAfter of uptime, so from then on it counts as a pause. The
+// node has not measured the pause, so a new run begins there.
 func splitAtPauses(periods []period) (runs []*run) {
 	r := new(run)
 	shift := periods[0].Shift
@@ -200,6 +201,9 @@ func doubtOverlaps(runs []*run) {
 // doubtOldest marks the oldest runs if their wall clocks may have been behind all along. These runs have no earlier run
 // to overlap with, so the only sign is their Offset: the expiry clock was further ahead of the wall clocks than it is
 // now. The search ends at the first run without that sign, or with trusted clocks.
+//
+// For example, a machine boots with a wall clock that is an hour behind. The expiry clock never goes back, so the run
+// has an Offset of an hour, while a run with the right time has none.
 func doubtOldest(runs []*run) {
 	expected := max(0, runs[len(runs)-1].last().Offset)
 	for _, r := range runs {
@@ -215,33 +219,39 @@ func doubtOldest(runs []*run) {
 func (r *run) span(i int) span {
 	p := r.periods[i]
 	s := span{from: p.Time, to: p.end, low: -unbounded, high: unbounded}
-	all := r.shifts(0)
-	if len(all) == 0 {
+	if len(r.shifts(0)) == 0 {
 		return s
 	}
 
-	// A jump forward is a correction or the end of a pause. Take the shifts 0 and then 1 h. The period before the jump
-	// is right as it is if the machine was paused, and an hour later if not. The period after the jump is right in both
-	// cases. So only the shifts from period i on can be the lowest, unless all of those are refuted.
-	later := r.shifts(i)
-	if len(later) == 0 {
-		later = all
-	}
-	lowest := slices.Min(later)
-
-	// A jump back is a correction, unless it only takes back time that the machine has wrongly counted as sleep. Period
-	// i is then later than the last shift says, but by no more than all the sleep since. That bound holds only if the
-	// last shift is trusted. Otherwise every shift may be right.
-	highest := slices.Max(all)
-	if last := r.last(); r.trusted() {
-		highest = min(slices.Max(later), last.Shift+last.Slept-p.Slept)
-	}
-
 	if !r.mayBeEarlier {
-		s.low = p.correction(lowest)
+		s.low = p.correction(slices.Min(r.plausibleShifts(i)))
 	}
 	if !r.mayBeLater {
-		s.high = p.correction(highest)
+		s.high = p.correction(r.highestShift(i))
 	}
 	return s
+}
+
+// plausibleShifts returns the shifts from period i on, or those of the whole run if all of these are refuted.
+//
+// A jump forward is a correction or the end of a pause. Take the shifts 0 and then 1 h. The period before the jump is
+// right as it is if the machine was paused, and an hour later if not. The period after the jump is right in both cases,
+// so the earlier shift does not apply to it.
+func (r *run) plausibleShifts(i int) []int64 {
+	if later := r.shifts(i); len(later) > 0 {
+		return later
+	}
+	return r.shifts(0)
+}
+
+// highestShift returns the highest shift that may be right for period i. Unless the run is trusted, any may be.
+//
+// In a trusted run the last shift is right, so a jump back is normally a correction. But it may only take back time
+// that the machine has wrongly counted as sleep; Slept is the sum of all sleep so far. Take the shifts 0 and then -1 h,
+// with 10 min of sleep in between. For the first period, the right shift is then at most -1 h + 10 min.
+func (r *run) highestShift(i int) int64 {
+	if !r.trusted() {
+		return slices.Max(r.shifts(0))
+	}
+	return min(slices.Max(r.plausibleShifts(i)), r.last().Shift+r.last().Slept-r.periods[i].Slept)
 }
