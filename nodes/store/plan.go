@@ -56,25 +56,23 @@ func (f *files) candidates() (sealed []candidate, live int64) {
 	return sealed, live + f.journal.index.UsageOf(f.segments[last].ID).Live
 }
 
-// candidateOf estimates what a merge would keep of s. The index does not know the versions of a segment's tombstones,
-// only their total size, u.Dead. So all of them are taken to be as new as the segment's newest record.
+// candidateOf estimates what a merge would keep of s. Other nodes may still need the tombstones that are newer than
+// horizon. The index knows only the total size of a segment's tombstones, so all of them are taken to be as new as the
+// segment's newest record.
 func candidateOf(s *segment.Segment, u index.Usage, shadowsFrom uint32, horizon events.Version) candidate {
 	c := candidate{size: s.End, through: s.Through, activeAtMerge: s.At}
-	c.keep = u.Live + headerAndSeal
 
-	// Deletes that may shadow a record are pinned. s.Dropped is the size of the dropped lines.
-	mayShadow := s.Through >= shadowsFrom
-	if mayShadow {
-		c.pinned = s.Dropped
-	}
-	switch {
-	case s.Newest.Compare(horizon) > 0: // other nodes may need the tombstones, so no merge would free them
-		c.keep += u.Dead
-	case mayShadow:
-		c.pinned += u.Dead
+	var neededByOthers int64 // of the tombstones, whose size is u.Dead
+	if s.Newest.Compare(horizon) > 0 {
+		neededByOthers = u.Dead
 	}
 
-	c.keep = min(c.keep+c.pinned, c.size)
+	// The remaining tombstones, and the dropped lines, stay only if they may shadow a record.
+	if mayShadow := s.Through >= shadowsFrom; mayShadow {
+		c.pinned = (u.Dead - neededByOthers) + s.Dropped
+	}
+
+	c.keep = min(headerAndSeal+u.Live+neededByOthers+c.pinned, c.size)
 	return c
 }
 
@@ -91,9 +89,9 @@ const headerAndSeal = 256
 // shadowed records, so that a later merge can free the deletes.
 func plan(sealed []candidate, live, budget, maxSegment int64) (from, to int) {
 	best := -1
-	var garbage, pinned, unpinned int64
+	var garbage, pinned, retained int64 // retained is what must stay even if nothing is pinned
 	for i, c := range sealed {
-		unpinned += c.keep - c.pinned
+		retained += c.keep - c.pinned
 		// No merge can free anything in an excluded segment.
 		if c.excluded {
 			continue
@@ -105,11 +103,12 @@ func plan(sealed []candidate, live, budget, maxSegment int64) (from, to int) {
 		}
 	}
 
-	// The retained data is measured twice: live includes the active segment, and unpinned the tombstones that must
+	// The data is measured twice: live includes the active segment, and retained the tombstones that must
 	// stay. However little is retained, a share of one segment is tolerated.
-	tolerated := max(live, unpinned, maxSegment) / garbageShare
+	tolerated := max(live, retained, maxSegment) / garbageShare
+	total := garbage + pinned + retained
 	switch {
-	case garbage > tolerated && garbage+pinned+unpinned > budget:
+	case garbage > tolerated && total > budget:
 		return widen(sealed, best, maxSegment)
 	case pinned > tolerated:
 		if i := oldestPinning(sealed); i >= 0 {

@@ -67,7 +67,7 @@ type Archive struct {
 	layouts     []history.Layout // oldest first
 	file        segment.File     // the marks of the last generation, or nil if that is complete
 	number      uint64           // of the latest generation, even if it was removed
-	earliest    int64            // lower bound on the time of the next mark
+	minNextTime int64            // lower bound on the time of the next mark
 	closed      bool
 
 	truncatingLimit int64 // the size limit that last removed a generation before it had expired, or 0
@@ -144,7 +144,7 @@ func (a *Archive) Paused() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	journal, err := a.prepareMark()
+	journal, err := a.writeOpeningMark()
 	return err != nil && len(a.generations) > 0 && journal.end.Segment < a.last().Segment+maxUnmarked
 }
 

@@ -16,16 +16,20 @@ import (
 	"dht/nodes/store/segment"
 )
 
-// A merge replaces some segments of the journal, and history keeps the replaced ones, which are called retired. The
-// time between two merges is a generation. A place is an offset in a segment, and a [history.Position] is a place in
-// the journal as it was in one generation, whose number is in the field Merge. This file finds and reads the file that
-// now holds a position.
+// This file finds and reads the file that now holds some part of the journal.
+//
+// A merge replaces some segments of the journal. The time between two merges is a generation, and each generation keeps
+// the segments that were replaced at its end, which are called retired. Later, a fold may combine several old
+// generations into one, which has a single thin file instead of retired segments.
+//
+// A place is an offset in a segment. A merge reuses segment numbers, so a [history.Position] adds the number of a
+// generation, in its field Merge.
 
 // extent is an open file with a part of the journal. The file is one of these:
 //
 //   - a current segment;
 //   - a retired segment;
-//   - a thin file, which replaces several old generations, without their busiest keys. The extent is then a range of
+//   - a thin file, which has the lines of many segments, without their busiest keys. The extent is then a range of
 //     consecutive segments in it.
 type extent struct {
 	segment.File
@@ -252,13 +256,7 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		}
 		sealDue = false
 
-		// The digest covers one stretch up to the end of the file, so only the line just before that can extend it.
-		if unreadEnd == known.from {
-			known.from = off
-			if key != nil {
-				known.add(key)
-			}
-		}
+		known.extend(off, unreadEnd, key)
 		unreadEnd = off
 		if key == nil {
 			return nil
@@ -266,12 +264,24 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 		return visit(l, key)
 	})
 
-	// If no line was read, the seal is missing, unless the scan was to stop at the very end of the file.
+	// If no line was read, the seal is missing, unless the scan was to stop at the very end of the file. An empty
+	// file lacks its seal in any case.
 	nothingToRead := start.Offset > 0 && start.Offset == e.size
 	if err == nil && sealDue && !nothingToRead {
 		return errDamaged(e.name, segment.ErrNoEnd)
 	}
 	return err
+}
+
+// extend adds the line in [start, end) to d, if it directly precedes the stretch that d covers. A new digest begins at
+// endOfSegment, so a scan from there adds its first line. key is nil for a line without one.
+func (d *digest) extend(start, end int64, key []byte) {
+	if end == d.from {
+		d.from = start
+		if key != nil {
+			d.add(key)
+		}
+	}
 }
 
 // digest returns the filter of keys that earlier scans have built for the extent's segment. For a current segment it

@@ -22,7 +22,7 @@ const (
 // are guaranteed to survive a kill. The file is never synced.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
-	size int64        // a mark resets it to 0, so that new entries overwrite the file from its start
+	size int64        // after a mark, [Archive.forgetRuns] sets it to 0, so that new entries overwrite the file
 	last batchEnd     // of the newest entry; a mark leaves it unchanged
 }
 
@@ -74,9 +74,14 @@ func (a *Archive) saveUnmarked(batch batchEnd, firstRun int) {
 	}
 }
 
-// firstEntries returns the text with which the file starts over after a mark. Batches may have been added while that
-// mark was written, so the entries to be overwritten can have authors that are still pending. The entry for the new
-// batch repeats them. But it is ignored if that batch is never stored, so an entry for the previous batch precedes it.
+// firstEntries returns the text with which the file starts over after a mark. That may be two entries:
+//
+//  1. A mark is begun, which covers batch A.
+//  2. Batch B arrives meanwhile. Its authors are saved only in this file.
+//  3. The mark is complete, so the entry for batch C overwrites the file. It repeats the authors of B.
+//  4. The process is killed before C reaches the journal, so the next process ignores the entry for C.
+//
+// To keep the authors of B, an entry for B precedes the one for C.
 func (log *unmarkedLog) firstEntries(batch batchEnd, pending runs) (text []byte) {
 	if carried := pending.before(log.last.place); len(carried) > 0 {
 		text = jsonLine(unmarkedEntry{log.last, carried.encode()})
