@@ -12,6 +12,10 @@ import (
 	"dht/nodes/access"
 )
 
+// A [Store] knows users from two sources. Its entries are replicated to all nodes, and the version of each is a time in
+// Unix milliseconds. Its field imported has the users of this node's file as last read; an entry overrides those. An
+// import turns the differences between two readings into entries, and notes them in edited, the changes made here.
+
 // UsersFile is one reading of a node's users file.
 type UsersFile struct {
 	Node     string
@@ -75,8 +79,8 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 
 // importUsers applies f to a draft, a store that is not shared and whose clock it may replace.
 func (s *Store) importUsers(f UsersFile) (outdated []string) {
-	file := map[string]User{}
 	isOlder := f.Revision != 0 && f.Revision < s.revision
+	file := map[string]User{}
 	for _, a := range f.Accounts {
 		file[a.Name] = userOf(a)
 	}
@@ -87,7 +91,7 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 		_, exists := s.user(name)
 		switch {
 		case inFile:
-		case s.retired(name, u) == removed: // a current user of that name was added since, and must stay
+		case s.retired(name, u) == removed: // removed before, so any user of that name is a new one, and must stay
 		case !isOlder:
 			s.removeByFile(name, f.Node)
 		case exists: // an older file may merely predate the user
@@ -97,7 +101,7 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 	}
 
 	// Add and change users as of the edit. Those changes then lose to later ones on other nodes, even to those that
-	// have not arrived here yet. setUser takes its versions from s.now.
+	// have not arrived here yet. From here on s.now is the time of the edit, which setUser uses for its versions.
 	if !f.Modified.IsZero() && f.Modified.Before(s.now()) {
 		s.now = func() time.Time { return f.Modified }
 	}
@@ -106,9 +110,11 @@ func (s *Store) importUsers(f UsersFile) (outdated []string) {
 		entry, hasEntry := s.entries[userPrefix+name]
 		unchanged := reflect.DeepEqual(s.imported[name], u) || (exists && reflect.DeepEqual(current, u))
 		isRetired := s.retired(name, u) != ""
-		changedAfterEdit := entry.Version > s.now().UnixMilli() && entry.Version != f.Known[userPrefix+name].Version
+		editorHadSeen := entry.Version == f.Known[userPrefix+name].Version
+		changedAfterEdit := entry.Version > s.now().UnixMilli() && !editorHadSeen
 		switch {
-		case s.imported == nil, unchanged: // the first import spreads nothing either
+		case s.imported == nil: // the first import spreads nothing
+		case unchanged:
 		case isRetired, changedAfterEdit, isOlder && (exists || hasEntry): // the three cases of [Store.ImportUsers]
 			outdated = append(outdated, name)
 			s.keepUser(name)
