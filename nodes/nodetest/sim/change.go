@@ -18,7 +18,7 @@ func (s *Simulation) change() {
 	// is skipped.
 	i := slices.IndexFunc(s.machines, func(m *machine) bool {
 		p := m.process
-		return p != nil && !p.stopping && s.now >= p.asleep && s.now >= p.resumes &&
+		return p != nil && !p.stopping && s.now >= p.asleepUntil && s.now >= p.resumes &&
 			slices.Contains(s.latestMap.Voters(), m.name) && p.node.Map().ID() == s.latestMap.ID()
 	})
 	if i < 0 {

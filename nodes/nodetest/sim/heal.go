@@ -22,8 +22,8 @@ import (
 // RunHealing is like [Run], but with healing: the nodes remove a node that stays down, and that node rejoins when it
 // returns. Machines crash, sleep or are partitioned, each for about as long as it takes to be removed.
 //
-// The vote on a map is simulated, and succeeds even across a partition. So only package heal keeps a minority from
-// removing a node.
+// The vote on a map is simulated. It succeeds if most voters are running, even if a partition separates them. So only
+// package heal keeps a minority from removing a node.
 func RunHealing(seed uint64, trace io.Writer) Result {
 	s := newRun(seed, trace)
 
@@ -75,7 +75,7 @@ func (s *Simulation) outage() {
 	case !m.isServing():
 	case kind == 0:
 		m.crash()
-		m.absent = s.now + d
+		m.absentUntil = s.now + d
 		s.after(d, m.start)
 	case kind == 1:
 		m.sleep(d)
@@ -126,7 +126,7 @@ func (s *Simulation) observe() {
 	s.after(every, s.observe)
 	for _, m := range s.machines {
 		p := m.process
-		if p == nil || s.now < m.wakes {
+		if p == nil || m.isSuspended() {
 			continue
 		}
 
@@ -148,6 +148,9 @@ func (s *Simulation) observe() {
 		}
 	}
 }
+
+// isSuspended reports whether the whole machine sleeps or is paused.
+func (m *machine) isSuspended() bool { return m.now < m.wakes }
 
 // overdue lists the nodes that the process has really missed for long enough, and so may agree to remove. It accepts
 // three seconds less than healAfter. The healer counts in ticks, and one tick may overlap a period in which the process
@@ -211,11 +214,13 @@ func (p *process) askInfo(_ context.Context, name string) (events.Info, error) {
 	return answer, nil
 }
 
+var errNoReply = errors.New("no answer in time")
+
 // roundTrip sends a message to a machine, whose process calls serve and replies. It blocks the healer's routine until
 // the reply arrives, and fails after a timeout.
 func (p *process) roundTrip(to *machine, serve func(*process)) error {
 	from := p.machine
-	result := errors.New("no answer in time")
+	result := errNoReply
 	stopped := p.healerRoutine.await(func(resume func()) {
 		pending := true
 		finishOnce := func(err error) {
@@ -227,7 +232,7 @@ func (p *process) roundTrip(to *machine, serve func(*process)) error {
 		}
 		onReply := func() { p.do(func() { finishOnce(nil) }) }
 
-		p.after(peerTimeout, func() { finishOnce(result) })
+		p.after(peerTimeout, func() { finishOnce(errNoReply) })
 		from.network.deliver(from.name, to.name, func() {
 			if other := to.process; other != nil && other.serves {
 				other.do(func() {
@@ -245,9 +250,9 @@ func (p *process) roundTrip(to *machine, serve func(*process)) error {
 func (p *process) proposeMap(_ context.Context, member string, next events.Cluster) error {
 	s := p.machine.Simulation
 	via := s.machine(member).process
-	viaIsReady := via != nil && s.now >= via.asleep && via.node.Map().ID() == s.latestMap.ID()
+	viaIsReady := via != nil && s.now >= via.asleepUntil && via.node.Map().ID() == s.latestMap.ID()
 	isValid := !p.healerRoutine.ended && viaIsReady && next.Epoch == s.latestMap.Epoch()+1
-	if !isValid || !s.accept(next) { // accept holds the vote, and fails without a majority
+	if !isValid || !s.accept(next) { // the vote counts running machines, reachable or not
 		return events.ErrUnknown
 	}
 

@@ -132,7 +132,8 @@ func (s *Simulation) checkPast() (r Result) {
 		m.logJournal()
 	}
 
-	effects := effectsOf(s.history)
+	operations := s.history // of the clients, not the history that the nodes keep
+	effects := effectsOf(operations)
 	for i := range 100 {
 		// Prefer the first third of the samples, which covers the period of faults.
 		clocks := s.samples[s.IntN(len(s.samples)/pick(s, 1, 3, 3))]
@@ -144,7 +145,7 @@ func (s *Simulation) checkPast() (r Result) {
 		past := pastState{effects: effects, values: s.stateAt(at, only, missing)}
 		past.due, past.last = s.stepsAround(at)
 		r.PastValues += len(past.values)
-		if fault := past.check(s.history); fault != "" {
+		if fault := past.check(operations); fault != "" {
 			r.Violations = append(r.Violations, fmt.Sprintf("at %d ms (steps %d to %d) without %q, %s",
 				at-startMS, past.due, past.last, missing, fault))
 		}
@@ -230,13 +231,15 @@ func effectsOf(operations []Operation) map[string][]effect {
 		effects[key(k)] = []effect{{&Operation{}, Part{Written: true}}}
 	}
 	for i, o := range operations {
-		parts := o.Parts
+		var parts []Part
 		switch {
 		case o.Kind == Get:
 			parts = []Part{{Key: o.Key, After: State{o.Status == events.StatusFound, o.Answer.Value}}}
 		case o.Kind == Delete:
 			parts = []Part{{Key: o.Key, Written: true}}
-		case o.Kind != Transact && o.Status != events.StatusUnchanged:
+		case o.Kind == Transact, o.Status == events.StatusUnchanged: // a create that has failed has no parts
+			parts = o.Parts
+		default: // a put or a create
 			parts = []Part{{Key: o.Key, After: State{true, o.Value}, Written: true}}
 		}
 		for _, part := range parts {
@@ -249,18 +252,27 @@ func effectsOf(operations []Operation) map[string][]effect {
 // precedes reports whether write e certainly took effect before other.
 func (e effect) precedes(other effect) bool {
 	acknowledgedBefore := !e.op.Unknown && e.op.Return < other.op.Call
-	readByOther := e.part.After.Live && e.part.After == other.part.Before
+	readByOther := e.part.After.Live && e.part.After == other.part.Before // no two writes store the same value
 	return acknowledgedBefore || readByOther
 }
 
-// isCoveredBy reports whether none of writes can have come before e.
-func (e effect) isCoveredBy(writes []effect) bool {
-	return !slices.ContainsFunc(writes, func(w effect) bool { return w != e && !e.precedes(w) })
+// isOrPrecedesAll reports whether each of writes is e itself, or certainly came after e.
+func (e effect) isOrPrecedesAll(writes []effect) bool {
+	return allEffects(writes, func(w effect) bool { return w == e || e.precedes(w) })
 }
 
-// followsAll reports whether none of writes can be e, or have come after it.
+// followsAll reports whether each of writes certainly came before e.
 func (e effect) followsAll(writes []effect) bool {
-	return !slices.ContainsFunc(writes, func(w effect) bool { return !w.precedes(e) })
+	return allEffects(writes, func(w effect) bool { return w.precedes(e) })
+}
+
+func allEffects(effects []effect, holds func(effect) bool) bool {
+	for _, e := range effects {
+		if !holds(e) {
+			return false
+		}
+	}
+	return true
 }
 
 // pastState is a computed state. It must have the writes acknowledged before step due, and none called after last.
@@ -290,7 +302,7 @@ func (p *pastState) check(operations []Operation) string {
 		for _, part := range operations[i].Parts {
 			if candidates := sources[part.Key]; part.Written && len(candidates) > 0 {
 				write := effect{&operations[i], part}
-				has = has || write.isCoveredBy(candidates)
+				has = has || write.isOrPrecedesAll(candidates)
 				hasOtherValue := part.After != p.values[part.Key]
 				lacks = lacks || (hasOtherValue && write.followsAll(candidates))
 			}

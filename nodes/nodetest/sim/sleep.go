@@ -71,7 +71,7 @@ func (s *Simulation) interrupt() {
 func (m *machine) suspend(d time.Duration) {
 	m.suspended = m.now
 	m.wakes = m.now + d
-	m.process.asleep = m.now + d
+	m.process.asleepUntil = m.now + d
 	m.healthyFrom = max(m.healthyFrom, m.wakes+recoveryTime)
 }
 
