@@ -12,9 +12,9 @@ import (
 	"dht/nodes/access"
 )
 
-// A [Store] knows users from two sources. Its entries are replicated to all nodes, and the version of each is a time in
-// Unix milliseconds. Its field imported has the users of this node's file as last read; an entry overrides those. An
-// import turns the differences between two readings into entries, and notes them in edited, the changes made here.
+// A [Store] knows users from two sources. Its entries are replicated to all nodes, and the version of each is a time
+// in Unix milliseconds. Its field imported has the users of this node's file as last read; an entry overrides those.
+// An import turns the differences between two readings into entries, and notes them in edited, the changes made here.
 
 // UsersFile is one reading of a node's users file.
 type UsersFile struct {

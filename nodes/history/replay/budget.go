@@ -10,8 +10,8 @@ import (
 	"dht/nodes/history"
 )
 
-// budget bounds the memory that a list of changes takes. One write by a client is one change in that list, and one line
-// in the journal of each node that stores the key. The nodes send their lines in pages, the newest first, and the
+// budget bounds the memory that a list of changes takes. One write by a client is one change in that list, and one
+// line in the journal of each node that stores the key. The nodes send their lines in pages, the newest first, and the
 // budget decides which to keep:
 //
 //   - In the first phase, every line is kept. It lasts until a third of the limit is taken, counting in advance the
@@ -35,8 +35,8 @@ type budget struct {
 	keptKeys keySet // of both phases
 	sampled  keySet // those of the second phase
 
-	// lineCounts has, for each write of a sampled key, the number of lines that its kept lines stand for. With 3 copies,
-	// a count of 300 means 100 changes.
+	// lineCounts has, for each write of a sampled key, the number of lines that its kept lines stand for. With 3
+	// copies, a count of 300 means 100 changes.
 	lineCounts map[writeID]int
 }
 

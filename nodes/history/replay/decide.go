@@ -55,8 +55,8 @@ func (s *state) decideKey(name []byte, all transactions, due int64) (value *held
 	differs := func(v *heldRecord) bool { return !sameValue(value, all.resolve(v), expiryTime) }
 	hasRival := slices.ContainsFunc(s.maybeAcknowledged(k, missing, due), differs)
 
-	// Another record might be chosen if the missing owners answered. [Cluster.Revisions] shows that record with a time,
-	// so a request for that time must not silently get the previous value.
+	// Another record might be chosen if the missing owners answered. [Cluster.Revisions] shows that record with a
+	// time, so a request for that time must not silently get the previous value.
 	ifAllAnswered := s.choose(k.records, missing)
 	dependsOnMissing := isNewer(ifAllAnswered, k.chosen) && differs(ifAllAnswered)
 

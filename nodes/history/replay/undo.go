@@ -19,8 +19,8 @@ import (
 //	A, B, an undo of B      Reinstated          the value at s.at
 //
 // A [heldRecord] is one record of a key, and its holders are the nodes that stored it. A holder knows only that it did
-// so between two marks, whose times are Earliest and Latest. A record is part of the state if it is marked by s.at: the
-// Latest of some holder had passed. It counts as written before Until if it may have been, which Earliest tells.
+// so between two marks, whose times are Earliest and Latest. A record is part of the state if it is marked by s.at:
+// the Latest of some holder had passed. It counts as written before Until if it may have been, which Earliest tells.
 
 // Undo selects the writes of one author between the time of a past state and Until. The state is what a restore to that
 // time brings back. For each key that the author wrote, the state then has the value that the author replaced, even if

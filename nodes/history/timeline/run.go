@@ -235,8 +235,8 @@ func (r *run) span(i int) span {
 // plausibleShifts returns the shifts from period i on, or those of the whole run if all of these are refuted.
 //
 // A jump forward is a correction or the end of a pause. Take the shifts 0 and then 1 h. The period before the jump is
-// right as it is if the machine was paused, and an hour later if not. The period after the jump is right in both cases,
-// so the earlier shift does not apply to it.
+// right as it is if the machine was paused, and an hour later if not. The period after the jump is right in both
+// cases, so the earlier shift does not apply to it.
 func (r *run) plausibleShifts(i int) []int64 {
 	if later := r.shifts(i); len(later) > 0 {
 		return later
@@ -247,8 +247,8 @@ func (r *run) plausibleShifts(i int) []int64 {
 // highestShift returns the highest shift that may be right for period i. Unless the run is trusted, any may be.
 //
 // In a trusted run the last shift is right, so a jump back is normally a correction. But it may only take back time
-// that the machine has wrongly counted as sleep; Slept is the sum of all sleep so far. Take the shifts 0 and then -1 h,
-// with 10 min of sleep in between. For the first period, the right shift is then at most -1 h + 10 min.
+// that the machine has wrongly counted as sleep; Slept is the sum of all sleep so far. Take the shifts 0 and then -1
+// h, with 10 min of sleep in between. For the first period, the right shift is then at most -1 h + 10 min.
 func (r *run) highestShift(i int) int64 {
 	if !r.trusted() {
 		return slices.Max(r.shifts(0))

@@ -18,8 +18,8 @@ import (
 
 // This file finds and reads the file that now holds some part of the journal.
 //
-// A merge replaces some segments of the journal. The time between two merges is a generation, and each generation keeps
-// the segments that were replaced at its end, which are called retired. Later, a fold may combine several old
+// A merge replaces some segments of the journal. The time between two merges is a generation, and each generation
+// keeps the segments that were replaced at its end, which are called retired. Later, a fold may combine several old
 // generations into one, which has a single thin file instead of retired segments.
 //
 // A place is an offset in a segment. A merge reuses segment numbers, so a [history.Position] adds the number of a
