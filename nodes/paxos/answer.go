@@ -10,7 +10,18 @@ import (
 
 // This file handles the owners' answers to the messages of a [proposal]. An answer is first counted as a vote. It may
 // then end the proposal, decide the phase, or release a message that was held back. While an [offer], an accept that
-// was sent ahead of the promises, is unconfirmed, the answers decide only about that offer.
+// was sent ahead of the promises, is unconfirmed, the answers decide only about that offer. A guest is an owner
+// that makes such an offer in place of the key's coordinator.
+
+// acceptCount counts a proposal's accepts, one per recipient. An accept that carries the effect of the requests is an
+// attempt: once it is sent, a failure leaves their outcome unknown. The outcome is known again in two cases:
+//
+//   - rejected == sent: other ballots have won everywhere. The attempts are withdrawn, and the proposal continues.
+//   - sent == 0: every recipient is read-only. The proposal fails.
+type acceptCount struct {
+	sent     int // less those that a read-only owner has refused
+	rejected int
+}
 
 // receive handles an owner's answer, or its failure to answer.
 func (msg *phaseMessage) receive(node string, answer *events.Answer, err error) {
@@ -24,6 +35,7 @@ func (msg *phaseMessage) receive(node string, answer *events.Answer, err error) 
 		msg.proposal.proposer.Missed(msg.request.Key)
 	}
 	if msg.isOffer() && msg.request.Guest {
+		// Tell the guest whether the coordinator has certainly not stored its offer.
 		msg.proposal.noteGuestOffer(answer.Status == events.StatusSuperseded || neverReachedStore(answer, err))
 	}
 	msg.proposal.handleAnswer(msg, answer, err)
@@ -61,6 +73,26 @@ func (p *proposal) countAnswer(msg *phaseMessage, answer *events.Answer, err err
 	}
 }
 
+// countRejection records that a node has rejected an accept. That counts only over a link that never duplicates a
+// message. Otherwise the node may have stored one copy and rejected the other.
+func (p *proposal) countRejection(name string) {
+	if p.router.Node(name).IsReliable() {
+		p.accepts.rejected++
+		p.withdrawIfRejected()
+	}
+}
+
+// withdrawIfRejected forgets the proposal's attempts, which are the accepts that carried the effect of its requests. It
+// does so once every accept that was sent has been rejected. The requests have then had no effect, and may
+// be evaluated again or go to another coordinator.
+func (p *proposal) withdrawIfRejected() {
+	if p.accepts.rejected == p.accepts.sent {
+		p.votes.Withdraw()
+		p.attempts = nil
+		p.accepts = acceptCount{}
+	}
+}
+
 // actOnAnswer takes the step that a counted answer calls for, if any. before is the phase's result without it.
 func (p *proposal) actOnAnswer(msg *phaseMessage, answer *events.Answer, before quorum.Result) {
 	switch result := p.result(); {
@@ -69,8 +101,8 @@ func (p *proposal) actOnAnswer(msg *phaseMessage, answer *events.Answer, before 
 
 	// These answers end the proposal, whatever the other owners reply.
 	case msg.isOffer() && msg.request.Guest && !p.votes.Attempted():
-		// A guest went on with ordinary rounds when its coordinator did not answer. Now its attempt is withdrawn: the
-		// coordinator is back, and has refused. Forwarding the write now avoids competing with it.
+		// The coordinator answers a guest's offer late, after the guest has gone on with ordinary rounds. The offer was
+		// an attempt, so if none is left, it has been refused and withdrawn. Forward the write instead of competing.
 		p.failForForwarding()
 	case msg.op == events.OpAccept && answer.Status == events.StatusReadOnly && p.accepts.sent == 0:
 		p.fail(fmt.Errorf("%w: no owner has stored the write; nothing was done", events.ErrReadOnly))
@@ -92,6 +124,7 @@ func (p *proposal) sendHeldBack(msg *phaseMessage, answer *events.Answer) {
 	case p.offer.state == offerPlanned && answer.Node == p.node.Name && !p.votes.Refused():
 		p.sendOffer() // the local node has promised
 	case msg == p.message && msg.localLast && answer.Status == events.StatusStored:
+		// Another owner has stored the record, so the local node now may.
 		if slices.Contains(p.owners, p.node.Name) && !p.wasSent(p.node.Name) {
 			p.transmit([]string{p.node.Name})
 		}
@@ -99,8 +132,8 @@ func (p *proposal) sendHeldBack(msg *phaseMessage, answer *events.Answer) {
 }
 
 // retryIfBlockedByGuest starts a new round if an owner has refused the current phase, and the remaining owners will not
-// answer soon. The refusal may be due to a guest, which has given way by now. p.superseded remembers the refusal,
-// because the other condition may hold only after a later answer.
+// answer soon. The refusal may be due to a guest, which gets only one round, so trying again is faster than waiting.
+// p.superseded remembers the refusal, because the other condition may hold only after a later answer.
 func (p *proposal) retryIfBlockedByGuest(msg *phaseMessage, answer *events.Answer) {
 	if p.done || msg.ballot != p.votes.Ballot() || msg.phase != p.votes.Phase() {
 		return
@@ -108,34 +141,7 @@ func (p *proposal) retryIfBlockedByGuest(msg *phaseMessage, answer *events.Answe
 	if answer.Status == events.StatusSuperseded {
 		p.superseded = true
 	}
-	if p.superseded && p.mayBeBlockedByGuest() {
+	if p.superseded && p.waitsOnlyForSlowOwners() {
 		p.retry()
-	}
-}
-
-// acceptCount counts a proposal's accepts, one per recipient. Once one with the effect of the requests has been sent, a
-// failure leaves their outcome unknown. It is known again if all have been rejected.
-type acceptCount struct {
-	sent     int // less those that a read-only owner has refused
-	rejected int
-}
-
-// countRejection records that a node has rejected an accept. That counts only over a link that never duplicates a
-// message. Otherwise the node may have stored one copy and rejected the other.
-func (p *proposal) countRejection(name string) {
-	if p.router.Node(name).IsReliable() {
-		p.accepts.rejected++
-		p.withdrawIfRejected()
-	}
-}
-
-// withdrawIfRejected forgets the proposal's attempts, which are the accepts that carried the effect of its requests. It
-// does so once every accept that was sent has been rejected. The requests have then had no effect, and may
-// be evaluated again or go to another coordinator.
-func (p *proposal) withdrawIfRejected() {
-	if p.accepts.rejected == p.accepts.sent {
-		p.votes.Withdraw()
-		p.attempts = nil
-		p.accepts = acceptCount{}
 	}
 }

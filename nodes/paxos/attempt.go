@@ -11,20 +11,22 @@ import (
 type attempt struct {
 	record      events.Record
 	answers     []events.Answer
-	clientWrite events.Version // see [lastClientWrite]; zero if a client is writing the record
+	clientWrite events.Version // for WATCH, the client write that record stands for; zero if it is one itself
 	cause       events.Cause   // tells the change feed why the record is stored
 	author      events.Author  // of the last request that has changed the record
 	// needsBallot is set if the record must get the new ballot even if it is unchanged. A [Fence] requires that. So
 	// does a delete that has found the key absent: an owner outside the quorum may hold a write that has timed out, and
 	// repair would spread that.
 	needsBallot bool
-	// replacesIntent is set if it commits or releases an intent. The local node stores that at once even if the other
-	// owners are far, because its next transaction reads its copy.
+	// replacesIntent is set if the record commits or releases an intent, the lock of a transaction.
 	replacesIntent bool
 }
 
 // evaluate applies the requests in order to the record base, for ballot b, and leaves the result in p.current. It
 // reports whether they change the record.
+//
+// Each write gets a version of its own, so that a later request can tell it from the one before. Three writes get b-3,
+// b-2 and b-1. Only the last is stored, and its version then becomes b.
 func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
 	now := p.node.ExpiryNow()
 	result := attempt{
@@ -40,15 +42,14 @@ func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 			continue
 		}
 
-		// Each request gets a version of its own below the ballot, so that a condition on a version fails after it.
 		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(p.requests)-i), now)
 		if err != nil {
-			bytes := a.Bytes
+			bytes := a.Bytes // a read whose value exceeds its limit reports the size
 			a = p.node.Refuse(err)
 			a.Bytes = bytes
 		}
 
-		// For WATCH, report the last write of a client if the tombstone is newer than that; see [lastClientWrite].
+		// For WATCH, report the last write of a client if the tombstone is newer than that; see watch.go.
 		if q.Request.Update == events.UpdateRead && a.Status == events.StatusDeleted && result.clientWrite != a.Version {
 			a.Before = result.clientWrite
 		}
@@ -67,7 +68,7 @@ func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 			result.author = q.Request.Author
 			changes = true
 			if !isBookkeeping(&q.Request, &next) {
-				result.clientWrite = events.Version{}
+				result.clientWrite = events.Version{} // the record no longer stands for an earlier write
 			}
 		}
 	}
@@ -78,7 +79,6 @@ func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 	}
 	result.replacesIntent = changes && base.IsIntent()
 	p.current = result
-	// Only the last write is stored, and its version must be the ballot.
 	if changes {
 		p.current.stamp(b)
 	}
@@ -127,45 +127,8 @@ func (q *Request) needsBallot(base *events.Record, a *events.Answer) bool {
 // deletes reports whether q is a delete that leaves the key absent, whichever earlier write takes effect. A delete with
 // a condition on the version does not.
 func (q *Request) deletes() bool {
-	if q.op == events.OpDelete && !q.reads() {
+	if q.op == events.OpDelete && !q.reads() { // its Update field can make any request a read
 		return true
 	}
 	return q.Request.Update == events.UpdateDelete && q.Request.If != events.IfVersion
-}
-
-// lastClientWrite records which client write a tombstone represents. A tombstone can get a new version although no
-// client has written the key: after an intent, after an expiry, or when it is written back. WATCH must not take such a
-// version for a change.
-//
-// Only the key's coordinator keeps this record. If the record is lost, a WATCH merely fails needlessly.
-type lastClientWrite struct {
-	record events.Version // of the tombstone, or of an intent in its place
-	write  events.Version // [events.Unwritten] if there was none
-}
-
-// of returns the version of the last write of a client that a record reflects.
-func (o lastClientWrite) of(r *events.Record) events.Version {
-	switch {
-	case !r.Known():
-		return events.Unwritten()
-	case r.Version == o.record:
-		return o.write
-	}
-	return r.Writing()
-}
-
-// isBookkeeping reports whether r, which has produced the record next, changes nothing for clients: it only locks a
-// key, or unlocks a key that was absent.
-func isBookkeeping(r *events.Request, next *events.Record) bool {
-	unlocksAbsent := r.Restores() && r.Update == events.UpdateDelete
-	return next.IsIntent() || unlocksAbsent
-}
-
-// keepLastClientWrite saves the [lastClientWrite] of a tombstone or intent that no client has written.
-func (p *proposal) keepLastClientWrite() {
-	record := &p.current.record
-	hasNoValue := record.Deleted || record.IsIntent()
-	if hasNoValue && !p.current.clientWrite.IsZero() {
-		p.register.lastClientWrite = lastClientWrite{record: record.Version, write: p.current.clientWrite}
-	}
 }

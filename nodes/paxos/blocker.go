@@ -7,11 +7,15 @@ import (
 	"dht/events"
 )
 
+// An intent is the record by which a transaction locks a key. Only raw requests, those of transactions, write or remove
+// it. Any other request that meets an intent returns to the queue of the key's [register], and the register pauses. It
+// tries again after pollBlocked, or as soon as the intent is reported gone. An intent that stays too long is resolved.
+
 // blocker is the intent that the requests of a register are waiting for.
 type blocker struct {
 	version events.Version
 	since   time.Time // when it was first met, or last passed to Resolve
-	resumed bool      // resume was called since the running proposal began, so the intent may be gone
+	resumed bool      // the intent may be gone; set by resume, and cleared when a proposal begins
 	paused  bool      // only raw requests run, since only they can remove the intent
 }
 
@@ -26,13 +30,14 @@ const (
 	hurryAfterLoss = 5
 )
 
-// requeue returns the requests of a proposal that has met an intent to the front of the queue, in order. Those near
-// their deadline stay in the proposal and are answered busy. The caller holds mu.
-func (reg *register) requeue(p *proposal) {
+// handleIntent pauses the register if the proposal p, which has ended, has met an intent, and ends the pause if not.
+// The blocked requests return to the front of the queue, in order. The caller holds mu.
+func (reg *register) handleIntent(p *proposal) {
 	if !p.current.record.IsIntent() {
 		reg.blocker.paused = false
 		return
 	}
+	// A proposal that has failed answers with its error, and an intent does not block a raw request.
 	if !p.succeeded || p.requests[0].Request.Raw {
 		return
 	}
@@ -43,7 +48,7 @@ func (reg *register) requeue(p *proposal) {
 }
 
 // takeBlocked removes and returns the requests whose deadline leaves time to wait for one more poll, and then to be
-// proposed again. The other requests stay in p with the answers that they have.
+// proposed again. The other requests stay in p, and are answered busy.
 func (p *proposal) takeBlocked(now time.Time) (blocked []*Request) {
 	var overdue []*Request
 	var answers []events.Answer
@@ -67,7 +72,7 @@ func (reg *register) pause(v events.Version, now time.Time) {
 	b := &reg.blocker
 	// If the intent was replaced during the proposal, do not pause. resume has been called for that replacement
 	// already, so no call would come to end the pause early.
-	b.paused = !reg.blocker.resumed
+	b.paused = !b.resumed
 	if b.version != v {
 		b.version = v
 		b.since = now
@@ -100,7 +105,8 @@ func (reg *register) patience(now time.Time) time.Duration {
 	return patience
 }
 
-// resume wakes the requests that wait for an intent. It is called when a guest may have replaced that intent.
+// resume wakes the requests that wait for an intent. It is called when another owner, which proposes as a guest in
+// place of this node, may have replaced that intent.
 func (reg *register) resume() {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()

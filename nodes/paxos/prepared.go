@@ -25,20 +25,26 @@ func (p *proposal) tryPreparedBallot(last *preparedBallot) bool {
 	}
 
 	// If another proposer has taken the key over unnoticed, only the local node stores a plain accept, and the outcome
-	// is unknown. An offer avoids that.
+	// is unknown. A prepare or an [offer], an accept that the local node stores only once another owner agrees, avoids
+	// that. The caller begins such a round if this function returns false.
 	if p.mayMissProposer() {
 		p.offer.replacesPrepared = true
-	} else if p.othersAreQuiet() {
+		return false
+	}
+	// Mere silence is a weaker sign. Give up the ballot only for an offer, which takes no further round trip.
+	if p.othersAreQuiet() {
 		p.planOffer()
 		p.offer.replacesPrepared = p.offer.state == offerPlanned
 	}
-	// Requests that change nothing need a prepare as well, because last.record may be outdated.
+
+	// Without an offer, evaluate the requests. If they change nothing, they need a prepare after all, because
+	// last.record may be outdated.
 	if p.offer.replacesPrepared || !p.evaluate(last.record, last.ballot) {
 		return false
 	}
 
 	p.nextBallot = p.node.Clock.Next()
-	p.accept(last.ballot, true)
+	p.accept(last.ballot, true /* an attempt */)
 	return true
 }
 
@@ -79,7 +85,9 @@ func (p *proposal) mayMissProposer() bool {
 	})
 }
 
-// othersAreQuiet reports whether no other owner has answered lately. Their links may have become slow unnoticed.
+// othersAreQuiet reports whether the quorum may have become far unnoticed, because no other owner has answered lately.
+// A nearer proposer could then overtake a plain accept. That is no concern if the quorum is known to be far, since the
+// local node then stores last, or if every quorum needs all owners, the local node included.
 func (p *proposal) othersAreQuiet() bool {
 	answers := func(name string) bool { return name != p.router.Self && p.router.Node(name).IsResponsive() }
 	return len(p.owners) > p.need && !slices.ContainsFunc(p.owners, answers) && !p.isQuorumFar()
