@@ -35,16 +35,19 @@ type State struct {
 // A chosen write always has a vote in some intact stream, but its other votes may be in streams that have lost
 // messages. So a write that stays short of a quorum is decided by reading the key.
 //
-// Not every chosen version is a change: owners also vote when they merely receive a copy of an old record. So a chosen
-// put or delete is reported only if it, or an older candidate that it replaces, is known to be new. A chosen expiry is
-// always reported.
+// Not every chosen version is a change: owners also vote when they merely receive a copy of an old record. So each
+// candidate is in one of three states, which [Follower.vote] and further votes decide:
 //
-// A candidate is suspect if it arrived as a copy, and the subscriber may have missed its write in a gap of a stream.
-// Its key is not read. Further votes must show it to be new, or a newer change must replace it. Otherwise it counts as
-// a possible loss of changes after suspectWithin.
+//	state     for example                                its key is read    it is a loss
+//	new       a client's put or delete                   after readAfter    after giveUpAfter
+//	suspect   a copy whose write may have been in a gap  never              after suspectWithin
+//	neither   any other copy                             never              never
+//
+// A chosen put or delete is reported only if it, or an older candidate that it replaces, is new. A chosen expiry is
+// reported in any state.
 //
 // An expiry is unsure if its key is moving: the value has expired on one node, but another may have replaced it before.
-// Such a vote never counts toward a quorum, and only a read confirms it.
+// Such a vote never counts toward a quorum. It arrives as new, so that a read confirms it.
 type learner struct {
 	changed func(Change)
 
@@ -94,6 +97,9 @@ type candidate struct {
 	refutable bool
 }
 
+// isPending reports whether c must be decided, because it is a change or may turn out to be one.
+func (c *candidate) isPending() bool { return c.isNew || c.suspect }
+
 type voter struct {
 	node   string
 	ballot events.Version
@@ -131,13 +137,11 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) (withinLi
 	}
 
 	c.count(v)
-	// A version is reported once it has a quorum and is a change. One that may still turn out to be a change is
-	// pending: [learner.due] and [learner.overdue] look at its key.
 	c.isNew = c.isNew || isNew
 	switch {
 	case c.quorum && (c.Type == events.EventExpire || k.hasNews(i)):
 		l.decide(k, i)
-	case c.isNew || c.suspect:
+	case c.isPending():
 		l.pending[string(v.Key)] = k
 	}
 	return nothingLost && l.bytes <= maxPendingBytes && len(k.candidates) <= maxCandidates
@@ -168,7 +172,7 @@ func (c *candidate) count(v *Vote) {
 	}
 	c.quorum = c.quorum || agree >= need
 	// If so many owners lacked the record that the rest are no quorum, it was not chosen before, and choosing it is a
-	// change. For example, that takes 2 of 3 owners.
+	// change. For example, that takes 2 of 3 owners. If Owners is 0, the voter decides alone, and any vote is new.
 	c.isNew = c.isNew || v.Owners-c.copyVotes < need
 }
 
@@ -188,10 +192,10 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, nothingLo
 	nothingLost = true
 	if len(l.order) >= maxRecentKeys {
 		oldest := l.keys[l.order[0]]
-		// An expiry is not marked as new, but becomes a change if its other votes still arrive.
+		// Even an expiry that is not pending is reported if its other votes still arrive.
 		nothingLost = !slices.ContainsFunc(oldest.candidates, func(c *candidate) bool {
 			recentExpiry := c.Type == events.EventExpire && now-c.since < giveUpAfter
-			return c.isNew || c.suspect || recentExpiry
+			return c.isPending() || recentExpiry
 		})
 		l.drop(oldest, len(oldest.candidates))
 		delete(l.keys, l.order[0])
@@ -224,7 +228,7 @@ func (l *learner) drop(k *keyState, n int) {
 
 	key := k.candidates[0].Key
 	k.candidates = slices.Delete(k.candidates, 0, n)
-	if !slices.ContainsFunc(k.candidates, func(c *candidate) bool { return c.isNew || c.suspect }) {
+	if !slices.ContainsFunc(k.candidates, (*candidate).isPending) {
 		delete(l.pending, string(key))
 	}
 }
