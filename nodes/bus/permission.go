@@ -33,7 +33,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	for {
 		select {
 		case msg := <-h.answers:
-			if info, _ := h.checkAnswer(msg); info.ID == s.runID {
+			if info, _ := h.recordAnswer(msg); info.ID == s.runID {
 				return s.lastPermissionError()
 			}
 		case <-retry.C:
