@@ -132,7 +132,7 @@ func (o *Operation) readNewest() bool {
 	// An update needs the earlier owners only if the owner has found no record. A delete always needs them, to report
 	// whether the key existed.
 	first := o.tally.Outcome()
-	earlier := o.tally.namedByOwners()
+	earlier := o.tally.namedByOwners() // earlierOwners is the same list, but is empty unless the request is a get
 	needsEarlier := first.Status == events.StatusAbsent || o.q.Op == events.OpDelete
 	if !needsEarlier || first.Err != nil || len(earlier) == 0 {
 		return false
@@ -150,34 +150,9 @@ func (o *Operation) readNewest() bool {
 		}
 	}
 	o.begin(stepNewest, Ask{events.OpGet, &r, nodes})
+	// Make the new tally wait for them, whether or not the owners name them again.
 	o.tally.knownEarlier = earlier
 	return true
-}
-
-// deletedValue reports whether a delete removed a value, judging by the newest record on any node that precedes the
-// tombstone. Owners report that record in their answer to the delete.
-func (o *Operation) deletedValue() bool {
-	var newest events.Version
-	wasValue := false
-	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.outsiders) {
-		if version, isValue := o.recordBeforeDelete(&a); version.Compare(newest) > 0 {
-			newest, wasValue = version, isValue
-		}
-	}
-	return wasValue
-}
-
-// recordBeforeDelete describes the record that a node held before the delete. The version is zero if a shows none.
-func (o *Operation) recordBeforeDelete(a *events.Answer) (version events.Version, isValue bool) {
-	switch {
-	case slices.Contains(o.q.Owners, a.Node):
-		// An owner now holds the tombstone, and reports what that has replaced.
-		return a.Before, a.Status == events.StatusDeleted || a.Status == events.StatusFound
-	case a.Under().Compare(o.first.Winner.Version) < 0:
-		// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
-		return a.Under(), a.Status == events.StatusFound || a.HasLeftoverIntent()
-	}
-	return events.Version{}, false
 }
 
 // afterNewest installs the newest record on the owner, if the owner lacks it. A delete needs no installation, because
@@ -215,6 +190,34 @@ func (o *Operation) afterNewest() bool {
 	r := events.Request{Key: o.request.Key, Update: events.UpdateInstall, Value: record.Value, Version: record.Version,
 		Written: record.Written, Expires: record.Expires, Map: o.request.Map, Left: o.request.Left, Raw: o.request.Raw}
 	return o.begin(stepInstall, Ask{events.OpUpdate, &r, o.q.Owners})
+}
+
+// deletedValue reports whether a delete removed a value, judging by the newest record on any node that precedes the
+// tombstone. It looks at the answers to the delete, and at those to the get that followed, including the answers of
+// outsiders: earlier owners that have left the map.
+func (o *Operation) deletedValue() bool {
+	var newest events.Version
+	wasValue := false
+	for _, a := range slices.Concat(o.first.Answers, o.tally.answers, o.tally.outsiders) {
+		if version, isValue := o.recordBeforeDelete(&a); version.Compare(newest) > 0 {
+			newest, wasValue = version, isValue
+		}
+	}
+	return wasValue
+}
+
+// recordBeforeDelete describes the record that a node held before the delete. The version is zero if a shows none.
+func (o *Operation) recordBeforeDelete(a *events.Answer) (version events.Version, isValue bool) {
+	switch {
+	case slices.Contains(o.q.Owners, a.Node):
+		// An owner now holds the tombstone. Its answer to the delete names in Before what that has replaced.
+		return a.Before, a.Status == events.StatusDeleted || a.Status == events.StatusFound
+	case a.Under().Compare(o.first.Winner.Version) < 0:
+		// Another node still holds its record, and stores it under a version below the tombstone's.
+		// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
+		return a.Under(), a.Status == events.StatusFound || a.HasLeftoverIntent()
+	}
+	return events.Version{}, false
 }
 
 // again repeats the original request, now that the owner has the newest record.
