@@ -39,7 +39,7 @@ type watchQueue struct {
 
 	mu    sync.Mutex // guards the fields below
 	items []watchItem
-	start []watchItem // items[:0] of the array that push last allocated, which shift reuses once the queue is empty
+	start []watchItem // items[:0] at the start of its array, which shift reuses once the queue is empty
 	bytes int         // of the keys and values in items
 
 	// The remaining fields serve watches with current values. A position counts all items that were ever queued.
@@ -84,15 +84,19 @@ func (q *watchQueue) push(item watchItem) bool {
 		return false
 	}
 
+	q.appendItem(item)
+	q.bytes += len(item.change.Key) + len(item.change.Value)
+	signal(q.filled)
+	return true
+}
+
+// appendItem is the only function that extends items, so that start follows them to a new array. mu must be held.
+func (q *watchQueue) appendItem(item watchItem) {
 	grows := len(q.items) == cap(q.items)
 	q.items = append(q.items, item)
-	q.bytes += len(item.change.Key) + len(item.change.Value)
-	// append has moved the items to a new array, so remember where that begins.
 	if grows {
 		q.start = q.items[:0]
 	}
-	signal(q.filled)
-	return true
 }
 
 // addOrDrop queues a change, or a loss if the queue is full.
@@ -119,7 +123,7 @@ func (q *watchQueue) addLoss(l feed.Loss) {
 		last.Why = l.Why
 		return
 	}
-	q.items = append(q.items, watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})
+	q.appendItem(watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})
 	signal(q.filled)
 }
 
@@ -155,7 +159,7 @@ func (q *watchQueue) addMarker(c Change) {
 		return
 	}
 
-	q.items = append(q.items, watchItem{change: c})
+	q.appendItem(watchItem{change: c})
 	signal(q.filled)
 }
 
@@ -218,7 +222,7 @@ func (q *watchQueue) hasOldBacklog() bool {
 func (q *watchQueue) postponeMarkers() {
 	q.validFrom = q.tail()
 	q.lastMarker.ID = q.clock.Next()
-	q.items = append(q.items, watchItem{change: q.lastMarker})
+	q.appendItem(watchItem{change: q.lastMarker})
 }
 
 // shift removes the first item.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/feed"
 )
 
 // takeAll empties q like a handler that needs the given time for each item.
@@ -52,4 +53,24 @@ func TestWatchQueue_SlowHandler(t *testing.T) {
 		q.addMarker(Change{Type: events.EventBehind})
 		want(3*time.Second, "put a2, put b2, behind, put c2, put d2")
 	})
+}
+
+// The estimate covers the slots that were allocated for markers and losses too.
+func TestWatchQueue_MemoryFollowsGrowth(t *testing.T) {
+	for name, add := range map[string]func(*watchQueue){
+		"marker":           func(q *watchQueue) { q.addMarker(Change{Type: events.EventCurrent}) },
+		"postponed marker": (*watchQueue).postponeMarkers,
+		"loss":             func(q *watchQueue) { q.addLoss(feed.Loss{Changes: 1}) },
+	} {
+		q := newWatchQueue(events.NewClock(time.Now))
+		for len(q.items) < 100 || len(q.items) < cap(q.items) {
+			q.addOrDrop(feed.Change{})
+		}
+
+		before := q.memory()
+		add(q)
+		if after := q.memory(); after <= before {
+			t.Errorf("a %s has grown the queue, but its memory went from %d to %d", name, before, after)
+		}
+	}
 }
