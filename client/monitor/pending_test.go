@@ -12,7 +12,7 @@ func TestCorrelator_PendingSkipsAnsweredEntries(t *testing.T) {
 		c.openEntry(id, time.Time{})
 	}
 	waiting, visited := c.openEntry(id, time.Time{}), 0
-	got := c.findEntry(id, "", func(e *entry) bool { visited++; return e == waiting })
+	got := c.entryFor(id, "", time.Time{}, func(e *entry) bool { visited++; return e == waiting })
 	if got != waiting || visited > 2 {
 		t.Errorf("found the waiting entry: %t, after visiting %d", got == waiting, visited)
 	}
