@@ -13,13 +13,17 @@
 // have passed: when its own certificate was issued, or the last time that its node stored. It also accepts certificates
 // that were issued later.
 //
-// A certificate is dated by the earlier of two clocks, the requester's and the signer's. So that a clock that is behind
-// cannot shorten its life, it never expires before the one it replaces, unless that one starts in the future.
+// A certificate is dated by the earlier of two clocks, the requester's and the signer's. A clock that is behind could
+// thus shorten its life, so it must not expire before the old certificate. The exception is an old one that starts in
+// the future, because its dates are wrong.
 //
-// A node trusts its clock unless the clock shows a time before one that is known to have passed; see
-// [certs.Files.Clock]. But a clock that was ahead and has been corrected also seems to be behind. The stored time or
-// the start of the node's certificate is then in the future. So every reply to a renewal request carries the peer's
-// clock, and the node trusts its own clock again in either of two cases:
+// A node's clock is in one of three states:
+//
+//   - Trusted: it shows no time before one that is known to have passed.
+//   - Behind: it shows a time before the start of the CA.
+//   - In doubt: it is between the two. It may be behind, or it may be right and have been ahead earlier.
+//
+// Every reply to a renewal request carries the peer's clock. A clock in doubt is trusted again in either of two cases:
 //
 //   - It agrees with the clock of one peer that trusts its own.
 //   - It agrees with the clocks of all peers that have replied, and these include every listening node (any node but a
@@ -53,11 +57,11 @@ const (
 	firstRoutineRenewal = time.Minute
 	routineRenewalEvery = 24 * time.Hour
 
-	// The limits of the pause between retries: normally, while the certificate is invalid, and while the clock seems to
-	// be behind but may be right. See [Renewer.nextRetryDelay].
+	// The limits of the pause between retries: normally, while the certificate is invalid, and while the clock is in
+	// doubt. See [Renewer.nextRetryDelay].
 	maxRetryDelay        = time.Hour
 	maxRetryDelayInvalid = 5 * time.Second
-	maxRetryDelayBehind  = 15 * time.Second
+	maxRetryDelayInDoubt = 15 * time.Second
 
 	storeTimeEvery = time.Hour
 )
@@ -170,10 +174,11 @@ func (r *Renewer) Run(ctx context.Context) {
 	r.Replaced()
 }
 
-// trustsClock reports whether the machine's clock shows no time before one that is known to have passed. An untrusted
-// clock may still be right if it is after the start of the CA; [certs.Files.MayHaveBeenAhead] reports that case, the
-// only one that peers can confirm.
+// trustsClock reports whether the clock is trusted, as opposed to behind or in doubt.
 func (r *Renewer) trustsClock() bool { return !r.Files.Clock().IsZero() }
+
+// doubtsClock reports whether the clock is in doubt, the only state from which peers can restore trust in it.
+func (r *Renewer) doubtsClock() bool { return r.Files.MayHaveBeenAhead() }
 
 // nextRetryDelay returns the pause before the next retry, given the previous pause. It doubles, from a second up to a
 // limit that depends on how urgent the request is.
@@ -181,8 +186,8 @@ func (r *Renewer) nextRetryDelay(last time.Duration) time.Duration {
 	limit := maxRetryDelay
 	if r.Check() != nil {
 		limit = maxRetryDelayInvalid // the node is out of service until it succeeds
-	} else if r.Files.MayHaveBeenAhead() {
-		limit = maxRetryDelayBehind // it may take the certificates of its peers for expired
+	} else if r.doubtsClock() {
+		limit = maxRetryDelayInDoubt // it may take the certificates of its peers for expired
 	}
 	return min(max(2*last, time.Second), limit)
 }
@@ -215,14 +220,15 @@ func (r *Renewer) renew(ctx context.Context) error {
 
 		if reply.Signer || reply.Certificate != nil {
 			result = r.installFrom(reply)
-			if result == nil && !r.Files.MayHaveBeenAhead() { // no further reply is needed to confirm the clock
+			if result == nil && !r.doubtsClock() { // no further reply is needed to confirm the clock
 				return nil
 			}
 		}
 	}
 	r.confirmClockByAll(wallClocks)
 
-	// The requester's clock and the signer's would both be this node's, so the peers' stands in for the signer's.
+	// Sign with this node's own CA key, if it has one. As a check on its clock, the peers' time serves as the signer's.
+	// If no peer trusts its clock, that time is zero, and this node's clock alone dates the certificate.
 	if own := r.answerAt(request, latestTrusted); own.Signer && ctx.Err() == nil {
 		return r.installFrom(own)
 	}
@@ -233,6 +239,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 // replies, trusted or not. This is for a cluster whose clocks were all ahead.
 func (r *Renewer) confirmClockByAll(clocks map[string]time.Time) {
 	for _, name := range r.Members() {
+		// Only a listening node has addresses.
 		if _, replied := clocks[name]; !replied && name != r.Name && len(r.Addrs(name)) > 0 {
 			return
 		}
