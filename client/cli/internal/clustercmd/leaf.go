@@ -18,7 +18,8 @@ import (
 
 // A leaf is a node that only dials out, such as a phone. It is often away, so it should also be confined: with the rule
 // "nothing", or a rule that ends in "only", it stores no keys beyond those that its rule claims, and has no vote on the
-// cluster map. Releases up to v0.3.0 cannot parse such rules, which is the reason for most checks here.
+// cluster map. Releases up to v0.3.0 cannot parse such rules, which is the reason for most checks here. A node
+// of a later release reports that it can (Info.Confines).
 //
 // Such a rule only asks for confinement (Rule.Confines). The map grants it (Map.Confined) unless the other nodes are
 // too few for the number of copies. The rule "otherwise" is the opposite: it takes a share of all keys.
@@ -87,13 +88,10 @@ const (
 )
 
 // chooseRule sets the rule of the new node, once it is known whether that is a leaf. failedAt describes the address
-// that could not be dialed. The caller holds mu. The first case that applies decides:
+// that could not be dialed. The caller holds mu.
 //
-//   - A member that is invited again (i.returning) keeps its rule.
-//   - With --leaf, or if the machine can be dialed, the node gets the rule that the flags ask for.
-//   - If the user can consent, at a terminal or with --yes, and all releases support it, the node gets the rule of a
-//     leaf.
-//   - Otherwise it gets the rule that the flags ask for, although it is a leaf.
+// The node gets the rule that the flags ask for, and a member that is invited again (i.returning) keeps its own. A
+// machine that turns out to be a leaf without --leaf also needs the user's consent, and may get the rule of a leaf.
 func (i *inviter) chooseRule(r invite.Request, failedAt string, nodes []client.NodeStatus, m *placement.Map) error {
 	// The new machine's release must support the rule too.
 	nodes = append(slices.Clip(nodes),
@@ -102,14 +100,13 @@ func (i *inviter) chooseRule(r invite.Request, failedAt string, nodes []client.N
 	if !i.returning { // a member keeps its rule until confineReturned
 		i.node.Rule = i.flags.nodeRule()
 	}
-	// If the machine can be dialed, or the user has asked for a leaf, the rule is final and only has to be supported.
-	isFinal := !i.node.Leaf || i.flags.leaf
-	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || isFinal {
+	unexpectedLeaf := i.node.Leaf && !i.flags.leaf
+	if err := checkRuleSupport(i.node.Rule, nodes); err != nil || !unexpectedLeaf {
 		return err
 	}
 
-	// The machine cannot be dialed, and the user has not passed --leaf. The rule of a leaf locks out older clients, so
-	// propose it only if the user can consent. Otherwise describeLeaf warns.
+	// The rule of a leaf locks out older clients, so propose it only if the user can consent, at a terminal or with
+	// --yes. Otherwise describeLeaf warns.
 	if !i.returning && (i.flags.yes || i.a.CanPrompt()) && checkRuleSupport(leafRule(i.flags.rule), nodes) == nil {
 		i.node.Rule = leafRule(i.flags.rule)
 	}
@@ -167,11 +164,11 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 	rule := m.NodeRule(at)
 	// A change of the map does not complete while a node that stores keys is down, or is still copying its keys into an
 	// empty data directory (Filling).
-	isMissed := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
+	blocksChange := func(n client.NodeStatus) bool { return (!n.Up || n.Info.Filling) && !m.StoresNothing(n.Name) }
 	choseOtherwise := rule.IsOtherwise() && i.flags.ruleGiven
 	// Keep the rule in four cases: --leaf was not given, the rule is a leaf's rule already, the user has chosen
 	// "otherwise" with --rule, or the change could not complete.
-	if !i.flags.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, isMissed) {
+	if !i.flags.leaf || rule.Confines() || choseOtherwise || slices.ContainsFunc(nodes, blocksChange) {
 		return nil // describeLeaf warns
 	}
 

@@ -21,19 +21,23 @@ import (
 // routine work of a program. It also marks those that are likely to be real mistakes (Likely). Reading all of history
 // can take long, so the search stops once it has probably found what the user wants; see [hasEnough].
 
-// find returns the operation with an ID.
+// find returns the operation with an ID. It warns of its remainders: other operations that belong to the same mistake,
+// and that the undo leaves in place.
 func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o client.RecentOptions,
 	id string) (*client.Operation, error) {
 	search, err := searchFor(ctx, a, c, o, id)
 	if err != nil {
 		return nil, err
 	}
-	// Keep the results of this search: if it has --expiring, it lists remainders that the one below does not.
+	// With --expiring, this search lists remainders that the one below does not.
 	candidateRemainders := search.Mistakes
 
-	// A list that was made without --expiring prints an operation's command with that flag if it has keys with a TTL.
-	// But a search with the flag sees more changes, and may group them into operations with other IDs. So if the ID was
-	// not found, search again without the flag.
+	// The ID may come from a list that was made without --expiring:
+	//
+	//  1. dht undo lists an operation that has keys with a TTL, and suggests a command with its ID and --expiring.
+	//  2. The user runs that command. Because of the flag, the search sees more changes, and may group them into
+	//     operations with other IDs.
+	//  3. Only a search without the flag then finds the ID.
 	if o.Expiring && search.Find(id) == nil {
 		o.Expiring = false
 		search, err = searchFor(ctx, a, c, o, id)
@@ -119,14 +123,14 @@ func (f *undoFlags) choose(ctx context.Context, a *app.App, c *client.Client,
 	}
 }
 
-// askForOperation returns the operation that the user chooses, or nil if the user wants to look further back. more says
-// whether that is possible.
-func askForOperation(ctx context.Context, a *app.App, list []client.Operation, more bool) (*client.Operation, error) {
+// askForOperation returns the operation that the user chooses, or nil if the user wants to look further back.
+// hasMore says whether that is possible.
+func askForOperation(ctx context.Context, a *app.App, ops []client.Operation, hasMore bool) (*client.Operation, error) {
 	choices := "1"
-	if len(list) > 1 {
-		choices += fmt.Sprint("-", len(list))
+	if len(ops) > 1 {
+		choices += fmt.Sprint("-", len(ops))
 	}
-	if more {
+	if hasMore {
 		choices += ", m for more"
 	}
 
@@ -136,9 +140,9 @@ func askForOperation(ctx context.Context, a *app.App, list []client.Operation, m
 		switch {
 		case err != nil:
 			return nil, err
-		case 1 <= n && n <= len(list):
-			return &list[n-1], nil
-		case answer == "m" && more:
+		case 1 <= n && n <= len(ops):
+			return &ops[n-1], nil
+		case answer == "m" && hasMore:
 			return nil, nil
 		case answer == "", answer == "n", answer == "q":
 			return nil, fmt.Errorf("%w: nothing was undone", events.ErrRefused)
@@ -167,20 +171,19 @@ const minSearch = 2 * time.Second
 // hasEnough reports whether a search that has taken the time spent may stop. There are two reasons to stop:
 //
 //   - the list is full of likely mistakes (list.More), and minSearch has passed;
-//   - hurry is set, and the list has a recent mistake; see [hasFreshMistake].
+//   - hurry is set, and the list has a recent mistake; see [foundAllFresh].
 //
 // In both cases the search must also have reached the start of each likely mistake, or an undo would revert only a part
 // of it.
 func hasEnough(list client.RecentChanges, hurry bool, now time.Time, spent time.Duration) bool {
 	full := list.More && spent > minSearch
-	found := hurry && hasFreshMistake(list, now, spent)
+	found := hurry && foundAllFresh(list, now, spent)
 	return (full || found) && !slices.ContainsFunc(list.Mistakes, isCutOff)
 }
 
-// hasFreshMistake reports whether a search has probably found what the user is looking for: a likely mistake of the
-// last 15 minutes. Those minutes may have further mistakes. So it returns false until the search has read all of those
-// minutes and has lasted for minSearch, or has taken longer than maxSpent. list.Since is how far back it has come.
-func hasFreshMistake(list client.RecentChanges, now time.Time, spent time.Duration) bool {
+// foundAllFresh reports whether a search has found a likely mistake of the last 15 minutes, and has looked long enough
+// for further ones. list.Since is how far back it has come.
+func foundAllFresh(list client.RecentChanges, now time.Time, spent time.Duration) bool {
 	const (
 		fresh    = 15 * time.Minute
 		maxSpent = 10 * time.Second

@@ -86,15 +86,16 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 	}
 
 	// Tolerate an unreachable cluster for now: a node that has joined before can start without it.
-	r, discoverErr := j.discover(ctx)
+	found, discoverErr := j.discover(ctx)
 	if discoverErr != nil && !errors.Is(discoverErr, events.ErrUnreachable) {
 		return discoverErr
 	}
 
-	// dir is the directory in effect, which is data or else the cluster's default. The node's settings get only data.
+	// dir is the directory in effect, which is data or else the cluster's default. The node's entry in the cluster file
+	// gets data instead, and so names a directory only if the user has given one.
 	dir := data
 	if dir == "" && discoverErr == nil {
-		dir = r.file.DataFolder(configs.Node{Name: name})
+		dir = found.file.DataFolder(configs.Node{Name: name})
 	}
 
 	// A node that has joined before has saved a cluster file in its data directory. FindKept returns its path, or "".
@@ -117,31 +118,36 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 		return discoverErr
 	}
 
-	givenUp, err := r.checkJoin(name, dir)
+	givenUp, err := found.checkJoin(name, dir)
 	if err != nil {
 		return err
 	}
 	if givenUp {
-		aside, err := host.SetAside(r.file, configs.Node{Name: name, Data: dir})
+		aside, err := host.SetAside(found.file, configs.Node{Name: name, Data: dir})
 		if err != nil {
 			return err
 		}
 		j.log.Warn(startsAsNew, "old data kept as", aside)
 	}
 
-	r.file.File = filepath.Join(dir, configs.Kept)
-	opts.Config = r.file
+	found.file.File = filepath.Join(dir, configs.Kept)
+	opts.Config = found.file
 	// A member has its maps in its data directory. A new node gets them from the cluster.
-	if r.m.Index(name) < 0 {
-		opts.Maps = r.maps
+	if found.m.Index(name) < 0 {
+		opts.Maps = found.maps
 	}
-	opts.Node, opts.TCP, err = r.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
+	opts.Node, opts.TCP, err = found.listen(configs.Node{Name: name, Rule: j.rule, Data: data})
 	return err
 }
 
 // checkJoin rejects a name that another machine uses, and a data directory with keys from an earlier membership.
 // givenUp reports that the cluster has removed the node while it was down, and has declared its data lost. The caller
 // must then move the directory away, so that none of its records return.
+//
+//	the data directory                  the name is in the map       the name is not
+//	is missing, or is the wrong one     refused: the name is taken   passes
+//	predates the node's declared loss   refused if it has records    givenUp if it is this node's, else as below
+//	any other                           passes                       refused if it has records
 func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error) {
 	inMap := r.m.Index(name) >= 0
 	report, err := store.Check(dir, store.Options{})
@@ -163,8 +169,6 @@ func (r discoveredCluster) checkJoin(name, dir string) (givenUp bool, err error)
 	case !inMap && isOurs && lostSinceUsed:
 		givenUp = true
 	case report.Bytes > 0 && (!inMap || lostSinceUsed):
-		// The records are from an earlier membership. Unlike above, they may be another node's, or the node has left
-		// without being declared lost, or its name is in the map again.
 		return false, fmt.Errorf("%w: %s has keys from before %s left the cluster: move it away",
 			events.ErrWrongFolder, dir, name)
 	}
@@ -223,8 +227,8 @@ const (
 )
 
 // join adds the node to the cluster map unless it is a member, and saves a cluster file for later starts.
-func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) error {
-	own, err := r.Connect(ctx) // only nodes and admins may change the map
+func (j *joiner) join(ctx context.Context, node *host.Node, opts host.Options) error {
+	own, err := node.Connect(ctx) // only nodes and admins may change the map
 	if err != nil {
 		return err
 	}
@@ -232,14 +236,14 @@ func (j *joiner) join(ctx context.Context, r *host.Node, opts host.Options) erro
 	c := own.Share(client.Options{Timeout: j.timeout})
 	defer c.Close()
 
-	requested, err := j.awaitMembership(ctx, c, r, opts.Node)
+	requested, err := j.awaitMembership(ctx, c, node, opts.Node)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
 
 	j.joined = true
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
-	if err := j.saveConfig(r.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil {
+	if err := j.saveConfig(node.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil {
 		return err
 	}
 
@@ -266,12 +270,12 @@ func joinedMessage(cluster string, n configs.Node) string {
 // awaitMembership requests membership until the node has adopted a map that includes it, or ctx is done. requested is
 // false if the node was a member already. It retries because other nodes may be joining at the same time, too few may
 // be up, or an earlier node of this name may still be leaving.
-func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.Node,
+func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, node *host.Node,
 	n configs.Node) (requested bool, err error) {
 	// logged is the error that was logged last, so that the same error is not logged twice in a row.
-	for logged := ""; !isMember(r.Info().Cluster, n.Name); requested = true {
+	for logged := ""; !isMember(node.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
-		if err := requestMembership(ctx, c, r.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
+		if err := requestMembership(ctx, c, node.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
 		} else if err != nil && ctx.Err() == nil {
 			if err.Error() != logged {
@@ -283,7 +287,7 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, r *host.
 
 		select {
 		case <-time.After(pause):
-		case err := <-r.Failed():
+		case err := <-node.Failed():
 			return requested, err
 		case <-ctx.Done():
 			return requested, nil
@@ -325,8 +329,7 @@ func (j *joiner) saveConfig(m events.Cluster, at map[string]events.Addresses, op
 	delete(at, self.Name) // the file is authoritative for this node
 	next := file.Under(m, at)
 
-	// Only a node that rejoins has read opts.Config from its file. After a first --join, next differs from it anyway,
-	// because this node was added. An invited node must save its file even if it equals the grant's.
+	// For an invited node, opts.Config comes from its grant, so being equal to it says nothing about the file on disk.
 	upToDate := !j.invited && reflect.DeepEqual(next, opts.Config)
 	if j.keepFile || upToDate {
 		return nil
