@@ -173,47 +173,62 @@ func (b *broadcastMessage) add(a events.Answer) (enough bool) {
 
 	b.tally.Add(a)
 	b.sawAbsent = b.sawAbsent || a.Status == events.StatusAbsent || a.Status == events.StatusDeleted
-	return b.limitWait()
+	if b.tally.Certain() {
+		return b.limitWaitWhenCertain()
+	}
+	return b.limitWaitWhenOpen()
 }
 
-// limitWait decides for how long to wait for the silent nodes. It returns true to end the wait now.
-func (b *broadcastMessage) limitWait() (enough bool) {
-	certain := b.tally.Certain() // no further answer can change the outcome
-	// There are two reasons to wait even so. The caller may want all answers. And after "not found", a silent node may
-	// hold a newer map in which the key has other owners.
-	if certain && !b.allAnswers && !b.foundNothing() {
+// limitWaitWhenCertain limits the wait when no further answer can change the tally. It returns true to end the wait.
+//
+// There are two reasons to wait even so. The caller may want all answers. And after "not found", a silent node may hold
+// a newer map in which the key has other owners.
+func (b *broadcastMessage) limitWaitWhenCertain() (enough bool) {
+	if !b.allAnswers && !b.foundNothing() {
 		return true
-	}
-	if !certain && !b.canFallBack() && len(b.down) == 0 {
-		return false // the silent nodes are up, and nothing can replace their answers
 	}
 
 	silent := b.tally.Silent()
-	awaited := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return slices.Contains(b.down, node) })
-	onlyDown := len(awaited) == 0
-	onlyFar := !onlyDown && !slices.ContainsFunc(awaited, b.isNear)
-
+	awaited := slices.DeleteFunc(slices.Clone(silent), b.wasDown)
+	quorumFoundNothing := !b.allAnswers && b.canFallBack() // only a get with several copies can fall back
 	switch {
-	case certain && (onlyDown || onlyFar):
-		// Neither of the two reasons is worth a wait for such nodes.
+	case !slices.ContainsFunc(awaited, b.isNear):
+		// Neither reason is worth a wait for nodes that are down or far.
 		return true
-	case certain && !b.allAnswers && b.canFallBack() && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
-		// The outcome is "not found", and this client has no sign that any of the awaited nodes is running.
+	case quorumFoundNothing && !slices.ContainsFunc(awaited, b.client.presence.WasHeard):
+		// This client has no sign that any of the awaited nodes is running.
 		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
-	case certain:
-		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
-
-	// From here on, the outcome depends on the silent nodes.
-	case onlyFar && b.canFallBack():
-		return true
-	case onlyDown && !b.ask.Op.Writes():
-		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
-	case onlyDown, b.canFallBack():
-		// A write may have reached a down node after all. A get gives the near owners a chance before it falls back.
+	default:
 		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
 	}
 	return false
 }
+
+// limitWaitWhenOpen limits the wait when the outcome depends on the silent nodes. It returns true to end the wait.
+func (b *broadcastMessage) limitWaitWhenOpen() (enough bool) {
+	if !b.canFallBack() && len(b.down) == 0 {
+		return false // the silent nodes are up and nothing can replace their answers, so they get the full timeout
+	}
+
+	silent := b.tally.Silent()
+	awaited := slices.DeleteFunc(slices.Clone(silent), b.wasDown)
+	onlyDown := len(awaited) == 0
+	switch {
+	case onlyDown && !b.ask.Op.Writes():
+		// If one of them is up after all, it normally answers within this time.
+		b.giveUpAfter(b.client.links.HedgeDelay(silent...))
+	case onlyDown, b.canFallBack() && slices.ContainsFunc(awaited, b.isNear):
+		// A write may have reached a down node after all. A get gives the near owners a chance before it falls back.
+		b.giveUpAfter(b.client.timeoutFor(silent...) / graceDivisor)
+	case b.canFallBack():
+		// Only far nodes are awaited. End the get now, so that a coordinator takes over.
+		return true
+	}
+	return false // in any other case, a node that is up gets the full timeout
+}
+
+// wasDown reports whether node was believed down when the message was sent.
+func (b *broadcastMessage) wasDown(node string) bool { return slices.Contains(b.down, node) }
 
 // isNear reports whether node is about as near as the owners in b.near. If that is nil, every node is near.
 func (b *broadcastMessage) isNear(node string) bool { return !b.client.isBeyond(node, b.near) }

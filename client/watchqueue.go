@@ -27,11 +27,9 @@ var errSlowWatcher = errors.New("the watcher is too slow")
 // current or behind. While old changes are waiting, the watcher is behind whatever the markers say, so pop postpones
 // them. If the changes a and b have waited too long:
 //
-//	queued:     current  a  b
-//	postponed:           a  b  current
-//
-// Markers further back in the queue are not removed then, because that would shift the positions of the changes. They
-// are skipped when their turn comes; see validFrom.
+//	last marker yielded   queued          yielded next
+//	behind                current  a  b   a  b  current
+//	current               a  b            behind  a  b  current
 type watchQueue struct {
 	filled, drained chan struct{} // signaled when an item was added, and when half of the space is free
 	clock           *events.Clock // for the IDs of markers
@@ -203,7 +201,7 @@ func (q *watchQueue) pop() (item watchItem, ok bool) {
 		case postponed, item.change.Type == q.yielded:
 			// Skip the marker, because it comes again later or is no news.
 		case item.change.Type == events.EventCurrent && q.hasOldBacklog():
-			// The watcher is not current while old changes wait behind this marker.
+			// The watcher is not current while old changes follow this marker.
 			q.postponeMarkers()
 		default:
 			q.yielded = item.change.Type
@@ -218,7 +216,8 @@ func (q *watchQueue) hasOldBacklog() bool {
 	return len(q.items) > 1 && !q.items[0].isMarker() && time.Since(q.items[0].since) > maxQueuedAge
 }
 
-// postponeMarkers replaces the queued markers with the latest one, at the end of the queue.
+// postponeMarkers invalidates the queued markers, and queues the latest one again. The invalid ones stay until
+// pop skips them, because removing them would change the positions of the changes.
 func (q *watchQueue) postponeMarkers() {
 	q.validFrom = q.tail()
 	q.lastMarker.ID = q.clock.Next()
