@@ -44,7 +44,7 @@ func (p *proposal) tryPreparedBallot(last *preparedBallot) bool {
 	}
 
 	p.nextBallot = p.node.Clock.Next()
-	p.accept(last.ballot, true /* an attempt */)
+	p.accept(last.ballot, asAttempt)
 	return true
 }
 
