@@ -75,8 +75,8 @@ func importedItem(i *importer.Item) Item {
 // is cheaper than a regular get, which consults the owners of each key. A regular get is still used where one node's
 // answer may not be the current value:
 //
-//   - With several copies: if too few owners agree on the version; see dumpPage.
-//   - Otherwise: if the answer shows that another node may have a newer record; see mayBeOutdated.
+//   - In a dump of a cluster with several copies: if too few owners agree on the version; see dumpPage.
+//   - In a dump of any other cluster: if the answer shows that another node may have a newer record; see mayBeOutdated.
 //   - In any dump: if a transaction locks the key.
 
 // Dump yields every key with prefix once, with the value that a get would return. If node is not empty, it yields
