@@ -47,7 +47,8 @@ type State struct {
 // reported in any state.
 //
 // An expiry is unsure if its key is moving: the value has expired on one node, but another may have replaced it before.
-// Such a vote never counts toward a quorum. It arrives as new, so that a read confirms it.
+// Such a vote never counts toward a quorum. It arrives as new, so that a read confirms it, unless [Handler.Lacks]
+// reports that the subscriber has the change already.
 type learner struct {
 	changed func(Change)
 
