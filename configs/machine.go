@@ -5,6 +5,8 @@ import (
 	"errors"
 	"path/filepath"
 	"strings"
+
+	"dht/events"
 )
 
 // IDFile holds the identity of a cluster, both beside the cluster file and in each data directory.
@@ -46,6 +48,9 @@ type Machine struct {
 	// time. If DHCP later changes the machine's address, the node may then advertise the new one.
 	OwnAddress string `json:"own_address,omitempty"`
 	Redis      string `json:"redis,omitempty"` // the --redis address of the node's last run
+	// SettledMap is the last cluster map under which the node knew that no keys were left to move. A node that starts
+	// under that map without its data need not ask the nodes that are off whether they still hold keys.
+	SettledMap events.MapID `json:"settled_map,omitzero"`
 }
 
 // RecordFile returns the path of a node's [Machine] record, or "" where there is no [Config.StateFile].
@@ -72,7 +77,7 @@ func (c *Config) SaveMachine(node string, m Machine) (err error) {
 	}
 
 	m.Cluster = c.Name
-	text, _ := json.Marshal(m) // strings always encode
+	text, _ := json.Marshal(m) // these types always encode
 	text = append(text, '\n')
 	for _, path := range []string{file, filepath.Join(filepath.Dir(file), "hosts", node, filepath.Base(file))} {
 		if old, _ := ReadFile(path); string(old) != string(text) && exists(filepath.Dir(path)) {

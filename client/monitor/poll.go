@@ -75,10 +75,15 @@ type NodeReport struct {
 	wasFull        bool // it has run out of space since it started
 	usersFileError string
 	shortHistory   *ShortHistory
+
+	mayHoldKeys bool // it is down, and may not have handed over the keys that an earlier map gave it
 }
 
-// StoresNothing reports whether the node is meant to own no keys, so that its absence is not a fault.
-func (c NodeReport) StoresNothing() bool { return c.Rule == "nothing" && c.Expected == 0 }
+// StoresNothing reports whether the node is meant to own no keys, and holds none from before, so that its absence is
+// not a fault.
+func (c NodeReport) StoresNothing() bool {
+	return c.Rule == "nothing" && c.Expected == 0 && !c.mayHoldKeys
+}
 
 // Sum holds the totals of a cluster.
 type Sum struct {
@@ -114,6 +119,12 @@ func (p Poll) Next(nodes []client.NodeStatus) Poll {
 			c.Share = float64(n.Info.Keys) / all
 		}
 		next.Reports = append(next.Reports, c)
+	}
+
+	if m, earlier := newestMaps(next.Reports); m != nil && m.Epoch() > 1 {
+		for i, c := range next.Reports {
+			next.Reports[i].mayHoldKeys = !c.Up && !m.Unaffected(c.Name, earlier)
+		}
 	}
 	return next
 }

@@ -69,8 +69,9 @@ func nodeCommand(c *configs.Config, name string) string {
 
 // recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.
 func recordMachine(c *configs.Config, self configs.Node, m configs.Machine, log *slog.Logger) {
+	last := c.Machine(self.Name)
+	m.SettledMap = last.SettledMap
 	if !c.InStream(self) {
-		last := c.Machine(self.Name)
 		m.Data, _ = filepath.Abs(c.DataFolder(self))
 		m.Previous = last.Previous
 		if last.Data != m.Data {
@@ -83,5 +84,19 @@ func recordMachine(c *configs.Config, self configs.Node, m configs.Machine, log 
 	}
 	if err := c.SaveMachine(self.Name, m); err != nil {
 		log.Debug("cannot record the data directory beside the cluster file", "err", err)
+	}
+}
+
+// recordSettledMap notes the current map in the record of the machine, if no keys are left to move under it.
+func (n *Node) recordSettledMap() {
+	view := n.node.Members().View()
+	if !view.HandoverDone() {
+		return
+	}
+
+	m := n.config.Machine(n.self.Name)
+	m.SettledMap = view.Map.ID()
+	if err := n.config.SaveMachine(n.self.Name, m); err != nil {
+		n.log.Debug("cannot record the cluster map beside the cluster file", "err", err)
 	}
 }
