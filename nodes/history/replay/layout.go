@@ -64,6 +64,18 @@ func everOwners(layouts map[string][]history.Layout, key []byte) (names []string
 	return slices.Compact(names)
 }
 
+// mayHaveStored reports whether node could own keys under any of the layouts. Otherwise it has no history of that time.
+func mayHaveStored(layouts map[string][]history.Layout, node string) bool {
+	couldOwn := func(m *placement.Map) bool { return m.Index(node) >= 0 && !m.StoresNothing(node) }
+	for _, l := range slices.Concat(slices.Collect(maps.Values(layouts))...) {
+		used, err := placement.ParseAll(l.Maps)
+		if err != nil || slices.ContainsFunc(used, couldOwn) {
+			return true
+		}
+	}
+	return false
+}
+
 // errEveryMatch refuses a cluster that stores each key on every node whose rule matches it, and so has no quorums.
 var errEveryMatch = fmt.Errorf("%w: with copies = \"every-match\" each owner decides for itself, so a key has no "+
 	"single history; use dht dump and dht load", events.ErrRefused)
