@@ -46,6 +46,13 @@ func (c *Client) RedirectTCP(node string, wire net.Conn, redirected func()) {
 	c.router.mu.Unlock()
 	redirected()
 	_ = conn.Run(wire, false)
+
+	// Like the router, forget a connection that has ended. An unanswered ping ends it too.
+	c.router.mu.Lock()
+	defer c.router.mu.Unlock()
+	if to := c.router.routes[node]; to.conn == conn {
+		to.conn = nil
+	}
 }
 
 // IsPinging reports whether a ping to the given node is unanswered.
