@@ -118,6 +118,14 @@ func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
 	return names
 }
 
+// AllHaveAnswered reports whether every other node has answered a query of this process, on any path.
+func (t *Table) AllHaveAnswered() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isSilent := func(name string) bool { return t.members[name] == nil || len(t.members[name].answered) == 0 }
+	return !slices.ContainsFunc(t.next.others(), isSilent)
+}
+
 // Unmet returns the other nodes of the map that do not serve yet, and those that seem up but have never answered on
 // path. Requests that this node forwards to them may be lost.
 func (t *Table) Unmet(path events.LinkPath, now time.Time) (names []string) {
