@@ -12,17 +12,19 @@ import (
 //
 //	the write has             cache key            it is a duplicate if
 //	an ID from its sender     see cacheKeyAt       the key is known
-//	only a reply subject      the subject's end    the content is the same too; see delivery
+//	only a reply subject      its reply suffix     the content is the same too; see delivery
 //	neither                   none                 never
+//
+// The reply suffix is the end of the reply subject. Package bus may derive an ID from it for requests that have none.
+// So an ID counts as chosen by the sender only if it differs from the derived one.
 
 // source identifies a message by its reply subject. The zero value stands for a message without one.
 type source struct {
-	name string
-	id   []byte // derived from name; package bus gives it to requests that have no ID
+	name string // the reply suffix
+	id   []byte // the ID that is derived from name; nil if no request has an ID to compare with it
 }
 
-// sourceOf returns the source of reqs. Package bus may already have given them the ID that it derives from the reply
-// subject. That ID is computed here only to tell it from one that the sender has chosen.
+// sourceOf returns the source of reqs.
 func sourceOf(replySuffix string, reqs []events.Request) source {
 	if !haveIDs(reqs) {
 		return source{name: replySuffix}
@@ -95,13 +97,13 @@ func (d delivery) repeats(known *outcome) bool {
 		// The sender has chosen the ID, so that identifies the write.
 		return true
 	case known.sum == 0:
-		// The content cannot be compared, because a handover keeps no hashes.
+		// The content cannot be compared, because the node's previous process saved this outcome without its hash.
 		return notMeantTwice
 	case d.sum != known.sum:
 		return false
 	}
 
-	// An original is not marked as a resend, but it is a duplicate if its resend has arrived first.
+	// An original is not marked as a resend, but it is a duplicate if its resend has overtaken it.
 	return notMeantTwice || known.overtook
 }
 
@@ -122,9 +124,8 @@ func cacheKeyOf(reqs []events.Request) (id string, alike bool) {
 
 // cacheKeyAt returns the cache key of request i of a message, or of a whole message whose last index is i.
 //
-// A client reuses the ID when it retries under a newer map,
-// or after it has checked the earlier owners (AlsoAsked). Those retries must be executed, so the key includes the map's
-// epoch and AlsoAsked.
+// A client reuses the ID when it retries under a newer map, or after it has checked the earlier owners (AlsoAsked).
+// Those retries must be executed, so the key includes the map's epoch and AlsoAsked.
 func cacheKeyAt(r *events.Request, i int) string {
 	name := string(r.ID) + "." + strconv.Itoa(i) + "." + strconv.FormatUint(r.Map.Epoch, 10)
 	if r.AlsoAsked {

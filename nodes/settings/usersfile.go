@@ -12,9 +12,12 @@ import (
 	"dht/nodes/access"
 )
 
-// A [Store] knows users from two sources. Its entries are replicated to all nodes, and the version of each is a time
-// in Unix milliseconds. Its field imported has the users of this node's file as last read; an entry overrides those.
-// An import turns the differences between two readings into entries, and notes them in edited, the changes made here.
+// Users can be changed by a command, or by editing the users file of any node. A file is not updated when a user
+// changes elsewhere, so its contents alone do not show what its editor meant. Only the edit does.
+//
+// A [Store] therefore keeps the users of the file as last read, in its field imported. An import compares the next
+// reading with those, and turns each difference into an entry of the settings. Entries spread to all nodes, and
+// override what any file says. The version of an entry is a time in Unix milliseconds, and the later one wins.
 
 // UsersFile is one reading of a node's users file.
 type UsersFile struct {
@@ -66,7 +69,7 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 		return nil, ErrNoAdmin
 	}
 
-	// Changes come only from differences to the previous import, so a file without any has nothing to adopt.
+	// Adopt the draft, unless the file is the same as at the previous import.
 	if !reflect.DeepEqual(s.imported, draft.imported) || s.revision != f.Revision {
 		s.entries = draft.entries
 		s.imported = draft.imported

@@ -13,8 +13,10 @@ import (
 // has no merge within it. A segment and an offset are a place. A place and a generation name one line for good.
 //
 // A generation keeps marks, which say where the journal ended at which time. It also keeps the inputs of the merge
-// that ended it, its retired segments. Such a generation is whole. Later, a thin file may replace several old
-// generations. It lacks their most often written keys, and acts as one generation with the number of the first.
+// that ended it, its retired segments.
+//
+// To save space, a thin file may later replace several old generations. It lacks their most often written keys, and
+// acts as one generation with the number of the first. Any other generation, such as the current one, is called whole.
 
 // place is an offset in a segment.
 type place struct {
@@ -56,9 +58,10 @@ type generation struct {
 	thin        *thinIndex         // nil for a whole generation; thin ones come first
 }
 
-// since returns the earliest time for which a chain that begins with g can answer. If the journal had been merged
-// before g's first mark, the lines that were overwritten just before that mark may be gone. A past state needs those of
-// the preceding [history.Window].
+// since returns the earliest time at which the values of the keys can be reconstructed, if g is the oldest generation.
+//
+// Nodes write their marks independently, so the values at a time are computed from all lines within [history.Window] of
+// it. If the journal had been merged before g's first mark, lines from just before that mark may be gone.
 func (g *generation) since() int64 {
 	if g.first.Merged {
 		return g.first.Time + history.Window.Milliseconds()
@@ -101,7 +104,8 @@ func generationsFrom(all []generation, number uint64) []generation {
 	return all[after-1:]
 }
 
-// layoutsFrom drops the layouts that had been replaced by time t. A layout lists the cluster maps that the node used.
+// layoutsFrom drops the layouts that had been replaced by time t. A layout records a change of the cluster maps
+// that the node used, and Latest is the time by which that change had certainly happened.
 func layoutsFrom(layouts []history.Layout, t int64) []history.Layout {
 	for len(layouts) > 1 && layouts[1].Latest <= t {
 		layouts = layouts[1:]

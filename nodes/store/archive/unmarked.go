@@ -17,9 +17,11 @@ const (
 // unmarkedLog is a file that saves who wrote the newest lines of the journal. Authors are normally saved by the next
 // [mark], a periodic note of where the journal ended. A process that is killed before that mark would lose them.
 //
-// Lines are appended to the journal in batches. Before a batch with a write of a dht command, the file gets an entry
-// with the batch's authors, as [runs] of lines with one author. Other batches get none: only the authors of commands
-// are guaranteed to survive a kill. The file is never synced.
+// Lines are appended to the journal in batches. If a command such as dht load has written a line of a batch, the file
+// first gets an entry with the batch's authors. Batches that only other programs have written get none, so their
+// authors may be lost in a kill. The file is never synced.
+//
+// Authors are stored as [runs]. A run is an author and the place at which its lines begin; it ends at the next run.
 type unmarkedLog struct {
 	file segment.File // nil if there is none
 	size int64        // after a mark, [Archive.forgetRuns] sets it to 0, so that new entries overwrite the file
@@ -81,7 +83,8 @@ func (a *Archive) saveUnmarked(batch batchEnd, firstRun int) {
 //  3. The mark is complete, so the entry for batch C overwrites the file. It repeats the authors of B.
 //  4. The process is killed before C reaches the journal, so the next process ignores the entry for C.
 //
-// To keep the authors of B, an entry for B precedes the one for C.
+// To keep the authors of B, an entry for B precedes the one for C. Here batch is the end of C, and log.last that of B.
+// pending has the runs of B and C, because the mark has saved those of A.
 func (log *unmarkedLog) firstEntries(batch batchEnd, pending runs) (text []byte) {
 	if carried := pending.before(log.last.place); len(carried) > 0 {
 		text = jsonLine(unmarkedEntry{log.last, carried.encode()})
@@ -122,7 +125,8 @@ func (a *Archive) readUnmarked() (rs runs) {
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
 	})
 
-	// Entries overlap, and the later one wins. The lines after an entry's batch have no known author.
+	// Entries overlap, so each run replaces those that begin at or after it. A run without an author then marks the end
+	// of the entry's batch.
 	for _, e := range entries {
 		for _, r := range e.decode() {
 			rs = rs.before(r.place).with(r.place, r.author)
