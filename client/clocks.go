@@ -17,8 +17,9 @@ import (
 // the nodes' clocks.
 const maxClockSkew = 250 * time.Millisecond
 
-// syncClock corrects the client's clock by the smallest offset observed, if there are at least two and all exceed
-// maxClockSkew. One wrong or forged answer thus cannot move the clock. An offset is a node's clock minus the client's.
+// syncClock corrects Client.clock if it disagrees with every node that has answered. An offset is a node's clock minus
+// the client's. There must be at least two offsets, and all must exceed maxClockSkew. The clock then moves by the
+// offset that is nearest to zero. One wrong or forged answer thus cannot move the clock.
 func (c *Client) syncClock(d *discovery) {
 	smallest := slices.MinFunc(d.offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
 	if len(d.offsets) >= 2 && smallest.Abs() > maxClockSkew {
@@ -26,14 +27,14 @@ func (c *Client) syncClock(d *discovery) {
 	}
 }
 
-// syncExpiryClock sets the client's expiry clock, which decides when values with a TTL expire, from the nodes'. Older
-// releases report only their wall clock.
+// syncExpiryClock sets Client.expiryClock to the median of the nodes' expiry clocks, or to the local wall clock if that
+// is close to the median; see [events.Calendar.Begin].
 func (c *Client) syncExpiryClock(d *discovery) {
 	dates := make([]time.Time, len(d.infos))
 	for i := range d.infos {
 		info := &d.infos[i]
-		// Date is the node's expiry clock, and Time its wall clock. Add the time that has passed since the answer
-		// arrived.
+		// Date is the node's expiry clock. Older releases report only Time, their wall clock. Add the time that has
+		// passed since the answer arrived.
 		dates[i] = time.UnixMilli(cmp.Or(info.Date, info.Time)).Add(time.Since(d.roundTrips[info.Node].heard))
 	}
 

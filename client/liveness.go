@@ -11,8 +11,9 @@ import (
 )
 
 // A client learns which nodes are up from their infos when it fetches the map, and then from their heartbeats if it is
-// on the bus. That knowledge may be wrong. A node believed down still receives reads, with the hedge delay as timeout,
-// and receives a write once a read has shown that it is up.
+// on the bus. That knowledge may be wrong. So a node that is believed to be down still receives reads. Their timeout is
+// the hedge delay: the short time after which other nodes would be asked too. The node receives writes again once a
+// read has shown that it is up.
 
 // livenessTTL returns how long a node counts as up after it has responded over t. There are no heartbeats over TCP.
 func livenessTTL(t Transport) time.Duration {
@@ -35,8 +36,10 @@ func (c *Client) downNodes() []string {
 }
 
 // confirmUp is like isUp, but first probes a node that has never responded to this client. Call it before a write,
-// because a write that was sent cannot be sent elsewhere afterwards. A new client has heard from only two nodes, and
-// the others may be frozen.
+// because a write that was sent cannot be sent elsewhere afterwards. A new client may have heard from only two nodes,
+// since two answers can suffice to fetch the map. The other nodes count as up, but may be frozen.
+//
+// A client with [Options.NoBeats] skips the probe.
 func (c *Client) confirmUp(ctx context.Context, name string) bool {
 	if !c.isUp(name) || c.noHeartbeats || c.presence.WasHeard(name) {
 		return c.isUp(name)

@@ -6,11 +6,12 @@ import "hash/crc32"
 // values. A page also leaves out most repeated writes: of the lines that have the same key and kind, and lie between
 // the same two marks, it generally has only the newest. A mark is a note of where the journal ended at some time.
 //
-// Three sorts of lines are not changes, and only tell what a change has replaced: those of a [Query.Baseline], the
-// intents with which transactions lock keys, and values with a TTL. A page has such a line only if its key is in
-// Changed, or has a change on the same page.
+// Three sorts of lines are not changes, and only tell what a change has replaced: the lines from before the listed
+// period (see [Query.Baseline]), the intents with which transactions lock keys, and values with a TTL. A page generally
+// has such a line only if its key is in Changed, or has a change on the same page.
 //
-// A value with a TTL is also included if it shows that the author of a change gave the key a TTL afterwards. Release
+// One exception is for imports. An import writes a key first without a TTL and then with one, and its undo must revert
+// both writes. So a value with a TTL is also included if it follows a change of that key by the same author. Release
 // 0.7.0 mostly leaves those lines out.
 type Summary struct {
 	Changed  KeyFilter // the keys of the changes on earlier pages

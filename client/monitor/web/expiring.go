@@ -16,8 +16,8 @@ type expiringKeys struct {
 }
 
 // findExpiring returns the keys that a restore of prefix writes only with [restore.Options.Expiring], except those that
-// are in o.Keys already. An undo needs a list of these keys, because a restore of the whole prefix might also revert
-// the writes of others.
+// are in o.Keys already. The caller adds them to an undo that lists its keys. That undo cannot simply restore the whole
+// prefix, because it might then also revert the writes of others.
 func findExpiring(ctx context.Context, c *client.Client, to time.Time, prefix []byte, o restore.Options,
 ) (found expiringKeys, err error) {
 	excluded := map[string]bool{}

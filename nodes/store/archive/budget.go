@@ -15,8 +15,8 @@ import (
 // generations by a thin file, which lacks their busiest keys and so is much smaller. Only if no fold is possible, or if
 // a fold fails, does Fit remove generations to save space.
 //
-// A thin file covers a seventh of the age limit in about 1/32 of the size limit, so folding rewrites about a quarter of
-// its input at most.
+// A thin file covers up to a seventh of the age limit, and takes about 1/32 of the size limit. A fold reads up to about
+// an eighth of the size limit. So the file that a full-sized fold writes is about a quarter of its input.
 
 const (
 	foldShare = 8 // one fold takes up to an eighth of the size limit
@@ -144,8 +144,9 @@ func (a *Archive) trimTo(maxBytes int64) {
 	if a.generations[0].thin != nil {
 		s.QuietSince = a.generations[0].since()
 	}
-	// Truncated means that the size limit, and not the age limit, decides how far history reaches. The size limit
-	// varies with the free disk space, so Truncated stays set while truncatingLimit is above two thirds of it.
+	// Truncated means that the size limit, and not the age limit, decides how far history reaches. truncatingLimit is
+	// the size limit that last removed an unexpired generation. The size limit varies with the free disk space, so a
+	// small rise does not clear Truncated: the limit must grow to 1.5 times truncatingLimit.
 	s.Truncated = a.truncatingLimit > 0 && a.truncatingLimit > a.limit()/3*2 && a.generations[0].since() > cutoff
 	a.status.Store(&s)
 }

@@ -50,9 +50,8 @@ func tuneGC(last gcCycle) {
 	live := heap[0].Value.Uint64()
 	scanned := heap[1].Value.Uint64()
 	now := heap[2].Value.Uint64() // live objects, and all that were allocated since
-	// The metric for scanned also includes objects that were allocated since the collection, which may be garbage.
-	// added is their size, and is subtracted below. In both subtractions, max keeps the unsigned result from going
-	// below zero.
+	// scanned also includes the objects that were allocated since the collection, which may be garbage. added is their
+	// size, and is subtracted from scanned below. In both subtractions, max prevents an unsigned underflow.
 	added := max(now, live) - live
 
 	this := gcCycle{time.Now(), heap[3].Value.Uint64()}
@@ -74,7 +73,7 @@ func (c gcCycle) projectedAlloc(last gcCycle) uint64 {
 //   - minGarbage;
 //   - scanned, because the cost of a collection is proportional to what it scans;
 //   - a quarter of the live heap, which is enough for a large index, most of which is not scanned;
-//   - soon, as far as the heap stays within maxBusyHeap.
+//   - soon, limited by [LimitGarbage] and by the space that the live heap leaves below maxBusyHeap.
 func gcPercent(live, scanned, soon uint64) int {
 	if limit := maxBusyGarbage.Load(); limit > 0 {
 		soon = min(soon, limit)
