@@ -35,7 +35,8 @@ func (v *validity) mayResend() bool {
 func repeatable(o *options) { o.valid.outlast = true }
 
 // nextCutoff returns the cutoff for an attempt to send size bytes over a link, on the client's clock. The cutoff is
-// based on the default timeout even if the deadline is later, so that a failed attempt is soon invalid.
+// based on the default timeout even if the deadline is later. This shortens the time in which a node may still execute
+// a failed attempt.
 func (v *validity) nextCutoff(l *transport.Links, via *link.Estimate, size int, deadline time.Time) events.Instant {
 	now := l.Clock.Now()
 	if v.resends == 0 {
@@ -48,7 +49,7 @@ func (v *validity) nextCutoff(l *transport.Links, via *link.Estimate, size int, 
 }
 
 // outlastAttempts waits until a write that has failed with err cannot be executed any more, so that it cannot replace
-// the caller's next write.
+// the caller's next write. It waits only if v.outlast is set and the write's outcome is unknown.
 func (c *Client) outlastAttempts(ctx context.Context, v *validity, err error) {
 	if !v.outlast || !errors.Is(err, events.ErrUnknown) {
 		return

@@ -10,10 +10,14 @@ import (
 )
 
 // Nodes announce their distances, so that all of them choose the same near owner to coordinate a key. A distance is the
-// time of a round trip, and [link.IsFar] decides whether it is far or near. A node is remote if it should leave the
-// coordination of writes to others; see [Table.IsRemote].
+// time of a round trip. [link.IsFar] compares a distance with a reference, which in this file is 0: the node's distance
+// to itself.
+//
+// Being remote is different from being far. Far describes a pair of nodes. Remote describes one node that should leave
+// the coordination of writes to others, as when it is far from a majority; see [Table.IsRemote].
 
-// Far lists the other nodes of the map that are remote or not near this one; see [events.Info.Far].
+// Far lists the other nodes of the map that are remote, or far from this node; see [events.Info.Far]. DistanceMS is set
+// only for the far ones.
 func (t *Table) Far() (list []events.FarNode) {
 	view := t.View()
 	for _, name := range view.Map.Names(nil) {

@@ -3,16 +3,18 @@ package paxos
 import "dht/events"
 
 // lastClientWrite records which client write a tombstone represents. A tombstone can get a new version although no
-// client has written the key: after an intent, after an expiry, or when it is written back. WATCH must not take such a
-// version for a change.
+// client has written the key. That happens when a transaction locks the key with an intent (a lock record) and unlocks
+// it again, when a value expires, or when the tombstone is written back to the owners. The Redis command WATCH must not
+// take such a version for a change.
 //
-// Only the key's coordinator keeps this record. If the record is lost, a WATCH merely fails needlessly.
+// Only the key's coordinator keeps the lastClientWrite. If it is lost, a WATCH merely fails needlessly.
 type lastClientWrite struct {
 	record events.Version // of the tombstone, or of an intent in its place
 	write  events.Version // [events.Unwritten] if there was none
 }
 
-// of returns the version of the last write of a client that a record reflects.
+// of returns the version of the last client write that r reflects. o applies only if r is the record for which o was
+// saved. Any other record counts as a client's write itself.
 func (o lastClientWrite) of(r *events.Record) events.Version {
 	switch {
 	case !r.Known():
@@ -31,6 +33,7 @@ func isBookkeeping(r *events.Request, next *events.Record) bool {
 }
 
 // keepLastClientWrite saves the [lastClientWrite] of a tombstone or intent that no client has written.
+// p.current.clientWrite is zero if a client has written the record.
 func (p *proposal) keepLastClientWrite() {
 	record := &p.current.record
 	hasNoValue := record.Deleted || record.IsIntent()

@@ -7,6 +7,9 @@ import (
 	"dht/events"
 )
 
+// Each node has a rule, which claims a key if it matches that key. The rule "otherwise" is special: it matches nothing
+// by itself, and receives the keys that no other rule claims.
+
 // Verdict describes whether a node owns a key.
 type Verdict struct {
 	Owner  int      // rank among the owners, from 1; 0 if the node is not an owner

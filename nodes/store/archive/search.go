@@ -8,12 +8,12 @@ import (
 var errMarksMissing = errors.New("marks are missing")
 
 // markFinder searches the marks of history. A [mark] says where the journal ended at some time. A generation is a
-// stretch of history without a merge of segments. A generation is called whole at first, and thin once it has been
-// rewritten without its most often written keys; see scan.go.
+// stretch of history without a merge of segments. A generation is called whole at first. It is called thin once it has
+// been rewritten without its most often written keys; see scan.go.
 //
 // Only the first and the last mark of each generation are in memory. The others are read in parts: a part is the file
-// of a whole generation, or one [block] of a thin one. The finder keeps the last part, because the next line of a scan
-// usually needs the same.
+// of a whole generation, or one [block] of a thin one. The finder keeps the part that it has read last, because the
+// next search of a scan usually needs the same part.
 type markFinder struct {
 	archive *Archive
 	part    markPart
@@ -26,8 +26,9 @@ type markPart struct {
 	index      int
 }
 
-// around returns the first mark for which past is true, and the mark before it. past must also be true for all later
-// marks. Where one of the two does not exist, around returns the other twice.
+// around returns the first mark for which past is true, and the mark before it. Once past is true for a mark, it must
+// be true for all later marks. If past is true for no mark, around returns the last mark twice. If past is true for
+// every mark, around returns the first mark twice. all must not be empty.
 func (f *markFinder) around(all []generation, past func(mark) bool) (before, found mark, err error) {
 	i := sort.Search(len(all), func(i int) bool { return past(all[i].last) })
 	switch {

@@ -30,6 +30,8 @@ func (x *Index) Sort(n int) { x.order.sort(&x.arena, x.order.take(n)) }
 func (x *Index) Take(l *Added, n int) {
 	waiting := x.Unsorted()
 	refs := x.order.take(n)
+	// The first call sets up the batch. Bytes that the keys have in common would not help to sort them, so they are
+	// skipped. The prefix comes from this call's keys alone, which is enough for a rough order.
 	if l.keys == nil {
 		l.keys = make([]uint64, 0, waiting)
 		l.skip = commonPrefix(&x.arena, refs)

@@ -14,9 +14,9 @@ import (
 
 var errHangup = errors.New("the terminal was closed")
 
-// handleHangup keeps SIGHUP from stopping a daemon. The signal makes the daemon reload its settings instead, through a
-// send on the channel named again. That channel is nil if there is nothing to reload. The returned context is done when
-// ctx is, or when the command's terminal is closed.
+// handleHangup keeps SIGHUP from stopping a daemon, unless the command's terminal was closed. Any other SIGHUP tells
+// the daemon to reload its settings, by a send on the channel named again. Pass a nil channel if there is nothing to
+// reload. The returned context is done when ctx is, or when the terminal is closed.
 func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<- struct{}) (_ context.Context,
 	stop func()) {
 	signal.Reset(syscall.SIGHUP) // undo Main, which treats SIGHUP as termination
