@@ -16,8 +16,9 @@ import (
 //	replicated by Paxos  a get         a quorum of its owners
 //	replicated by Paxos  a write       one owner, which coordinates it
 //
-// Nodes are numbered by their position in the roster, the nodes of the batch's map. The request joins the group, the
-// next message, of each chosen node, and the item gets a slot that will locate the answer in that group.
+// Nodes are numbered by their position in the roster, which lists the nodes of the batch's map. A group is the next
+// message to one node. The request joins the group of each chosen node. For each group, the item gets a slot, which
+// will locate the answer in that group.
 
 // dispatch routes item i by the batch's map, and adds it to the groups for the chosen nodes. It is called again for
 // each further attempt.
@@ -32,8 +33,8 @@ func (b *Batch) dispatch(i int) {
 	owners := routedBy.m.Owners(item.req.Key, buf[:0])
 	firstOwner := owners[0]
 
-	// With replication, Paxos keeps the copies of a key in agreement. Without it, a key has one owner or, at
-	// every-match, several owners that decide independently.
+	// With replication, Paxos keeps the copies of a key in agreement. Without replication, a key normally has one
+	// owner. With the setting copies = "every-match", each node whose rule matches the key is an independent owner.
 	replicated := routedBy.m.Copies() > 1
 	remote := len(owners) > 1 || owners[0] != routedBy.self
 	if replicated {

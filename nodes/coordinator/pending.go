@@ -57,6 +57,8 @@ type pending struct {
 	operation      *quorum.Operation // set if the first round does not decide
 }
 
+// newPending returns a request that has not been sent yet. within is how long the sender waits. If within is 0, the
+// request carries no timeout (Left is 0), and the node's own timeout for writes limits the retries.
 func (c *Coordinator) newPending(op events.Op, r events.Request, within time.Duration,
 	reply func(events.Answer, error)) *pending {
 	now := c.Node.Clock.Now()
@@ -344,7 +346,8 @@ func (p *pending) agreed() (best *events.Answer) {
 			continue
 		}
 
-		// The first answer is compared with itself. That fails if it has expired, or names an earlier owner.
+		// Settled also checks the answer itself, so even the first answer goes through it, paired with itself. That
+		// check fails if the value has expired, or if the answer names an earlier owner.
 		if !quorum.Settled(cmp.Or(best, &s.answer), &s.answer) {
 			return nil
 		}

@@ -49,6 +49,7 @@ func (t *Table) summarizeLinks(now time.Time) *linkSummary {
 
 	t.links.Range(func(name, e any) bool {
 		if e := e.(*link.Estimate); t.Up(name.(string), now) {
+			// With a base of 0, the timeout depends on the link alone. Callers apply their own base.
 			s.timeout = max(s.timeout, e.Timeout(0))
 			s.distance = max(s.distance, e.Distance())
 			s.syncTime = max(s.syncTime, e.SyncTime())
@@ -74,7 +75,7 @@ func (t *Table) WriteTimeout(base time.Duration, now time.Time) time.Duration {
 // MaxDistance returns the distance of the farthest node that is up.
 func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLinks(now).distance }
 
-// AllNear reports whether no node that is up is far from this one.
+// AllNear reports whether every node that is up is near this one. The reference of 0 is this node's distance to itself.
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 
 // IsRemote reports whether this node should leave the coordination of writes to others. That is so if it is a leaf, if

@@ -18,15 +18,16 @@ import (
 // handleOfferAnswer processes an answer while the offer is unconfirmed. msg is the offer, or the prepare before it.
 func (p *proposal) handleOfferAnswer(msg *phaseMessage, answer *events.Answer) {
 	if answersPrepare := msg != p.message; answersPrepare {
-		// Confirming sends the record to the local node. With localLast, that node may store it only after another
-		// owner has, so a promise is not enough; see [proposal.isQuorumFar].
+		// Confirming sends the record to the local node. If localLast is set, the local node may store the record only
+		// after another owner has stored it, so a promise is not enough; see [proposal.isQuorumFar].
 		if !p.message.localLast && p.confirmsOffer(answer) {
 			p.confirmOffer()
 		}
 		return
 	}
 
-	// A refused guest has met other writes of the key; see [Contention].
+	// If a guest's offer is superseded, other writes compete for the key. Mark the key as contended, so that this node
+	// forwards its next writes of the key to the coordinator; see [Contention].
 	if msg.request.Guest && answer.Status == events.StatusSuperseded && !p.current.replacesIntent {
 		p.proposer.Contended.Add(p.register.key)
 	}

@@ -16,8 +16,10 @@ func (m *Map) Confined(name string) bool {
 // confine decides which nodes are confined. It goes through the map backward, so that the first nodes stay unconfined
 // if some are needed for the copies.
 func (m *Map) confine() {
-	// surplus is how many nodes can be confined while enough remain for all copies. m.nonTakers lists all nodes whose
-	// rule is not otherwise. The field rule.only is set if the rule is "nothing" or ends in "only".
+	// surplus is how many nodes can be confined while enough remain for all copies.
+	//
+	// The rule "otherwise" takes the keys that no other rule claims. m.nonTakers lists the nodes with any other rule.
+	// Such a node asks for confinement (rule.only) if its rule is "nothing" or ends in "only".
 	surplus := len(m.nodes) - max(1, int(m.copies))
 	for _, i := range slices.Backward(m.nonTakers) {
 		if surplus > 0 && m.nodes[i].rule.only {
@@ -25,8 +27,8 @@ func (m *Map) confine() {
 			surplus--
 		}
 	}
-	// The fillers take the copies of a key that remain after the nodes whose rule matches the key, and after the nodes
-	// with the rule "otherwise".
+	// The copies of a key go first to the nodes whose rule matches the key, and then to the nodes with the rule
+	// "otherwise". The fillers take any copies that remain.
 	m.fillers = slices.DeleteFunc(slices.Clone(m.nonTakers), func(i int) bool { return m.nodes[i].confined })
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // CacheLimit returns the bytes that keys and cached values may take. configured is the memory setting of the cluster
-// file, or 0 for its documented default.
+// file, or 0 for its documented default, a quarter of the available memory.
 func CacheLimit(configured int64) int64 {
 	if configured > 0 {
 		return configured

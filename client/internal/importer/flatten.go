@@ -9,6 +9,9 @@ import (
 )
 
 // flattener turns the scalars of nested JSON into items whose keys are their paths: db/host, servers/0.
+//
+// Some exports, such as a Kubernetes Secret, have values that are base64 or encrypted. Those values are not decoded.
+// The field encoded holds the warning about the first such object.
 type flattener struct {
 	items   []Item
 	skipped []string        // paths of nulls, and of empty objects and arrays
@@ -17,7 +20,8 @@ type flattener struct {
 	bytes   int             // the total length of the paths; see maxFlattened
 }
 
-// maxFlattened bounds the keys of one object, each of which repeats its path.
+// maxFlattened limits the total length of the paths in one object. Each path repeats the names of all its parents, so
+// the paths can be far longer than the input.
 const maxFlattened = 16 * maxObject
 
 // flatten returns the items in fields, with prefix before each key.
