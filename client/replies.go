@@ -10,8 +10,8 @@ import (
 )
 
 // Any subscriber can reply to a request, including a JetStream stream or an observer. A reply counts as an answer only
-// if it names a node and has the shape that the request calls for. Anything else is ignored. For a broadcast,
-// quorum.Tally checks the name against the map. A request to one node accepts only that node's answer.
+// if it has the shape that the request calls for. Anything else is ignored. The name of its node is checked too: by
+// quorum.Tally for a broadcast, and here for the replies to several requests and to a listing.
 
 // parseAnswer parses the reply to a message with one request.
 func parseAnswer(reply []byte, op events.Op) (a events.Answer, ok bool) {
@@ -22,7 +22,7 @@ func parseAnswer(reply []byte, op events.Op) (a events.Answer, ok bool) {
 // isAnswerTo reports whether a is a possible answer to op.
 func isAnswerTo(op events.Op, a *events.Answer) bool {
 	switch a.Status {
-	case "", events.StatusSilent, events.StatusListed: // these are never on the wire
+	case "", events.StatusSilent, events.StatusListed: // no node answers a request for one key like this
 		return false
 	case events.StatusStored:
 		return op == events.OpPut || op == events.OpUpdate
@@ -69,7 +69,8 @@ func parsePage(reply []byte, node string, r events.Request) (keys []events.Answe
 		before = k.Key
 	}
 
-	// A missing field "more" decodes as false, so only the text shows whether the entry has it.
+	// The final entry of a valid page has no status. A missing field "more" decodes as false, so only the text shows
+	// whether the entry has it.
 	refused := last.Code != ""
 	whole := last.Status == "" && bytes.Contains(reply, []byte(`"more":`)) && (len(keys) > 0 || !last.More)
 	return keys, last, last.Node == node && len(last.Key) == 0 && (refused || whole)

@@ -66,7 +66,8 @@ type slot struct {
 //   - Abandoned: [Batch.abandonSlow] has stopped waiting, and stored an error. claimed and abandoned are set.
 //
 // The last two race, and only the side that sets claimed may write answers and err. For an item that needs no message,
-// such as a refused one, a group only holds the answer, and goes through none of these states.
+// such as a refused one, a group only holds the answer, and goes through none of these states. A group with await
+// stands for a message that the batch's caller sends itself. The batch only waits for its end, and gets no answers.
 type group struct {
 	batch     *Batch
 	node      *peers.Node
@@ -91,7 +92,7 @@ type group struct {
 	abandoned    bool        // the answer may still arrive, so the group cannot be reused
 	answers      []events.Answer
 	err          error // why there are no answers; usually a *[peers.NoAnswer]
-	missedCutoff bool  // the other node has refused a write as late
+	missedCutoff bool  // the other node has refused a write that arrived after its deadline; see late.go
 
 	// Kept when the group is reused, which saves allocations.
 	answerBuf []events.Answer // buffer for the local node's answers
@@ -102,7 +103,8 @@ type group struct {
 // enqueue adds r to the open group for a node. If r cannot join that group, it sends the group and opens another.
 func (b *Batch) enqueue(node int, op events.Op, r *events.Request) slot {
 	g := b.open[node]
-	// An ordered read may join a group of writes of any kind.
+	// An ordered read is a get that travels with the writes, to keep its place among them. Its field Update makes a node
+	// execute it as a read, so it may join a group of writes of any kind.
 	readsAmongWrites := g != nil && r.Update == events.UpdateRead && g.op.Writes()
 	joins := g != nil && (g.op == op || readsAmongWrites)
 	if g != nil && (!joins || g.isFull()) {

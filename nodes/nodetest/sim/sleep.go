@@ -33,8 +33,8 @@ func RunSleep(seed uint64, trace io.Writer) Result {
 
 	p.requests = 60
 	p.think = faultPeriod / 60
-	p.expiring = 20
-	p.viaEntry = 0.5
+	p.expiring = 20  // values with a TTL
+	p.viaEntry = 0.5 // half of the requests go to one node, as over TCP
 
 	s.after(time.Second, s.interrupt)
 	return s.simulate()

@@ -76,7 +76,8 @@ func (a *Archive) saveUnmarked(batch batchEnd, firstRun int) {
 	}
 }
 
-// firstEntries returns the text with which the file starts over after a mark. That may be two entries:
+// firstEntries returns the text with which the file starts over after a mark. That is the entry for batch,
+// preceded by one for the previous batch if the mark has not covered it. The extra entry matters in this sequence:
 //
 //  1. A mark is begun, which covers batch A.
 //  2. Batch B arrives meanwhile. Its authors are saved only in this file.
@@ -125,8 +126,8 @@ func (a *Archive) readUnmarked() (rs runs) {
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
 	})
 
-	// Entries overlap, so each run replaces those that begin at or after it. A run without an author then marks the end
-	// of the entry's batch.
+	// Entries overlap, so each run replaces those that begin at or after it. A run without an author then begins at the
+	// end of the entry's batch.
 	for _, e := range entries {
 		for _, r := range e.decode() {
 			rs = rs.before(r.place).with(r.place, r.author)

@@ -99,6 +99,7 @@ func (f *undoFlags) burstCommand(a *app.App, b client.Burst) string {
 func describeOperation(op client.Operation) string {
 	text := fmt.Sprintf("%s %s", op.Bursts[0].Action, describeBurst(op.Bursts[0]))
 	if len(op.Bursts) > 1 {
+		// describeBurst adds the following two notes by itself, but describeBursts does not.
 		text = describeBursts(op.Bursts)
 		if slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Expiring }) {
 			text += " (TTL)"
@@ -144,6 +145,9 @@ func describeBursts(bursts []client.Burst) string {
 
 // noteReach tells the user how far back the search went, and how to see more. requested is the time of --since, or
 // zero.
+//
+// search.Mistakes are the listed operations, ranked by how likely each is to be a mistake. search.More means that the
+// list is full, and holds only likely mistakes. A full list without More also has less likely ones.
 func (f *undoFlags) noteReach(a *app.App, search *client.MistakeSearch, requested time.Time) {
 	if len(search.Mistakes) == 0 {
 		a.Notef("nothing to undo; dht history --expiring also lists routine work and all keys with a TTL")
