@@ -37,7 +37,7 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.7.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.8.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
 	const settings = `{"entries":[]}`
 	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
@@ -61,11 +61,32 @@ staged{"written":"01a2c71e-e904-7000-af56-5371233ef8ad","update":"delete","size"
 			"redis-app-wiki/0/to":       staged + "10",
 		})
 	})
+	// This node was killed after a change of the map, which had moved "mac/key" to it and "forgotten" away.
+	t.Run("0.8.0", func(t *testing.T) {
+		const settings = `{"entries":{"node/linux":{"version":1798706775812,"value":{}},` +
+			`"node/mac":{"version":1798706775813,"value":{}}},"imported_users":null}`
+		o := options(t)
+		o.Owner.Map = events.MapID{Epoch: 2, Hash: 0xf5cd5ecf6234273c}
+		testReleasedFormatWith(t, o, "c59eaf7", settings, map[string]string{"mac/key": "x"})
+
+		j, _ := open(t, o)
+		origin := j.Origin()
+		if got, want := origin.ID.String(), "01a2cb47-4702-7000-a0a8-8bb8138bb836"; got != want {
+			t.Errorf("the store has the ID %s, want %s", got, want)
+		}
+		if got, want := origin.Peers["mac"].String(), "01a2cb47-4702-7000-b8d0-4c2d56fafcc3"; got != want {
+			t.Errorf("the store of mac has the ID %s, want %s", got, want)
+		}
+	})
 }
 
 // testReleasedFormat checks the given values, and the records that all the streams have.
 func testReleasedFormat(t *testing.T, release, settings string, values map[string]string) {
-	o := options(t)
+	testReleasedFormatWith(t, options(t), release, settings, values)
+}
+
+// testReleasedFormatWith is like testReleasedFormat, and opens the stream with o.
+func testReleasedFormatWith(t *testing.T, o Options, release, settings string, values map[string]string) {
 	restoreStream(t, o.Conn, "testdata/"+release+".jsonl")
 	for range 2 { // the second time this version has written to it
 		j, h := open(t, o)
