@@ -9,14 +9,14 @@ type Origin struct {
 	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
 	// that of an earlier release.
 	ID Version `json:"id,omitzero"`
-	// Missing is the newest version that other nodes remember in a different store of this node.
+	// Missing is set if this store has replaced another. The versions up to it were in the other store.
 	Missing Version `json:"missing,omitzero"`
 	// RestoredUpTo is the newest version that the store held when other nodes showed it to be an older copy. Later
 	// writes do not change it. RestoredAt precedes the writes made since the latest such detection.
 	RestoredUpTo Version `json:"restored_up_to,omitzero"`
 	RestoredAt   Version `json:"restored_at,omitzero"`
 	// LostUpTo is the newest version that other nodes remember, and that the store lacked when it was accepted as an
-	// older copy. Their memory of it does not make the store outdated once keys have several copies.
+	// older copy or a replacement. It does not make the store outdated once keys have several copies.
 	LostUpTo Version `json:"lost_up_to,omitzero"`
 	// Peers has, for each other node, the ID of the store in which it first reported records.
 	Peers map[string]Version `json:"peers,omitempty"`

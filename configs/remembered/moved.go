@@ -17,18 +17,29 @@ import (
 // The directory of the last run need not be the right one: that run may have been a look at a backup. So only the user
 // can choose.
 type Move struct {
-	node    string
-	last    string // the directory of the last run, which has data
-	other   string // the directory that the node could use instead of last
-	role    string // what the message calls other: "default" or "previous"; empty if isEmpty
-	isEmpty bool   // other has no data
+	node  string
+	last  string // the directory of the last run
+	other string // the directory that the node could use instead of last
+	kind  moveKind
+	role  string // what the message calls other if both have data: "default" or "previous"
 }
 
-// FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start. If
-// the directory of the last run still has data, there are three cases in which the node may not:
+// moveKind says which of the two directories of a [Move] have data.
+type moveKind int
+
+const (
+	bothHaveData moveKind = iota
+	otherIsEmpty
+	lastIsEmpty
+)
+
+// FindMove compares the data directory of node n with that of its last run. It returns nil if the node may start. It
+// may not in these cases:
 //
-//   - The user has named no directory, and the default directory is another one that also has data.
-//   - The user has named no directory, and the directory that the node used before the last one also has data.
+//   - The user has named no directory, and the last one has data. So has the default directory, or the one that the
+//     node used before the last.
+//   - The user has named no directory, and the last one has no data, as when its disk is not mounted. The default
+//     directory has data from before the node moved away from it, and other nodes may have no newer copies.
 //   - The user has named a directory without data, and the last one may hold the only copy of some keys.
 //
 // The user names a directory with --data, or with data in the cluster file. Either sets n.Data.
@@ -36,35 +47,40 @@ func FindMove(c *configs.Config, n configs.Node) *Move {
 	machine := c.Machine(n.Name)
 	last := machine.Data
 	// A node whose journal is a JetStream stream keeps no keys in a directory.
-	if c.InStream(n) || !hasDataOf(c, last) {
+	if c.InStream(n) {
 		return nil
 	}
 
-	if n.Data == "" {
-		competes := func(dir string) bool { return hasDataOf(c, dir) && !isSameDir(dir, last) }
-		switch dir := c.DefaultDataFolder(n); {
-		case competes(dir):
-			return &Move{node: n.Name, last: last, other: dir, role: "default"}
-		case competes(machine.Previous) && !isSameDir(dir, last):
-			// This case does not apply if the last run used the default directory. That counts as the user's choice
-			// between the last directory and the previous one.
-			return &Move{node: n.Name, last: last, other: machine.Previous, role: "previous"}
+	if n.Data != "" {
+		// The directory may be empty if every key has several copies, because the other nodes then refill it.
+		if dir := c.DataFolder(n); !hasServed(dir) && hasDataOf(c, last) && hasOnlyCopies(c, last) {
+			return &Move{node: n.Name, last: last, other: dir, kind: otherIsEmpty}
 		}
 		return nil
 	}
 
-	// The user has named a directory. It may be empty if every key has several copies, because the other nodes then
-	// refill it.
-	if !c.HasData(n) && hasOnlyCopies(c, last) {
-		return &Move{node: n.Name, last: last, other: c.DataFolder(n), isEmpty: true}
+	competes := func(dir string) bool { return hasDataOf(c, dir) && !isSameDir(dir, last) }
+	switch dir := c.DefaultDataFolder(n); {
+	case !hasDataOf(c, last):
+		if isSameDir(machine.Previous, dir) && competes(dir) && hasOnlyCopies(c, dir) {
+			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty}
+		}
+	case competes(dir):
+		return &Move{node: n.Name, last: last, other: dir, role: "default"}
+	case competes(machine.Previous):
+		return &Move{node: n.Name, last: last, other: machine.Previous, role: "previous"}
 	}
 	return nil
 }
 
 // Problem names both directories.
 func (m *Move) Problem() string {
-	if m.isEmpty {
+	switch m.kind {
+	case otherIsEmpty:
 		return fmt.Sprintf("%s has no data, but %s last ran with its data in %s", m.other, m.node, m.last)
+	case lastIsEmpty:
+		return fmt.Sprintf("%s has no data, although %s last ran there, and its default directory %s has older data",
+			m.last, m.node, m.other)
 	}
 	return fmt.Sprintf("%s has data both in %s, where it last ran, and in its %s directory %s",
 		m.node, m.last, m.role, m.other)
@@ -73,7 +89,10 @@ func (m *Move) Problem() string {
 // Advice says how to choose a directory. start is the command that starts the node, and accepts --data.
 func (m *Move) Advice(start string) string {
 	last := shellword.Path(m.last)
-	if m.isEmpty {
+	switch m.kind {
+	case lastIsEmpty:
+		return fmt.Sprintf("mount or restore the first; to use the second, run: %s --data %s", start, shellword.Path(m.other))
+	case otherIsEmpty:
 		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
 			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(unusedName(m.last)))
 	}
@@ -97,7 +116,32 @@ func unusedName(dir string) string {
 
 // hasDataOf reports whether a node of c has used dir. An earlier cluster of the same name does not count.
 func hasDataOf(c *configs.Config, dir string) bool {
-	return dir != "" && c.HasData(configs.Node{Data: dir}) && CheckIdentity(c, dir) == nil
+	return dir != "" && hasServed(dir) && CheckIdentity(c, dir) == nil
+}
+
+// nodeFile is the part of a data directory's node.json that this package reads.
+type nodeFile struct {
+	Maps []events.Cluster `json:"maps"`
+	New  bool             `json:"new"`
+}
+
+// readNodeFile reports whether dir has a node.json. The result is empty if that file cannot be read or parsed.
+func readNodeFile(dir string) (file nodeFile, exists bool) {
+	path := filepath.Join(dir, "node.json")
+	if _, err := os.Lstat(path); err != nil {
+		return nodeFile{}, false
+	}
+	if text, _ := os.ReadFile(path); json.Unmarshal(text, &file) != nil {
+		return nodeFile{}, true
+	}
+	return file, true
+}
+
+// hasServed reports whether a node has served from dir. A store stays new while the node's data is missing, and while
+// the node copies it from the others.
+func hasServed(dir string) bool {
+	file, exists := readNodeFile(dir)
+	return exists && !file.New
 }
 
 // isSameDir follows links, because the default directory may be a link to the place where the data has moved.
@@ -111,11 +155,8 @@ func isSameDir(a, b string) bool {
 // maps in dir to the cluster file, which may be as old as the machine's join. During a change of the map, dir holds
 // several maps, and each counts.
 func hasOnlyCopies(c *configs.Config, dir string) bool {
-	var stored struct {
-		Maps []events.Cluster `json:"maps"`
-	}
-	text, _ := os.ReadFile(filepath.Join(dir, "node.json"))
-	if json.Unmarshal(text, &stored) != nil || len(stored.Maps) == 0 {
+	stored, _ := readNodeFile(dir)
+	if len(stored.Maps) == 0 {
 		return c.Copies < 2
 	}
 

@@ -5,8 +5,8 @@
 // bus act on the result. Liveness steers requests, but never changes which node owns a key.
 //
 // Read table.go first: a [Table] collects the reports, and publishes a [View] for requests. change.go covers changes of
-// the map, and olderstore.go detects older data directories. This package only learns of new maps. A majority of the
-// voting nodes chooses each one by Paxos, so an epoch has one map; see mapchange.go in package paxos.
+// the map, and olderstore.go gathers the evidence about the node's store. This package only learns of new maps. A
+// majority of the voting nodes chooses each one by Paxos, so an epoch has one map; see mapchange.go in package paxos.
 //
 // # Words
 //

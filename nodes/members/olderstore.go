@@ -5,18 +5,12 @@ import (
 	"slices"
 
 	"dht/events"
+	"dht/nodes/origin"
 	"dht/nodes/placement"
 )
 
-// This file detects that the node's own store is an older copy, such as a restored backup, which has forgotten writes
-// and promises. The evidence is in the info of another node, which remembers what this one has reported; see
-// holdings.go. There are two comparisons:
-//
-//   - Info.Remembers, the newest version ever reported, against the newest version in the store now.
-//   - Info.HeldBefore, the newest version that earlier processes have reported, against the newest version in the store
-//     when this process started. This still works after a new write has made the store look current.
-//
-// A node with an older store leaves the cluster, and refills an empty store from the other nodes' copies.
+// This file gathers the facts by which package origin judges the node's own store. Part of the evidence is in the info
+// of another node, which remembers what this one has reported; see holdings.go.
 
 // ErrOlder reports that a node must not use its store: the cluster has moved on without it. It has the text and the
 // code of [events.ErrWrongFolder], but is a distinct sentinel. Every [*ObsoleteError] matches it.
@@ -38,43 +32,48 @@ func (e *ObsoleteError) Error() string { return fmt.Sprintf("%v: %s", ErrOlder, 
 
 func (e *ObsoleteError) Unwrap() error { return ErrOlder }
 
-// olderStoreError returns an [*ObsoleteError] if the sender of info remembers newer records than this node holds, or
-// held at its start. The caller has checked that keys have several copies, so that other nodes have those records.
-func (t *Table) olderStoreError(info events.Info) error {
-	isNewStore := t.self.Newest == nil // or a JetStream stream
-	knownToBeWrong := t.self.Missing != nil && t.self.Missing()
-	if isNewStore || knownToBeWrong || !t.isStoreOlder(&info) {
+// NewObsoleteError returns the error for a decision to set the store aside. maps may be nil.
+func NewObsoleteError(d origin.Decision, maps []events.Cluster) *ObsoleteError {
+	return &ObsoleteError{Reason: d.Reason, GivenUp: d.GivenUp, Diverged: d.Diverged, Maps: maps}
+}
+
+// StoreFacts returns what the node knows about its store under its current map. peer is another node's info, or nil.
+func (t *Table) StoreFacts(peer *events.Info) origin.Facts {
+	view := t.View()
+	return origin.Facts{
+		Name:           t.self.Name,
+		Store:          t.self.Store(),
+		LastRun:        t.self.LastRun,
+		Map:            view.Map,
+		Earlier:        view.EarlierInUse(),
+		Replicated:     view.replicatedAccordingTo(peer),
+		Peer:           peer,
+		CoveredAtStart: t.coveredAtStart.Load(),
+	}
+}
+
+// obsoleteStoreError returns an [*ObsoleteError] if info shows that the node must set its store aside.
+func (t *Table) obsoleteStoreError(info events.Info) error {
+	if t.self.Store == nil {
+		return nil
+	}
+	decision := origin.Decide(t.StoreFacts(&info))
+	if decision.Verdict != origin.SetAside {
 		return nil
 	}
 
-	err := &ObsoleteError{Reason: fmt.Sprintf("the data directory of %s is an older copy: "+
-		"%s remembers newer records of it",
-		t.self.Name, info.Node)}
+	var maps []events.Cluster
 	if info.Earlier != nil && info.Map == t.View().Map.ID() {
-		err.Maps = append([]events.Cluster{info.Cluster}, info.Earlier...)
+		maps = append([]events.Cluster{info.Cluster}, info.Earlier...)
 	}
-	return err
+	return NewObsoleteError(decision, maps)
 }
 
-// isStoreOlder reports whether this node's store lacks, or started without, a record that the sender of info
-// remembers.
-func (t *Table) isStoreOlder(info *events.Info) bool {
-	// A node that starts without contact may store a new record before the first answer arrives.
-	if atStart := t.newestAtStart.Load(); atStart != nil && info.HeldBefore.Compare(*atStart) > 0 {
-		return true
-	}
-
-	// Also compare with the current store, because HeldBefore may be zero. It is zero if the sender has restarted since
-	// it last heard this node's previous process, or if the sender runs release 0.5.0 or earlier.
-	return info.Remembers[t.self.Name].Compare(t.self.Newest()) > 0
-}
-
-// acceptStoreAtQuorum clears t.newestAtStart once enough nodes for a write have answered without finding the store
-// older. [Table.isStoreOlder] then no longer judges the store by its state at the start. The reason is that the
-// store may hold acknowledged writes from now on, so a node that returns later must not have it discarded. The caller
-// holds mu.
+// acceptStoreAtQuorum clears t.coveredAtStart once enough nodes for a write have answered without finding the store
+// older. The store is then no longer judged by its state at the start. The reason is that it may hold acknowledged
+// writes from now on, so a node that returns later must not have it discarded. The caller holds mu.
 func (t *Table) acceptStoreAtQuorum() {
-	if t.newestAtStart.Load() == nil {
+	if t.coveredAtStart.Load() == nil {
 		return
 	}
 
@@ -88,7 +87,7 @@ func (t *Table) acceptStoreAtQuorum() {
 
 	owners := min(int(t.next.Map.Copies()), t.next.Map.Len())
 	if serving > owners/2 {
-		t.newestAtStart.Store(nil)
+		t.coveredAtStart.Store(nil)
 	}
 }
 
@@ -98,14 +97,14 @@ func (v *View) Replicated() bool {
 	return !single(v.Map) && (v.HandoverDone() || !slices.ContainsFunc(v.Earlier, single))
 }
 
-// ReplicatedAccordingTo is like [View.Replicated], but also accepts the view of a peer with the same map. This node's
-// store may come from a backup of the time when keys had one copy. The node then does not know that the change to
-// several copies has finished since.
-func (v *View) ReplicatedAccordingTo(peer *events.Info) bool {
+// replicatedAccordingTo is like [View.Replicated], but also accepts the view of a peer with the same map, unless peer
+// is nil. This node's store may come from a backup of the time when keys had one copy. The node then does not know that
+// the change to several copies has finished since.
+func (v *View) replicatedAccordingTo(peer *events.Info) bool {
 	if v.Replicated() {
 		return true
 	}
-	if peer.Map != v.Map.ID() || peer.Earlier == nil {
+	if peer == nil || peer.Map != v.Map.ID() || peer.Earlier == nil {
 		return false
 	}
 

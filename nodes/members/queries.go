@@ -122,8 +122,21 @@ func (t *Table) Silent(path events.LinkPath, since time.Time) (names []string) {
 func (t *Table) AllHaveAnswered() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	isSilent := func(name string) bool { return t.members[name] == nil || len(t.members[name].answered) == 0 }
-	return !slices.ContainsFunc(t.next.others(), isSilent)
+	return !slices.ContainsFunc(t.next.others(), t.hasNotAnswered)
+}
+
+// OwnersHaveAnswered is like [Table.AllHaveAnswered] for the nodes that store keys. It is false if this node is the
+// only one.
+func (t *Table) OwnersHaveAnswered() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	owners := slices.DeleteFunc(t.next.others(), t.next.Map.StoresNothing)
+	return len(owners) > 0 && !slices.ContainsFunc(owners, t.hasNotAnswered)
+}
+
+// hasNotAnswered reports whether the named node has yet to answer a query of this process. The caller holds mu.
+func (t *Table) hasNotAnswered(name string) bool {
+	return t.members[name] == nil || len(t.members[name].answered) == 0
 }
 
 // Unmet returns the other nodes of the map that do not serve yet, and those that seem up but have never answered on

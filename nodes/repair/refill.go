@@ -22,6 +22,12 @@ import (
 //
 // Refill repeats a phase that fails, until ctx is done.
 func (r *Repair) Refill(ctx context.Context) error {
+	// While its data is missing, the node does not know yet whether it has anything to copy.
+	for r.Node.Missing() != nil {
+		if err := r.wait(ctx, maxRefillPause); err != nil {
+			return err
+		}
+	}
 	if !r.Node.Refilling() {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"dht/configs/remembered"
 	"dht/events"
 	"dht/events/util/shellword"
+	"dht/nodes/origin"
 	"dht/nodes/redis/local"
 )
 
@@ -67,36 +68,69 @@ func nodeCommand(c *configs.Config, name string) string {
 	return shellword.Join(args...)
 }
 
-// recordMachine notes in the configuration directory where the node runs, unless that directory is read-only.
-func recordMachine(c *configs.Config, self configs.Node, m configs.Machine, log *slog.Logger) {
-	last := c.Machine(self.Name)
-	m.SettledMap = last.SettledMap
-	if !c.InStream(self) {
-		m.Data, _ = filepath.Abs(c.DataFolder(self))
-		m.Previous = last.Previous
-		if last.Data != m.Data {
-			m.Previous = last.Data
-		}
+// lastRun returns what the record of a machine shows of the node's previous process. dht init writes a record too,
+// which has neither a data directory nor a map. A node with a journal in a stream records only the map.
+func lastRun(m configs.Machine) origin.LastRun {
+	return origin.LastRun{IsRecorded: m.Data != "" || m.SettledMap.Epoch > 0, Epoch: m.SettledMap.Epoch}
+}
 
-		if err := remembered.SaveIdentity(c, m.Data); err != nil {
-			log.Warn("cannot record the cluster's identity in the data directory", "err", err)
+// recordRun notes in the configuration directory how the node runs.
+func (n *Node) recordRun() {
+	n.changeRecord(func(m *configs.Machine) {
+		m.OwnAddress = n.settingsFile.ownAddress
+		m.Redis = n.o.Redis
+		if n.stream != nil {
+			m.Data = ""
+			m.Previous = ""
 		}
+	})
+	if n.stream != nil {
+		return
 	}
-	if err := c.SaveMachine(self.Name, m); err != nil {
-		log.Debug("cannot record the data directory beside the cluster file", "err", err)
+
+	if err := remembered.SaveIdentity(n.config, n.config.DataFolder(n.self)); err != nil {
+		n.log.Warn("cannot record the cluster's identity in the data directory", "err", err)
 	}
+	n.recordDataDir()
+}
+
+// recordDataDir notes the node's data directory in the record of the machine. While the data is missing, the record
+// keeps the directory that has it, so that the node returns there.
+func (n *Node) recordDataDir() {
+	if n.stream != nil {
+		return
+	}
+
+	dir, _ := filepath.Abs(n.config.DataFolder(n.self))
+	n.changeRecord(func(m *configs.Machine) {
+		if m.Data != dir && (m.Data == "" || n.node.Missing() == nil) {
+			m.Previous = m.Data
+			m.Data = dir
+		}
+		// A user who names the default directory has chosen it over the previous one. A node that merely falls back to
+		// it, as when a disk is not mounted, has not.
+		if named := n.o.Node.Data != ""; named && m.Data == n.config.DefaultDataFolder(n.self) {
+			m.Previous = ""
+		}
+	})
 }
 
 // recordSettledMap notes the current map in the record of the machine, if no keys are left to move under it.
 func (n *Node) recordSettledMap() {
 	view := n.node.Members().View()
-	if !view.HandoverDone() {
-		return
+	if view.HandoverDone() && n.node.Missing() == nil {
+		n.changeRecord(func(m *configs.Machine) { m.SettledMap = view.Map.ID() })
 	}
+}
+
+// changeRecord updates the record of the machine, unless the configuration directory is read-only.
+func (n *Node) changeRecord(change func(*configs.Machine)) {
+	n.recordMu.Lock()
+	defer n.recordMu.Unlock()
 
 	m := n.config.Machine(n.self.Name)
-	m.SettledMap = view.Map.ID()
+	change(&m)
 	if err := n.config.SaveMachine(n.self.Name, m); err != nil {
-		n.log.Debug("cannot record the cluster map beside the cluster file", "err", err)
+		n.log.Debug("cannot update the record of the machine beside the cluster file", "err", err)
 	}
 }

@@ -84,9 +84,9 @@ const replaceExample = `  dht replace mac mini --dry-run
 const confirmLossHelp = `Let a node serve again after its data was permanently lost.
 
 With one copy of each key, a node that starts with an empty data directory
-serves nothing if the other nodes remember that it stored keys, because its
-disk may only be unmounted. This command confirms that the data is lost. The
-node then reports its former keys as not found, and accepts writes.`
+serves nothing if it has run before, because its disk may only be unmounted.
+This command confirms that the data is lost. The node then reports its former
+keys as not found, and accepts writes. Copies on other nodes are not given up.`
 
 const confirmLossExample = `  dht confirm-loss mac
   dht load monday.jsonl`

@@ -1,0 +1,218 @@
+// Package origin decides whether a node may serve from the store with which it has started.
+//
+// A store cannot tell that it is the wrong one. An empty store may stand in for a disk that is not mounted, and a
+// restored backup has forgotten writes and promises. The evidence lies elsewhere:
+//
+//   - The machine has a record of the node's last run, which outlives the data directory.
+//   - Each node remembers the newest version that every other node has held, and in which store.
+//   - A change of the cluster map finishes only when every node that it affects has handed its records over. A store
+//     that never saw the change is therefore not the one that did so.
+//
+// [Decide] weighs all three, and has no side effects. Package replica calls it at the start, for each info of a peer
+// and before it adopts a map, and executes the verdict. docs/reference/failures.md shows the same cases as a table.
+//
+// A store records what was decided about it in its [events.Origin]:
+//
+//	ID    Missing  the store
+//	set   zero     was created empty, and nothing speaks against it
+//	set   set      has replaced one that may have held the only copy of some keys
+//	zero  set      has replaced such a store, and an operator has confirmed the loss
+//	zero  zero     was refilled from the other nodes, or is from a release without IDs
+package origin
+
+import (
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// Verdict is what a node must do with its store.
+type Verdict int
+
+const (
+	// Serve means that nothing speaks against the store.
+	Serve Verdict = iota
+	// ServeOlder means that the store lacks writes, but no other node has them either. The node serves, and warns.
+	ServeOlder
+	// Refill means that the node must copy its records from the others before it serves.
+	Refill
+	// Missing means that the node serves nothing until its earlier store is back, or an operator confirms the loss.
+	Missing
+	// SetAside means that the node must move its data away, and start again with an empty store.
+	SetAside
+)
+
+// Decision is a verdict, with the details of [SetAside].
+type Decision struct {
+	Verdict Verdict
+	Reason  string
+	// GivenUp reports that the node was removed while it was down, so that none of its records may return.
+	GivenUp bool
+	// Diverged reports that the store may hold keys that no other node has.
+	Diverged bool
+}
+
+// Decide returns what a node must do with its store. The first case that applies decides.
+func Decide(f Facts) Decision {
+	switch {
+	case f.isGivenUp():
+		return Decision{
+			Verdict: SetAside,
+			GivenUp: true,
+			Reason: fmt.Sprintf("%s was declared lost in epoch %d, and its old data must not be used: "+
+				"start it with an empty data directory", f.Name, f.Map.Lost(f.Name)),
+		}
+
+	case f.isLeftBehind():
+		return Decision{
+			Verdict:  SetAside,
+			Diverged: f.mayHaveOwnKeys(),
+			Reason: fmt.Sprintf("the cluster has changed its map without this data directory of %s, "+
+				"which is new or was restored", f.Name),
+		}
+
+	case f.Change != nil:
+		return Decision{Verdict: Serve}
+
+	case f.isMissing():
+		return Decision{Verdict: Missing}
+
+	case f.Store.IsNew && f.Map.Copies() > 1:
+		return Decision{Verdict: Refill}
+
+	case f.Store.IsMissing() && f.Map.Copies() > 1: // it has skipped the refill
+		return Decision{
+			Verdict:  SetAside,
+			Diverged: true,
+			Reason:   fmt.Sprintf("the data directory of %s is new, and its keys have several copies by now", f.Name),
+		}
+
+	case f.Replicated && f.isOutdated():
+		return Decision{
+			Verdict: SetAside,
+			Reason: fmt.Sprintf("the data directory of %s is an older copy: %s remembers newer records of it",
+				f.Name, f.Peer.Node),
+		}
+
+	case !f.Replicated && f.lacksWrites():
+		return Decision{Verdict: ServeOlder}
+	}
+	return Decision{Verdict: Serve}
+}
+
+// isGivenUp reports whether the cluster has declared the store's records lost since the node's previous map.
+func (f *Facts) isGivenUp() bool {
+	return f.Change != nil && f.Map.Lost(f.Name) > f.Change.From.Epoch() && !f.Store.Newest.IsZero()
+}
+
+// isLeftBehind reports whether another store of this node has taken part in the change of the map, or may have, so that
+// adopting the map with this store would harm the copies of other nodes. The store would vote without the promises of
+// the other one. Or it would hand over records that are outdated, or that were computed from the absence of a key.
+//
+// Between two maps with several copies, isOutdated decides instead. It spares a quorum that was restored together.
+func (f *Facts) isLeftBehind() bool {
+	if f.Change == nil || f.Peer == nil || !f.Store.canBeSetAside() {
+		return false
+	}
+
+	harms := func(m *placement.Map) bool { return (!isSingle(m) && f.owns(m)) || f.Change.HoldsKeysOfOthers(m) }
+	if isSingle(f.Change.From) && f.wasApart() && harms(f.Map) {
+		return true
+	}
+
+	// The change to the oldest map in use has finished.
+	inUse := f.mapsInUse()
+	oldest := inUse[len(inUse)-1]
+	missed := f.Earlier != nil && oldest.Epoch() > f.Change.From.Epoch()
+	return missed && (isSingle(f.Change.From) || isSingle(oldest)) && harms(oldest)
+}
+
+// wasApart reports whether the store has replaced another, and may have served under a map that was outdated by then.
+// It has not if it has voted for the new map, or has met the other owners under its own.
+func (f *Facts) wasApart() bool {
+	return f.remembersAnotherStore() || (f.Store.IsConfirmedAlone() && !f.Change.Voted())
+}
+
+// mayHaveOwnKeys reports whether a store that is left behind may hold keys that no other node has. An older copy does
+// not, if keys have several copies and it has taken no write since it was restored.
+func (f *Facts) mayHaveOwnKeys() bool {
+	isReplacement := f.remembersAnotherStore() || !f.Store.Missing.IsZero()
+	return isReplacement || f.ownsAlone() || f.Store.Newest.Compare(f.held()) > 0
+}
+
+// isMissing reports whether the store stands in for one that may hold the only copy of some keys.
+func (f *Facts) isMissing() bool {
+	// The earlier maps may have given the node keys, even if the current one does not.
+	mayOwnAlone := f.ownsAlone() || (f.Earlier == nil && !f.Replicated)
+
+	switch {
+	case f.Store.isConfirmed(), f.Map.GaveUp(f.Name): // giving a node up confirms the loss too
+		return false
+	case f.peerSharesMap() && f.remembersAnotherStore() && mayOwnAlone:
+		return true
+	case f.Store.IsMissing():
+		return f.staysMissing()
+	}
+	return f.Store.IsNew && f.Store.Newest.IsZero() && f.LastRun.IsRecorded && f.ownsAlone()
+}
+
+// staysMissing reports whether a store that was found missing still is. Only a proof ends that state, because the node
+// would then report that it has nothing to hand over.
+func (f *Facts) staysMissing() bool {
+	switch {
+	case f.ownsAlone():
+		return !f.hasJoinedAnew()
+	case f.Map.Index(f.Name) < 0: // the map may also be from before the node joined, if its sender was restored
+		return !hasLeft(f.Map.Cluster().Changes, f.Name, 0)
+	case f.Store.IsNew && !isSingle(f.Map): // the refill meets all other owners, which may find it missing again
+		return false
+	case f.Earlier == nil:
+		return true
+	case !isSingle(f.Map): // the store must be set aside, and the node starts again with the maps of a peer
+		return f.Peer == nil || !f.Store.canBeSetAside()
+	}
+	return false
+}
+
+// hasJoinedAnew reports whether the only evidence against the store is the record of a run that the node made before it
+// left the cluster. The store is then the first of a new membership.
+func (f *Facts) hasJoinedAnew() bool {
+	onlyByRecord := f.Store.Missing == f.Store.ID
+	if !onlyByRecord || !f.peerSharesMap() || f.LastRun.Epoch == 0 {
+		return false
+	}
+	return f.held().IsZero() && hasLeft(f.Peer.Cluster.Changes, f.Name, f.LastRun.Epoch)
+}
+
+// hasLeft reports whether the named node has left the cluster in the given epoch or a later one.
+func hasLeft(changes []events.MapChange, name string, since uint64) bool {
+	return slices.ContainsFunc(changes, func(c events.MapChange) bool {
+		return c.Kind == events.NodeLeft && c.Node == name && c.Epoch >= since
+	})
+}
+
+// isOutdated reports whether the store lacks, or has started without, a record that other nodes have copies of.
+func (f *Facts) isOutdated() bool {
+	// A peer may remember more of the lost store than a refill has found.
+	if f.Peer == nil || !f.Store.canBeSetAside() || f.Store.IsRefilled {
+		return false
+	}
+
+	// A node that starts without contact may store a new record before the first answer arrives.
+	if f.CoveredAtStart != nil && f.Peer.HeldBefore.Compare(*f.CoveredAtStart) > 0 {
+		return true
+	}
+
+	// Also compare with the current store, because HeldBefore may be zero. It is zero if the peer has restarted since it
+	// last heard this node's previous process, or if the peer runs release 0.5.0 or earlier.
+	return f.held().Compare(f.Store.Covered()) > 0
+}
+
+// lacksWrites reports whether the store is an older copy, where no other node has its keys. After a confirmed loss, the
+// versions up to Missing are known to be gone.
+func (f *Facts) lacksWrites() bool {
+	return f.peerSharesMap() && !f.remembersAnotherStore() &&
+		f.held().Compare(latest(f.Store.Newest, f.Store.Missing)) > 0
+}
