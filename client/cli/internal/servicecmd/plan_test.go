@@ -206,6 +206,7 @@ func TestNodeState(t *testing.T) {
 		{nodes{pi, {Name: "mac", Up: true}, {Name: "nas"}}, "pi is running."},
 		{nodes{pi, {Name: "phone", Rule: "nothing"}}, "pi is running."},
 		{nodes{{Name: "pi", Up: true, Info: events.Info{UptimeMS: 2000}}}, "takes over"},
+		{nodes{{Name: "pi", Up: true, Info: events.Info{UnreadySubcode: events.SubcodeDataMissing}}}, "confirm-loss pi"},
 	} {
 		got, err := nodeState(c.nodes, "pi", time.Second)
 		if err != nil {
