@@ -87,10 +87,19 @@ func with(s origin.Store, edit func(*origin.Store)) origin.Store {
 
 func inStream(s *origin.Store) { s.InStream = true }
 
+func behind(s *origin.Store) { s.Newest = at(3) }
+
 func TestDecide(t *testing.T) {
 	type facts = origin.Facts
 	fromOne := []*placement.Map{one}
 	rejoined := layout(3, 1, "otherwise", leftIn(2))
+	othersLeft := layout(3, 1, "otherwise", func(c *events.Cluster) {
+		c.Changes = []events.MapChange{
+			{Epoch: 2, Kind: events.NodeLeft, Node: "nas"},
+			{Epoch: 3, Kind: events.ChangedRule, Node: "box"},
+		}
+	})
+	sameStore := with(missing, func(s *origin.Store) { s.Origin = events.Origin{ID: firstID, Missing: firstID} })
 
 	tests := []struct {
 		name  string
@@ -100,6 +109,11 @@ func TestDecide(t *testing.T) {
 		{"first run", facts{Store: created, Map: one, Earlier: settled}, origin.Serve},
 		{"first run at two copies", facts{Store: created, Map: two}, origin.Refill},
 		{"intact", facts{Store: intact, LastRun: ranBefore, Map: one, Peer: witness(one)}, origin.Serve},
+
+		{"has served, but stored nothing",
+			facts{Store: origin.Store{Origin: intact.Origin}, LastRun: ranBefore, Map: one}, origin.Serve},
+		{"empty at two copies, beside a witness",
+			facts{Store: created, Map: two, Replicated: true, Peer: witness(two)}, origin.Refill},
 
 		{"empty after a run", facts{Store: created, LastRun: ranBefore, Map: one}, origin.Missing},
 		{"empty after a run, at two copies", facts{Store: created, LastRun: ranBefore, Map: two}, origin.Refill},
@@ -119,6 +133,9 @@ func TestDecide(t *testing.T) {
 		}, origin.Serve},
 
 		{"a peer remembers another store", facts{Store: unaware, Map: one, Peer: witness(one)}, origin.Missing},
+		{"a store without an ID is older, not confirmed", facts{
+			Store: origin.Store{Newest: at(2)}, Map: one, Peer: witness(one),
+		}, origin.ServeOlder},
 		{"a peer of an earlier map does", facts{Store: unaware, Map: moved, Peer: witness(one)}, origin.Serve},
 
 		{"missing, and the record is gone", facts{Store: missing, Map: one, Earlier: settled}, origin.Missing},
@@ -140,6 +157,12 @@ func TestDecide(t *testing.T) {
 		}, origin.Missing},
 		{"joined anew, but another peer has remembered keys",
 			facts{Store: foundOut, LastRun: ranBefore, Map: rejoined, Peer: stranger(rejoined)}, origin.Missing},
+		{"joined anew, and the peer remembers keys since",
+			facts{Store: sameStore, LastRun: ranBefore, Map: rejoined, Peer: witness(rejoined)}, origin.Missing},
+		{"joined anew under another map",
+			facts{Store: missing, LastRun: ranBefore, Map: one, Peer: stranger(rejoined)}, origin.Missing},
+		{"has never left",
+			facts{Store: missing, LastRun: ranBefore, Map: othersLeft, Peer: stranger(othersLeft)}, origin.Missing},
 		{"found out, and there are two copies by now",
 			facts{Store: foundOut, Map: two, Earlier: settled, Replicated: true, Peer: witness(two)}, origin.SetAside},
 		{"the same, before a peer has sent its maps",
@@ -213,6 +236,12 @@ func TestDecide_NewerMap(t *testing.T) {
 
 		{name: "missing, and able to refill", store: missing, from: one, to: two, earlier: settled, want: adopts},
 		{name: "a replacement that has served", store: unaware, from: one, to: two, earlier: fromOne, want: diverged},
+		{name: "the same with a clock that is behind", store: with(unaware, behind), from: one, to: two, earlier: settled,
+			want: diverged},
+		{name: "confirmed with such a clock", store: with(accepted, behind), from: one, to: two, earlier: settled,
+			want: diverged},
+		{name: "confirmed, and refilled since", store: confirmed, from: two, to: layout(3, 3, "otherwise"),
+			earlier: []*placement.Map{two}, want: adopts},
 		{name: "confirmed, after the change", store: accepted, from: one, to: two, earlier: settled, want: diverged},
 		{name: "confirmed alone, during it", store: confirmed, from: one, to: two, earlier: fromOne, want: diverged},
 		{name: "confirmed alone, with keys of others", store: confirmed, from: one, to: moved, earlier: fromOne,
