@@ -59,6 +59,9 @@ type State struct {
 	// Node and Maps are copied from node.json, so that dht fsck can rebuild that file.
 	Node string           `json:"node,omitempty"`
 	Maps []events.Cluster `json:"maps,omitempty"`
+	// Adopted is the node's map, if that is newer than the cluster file's and Maps is empty. node.json has only the ID
+	// of a map whose earlier maps are unknown, so the node could not start again without it.
+	Adopted *events.Cluster `json:"adopted,omitempty"`
 }
 
 // Load reads the state in a data directory. It is empty if there is no file.

@@ -186,6 +186,13 @@ func (f *Facts) hasJoinedAnew() bool {
 	return f.held().IsZero() && hasLeft(f.Peer.Cluster.Changes, f.Name, f.LastRun.Epoch)
 }
 
+// MapWasInForce reports whether the record of the machine shows that the node has been a member under its map. The node
+// must then not take that map for one that has yet to be applied, and return to the older map of the peer.
+func MapWasInForce(f Facts) bool {
+	hasSettled := f.LastRun.Epoch >= f.Map.Epoch()
+	return hasSettled || (f.Store.IsMissing() && !hasLeft(f.Peer.Cluster.Changes, f.Name, f.LastRun.Epoch))
+}
+
 // hasLeft reports whether the named node has left the cluster in the given epoch or a later one.
 func hasLeft(changes []events.MapChange, name string, since uint64) bool {
 	return slices.ContainsFunc(changes, func(c events.MapChange) bool {

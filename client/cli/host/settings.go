@@ -95,6 +95,9 @@ func (n *Node) settleSettings() error {
 		Node:       n.self.Name,
 		Maps:       n.store.Maps(),
 	}
+	if m := n.node.Map(); len(state.Maps) == 0 && m.Epoch() > n.config.Epoch {
+		state.Adopted = new(m.Cluster())
+	}
 	if reflect.DeepEqual(state, file.saved) {
 		return nil
 	}
