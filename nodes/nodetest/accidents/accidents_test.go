@@ -1,0 +1,111 @@
+//go:build unix
+
+package accidents_test
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// defaultSeeds is the number of seeds that run besides the known ones, unless DHT_SEEDS or -short is given.
+const defaultSeeds = 12
+
+// knownSeeds have each revealed a fault.
+var knownSeeds = []struct {
+	seed   uint64
+	isSlow bool // too slow for -short
+}{}
+
+// TestAccidents lets the events of each seed happen to a cluster, and reads all keys after each. It demands:
+//
+//   - An acknowledged key is never reported absent or older without an [excuse].
+//   - A surviving copy is never replaced by a value that was computed from its absence.
+//   - Once all machines are on, following the advice of dht ends with every node serving every key.
+//
+// DHT_FIRST and DHT_SEEDS set the first and the last seed. DHT_SEED runs one seed alone.
+func TestAccidents(t *testing.T) {
+	for _, seed := range seeds(t) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			run(t, seed)
+		})
+	}
+}
+
+func seeds(t *testing.T) (all []uint64) {
+	if seed := envUint(t, "DHT_SEED", 0); seed > 0 {
+		return []uint64{seed}
+	}
+
+	for _, known := range knownSeeds {
+		if !known.isSlow || !testing.Short() {
+			all = append(all, known.seed)
+		}
+	}
+
+	last := uint64(defaultSeeds)
+	if testing.Short() {
+		last = 0
+	}
+	last = envUint(t, "DHT_SEEDS", last)
+	for seed := envUint(t, "DHT_FIRST", 1); seed <= last; seed++ {
+		if !slices.Contains(all, seed) {
+			all = append(all, seed)
+		}
+	}
+	return all
+}
+
+func envUint(t *testing.T, name string, fallback uint64) uint64 {
+	text := os.Getenv(name)
+	if text == "" {
+		return fallback
+	}
+	n, err := strconv.ParseUint(text, 10, 64)
+	check(t, err)
+	return n
+}
+
+func run(t *testing.T, seed uint64) {
+	h := &household{t: t, oracle: newOracle()}
+	defer func() {
+		if t.Failed() {
+			h.printLogs()
+			t.Logf("to repeat these events: DHT_SEED=%d go test ./nodes/nodetest/accidents -run Accidents -v", seed)
+		}
+	}()
+
+	began := time.Now()
+	for i, e := range draw(seed) {
+		h.step = i + 1
+		t.Logf("%2d  %4.1f s  %v", h.step, time.Since(began).Seconds(), e)
+		h.happen(e)
+		_ = h.readAll() // nodes may refuse until all are on
+	}
+
+	// The last recovery has written every key, so no excuse is left for these reads.
+	before := h.oracle.strictReads
+	h.awaitServing()
+	if got, want := h.oracle.strictReads-before, len(keyNames)*len(h.members()); got < want {
+		t.Errorf("only %d of the last reads had to have the current value, want %d", got, want)
+	}
+	t.Logf("%d reads had to have the current value; excused: %v", h.oracle.strictReads, h.oracle.excused)
+}
+
+// printLogs prints the end of what each node has logged in all its runs.
+func (h *household) printLogs() {
+	const maxLog = 6 << 10
+	for _, m := range h.members() {
+		var log strings.Builder
+		for _, p := range m.runs {
+			fmt.Fprintf(&log, "$ dht %.40s\n%s", strings.Join(p.cmd.Args[1:], " "), p.output())
+		}
+		text := strings.ReplaceAll(log.String(), m.root, "")
+		h.t.Logf("the log of %s ends with:\n%s", m.name, text[max(0, len(text)-maxLog):])
+	}
+}

@@ -1,0 +1,3 @@
+// Package accidents tests that lost data is never served as an empty store. It draws the accidents of a household, such
+// as an absent disk or a restored directory, and lets them happen to real nodes. It consists only of tests.
+package accidents

@@ -1,0 +1,256 @@
+//go:build unix
+
+package accidents_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// keyNames are enough keys for each of three machines to own some at one copy.
+var keyNames = []string{"door", "heating", "lamp", "visits", "alarm", "garage", "oven", "window"}
+
+// A value shows how it came about. A put writes a multiple of putUnit, and no key is deleted. So a value below putUnit
+// was computed from the key's absence, by an increment or by a put-if-absent.
+const (
+	absent       int64 = 0
+	createdValue int64 = 500
+	putUnit      int64 = 1000
+)
+
+// excuse is a reason for which a key may be reported absent or older. The empty excuse permits nothing.
+type excuse string
+
+// These losses are the owner's decision.
+const (
+	// confirmed: the only copy was destroyed, and the owner has run dht confirm-loss.
+	confirmed excuse = "the loss was confirmed"
+	// setBack: no owner has the current value any more, and one has a directory from an earlier moment.
+	setBack excuse = "every copy was set back"
+)
+
+// These are the exceptions, in which dht cannot know that data is lost.
+const (
+	// allCopiesDestroyed: at several copies, no owner has the current value any more. Nodes that start empty refill
+	// from each other, and need no confirmation.
+	allCopiesDestroyed excuse = "every one of several copies was destroyed"
+	// noRecord: a node starts empty, its configuration directory is from before its first run, and no reachable node
+	// remembers it. That looks like the first start of a new cluster.
+	noRecord excuse = "a machine has no record of its last run"
+	// noWitness: at three copies, a node starts with an older directory, and no reachable node remembers a newer one.
+	// With a node that has missed a write, it forms a majority that lacks the write.
+	noWitness excuse = "a restored node meets no node that remembers more"
+	// outdatedMap: a node uses a map from before a join or a change of copies, and has not learned of the current one
+	// yet. It serves a restored directory, or an empty one by confirmed or noRecord. This excuses only the replies of
+	// that node, and what it acknowledges may be set aside.
+	outdatedMap excuse = "a node with an outdated map has met no other"
+)
+
+// oracle knows which values each key may have. It learns what a loss has destroyed from the data directories, and not
+// from what the nodes report.
+type oracle struct {
+	current *placement.Map // as of the last time that all nodes served
+	keys    map[string]*key
+
+	// servesAnyStore holds for each machine that may take its directory for the right one under an outdated map.
+	servesAnyStore [machines]bool
+
+	strictReads int            // replies that had to have the current value
+	excused     map[excuse]int // replies that were absent or older
+}
+
+// key is what the oracle knows about one key.
+type key struct {
+	// values has the last acknowledged value, and those of later writes that may have been applied.
+	values []int64
+	// mayBeOlder permits any earlier value, and mayBeAbsent also absence and what is computed from it.
+	mayBeOlder, mayBeAbsent excuse
+	// wasAbsent reports that some earlier value may rightly have been computed from absence.
+	wasAbsent bool
+}
+
+func newOracle() *oracle {
+	o := &oracle{keys: map[string]*key{}, excused: map[excuse]int{}}
+	for _, name := range keyNames {
+		o.keys[name] = &key{values: []int64{absent}}
+	}
+	return o
+}
+
+func (o *oracle) copies() int { return int(o.current.Copies()) }
+
+func (o *oracle) owns(m *machine, key string) bool {
+	return slices.Contains(o.current.Owners([]byte(key), nil), o.current.Index(m.name))
+}
+
+// holders returns, for each key, how many of its owners have its current value on their disks.
+func (o *oracle) holders(members []*machine) map[string]int {
+	count := map[string]int{}
+	for _, m := range members {
+		for name, value := range m.stored().values {
+			if o.owns(m, name) && slices.Contains(o.keys[name].values, value) {
+				count[name]++
+			}
+		}
+	}
+	return count
+}
+
+// noteLoss is called when the data directory of m has been deleted or replaced.
+func (o *oracle) noteLoss(m *machine, members []*machine) {
+	left := m.stored()
+	o.servesAnyStore[m.index] = left.isStore
+
+	holders := o.holders(members)
+	for name, k := range o.keys {
+		if !o.owns(m, name) || holders[name] > 0 {
+			continue
+		}
+
+		_, hasOlder := left.values[name]
+		switch {
+		case o.copies() > 1 && !left.isStore:
+			k.mayBeAbsent = allCopiesDestroyed
+		case o.copies() > 1, left.isStore && !hasOlder: // a directory may be from before the key moved to it
+			k.mayBeAbsent = setBack
+		case left.isStore:
+			k.mayBeOlder = setBack
+		}
+	}
+}
+
+// noteStart is called before the node of m starts. remembered is the newest version that a reachable node remembers of
+// it.
+func (o *oracle) noteStart(m *machine, members []*machine, remembered events.Version) {
+	if !m.dataIsGone && !m.diskAway {
+		return
+	}
+	found := m.read(m.dataDir())
+
+	if !found.isStore && !m.hasRecord && remembered.IsZero() {
+		o.servesAnyStore[m.index] = true
+		o.permitAbsence(m, noRecord)
+	}
+
+	if found.isStore && o.copies() == 3 && remembered.Compare(found.newest) <= 0 {
+		holders := o.holders(members)
+		for name, k := range o.keys {
+			if holders[name] < 2 && !slices.Contains(k.values, found.values[name]) {
+				k.mayBeOlder = noWitness
+			}
+		}
+	}
+}
+
+// noteConfirmation is called before the owner confirms that the data of m is lost.
+func (o *oracle) noteConfirmation(m *machine) {
+	o.servesAnyStore[m.index] = true
+	o.permitAbsence(m, confirmed)
+}
+
+// permitAbsence gives up the keys of which m has the only copy. It never gives up the copies of others.
+func (o *oracle) permitAbsence(m *machine, why excuse) {
+	for name, k := range o.keys {
+		if o.copies() == 1 && o.owns(m, name) {
+			k.mayBeAbsent = why
+		}
+	}
+}
+
+// noteRecovery is called when all nodes serve under the current map again.
+func (o *oracle) noteRecovery() { o.servesAnyStore = [machines]bool{} }
+
+// isApart reports whether [outdatedMap] applies to a reply.
+func (o *oracle) isApart(r reply) bool {
+	return r.epoch < o.current.Epoch() && o.servesAnyStore[r.via.index]
+}
+
+// permits reports whether the cluster may hold value for the key, and by which excuse if it is not the current value.
+func (k *key) permits(value int64) (excuse, bool) {
+	switch {
+	case slices.Contains(k.values, value):
+		return "", true
+	case k.mayBeAbsent != "":
+		return k.mayBeAbsent, true
+	case value >= putUnit, value != absent && k.wasAbsent:
+		return k.mayBeOlder, k.mayBeOlder != ""
+	}
+	return "", false
+}
+
+// judgeRead returns an error if a node must not have reported the value of r.
+func (o *oracle) judgeRead(r reply) error {
+	k := o.keys[r.key]
+	why, ok := k.permits(r.value)
+	if !ok && o.isApart(r) {
+		why, ok = outdatedMap, true
+	}
+
+	switch {
+	case why != "":
+		o.excused[why]++
+	case ok && k.mayBeAbsent == "" && k.mayBeOlder == "":
+		o.strictReads++
+	case ok:
+	case r.value == absent:
+		return fmt.Errorf("%s reports %s absent, want one of %v", r.via.name, r.key, k.values)
+	case r.value < putUnit:
+		return fmt.Errorf("%s reports %s = %d, which was computed from its absence, want one of %v",
+			r.via.name, r.key, r.value, k.values)
+	default:
+		return fmt.Errorf("%s reports the older value %s = %d, want one of %v", r.via.name, r.key, r.value, k.values)
+	}
+	return nil
+}
+
+// judgeWrite records a write. It returns an error if the write shows that the node has read a wrong value.
+func (o *oracle) judgeWrite(how kind, r reply) error {
+	k := o.keys[r.key]
+	k.wasAbsent = k.wasAbsent || k.mayBeAbsent != ""
+	if r.err != nil {
+		k.noteFailedWrite(how, r)
+		return nil
+	}
+
+	if how != put {
+		read := r
+		read.value = absent
+		if how == increment {
+			read.value = r.value - 1
+		}
+		if err := o.judgeRead(read); err != nil {
+			return fmt.Errorf("%s: %w", how, err)
+		}
+	}
+
+	if !o.isApart(r) {
+		*k = key{values: []int64{r.value}, wasAbsent: k.wasAbsent}
+	} else if r.value >= putUnit {
+		// The write may reach the cluster or be set aside. One that was computed from absence must not reach it.
+		k.values = append(k.values, r.value)
+	}
+	return nil
+}
+
+// noteFailedWrite adds the values that a write may have stored although it was not acknowledged.
+func (k *key) noteFailedWrite(how kind, r reply) {
+	// These two errors promise that the write has no effect.
+	if errors.Is(r.err, events.ErrBusy) || errors.Is(r.err, events.ErrOwnerOffline) {
+		return
+	}
+
+	switch how {
+	case put:
+		k.values = append(k.values, r.value)
+	case increment:
+		for _, value := range k.values {
+			if !slices.Contains(k.values, value+1) {
+				k.values = append(k.values, value+1)
+			}
+		}
+	}
+}

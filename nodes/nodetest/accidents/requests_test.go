@@ -1,0 +1,154 @@
+//go:build unix
+
+package accidents_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"dht/client"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// requestTimeout keeps requests short that wait for an unreachable node. It cannot fail a test: any request may be
+// refused, and those that must succeed in the end are repeated.
+const requestTimeout = time.Second
+
+// visit calls f with a client whose requests all go through the node of m. The client is new, so that it knows nothing
+// that the node does not.
+func (h *household) visit(m *machine, f func(context.Context, *client.Client) error) error {
+	if !m.isReachable() {
+		return fmt.Errorf("%w: %s is off", events.ErrUnreachable, m.name)
+	}
+
+	o := h.admin
+	o.Timeout = requestTimeout
+	c, err := client.ConnectTCP(h.t.Context(), m.addr(), o)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return f(h.t.Context(), c)
+}
+
+// info returns the state of the node of m, as dht status gets it.
+func (h *household) info(m *machine) (info events.Info, err error) {
+	err = h.visit(m, func(ctx context.Context, c *client.Client) (err error) {
+		info, err = infoOf(ctx, c, m)
+		return err
+	})
+	return info, err
+}
+
+func infoOf(ctx context.Context, c *client.Client, m *machine) (events.Info, error) {
+	nodes, err := c.Status(ctx)
+	for _, n := range nodes {
+		if n.Name == m.name && n.Up {
+			return n.Info, nil
+		}
+	}
+	return events.Info{}, errors.Join(fmt.Errorf("%s does not report its state", m.name), err)
+}
+
+// reply is the outcome of a request for one key.
+type reply struct {
+	key   string
+	via   *machine
+	epoch uint64 // of the map that the node used before the request
+	value int64  // that was read or written
+	err   error
+}
+
+// request sends a request for every key through the node of m. It returns no replies if the node does not answer.
+func (h *household) request(m *machine, send func(context.Context, *client.Client, []byte) (int64, error)) (
+	replies []reply, err error) {
+	err = h.visit(m, func(ctx context.Context, c *client.Client) error {
+		info, err := infoOf(ctx, c, m)
+		if err != nil {
+			return err
+		}
+
+		replies = make([]reply, len(keyNames))
+		var wg sync.WaitGroup
+		for i, key := range keyNames {
+			wg.Go(func() {
+				value, err := send(ctx, c, []byte(key))
+				replies[i] = reply{key: key, via: m, epoch: info.Map.Epoch, value: value, err: err}
+			})
+		}
+		wg.Wait()
+		return nil
+	})
+	return replies, err
+}
+
+// readAll reads every key through every reachable node, and has the oracle judge the replies. It returns the errors of
+// the reads that gave no answer.
+func (h *household) readAll() error {
+	h.t.Helper()
+	nodes := h.reachable()
+	replies := make([][]reply, len(nodes))
+	failures := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, m := range nodes {
+		wg.Go(func() { replies[i], failures[i] = h.request(m, get) })
+	}
+	wg.Wait()
+
+	for i := range nodes {
+		for _, r := range replies[i] {
+			if r.err == nil {
+				check(h.t, h.oracle.judgeRead(r))
+			} else if failures[i] == nil {
+				failures[i] = fmt.Errorf("%s does not serve %s: %w", r.via.name, r.key, r.err)
+			}
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func get(ctx context.Context, c *client.Client, key []byte) (int64, error) {
+	result, err := c.Get(ctx, key)
+	if errors.Is(err, events.ErrNotFound) {
+		return absent, nil
+	} else if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(string(result.Value), 10, 64)
+}
+
+// write writes every key through the node of m, and has the oracle judge the replies. It returns the errors of the
+// writes that were not acknowledged.
+func (h *household) write(m *machine, how kind) error {
+	h.t.Helper()
+	replies, failure := h.request(m, func(ctx context.Context, c *client.Client, key []byte) (value int64, err error) {
+		switch how {
+		case increment:
+			value, _, err = c.Add(ctx, key, 1)
+		case putIfAbsent:
+			value = createdValue
+			_, err = c.Create(ctx, key, strconv.AppendInt(nil, value, 10))
+		default:
+			value = int64(h.step) * putUnit
+			_, err = c.Put(ctx, key, strconv.AppendInt(nil, value, 10))
+		}
+		return value, err
+	})
+
+	for _, r := range replies {
+		check(h.t, h.oracle.judgeWrite(how, r))
+		failure = errors.Join(failure, r.err)
+	}
+	return failure
+}
+
+// writeAll puts every key until the cluster has acknowledged that, so that the oracle knows all values exactly.
+func (h *household) writeAll(m *machine) {
+	h.t.Helper()
+	needs.Eventually(h.t, func() error { return h.write(m, put) })
+}
