@@ -286,19 +286,21 @@ func (h *household) awaitServing() {
 	needs.Eventually(h.t, func() error {
 		var problems []error
 		var maps []events.Cluster
+		epochs := map[string]uint64{}
 		for _, m := range h.members() {
 			h.restartIfAdvised(m)
 			h.followAdvice(m)
 			info, err := h.info(m)
 			problems = append(problems, notServing(m, info, err))
 			maps = append(maps, info.Cluster)
+			epochs[m.name] = info.Map.Epoch
 		}
 
 		isOther := func(c events.Cluster) bool { return c.Epoch != maps[0].Epoch }
 		if err := errors.Join(problems...); err != nil {
 			return fmt.Errorf("following the advice does not end with every node serving: %w", err)
 		} else if slices.ContainsFunc(maps, isOther) || len(maps[0].Nodes) != len(maps) {
-			return fmt.Errorf("the nodes do not agree on a map with all of them: %+v", maps)
+			return fmt.Errorf("the nodes do not agree on a map with all of them; their epochs are %v", epochs)
 		}
 
 		current, err := placement.Parse(maps[0])

@@ -78,6 +78,9 @@ func (m *machine) dataDir() string {
 	return m.defaultDataDir()
 }
 
+// unmountedDataDir returns where the data directory is while the disk is absent.
+func (m *machine) unmountedDataDir() string { return m.path("unmounted/dht") }
+
 func (m *machine) dht(args ...string) *process {
 	m.t.Helper()
 	return startProcess(m.t, m.path("user"), m.port, args...)
@@ -199,12 +202,4 @@ func (m *machine) read(dir string) (c contents) {
 		})
 	})
 	return c
-}
-
-// stored returns the contents of the machine's data directory, even while its disk is absent.
-func (m *machine) stored() contents {
-	if m.diskAway {
-		return m.read(m.path("unmounted/dht"))
-	}
-	return m.read(m.dataDir())
 }

@@ -36,10 +36,10 @@ const (
 // These are the exceptions, in which dht cannot know that data is lost.
 const (
 	// allCopiesDestroyed: at several copies, no owner has the current value any more. Nodes that start empty refill
-	// from each other, and need no confirmation.
+	// from each other, and need no confirmation. A node that starts without its disk is such a node.
 	allCopiesDestroyed excuse = "every one of several copies was destroyed"
 	// noRecord: a node starts empty, its configuration directory is from before its first run, and no reachable node
-	// remembers it. That looks like the first start of a new cluster.
+	// in its map remembers it. That looks like the first start of a new cluster.
 	noRecord excuse = "a machine has no record of its last run"
 	// noWitness: at three copies, a node starts with an older directory, and no reachable node remembers a newer one.
 	// With a node that has missed a write, it forms a majority that lacks the write.
@@ -58,6 +58,8 @@ type oracle struct {
 
 	// servesAnyStore holds for each machine that may take its directory for the right one under an outdated map.
 	servesAnyStore [machines]bool
+	// refillsWithoutDisk holds for each machine that has last started without its disk, at several copies.
+	refillsWithoutDisk [machines]bool
 
 	strictReads int            // replies that had to have the current value
 	excused     map[excuse]int // replies that were absent or older
@@ -91,7 +93,11 @@ func (o *oracle) owns(m *machine, key string) bool {
 func (o *oracle) holders(members []*machine) map[string]int {
 	count := map[string]int{}
 	for _, m := range members {
-		for name, value := range m.stored().values {
+		dir := m.dataDir()
+		if m.diskAway && !o.refillsWithoutDisk[m.index] {
+			dir = m.unmountedDataDir()
+		}
+		for name, value := range m.read(dir).values {
 			if o.owns(m, name) && slices.Contains(o.keys[name].values, value) {
 				count[name]++
 			}
@@ -102,9 +108,13 @@ func (o *oracle) holders(members []*machine) map[string]int {
 
 // noteLoss is called when the data directory of m has been deleted or replaced.
 func (o *oracle) noteLoss(m *machine, members []*machine) {
-	left := m.stored()
+	left := m.read(m.dataDir())
 	o.servesAnyStore[m.index] = left.isStore
+	o.excuseLostKeys(m, members, left)
+}
 
+// excuseLostKeys excuses the keys of m whose current value no owner has. left is what m has now.
+func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 	holders := o.holders(members)
 	for name, k := range o.keys {
 		if !o.owns(m, name) || holders[name] > 0 {
@@ -126,14 +136,21 @@ func (o *oracle) noteLoss(m *machine, members []*machine) {
 // noteStart is called before the node of m starts. remembered is the newest version that a reachable node remembers of
 // it.
 func (o *oracle) noteStart(m *machine, members []*machine, remembered events.Version) {
+	o.refillsWithoutDisk[m.index] = m.diskAway && o.copies() > 1
 	if !m.dataIsGone && !m.diskAway {
 		return
 	}
-	found := m.read(m.dataDir())
 
-	if !found.isStore && !m.hasRecord && remembered.IsZero() {
+	found := m.read(m.dataDir())
+	if o.refillsWithoutDisk[m.index] {
+		o.excuseLostKeys(m, members, found)
+	}
+
+	if !found.isStore && !m.hasRecord {
 		o.servesAnyStore[m.index] = true
-		o.permitAbsence(m, noRecord)
+		if remembered.IsZero() {
+			o.permitAbsence(m, noRecord)
+		}
 	}
 
 	if found.isStore && o.copies() == 3 && remembered.Compare(found.newest) <= 0 {

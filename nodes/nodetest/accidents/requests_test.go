@@ -4,8 +4,10 @@ package accidents_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"sync"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/tcp/resp"
 )
 
 // requestTimeout keeps requests short that wait for an unreachable node. It cannot fail a test: any request may be
@@ -22,10 +25,6 @@ const requestTimeout = time.Second
 // visit calls f with a client whose requests all go through the node of m. The client is new, so that it knows nothing
 // that the node does not.
 func (h *household) visit(m *machine, f func(context.Context, *client.Client) error) error {
-	if !m.isReachable() {
-		return fmt.Errorf("%w: %s is off", events.ErrUnreachable, m.name)
-	}
-
 	o := h.admin
 	o.Timeout = requestTimeout
 	c, err := client.ConnectTCP(h.t.Context(), m.addr(), o)
@@ -36,23 +35,31 @@ func (h *household) visit(m *machine, f func(context.Context, *client.Client) er
 	return f(h.t.Context(), c)
 }
 
-// info returns the state of the node of m, as dht status gets it.
-func (h *household) info(m *machine) (info events.Info, err error) {
-	err = h.visit(m, func(ctx context.Context, c *client.Client) (err error) {
-		info, err = infoOf(ctx, c, m)
-		return err
-	})
-	return info, err
-}
+// info returns the state of the node of m, from which dht status derives its advice. Unlike that command, it does not
+// wait for other nodes.
+func (h *household) info(m *machine) (events.Info, error) {
+	if !m.isReachable() {
+		return events.Info{}, fmt.Errorf("%w: %s is off", events.ErrUnreachable, m.name)
+	}
 
-func infoOf(ctx context.Context, c *client.Client, m *machine) (events.Info, error) {
-	nodes, err := c.Status(ctx)
-	for _, n := range nodes {
-		if n.Name == m.name && n.Up {
-			return n.Info, nil
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: needs.Patience}, "tcp", m.addr(), h.admin.TLS)
+	if err != nil {
+		return events.Info{}, err
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(needs.Patience))
+
+	var answer resp.Reply
+	for _, command := range [][][]byte{
+		{[]byte("AUTH"), []byte(h.admin.User), []byte(h.admin.Password)},
+		{[]byte("DHT"), []byte(events.OpInfo)},
+	} {
+		answer, err = resp.Once(conn, command...)
+		if err != nil {
+			return events.Info{}, err
 		}
 	}
-	return events.Info{}, errors.Join(fmt.Errorf("%s does not report its state", m.name), err)
+	return events.DecodeInfo(answer.Text)
 }
 
 // reply is the outcome of a request for one key.
@@ -67,12 +74,12 @@ type reply struct {
 // request sends a request for every key through the node of m. It returns no replies if the node does not answer.
 func (h *household) request(m *machine, send func(context.Context, *client.Client, []byte) (int64, error)) (
 	replies []reply, err error) {
-	err = h.visit(m, func(ctx context.Context, c *client.Client) error {
-		info, err := infoOf(ctx, c, m)
-		if err != nil {
-			return err
-		}
+	info, err := h.info(m)
+	if err != nil {
+		return nil, err
+	}
 
+	err = h.visit(m, func(ctx context.Context, c *client.Client) error {
 		replies = make([]reply, len(keyNames))
 		var wg sync.WaitGroup
 		for i, key := range keyNames {
