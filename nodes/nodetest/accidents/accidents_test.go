@@ -15,11 +15,16 @@ import (
 // defaultSeeds is the number of seeds that run besides the known ones, unless DHT_SEEDS or -short is given.
 const defaultSeeds = 12
 
-// knownSeeds have each revealed a fault.
+// knownSeeds each reveal a fault of release 0.8.0. After a change to [draw], they must be chosen anew.
 var knownSeeds = []struct {
 	seed   uint64
 	isSlow bool // too slow for -short
-}{}
+}{
+	{seed: 8},     // the only machine starts without its disk, and serves an empty store
+	{seed: 21131}, // after one start without its disk, a node stays in the default directory
+	// A node confirms a loss under a map with one copy, and its counters replace those of the other node.
+	{seed: 154441, isSlow: true},
+}
 
 // TestAccidents lets the events of each seed happen to a cluster, and reads all keys after each. It demands:
 //
@@ -86,6 +91,9 @@ func run(t *testing.T, seed uint64) {
 		t.Logf("%2d  %4.1f s  %v", h.step, time.Since(began).Seconds(), e)
 		h.happen(e)
 		_ = h.readAll() // nodes may refuse until all are on
+		if h.mapIsLost {
+			break
+		}
 	}
 
 	// The last recovery has written every key, so no excuse is left for these reads.

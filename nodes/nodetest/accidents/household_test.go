@@ -29,6 +29,12 @@ type household struct {
 	admin    client.Options
 	oracle   *oracle
 	step     int // the number of the current event, from 1
+
+	lastRefusal string // of dht confirm-loss, so that it is logged once
+
+	// mapIsLost reports that the cluster has returned to an earlier map; see [mapSetBack]. The remaining events were
+	// drawn for another cluster then.
+	mapIsLost bool
 }
 
 func (h *household) members() []*machine {
@@ -101,16 +107,32 @@ func (h *household) create(e event) {
 	h.writeAll(m)
 }
 
-var tokenPattern = regexp.MustCompile(`dht1[a-z2-7]+\n`)
-
 func (h *household) join(e event) {
 	m := newMachine(h.t, e.machine, false)
-	args := []string{"invite", m.name, "--yes"}
-	if e.machine == leaf {
-		args = append(args, "--leaf")
-	}
+	h.machines[e.machine] = m
 	if e.copies > 0 {
-		args = append(args, "--copies", fmt.Sprint(e.copies))
+		h.invite(m, "--copies", fmt.Sprint(e.copies))
+	} else {
+		h.invite(m)
+	}
+	h.awaitServing()
+
+	if e.hasDisk { // dht join has no --data
+		m.stopNode(syscall.SIGTERM)
+		m.hasDisk = true
+		check(h.t, os.Rename(m.defaultDataDir(), m.dataDir()))
+		h.start(m, true)
+		h.awaitServing()
+	}
+}
+
+var tokenPattern = regexp.MustCompile(`dht1[a-z2-7]+\n`)
+
+// invite runs dht invite on the first machine, and dht join on m.
+func (h *household) invite(m *machine, flags ...string) {
+	args := append([]string{"invite", m.name, "--yes"}, flags...)
+	if m.index == leaf {
+		args = append(args, "--leaf")
 	}
 
 	// The inviter chooses the ports, so it gets those of the new machine.
@@ -124,22 +146,19 @@ func (h *household) join(e event) {
 		h.t.Fatalf("dht invite prints no token:\n%s", invite.output())
 	}
 
-	h.machines[e.machine] = m
 	m.runs = append(m.runs, m.dht("join", strings.TrimSpace(token)))
 	m.hasRecord = true
+	needs.Until(h.t, "dht invite ends", func() bool {
+		h.followAdvice(m) // a machine that returns without its data may hold the change up
+		return invite.hasExited() || !m.isRunning()
+	})
+	if !m.isRunning() {
+		h.t.Fatalf("dht join has exited:\n%s", m.node().output())
+	}
 	invite.succeed()
 	needs.Until(h.t, "dht join saves the cluster file", func() bool {
 		return exists(filepath.Join(m.configDir(), "cluster.toml"))
 	})
-	h.awaitServing()
-
-	if e.hasDisk { // dht join has no --data
-		m.stopNode(syscall.SIGTERM)
-		m.hasDisk = true
-		check(h.t, os.Rename(m.defaultDataDir(), m.dataDir()))
-		h.start(m, true)
-		h.awaitServing()
-	}
 }
 
 var copiesPattern = regexp.MustCompile(`(?m)^copies *= *\d+`)
@@ -182,7 +201,7 @@ func (h *household) start(m *machine, namesData bool) {
 
 // rememberedOf returns the newest version that a reachable node remembers of m.
 func (h *household) rememberedOf(m *machine) (newest events.Version) {
-	if !m.dataIsGone && !m.diskAway && m.hasRecord {
+	if !m.dataIsGone && !m.diskAway {
 		return newest // the oracle has no use for it
 	}
 	for _, other := range h.reachable() {
@@ -211,8 +230,8 @@ func (h *household) replaceData(m *machine, from string) {
 	h.oracle.noteLoss(m, h.members())
 }
 
-// returnDisk mounts the disk of m. A node that waits for its data must notice that by itself. Any other node is
-// restarted, as nothing tells its owner that it would notice.
+// returnDisk mounts the disk of m. A node that waits for its data must notice by itself that the data is back. In
+// any other case the node is restarted.
 func (h *household) returnDisk(m *machine) {
 	mount := func() {
 		// The disk covers what the node has stored without it.
@@ -227,7 +246,8 @@ func (h *household) returnDisk(m *machine) {
 
 	// At several copies, a node that reports missing data may begin to refill at any moment.
 	info, _ := h.info(m)
-	if info.UnreadySubcode != events.SubcodeDataMissing || h.oracle.copies() > 1 {
+	isWaiting := info.UnreadySubcode == events.SubcodeDataMissing && h.oracle.copies() == 1
+	if !isWaiting || !exists(m.unmountedDataDir()) {
 		h.whileStopped(m, mount)
 		return
 	}
@@ -250,11 +270,16 @@ func (h *household) followAdvice(m *machine) {
 		return
 	}
 
-	h.t.Logf("    dht confirm-loss %s", m.name)
 	h.oracle.noteConfirmation(m)
-	_ = h.visit(m, func(ctx context.Context, c *client.Client) error { // if it fails, the advice stays
-		return c.ConfirmLoss(ctx, m.name)
-	})
+	err := h.visit(m, func(ctx context.Context, c *client.Client) error { return c.ConfirmLoss(ctx, m.name) })
+
+	// If the command fails, the advice stays, and is followed again.
+	if err == nil {
+		h.t.Logf("dht confirm-loss %s", m.name)
+	} else if err.Error() != h.lastRefusal {
+		h.lastRefusal = err.Error()
+		h.t.Logf("dht confirm-loss %s fails: %v", m.name, err)
+	}
 }
 
 // recoverAll turns all machines on, and follows the advice until every node serves every key.
@@ -284,30 +309,55 @@ func (h *household) recoverAll() {
 func (h *household) awaitServing() {
 	h.t.Helper()
 	needs.Eventually(h.t, func() error {
-		var problems []error
-		var maps []events.Cluster
-		epochs := map[string]uint64{}
-		for _, m := range h.members() {
-			h.restartIfAdvised(m)
-			h.followAdvice(m)
-			info, err := h.info(m)
-			problems = append(problems, notServing(m, info, err))
-			maps = append(maps, info.Cluster)
-			epochs[m.name] = info.Map.Epoch
-		}
-
-		isOther := func(c events.Cluster) bool { return c.Epoch != maps[0].Epoch }
-		if err := errors.Join(problems...); err != nil {
+		if err := h.checkServing(); err != nil {
 			return fmt.Errorf("following the advice does not end with every node serving: %w", err)
-		} else if slices.ContainsFunc(maps, isOther) || len(maps[0].Nodes) != len(maps) {
-			return fmt.Errorf("the nodes do not agree on a map with all of them; their epochs are %v", epochs)
 		}
-
-		current, err := placement.Parse(maps[0])
-		check(h.t, err)
-		h.oracle.current = current
-		return h.readAll()
+		return nil
 	})
+}
+
+// checkServing follows the advice once, and returns why some node does not serve every key, or nil.
+func (h *household) checkServing() error {
+	h.t.Helper()
+	var infos []events.Info
+	for _, m := range h.members() {
+		h.restartIfAdvised(m)
+		h.followAdvice(m)
+		info, err := h.info(m)
+		if err != nil {
+			return fmt.Errorf("%s: %w", m.name, err)
+		}
+		infos = append(infos, info)
+	}
+
+	var problems []error
+	for _, info := range infos {
+		if info.Map != infos[0].Map {
+			return fmt.Errorf("%s uses map %s, and %s uses %s", infos[0].Node, infos[0].Map, info.Node, info.Map)
+		}
+		problems = append(problems, notServing(info))
+	}
+
+	current, err := placement.Parse(infos[0].Cluster)
+	check(h.t, err)
+	if h.oracle.noteMap(current, h.members()) {
+		h.t.Logf("the cluster has returned to map %s", current.ID())
+		h.mapIsLost = true
+	}
+
+	for _, m := range h.members() {
+		if h.mapIsLost && current.Index(m.name) < 0 { // its log and dht doctor advise this
+			h.t.Logf("dht invite %s", m.name)
+			m.stopNode(syscall.SIGTERM)
+			h.invite(m)
+			return fmt.Errorf("%s was not in the map", m.name)
+		}
+	}
+
+	if err := errors.Join(problems...); err != nil {
+		return err
+	}
+	return h.readAll()
 }
 
 // restartIfAdvised starts a node that has asked its owner to choose between two data directories. Any other exit fails
@@ -322,15 +372,15 @@ func (h *household) restartIfAdvised(m *machine) {
 	h.start(m, true)
 }
 
-// notServing returns why a node does not serve, or nil. err is the error of the request for its info.
-func notServing(m *machine, info events.Info, err error) error {
+// notServing returns why a node does not serve, or nil.
+func notServing(info events.Info) error {
 	switch {
-	case err != nil:
-		return fmt.Errorf("%s: %w", m.name, err)
 	case info.Unavailable || info.Filling:
-		return fmt.Errorf("%s is not ready: %s", m.name, info.Unready)
+		return fmt.Errorf("%s is not ready: %s", info.Node, info.Unready)
+	case info.Rule == "":
+		return fmt.Errorf("%s is not in the map", info.Node)
 	case !info.ChangeOver():
-		return fmt.Errorf("%s has not completed the change to epoch %d", m.name, info.Map.Epoch)
+		return fmt.Errorf("%s has not completed the change to map %s", info.Node, info.Map)
 	}
 	return nil
 }

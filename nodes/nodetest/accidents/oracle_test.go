@@ -38,8 +38,8 @@ const (
 	// allCopiesDestroyed: at several copies, no owner has the current value any more. Nodes that start empty refill
 	// from each other, and need no confirmation. A node that starts without its disk is such a node.
 	allCopiesDestroyed excuse = "every one of several copies was destroyed"
-	// noRecord: a node starts empty, its configuration directory is from before its first run, and no reachable node
-	// in its map remembers it. That looks like the first start of a new cluster.
+	// noRecord: a node starts empty, and its configuration directory is from before its first run. That looks
+	// like the first start of a new cluster, which has no other node to consult.
 	noRecord excuse = "a machine has no record of its last run"
 	// noWitness: at three copies, a node starts with an older directory, and no reachable node remembers a newer one.
 	// With a node that has missed a write, it forms a majority that lacks the write.
@@ -48,12 +48,15 @@ const (
 	// yet. It serves a restored directory, or an empty one by confirmed or noRecord. This excuses only the replies of
 	// that node, and what it acknowledges may be set aside.
 	outdatedMap excuse = "a node with an outdated map has met no other"
+	// mapSetBack: no data directory has the current map any more, so the cluster returns to an earlier one. Keys of
+	// which no owner has the current value are lost without a confirmation, and later members must be invited again.
+	mapSetBack excuse = "every copy of the cluster map was set back"
 )
 
 // oracle knows which values each key may have. It learns what a loss has destroyed from the data directories, and not
 // from what the nodes report.
 type oracle struct {
-	current *placement.Map // as of the last time that all nodes served
+	current *placement.Map // as of the last time that all nodes were on and agreed
 	keys    map[string]*key
 
 	// servesAnyStore holds for each machine that may take its directory for the right one under an outdated map.
@@ -148,9 +151,7 @@ func (o *oracle) noteStart(m *machine, members []*machine, remembered events.Ver
 
 	if !found.isStore && !m.hasRecord {
 		o.servesAnyStore[m.index] = true
-		if remembered.IsZero() {
-			o.permitAbsence(m, noRecord)
-		}
+		o.permitAbsence(m, noRecord)
 	}
 
 	if found.isStore && o.copies() == 3 && remembered.Compare(found.newest) <= 0 {
@@ -176,6 +177,21 @@ func (o *oracle) permitAbsence(m *machine, why excuse) {
 			k.mayBeAbsent = why
 		}
 	}
+}
+
+// noteMap is called when all nodes are on, and use the map m. It reports whether m is older than the last such map.
+func (o *oracle) noteMap(m *placement.Map, members []*machine) (isOlder bool) {
+	isOlder = o.current != nil && m.Epoch() < o.current.Epoch()
+	if isOlder {
+		holders := o.holders(members)
+		for name, k := range o.keys {
+			if holders[name] == 0 {
+				k.mayBeAbsent = mapSetBack
+			}
+		}
+	}
+	o.current = m
+	return isOlder
 }
 
 // noteRecovery is called when all nodes serve under the current map again.
