@@ -20,10 +20,10 @@ var knownSeeds = []struct {
 	seed   uint64
 	isSlow bool // too slow for -short
 }{
-	{seed: 8},     // the only machine starts without its disk, and serves an empty store
-	{seed: 21131}, // after one start without its disk, a node stays in the default directory
+	{seed: 956},     // the only machine starts without its disk, and serves an empty store
+	{seed: 1187709}, // after one start without its disk, a node stays in the default directory
 	// A node confirms a loss under a map with one copy, and its counters replace those of the other node.
-	{seed: 154441, isSlow: true},
+	{seed: 876395, isSlow: true},
 }
 
 // TestAccidents lets the events of each seed happen to a cluster, and reads all keys after each. It demands:
