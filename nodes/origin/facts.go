@@ -48,6 +48,9 @@ type LastRun struct {
 // Change describes the adoption of a newer map. Two of its facts are functions, because they need the disk.
 type Change struct {
 	From *placement.Map // the map that the node still uses
+	// IsReported is set if the maps come from a peer or from the record of the machine. Otherwise they come from a
+	// vote, which says nothing about the earlier maps.
+	IsReported bool
 	// Voted reports whether the store holds a vote for the newer map.
 	Voted func() bool
 	// HoldsKeysOfOthers reports whether the store has a record that a map gives to other nodes.
@@ -88,7 +91,12 @@ func (f *Facts) peerSharesMap() bool {
 }
 
 // held returns the newest version that the peer remembers of this node, or zero.
-func (f *Facts) held() events.Version { return f.Peer.Remembers[f.Name] }
+func (f *Facts) held() events.Version {
+	if f.Peer == nil {
+		return events.Version{}
+	}
+	return f.Peer.Remembers[f.Name]
+}
 
 // remembersAnotherStore reports whether the peer remembers records of this node in another store. A store without an ID
 // counts as the right one, whatever the peer remembers.

@@ -113,7 +113,7 @@ func (f *Facts) isGivenUp() bool {
 //
 // Between two maps with several copies, isOutdated decides instead. It spares a quorum that was restored together.
 func (f *Facts) isLeftBehind() bool {
-	if f.Change == nil || f.Peer == nil || !f.Store.canBeSetAside() {
+	if f.Change == nil || !f.Change.IsReported || !f.Store.canBeSetAside() {
 		return false
 	}
 
@@ -139,7 +139,9 @@ func (f *Facts) wasApart() bool {
 // not, if keys have several copies and it has taken no write since it was restored.
 func (f *Facts) mayHaveOwnKeys() bool {
 	isReplacement := f.remembersAnotherStore() || !f.Store.Missing.IsZero()
-	return isReplacement || f.ownsAlone() || f.Store.Newest.Compare(f.held()) > 0
+	// If the record of the machine has shown the change, the store has not served since it was restored.
+	hasWritten := f.Peer != nil && f.Store.Newest.Compare(f.held()) > 0
+	return isReplacement || f.ownsAlone() || hasWritten
 }
 
 // isMissing reports whether the store stands in for one that may hold the only copy of some keys.

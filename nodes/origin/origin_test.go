@@ -264,6 +264,7 @@ func TestDecide_NewerMap(t *testing.T) {
 				Peer:    witness(test.to),
 				Change: &origin.Change{
 					From:              test.from,
+					IsReported:        true,
 					Voted:             func() bool { return test.voted },
 					HoldsKeysOfOthers: func(*placement.Map) bool { return test.misplaced },
 				},

@@ -79,6 +79,10 @@ func (n *Node) recordRun() {
 	n.changeRecord(func(m *configs.Machine) {
 		m.OwnAddress = n.settingsFile.ownAddress
 		m.Redis = n.o.Redis
+		// The node was given the maps of the running cluster. A later one is then from a past that the cluster has lost.
+		if len(n.o.Maps) > 0 && m.SettledMap.Epoch > n.o.Maps[0].Epoch {
+			m.SettledMap = events.MapID{}
+		}
 		if n.stream != nil {
 			m.Data = ""
 			m.Previous = ""
@@ -94,8 +98,8 @@ func (n *Node) recordRun() {
 	n.recordDataDir()
 }
 
-// recordDataDir notes the node's data directory in the record of the machine. While the data is missing, the record
-// keeps the directory that has it, so that the node returns there.
+// recordDataDir notes the node's data directory in the record of the machine. Until the node serves from that
+// directory, the record keeps the last one, so that the node returns there.
 func (n *Node) recordDataDir() {
 	if n.stream != nil {
 		return
@@ -103,7 +107,8 @@ func (n *Node) recordDataDir() {
 
 	dir, _ := filepath.Abs(n.config.DataFolder(n.self))
 	n.changeRecord(func(m *configs.Machine) {
-		if m.Data != dir && (m.Data == "" || n.node.Missing() == nil) {
+		serves := n.node.Missing() == nil && !n.node.Refilling()
+		if m.Data != dir && (m.Data == "" || serves) {
 			m.Previous = m.Data
 			m.Data = dir
 		}
@@ -118,9 +123,19 @@ func (n *Node) recordDataDir() {
 // recordSettledMap notes the current map in the record of the machine, if no keys are left to move under it.
 func (n *Node) recordSettledMap() {
 	view := n.node.Members().View()
-	if view.HandoverDone() && n.node.Missing() == nil {
-		n.changeRecord(func(m *configs.Machine) { m.SettledMap = view.Map.ID() })
+	if !view.HandoverDone() || n.node.Missing() != nil {
+		return
 	}
+
+	n.changeRecord(func(m *configs.Machine) {
+		if view.Map.Epoch() < m.SettledMap.Epoch { // the store was restored, and has yet to learn of the later map
+			return
+		}
+		if err := remembered.SaveSettledMap(n.config, n.self.Name, view.Map); err != nil {
+			n.log.Debug("cannot save the cluster map beside the cluster file", "err", err)
+		}
+		m.SettledMap = view.Map.ID()
+	})
 }
 
 // changeRecord updates the record of the machine, unless the configuration directory is read-only.

@@ -2,9 +2,59 @@ package host
 
 import (
 	"context"
+	"fmt"
 
 	"dht/events"
+	"dht/nodes/placement"
 )
+
+// startingMap returns the map of the cluster file, or a newer one that the store lacks; see Adopted in package
+// remembered.
+func (n *Node) startingMap() (*placement.Map, error) {
+	if adopted := n.settingsFile.saved.Adopted; adopted != nil && adopted.Epoch > n.config.Epoch {
+		return placement.Parse(*adopted)
+	}
+	return n.config.Map()
+}
+
+// loadMaps returns the current cluster map and the earlier ones still in use. It prefers the stored maps to file,
+// because the cluster may have changed since the cluster file was written. earlier is nil if those maps are unknown.
+// settled is the map that the machine has recorded, or nil.
+func (n *Node) loadMaps(file, settled *placement.Map) (m *placement.Map, earlier []*placement.Map, err error) {
+	if n.lacksMap(file, settled) {
+		if err := n.store.SetMaps(settled.ID(), []events.Cluster{settled.Cluster()}); err != nil {
+			return nil, nil, fmt.Errorf("store the cluster map of %s: %w", n.self.Name, err)
+		}
+	}
+
+	known, err := placement.ParseAll(n.store.Maps())
+	switch {
+	case err != nil:
+		return nil, nil, fmt.Errorf("cluster map in the data directory of %s: %w", n.self.Name, err)
+	case len(known) == 0 && n.config.Machine(n.self.Name).SettledMap == file.ID():
+		return file, []*placement.Map{}, nil // the store is new, but the record of the machine has outlived the old one
+	case len(known) == 0:
+		return file, nil, nil
+	}
+
+	m = known[0]
+	if m.Epoch() > file.Epoch() {
+		n.log.Info("the cluster has a newer map than the file",
+			"file", n.config.File, "epoch", file.Epoch(), "current", m.Epoch())
+	}
+	return m, known[1:], nil
+}
+
+// lacksMap reports whether the store is new, and should start under the settled map instead of that of the file.
+func (n *Node) lacksMap(file, settled *placement.Map) bool {
+	if settled == nil || !n.store.IsNew() {
+		return false
+	}
+	if stored := n.store.Maps(); len(stored) > 0 {
+		return settled.Epoch() > stored[0].Epoch
+	}
+	return settled.Epoch() > file.Epoch() || settled.ID() == file.ID()
+}
 
 // watchMap logs when the node adopts a newer cluster map.
 func (n *Node) watchMap(ctx context.Context) {
