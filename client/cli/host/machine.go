@@ -13,6 +13,7 @@ import (
 	"dht/events"
 	"dht/events/util/shellword"
 	"dht/nodes/origin"
+	"dht/nodes/placement"
 	"dht/nodes/redis/local"
 )
 
@@ -79,10 +80,6 @@ func (n *Node) recordRun() {
 	n.changeRecord(func(m *configs.Machine) {
 		m.OwnAddress = n.settingsFile.ownAddress
 		m.Redis = n.o.Redis
-		// The node was given the maps of the running cluster. A later one is then from a past that the cluster has lost.
-		if len(n.o.Maps) > 0 && m.SettledMap.Epoch > n.o.Maps[0].Epoch {
-			m.SettledMap = events.MapID{}
-		}
 		if n.stream != nil {
 			m.Data = ""
 			m.Previous = ""
@@ -120,21 +117,30 @@ func (n *Node) recordDataDir() {
 	})
 }
 
-// recordSettledMap notes the current map in the record of the machine, if no keys are left to move under it.
-func (n *Node) recordSettledMap() {
+// recordMaps notes the node's maps in the record of the machine, and whether any keys are left to move.
+func (n *Node) recordMaps() {
 	view := n.node.Members().View()
-	if !view.HandoverDone() || n.node.Missing() != nil {
+	if n.node.Missing() != nil {
 		return
 	}
 
 	n.changeRecord(func(m *configs.Machine) {
-		if view.Map.Epoch() < m.SettledMap.Epoch { // the store was restored, and has yet to learn of the later map
+		// A later map in the record shows that the store was restored, unless the running cluster has supplied the maps.
+		saved := remembered.Maps(n.config, n.self.Name)
+		isBehind := view.Map.Epoch() < m.SettledMap.Epoch || (saved != nil && view.Map.Epoch() < saved[0].Epoch())
+		if isBehind && len(n.o.Maps) == 0 {
 			return
 		}
-		if err := remembered.SaveSettledMap(n.config, n.self.Name, view.Map); err != nil {
-			n.log.Debug("cannot save the cluster map beside the cluster file", "err", err)
+
+		if view.HandoverDone() {
+			m.SettledMap = view.Map.ID()
 		}
-		m.SettledMap = view.Map.ID()
+		if earlier := view.EarlierInUse(); earlier != nil {
+			maps := clustersOf(append([]*placement.Map{view.Map}, earlier...))
+			if err := remembered.SaveMaps(n.config, n.self.Name, maps); err != nil {
+				n.log.Debug("cannot save the cluster map beside the cluster file", "err", err)
+			}
+		}
 	})
 }
 

@@ -19,10 +19,11 @@ func (n *Node) startingMap() (*placement.Map, error) {
 
 // loadMaps returns the current cluster map and the earlier ones still in use. It prefers the stored maps to file,
 // because the cluster may have changed since the cluster file was written. earlier is nil if those maps are unknown.
-// settled is the map that the machine has recorded, or nil.
-func (n *Node) loadMaps(file, settled *placement.Map) (m *placement.Map, earlier []*placement.Map, err error) {
-	if n.lacksMap(file, settled) {
-		if err := n.store.SetMaps(settled.ID(), []events.Cluster{settled.Cluster()}); err != nil {
+// recorded are the maps in the record of the machine, if any.
+func (n *Node) loadMaps(file *placement.Map, recorded []*placement.Map) (m *placement.Map, earlier []*placement.Map,
+	err error) {
+	if len(recorded) > 0 && n.lacksMap(file, recorded[0]) {
+		if err := n.store.SetMaps(recorded[0].ID(), clustersOf(recorded)); err != nil {
 			return nil, nil, fmt.Errorf("store the cluster map of %s: %w", n.self.Name, err)
 		}
 	}
@@ -45,15 +46,22 @@ func (n *Node) loadMaps(file, settled *placement.Map) (m *placement.Map, earlier
 	return m, known[1:], nil
 }
 
-// lacksMap reports whether the store is new, and should start under the settled map instead of that of the file.
-func (n *Node) lacksMap(file, settled *placement.Map) bool {
-	if settled == nil || !n.store.IsNew() {
+// lacksMap reports whether the store is new, and should start under the recorded map instead of that of the file.
+func (n *Node) lacksMap(file, recorded *placement.Map) bool {
+	if !n.store.IsNew() {
 		return false
 	}
 	if stored := n.store.Maps(); len(stored) > 0 {
-		return settled.Epoch() > stored[0].Epoch
+		return recorded.Epoch() > stored[0].Epoch
 	}
-	return settled.Epoch() > file.Epoch() || settled.ID() == file.ID()
+	return recorded.Epoch() > file.Epoch() || recorded.ID() == file.ID()
+}
+
+func clustersOf(maps []*placement.Map) (all []events.Cluster) {
+	for _, m := range maps {
+		all = append(all, m.Cluster())
+	}
+	return all
 }
 
 // watchMap logs when the node adopts a newer cluster map.

@@ -125,7 +125,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		mapChanged := n.node.MapChanged()
 		// The store keeps earlier maps for as long as a change of the map is moving keys.
 		moving := len(n.store.Maps()) > 1
-		n.recordSettledMap()
+		n.recordMaps()
 		err := n.settleSettings()
 		if err != nil && !failing {
 			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
