@@ -67,8 +67,8 @@ func (f *fixture) mustWrite(ctx context.Context, key, value string) {
 	})
 }
 
-// undoCommand reverts a command like dht undo ID, or else by its prefix, like the web UI does for a large one.
-func (f *fixture) undoCommand(command context.Context, byPrefix bool) {
+// findCommand returns the operation that a command has made.
+func (f *fixture) findCommand(command context.Context) *client.Operation {
 	f.Helper()
 	f.checkpoint()
 	search, err := f.c.SearchMistakes(f.Context(), client.RecentOptions{})
@@ -81,6 +81,13 @@ func (f *fixture) undoCommand(command context.Context, byPrefix bool) {
 	if op == nil {
 		f.Fatalf("the command is not among %+v", search.Mistakes)
 	}
+	return op
+}
+
+// undoCommand reverts a command like dht undo ID, or else by its prefix, like the web UI does for a large one.
+func (f *fixture) undoCommand(command context.Context, byPrefix bool) {
+	f.Helper()
+	op := f.findCommand(command)
 	if byPrefix {
 		op.Keys = nil
 	}

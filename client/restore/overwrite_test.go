@@ -66,3 +66,28 @@ func TestOverwrite_Refusals(t *testing.T) {
 		}
 	}
 }
+
+// With an author, Overwrite reverts that author's keys to the values that it replaced, and touches no other key.
+func TestOverwrite_Author(t *testing.T) {
+	t.Parallel()
+	f := start(t, 3)
+	for _, key := range []string{"changed", "deleted", "bystander"} {
+		f.put(key, "old")
+	}
+
+	mistake := client.WithOperation(t.Context(), "test")
+	for _, key := range []string{"changed", "deleted", "created"} {
+		f.mustWrite(mistake, key, "wrong")
+	}
+	f.put("changed", "theirs")
+	f.put("created", "theirs")
+	f.put("bystander", "theirs")
+	f.delete("deleted")
+
+	op := f.findCommand(mistake)
+	o := restore.OperationOptions(*op)
+	o.Keys = append(o.Keys, []byte("bystander"))
+	o.Overwrite = true
+	f.restore(op.RestoreTo, o)
+	f.expect("", map[string]string{"changed": "old", "deleted": "old", "bystander": "theirs"})
+}

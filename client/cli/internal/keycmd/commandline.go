@@ -67,13 +67,20 @@ func restoreCommandTo(a *app.App, target string, o restore.Options) string {
 	return commandLine(a, words)
 }
 
-// overwriteCommand returns a restore with --overwrite for keys, which the plan p has left alone because others have
-// written them since. For many keys, the command has the placeholder KEY instead of their names.
-func overwriteCommand(a *app.App, target string, p *restore.Plan, keys [][]byte) string {
+// overwriteCommand returns the command that also restores keys, which the plan p has left alone because others have
+// written them since. It never has --yes, so that the user sees what it discards.
+//
+// For dht undo, that is the same undo with --overwrite. A restore to the time of the operation would be inexact,
+// because history dates a write only to the second: it would also revert the writes just before the operation.
+// Otherwise it is a restore to the same time. For many keys, that has the placeholder KEY instead of their names.
+func (f *restoreFlags) overwriteCommand(a *app.App, to time.Time, p *restore.Plan, keys [][]byte) string {
+	if f.operation != nil {
+		return f.again + " --overwrite"
+	}
 	if len(keys) > maxPreviewKeys {
 		keys = [][]byte{[]byte("KEY")}
 	}
-	return restoreCommandTo(a, target, p.OverwriteOptions(keys))
+	return restoreCommandTo(a, f.target(to), p.OverwriteOptions(keys))
 }
 
 // burstRestoreCommand returns the restore that reverts b, a run of related changes. It returns "" if b is steady, which

@@ -45,7 +45,7 @@ func (f *restoreFlags) apply(ctx context.Context, a *app.App, c *client.Client, 
 
 	// A conflict is a key that has changed since the plan was made, and was left alone.
 	if len(result.Conflicts) > 0 {
-		sum.Overwrite = overwriteCommand(a, f.target(sum.To), p, result.Conflicts)
+		sum.Overwrite = f.overwriteCommand(a, sum.To, p, result.Conflicts)
 		err = errors.Join(err, fmt.Errorf("to discard those changes: %s", sum.Overwrite))
 	}
 	return advisePast(app.OneLine(err))
