@@ -1,13 +1,17 @@
-# Runs the parts of .ci/run as parallel jobs on a clean Debian, and the short tests on macOS.
+# Runs the parts of .ci/run as parallel jobs on a clean Debian, and the short tests on macOS. Each night, and on
+# request, it runs the full tier.
 name: ci
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 3 * * *'
+  workflow_dispatch:
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   linux:
@@ -17,7 +21,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [quick, race, chaos, sim, api systems, unit 386 fuzz, clients browser windows, packages]
+        parts: [quick, tests long, race, chaos, sim, api systems, clients browser, packages, 386 arm fuzz, accidents windows]
+        tier: ["${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'default' }}"]
+        exclude:
+          - {tier: default, parts: 386 arm fuzz}
+          - {tier: default, parts: accidents windows}
+    env:
+      DHT_TIER: ${{ matrix.tier }}
     container:
       image: golang:1.26-bookworm
       options: --privileged # tests create their own networks and disks

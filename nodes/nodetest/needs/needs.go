@@ -48,12 +48,20 @@ func Programs(t T, names ...string) {
 	}
 }
 
-// Time skips a long test unless tests are selected with -run, so that a plain go test finishes in a few minutes. In
-// .ci/run the test always runs.
+// Time skips a long test unless tests are selected with -run, so that a plain go test finishes in a few minutes.
+// DHT_LONG lets it run too. .ci/run selects the tests that call Time directly.
 func Time(t T) {
-	wanted := chosen() || os.Getenv("DHT_NEED_PROGRAMS") != ""
+	wanted := chosen() || os.Getenv("DHT_LONG") != ""
 	if testing.Short() || !wanted {
 		t.Skip("takes long: go test -run . runs it")
+	}
+}
+
+// FullTier skips a test in .ci/run, unless that runs its full tier. A cheaper test must guard the same code in every
+// run.
+func FullTier(t T) {
+	if os.Getenv("DHT_TIER") == "default" {
+		t.Skip("runs in .ci/run full")
 	}
 }
 
