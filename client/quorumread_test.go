@@ -90,15 +90,20 @@ func withScriptedOwners(t *testing.T) (*client.Client, []*scriptedOwner) {
 		t.Fatal(err)
 	}
 
-	var owners []*scriptedOwner
-	var running sync.WaitGroup
-	t.Cleanup(running.Wait)
-	for _, name := range m.Names(m.Owners([]byte("k"), nil)) {
+	// Connect to all nodes first. A scripted owner is silent until the test gives it a record, so a put would wait for
+	// it, and the unanswered ping would end its connection.
+	names := m.Names(m.Owners([]byte("k"), nil))
+	for _, name := range names {
 		c.until(func() bool {
 			c.put(cl, c.keyOf(name, 0), "v")
 			return cl.HasTCPTo(name)
 		}, "the client does not connect to "+name)
+	}
 
+	var owners []*scriptedOwner
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for _, name := range names {
 		owner := &scriptedOwner{name: name}
 		owners = append(owners, owner)
 		near, far := net.Pipe()
