@@ -15,6 +15,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -40,8 +41,10 @@ func connect(tb testing.TB, addr string) *rawClient {
 	return &rawClient{tb, conn, bufio.NewReader(conn)}
 }
 
+// send also renews the deadline, which detects a hang. On a busy machine a whole test may take longer than that.
 func (v *rawClient) send(text string) {
 	v.Helper()
+	_ = v.SetDeadline(time.Now().Add(needs.Patience))
 	if _, err := io.WriteString(v.Conn, text); err != nil {
 		v.Fatal(err)
 	}
