@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -28,20 +29,48 @@ func TestRevoke_StopsTheNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running := ms.all["c"]
-	needs.Eventually(t, func() error {
-		if len(running.Failed()) == 0 {
-			return errors.New("c keeps running")
-		}
-		return nil
-	})
-	if err := <-running.Failed(); !errors.Is(err, certs.ErrRevoked) || running.Ready() == nil {
-		t.Errorf("c has failed with %v, and Ready = %v", err, running.Ready())
-	}
+	ms.all["c"].awaitRevoked(t)
+
+	// The leaf starts if its peers are slow to reply, as on a busy machine. It must then store nothing, and fail.
 	leaf := ms.all["phone"]
-	leaf.Node, err = host.Open(t.Context(), host.Options{Config: leaf.config, Node: leaf.self})
+	o := host.Options{Config: leaf.config, Node: leaf.self}
+	leaf.Node, err = host.Open(t.Context(), o)
+	if err == nil {
+		ms.wantNoWrite("phone")
+		leaf.awaitRevoked(t)
+		ms.stop("phone")
+	} else if !errors.Is(err, certs.ErrRevoked) {
+		t.Fatalf("opening a revoked leaf: %v, want ErrRevoked", err)
+	}
+
+	// It has recorded the revocation, and so refuses to start under any load.
+	leaf.Node, err = host.Open(t.Context(), o)
 	if !errors.Is(err, certs.ErrRevoked) {
-		t.Errorf("opening a revoked leaf: %v, want ErrRevoked", err)
+		t.Errorf("opening a revoked leaf again: %v, want ErrRevoked", err)
+	}
+}
+
+// awaitRevoked waits until the node fails because its key is revoked.
+func (m *machine) awaitRevoked(t *testing.T) {
+	t.Helper()
+	needs.Until(t, m.self.Name+" keeps running", func() bool { return len(m.Failed()) > 0 })
+	if err := <-m.Failed(); !errors.Is(err, certs.ErrRevoked) || m.Ready() == nil {
+		t.Errorf("%s has failed with %v, and Ready = %v", m.self.Name, err, m.Ready())
+	}
+}
+
+// wantNoWrite checks that a write through the NATS server of a node does not succeed.
+func (ms machines) wantNoWrite(name string) {
+	ms.t.Helper()
+	o := ms.options(name, name)
+	o.Timeout = time.Second // expected to expire
+	c, err := client.Connect(o)
+	if err != nil {
+		return // the node may have stopped listening
+	}
+	defer c.Close()
+	if _, err := c.Put(ms.t.Context(), []byte("k"), []byte("v")); err == nil {
+		ms.t.Errorf("%s has accepted a write", name)
 	}
 }
 

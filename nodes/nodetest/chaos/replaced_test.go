@@ -17,7 +17,26 @@ func (p *process) wasRevoked() bool {
 	return p.cmd.ProcessState.ExitCode() == 78 && strings.Contains(p.output(), "the key was revoked")
 }
 
-// checkRefusesToStart starts the node of a replaced machine, which must exit without becoming ready.
+// checkExitsAsRevoked starts the node of a replaced machine for the first time. It becomes ready if its peers are slow
+// to reply, as on a busy machine. Even then it must accept no write from client, and must exit.
+func (m machine) checkExitsAsRevoked(t *testing.T, client machine) {
+	t.Helper()
+	p := m.start(t, "dht node")
+	if p.await(readyPattern+"|the key was revoked") == readyPattern {
+		m.checkRefusesWrite(t, client)
+	}
+	if !p.wait(false).wasRevoked() {
+		t.Fatalf("the node of a replaced machine: %v\n%s", p.cmd.ProcessState, p.output())
+	}
+}
+
+// checkRefusesWrite sends a write from client to the node of m, and returns the command, which must fail.
+func (m machine) checkRefusesWrite(t *testing.T, client machine) *process {
+	t.Helper()
+	return client.start(t, "dht -c .config/dht/cluster.toml put k v --tcp "+m.Addr().String()+":7401").wait(false)
+}
+
+// checkRefusesToStart starts a node that has recorded its revocation. It needs no peer to exit before it is ready.
 func (m machine) checkRefusesToStart(t *testing.T) {
 	t.Helper()
 	p := m.start(t, "dht node").wait(false)
@@ -36,6 +55,7 @@ func (h *household) bootReplaced(d *device) {
 	h.must(d, "find . -mindepth 1 -delete")
 	h.invite(d, "dht invite "+d.name)
 	h.backUp(d)
+	h.spare.checkExitsAsRevoked(h.t, h.laptop.machine)
 	h.spare.checkRefusesToStart(h.t)
 }
 
@@ -61,8 +81,7 @@ func TestReplaced_BootsOutOfReach(t *testing.T) {
 		laptop.start(t, fmt.Sprintf("dht put k%d v", i)).wait(true)
 		linux.start(t, fmt.Sprintf("dht get k%d", i)).wait(true)
 	}
-	laptop.start(t, "dht -c .config/dht/cluster.toml put k v --tcp "+old.Addr().String()+":7401").
-		wait(false).await("revoked")
+	old.checkRefusesWrite(t, laptop).await("revoked")
 
 	old.Set(hosts.Link{})
 	if !stale.wait(false).wasRevoked() {
