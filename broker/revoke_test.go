@@ -26,7 +26,10 @@ func TestDisconnectServers_StillConnecting(t *testing.T) {
 			addrs := map[string]string{"route": needs.Addr(t), "leaf": needs.Addr(t)}
 			b := open(t, broker.Options{Name: "a", Cluster: "c", Route: addrs["route"], Hub: addrs["leaf"],
 				Nodes: files.Nodes()})
-			late := dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf")
+			late, err := dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf")
+			if err != nil {
+				t.Fatal(err)
+			}
 			if err := errors.Join(b.TolerateUnansweredPings(), b.DisconnectServers(nil)); err != nil {
 				t.Fatal(err)
 			}
@@ -37,30 +40,51 @@ func TestDisconnectServers_StillConnecting(t *testing.T) {
 				t.Fatal("the connection is still open, want it closed")
 			}
 
-			// For newer connections, only the TLS configuration decides.
-			if _, err := io.WriteString(dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf"), greeting); err != nil {
-				t.Fatal(err)
-			}
-			awaitJoined(t, b)
+			// For newer connections, only the TLS configuration decides. The sweep pins the keys for a moment, and
+			// rejects a peer that dials just then. So redial, as a server does.
+			needs.Eventually(t, func() error {
+				conn, err := dialTLS(t, addrs[kind], files.Nodes(), kind == "leaf")
+				if err != nil {
+					return err
+				}
+				return join(t, b, conn, greeting)
+			})
 		})
 	}
 }
 
-// dialTLS connects to a route or hub port. A hub sends its INFO line before the TLS handshake.
-func dialTLS(t *testing.T, addr string, config *tls.Config, hub bool) net.Conn {
+// join sends the greeting, and waits until a server has joined b. It returns an error if b closes conn instead.
+func join(t *testing.T, b *broker.Broker, conn net.Conn, greeting string) error {
 	t.Helper()
+	if _, err := io.WriteString(conn, greeting); err != nil {
+		return err
+	}
+
+	var err error
+	needs.Until(t, "the server has neither accepted nor closed the connection", func() bool {
+		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+		if _, err = io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
+			err = errors.Join(errors.New("the server has closed a new connection"), err)
+			return true
+		}
+		err = nil
+		return len(b.Joined()) > 0
+	})
+	return err
+}
+
+// dialTLS connects to a route or hub port. A hub sends its INFO line before the TLS handshake.
+func dialTLS(t *testing.T, addr string, config *tls.Config, hub bool) (net.Conn, error) {
 	plain, err := net.Dial("tcp", addr)
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
 	t.Cleanup(func() { plain.Close() })
-	_ = plain.SetDeadline(time.Now().Add(25 * time.Second))
+
+	_ = plain.SetDeadline(time.Now().Add(needs.Patience))
 	if hub {
 		_, err = bufio.NewReader(plain).ReadString('\n')
 	}
 	conn := tls.Client(plain, config)
-	if err := errors.Join(err, conn.Handshake()); err != nil {
-		t.Fatal(err)
-	}
-	return conn
+	return conn, errors.Join(err, conn.Handshake())
 }

@@ -3,6 +3,7 @@ package host_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -34,7 +35,7 @@ type listed struct {
 func (p plainClient) list(subject, request string) (keys []listed, pages int) {
 	p.t.Helper()
 	for ; request != ""; pages++ {
-		m, err := p.conn.Request(subject, []byte(request), 20*time.Second)
+		m, err := p.conn.Request(subject, []byte(request), needs.Patience)
 		if err != nil {
 			p.t.Fatal(err)
 		}
@@ -135,10 +136,22 @@ func (p plainClient) follow(subject, request string) *follower {
 	return &follower{t: p.t, inbox: inbox}
 }
 
+// answerHeartbeats answers the heartbeats of f in the background, so that its stream keeps its place at the limit.
+func (p plainClient) answerHeartbeats(f *follower) *nats.Subscription {
+	p.t.Helper()
+	sub, err := p.conn.Subscribe(f.inbox.Subject, func(m *nats.Msg) {
+		_ = m.Respond(nil) // fails for the other messages, which have no reply subject
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return sub
+}
+
 // read summarizes the next message: the status of an error, or else the event, the key and the value.
 func (f *follower) read() string {
 	f.t.Helper()
-	m, err := f.inbox.NextMsg(20 * time.Second)
+	m, err := f.inbox.NextMsg(needs.Patience)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -217,7 +230,7 @@ func TestGateway_NodeDown(t *testing.T) {
 	// While a peer is starting, a node that has just started itself leaves the queue group, until its next check.
 	cluster.Nodes[1].Stop()
 	needs.Eventually(t, func() error {
-		_, err := p.conn.Request("dht.any.get", []byte(`{"key":"1"}`), 20*time.Second)
+		_, err := p.conn.Request("dht.any.get", []byte(`{"key":"1"}`), needs.Patience)
 		return err
 	})
 
@@ -262,13 +275,15 @@ func TestGateway_LimitOnStreams(t *testing.T) {
 	test := func(t *testing.T, url string) {
 		p := newPlainClient(t, client.Options{Servers: []string{url}})
 		var last *follower
+		var answering *nats.Subscription
 		for range 100 {
 			last = p.follow("dht.any.follow", "")
+			answering = p.answerHeartbeats(last)
 			last.want("current")
 		}
 		p.follow("dht.any.follow", "").want("503")
 
-		if err := last.inbox.Unsubscribe(); err != nil {
+		if err := errors.Join(last.inbox.Unsubscribe(), answering.Unsubscribe()); err != nil {
 			t.Fatal(err)
 		}
 		needs.Eventually(t, func() error {
