@@ -14,8 +14,8 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// A node is paused, like a sleeping laptop, so its connections stay open. Requests through the other nodes succeed
-// without waiting for it.
+// A node is paused, like a sleeping laptop, so its connections stay open. Requests through the other nodes succeed.
+// TestDo_UnresponsiveOwnerDelaysLittle, in package coordinator, checks in virtual time that they do not wait for it.
 func TestUnresponsiveOwner(t *testing.T) {
 	needs.Time(t)
 	const keys = 100
@@ -29,9 +29,6 @@ func TestUnresponsiveOwner(t *testing.T) {
 		wait.Go(func() {
 			gets, sets := c.redis(i, keys, "GET"), c.redis(i, keys, "SET", "new")
 			t.Logf("through %s: the longest GET took %v, the longest SET %v", name(i), gets, sets)
-			if longest := max(gets, sets); longest > time.Second { // about 0.2 s unless the machine is busy
-				t.Errorf("through %s a request took %v, want at most 1s", name(i), longest)
-			}
 		})
 	}
 	wait.Wait()
@@ -51,6 +48,7 @@ func (c *cluster) redis(i, keys int, command string, value ...string) (longest t
 			args = append(args, []byte(v))
 		}
 		begun := time.Now()
+		_ = conn.SetDeadline(begun.Add(needs.Patience))
 		reply, err := resp.Once(conn, args...)
 		longest = max(longest, time.Since(begun))
 		if err != nil || reply.Kind == '-' {
