@@ -166,13 +166,14 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 	return c
 }
 
-// openNetwork opens a network that is closed when the test ends. It skips the test if that is unsupported.
+// openNetwork opens a network that is closed when the test ends. If that is unsupported, it skips the test, or
+// fails it in .ci/run.
 func openNetwork(t *testing.T, ipv6 bool) *hosts.Network {
 	t.Helper()
 	needs.PrintLogFiles(t)
 	network, err := hosts.Open(ipv6, rand.Uint64())
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Skip(err)
+		needs.Missing(t, err)
 	} else if err != nil {
 		t.Fatal(err)
 	}
