@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -225,28 +227,40 @@ func TestClient_WatchReconnects(t *testing.T) {
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Servers = []string{c.up["linux"].NATSAddr()} })
 	c.awaitReady(cl)
-	next, stop := c.watch(cl, "")
-	defer stop()
-	c.kill("linux")
-	for {
-		var lost *client.LostError
-		_, err := next()
-		if errors.As(err, &lost) && lost.Events == 0 {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+	changes, err := cl.Watch(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
 	}
+
+	// Reading blocks, so it has a goroutine of its own. That ends with the context of the test.
 	key := c.keyOf("mac", 1)
-	for seen := false; !seen; { // the subscription takes a moment to propagate
-		c.put(cl, key, "x")
-		change, err := next()
-		if err != nil {
-			t.Fatal(err)
+	var reported, seen atomic.Bool
+	var reading sync.WaitGroup
+	t.Cleanup(reading.Wait)
+	reading.Go(func() {
+		for change, err := range changes {
+			var lost *client.LostError
+			switch {
+			case t.Context().Err() != nil:
+				return
+			case errors.As(err, &lost) && lost.Events == 0 && !reported.Load():
+				reported.Store(true)
+			case err != nil:
+				t.Errorf("the watch has failed: %v", err)
+				return
+			case string(change.Key) == key:
+				seen.Store(true)
+				return
+			}
 		}
-		seen = string(change.Key) == key
-	}
+	})
+
+	c.kill("linux")
+	needs.Until(t, "the watch does not report that it may have missed changes", reported.Load)
+	needs.Until(t, "the watch does not continue", func() bool { // the subscription takes a moment to propagate
+		c.put(cl, key, "x")
+		return seen.Load()
+	})
 }
 
 // A watch ignores events whose node or type does not match their subject.

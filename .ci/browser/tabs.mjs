@@ -33,6 +33,8 @@ export async function manyTabs(screen, cluster) {
   await page.evaluate(setHidden, false)
   await screen.shows('#link', 'live')
   await screen.shows('#tail li', /tabs-while-hidden|not shown/) // a node keeps no lines while nobody views them
+  await put(cluster, 'tabs-after-showing', '1')
+  await screen.shows('#tail li', 'tabs-after-showing')
   await screen.submit('put', 'tabs', 'two')
   await screen.shows('#outcome', 'tabs is stored on')
   assert.equal(String(await stored(cluster, 'tabs')), 'two')

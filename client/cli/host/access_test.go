@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -87,16 +88,27 @@ func passwordOf(user string) string {
 // dialTCP opens a connection and tries to log in as user.
 func (l securedNode) dialTCP(t *testing.T, user string) (send func(words ...string) string, closeConn func()) {
 	t.Helper()
+	conn := l.dialTLS(t)
+	return logIn(conn, user), func() { _ = conn.Close() }
+}
+
+func (l securedNode) dialTLS(t *testing.T) net.Conn {
+	t.Helper()
 	conn, err := tls.Dial("tcp", l.TCPAddr().String(), l.tls)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return conn
+}
+
+// logIn tries to log in as user, and returns a function that sends a command over conn.
+func logIn(conn net.Conn, user string) (send func(words ...string) string) {
 	send = func(words ...string) string {
 		var args [][]byte
 		for _, word := range words {
 			args = append(args, []byte(word))
 		}
-		_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(needs.Patience))
 		reply, err := resp.Once(conn, args...)
 		if err != nil {
 			return "-" + err.Error()
@@ -106,7 +118,7 @@ func (l securedNode) dialTCP(t *testing.T, user string) (send func(words ...stri
 	if user != "nobody" {
 		send("AUTH", user, passwordOf(user))
 	}
-	return send, func() { _ = conn.Close() }
+	return send
 }
 
 // TestOpen_RunsElsewhere checks that a cluster directory copied to a second machine cannot start the same node twice.
@@ -178,14 +190,14 @@ func TestAccess_UserRemoved(t *testing.T) {
 	}
 	t.Parallel()
 	l := newSecured(t)
-	send, closeConn := l.dialTCP(t, "writer")
-	defer closeConn()
+	conn := l.dialTLS(t)
+	defer conn.Close()
+	send := logIn(conn, "writer")
 	if got := send("SET", "x", "1"); got != "+OK" {
 		t.Fatalf("before the removal: got %s, want +OK", got)
 	}
-	closed := make(chan struct{})
 	nc, err := nats.Connect(l.NATSAddr(), nats.Secure(l.tls), nats.UserInfo("writer", "secret"),
-		nats.ReconnectWait(10*time.Millisecond), nats.ClosedHandler(func(*nats.Conn) { close(closed) }),
+		nats.ReconnectWait(10*time.Millisecond),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		t.Fatal(err)
@@ -198,9 +210,14 @@ func TestAccess_UserRemoved(t *testing.T) {
 	if err := os.Chtimes(l.config.UsersFile(), later, later); err != nil {
 		t.Fatal(err)
 	}
-	<-closed // its reconnect is rejected
-	if got := send("SET", "x", "2"); got == "+OK" || strings.HasPrefix(got, "-NOAUTH") {
-		t.Errorf("after the removal: got %s, want a closed connection", got)
+	needs.Until(t, "the NATS connection stays open", nc.IsClosed) // its reconnect is rejected
+
+	_ = conn.SetDeadline(time.Now().Add(needs.Patience))
+	reply, err := resp.Once(conn, []byte("SET"), []byte("x"), []byte("2"))
+	var broken *net.OpError // a reset, or a broken pipe
+	closed := errors.Is(err, io.EOF) || errors.As(err, &broken)
+	if !closed || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("after the removal: got %q, %v; want a closed connection", reply.Text, err)
 	}
 }
 

@@ -136,10 +136,12 @@ func TestReadItems_IsBounded(t *testing.T) {
 
 func TestReadItems_BrokenFile(t *testing.T) {
 	torn := errors.New("disk gone")
+	var errs []error
 	for _, err := range client.ReadItems(io.MultiReader(strings.NewReader("{\"a\":"), iotest.ErrReader(torn))) {
-		if !errors.Is(err, torn) || errors.Is(err, events.ErrBadRequest) {
-			t.Errorf("got %v, want the read error and not bad-request", err)
-		}
+		errs = append(errs, err)
+	}
+	if len(errs) != 1 || !errors.Is(errs[0], torn) || errors.Is(errs[0], events.ErrBadRequest) {
+		t.Errorf("got %v, want only the read error and not bad-request", errs)
 	}
 }
 
