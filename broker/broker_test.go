@@ -114,7 +114,7 @@ func awaitRoundTrip(t *testing.T, from, to *broker.Broker, subject string) {
 	}
 	defer sub.Unsubscribe()
 	nc := connect(t, from)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), needs.Patience)
 	defer cancel()
 	for {
 		reply, err := nc.RequestWithContext(ctx, subject, nil)

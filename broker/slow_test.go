@@ -38,7 +38,7 @@ func transfer(t *testing.T, from, to *broker.Broker, count int) {
 		}
 	}
 	for i := range count {
-		if _, err := sub.NextMsg(30 * time.Second); err != nil {
+		if _, err := sub.NextMsg(needs.Patience); err != nil {
 			t.Fatalf("message %d of %d: %v", i, count, err)
 		}
 	}

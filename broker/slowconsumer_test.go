@@ -49,7 +49,7 @@ func TestBroker_LimitsMemoryForStalledSubscribers(t *testing.T) {
 		if i < ahead {
 			continue
 		}
-		if _, err := sub.NextMsg(20 * time.Second); err != nil {
+		if _, err := sub.NextMsg(needs.Patience); err != nil {
 			t.Fatalf("the reading subscriber did not receive message %d: %v", i-ahead, err)
 		}
 		peak = max(peak, heap(false))
@@ -218,7 +218,7 @@ func requestAll(client *nats.Conn, count int) error {
 		}
 	}
 	for i := range count {
-		if _, err := sub.NextMsg(30 * time.Second); err != nil {
+		if _, err := sub.NextMsg(needs.Patience); err != nil {
 			return fmt.Errorf("reply %d of %d: %w", i, count, err)
 		}
 	}

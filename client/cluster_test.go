@@ -276,10 +276,10 @@ func (c *cluster) connect() *nats.Conn {
 	return conn
 }
 
-// client connects through every server that is up.
+// client connects through every server that is up. A test that expects a timeout sets its own.
 func (c *cluster) client(change ...func(*client.Options)) *client.Client {
 	c.t.Helper()
-	o := client.Options{Servers: c.urls(), Timeout: 5 * time.Second}
+	o := client.Options{Servers: c.urls(), Timeout: needs.Patience}
 	for _, f := range change {
 		f(&o)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // checkConditions checks conditional puts and deletes through cl.
@@ -103,7 +104,7 @@ func TestClient_Conditions(t *testing.T) {
 			checkAdd(t, cl)
 		})
 		t.Run(fmt.Sprintf("TCP, copies = %s", copies), func(t *testing.T) {
-			cl := newOverTCP(t, example(1, copies)).client("linux", client.Options{Timeout: 5 * time.Second})
+			cl := newOverTCP(t, example(1, copies)).client("linux", client.Options{Timeout: needs.Patience})
 			checkConditions(t, cl)
 			checkAdd(t, cl)
 		})

@@ -10,6 +10,7 @@ import (
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 )
 
@@ -149,7 +150,7 @@ func TestCopies_WhileOneIsFilled(t *testing.T) {
 		t.Parallel()
 		c := newClusterWithTCP(t, clusterMap)
 		whileMacIsFilled(c, clusterMap, func() *client.Client {
-			cl, err := client.ConnectTCP(t.Context(), c.tcp["mac"], client.Options{Timeout: 20 * time.Second})
+			cl, err := client.ConnectTCP(t.Context(), c.tcp["mac"], client.Options{Timeout: needs.Patience})
 			if err != nil {
 				t.Fatal(err)
 			}

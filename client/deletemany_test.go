@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/placement"
 )
 
@@ -26,7 +26,8 @@ func eachRoute(t *testing.T, check func(t *testing.T, c *cluster, cl *client.Cli
 				var cl *client.Client
 				if route == "entry" {
 					var err error
-					if cl, err = client.ConnectTCP(t.Context(), c.tcp["linux"], client.Options{Timeout: 5 * time.Second}); err != nil {
+					cl, err = client.ConnectTCP(t.Context(), c.tcp["linux"], client.Options{Timeout: needs.Patience})
+					if err != nil {
 						t.Fatal(err)
 					}
 					defer cl.Close()

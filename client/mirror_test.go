@@ -374,7 +374,9 @@ func TestPrefix_NeedsOnlyItsOwners(t *testing.T) {
 	clusterMap := events.Cluster{Name: "three", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: `prefix "m"`}, {Name: "android", Rule: "otherwise"}}}
 	c := newClusterOn(t, clusterMap, standalone(t).URL())
-	cl := c.client()
+	// Fetching the new map waits for android for a quarter of the timeout. Nothing reads the early watch meanwhile, so
+	// a long wait would make it fall behind.
+	cl := c.client(func(o *client.Options) { o.Timeout = 5 * time.Second })
 	c.put(cl, "l", "1")
 	c.put(cl, "x", "1")
 	early := c.current(cl, "l")

@@ -16,6 +16,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // guarded starts a server without nodes, and returns the options to connect as the user "me", with permissions p.
@@ -28,7 +29,7 @@ func guarded(t *testing.T, p *server.Permissions) client.Options {
 	}
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	if !s.ReadyForConnections(20 * time.Second) {
+	if !s.ReadyForConnections(needs.Patience) {
 		t.Fatal("the server does not start")
 	}
 	return client.Options{Servers: []string{s.ClientURL()}, NATS: []nats.Option{nats.UserInfo("me", "secret")}, Timeout: time.Minute}
@@ -100,6 +101,7 @@ func TestClient_NamesTheMissingPermission(t *testing.T) {
 				Subscribe: &server.SubjectPermission{Allow: []string{">"}, Deny: tt.sub}})
 			hosttest.Cluster(t, oneNodeMap(), o.Servers[0], nats.UserInfo("node", "secret"))
 			o.Route = client.RouteBroadcast
+			o.Timeout = time.Hour // the refusal must not wait for it
 			c, err := client.Connect(o)
 			if err != nil {
 				t.Fatal(err)
@@ -110,7 +112,7 @@ func TestClient_NamesTheMissingPermission(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), needs.Patience)
 			defer cancel()
 			if err := tt.do(ctx, c, conn); !errors.Is(err, events.ErrPermission) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want a refusal to %s", err, tt.want)
@@ -146,7 +148,7 @@ func TestClient_RefusalOverASlowLink(t *testing.T) {
 	t.Parallel()
 	o := guarded(t, &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"dht.info"}}})
 	o.Servers[0] = network.Open(t, strings.TrimPrefix(o.Servers[0], "nats://"), 700).Addr()
-	o.Timeout = 20 * time.Second
+	o.Timeout = needs.Patience
 	c, err := client.Connect(o)
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"dht/broker"
 	"dht/broker/network"
 	"dht/client"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestPings checks that a connection stays open while data arrives, however late the pongs are, and times out when the
@@ -54,7 +55,7 @@ func TestPings(t *testing.T) {
 		}
 	}
 	for i := range many {
-		if _, err := sub.NextMsg(20 * time.Second); err != nil {
+		if _, err := sub.NextMsg(needs.Patience); err != nil {
 			t.Fatalf("message %d of %d: %v", i, many, err)
 		}
 	}

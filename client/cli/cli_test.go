@@ -135,7 +135,7 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 // eventually reports whether cond becomes true within half a minute.
-func eventually(cond func() bool) bool { return needs.Poll(30*time.Second, cond) }
+func eventually(cond func() bool) bool { return needs.Poll(needs.Patience, cond) }
 
 // waitgone KEY waits until a key is no longer found.
 func waitGone(ts *testscript.TestScript, _ bool, args []string) {

@@ -41,7 +41,7 @@ func TestEvents_OfARealNode(t *testing.T) {
 	w := newWatched(t)
 	w.start()
 	w.await(events.EventUp, "")
-	c, err := client.Connect(client.Options{Servers: []string{w.url}, Timeout: 5 * time.Second})
+	c, err := client.Connect(client.Options{Servers: []string{w.url}, Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func (w *watched) request(subject, text string) {
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	if _, err := conn.Request(subject, []byte(text), 5*time.Second); err != nil {
+	if _, err := conn.Request(subject, []byte(text), needs.Patience); err != nil {
 		w.t.Fatalf("%s: %v", subject, err)
 	}
 }
@@ -192,7 +192,7 @@ func (w *watched) await(kind events.EventType, key string) events.Event {
 	w.t.Helper()
 	for i := 0; ; i++ {
 		if i == len(w.unclaimed) {
-			m, err := w.sub.NextMsg(20 * time.Second)
+			m, err := w.sub.NextMsg(needs.Patience)
 			if err != nil {
 				w.t.Fatalf("no %s of %q was reported: %v", kind, key, err)
 			}

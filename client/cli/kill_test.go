@@ -150,7 +150,7 @@ func (k *killer) loadAndKill(round int) {
 	}
 	select {
 	case <-localize:
-	case <-time.After(30 * time.Second):
+	case <-time.After(needs.Patience):
 		k.t.Errorf("round %d: the node answers too few writes", round)
 	}
 	_ = k.cmd.Process.Kill() // SIGKILL, with writes in flight

@@ -291,7 +291,7 @@ func (s *terminal) wantCompletion(text string) {
 // expect waits until each text is shown, in this order.
 func (s *terminal) expect(texts ...string) {
 	s.t.Helper()
-	limit := time.After(20 * time.Second)
+	limit := time.After(needs.Patience)
 	for _, text := range texts {
 		if !s.shows(text, limit) {
 			s.t.Fatalf("no %q in %q", text, s.unread)

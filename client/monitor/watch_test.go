@@ -39,7 +39,7 @@ func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, broker: b}
 	hosttest.Cluster(t, events.Cluster{Name: "two", Epoch: 1, Copies: 1, Nodes: []events.Member{
 		{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}}, b.URL())
-	if c.client, err = client.Connect(client.Options{Servers: []string{b.URL()}, Timeout: 10 * time.Second,
+	if c.client, err = client.Connect(client.Options{Servers: []string{b.URL()}, Timeout: needs.Patience,
 		Route: client.RouteBroadcast}); err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestWatch_Reconnects(t *testing.T) {
 	})
 	until := func(want string) {
 		t.Helper()
-		for limit := time.After(30 * time.Second); ; {
+		for limit := time.After(needs.Patience); ; {
 			c.put("lamp", "hello")
 			select {
 			case got := <-seen:

@@ -63,7 +63,7 @@ func repliesByNode(t *testing.T, conn *nats.Conn, subject, text string, n int) m
 	}
 	answers := map[string]head{}
 	for range n {
-		m, err := sub.NextMsg(10 * time.Second)
+		m, err := sub.NextMsg(needs.Patience)
 		if err != nil {
 			t.Fatalf("%s: %d of %d answers: %v", subject, len(answers), n, err)
 		}
@@ -122,7 +122,7 @@ func TestServer_Info(t *testing.T) {
 			}
 		}
 	}
-	m, err := conn.Request("dht.node.mac.info", nil, 5*time.Second)
+	m, err := conn.Request("dht.node.mac.info", nil, needs.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestServer_AnswersThatDoNotFitAreRefused(t *testing.T) {
 		repliesByNode(t, conn, "dht.put", `{"key":"`+key+`","value":"`+value+`"}`, 3)
 		gets = append(gets, events.Request{Key: []byte(key)})
 	}
-	m, err := conn.Request("dht.node.linux.get", events.AppendRequests(nil, gets...), 5*time.Second)
+	m, err := conn.Request("dht.node.linux.get", events.AppendRequests(nil, gets...), needs.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +210,7 @@ func TestServer_OldValuesAreNotLost(t *testing.T) {
 		reqs []events.Request
 		code events.Code
 	}{{[]events.Request{old("l0"), old("l1")}, events.ErrTooLarge}, {[]events.Request{old("l0")}, ""}} {
-		m, err := conn.Request("dht.node.linux.update", events.AppendRequests(nil, step.reqs...), 5*time.Second)
+		m, err := conn.Request("dht.node.linux.update", events.AppendRequests(nil, step.reqs...), needs.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -249,7 +249,7 @@ func TestServer_CloseAnswersWhatIsInFlight(t *testing.T) {
 		closing.Go(func() { servers[0].Close() })
 	}
 	closing.Wait()
-	limit := time.After(10 * time.Second)
+	limit := time.After(needs.Patience)
 	for i := range requests {
 		select {
 		case <-answered:

@@ -26,7 +26,7 @@ func discover[T any](t *testing.T, conn *nats.Conn, subject string, nodes int) (
 		t.Fatal(err)
 	}
 	for range nodes {
-		m, err := sub.NextMsg(10 * time.Second)
+		m, err := sub.NextMsg(needs.Patience)
 		if err != nil {
 			t.Fatalf("%s: %d of %d answers: %v", subject, len(list), nodes, err)
 		}

@@ -54,7 +54,7 @@ func await[T any](t *testing.T, what string, c <-chan T) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(20 * time.Second):
+	case <-time.After(needs.Patience):
 		t.Fatalf("timed out waiting for %s", what)
 	}
 	return v

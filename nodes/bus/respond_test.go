@@ -18,6 +18,7 @@ import (
 	"dht/events"
 	"dht/nodes/bus"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 )
 
 // safeBuffer is a buffer that is safe for concurrent use.
@@ -69,7 +70,7 @@ func smallBus(t *testing.T, payload int32, logs *safeBuffer) *nats.Conn {
 
 func request(t *testing.T, conn *nats.Conn, op events.Op, reqs ...events.Request) []events.Answer {
 	t.Helper()
-	m, err := conn.Request("dht."+string(op), events.AppendRequests(nil, reqs...), 5*time.Second)
+	m, err := conn.Request("dht."+string(op), events.AppendRequests(nil, reqs...), needs.Patience)
 	if err != nil {
 		t.Fatalf("%s: %v", op, err)
 	}
@@ -205,7 +206,7 @@ func TestServer_RepliesCannotBecomeRequests(t *testing.T) {
 		if err := conn.PublishRequest(subject, inbox, nil); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := answered.NextMsg(5 * time.Second); err != nil {
+		if _, err := answered.NextMsg(needs.Patience); err != nil {
 			t.Fatalf("%s: %v", subject, err)
 		}
 	}
@@ -244,7 +245,7 @@ func TestServer_InfoIsStrict(t *testing.T) {
 		"hello":                     "bad-request",
 	} {
 		for _, op := range []string{"info", "watch"} {
-			m, err := conn.Request("dht."+op, []byte(message), 5*time.Second)
+			m, err := conn.Request("dht."+op, []byte(message), needs.Patience)
 			if err != nil || !strings.Contains(string(m.Data), want) || !json.Valid(m.Data) {
 				t.Errorf("%s %q: unexpected reply %.200s, %v", op, message, m.Data, err)
 			}
@@ -278,7 +279,7 @@ func TestServer_QuietWrites(t *testing.T) {
 		select {
 		case m := <-replies:
 			count[strings.TrimPrefix(m.Subject, inbox+".")]++
-		case <-time.After(10 * time.Second):
+		case <-time.After(needs.Patience):
 			t.Fatalf("timed out with these reply counts: %v", count)
 		}
 	}
@@ -312,13 +313,13 @@ func TestServer_InDoubt(t *testing.T) {
 				t.Fatal(err)
 			}
 			<-checked
-			m, err := conn.Request("dht.info", nil, 20*time.Second)
+			m, err := conn.Request("dht.info", nil, needs.Patience)
 			if err != nil || !bytes.Contains(m.Data, []byte(node.Name)) {
 				t.Errorf("no info reply while in doubt: %v", err)
 			}
 			inDoubt.Store(false)
 		}
-		if m, err := replies.NextMsg(20 * time.Second); err != nil || m.Subject != inbox+"second" {
+		if m, err := replies.NextMsg(needs.Patience); err != nil || m.Subject != inbox+"second" {
 			t.Errorf("%s: got reply %s, %v; want one to the second request only", op, m.Data, err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/paxos"
 	"dht/nodes/peers"
 	"dht/nodes/placement"
@@ -60,7 +61,7 @@ func (r *replicas) do(tb testing.TB, to string, op events.Op, q events.Request) 
 	select {
 	case a := <-answers:
 		return a[0]
-	case <-time.After(10 * time.Second):
+	case <-time.After(needs.Patience):
 		tb.Fatalf("%s %q at %s: no answer", op, q.Key, to)
 		return events.Answer{}
 	}

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"dht/events/collection"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/tcp/resp"
 )
@@ -56,7 +56,7 @@ func TestCollections_AreOrdinaryValues(t *testing.T) {
 
 func TestCollections_OverflowAbortsTransaction(t *testing.T) {
 	var log logBuffer
-	o := redistest.Options{Timeout: 20 * time.Second, Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	o := redistest.Options{Timeout: needs.Patience, Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	// With two copies these keys have different owners, and a transaction that is merely too large would be split.
 	all := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 2)), o)
 	connect(t, all.addr("mac")).fillHash("large")

@@ -121,7 +121,7 @@ func TestCopies_Level(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
 	c.Patience = 2 * time.Second
-	s := serve(t, c, redistest.Options{Timeout: 20 * time.Second, Meet: true})
+	s := serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true})
 	v, other := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
 	v.want("DHT LEVEL two", "-ERR level \"two\" is not one, quorum or all\r\n")
 	v.want("DHT LEVEL", "-ERR wrong number of arguments for 'dht level' command\r\n")

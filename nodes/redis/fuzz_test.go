@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -69,7 +70,7 @@ func exchange(t *testing.T, l inMemory, in []byte) []byte {
 	t.Helper()
 	here, there := net.Pipe()
 	defer here.Close()
-	_ = here.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = here.SetDeadline(time.Now().Add(needs.Patience))
 	l <- there
 	done := make(chan struct{})
 	go func() {

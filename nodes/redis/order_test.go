@@ -53,7 +53,7 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 				v.send(text.String())
 				select {
 				case <-g.reached:
-				case <-time.After(20 * time.Second):
+				case <-time.After(needs.Patience):
 					t.Error("the pipeline is waiting for the disk")
 				}
 				g.release()

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"dht/events"
 	"dht/nodes/feed"
@@ -87,7 +86,7 @@ func clusterWithBus(t *testing.T, copies events.Copies, adjust ...func(*nodetest
 	for _, f := range adjust {
 		f(c)
 	}
-	options := redistest.Options{Meet: true, Timeout: 20 * time.Second}
+	options := redistest.Options{Meet: true, Timeout: needs.Patience}
 	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &busEndpoint{w} })
 }
 

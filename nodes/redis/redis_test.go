@@ -99,7 +99,7 @@ func cluster(tb testing.TB) *servers { return clusterOf(tb, 1) }
 func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	tb.Helper()
 	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
-	return serve(tb, c, redistest.Options{Timeout: 20 * time.Second, Meet: copies > 1})
+	return serve(tb, c, redistest.Options{Timeout: needs.Patience, Meet: copies > 1})
 }
 
 func clientOfNewCluster(tb testing.TB, copies events.Copies) *rawClient {

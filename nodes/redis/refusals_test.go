@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -175,7 +175,7 @@ func TestRefusals_OfUsers(t *testing.T) {
 	app := access.User{Name: "app", Role: access.Writer, Keys: []string{"redis-db1/"}}
 	var log logBuffer
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{
-		Timeout: 20 * time.Second,
+		Timeout: needs.Patience,
 		Users:   access.NewUsers(append(logins(string(hash), access.Reader), access.Account{User: app, Hash: string(hash)})),
 		Logger:  slog.New(slog.NewTextHandler(&log, nil)),
 	})

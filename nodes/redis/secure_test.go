@@ -17,6 +17,7 @@ import (
 	"dht/configs/certs"
 	"dht/nodes/access"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -159,7 +160,7 @@ func TestSecure_LongHandshake(t *testing.T) {
 	head := []byte{0x16, 3, 1, byte(len(part) >> 8), byte(len(part) & 0xff)}
 	copy(part, []byte{1, 0, announced >> 8, announced & 0xff})
 	_, _ = conn.Write(append(head, part...))
-	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(needs.Patience))
 	if _, err := io.ReadAll(conn); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the node is waiting for the rest of the handshake")
 	}

@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // Hold sees an EOF that arrives together with the last bytes, although the kernel signals readiness only once.
 func TestHold_EOFWithLastBytes(t *testing.T) {
 	near, far := sockets(t)
-	if err := near.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {
+	if err := near.SetReadDeadline(time.Now().Add(needs.Patience)); err != nil {
 		t.Fatal(err)
 	}
 	var got string

@@ -5,7 +5,6 @@ import (
 	"net"
 	"slices"
 	"testing"
-	"time"
 
 	"dht/broker"
 	"dht/client"
@@ -70,7 +69,7 @@ func TestNode_MovesToAnotherPort(t *testing.T) {
 		t.Errorf("the node reports the address %s, want %s", got, mac.TCPAddr())
 	}
 	for _, n := range others {
-		c, err := client.ConnectTCP(t.Context(), n.TCPAddr().String(), client.Options{Timeout: 5 * time.Second})
+		c, err := client.ConnectTCP(t.Context(), n.TCPAddr().String(), client.Options{Timeout: needs.Patience})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // plainClient is a program that knows only NATS, and uses one inbox for all replies.
@@ -60,7 +61,7 @@ func (p plainClient) request(subject, message string) string {
 	if err := p.conn.PublishRequest(subject, p.inbox.Subject, []byte(message)); err != nil {
 		p.t.Fatal(err)
 	}
-	m, err := p.inbox.NextMsg(20 * time.Second)
+	m, err := p.inbox.NextMsg(needs.Patience)
 	if err != nil {
 		return err.Error()
 	}
@@ -187,7 +188,7 @@ func TestAny_IsAMicroEndpoint(t *testing.T) {
 	var info micro.Info
 	var stats micro.Stats
 	for subject, into := range map[string]any{"$SRV.INFO.dht": &info, "$SRV.STATS.dht": &stats} {
-		m, err := p.conn.Request(subject, nil, 20*time.Second)
+		m, err := p.conn.Request(subject, nil, needs.Patience)
 		if err != nil || json.Unmarshal(m.Data, into) != nil {
 			t.Fatalf("%s: %v, %v", subject, m, err)
 		}
@@ -225,7 +226,7 @@ func watchLines(t *testing.T, p plainClient, pattern string) <-chan monitor.Line
 		_ = monitor.Watch(ctx, p.conn, filter, 0, func(l monitor.Line) error { lines <- l; return nil })
 	})
 	for range 2 { // by the second lease, the nodes have received the first
-		if _, err := leases.NextMsg(20 * time.Second); err != nil {
+		if _, err := leases.NextMsg(needs.Patience); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -266,7 +267,7 @@ func TestBus_OneInboxForManyWrites(t *testing.T) {
 		}
 		for _, watched := range []bool{false, true} { // while they are watched, nodes give requests an ID
 			if watched {
-				if _, err := p.conn.Request("dht.node.n2.watch", nil, 20*time.Second); err != nil {
+				if _, err := p.conn.Request("dht.node.n2.watch", nil, needs.Patience); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -6,7 +6,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -16,13 +15,14 @@ import (
 	"dht/client/gateway"
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 var oneNode = events.Cluster{Name: "one", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "n", Rule: "otherwise"}}}
 
 func (f *follower) message() *nats.Msg {
 	f.t.Helper()
-	m, err := f.inbox.NextMsg(20 * time.Second)
+	m, err := f.inbox.NextMsg(needs.Patience)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ func TestGroups(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cl, err := client.Connect(client.Options{Servers: []string{url}, Timeout: 30 * time.Second})
+	cl, err := client.Connect(client.Options{Servers: []string{url}, Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func (c *redisClient) do(commands ...string) (reply string) {
 // read returns the next reply or pushed message, with its elements separated by spaces.
 func (c *redisClient) read() string {
 	c.t.Helper()
-	_ = c.conn.SetDeadline(time.Now().Add(30 * time.Second))
+	_ = c.conn.SetDeadline(time.Now().Add(needs.Patience))
 	line, err := c.in.ReadString('\n')
 	if err != nil || line[0] == '-' {
 		c.t.Fatalf("read %q: %v", line, err)
@@ -340,7 +340,7 @@ func TestKeyspaceNotifications_NoneForMoves(t *testing.T) {
 // applyRules gives the nodes new rules, and waits until all keys have moved.
 func applyRules(t *testing.T, n *host.Node, rules ...string) {
 	t.Helper()
-	c, err := client.Connect(client.Options{Servers: []string{n.NATSAddr()}, Timeout: 20 * time.Second})
+	c, err := client.Connect(client.Options{Servers: []string{n.NATSAddr()}, Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -132,7 +132,7 @@ func (ms machines) options(on, to string) (o client.Options) {
 	if err != nil {
 		ms.t.Fatal(err)
 	}
-	o.TLS, o.Servers, o.Timeout = files.Client(), []string{ms.all[to].NATSAddr()}, 20*time.Second
+	o.TLS, o.Servers, o.Timeout = files.Client(), []string{ms.all[to].NATSAddr()}, needs.Patience
 	return o
 }
 

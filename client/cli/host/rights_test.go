@@ -60,7 +60,7 @@ func TestAccess_CountsOnTheBus(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "alice",
-		Password: "secret", Timeout: 30 * time.Second})
+		Password: "secret", Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}

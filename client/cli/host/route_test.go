@@ -12,6 +12,7 @@ import (
 	"dht/client/dhttest"
 	"dht/client/monitor"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // An answer event names the route of the client's request, whichever node has received it.
@@ -35,10 +36,10 @@ func TestAnswerEvent_NamesTheRoute(t *testing.T) {
 		} {
 			// Events of earlier steps may still arrive.
 			for seen := false; !seen; {
-				if _, err := p.conn.Request(step.subject, []byte("{"+step.fields+"}"), 20*time.Second); err != nil {
+				if _, err := p.conn.Request(step.subject, []byte("{"+step.fields+"}"), needs.Patience); err != nil {
 					t.Fatal(err)
 				}
-				m, err := answers.NextMsg(20 * time.Second)
+				m, err := answers.NextMsg(needs.Patience)
 				if err != nil {
 					t.Fatal(err)
 				}

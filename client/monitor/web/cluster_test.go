@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/url"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"go.uber.org/goleak"
@@ -75,7 +74,7 @@ func (c *cluster) page(change ...func(*web.Backend)) *page {
 	conn, err := client.Dial(client.Options{NATS: []nats.Option{c.broker.InProcess()}})
 	must(c.t, err)
 	c.t.Cleanup(conn.Close)
-	cl, err := client.Connect(client.Options{Conn: conn, Timeout: 5 * time.Second, Route: client.RouteBroadcast})
+	cl, err := client.Connect(client.Options{Conn: conn, Timeout: needs.Patience, Route: client.RouteBroadcast})
 	must(c.t, err)
 	c.t.Cleanup(func() { cl.Close() })
 	everything, err := monitor.NewFilter(events.NewSubjects(""), "")
@@ -112,7 +111,7 @@ func newPageOf(t *testing.T, clusterMap events.Cluster, change ...func(*web.Back
 		s.Serve()
 		t.Cleanup(func() { s.Close() })
 	}
-	cl, err := client.ConnectTCP(t.Context(), peers["linux"], client.Options{Timeout: 5 * time.Second})
+	cl, err := client.ConnectTCP(t.Context(), peers["linux"], client.Options{Timeout: needs.Patience})
 	must(t, err)
 	t.Cleanup(func() { cl.Close() })
 	b := web.Backend{Client: cl, Info: c.Nodes["linux"].Info, Ready: func() error { return nil }}

@@ -134,7 +134,7 @@ func TestOpen_StopsPreviousWriter(t *testing.T) {
 	}
 	select {
 	case <-old.Failed():
-	case <-time.After(20 * time.Second):
+	case <-time.After(needs.Patience):
 		t.Error("the old journal did not close Failed()")
 	}
 	h.Want(after)

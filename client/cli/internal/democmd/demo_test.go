@@ -5,12 +5,12 @@ import (
 	"context"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/term"
+	"dht/nodes/nodetest/needs"
 )
 
 // interruptAt is an output that calls interrupt when text is written to it.
@@ -34,7 +34,7 @@ func TestRunDemo_InterruptedBeforeRestart(t *testing.T) {
 
 	// This is the last line before all nodes restart.
 	a := &app.App{Out: term.New(interruptAt{"It is up again", cancel}), Err: term.New(io.Discard)}
-	a.Timeout = 10 * time.Second
+	a.Timeout = needs.Patience
 
 	if err := runDemo(a, cmd, t.TempDir(), 3); err == nil {
 		t.Error("the demo has succeeded although it was interrupted")
