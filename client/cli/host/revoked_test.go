@@ -30,6 +30,7 @@ func TestRevoke_StopsTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	ms.all["c"].awaitRevoked(t)
+	ms.stop("c") // as its process would exit; otherwise the two revoked nodes could serve each other
 
 	// The leaf starts if its peers are slow to reply, as on a busy machine. It must then store nothing, and fail.
 	leaf := ms.all["phone"]
