@@ -24,8 +24,8 @@ type denial struct {
 // The error names the subject that the NATS server denies.
 func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	const timeout, interval = 10 * time.Second, 100 * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+	limit := time.NewTimer(timeout)
+	defer limit.Stop()
 	retry := time.NewTicker(interval)
 	defer retry.Stop()
 
@@ -42,6 +42,8 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			}
 			h.queryNode(s.node.Name)
 		case <-ctx.Done():
+			return ctx.Err()
+		case <-limit.C:
 			return fmt.Errorf("%w: node %s does not receive its own request on the bus (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))
 		}
