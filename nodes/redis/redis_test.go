@@ -15,6 +15,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -40,8 +41,10 @@ func connect(tb testing.TB, addr string) *rawClient {
 	return &rawClient{tb, conn, bufio.NewReader(conn)}
 }
 
+// send also renews the deadline, which detects a hang. On a busy machine a whole test may take longer than that.
 func (v *rawClient) send(text string) {
 	v.Helper()
+	_ = v.SetDeadline(time.Now().Add(needs.Patience))
 	if _, err := io.WriteString(v.Conn, text); err != nil {
 		v.Fatal(err)
 	}
@@ -96,7 +99,7 @@ func cluster(tb testing.TB) *servers { return clusterOf(tb, 1) }
 func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	tb.Helper()
 	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
-	return serve(tb, c, redistest.Options{Timeout: 20 * time.Second, Meet: copies > 1})
+	return serve(tb, c, redistest.Options{Timeout: needs.Patience, Meet: copies > 1})
 }
 
 func clientOfNewCluster(tb testing.TB, copies events.Copies) *rawClient {
