@@ -242,6 +242,13 @@ func (j *joiner) join(ctx context.Context, node *host.Node, opts host.Options) e
 	}
 
 	j.joined = true
+	// dht invite is about to report success, and commands on this machine need the file. Status may take seconds.
+	if j.invited {
+		if err := j.saveConfig(node.Info().Cluster, nil, opts); err != nil {
+			return err
+		}
+	}
+
 	nodes, _ := c.Status(ctx) // unresponsive nodes keep their known addresses
 	if err := j.saveConfig(node.Info().Cluster, app.NodeAddresses(nodes), opts); err != nil {
 		return err
