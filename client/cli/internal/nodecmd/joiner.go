@@ -282,7 +282,7 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, node *ho
 	// logged is the error that was logged last, so that the same error is not logged twice in a row.
 	for logged := ""; !isMember(node.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
-		if err := requestMembership(ctx, c, node.Info().Cluster.Name, n); errors.Is(err, events.ErrConfig) {
+		if err := requestUntilMember(ctx, c, node, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
 		} else if err != nil && ctx.Err() == nil {
 			if err.Error() != logged {
@@ -301,6 +301,27 @@ func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, node *ho
 		}
 	}
 	return requested, nil
+}
+
+// requestUntilMember is like [requestMembership], but returns as soon as the node has adopted a map that includes it.
+// The reply may come later than that, and dht invite does not wait for it.
+func requestUntilMember(ctx context.Context, c *client.Client, node *host.Node, n configs.Node) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replied := make(chan error, 1)
+	go func() { replied <- requestMembership(ctx, c, node.Info().Cluster.Name, n) }()
+
+	for !isMember(node.Info().Cluster, n.Name) {
+		select {
+		case err := <-replied:
+			return err
+		case <-time.After(joinPollInterval):
+		}
+	}
+
+	cancel()
+	<-replied
+	return nil
 }
 
 func isMember(m events.Cluster, node string) bool {
