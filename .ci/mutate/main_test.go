@@ -1,0 +1,92 @@
+//go:build unix
+
+package main
+
+import (
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+)
+
+const doorSource = `package door
+
+type Door struct{ Opened, Refused int }
+
+func (d *Door) Open(hasKey, isDay bool) bool {
+	if hasKey && isDay {
+		d.Opened++
+		return true
+	}
+	d.Refused++
+	return false
+}
+`
+
+// doorTest never tries a key at night, and does not look at the refusals.
+const doorTest = `package door
+
+import "testing"
+
+func TestOpen(t *testing.T) {
+	var d Door
+	if !d.Open(true, true) || d.Open(false, true) || d.Opened != 1 {
+		t.Fail()
+	}
+}
+
+func TestBroken(t *testing.T) {
+	new(Door).Open(true, false)
+	t.Fail()
+}
+`
+
+func TestRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	module := fstest.MapFS{
+		"go.mod":            {Data: []byte("module house\n\ngo 1.24\n")},
+		"door/door.go":      {Data: []byte(strings.Replace(doorSource, "\td.Refused++\n", "", 1))},
+		"door/door_test.go": {Data: []byte(doorTest)},
+		"list.txt":          {Data: []byte("door/door.go:99: undecided: `d.Opened++` is skipped\ndoor: 1 caught\n")},
+	}
+	if err := os.CopyFS(".", module); err != nil {
+		t.Fatal(err)
+	}
+	commit := "git init -q && git add . && git -c user.name=t -c user.email=t@example.org commit -qm first"
+	if out, err := exec.Command("sh", "-c", commit).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if err := os.WriteFile("door/door.go", []byte(doorSource), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	const survivor = "door/door.go:10: survived: `d.Refused++` is skipped\n"
+	tests := []struct {
+		name    string
+		options options
+		want    string
+	}{
+		{"all", options{}, survivor + "door/door.go:6: unreached: `isDay` is always true\n" +
+			"door: 3 caught, 1 survived, 1 unreached, 0 undecided\n"},
+		{"since", options{since: "HEAD"}, survivor + "door: 0 caught, 1 survived, 0 unreached, 0 undecided\n"},
+		{"only", options{only: "list.txt"}, "door: 1 caught, 0 survived, 0 unreached, 0 undecided\n"},
+	}
+	for _, test := range tests {
+		o := test.options
+		o.targets = []string{"door"}
+		o.budget = time.Hour
+		o.jobs = 1
+
+		var out strings.Builder
+		if err := run(o, &out, io.Discard); err != nil || out.String() != test.want {
+			t.Errorf("%s: got the error %v and\n%swant\n%s", test.name, err, &out, test.want)
+		}
+	}
+
+	if source, _ := os.ReadFile("door/door.go"); string(source) != doorSource {
+		t.Errorf("the source was changed to\n%s", source)
+	}
+}
