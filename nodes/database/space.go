@@ -16,10 +16,6 @@ type Space string
 
 const spacePrefix = "redis-app-"
 
-// SpacesRevision is the [events.RedisRevision] from which a node serves spaces. From the same revision on, a script may
-// select a database and use its KEYS there.
-const SpacesRevision = 3
-
 // NewSpace returns the space of an application, whose name must be valid for a user.
 func NewSpace(app string) Space { return Space(spacePrefix + app + "/") }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/feature"
 	"dht/nodes/redis/command"
 	"dht/nodes/txn"
 )
@@ -146,19 +147,15 @@ func (x *executor) runUnit(deadline time.Time) error {
 	return nil
 }
 
-const (
-	// If a [command.FullError] has aborted a unit, its replies are replaced by fullUnitPrefix and the key. That cannot
-	// be mistaken for a RESP reply, which never begins with a letter. The client's node turns it into an error, because
-	// only that node knows whether the unit is a command or a MULTI block.
-	fullUnitPrefix = "full "
-	// fullUnitRevision is the [events.RedisRevision] from which a node understands fullUnitPrefix.
-	fullUnitRevision = 4
-)
+// If a [command.FullError] has aborted a unit, its replies are replaced by fullUnitPrefix and the key. That cannot be
+// mistaken for a RESP reply, which never begins with a letter. The client's node turns it into an error, because only
+// that node knows whether the unit is a command or a MULTI block.
+const fullUnitPrefix = "full "
 
 // mayRefuseUnit reports whether the client's node knows [fullUnitPrefix]. Otherwise the whole group must fail.
 func (x *executor) mayRefuseUnit() bool {
 	d, delegated := x.caller.(*delegatedRun)
-	return !delegated || d.Revision >= fullUnitRevision
+	return !delegated || feature.OfRevision(d.Revision).Has(feature.UnitRefusals)
 }
 
 // cutUnitReply splits the result of [executor.executeGroup] after its first unit. It returns nil if the result does not

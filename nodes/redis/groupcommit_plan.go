@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"dht/events/feature"
 	"dht/nodes/paxos"
 	"dht/nodes/txn"
 )
@@ -82,8 +83,7 @@ func (p *groupPlanner) next(s *session, held []heldCall) (n int) {
 		twoPhase:   s.server.txns.HasIntents(),
 		quietSteps: orderedSteps,
 	}
-	// HasGuests shows that the nodes' releases can lock all keys of a commit at the same time.
-	if s.server.node.Members().View().HasGuests {
+	if s.server.node.Members().View().AllSupport(feature.StagedCommits) {
 		g.quietSteps = atOnceSteps
 	}
 	if s.server.registry.Notifies() {

@@ -116,7 +116,7 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 		}
 		// A node of release 0.2.0 never confirms. After legacyFloorWait its requests have ended, which serves as well.
 		if r.Node.Clock.Now().Sub(begun) > legacyFloorWait {
-			waiting = slices.DeleteFunc(waiting, r.Node.Members().IsLegacy)
+			waiting = slices.DeleteFunc(waiting, r.isLegacy)
 			if len(waiting) > 0 {
 				return fmt.Errorf("%s has not confirmed the fence for this node's refill: check its disk", waiting[0])
 			}

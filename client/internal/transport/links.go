@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/events/cutoff"
+	"dht/events/feature"
 	"dht/events/link"
 	"dht/nodes/placement"
 )
@@ -143,7 +144,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 	reporter := l.peer(info.Node)
 	reporter.estimate.ObserveSync(info.SyncMS)
 	reporter.remote = info.Remote
-	reporter.completes = info.Outcomes
+	reporter.completes = feature.Of(info).Has(feature.Outcomes)
 	reporter.impaired = info.Health.Impaired()
 
 	// The client reaches a far node in about its own distance to the reporter plus the reported one.

@@ -13,6 +13,7 @@ import (
 
 	"dht/events"
 	"dht/events/cutoff"
+	"dht/events/feature"
 	"dht/events/link"
 	"dht/nodes/tcp/mux"
 	"dht/nodes/tcp/resp"
@@ -329,7 +330,7 @@ func (t *TCP) dial(conn *EntryConn) (_ net.Conn, ordered bool, err error) {
 	for _, member := range info.Cluster.Nodes {
 		conn.names = append(conn.names, member.Name)
 	}
-	conn.completes = info.Outcomes && !ordered
+	conn.completes = feature.Of(&info).Has(feature.Outcomes) && !ordered
 	return wire, ordered, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/feature"
 	"dht/nodes/invite"
 	"dht/nodes/placement"
 )
@@ -45,7 +46,8 @@ func (o *inviteOptions) nodeRule() string {
 // checkRuleSupport returns an error if rule confines a node, and a node that is up runs a release that does not know
 // such rules.
 func checkRuleSupport(rule string, nodes []client.NodeStatus) error {
-	older := slices.IndexFunc(nodes, func(n client.NodeStatus) bool { return n.Up && !n.Info.Confines })
+	isOlder := func(n client.NodeStatus) bool { return n.Up && !feature.Of(&n.Info).Has(feature.Confinement) }
+	older := slices.IndexFunc(nodes, isOlder)
 	if parsed, _ := placement.ParseRule(rule); older < 0 || !parsed.Confines() {
 		return nil
 	}
