@@ -14,8 +14,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// DisconnectServers cuts off other NATS servers after a key was revoked. A route is a connection between two servers,
-// and a leaf is a server that only dials out.
+// DisconnectServers cuts off other NATS servers after a key was revoked. A route is a connection between two servers.
 //
 // It closes the routes whose certificate has none of the keys in keep. A key is the SHA-256 hash of a
 // SubjectPublicKeyInfo, in hexadecimal. It also closes all leaf connections, whose certificates the server does not

@@ -103,7 +103,7 @@ func (m Members) Observe(infos []events.Info) Members {
 
 		at := info.Addresses
 		now := settings.Node{TCP: at.TCP, Bus: at.Bus, Route: at.Route, HTTP: at.HTTP, Hub: cmp.Or(at.Hub, old.Hub)}
-		// A node without addresses may be a leaf, a node that only dials out. A leaf sends heartbeats less often.
+		// A node without addresses may be a leaf. A leaf sends heartbeats less often.
 		if addr := cmp.Or(at.Route, at.TCP); addr == "" {
 			now.Leaf = info.BeatInterval.Duration() > events.BeatEvery
 		} else if !configs.Loopback(addr) {

@@ -213,8 +213,8 @@ func (o *Operation) recordBeforeDelete(a *events.Answer) (version events.Version
 		// An owner now holds the tombstone. Its answer to the delete names in Before what that has replaced.
 		return a.Before, a.Status == events.StatusDeleted || a.Status == events.StatusFound
 	case a.Under().Compare(o.first.Winner.Version) < 0:
-		// Another node still holds its record, and stores it under a version below the tombstone's.
-		// A leftover intent, the lock of a transaction from a map with several copies, counts as a value.
+		// Another node still holds its record, and stores it under a version below the tombstone's. A leftover intent
+		// from a map with several copies counts as a value.
 		return a.Under(), a.Status == events.StatusFound || a.HasLeftoverIntent()
 	}
 	return events.Version{}, false

@@ -11,8 +11,8 @@ import (
 	"dht/nodes/paxos"
 )
 
-// intentKeys reads and writes keys whether they hold a value or an intent, the record by which a [transaction] locks a
-// key. An ordinary request would instead wait until the intent is removed.
+// intentKeys reads and writes keys whether they hold a value or an intent. An ordinary request would instead wait until
+// the intent is removed.
 type intentKeys struct {
 	coord   *Coordinator
 	level   events.Level

@@ -5,8 +5,8 @@ import (
 	"dht/events/intent"
 )
 
-// The store of a stopped node may hold intents, the records by which a [transaction] locks its keys. A tool that reads
-// such a store cannot ask other nodes for the outcome, so it looks for the transaction's primary key in the same store.
+// The store of a stopped node may hold intents. A tool that reads such a store cannot ask other nodes for the outcome,
+// so it looks for the transaction's primary key in the same store.
 
 // PrimaryOf returns the key whose record decides the transaction of the intent in r.
 func PrimaryOf(r events.Record) []byte { return intentIn(r).Primary }

@@ -18,7 +18,7 @@ type attempt struct {
 	// does a delete that has found the key absent: an owner outside the quorum may hold a write that has timed out, and
 	// repair would spread that.
 	needsBallot bool
-	// replacesIntent is set if the record commits or releases an intent, the lock of a transaction.
+	// replacesIntent is set if the record commits or releases an intent.
 	replacesIntent bool
 }
 

@@ -7,9 +7,9 @@ import (
 	"dht/events"
 )
 
-// An intent is the record by which a transaction locks a key. Only raw requests, those of transactions, write or remove
-// it. Any other request that meets an intent returns to the queue of the key's [register], and the register pauses. It
-// tries again after pollBlocked, or as soon as the intent is reported gone. An intent that stays too long is resolved.
+// Only raw requests, those of transactions, write or remove it. Any other request that meets an intent returns to the
+// queue of the key's [register], and the register pauses. It tries again after pollBlocked, or as soon as the intent is
+// reported gone. An intent that stays too long is resolved.
 
 // blocker is the intent that the requests of a register are waiting for.
 type blocker struct {

@@ -3,9 +3,9 @@ package paxos
 import "dht/events"
 
 // lastClientWrite records which client write a tombstone represents. A tombstone can get a new version although no
-// client has written the key. That happens when a transaction locks the key with an intent (a lock record) and unlocks
-// it again, when a value expires, or when the tombstone is written back to the owners. The Redis command WATCH must not
-// take such a version for a change.
+// client has written the key. That happens when a transaction locks the key with an intent and unlocks it again, when a
+// value expires, or when the tombstone is written back to the owners. The Redis command WATCH must not take such a
+// version for a change.
 //
 // Only the key's coordinator keeps the lastClientWrite. If it is lost, a WATCH merely fails needlessly.
 type lastClientWrite struct {

@@ -58,7 +58,7 @@ func (n *nodeUnderMap) keys(r *events.Request) []events.Answer {
 
 	answers := make([]events.Answer, 0, fit+1)
 	for _, k := range keys[:fit] {
-		// An intent, the lock of a transaction, is recognized by a reserved expiry time.
+		// An intent is recognized by a reserved expiry time.
 		if k.Expires == events.IntentExpires { // its size and expiry time are not decided yet
 			k.Expires = 0
 			k.Bytes = 0

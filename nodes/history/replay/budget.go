@@ -116,8 +116,8 @@ func cost(l *history.Line) int64 {
 }
 
 // baselineFilter returns a function like [budget.admit] for the baseline of one node. Of each key that was kept, it
-// admits the newest record and the newest intent, which is the lock of a transaction. It reads b.keptKeys without the
-// lock, so admit must not run meanwhile.
+// admits the newest record and the newest intent. It reads b.keptKeys without the lock, so admit must not run
+// meanwhile.
 func (b *budget) baselineFilter() func([]history.Line) []history.Line {
 	if b.limit == 0 {
 		return func(page []history.Line) []history.Line { return page }

@@ -49,9 +49,9 @@ func (s *state) reportNear(sel Selection, all transactions) {
 
 // hasNearWrite reports whether a near write or transaction would give a key another value than it has in the state.
 //
-// k.chosen is the record that the state has for the key. k.locks are the key's intents, the records with which
-// transactions lock it. A lock's commits are the records that say that its transaction has committed, and applied means
-// that the state includes the transaction's writes.
+// k.chosen is the record that the state has for the key. k.locks are the key's intents. A lock's commits are the
+// records that say that its transaction has committed, and applied means that the state includes the transaction's
+// writes.
 //
 // Two times matter. s.at decides what the state includes, and nearUntil(s.at) how late a near write may have begun.
 func (s *state) hasNearWrite(name []byte, all transactions) bool {

@@ -21,9 +21,8 @@ import (
 //
 // A write-back is an accept by which a proposer copies a record that it has found to the other owners.
 //
-// The second kind is the raw update, by which a node writes or replaces an intent. An intent is the record that locks a
-// key while a transaction commits, and a lock is the write of one. Its expiry time is [events.IntentExpires]. The
-// intent on one key, the primary, records the state of the transaction.
+// The second kind is the raw update, by which a node writes or replaces an intent. A lock is the write of an intent.
+// Its expiry time is [events.IntentExpires]. The intent on one key, the primary, records the state of the transaction.
 //
 //   - A pending transaction locks its primary first. An unordered one locks all keys at once. A staged one does so too,
 //     and counts as committed as soon as all are locked.

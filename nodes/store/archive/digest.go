@@ -44,7 +44,7 @@ func (d *digest) mayHaveFolder(folder []byte) bool {
 
 // mayMatch reports whether q may select any of the lines.
 func (d *digest) mayMatch(q *history.Query) bool {
-	// q also selects the intents (the locks of transactions) of all keys, and a digest does not record intents.
+	// q also selects the intents of all keys, and a digest does not record intents.
 	if q.Intents {
 		return true
 	}
