@@ -7,7 +7,7 @@ import (
 	"dht/events"
 )
 
-// Only raw requests, those of transactions, write or remove it. Any other request that meets an intent returns to the
+// Only raw requests, those of transactions, write or remove an intent. Any other request that meets one returns to the
 // queue of the key's [register], and the register pauses. It tries again after pollBlocked, or as soon as the intent is
 // reported gone. An intent that stays too long is resolved.
 
