@@ -22,6 +22,9 @@ type scriptedOwner struct {
 	name   string
 	record atomic.Pointer[events.Answer] // nil makes the owner ignore all requests, also pings
 	asked  atomic.Int64                  // requests for its own record
+
+	// What it does instead of returning its own record.
+	stalls, hangsUp atomic.Bool
 }
 
 // serve answers requests until wire is closed.
@@ -45,7 +48,13 @@ func (o *scriptedOwner) serve(t *testing.T, wire net.Conn) {
 			return
 		}
 
-		if reply, replies := o.answer(t, request); replies {
+		asked := o.asked.Load()
+		reply, replies := o.answer(t, request)
+		switch wantsRecord := o.asked.Load() > asked; {
+		case wantsRecord && o.hangsUp.Load():
+			_ = wire.Close()
+		case wantsRecord && o.stalls.Load():
+		case replies:
 			_, _ = wire.Write(mux.AppendReply(nil, number, reply))
 		}
 	}
@@ -216,6 +225,43 @@ func TestQuorumRead_SilentWitness(t *testing.T) {
 	if more := owners[1].asked.Load() - asked; more > 1 { // the first request may have been counted late
 		t.Errorf("the silent owner got %d more requests", more)
 	}
+}
+
+// If the first owner is slow, the get goes to another node too. No witness confirms that node's answer, so it must be
+// the outcome, and not the node's own record.
+func TestQuorumRead_HedgedGetAsksForTheOutcome(t *testing.T) {
+	t.Parallel()
+	cl, owners := withScriptedOwners(t)
+	stale := events.Answer{Status: events.StatusFound, Version: events.NewClock(time.Now).Next(), Value: []byte("own")}
+	for _, owner := range owners {
+		owner.record.Store(&stale)
+	}
+	owners[0].stalls.Store(true)
+
+	needs.Until(t, "the first owner is not asked for its record", func() bool {
+		if got := read(t, cl); got == "own" {
+			t.Fatal("the get has returned the record of a single owner")
+		}
+		return owners[0].asked.Load() > 0
+	})
+}
+
+// A witness whose connection breaks has confirmed nothing.
+func TestQuorumRead_WitnessHangsUp(t *testing.T) {
+	t.Parallel()
+	cl, owners := withScriptedOwners(t)
+	stale := events.Answer{Status: events.StatusFound, Version: events.NewClock(time.Now).Next(), Value: []byte("own")}
+	for i, owner := range owners {
+		owner.record.Store(&stale)
+		owner.hangsUp.Store(i > 0)
+	}
+
+	needs.Until(t, "no witness is asked", func() bool {
+		if got := read(t, cl); got == "own" {
+			t.Fatal("the get has returned the record of a single owner")
+		}
+		return owners[1].asked.Load()+owners[2].asked.Load() > 0
+	})
 }
 
 // No get returns less than a write or a get that completed before it, also while an owner stops.

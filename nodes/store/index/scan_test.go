@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"testing"
 
 	"dht/events"
@@ -120,4 +121,34 @@ func TestTable_CollidingKeys(t *testing.T) {
 			t.Errorf("%d keys remain after removing all", p.count)
 		}
 	}
+}
+
+// A part that was shuffled becomes ordered again as it grows, so that pages of a scan need not read all of it for ever.
+func TestTable_GrowthRestoresTheOrder(t *testing.T) {
+	x := indexOf(t, nil)
+	p := &x.table.parts[0]
+	tried := 0
+	addToPart := func() {
+		var key []byte
+		for key == nil || events.ScanPlace(key) > math.MaxUint32>>tableBits {
+			tried++
+			key = strconv.AppendInt(key[:0], int64(tried), 10)
+		}
+		r := events.Record{Key: key, Version: events.Version{1}}
+		if err := x.Set(&r, x.Hash(key), 0, segment.Place{File: 1, Size: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	addToPart()
+	x.table.shuffle(&x.arena, p)
+	for size := p.size; p.size == size; {
+		addToPart()
+	}
+
+	if p.shuffled {
+		t.Error("the part is still shuffled")
+	}
+	x.Sort(p.count)
+	scanAll(t, x, "", 3, p.count)
 }
