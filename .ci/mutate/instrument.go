@@ -134,7 +134,8 @@ func newLines(commit, file string) (map[int]bool, error) {
 
 var (
 	// Skipping these calls only hangs, races or logs less.
-	plumbing = regexp.MustCompile(`^(panic|close|cancel)\(|\.(R?Lock|R?Unlock|Wait|Debug|Info|Warn|Error|Stop)\(|\.Done\(\)`)
+	plumbing = regexp.MustCompile(
+		`^(panic|close|cancel)\(|\.(R?Lock|R?Unlock|Wait|Debug|Info|Warn|Error|Stop)\(|\.Done\(\)`)
 	errCheck = regexp.MustCompile(`^err [!=]= nil$`)
 )
 
