@@ -64,6 +64,11 @@ func TestEvaluate_DescribesCurrentRecord(t *testing.T) {
 	if err != nil || a.Version != current.Written || a.Before != current.Written || a.Expires != current.Expires {
 		t.Errorf("got %+v (%v), want the version that clients see and the expiry time of %+v", a, err, current)
 	}
+
+	_, a, err = replica.Evaluate(events.OpGet, &events.Request{}, current, events.Version{}, b.now)
+	if err != nil || a.Version != current.Written || a.Expires != current.Expires {
+		t.Errorf("a get returns %+v (%v), want the same", a, err)
+	}
 }
 
 func TestEvaluate_Overwrites(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/replica"
 )
@@ -211,5 +212,59 @@ func TestExpiry_BeginsAmongWrongClocks(t *testing.T) {
 		if got := b.ExpiryNow().Sub(b.now); got != tt.want {
 			t.Errorf("%+v: the expiry clock is %v ahead", tt, got)
 		}
+	}
+}
+
+// An estimated expiry clock could find a new value expired, and delete it.
+func TestExpiry_NoExpiryTimeBeforeClockBegins(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 3))
+	b.start("linux", cluster(1, 3))
+	b.StartExpiryClock()
+	r := key("l1")
+	r.Expires = b.at(time.Minute)
+	if err := b.Admit(events.OpPut, &r); !errors.Is(err, events.ErrOwnerOffline) {
+		t.Errorf("Admit() = %v, want ErrOwnerOffline", err)
+	}
+}
+
+// However long the disk takes to finish a change of the map, the tombstones stay meanwhile.
+func TestAdoptMap_KeepsTombstonesOnSlowDisk(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 1))
+	b.disk.queue = append(b.disk.queue, func() {
+		for range 2 {
+			b.now = b.now.Add(time.Hour)
+			b.Heartbeat()
+		}
+	})
+	b.must(b.AdoptMap(b.parse(swappedRules(2)), []*placement.Map{}))
+	if !b.disk.purgeUpTo.IsZero() {
+		t.Errorf("purges up to %s, want no purge", b.disk.purgeUpTo)
+	}
+}
+
+// With several copies, a node whose store is an older copy stops, even if it has run for longer than its peer.
+func TestOrigin_OlderStoreStopsSeniorNode(t *testing.T) {
+	linux, mac := newDiskFixture(t, cluster(1, 3)), newFixture(t, "mac", cluster(1, 3))
+	mac.must(mac.FinishRefill(events.Version{}))
+	linux.accept("l1", linux.Clock.Next(), "x")
+	original := linux.Info()
+	original.Newest = linux.versionAt(time.Minute)
+	mac.must(mac.HandlePeerInfo(original, events.PathNATS))
+
+	linux.boot(cluster(1, 3))
+	linux.now = linux.now.Add(time.Hour)
+	if err := linux.stopsAfter(mac.Info()); !errors.Is(err, members.ErrOlder) {
+		t.Errorf("got %v, want ErrOlder", err)
+	}
+}
+
+// The end of a refill does not confirm the loss of data that had no other copy.
+func TestOrigin_RefillDoesNotHideMissingData(t *testing.T) {
+	linux, mac := afterDiskLoss(t)
+	linux.receiveInfo(mac)
+	linux.must(linux.FinishRefill(events.Version{}))
+	linux.receiveInfo(mac)
+	if linux.Missing() == nil {
+		t.Error("the node serves without its data")
 	}
 }

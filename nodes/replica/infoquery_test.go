@@ -46,3 +46,17 @@ func TestNode_InfoFor(t *testing.T) {
 		}
 	}
 }
+
+// A restarted node learns what its earlier process held, even after its own new writes have been reported. Otherwise
+// those would hide that its store is an older copy.
+func TestNode_InfoReportsEarlierProcess(t *testing.T) {
+	linux, mac := newFixture(t, "linux", cluster(1, 1)), newFixture(t, "mac", cluster(1, 1))
+	held := linux.put("l1", "x", events.Version{}).Version
+	mac.receiveInfo(linux)
+	linux.restart("linux", cluster(1, 1))
+	linux.put("l1", "y", events.Version{})
+	mac.HandleHeartbeat(linux.Heartbeat(), events.PathNATS)
+	if got := mac.InfoFor(linux.NewInfoQuery()).HeldBefore; got != held {
+		t.Errorf("HeldBefore = %s, want %s", got, held)
+	}
+}

@@ -115,7 +115,7 @@ func TestRecords_ListsEveryRecord(t *testing.T) {
 	}
 
 	var got []events.Status
-	r := events.Request{To: "mac", Room: 4<<10 + 2*int32(events.ListedSize(make([]byte, 501)))}
+	r := events.Request{To: "mac", Room: 4<<10 + 2*int32(events.ListedSize([]byte(strings.Repeat("x", 501))))}
 	for pages, more := 0, true; more && pages < 10; pages++ {
 		answers := b.do(events.OpRecords, r)
 		for _, a := range answers[:len(answers)-1] {
@@ -200,5 +200,14 @@ func TestNode_ListsValuesOfListedVersions(t *testing.T) {
 	}
 	if got := fmt.Sprint(answers[2].AlsoAsk); got != "[mac android]" {
 		t.Errorf("AlsoAsk = %s, want the nodes that may still hold keys", got)
+	}
+}
+
+// A node that is still fetching its records answers at once, so that the requester can turn to another.
+func TestExchange_DeclinesWhileCatchingUp(t *testing.T) {
+	b := newDiskFixture(t, cluster(2, 3))
+	b.SetCaughtUp(b.parse(cluster(1, 3)).ID())
+	if !b.reply(reconcile.Request{Kind: reconcile.Summarize, IfFree: true}).Declined {
+		t.Error("the request was not declined")
 	}
 }

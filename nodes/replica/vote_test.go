@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 // ballot returns a prepare or an accept.
@@ -93,6 +94,12 @@ func TestVote_ConfirmsBallotFloor(t *testing.T) {
 	}
 
 	b.disk.reserveErr = nil
+	for _, v := range implausibleVersions(t) {
+		if b.trailer(events.Request{Since: v}).Next || b.store.Reserved() == v || b.Promised([]byte("l1")) == v {
+			t.Fatalf("took the floor %s, which no ballot can exceed", v)
+		}
+	}
+
 	floor := b.versionAt(time.Second)
 	b.promise("l2", floor)
 	open := b.sendStalled(events.OpAccept, ballot("l1", b.versionAt(0), "x"))
@@ -153,6 +160,8 @@ func TestVote_RepeatedAccept(t *testing.T) {
 
 	r = ballot("l1", r.Version, "expired")
 	r.Next = b.versionAt(time.Second)
+	r.Guest = true // a busy coordinator would refuse a new one
+	b.Guests().SetProposer(localProposer{idle: false})
 	for _, r.If = range []events.Condition{"", events.IfAbsent} { // the second is an offer
 		a := b.one(events.OpAccept, r)
 		b.want(a, events.StatusStored, "")
@@ -178,8 +187,8 @@ func TestVote_PrepareReportsRecord(t *testing.T) {
 		t.Errorf("got values of %d and %d bytes, want both whole", len(answers[0].Value), len(answers[1].Value))
 	}
 
-	b.sendStalled(events.OpAccept, ballot("short", b.Clock.Next(), "queued"))
-	if a := b.promise("short", b.Clock.Next()); string(a.Value) != "queued" {
+	b.sendStalled(events.OpAccept, ballot("new", b.Clock.Next(), "queued"))
+	if a := b.promise("new", b.Clock.Next()); string(a.Value) != "queued" {
 		t.Errorf("got %q: the prepare has overtaken an accept", a.Value)
 	}
 
@@ -207,20 +216,22 @@ func TestVote_FailsAtCleanStop(t *testing.T) {
 	b.want(b.promise("l1", b.Clock.Next()), events.ErrStopped.Status(), events.ErrStopped)
 }
 
-// idleProposer has no requests.
-type idleProposer struct{}
+// localProposer has requests for all keys, or for none.
+type localProposer struct{ idle bool }
 
-func (idleProposer) Unlocked([]byte) {}
+func (localProposer) Unlocked([]byte) {}
 
-func (idleProposer) IfIdle(_ []byte, f func()) bool {
-	f()
-	return true
+func (p localProposer) IfIdle(_ []byte, f func()) bool {
+	if p.idle {
+		f()
+	}
+	return p.idle
 }
 
 // After its cutoff, an offer is stored only if its own ballot was promised in time.
 func TestVote_LateOffer(t *testing.T) {
 	b := newDiskFixture(t, cluster(1, 3))
-	b.Guests().SetProposer(idleProposer{})
+	b.Guests().SetProposer(localProposer{idle: true})
 	r := ballot("l1", b.Clock.Next(), "")
 	r.Guest = true
 	r.Ticket = b.one(events.OpPrepare, r).Ticket
@@ -254,5 +265,25 @@ func TestVote_OnMap(t *testing.T) {
 
 	if err := b.CommitMap(b.parse(rival).ID()); !errors.Is(err, events.ErrStaleMap) || b.Map().Epoch() != 1 {
 		t.Errorf("CommitMap of another map = %v at epoch %d, want ErrStaleMap at 1", err, b.Map().Epoch())
+	}
+
+	// A node that has left has no vote.
+	next.Nodes = next.Nodes[1:]
+	next.Copies = 2
+	b.must(b.AdoptMap(b.parse(next), []*placement.Map{}))
+	r = ballot("", b.Clock.Next(), "")
+	r.Map = b.Map().ID()
+	b.want(b.one(events.OpPrepare, r), events.StatusError, events.ErrBadRequest)
+}
+
+// Repair resolves an intent that no request meets, and so has to learn of it.
+func TestVote_TracksIntents(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 3))
+	lock := ballot("l1", b.Clock.Next(), "intent")
+	lock.Expires = events.IntentExpires
+	b.want(b.one(events.OpAccept, lock), events.StatusStored, "")
+	b.now = b.now.Add(time.Hour)
+	if stale := b.StaleIntents(); len(stale) != 1 || string(stale[0]) != "l1" {
+		t.Errorf("the stale intents are %q, want l1", stale)
 	}
 }
