@@ -95,6 +95,7 @@ func (d *faultyDisk) GetAll(keys [][]byte, want func(i, size int) bool, each fun
 		if string(keys[i]) == d.damaged {
 			r, err = events.Record{}, events.ErrCorrupt
 		}
+		r.Key = nil // the caller knows the key, and must not rely on it here
 		each(i, r, err)
 	})
 }

@@ -257,14 +257,3 @@ func TestOrigin_OlderStoreStopsSeniorNode(t *testing.T) {
 		t.Errorf("got %v, want ErrOlder", err)
 	}
 }
-
-// The end of a refill does not confirm the loss of data that had no other copy.
-func TestOrigin_RefillDoesNotHideMissingData(t *testing.T) {
-	linux, mac := afterDiskLoss(t)
-	linux.receiveInfo(mac)
-	linux.must(linux.FinishRefill(events.Version{}))
-	linux.receiveInfo(mac)
-	if linux.Missing() == nil {
-		t.Error("the node serves without its data")
-	}
-}

@@ -53,7 +53,8 @@ var promisers = map[string]func(b *diskFixture, v events.Version){
 		b.must(b.FinishRefill(v))
 	},
 	"the refill of another node": func(b *diskFixture, v events.Version) {
-		if !b.trailer(events.Request{Since: v}).Next && !b.trailer(events.Request{Since: v}).Next {
+		b.trailer(events.Request{Since: v}) // the first request only extends the reservation
+		if !b.trailer(events.Request{Since: v}).Next {
 			b.t.Fatal("the node does not confirm that it rejects the ballots")
 		}
 	},
