@@ -24,3 +24,29 @@ func TestTakeBlocked_KeepsAnswersWithTheirRequests(t *testing.T) {
 		t.Errorf("the overdue request is answered %q, want %q", string(got), string(events.ErrBusy))
 	}
 }
+
+// A proposal has one level and one way of treating intents, and a guest's proposal may be handed back as a whole.
+func TestCanCombine(t *testing.T) {
+	plain := Request{Request: events.Request{Level: events.LevelQuorum}}
+	for name, tt := range map[string]struct {
+		next Request
+		want bool
+	}{
+		"the same kind":   {plain, true},
+		"another level":   {Request{Request: events.Request{Level: events.LevelAll}}, false},
+		"a raw request":   {Request{Request: events.Request{Level: events.LevelQuorum, Raw: true}}, false},
+		"a guest's write": {Request{Request: plain.Request, guestOf: "mac"}, false},
+	} {
+		if got := canCombine(&plain, &tt.next); got != tt.want {
+			t.Errorf("%s: got %t, want %t", name, got, tt.want)
+		}
+	}
+}
+
+// Only the last write of a proposal is stored, but undoing a command needs the records before and after its write.
+func TestCanCombine_KeepsCommandsApart(t *testing.T) {
+	command := &Request{Request: events.Request{Author: events.NewCommand("dht delete", time.Now())}}
+	if other := (&Request{}); canCombine(command, other) || canCombine(other, command) {
+		t.Error("the write of a command is combined with that of another author")
+	}
+}

@@ -1,0 +1,38 @@
+package paxos
+
+import (
+	"testing"
+	"time"
+
+	"dht/events"
+)
+
+// When memory is short, the cache drops outcomes that clients may still ask for. Such a resend is never executed.
+func TestDedupCache_ResendAfterEviction(t *testing.T) {
+	for evictions, want := range []events.Code{"", "", events.ErrUnknown} {
+		now := time.Now()
+		cache := &dedupCache{
+			refuse: func(error) events.Answer { return events.Answer{Code: events.ErrUnknown} },
+			after:  func(time.Duration, func()) func() bool { return nil },
+			now:    func() time.Time { return now },
+			young:  generation{byID: map[string]*outcome{}, begun: now},
+		}
+		write := func(id string) {
+			complete, _ := cache.begin(id, 1, delivery{}, func([]events.Answer) {})
+			complete([]events.Answer{{Node: "linux", Status: events.StatusStored}})
+		}
+
+		write("first")
+		for _, id := range []string{"second", "third"}[:evictions] {
+			cache.young.bytes += maxGenerationBytes
+			write(id)
+		}
+
+		var got events.Code
+		_, runs := cache.begin("first", 1, delivery{isResend: true}, func(a []events.Answer) { got = a[0].Code })
+		if runs || got != want {
+			t.Errorf("after %d full generations: executed is %t with the code %q, want false and %q",
+				evictions, runs, string(got), string(want))
+		}
+	}
+}
